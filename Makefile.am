@@ -59,8 +59,10 @@ check-sim-second: trilith-sim
 	./trilith-sim --seed 141 --seeds 110
 check-sim-planted: trilith-sim
 	for mutation in $(SIM_MUTATIONS); do \
-	    profile=; case $$mutation in *:*) profile="--profile $${mutation#*:}";; esac; \
-	    ./trilith-sim --seed 1 --seeds 50 --mutation $${mutation%:*} $$profile; \
+	    seed=1; case $$mutation in *@*) seed=$${mutation#*@};; esac; \
+	    name=$${mutation%@*}; \
+	    profile=; case $$name in *:*) profile="--profile $${name#*:}";; esac; \
+	    ./trilith-sim --seed $$seed --seeds 200 --mutation $${name%:*} $$profile; \
 	    if [ $$? -ne 1 ]; then echo "sim: planted bug $$mutation was not found"; exit 1; fi; \
 	done
 # In so many seeds each counter must have counted something.

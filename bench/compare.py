@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Stores side by side on this machine: one load generator, the same keys and values, in turns; medians and ratios.
 
-compare.py [--rounds N] [--seconds S] [--loads LOAD,...] [--keys N] [--fills N] [SIDE ...]
+compare.py [--rounds N] [--seconds S] [--loads LOAD,...] [--keys N] [--fills N] [--together] [SIDE ...]
 
 A side is KIND[@PATH][,OPTION...]; the options are those of its program. Ratios are to the first side.
   trilith[@BUILD]   three nodes; BUILD is the build directory of another version (this one)
@@ -11,8 +11,8 @@ A side is KIND[@PATH][,OPTION...]; the options are those of its program. Ratios 
 Without sides: trilith, single, and etcd and redis if they are in the PATH.
 
 A load is put or get and a number of connections to the leader: put64, get64, put1. All servers run all the time, and one
-is asked at a time. Reads are linearizable. "CPU" is the processor time of all processes of a side for one request, in us:
-it depends less on the rest of the machine than the rate does.
+is asked at a time, or all of them with --together. Reads are linearizable. "CPU" is the processor time of all processes of a
+side for one request, in us: it depends less on the rest of the machine than the rate does.
 
 Run it from the build directory, or with builddir set. Data is below TRILITH_TEST_DIR (the build directory).
 etcd: apt-get install etcd-server, or conda-forge's package etcd. Redis: apt-get install redis-server.
@@ -30,6 +30,7 @@ import subprocess
 import sys
 import tempfile
 import urllib.request
+from concurrent.futures import ThreadPoolExecutor
 
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "../tests/system"))
 from cluster import Cluster, cpu_us, free_ports, program, wait_for  # noqa: E402
@@ -193,6 +194,9 @@ def main():
     parser.add_argument("--loads", default="put64,get64,put1", metavar="LOAD,...")
     parser.add_argument("--fills", type=int, default=1, help="how often each key is written first: more than once for a log "
                                                              "that has reached its --log-retain")
+    parser.add_argument("--together", action="store_true",
+                        help="ask all sides at once: each has less of the machine, but what other programs take from it is "
+                             "the same for all, and so the ratios are more exact")
     args = parser.parse_args()
     loads = [re.fullmatch(r"(put|get)([1-9]\d*)", text) for text in args.loads.split(",")]
     if None in loads:
@@ -211,11 +215,12 @@ def main():
         results = {load[0]: {name: [] for name in sides} for load in loads}
         for number in range(args.rounds):
             for load in loads:
-                order = list(sides)
-                for name in order if number % 2 == 0 else reversed(order):
-                    results[load[0]][name].append(
-                        ask(sides[name], *keys, "--mode", load[1], "--connections", load[2],
-                            "--seconds", str(args.seconds), "--seed", str(number + 1)))
+                order = list(sides) if number % 2 == 0 else list(reversed(sides))
+                options = (*keys, "--mode", load[1], "--connections", load[2], "--seconds", str(args.seconds),
+                           "--seed", str(number + 1))
+                with ThreadPoolExecutor(len(sides) if args.together else 1) as pool:
+                    for name, result in zip(order, pool.map(lambda side: ask(sides[side], *options), order)):
+                        results[load[0]][name].append(result)
             print(f"round {number + 1} of {args.rounds}", file=sys.stderr, flush=True)
         for load, measured in results.items():
             print_load(load, measured)

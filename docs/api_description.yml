@@ -1382,6 +1382,28 @@ paths:
       summary: Where to look first
       responses:
         '200': {$ref: '#/components/responses/Text'}
+        '302': {$ref: '#/components/responses/ToDashboard'}
+  /ui:
+    get:
+      tags: [node]
+      summary: Leads to the dashboard
+      responses:
+        '302': {$ref: '#/components/responses/ToDashboard'}
+  /ui/:
+    get:
+      tags: [node]
+      summary: The dashboard, a page for browsers
+      responses:
+        '200': {$ref: '#/components/responses/DashboardFile'}
+  /ui/{file}:
+    get:
+      tags: [node]
+      summary: What the dashboard's page consists of
+      parameters:
+        - {name: file, in: path, required: true, schema: {type: string, enum: [style.css, app.js, icon.svg]}}
+      responses:
+        '200': {$ref: '#/components/responses/DashboardFile'}
+        '404': {$ref: '#/components/responses/Error'}
 
 components:
   parameters:
@@ -1709,6 +1731,27 @@ components:
               room: {$ref: '#/components/schemas/Room'}
               warning: {type: string, nullable: true, description: What keeps it from leading for new data}
               can_lose: {type: integer, description: Unless there is no cluster yet}
+    ToDashboard:
+      description: The dashboard's address, for requests that accept text/html
+      headers:
+        Location: {required: true, schema: {type: string, enum: [ui/]}}
+    DashboardFile:
+      description: One file of the dashboard
+      headers:
+        Content-Security-Policy:
+          description: The page may use nothing but these files and the API of the same node
+          required: true
+          schema: {type: string}
+        X-Content-Type-Options: {required: true, schema: {type: string, enum: [nosniff]}}
+      content:
+        text/html:
+          schema: {type: string}
+        text/css:
+          schema: {type: string}
+        text/javascript:
+          schema: {type: string}
+        image/svg+xml:
+          schema: {type: string}
     Text:
       description: Text
       content:

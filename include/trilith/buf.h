@@ -49,7 +49,13 @@ static inline bool bytes_equal(struct bytes a, struct bytes b)
 }
 
 /* memcmp order, the shorter first when one is a prefix of the other (LMDB's order). */
-int bytes_compare(struct bytes a, struct bytes b);
+static inline int bytes_compare(struct bytes a, struct bytes b)
+{
+    size_t shared = a.count < b.count ? a.count : b.count;
+    int order = shared == 0 ? 0 : memcmp(a.data, b.data, shared);
+    if (order != 0) return order;
+    return (a.count > b.count) - (a.count < b.count);
+}
 
 /* One allocation: this header and `capacity` bytes of data. */
 struct buf {

@@ -25,9 +25,11 @@ struct data_dir;
  * TL_ERR_FOREIGN       not empty and without our identity file, or of another address.
  * TL_ERR_NEWER_FORMAT  written by a newer version.
  * TL_ERR_CORRUPT       the identity fails its checksum.
- * TL_ERR_DENIED        no permission, a file in its place, a path that is too long; also on file
- *                      systems where a flush does not make data durable on a device of this machine
- *                      (in memory, of other machines, overlay, FUSE), unless `allow_any_fs`.
+ * TL_ERR_DENIED        no permission, a file in its place, a path that is too long or leads
+ *                      nowhere; also on file systems where a flush does not make data durable on a
+ *                      device of this machine (in memory, of other machines, overlay, FUSE), unless
+ *                      `allow_any_fs`.
+ * TL_ERR_FULL          the process may not open more files.
  * TL_ERR_IO, TL_ERR_NO_SPACE  the directory cannot be created, read or flushed.
  * *out_fault carries the sentence for the user.
  */
@@ -67,8 +69,8 @@ TL_MUST_CHECK enum tl_err data_dir_sub(const struct data_dir *dir, const char *n
  * most other replicas, so no node serves clients from it any more. Durable on return. */
 TL_MUST_CHECK enum tl_err data_dir_mark_diverged(const struct data_dir *dir, raft_group group,
                                                  raft_index index, struct tl_fault *out_fault);
-/* TL_ERR_NOT_FOUND: it is not marked. An unreadable mark counts, with *out_index 0. TL_ERR_IO: it
- * is unknown whether it is marked. */
+/* TL_ERR_NOT_FOUND: it is not marked. An unreadable mark counts, with *out_index 0. Any other
+ * error: it is unknown whether it is marked. */
 TL_MUST_CHECK enum tl_err data_dir_diverged(const struct data_dir *dir, raft_group *out_group,
                                             raft_index *out_index, struct tl_fault *out_fault);
 
@@ -76,7 +78,7 @@ TL_MUST_CHECK enum tl_err data_dir_diverged(const struct data_dir *dir, raft_gro
  * because the disk is an old copy of itself. Durable on return. */
 TL_MUST_CHECK enum tl_err data_dir_mark_refused(const struct data_dir *dir,
                                                 struct tl_fault *out_fault);
-/* TL_ERR_NOT_FOUND: it is not marked. TL_ERR_IO: it is unknown whether it is marked. */
+/* TL_ERR_NOT_FOUND: it is not marked. Any other error: it is unknown. */
 TL_MUST_CHECK enum tl_err data_dir_refused(const struct data_dir *dir, struct tl_fault *out_fault);
 
 /* A table's directory, kv.<group>.<number>. log_group_info.table_number is the number in use. */

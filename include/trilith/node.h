@@ -117,7 +117,8 @@ struct node_io {
     void (*flush)(void *context, struct node_flush_job *job);
     void (*log_read)(void *context, struct node_log_read *job);
     /* Queues the job for node_snapshot_job_run(); node_on_snapshot_done() follows. Jobs run one at
-     * a time, in order, and on a thread of their own, because a cut reads the whole table. */
+     * a time, in order, and on a thread of their own, because a cut reads the whole table. Those
+     * that are short (node_snapshot_job_is_short()) may run beside them. */
     void (*snapshot)(void *context, struct node_snapshot_job *job);
     /* Sends a sealed frame, which is taken. Without a connection it is dropped silently. false: it
      * was not given to a connection, so the peer certainly does not receive it. */
@@ -257,6 +258,8 @@ void node_on_snapshot_done(struct node *node, struct node_snapshot_job *job, enu
 /* Executes a snapshot job. Any thread; accesses the job and no other part of the node. */
 TL_MUST_CHECK enum tl_err node_snapshot_job_run(struct node_snapshot_job *job,
                                                 struct tl_fault *out_fault);
+/* Whether the job only reads a chunk of the snapshot that is sent. */
+bool node_snapshot_job_is_short(const struct node_snapshot_job *job);
 /* Handles the payload (borrowed) of a frame from `peer`, as the connection's hello names it.
  * TL_ERR_INVALID: the caller closes the connection and counts the frame as garbage. */
 TL_MUST_CHECK enum tl_err node_on_frame(struct node *node, raft_id peer, enum frame_type type,
@@ -722,7 +725,7 @@ void node_get_group_status(const struct node *node, raft_group group,
                            struct node_group_status *out_status);
 
 /* A snapshot that this node sends or receives. */
-#define NODE_TRANSFERS_MAX 3u
+#define NODE_TRANSFERS_MAX 4u
 struct node_transfer_status {
     bool is_outgoing;
     raft_group group;

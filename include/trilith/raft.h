@@ -116,6 +116,9 @@ struct raft_options {
     uint64_t seed;
     uint64_t election_timeout_ns;   /* T: timeouts are uniform in [T, 2T); default 300 ms */
     uint64_t heartbeat_interval_ns; /* default 50 ms */
+    /* Heartbeats are sent when the time modulo the interval is this. The groups of a host have the
+     * same phase, so that one turn and one frame to each peer have the heartbeats of all groups. */
+    uint64_t heartbeat_phase_ns;
     /* The newest configuration at or below max(hard_state.commit, applied); those above are read
      * from `entries`. All 0 for a node that waits to be added. */
     struct raft_conf conf;
@@ -284,7 +287,8 @@ TL_MUST_CHECK enum tl_err raft_transfer(struct raft *raft, raft_id target);
  * succeeded after a second. */
 void raft_set_disk_began(struct raft *raft, uint64_t began_ns);
 
-/* Sets the age of the peer's oldest unfinished log commit, as its last frame reports; 0: none. */
+/* Sets the age of the peer's oldest unfinished log commit, as the frame of its last message
+ * reports; 0: none. Called with each message of the peer. */
 void raft_set_peer_disk_age(struct raft *raft, raft_id peer, uint64_t age_ns);
 
 /* Sets whether the host has a reason why the peer should not lead. Then only a transfer that names

@@ -1,10 +1,10 @@
 /* snapshot.h - cuts a group's table into chunks, and builds a second table from them.
  *
- * Role:       The two ends of a transfer. A cut writes the table as of one transaction into an
- *             unlinked file, at the speed of the disk: so a slow receiver keeps only that file, and
- *             not free pages of the table. A stage writes chunks into a new table's directory;
- *             log_op.install then makes it the group's table. src/wire/FORMAT.md 10 has the chunks,
- *             src/store/FORMAT.md 4 the steps.
+ * Role:       The two ends of a transfer. A cut copies the table as of one transaction into a
+ *             spool (memory, and an unlinked file for what is beyond 16 MiB), at the speed of the
+ *             disk: so a slow receiver keeps only the spool, and not free pages of the table. A
+ *             stage writes chunks into a new table's directory; log_op.install then makes it the
+ *             group's table. src/wire/FORMAT.md 10 has the chunks, src/store/FORMAT.md 4 the steps.
  * Thread:     one at a time per object; the thread for snapshots.
  * Blocking:   all of it waits for the disk.
  * Errors:     TL_ERR_CORRUPT, TL_ERR_NEWER_FORMAT of a cut: the table in use is damaged, and the
@@ -23,7 +23,7 @@
 struct snapshot;
 
 struct snapshot_cut_options {
-    const char *dir; /* where the spool is made: the data directory */
+    const char *dir; /* for the file of the spool: the data directory */
     raft_group group;
     uint32_t chunk_limit; /* 0: SNAPSHOT_CHUNK_LIMIT_DEFAULT */
     /* Called before every chunk; true ends the cut with TL_ERR_CANCELED. The transaction of a cut

@@ -4,16 +4,6 @@
 
 #include <stdlib.h>
 
-int bytes_compare(struct bytes a, struct bytes b)
-{
-    size_t shared = TL_MIN(a.count, b.count);
-    int order = shared == 0 ? 0 : memcmp(a.data, b.data, shared);
-    if (order != 0) {
-        return order;
-    }
-    return (a.count > b.count) - (a.count < b.count);
-}
-
 struct buf *buf_create(size_t capacity)
 {
     TL_ASSERT(capacity <= BUF_BYTES_MAX);

@@ -6,11 +6,6 @@
  * the request that needs more memory is refused with 429. Requests of at most HTTP_SMALL_BYTES are
  * not counted and never refused for this reason. When the number of connections is at its limit,
  * the one that has been idle for longest is closed for a new one.
- *
- * libh2o 2.2.5 reads requests itself and has no hook for a body that arrives. So this file replaces
- * its h2o_socket_read_start() and h2o_socket_read_stop(): the dynamic linker prefers a program's
- * definitions to those of a shared library. All bytes from clients arrive in on_input(), which
- * checks them before h2o sees them, and counts them.
  */
 
 #include "http_internal.h"
@@ -25,7 +20,7 @@
 #define UNREADABLE_ANSWER_BYTES 119u /* of h2o's answer to input that is not HTTP/1 */
 #define REFUSAL_BYTES_MAX 1024u
 
-static struct connection *connection_of(void *tcp)
+struct connection *http_connection_of_tcp(void *tcp)
 {
     struct connection *connection =
         TL_CONTAINER_OF((uv_tcp_t *)tcp, struct connection, tcp); /* its `data` is h2o's */
@@ -113,7 +108,7 @@ static bool refuse_the_rest(struct connection *connection);
 
 static void on_connection_closed(uv_handle_t *handle)
 {
-    struct connection *connection = connection_of(handle);
+    struct connection *connection = http_connection_of_tcp(handle);
     struct http_server *server = connection->server;
     if (connection->refused_fd >= 0 && refuse_the_rest(connection)) return;
     h2o_linklist_unlink(&connection->link);
@@ -146,7 +141,7 @@ static void allocate_discarded(uv_handle_t *handle, size_t size, uv_buf_t *out_b
 static void on_discarded(uv_stream_t *stream, ssize_t count, const uv_buf_t *buffer)
 {
     (void)buffer;
-    if (count < 0) end_refusal(connection_of(stream));
+    if (count < 0) end_refusal(http_connection_of_tcp(stream));
 }
 
 /* If a server closes a connection while the client is still sending, the client gets a reset and
@@ -226,6 +221,7 @@ static void on_socket_closed(void *memory)
 {
     struct connection *connection = TL_CAST(connection, memory, CONNECTION_MAGIC);
     size_t sent_bytes = TL_TAKE(&connection->socket)->bytes_written;
+    unlink_if_linked(&connection->written);
     struct http_counters *counters = &connection->server->counters;
     if (sent_bytes - connection->answered_bytes == UNREADABLE_ANSWER_BYTES) {
         counters->unreadable_count++;
@@ -236,9 +232,7 @@ static void on_socket_closed(void *memory)
 
 /* ---- requests as they arrive ---- */
 
-/* The socket's buffer holds the request as far as it has arrived. Its last `new_bytes` are to be
- * checked, which has to happen before h2o sees them, because h2o decodes chunks in place. */
-static void check_arrived(struct connection *connection, size_t new_bytes)
+void http_connection_take_input(struct connection *connection, size_t new_bytes)
 {
     const h2o_buffer_t *input = connection->socket->input;
     struct head *head = &connection->head;
@@ -285,105 +279,14 @@ static void judge_body(struct connection *connection)
     http_connection_give_up(connection, failure_of_err(TL_ERR_FULL));
 }
 
-/* ---- reading, in place of libh2o ---- */
-
-/* libh2o stops reading while it handles a request. libuv 1.44 then forgets that epoll watches the
- * socket, and adds it again for the next request: a system call that always fails. These functions
- * leave the socket registered. Reading stops only when bytes arrive before the answer is sent.
- * These stay in the socket: the request points into h2o's buffer, which may move when it grows. */
-
-static void allocate_input(uv_handle_t *handle, size_t size, uv_buf_t *out_buffer)
+void http_connection_judge_input(struct connection *connection)
 {
-    (void)size;
-    h2o_socket_t *socket = connection_of(handle)->socket;
-    h2o_iovec_t room = {NULL, 0}; /* makes libuv report UV_ENOBUFS and read nothing */
-    if (h2o_socket_is_reading(socket)) {
-        room = h2o_buffer_reserve(&socket->input, H2O_SOCKET_INITIAL_INPUT_BUFFER_SIZE);
-    }
-    *out_buffer = uv_buf_init(room.base, (unsigned)room.len);
-}
-
-static void on_input(uv_stream_t *stream, ssize_t count, const uv_buf_t *buffer)
-{
-    (void)buffer;
-    struct connection *connection = connection_of(stream);
-    h2o_socket_t *socket = connection->socket;
-    if (!h2o_socket_is_reading(socket)) {
-        (void)uv_read_stop(stream); /* always succeeds */
-        return;
-    }
-    /* Bytes that arrived before a connection was shut down can still be read. */
-    bool has_ended = count < 0 || connection->is_given_up;
-    connection->has_read = true;
-    socket->bytes_read = has_ended ? 0 : (size_t)count;
-    socket->input->size += socket->bytes_read;
-    check_arrived(connection, socket->bytes_read);
-    socket->_cb.read(socket, has_ended ? h2o_socket_error_closed : NULL);
-    if (connection->socket == NULL) return; /* h2o has closed it */
-    http_connection_count(connection);
-    if (!h2o_socket_is_reading(socket)) return;
+    TL_ASSERT(h2o_socket_is_reading(connection->socket));
     if (connection->failure != NULL) {
         http_connection_give_up(connection, connection->failure);
     } else if (connection->held_bytes > 0) {
         judge_body(connection);
     }
-}
-
-void h2o_socket_read_start(h2o_socket_t *socket, h2o_socket_cb on_read)
-{
-    struct connection *connection = TL_CAST(connection, socket->on_close.data, CONNECTION_MAGIC);
-    connection->socket = socket;
-    socket->_cb.read = on_read;
-    /* UV_EALREADY: reading has not stopped. UV_ENOTCONN: h2o's timeout closes the connection. */
-    (void)uv_read_start((uv_stream_t *)&connection->tcp, allocate_input, on_input);
-    /* The beginning of the next request may have arrived with the last one. */
-    if (connection->head.bytes == 0) check_arrived(connection, socket->input->size);
-    http_connection_count(connection);
-}
-
-void h2o_socket_read_stop(h2o_socket_t *socket)
-{
-    TL_ASSERT(socket->ssl == NULL); /* TLS has input of its own */
-    socket->_cb.read = NULL;
-}
-
-static void on_trial_closed(uv_handle_t *handle)
-{
-    (void)handle; /* its memory is on the stack */
-}
-
-/* h2o starts to read from a connection as soon as it accepts it. So this function lets it accept a
- * socket that is not open, on a temporary loop. */
-enum tl_err http_connection_try(struct http_server *server, struct tl_fault *out_fault)
-{
-    struct connection connection = {.magic = CONNECTION_MAGIC, .server = server};
-    uv_loop_t loop;
-    int err = uv_loop_init(&loop);
-    if (err != 0) {
-        tl_fault_set(out_fault, "", UINT32_MAX, 0, "no event loop: %s", uv_strerror(err));
-        return TL_ERR_FULL;
-    }
-    h2o_globalconf_t config;
-    h2o_context_t context;
-    h2o_config_init(&config);
-    (void)h2o_config_register_host(&config, h2o_iovec_init(H2O_STRLIT("none")), 65535);
-    h2o_context_init(&context, &loop, &config);
-    h2o_accept_ctx_t accept = {.ctx = &context, .hosts = config.hosts};
-    err = uv_tcp_init(&loop, &connection.tcp);
-    TL_ASSERT(err == 0); /* opens nothing yet */
-    h2o_socket_t *socket = h2o_uv_socket_create((uv_stream_t *)&connection.tcp, on_trial_closed);
-    socket->on_close.data = &connection;
-    h2o_accept(&accept, socket);
-    socket->_cb.read(socket, h2o_socket_error_closed); /* h2o closes it */
-    h2o_context_dispose(&context);                     /* turns the loop */
-    h2o_config_dispose(&config);
-    err = uv_loop_close(&loop);
-    TL_ASSERT(err == 0);
-    if (connection.socket != NULL) return TL_OK;
-    tl_fault_set(out_fault, "", UINT32_MAX, 0,
-                 "libh2o calls its own h2o_socket_read_start(), not that of this program: it was "
-                 "linked with -Bsymbolic");
-    return TL_ERR_FULL;
 }
 
 /* ---- the end of a request ---- */
@@ -485,5 +388,5 @@ void http_connection_accept(struct http_server *server, uv_stream_t *listener)
     socket->on_close.cb = on_socket_closed;
     socket->on_close.data = connection;
     h2o_accept(&server->accept, socket);
-    TL_ASSERT(connection->socket == socket); /* h2o reads from it; see http_connection_try() */
+    TL_ASSERT(connection->socket == socket); /* h2o reads from it; see http_socket_try() */
 }

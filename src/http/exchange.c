@@ -2,8 +2,6 @@
 
 #include "http_internal.h"
 
-#include <ctype.h>
-
 static void check(const struct exchange *exchange)
 {
     TL_ASSERT(exchange->magic == EXCHANGE_MAGIC);
@@ -101,20 +99,13 @@ struct exchange *exchange_create(struct http_server *server, h2o_req_t *req)
     return exchange;
 }
 
-#define WRONG_PARAM_BYTES_MAX 32u
-
 const struct failure *exchange_wrong_param(struct exchange *exchange, struct bytes name)
 {
     if (name.count == 0) return failure_of_refusal(REFUSAL_QUERY);
-    char shown[WRONG_PARAM_BYTES_MAX + 1];
-    size_t count = TL_MIN(name.count, WRONG_PARAM_BYTES_MAX);
-    for (size_t i = 0; i < count; i++) {
-        bool is_plain = isalnum(name.data[i]) != 0 || name.data[i] == '_' || name.data[i] == '-';
-        shown[i] = is_plain ? (char)name.data[i] : '?';
-    }
-    shown[count] = '\0';
-    struct text message = text_make(&exchange->req->pool, sizeof shown + 64);
-    text_printf(&message, "the query parameter %s is unknown, repeated or malformed", shown);
+    struct text message = text_make(&exchange->req->pool, TEXT_NAME_BYTES_MAX + 64);
+    text_add_string(&message, "the query parameter ");
+    text_add_name(&message, name);
+    text_add_string(&message, " is unknown, repeated or malformed");
     text_add(&message, bytes_make("", 1));
     struct failure *failure = h2o_mem_alloc_pool(&exchange->req->pool, sizeof *failure);
     *failure = *failure_of_refusal(REFUSAL_QUERY);
@@ -448,12 +439,17 @@ static bool is_elsewhere(const struct exchange *exchange)
     return http_is_sharded(server) && !node_serves(server->node, exchange->group);
 }
 
-/* Where room is short, the header says whether there is any for the value, before that is checked:
+/* Where room is short, a row's header says whether there is any for the value, before that is read:
  * a refusal must not cost as much as an answer. */
+static bool has_room_for_any_row(const struct http_server *server)
+{
+    return server->held_bytes + VALUE_BYTES_MAX <= server->options.held_bytes_max;
+}
+
 static bool has_room_for_row(const struct exchange *exchange, struct view_reader *reader)
 {
     struct http_server *server = exchange->server;
-    if (server->held_bytes + VALUE_BYTES_MAX <= server->options.held_bytes_max) return true;
+    if (has_room_for_any_row(server)) return true;
     uint8_t room[ENV_KEY_BYTES_MAX];
     struct row_header header;
     enum tl_err err =
@@ -745,10 +741,46 @@ static void on_row_fetched(struct exchange *exchange, enum tl_err err, uint32_t 
     }
 }
 
-static void fetch_row(struct exchange *exchange)
+static void fetch_whole_row(struct exchange *exchange)
 {
     const struct fetch fetch = {.group = exchange->group, .kind = FETCH_ROW, .key = exchange->key};
     exchange_fetch(exchange, &fetch, 1, on_row_fetched);
+}
+
+static void on_header_fetched(struct exchange *exchange, enum tl_err err, uint32_t at,
+                              const struct fetch_result *result)
+{
+    (void)at;
+    if (err != TL_OK) {
+        exchange->on_row(exchange, err, NULL);
+        return;
+    }
+    struct reader reader = reader_make(result->rows);
+    struct bytes key, content_type, value;
+    struct row_header header;
+    bool is_there = fetch_row_next(&reader, &key, &header, &content_type, &value) &&
+                    bytes_equal(key, exchange->key);
+    if (is_there && !http_make_room(exchange->server, header.value_bytes)) {
+        exchange->on_row(exchange, TL_ERR_FULL, NULL);
+    } else {
+        fetch_whole_row(exchange);
+    }
+}
+
+static void fetch_row(struct exchange *exchange)
+{
+    if (has_room_for_any_row(exchange->server)) {
+        fetch_whole_row(exchange);
+        return;
+    }
+    const struct fetch header = {
+        .kind = FETCH_PAGE,
+        .group = exchange->group,
+        .start = exchange->key,
+        .rows_max = 1,
+        .has_no_values = true,
+    };
+    exchange_fetch(exchange, &header, 1, on_header_fetched);
 }
 
 void exchange_read(struct exchange *exchange, exchange_on_row on_row)
@@ -783,11 +815,6 @@ void exchange_keep(struct exchange *exchange, struct buf *buf)
     http_connection_count(exchange->connection);
 }
 
-static void on_busy(uv_idle_t *handle)
-{
-    (void)handle; /* the handle only has to be active */
-}
-
 bool exchange_has_next(const struct exchange *exchange)
 {
     const struct connection *connection = exchange->connection;
@@ -805,8 +832,7 @@ void exchange_pause(struct exchange *exchange, exchange_on_resume on_resume)
     bool is_small = exchange->used_bytes <= HTTP_SMALL_BYTES && !exchange_has_next(exchange);
     h2o_linklist_insert(is_small ? &server->paused_small : &server->paused_large,
                         &exchange->paused);
-    int err = uv_idle_start(&server->busy, on_busy);
-    TL_ASSERT(err == 0);
+    http_server_stay_awake(server);
     check(exchange);
 }
 
@@ -836,14 +862,16 @@ static void resume(struct http_server *server, h2o_linklist_t *paused, size_t tu
 void exchange_on_turn(uv_prepare_t *watch)
 {
     struct http_server *server = TL_CAST(http_server, watch->data, HTTP_SERVER_MAGIC);
+    http_socket_end_writes(server); /* the next pieces of large answers belong to the last turn */
     server->turn_bytes = 0;
     http_server_forget_readers(server);
     resume(server, &server->paused_small, HTTP_TURN_BYTES / 2);
     resume(server, &server->paused_large, HTTP_TURN_BYTES);
     resume(server, &server->paused_small, HTTP_TURN_BYTES);
-    bool is_paused = !h2o_linklist_is_empty(&server->paused_small) ||
-                     !h2o_linklist_is_empty(&server->paused_large);
-    if (is_paused) return;
+    bool is_busy = !h2o_linklist_is_empty(&server->paused_small) ||
+                   !h2o_linklist_is_empty(&server->paused_large) ||
+                   !h2o_linklist_is_empty(&server->written);
+    if (is_busy) return;
     int err = uv_idle_stop(&server->busy);
     TL_ASSERT(err == 0);
 }

@@ -11,17 +11,21 @@ struct head_fields {
     uint32_t hosts_count;
 };
 
+static bool is_field(struct bytes line, const char *name)
+{
+    size_t count = strlen(name);
+    return line.count > count && line.data[count] == ':' &&
+           text_is_nocase(bytes_make(line.data, count), name);
+}
+
 static void count_field(struct bytes line, struct head_fields *fields)
 {
-    const uint8_t *colon = memchr(line.data, ':', line.count);
-    if (colon == NULL) return; /* h2o has refused it */
-    struct bytes name = bytes_make(line.data, (size_t)(colon - line.data));
-    if (text_is_nocase(name, "content-length")) {
+    if (is_field(line, "content-length")) {
         fields->lengths_count++;
-    } else if (text_is_nocase(name, "transfer-encoding")) {
+    } else if (is_field(line, "transfer-encoding")) {
         fields->lengths_count++;
         fields->is_chunked = true;
-    } else if (text_is_nocase(name, "host")) {
+    } else if (is_field(line, "host")) {
         fields->hosts_count++;
     }
 }

@@ -36,6 +36,7 @@
 #define HTTP_IDLE_TIMEOUT_MS 75000u
 #define HTTP_TCP_KEEPALIVE_S 60u
 #define HTTP_LISTEN_BACKLOG 1024
+#define HTTP_KEPT_BUFFERS_MAX 128u /* of 8 KiB each, for the next requests */
 /* A request that takes no more than this, and its answer, are not counted against held_bytes_max:
  * what h2o reads at first, and as much again. */
 #define HTTP_SMALL_BYTES (16u * 1024u)
@@ -51,6 +52,7 @@
 #define HTTP_UNSENT_BYTES (2u * HTTP_PIECE_BYTES) /* what the kernel takes before it is sent */
 #define FAULTS_PREFIX "/v1/faults/"
 #define DEBUG_PREFIX "/v1/debug/"
+#define UI_PREFIX "/ui/"
 /* Extra space for a body: a value may have JSON escapes, and a client with a slightly too large
  * value should get an answer, not a closed connection. */
 #define HTTP_BODY_OVERHEAD_BYTES (64u * 1024u)
@@ -71,6 +73,7 @@ enum http_family {
     FAMILY_FAULTS,
     FAMILY_METRICS,
     FAMILY_HEALTH,
+    FAMILY_UI,
     FAMILY_OTHER,
     FAMILIES_COUNT
 };
@@ -114,6 +117,9 @@ struct connection {
     struct exchange *exchange;  /* of the present request; NULL: none has arrived */
     h2o_socket_t *socket;       /* h2o's, from h2o_socket_read_start() to on_socket_closed() */
     size_t answered_bytes;      /* sent up to the last answer to a request */
+    uv_write_t rest;            /* of an answer that the kernel did not accept at once */
+    h2o_linklist_t written;     /* linked until h2o knows that its bytes were sent, or were not */
+    const char *write_error;    /* of these bytes; NULL: they were sent */
     /* Of the request that arrives, or is at work. */
     struct head head;
     struct chunks chunks;          /* of its body */
@@ -152,10 +158,11 @@ struct http_server {
     bool has_mode; /* the node has a cluster, and is_sharded is valid */
     bool is_sharded;
     uv_prepare_t turn_watch;     /* before each poll: continues paused exchanges */
-    uv_idle_t busy;              /* active while an exchange is paused: the loop does not sleep */
+    uv_idle_t busy;              /* active: the loop does not sleep before its next turn */
     size_t turn_bytes;           /* used in this turn, of HTTP_TURN_BYTES */
     h2o_linklist_t paused_small; /* exchanges that go first, see exchange_pause(); in order */
     h2o_linklist_t paused_large; /* the other paused exchanges */
+    h2o_linklist_t written;      /* connections, in the order of their answers */
     struct http_counters counters;
     enum { SERVER_OPEN, SERVER_CLOSING, SERVER_CLOSED } state;
     void (*on_closed)(void *context);
@@ -295,16 +302,22 @@ bool http_is_sharded(struct http_server *server);
  * code 4. */
 _Noreturn void http_storage_failed(const struct tl_fault *fault);
 
+/* Lets the loop turn again at once, even if nothing arrives. */
+void http_server_stay_awake(struct http_server *server);
 void http_shut_down(const uv_tcp_t *tcp, int how);
 void http_server_maybe_closed(struct http_server *server); /* a connection or a listener has */
 
 /* ---- connection.c ---- */
 void http_connection_accept(struct http_server *server, uv_stream_t *listener);
+struct connection *http_connection_of_tcp(void *tcp); /* a uv_tcp_t, as any kind of handle */
 struct connection *http_connection_of_request(const h2o_req_t *req);
 /* h2o's logger: the request's answer has been sent, or its connection ends. */
 void http_connection_on_request_over(h2o_logger_t *logger, h2o_req_t *req);
-/* Fails if libh2o does not call the functions of connection.c that replace its own. */
-enum tl_err http_connection_try(struct http_server *server, struct tl_fault *out_fault);
+/* The socket's buffer holds the request as far as it has arrived. Its last `new_bytes` are checked
+ * here, before h2o sees them, because h2o decodes chunks in place. */
+void http_connection_take_input(struct connection *connection, size_t new_bytes);
+/* Gives up a connection whose request is wrong or too large, when h2o waits for more of it. */
+void http_connection_judge_input(struct connection *connection);
 /* Brings held_bytes up to date, after any change of what it is made of. */
 void http_connection_count(struct connection *connection);
 /* From now on it is the client that is waited for. */
@@ -318,6 +331,12 @@ void http_connection_give_up(struct connection *connection, const struct failure
 /* Whether so much more may be held for clients; requests of slow ones end for that. False: answer
  * with TL_ERR_FULL. */
 bool http_make_room(struct http_server *server, size_t bytes);
+
+/* ---- socket.c ---- */
+/* Fails if libh2o does not call the functions of socket.c that replace its own. */
+enum tl_err http_socket_try(struct http_server *server, struct tl_fault *out_fault);
+/* Calls h2o for each socket to which everything was written since the last call. */
+void http_socket_end_writes(struct http_server *server);
 
 /* ---- describe.c: the node's status as JSON ---- */
 struct json_t;
@@ -561,5 +580,11 @@ void debug_serve(struct exchange *exchange);
 void metrics_serve(struct exchange *exchange);
 void livez_serve(struct exchange *exchange);
 void readyz_serve(struct exchange *exchange);
+void ui_serve(struct exchange *exchange);
+void ui_enter(struct exchange *exchange); /* leads to the dashboard */
+/* For an answer that has bytes of a client: in a browser, a page or script in them must not act
+ * with the rights of the dashboard, which has the same origin. */
+void ui_isolate(struct exchange *exchange);
+void root_serve(struct exchange *exchange);
 
 #endif

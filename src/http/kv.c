@@ -165,6 +165,7 @@ static void on_row(struct exchange *exchange, enum tl_err err, const struct row_
         return;
     }
     respond_etag(exchange, row->header.revision);
+    ui_isolate(exchange);
     struct bytes content_type = respond_copy(exchange, content_type_to_send(row->content_type));
     if (content_type.count == 0) content_type = bytes_of("application/octet-stream");
     /* A HEAD needs the value's length only. */

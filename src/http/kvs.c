@@ -70,17 +70,18 @@ static const struct fields no_fields = {{
 /* As they came. A field of the body wins over one of the URL. False: it has been refused. */
 static bool take_fields(struct exchange *exchange, struct fields *out_fields)
 {
-    struct fields of_url = no_fields;
+    struct bytes body = exchange_body(exchange);
     *out_fields = no_fields;
-    if (!form_parse(exchange->query, of_url.all, FIELDS_COUNT) ||
-        !form_parse(exchange_body(exchange), out_fields->all, FIELDS_COUNT)) {
-        refuse(exchange, 400, bad_form);
-        return false;
+    bool is_right = form_parse(exchange->query, out_fields->all, FIELDS_COUNT);
+    if (is_right && body.count > 0) {
+        struct fields of_body = no_fields;
+        is_right = form_parse(body, of_body.all, FIELDS_COUNT);
+        for (size_t i = 0; i < FIELDS_COUNT; i++) {
+            if (of_body.all[i].is_present) out_fields->all[i] = of_body.all[i];
+        }
     }
-    for (size_t i = 0; i < FIELDS_COUNT; i++) {
-        if (!out_fields->all[i].is_present) out_fields->all[i] = of_url.all[i];
-    }
-    return true;
+    if (!is_right) refuse(exchange, 400, bad_form);
+    return is_right;
 }
 
 /* The field's text; of one that is longer than bytes_max no more than shows that it is. False: a

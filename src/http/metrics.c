@@ -467,7 +467,7 @@ static void add_requests(struct text *text, const struct http_counters *counters
         [FAMILY_METRICS] = "metrics", [FAMILY_HEALTH] = "health",
         [FAMILY_LOG] = "log",         [FAMILY_FAULTS] = "faults",
         [FAMILY_OTHER] = "other",     [FAMILY_KEY_VALUE_STORE] = "key_value_store",
-        [FAMILY_KVS] = "kvs",
+        [FAMILY_KVS] = "kvs",         [FAMILY_UI] = "ui",
     };
     static const char *const methods[] = {
         [METHOD_GET] = "GET",   [METHOD_HEAD] = "HEAD",     [METHOD_PUT] = "PUT",

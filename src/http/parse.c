@@ -210,17 +210,6 @@ bool parse_consistency(struct bytes text, enum node_consistency *out_consistency
     return false;
 }
 
-bool text_is(struct bytes text, const char *expected)
-{
-    return bytes_equal(text, bytes_of(expected));
-}
-
-bool text_is_nocase(struct bytes text, const char *expected)
-{
-    size_t count = strlen(expected);
-    return text.count == count && strncasecmp((const char *)text.data, expected, count) == 0;
-}
-
 static bool is_blank(uint8_t byte)
 {
     return byte == ' ' || byte == '\t';
@@ -278,9 +267,23 @@ static uint64_t mark_escaped(uint64_t word)
     return (is_control | is_quote | is_backslash) & ~word & EACH_BYTE(0x80u);
 }
 
+/* GCC and clang make one vector register of it, on every processor that has them. */
+typedef uint8_t byte_block __attribute__((vector_size(16)));
+
+static bool needs_escape(const uint8_t *data)
+{
+    byte_block block;
+    memcpy(&block, data, sizeof block);
+    byte_block marks = (byte_block)((block < 0x20) | (block == '"') | (block == '\\'));
+    uint64_t halves[2];
+    memcpy(halves, &marks, sizeof halves);
+    return (halves[0] | halves[1]) != 0;
+}
+
 size_t json_plain_run(const uint8_t *data, size_t count)
 {
     size_t at = 0;
+    while (at + sizeof(byte_block) <= count && !needs_escape(data + at)) at += sizeof(byte_block);
     for (; at + sizeof(uint64_t) <= count; at += sizeof(uint64_t)) {
         uint64_t marks = mark_escaped(get_u64(data + at));
         if (marks != 0) return at + (size_t)__builtin_ctzll(marks) / 8;

@@ -62,8 +62,16 @@ bool parse_etag(struct bytes text, uint64_t *out_revision);
 
 bool parse_consistency(struct bytes text, enum node_consistency *out_consistency);
 
-bool text_is(struct bytes text, const char *expected);
-bool text_is_nocase(struct bytes text, const char *expected);
+static inline bool text_is(struct bytes text, const char *expected)
+{
+    return bytes_equal(text, bytes_of(expected));
+}
+
+static inline bool text_is_nocase(struct bytes text, const char *expected)
+{
+    size_t count = strlen(expected);
+    return text.count == count && strncasecmp((const char *)text.data, expected, count) == 0;
+}
 
 /* Without the blanks around it. */
 struct bytes text_trim(struct bytes text);

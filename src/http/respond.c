@@ -31,24 +31,31 @@ static struct header_name name_durability = HEADER_NAME("trilith-durability", "T
 static struct header_name name_outcome = HEADER_NAME("trilith-outcome", "Trilith-Outcome");
 static struct header_name name_timing = HEADER_NAME("server-timing", "Server-Timing");
 
-/* `value` is in the request's pool or static. */
-static void add_header(struct exchange *exchange, struct header_name *name, struct bytes value)
+/* `spelled` is static, and `value` in the request's pool or static. h2o_add_header() would copy the
+ * name. */
+static void add_named(struct exchange *exchange, h2o_iovec_t *lower, const char *spelled,
+                      struct bytes value)
 {
     h2o_headers_t *headers = &exchange->req->res.headers;
     h2o_vector_reserve(&exchange->req->pool, headers,
                        TL_MAX(headers->size + 1, ANSWER_HEADERS_MAX));
     headers->entries[headers->size++] = (h2o_header_t){
-        .name = &name->lower,
-        .orig_name = name->spelled,
+        .name = lower,
+        .orig_name = spelled,
         .value = h2o_iovec_init(value.data, value.count),
     };
 }
 
+static void add_header(struct exchange *exchange, struct header_name *name, struct bytes value)
+{
+    add_named(exchange, &name->lower, name->spelled, value);
+}
+
+/* h2o does not write through its tokens either. */
 static void add_token_header(struct exchange *exchange, const h2o_token_t *token,
                              const char *spelled, struct bytes value)
 {
-    h2o_add_header(&exchange->req->pool, &exchange->req->res.headers, token, spelled,
-                   (const char *)value.data, value.count);
+    add_named(exchange, (h2o_iovec_t *)&token->buf, spelled, value);
 }
 
 static void add_number(struct exchange *exchange, struct header_name *name, uint64_t value)
@@ -117,6 +124,7 @@ static void add_position(struct exchange *exchange)
         exchange->revision = node_applied_revision(server->node, group);
         exchange->token_us = node_applied_time_us(server->node, group);
     }
+    add_token_header(exchange, H2O_TOKEN_SERVER, "Server", bytes_of("trilith"));
     /* Without it a cache may answer the next GET, of a key that has been deleted. */
     add_token_header(exchange, H2O_TOKEN_CACHE_CONTROL, "Cache-Control", bytes_of("no-store"));
     add_number(exchange, &name_revision, exchange->revision);

@@ -39,12 +39,6 @@ static void split_target(struct exchange *exchange, struct bytes target)
     exchange->query = bytes_make(mark + 1, target.count - exchange->path.count - 1);
 }
 
-static void root_serve(struct exchange *exchange)
-{
-    if (!exchange_take_get(exchange, NULL, 0)) return;
-    respond_text(exchange, 200, "trilith: see /v1/status, /v1/cluster, /metrics, /readyz\n");
-}
-
 struct route {
     const char *path;
     bool is_prefix; /* anything may follow, a key say */
@@ -76,6 +70,8 @@ static const struct route routes[] = {
     {"/metrics", false, FAMILY_METRICS, metrics_serve},
     {"/livez", false, FAMILY_HEALTH, livez_serve},
     {"/readyz", false, FAMILY_HEALTH, readyz_serve},
+    {UI_PREFIX, true, FAMILY_UI, ui_serve},
+    {"/ui", false, FAMILY_UI, ui_enter},
     {"/", false, FAMILY_OTHER, root_serve},
 };
 

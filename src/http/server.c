@@ -85,6 +85,17 @@ bool http_is_sharded(struct http_server *server)
     return server->is_sharded;
 }
 
+static void on_busy(uv_idle_t *handle)
+{
+    (void)handle; /* the handle only has to be active */
+}
+
+void http_server_stay_awake(struct http_server *server)
+{
+    int err = uv_idle_start(&server->busy, on_busy);
+    TL_ASSERT(err == 0);
+}
+
 /* ---- open ---- */
 
 static void on_connection(uv_stream_t *listener, int status)
@@ -111,7 +122,8 @@ static void configure(struct http_server *server)
 {
     h2o_globalconf_t *config = &server->config;
     h2o_config_init(config);
-    config->server_name = h2o_iovec_init(H2O_STRLIT("trilith"));
+    config->server_name = h2o_iovec_init(NULL, 0); /* respond.c adds the header at less cost */
+    h2o_socket_buffer_prototype.allocator.max = HTTP_KEPT_BUFFERS_MAX;
     server->body_bytes_max =
         TL_MAX((size_t)server->options.value_bytes_max * 2, (size_t)TXN_BYTES_MAX) +
         HTTP_BODY_OVERHEAD_BYTES;
@@ -215,7 +227,8 @@ enum tl_err http_server_open(const struct http_server_options *options, struct u
     h2o_linklist_init_anchor(&server->holding);
     h2o_linklist_init_anchor(&server->paused_small);
     h2o_linklist_init_anchor(&server->paused_large);
-    enum tl_err result = http_connection_try(server, out_fault);
+    h2o_linklist_init_anchor(&server->written);
+    enum tl_err result = http_socket_try(server, out_fault);
     if (result == TL_OK) result = listen_at(server, out_fault);
     if (result != TL_OK) {
         close_listeners(server, on_failed_listener_closed);

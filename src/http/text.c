@@ -2,6 +2,7 @@
 
 #include "text.h"
 
+#include <ctype.h>
 #include <stdarg.h>
 #include <stdio.h>
 
@@ -42,12 +43,17 @@ void text_add(struct text *text, struct bytes bytes)
 
 void text_add_u64(struct text *text, uint64_t value)
 {
+    static const char pairs[] = "00010203040506070809101112131415161718192021222324"
+                                "25262728293031323334353637383940414243444546474849"
+                                "50515253545556575859606162636465666768697071727374"
+                                "75767778798081828384858687888990919293949596979899";
     char digits[U64_DIGITS_MAX];
     size_t at = sizeof digits;
-    do {
-        digits[--at] = (char)('0' + value % 10);
-        value /= 10;
-    } while (value > 0);
+    for (; value >= 10; value /= 100) {
+        at -= 2;
+        memcpy(digits + at, pairs + value % 100 * 2, 2);
+    }
+    if (value > 0 || at == sizeof digits) digits[--at] = (char)('0' + value);
     text_add(text, bytes_make(digits + at, sizeof digits - at));
 }
 
@@ -141,6 +147,14 @@ void text_add_base64(struct text *text, struct bytes bytes)
         four[2] = left > 1 ? digits[bits >> 6 & 63] : '=';
         four[3] = left > 2 ? digits[bits & 63] : '=';
         text->count += 4;
+    }
+}
+
+void text_add_name(struct text *text, struct bytes name)
+{
+    for (size_t i = 0; i < TL_MIN(name.count, TEXT_NAME_BYTES_MAX); i++) {
+        bool is_plain = isalnum(name.data[i]) != 0 || name.data[i] == '_' || name.data[i] == '-';
+        text_add(text, is_plain ? bytes_make(&name.data[i], 1) : bytes_of("?"));
     }
 }
 

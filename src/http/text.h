@@ -36,6 +36,10 @@ void text_add_milli(struct text *text, uint64_t thousandths);
 /* The inside of a JSON string. The bytes are UTF-8. */
 void text_add_json(struct text *text, struct bytes utf8);
 void text_add_base64(struct text *text, struct bytes bytes);
+/* Adds a name that a request has, for a message about it: its beginning, with question marks in
+ * place of all but letters, digits, _ and -. */
+#define TEXT_NAME_BYTES_MAX 32u
+void text_add_name(struct text *text, struct bytes name);
 
 __attribute__((format(printf, 2, 3))) void text_printf(struct text *text, const char *format, ...);
 

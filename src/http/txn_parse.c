@@ -82,6 +82,15 @@ static bool refuse(struct parse *parse, const char *message)
     return refuse_as(parse, 400, "bad_request", message);
 }
 
+static bool refuse_field(struct parse *parse, struct bytes name, const char *message)
+{
+    struct text text = text_make(parse->pool, MESSAGE_BYTES);
+    text_add_name(&text, name);
+    text_add_string(&text, message);
+    text_add(&text, bytes_make("", 1));
+    return refuse(parse, text.data);
+}
+
 /* ---- one object ---- */
 
 static enum field find_field(struct json_string name)
@@ -93,11 +102,12 @@ static enum field find_field(struct json_string name)
 
 static bool take_field(struct parse *parse, struct object *object)
 {
-    enum field field = find_field(json_reader_name(&parse->reader));
-    if (field == FIELDS_COUNT) return refuse(parse, "a field is unknown");
-    if ((object->present & BIT(field)) != 0) return refuse(parse, "a field is repeated");
+    struct json_string name = json_reader_name(&parse->reader);
+    enum field field = find_field(name);
+    if (field == FIELDS_COUNT) return refuse_field(parse, name.raw, " is unknown");
+    if ((object->present & BIT(field)) != 0) return refuse_field(parse, name.raw, " is repeated");
     if (json_reader_kind(&parse->reader) != fields[field].kind) {
-        return refuse(parse, "a field is of the wrong type");
+        return refuse_field(parse, name.raw, " is of the wrong type");
     }
     object->present |= BIT(field);
     if (fields[field].kind == JSON_KIND_STRING) {
@@ -139,11 +149,13 @@ static bool take_bytes(struct parse *parse, const struct object *object, enum fi
     if ((object->present & BIT(encoding)) == 0) return true;
     if (json_string_is(object->strings[encoding], "utf-8")) return true;
     if (!json_string_is(object->strings[encoding], "base64")) {
-        return refuse(parse, "an encoding is utf-8 or base64");
+        return refuse_field(parse, bytes_of(fields[encoding].name), " is not utf-8 or base64");
     }
     uint8_t *bytes = h2o_mem_alloc_pool(parse->pool, out_bytes->count + 1);
     size_t count;
-    if (!base64_decode(*out_bytes, bytes, &count)) return refuse(parse, "base64 is malformed");
+    if (!base64_decode(*out_bytes, bytes, &count)) {
+        return refuse_field(parse, bytes_of(fields[field].name), " is malformed base64");
+    }
     *out_bytes = bytes_make(bytes, count);
     return true;
 }
@@ -160,7 +172,10 @@ static bool take_key(struct parse *parse, const struct object *object, struct by
 /* Whether the object has no field beside these. */
 static bool has_only(struct parse *parse, const struct object *object, uint32_t bits)
 {
-    return (object->present & ~bits) == 0 || refuse(parse, "a field does not belong here");
+    uint32_t others = object->present & ~bits;
+    if (others == 0) return true;
+    const char *name = fields[__builtin_ctz(others)].name;
+    return refuse_field(parse, bytes_of(name), " does not belong here");
 }
 
 /* ---- conditions ---- */
@@ -287,10 +302,10 @@ struct list {
 
 static bool take_list(struct parse *parse, struct list *list)
 {
-    if (list->is_present) return refuse(parse, "if, then or else is repeated");
+    if (list->is_present) return refuse_field(parse, bytes_of(list->name), " is repeated");
     list->is_present = true;
     if (json_reader_kind(&parse->reader) != JSON_KIND_ARRAY) {
-        return refuse(parse, "if, then and else are arrays");
+        return refuse_field(parse, bytes_of(list->name), " is no array");
     }
     parse->list = list->name;
     parse->position = 0;
@@ -314,9 +329,7 @@ static bool take_lists(struct parse *parse, struct list *lists, size_t lists_cou
         struct json_string name = json_reader_name(&parse->reader);
         size_t i = 0;
         while (i < lists_count && !json_string_is(name, lists[i].name)) i++;
-        if (i == lists_count) {
-            return refuse(parse, "a transaction is an object with if, then and else");
-        }
+        if (i == lists_count) return refuse_field(parse, name.raw, " is unknown");
         if (!take_list(parse, &lists[i])) return false;
     }
     return true;

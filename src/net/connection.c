@@ -402,8 +402,7 @@ static void take_read_share(struct connection *connection, size_t bytes)
     int rc = uv_read_stop((uv_stream_t *)&connection->tcp);
     TL_ASSERT(rc == 0);
     connection->is_read_held = true;
-    transport->has_held_reads = true;
-    pump_wake(transport->pump); /* so that the loop polls without sleeping */
+    transport->has_held_reads = true; /* transport_work() reads on, before the next poll */
 }
 
 static void on_read(uv_stream_t *stream, ssize_t count, const uv_buf_t *buffer)

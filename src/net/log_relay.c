@@ -5,12 +5,12 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <poll.h>
-#include <pthread.h>
 #include <stdatomic.h>
 #include <string.h>
 #include <time.h>
 #include <unistd.h>
 
+#include "net_internal.h"
 #include "trilith/log.h"
 
 #define READ_BYTES 4096u
@@ -77,7 +77,7 @@ enum tl_err log_relay_start(void)
     relay.read_fd = ends[0];
     relay.write_fd = ends[1];
     if (fcntl(relay.write_fd, F_SETFL, O_NONBLOCK) != 0 ||
-        pthread_create(&relay.thread, NULL, relay_run, NULL) != 0) {
+        thread_start(&relay.thread, "log relay", relay_run, NULL) != TL_OK) {
         (void)close(ends[0]);
         (void)close(ends[1]);
         return TL_ERR_FULL;

@@ -3,6 +3,7 @@
  * Files:      pump.c      opening, stopping, closing
  *             turn.c      scheduling of the node's turns; the timer; completed jobs
  *             pump_io.c   the node's I/O table
+ *             thread.c    a thread that receives no signals
  *             worker.c    a thread with its queue, and the completions for the loop
  *             log_writer.c, flusher.c, background.c, snapshots.c   the work of each thread
  *             transport.c the list of peers, the listening sockets, sending
@@ -35,6 +36,13 @@
 #define CONNECTION_MAGIC 0x4e4e4f43u
 #define LINK_MAGIC 0x4b4e494cu
 #define TRANSPORT_MAGIC 0x4e415254u
+
+/* ---- threads ---- */
+
+/* Starts a thread that receives no signals: they are for the loop thread, whose system calls they
+ * interrupt. `name` has at most 15 bytes. TL_ERR_FULL: the system has no room for a thread. */
+TL_MUST_CHECK enum tl_err thread_start(pthread_t *out_thread, const char *name,
+                                       void *(*run)(void *context), void *context);
 
 /* ---- jobs, which the loop gives to a thread and gets back ---- */
 
@@ -471,7 +479,7 @@ struct pump {
     /* Turns. */
     uv_check_t check;     /* after the poll: runs a turn for its events */
     uv_prepare_t prepare; /* before the poll: sends frames and sets the timer */
-    uv_idle_t idle;       /* active only while a turn is due: keeps the poll from blocking */
+    uv_idle_t idle;       /* active only while work is left: keeps the poll from blocking */
     uv_poll_t timer;
     int timer_fd;
     bool is_turn_due;

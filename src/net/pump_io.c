@@ -108,7 +108,8 @@ static void io_snapshot(void *context, struct node_snapshot_job *snapshot)
     struct pump *pump = TL_CAST(pump, context, PUMP_MAGIC);
     struct job *job = pump_job_acquire(pump, JOB_SNAPSHOT);
     job->snapshot = snapshot;
-    worker_submit(&pump->snapshots, job);
+    bool is_short = node_snapshot_job_is_short(snapshot);
+    worker_submit(is_short ? &pump->background.worker : &pump->snapshots, job);
 }
 
 static bool io_send(void *context, raft_id peer, enum peer_class class, struct buf *frame)

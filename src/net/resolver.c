@@ -95,13 +95,12 @@ static bool lookup_start(struct resolver *resolver, const struct endpoint *endpo
     resolver->mailbox->users_count++;
     mailbox_unlock(resolver->mailbox);
     pthread_t thread;
-    if (pthread_create(&thread, NULL, lookup_main, lookup) != 0) {
+    if (thread_start(&thread, "name look-up", lookup_main, lookup) != TL_OK) {
         mailbox_lock(resolver->mailbox);
         mailbox_leave(resolver->mailbox); /* the resolver is still there */
         free(lookup);
         return false;
     }
-    (void)pthread_setname_np(thread, "name look-up"); /* only shown in tools */
     int rc = pthread_detach(thread);
     TL_ASSERT(rc == 0);
     return true;

@@ -29,11 +29,11 @@ static enum tl_err listen_on(struct transport *transport, int *socket)
     pump_hold_handle(transport->pump, (uv_handle_t *)listener);
     rc = uv_tcp_open(listener, *socket);
     if (rc != 0) {
-        return TL_ERR_IO;
+        return TL_ERR_FULL;
     }
     *socket = -1;
     rc = uv_listen((uv_stream_t *)listener, LISTEN_BACKLOG, on_connection);
-    return rc == 0 ? TL_OK : TL_ERR_IO;
+    return rc == 0 ? TL_OK : TL_ERR_FULL;
 }
 
 enum tl_err transport_start(struct transport *transport, struct listen_sockets *sockets)
@@ -95,8 +95,7 @@ void transport_mark_dirty(struct transport *transport, struct connection *connec
 
 void transport_flush_later(struct transport *transport, struct connection *connection)
 {
-    list_push(&transport->dirty_later, connection);
-    pump_wake(transport->pump); /* so that the loop polls without sleeping */
+    list_push(&transport->dirty_later, connection); /* the loop polls without sleeping (turn.c) */
 }
 
 /* False: it is not in the list. */

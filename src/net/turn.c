@@ -7,7 +7,8 @@
  * so that they share one append op and one or two frames for each peer. If a turn is due before the
  * poll, the poll returns at once; the turn does not run before it, because two turns between two
  * polls would double the time for which heartbeats wait. A loop without events sleeps in the kernel
- * until the node's deadline.
+ * until the node's deadline. Bytes that are left to send, or are part of a frame, make no turn due,
+ * because a turn visits every group, and a chunk of a snapshot takes several polls.
  *
  * The deadline is a timerfd, not a uv_timer. A uv_timer counts whole milliseconds of a clock that
  * stops while the machine is suspended. So a deadline in 2 ms would be up to 1 ms late or, rounded
@@ -126,7 +127,8 @@ static void on_prepare(uv_prepare_t *handle)
     }
     notice_deadline(pump);
     int rc = 0;
-    if (pump->is_turn_due && pump->stage < PUMP_ENDING_WORKERS) {
+    bool has_work = pump->is_turn_due || pump->transport.dirty_later != NULL;
+    if (has_work && pump->stage < PUMP_ENDING_WORKERS) {
         rc = uv_idle_start(&pump->idle, on_idle);
     } else {
         rc = uv_idle_stop(&pump->idle);
@@ -195,19 +197,19 @@ enum tl_err turns_open(struct pump *pump)
     pump->is_turn_due = true; /* the first turn: node_open() sends nothing */
     pump->timer_fd = timerfd_create(CLOCK_BOOTTIME, TFD_NONBLOCK | TFD_CLOEXEC);
     if (pump->timer_fd < 0) {
-        return TL_ERR_IO;
+        return TL_ERR_FULL;
     }
     if (uv_poll_init(pump->loop, &pump->timer, pump->timer_fd) != 0) {
-        return TL_ERR_IO;
+        return TL_ERR_FULL;
     }
     pump_hold_handle(pump, (uv_handle_t *)&pump->timer);
     if (uv_async_init(pump->loop, &pump->completions.async, on_completions) != 0) {
-        return TL_ERR_IO;
+        return TL_ERR_FULL;
     }
     pump_hold_handle(pump, (uv_handle_t *)&pump->completions.async);
     int rc = uv_poll_start(&pump->timer, UV_READABLE, on_timer);
     if (rc != 0) {
-        return TL_ERR_IO;
+        return TL_ERR_FULL;
     }
     /* These cannot fail: they only add the handles to lists of the loop. */
     rc = uv_prepare_init(pump->loop, &pump->prepare);

@@ -144,12 +144,9 @@ static void *worker_main(void *context)
 enum tl_err worker_start(struct worker *worker)
 {
     TL_ASSERT(!worker->is_started);
-    if (pthread_create(&worker->thread, NULL, worker_main, worker) != 0) {
-        return TL_ERR_FULL;
-    }
-    worker->is_started = true;
-    (void)pthread_setname_np(worker->thread, worker->name); /* only shown in tools */
-    return TL_OK;
+    enum tl_err err = thread_start(&worker->thread, worker->name, worker_main, worker);
+    worker->is_started = err == TL_OK;
+    return err;
 }
 
 void worker_submit(struct worker *worker, struct job *job)

@@ -37,7 +37,7 @@ static void batch_done(struct node *node, struct node_batch *batch)
             node_install_done(group);
         } else if (op->out_has_base) {
             raft_compacted(raft, &op->out_base);
-            group->base_index = op->out_base.index;
+            group->log.base_index = op->out_base.index;
         }
     }
 }
@@ -71,12 +71,12 @@ void node_on_flush_done(struct node *node, struct node_flush_job *job, enum tl_e
         return;
     }
     if (node->is_failed) return;
-    group->flushed = node->flush.index;
-    node->space_read_ns = 0; /* the table may have been replaced */
-    views_flushed(group->views);
-    TL_ASSERT(views_base(group->views) == group->flushed);
-    memmove(&group->frozen_order[0], &group->frozen_order[1],
-            sizeof group->frozen_order - sizeof group->frozen_order[0]);
+    group->flush.durable_index = node->flush.index;
+    node->store.space_read_ns = 0; /* the table may have been replaced */
+    views_flushed(group->storage.views);
+    TL_ASSERT(views_base(group->storage.views) == group->flush.durable_index);
+    memmove(&group->flush.frozen_order[0], &group->flush.frozen_order[1],
+            sizeof group->flush.frozen_order - sizeof group->flush.frozen_order[0]);
     node->metrics.flushes_count++;
     histogram_add(&node->metrics.flush_us, (node->now_ns - node->flush.began_ns) / 1000);
 }
@@ -93,13 +93,13 @@ static void peer_read_done(struct node_group *group, struct node_job *job, enum 
  * memory, which is sent to peers, has to be equal to it. */
 static void verify_read_done(struct node_group *group, struct node_job *job)
 {
-    TL_ASSERT(group->is_verifying);
+    TL_ASSERT(group->log.is_verifying);
     TL_ASSERT(job->read.entries_count <= 1);
     const struct buf *record = job->read.entries_count > 0 ? job->read.entries[0] : NULL;
     const struct buf *held = raft_entry(group->raft, job->read.first);
     bool is_same = record == NULL || held == NULL || entry_term(record) != entry_term(held) ||
                    bytes_equal(buf_bytes(record), buf_bytes(held));
-    group->is_verifying = false;
+    group->log.is_verifying = false;
     if (is_same) {
         raft_verified(group->raft);
     } else {
@@ -150,11 +150,12 @@ void node_on_snapshot_done(struct node *node, struct node_snapshot_job *job, enu
     TL_ASSERT(job->is_out);
     job->is_out = false;
     if (node->is_failed) return; /* node_close() releases its contents */
-    if (job == &node->sending.job) {
-        node_send_done(node, err, fault);
+    if (job->kind == SNAPSHOT_JOB_CUT || job->kind == SNAPSHOT_JOB_READ ||
+        job->kind == SNAPSHOT_JOB_RELEASE) {
+        node_send_done(node, TL_CONTAINER_OF(job, struct node_sending, job), err, fault);
     } else if (job == &node->turnover.job) {
         node_turnover_done(node, err, fault);
-    } else if (job == &node->retiring) {
+    } else if (job == &node->snapshots.retiring) {
         node_install_retired(node, err, fault);
     } else {
         node_receive_done(node, TL_CONTAINER_OF(job, struct node_receiving, job), err, fault);
@@ -174,8 +175,9 @@ static void peer_check(const struct node *node, const struct node_peer *peer)
     }
 }
 
+/* `is_unfit`: the peer should not lead. */
 static enum tl_err step_message(struct node *node, struct node_peer *peer, uint64_t life,
-                                struct reader *reader)
+                                bool is_unfit, struct reader *reader)
 {
     TL_ASSERT(peer->id != node->self);
     struct raft_message message;
@@ -188,16 +190,16 @@ static enum tl_err step_message(struct node *node, struct node_peer *peer, uint6
         raft_message_clear(&message);
         return TL_OK;
     }
-    if (!is_its || group == NULL || group->is_muted) {
+    if (!is_its || group == NULL || group->replica.is_muted) {
         if (is_its && group == NULL) node_replica_missed(node, &message);
         err = is_its ? TL_OK : TL_ERR_INVALID;
         raft_message_clear(&message);
         return err;
     }
     if (message.type == RAFT_APPEND || message.type == RAFT_HEARTBEAT) {
-        group->has_heard_leader = true;
+        group->leader.has_sent = true;
     }
-    if (message.type == RAFT_TIMEOUT_NOW && node->is_diverged) {
+    if (message.type == RAFT_TIMEOUT_NOW && node->digests.is_diverged) {
         raft_message_clear(&message); /* the sender does not know that this node must not lead */
         return TL_OK;
     }
@@ -206,24 +208,13 @@ static enum tl_err step_message(struct node *node, struct node_peer *peer, uint6
         raft_message_clear(&message);
         return TL_OK;
     }
-    if (message.to == group->self) node_position_note(peer, life, &message);
+    if (message.to == group->replica.id) node_position_note(peer, life, &message);
+    /* For leadership transfers. Only a leader uses this, and it hears from each peer several times
+     * a second. So a frame does not change the cores of groups that have no message in it. */
+    raft_set_peer_disk_age(raft, message.from, (uint64_t)peer->log_commit_age_ms * 1000000);
+    raft_set_peer_unfit(raft, message.from, is_unfit);
     raft_message(raft, &message);
     return TL_OK;
-}
-
-/* Tells the cores whether the peer should lead, for leadership transfers. */
-static void hear_fitness(struct node *node, struct node_peer *peer, uint32_t age_ms)
-{
-    TL_ASSERT(peer->id != node->self);
-    bool is_unfit = node_differs(node, peer->id);
-    peer->log_commit_age_ms = age_ms;
-    for (uint32_t i = 0; i < node->groups_count; i++) {
-        struct raft *raft = node_group_input(node->groups[i]);
-        if (raft == NULL) return;
-        raft_id replica = node_group_replica(node->groups[i], peer->id);
-        raft_set_peer_disk_age(raft, replica, (uint64_t)age_ms * 1000000);
-        raft_set_peer_unfit(raft, replica, is_unfit);
-    }
 }
 
 static enum tl_err on_raft(struct node *node, struct node_peer *peer, struct bytes payload)
@@ -239,9 +230,10 @@ static enum tl_err on_raft(struct node *node, struct node_peer *peer, struct byt
     peer->clock_read_ns = node->now_ns;
     peer->space = (struct node_space){UINT64_MAX, UINT64_MAX};
     if (has_space) peer->space = (struct node_space){head.free_bytes, head.map_free_bytes};
-    hear_fitness(node, peer, head.log_commit_age_ms);
+    peer->log_commit_age_ms = head.log_commit_age_ms;
+    bool is_unfit = node_differs(node, peer->id);
     for (uint32_t i = 0; i < head.messages_count && !node->is_failed; i++) {
-        err = step_message(node, peer, head.life, &reader);
+        err = step_message(node, peer, head.life, is_unfit, &reader);
         if (err != TL_OK) return err;
     }
     return node->is_failed || reader_is_done(&reader) ? TL_OK : TL_ERR_INVALID;
@@ -250,7 +242,7 @@ static enum tl_err on_raft(struct node *node, struct node_peer *peer, struct byt
 static enum tl_err on_digests(struct node *node, struct node_peer *peer, struct bytes payload)
 {
     enum tl_err err = node_on_digests(node, peer->id, payload);
-    if (node->is_diverged) node_refuse_requests(node);
+    if (node->digests.is_diverged) node_refuse_requests(node);
     return err;
 }
 

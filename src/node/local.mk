@@ -1,19 +1,20 @@
 noinst_LIBRARIES += libnode.a
 libnode_a_SOURCES = src/node/cluster/birth.c src/node/cluster/change.c src/node/cluster/follow.c \
-    src/node/cluster/leader.c src/node/cluster/members.c src/node/cluster/newcomer.c \
-    src/node/cluster/note.c src/node/cluster/replicas.c src/node/cluster/transfer.c \
-    src/node/events.c src/node/host/core.c src/node/host/host.c src/node/host/log_batch.c \
-    src/node/open.c src/node/peers/clocks.c src/node/peers/digests.c src/node/peers/position.c \
+    src/node/cluster/members.c src/node/cluster/newcomer.c src/node/cluster/note.c \
+    src/node/cluster/replicas.c src/node/events.c src/node/fetch/fetch.c src/node/fetch/view.c \
+    src/node/host/core.c src/node/host/host.c src/node/host/log_batch.c \
+    src/node/leadership/leader.c src/node/leadership/transfer.c src/node/open.c \
+    src/node/peers/clocks.c src/node/peers/digests.c src/node/peers/position.c \
     src/node/peers/reports.c src/node/peers/space.c src/node/replica/apply.c \
-    src/node/replica/flush.c src/node/replica/life.c src/node/requests/fetch.c \
-    src/node/requests/fetch_view.c src/node/requests/forward.c src/node/requests/log_query.c \
-    src/node/requests/outbox.c src/node/requests/read.c src/node/requests/tentative.c \
-    src/node/requests/wait.c src/node/requests/write.c src/node/rules/log_time.c \
-    src/node/rules/placement_change.c src/node/rules/placement_plan.c src/node/rules/send_rate.c \
-    src/node/snapshot/install.c src/node/snapshot/job.c src/node/snapshot/receive.c \
-    src/node/snapshot/send.c src/node/status.c src/node/turn.c include/trilith/node.h \
-    include/trilith/placement_change.h include/trilith/placement_plan.h src/node/cluster/cluster.h \
-    src/node/host/host.h src/node/host/state.h src/node/peers/peers.h src/node/replica/replica.h \
+    src/node/replica/flush.c src/node/replica/life.c src/node/requests/forward.c \
+    src/node/requests/log_query.c src/node/requests/outbox.c src/node/requests/read.c \
+    src/node/requests/tentative.c src/node/requests/wait.c src/node/requests/write.c \
+    src/node/rules/log_time.c src/node/rules/placement_change.c src/node/rules/placement_plan.c \
+    src/node/rules/send_rate.c src/node/snapshot/install.c src/node/snapshot/job.c \
+    src/node/snapshot/receive.c src/node/snapshot/send.c src/node/status.c src/node/turn.c \
+    include/trilith/node.h include/trilith/placement_change.h include/trilith/placement_plan.h \
+    src/node/cluster/cluster.h src/node/fetch/fetch.h src/node/host/host.h src/node/host/state.h \
+    src/node/leadership/leadership.h src/node/peers/peers.h src/node/replica/replica.h \
     src/node/requests/list.h src/node/requests/requests.h src/node/rules/log_time.h \
     src/node/rules/send_rate.h src/node/snapshot/snapshot.h
 

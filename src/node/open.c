@@ -58,18 +58,18 @@ static enum tl_err delete_leftovers(struct node *node, struct tl_fault *out_faul
 {
     raft_group groups[LOG_STORE_GROUPS_MAX];
     struct data_dir_table tables[LOG_STORE_GROUPS_MAX];
-    uint32_t groups_count = log_store_groups(node->log_store, groups);
+    uint32_t groups_count = log_store_groups(node->store.log, groups);
     TL_ASSERT(groups_count <= LOG_STORE_GROUPS_MAX);
     for (uint32_t i = 0; i < groups_count; i++) {
         struct log_group_info info;
-        enum tl_err err = log_store_recover(node->log_store, groups[i], &info, out_fault);
+        enum tl_err err = log_store_recover(node->store.log, groups[i], &info, out_fault);
         if (err != TL_OK) return err;
         buf_release(info.conf);
         tables[i] = (struct data_dir_table){.group = groups[i], .number = info.table_number};
     }
     uint32_t deleted_count;
     enum tl_err err =
-        data_dir_keep_tables(node->data_dir, tables, groups_count, &deleted_count, out_fault);
+        data_dir_keep_tables(node->store.data_dir, tables, groups_count, &deleted_count, out_fault);
     if (err == TL_OK && deleted_count > 0) {
         node_log(node, LOG_LEVEL_INFO, "leftovers_deleted", "tables=%u", deleted_count);
     }
@@ -78,26 +78,26 @@ static enum tl_err delete_leftovers(struct node *node, struct tl_fault *out_faul
 
 static enum tl_err open_stores(struct node *node, struct tl_fault *out_fault)
 {
-    TL_ASSERT(node->data_dir == NULL);
-    TL_ASSERT(node->log_store == NULL);
+    TL_ASSERT(node->store.data_dir == NULL);
+    TL_ASSERT(node->store.log == NULL);
     const struct node_options *options = &node->options;
     enum tl_err err = data_dir_open(options->data_dir, options->address, options->allow_any_fs,
-                                    &node->data_dir, out_fault);
+                                    &node->store.data_dir, out_fault);
     if (err != TL_OK) return err;
-    uint32_t unknown_fs = data_dir_unknown_fs(node->data_dir);
+    uint32_t unknown_fs = data_dir_unknown_fs(node->store.data_dir);
     if (unknown_fs != 0) {
         node_log(node, LOG_LEVEL_WARN, "unknown_file_system", "type=0x%08x", unknown_fs);
     }
-    err = data_dir_refused(node->data_dir, out_fault);
+    err = data_dir_refused(node->store.data_dir, out_fault);
     if (err == TL_OK) {
         tl_fault_set(out_fault, options->data_dir, UINT32_MAX, 0, "%s", NODE_OLD_COPY_TEXT);
         return TL_ERR_FOREIGN;
     }
     if (err != TL_ERR_NOT_FOUND) return err;
-    node->store_id = *data_dir_store_id(node->data_dir);
-    node->self = store_id_raft(&node->store_id);
+    node->store.id = *data_dir_store_id(node->store.data_dir);
+    node->self = store_id_raft(&node->store.id);
     char dir[512];
-    err = data_dir_sub(node->data_dir, "log", dir, sizeof dir, out_fault);
+    err = data_dir_sub(node->store.data_dir, "log", dir, sizeof dir, out_fault);
     if (err != TL_OK) return err;
     const struct log_store_options log_options = {
         .dir = dir,
@@ -106,7 +106,7 @@ static enum tl_err open_stores(struct node *node, struct tl_fault *out_fault)
         .prefill_bytes = options->log_prefill_bytes,
         .retain_bytes = options->log_retain_bytes,
     };
-    err = log_store_open(&log_options, &node->log_store, out_fault);
+    err = log_store_open(&log_options, &node->store.log, out_fault);
     return err == TL_OK ? delete_leftovers(node, out_fault) : err;
 }
 
@@ -121,8 +121,8 @@ static enum tl_err recover_genesis(struct node *node, struct tl_fault *out_fault
     struct genesis genesis;
     struct buf *entry = NULL;
     enum tl_err err = TL_ERR_NOT_FOUND;
-    if (group->conf != NULL) {
-        if (genesis_decode(buf_bytes(group->conf), &genesis) == TL_OK) err = TL_OK;
+    if (group->apply.conf != NULL) {
+        if (genesis_decode(buf_bytes(group->apply.conf), &genesis) == TL_OK) err = TL_OK;
     } else {
         err = node_group_read_entry(node, 0, 1, &entry, out_fault);
         if (err == TL_OK) err = genesis_decode(entry_payload(entry), &genesis);
@@ -136,7 +136,7 @@ static enum tl_err recover_genesis(struct node *node, struct tl_fault *out_fault
 static enum tl_err recover_members(struct node *node, struct tl_fault *out_fault)
 {
     TL_ASSERT(node->placement == NULL);
-    const char *dir = data_dir_path(node->data_dir);
+    const char *dir = data_dir_path(node->store.data_dir);
     enum tl_err err = recover_genesis(node, out_fault);
     if (err != TL_OK && err != TL_ERR_NOT_FOUND) return err;
     err = node_member_load(node, out_fault);
@@ -157,13 +157,14 @@ static enum tl_err recover_group(struct node *node, raft_group id, uint32_t *cou
 {
     TL_ASSERT(*count < NODE_GROUPS_MAX);
     struct log_group_info info;
-    enum tl_err err = log_store_recover(node->log_store, id, &info, out_fault);
+    enum tl_err err = log_store_recover(node->store.log, id, &info, out_fault);
     if (err != TL_OK) return err;
     if (!info.exists) {
         /* The node has no cluster yet, or no replica of this tablet. Only the log tells which,
          * because the placement may be older. */
         if (id == 0 || node_is_sharded(node)) return TL_OK;
-        tl_fault_set(out_fault, data_dir_path(node->data_dir), id, 0, "the group's log is missing");
+        tl_fault_set(out_fault, data_dir_path(node->store.data_dir), id, 0,
+                     "the group's log is missing");
         return TL_ERR_CORRUPT;
     }
     err = node_group_open(node, id, &info, &node->groups[*count], out_fault);
@@ -177,12 +178,12 @@ static enum tl_err recover_past(struct node_group *group, struct tl_fault *out_f
 {
     TL_ASSERT(group->raft == NULL);
     struct log_group_info info;
-    enum tl_err err = log_store_recover(group->node->log_store, group->id, &info, out_fault);
+    enum tl_err err = log_store_recover(group->node->store.log, group->id, &info, out_fault);
     if (err != TL_OK) return err;
     buf_release(info.conf);
-    group->past.has_destroyed = info.has_destroyed;
-    group->past.destroyed = info.destroyed;
-    group->table_number = info.table_number;
+    group->replica.past.has_destroyed = info.has_destroyed;
+    group->replica.past.destroyed = info.destroyed;
+    group->storage.table_number = info.table_number;
     return TL_OK;
 }
 
@@ -227,7 +228,7 @@ static void init_random(struct node *node)
     node->io.random(node->io.context, seeds, sizeof seeds);
     prng_init(&node->prng, seeds[0]);
     /* A reply to the previous process must not match a request of this one. */
-    node->forward_sequence = seeds[1] / NODE_SLOTS_MAX;
+    node->forwards.sequence = seeds[1] / NODE_SLOTS_MAX;
     node->leadership.transfer_sequence = seeds[1];
     node->life = TL_MAX(prng_next(&node->prng), 1u);
     TL_ASSERT(node->life != 0);
@@ -243,10 +244,10 @@ enum tl_err node_open(const struct node_options *options, const struct node_io *
     struct tl_fault fault;
     if (out_fault == NULL) out_fault = &fault;
     node->io = *io;
-    node->requests_check_ns = NODE_NEVER;
-    node->member_check_ns = NODE_NEVER;
-    node->digest_deadline_ns = NODE_NEVER;
-    node->reports_deadline_ns = NODE_NEVER;
+    node->requests.check_ns = NODE_NEVER;
+    node->membership.check_ns = NODE_NEVER;
+    node->digests.deadline_ns = NODE_NEVER;
+    node->reports.deadline_ns = NODE_NEVER;
     node->changes.check_ns = NODE_NEVER;
     node->turnover.check_ns = NODE_NEVER;
     copy_options(node, options);
@@ -286,9 +287,9 @@ static void free_batches(struct node_batch *batch)
 static void free_jobs(struct node *node)
 {
     TL_ASSERT(node->is_failed);
-    while (node->jobs != NULL) {
-        struct node_job *job = node->jobs;
-        node->jobs = job->next_all;
+    while (node->jobs.all != NULL) {
+        struct node_job *job = node->jobs.all;
+        node->jobs.all = job->next_all;
         for (uint32_t i = 0; i < job->read.entries_count; i++) {
             buf_release(job->read.entries[i]);
         }
@@ -312,8 +313,8 @@ void node_close(struct node *node)
     node_log_queries_close(node);
     node_leader_transfers_close(node);
     node_outbox_close(node);
-    TL_ASSERT(node->clients.count == 0); /* every request has had its answer */
-    TL_ASSERT(node->admin.count == 0);
+    TL_ASSERT(node->requests.clients.count == 0); /* every request has had its answer */
+    TL_ASSERT(node->requests.admin.count == 0);
     for (uint32_t i = 0; i < NODE_GROUPS_MAX; i++) {
         node_group_close(node->groups[i]);
         buf_release(node->birth.entries[i]);
@@ -322,10 +323,10 @@ void node_close(struct node *node)
     free_batches(node->commits.free);
     free_jobs(node);
     free(node->placement);
-    free(node->hint);
-    log_store_close(node->log_store);
-    if (node->is_abandoned && node->data_dir != NULL) data_dir_discard(node->data_dir);
-    data_dir_close(node->data_dir);
+    free(node->membership.hint);
+    log_store_close(node->store.log);
+    if (node->is_abandoned && node->store.data_dir != NULL) data_dir_discard(node->store.data_dir);
+    data_dir_close(node->store.data_dir);
     free((char *)node->options.address);
     free((char *)node->options.peer_address);
     free((char *)node->options.data_dir);
@@ -341,5 +342,5 @@ void node_abandon(struct node *node)
 
 struct log_store *node_log_store(struct node *node)
 {
-    return node->log_store;
+    return node->store.log;
 }

@@ -17,16 +17,16 @@ const char *node_peer_address(const struct node *node)
 struct views *node_views(struct node *node, raft_group group)
 {
     struct node_group *found = node_find_group(node, group);
-    return found != NULL && !found->is_muted ? found->views : NULL;
+    return found != NULL && !found->replica.is_muted ? found->storage.views : NULL;
 }
 
 bool node_serves(const struct node *node, raft_group group)
 {
     const struct node_group *found = node_find_group(node, group);
-    if (found == NULL || found->is_muted) return false;
+    if (found == NULL || found->replica.is_muted) return false;
     if (group == 0 || !node_is_sharded(node)) return true;
     const struct tablet_replica *listed = placement_replica(node->placement, group, node->self);
-    bool is_to_go = listed != NULL && listed->joined == found->joined && listed->left != 0;
+    bool is_to_go = listed != NULL && listed->joined == found->replica.joined && listed->left != 0;
     return !is_to_go && node_group_votes(found);
 }
 
@@ -51,9 +51,9 @@ uint64_t node_age_ms(const struct node *node, raft_group group)
         raft_get_status(found->raft, &status);
         if (status.has_quorum && node_group_is_caught_up(found, &status)) return 0;
     }
-    if (found->caught_up_ns == 0) return UINT64_MAX;
-    TL_ASSERT(found->caught_up_ns <= node->now_ns);
-    return (node_monotonic_ns(node) - found->caught_up_ns) / 1000000;
+    if (found->leader.caught_up_ns == 0) return UINT64_MAX;
+    TL_ASSERT(found->leader.caught_up_ns <= node->now_ns);
+    return (node_monotonic_ns(node) - found->leader.caught_up_ns) / 1000000;
 }
 
 raft_group node_group_of_key(const struct node *node, struct bytes key)
@@ -78,7 +78,7 @@ static bool is_group_ready(const struct node_group *group)
 bool node_is_ready(const struct node *node)
 {
     if (node->is_failed || stage_of(node) != NODE_STAGE_RUNNING) return false;
-    if (node->is_diverged) return false;
+    if (node->digests.is_diverged) return false;
     for (uint32_t i = 0; i < node->groups_count; i++) {
         if (!node_serves(node, node->groups[i]->id)) continue; /* other members do */
         if (!is_group_ready(node->groups[i])) return false;
@@ -108,15 +108,15 @@ uint32_t node_get_tablets(const struct node *node,
             status->replicas[status->replicas_count++] = tablet->replicas[k].store;
         }
         struct report_group report;
-        status->leader = group->leader;
+        status->leader = group->leader.id;
         bool is_fresh = node_tablet_report(node, group->id, &report);
-        status->has_quorum = group->leader != RAFT_ID_NONE && is_fresh && report.can_lose >= 0;
+        status->has_quorum = group->leader.id != RAFT_ID_NONE && is_fresh && report.can_lose >= 0;
         status->can_lose = report.can_lose;
         /* The last report may be that of an earlier leader; then the local replica is newer. */
         bool is_own = !is_fresh && group->raft != NULL;
-        status->has_sizes = is_own || is_fresh || group->report_from != RAFT_ID_NONE;
+        status->has_sizes = is_own || is_fresh || group->report.from != RAFT_ID_NONE;
         status->rows_count = is_own ? group->state.group.rows_count : report.rows_count;
-        status->bytes = is_own ? table_data_bytes(group->table) : report.bytes;
+        status->bytes = is_own ? table_data_bytes(group->storage.table) : report.bytes;
         status->filling_count = node_tablet_count_filling(node, group->id);
         status->is_settled = node_tablet_is_settled(node, group->id);
     }
@@ -149,12 +149,12 @@ void node_get_status(const struct node *node, struct node_status *out_status)
 {
     *out_status = (struct node_status){
         .stage = stage_of(node),
-        .store_id = node->store_id,
+        .store_id = node->store.id,
         .groups_count = node->groups_count,
-        .is_diverged = node->is_diverged,
-        .requests_waiting_count = node->clients.count,
-        .request_bytes_waiting = node->clients.bytes,
-        .log_used_bytes = log_store_used_bytes(node->log_store),
+        .is_diverged = node->digests.is_diverged,
+        .requests_waiting_count = node->requests.clients.count,
+        .request_bytes_waiting = node->requests.clients.bytes,
+        .log_used_bytes = log_store_used_bytes(node->store.log),
         .map_limit_bytes = node->options.table_map_bytes,
         .log_limit_bytes = node->options.log_map_bytes,
         .replayed_count = node->replayed_count,
@@ -206,19 +206,19 @@ void node_get_group_status(const struct node *node, raft_group group,
 {
     const struct node_group *found = node_find_group(node, group);
     TL_ASSERT(found != NULL);
-    TL_ASSERT(found->flushed <= found->state.group.index);
+    TL_ASSERT(found->flush.durable_index <= found->state.group.index);
     *out_status = (struct node_group_status){
         .group = group,
         .state = found->state.group,
-        .flushed = found->flushed,
-        .map_used_bytes = table_data_bytes(found->table),
-        .frozen_count = views_frozen_count(found->views),
+        .flushed = found->flush.durable_index,
+        .map_used_bytes = table_data_bytes(found->storage.table),
+        .frozen_count = views_frozen_count(found->storage.views),
     };
-    const struct generation *active = views_active(found->views);
+    const struct generation *active = views_active(found->storage.views);
     out_status->generation_bytes = generation_bytes(active);
     out_status->generation_keys_count = generation_keys_count(active);
-    if (found->state.group.index < found->replay_target) {
-        out_status->replay_left = found->replay_target - found->state.group.index;
+    if (found->state.group.index < found->apply.replay_target) {
+        out_status->replay_left = found->apply.replay_target - found->state.group.index;
     }
     out_status->is_ready = is_group_ready(found);
     raft_get_status(found->raft, &out_status->raft);
@@ -226,11 +226,11 @@ void node_get_group_status(const struct node *node, raft_group group,
     node_group_describe_digests(found, out_status);
 }
 
-static void describe_sending(const struct node *node, struct node_transfer_status *out_transfer)
+static void describe_sending(const struct node *node, const struct node_sending *sending,
+                             struct node_transfer_status *out_transfer)
 {
     static const char *const stages[] = {
         [SENDING_CUTTING] = "cut", [SENDING_OFFERING] = "offer", [SENDING_CHUNKS] = "send"};
-    const struct node_sending *sending = &node->sending;
     const struct snapshot_info *info = &sending->info;
     TL_ASSERT(sending->state < TL_COUNT_OF(stages));
     TL_ASSERT(stages[sending->state] != NULL);
@@ -242,7 +242,7 @@ static void describe_sending(const struct node *node, struct node_transfer_statu
         .index = info->state.index,
         .rows = info->state.rows_count,
         .bytes = info->bytes,
-        .bytes_per_s = sending->rate.bytes_per_s,
+        .bytes_per_s = node->snapshots.rate.bytes_per_s,
         .age_ms = (node_monotonic_ns(node) - sending->began_ns) / 1000000,
     };
     if (info->chunks_count > 0) {
@@ -277,16 +277,18 @@ uint32_t node_get_transfers(const struct node *node,
                             struct node_transfer_status out_transfers[NODE_TRANSFERS_MAX])
 {
     uint32_t count = 0;
-    enum sending_state state = node->sending.state;
-    if (state != SENDING_IDLE && state != SENDING_RELEASING) {
-        describe_sending(node, &out_transfers[count++]);
+    for (uint32_t i = 0; i < SNAPSHOT_SENDING_MAX; i++) {
+        const struct node_sending *sending = &node->snapshots.sendings[i];
+        if (sending->state == SENDING_IDLE || sending->state == SENDING_RELEASING) continue;
+        describe_sending(node, sending, &out_transfers[count++]);
     }
     for (uint32_t i = 0; i < SNAPSHOT_RECEIVING_MAX; i++) {
-        const struct node_receiving *receiving = &node->receivings[i];
+        const struct node_receiving *receiving = &node->snapshots.receivings[i];
         if (receiving->state == RECEIVING_FREE || receiving->state == RECEIVING_DROPPING) continue;
         describe_receiving(node, receiving, &out_transfers[count++]);
     }
-    _Static_assert(NODE_TRANSFERS_MAX == 1 + SNAPSHOT_RECEIVING_MAX, "room for all");
+    _Static_assert(NODE_TRANSFERS_MAX == SNAPSHOT_SENDING_MAX + SNAPSHOT_RECEIVING_MAX,
+                   "room for all");
     TL_ASSERT(count <= NODE_TRANSFERS_MAX);
     return count;
 }
@@ -299,9 +301,9 @@ uint32_t node_get_waiting_writes(const struct node *node, raft_group group,
     const struct {
         const char *state;
         const struct write_list *list;
-    } lists[] = {{"proposed", &found->proposed},
-                 {"forwarded", &found->forwarded},
-                 {"queued", &found->queued}};
+    } lists[] = {{"proposed", &found->writes.proposed},
+                 {"forwarded", &found->writes.forwarded},
+                 {"queued", &found->writes.queued}};
     uint32_t count = 0;
     for (size_t i = 0; i < TL_COUNT_OF(lists); i++) {
         const struct node_write *write = lists[i].list->first;

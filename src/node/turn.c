@@ -20,10 +20,10 @@ static raft_id leader_of(const struct node_group *group)
     TL_ASSERT(group->raft != NULL);
     const struct node *node = group->node;
     raft_id leader = node_store_of(node, raft_leader(group->raft));
-    if (leader != RAFT_ID_NONE || group->report_from == node->self) return leader;
-    bool is_fresh = node->now_ns < group->report_ns + node->options.election_timeout_ns &&
-                    group->report.term >= raft_current_term(group->raft);
-    return is_fresh ? group->report_from : RAFT_ID_NONE;
+    if (leader != RAFT_ID_NONE || group->report.from == node->self) return leader;
+    bool is_fresh = node->now_ns < group->report.received_ns + node->options.election_timeout_ns &&
+                    group->report.content.term >= raft_current_term(group->raft);
+    return is_fresh ? group->report.from : RAFT_ID_NONE;
 }
 
 /* Notes the core's leader, and wakes everything that waited for a new one. */
@@ -32,9 +32,9 @@ static void note_leader(struct node_group *group)
     struct node *node = group->node;
     TL_ASSERT(!node->is_failed);
     raft_id leader = leader_of(group);
-    if (leader == group->leader) return;
-    group->leader = leader;
-    group->leader_since_ns = node->now_ns;
+    if (leader == group->leader.id) return;
+    group->leader.id = leader;
+    group->leader.since_ns = node->now_ns;
     const struct member *member = node_member(node, leader);
     node_log(node, LOG_LEVEL_INFO, "leader", "group=%u leader=%s term=%llu", group->id,
              member != NULL ? member->address : "none",
@@ -44,11 +44,11 @@ static void note_leader(struct node_group *group)
     node_group_writes_leader_changed(group);
     if (leader == node->self && node_is_sharded(node)) node_reports_wake(node);
     /* Another pass handles the requests that waited for this leader. */
-    if (group->queued.first != NULL || node->leadership.transfers_count > 0)
-        node->has_new_requests = true;
+    if (group->writes.queued.first != NULL || node->leadership.transfers_count > 0)
+        node->requests.has_new = true;
     /* Reads that have waited long enough for a leader are answered now. */
     if (leader == RAFT_ID_NONE)
-        node->requests_check_ns = TL_MIN(node->requests_check_ns, node->now_ns);
+        node->requests.check_ns = TL_MIN(node->requests.check_ns, node->now_ns);
 }
 
 /* Forwards the writes of a group without a replica on this node. Its leader is known only from
@@ -56,9 +56,9 @@ static void note_leader(struct node_group *group)
 static void route_writes(struct node_group *group)
 {
     TL_ASSERT(group->raft == NULL);
-    if (group->leader != group->report_from) {
-        group->leader = group->report_from;
-        group->leader_since_ns = group->node->now_ns;
+    if (group->leader.id != group->report.from) {
+        group->leader.id = group->report.from;
+        group->leader.since_ns = group->node->now_ns;
         node_group_writes_leader_changed(group);
     }
     node_group_push_writes(group);
@@ -100,13 +100,13 @@ static void run_pass(struct node *node)
 static void expire_requests(struct node *node)
 {
     TL_ASSERT(!node->is_failed);
-    if (node->now_ns < node->requests_check_ns) return;
+    if (node->now_ns < node->requests.check_ns) return;
     uint64_t check_ns = NODE_NEVER;
     for (uint32_t i = 0; i < node->routes_count; i++) {
         node_group_expire_writes(node->groups[i], &check_ns);
         node_group_expire_reads(node->groups[i], &check_ns);
     }
-    node->requests_check_ns = check_ns;
+    node->requests.check_ns = check_ns;
     node_deliver_writes(node);
     node_deliver_reads(node);
 }
@@ -124,12 +124,12 @@ void node_drain(struct node *node)
  * nodes are not waited for. */
 static void drain_step(struct node *node)
 {
-    if (!node->is_draining || node->has_drain_index) return;
-    if (node->clients.count + node->admin.count > 0) return;
+    if (!node->is_draining || node->flush.has_drain_index) return;
+    if (node->requests.clients.count + node->requests.admin.count > 0) return;
     TL_ASSERT(node->groups_count > 0);
-    node->has_drain_index = true;
+    node->flush.has_drain_index = true;
     for (uint32_t i = 0; i < node->groups_count; i++) {
-        node->groups[i]->drain_index = node->groups[i]->state.group.index;
+        node->groups[i]->flush.drain_index = node->groups[i]->state.group.index;
     }
 }
 
@@ -138,10 +138,10 @@ bool node_is_drained(const struct node *node)
     if (node->is_failed) return true;
     if (!node->is_draining || node->birth.is_writing) return false;
     if (node->groups_count == 0) return true;
-    if (!node->has_drain_index || node->flush.group != NULL) return false;
+    if (!node->flush.has_drain_index || node->flush.group != NULL) return false;
     for (uint32_t i = 0; i < node->groups_count; i++) {
         const struct node_group *group = node->groups[i];
-        if (group->flushed < group->drain_index) return false;
+        if (group->flush.durable_index < group->flush.drain_index) return false;
     }
     return true;
 }
@@ -151,7 +151,7 @@ bool node_is_drained(const struct node *node)
 static uint64_t next_deadline(const struct node *node)
 {
     TL_ASSERT(!node->is_failed);
-    uint64_t deadline_ns = node->requests_check_ns;
+    uint64_t deadline_ns = node->requests.check_ns;
     if (node->groups_count == 0) {
         deadline_ns = node_birth_deadline(node);
     } else {
@@ -160,8 +160,8 @@ static uint64_t next_deadline(const struct node *node)
         deadline_ns = TL_MIN(deadline_ns, node_log_queries_deadline(node));
     }
     deadline_ns = TL_MIN(deadline_ns, node_log_commit_deadline(node));
-    deadline_ns = TL_MIN(deadline_ns, node->digest_deadline_ns);
-    deadline_ns = TL_MIN(deadline_ns, node->reports_deadline_ns);
+    deadline_ns = TL_MIN(deadline_ns, node->digests.deadline_ns);
+    deadline_ns = TL_MIN(deadline_ns, node->reports.deadline_ns);
     deadline_ns = TL_MIN(deadline_ns, node->changes.check_ns);
     deadline_ns = TL_MIN(deadline_ns, node_replicas_deadline(node));
     deadline_ns = TL_MIN(deadline_ns, node_outbox_deadline(node));
@@ -169,16 +169,16 @@ static uint64_t next_deadline(const struct node *node)
         deadline_ns = TL_MIN(deadline_ns, node->log_queries.damage_ns);
     for (uint32_t i = 0; i < node->groups_count; i++) {
         const struct node_group *group = node->groups[i];
-        deadline_ns = TL_MIN(deadline_ns, group->deadline_ns);
+        deadline_ns = TL_MIN(deadline_ns, group->core.deadline_ns);
         deadline_ns = TL_MIN(deadline_ns, node_group_freeze_deadline(group));
-        if (group->has_more_to_apply) deadline_ns = node->now_ns;
+        if (group->apply.has_more) deadline_ns = node->now_ns;
     }
     for (uint32_t i = 0; i < node->routes_count; i++) {
-        if (node->groups[i]->has_more_to_push) deadline_ns = node->now_ns;
+        if (node->groups[i]->writes.has_more) deadline_ns = node->now_ns;
     }
     deadline_ns = TL_MIN(deadline_ns, node_send_deadline(node));
     deadline_ns = TL_MIN(deadline_ns, node_receive_deadline(node));
-    if (node->has_new_requests) deadline_ns = node->now_ns;
+    if (node->requests.has_new) deadline_ns = node->now_ns;
     return deadline_ns;
 }
 
@@ -190,15 +190,15 @@ static void turn_groups(struct node *node)
     node_receive_step(node);
     if (node->is_failed) return;
     for (uint32_t i = 0; i < node->routes_count; i++) {
-        node->groups[i]->applied_bytes = 0;
-        node->groups[i]->pushed_bytes = 0;
+        node->groups[i]->apply.turn_bytes = 0;
+        node->groups[i]->writes.turn_bytes = 0;
     }
     node_share_generations(node);
     do {
-        node->has_new_requests = false;
+        node->requests.has_new = false;
         run_pass(node);
         passes_count++;
-    } while (!node->is_failed && node->has_new_requests && passes_count < NODE_TURN_PASSES_MAX);
+    } while (!node->is_failed && node->requests.has_new && passes_count < NODE_TURN_PASSES_MAX);
     if (node->is_failed) return;
     expire_requests(node);
     node_fetches_step(node);
@@ -209,7 +209,7 @@ static void turn_groups(struct node *node)
     drain_step(node);
     for (uint32_t i = 0; i < node->groups_count; i++) {
         node_group_maybe_freeze(node->groups[i]);
-        views_collect(node->groups[i]->views);
+        views_collect(node->groups[i]->storage.views);
     }
     node_install_retire(node);
     node_replicas_step(node);
@@ -224,7 +224,7 @@ static void set_peers(struct node *node)
     TL_ASSERT(node->placement != NULL);
     struct member members[RAFT_MEMBERS_MAX];
     for (uint32_t i = 0; i < node->peers_count; i++) members[i] = node->peers[i].member;
-    node->has_new_peers = false;
+    node->membership.has_new_peers = false;
     node->io.set_peers(node->io.context, &node->placement->genesis.cluster_id, members,
                        node->peers_count);
 }
@@ -241,7 +241,7 @@ void node_turn(struct node *node)
     if (node->groups_count == 0) node_birth_step(node);
     if (node->groups_count > 0) {
         node_member_step(node);
-        if (node->has_new_peers && !node->is_failed) set_peers(node);
+        if (node->membership.has_new_peers && !node->is_failed) set_peers(node);
         if (!node->is_failed) turn_groups(node);
     }
     if (node->is_failed) return;

@@ -114,6 +114,7 @@ static void create_check_options(const struct raft_options *options)
     TL_ASSERT(options->election_timeout_ns > 0);
     TL_ASSERT(options->heartbeat_interval_ns > 0);
     TL_ASSERT(options->heartbeat_interval_ns < options->election_timeout_ns);
+    TL_ASSERT(options->heartbeat_phase_ns < options->heartbeat_interval_ns);
     TL_ASSERT(options->base.index <= options->applied);
     TL_ASSERT(options->applied <= options->last_index);
     TL_ASSERT(options->hard_state.commit <= options->last_index);
@@ -128,6 +129,7 @@ struct raft *raft_create(const struct raft_options *options)
     raft->group = options->group;
     raft->election_timeout_ns = options->election_timeout_ns;
     raft->heartbeat_interval_ns = options->heartbeat_interval_ns;
+    raft->heartbeat_phase_ns = options->heartbeat_phase_ns;
     raft->append_entries_max =
         (uint32_t)or_default(options->append_entries_max, RAFT_MESSAGE_ENTRIES_MAX);
     raft->inflight_messages_max =

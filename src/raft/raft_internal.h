@@ -213,6 +213,7 @@ struct raft {
     raft_group group;
     uint64_t election_timeout_ns;
     uint64_t heartbeat_interval_ns;
+    uint64_t heartbeat_phase_ns;
     uint32_t append_entries_max;
     uint32_t inflight_messages_max;
     uint64_t message_bytes_max;

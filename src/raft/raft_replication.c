@@ -178,12 +178,22 @@ bool raft_peer_is_caught_up(const struct raft *raft, const struct raft_peer *pee
            (peer->match >= raft->commit || is_round_short);
 }
 
+/* The next heartbeat is at most an interval away, so that followers never wait longer for it than
+ * they would without a phase. */
+static void schedule_heartbeat(struct raft *raft)
+{
+    uint64_t interval_ns = raft->heartbeat_interval_ns;
+    uint64_t since_ns = (raft->now_ns + interval_ns - raft->heartbeat_phase_ns) % interval_ns;
+    raft->heartbeat_ns = raft->now_ns + interval_ns - since_ns;
+    TL_ASSERT(raft->heartbeat_ns > raft->now_ns);
+}
+
 void raft_start_leading(struct raft *raft)
 {
     TL_ASSERT(raft->leader == raft->self);
     raft->leader_commit = raft->commit;
     for (uint32_t i = 0; i < raft->peers_count; i++) raft_peer_begin(raft, &raft->peers[i]);
-    raft->heartbeat_ns = raft->now_ns + raft->heartbeat_interval_ns;
+    schedule_heartbeat(raft);
     raft->commit_notify_ns = 0;
 
     /* Entries of older terms are not committed by counting, and no read can be answered, before an
@@ -626,7 +636,7 @@ void raft_advance_leader(struct raft *raft)
         return;
     }
     if (raft->now_ns >= raft->heartbeat_ns) {
-        raft->heartbeat_ns = raft->now_ns + raft->heartbeat_interval_ns;
+        schedule_heartbeat(raft);
         raft->commit_notify_ns = 0; /* heartbeats carry the commit index, too */
         for (uint32_t i = 0; i < raft->peers_count; i++) {
             raft_send_heartbeat(raft, &raft->peers[i]);

@@ -65,6 +65,14 @@ static enum tl_err fail(const char *path, const char *call, int error, struct tl
     return lmdb_env_error(error);
 }
 
+/* Of a directory that cannot be reached or made: the operator's path leads nowhere, or to a file
+ * system that is mounted for reading. */
+static enum tl_err fail_path(const char *path, const char *call, int error, struct tl_fault *fault)
+{
+    enum tl_err err = fail(path, call, error, fault);
+    return error == ENOENT || error == EROFS ? TL_ERR_DENIED : err;
+}
+
 /* "base/name"; TL_ERR_DENIED when there is no room. */
 static enum tl_err join(const char *base, const char *name, char *out_path, size_t path_bytes,
                         struct tl_fault *fault)
@@ -91,7 +99,7 @@ static enum tl_err flush_opened(const char *path, int fd, struct tl_fault *fault
 static enum tl_err flush_directory(const char *path, struct tl_fault *fault)
 {
     int fd = open(path, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
-    return fd < 0 ? fail(path, "open", errno, fault) : flush_opened(path, fd, fault);
+    return fd < 0 ? fail_path(path, "open", errno, fault) : flush_opened(path, fd, fault);
 }
 
 static enum tl_err flush_parent(const char *path, struct tl_fault *fault)
@@ -106,7 +114,7 @@ static enum tl_err flush_parent(const char *path, struct tl_fault *fault)
 static enum tl_err make_directory(const char *path, struct tl_fault *fault)
 {
     if (mkdir(path, DIRECTORY_MODE) != 0 && errno != EEXIST) {
-        return fail(path, "mkdir", errno, fault);
+        return fail_path(path, "mkdir", errno, fault);
     }
     return flush_parent(path, fault);
 }

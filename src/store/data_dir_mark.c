@@ -10,6 +10,7 @@
 #include <string.h>
 #include <unistd.h>
 
+#include "lmdb_env.h"
 #include "trilith/data_dir.h"
 
 #define NAME_DIVERGED "diverged"
@@ -66,12 +67,6 @@ static int add_mark(const struct data_dir *dir, const char *name, const char *te
     return error != 0 ? error : flush_directory(data_dir_path(dir));
 }
 
-static enum tl_err mark_error(int error)
-{
-    TL_ASSERT(error != 0);
-    return error == ENOSPC || error == EDQUOT ? TL_ERR_NO_SPACE : TL_ERR_IO;
-}
-
 enum tl_err data_dir_mark_diverged(const struct data_dir *dir, raft_group group, raft_index index,
                                    struct tl_fault *out_fault)
 {
@@ -85,7 +80,7 @@ enum tl_err data_dir_mark_diverged(const struct data_dir *dir, raft_group group,
     }
     tl_fault_set(out_fault, data_dir_path(dir), group, index, "marking the directory: %s",
                  strerror(error));
-    return mark_error(error);
+    return lmdb_env_error(error);
 }
 
 enum tl_err data_dir_mark_refused(const struct data_dir *dir, struct tl_fault *out_fault)
@@ -96,10 +91,10 @@ enum tl_err data_dir_mark_refused(const struct data_dir *dir, struct tl_fault *o
     }
     tl_fault_set(out_fault, data_dir_path(dir), UINT32_MAX, 0, "marking the directory: %s",
                  strerror(error));
-    return mark_error(error);
+    return lmdb_env_error(error);
 }
 
-/* TL_ERR_NOT_FOUND: there is none. TL_ERR_IO: it is unknown. */
+/* TL_ERR_NOT_FOUND: there is none. Any other error: it is unknown. */
 static enum tl_err find_mark(const struct data_dir *dir, const char *name, char out_path[PATH_MAX],
                              struct tl_fault *out_fault)
 {
@@ -110,7 +105,7 @@ static enum tl_err find_mark(const struct data_dir *dir, const char *name, char 
     }
     tl_fault_set(out_fault, data_dir_path(dir), UINT32_MAX, 0,
                  "checking whether the directory is marked as %s: %s", name, strerror(error));
-    return TL_ERR_IO;
+    return lmdb_env_error(error);
 }
 
 enum tl_err data_dir_refused(const struct data_dir *dir, struct tl_fault *out_fault)

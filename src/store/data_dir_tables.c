@@ -9,17 +9,11 @@
 #include <limits.h>
 #include <stdio.h>
 
+#include "lmdb_env.h"
 #include "trilith/table.h"
 
 #define TABLES_MAX 1024u
 #define NAME_BYTES_MAX 64u
-
-static enum tl_err fail(const char *path, const char *call, int error, struct tl_fault *fault)
-{
-    TL_ASSERT(error != 0);
-    tl_fault_set(fault, path, UINT32_MAX, 0, "%s: %s", call, strerror(error));
-    return TL_ERR_IO;
-}
 
 static void format_name(struct data_dir_table table, char out_name[NAME_BYTES_MAX])
 {
@@ -49,7 +43,7 @@ enum tl_err data_dir_table_path(const struct data_dir *dir, struct data_dir_tabl
     int count = snprintf(out_path, path_bytes, "%s/%s", data_dir_path(dir), name);
     if (count < 0 || (size_t)count >= path_bytes) {
         tl_fault_set(out_fault, data_dir_path(dir), table.group, 0, "the path is too long");
-        return TL_ERR_IO;
+        return TL_ERR_DENIED;
     }
     return TL_OK;
 }
@@ -69,7 +63,7 @@ enum tl_err data_dir_tables(const struct data_dir *dir, struct data_dir_table *o
     const char *path = data_dir_path(dir);
     DIR *stream = opendir(path);
     if (stream == NULL) {
-        return fail(path, "opendir", errno, out_fault);
+        return lmdb_env_fail(errno, "opendir", path, UINT32_MAX, out_fault);
     }
     uint32_t count = 0;
     const struct dirent *entry;
@@ -85,7 +79,7 @@ enum tl_err data_dir_tables(const struct data_dir *dir, struct data_dir_table *o
     int error = errno; /* NULL is both the end and an error */
     (void)closedir(stream);
     if (error != 0) {
-        return fail(path, "readdir", error, out_fault);
+        return lmdb_env_fail(error, "readdir", path, UINT32_MAX, out_fault);
     }
     *out_count = count;
     return TL_OK;

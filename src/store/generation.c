@@ -5,6 +5,9 @@
  * its `newest`, when a version is added. Both are stored with release after their target is
  * complete, and loaded with acquire. Nodes are never unlinked; the memory is freed as a whole.
  *
+ * An index of the keys leads to a node at once. A search in the list reads twenty nodes that are
+ * not in the processor's cache, so only new keys and scans need one.
+ *
  * A reader at R skips versions above R. So a version may be linked before its value is filled in,
  * because its index is above every reader's R until the entry is published.
  *
@@ -15,7 +18,8 @@
  * (3) the finger is one place on all levels: on no level is a node between finger[level] and
  *     finger[0]. It is where the last search of the writer ended, or the node added there
  * (4) a node has between 1 and HEIGHT_MAX levels, at most as many as the list
- * (5) the estimates of pages are sums over newest versions, so they do not become negative
+ * (5) every node is in the index, unless the SLOTS_TRIED_MAX slots where it may be were all taken
+ * (6) the estimates of pages are sums over newest versions, so they do not become negative
  */
 
 #include "generation_internal.h"
@@ -24,6 +28,7 @@
 #include <stdlib.h>
 
 #include "arena.h"
+#include "trilith/hash.h"
 #include "trilith/prng.h"
 
 #define HEIGHT_MAX 12u /* a quarter of the nodes of one level reach the next: enough for 4^12 */
@@ -53,6 +58,22 @@ struct node {
     _Atomic(struct node *) next[]; /* `height` of them, then the key */
 };
 
+/* A hash table with linear probing. A slot is filled once, and never changed. */
+#define SLOTS_TRIED_MAX 16u /* so that keys chosen for their hashes cost no more than a search */
+#define SLOTS_FIRST 128u
+#define SLOTS_GROWTH 4u /* a smaller factor copies more often, a larger one takes more memory */
+#define SLOTS_MAX (2u * GENERATION_ROWS_MAX)
+struct slot {
+    _Atomic(struct node *) node; /* NULL: free; stored after the hash */
+    uint64_t hash;
+};
+
+struct key_index {
+    struct key_index *older; /* which this one has replaced; readers may still use it */
+    uint32_t slots_count;    /* a power of two */
+    struct slot slots[];
+};
+
 struct generation {
     uint32_t refs_count; /* views that contain it; owned by the loop thread */
     bool is_frozen;
@@ -60,6 +81,7 @@ struct generation {
     struct arena versions;
     struct node *head; /* no key; before all others */
     atomic_uint height;
+    _Atomic(struct key_index *) index; /* NULL: no keys */
 
     /* Owned by the writer. */
     struct node *finger[HEIGHT_MAX];
@@ -89,8 +111,8 @@ static void generation_check(const struct generation *generation)
     TL_ASSERT(height >= 1);          /* (4) */
     TL_ASSERT(height <= HEIGHT_MAX); /* (4) */
     TL_ASSERT((generation->keys_count == 0) == (generation->nodes.bytes == 0));
-    TL_ASSERT(generation->leaf_bytes <= INT64_MAX);     /* (5) */
-    TL_ASSERT(generation->overflow_pages <= INT64_MAX); /* (5) */
+    TL_ASSERT(generation->leaf_bytes <= INT64_MAX);     /* (6) */
+    TL_ASSERT(generation->overflow_pages <= INT64_MAX); /* (6) */
 }
 
 static struct bytes node_key(const struct node *node)
@@ -126,6 +148,7 @@ struct generation *generation_create(raft_index first)
         generation->finger[level] = generation->head;
     }
     atomic_init(&generation->height, 1);
+    atomic_init(&generation->index, NULL);
     prng_init(&generation->prng, first);
     generation->first = first;
     generation->put_index = first;
@@ -140,6 +163,12 @@ void generation_destroy(struct generation *generation)
         return;
     }
     TL_ASSERT(generation->refs_count == 0);
+    struct key_index *index = atomic_load_explicit(&generation->index, memory_order_relaxed);
+    while (index != NULL) {
+        struct key_index *older = index->older;
+        free(index);
+        index = older;
+    }
     arena_clear(&generation->nodes);
     arena_clear(&generation->versions);
     buf_release(generation->conf);
@@ -193,6 +222,22 @@ static bool key_is(const struct node *node, struct bytes key)
     return node != NULL && bytes_equal(node_key(node), key);
 }
 
+/* The node of the key, or NULL. */
+static struct node *find(const struct generation *generation, struct bytes key)
+{
+    const struct key_index *index = atomic_load_explicit(&generation->index, memory_order_acquire);
+    if (index == NULL) return NULL;
+    uint64_t hash = hash_checksum(key);
+    for (uint32_t i = 0; i < SLOTS_TRIED_MAX; i++) {
+        const struct slot *slot = &index->slots[(hash + i) & (index->slots_count - 1)];
+        struct node *node = atomic_load_explicit(&slot->node, memory_order_acquire);
+        if (node == NULL) return NULL; /* (5) */
+        if (slot->hash == hash && key_is(node, key)) return node;
+    }
+    struct node *node = search(generation, key, NULL);
+    return key_is(node, key) ? node : NULL;
+}
+
 /* Whether the place of `key` on `level` is right after the finger. By (3) level 0 answers for all
  * levels: a node after finger[level] is after finger[0], too, and so not before the next node. */
 static bool finger_is_right(const struct generation *generation, struct bytes key, uint32_t level)
@@ -205,14 +250,12 @@ static bool finger_is_right(const struct generation *generation, struct bytes ke
     return after == NULL || bytes_compare(node_key(after), key) >= 0;
 }
 
-/* search() for the writer. The finger is often right, because apply looks a row up before it puts
- * it, and bulk loads are in order. */
-static struct node *search_at_finger(struct generation *generation, struct bytes key)
+/* Moves the finger to the place of the key. In a bulk load it is there already, because the keys
+ * are in order. */
+static void move_finger(struct generation *generation, struct bytes key)
 {
-    if (finger_is_right(generation, key, 0)) {
-        return node_next(generation->finger[0], 0);
-    }
-    return search(generation, key, generation->finger);
+    if (finger_is_right(generation, key, 0)) return;
+    (void)search(generation, key, generation->finger); /* only the finger is needed */
 }
 
 static bool version_at(const struct node *node, raft_index at,
@@ -306,11 +349,41 @@ static uint32_t draw_height(struct generation *generation)
     return height;
 }
 
+static void index_add(struct key_index *index, struct node *node)
+{
+    uint64_t hash = hash_checksum(node_key(node));
+    for (uint32_t i = 0; i < SLOTS_TRIED_MAX; i++) {
+        struct slot *slot = &index->slots[(hash + i) & (index->slots_count - 1)];
+        if (atomic_load_explicit(&slot->node, memory_order_relaxed) != NULL) continue;
+        slot->hash = hash;
+        atomic_store_explicit(&slot->node, node, memory_order_release);
+        return;
+    }
+}
+
+/* Replaces the index by a larger one when it is half full. A reader that still uses the old one
+ * misses only nodes that are added from now on, whose versions are above its R. */
+static void index_grow(struct generation *generation)
+{
+    struct key_index *old = atomic_load_explicit(&generation->index, memory_order_relaxed);
+    uint32_t slots_count = old == NULL ? SLOTS_FIRST : old->slots_count * SLOTS_GROWTH;
+    if (old != NULL && generation->keys_count < old->slots_count / 2) return;
+    if (slots_count > SLOTS_MAX) return;
+    struct key_index *index = calloc(1, sizeof *index + slots_count * sizeof index->slots[0]);
+    TL_ASSERT(index != NULL);
+    index->older = old;
+    index->slots_count = slots_count;
+    struct node *node = node_next(generation->head, 0);
+    for (; node != NULL; node = node_next(node, 0)) index_add(index, node);
+    atomic_store_explicit(&generation->index, index, memory_order_release);
+}
+
 /* Adds the node at the finger, which is the place of the key. */
 static void add_node(struct generation *generation, struct bytes key, struct version *version,
                      size_t replaced_bytes)
 {
     TL_ASSERT(!generation->is_frozen);
+    index_grow(generation);
     uint32_t height = draw_height(generation);
     uint32_t height_now = atomic_load_explicit(&generation->height, memory_order_relaxed);
     for (uint32_t level = 0; level < height; level++) {
@@ -334,6 +407,7 @@ static void add_node(struct generation *generation, struct bytes key, struct ver
         atomic_store_explicit(&generation->finger[level]->next[level], node, memory_order_release);
         generation->finger[level] = node;
     }
+    index_add(atomic_load_explicit(&generation->index, memory_order_relaxed), node);
     generation->keys_count++;
     TL_ASSERT(generation->keys_count > 0); /* no overflow */
     count_pages(generation, node, version, 1);
@@ -353,11 +427,12 @@ uint8_t *generation_put(struct generation *generation, raft_index index, struct 
     TL_ASSERT(!is_deletion || value_bytes == 0);
 
     generation->put_index = index;
-    struct node *node = search_at_finger(generation, env_key);
+    struct node *node = find(generation, env_key);
     struct version *version = version_create(generation, index, value_bytes, is_deletion);
-    if (key_is(node, env_key)) {
+    if (node != NULL) {
         add_version(generation, node, version);
     } else {
+        move_finger(generation, env_key);
         add_node(generation, env_key, version, replaced_bytes);
     }
     return is_deletion ? NULL : version->value;
@@ -392,15 +467,15 @@ bool generation_find_tip(struct generation *generation, struct bytes env_key,
                          struct generation_version *out_version)
 {
     TL_ASSERT(!generation->is_frozen);
-    const struct node *node = search_at_finger(generation, env_key);
-    return key_is(node, env_key) && version_at(node, UINT64_MAX, out_version);
+    const struct node *node = find(generation, env_key);
+    return node != NULL && version_at(node, UINT64_MAX, out_version);
 }
 
 bool generation_find(const struct generation *generation, struct bytes env_key, raft_index at,
                      struct generation_version *out_version)
 {
-    const struct node *node = search(generation, env_key, NULL);
-    return key_is(node, env_key) && version_at(node, at, out_version);
+    const struct node *node = find(generation, env_key);
+    return node != NULL && version_at(node, at, out_version);
 }
 
 /* The last node before the key; NULL: there is none. It is searched for, because links point

@@ -44,6 +44,8 @@ enum tl_err lmdb_env_error(int rc)
     case MDB_MAP_FULL:
     case MDB_TXN_FULL:
     case MDB_READERS_FULL:
+    case EMFILE:
+    case ENFILE:
         return TL_ERR_FULL;
     case MDB_CORRUPTED:
     case MDB_PAGE_NOTFOUND:

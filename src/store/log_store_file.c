@@ -33,7 +33,7 @@ enum tl_err log_store_file_path(const char *dir, const char *name, char out_path
     int count = snprintf(out_path, PATH_MAX, "%s/%s", dir, name);
     if (count < 0 || count >= PATH_MAX) {
         tl_fault_set(fault, dir, UINT32_MAX, 0, "the path is too long");
-        return TL_ERR_IO;
+        return TL_ERR_DENIED;
     }
     return TL_OK;
 }

@@ -1,6 +1,6 @@
-/* spool.h - a temporary file without a name.
+/* spool.h - a temporary sequence of bytes: in memory, and what is beyond in a file without a name.
  *
- * Thread:     one.
+ * Thread:     one at a time.
  */
 
 #ifndef TL_STORE_SPOOL_H
@@ -9,9 +9,14 @@
 #include "trilith/buf.h"
 #include "trilith/error.h"
 
+/* The first bytes of each spool are in memory, so that a snapshot of a small table costs the disk
+ * nothing. The file is created when it is first needed. */
+#define SPOOL_MEMORY_BYTES (16u * 1024u * 1024u)
+
 struct spool;
 
-/* Errors of all functions: TL_ERR_IO, TL_ERR_NO_SPACE, with the reason in *out_fault. */
+/* Errors of all functions: TL_ERR_IO, TL_ERR_NO_SPACE, with the reason in *out_fault. After an
+ * error of spool_append() the spool can only be destroyed. */
 TL_MUST_CHECK enum tl_err spool_create(const char *dir, struct spool **out_spool,
                                        struct tl_fault *out_fault);
 void spool_destroy(struct spool *spool); /* accepts NULL */
@@ -19,7 +24,7 @@ void spool_destroy(struct spool *spool); /* accepts NULL */
 TL_MUST_CHECK enum tl_err spool_append(struct spool *spool, struct bytes source,
                                        struct tl_fault *out_fault);
 
-/* Exactly `count` bytes that were appended. */
+/* Exactly `count` bytes that were appended, by one call or by several. */
 TL_MUST_CHECK enum tl_err spool_read(struct spool *spool, uint64_t offset, uint8_t *out_bytes,
                                      size_t count, struct tl_fault *out_fault);
 

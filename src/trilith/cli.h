@@ -9,6 +9,9 @@
 enum cli_format { CLI_FORMAT_TABLE, CLI_FORMAT_JSON, CLI_FORMAT_RAW, CLI_FORMAT_LITERAL };
 
 #define CLI_ARGS_MAX 8u
+#define CLI_NODES_MAX 15u /* of a demo, as of a cluster with shards */
+
+struct load_settings;
 
 /* The parsed command line. All strings are borrowed from argv or the environment. */
 struct cli {
@@ -26,7 +29,10 @@ struct cli {
     struct trilith_scan_options scan; /* without after, limit and consistency */
     uint64_t limit;                   /* 0: not given */
     bool count;
-    int args_count; /* after the verb */
+    uint32_t nodes_count;             /* 0: not given */
+    uint32_t shards_count;            /* 0: not given */
+    const struct load_settings *load; /* without targets and family */
+    int args_count;                   /* after the verb */
     char *args[CLI_ARGS_MAX];
     struct trilith_client *client;
 };
@@ -51,6 +57,8 @@ int cli_inspect(struct cli *cli);
 int cli_leader(struct cli *cli);
 int cli_fault(struct cli *cli); /* at the first endpoint */
 int cli_shell(struct cli *cli);
+int cli_demo(struct cli *cli); /* uses no client, and leaves the endpoints of the nodes */
+int cli_bench(struct cli *cli);
 
 /* ---- output ---- */
 
@@ -69,8 +77,10 @@ struct cli_table {
 };
 __attribute__((format(printf, 4, 5))) void cli_table_set(struct cli_table *table, uint32_t row,
                                                          uint32_t column, const char *format, ...);
-/* Sets a cell to text from the cluster: on one line, without control characters for the terminal.
- */
+/* A byte of a text in UTF-8 as a terminal may get it: a dot in place of those of control
+ * characters, which it would obey. These are C0, DEL, and C1 (c2 80 to c2 9f). */
+char cli_plain_byte(const uint8_t *text, size_t count, size_t at);
+/* Sets a cell to text from the cluster, on one line, by cli_plain_byte(). */
 void cli_table_set_bytes(struct cli_table *table, uint32_t row, uint32_t column, const void *bytes,
                          size_t count);
 /* Empties the table and sets its first row. */
@@ -125,6 +135,8 @@ struct text;
 void cli_key_literal(const struct json_t *item, struct text *out);
 
 void cli_print_json(const struct json_t *root);
+/* Writes JSON text, whose strings may hold DEL and C1: these are escaped. */
+void cli_write_json(const char *text);
 
 /* Adds the value, which is taken. If there is no memory, the field is missing. */
 void cli_json_put(struct json_t *object, const char *name, struct json_t *value);

@@ -89,7 +89,10 @@ static void print_json_page(const json_t *page, bool is_first)
     json_array_foreach(json_object_get(page, "blocks"), i, block)
     {
         char *text = json_dumps(block, JSON_COMPACT);
-        if (text != NULL) (void)printf("%s\n%s", is_first && i == 0 ? "" : ",", text);
+        if (text != NULL) {
+            (void)puts(is_first && i == 0 ? "" : ",");
+            cli_write_json(text);
+        }
         free(text);
     }
 }

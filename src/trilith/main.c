@@ -8,11 +8,14 @@
 #include <unistd.h>
 
 #include "cli.h"
+#include "load.h"
 
 #include "trilith/std_streams.h"
 
 #define LONG_TIMEOUT_MS 30000u
 #define TIMEOUT_S_MAX 1000000 /* in milliseconds it fits 32 bits */
+#define BENCH_KEYS_DEFAULT 10000u
+#define BENCH_KEYS_MAX 1000000 /* each is written once and deleted */
 
 const char *argp_program_version = "trilith " PACKAGE_VERSION_TEXT;
 
@@ -29,6 +32,7 @@ static const char doc[] =
     "  ls [PREFIX]           the same as scan\n"
     "  txn [JSON|FILE|-]     execute a transaction (standard input without one)\n"
     "  shell                 verbs line by line; keys and values in Python's syntax\n"
+    "  demo                  start nodes here, and a shell; both end together\n"
     "  export FILE|-         write all keys to a file, as lines of JSON\n"
     "  import FILE|-         write the keys of such a file into the cluster\n"
     "  status                the nodes, and how many more may fail: a row for each\n"
@@ -44,6 +48,7 @@ static const char doc[] =
     "  log show              the newest entries of the log, or from an index on\n"
     "  log verify            check the hash chain of a log; with --cluster, of all\n"
     "  inspect DIR           check the data directory of a stopped node\n"
+    "  bench                 measure the cluster with keys of its own\n"
     "  fault COMMAND...      inject a fault into the node of the first endpoint;\n"
     "                        failProcess, failLink|fixLink ADDRESS|PORT, pause MS,\n"
     "                        slowDisk MS, fullDisk on|off; or print WHAT\n"
@@ -71,6 +76,13 @@ enum {
     OPTION_END,
     OPTION_REVERSE,
     OPTION_KEYS_ONLY,
+    OPTION_NODES,
+    OPTION_SHARDS,
+    OPTION_MODE,
+    OPTION_CONNECTIONS,
+    OPTION_SECONDS,
+    OPTION_KEYS,
+    OPTION_VALUE_BYTES,
     OPTION_COUNT
 };
 
@@ -101,6 +113,14 @@ static const struct argp_option options[] = {
     {"reverse", OPTION_REVERSE, NULL, 0, "scan: from the last key to the first", 0},
     {"keys-only", OPTION_KEYS_ONLY, NULL, 0, "scan: no values", 0},
     {"count", OPTION_COUNT, NULL, 0, "scan: only the number of keys", 0},
+    {"nodes", OPTION_NODES, "N", 0, "demo: how many to start (3 for each shard)", 0},
+    {"shards", OPTION_SHARDS, "N", 0, "demo: divide the keys among so many shards (1)", 0},
+    {"mode", OPTION_MODE, "MODE", 0, "bench: put, get or mixed (put)", 0},
+    {"connections", OPTION_CONNECTIONS, "N", 0, "bench: one request at a time on each (64)", 0},
+    {"seconds", OPTION_SECONDS, "N", 0, "bench: measured time, after one second of warm-up (10)",
+     0},
+    {"keys", OPTION_KEYS, "N", 0, "bench: how many to write (10000)", 0},
+    {"value-bytes", OPTION_VALUE_BYTES, "N", 0, "bench: size of values (256)", 0},
     {0},
 };
 
@@ -110,6 +130,9 @@ static const struct argp_option options[] = {
 #define OPTIONS_SCAN                                                                     \
     (BIT(OPTION_CONSISTENCY) | BIT(OPTION_START) | BIT(OPTION_END) | BIT(OPTION_LIMIT) | \
      BIT(OPTION_REVERSE) | BIT(OPTION_KEYS_ONLY) | BIT(OPTION_COUNT))
+#define OPTIONS_BENCH                                                                      \
+    (BIT(OPTION_MODE) | BIT(OPTION_CONNECTIONS) | BIT(OPTION_SECONDS) | BIT(OPTION_KEYS) | \
+     BIT(OPTION_VALUE_BYTES))
 #define OPTIONS_LOG_SHOW (BIT(OPTION_GROUP) | BIT(OPTION_FROM) | BIT(OPTION_LIMIT))
 
 static int run_help(struct cli *cli);
@@ -158,12 +181,15 @@ static const struct verb verbs[] = {
     {"leader", NULL, cli_leader, 1, 2, BIT(OPTION_DRY_RUN) | BIT(OPTION_GROUP)},
     {"fault", NULL, cli_fault, 1, 2, 0},
     {"shell", NULL, cli_shell, 0, 0, 0},
+    {"demo", NULL, cli_demo, 0, 0, BIT(OPTION_NODES) | BIT(OPTION_SHARDS)},
+    {"bench", NULL, cli_bench, 0, 0, OPTIONS_BENCH},
 };
 #define VERBS_COUNT (sizeof verbs / sizeof verbs[0])
 
 /* argp's state is the cli and the verb, whose arguments follow it. */
 struct parse {
     struct cli *cli;
+    struct load_settings load;
     const struct verb *verb;
     uint32_t given; /* of the options of some verbs only */
 };
@@ -315,6 +341,43 @@ static bool parse_list_option(struct argp_state *state, struct cli *cli, int key
     return true;
 }
 
+/* The size of a demo, and the load of bench. false: it is another option. */
+static bool parse_size_option(struct argp_state *state, struct parse *parse, int key, char *text)
+{
+    static const char *const modes[] = {
+        [LOAD_PUT] = "put", [LOAD_GET] = "get", [LOAD_MIXED] = "mixed"};
+    struct load_settings *load = &parse->load;
+    switch (key) {
+    case OPTION_NODES:
+        parse->cli->nodes_count = (uint32_t)parse_number(state, "nodes", text, 1, CLI_NODES_MAX);
+        break;
+    case OPTION_SHARDS:
+        parse->cli->shards_count =
+            (uint32_t)parse_number(state, "shards", text, 1, CLI_NODES_MAX / 2);
+        break;
+    case OPTION_MODE:
+        load->mode = (enum load_mode)parse_one_of(state, "mode", modes, text);
+        break;
+    case OPTION_CONNECTIONS:
+        load->connections_count =
+            (uint32_t)parse_number(state, "connections", text, 1, LOAD_CONNECTIONS_MAX);
+        break;
+    case OPTION_SECONDS:
+        load->seconds = (uint32_t)parse_number(state, "seconds", text, 1, LOAD_SECONDS_MAX);
+        break;
+    case OPTION_KEYS:
+        load->keys_count = (uint32_t)parse_number(state, "keys", text, 1, BENCH_KEYS_MAX);
+        break;
+    case OPTION_VALUE_BYTES:
+        load->value_bytes =
+            (uint32_t)parse_number(state, "value-bytes", text, 1, LOAD_VALUE_BYTES_MAX);
+        break;
+    default:
+        return false;
+    }
+    return true;
+}
+
 static error_t parse_option(int key, char *text, struct argp_state *state)
 {
     struct parse *parse = state->input;
@@ -359,7 +422,8 @@ static error_t parse_option(int key, char *text, struct argp_state *state)
         parse_end(state, parse);
         break;
     default:
-        return parse_list_option(state, cli, key, text) ? 0 : ARGP_ERR_UNKNOWN;
+        if (parse_list_option(state, cli, key, text)) return 0;
+        return parse_size_option(state, parse, key, text) ? 0 : ARGP_ERR_UNKNOWN;
     }
     return 0;
 }
@@ -455,7 +519,9 @@ int main(int argc, char **argv)
         .by = 1,
         .group = -1,
     };
-    struct parse parse = {.cli = &cli};
+    struct parse parse = {.cli = &cli, .load = LOAD_SETTINGS_DEFAULT};
+    parse.load.keys_count = BENCH_KEYS_DEFAULT;
+    cli.load = &parse.load;
     argp_err_exit_status = TRILITH_USAGE;
     const struct verb *explained = find_verb_to_explain(argc, argv);
     if (explained != NULL) {
@@ -467,7 +533,8 @@ int main(int argc, char **argv)
     int (*run)(struct cli *) = parse.verb->run;
     bool is_long = run == cli_export || run == cli_import; /* it is to survive an election */
     if (is_long && !cli.has_timeout) cli.timeout_ms = LONG_TIMEOUT_MS;
-    bool is_offline = run == cli_inspect || run == run_help || run == run_version;
+    bool is_offline =
+        run == cli_inspect || run == cli_demo || run == run_help || run == run_version;
     if (!is_offline) cli.client = trilith_client_create(cli.endpoints, cli.timeout_ms);
     if (!is_offline && cli.client == NULL) {
         (void)fprintf(stderr, "trilith: endpoints are HOST:PORT,HOST:PORT,..., not \"%s\"\n",

@@ -9,6 +9,8 @@
 
 #include "cli.h"
 
+#include "trilith/assert.h"
+
 #define INPUT_BYTES_MAX (4u * 1024u * 1024u)
 
 int cli_report(const struct trilith_answer *answer, enum trilith_status status, const char *what)
@@ -42,16 +44,23 @@ void cli_table_set(struct cli_table *table, uint32_t row, uint32_t column, const
     if (width > table->widths[column]) table->widths[column] = width;
 }
 
+char cli_plain_byte(const uint8_t *text, size_t count, size_t at)
+{
+    TL_ASSERT(at < count);
+    uint8_t c = text[at];
+    bool is_c0 = c < 0x20 || c == 0x7f;
+    bool begins_c1 = c == 0xc2 && at + 1 < count && text[at + 1] < 0xa0;
+    bool ends_c1 = c >= 0x80 && c < 0xa0 && at > 0 && text[at - 1] == 0xc2;
+    return is_c0 || begins_c1 || ends_c1 ? '.' : (char)c;
+}
+
 void cli_table_set_bytes(struct cli_table *table, uint32_t row, uint32_t column, const void *bytes,
                          size_t count)
 {
     char cell[CLI_TABLE_CELL_BYTES_MAX];
-    if (count > sizeof cell - 1) count = sizeof cell - 1;
-    for (size_t i = 0; i < count; i++) {
-        uint8_t c = ((const uint8_t *)bytes)[i];
-        cell[i] = c < 0x20 || c == 0x7f ? '.' : (char)c;
-    }
-    cell[count] = '\0';
+    size_t shown_count = TL_MIN(count, sizeof cell - 1);
+    for (size_t i = 0; i < shown_count; i++) cell[i] = cli_plain_byte(bytes, count, i);
+    cell[shown_count] = '\0';
     cli_table_set(table, row, column, "%s", cell);
 }
 
@@ -98,10 +107,27 @@ long long cli_json_integer(const json_t *object, const char *name)
     return (long long)json_integer_value(json_object_get(object, name));
 }
 
+void cli_write_json(const char *text)
+{
+    const char *begin = text; /* of what is not written yet */
+    for (const char *at = text; *at != '\0'; at++) {
+        bool is_c1 = (uint8_t)at[0] == 0xc2 && (uint8_t)at[1] >= 0x80 && (uint8_t)at[1] < 0xa0;
+        if (!is_c1 && *at != 0x7f) continue;
+        (void)fwrite(begin, 1, (size_t)(at - begin), stdout);
+        at += is_c1;
+        (void)printf("\\u%04x", (uint8_t)*at);
+        begin = at + 1;
+    }
+    (void)fputs(begin, stdout); /* main checks stdout at the end */
+}
+
 void cli_print_json(const json_t *root)
 {
     char *dump = json_dumps(root, JSON_INDENT(2));
-    if (dump != NULL) (void)printf("%s\n", dump);
+    if (dump != NULL) {
+        cli_write_json(dump);
+        (void)putchar('\n');
+    }
     free(dump);
 }
 

@@ -78,7 +78,10 @@ static void print_json(const json_t *items)
     json_array_foreach(items, i, item)
     {
         char *text = json_dumps(item, JSON_COMPACT);
-        if (text != NULL) (void)printf("%s\n", text);
+        if (text != NULL) {
+            cli_write_json(text);
+            (void)putchar('\n');
+        }
         free(text);
     }
 }

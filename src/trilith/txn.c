@@ -48,7 +48,7 @@ static void print_table(const json_t *root)
                       (long long)json_integer_value(json_object_get(result, "revision")));
         cli_table_set(&table, row, 2, "%s", outcome_of(result, text, sizeof text));
         char *key = json_dumps(json_object_get(result, "key"), JSON_ENCODE_ANY);
-        cli_table_set(&table, row, 3, "%s", key != NULL ? key : "");
+        if (key != NULL) cli_table_set_bytes(&table, row, 3, key, strlen(key));
         free(key);
         const json_t *value = json_object_get(result, "value"); /* of a get: the beginning of it */
         cli_table_set_bytes(&table, row, 4, json_string_value(value), json_string_length(value));
@@ -64,7 +64,8 @@ static int print_answer(const struct cli *cli, const struct trilith_answer *answ
 {
     const char *body = answer->body != NULL ? (const char *)answer->body : "";
     if (cli->format != CLI_FORMAT_TABLE) {
-        (void)printf("%s\n", body);
+        cli_write_json(body);
+        (void)putchar('\n');
         return TRILITH_OK;
     }
     json_t *root = json_loadb(body, answer->body_bytes, JSON_ALLOW_NUL, NULL);

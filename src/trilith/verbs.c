@@ -12,15 +12,12 @@ static void print_raw(const void *data, size_t bytes)
     (void)fwrite(data, 1, bytes, stdout); /* main checks stdout once at the end */
 }
 
-/* For a terminal, which would obey control characters: C0, and C1 (in UTF-8 c2 80 to c2 9f). */
+/* In table format, with its lines. */
 static void print_plain(const uint8_t *data, size_t bytes)
 {
     for (size_t i = 0; i < bytes; i++) {
-        uint8_t next = i + 1 < bytes ? data[i + 1] : 0;
-        bool is_c1 = data[i] == 0xc2 && next >= 0x80 && next <= 0x9f;
-        bool is_c0 = (data[i] < 0x20 && data[i] != '\n' && data[i] != '\t') || data[i] == 0x7f;
-        (void)putchar(is_c0 || is_c1 ? '.' : data[i]);
-        i += is_c1 ? 1 : 0;
+        bool is_blank = data[i] == '\n' || data[i] == '\t';
+        (void)putchar(is_blank ? data[i] : cli_plain_byte(data, bytes, i));
     }
 }
 
@@ -75,7 +72,8 @@ static int print_json(json_t *taken)
         (void)fprintf(stderr, "trilith: the answer cannot be shown as JSON\n");
         return TRILITH_ERROR;
     }
-    (void)printf("%s\n", text);
+    cli_write_json(text);
+    (void)putchar('\n');
     free(text);
     return TRILITH_OK;
 }
@@ -103,7 +101,7 @@ static int print_value(const struct cli *cli, const char *key, const struct tril
     cli_table_set(&table, 0, 1, "REVISION");
     cli_table_set(&table, 0, 2, "TYPE");
     cli_table_set(&table, 0, 3, "VALUE");
-    cli_table_set(&table, 1, 0, "%s", key);
+    cli_table_set_bytes(&table, 1, 0, key, strlen(key));
     cli_table_set(&table, 1, 1, "%llu", (unsigned long long)answer->revision);
     cli_table_set(&table, 1, 2, "%s", answer->content_type);
     cli_table_set(&table, 1, 3, "%s", "");
@@ -138,7 +136,8 @@ static int print_write(const struct cli *cli, const char *key, const struct tril
 {
     const char *body = answer->body != NULL ? (const char *)answer->body : "";
     if (cli->format == CLI_FORMAT_JSON) {
-        (void)printf("%s\n", body);
+        cli_write_json(body);
+        (void)putchar('\n');
         return TRILITH_OK;
     }
     json_t *root = json_loads(body, 0, NULL);
@@ -154,7 +153,7 @@ static int print_write(const struct cli *cli, const char *key, const struct tril
         cli_table_set(&table, 0, 0, "KEY");
         cli_table_set(&table, 0, 1, "REVISION");
         cli_table_set(&table, 0, 2, "OUTCOME");
-        cli_table_set(&table, 1, 0, "%s", key);
+        cli_table_set_bytes(&table, 1, 0, key, strlen(key));
         cli_table_set(&table, 1, 1, "%lld", cli_json_integer(root, "revision"));
         if (number_name != NULL) {
             cli_table_set(&table, 1, 2, "%s %lld", number_name,

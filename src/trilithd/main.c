@@ -37,7 +37,8 @@
 #define DRAIN_TIMEOUT_NS 4000000000ull
 #define FILES_MAX ((rlim_t)1 << 20)
 #define START_RETRY_US 200000u
-#define FILES_RESERVED ((rlim_t)256) /* for storage and peers: clients must not use these up */
+#define FILES_RESERVED 256u /* for storage and peers: clients must not use these up */
+#define FILES_MIN (2 * FILES_RESERVED)
 
 #define MMAP_THRESHOLD_OPENING (128 * 1024) /* see tune_malloc() */
 #define MMAP_THRESHOLD_SERVING (16 * 1024 * 1024)
@@ -50,13 +51,15 @@ enum exit_code {
     EXIT_STORAGE = 4
 };
 
+static const int stop_signals[] = {SIGTERM, SIGINT, SIGHUP};
+
 struct program {
     uint32_t magic;
     struct options options;
     uv_loop_t loop;
     struct pump *pump;
     struct http_server *http;
-    uv_signal_t signals[3];
+    uv_signal_t signals[TL_COUNT_OF(stop_signals)];
     uv_timer_t http_guard; /* ends the wait for open HTTP connections */
     uv_check_t ready_watch;
     bool is_stopping;
@@ -79,6 +82,14 @@ static void on_sigbus(int number)
     _exit(EXIT_STORAGE);
 }
 
+/* Before the loop runs there is nothing to finish. Without a handler process 1 of a container would
+ * not get the signal, and a start may wait for a minute. */
+static void on_early_signal(int number)
+{
+    (void)number;
+    _exit(EXIT_STOPPED);
+}
+
 /* Addresses need no escapes in JSON. */
 static void prepare_sigbus_line(const struct options *options)
 {
@@ -89,6 +100,14 @@ static void prepare_sigbus_line(const struct options *options)
                              : "level=error event=storage_failed node=%s reason=\"%s\"\n";
     sigbus_line_count =
         text_format(sigbus_line, sizeof sigbus_line, format, options->address, reason);
+}
+
+static bool is_ignored(int number)
+{
+    struct sigaction present;
+    int rc = sigaction(number, NULL, &present);
+    TL_ASSERT(rc == 0);
+    return number == SIGHUP && present.sa_handler == SIG_IGN; /* nohup(1) */
 }
 
 static void handle_signals(const struct options *options)
@@ -102,6 +121,11 @@ static void handle_signals(const struct options *options)
     TL_ASSERT(rc == 0);
     rc = sigaction(SIGBUS, &bus, NULL);
     TL_ASSERT(rc == 0);
+    struct sigaction early = {.sa_handler = on_early_signal};
+    for (size_t i = 0; i < TL_COUNT_OF(stop_signals); i++) {
+        rc = is_ignored(stop_signals[i]) ? 0 : sigaction(stop_signals[i], &early, NULL);
+        TL_ASSERT(rc == 0);
+    }
 }
 
 static void raise_files_limit(void)
@@ -114,13 +138,12 @@ static void raise_files_limit(void)
     }
 }
 
-static uint32_t connections_max(void)
+static uint32_t files_max(void)
 {
     struct rlimit limit;
     int rc = getrlimit(RLIMIT_NOFILE, &limit);
     TL_ASSERT(rc == 0);
-    rlim_t files_max = TL_MAX(TL_MIN(limit.rlim_cur, FILES_MAX), 2u);
-    return (uint32_t)(files_max > 2 * FILES_RESERVED ? files_max - FILES_RESERVED : files_max / 2);
+    return (uint32_t)TL_MIN(limit.rlim_cur, FILES_MAX);
 }
 
 /* Keeps the resident memory constant under steady load, and large values cheap.
@@ -176,6 +199,7 @@ static int exit_code_of(enum tl_err err)
 static const char *remedy_of(enum tl_err err, const struct tl_fault *fault)
 {
     if (err == TL_ERR_NO_MEMORY) return "--map-size, ulimit -v";
+    if (err == TL_ERR_FULL) return "--map-size, ulimit -n, ulimit -u";
     if (err != TL_ERR_DENIED) return NULL;
     return strchr(fault->file, '/') != NULL ? "--data-dir" : "--address, --listen, --peer-listen";
 }
@@ -275,17 +299,12 @@ static void watch_signals(struct program *program)
     int rc = uv_timer_init(&program->loop, &program->http_guard);
     TL_ASSERT(rc == 0);
     program->http_guard.data = program;
-    static const int numbers[TL_COUNT_OF(program->signals)] = {SIGTERM, SIGINT, SIGHUP};
-    for (size_t i = 0; i < TL_COUNT_OF(numbers); i++) {
-        struct sigaction present;
-        rc = sigaction(numbers[i], NULL, &present);
-        TL_ASSERT(rc == 0);
-        bool is_kept = numbers[i] == SIGHUP && present.sa_handler == SIG_IGN; /* nohup(1) */
-        if (is_kept) continue;
+    for (size_t i = 0; i < TL_COUNT_OF(stop_signals); i++) {
+        if (is_ignored(stop_signals[i])) continue;
         rc = uv_signal_init(&program->loop, &program->signals[i]);
         TL_ASSERT(rc == 0);
         program->signals[i].data = program;
-        rc = uv_signal_start(&program->signals[i], on_signal, numbers[i]);
+        rc = uv_signal_start(&program->signals[i], on_signal, stop_signals[i]);
         TL_ASSERT(rc == 0);
     }
 }
@@ -350,7 +369,7 @@ static enum tl_err open_http(struct program *program, struct tl_fault *out_fault
                                                .request_timeout_ns = options->request_timeout_ns,
                                                .value_bytes_max = options->value_bytes_max,
                                                .idempotency_records = options->idempotency_records,
-                                               .connections_max = connections_max(),
+                                               .connections_max = files_max() - FILES_RESERVED,
                                                .held_bytes_max = options->client_memory_bytes,
                                                .has_fault_injection = options->has_fault_injection,
                                                .has_string_lists = options->has_string_lists};
@@ -497,6 +516,12 @@ static int run(struct program *program)
     struct tl_fault fault = {.group = UINT32_MAX};
     log_event(LOG_LEVEL_INFO, "starting", "version=%s pid=%ld data_dir=\"%s\"", PACKAGE_VERSION,
               (long)getpid(), program->options.data_dir);
+    if (files_max() < FILES_MIN) { /* a node could fail later, at a flush or with many tablets */
+        tl_fault_set(&fault, "", UINT32_MAX, 0, "it may open %u files, and needs %u", files_max(),
+                     FILES_MIN);
+        log_start_failed(TL_ERR_FULL, &fault);
+        return EXIT_FAILED;
+    }
     int rc = uv_loop_init(&program->loop);
     if (rc != 0) {
         tl_fault_set(&fault, "", UINT32_MAX, 0, "no event loop: %s", uv_strerror(rc));

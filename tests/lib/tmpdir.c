@@ -10,11 +10,14 @@
 
 void tmpdir_create(char out_path[TMPDIR_PATH_BYTES_MAX])
 {
+    const char *where = getenv("UNIT_TEST_DIR");
     /* mkdtemp's mark, in pieces: in one it would pass for an unfinished one (tidy.sh). */
-    (void)snprintf(out_path, TMPDIR_PATH_BYTES_MAX,
-                   "tmpdir.XX"
-                   "XX"
-                   "XX");
+    int count = snprintf(out_path, TMPDIR_PATH_BYTES_MAX,
+                         "%s%stmpdir.XX"
+                         "XX"
+                         "XX",
+                         where != NULL ? where : "", where != NULL ? "/" : "");
+    TL_ASSERT(count < (int)TMPDIR_PATH_BYTES_MAX); /* a shorter UNIT_TEST_DIR helps */
     char *made = mkdtemp(out_path);
     TL_ASSERT(made != NULL);
 }

@@ -1,6 +1,6 @@
-/* tmpdir.h - a directory of a test's own, below the working directory.
+/* tmpdir.h - a directory of a test's own, below UNIT_TEST_DIR, or else the working directory.
  *
- * Role:       Not in /tmp, because flushes on a tmpfs have no effect, which would hide bugs.
+ * Role:       Not in /tmp, which may be too small. What is in memory costs less time.
  * Thread:     any.
  */
 

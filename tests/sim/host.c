@@ -321,11 +321,11 @@ bool host_has_news(const struct sim_node *node, raft_group group, struct sim_loo
     const struct node_group *found = node_find_group(node->node, group);
     const struct sim_look now = {
         .role = raft_role_of(found->raft),
-        .frozen_count = views_frozen_count(found->views),
+        .frozen_count = views_frozen_count(found->storage.views),
         .term = raft_current_term(found->raft),
-        .commit = found->commit,
+        .commit = found->core.commit,
         .applied = found->state.group.index,
-        .flushed = found->flushed,
+        .flushed = found->flush.durable_index,
         .durable = node->disk->logs[group].last,
         .count = last->count + 1,
     };
@@ -344,11 +344,11 @@ void host_get_status(const struct sim_node *node, raft_group group,
     *out_status = (struct node_group_status){
         .group = group,
         .state = found->state.group,
-        .flushed = found->flushed,
-        .frozen_count = views_frozen_count(found->views),
+        .flushed = found->flush.durable_index,
+        .frozen_count = views_frozen_count(found->storage.views),
     };
-    if (found->state.group.index < found->replay_target) {
-        out_status->replay_left = found->replay_target - found->state.group.index;
+    if (found->state.group.index < found->apply.replay_target) {
+        out_status->replay_left = found->apply.replay_target - found->state.group.index;
     }
     raft_get_status(found->raft, &out_status->raft);
 }

@@ -30,7 +30,7 @@
 #define SIM_GROUPS_MAX (1u + TABLETS_COUNT) /* sim.groups_count has how many there are */
 #define SIM_READ_KEYS_MAX 3u
 /* One per transfer, a table that is deleted, and that of a replica which comes or goes. */
-#define SIM_SNAPSHOT_JOBS_MAX 5u
+#define SIM_SNAPSHOT_JOBS_MAX 6u
 #define SIM_PAST_MAX 16u     /* keyed requests of a client that it may repeat late */
 #define SIM_WORLD UINT32_MAX /* node of an event that concerns none */
 

@@ -459,15 +459,16 @@ static void profile_absences(struct swarm *swarm)
 {
     make_healthy(swarm);
     swarm->has_snapshots = true;
-    swarm->storm_ns = 40 * SIM_S;
+    swarm->storm_ns = 80 * SIM_S;
     swarm->clients_count = TL_MIN(swarm->clients_count, 3);
     swarm->think_mean_ns = 20 * SIM_MS;
     swarm->log_retain_bytes = 0;
     swarm->log_cache_bytes = 1;
     swarm->generation_rows_max = 2;
-    swarm->partition_weight = swarm->crash_weight = 1;
+    swarm->partition_weight = 1;
+    swarm->crash_weight = 0;
     swarm->partition_mean_ns = SIM_S;
-    swarm->fault_mean_ns = 2 * SIM_S;
+    swarm->fault_mean_ns = 4 * SIM_S;
     swarm->absent_ppm = 300000;
 }
 

@@ -99,7 +99,11 @@ def operations(cluster):
                 ask(414, path + long_key), ask(503, path, at=newborn)]
 
     return {
-        "get /": [ask(200, "/")],
+        "get /": [ask(200, "/"), ask(302, "/", Accept="text/html")],
+        "get /ui": [ask(302, "/ui")],
+        "get /ui/": [ask(200, "/ui/"), ask(200, "/ui/", at=newborn)],
+        "get /ui/{file}": [*(ask(200, "/ui/" + name) for name in ("style.css", "app.js", "icon.svg")),
+                           ask(404, "/ui/nothing")],
         "put /v1/kv/{key}": [
             ask(201, "/v1/kv/stone", "granite", Content_Type="text/plain", Idempotency_Key="of another request"),
             ask(201, "/v1/kv/stone", "granite", small, Idempotency_Key="the one that it remembers"),

@@ -1,7 +1,9 @@
 #!/usr/bin/env python3
 """The quick system test of `make check`: a first session, restarts, refusals and bad input."""
 
+import contextlib
 import errno
+import fcntl
 import json
 import os
 import re
@@ -387,6 +389,12 @@ def command_line(cluster):
         assert code == 0 and b"put KEY" in out and b"--if-absent" in out and b"--reverse" not in out, (args, out)
         assert b"members" not in out, out
     assert trilith(cluster, "help", "fly")[0] == 2
+    code, out, _ = trilith(cluster, "help")
+    assert code == 0 and b"  get KEY " in out and b"  version " in out, (code, out)
+    assert trilith(cluster, "version") == trilith(cluster, "--version")
+    assert trilith(cluster, "put", "cli/k", "v")[0] == 0
+    assert trilith(cluster, "ls", "cli/k") == (0, b"cli/k\tv\n", b"")
+    assert trilith(cluster, "del", "cli/k")[0] == 0 and trilith(cluster, "get", "cli/k")[0] == 3
     code, _, err = trilith(cluster, "members", "remove", "127.0.0.1:9")
     assert code == 3 and b"no member has this address" in err, (code, err)
     code, out, _ = trilith(cluster, "-o", "table", "status")
@@ -445,6 +453,17 @@ def status_before_there_is_a_cluster(_):
         lines = r.stdout.splitlines()
         assert lines[1].split() == [node.address, "birth"] and "waiting for" in lines[2], r.stdout
         assert lines[-1] == "There is no cluster yet.", r.stdout
+
+
+def what_was_not_executed_is_said_at_once(_):
+    """A node refuses a write for want of a quorum after it has waited for one. That is not repeated until the time is up."""
+    def refuse(*_):
+        time.sleep(0.5)
+        return 503, {"error": {"code": "no_quorum", "message": "no voter answers", "outcome": "not_executed"}}
+
+    node = Fake(refuse)
+    code, _, err = ask_fakes([node], "incr", "stones")
+    assert (code, len(node.asked)) == (5, 1) and "no voter answers" in err and "not executed" in err, (code, err, node.asked)
 
 
 def lost_answer_moves_leadership_once(_):
@@ -507,13 +526,19 @@ def second_process(cluster):
 def a_start_waits_for_its_port_and_directory(cluster):
     """The process before this one may still be dying."""
     port = free_ports(1)[0]
-    command = [program("trilithd"), "--address", f"127.0.0.1:{port}", "--data-dir", os.path.join(cluster.dir, "waiting")]
-    logs = [os.path.join(cluster.dir, f"waiting-{number}.log") for number in range(2)]
+    directory = os.path.join(cluster.dir, "waiting")
+    command = [program("trilithd"), "--address", f"127.0.0.1:{port}", "--data-dir", directory]
+    logs = [os.path.join(cluster.dir, f"waiting-{number}.log") for number in range(3)]
     processes = []
 
     def start():
         with open(logs[len(processes)], "wb") as log:
             processes.append(subprocess.Popen(command, stderr=log))
+
+    def sleeps():
+        """How often the first process has slept, which it does between two tries."""
+        with open(f"/proc/{processes[0].pid}/status") as status:
+            return int(re.search(r"^voluntary_ctxt_switches:\s*(\d+)", status.read(), re.MULTILINE)[1])
 
     def says(number, event):
         with open(logs[number], "rb") as log:
@@ -523,14 +548,24 @@ def a_start_waits_for_its_port_and_directory(cluster):
         with socket.create_server(("127.0.0.1", port)):
             start()
             wait_for(lambda: says(0, b"start_waits"), 30, "a start without its port to wait")
+            count = sleeps()
+            wait_for(lambda: sleeps() > count + 2, 30, "it to try again")
+            start()
+            wait_for(lambda: says(1, b"start_waits"), 30, "another one to wait")
+            processes[1].terminate()
+            assert processes[1].wait(10) == 0
         wait_for(lambda: says(0, b"ready"), 30, "it to go on")
-        start()
-        wait_for(lambda: says(1, b"start_waits"), 30, "a second process to wait")
+        with open(logs[0], "rb") as log:
+            assert log.read().count(b"event=start_waits") == 1, "what is missing is said once"
         processes[0].terminate()
         assert processes[0].wait(10) == 0
-        wait_for(lambda: says(1, b"ready"), 30, "it to take over")
-        processes[1].terminate()
-        assert processes[1].wait(10) == 0
+        with open(os.path.join(directory, "lock")) as lock:      # as if it still had this, and the port no more
+            fcntl.flock(lock, fcntl.LOCK_EX)
+            start()
+            wait_for(lambda: says(2, b"start_waits"), 30, "a start without its directory to wait")
+        wait_for(lambda: says(2, b"ready"), 30, "it to take over")
+        processes[2].terminate()
+        assert processes[2].wait(10) == 0
     finally:
         for process in processes:
             process.kill()
@@ -540,13 +575,14 @@ def a_start_waits_for_its_port_and_directory(cluster):
 def a_start_that_fails_names_what_helps(cluster):
     """Exit code 4 is of failing storage alone; and what was not there before is not there afterwards."""
     port = free_ports(1)[0]
-    where = ["--address", f"127.0.0.1:{port}", "--start-timeout", "0s", "--data-dir"]
+    where = ["--address", f"127.0.0.1:{port}", "--data-dir"]
     directory = os.path.join(cluster.dir, "failed")
     file = os.path.join(cluster.dir, "file")
     open(file, "w").close()
 
-    def fails(code, word, path, *wrapper):
-        r = subprocess.run([*wrapper, program("trilithd"), *where, path], stderr=subprocess.PIPE, timeout=20)
+    def fails(code, word, path, *wrapper, timeout="0s"):
+        r = subprocess.run([*wrapper, program("trilithd"), *where, path, "--start-timeout", timeout],
+                           stderr=subprocess.PIPE, timeout=20)
         assert r.returncode == code and word in r.stderr, (code, word, r)
         if os.path.isdir(path):
             os.rmdir(path)                # it is empty
@@ -554,9 +590,13 @@ def a_start_that_fails_names_what_helps(cluster):
     for taken in (port, port + 10000):
         with socket.create_server(("127.0.0.1", taken)):
             fails(1, b"in use", directory)
+            fails(1, b"event=start_waits", directory, timeout="300ms")
     fails(1, b"in use", directory, "env", f"TRILITH_PEER_LISTEN=localhost:{port}")
     fails(2, b'see="--data-dir"', file)
     fails(2, b'see="--data-dir"', "/dev/shm/trilith-failed")
+    fails(4, b"File too large", directory, "prlimit", "--fsize=100000")   # no SIGXFSZ, but a write that failed
+    for files in (8, 16, 24, 511):           # with 24 it would fail at its first flush
+        fails(1, b"ulimit -n", directory, "prlimit", f"--nofile={files}")
     limited = ("prlimit", "--as=4000000000")   # sanitizers need more
     if subprocess.run([*limited, program("trilithd"), "--version"], capture_output=True, timeout=20).returncode == 0:
         fails(2, b"--map-size", directory, *limited)
@@ -588,31 +628,65 @@ def a_port_that_is_taken_during_the_start_leaves_nothing(cluster):
     print("beyond the limit of a quiet machine: a port to be taken during a start: the node was always faster")
 
 
+@contextlib.contextmanager
+def one_more_node(cluster, name, **options):
+    """A cluster of its own, with these options of its process; gives the process, and a function that runs trilith."""
+    address = f"127.0.0.1:{free_ports(1)[0]}"
+    process = subprocess.Popen([program("trilithd"), "--address", address, "--data-dir", os.path.join(cluster.dir, name)],
+                               **options)
+
+    def ask(*args, **how):
+        return subprocess.run([program("trilith"), "-e", address, *args], stderr=subprocess.PIPE,
+                              **{"stdout": subprocess.PIPE, **how})
+
+    try:
+        wait_for(lambda: ask("put", "stone", "granite").returncode == 0, 30, f"the node {name}")
+        yield process, ask
+    finally:
+        process.kill()
+        process.wait()
+
+
 def closed_streams(cluster):
     """A program started without stdin, stdout and stderr does not take their numbers for its files."""
     def close_all():
         for fd in range(3):
             os.close(fd)
 
-    address = f"127.0.0.1:{free_ports(1)[0]}"
-    process = subprocess.Popen([program("trilithd"), "--address", address, "--data-dir",
-                                os.path.join(cluster.dir, "no-streams")], preexec_fn=close_all)
-    try:
-        def ask(*args):
-            return subprocess.run([program("trilith"), "-e", address, *args], stdout=subprocess.PIPE,
-                                  stderr=subprocess.PIPE)
-
-        wait_for(lambda: ask("put", "stone", "granite").returncode == 0, 30, "a node without streams")
+    with one_more_node(cluster, "no-streams", preexec_fn=close_all) as (process, ask):
         assert [os.readlink(f"/proc/{process.pid}/fd/{fd}") for fd in range(3)] == ["/dev/null"] * 3
         assert ask("get", "stone").stdout == b"granite"
-        r = subprocess.run([program("trilith"), "-e", address, "get", "stone"], preexec_fn=close_all)
-        assert r.returncode == 1, "what could not be printed is an error"
-        for number in (signal.SIGHUP, signal.SIGTERM):   # the second one changes nothing
-            process.send_signal(number)
-        assert process.wait(10) == 0
+        assert ask("get", "stone", stdout=None, preexec_fn=close_all).returncode == 1, "what could not be printed is an error"
+        host, port = process.args[2].split(":")
+        with socket.create_connection((host, port)):         # it is given time, so that the second signal finds the process
+            for number in (signal.SIGHUP, signal.SIGTERM):   # the second one changes nothing
+                process.send_signal(number)
+            assert process.wait(10) == 0
+
+
+def a_hangup_that_is_ignored_stays_so(cluster):
+    """As nohup(1) starts a program."""
+    with one_more_node(cluster, "nohup", preexec_fn=lambda: signal.signal(signal.SIGHUP, signal.SIG_IGN)) as (process, _):
+        with open(f"/proc/{process.pid}/status") as status:
+            ignored = int(re.search(r"^SigIgn:\s*(\w+)", status.read(), re.MULTILINE)[1], 16)
+        assert ignored & 1 << signal.SIGHUP - 1, hex(ignored)
+
+
+def a_log_that_is_not_read_stops_nothing(cluster):
+    """The pipe is full before the first line."""
+    reader, writer = os.pipe()
+    os.set_blocking(writer, False)
+    with contextlib.suppress(BlockingIOError):
+        while True:
+            os.write(writer, bytes(4096))
+    os.set_blocking(writer, True)
+    try:
+        with one_more_node(cluster, "not-read", stderr=writer) as (process, _):
+            process.terminate()
+            assert process.wait(10) == 0
     finally:
-        process.kill()
-        process.wait()
+        os.close(reader)
+        os.close(writer)
 
 
 def foreign_cluster(cluster):
@@ -636,6 +710,7 @@ def foreign_cluster(cluster):
         stranger = other.nodes[0]
         identity = cluster.nodes[0]
         assert stranger.put("theirs", "x").status == 201
+        assert "event=birth" not in stranger.log_text()  # a view of one has nothing to wait for
         # A node with data ignores --view: naming our members does not make it one of them.
         stranger.kill()
         stranger.start(view=f"{stranger.address},{identity.address}")
@@ -721,11 +796,13 @@ def main():
                      scans, list_family,
                      admin_status, bad_input, garbage, no_http2, pipelined, command_line, status_says_what_leaders_know,
                      status_tells_a_node_that_is_down_from_one_out_of_reach,
-                     status_before_there_is_a_cluster, lost_answer_moves_leadership_once,
+                     status_before_there_is_a_cluster, what_was_not_executed_is_said_at_once,
+                     lost_answer_moves_leadership_once,
                      a_scan_has_one_head_over_all_its_pages, second_process,
                      a_start_waits_for_its_port_and_directory,
                      a_start_that_fails_names_what_helps, a_port_that_is_taken_during_the_start_leaves_nothing,
-                     closed_streams, foreign_cluster, restarts, without_quorum):
+                     closed_streams, a_hangup_that_is_ignored_stays_so, a_log_that_is_not_read_stops_nothing,
+                     foreign_cluster, restarts, without_quorum):
             start = time.monotonic()
             part(cluster)
             print(f"ok {part.__name__} ({time.monotonic() - start:.1f} s)", flush=True)

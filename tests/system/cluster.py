@@ -13,6 +13,7 @@ import shutil
 import signal
 import socket
 import subprocess
+import sys
 import tempfile
 import threading
 import time
@@ -335,6 +336,7 @@ class Cluster:
                 if os.path.exists(node.log):
                     print(f"--- {node.log}")
                     print("".join(open(node.log, errors="replace").readlines()[-30:]))
+            sys.stdout.flush()                  # the error itself comes last
         if "TRILITH_KEEP" not in os.environ:
             shutil.rmtree(self.dir, ignore_errors=True)
 

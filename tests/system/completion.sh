@@ -33,6 +33,7 @@ expect 'trilith -o ' 'table json raw'
 expect 'trilith --output = ta' 'table'
 expect 'trilith --consistency =' 'linearizable causal local'
 expect 'trilith --if-a' '--if-absent'
+expect 'trilith bench --mode ' 'put get mixed'
 expect 'trilith put k --idem' '--idempotency-key'
 expect 'trilith -e ' ''
 expect 'trilith log s' 'show'
@@ -56,15 +57,17 @@ takes()
     local option=$1
     shift
     [[ $option == --consistency= ]] && option+=local
+    [[ $option == --mode= ]] && option+=get
     [[ $option == *= ]] && option+=1
-    ! "$build_dir/trilith" -e nowhere "$@" "$option" 2>&1 | grep -q 'does not take'
+    # A demo cannot start there.
+    ! TMPDIR=/nowhere "$build_dir/trilith" -e nowhere "$@" "$option" 2>&1 | grep -q 'does not take'
 }
 own_options=$("$build_dir/trilith" --help | grep -o -e '^ *--[a-z-]*=\?' | grep -o -e '--.*' |
     grep -vx -e '--timeout=' -e '--usage')
-[[ $(wc -w <<<"$own_options") == 16 ]] || { echo "options: $own_options"; failures=1; }
+[[ $(wc -w <<<"$own_options") == 23 ]] || { echo "options: $own_options"; failures=1; }
 for words in 'get k' 'put k v' 'append k v' 'incr k' 'delete k' 'del k' 'scan p' 'ls p' help version 'txn {}' status shards 'reshard 2' 'export f' 'import f' \
     'log show' 'log verify' \
-    'inspect /nowhere' shell members 'members list' 'members add a' 'members remove a' 'leader transfer' 'fault print'; do
+    'inspect /nowhere' shell demo bench members 'members list' 'members add a' 'members remove a' 'leader transfer' 'fault print'; do
     taken=
     for option in $own_options; do
         takes "$option" $words && taken+="${option%=} "

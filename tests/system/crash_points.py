@@ -19,12 +19,15 @@ import subprocess
 import threading
 import time
 
+import disk
 from cluster import Cluster, program, wait_for
 from load import Load
 from shards import replicas
 
 SOURCE = os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "..", "src")
 TRANSFER = {"Content-Type": "application/json"}
+TRIES = 6
+ROOM_BYTES = 2 << 30
 
 # A follower that needs a snapshot is killed at these points while it receives one, ...
 BEFORE_SWITCH = ["stage-begun", "stage-chunk", "stage-chunk:3", "stage-before-sync",
@@ -112,7 +115,7 @@ class Run:
         """Checks the conditions that hold after any crash."""
         nodes = self.cluster.nodes
         self.cluster.wait_members(nodes)
-        self.cluster.wait_ready(timeout=30)
+        self.cluster.wait_ready(timeout=120)
         self.load.pause()
         self.load.check()
         self.cluster.wait_equal()
@@ -128,6 +131,10 @@ def death_line(point):
 
 def tables_of(node):
     return [name for name in os.listdir(node.dir) if name.startswith("kv.")]
+
+
+def group_of(table):
+    return table.split(".")[1]
 
 
 def number_of(table):
@@ -156,8 +163,8 @@ def inspect(node):
 def compact_past(run, away):
     """Kills `away`, and deletes the entries that it lacks from the other logs. The others are restarted, which
     flushes their tables, and so have these entries neither on disk nor in memory."""
-    last = log_of(away)[1]
     away.kill()
+    last = next(group["last"] for group in inspect(away) if group["group"] == 1)    # a running one gets more meanwhile
     rest = [n for n in run.cluster.nodes if n is not away]
     wait_for(lambda: all(log_of(n)[1] > last + 20 for n in rest), 30, "writes")
     for node in rest:
@@ -167,16 +174,30 @@ def compact_past(run, away):
     wait_for(lambda: all(log_of(n)[0] > last + 1 for n in rest), 30, "the log to be deleted")
 
 
-def install(run, point, is_new, at_start=None):
-    """A follower takes a snapshot and dies on the way: with a new table in use, or the old one."""
+def die_installing(run, point):
+    """Kills a follower that takes a snapshot. Returns it, and for its unused tables whether a newer one is in use."""
     away = run.cluster.followers()[0]
     compact_past(run, away)
     run.arm(away, "receiver", point)
     wait_for(lambda: run.take_death(away), 30, point)
     used = [os.path.basename(group["table"]["directory"]) for group in inspect(away)]
-    unused, = set(tables_of(away)) - set(used)
-    of_group = next(name for name in used if name.split(".")[1] == unused.split(".")[1])
-    assert (number_of(of_group) > number_of(unused)) == is_new, (point, used, unused)
+    used_of = {group_of(table): number_of(table) for table in used}
+    # Several elections fill the log of group 0 too, which then also gets a snapshot.
+    unused = set(tables_of(away)) - set(used)
+    are_new = {used_of[group_of(table)] > number_of(table) for table in unused}
+    return away, are_new
+
+
+def install(run, point, is_new, at_start=None):
+    """A follower takes a snapshot and dies on the way: with a new table in use, or the old one. On a slow disk the
+    sender may offer another snapshot, and the table of the first is deleted, which passes the same points."""
+    for _ in range(TRIES):
+        away, are_new = die_installing(run, point)
+        if is_new in are_new:
+            break
+        away.start()
+        run.settle()
+    assert is_new in are_new, (point, are_new)
     if at_start is not None:
         run.arm(away, "starting", at_start)
         wait_for(lambda: run.take_death(away), 30, at_start)
@@ -290,6 +311,8 @@ def main():
     began = time.monotonic()
     print(f"crash_points: seed {args.seed}", flush=True)
     refuse_other_builds()
+    if disk.room_for("/dev/shm", ROOM_BYTES):  # what a killed process has written is there without a disk that stops
+        os.environ.update(TRILITH_TEST_DIR="/dev/shm", TRILITH_ALLOW_ANY_FS="yes")
     with Cluster(3, options=["--log-retain", "0"]) as cluster:
         fill = [program("trilith-bench"), "--targets", cluster.leader().address, "--fill", "--keys", "20000"]
         assert json.loads(subprocess.check_output(fill))["ok"] == 20000

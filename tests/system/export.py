@@ -16,6 +16,7 @@ import subprocess
 import threading
 from urllib.parse import quote
 
+import shards
 from cluster import Cluster, program, run_on_terminal, run_trilith, wait_for
 
 ROWS = 6000
@@ -251,6 +252,7 @@ def lost_majority():
 def lost_shard(cluster, lines):
     """Both members of a shard are lost: its tablets have a replica left each, on guests. Then another node is lost, and
     some tablets with it."""
+    shards.wait_equal(cluster)      # what is committed may be on the lost replicas alone
     shard = cluster.nodes[0].request("GET", "/v1/cluster").json()["shards"][1]
     lost = [n for n in cluster.nodes if n.address in shard["members"]]
     left = [n for n in cluster.nodes if n not in lost]

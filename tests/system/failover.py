@@ -1,13 +1,15 @@
 #!/usr/bin/env python3
-"""How long a cluster is without a leader: kill -9, then SIGSTOP and SIGCONT.
+"""How long a cluster is without a leader: kill -9, then SIGSTOP and SIGCONT; and a load that has to write every key.
 
 failover.py [--tries N]
 """
 
 import argparse
+import json
+import subprocess
 import time
 
-from cluster import Cluster, wait_for
+from cluster import Cluster, program, wait_for
 from limits import at_most
 
 
@@ -69,6 +71,22 @@ def stop_leader(cluster):
     at_most("SIGCONT of a former leader: elections", changes(cluster) - term, 0)
 
 
+def fill_meanwhile(cluster):
+    """trilith-bench --fill asks again where a write has failed."""
+    leader = cluster.leader()
+    rest = [n for n in cluster.nodes if n is not leader]
+    command = [program("trilith-bench"), "--targets", ",".join(n.address for n in rest), "--fill", "--keys", "5000"]
+    with subprocess.Popen(command, stdout=subprocess.PIPE) as fill:
+        wait_for(lambda: rest[0].request("GET", "/v1/kv?prefix=bench/&count_only=1").json().get("count", 0) > 100, 30,
+                 "the first keys")
+        leader.kill()
+        result = json.loads(fill.communicate(timeout=120)[0])
+    assert result["ok"] == 5000, result
+    leader.start()
+    cluster.wait_ready()
+    print(f"failover: a fill wrote each of 5000 keys; {result['failed']} writes had failed at first")
+
+
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--tries", type=int, default=5)
@@ -76,6 +94,7 @@ def main():
     with Cluster(3) as cluster:
         kill_leader(cluster, args.tries)
         stop_leader(cluster)
+        fill_meanwhile(cluster)
 
 
 if __name__ == "__main__":

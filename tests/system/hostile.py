@@ -216,6 +216,7 @@ def measure_beside(function, attacked, cluster, args):
     attacker.start()
     try:
         measured = measure(cluster, args.seconds, args.seed)
+        cluster.wait_ready(timeout=20)      # new clients are served, not only those that had their connections before
         assert attacker.exitcode is None, f"{function.__name__}: the attacker ended with {attacker.exitcode}"
         return measured
     finally:

@@ -15,14 +15,16 @@ noinst_PROGRAMS += tests/system/client_load
 tests_system_client_load_SOURCES = tests/system/client_load.c
 tests_system_client_load_LDADD = libtrilith.a libbase.a $(CURL_LIBS) $(JANSSON_LIBS)
 
-first_system_tests = tests/system/api_description.py tests/system/basic.py tests/system/chain.py \
-    tests/system/completion.sh tests/system/faults.py tests/system/linear.py tests/system/manual.sh \
-    tests/system/one_key_space.py tests/system/shell.py
-TESTS += $(first_system_tests)
+# CI runs the first ones with sanitizers, and the others in `make distcheck`.
+sanitized_system_tests = tests/system/basic.py tests/system/faults.py tests/system/shell.py
+release_system_tests = tests/system/api_description.py tests/system/chain.py tests/system/completion.sh \
+    tests/system/linear.py tests/system/manual.sh tests/system/one_key_space.py
+TESTS += $(sanitized_system_tests) $(release_system_tests)
 dist_check_SCRIPTS += tests/system/alerts.py tests/system/api_description.py tests/system/basic.py \
     tests/system/causal.py tests/system/chain.py tests/system/clocks.py tests/system/completion.sh \
     tests/system/containers.py tests/system/crash.py tests/system/crash_points.py \
-    tests/system/documents.py tests/system/experiments.py tests/system/export.py \
+    tests/system/dashboard.py tests/system/demo.py tests/system/documents.py \
+    tests/system/experiments.py tests/system/export.py \
     tests/system/failover.py tests/system/families.py tests/system/faults.py \
     tests/system/handover.py tests/system/hostile.py tests/system/kvs.py tests/system/lab.py \
     tests/system/limits.py tests/system/linear.py tests/system/links.py tests/system/manual.sh \
@@ -39,10 +41,11 @@ CLEANFILES += promtool
 system_test_environment = builddir='$(abs_builddir)' PYTHONDONTWRITEBYTECODE=1
 system_test_needs = trilithd trilith trilith-bench tests/system/sync_shim.so \
     tests/system/clock_shim.so tests/system/client_load
+system-test-needs: $(system_test_needs)
 
 # What CI runs beyond `make check`, each test with the length that it has by itself. Each is a target of its own, so
 # that `make -j` runs tests that wait beside tests that compute. The longest ones begin.
-SYSTEM_TESTS = resharding members alerts causal clocks crash documents experiments export failover \
+SYSTEM_TESTS = resharding members alerts causal clocks crash demo documents experiments export failover \
     families handover hostile kvs lab names power_cut quickstart rows shards shards_shown slow_flush \
     snapshot space synced tentative turns upgrade
 run_test = $(system_test_environment) $(srcdir)/tests/run
@@ -70,6 +73,9 @@ check-crash-points: $(system_test_needs)
 # Needs a Docker engine with Compose, and the ports 8080 to 8084.
 check-containers: $(system_test_needs)
 	$(system_test_environment) srcdir=$(srcdir) $(srcdir)/tests/system/containers.py
+# Needs Chromium and chromedriver.
+check-dashboard: $(system_test_needs)
+	$(system_test_environment) $(srcdir)/tests/system/dashboard.py
 check-failover: $(system_test_needs)
 	$(system_test_environment) $(srcdir)/tests/system/failover.py --tries 20
 check-handover: $(system_test_needs)
@@ -112,8 +118,8 @@ check-soak: $(system_test_needs)
 	$(system_test_environment) $(srcdir)/tests/system/soak.py --minutes 10
 check-chain: $(system_test_needs)
 	$(system_test_environment) $(srcdir)/tests/system/chain.py --entries 1000000 --log-retain 1GiB
-.PHONY: check-system check-chain check-clocks check-containers check-crash check-crash-points \
-    check-failover check-handover check-hostile check-links check-members check-power-cut \
+.PHONY: system-test-needs check-system check-chain check-clocks check-containers check-crash check-crash-points \
+    check-dashboard check-failover check-handover check-hostile check-links check-members check-power-cut \
     check-resharding check-rows check-slow-flush check-snapshot check-soak check-space \
     check-tentative check-timing check-turns check-upgrade soak-power-cut \
     $(SYSTEM_TESTS:%=system-%) system-power-cut-planted

@@ -328,7 +328,7 @@ def two_emptied(which):
         identity = cluster.nodes[0].request("GET", "/v1/cluster").json()["cluster_id"]
         third = cluster.nodes[which]
         two = [n for n in cluster.nodes if n is not third]
-        for node in cluster.nodes:
+        for node in (third, *two):      # a vote after the leader's death would write the commit index, too
             node.kill()
         for node in two:
             node.empty()

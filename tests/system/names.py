@@ -8,20 +8,26 @@ after two seconds; the default is five, which takes longer and shows no more.
 - A rolling restart with the first server dead: each node is ready again, and writes go on meanwhile.
 - The command line finds a node by its name, and says of none that it is down.
 - `localhost` has two families: HTTP and peers are served on both.
-- Debian's /etc/hosts gives the own name to loopback: a node whose view names others listens at every address.
+- Debian's /etc/hosts gives the own name to loopback: a node that knows others by its view, or joins one, listens at every
+  address.
+- A start waits for its own name, and for its own address, and says so once.
+- A port that the process may not use: exit code 2, and the options that name one.
 """
 
+import http.client
 import os
+import re
 import socket
 import struct
 import subprocess
 import tempfile
 import threading
 import time
+import types
 
 from cluster import Cluster, run_trilith, wait_for
 from limits import at_most
-from namespaces import enter
+from namespaces import enter, run
 
 DOMAIN = "trilith.test"
 SERVERS = ("127.0.0.10", "127.0.0.11")
@@ -151,6 +157,13 @@ def connects(host, port):
         return False
 
 
+def is_served(host, port):
+    """Not only connected to, which the kernel does."""
+    connection = http.client.HTTPConnection(host, port, timeout=30)
+    connection.request("GET", "/livez")
+    return connection.getresponse().status == 200
+
+
 def two_families():
     with Cluster(2, start=False) as cluster:
         for node in cluster.nodes:
@@ -163,8 +176,8 @@ def two_families():
         cluster.wait_ready()
         for node in cluster.nodes:
             for host in ("127.0.0.1", "::1"):
-                for port in (node.port, node.port + 10000):
-                    assert connects(host, port), f"nothing listens on {host} port {port}"
+                assert connects(host, node.port + 10000), f"no listener for peers on {host}"
+                assert is_served(host, node.port), f"no HTTP on {host}"
         print("names: localhost: both listeners on both families")
 
 
@@ -172,15 +185,52 @@ def own_name_on_loopback():
     with Cluster(1, start=False) as cluster:
         node, = cluster.nodes
         node.address = f"stone:{node.port}"
-        for view, addresses in ((node.address, "127.0.1.1:{0}"),
-                                (f"{node.address},192.0.2.1:{node.port}", "0.0.0.0:{0},[::]:{0}")):
+        other = f"192.0.2.1:{node.port}"
+        for view, join, addresses in ((node.address, None, "127.0.1.1:{0}"),
+                                      (f"{node.address},{other}", None, "0.0.0.0:{0},[::]:{0}"),
+                                      (None, types.SimpleNamespace(address=other), "0.0.0.0:{0},[::]:{0}")):
+            node.join = join
             node.start(view=view)
             line = f"http={addresses.format(node.port)} peers={addresses.format(node.port + 10000)}"
             wait_for(lambda line=line: line in node.log_text(), 10, line, node)
             assert connects("::1", node.port) == ("::" in line)
             assert node.kill(15) == 0
             node.empty()
-        print("names: an own name on loopback: all addresses where the view names others")
+            os.remove(node.log)
+        print("names: an own name on loopback: all addresses where there are others")
+
+
+def what_comes_later():
+    def add_name():
+        with open("/etc/hosts", "a") as hosts:
+            hosts.write("127.0.0.1 late\n")
+
+    def add_address():
+        run("ip", "address", "add", "192.0.2.9/32", "dev", "lo")
+
+    with Cluster(1, start=False) as cluster:
+        node, = cluster.nodes
+        for host, add in (("late", add_name), ("192.0.2.9", add_address)):
+            node.address = f"{host}:{node.port}"
+            node.start(view=node.address)
+            wait_for(lambda: " event=start_waits " in node.log_text(), 20, "the start to wait", node)
+            add()
+            wait_for(lambda: " event=ready " in node.log_text(), 20, "the node to be ready", node)
+            reasons = re.findall(" event=start_waits .*", node.log_text())
+            assert len(reasons) == 1 and host in reasons[0], reasons
+            assert node.kill(15) == 0
+            node.empty()
+            os.remove(node.log)
+        print("names: a start waits for its name and its address")
+
+
+def port_that_is_not_permitted():
+    with Cluster(1, start=False) as cluster:
+        node, = cluster.nodes
+        node.address, node.wrapper = "127.0.0.1:1", ["setpriv", "--bounding-set=-net_bind_service"]
+        assert node.start(view=node.address).wait() == 2
+        assert "Permission denied" in node.log_text() and 'see="--address' in node.log_text(), node.log_text()
+        assert not os.path.exists(node.dir)
 
 
 def main():
@@ -190,6 +240,8 @@ def main():
         servers = [NameServer(address) for address in SERVERS]
         two_families()
         own_name_on_loopback()
+        what_comes_later()
+        port_that_is_not_permitted()
         rolling_restart(servers[0])
 
 

@@ -54,8 +54,13 @@ def output_of(directory):
         return file.read()
 
 
+def is_stopping(directory):
+    """Whether a node has got its signal: its log goes with the rest."""
+    return subprocess.run(f"grep -qs event=stopping {directory}/build/quickstart.*/*.log", shell=True).returncode == 0
+
+
 def check_nothing_is_left(directory, process):
-    wait_for(lambda: not processes_of(process.pid), 10, "its processes to end")
+    assert not processes_of(process.pid), "a process has outlived it"
     assert sorted(os.listdir(os.path.join(directory, "build"))) == ["trilith", "trilithd"]
 
 
@@ -78,8 +83,9 @@ def leaves_no_files(directory):
         wait_for(lambda: "stays until" in output_of(directory) or process.poll() is not None, 60, "the demonstration")
         text = output_of(directory)
         assert process.poll() is None and text.count("granite\n") == 2 and "Can lose 1 more node." in text, text
-        for _ in range(2):
-            process.send_signal(signal.SIGTERM)
+        process.send_signal(signal.SIGTERM)
+        wait_for(lambda: is_stopping(directory) or process.poll() is not None, 30, "the first signal to have an effect")
+        process.send_signal(signal.SIGTERM)
         assert process.wait(30) == 143
         check_nothing_is_left(directory, process)
     finally:

@@ -398,40 +398,35 @@ def storm(seed, kills):
 
 # ---- many rows ----
 
-def count_writes(cluster):
-    return sum(node.metrics()['trilith_writes_total{outcome="ok"}'] for node in cluster.nodes)
+def count(cluster, metric):
+    return sum(node.metrics()[metric] for node in cluster.nodes)
 
 
-def measure_rate(cluster, run):
-    """Writes a second while run() does, and how long that took."""
-    began, before = time.monotonic(), count_writes(cluster)
+def measure_rates(cluster, run):
+    """Writes a second and bytes of snapshots a second while run() does, and how long that took."""
+    metrics = 'trilith_writes_total{outcome="ok"}', "trilith_snapshot_bytes_sent_total"
+    began, before = time.monotonic(), [count(cluster, metric) for metric in metrics]
     run()
     took = time.monotonic() - began
-    return (count_writes(cluster) - before) / took, took
-
-
-def count_copied(cluster, former, holders):
-    """Bytes of the values of all replicas that are new."""
-    rows = {group: replicas[0][2] for group, replicas in shards.replicas(cluster).items()}
-    return sum(len(holders[group] - former[group]) * rows[group] * VALUE_BYTES for group in holders if group > 0)
+    writes, copied = ((count(cluster, metric) - former) / took for metric, former in zip(metrics, before))
+    return writes, copied, took
 
 
 def copy_rows(rows):
     with Cluster(6, ["--shards", "2"]) as cluster:
         fill(cluster.nodes[0], rows)
-        former = find_holders(cluster)
         with Bench(cluster.nodes, rows):
             time.sleep(2)
-            before, _ = measure_rate(cluster, lambda: time.sleep(10))
-            during, took = measure_rate(cluster, lambda: settle(cluster, 3))
+            before, _, _ = measure_rates(cluster, lambda: time.sleep(10))
+            during, copied, took = measure_rates(cluster, lambda: settle(cluster, 3))
             time.sleep(2)
-            after, _ = measure_rate(cluster, lambda: time.sleep(10))
+            after, _, _ = measure_rates(cluster, lambda: time.sleep(10))
         wait_tidy(cluster)
-        copied = count_copied(cluster, former, find_holders(cluster)) / 1e6
         shards.wait_equal(cluster)
-    print(f"resharding: {rows} rows of {VALUE_BYTES} bytes, 2 to 3 shards after {took:.1f} s: {copied:.0f} MB copied, "
-          f"{copied / took:.0f} MB/s; writes/s before {before:.0f}, during {during:.0f}, after {after:.0f}")
-    at_least(f"{rows} rows, 2 to 3 shards: copied", copied / took, 50, " MB/s")
+    print(f"resharding: {rows} rows of {VALUE_BYTES} bytes, 2 to 3 shards after {took:.1f} s: "
+          f"{copied * took / 1e6:.0f} MB copied, {copied / 1e6:.0f} MB/s; "
+          f"writes/s before {before:.0f}, during {during:.0f}, after {after:.0f}")
+    at_least(f"{rows} rows, 2 to 3 shards: copied", copied / 1e6, 50, " MB/s")
     at_least("writes/s while rows are copied, of those before", 100 * during / before, 70, " %")
 
 

@@ -14,6 +14,8 @@ Nodes whose links are cut have a network namespace of their own each.
   linearizable, nothing acknowledged is lost, and no append with an Idempotency-Key is there twice. Scans, whose pages
   are of all tablets and come from any node, have each key that is there all the time once, in order.
 
+- Three nodes with K=2 have a replica of each tablet. What an idle one of them costs is measured.
+
 With --throughput the rates of 1, 2 and 3 shards are measured instead, with trilith-bench.
 """
 
@@ -37,6 +39,7 @@ TABLETS = 24
 TABLET_REPLICAS = 3                         # of a shard with two nodes: one of them is on another shard's node
 PROBES = [f"probe/{i}" for i in range(120)] # at least one in each tablet
 CLIENTS, SHARERS = 24, 8
+IDLE_SECONDS = 2
 
 
 # ---- /kvs ----
@@ -288,6 +291,29 @@ def storm(seed, kills):
               f"acknowledged, none lost; {scanner.scans} scans complete; {load.judged()}")
 
 
+# ---- idle tablets ----
+
+def is_flushed(cluster):
+    return all(group["flushed"] == group["applied"] for node in cluster.nodes
+               for group in node.request("GET", "/v1/status").json()["groups"])
+
+
+def idle():
+    """The third node is a shard of its own: the other two are guests of its tablets, and it is one of theirs."""
+    with Cluster(3, ["--replicas", "2"]) as cluster:
+        for node in cluster.nodes:
+            assert len(node.request("GET", "/v1/status").json()["groups"]) == 1 + TABLETS, node.address
+        wait_for(lambda: is_flushed(cluster), 30, "the first entries of all tablets in their tables")
+        began, before = time.monotonic(), [cpu_us([node.process.pid]) for node in cluster.nodes]
+        time.sleep(IDLE_SECONDS)
+        spent = [cpu_us([node.process.pid]) - start for node, start in zip(cluster.nodes, before)]
+        share = max(spent) / (time.monotonic() - began) / 1e4
+        memory = max(node.rss_anon() for node in cluster.nodes) / 1e6
+    at_most(f"a node with {TABLETS} idle tablets: its share of a core", share, 3, " %")
+    at_most(f"a node with {TABLETS} idle tablets: its memory", memory, 12, " MB")
+    print(f"shards: a node with {TABLETS} idle tablets takes {share:.1f} % of a core and {memory:.1f} MB", flush=True)
+
+
 # ---- throughput ----
 
 def run_bench(cluster, *arguments):
@@ -334,6 +360,7 @@ def main():
     network = Network(6)
     two_partitions(network)
     read_on_other_replicas(network)
+    idle()
     storm(args.seed, args.kills)
     network.close()
 

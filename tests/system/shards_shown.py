@@ -109,6 +109,21 @@ def check_groups(nodes, shard):
     assert re.search(rf"{to} +{group} +leader", trilith(other, "status", "--group", str(group)))
 
 
+def check_one_lost(asked):
+    assert hears_all_leaders(asked)
+    assert "has no" not in trilith(asked, "-o", "table", "shards")
+    assert min(s["can_lose"] for s in shards(asked)) == 0
+
+
+def check_both_lost(asked, lost):
+    table = trilith(asked, "-o", "table", "shards")
+    assert "Shard 2 has no quorum: requests for its keys fail" in table, table
+    assert [rows(table)[n.address][3] for n in lost] == ["no", "no"], table
+    shard = shards(asked)[1]
+    assert shard["can_lose"] < 0 and shard["without_quorum"] == shard["tablets"] and not shard["leaders"], shard
+    assert asked.metrics()['trilith_shard_tablets_without_quorum{shard="2"}'] == 12
+
+
 def check_losses(nodes, first, second):
     """Of the second shard one member fails, then the other one; a member of the first is asked."""
     by_address = {n.address: n for n in nodes}
@@ -116,16 +131,10 @@ def check_losses(nodes, first, second):
     lost = [by_address[address] for address in second["members"]]
     lost[0].kill()
     wait_shown(asked, "status", f"{lost[0].address}", "down", "Cannot lose another node.")
-    wait_for(lambda: hears_all_leaders(asked), 30, "new leaders")
-    assert "has no" not in trilith(asked, "-o", "table", "shards")
-    assert min(s["can_lose"] for s in shards(asked)) == 0
+    repeated(check_one_lost, asked)
     lost[1].kill()
-    table = wait_shown(asked, "shards", "Shard 2 has no quorum: requests for its keys fail")
-    assert [rows(table)[n.address][3] for n in lost] == ["no", "no"], table
+    repeated(check_both_lost, asked, lost)
     wait_shown(asked, "status", "Shard 2 has no quorum", "Cannot lose another node.")
-    shard = shards(asked)[1]
-    assert shard["can_lose"] < 0 and shard["without_quorum"] == shard["tablets"] and not shard["leaders"], shard
-    assert asked.metrics()['trilith_shard_tablets_without_quorum{shard="2"}'] == 12
     for node in lost:
         node.start()
     wait_shown(asked, "status", "Can lose 1 more node.")
@@ -138,6 +147,14 @@ def wait_settled(node):
              and sum(s["keys"] or 0 for s in shards(node)) == KEYS, 30, "all tablets to be where they belong")
 
 
+def check_end(node, output, sentence):
+    """Of a reshard. Between its lines there may be one about a tablet that has an election. A new leader counts a node
+    when it has heard it, so that the last line may count too few."""
+    lines = output.splitlines()
+    assert lines[0] == sentence and lines[-1] in ("Can lose 1 more node.", "Cannot lose another node."), lines
+    wait_shown(node, "status", "Can lose 1 more node.")
+
+
 def check_reshard(nodes):
     """On a terminal, and with its output in a pipe."""
     a = nodes[0]
@@ -146,16 +163,13 @@ def check_reshard(nodes):
     assert "too_few_members" in trilith(a, "reshard", "3", code=1)
     assert 'a number of shards is 1 to 24, not "x"' in trilith(a, "reshard", "x", code=2)
     done, shown = run_on_terminal([program("trilith"), "-e", a.address, "reshard", "1"])
-    # Between them there may be a line about a tablet that has an election.
-    lines = done.stdout.splitlines()
-    assert done.returncode == 0 and lines[0] == b"The cluster has 1 shard.", done
-    assert lines[-1] == b"Can lose 1 more node.", done
+    assert done.returncode == 0, done
+    check_end(a, done.stdout.decode(), "The cluster has 1 shard.")
     assert re.search(r"\rreshard +\[#* *\] +\d+ %  \d+ replicas?, \d+ MiB to fill", shown), shown
     wait_settled(a)
     shard, = shards(a)
     assert len(shard["members"]) == 4 and not shard["guests"], shard
-    lines = trilith(a, "reshard", "2").splitlines()
-    assert lines[0] == "The cluster has 2 shards." and lines[-1] == "Can lose 1 more node.", lines
+    check_end(a, trilith(a, "reshard", "2"), "The cluster has 2 shards.")
     wait_settled(a)
 
 

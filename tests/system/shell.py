@@ -6,6 +6,7 @@ Python is the judge: what ast.literal_eval() and repr() say of a literal is what
 
 import argparse
 import ast
+import json
 import os
 import pty
 import random
@@ -263,12 +264,14 @@ def test_failures(cluster, count, kills):
 # ---- a terminal ----
 
 class Terminal:
-    def __init__(self, cluster, history):
+    """The command line on a terminal."""
+
+    def __init__(self, history, *words):
         environment = {**os.environ, "TERM": "xterm", "LC_ALL": "C", "TRILITH_HISTORY": history}
         self.shown = ""
         self.pid, self.fd = pty.fork()
         if self.pid == 0:
-            os.execve(program("trilith"), ["trilith", "-e", cluster.nodes[0].address, "shell"], environment)
+            os.execve(program("trilith"), ["trilith", *words], environment)
         termios.tcsetwinsize(self.fd, (40, 200))
 
     def expect(self, pattern, timeout=30):
@@ -314,7 +317,8 @@ class Terminal:
 def test_terminal(cluster):
     history = os.path.join(cluster.dir, "history")
     shell(cluster, ["put 'terminal key' 'seen'"])
-    terminal = Terminal(cluster, history)
+    words = "-e", cluster.nodes[0].address, "shell"
+    terminal = Terminal(history, *words)
     terminal.expect("trilith> ")
     # What is drawn depends on the terminal, what is answered does not.
     terminal.complete("ge\t'termi\t\n", r"'seen'\r\n")
@@ -333,7 +337,7 @@ def test_terminal(cluster):
     assert terminal.wait() == 0, terminal.shown
     assert os.stat(history).st_mode & 0o777 == 0o600
 
-    terminal = Terminal(cluster, history)  # the lines of the last session are there
+    terminal = Terminal(history, *words)  # the lines of the last session are there
     terminal.expect("trilith> ")
     with open(history) as lines:  # completions that were tried again are in it, too
         lines = [line for line in lines if line.strip()]
@@ -343,6 +347,27 @@ def test_terminal(cluster):
     terminal.expect("trilith> ")
     terminal.type("exit\n")
     assert terminal.wait() == 0, terminal.shown
+
+
+def test_control_characters(cluster):
+    """A terminal would obey those of a stored key or value. Each answer ends its line there."""
+    node = cluster.nodes[0]
+    key, value = "odd\u009b2J", "a\x1b[31m\x7f\u009b2Jz"
+    assert node.put(urllib.parse.quote(key), value.encode()).status == 201
+    read = json.dumps({"then": [{"op": "get", "key": key}]})
+    for words, has_value in ((("get", key), True), (("ls", key), True), (("txn", read), True), (("log", "show"), False),
+                             (("put", key, value), False)):
+        for form, shown_key, shown_value in (("table", "odd..2J", "a.[31m...2Jz"),
+                                             ("json", r"odd\u009b2J", r"a\u001b[31m\u007f\u009b2Jz")):
+            terminal = Terminal("", "-e", node.address, "-o", form, *words)
+            assert terminal.wait() == 0, terminal.shown
+            shown = terminal.shown
+            assert not re.search("[\0-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f]", shown), (words, shown)
+            assert shown_key in shown and shown.endswith("\r\n"), (words, shown)
+            assert shown_value.lower() in shown.lower() or not has_value, (words, shown)
+    for word in "status", "members":
+        terminal = Terminal("", "-e", node.address, "-o", "json", word)
+        assert terminal.wait() == 0 and terminal.shown.endswith("}\r\n"), (word, terminal.shown)
 
 
 def main():
@@ -359,6 +384,7 @@ def main():
         test_values(cluster, options.seed, options.literals)
         test_keys(cluster, options.seed, options.literals)
         test_terminal(cluster)
+        test_control_characters(cluster)
         test_failures(cluster, options.requests, options.kills)
 
 

@@ -10,6 +10,10 @@
  * device on the file TL_SHIM_IMAGE, refuses writes meanwhile, since that file is immutable. The
  * kernel then has the new page in its cache, calls it clean, and the disk has the old one.
  *
+ * TL_SHIM_HANGS=1 is a disk that hangs for up to a second every few seconds, for all processes of
+ * the machine at once, as the disks of shared machines do. Any system test can be run with it:
+ * LD_PRELOAD=$PWD/tests/system/sync_shim.so TL_SHIM_HANGS=1 make system-export
+ *
  * TL_SHIM_PLANT=40 opens tables, =41 the log with a flag of LMDB that must never be set: planted
  * bugs (docs/correctness.md) in the program as it ships.
  */
@@ -29,6 +33,7 @@
 #include <sys/ioctl.h>
 #include <sys/mman.h>
 #include <sys/types.h>
+#include <time.h>
 #include <unistd.h>
 
 #define FDS_MAX 4096
@@ -96,11 +101,30 @@ int open64(const char *path, int flags, ...)
     return open(path, flags, mode);
 }
 
+/* In each period, seconds long, the disk hangs once. Its number says when and for how long. */
+static void wait_while_disk_hangs(void)
+{
+    enum { period_ms = 5000 };
+    struct timespec now;
+    (void)clock_gettime(CLOCK_MONOTONIC, &now);
+    uint64_t now_ms = (uint64_t)now.tv_sec * 1000 + (uint64_t)now.tv_nsec / 1000000;
+    uint64_t random = now_ms / period_ms * UINT64_C(0x9e3779b97f4a7c15) >> 32;
+    uint64_t hang_ms = 200 + random % 1000;
+    uint64_t start_ms = random / 1000 % (period_ms - hang_ms);
+    uint64_t age_ms = now_ms % period_ms;
+    if (start_ms <= age_ms && age_ms < start_ms + hang_ms) {
+        (void)usleep((useconds_t)(start_ms + hang_ms - age_ms) * 1000);
+    }
+}
+
 int fdatasync(int fd)
 {
     int (*real_fdatasync)(int) = (int (*)(int))dlsym(RTLD_NEXT, "fdatasync");
     struct shared *s = shared_get();
     bool is_known = s != NULL && fd >= 0 && fd < FDS_MAX;
+    if (getenv("TL_SHIM_HANGS") != NULL) {
+        wait_while_disk_hangs();
+    }
     if (is_known && is_table[fd] && s->table_delay_us != 0) {
         (void)usleep((useconds_t)s->table_delay_us);
     }

@@ -20,25 +20,31 @@ def counted(cluster, shims, writes=200):
     print(f"synced: {writes} writes, each acknowledged after a flush on a majority")
 
 
-def held(cluster, shims, holders, must_wait):
-    """With the flushes of `holders` held up, a write is acknowledged or waits."""
-    leader = cluster.leader()
+def one_held(leader, shim):
+    """With the flushes of one follower held up, a write is acknowledged, however slow the other disks are."""
+    shim.set("hold", 1)
+    wait_for(lambda: leader.put("held", "x").status in (200, 201), 5, "a write while a follower does not flush")
+    shim.set("hold", 0)
+
+
+def two_held(leader, shims):
+    """With the flushes of two nodes held up, a write waits until they go on."""
     done = threading.Event()
     answers = []
 
     def write():
-        answers.append(leader.put("held", "x", timeout=8))
+        answers.append(leader.put("held", "x"))
         done.set()
 
-    for i in holders:
-        shims[i].set("hold", 1)
+    for shim in shims:
+        shim.set("hold", 1)
     thread = threading.Thread(target=write)
     thread.start()
     waited = not done.wait(0.4)
-    for i in holders:
-        shims[i].set("hold", 0)
+    for shim in shims:
+        shim.set("hold", 0)
     thread.join()
-    assert waited == must_wait, f"held {holders}: waited {waited}"
+    assert waited, f"a write had an answer without a flush on a majority: {answers}"
     assert answers[0].status in (200, 201, 503, 504), answers
 
 
@@ -46,17 +52,18 @@ def main():
     with Cluster(3, start=False) as cluster:
         shims = [Shim(os.path.join(cluster.dir, f"shim{i}")) for i in range(3)]
         for node, shim in zip(cluster.nodes, shims):
+            node.patience = 20            # a busy machine has elections
             node.start(env=shim.env)
         cluster.wait_ready()
         counted(cluster, shims)
-        leader = cluster.nodes.index(cluster.leader())
-        rest = [i for i in range(3) if i != leader]
-        held(cluster, shims, rest[:1], must_wait=False)
-        held(cluster, shims, rest, must_wait=True)
+        leader = cluster.leader()
+        rest = [shim for node, shim in zip(cluster.nodes, shims) if node is not leader]
+        one_held(leader, rest[0])
+        two_held(leader, rest)
         cluster.wait_ready()
-        leader = cluster.nodes.index(cluster.leader())
-        rest = [i for i in range(3) if i != leader]
-        held(cluster, shims, [leader, rest[0]], must_wait=True)
+        leader = cluster.leader()
+        i = cluster.nodes.index(leader)
+        two_held(leader, [shims[i], shims[i - 1]])
         print("synced: one flush held up: acknowledged; two held up: not acknowledged until released")
         fail_one(cluster, shims)
 
@@ -70,7 +77,7 @@ def fail_one(cluster, shims):
         leader.put("failed", "x", timeout=3)
     except OSError:
         pass
-    assert leader.wait(5) == 4, leader.process.returncode
+    assert leader.wait() == 4, leader.process.returncode
     assert "event=storage_failed" in leader.log_text()
     shims[cluster.nodes.index(leader)].set("fail", 0)
     rest = [n for n in cluster.nodes if n is not leader]

@@ -224,10 +224,15 @@ void node_on_log_read_done(struct node *node, struct node_log_read *job, enum tl
     leave(node);
 }
 
+bool node_snapshot_job_is_short(const struct node_snapshot_job *job)
+{
+    return job->is_short;
+}
+
 enum tl_err node_snapshot_job_run(struct node_snapshot_job *job, struct tl_fault *out_fault)
 {
     job->runs_count++;
-    return stores_use(0, out_fault);
+    return job->is_short ? TL_OK : stores_use(0, out_fault);
 }
 
 void node_on_snapshot_done(struct node *node, struct node_snapshot_job *job, enum tl_err err,

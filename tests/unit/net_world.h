@@ -61,6 +61,7 @@ struct node {
 /* The real one is the node's own; this one counts how often it was carried out. */
 struct node_snapshot_job {
     uint32_t runs_count;
+    bool is_short; /* uses no store */
 };
 
 /* The stores of all nodes; guarded by a lock inside. */

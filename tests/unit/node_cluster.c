@@ -241,6 +241,8 @@ static void io_log(void *context, enum log_level level, const char *event, const
 {
     struct site *site = context;
     cr_assert_not_null(event);
+    site->gone_count += strcmp(event, "member_gone") == 0;
+    site->back_count += strcmp(event, "member_back") == 0;
     if (level == LOG_LEVEL_WARN && format != NULL) {
         va_list copy;
         va_copy(copy, args);

@@ -82,6 +82,8 @@ struct site {
     uint32_t commits_count;
     uint32_t log_reads_count; /* of purpose NODE_LOG_READ_APPLY */
     char warning[512];        /* the last one */
+    uint32_t gone_count;      /* log lines that say that a member has gone */
+    uint32_t back_count;      /* ... that it is back */
     uint32_t cuts_count;
     uint64_t ticked_ns; /* by tick_ns, so far */
     bool is_cutting;

@@ -162,6 +162,31 @@ Test(data_dir, what_is_not_permitted_is_no_failing_disk)
     }
 }
 
+Test(data_dir, a_path_that_leads_nowhere_is_no_failing_disk)
+{
+    cr_assert_eq(symlink("/nowhere/data", path), 0);
+    cr_assert_eq(try_open(ADDRESS), TL_ERR_DENIED, "%s", fault.reason);
+    cr_assert_eq(unlink(path), 0);
+    const char *call = "";
+    for (uint32_t n = 1; strcmp(call, "mkdir") != 0; n++) {
+        sys_fault_arm(n, EROFS);
+        enum tl_err err = try_open(ADDRESS);
+        cr_assert(sys_fault_disarm(), "mkdir was not reached");
+        call = sys_fault_call();
+        cr_assert(err == TL_ERR_DENIED || strcmp(call, "mkdir") != 0, "%s", fault.reason);
+    }
+}
+
+Test(data_dir, a_limit_of_the_process_is_no_failing_disk)
+{
+    static const int errors[] = {EMFILE, ENFILE};
+    for (size_t i = 0; i < TL_COUNT_OF(errors); i++) {
+        sys_fault_arm(1, errors[i]);
+        cr_assert_eq(try_open(ADDRESS), TL_ERR_FULL);
+        cr_assert(sys_fault_disarm());
+    }
+}
+
 Test(data_dir, asking_whether_it_is_made_makes_nothing)
 {
     cr_assert_not(data_dir_is_made(path));
@@ -504,7 +529,7 @@ Test(data_dir, tables_are_named_by_group_and_number)
     cr_assert_str_eq(made, named);
     cr_assert_str_eq(made, in_dir("kv.12.18446744073709551615"));
     cr_assert_eq(access(named, F_OK), 0);
-    cr_assert_eq(data_dir_table_path(dir, table, named, 8, &fault), TL_ERR_IO);
+    cr_assert_eq(data_dir_table_path(dir, table, named, 8, &fault), TL_ERR_DENIED);
 }
 
 Test(data_dir, tables_are_listed)
@@ -615,6 +640,14 @@ Test(data_dir, a_damaged_identity_is_reported_by_a_read_only_look_too)
 
 /* ---- every system call fails once ---- */
 
+/* There a node starts only if that is allowed. */
+static bool is_on_tmpfs(void)
+{
+    struct statfs status;
+    cr_assert_eq(statfs(parent, &status), 0);
+    return (uint32_t)status.f_type == TMPFS_MAGIC;
+}
+
 static uint32_t sweep_open(bool is_born)
 {
     for (uint32_t n = 1;; n++) {
@@ -626,8 +659,9 @@ static uint32_t sweep_open(bool is_born)
             make_log();
             id = close_dir();
         }
+        bool is_allowed = is_on_tmpfs();
         sys_fault_arm(n, EIO);
-        enum tl_err err = data_dir_open(path, ADDRESS, false, &dir, &fault);
+        enum tl_err err = data_dir_open(path, ADDRESS, is_allowed, &dir, &fault);
         bool has_fired = sys_fault_disarm();
         cr_assert_eq(err, has_fired ? TL_ERR_IO : TL_OK, "fault %u in %s", n, sys_fault_call());
         if (!has_fired) {
@@ -642,8 +676,6 @@ static uint32_t sweep_open(bool is_born)
 
 Test(data_dir, a_failed_start_can_be_done_again)
 {
-    struct statfs status;
-    cr_assert_eq(statfs(".", &status), 0);
     cr_assert_geq(sweep_open(false), 15);
     cr_assert_geq(sweep_open(true), 7);
 }
@@ -745,6 +777,6 @@ Test(data_dir, a_mark_that_cannot_be_looked_for_is_not_taken_for_none)
     raft_index index = 9;
     open_dir();
     cr_assert_eq(symlink("diverged", in_dir("diverged")), 0); /* leads to itself */
-    cr_assert_eq(data_dir_diverged(dir, &group, &index, &fault), TL_ERR_IO);
+    cr_assert_eq(data_dir_diverged(dir, &group, &index, &fault), TL_ERR_DENIED);
     cr_assert_not_null(strstr(fault.reason, "diverged"));
 }

@@ -7,6 +7,7 @@
 #include <stdlib.h>
 
 #include "trilith/generation.h"
+#include "trilith/hash.h"
 #include "trilith/prng.h"
 
 static struct generation *generation;
@@ -129,6 +130,49 @@ static bool see(void *context, struct bytes env_key, const struct generation_ver
     seen->indexes[seen->count] = version->index;
     seen->count++;
     return seen->count < seen->count_max;
+}
+
+/* Puts the even ones of `count` keys of those that `is_taken` takes, and looks for each of them. */
+static void check_even_keys(uint32_t count, bool (*is_taken)(struct bytes key))
+{
+    char key[16];
+    uint32_t taken_count = 0;
+    for (uint32_t i = 0; taken_count < count; i++) {
+        (void)snprintf(key, sizeof key, "r%u", i);
+        if (!is_taken(bytes_of(key))) continue;
+        taken_count++;
+        if (i % 2 == 0) put_text(11, key, key);
+    }
+    generation_publish(generation, 11);
+    taken_count = 0;
+    for (uint32_t i = 0; taken_count < count; i++) {
+        (void)snprintf(key, sizeof key, "r%u", i);
+        if (!is_taken(bytes_of(key))) continue;
+        taken_count++;
+        if (i % 2 == 0) assert_found(key, 11, 11, key);
+        if (i % 2 == 1) cr_assert_not(is_found(key, 11), "%s", key);
+    }
+}
+
+static bool takes_any(struct bytes key)
+{
+    return key.count > 0;
+}
+
+/* As a client might choose them, so that all are looked for in the same places. */
+static bool takes_one_hash(struct bytes key)
+{
+    return hash_checksum(key) % 4096 == 0;
+}
+
+Test(generation, a_key_is_found_among_any_number_of_others)
+{
+    check_even_keys(3 * GENERATION_ROWS_MAX, takes_any);
+}
+
+Test(generation, a_key_is_found_among_others_of_the_same_hash)
+{
+    check_even_keys(200, takes_one_hash);
 }
 
 Test(generation, walk_gives_every_key_once_in_order_deletions_included)
@@ -338,6 +382,13 @@ Test(generation, pages_count_large_values_by_their_overflow_pages)
     while (!generation_is_full(generation, 1000)) put_numbered(13, number++, 2500);
     cr_assert_lt(number, 16384);
     cr_assert_gt(number, 8000);
+}
+
+/* AddressSanitizer keeps up to 256 MiB of freed memory by default, which would count as in use. */
+const char *__asan_default_options(void);
+const char *__asan_default_options(void)
+{
+    return "quarantine_size_mb=1";
 }
 
 static size_t resident_bytes(void)

@@ -35,6 +35,7 @@ static void assert_overloaded(int fd)
     cr_assert_eq(answer->status, 429, "%s", answer->text);
     cr_assert_str_eq(header(answer, "Retry-After"), "1");
     cr_assert_str_eq(header(answer, "Connection"), "close");
+    cr_assert_str_eq(header(answer, "Cache-Control"), "no-store");
     cr_assert_not_null(strstr(body_of(answer), "\"code\":\"overloaded\""));
     cr_assert_not_null(strstr(body_of(answer), "\"outcome\":\"not_executed\""));
     cr_assert(client_sees_end(fd));
@@ -75,6 +76,8 @@ Test(http_connection, an_upload_without_room_gets_429_and_small_requests_are_ser
     assert_overloaded(stall("/v1/kv/k", "", 600000));
     cr_assert_eq(request("PUT", "/v1/kv/k", "", "small")->status, 201);
     cr_assert_eq(fake.writes_count, 1);
+    fake_set_row("k", "", bytes_of("small"), 5);
+    cr_assert_eq(request("GET", "/v1/kv/k", "", NULL)->status, 200);
     cr_assert_leq(server->held_bytes, server->options.held_bytes_max);
     close_all(fds, UPLOADS_MAX);
     cr_assert_eq(server->held_bytes, 0, "what has ended still counts");
@@ -91,6 +94,26 @@ Test(http_connection, an_upload_that_has_stalled_gives_way_to_a_new_one)
     char byte;
     cr_assert_lt(recv(fd, &byte, 1, MSG_DONTWAIT), 0, "the new one was refused");
     close_all(fds, UPLOADS_MAX);
+}
+
+/* It is the node that is waited for, not the client. */
+Test(http_connection, a_request_that_the_node_has_not_answered_does_not_give_way)
+{
+    const char *text = "POST /v1/txn HTTP/1.1\r\nHost: t\r\nContent-Length: 100002\r\n\r\n{}";
+    static char blanks[100000];
+    memset(blanks, ' ', sizeof blanks);
+    fake.result = (struct kv_result){.status = KV_TXN};
+    fake.is_held = true;
+    int fd = client_connect();
+    client_send(fd, text, strlen(text));
+    client_send(fd, blanks, sizeof blanks);
+    for (int i = 0; i < 1000 && fake.writes_count == 0; i++) server_turn();
+    make_slow(oldest_of(&server->holding, offsetof(struct connection, holding)));
+    server->options.held_bytes_max = server->held_bytes;
+    assert_overloaded(stall("/v1/kv/k", "", 600000));
+    fake.is_held = false;
+    cr_assert_eq(client_receive(fd, true)->status, 200);
+    (void)close(fd);
 }
 
 /* h2o answers 100 and begins to read again. */

@@ -1,9 +1,11 @@
 /* Requests that a proxy and the server could interpret differently are refused. */
 
 #include <criterion/criterion.h>
+#include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/socket.h>
 #include <time.h>
 #include <unistd.h>
 
@@ -122,6 +124,10 @@ static const struct {
     {"5\nhello\r\n0\r\n\r\n", CHUNKS_WRONG},
     {"5\r\nhello\n0\r\n\r\n", CHUNKS_WRONG},
     {"5\r\nhello!\r\n0\r\n\r\n", CHUNKS_WRONG},
+    {"5\r!hello\r\n0\r\n\r\n", CHUNKS_WRONG},
+    {"5\r\nhello!\n0\r\n\r\n", CHUNKS_WRONG},
+    {"5\r\nhello\r!0\r\n\r\n", CHUNKS_WRONG},
+    {"0\r\nX: a\r!\r\n", CHUNKS_WRONG},
     {"5;a\nb\r\nhello\r\n0\r\n\r\n", CHUNKS_WRONG},
     {"0\r\nX: a\n\r\n", CHUNKS_WRONG},
     {"0\r\n\r\r\n", CHUNKS_WRONG},
@@ -202,15 +208,23 @@ Test(http_head_served, good_chunks_are_served_however_they_arrive)
     }
 }
 
-/* More than the sockets hold: the client is still sending when the server has refused. */
+/* More than the sockets hold: the client is still sending when the server has refused, because of
+ * the head, or of the part of the body that has arrived. */
 Test(http_head_served, a_client_that_still_sends_reads_why_it_was_refused)
 {
+    static const char *const heads[] = {
+        PUT HOST "Content-Length: 100000000\r\n\r\n",
+        "PUT /livez HTTP/1.1\r\n" HOST "Content-Length: 4000000\r\n\r\n",
+    };
     static char body[8u * 1024u * 1024u];
-    const char *head = PUT HOST "Content-Length: 100000000\r\n\r\n";
-    int fd = client_connect();
-    client_send(fd, head, strlen(head));
-    client_send(fd, body, sizeof body);
-    cr_assert_eq(client_receive(fd, true)->status, 413);
-    cr_assert(client_sees_end(fd), "the connection was reset");
-    (void)close(fd);
+    for (size_t i = 0; i < TL_COUNT_OF(heads); i++) {
+        int fd = client_connect();
+        client_send(fd, heads[i], strlen(heads[i]));
+        client_send(fd, body, sizeof body);
+        ssize_t sent = send(fd, body, 1, MSG_DONTWAIT | MSG_NOSIGNAL);
+        cr_assert(sent == 1 || errno == EAGAIN, "%zu: the connection was reset", i);
+        cr_assert_eq(client_receive(fd, true)->status, 413);
+        cr_assert(client_sees_end(fd));
+        (void)close(fd);
+    }
 }

@@ -73,6 +73,21 @@ Test(http_kv, put_hands_everything_to_the_node)
     cr_assert_not(command->value_is_json);
 }
 
+/* A proxy may remove them: the same request would be another one. */
+Test(http_kv, blanks_around_header_values_do_not_count)
+{
+    (void)request("PUT", "/v1/kv/k",
+                  "Idempotency-Key:\t pay-1 \t\r\nIf-Match:  \"7\" \r\nTrilith-Token: 123 \r\n"
+                  "Content-Type: text/plain \r\n",
+                  "v");
+    const struct command *command = &fake.command;
+    cr_assert_eq(fake.writes_count, 1);
+    cr_assert(hash_equal(command->idempotency_key, hash_bytes(bytes_of("pay-1"))));
+    cr_assert_eq(command->condition_revision, 7);
+    cr_assert_eq(command->token_us, 123);
+    cr_assert(bytes_equal(command->content_type, bytes_of("text/plain")));
+}
+
 Test(http_kv, conditions_reach_the_node)
 {
     (void)request("PUT", "/v1/kv/k", "If-Match: *\r\n", "v");
@@ -248,6 +263,19 @@ Test(http_kv, value_without_a_type_is_an_octet_stream)
     fake_set_row("k", "", bytes_of("v"), 5);
     cr_assert_str_eq(header(request("GET", "/v1/kv/k", "", NULL), "Content-Type"),
                      "application/octet-stream");
+}
+
+/* Older versions have stored any bytes as a type. */
+Test(http_kv, a_stored_type_that_would_be_another_header_is_not_sent)
+{
+    static const char *const types[] = {"text/plain\r\nSet-Cookie: a=b", "text/caf\xe9"};
+    for (size_t i = 0; i < TL_COUNT_OF(types); i++) {
+        fake_set_row("k", types[i], bytes_of("v"), 5);
+        struct answer *answer = request("GET", "/v1/kv/k", "", NULL);
+        cr_assert_eq(answer->status, 200);
+        cr_assert_str_eq(header(answer, "Content-Type"), "application/octet-stream");
+        cr_assert_null(header(answer, "Set-Cookie"));
+    }
 }
 
 Test(http_kv, head_has_the_headers_of_get_and_no_body)
@@ -486,7 +514,7 @@ Test(http_kv, head_of_a_large_value_returns_its_length)
 
 /* ---- refusals ---- */
 
-Test(http_kv, bad_requests_are_refused_before_the_node_sees_them)
+Test(http_kv, bad_requests_are_refused_and_say_what_is_wrong)
 {
     static const struct {
         const char *method;
@@ -494,37 +522,42 @@ Test(http_kv, bad_requests_are_refused_before_the_node_sees_them)
         const char *headers;
         const char *body;
         int status;
+        const char *named;
     } bad[] = {
-        {"PUT", "/v1/kv/", "", "v", 400},
-        {"PUT", "/v1/kv/a%2", "", "v", 400},
-        {"GET", "/v1/kv/%zz", "", NULL, 400},
-        {"GET", "/v1/kv/k?unknown=1", "", NULL, 400},
-        {"PUT", "/v1/kv/k?op=append", "", "v", 400},
-        {"GET", "/v1/kv/k?consistency=strong", "", NULL, 400},
-        {"GET", "/v1/kv/k?consistency=local&consistency=local", "", NULL, 400},
-        {"GET", "/v1/kv/k?consistency=local", "Trilith-Consistency: local\r\n", NULL, 400},
-        {"PUT", "/v1/kv/k", "If-Match: abc\r\n", "v", 400},
-        {"PUT", "/v1/kv/k", "If-None-Match: \"1\"\r\n", "v", 400},
-        {"PUT", "/v1/kv/k", "If-Match: \"1\"\r\nIf-Match: \"1\"\r\n", "v", 400},
-        {"PUT", "/v1/kv/k", "If-Match: *\r\nIf-None-Match: *\r\n", "v", 400},
-        {"PUT", "/v1/kv/k", "Idempotency-Key: a\r\nIdempotency-Key: a\r\n", "v", 400},
-        {"PUT", "/v1/kv/k", "Trilith-Token: 1.5.x\r\n", "v", 400},
-        {"POST", "/v1/kv/k", "", "v", 400},
-        {"POST", "/v1/kv/k?op=square", "", "v", 400},
-        {"POST", "/v1/kv/k?op=incr&by=many", "", NULL, 400},
-        {"POST", "/v1/kv/k?op=incr&by=9223372036854775808", "", NULL, 400},
-        {"POST", "/v1/kv/k?op=incr", "", "v", 400},
-        {"POST", "/v1/kv/k?op=append&by=1", "", "v", 400},
-        {"PUT", "/v1/kv/k", "Content-Type: nonsense\r\n", "v", 415},
-        {"PUT", "/v1/kv/k", "Content-Encoding: gzip\r\n", "v", 415},
-        {"GET", "/v1/nothing", "", NULL, 404},
-        {"GET", "/nothing", "", NULL, 404},
+        {"PUT", "/v1/kv/", "", "v", 400, "key"},
+        {"PUT", "/v1/kv/a%2", "", "v", 400, "escape"},
+        {"GET", "/v1/kv/%zz", "", NULL, 400, "escape"},
+        {"GET", "/v1/kv/k?unknown=1", "", NULL, 400, "unknown"},
+        {"PUT", "/v1/kv/k?op=append", "", "v", 400, "op is"},
+        {"GET", "/v1/kv/k?consistency=strong", "", NULL, 400, "consistency"},
+        {"GET", "/v1/kv/k?consistency=local&consistency=local", "", NULL, 400, "consistency"},
+        {"GET", "/v1/kv/k?consistency=local", "Trilith-Consistency: local\r\n", NULL, 400,
+         "consistency"},
+        {"PUT", "/v1/kv/k", "If-Match: abc\r\n", "v", 400, "If-Match"},
+        {"PUT", "/v1/kv/k", "If-None-Match: \"1\"\r\n", "v", 400, "If-None-Match"},
+        {"PUT", "/v1/kv/k", "If-Match: \"1\"\r\nIf-Match: \"1\"\r\n", "v", 400, "If-Match"},
+        {"PUT", "/v1/kv/k", "If-Match: *\r\nIf-None-Match: *\r\n", "v", 400, "If-None-Match"},
+        {"PUT", "/v1/kv/k", "Idempotency-Key: a\r\nIdempotency-Key: a\r\n", "v", 400,
+         "Idempotency-Key"},
+        {"PUT", "/v1/kv/k", "Trilith-Token: 1.5.x\r\n", "v", 400, "Trilith-Token"},
+        {"POST", "/v1/kv/k", "", "v", 400, "op is"},
+        {"POST", "/v1/kv/k?op=square", "", "v", 400, "op is"},
+        {"POST", "/v1/kv/k?op=incr&by=many", "", NULL, 400, "by is"},
+        {"POST", "/v1/kv/k?op=incr&by=9223372036854775808", "", NULL, 400, "by is"},
+        {"POST", "/v1/kv/k?op=incr", "", "v", 400, "body"},
+        {"POST", "/v1/kv/k?op=append&by=1", "", "v", 400, "by is"},
+        {"PUT", "/v1/kv/k", "Content-Type: nonsense\r\n", "v", 415, "Content-Type"},
+        {"PUT", "/v1/kv/k", "Content-Type: text/caf\xe9\r\n", "v", 415, "Content-Type"},
+        {"PUT", "/v1/kv/k", "Content-Encoding: gzip\r\n", "v", 415, "Content-Encoding"},
+        {"GET", "/v1/nothing", "", NULL, 404, "path"},
+        {"GET", "/nothing", "", NULL, 404, "path"},
     };
     for (size_t i = 0; i < TL_COUNT_OF(bad); i++) {
         struct answer *answer = request(bad[i].method, bad[i].target, bad[i].headers, bad[i].body);
         cr_assert_eq(answer->status, bad[i].status, "%s %s: %d", bad[i].method, bad[i].target,
                      answer->status);
         cr_assert_not_null(strstr(body_of(answer), "\"outcome\":\"not_executed\""));
+        cr_assert_not_null(strstr(body_of(answer), bad[i].named), "%s", body_of(answer));
         cr_assert_not_null(header(answer, "Trilith-Node"));
     }
     cr_assert_eq(fake.writes_count + fake.reads_count, 0);

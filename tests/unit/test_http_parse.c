@@ -163,7 +163,10 @@ Test(http_parse, media_type_ignores_case_and_parameters)
     cr_assert_not(media_type_is(bytes_of("application/json5"), "application/json"));
     cr_assert_not(media_type_is(bytes_of(""), "application/json"));
     cr_assert(media_type_is_valid(bytes_of("text/plain;x=y")));
-    static const char *const bad[] = {"", "text", "/", "text/", "/plain", "a/b/c", "te xt/plain"};
+    static const char *const bad[] = {
+        "",           "text",       "/", "text/", "/plain", "a/b/c", "te xt/plain", "a/b;\r\nX: y",
+        "a/b;c=\xe9", "a/b;c=\x7f",
+    };
     for (size_t i = 0; i < TL_COUNT_OF(bad); i++) {
         cr_assert_not(media_type_is_valid(bytes_of(bad[i])), "%s", bad[i]);
     }

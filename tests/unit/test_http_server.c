@@ -13,6 +13,7 @@
 
 #include "http_client.h"
 #include "src/http/http_internal.h"
+#include "trilith/log.h"
 
 TestSuite(http_server, .init = server_begin, .fini = server_end);
 
@@ -373,6 +374,18 @@ Test(http_server, metrics_of_the_node_are_there)
     cr_assert_eq(sample(answer, "trilith_ready"), 1);
 }
 
+Test(http_server, log_lines_that_are_dropped_are_counted)
+{
+    int ends[2];
+    cr_assert_eq(pipe2(ends, O_NONBLOCK), 0);
+    while (write(ends[1], "x", 1) == 1) continue; /* nothing reads them */
+    log_redirect(ends[1], NULL);
+    for (int i = 0; i < 3; i++) log_event(LOG_LEVEL_INFO, "tick", NULL);
+    log_redirect(STDERR_FILENO, NULL);
+    struct answer *answer = request("GET", "/metrics", "", NULL);
+    cr_assert_eq(sample(answer, "trilith_log_lines_dropped_total"), 3);
+}
+
 /* ---- connections ---- */
 
 Test(http_server, pipelined_requests_are_answered_in_order)
@@ -416,6 +429,27 @@ static void send_unreadable(const char *text)
     while (client_receive(fd, true)->status < 400) continue;
     cr_assert(client_sees_end(fd), "%s", text);
     (void)close(fd);
+}
+
+Test(http_server, no_cache_may_keep_an_answer)
+{
+    static const char *const targets[] = {
+        "/v1/kv/absent",
+        "/v1/kv?limit=0",
+        "/keys/absent",
+        "/key-value-store/absent",
+        "/kvs?key=a",
+        "/v1/cluster",
+        "/metrics",
+        "/nowhere",
+        "/",
+        "/ui/",
+    };
+    for (size_t i = 0; i < TL_COUNT_OF(targets); i++) {
+        const char *value = header(request("GET", targets[i], "", NULL), "Cache-Control");
+        cr_assert_not_null(value, "%s", targets[i]);
+        cr_assert_str_eq(value, "no-store", "%s", targets[i]);
+    }
 }
 
 Test(http_server, what_http_cannot_parse_is_counted)

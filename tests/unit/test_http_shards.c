@@ -140,6 +140,21 @@ Test(http_shards, causal_reads_are_linearizable)
     cr_assert_eq(fake.seen_read.token_us, 0);
 }
 
+Test(http_shards, a_value_without_room_is_not_fetched)
+{
+    static char value[2 * HTTP_SMALL_BYTES + 1];
+    memset(value, 'v', sizeof value - 1);
+    const char *key = key_of(false);
+    fake_add_row(key, value, 7);
+    server->options.held_bytes_max = sizeof value / 2;
+    cr_assert_eq(get(target_of("/v1/kv/", key))->status, 429);
+    cr_assert_eq(fake.fetches_count, 1);
+    cr_assert(fake.seen_fetch.has_no_values);
+    server->options.held_bytes_max = 2 * sizeof value;
+    cr_assert_eq(get(target_of("/v1/kv/", key))->status, 200);
+    cr_assert_eq(fake.fetches_count, 3, "first its length, then the value");
+}
+
 Test(http_shards, a_local_read_is_fetched_where_there_is_no_replica)
 {
     const char *key = key_of(true);

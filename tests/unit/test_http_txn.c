@@ -135,8 +135,11 @@ Test(http_txn, conditions_that_fail_are_no_error_and_show_the_other_branch)
                                     .version = 1,
                                     .content_type = bytes_of("text/plain"),
                                     .value = bytes_of("caf\xc3\xa9")});
-    add_result(&(struct txn_result){
-        .status = KV_FOUND, .revision = 4, .version = 2, .value = bytes_of("\xff")});
+    add_result(&(struct txn_result){.status = KV_FOUND,
+                                    .revision = 4,
+                                    .version = 2,
+                                    .content_type = bytes_of("text/caf\xe9"), /* not shown */
+                                    .value = bytes_of("\xff")});
     add_result(&(struct txn_result){.status = KV_NOT_FOUND});
     struct answer *answer =
         post("{\"if\":[{\"key\":\"a\",\"exists\":false}],\"else\":[{\"op\":\"get\",\"key\":\"a\"},"
@@ -205,28 +208,31 @@ Test(http_txn, what_is_no_transaction_is_refused_with_the_place)
         const char *message;
     } cases[] = {
         {"[]", WHOLE},
-        {"{\"when\":[]}", WHOLE},
-        {"{\"then\":[],\"then\":[]}", "if, then or else is repeated"},
-        {"{\"then\":{}}", "if, then and else are arrays"},
+        {"{\"wh\\\"n\":[]}", "wh??n is unknown"},
+        {"{\"then\":[],\"then\":[]}", "then is repeated"},
+        {"{\"then\":{}}", "then is no array"},
         {"{\"then\":[1]}", "then[0]: it is no object"},
         {"{\"then\":[{\"op\":\"get\",\"key\":\"a\"},{}]}", "then[1]: op is missing"},
         {"{\"then\":[{\"op\":\"set\",\"key\":\"a\"}]}",
          "then[0]: op is put, get, delete, append or incr"},
-        {"{\"then\":[{\"op\":1,\"key\":\"a\"}]}", "then[0]: a field is of the wrong type"},
-        {"{\"then\":[{\"op\":\"get\",\"op\":\"get\"}]}", "then[0]: a field is repeated"},
-        {"{\"then\":[{\"op\":\"get\",\"name\":\"a\"}]}", "then[0]: a field is unknown"},
+        {"{\"then\":[{\"op\":1,\"key\":\"a\"}]}", "then[0]: op is of the wrong type"},
+        {"{\"then\":[{\"op\":\"get\",\"op\":\"get\"}]}", "then[0]: op is repeated"},
+        {"{\"then\":[{\"op\":\"get\",\"name\":\"a\"}]}", "then[0]: name is unknown"},
         {"{\"then\":[{\"op\":\"get\",\"key\":\"a\",\"by\":1}]}",
-         "then[0]: a field does not belong here"},
+         "then[0]: by does not belong here"},
         {"{\"then\":[{\"op\":\"get\"}]}", "then[0]: key is missing"},
         {"{\"then\":[{\"op\":\"get\",\"key\":\"\"}]}", "then[0]: the key is empty"},
         {"{\"then\":[{\"op\":\"get\",\"key\":\"a\",\"key_encoding\":\"hex\"}]}",
-         "then[0]: an encoding is utf-8 or base64"},
+         "then[0]: key_encoding is not utf-8 or base64"},
         {"{\"then\":[{\"op\":\"put\",\"key\":\"a\"}]}", "then[0]: value is missing"},
         {"{\"then\":[{\"op\":\"put\",\"key\":\"a\",\"value\":7}]}",
-         "then[0]: a field is of the wrong type"},
+         "then[0]: value is of the wrong type"},
         {"{\"then\":[{\"op\":\"put\",\"key\":\"a\",\"value\":\"A\",\"encoding\":\"base64\"}]}",
-         "then[0]: base64 is malformed"},
+         "then[0]: value is malformed base64"},
         {"{\"then\":[{\"op\":\"put\",\"key\":\"a\",\"value\":\"\",\"content_type\":\"text\"}]}",
+         "then[0]: content_type is not type/subtype of at most 255 bytes"},
+        {"{\"then\":[{\"op\":\"put\",\"key\":\"a\",\"value\":\"\","
+         "\"content_type\":\"a/b;\\r\\nSet-Cookie: c=d\"}]}",
          "then[0]: content_type is not type/subtype of at most 255 bytes"},
         {"{\"else\":[{\"op\":\"incr\",\"key\":\"a\",\"by\":1.5}]}",
          "else[0]: by is no integer of 64 bits"},
@@ -237,9 +243,9 @@ Test(http_txn, what_is_no_transaction_is_refused_with_the_place)
          "if[0]: revision is no integer from 0 to 2^64 - 1"},
         {"{\"if\":[{\"key\":\"a\",\"version\":1e3}]}",
          "if[0]: version is no integer from 0 to 2^64 - 1"},
-        {"{\"if\":[{\"key\":\"a\",\"exists\":1}]}", "if[0]: a field is of the wrong type"},
+        {"{\"if\":[{\"key\":\"a\",\"exists\":1}]}", "if[0]: exists is of the wrong type"},
         {"{\"if\":[{\"key\":\"a\",\"exists\":true,\"version\":1}]}",
-         "if[0]: a field does not belong here"},
+         "if[0]: exists does not belong here"},
         {"{\"then\":[{\"op\":\"put\",\"key\":\"a\",\"value\":\"\"},{\"op\":\"get\",\"key\":\"a\"},"
          "{\"op\":\"delete\",\"key\":\"a\"}]}",
          "then[2]: this key is written by an operation before"},

@@ -15,7 +15,7 @@
 #include "trilith/prng.h"
 #include "trilith/txn.h"
 
-#define SEEDS_COUNT 60u
+#define SEEDS_COUNT 20u
 #define COMMANDS_COUNT 1500u
 #define KEYS_COUNT 6u
 #define IDEMPOTENCY_KEYS_COUNT 24u

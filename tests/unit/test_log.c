@@ -53,7 +53,7 @@ static void log_bytes(bool is_json, char *out_text, size_t text_bytes)
     cr_assert_eq(pipe(fds), 0);
     log_configure(is_json, LOG_LEVEL_INFO, NULL);
     log_redirect(fds[1], NULL);
-    log_event(LOG_LEVEL_INFO, "opened", "file=\"a\nb\xff\x7f \xc3\xa9\"");
+    log_event(LOG_LEVEL_INFO, "opened", "file=\"a\nb\xff\x7f \\ \xc3\xa9\"");
     log_redirect(STDERR_FILENO, NULL);
     ssize_t count = read(fds[0], out_text, text_bytes - 1);
     cr_assert_gt(count, 0);
@@ -66,7 +66,7 @@ Test(log, a_line_is_one_line_of_utf8_whatever_is_in_it)
 {
     char text[1024];
     log_bytes(false, text, sizeof text);
-    cr_assert_not_null(strstr(text, " event=opened file=\"a?b?? \xc3\xa9\"\n"), "%s", text);
+    cr_assert_not_null(strstr(text, " event=opened file=\"a?b?? \\ \xc3\xa9\"\n"), "%s", text);
     log_bytes(true, text, sizeof text);
-    cr_assert_not_null(strstr(text, "\"file\":\"a?b?? \xc3\xa9\"}\n"), "%s", text);
+    cr_assert_not_null(strstr(text, "\"file\":\"a?b?? \\\\ \xc3\xa9\"}\n"), "%s", text);
 }

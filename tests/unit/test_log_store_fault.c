@@ -288,13 +288,13 @@ Test(log_store_fault, statx_that_is_forbidden_is_no_failing_disk)
     scene_setup();
     static const struct raft_hard_state hard_state = {.term = 2, .vote = 9, .commit = 90};
     struct log_op op = {.group = 1, .hard_state = &hard_state};
-    const char *call = "";
-    for (uint32_t n = 1; strcmp(call, "statx") != 0; n++) {
-        sys_fault_arm(n, EPERM);
+    static const int errors[] = {EPERM, ENOSYS};
+    for (size_t i = 0; i < TL_COUNT_OF(errors); i++) {
+        sys_fault_arm(1, errors[i]);
         enum tl_err err = log_store_commit(fixture_store, &op, 1, &fixture_fault);
-        cr_assert(sys_fault_disarm(), "statx was not reached");
-        call = sys_fault_call();
-        cr_assert_eq(err, TL_OK, "%s: %s", call, fixture_fault.reason);
+        cr_assert(sys_fault_disarm());
+        cr_assert_str_eq(sys_fault_call(), "statx");
+        cr_assert_eq(err, TL_OK, "%s", fixture_fault.reason);
     }
 }
 

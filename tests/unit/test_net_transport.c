@@ -649,12 +649,16 @@ Test(net_transport, large_and_urgent_frames_of_all_sizes_arrive_whole)
     cr_assert_eq(pump_get_metrics(high)->connections_refused_count, 0);
 }
 
+#define SHARE_BYTES (128u * 1024u) /* FLUSH_BYTES_MAX, READ_BYTES_MAX */
+
 /* The node holds back entries while there is a backlog, and has to learn when it has ended. */
 Test(net_transport, turn_follows_when_a_backlog_has_left)
 {
     join();
     world_run_for(20);
-    cr_assert(send_to(low, 2, PEER_CLASS_RAFT, world_frame(NODE_BACKLOG_BYTES_MAX, 1)));
+    /* The first turn comes while more than the limit is left. */
+    size_t bytes = NODE_BACKLOG_BYTES_MAX + 8 * SHARE_BYTES;
+    cr_assert(send_to(low, 2, PEER_CLASS_RAFT, world_frame(bytes, 1)));
     uint32_t turns_before = pump_node(low)->turns_count;
     pump_wake(low);
     struct wanted wanted = {high, 1};
@@ -802,7 +806,6 @@ Test(net_transport, kernel_holds_little_that_is_not_sent)
 
 /* ---- limits of a turn ---- */
 
-#define SHARE_BYTES (128u * 1024u) /* FLUSH_BYTES_MAX, READ_BYTES_MAX */
 #define WIDE_BYTES (4 * 1024 * 1024)
 
 static bool has_no_backlog(void *context)
@@ -870,8 +873,11 @@ static void check_flush_shares(size_t frame_bytes, uint32_t frames_count)
     uint64_t sent = pump_get_metrics(high)->bytes_sent_count - before;
     cr_assert_geq(sent, SHARE_BYTES);
     cr_assert_leq(sent, SHARE_BYTES + 65 * 1024, "%llu", (unsigned long long)sent);
+    uint32_t turns_before = pump_node(high)->turns_count;
     cr_assert(world_run(has_no_backlog, NULL, 2000), "the loop slept with bytes to send");
     cr_assert_null(high->transport.dirty_later);
+    uint32_t turns_count = pump_node(high)->turns_count - turns_before;
+    cr_assert_leq(turns_count, 1, "%u, not only when the backlog has left", turns_count);
     cr_assert_eq(shutdown(fd, SHUT_RDWR), 0);
     cr_assert_eq(pthread_join(reader, NULL), 0);
     (void)close(fd);

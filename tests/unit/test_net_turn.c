@@ -279,6 +279,21 @@ Test(net_turn, snapshot_jobs_are_carried_out_and_answered_beside_log_reads)
     world_stores_fail(TL_OK, "");
 }
 
+Test(net_turn, a_short_snapshot_job_does_not_wait_for_a_long_one)
+{
+    static struct node_snapshot_job jobs[2] = {{.is_short = false}, {.is_short = true}};
+    uint32_t count = 1;
+    world_stores_hold();
+    node->io.snapshot(node->io.context, &jobs[0]);
+    node->io.snapshot(node->io.context, &jobs[1]);
+    cr_assert(world_run(are_snapshots_done, &count, 2000));
+    cr_assert_eq(jobs[1].runs_count, 1);
+    world_stores_release();
+    count = 2;
+    cr_assert(world_run(are_snapshots_done, &count, 2000));
+    cr_assert_eq(jobs[0].runs_count, 1);
+}
+
 Test(net_turn, storage_failure_ends_the_process_with_code_4, .exit_code = 4)
 {
     struct tl_fault fault;

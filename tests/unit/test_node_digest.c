@@ -290,7 +290,7 @@ Test(node_digest, a_node_that_cannot_look_for_its_mark_does_not_start)
     char path[160];
     snprintf(path, sizeof path, "%s/diverged", site->dir);
     cr_assert_eq(symlink("diverged", path), 0); /* leads to itself */
-    cr_assert_eq(site_try_start(site), TL_ERR_IO);
+    cr_assert_eq(site_try_start(site), TL_ERR_DENIED);
     cluster_destroy(cluster);
 }
 

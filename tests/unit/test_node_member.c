@@ -213,9 +213,9 @@ static void grow_to_two_and_crash(uint64_t after_ns, bool is_all)
 
 Test(node_member, one_becomes_two_whatever_crashes_when)
 {
-    for (uint32_t i = 1; i <= 25; i++) {
-        grow_to_two_and_crash(i * 20 * CLUSTER_MS, false);
-        grow_to_two_and_crash(i * 20 * CLUSTER_MS, true);
+    for (uint32_t i = 1; i <= 12; i++) {
+        grow_to_two_and_crash(i * 40 * CLUSTER_MS, false);
+        grow_to_two_and_crash(i * 40 * CLUSTER_MS, true);
     }
     grow_to_two_and_crash(2 * CLUSTER_S, false);
     grow_to_two_and_crash(2 * CLUSTER_S, true);

@@ -49,14 +49,21 @@ Test(node_newcomer, store_that_does_not_answer_at_its_peer_address_is_not_admitt
     cluster_destroy(cluster);
 }
 
-static void ask_as(struct site *asked, const struct site *named, uint8_t number)
+/* The answer to a store that asks under the address of `named`; the caller's. */
+static struct buf *answer_to(struct site *asked, const struct site *named, uint8_t number)
 {
     struct birth_note note = {.store_id = {{number, number, 1}}};
     snprintf(note.address, sizeof note.address, "%s", named->address);
     snprintf(note.peer_address, sizeof note.peer_address, "%s", named->peer_address);
     struct buf *question = birth_note_encode(&note);
-    buf_release(node_on_birth(asked->node, buf_bytes(question)));
+    struct buf *answer = node_on_birth(asked->node, buf_bytes(question));
     buf_release(question);
+    return answer;
+}
+
+static void ask_as(struct site *asked, const struct site *named, uint8_t number)
+{
+    buf_release(answer_to(asked, named, number));
 }
 
 /* The question names an address at which another store answers. */
@@ -71,6 +78,32 @@ Test(node_newcomer, store_under_the_address_of_another_is_not_admitted)
         cluster_pass(cluster, 200 * CLUSTER_MS);
     }
     cr_assert_eq(members_count(&cluster->sites[0]), CLUSTER_NODES);
+    cluster_destroy(cluster);
+}
+
+/* Of an answer where another member should be. */
+static bool is_of_use(struct site *asker, struct site *answering)
+{
+    struct buf *answer = answer_to(answering, asker, 8);
+    cr_assert_not_null(answer);
+    struct bytes payload = bytes_skip(buf_bytes(answer), FRAME_HEADER_BYTES);
+    bool is_of_use = node_on_birth_reply(asker->node, asker->options.join->peer_address, &payload);
+    buf_release(answer);
+    return is_of_use;
+}
+
+/* The name of a service may lead to any of its nodes: false has its next address asked. */
+Test(node_newcomer, answers_of_itself_and_of_nodes_without_a_cluster_are_of_no_use)
+{
+    struct cluster *cluster = cluster_with_newcomer();
+    struct site *newcomer = &cluster->sites[NEWCOMER];
+    struct site *other = &cluster->sites[NEWCOMER + 1];
+    site_join(other, newcomer);
+    site_start(newcomer);
+    site_start(other);
+    cr_assert_not(is_of_use(newcomer, newcomer));
+    cr_assert_not(is_of_use(newcomer, other));
+    cr_assert(is_of_use(newcomer, &cluster->sites[1]));
     cluster_destroy(cluster);
 }
 

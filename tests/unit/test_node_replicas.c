@@ -170,7 +170,7 @@ Test(node_replicas, a_tablet_moves_to_a_store_that_never_had_it)
     move(cluster, bit(after));
     cr_assert_eq(holder(cluster), after);
     assert_rows(after, "1");
-    cr_assert_neq(group_of(after)->self, after->id, "a replica with a number");
+    cr_assert_neq(group_of(after)->replica.id, after->id, "a replica with a number");
     put_rows(cluster, "2");
     assert_rows(after, "2");
     cluster_destroy(cluster);
@@ -183,10 +183,10 @@ Test(node_replicas, a_restarted_store_knows_its_replicas_and_their_ids)
     struct site *after = &cluster->sites[1 - before->place];
     put_rows(cluster, "1");
     move(cluster, bit(after));
-    raft_id replica = group_of(after)->self;
+    raft_id replica = group_of(after)->replica.id;
     site_kill(after);
     site_start(after);
-    cr_assert_eq(group_of(after)->self, replica);
+    cr_assert_eq(group_of(after)->replica.id, replica);
     cr_assert(cluster_run(cluster, 10 * CLUSTER_S, cluster_is_ready, cluster));
     cr_assert_eq(holder(cluster), after);
     put_rows(cluster, "2");
@@ -263,7 +263,7 @@ Test(node_replicas, a_replica_is_filled_by_a_snapshot)
         put_rows(cluster, "1");
         cluster_pass(cluster, 100 * CLUSTER_MS);
     }
-    cr_assert_gt(group_of(holder(cluster))->base_index, 0);
+    cr_assert_gt(group_of(holder(cluster))->log.base_index, 0);
     move(cluster, bit(after));
     cr_assert_eq(node_get_metrics(after->node)->snapshots_installed_count, 1);
     assert_rows(after, "1");
@@ -284,8 +284,9 @@ static uint32_t tables_count(const struct site *site)
     struct tl_fault fault;
     uint32_t count = 0;
     uint32_t of_tablet = 0;
-    cr_assert_eq(data_dir_tables(site->node->data_dir, tables, NODE_GROUPS_MAX, &count, &fault),
-                 TL_OK);
+    cr_assert_eq(
+        data_dir_tables(site->node->store.data_dir, tables, NODE_GROUPS_MAX, &count, &fault),
+        TL_OK);
     for (uint32_t i = 0; i < count; i++) of_tablet += tables[i].group == TABLET;
     return of_tablet;
 }
@@ -316,7 +317,7 @@ Test(node_replicas, a_store_that_gets_a_tablet_back_is_another_voter)
     struct cluster *cluster = form(2);
     struct site *first = holder(cluster);
     struct site *other = &cluster->sites[1 - first->place];
-    raft_id former = group_of(first)->self;
+    raft_id former = group_of(first)->replica.id;
     for (uint32_t i = 0; i < 3; i++) {
         char value[] = {(char)('1' + i), '\0'};
         put_rows(cluster, value);
@@ -324,8 +325,8 @@ Test(node_replicas, a_store_that_gets_a_tablet_back_is_another_voter)
         cr_assert(cluster_run(cluster, 30 * CLUSTER_S, is_given_up, first));
         move(cluster, bit(first));
         cr_assert(cluster_run(cluster, 30 * CLUSTER_S, is_given_up, other));
-        cr_assert_neq(group_of(first)->self, former);
-        former = group_of(first)->self;
+        cr_assert_neq(group_of(first)->replica.id, former);
+        former = group_of(first)->replica.id;
         assert_rows(first, value);
         site_kill(first);
         site_start(first);
@@ -340,7 +341,7 @@ Test(node_replicas, a_replica_that_is_wanted_again_stays)
     struct cluster *cluster = form(2);
     struct site *first = holder(cluster);
     struct site *other = &cluster->sites[1 - first->place];
-    raft_id replica = group_of(first)->self;
+    raft_id replica = group_of(first)->replica.id;
     put_rows(cluster, "1");
     other->holds_snapshots = true; /* it gets no table, so no replica can be removed */
     plan(cluster, bit(other));
@@ -349,7 +350,7 @@ Test(node_replicas, a_replica_that_is_wanted_again_stays)
     other->holds_snapshots = false;
     cr_assert(cluster_run(cluster, 30 * CLUSTER_S, is_given_up, other));
     cluster_pass(cluster, 5 * CLUSTER_S);
-    cr_assert_eq(group_of(first)->self, replica);
+    cr_assert_eq(group_of(first)->replica.id, replica);
     assert_rows(first, "1");
     cluster_destroy(cluster);
 }
@@ -365,7 +366,7 @@ static void hear_vote(struct site *site, raft_id peer, uint64_t life)
     const struct raft_message message = {.type = RAFT_VOTE,
                                          .group = TABLET,
                                          .from = raft_id_of_replica(peer, PROMISED),
-                                         .to = group_of(site)->self,
+                                         .to = group_of(site)->replica.id,
                                          .term = VOTE_TERM};
     const struct raft_batch_head head = {.clock_us = 1, .life = life, .messages_count = 1};
     struct buf *payload = buf_create(RAFT_BATCH_HEAD_BYTES + raft_message_bytes(&message));

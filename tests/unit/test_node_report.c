@@ -89,6 +89,23 @@ Test(node_report, a_member_that_refuses_connections_is_up_for_a_second)
     cluster_destroy(cluster);
 }
 
+Test(node_report, one_line_says_that_a_member_has_gone_and_one_that_it_is_back)
+{
+    struct cluster *cluster = cluster_create(CLUSTER_NODES);
+    cluster_form(cluster);
+    cluster_pass(cluster, 10 * CLUSTER_S);
+    cr_assert_eq(cluster->sites[0].gone_count, 0, "all are there");
+    site_kill(&cluster->sites[2]);
+    cluster_pass(cluster, 30 * CLUSTER_S);
+    site_start(&cluster->sites[2]);
+    cluster_pass(cluster, 10 * CLUSTER_S);
+    for (uint32_t i = 0; i < 2; i++) {
+        cr_assert_eq(cluster->sites[i].gone_count, 1, "%u", cluster->sites[i].gone_count);
+        cr_assert_eq(cluster->sites[i].back_count, 1, "%u", cluster->sites[i].back_count);
+    }
+    cluster_destroy(cluster);
+}
+
 /* The leader receives its answers to heartbeats. */
 Test(node_report, a_member_of_an_older_version_is_heard_by_its_other_frames)
 {

@@ -288,6 +288,74 @@ Test(node_shards, an_emptied_disk_gets_its_replicas_again)
     cluster_destroy(cluster);
 }
 
+/* Whether a node has cut a snapshot while the last one is not installed yet. */
+static bool has_cut_ahead(void *context)
+{
+    const struct cluster *cluster = context;
+    for (uint32_t i = 0; i < CLUSTER_SITES; i++) {
+        const struct node *node = cluster->sites[i].node;
+        if (node == NULL) continue;
+        struct node_transfer_status transfers[NODE_TRANSFERS_MAX];
+        uint32_t cut_count = 0;
+        for (uint32_t k = node_get_transfers(node, transfers); k > 0; k--) {
+            cut_count += transfers[k - 1].is_outgoing && transfers[k - 1].index > 0;
+        }
+        if (cut_count > 1) return true;
+    }
+    return false;
+}
+
+/* Writes until the logs of most tablets have no entries up to this one. */
+static void compact_past(struct site *site, raft_index index)
+{
+    uint32_t count = 0;
+    for (uint32_t tries = 0; count < TABLETS_COUNT / 2; tries++) {
+        cr_assert_lt(tries, 200, "the logs are not deleted");
+        put_keys(site, "1");
+        count = 0;
+        for (uint32_t i = 0; i < site->node->groups_count; i++) {
+            count += site->node->groups[i]->log.base_index > index;
+        }
+    }
+}
+
+static void expect_kept_logs(const struct node *node)
+{
+    for (uint32_t i = 0; i < SNAPSHOT_SENDING_MAX; i++) {
+        const struct node_sending *sending = &node->snapshots.sendings[i];
+        if (sending->state == SENDING_IDLE || sending->state == SENDING_RELEASING) continue;
+        const struct node_group *group = node_find_group(node, sending->group);
+        cr_assert_gt(group->log.keep_from, 0);
+        cr_assert_leq(group->log.keep_from, sending->keep_from);
+    }
+}
+
+Test(node_shards, the_next_snapshot_is_cut_while_the_last_one_is_sent)
+{
+    struct cluster *cluster = cluster_create(3);
+    cluster_compact_early(cluster);
+    for (uint32_t i = 0; i < 3; i++) cluster->sites[i].options.shards_count = 1;
+    cluster_form(cluster);
+    struct site *site = &cluster->sites[2];
+    raft_index last = 0;
+    for (uint32_t i = 0; i < site->node->groups_count; i++) {
+        last = TL_MAX(last, site->node->groups[i]->state.group.index);
+    }
+    cluster_isolate(cluster, 2);
+    compact_past(&cluster->sites[0], last);
+    site->holds_finish = true;
+    cluster_heal(cluster);
+    cr_assert(cluster_run(cluster, 60 * CLUSTER_S, has_cut_ahead, cluster));
+    for (uint32_t i = 0; i < 2; i++) expect_kept_logs(cluster->sites[i].node);
+    site->holds_finish = false;
+    cluster_pass(cluster, 5 * CLUSTER_S);
+    cr_assert_geq(node_get_metrics(site->node)->snapshots_installed_count, TABLETS_COUNT / 2);
+    site_kill(&cluster->sites[0]);
+    cluster_pass(cluster, 2 * CLUSTER_S);
+    expect_keys(site, "1");
+    cluster_destroy(cluster);
+}
+
 /* ---- without a quorum ---- */
 
 /* Writes the keys of tablets with which the node may go on alone. Returns how many there are. */

@@ -63,6 +63,7 @@ Test(options, address_alone_is_a_one_node_cluster_with_all_defaults)
     cr_assert_not(options.is_batch);
     cr_assert_eq(options.log_retain_bytes, 128u << 20);
     cr_assert_eq(options.request_timeout_ns, 5000000000u);
+    cr_assert_eq(options.start_timeout_ns, 60000000000u);
     cr_assert_eq(options.value_bytes_max, 1u << 20);
     cr_assert_eq(options.idempotency_records, 262144);
     cr_assert_eq(options.client_memory_bytes, 256u << 20);
@@ -132,12 +133,13 @@ Test(options, values_are_read)
 {
     cr_assert_eq(parse(A
                        "--data-dir /d --log-retain 256MiB --map-size 64MiB --request-timeout 500ms "
-                       "--max-value-size 4096"),
+                       "--max-value-size 4096 --start-timeout 0s"),
                  TL_OK, "%s", message);
     cr_assert_str_eq(options.data_dir, "/d");
     cr_assert_eq(options.log_retain_bytes, 256u << 20);
     cr_assert_eq(options.table_map_bytes, 64u << 20);
     cr_assert_eq(options.request_timeout_ns, 500000000u);
+    cr_assert_eq(options.start_timeout_ns, 0);
     cr_assert_eq(options.value_bytes_max, 4096);
     cr_assert_eq(parse(A "--log-format json --allow-any-fs --idempotency-records 1 --shards 1 "
                          "--http-threads 0 --enable-fault-injection --list-format string"),

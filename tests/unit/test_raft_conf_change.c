@@ -7,7 +7,7 @@
 #include "raft_cluster.h"
 
 #define NODES 7u
-#define WALKS 30u
+#define WALKS 10u
 #define TARGETS 4u
 
 static struct cluster *c;

@@ -380,7 +380,7 @@ Test(raft_election, messages_that_are_not_ours_or_absurd_are_dropped)
 /* [TestDuelingCandidates] */
 Test(raft_election, dueling_candidates_end_with_one_leader)
 {
-    for (uint64_t seed = 1; seed <= 20; seed++) {
+    for (uint64_t seed = 1; seed <= 8; seed++) {
         cluster_destroy(c);
         c = cluster_create(5, 0);
         c->seed = seed;

@@ -34,6 +34,23 @@ static void make_leader(void)
     cluster_run(c, 3 * MS);
 }
 
+/* ---- heartbeats ---- */
+
+/* So those of all groups of a host leave in one turn, whenever each leader was elected. */
+Test(raft_links, heartbeats_are_due_at_multiples_of_the_interval)
+{
+    make_leader();
+    const struct cluster_node *leader = cluster_at(c, 1);
+    cr_assert_neq(leader->now_ns % CLUSTER_BEAT_NS, 0, "the leadership began in between");
+    for (uint32_t i = 1; i <= 3; i++) {
+        uint64_t due_ns = leader->output.deadline_ns;
+        cr_assert_eq(due_ns % CLUSTER_BEAT_NS, 0);
+        cr_assert_leq(due_ns, leader->now_ns + CLUSTER_BEAT_NS);
+        cluster_advance(c, 1, due_ns - leader->now_ns + i * MS); /* the turn comes late */
+        cr_assert_eq(cluster_count(c, RAFT_HEARTBEAT, 1, 2), i);
+    }
+}
+
 /* ---- backlogs ---- */
 
 Test(raft_links, peer_with_a_backlog_is_sent_no_entries_but_heartbeats)

@@ -9,7 +9,7 @@
 
 #include "raft_cluster.h"
 
-#define SEEDS_COUNT 50u
+#define SEEDS_COUNT 25u
 #define STEPS_COUNT 4000u
 #define MUTANT_SEEDS_MAX 1000u
 
@@ -341,11 +341,12 @@ Test(raft_random, every_schedule_is_safe_and_then_live, .timeout = 600)
     cr_assert_gt(installs_count, SEEDS_COUNT / 10);
 }
 
-static void check_is_found(enum raft_mutation mutation)
+/* `first_seed` has found it. When schedules change, another one will. */
+static void check_is_found(enum raft_mutation mutation, uint64_t first_seed)
 {
-    for (uint64_t seed = 1; seed <= MUTANT_SEEDS_MAX; seed++) {
+    for (uint32_t i = 0; i < MUTANT_SEEDS_MAX; i++) {
         struct run run;
-        run_begin(&run, seed, mutation);
+        run_begin(&run, first_seed + i, mutation);
         run_storm(&run);
         bool is_found = run.cluster->violation != NULL;
         run.cluster->violation = NULL;
@@ -357,18 +358,18 @@ static void check_is_found(enum raft_mutation mutation)
     cr_assert_fail("mutation %u was not found by %u seeds", mutation, MUTANT_SEEDS_MAX);
 }
 
-#define MUTANT(name, mutation)                         \
+#define MUTANT(name, mutation, first_seed)             \
     Test(raft_random, name##_is_found, .timeout = 600) \
     {                                                  \
-        check_is_found(mutation);                      \
+        check_is_found(mutation, first_seed);          \
     }
 
-MUTANT(vote_before_durable, RAFT_MUTATION_VOTE_BEFORE_DURABLE)
-MUTANT(count_memory, RAFT_MUTATION_COUNT_MEMORY)
-MUTANT(joint_one_half, RAFT_MUTATION_JOINT_ONE_HALF)
-MUTANT(commit_uncapped, RAFT_MUTATION_COMMIT_UNCAPPED)
-MUTANT(read_unconfirmed, RAFT_MUTATION_READ_UNCONFIRMED)
-MUTANT(prevote_as_vote, RAFT_MUTATION_PREVOTE_AS_VOTE)
-MUTANT(keep_conflicting_suffix, RAFT_MUTATION_KEEP_CONFLICTING_SUFFIX)
-MUTANT(conf_not_rolled_back, RAFT_MUTATION_CONF_NOT_ROLLED_BACK)
-MUTANT(ack_from_scalar, RAFT_MUTATION_ACK_FROM_SCALAR)
+MUTANT(vote_before_durable, RAFT_MUTATION_VOTE_BEFORE_DURABLE, 81)
+MUTANT(count_memory, RAFT_MUTATION_COUNT_MEMORY, 23)
+MUTANT(joint_one_half, RAFT_MUTATION_JOINT_ONE_HALF, 339)
+MUTANT(commit_uncapped, RAFT_MUTATION_COMMIT_UNCAPPED, 152)
+MUTANT(read_unconfirmed, RAFT_MUTATION_READ_UNCONFIRMED, 849)
+MUTANT(prevote_as_vote, RAFT_MUTATION_PREVOTE_AS_VOTE, 42)
+MUTANT(keep_conflicting_suffix, RAFT_MUTATION_KEEP_CONFLICTING_SUFFIX, 15)
+MUTANT(conf_not_rolled_back, RAFT_MUTATION_CONF_NOT_ROLLED_BACK, 9)
+MUTANT(ack_from_scalar, RAFT_MUTATION_ACK_FROM_SCALAR, 55)

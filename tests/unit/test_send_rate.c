@@ -54,6 +54,50 @@ Test(send_rate, takes_no_notice_of_as_many_slow_commits_as_there_always_are)
     cr_assert_gt(rate.bytes_per_s, SEND_RATE_FIRST);
 }
 
+Test(send_rate, a_few_slow_commits_are_judged_with_the_commits_before_them)
+{
+    struct send_rate rate = {0};
+    commits(&rate, 500, 1000, false);
+    send_rate_begin(&rate, 0, 0);
+    for (uint64_t i = 1; i <= 4; i++) {
+        commits(&rate, 20, 1000, true);
+        send_rate_judge(&rate, i * INTERVAL);
+    }
+    uint64_t learned = rate.bytes_per_s;
+    commits(&rate, 18, 1000, true);
+    commits(&rate, 2, 20000, true);
+    send_rate_judge(&rate, 5 * INTERVAL);
+    cr_assert_gt(rate.bytes_per_s, learned, "a tenth of the last commits, but few of all");
+    commits(&rate, 10, 20000, true);
+    send_rate_judge(&rate, 6 * INTERVAL);
+    cr_assert_lt(rate.bytes_per_s, learned);
+}
+
+Test(send_rate, two_slow_commits_of_a_few_do_not_halve_it)
+{
+    struct send_rate rate = {0};
+    commits(&rate, 500, 1000, false);
+    send_rate_begin(&rate, 0, 0);
+    commits(&rate, 2, 20000, true);
+    send_rate_judge(&rate, INTERVAL);
+    cr_assert_gt(rate.bytes_per_s, SEND_RATE_FIRST);
+}
+
+Test(send_rate, is_halved_by_commits_that_take_longer_than_an_interval)
+{
+    for (uint64_t intervals = 1; intervals <= 5; intervals++) {
+        struct send_rate rate = {0};
+        commits(&rate, 500, 1000, false);
+        send_rate_begin(&rate, 0, 0);
+        for (uint64_t i = 1; i <= 50; i++) {
+            if (i % intervals == 0) commits(&rate, 1, intervals * INTERVAL / 1000, true);
+            send_rate_judge(&rate, i * INTERVAL);
+        }
+        cr_assert_lt(rate.bytes_per_s, SEND_RATE_FIRST, "%zu intervals: %zu", (size_t)intervals,
+                     (size_t)rate.bytes_per_s);
+    }
+}
+
 Test(send_rate, goes_up_without_writes)
 {
     struct send_rate rate = {0};
@@ -73,6 +117,33 @@ Test(send_rate, does_not_fall_below_what_a_transfer_in_a_hurry_asks_for)
     commits(&rate, 10, 20000, true);
     send_rate_judge(&rate, INTERVAL);
     cr_assert_eq(rate.bytes_per_s, 2 * SEND_RATE_FIRST);
+}
+
+Test(send_rate, of_the_last_transfer_is_kept_for_a_while)
+{
+    struct send_rate rate = {0};
+    send_rate_begin(&rate, 0, 0);
+    for (uint64_t i = 1; i <= 5; i++) send_rate_judge(&rate, i * INTERVAL);
+    uint64_t learned = rate.bytes_per_s;
+    cr_assert_gt(learned, SEND_RATE_FIRST);
+    uint64_t end_ns = 5 * INTERVAL + SEND_RATE_KEEP_NS;
+    send_rate_begin(&rate, 0, end_ns - 1);
+    cr_assert_eq(rate.bytes_per_s, learned);
+    send_rate_begin(&rate, 0, end_ns - 1 + SEND_RATE_KEEP_NS);
+    cr_assert_eq(rate.bytes_per_s, SEND_RATE_FIRST);
+}
+
+Test(send_rate, that_was_halved_is_kept_too)
+{
+    struct send_rate rate = {0};
+    commits(&rate, 500, 1000, false);
+    send_rate_begin(&rate, 0, 0);
+    commits(&rate, 10, 20000, true);
+    send_rate_judge(&rate, INTERVAL);
+    send_rate_begin(&rate, 0, 2 * INTERVAL);
+    cr_assert_eq(rate.bytes_per_s, SEND_RATE_FIRST / 2);
+    send_rate_begin(&rate, 2 * SEND_RATE_FIRST, 3 * INTERVAL);
+    cr_assert_eq(rate.bytes_per_s, 2 * SEND_RATE_FIRST, "but not below the least");
 }
 
 Test(send_rate, spans_what_the_bytes_take)

@@ -12,6 +12,7 @@
 
 #include "full_table.h"
 #include "lmdb_fault.h"
+#include "src/store/spool.h"
 #include "src/store/table_internal.h"
 #include "sys_fault.h"
 #include "tmpdir.h"
@@ -22,6 +23,8 @@
 
 static const struct full_table small = {
     .rows_count = 300, .records_count = 20, .value_bytes = 100, .index = 40};
+/* Its spool needs a file. */
+static const struct full_table large = {.rows_count = 200, .value_bytes = 100000, .index = 40};
 
 static char root[TMPDIR_PATH_BYTES_MAX];
 static char table_path[TMPDIR_PATH_BYTES_MAX + 8];
@@ -69,9 +72,26 @@ static void setup(void)
     read_chunks();
 }
 
-static void teardown(void)
+static void release_chunks(void)
 {
     for (uint32_t i = 0; i < CHUNKS_MAX; i++) buf_release(TL_TAKE(&chunks[i]));
+}
+
+/* Another table takes the place of the one that setup() has made and cut. It is not cut yet. */
+static void replace_table(const struct full_table *content)
+{
+    snapshot_destroy(TL_TAKE(&snapshot));
+    release_chunks();
+    table_close(TL_TAKE(&table));
+    char path[TMPDIR_PATH_BYTES_MAX + 8];
+    (void)snprintf(path, sizeof path, "%s/kv.3.9", root);
+    cr_assert_eq(mkdir(path, 0700), 0);
+    table = full_table_open(path, content);
+}
+
+static void teardown(void)
+{
+    release_chunks();
     snapshot_stage_abort(TL_TAKE(&stage));
     snapshot_destroy(TL_TAKE(&snapshot));
     table_close(TL_TAKE(&table));
@@ -201,7 +221,7 @@ Test(snapshot, chunks_keep_to_their_limit_unless_one_item_is_larger)
     struct snapshot_cut_options options = *cut_options();
     options.chunk_limit = SNAPSHOT_CHUNK_LIMIT_MIN; /* some rows have 1,000 bytes */
     snapshot_destroy(TL_TAKE(&snapshot));
-    for (uint32_t i = 0; i < chunks_count; i++) buf_release(TL_TAKE(&chunks[i]));
+    release_chunks();
     cr_assert_eq(cut_with(&options), TL_OK);
     read_chunks();
     for (uint32_t i = 1; i < chunks_count; i++) {
@@ -247,13 +267,7 @@ Test(snapshot, a_chunk_can_be_read_again_after_free_bytes)
 Test(snapshot, an_empty_table_is_one_chunk)
 {
     const struct full_table empty = {.index = 5};
-    snapshot_destroy(TL_TAKE(&snapshot));
-    for (uint32_t i = 0; i < chunks_count; i++) buf_release(TL_TAKE(&chunks[i]));
-    table_close(TL_TAKE(&table));
-    char path[TMPDIR_PATH_BYTES_MAX + 8];
-    (void)snprintf(path, sizeof path, "%s/kv.3.9", root);
-    cr_assert_eq(mkdir(path, 0700), 0);
-    table = full_table_open(path, &empty);
+    replace_table(&empty);
     cr_assert_eq(cut_with(cut_options()), TL_OK, "%s", fault.reason);
     read_chunks();
     cr_assert_eq(chunks_count, 1);
@@ -285,8 +299,77 @@ Test(snapshot, a_cut_can_be_stopped)
     cr_assert_null(snapshot);
 }
 
+/* In chunks of the size that a node sends. */
+static const struct snapshot_cut_options *large_cut_options(void)
+{
+    static struct snapshot_cut_options options;
+    options = (struct snapshot_cut_options){.dir = root, .group = FULL_TABLE_GROUP};
+    return &options;
+}
+
+static void cut_large(void)
+{
+    replace_table(&large);
+    cr_assert_eq(cut_with(large_cut_options()), TL_OK, "%s", fault.reason);
+    cr_assert_gt(snapshot_get_info(snapshot)->bytes, SPOOL_MEMORY_BYTES + (1u << 20));
+}
+
+Test(snapshot, a_small_snapshot_needs_no_file)
+{
+    snapshot_destroy(TL_TAKE(&snapshot));
+    release_chunks();
+    sys_fault_arm(1, EIO);
+    cr_assert_eq(cut_with(cut_options()), TL_OK);
+    read_chunks();
+    cr_assert_not(sys_fault_disarm(), "%s was called", sys_fault_call());
+}
+
+Test(snapshot, a_large_snapshot_carries_the_whole_table)
+{
+    cut_large();
+    read_chunks();
+    begin_stage();
+    write_chunks(1, chunks_count);
+    cr_assert_eq(snapshot_stage_finish(TL_TAKE(&stage), &fault), TL_OK, "%s", fault.reason);
+    assert_installed();
+}
+
+#define PIECE_BYTES 99991u /* a prime: pieces do not end where the memory does */
+#define PIECES_COUNT (SPOOL_MEMORY_BYTES / PIECE_BYTES + 20)
+
+Test(snapshot, a_spool_is_read_back_across_the_end_of_its_memory)
+{
+    size_t count = PIECES_COUNT * PIECE_BYTES;
+    uint8_t *expected = malloc(count);
+    uint8_t *actual = malloc(count);
+    cr_assert(expected != NULL && actual != NULL);
+    uint64_t word = 1;
+    for (size_t i = 0; i < count; i++) {
+        word = word * 6364136223846793005u + 1442695040888963407u;
+        expected[i] = (uint8_t)(word >> 56);
+    }
+    struct spool *spool = NULL;
+    cr_assert_eq(spool_create(root, &spool, &fault), TL_OK);
+    for (size_t at = 0; at < count; at += PIECE_BYTES) {
+        struct bytes piece = bytes_make(expected + at, PIECE_BYTES);
+        cr_assert_eq(spool_append(spool, piece, &fault), TL_OK);
+    }
+    for (size_t at = count; at > 0; at -= PIECE_BYTES) {
+        size_t from = at - PIECE_BYTES;
+        cr_assert_eq(spool_read(spool, from, actual + from, PIECE_BYTES, &fault), TL_OK);
+    }
+    cr_assert_eq(memcmp(actual, expected, count), 0);
+    memset(actual, 0, count);
+    cr_assert_eq(spool_read(spool, 0, actual, count, &fault), TL_OK);
+    cr_assert_eq(memcmp(actual, expected, count), 0);
+    spool_destroy(spool);
+    free(actual);
+    free(expected);
+}
+
 Test(snapshot, the_spool_has_no_name)
 {
+    cut_large();
     DIR *stream = opendir(root);
     cr_assert_not_null(stream);
     const struct dirent *entry;
@@ -678,7 +761,8 @@ Test(snapshot, the_flush_is_the_last_that_is_asked_of_the_env)
     cr_assert_str_eq(lmdb_fault_call(), "mdb_env_sync");
 }
 
-static uint32_t sweep_cut(void (*arm)(uint32_t n), bool (*disarm)(void), const char *(*call)(void))
+static uint32_t sweep_cut(const struct snapshot_cut_options *options, void (*arm)(uint32_t n),
+                          bool (*disarm)(void), const char *(*call)(void))
 {
     uint32_t step = 1;
     for (uint32_t n = 1;; n += step) {
@@ -687,7 +771,7 @@ static uint32_t sweep_cut(void (*arm)(uint32_t n), bool (*disarm)(void), const c
         struct table_reader *reader = NULL;
         cr_assert_eq(table_reader_create(table, &reader), TL_OK);
         arm(n);
-        enum tl_err err = snapshot_cut(cut_options(), reader, &snapshot, &fault);
+        enum tl_err err = snapshot_cut(options, reader, &snapshot, &fault);
         bool has_fired = disarm();
         cr_assert_eq(err, has_fired ? TL_ERR_IO : TL_OK, "fault %u in %s", n, call());
         if (!has_fired) return n;
@@ -697,41 +781,51 @@ static uint32_t sweep_cut(void (*arm)(uint32_t n), bool (*disarm)(void), const c
 
 Test(snapshot, a_cut_that_fails_can_be_done_again)
 {
-    cr_assert_gt(sweep_cut(arm_lmdb, lmdb_fault_disarm, lmdb_fault_call), 300);
-    cr_assert_gt(sweep_cut(arm_sys, sys_fault_disarm, sys_fault_call), chunks_count);
+    cr_assert_gt(sweep_cut(cut_options(), arm_lmdb, lmdb_fault_disarm, lmdb_fault_call), 300);
+    replace_table(&large);
+    /* open, unlink, and a write for each chunk beyond the memory */
+    cr_assert_gt(sweep_cut(large_cut_options(), arm_sys, sys_fault_disarm, sys_fault_call), 10);
 }
 
 Test(snapshot, no_space_is_reported_as_such)
 {
-    snapshot_destroy(TL_TAKE(&snapshot));
-    enum tl_err err = TL_ERR_IO;
-    for (uint32_t n = 1; err == TL_ERR_IO || err == TL_ERR_NO_SPACE; n++) {
+    replace_table(&large);
+    uint32_t n = 0;
+    enum tl_err err = TL_ERR_NO_SPACE;
+    while (err == TL_ERR_NO_SPACE) {
         struct table_reader *reader = NULL;
         cr_assert_eq(table_reader_create(table, &reader), TL_OK);
-        sys_fault_arm(n, ENOSPC);
-        err = snapshot_cut(cut_options(), reader, &snapshot, &fault);
+        sys_fault_arm(++n, ENOSPC);
+        err = snapshot_cut(large_cut_options(), reader, &snapshot, &fault);
         if (sys_fault_disarm()) cr_assert_eq(err, TL_ERR_NO_SPACE, "%s", sys_fault_call());
     }
     cr_assert_eq(err, TL_OK);
+    cr_assert_gt(n, 10);
 }
 
 Test(snapshot, a_short_write_of_the_spool_goes_on)
 {
+    cut_large();
+    read_chunks();
     snapshot_destroy(TL_TAKE(&snapshot));
     sys_fault_arm_short_write();
-    cr_assert_eq(cut_with(cut_options()), TL_OK);
+    cr_assert_eq(cut_with(large_cut_options()), TL_OK);
     cr_assert(sys_fault_disarm());
-    struct buf *buf = NULL;
-    cr_assert_eq(snapshot_read(snapshot, 1, 0, &buf, &fault), TL_OK);
-    cr_assert(bytes_equal(buf_bytes(buf), buf_bytes(chunks[1])));
-    buf_release(buf);
+    for (uint32_t i = 0; i < chunks_count; i++) {
+        struct buf *buf = NULL;
+        cr_assert_eq(snapshot_read(snapshot, i, 0, &buf, &fault), TL_OK, "chunk %u", i);
+        cr_assert(bytes_equal(buf_bytes(buf), buf_bytes(chunks[i])), "chunk %u", i);
+        buf_release(buf);
+    }
 }
 
 Test(snapshot, a_spool_that_cannot_be_read_is_reported)
 {
+    cut_large();
+    uint32_t last = snapshot_get_info(snapshot)->chunks_count - 1;
     struct buf *buf = NULL;
     sys_fault_arm(1, EIO);
-    cr_assert_eq(snapshot_read(snapshot, 2, 0, &buf, &fault), TL_ERR_IO);
+    cr_assert_eq(snapshot_read(snapshot, last, 0, &buf, &fault), TL_ERR_IO);
     cr_assert(sys_fault_disarm());
     cr_assert_null(buf);
 }

@@ -92,7 +92,7 @@ enum tl_err node_birth_init(struct node *node, const char *refusal, struct tl_fa
     TL_ASSERT(node->groups_count == 0);
     const char *reason = refusal != NULL ? refusal : judge_view(node);
     if (reason != NULL) {
-        tl_fault_set(out_fault, data_dir_path(node->data_dir), UINT32_MAX, 0, "%s", reason);
+        tl_fault_set(out_fault, data_dir_path(node->store.data_dir), UINT32_MAX, 0, "%s", reason);
         return TL_ERR_INVALID;
     }
     const struct genesis genesis = genesis_of_options(node);
@@ -205,7 +205,7 @@ static void maybe_form(struct node *node)
 static bool lists_this_store(const struct node *node, const struct placement *placement)
 {
     const struct placement_member *found = placement_find(placement, node->self);
-    return found != NULL && store_id_equal(&found->member.store_id, &node->store_id) &&
+    return found != NULL && store_id_equal(&found->member.store_id, &node->store.id) &&
            strcmp(found->member.address, node->options.address) == 0;
 }
 
@@ -255,8 +255,8 @@ static bool take_placement(struct node *node, const struct birth_note *note)
     }
     const struct genesis genesis = placement->genesis;
     if (placement->epoch > 0) { /* the peers are those of today */
-        free(node->hint);
-        node->hint = TL_TAKE(&placement);
+        free(node->membership.hint);
+        node->membership.hint = TL_TAKE(&placement);
     }
     write_genesis(node, &genesis);
     free(placement);
@@ -304,7 +304,7 @@ static void ask_all(struct node *node)
     for (uint32_t i = 0; i < node->birth.view_count; i++) {
         struct birth_address *address = &node->birth.view[i];
         if (address->is_self) {
-            address->member.store_id = node->store_id;
+            address->member.store_id = node->store.id;
         } else if (!address->is_asked) {
             address->is_asked = true;
             address->is_probe = !is_joined || store_id_is_zero(&address->cluster_id);
@@ -331,8 +331,8 @@ void node_birth_step(struct node *node)
     if (node->is_draining || node->birth.is_writing) return;
     if (node->birth.wait_ns == 0) node->birth.wait_ns = node->now_ns + BIRTH_WAIT_NS;
     if (node->now_ns >= node->birth.ask_ns) {
-        report_waiting(node);
         ask_all(node);
+        report_waiting(node);
         node->birth.ask_ns = node->now_ns + NODE_BIRTH_ASK_INTERVAL_NS;
     }
     maybe_form(node);
@@ -429,7 +429,7 @@ static void hear_member(struct node *node, const struct birth_note *note)
 /* A service's name may lead to this node itself, and to others that have no cluster either. */
 static bool is_of_use(const struct node *node, const struct birth_note *note)
 {
-    if (store_id_equal(&note->store_id, &node->store_id)) return false;
+    if (store_id_equal(&note->store_id, &node->store.id)) return false;
     bool is_outside = node->birth.is_joining && node->groups_count == 0;
     return !is_outside || !store_id_is_zero(&note->cluster_id);
 }
@@ -528,7 +528,7 @@ void node_birth_waits_for(const struct node *node, char *out_text, size_t text_b
         (void)text_format(out_text, text_bytes, "waiting for %s to form the cluster", first);
     } else {
         struct genesis genesis = genesis_of_options(node);
-        genesis.cluster_id = node->store_id; /* any */
+        genesis.cluster_id = node->store.id; /* any */
         if (genesis_is_right(&genesis)) return;
         (void)text_format(out_text, text_bytes, "two addresses of the view are one store");
     }

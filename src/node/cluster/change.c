@@ -327,7 +327,7 @@ static uint64_t bytes_to_move(const struct node_change *change, const struct pla
     uint64_t bytes = 0;
     bool is_added = change->newcomer_id != RAFT_ID_NONE;
     for (raft_group id = 0; id < node->groups_count && !node_is_sharded(node); id++) {
-        if (is_added) bytes += table_data_bytes(node->groups[id]->table);
+        if (is_added) bytes += table_data_bytes(node->groups[id]->storage.table);
     }
     for (raft_group id = 1; id <= TABLETS_COUNT && node_is_sharded(node); id++) {
         struct report_group report;
@@ -613,7 +613,7 @@ static void on_answer(struct node_change *change, const struct birth_note *note)
     }
     if (strcmp(note->address, change->address) != 0) {
         refuse(change, "other_address", "the node there calls itself by another address");
-    } else if (store_id_equal(&note->store_id, &node->store_id)) {
+    } else if (store_id_equal(&note->store_id, &node->store.id)) {
         refuse(change, "own_address", "the address leads to this node");
     } else if (!store_id_is_zero(&note->cluster_id)) {
         judge_belonging(change, note);

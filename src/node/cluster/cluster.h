@@ -3,7 +3,7 @@
 #ifndef TL_NODE_CLUSTER_H
 #define TL_NODE_CLUSTER_H
 
-#include "../snapshot/snapshot.h"
+#include "../leadership/leadership.h"
 #include "trilith/placement_plan.h"
 
 #define MEMBER_RETRY_NS 50000000ull          /* after a step that was not possible */
@@ -35,23 +35,6 @@ void node_member_step(struct node *node);
 uint64_t node_member_deadline(const struct node *node);
 /* This store is not a member of the cluster any more: reports the reason and ends the process. */
 void node_member_expelled(struct node *node, const char *reason);
-
-/* ---- leader.c ---- */
-/* The best target for a leadership transfer: an active voter with the longest log that is not being
- * removed. RAFT_ID_NONE: no voter could lead soon. */
-raft_id node_group_successor(struct node_group *group, const struct raft_status *status);
-/* Transfers the leadership of a leader without room if another voter has room. */
-void node_group_yield(struct node_group *group);
-/* Transfers the leadership of a tablet to its preferred leader if possible, one tablet at a time.
- */
-void node_prefer_leaders(struct node *node);
-/* Transfers the leadership of a leader that is being removed. true: that is under way. */
-bool node_group_leave(struct node_group *group, const struct raft_status *status);
-/* Whether the voter can become leader: TRANSFER_DONE, or the reason why it cannot. */
-enum transfer_verdict node_judge_successor(const struct raft_status *status, raft_id target);
-/* On a node that is being stopped or has diverged: transfers the group's leadership if another
- * voter can lead. */
-void node_group_hand_over(struct node_group *group);
 
 /* ---- members.c ---- */
 /* Sets the placement from the genesis: at birth, and at recovery before the placement's row is
@@ -113,14 +96,5 @@ void node_replica_written(struct node *node, const struct log_op *op);
 /* A message has come for a replica that is not here: nothing follows from that. */
 void node_replica_missed(struct node *node, const struct raft_message *message);
 void node_replicas_close(struct node *node);
-
-/* ---- transfer.c ---- */
-void node_leader_transfers_step(struct node *node);
-uint64_t node_leader_transfers_deadline(const struct node *node);
-TL_MUST_CHECK enum tl_err node_on_leader_transfer(struct node *node, raft_id peer,
-                                                  struct bytes payload);
-TL_MUST_CHECK enum tl_err node_on_leader_transfer_reply(struct node *node, raft_id peer,
-                                                        struct bytes payload);
-void node_leader_transfers_close(struct node *node);
 
 #endif

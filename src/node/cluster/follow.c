@@ -153,7 +153,7 @@ static bool is_silent(struct node *node, raft_id id)
 {
     if (id == node->self) return false;
     const struct node_peer *peer = node_find_peer(node, id);
-    uint64_t since_ns = node->leads_since_ns;
+    uint64_t since_ns = node->membership.leads_since_ns;
     if (peer != NULL) since_ns = TL_MAX(since_ns, peer->heard_ns);
     TL_ASSERT(node->now_ns >= since_ns);
     return node->now_ns >= since_ns + MEMBER_SEAT_SILENT_NS;
@@ -176,7 +176,7 @@ static bool is_left_out(const void *context, raft_group tablet,
     const struct node_group *group = node_find_route(node, tablet);
     TL_ASSERT(group != NULL);
     TL_ASSERT(replica->left != 0);
-    struct report_group report = group->report;
+    struct report_group report = group->report.content;
     bool is_led_here = group->raft != NULL && raft_role_of(group->raft) == RAFT_LEADER;
     if (is_led_here) node_group_report(group, &report);
     bool is_new =
@@ -188,7 +188,7 @@ static bool is_left_out(const void *context, raft_group tablet,
 /* The next change of the placement that follows from this node's knowledge; NULL: none. */
 static struct placement *next_placement(struct node *node, const struct knowledge *knowledge)
 {
-    TL_ASSERT(!node->is_placement_writing);
+    TL_ASSERT(!node->membership.is_writing);
     struct placement *next = node_placement_copy(node);
     if (placement_forget(next, is_left_out, node)) return next;
     for (uint32_t i = 0; i < node->placement->members_count; i++) {
@@ -234,22 +234,22 @@ static void tell_unconnected(struct node *node)
             continue;
         }
         has_unconnected = true;
-        if (node->now_ns < node->ask_members_ns) continue;
+        if (node->now_ns < node->membership.ask_ns) continue;
         node->io.ask(node->io.context, peer->member.peer_address,
                      node_birth_make_note(node, BIRTH_WORD_MEMBER, true));
     }
     if (!has_unconnected) return;
-    if (node->now_ns >= node->ask_members_ns) {
-        node->ask_members_ns = node->now_ns + MEMBER_ASK_INTERVAL_NS;
+    if (node->now_ns >= node->membership.ask_ns) {
+        node->membership.ask_ns = node->now_ns + MEMBER_ASK_INTERVAL_NS;
     }
-    node_member_wake_in(node, node->ask_members_ns - node->now_ns);
+    node_member_wake_in(node, node->membership.ask_ns - node->now_ns);
 }
 
 static void lead_cluster(struct node *node, struct knowledge *knowledge)
 {
     TL_ASSERT(knowledge->group.role == RAFT_LEADER);
     tell_unconnected(node);
-    if (node->is_placement_writing || node->is_draining) return;
+    if (node->membership.is_writing || node->is_draining) return;
     struct placement *next = next_placement(node, knowledge);
     if (next != NULL) node_member_write_next(node, next);
 }
@@ -295,13 +295,15 @@ static void ask_named(struct node *node)
 static void ask_members(struct node *node)
 {
     TL_ASSERT(node->placement != NULL);
-    if (node->lost_since_ns == 0) node->lost_since_ns = TL_MAX(node->now_ns, 1u);
-    uint64_t due_ns = TL_MAX(node->lost_since_ns + MEMBER_ASK_INTERVAL_NS, node->ask_members_ns);
+    if (node->membership.leader_lost_ns == 0)
+        node->membership.leader_lost_ns = TL_MAX(node->now_ns, 1u);
+    uint64_t due_ns =
+        TL_MAX(node->membership.leader_lost_ns + MEMBER_ASK_INTERVAL_NS, node->membership.ask_ns);
     if (node->now_ns < due_ns) {
         node_member_wake_in(node, due_ns - node->now_ns);
         return;
     }
-    node->ask_members_ns = node->now_ns + MEMBER_ASK_INTERVAL_NS;
+    node->membership.ask_ns = node->now_ns + MEMBER_ASK_INTERVAL_NS;
     node_member_wake_in(node, MEMBER_ASK_INTERVAL_NS);
     for (uint32_t i = 0; i < node->peers_count; i++) {
         const struct node_peer *peer = &node->peers[i];
@@ -320,7 +322,7 @@ void node_member_expelled(struct node *node, const char *reason)
     if (node->is_failed) return;
     node_changes_expelled(node);
     struct tl_fault fault;
-    tl_fault_set(&fault, data_dir_path(node->data_dir), UINT32_MAX, 0, "%s", reason);
+    tl_fault_set(&fault, data_dir_path(node->store.data_dir), UINT32_MAX, 0, "%s", reason);
     node->is_failed = true;
     node_log(node, LOG_LEVEL_ERROR, "expelled", "reason=\"%s\"", fault.reason);
     node->io.fail(node->io.context, 3, &fault);
@@ -329,7 +331,7 @@ void node_member_expelled(struct node *node, const char *reason)
 void node_member_leader_changed(struct node *node)
 {
     TL_ASSERT(node->groups_count > 0);
-    node->leads_since_ns = node->now_ns;
+    node->membership.leads_since_ns = node->now_ns;
     node_member_wake(node);
 }
 
@@ -337,8 +339,8 @@ void node_member_step(struct node *node)
 {
     TL_ASSERT(node->groups_count > 0);
     TL_ASSERT(node->placement != NULL);
-    if (node->now_ns < node->member_check_ns) return;
-    node->member_check_ns = NODE_NEVER;
+    if (node->now_ns < node->membership.check_ns) return;
+    node->membership.check_ns = NODE_NEVER;
     if (placement_has_removed(node->placement, node->self)) {
         node_member_expelled(node, node_birth_word_text(BIRTH_WORD_REMOVED));
         return;
@@ -351,7 +353,7 @@ void node_member_step(struct node *node)
         follow_tablet(node->groups[i]);
     }
     raft_get_status(node->groups[0]->raft, &knowledge->group);
-    if (!is_lost(knowledge)) node->lost_since_ns = 0;
+    if (!is_lost(knowledge)) node->membership.leader_lost_ns = 0;
     if (!node->is_failed && knowledge->group.role == RAFT_LEADER) {
         lead_cluster(node, knowledge);
     } else if (!node->is_failed && is_lost(knowledge)) {
@@ -365,5 +367,5 @@ void node_member_step(struct node *node)
 
 uint64_t node_member_deadline(const struct node *node)
 {
-    return node->member_check_ns;
+    return node->membership.check_ns;
 }

@@ -25,13 +25,14 @@
 const struct placement *node_member_newest(const struct node *node)
 {
     TL_ASSERT(node->placement != NULL);
-    return node->hint != NULL ? node->hint : node->placement;
+    return node->membership.hint != NULL ? node->membership.hint : node->placement;
 }
 
 static void members_check(const struct node *node)
 {
     const struct placement *newest = node_member_newest(node);
-    if (node->hint != NULL) TL_ASSERT(node->hint->epoch > node->placement->epoch);
+    if (node->membership.hint != NULL)
+        TL_ASSERT(node->membership.hint->epoch > node->placement->epoch);
     TL_ASSERT(node->peers_count == newest->members_count);
     for (uint32_t i = 0; i < node->peers_count; i++) {
         TL_ASSERT(node->peers[i].id == store_id_raft(&newest->members[i].member.store_id));
@@ -59,7 +60,7 @@ static void refresh_peers(struct node *node)
     }
     node->peers_count = placement->members_count;
     memcpy(node->peers, peers, placement->members_count * sizeof peers[0]);
-    node->has_new_peers = true;
+    node->membership.has_new_peers = true;
     node_member_wake(node);
     members_check(node);
 }
@@ -85,8 +86,9 @@ static void set_placement(struct node *node, struct placement *placement, uint64
     TL_ASSERT(placement != node->placement);
     free(node->placement);
     node->placement = placement;
-    node->placement_revision = revision;
-    if (node->hint != NULL && node->hint->epoch <= placement->epoch) free(TL_TAKE(&node->hint));
+    node->membership.placement_revision = revision;
+    if (node->membership.hint != NULL && node->membership.hint->epoch <= placement->epoch)
+        free(TL_TAKE(&node->membership.hint));
     refresh_peers(node);
     node_replicas_wake(node);
     node_reports_wake(node);
@@ -99,7 +101,8 @@ static void set_placement(struct node *node, struct placement *placement, uint64
 static enum tl_err load_failed(const struct node_group *group, const char *reason,
                                struct tl_fault *out_fault)
 {
-    tl_fault_set(out_fault, group->table_dir, group->id, group->state.group.index, "%s", reason);
+    tl_fault_set(out_fault, group->storage.table_dir, group->id, group->state.group.index, "%s",
+                 reason);
     return TL_ERR_CORRUPT;
 }
 
@@ -109,17 +112,18 @@ static enum tl_err load_row(struct node_group *group, struct tl_fault *out_fault
     struct node *node = group->node;
     uint8_t room[ENV_KEY_BYTES_MAX];
     struct bytes row;
-    enum tl_err err =
-        kv_table_get(group->kv, env_key_make(ENV_KEY_ROW, bytes_of(PLACEMENT_KEY), room), &row);
+    enum tl_err err = kv_table_get(group->storage.kv,
+                                   env_key_make(ENV_KEY_ROW, bytes_of(PLACEMENT_KEY), room), &row);
     if (err == TL_ERR_NOT_FOUND) return err;
     if (err != TL_OK) {
-        *out_fault = *kv_table_fault(group->kv);
+        *out_fault = *kv_table_fault(group->storage.kv);
         return err;
     }
     struct row_header header;
     err = row_decode(row, true, &header);
     if (err != TL_OK) return load_failed(group, "the placement's row does not decode", out_fault);
-    if (node->placement != NULL && header.revision == node->placement_revision) return TL_OK;
+    if (node->placement != NULL && header.revision == node->membership.placement_revision)
+        return TL_OK;
     if (!row_value_is_right(row, &header)) {
         return load_failed(group, "the placement's row failed its check", out_fault);
     }
@@ -139,21 +143,21 @@ enum tl_err node_member_load(struct node *node, struct tl_fault *out_fault)
     struct node_group *group = node->groups[0];
     TL_ASSERT(group != NULL);
     TL_ASSERT(group->id == 0);
-    enum tl_err err = kv_table_begin(group->kv);
+    enum tl_err err = kv_table_begin(group->storage.kv);
     if (err != TL_OK) {
-        *out_fault = *kv_table_fault(group->kv);
+        *out_fault = *kv_table_fault(group->storage.kv);
         return err;
     }
-    node->placement_index = group->state.group.index;
+    node->membership.placement_index = group->state.group.index;
     err = load_row(group, out_fault);
-    kv_table_end(group->kv);
+    kv_table_end(group->storage.kv);
     return err;
 }
 
 void node_member_refresh(struct node *node)
 {
-    TL_ASSERT(node->placement_index <= node->groups[0]->state.group.index);
-    if (node->groups[0]->state.group.index == node->placement_index) return;
+    TL_ASSERT(node->membership.placement_index <= node->groups[0]->state.group.index);
+    if (node->groups[0]->state.group.index == node->membership.placement_index) return;
     struct tl_fault fault;
     enum tl_err err = node_member_load(node, &fault);
     if (err != TL_OK && err != TL_ERR_NOT_FOUND) node_fail(node, &fault);
@@ -170,8 +174,8 @@ bool node_member_hear(struct node *node, struct bytes encoded)
         free(heard);
         return false;
     }
-    free(node->hint);
-    node->hint = heard;
+    free(node->membership.hint);
+    node->membership.hint = heard;
     refresh_peers(node);
     node_log(node, LOG_LEVEL_INFO, "placement_heard", "epoch=%llu members=%u",
              (unsigned long long)heard->epoch, heard->members_count);
@@ -185,8 +189,9 @@ enum tl_err node_member_write(struct node *node, struct node_write *write,
     struct buf *value = placement_encode(placement);
     const struct command command = {
         .type = COMMAND_PUT,
-        .condition = node->placement_revision > 0 ? CONDITION_REVISION : CONDITION_ABSENT,
-        .condition_revision = node->placement_revision,
+        .condition =
+            node->membership.placement_revision > 0 ? CONDITION_REVISION : CONDITION_ABSENT,
+        .condition_revision = node->membership.placement_revision,
         .origin = node->self,
         .value_bytes_max = VALUE_BYTES_MAX,
         .key = bytes_of(PLACEMENT_KEY),
@@ -236,11 +241,11 @@ void node_member_look(const struct node *node, raft_id newcomer, struct member_o
 static void on_placement_written(struct node_write *write, enum tl_err err,
                                  const struct kv_result *result)
 {
-    struct node *node = TL_CONTAINER_OF(write, struct node, placement_write);
-    TL_ASSERT(node->is_placement_writing);
+    struct node *node = TL_CONTAINER_OF(write, struct node, membership.write);
+    TL_ASSERT(node->membership.is_writing);
     (void)err; /* ignored: the next step is derived from the applied placement */
     (void)result;
-    node->is_placement_writing = false;
+    node->membership.is_writing = false;
     node_member_wake_in(node, MEMBER_RETRY_NS);
 }
 
@@ -248,14 +253,14 @@ static void on_placement_written(struct node_write *write, enum tl_err err,
 void node_member_write_next(struct node *node, struct placement *placement)
 {
     TL_ASSERT(placement != node->placement);
-    TL_ASSERT(!node->is_placement_writing);
-    node->placement_write = (struct node_write){
+    TL_ASSERT(!node->membership.is_writing);
+    node->membership.write = (struct node_write){
         .deadline_ns = node->now_ns + MEMBER_WRITE_TIMEOUT_NS,
         .on_done = on_placement_written,
     };
-    node->is_placement_writing =
-        node_member_write(node, &node->placement_write, placement) == TL_OK;
-    if (!node->is_placement_writing) node_member_wake_in(node, MEMBER_RETRY_NS);
+    node->membership.is_writing =
+        node_member_write(node, &node->membership.write, placement) == TL_OK;
+    if (!node->membership.is_writing) node_member_wake_in(node, MEMBER_RETRY_NS);
     free(placement);
 }
 

@@ -149,14 +149,15 @@ enum birth_word node_newcomer_admit(struct node *node, const struct member *memb
     enum birth_word word = judge_seat(node, member->address);
     if (word != BIRTH_WORD_NONE) return word;
     if (node_member_is_surplus(node, member->address)) return BIRTH_WORD_FULL;
-    if (node->groups[0]->leader == RAFT_ID_NONE || node->is_draining) return BIRTH_WORD_NO_LEADER;
+    if (node->groups[0]->leader.id == RAFT_ID_NONE || node->is_draining)
+        return BIRTH_WORD_NO_LEADER;
     word = call_back(node, member);
     if (word != BIRTH_WORD_NONE) return word;
     struct placement *next = node_placement_copy(node);
     enum placement_verdict verdict = placement_add(next, member);
     struct member_outlook outlook;
     node_member_look(node, store_id_raft(&member->store_id), &outlook);
-    bool is_now = verdict == PLACEMENT_CHANGED && !node->is_placement_writing &&
+    bool is_now = verdict == PLACEMENT_CHANGED && !node->membership.is_writing &&
                   placement_plan_members(next, &outlook.plan).verdict != PLAN_NO_QUORUM;
     if (is_now) {
         node_log(node, LOG_LEVEL_INFO, "member_admitted", "address=%s epoch=%llu", member->address,

@@ -8,8 +8,8 @@ static const struct store_id probe_id = {.bytes = {0xff, 0xff, 0xff, 0xff, 0xff,
 
 static void begin_note(const struct node *node, struct birth_note *out_note)
 {
-    TL_ASSERT(!store_id_is_zero(&node->store_id));
-    *out_note = (struct birth_note){.store_id = node->store_id, .view_hash = node->birth.view_hash};
+    TL_ASSERT(!store_id_is_zero(&node->store.id));
+    *out_note = (struct birth_note){.store_id = node->store.id, .view_hash = node->birth.view_hash};
     /* The options were checked against the data directory, whose identity has the same bound. */
     text_format(out_note->address, sizeof out_note->address, "%s", node->options.address);
     text_format(out_note->peer_address, sizeof out_note->peer_address, "%s",

@@ -76,11 +76,11 @@ static void begin_creating(struct node_group *group, uint64_t joined)
     turnover->group = group;
     turnover->joined = joined;
     turnover->job.group = group->id;
-    turnover->job.data_dir = node->data_dir;
+    turnover->job.data_dir = node->store.data_dir;
     turnover->job.map_bytes = node->options.table_map_bytes;
     turnover->job.map_headroom_bytes = node->options.map_headroom_bytes;
     turnover->job.table_name =
-        (struct data_dir_table){.group = group->id, .number = group->table_number + 1};
+        (struct data_dir_table){.group = group->id, .number = group->storage.table_number + 1};
     node_snapshot_give(node, &turnover->job, SNAPSHOT_JOB_OPEN);
 }
 
@@ -121,7 +121,7 @@ static void created(struct node *node)
     turnover->state = TURNOVER_NONE;
     node_groups_arrange(node);
     node_replicas_wake(node);
-    node->space_read_ns = 0;
+    node->store.space_read_ns = 0;
     node_log(node, LOG_LEVEL_INFO, "replica_created", "group=%u joined=%llu", turnover->group->id,
              (unsigned long long)turnover->joined);
 }
@@ -133,12 +133,12 @@ static bool is_forgotten(const struct node_group *group)
     TL_ASSERT(group->raft != NULL);
     const struct node *node = group->node;
     return group->id > 0 &&
-           placement_has_forgotten(node->placement, group->id, node->self, group->joined);
+           placement_has_forgotten(node->placement, group->id, node->self, group->replica.joined);
 }
 
 static bool has_job_out(const struct node *node, raft_group id)
 {
-    for (const struct node_job *job = node->jobs; job != NULL; job = job->next_all) {
+    for (const struct node_job *job = node->jobs.all; job != NULL; job = job->next_all) {
         if (job->is_out && job->read.group == id) return true;
     }
     for (const struct node_batch *batch = node->commits.oldest; batch != NULL;
@@ -155,7 +155,7 @@ static bool is_receiving(struct node *node, raft_group id)
 {
     bool is_any = false;
     for (uint32_t i = 0; i < SNAPSHOT_RECEIVING_MAX; i++) {
-        struct node_receiving *receiving = &node->receivings[i];
+        struct node_receiving *receiving = &node->snapshots.receivings[i];
         if (receiving->state == RECEIVING_FREE || receiving->group != id) continue;
         is_any = true;
         if (node_receive_is_waiting(node, receiving)) {
@@ -177,17 +177,14 @@ static bool has_log_query(const struct node *node, raft_group id)
 /* Whether the log writer, another thread, a client or a peer still uses the muted replica. */
 static bool is_in_use(struct node_group *group)
 {
-    TL_ASSERT(group->is_muted);
+    TL_ASSERT(group->replica.is_muted);
     struct node *node = group->node;
-    const struct node_sending *sending = &node->sending;
-    bool is_sending = sending->state != SENDING_IDLE && sending->group == group->id;
-    bool is_kept = sending->trail.peer != RAFT_ID_NONE && sending->trail.group == group->id;
-    if (is_receiving(node, group->id) || is_sending || is_kept) return true;
+    if (is_receiving(node, group->id) || node_send_is_using(group)) return true;
     if (raft_role_of(group->raft) == RAFT_LEADER || has_job_out(node, group->id)) return true;
-    if (group->proposed.first != NULL || has_log_query(node, group->id)) return true;
+    if (group->writes.proposed.first != NULL || has_log_query(node, group->id)) return true;
     /* Replaced tables are deleted one after the other; after the last one no deletion is under way.
      */
-    return node->retiring.is_out || views_has_readers(group->views);
+    return node->snapshots.retiring.is_out || views_has_readers(group->storage.views);
 }
 
 static void begin_destroying(struct node_group *group)
@@ -199,9 +196,9 @@ static void begin_destroying(struct node_group *group)
     TL_ASSERT(group->id > 0); /* every member has a replica of group 0 */
     turnover->state = TURNOVER_DESTROYING;
     turnover->group = group;
-    turnover->joined = group->joined;
+    turnover->joined = group->replica.joined;
     turnover->job.group = group->id;
-    text_format(turnover->job.dir, sizeof turnover->job.dir, "%s", group->table_dir);
+    text_format(turnover->job.dir, sizeof turnover->job.dir, "%s", group->storage.table_dir);
     turnover->job.table = node_group_vacate(group);
     node_groups_arrange(node);
     const struct log_op op = {
@@ -216,7 +213,7 @@ static void destroyed(struct node *node)
 {
     struct node_turnover *turnover = &node->turnover;
     turnover->state = TURNOVER_DELETING;
-    node->space_read_ns = 0;
+    node->store.space_read_ns = 0;
     node_log(node, LOG_LEVEL_INFO, "replica_destroyed", "group=%u joined=%llu", turnover->group->id,
              (unsigned long long)turnover->joined);
     node_snapshot_give(node, &turnover->job, SNAPSHOT_JOB_ABORT);
@@ -242,9 +239,9 @@ static bool give_up_one(struct node *node)
     TL_ASSERT(node->turnover.state == TURNOVER_NONE);
     for (uint32_t i = 0; i < node->groups_count; i++) {
         struct node_group *group = node->groups[i];
-        if (!group->is_muted && !is_forgotten(group)) continue;
-        if (!group->is_muted) {
-            group->is_muted = true;
+        if (!group->replica.is_muted && !is_forgotten(group)) continue;
+        if (!group->replica.is_muted) {
+            group->replica.is_muted = true;
             CRASH_POINT("replica-muted");
         }
         node_group_refuse_reads(group, TL_ERR_NO_LEADER);
@@ -294,7 +291,7 @@ void node_replicas_step(struct node *node)
     for (uint32_t i = node->groups_count; i < node->routes_count; i++) {
         struct node_group *group = node->groups[i];
         const struct tablet_replica *missing =
-            placement_missing(node->placement, group->id, node->self, &group->past);
+            placement_missing(node->placement, group->id, node->self, &group->replica.past);
         if (missing == NULL) continue;
         begin_creating(group, missing->joined);
         return;

@@ -19,12 +19,12 @@ static raft_index deletable(const struct node_group *group)
     if (group->node->options.mutation == NODE_MUTATION_DELETE_APPLIED) {
         return group->state.group.index;
     }
-    return group->flushed;
+    return group->flush.durable_index;
 }
 
 static void add_op(struct node_group *group, struct node_batch *batch)
 {
-    const struct raft_append_op *op = group->output->op;
+    const struct raft_append_op *op = group->core.output->op;
     struct node_metrics *metrics = &group->node->metrics;
     TL_ASSERT(!batch->is_genesis);
     uint32_t i = batch->log.ops_count++;
@@ -37,13 +37,13 @@ static void add_op(struct node_group *group, struct node_batch *batch)
         .hard_state = op->has_hard_state ? &op->hard_state : NULL,
     };
     if (op->install != NULL) {
-        TL_ASSERT(group->install != NULL);
-        TL_ASSERT(group->install->base.index == op->install->base.index);
-        group->install->keeps_suffix = op->install->keeps_suffix;
-        batch->log.ops[i].install = group->install;
+        TL_ASSERT(group->log.install != NULL);
+        TL_ASSERT(group->log.install->base.index == op->install->base.index);
+        group->log.install->keeps_suffix = op->install->keeps_suffix;
+        batch->log.ops[i].install = group->log.install;
     } else {
         batch->log.ops[i].deletable = deletable(group);
-        batch->log.ops[i].keep_from = group->keep_from;
+        batch->log.ops[i].keep_from = group->log.keep_from;
     }
     batch->sequences[i] = op->sequence;
     batch->entries_count += op->entries_count;
@@ -65,12 +65,13 @@ static void give_log_read(struct node_group *group, struct node_job *job)
 
 static void read_for_peer(struct node_group *group, const struct raft_log_read *wanted)
 {
-    TL_ASSERT(wanted->peer != group->self);
+    TL_ASSERT(wanted->peer != group->replica.id);
     TL_ASSERT(wanted->first <= wanted->last_max);
     struct node_job *job = node_take_job(group->node);
     /* The core checks the hash chain from the previous entry on; the store has the hash of the
      * base. */
-    raft_index first = wanted->first - 1 > group->base_index ? wanted->first - 1 : wanted->first;
+    raft_index first =
+        wanted->first - 1 > group->log.base_index ? wanted->first - 1 : wanted->first;
     job->read.group = group->id;
     job->read.first = first;
     job->read.last = wanted->last_max;
@@ -84,8 +85,8 @@ static void read_for_peer(struct node_group *group, const struct raft_log_read *
 static void verify_record(struct node_group *group, raft_index index)
 {
     TL_ASSERT(index > 0);
-    if (group->is_verifying) return;
-    group->is_verifying = true;
+    if (group->log.is_verifying) return;
+    group->log.is_verifying = true;
     struct node_job *job = node_take_job(group->node);
     job->read.group = group->id;
     job->read.first = index;
@@ -113,11 +114,11 @@ static void tell_backlogs(struct node_group *group)
  * leadership transfer, and not if there is no other voter that could lead instead. */
 static void mute(struct node_group *group)
 {
-    TL_ASSERT(group->output != NULL);
-    TL_ASSERT(group->is_muted || group->node->is_diverged);
-    if (group->is_muted) {
-        for (uint32_t i = 0; i < group->output->messages_count; i++) {
-            raft_message_clear(&group->output->messages[i]);
+    TL_ASSERT(group->core.output != NULL);
+    TL_ASSERT(group->replica.is_muted || group->node->digests.is_diverged);
+    if (group->replica.is_muted) {
+        for (uint32_t i = 0; i < group->core.output->messages_count; i++) {
+            raft_message_clear(&group->core.output->messages[i]);
         }
         return;
     }
@@ -125,8 +126,8 @@ static void mute(struct node_group *group)
     raft_get_status(group->raft, &status);
     bool is_alone = status.conf.voters_count == 1 && status.conf.outgoing_count == 0;
     if (is_alone || status.transfer_target != RAFT_ID_NONE) return;
-    for (uint32_t i = 0; i < group->output->messages_count; i++) {
-        struct raft_message *message = &group->output->messages[i];
+    for (uint32_t i = 0; i < group->core.output->messages_count; i++) {
+        struct raft_message *message = &group->core.output->messages[i];
         switch (message->type) {
         case RAFT_PREVOTE:
         case RAFT_VOTE:
@@ -145,18 +146,18 @@ static void mute(struct node_group *group)
 static void take_output(struct node_group *group, struct node_batch **batch)
 {
     struct node *node = group->node;
-    TL_ASSERT(group->output == NULL);
+    TL_ASSERT(group->core.output == NULL);
     if (raft_role_of(group->raft) == RAFT_LEADER) tell_backlogs(group);
     const struct raft_output *output = raft_output(group->raft);
-    group->output = output;
-    TL_ASSERT(output->applicable >= group->applicable);
-    TL_ASSERT(output->commit >= group->commit);
+    group->core.output = output;
+    TL_ASSERT(output->applicable >= group->core.applicable);
+    TL_ASSERT(output->commit >= group->core.commit);
     TL_ASSERT(output->applicable <= output->commit);
-    group->applicable = output->applicable;
-    group->commit = output->commit;
-    group->reads_ready_round = output->reads_ready_round;
-    group->read_index = output->read_index;
-    group->deadline_ns = output->deadline_ns;
+    group->core.applicable = output->applicable;
+    group->core.commit = output->commit;
+    group->core.reads_ready_round = output->reads_ready_round;
+    group->core.read_index = output->read_index;
+    group->core.deadline_ns = output->deadline_ns;
     if (output->op != NULL) {
         if (*batch == NULL) *batch = node_take_batch(node);
         add_op(group, *batch);
@@ -164,15 +165,15 @@ static void take_output(struct node_group *group, struct node_batch **batch)
     for (uint32_t i = 0; i < output->log_reads_count; i++) {
         read_for_peer(group, &output->log_reads[i]);
     }
-    if (output->snapshots_count > 0) group->has_snapshot_want = true;
+    if (output->snapshots_count > 0) group->snapshot.is_wanted = true;
     if (output->verify_index > 0) verify_record(group, output->verify_index);
     if (output->is_chain_broken) {
         struct tl_fault fault;
-        tl_fault_set(&fault, data_dir_path(node->data_dir), group->id, group->commit,
+        tl_fault_set(&fault, data_dir_path(node->store.data_dir), group->id, group->core.commit,
                      "a majority of the replicas has other bytes in its log");
         node_fail(node, &fault);
     }
-    if (node->is_diverged || group->is_muted) mute(group);
+    if (node->digests.is_diverged || group->replica.is_muted) mute(group);
 }
 
 /* ---- frames ---- */
@@ -203,7 +204,7 @@ static const struct raft_message *cursor_seek(const struct node *node,
                                               struct message_cursor *cursor, raft_id to)
 {
     for (; cursor->group < node->groups_count; cursor->group++, cursor->message = 0) {
-        const struct raft_output *output = node->groups[cursor->group]->output;
+        const struct raft_output *output = node->groups[cursor->group]->core.output;
         TL_ASSERT(output != NULL);
         for (; cursor->message < output->messages_count; cursor->message++) {
             const struct raft_message *message = &output->messages[cursor->message];
@@ -272,7 +273,7 @@ static void send_messages(struct node *node)
         while (cursor_seek(node, &appends, to) != NULL) send_frame(node, to, &appends);
     }
     for (uint32_t i = 0; i < node->groups_count; i++) {
-        const struct raft_output *output = TL_TAKE(&node->groups[i]->output);
+        const struct raft_output *output = TL_TAKE(&node->groups[i]->core.output);
         if (output == NULL) continue; /* the node has failed before */
         for (uint32_t k = 0; k < output->messages_count; k++) {
             raft_message_clear(&output->messages[k]);

@@ -11,30 +11,33 @@ void node_group_check(const struct node_group *group)
 {
     const struct node *node = group->node;
     TL_ASSERT(group->raft != NULL);
-    TL_ASSERT(group->table != NULL);
-    TL_ASSERT(group->kv != NULL);
-    TL_ASSERT(group->self != RAFT_ID_NONE);
+    TL_ASSERT(group->storage.table != NULL);
+    TL_ASSERT(group->storage.kv != NULL);
+    TL_ASSERT(group->replica.id != RAFT_ID_NONE);
     TL_ASSERT(group->id < node->routes_count);
-    TL_ASSERT(group->output == NULL);
-    TL_ASSERT(group->flushed <= group->state.group.index); /* (2) */
-    TL_ASSERT(group->base_index <= group->flushed ||
+    TL_ASSERT(group->core.output == NULL);
+    TL_ASSERT(group->flush.durable_index <= group->state.group.index); /* (2) */
+    TL_ASSERT(group->log.base_index <= group->flush.durable_index ||
               node->options.mutation == NODE_MUTATION_DELETE_APPLIED); /* (2) */
-    TL_ASSERT(group->state.group.index <= group->applicable);          /* (2) */
-    TL_ASSERT(group->applicable <= group->commit);                     /* (2) */
-    if (group->install != NULL) TL_ASSERT(group->installing != NULL);
-    if (group->installing != NULL) TL_ASSERT(group->installing->group == group->id);
-    if (group->replay_ahead != NULL) TL_ASSERT(group->replay_ahead->read.group == group->id);
-    if (group->is_muted) TL_ASSERT(group->id > 0); /* every member has a replica of group 0 */
-    if (group->replay != NULL) TL_ASSERT(!group->replay->is_out);
+    TL_ASSERT(group->state.group.index <= group->core.applicable);     /* (2) */
+    TL_ASSERT(group->core.applicable <= group->core.commit);           /* (2) */
+    if (group->log.install != NULL) TL_ASSERT(group->snapshot.installing != NULL);
+    if (group->snapshot.installing != NULL)
+        TL_ASSERT(group->snapshot.installing->group == group->id);
+    if (group->apply.replay_ahead != NULL)
+        TL_ASSERT(group->apply.replay_ahead->read.group == group->id);
+    if (group->replica.is_muted)
+        TL_ASSERT(group->id > 0); /* every member has a replica of group 0 */
+    if (group->apply.replay != NULL) TL_ASSERT(!group->apply.replay->is_out);
 }
 
 /* The limits, which the counts never exceed, whatever clients and peers ask for. */
 static void check_counts(const struct node *node)
 {
-    TL_ASSERT(node->clients.count <= NODE_REQUESTS_MAX);
-    TL_ASSERT(node->admin.count <= NODE_ADMIN_REQUESTS_MAX);
-    if (node->clients.count == 0) TL_ASSERT(node->clients.bytes == 0); /* (1) */
-    if (node->admin.count == 0) TL_ASSERT(node->admin.bytes == 0);     /* (1) */
+    TL_ASSERT(node->requests.clients.count <= NODE_REQUESTS_MAX);
+    TL_ASSERT(node->requests.admin.count <= NODE_ADMIN_REQUESTS_MAX);
+    if (node->requests.clients.count == 0) TL_ASSERT(node->requests.clients.bytes == 0); /* (1) */
+    if (node->requests.admin.count == 0) TL_ASSERT(node->requests.admin.bytes == 0);     /* (1) */
     TL_ASSERT(node->forwards.slots_free_count <= NODE_SLOTS_MAX);
     TL_ASSERT(node->peers_count <= RAFT_MEMBERS_MAX);
     TL_ASSERT(node->changes.count <= NODE_CHANGES_MAX);
@@ -56,10 +59,10 @@ static void check_groups(const struct node *node)
     }
     for (uint32_t i = node->groups_count; i < node->routes_count; i++) {
         const struct node_group *group = node->groups[i];
-        TL_ASSERT(group->raft == NULL);           /* (4) */
-        TL_ASSERT(group->proposed.first == NULL); /* (4) */
-        TL_ASSERT(group->linearizable.first == NULL);
-        TL_ASSERT(group->causal.first == NULL);
+        TL_ASSERT(group->raft == NULL);                  /* (4) */
+        TL_ASSERT(group->writes.proposed.first == NULL); /* (4) */
+        TL_ASSERT(group->reads.linearizable.first == NULL);
+        TL_ASSERT(group->reads.causal.first == NULL);
     }
 }
 
@@ -69,18 +72,19 @@ void node_check(const struct node *node)
     check_groups(node);
     TL_ASSERT((node->commits.oldest == NULL) == (node->commits.newest == NULL));
     TL_ASSERT(node->groups_count == 0 || node->placement != NULL);
-    if (node->hint != NULL && node->placement != NULL) {
-        TL_ASSERT(node->hint->epoch > node->placement->epoch);
+    if (node->membership.hint != NULL && node->placement != NULL) {
+        TL_ASSERT(node->membership.hint->epoch > node->placement->epoch);
     }
     TL_ASSERT((node->placement != NULL) == (node->peers_count > 0));
     if (node->birth.is_writing) TL_ASSERT(node->groups_count == 0);
     if (node->birth.is_writing) TL_ASSERT(node->commits.oldest != NULL);
-    if (node->is_placement_writing) TL_ASSERT(node->admin.count > 0);
-    if (node->is_marked_diverged) TL_ASSERT(node->is_diverged);
-    if (node->has_drain_index) TL_ASSERT(node->is_draining);
+    if (node->membership.is_writing) TL_ASSERT(node->requests.admin.count > 0);
+    if (node->digests.is_marked) TL_ASSERT(node->digests.is_diverged);
+    if (node->flush.has_drain_index) TL_ASSERT(node->is_draining);
     if (node->outbox.is_writing) TL_ASSERT(node->commits.oldest != NULL);
     TL_ASSERT(node->outbox.durable <= node->outbox.entries.head.number);
-    if (node->flush.group != NULL) TL_ASSERT(node->flush.index > node->flush.group->flushed);
+    if (node->flush.group != NULL)
+        TL_ASSERT(node->flush.index > node->flush.group->flush.durable_index);
 }
 
 void node_enter(struct node *node)
@@ -109,7 +113,7 @@ void node_fail(struct node *node, const struct tl_fault *fault)
     node->is_failed = true;
     struct tl_fault unknown;
     if (fault == NULL) {
-        tl_fault_set(&unknown, data_dir_path(node->data_dir), UINT32_MAX, 0, "not reported");
+        tl_fault_set(&unknown, data_dir_path(node->store.data_dir), UINT32_MAX, 0, "not reported");
         fault = &unknown;
     }
     node->io.fail(node->io.context, 4, fault);
@@ -183,7 +187,7 @@ raft_id node_group_replica(const struct node_group *group, raft_id store)
 bool node_group_votes(const struct node_group *group)
 {
     TL_ASSERT(group->raft != NULL);
-    return raft_conf_is_voter(raft_newest_conf(group->raft), group->self);
+    return raft_conf_is_voter(raft_newest_conf(group->raft), group->replica.id);
 }
 
 const struct member *node_member(const struct node *node, raft_id id)
@@ -210,7 +214,7 @@ bool node_is_replaying(const struct node *node)
 {
     for (uint32_t i = 0; i < node->groups_count; i++) {
         const struct node_group *group = node->groups[i];
-        if (group->state.group.index < group->replay_target) return true;
+        if (group->state.group.index < group->apply.replay_target) return true;
     }
     return false;
 }
@@ -219,12 +223,12 @@ bool node_is_replaying(const struct node *node)
 
 void node_member_wake(struct node *node)
 {
-    node->member_check_ns = node->now_ns;
+    node->membership.check_ns = node->now_ns;
 }
 
 void node_member_wake_in(struct node *node, uint64_t delay_ns)
 {
-    node->member_check_ns = TL_MIN(node->member_check_ns, node->now_ns + delay_ns);
+    node->membership.check_ns = TL_MIN(node->membership.check_ns, node->now_ns + delay_ns);
 }
 
 void node_changes_wake(struct node *node)
@@ -236,16 +240,16 @@ void node_changes_wake(struct node *node)
 
 struct node_job *node_take_job(struct node *node)
 {
-    struct node_job *job = node->jobs_free;
+    struct node_job *job = node->jobs.free;
     if (job != NULL) {
         TL_ASSERT(job->is_free);
         TL_ASSERT(!job->is_out);
-        node->jobs_free = job->next_free;
+        node->jobs.free = job->next_free;
     } else {
         job = calloc(1, sizeof *job);
         TL_ASSERT(job != NULL);
-        job->next_all = node->jobs;
-        node->jobs = job;
+        job->next_all = node->jobs.all;
+        node->jobs.all = job;
     }
     job->is_free = false;
     job->next_free = NULL;
@@ -265,8 +269,8 @@ void node_free_job(struct node *node, struct node_job *job)
     job->read.entries_count = 0;
     job->read.keeps_last_only = false;
     job->is_free = true;
-    job->next_free = node->jobs_free;
-    node->jobs_free = job;
+    job->next_free = node->jobs.free;
+    node->jobs.free = job;
 }
 
 /* ---- room on the disk ---- */
@@ -280,28 +284,28 @@ static uint64_t left_of(uint64_t limit_bytes, uint64_t used_bytes)
 
 uint64_t node_free_bytes(const struct node *node)
 {
-    return node->is_disk_full ? 0 : data_dir_free_bytes(node->data_dir);
+    return node->store.is_disk_full ? 0 : data_dir_free_bytes(node->store.data_dir);
 }
 
 void node_set_disk_full(struct node *node, bool is_full)
 {
-    node->is_disk_full = is_full;
-    node->space_read_ns = 0;
+    node->store.is_disk_full = is_full;
+    node->store.space_read_ns = 0;
 }
 
 bool node_is_disk_full(const struct node *node)
 {
-    return node->is_disk_full;
+    return node->store.is_disk_full;
 }
 
 void node_space_look(const struct node *node, struct node_space *out_space)
 {
     const struct node_options *options = &node->options;
     out_space->free_bytes = node_free_bytes(node);
-    uint64_t left = left_of(options->log_map_bytes, log_store_used_bytes(node->log_store));
+    uint64_t left = left_of(options->log_map_bytes, log_store_used_bytes(node->store.log));
     for (uint32_t i = 0; i < node->groups_count; i++) {
-        TL_ASSERT(node->groups[i]->table != NULL);
-        uint64_t used_bytes = table_data_bytes(node->groups[i]->table);
+        TL_ASSERT(node->groups[i]->storage.table != NULL);
+        uint64_t used_bytes = table_data_bytes(node->groups[i]->storage.table);
         left = TL_MIN(left, left_of(options->table_map_bytes, used_bytes));
     }
     out_space->map_free_bytes = left;
@@ -309,11 +313,12 @@ void node_space_look(const struct node *node, struct node_space *out_space)
 
 const struct node_space *node_space_now(struct node *node)
 {
-    if (node->space_read_ns == 0 || node->now_ns - node->space_read_ns >= NODE_SPACE_AGE_NS) {
-        node_space_look(node, &node->space);
-        node->space_read_ns = TL_MAX(node->now_ns, 1u);
+    if (node->store.space_read_ns == 0 ||
+        node->now_ns - node->store.space_read_ns >= NODE_SPACE_AGE_NS) {
+        node_space_look(node, &node->store.space);
+        node->store.space_read_ns = TL_MAX(node->now_ns, 1u);
     }
-    return &node->space;
+    return &node->store.space;
 }
 
 bool node_is_low_on_space(struct node *node)

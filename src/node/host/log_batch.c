@@ -103,7 +103,7 @@ void node_check_log_commit(struct node *node)
         return;
     }
     struct tl_fault fault;
-    tl_fault_set(&fault, data_dir_path(node->data_dir), UINT32_MAX, 0,
+    tl_fault_set(&fault, data_dir_path(node->store.data_dir), UINT32_MAX, 0,
                  "a log commit has not ended for %llu s",
                  (unsigned long long)(age_ns / 1000000000));
     node_fail(node, &fault);

@@ -1,14 +1,15 @@
 /* state.h - the state of a node and of its groups.
  *
- * Every folder of src/node reads all of it, and changes only its own part (docs/architecture.md).
+ * Every folder of src/node reads all of it, and has embedded structs that it changes
+ * (docs/architecture.md).
  *
  * Thread:     the loop thread.
  *
  * Invariants, checked by node_check():
- *   1. the counts of clients and admin cover every write, read and fetch in a list of this node,
- *      and no others; a fetch and its own read count as one.
- *   2. per replica, checked by node_group_check(): base <= flushed <= applied <= applicable <=
- *      commit (flushed and applied from birth on).
+ *   1. requests.clients and requests.admin count every write, read and fetch in a list of this
+ *      node, and no others; a fetch and its own read count as one.
+ *   2. per replica, checked by node_group_check(): log.base_index <= flush.durable_index <=
+ *      state.group.index <= core.applicable <= core.commit.
  *   3. a node that has failed sends nothing, hands out no job and answers no request before close.
  *   4. the groups are in the order that `groups` describes, and only those with a replica have
  *      anything proposed or read here.
@@ -32,6 +33,7 @@
 
 #define SNAPSHOT_WINDOW_CHUNKS 8u /* sent, but not yet stored by the receiver */
 #define SNAPSHOT_QUEUE_CHUNKS (2u * SNAPSHOT_WINDOW_CHUNKS)
+#define SNAPSHOT_SENDING_MAX 2u
 #define SNAPSHOT_RECEIVING_MAX 2u
 
 /* The requests that wait. */
@@ -118,7 +120,7 @@ struct fetch_list {
     struct node_fetch *last;
 };
 
-/* Reads of any group, with or without a replica on this node (requests/fetch.c). */
+/* Reads of any group, with or without a replica on this node (fetch/). */
 struct node_fetches {
     struct fetch_list lists[NODE_FETCH_STATES_COUNT]; /* by state */
     struct node_fetch *slots[NODE_SLOTS_MAX];         /* sent to a peer, by request_id */
@@ -197,7 +199,6 @@ struct snapshot_attempts {
 
 /* The part of the log that is kept until a peer has caught up after its snapshot. */
 struct snapshot_trail {
-    raft_group group;
     raft_id peer; /* RAFT_ID_NONE: no peer */
     raft_index from;
     uint64_t until_ns;
@@ -221,10 +222,6 @@ struct node_sending {
     uint64_t heard_ns;
     uint64_t reached_ns; /* when the peer was last connected */
     uint64_t offer_ns;   /* not before */
-    uint64_t send_ns;    /* not before */
-    struct send_rate rate;
-    uint32_t outdated_count; /* successive snapshots that took longer than the log is kept */
-    struct snapshot_trail trail;
 };
 
 enum receiving_state {
@@ -315,83 +312,132 @@ struct group_digests {
     raft_index diverged_at; /* it differs from a quorum since this index; 0: it does not */
 };
 
-struct node_group {
-    struct node *node; /* owner */
-    raft_group id;
-    /* Of a sharded cluster: the latest report of the tablet's leader. */
-    struct report_group report;
-    raft_id report_from; /* RAFT_ID_NONE: nothing yet */
-    uint64_t report_ns;
+/* Of a sharded cluster: the latest report of a tablet's leader (peers/reports.c). */
+struct received_report {
+    struct report_group content;
+    raft_id from; /* RAFT_ID_NONE: nothing yet */
+    uint64_t received_ns;
+};
 
-    /* The destroyed replicas of this node. */
-    struct replica_past past;
-    uint64_t table_number; /* the last <number> used for a table kv.<group>.<number> */
-
-    /* The following fields, up to the requests, are used only if this node has a replica. */
-    raft_id self; /* the id of the replica in the cores */
+/* This node's replica of a group, and those that it had before (replica/life.c). */
+struct group_replica {
+    struct replica_past past; /* the destroyed ones */
+    raft_id id;               /* in the cores */
     uint64_t joined;
     bool is_muted; /* it will be destroyed: it has no messages and serves no requests */
+};
+
+/* The rows of this node's replica (replica/life.c). */
+struct group_storage {
+    uint64_t table_number; /* the last <number> used for a table kv.<group>.<number> */
     char table_dir[512];
-    struct raft *raft;
     struct table *table;
     struct views *views;
     struct kv_table *kv;
-    struct kv_state state; /* state.group.index is the applied index */
-    struct buf *conf; /* payload of the configuration at the applied index; NULL before entry 1 */
+};
 
-    /* From the core's last output. */
+/* Of the core's last output (host/core.c). */
+struct group_core {
     const struct raft_output *output; /* not NULL while an output is carried out */
     raft_index commit;
     raft_index applicable;
     uint64_t reads_ready_round;
     raft_index read_index;
     uint64_t deadline_ns;
-    raft_id leader; /* without a replica on this node: the sender of the last report */
-    uint64_t leader_since_ns;
-    bool has_heard_leader; /* since the last turn */
-    uint64_t caught_up_ns; /* when the leader's commit index was last applied; 0: never */
+};
 
-    /* The log. */
-    raft_index base_index;
-    raft_index start_last; /* as found at start */
-    raft_term start_term;
-    raft_index flushed; /* durable in the table */
-    bool is_verifying;
-    raft_index keep_from; /* a snapshot in progress needs the entries from this index on; 0: none */
-    struct log_install *install; /* of the op that switches to a snapshot; otherwise NULL */
+/* The group's leader, as far as this node knows. Without a replica on this node it is the sender of
+ * the last report. */
+struct group_leader {
+    raft_id id; /* RAFT_ID_NONE: not known */
+    uint64_t since_ns;
+    bool has_sent;         /* a message, since the last turn */
+    uint64_t caught_up_ns; /* when its commit index was last applied here; 0: never */
+};
 
-    uint64_t applied_bytes;   /* the cost of the entries applied in this turn (kv_state.h) */
-    uint64_t pushed_bytes;    /* of writes proposed or sent to the leader in this turn */
-    bool has_more_to_push;    /* the limit of this turn is reached, and more writes are queued */
-    uint64_t handover_ns;     /* when a leader that must not stay one may try a transfer again */
-    struct log_time log_time; /* of the entries proposed here */
-    uint64_t yield_ns;        /* ... and one without room */
+/* Applying committed entries (replica/apply.c). */
+struct group_apply {
+    struct buf *conf; /* payload of the configuration at the applied index; NULL before entry 1 */
+    uint64_t turn_bytes; /* the cost of the entries applied in this turn (kv_state.h) */
+    bool has_more;       /* the limit of this turn is reached, and more entries can be applied */
+    bool is_stalled;     /* there is no room for another frozen generation */
+    raft_index replay_target;      /* commit index known at start */
+    struct node_job *replay;       /* entries read from the log, being applied */
+    struct node_job *replay_ahead; /* the next read, in progress or completed */
+};
 
-    /* Applying. */
-    raft_index replay_target;          /* commit index known at start */
-    struct node_job *replay;           /* entries read from the log, being applied */
-    struct node_job *replay_ahead;     /* the next read, in progress or completed */
-    struct node_log_query start_check; /* of the whole log, once after the replay */
-    uint32_t generation_permille;      /* this generation is frozen at this share of the limits */
-    uint64_t generation_began_ns;      /* when its first entry was applied; 0: it is empty */
-    bool is_apply_stalled;             /* there is no room for another frozen generation */
-    bool has_more_to_apply; /* the limit of this turn is reached, and more entries can be applied */
+/* The replica's generations (replica/flush.c). */
+struct group_flush {
+    raft_index durable_index;     /* the entries up to here are durable in the table */
+    uint32_t generation_permille; /* this generation is frozen at this share of the limits */
+    uint64_t generation_began_ns; /* when its first entry was applied; 0: it is empty */
     uint64_t frozen_order[VIEW_FROZEN_MAX]; /* the oldest first; the smallest is flushed next */
-    raft_index drain_index;
+    raft_index drain_index; /* to be flushed before a node that is being stopped ends */
+};
 
-    /* Snapshots. */
+/* Snapshots of this group (snapshot/). */
+struct group_snapshot {
     struct node_receiving *installing; /* not NULL: nothing is applied, frozen or flushed */
-    bool has_snapshot_want;            /* a peer needs a snapshot from this leader */
-    uint64_t snapshot_look_ns;         /* not before */
+    bool is_wanted;                    /* a peer needs one from this leader */
+    uint64_t look_ns;                  /* no search for such a peer before this time */
+    struct snapshot_trail trail;
+};
 
-    /* Digests. */
-    struct group_digests digests;
+/* When a leader may next try to transfer its leadership (leadership/leader.c). */
+struct group_transfer {
+    uint64_t retry_ns;       /* ... because it must not stay leader */
+    uint64_t space_retry_ns; /* ... because its disk has no room */
+};
 
+/* The replica's log (host/core.c). */
+struct group_log {
+    raft_index base_index;
+    raft_index keep_from; /* a snapshot in progress needs the entries from this index on; 0: none */
+    bool is_verifying;
+    struct log_install *install; /* of the op that switches to a snapshot; otherwise NULL */
+    struct log_time time;        /* of the entries proposed here */
+    /* As found at start. */
+    raft_index start_last_index;
+    raft_term start_term;
+    struct node_log_query start_check; /* of the whole log, once after the replay */
+};
+
+/* Writes that wait (requests/write.c). */
+struct group_writes {
     struct write_list queued;
     struct write_list proposed; /* as proposed: by term, then index */
     struct write_list forwarded;
+    uint64_t turn_bytes; /* proposed or sent to the leader in this turn */
+    bool has_more;       /* the limit of this turn is reached, and more writes are queued */
+};
+
+/* Reads that wait (requests/read.c). */
+struct group_reads {
     struct read_list linearizable; /* by round */
     struct read_list causal;
+};
+
+struct node_group {
+    struct node *node; /* owner */
+    raft_group id;
+    struct received_report report;
+    struct group_replica replica;
+
+    /* Without a replica on this node only storage.table_number and the leader are used. */
+    struct group_storage storage;
+    struct raft *raft;
+    struct kv_state state; /* state.group.index is the applied index */
+    struct group_core core;
+    struct group_leader leader;
+    struct group_apply apply;
+    struct group_flush flush;
+    struct group_snapshot snapshot;
+    struct group_transfer transfer;
+    struct group_log log;
+    struct group_digests digests;
+
+    struct group_writes writes;
+    struct group_reads reads;
 };
 
 /* The last answer of an address of the view. */
@@ -470,8 +516,8 @@ struct node_changes {
     uint64_t check_ns;        /* time of the next check */
 };
 
-/* Transfers of leadership: by request of operators (cluster/transfer.c), or by decision of this
- * node (cluster/leader.c). */
+/* Transfers of leadership: by request of operators (leadership/transfer.c), or by decision of this
+ * node (leadership/leader.c). */
 struct transfer_list {
     struct node_leader_transfer *first;
     struct node_leader_transfer *last;
@@ -494,6 +540,7 @@ struct node_flush {
     uint64_t began_ns;
     uint64_t freezes_count;
     uint32_t busy_groups_count; /* at least 1; their generations share the memory of one */
+    bool has_drain_index;       /* of a node that is being stopped: all drain_index are set */
 };
 
 /* Queries of the log, and the damage that they find (requests/log_query.c). */
@@ -517,15 +564,80 @@ struct node_forwards {
     uint32_t slots_free_count;
     struct node_inbound *inbounds;
     struct node_inbound *inbounds_free;
+    uint64_t sequence; /* of the last request to a peer, also of those in node_fetches */
+};
+
+/* The store: this node's data directory, and the space that it has left (host/host.c). */
+struct node_store {
+    struct store_id id;
+    struct data_dir *data_dir;
+    struct log_store *log;
+    struct node_space space; /* at most NODE_SPACE_AGE_NS old when it is used */
+    uint64_t space_read_ns;  /* 0: not yet */
+    bool is_disk_full;       /* a fault (node_set_disk_full()) */
+};
+
+/* The placement's row in group 0 (cluster/members.c), and the steps that the placement requires
+ * (cluster/follow.c). */
+struct node_membership {
+    uint64_t placement_revision; /* of the row; 0: there is none */
+    raft_index placement_index;  /* group 0's applied index when the row was last read */
+    struct placement *hint; /* a newer one from another member, not yet applied; otherwise NULL */
+    bool is_writing;
+    struct node_write write; /* for a change that the node itself has decided */
+    bool has_new_peers;      /* io.set_peers() has to be called */
+    uint64_t check_ns;       /* time of the next check */
+    uint64_t ask_ns;         /* when other nodes are next asked for, or sent, the placement */
+    uint64_t leader_lost_ns; /* since when group 0's leader is not known; 0: it is known */
+    uint64_t leads_since_ns; /* since when this node leads group 0, if it does */
+};
+
+/* The reports that this node sends to the other members (peers/reports.c). */
+struct node_reports {
+    uint64_t sent_ns;     /* time of the last one; 0: report now */
+    uint64_t deadline_ns; /* NODE_NEVER: no peer takes reports */
+};
+
+/* The log reads (host/host.c). */
+struct node_jobs {
+    struct node_job *all;
+    struct node_job *free;
+};
+
+/* The transfers of snapshots (snapshot/). */
+struct node_snapshots {
+    struct node_sending sendings[SNAPSHOT_SENDING_MAX];
+    struct send_rate rate;   /* of all together */
+    uint64_t send_ns;        /* no chunk is sent before this time */
+    uint32_t outdated_count; /* successive snapshots that took longer than the log is kept */
+    struct node_receiving receivings[SNAPSHOT_RECEIVING_MAX];
+    struct node_snapshot_job retiring; /* of a replaced table */
+    uint64_t refused_ns;               /* when one without room may be logged again */
+};
+
+/* The comparison of this node's states with those of the other members (peers/digests.c). */
+struct node_digest_state {
+    bool is_diverged;     /* a group's replica has diverged: no client is served any more */
+    bool is_marked;       /* the data directory is marked as diverged */
+    bool has_new;         /* a peer may need them */
+    uint64_t deadline_ns; /* when to send digests that were delayed */
+};
+
+/* The requests of all groups (requests/). */
+struct node_requests {
+    struct node_load clients;
+    struct node_load admin; /* of group 0; clients cannot use these slots */
+    uint64_t check_ns;      /* time of the next check */
+    bool has_new;           /* since the pass began */
+    struct write_list writes_ending;
+    struct read_list reads_ending;
 };
 
 struct node {
-    /* Constant after open. */
+    /* Constant after open, but for the space in the store. */
     struct node_io io;
     struct node_options options; /* strings are the node's copies */
-    struct data_dir *data_dir;
-    struct log_store *log_store;
-    struct store_id store_id;
+    struct node_store store;
     raft_id self;
     struct prng prng;
     uint64_t life; /* of this process: random, not 0 */
@@ -534,29 +646,18 @@ struct node {
     bool is_failed;
     bool is_abandoned; /* its start has failed: closing */
     bool is_draining;
-    bool has_drain_index;
 
-    /* Membership. */
     struct placement *placement; /* the applied one, or that of the genesis; NULL: no cluster */
-    uint64_t placement_revision; /* of its row in group 0; 0: there is none */
-    raft_index placement_index;  /* group 0's applied index when that row was last read */
-    struct placement *hint; /* a newer one from another member, not yet applied; otherwise NULL */
     uint32_t peers_count;
     struct node_peer peers[RAFT_MEMBERS_MAX]; /* of the newer placement; with this node */
-    bool has_new_peers;                       /* io.set_peers() has to be called */
-    uint64_t member_check_ns;                 /* time of the next check */
-    uint64_t ask_members_ns;      /* when other nodes are next asked for, or sent, the placement */
-    uint64_t lost_since_ns;       /* since when group 0's leader is not known; 0: it is known */
-    uint64_t leads_since_ns;      /* since when this node leads group 0, if it does */
-    uint64_t reported_ns;         /* time of the last report to the others; 0: report now */
-    uint64_t reports_deadline_ns; /* NODE_NEVER: no peer takes reports */
-    bool is_placement_writing;
-    struct node_write placement_write; /* for a change that the node itself has decided */
-    struct node_changes changes;
-
-    struct node_leadership leadership;
+    struct node_reports reports;
+    struct node_digest_state digests;
 
     struct node_birth birth;
+    struct node_membership membership;
+    struct node_changes changes;
+    struct node_leadership leadership;
+    struct node_turnover turnover;
 
     /* First the groups_count groups with a replica on this node, by number; group 0 is one of them.
      * Then the groups without one, whose writes are forwarded. routes_count groups in total. */
@@ -566,38 +667,15 @@ struct node {
     uint64_t replayed_count;
 
     struct node_commits commits;
-
-    struct node_job *jobs;
-    struct node_job *jobs_free;
-
-    struct node_log_queries log_queries;
+    struct node_jobs jobs;
     struct node_flush flush;
+    struct node_snapshots snapshots;
 
-    struct node_sending sending;
-    struct node_receiving receivings[SNAPSHOT_RECEIVING_MAX];
-    struct node_snapshot_job retiring; /* of a replaced table */
-    struct node_turnover turnover;
-
-    bool is_diverged;            /* a group's replica has diverged: no client is served any more */
-    bool is_marked_diverged;     /* the data directory is marked as diverged */
-    bool has_new_digests;        /* a peer may need them */
-    uint64_t digest_deadline_ns; /* when to send digests that were delayed */
-
-    /* Requests. */
-    struct node_load clients;
-    struct node_load admin;       /* of group 0; clients cannot use these slots */
-    uint64_t requests_check_ns;   /* time of the next check */
-    struct node_space space;      /* of this node, at most NODE_SPACE_AGE_NS old when it is used */
-    uint64_t space_read_ns;       /* 0: not yet */
-    bool is_disk_full;            /* a fault (node_set_disk_full()) */
-    uint64_t snapshot_refused_ns; /* when a snapshot without room may be logged again */
-    bool has_new_requests;        /* since the pass began */
-    struct write_list writes_ending;
-    struct read_list reads_ending;
+    struct node_requests requests;
     struct node_forwards forwards;
-    uint64_t forward_sequence;
     struct node_fetches fetches;
     struct node_outbox outbox;
+    struct node_log_queries log_queries;
 
     struct node_metrics metrics;
 };

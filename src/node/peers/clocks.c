@@ -47,7 +47,7 @@ uint64_t node_group_time_us(struct node_group *group, uint64_t wish_us)
     const struct node *node = group->node;
     TL_ASSERT(raft_role_of(group->raft) == RAFT_LEADER);
     struct raft_leadership leadership = raft_leadership_of(group->raft);
-    struct log_time *time = &group->log_time;
+    struct log_time *time = &group->log.time;
     if (time->term != leadership.term) {
         log_time_begin(time, leadership.term, leadership.began_ns, leadership.last_time_us);
     }
@@ -61,8 +61,8 @@ uint64_t node_group_time_us(struct node_group *group, uint64_t wish_us)
 
 uint64_t node_group_time_wait_ns(const struct node_group *group, uint64_t time_us)
 {
-    TL_ASSERT(group->log_time.term > 0); /* this node has led the group */
-    return group->log_time.at_ns + log_time_wait_ns(&group->log_time, time_us);
+    TL_ASSERT(group->log.time.term > 0); /* this node has led the group */
+    return group->log.time.at_ns + log_time_wait_ns(&group->log.time, time_us);
 }
 
 /* Of two clocks the larger one counts: an invalid token does no harm, but refusing a valid one may.

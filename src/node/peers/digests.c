@@ -102,28 +102,28 @@ static void diverge(struct node_group *group, raft_index index)
     struct node *node = group->node;
     if (group->digests.diverged_at != 0) return;
     group->digests.diverged_at = index;
-    node->is_diverged = true;
+    node->digests.is_diverged = true;
     node_log(node, LOG_LEVEL_ERROR, "diverged",
              "group=%u index=%llu reason=\"the state is not that of most replicas; this node does "
              "not serve any more\"",
              group->id, (unsigned long long)index);
-    node->has_new_requests = true; /* to transfer the leadership of its groups */
+    node->requests.has_new = true; /* to transfer the leadership of its groups */
 }
 
 /* The only file that the loop thread writes. That delays no client, because none is served any
  * more. */
 static void mark_directory(struct node *node)
 {
-    TL_ASSERT(node->is_diverged);
+    TL_ASSERT(node->digests.is_diverged);
     TL_ASSERT(node->groups_count > 0);
-    node->is_marked_diverged = true;
+    node->digests.is_marked = true;
     const struct node_group *group = node->groups[0];
     for (uint32_t i = 0; i < node->groups_count; i++) {
         if (node->groups[i]->digests.diverged_at != 0) group = node->groups[i];
     }
     struct tl_fault fault;
-    if (data_dir_mark_diverged(node->data_dir, group->id, group->digests.diverged_at, &fault) !=
-        TL_OK) {
+    if (data_dir_mark_diverged(node->store.data_dir, group->id, group->digests.diverged_at,
+                               &fault) != TL_OK) {
         node_fail(node, &fault);
     }
 }
@@ -132,10 +132,10 @@ enum tl_err node_recover_diverged(struct node *node, struct tl_fault *out_fault)
 {
     raft_group id = 0;
     raft_index index = 0;
-    enum tl_err err = data_dir_diverged(node->data_dir, &id, &index, out_fault);
+    enum tl_err err = data_dir_diverged(node->store.data_dir, &id, &index, out_fault);
     if (err != TL_OK) return err == TL_ERR_NOT_FOUND ? TL_OK : err;
-    node->is_marked_diverged = true;
-    node->is_diverged = true;
+    node->digests.is_marked = true;
+    node->digests.is_diverged = true;
     for (uint32_t i = 0; i < node->groups_count; i++) {
         if (node->groups[i]->id == id) node->groups[i]->digests.diverged_at = TL_MAX(index, 1u);
     }
@@ -174,7 +174,7 @@ static void digests_check(const struct node_group *group)
     if (group->digests.index > 0) { /* (1) */
         TL_ASSERT(find_point(&group->digests.rings[0], group, group->digests.index) != NULL);
     }
-    if (group->digests.diverged_at != 0) TL_ASSERT(group->node->is_diverged); /* (2) */
+    if (group->digests.diverged_at != 0) TL_ASSERT(group->node->digests.is_diverged); /* (2) */
 }
 
 /* Compares the digests of this replica and another one at an index, if both are known. */
@@ -201,7 +201,7 @@ void node_group_note_digest(struct node_group *group)
         (struct digest_point){.index = state->index, .digest = group_state_digest(state)};
     group->digests.index = state->index;
     digests_check(group);
-    group->node->has_new_digests = true;
+    group->node->digests.has_new = true;
     for (uint32_t i = 1; i < NODE_DIGEST_RINGS; i++) {
         if (group->digests.rings[i].id != RAFT_ID_NONE)
             compare(group, &group->digests.rings[i], state->index);
@@ -242,7 +242,7 @@ void node_digests_peer_up(struct node *node, raft_id peer)
 {
     if (peer == node->self) return;
     for (uint32_t i = 0; i < node->groups_count; i++) ring_of(node->groups[i], peer)->sent = 0;
-    node->has_new_digests = true;
+    node->digests.has_new = true;
 }
 
 /* The digests of a group that the peer has not been sent yet. */
@@ -298,12 +298,12 @@ static void tell(struct node *node, struct node_peer *peer)
 
 void node_digests_step(struct node *node)
 {
-    if (node->is_diverged && !node->is_marked_diverged) mark_directory(node);
+    if (node->digests.is_diverged && !node->digests.is_marked) mark_directory(node);
     if (node->is_failed) return;
-    bool is_due = node->now_ns >= node->digest_deadline_ns;
-    if (!node->has_new_digests && !is_due) return;
-    node->has_new_digests = false;
-    node->digest_deadline_ns = NODE_NEVER;
+    bool is_due = node->now_ns >= node->digests.deadline_ns;
+    if (!node->digests.has_new && !is_due) return;
+    node->digests.has_new = false;
+    node->digests.deadline_ns = NODE_NEVER;
     for (uint32_t i = 0; i < node->peers_count; i++) {
         struct node_peer *peer = &node->peers[i];
         if (peer->id == node->self || !peer->is_up[PEER_CLASS_RAFT]) continue;
@@ -312,7 +312,7 @@ void node_digests_step(struct node *node)
         if (peer->digests_ns == 0 || node->now_ns >= due_ns) {
             tell(node, peer);
         } else {
-            node->digest_deadline_ns = TL_MIN(node->digest_deadline_ns, due_ns);
+            node->digests.deadline_ns = TL_MIN(node->digests.deadline_ns, due_ns);
         }
     }
 }
@@ -330,7 +330,7 @@ static bool differs(const struct node_group *group, raft_id id)
 
 bool node_differs(const struct node *node, raft_id id)
 {
-    for (uint32_t i = 0; i < node->groups_count && !node->is_diverged; i++) {
+    for (uint32_t i = 0; i < node->groups_count && !node->digests.is_diverged; i++) {
         if (differs(node->groups[i], id)) return true;
     }
     return false;

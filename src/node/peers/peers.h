@@ -28,7 +28,7 @@ void node_group_reset_digests(struct node_group *group);
 /* At start: reads whether the data directory is marked as diverged. */
 TL_MUST_CHECK enum tl_err node_recover_diverged(struct node *node, struct tl_fault *out_fault);
 /* Called when entry state.group.index has been applied. This function and the next one may set
- * node.is_diverged; the caller then refuses the requests that wait. */
+ * node.digests.is_diverged; the caller then refuses the requests that wait. */
 void node_group_note_digest(struct node_group *group);
 TL_MUST_CHECK enum tl_err node_on_digests(struct node *node, raft_id peer, struct bytes payload);
 /* Called for a new connection of the peer: sends all digests again, because some may have been

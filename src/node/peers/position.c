@@ -57,13 +57,13 @@ void node_position_peer_up(struct node *node, struct node_peer *peer, enum peer_
         if (!is_held && !position.has_replicas) continue;
         TL_ASSERT(group->id < NODE_GROUPS_MAX);
         position.groups_count = TL_MAX(position.groups_count, group->id + 1);
-        position.last[group->id] = group->start_last;
-        position.term[group->id] = group->start_term;
+        position.last[group->id] = group->log.start_last_index;
+        position.term[group->id] = group->log.start_term;
         position.replicas[group->id] = (struct position_replica){
             .is_held = is_held,
-            .joined = group->joined,
-            .has_destroyed = group->past.has_destroyed,
-            .destroyed = group->past.destroyed,
+            .joined = group->replica.joined,
+            .has_destroyed = group->replica.past.has_destroyed,
+            .destroyed = group->replica.past.destroyed,
         };
     }
     send(node, peer->id, &position);
@@ -165,7 +165,7 @@ static void mark_refused(struct node *node)
 {
     struct tl_fault fault;
     if (node->is_failed) return;
-    if (data_dir_mark_refused(node->data_dir, &fault) != TL_OK) {
+    if (data_dir_mark_refused(node->store.data_dir, &fault) != TL_OK) {
         node_log(node, LOG_LEVEL_ERROR, "mark_failed", "reason=\"%s\"", fault.reason);
     }
 }

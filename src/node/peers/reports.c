@@ -26,7 +26,7 @@ static bool takes_reports(const struct node_peer *peer)
 
 void node_reports_wake(struct node *node)
 {
-    node->reported_ns = 0;
+    node->reports.sent_ns = 0;
 }
 
 /* The number of voters that may fail while the group keeps its quorum; negative: it has lost it. */
@@ -35,7 +35,7 @@ static int32_t count_spare(const struct node_group *group, const struct raft_sta
     TL_ASSERT(status->role == RAFT_LEADER); /* only a leader knows its peers */
     int32_t heard_count = 0;
     for (uint32_t i = 0; i < status->conf.voters_count; i++) {
-        bool is_heard = status->conf.voters[i] == group->self;
+        bool is_heard = status->conf.voters[i] == group->replica.id;
         for (uint32_t k = 0; k < status->peers_count && !is_heard; k++) {
             const struct raft_peer_status *peer = &status->peers[k];
             is_heard = peer->id == status->conf.voters[i] && peer->is_recently_active;
@@ -67,7 +67,7 @@ void node_group_report(const struct node_group *group, struct report_group *out_
         .is_joint = status.conf.outgoing_count > 0,
         .can_lose = count_spare(group, &status),
         .rows_count = group->state.group.rows_count,
-        .bytes = table_data_bytes(group->table),
+        .bytes = table_data_bytes(group->storage.table),
     };
     if (status.is_conf_committed) name_replicas(&status.conf, out_report);
 }
@@ -81,9 +81,9 @@ bool node_tablet_report(const struct node *node, raft_group tablet, struct repor
         node_group_report(group, out_report);
         return true;
     }
-    *out_report = group->report;
-    return group->report_from != RAFT_ID_NONE && group->report_from == group->leader &&
-           node_monotonic_ns(node) < group->report_ns + REPORT_FRESH_NS;
+    *out_report = group->report.content;
+    return group->report.from != RAFT_ID_NONE && group->report.from == group->leader.id &&
+           node_monotonic_ns(node) < group->report.received_ns + REPORT_FRESH_NS;
 }
 
 static bool lists(const struct report_group *report, uint32_t first, uint32_t count, raft_id id)
@@ -150,15 +150,16 @@ static void hear_tablet(struct node *node, raft_id peer, const struct report_gro
 {
     TL_ASSERT(peer != node->self);
     struct node_group *group = node_find_route(node, report->group);
-    if (group == NULL || report->term < group->report.term) return;
+    if (group == NULL || report->term < group->report.content.term) return;
     /* The next step after a change of the placement may be possible now. */
-    if (report->epoch != group->report.epoch || report->is_joint != group->report.is_joint) {
+    if (report->epoch != group->report.content.epoch ||
+        report->is_joint != group->report.content.is_joint) {
         node_member_wake(node);
         node_changes_wake(node);
     }
-    group->report = *report;
-    group->report_from = peer;
-    group->report_ns = node->now_ns;
+    group->report.content = *report;
+    group->report.from = peer;
+    group->report.received_ns = node->now_ns;
 }
 
 static void log_presence(struct node *node)
@@ -177,18 +178,18 @@ void node_reports_step(struct node *node)
 {
     TL_ASSERT(!node->is_failed);
     TL_ASSERT(node->placement != NULL);
-    if (node->now_ns < node->reported_ns + REPORT_EARLY_NS) return;
+    if (node->now_ns < node->reports.sent_ns + REPORT_EARLY_NS) return;
     log_presence(node);
     struct report report = {.placement_epoch = node->placement->epoch,
                             .tentative_count = node->outbox.entries.count};
     report_tablets(node, &report);
-    node->reported_ns = node->now_ns;
-    node->reports_deadline_ns = NODE_NEVER;
+    node->reports.sent_ns = node->now_ns;
+    node->reports.deadline_ns = NODE_NEVER;
     for (uint32_t i = 0; i < node->peers_count; i++) {
         const struct node_peer *peer = &node->peers[i];
         if (peer->id == node->self || !takes_reports(peer)) continue;
         node->metrics.frames_sent_count++;
-        node->reports_deadline_ns = node->now_ns + REPORT_LATE_NS;
+        node->reports.deadline_ns = node->now_ns + REPORT_LATE_NS;
         /* A lost report is not sent again, because the next one replaces it. */
         (void)node->io.send_urgent(node->io.context, peer->id, report_encode(&report));
     }

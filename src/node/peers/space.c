@@ -9,7 +9,7 @@
  *   when those without it fail.
  * A silent voter does not count as one with room. A voter of an older version, which does not
  * report its space, does. host/host.c measures the space of this node. A leader without room
- * transfers leadership if another voter has room (cluster/leader.c).
+ * transfers leadership if another voter has room (leadership/leader.c).
  */
 
 #include "peers.h"
@@ -52,7 +52,7 @@ static bool is_silent(const struct node_group *group, raft_id id)
     struct node *node = group->node;
     const struct node_peer *peer = node_find_peer(node, id);
     if (id == node->self || peer == NULL) return false;
-    uint64_t since_ns = TL_MAX(peer->heard_ns, group->leader_since_ns);
+    uint64_t since_ns = TL_MAX(peer->heard_ns, group->leader.since_ns);
     TL_ASSERT(node->now_ns >= since_ns);
     return node->now_ns - since_ns >= 2 * node->options.election_timeout_ns;
 }

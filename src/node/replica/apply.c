@@ -25,17 +25,17 @@ static bool job_holds(const struct node_job *job, raft_index index)
  */
 static void read_ahead(struct node_group *group, raft_index first)
 {
-    if (group->replay_ahead != NULL || first > group->applicable) return;
+    if (group->apply.replay_ahead != NULL || first > group->core.applicable) return;
     TL_ASSERT(first > group->state.group.index);
     struct node_job *job = node_take_job(group->node);
     job->read.group = group->id;
     job->read.first = first;
-    job->read.last = group->applicable; /* committed entries cannot be truncated meanwhile */
+    job->read.last = group->core.applicable; /* committed entries cannot be truncated meanwhile */
     job->read.bytes_max = NODE_REPLAY_READ_BYTES;
     job->read.purpose = NODE_LOG_READ_APPLY;
     job->read.peer = RAFT_ID_NONE;
     job->is_out = true;
-    group->replay_ahead = job;
+    group->apply.replay_ahead = job;
     group->node->io.log_read(group->node->io.context, &job->read);
 }
 
@@ -48,11 +48,12 @@ void node_group_replay_come(struct node_group *group, struct node_job *job)
         node_free_job(group->node, job);
         return;
     }
-    TL_ASSERT(job == group->replay_ahead);
+    TL_ASSERT(job == group->apply.replay_ahead);
     if (job->read.entries_count > 0) return;
-    if (group->installing != NULL && group->installing->state == RECEIVING_INSTALLING) {
+    if (group->snapshot.installing != NULL &&
+        group->snapshot.installing->state == RECEIVING_INSTALLING) {
         /* The switch to the snapshot is durable, but this thread has not been notified yet. */
-        node_free_job(group->node, TL_TAKE(&group->replay_ahead));
+        node_free_job(group->node, TL_TAKE(&group->apply.replay_ahead));
         return;
     }
     struct tl_fault fault;
@@ -64,39 +65,40 @@ void node_group_replay_come(struct node_group *group, struct node_job *job)
 static const struct buf *find_entry(struct node_group *group, raft_index index)
 {
     TL_ASSERT(index > group->state.group.index);
-    TL_ASSERT(index <= group->applicable);
+    TL_ASSERT(index <= group->core.applicable);
     const struct buf *entry = raft_entry(group->raft, index);
     if (entry != NULL) return entry;
     struct node *node = group->node;
-    if (group->replay != NULL && !job_holds(group->replay, index)) {
-        node_free_job(node, TL_TAKE(&group->replay));
+    if (group->apply.replay != NULL && !job_holds(group->apply.replay, index)) {
+        node_free_job(node, TL_TAKE(&group->apply.replay));
     }
-    if (group->replay == NULL && group->replay_ahead != NULL && !group->replay_ahead->is_out) {
-        struct node_job *job = TL_TAKE(&group->replay_ahead);
+    if (group->apply.replay == NULL && group->apply.replay_ahead != NULL &&
+        !group->apply.replay_ahead->is_out) {
+        struct node_job *job = TL_TAKE(&group->apply.replay_ahead);
         if (job_holds(job, index)) {
-            group->replay = job;
+            group->apply.replay = job;
         } else {
             node_free_job(node, job); /* these entries were applied from memory meanwhile */
         }
     }
-    if (group->replay == NULL) {
+    if (group->apply.replay == NULL) {
         read_ahead(group, index);
         return NULL;
     }
-    TL_ASSERT(job_holds(group->replay, index));
-    raft_index next = group->replay->read.first + group->replay->read.entries_count;
+    TL_ASSERT(job_holds(group->apply.replay, index));
+    raft_index next = group->apply.replay->read.first + group->apply.replay->read.entries_count;
     if (raft_entry(group->raft, next) == NULL) read_ahead(group, next);
-    return group->replay->read.entries[index - group->replay->read.first];
+    return group->apply.replay->read.entries[index - group->apply.replay->read.first];
 }
 
 /* ---- applying ---- */
 
 static void apply_failed(struct node_group *group, raft_index index)
 {
-    const struct tl_fault *fault = kv_table_fault(group->kv);
+    const struct tl_fault *fault = kv_table_fault(group->storage.kv);
     struct tl_fault undecodable;
     if (group->state.fault_reason != NULL) {
-        tl_fault_set(&undecodable, group->table_dir, group->id, index, "%s",
+        tl_fault_set(&undecodable, group->storage.table_dir, group->id, index, "%s",
                      group->state.fault_reason);
         fault = &undecodable;
     }
@@ -105,7 +107,7 @@ static void apply_failed(struct node_group *group, raft_index index)
 
 void node_refuse_requests(struct node *node)
 {
-    TL_ASSERT(node->is_diverged);
+    TL_ASSERT(node->digests.is_diverged);
     for (uint32_t i = 0; i < node->groups_count; i++) {
         node_group_refuse_writes(node->groups[i]);
         node_group_refuse_reads(node->groups[i], TL_ERR_DIVERGED);
@@ -122,19 +124,21 @@ static bool apply_next(struct node_group *group)
     TL_ASSERT(entry_index(entry) == index);
     struct kv_result result;
     bool is_awaited = node_group_awaits(group, index);
-    enum tl_err err = kv_state_apply(&group->state, group->kv, entry, is_awaited ? &result : NULL);
+    enum tl_err err =
+        kv_state_apply(&group->state, group->storage.kv, entry, is_awaited ? &result : NULL);
     if (err != TL_OK) {
         apply_failed(group, index);
         return false;
     }
     TL_ASSERT(group->state.group.index == index);
-    if (group->generation_began_ns == 0) group->generation_began_ns = TL_MAX(node->now_ns, 1u);
+    if (group->flush.generation_began_ns == 0)
+        group->flush.generation_began_ns = TL_MAX(node->now_ns, 1u);
     node->metrics.entries_applied_count++;
     enum entry_type type = entry_type_of(entry);
     bool is_command = type == ENTRY_COMMAND;
     if (type == ENTRY_GENESIS || type == ENTRY_CONF) {
-        buf_release(group->conf);
-        group->conf = buf_copy(entry_payload(entry));
+        buf_release(group->apply.conf);
+        group->apply.conf = buf_copy(entry_payload(entry));
         CRASH_POINT("conf-applied");
         node_member_wake(node);
     }
@@ -142,7 +146,7 @@ static bool apply_next(struct node_group *group)
                               is_command && is_awaited ? &result : NULL);
     if (index % node->options.digest_interval == 0) {
         node_group_note_digest(group);
-        if (node->is_diverged) node_refuse_requests(node);
+        if (node->digests.is_diverged) node_refuse_requests(node);
     }
     return true;
 }
@@ -152,29 +156,29 @@ static bool apply_next(struct node_group *group)
  * entry is not divided. */
 static void apply_batch(struct node_group *group)
 {
-    TL_ASSERT(group->installing == NULL);
-    for (uint32_t i = 0; i < NODE_APPLY_TURN_MAX && group->applied_bytes < NODE_APPLY_TURN_BYTES;
+    TL_ASSERT(group->snapshot.installing == NULL);
+    for (uint32_t i = 0; i < NODE_APPLY_TURN_MAX && group->apply.turn_bytes < NODE_APPLY_TURN_BYTES;
          i++) {
-        if (group->state.group.index == group->applicable) return;
+        if (group->state.group.index == group->core.applicable) return;
         node_group_maybe_freeze(group);
-        group->is_apply_stalled = node_group_is_generation_full(group);
-        if (group->is_apply_stalled || !apply_next(group)) return;
-        group->applied_bytes += group->state.cost_bytes;
+        group->apply.is_stalled = node_group_is_generation_full(group);
+        if (group->apply.is_stalled || !apply_next(group)) return;
+        group->apply.turn_bytes += group->state.cost_bytes;
     }
-    group->has_more_to_apply = group->state.group.index < group->applicable;
+    group->apply.has_more = group->state.group.index < group->core.applicable;
 }
 
 /* Frees reads whose entries have all been applied. */
 static void drop_replay(struct node_group *group)
 {
     raft_index next = group->state.group.index + 1;
-    TL_ASSERT(next <= group->applicable + 1);
-    if (group->replay != NULL && !job_holds(group->replay, next)) {
-        node_free_job(group->node, TL_TAKE(&group->replay));
+    TL_ASSERT(next <= group->core.applicable + 1);
+    if (group->apply.replay != NULL && !job_holds(group->apply.replay, next)) {
+        node_free_job(group->node, TL_TAKE(&group->apply.replay));
     }
-    struct node_job *ahead = group->replay_ahead;
+    struct node_job *ahead = group->apply.replay_ahead;
     if (ahead != NULL && !ahead->is_out && next >= ahead->read.first && !job_holds(ahead, next)) {
-        node_free_job(group->node, TL_TAKE(&group->replay_ahead));
+        node_free_job(group->node, TL_TAKE(&group->apply.replay_ahead));
     }
 }
 
@@ -182,14 +186,14 @@ void node_group_apply(struct node_group *group)
 {
     node_group_check(group);
     raft_index applied = group->state.group.index;
-    group->has_more_to_apply = false;
-    if (applied == group->applicable || group->installing != NULL) return;
-    if (kv_table_begin(group->kv) != TL_OK) {
-        node_fail(group->node, kv_table_fault(group->kv));
+    group->apply.has_more = false;
+    if (applied == group->core.applicable || group->snapshot.installing != NULL) return;
+    if (kv_table_begin(group->storage.kv) != TL_OK) {
+        node_fail(group->node, kv_table_fault(group->storage.kv));
         return;
     }
     apply_batch(group);
-    kv_table_end(group->kv);
+    kv_table_end(group->storage.kv);
     if (group->node->is_failed) return;
     if (group->state.group.index == applied) return;
     raft_applied(group->raft, group->state.group.index);
@@ -212,19 +216,19 @@ void node_group_note_caught_up(struct node_group *group)
     /* A leader that may go on alone has to know it of itself. */
     bool is_leader =
         group->node->options.has_tentative_writes && raft_role_of(group->raft) == RAFT_LEADER;
-    if (!group->has_heard_leader && !is_leader) return;
-    group->has_heard_leader = false;
+    if (!group->leader.has_sent && !is_leader) return;
+    group->leader.has_sent = false;
     struct raft_status status;
     raft_get_status(group->raft, &status);
     if (status.leader == RAFT_ID_NONE || (is_leader && !status.has_quorum)) return;
-    if (node_group_is_caught_up(group, &status)) group->caught_up_ns = group->node->now_ns;
+    if (node_group_is_caught_up(group, &status)) group->leader.caught_up_ns = group->node->now_ns;
 }
 
 void node_group_drop_replay(struct node_group *group)
 {
     struct node *node = group->node;
-    if (group->replay != NULL) node_free_job(node, TL_TAKE(&group->replay));
-    struct node_job *ahead = TL_TAKE(&group->replay_ahead);
+    if (group->apply.replay != NULL) node_free_job(node, TL_TAKE(&group->apply.replay));
+    struct node_job *ahead = TL_TAKE(&group->apply.replay_ahead);
     if (ahead == NULL) return;
     if (ahead->is_out) {
         ahead->is_stale = true; /* freed when the read has ended */

@@ -22,32 +22,33 @@
 
 static bool has_generation(const struct node_group *group)
 {
-    TL_ASSERT(group->state.group.index >= generation_first(views_active(group->views)));
-    return group->state.group.index > generation_first(views_active(group->views));
+    TL_ASSERT(group->state.group.index >= generation_first(views_active(group->storage.views)));
+    return group->state.group.index > generation_first(views_active(group->storage.views));
 }
 
 static void flush_check(const struct node_group *group)
 {
-    uint32_t frozen_count = views_frozen_count(group->views);
+    uint32_t frozen_count = views_frozen_count(group->storage.views);
     TL_ASSERT(frozen_count <= VIEW_FROZEN_MAX);
-    TL_ASSERT(views_base(group->views) == group->flushed);                 /* (1) */
-    TL_ASSERT(has_generation(group) == (group->generation_began_ns != 0)); /* (2) */
+    TL_ASSERT(views_base(group->storage.views) == group->flush.durable_index);   /* (1) */
+    TL_ASSERT(has_generation(group) == (group->flush.generation_began_ns != 0)); /* (2) */
     for (uint32_t i = 0; i < frozen_count; i++) {
-        uint64_t before = i > 0 ? group->frozen_order[i - 1] : 0;
-        TL_ASSERT(group->frozen_order[i] > before); /* (3) */
+        uint64_t before = i > 0 ? group->flush.frozen_order[i - 1] : 0;
+        TL_ASSERT(group->flush.frozen_order[i] > before); /* (3) */
     }
 }
 
 static bool has_room(const struct node_group *group)
 {
-    return views_frozen_count(group->views) < VIEW_FROZEN_MAX;
+    return views_frozen_count(group->storage.views) < VIEW_FROZEN_MAX;
 }
 
 uint64_t node_group_freeze_deadline(const struct node_group *group)
 {
-    if (group->generation_began_ns == 0 || group->installing != NULL) return NODE_NEVER;
+    if (group->flush.generation_began_ns == 0 || group->snapshot.installing != NULL)
+        return NODE_NEVER;
     if (!has_room(group)) return NODE_NEVER; /* tried again after the flush */
-    return group->generation_began_ns + group->node->options.generation_age_ns;
+    return group->flush.generation_began_ns + group->node->options.generation_age_ns;
 }
 
 /* Counts the groups that need memory. A generation below IDLE_GENERATION_SHARE leaves its share to
@@ -56,8 +57,8 @@ void node_share_generations(struct node *node)
 {
     uint32_t busy_count = 0;
     for (uint32_t i = 0; i < node->groups_count; i++) {
-        TL_ASSERT(node->groups[i]->views != NULL);
-        size_t bytes = generation_bytes(views_active(node->groups[i]->views));
+        TL_ASSERT(node->groups[i]->storage.views != NULL);
+        size_t bytes = generation_bytes(views_active(node->groups[i]->storage.views));
         busy_count += bytes > node_limit(node, GENERATION_BYTES_MAX) / IDLE_GENERATION_SHARE;
     }
     node->flush.busy_groups_count = TL_MAX(busy_count, 1u);
@@ -66,42 +67,43 @@ void node_share_generations(struct node *node)
 bool node_group_is_generation_full(const struct node_group *group)
 {
     if (!has_generation(group)) return false;
-    TL_ASSERT(group->generation_permille > 0);
-    const struct generation *active = views_active(group->views);
+    TL_ASSERT(group->flush.generation_permille > 0);
+    const struct generation *active = views_active(group->storage.views);
     uint32_t permille =
-        group->generation_permille / TL_MAX(group->node->flush.busy_groups_count, 1u);
+        group->flush.generation_permille / TL_MAX(group->node->flush.busy_groups_count, 1u);
     if (node_is_low_on_space(group->node)) permille /= LOW_SPACE_GENERATION_SHARE;
     if (generation_is_full(active, permille)) return true;
     uint64_t bytes_max = node_limit(group->node, GENERATION_BYTES_MAX);
     if (generation_bytes(active) >= bytes_max * permille / 1000) return true;
     uint64_t rows_max = group->node->options.generation_rows_max;
     if (rows_max == 0) return false;
-    uint64_t rows_limit = TL_MAX(rows_max * group->generation_permille / 1000, 1u);
+    uint64_t rows_limit = TL_MAX(rows_max * group->flush.generation_permille / 1000, 1u);
     return generation_keys_count(active) >= rows_limit;
 }
 
 static bool freeze_is_due(const struct node_group *group)
 {
     const struct node *node = group->node;
-    if (group->installing != NULL || !has_generation(group)) return false;
+    if (group->snapshot.installing != NULL || !has_generation(group)) return false;
     if (node_group_is_generation_full(group)) return true;
-    if (node->now_ns >= group->generation_began_ns + node->options.generation_age_ns) return true;
-    return node->is_draining && group->flushed < group->drain_index;
+    if (node->now_ns >= group->flush.generation_began_ns + node->options.generation_age_ns)
+        return true;
+    return node->is_draining && group->flush.durable_index < group->flush.drain_index;
 }
 
 static void freeze(struct node_group *group)
 {
     struct node *node = group->node;
     flush_check(group);
-    TL_ASSERT(group->installing == NULL);
-    uint32_t frozen_count = views_frozen_count(group->views);
+    TL_ASSERT(group->snapshot.installing == NULL);
+    uint32_t frozen_count = views_frozen_count(group->storage.views);
     TL_ASSERT(frozen_count < VIEW_FROZEN_MAX);
-    TL_ASSERT(group->conf != NULL);
-    views_freeze(group->views, &group->state.group, buf_bytes(group->conf));
-    group->frozen_order[frozen_count] = ++node->flush.freezes_count;
-    group->generation_began_ns = 0;
+    TL_ASSERT(group->apply.conf != NULL);
+    views_freeze(group->storage.views, &group->state.group, buf_bytes(group->apply.conf));
+    group->flush.frozen_order[frozen_count] = ++node->flush.freezes_count;
+    group->flush.generation_began_ns = 0;
     /* This is random, so that nodes that apply the same entries do not flush at the same time. */
-    group->generation_permille = (uint32_t)prng_between(&node->prng, 500, 1000);
+    group->flush.generation_permille = (uint32_t)prng_between(&node->prng, 500, 1000);
     flush_check(group);
 }
 
@@ -128,14 +130,16 @@ void node_maybe_flush(struct node *node)
     struct node_group *oldest = NULL;
     for (uint32_t i = 0; i < node->groups_count; i++) {
         struct node_group *group = node->groups[i];
-        if (views_frozen_count(group->views) == 0 || group->installing != NULL) continue;
-        if (oldest == NULL || group->frozen_order[0] < oldest->frozen_order[0]) oldest = group;
+        if (views_frozen_count(group->storage.views) == 0 || group->snapshot.installing != NULL)
+            continue;
+        if (oldest == NULL || group->flush.frozen_order[0] < oldest->flush.frozen_order[0])
+            oldest = group;
     }
     if (oldest == NULL) return;
     flush_check(oldest);
-    const struct generation *generation = views_oldest_frozen(oldest->views);
-    TL_ASSERT(generation_first(generation) == oldest->flushed);
-    TL_ASSERT(generation_final(generation)->index <= oldest->applicable);
+    const struct generation *generation = views_oldest_frozen(oldest->storage.views);
+    TL_ASSERT(generation_first(generation) == oldest->flush.durable_index);
+    TL_ASSERT(generation_final(generation)->index <= oldest->core.applicable);
     if (node->options.mutation == NODE_MUTATION_LIVE_COUNTERS) {
         leak_live_counters(oldest, generation);
     }
@@ -144,7 +148,7 @@ void node_maybe_flush(struct node *node)
     node->flush.began_ns = node->now_ns;
     node->flush.job = (struct node_flush_job){
         .group = oldest->id,
-        .table = oldest->table,
+        .table = oldest->storage.table,
         .generation = generation,
     };
     node->io.flush(node->io.context, &node->flush.job);

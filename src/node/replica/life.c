@@ -33,7 +33,7 @@ static enum tl_err check_same_entry(const struct node_group *group,
                                     const struct log_group_info *info, struct log_reader *reader,
                                     struct tl_fault *out_fault)
 {
-    const struct group_state *state = table_state(group->table);
+    const struct group_state *state = table_state(group->storage.table);
     TL_ASSERT(state->index >= info->base.index); /* checked by check_relations() */
     raft_term term = info->base.term;
     struct hash128 hash = info->base.hash;
@@ -46,7 +46,7 @@ static enum tl_err check_same_entry(const struct node_group *group,
         buf_release(entry);
     }
     if (state->term == term && hash_equal(state->chain_hash, hash)) return TL_OK;
-    tl_fault_set(out_fault, group->table_dir, group->id, state->index,
+    tl_fault_set(out_fault, group->storage.table_dir, group->id, state->index,
                  "table and log disagree about the table's last entry");
     return TL_ERR_CORRUPT;
 }
@@ -55,13 +55,13 @@ static enum tl_err check_relations(const struct node_group *group,
                                    const struct log_group_info *info, struct log_reader *reader,
                                    struct tl_fault *out_fault)
 {
-    raft_index index = table_state(group->table)->index;
+    raft_index index = table_state(group->storage.table)->index;
     const char *reason = NULL;
     if (index < info->base.index) reason = "the table ends before the log begins";
     if (index > info->last_index) reason = "the table is ahead of the log";
     if (info->hard_state.commit > info->last_index) reason = "the commit index is ahead of the log";
     if (reason == NULL) return check_same_entry(group, info, reader, out_fault);
-    tl_fault_set(out_fault, group->table_dir, group->id, index, "%s", reason);
+    tl_fault_set(out_fault, group->storage.table_dir, group->id, index, "%s", reason);
     return TL_ERR_CORRUPT;
 }
 
@@ -103,13 +103,15 @@ static void make_core(struct node_group *group, const struct log_group_info *inf
 {
     struct node *node = group->node;
     TL_ASSERT(group->raft == NULL);
-    TL_ASSERT(group->self != RAFT_ID_NONE);
+    TL_ASSERT(group->replica.id != RAFT_ID_NONE);
     const struct raft_options options = {
-        .self = group->self,
+        .self = group->replica.id,
         .group = group->id,
         .seed = prng_next(&node->prng),
         .election_timeout_ns = node->options.election_timeout_ns,
         .heartbeat_interval_ns = node->options.heartbeat_interval_ns,
+        /* Random, so that the nodes of one machine do not all wake at the same time. */
+        .heartbeat_phase_ns = node->life % node->options.heartbeat_interval_ns,
         .conf = *conf,
         .hard_state = info->hard_state,
         .base = info->base,
@@ -162,14 +164,14 @@ static enum tl_err find_conf(const struct node_group *group, const struct log_gr
     TL_ASSERT(index >= group->state.group.index);
     struct raft_conf conf = {.voters_count = 0};
     enum tl_err err = TL_OK;
-    if (group->conf != NULL) err = conf_payload_decode(buf_bytes(group->conf), &conf);
-    bool is_newest = group->conf != NULL && info->conf != NULL &&
-                     bytes_equal(buf_bytes(group->conf), buf_bytes(info->conf));
+    if (group->apply.conf != NULL) err = conf_payload_decode(buf_bytes(group->apply.conf), &conf);
+    bool is_newest = group->apply.conf != NULL && info->conf != NULL &&
+                     bytes_equal(buf_bytes(group->apply.conf), buf_bytes(info->conf));
     if (err == TL_OK && !is_newest) {
         err = scan_confs(group, reader, group->state.group.index + 1, index, &conf, out_fault);
     }
     if (err == TL_ERR_INVALID) {
-        tl_fault_set(out_fault, group->table_dir, group->id, index,
+        tl_fault_set(out_fault, group->storage.table_dir, group->id, index,
                      "a configuration does not decode");
         err = TL_ERR_CORRUPT;
     }
@@ -214,64 +216,65 @@ static enum tl_err open_core(struct node_group *group, const struct log_group_in
 
 static enum tl_err open_table(struct node_group *group, struct tl_fault *out_fault)
 {
-    TL_ASSERT(group->table == NULL);
+    TL_ASSERT(group->storage.table == NULL);
     struct node *node = group->node;
-    const struct data_dir_table name = {.group = group->id, .number = group->table_number};
-    enum tl_err err = data_dir_table_make(node->data_dir, name, group->table_dir,
-                                          sizeof group->table_dir, out_fault);
+    const struct data_dir_table name = {.group = group->id, .number = group->storage.table_number};
+    enum tl_err err = data_dir_table_make(node->store.data_dir, name, group->storage.table_dir,
+                                          sizeof group->storage.table_dir, out_fault);
     if (err != TL_OK) return err;
     const struct table_options options = {
-        .dir = group->table_dir,
+        .dir = group->storage.table_dir,
         .group = group->id,
         .map_bytes = node->options.table_map_bytes,
         .map_headroom_bytes = node->options.map_headroom_bytes,
         .readers_max = NODE_TABLE_READERS_MAX,
     };
-    return table_open(&options, &group->table, out_fault);
+    return table_open(&options, &group->storage.table, out_fault);
 }
 
 /* Creates the views and the state machine, after the table was compared with the log. */
 static enum tl_err open_state(struct node_group *group, struct tl_fault *out_fault)
 {
-    TL_ASSERT(group->table != NULL);
-    TL_ASSERT(group->views == NULL);
-    TL_ASSERT(group->kv == NULL);
+    TL_ASSERT(group->storage.table != NULL);
+    TL_ASSERT(group->storage.views == NULL);
+    TL_ASSERT(group->storage.kv == NULL);
     struct node *node = group->node;
-    group->views = views_create(group->table);
-    enum tl_err err = kv_table_create(group->views, &group->kv);
+    group->storage.views = views_create(group->storage.table);
+    enum tl_err err = kv_table_create(group->storage.views, &group->storage.kv);
     if (err != TL_OK) {
-        tl_fault_set(out_fault, group->table_dir, group->id, 0, "no reader: %s", tl_err_text(err));
+        tl_fault_set(out_fault, group->storage.table_dir, group->id, 0, "no reader: %s",
+                     tl_err_text(err));
         return err;
     }
-    kv_state_init(&group->state, table_state(group->table));
+    kv_state_init(&group->state, table_state(group->storage.table));
     group->state.mutation = node->options.mutation;
-    group->flushed = group->state.group.index;
-    group->applicable = group->state.group.index;
-    group->commit = group->state.group.index;
-    group->generation_permille = (uint32_t)prng_between(&node->prng, 500, 1000);
+    group->flush.durable_index = group->state.group.index;
+    group->core.applicable = group->state.group.index;
+    group->core.commit = group->state.group.index;
+    group->flush.generation_permille = (uint32_t)prng_between(&node->prng, 500, 1000);
     return TL_OK;
 }
 
 /* Reads the configuration that was flushed with the table's rows. */
 static enum tl_err load_conf(struct node_group *group, struct tl_fault *out_fault)
 {
-    TL_ASSERT(group->conf == NULL);
+    TL_ASSERT(group->apply.conf == NULL);
     static const uint8_t meta_key[] = {ENV_KEY_META};
-    enum tl_err err = kv_table_begin(group->kv);
+    enum tl_err err = kv_table_begin(group->storage.kv);
     struct bytes row = bytes_make(NULL, 0);
     if (err == TL_OK) {
-        err = kv_table_get(group->kv, bytes_make(meta_key, sizeof meta_key), &row);
+        err = kv_table_get(group->storage.kv, bytes_make(meta_key, sizeof meta_key), &row);
         if (err == TL_ERR_NOT_FOUND) {
-            kv_table_end(group->kv);
+            kv_table_end(group->storage.kv);
             return TL_OK; /* the table is new */
         }
         struct group_state state;
         struct bytes conf = bytes_make(NULL, 0);
         if (err == TL_OK) err = group_state_decode(row, &state, &conf);
-        if (err == TL_OK && conf.count > 0) group->conf = buf_copy(conf);
-        kv_table_end(group->kv);
+        if (err == TL_OK && conf.count > 0) group->apply.conf = buf_copy(conf);
+        kv_table_end(group->storage.kv);
     }
-    if (err != TL_OK) *out_fault = *kv_table_fault(group->kv);
+    if (err != TL_OK) *out_fault = *kv_table_fault(group->storage.kv);
     return err;
 }
 
@@ -279,11 +282,11 @@ static enum tl_err load_conf(struct node_group *group, struct tl_fault *out_faul
 static void identify(struct node_group *group, uint64_t joined, uint64_t table_number)
 {
     TL_ASSERT(group->raft == NULL);
-    group->joined = joined;
-    group->self = raft_id_of_replica(group->node->self, joined);
-    TL_ASSERT(raft_id_is_same_store(group->self, group->node->self));
-    group->table_number = table_number;
-    group->deadline_ns = NODE_NEVER;
+    group->replica.joined = joined;
+    group->replica.id = raft_id_of_replica(group->node->self, joined);
+    TL_ASSERT(raft_id_is_same_store(group->replica.id, group->node->self));
+    group->storage.table_number = table_number;
+    group->core.deadline_ns = NODE_NEVER;
     node_group_reset_digests(group);
 }
 
@@ -302,7 +305,7 @@ enum tl_err node_group_read_entry(struct node *node, raft_group group, raft_inde
                                   struct buf **out_entry, struct tl_fault *out_fault)
 {
     struct log_reader *reader = NULL;
-    enum tl_err err = log_reader_create(node->log_store, &reader);
+    enum tl_err err = log_reader_create(node->store.log, &reader);
     if (err != TL_OK) {
         tl_fault_set(out_fault, "log", group, index, "no reader: %s", tl_err_text(err));
         return err;
@@ -321,15 +324,15 @@ enum tl_err node_group_open(struct node *node, raft_group id, const struct log_g
     TL_ASSERT(group != NULL);
     group->node = node;
     group->id = id;
-    group->past.has_destroyed = info->has_destroyed;
-    group->past.destroyed = info->destroyed;
-    group->base_index = info->base.index;
-    group->start_last = info->last_index;
-    group->start_term = info->hard_state.term;
-    group->replay_target = info->hard_state.commit;
+    group->replica.past.has_destroyed = info->has_destroyed;
+    group->replica.past.destroyed = info->destroyed;
+    group->log.base_index = info->base.index;
+    group->log.start_last_index = info->last_index;
+    group->log.start_term = info->hard_state.term;
+    group->apply.replay_target = info->hard_state.commit;
     identify(group, info->joined, info->table_number);
     struct log_reader *reader = NULL;
-    enum tl_err err = log_reader_create(node->log_store, &reader);
+    enum tl_err err = log_reader_create(node->store.log, &reader);
     if (err != TL_OK) tl_fault_set(out_fault, "log", id, 0, "no reader: %s", tl_err_text(err));
     if (err == TL_OK) err = open_table(group, out_fault);
     if (err == TL_OK) err = check_relations(group, info, reader, out_fault);
@@ -356,11 +359,11 @@ enum tl_err node_group_create(struct node_group *group, uint64_t joined, uint64_
     identify(group, joined, table_number);
     /* Without voters, so that it cannot campaign. */
     const struct raft_conf conf = {
-        .voters = {group->self},
+        .voters = {group->replica.id},
         .voters_count = placement_mutation == PLACEMENT_MUTATION_BEGIN_AS_VOTER,
     };
-    group->table = table;
-    text_format(group->table_dir, sizeof group->table_dir, "%s", table_dir(table));
+    group->storage.table = table;
+    text_format(group->storage.table_dir, sizeof group->storage.table_dir, "%s", table_dir(table));
     enum tl_err err = open_state(group, out_fault);
     if (err == TL_OK) make_core(group, &info, &conf, entries, 0);
     return err;
@@ -377,46 +380,44 @@ static void close_retired(struct views *views)
 /* Frees everything except the table. */
 static void close_replica(struct node_group *group)
 {
-    TL_ASSERT(group->output == NULL);
+    TL_ASSERT(group->core.output == NULL);
     raft_destroy(group->raft);
     kv_state_deinit(&group->state);
-    kv_table_destroy(group->kv);
-    if (group->views != NULL) close_retired(group->views);
-    views_destroy(group->views);
-    buf_release(group->conf);
+    kv_table_destroy(group->storage.kv);
+    if (group->storage.views != NULL) close_retired(group->storage.views);
+    views_destroy(group->storage.views);
+    buf_release(group->apply.conf);
 }
 
 void node_group_close(struct node_group *group)
 {
     if (group == NULL) return;
     close_replica(group);
-    table_close(group->table);
+    table_close(group->storage.table);
     free(group);
 }
 
 struct table *node_group_vacate(struct node_group *group)
 {
-    TL_ASSERT(group->is_muted);
-    TL_ASSERT(group->installing == NULL);
-    TL_ASSERT(group->proposed.first == NULL);
-    TL_ASSERT(group->linearizable.first == NULL);
-    TL_ASSERT(group->causal.first == NULL);
+    TL_ASSERT(group->replica.is_muted);
+    TL_ASSERT(group->snapshot.installing == NULL);
+    TL_ASSERT(group->writes.proposed.first == NULL);
+    TL_ASSERT(group->reads.linearizable.first == NULL);
+    TL_ASSERT(group->reads.causal.first == NULL);
     const struct node_group without = {
         .node = group->node,
         .id = group->id,
         .report = group->report,
-        .report_from = group->report_from,
-        .report_ns = group->report_ns,
-        .past = {.has_destroyed = true, .destroyed = group->joined},
-        .table_number = group->table_number,
-        .leader = group->leader,
-        .leader_since_ns = group->leader_since_ns,
-        .queued = group->queued,
-        .forwarded = group->forwarded,
+        .replica.past = {.has_destroyed = true, .destroyed = group->replica.joined},
+        .storage.table_number = group->storage.table_number,
+        .leader.id = group->leader.id,
+        .leader.since_ns = group->leader.since_ns,
+        .writes.queued = group->writes.queued,
+        .writes.forwarded = group->writes.forwarded,
     };
     node_group_drop_replay(group);
     close_replica(group);
-    struct table *table = group->table;
+    struct table *table = group->storage.table;
     *group = without;
     return table;
 }

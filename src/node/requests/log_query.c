@@ -71,7 +71,7 @@ static void enqueue(struct node *node, struct node_log_query *query)
 static bool is_own(const struct node *node, const struct node_log_query *query)
 {
     TL_ASSERT(node_find_group(node, query->group) != NULL); /* a queried replica is not destroyed */
-    return query == &node_find_group(node, query->group)->start_check;
+    return query == &node_find_group(node, query->group)->log.start_check;
 }
 
 static struct node_job *take_read(struct node_log_query *query)
@@ -115,7 +115,7 @@ enum tl_err node_log_query(struct node *node, struct node_log_query *query)
     enqueue(node, query);
     node->log_queries.count++;
     node->metrics.log_queries_count++;
-    node->has_new_requests = true;
+    node->requests.has_new = true;
     return TL_OK;
 }
 
@@ -423,7 +423,7 @@ static void on_start_checked(struct node_log_query *query, enum tl_err err)
 
 void node_group_check_log(struct node_group *group)
 {
-    struct node_log_query *query = &group->start_check;
+    struct node_log_query *query = &group->log.start_check;
     TL_ASSERT(query->state == LOG_QUERY_IDLE);
     query->group = group->id;
     query->kind = NODE_LOG_VERIFY;

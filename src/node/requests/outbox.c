@@ -71,7 +71,7 @@ static void take_out(struct node *node, uint64_t number)
     if (outbox->entries.head.sent == number) outbox->entries.head.sent = 0;
     outbox_remove(&outbox->entries, number);
     outbox->stage = OUTBOX_IDLE;
-    node->has_new_requests = true; /* writes of the same key have waited for it */
+    node->requests.has_new = true; /* writes of the same key have waited for it */
 }
 
 static void drop(struct node *node, const struct outbox_entry *entry, const char *reason)
@@ -171,7 +171,7 @@ static void send_marked(struct node *node)
     command.condition = entry->revision != 0 ? CONDITION_REVISION : CONDITION_ABSENT;
     command.condition_revision = entry->revision;
     command.has_idempotency_key = true;
-    command.idempotency_key = outbox_key(&node->store_id, entry->number);
+    command.idempotency_key = outbox_key(&node->store.id, entry->number);
     if (node->options.mutation == NODE_MUTATION_OUTBOX_UNCONDITIONAL) {
         command.condition = CONDITION_NONE;
         command.condition_revision = 0;
@@ -201,16 +201,18 @@ static bool find_record(struct node_group *group, struct record *out_record)
     const struct node *node = group->node;
     uint8_t key[HASH_BYTES];
     uint8_t room[ENV_KEY_BYTES_MAX];
-    hash_put(key, outbox_key(&node->store_id, node->outbox.entries.head.sent));
+    hash_put(key, outbox_key(&node->store.id, node->outbox.entries.head.sent));
     struct bytes source;
-    enum tl_err err = kv_table_begin(group->kv);
+    enum tl_err err = kv_table_begin(group->storage.kv);
     if (err == TL_OK) {
-        err = kv_table_get(
-            group->kv, env_key_make(ENV_KEY_RECORD, bytes_make(key, sizeof key), room), &source);
+        err =
+            kv_table_get(group->storage.kv,
+                         env_key_make(ENV_KEY_RECORD, bytes_make(key, sizeof key), room), &source);
         if (err == TL_OK) err = record_decode(source, out_record);
-        kv_table_end(group->kv);
+        kv_table_end(group->storage.kv);
     }
-    if (err != TL_OK && err != TL_ERR_NOT_FOUND) node_fail(group->node, kv_table_fault(group->kv));
+    if (err != TL_OK && err != TL_ERR_NOT_FOUND)
+        node_fail(group->node, kv_table_fault(group->storage.kv));
     return err == TL_OK;
 }
 
@@ -232,7 +234,7 @@ static void judge(struct node *node, struct node_group *group)
     } else {
         outbox->stage = OUTBOX_DOUBTFUL;
     }
-    node->has_new_requests = true;
+    node->requests.has_new = true;
 }
 
 static void on_asked(struct node_read *read, enum tl_err err)
@@ -250,7 +252,7 @@ static void ask(struct node *node, const struct outbox_entry *entry)
 {
     struct node_outbox *outbox = &node->outbox;
     const struct node_group *group = node_find_group(node, entry->group);
-    if (group == NULL || group->is_muted) {
+    if (group == NULL || group->replica.is_muted) {
         judge(node, NULL);
         return;
     }
@@ -281,7 +283,7 @@ static const struct outbox_entry *choose(const struct node *node)
         if (entry->number > outbox->durable) break;
         if (sent != 0 && entry->number != sent) continue;
         const struct node_group *group = node_find_route(node, entry->group);
-        if (group != NULL && group->leader != RAFT_ID_NONE) return entry;
+        if (group != NULL && group->leader.id != RAFT_ID_NONE) return entry;
     }
     return NULL;
 }
@@ -337,7 +339,7 @@ uint64_t node_outbox_deadline(const struct node *node)
 enum tl_err node_outbox_open(struct node *node, struct tl_fault *out_fault)
 {
     struct node_outbox *outbox = &node->outbox;
-    enum tl_err err = log_store_outbox(node->log_store, &outbox->entries, out_fault);
+    enum tl_err err = log_store_outbox(node->store.log, &outbox->entries, out_fault);
     if (err != TL_OK || outbox->entries.count == 0) return err;
     outbox->durable = outbox->entries.head.number;
     outbox->time_us = outbox->entries.last->time_us;

@@ -40,10 +40,10 @@ static void read_check(const struct node_read *read)
 static struct read_list *list_of(struct node *node, const struct node_read *read)
 {
     TL_ASSERT(read->state != READ_IDLE);
-    if (read->state == READ_ENDING) return &node->reads_ending;
+    if (read->state == READ_ENDING) return &node->requests.reads_ending;
     struct node_group *group = node_find_group(node, read->group);
     TL_ASSERT(group != NULL); /* the reads of a replica end before it is destroyed */
-    return read->consistency == NODE_CAUSAL ? &group->causal : &group->linearizable;
+    return read->consistency == NODE_CAUSAL ? &group->reads.causal : &group->reads.linearizable;
 }
 
 static void forget(struct node *node, struct node_read *read)
@@ -63,7 +63,7 @@ static void finish_later(struct node *node, struct node_read *read, enum tl_err 
     list_remove(list_of(node, read), read);
     read->state = READ_ENDING;
     read->outcome = err;
-    list_push(&node->reads_ending, read);
+    list_push(&node->requests.reads_ending, read);
 }
 
 static void count_read(struct node *node, enum node_consistency consistency)
@@ -99,9 +99,9 @@ static void finish(struct node *node, struct node_read *read)
 
 void node_deliver_reads(struct node *node)
 {
-    while (node->reads_ending.first != NULL && !node->is_failed) {
-        TL_ASSERT(node->reads_ending.first->state == READ_ENDING);
-        finish(node, node->reads_ending.first);
+    while (node->requests.reads_ending.first != NULL && !node->is_failed) {
+        TL_ASSERT(node->requests.reads_ending.first->state == READ_ENDING);
+        finish(node, node->requests.reads_ending.first);
     }
 }
 
@@ -128,7 +128,7 @@ enum tl_err node_read(struct node *node, struct node_read *read, bool *out_is_re
     }
     if (!node_begin_request(node, read->group, 0)) return TL_ERR_FULL;
     TL_ASSERT(read->on_ready != NULL);
-    node->has_new_requests = true;
+    node->requests.has_new = true;
     read->submitted_ns = node->now_ns;
     read->round = 0;
     read->read_index = 0;
@@ -137,7 +137,7 @@ enum tl_err node_read(struct node *node, struct node_read *read, bool *out_is_re
     read_check(read);
     uint64_t check_ns = TL_MIN(read->deadline_ns, node->now_ns + NODE_LEADER_WAIT_NS);
     if (read->may_be_tentative) check_ns = TL_MIN(check_ns, node_group_alone_ns(group));
-    node->requests_check_ns = TL_MIN(node->requests_check_ns, check_ns);
+    node->requests.check_ns = TL_MIN(node->requests.check_ns, check_ns);
     *out_is_ready = false;
     return TL_OK;
 }
@@ -164,8 +164,8 @@ static void begin_list(struct node_group *group, struct read_list *list, uint64_
 void node_group_begin_reads(struct node_group *group)
 {
     uint64_t round = 0;
-    begin_list(group, &group->linearizable, &round);
-    begin_list(group, &group->causal, &round);
+    begin_list(group, &group->reads.linearizable, &round);
+    begin_list(group, &group->reads.causal, &round);
 }
 
 static void ready_list(struct node_group *group, struct read_list *list)
@@ -176,9 +176,9 @@ static void ready_list(struct node_group *group, struct read_list *list)
     for (struct node_read *read = list->first; read != NULL; read = next) {
         next = read->next;
         if (next != NULL && next->round > 0) TL_ASSERT(read->round <= next->round); /* (3) */
-        if (read->state == READ_ASKED && read->round <= group->reads_ready_round) {
+        if (read->state == READ_ASKED && read->round <= group->core.reads_ready_round) {
             read->state = READ_CONFIRMED;
-            read->read_index = group->read_index;
+            read->read_index = group->core.read_index;
         }
         bool is_ready = read->state == READ_CONFIRMED && applied >= read->read_index;
         if (is_ready || is_covered(group, read)) {
@@ -194,8 +194,8 @@ static void ready_list(struct node_group *group, struct read_list *list)
 
 void node_group_ready_reads(struct node_group *group)
 {
-    ready_list(group, &group->linearizable);
-    ready_list(group, &group->causal);
+    ready_list(group, &group->reads.linearizable);
+    ready_list(group, &group->reads.causal);
 }
 
 /* Whether it is served without a quorum. */
@@ -225,7 +225,7 @@ static void expire_list(struct node_group *group, struct read_list *list, uint64
         } else if (is_alone_with(group, read, check_ns)) {
             read->is_tentative = true;
             finish_later(node, read, TL_OK);
-        } else if (node->now_ns >= give_up_ns && group->leader == RAFT_ID_NONE) {
+        } else if (node->now_ns >= give_up_ns && group->leader.id == RAFT_ID_NONE) {
             bool has_quorum = node_reaches_quorum(node);
             finish_later(node, read, has_quorum ? TL_ERR_NO_LEADER : TL_ERR_NO_QUORUM);
         } else {
@@ -237,14 +237,14 @@ static void expire_list(struct node_group *group, struct read_list *list, uint64
 
 void node_group_expire_reads(struct node_group *group, uint64_t *check_ns)
 {
-    expire_list(group, &group->linearizable, check_ns);
-    expire_list(group, &group->causal, check_ns);
+    expire_list(group, &group->reads.linearizable, check_ns);
+    expire_list(group, &group->reads.causal, check_ns);
 }
 
 void node_group_refuse_reads(struct node_group *group, enum tl_err err)
 {
     TL_ASSERT(err != TL_OK);
-    struct read_list *lists[] = {&group->linearizable, &group->causal};
+    struct read_list *lists[] = {&group->reads.linearizable, &group->reads.causal};
     for (size_t i = 0; i < TL_COUNT_OF(lists); i++) {
         while (lists[i]->first != NULL) finish_later(group->node, lists[i]->first, err);
     }
@@ -262,12 +262,13 @@ static void close_list(struct node *node, struct read_list *list)
 void node_reads_close(struct node *node)
 {
     TL_ASSERT(node->is_failed);
-    while (node->reads_ending.first != NULL) {
-        node->reads_ending.first->outcome = TL_ERR_STOPPING; /* the views will be destroyed */
-        finish(node, node->reads_ending.first);
+    while (node->requests.reads_ending.first != NULL) {
+        node->requests.reads_ending.first->outcome =
+            TL_ERR_STOPPING; /* the views will be destroyed */
+        finish(node, node->requests.reads_ending.first);
     }
     for (uint32_t i = 0; i < node->groups_count; i++) {
-        close_list(node, &node->groups[i]->linearizable);
-        close_list(node, &node->groups[i]->causal);
+        close_list(node, &node->groups[i]->reads.linearizable);
+        close_list(node, &node->groups[i]->reads.causal);
     }
 }

@@ -54,22 +54,22 @@ static bool is_own(const struct node_group *group)
     const struct placement_member *self = placement_find(node->placement, node->self);
     const struct tablet_replica *listed = placement_replica(node->placement, group->id, node->self);
     return self != NULL && self->shard == node->placement->tablets[group->id - 1].shard &&
-           listed != NULL && listed->joined == group->joined && listed->left == 0;
+           listed != NULL && listed->joined == group->replica.joined && listed->left == 0;
 }
 
 uint64_t node_group_alone_ns(const struct node_group *group)
 {
     const struct node *node = group->node;
     if (!node->options.has_tentative_writes || group->raft == NULL) return NODE_NEVER;
-    if (group->is_muted || !is_own(group) || !node_group_votes(group)) return NODE_NEVER;
+    if (group->replica.is_muted || !is_own(group) || !node_group_votes(group)) return NODE_NEVER;
     const struct raft_conf *conf = raft_newest_conf(group->raft);
     uint64_t quorum_ns = majority_heard_ns(node, conf->voters, conf->voters_count);
     if (conf->outgoing_count > 0) {
         uint64_t outgoing_ns = majority_heard_ns(node, conf->outgoing, conf->outgoing_count);
         quorum_ns = TL_MIN(quorum_ns, outgoing_ns);
     }
-    if (quorum_ns == NODE_NEVER || group->caught_up_ns == 0) return NODE_NEVER;
-    if (group->caught_up_ns + CAUGHT_UP_SPAN_NS < quorum_ns) return NODE_NEVER;
+    if (quorum_ns == NODE_NEVER || group->leader.caught_up_ns == 0) return NODE_NEVER;
+    if (group->leader.caught_up_ns + CAUGHT_UP_SPAN_NS < quorum_ns) return NODE_NEVER;
     return quorum_ns + NODE_TENTATIVE_AFTER_NS;
 }
 
@@ -126,13 +126,14 @@ static bool find_row(struct node_group *group, struct bytes key, struct row_head
 {
     uint8_t room[ENV_KEY_BYTES_MAX];
     struct bytes row;
-    enum tl_err err = kv_table_begin(group->kv);
+    enum tl_err err = kv_table_begin(group->storage.kv);
     if (err == TL_OK) {
-        err = kv_table_get(group->kv, env_key_make(ENV_KEY_ROW, key, room), &row);
+        err = kv_table_get(group->storage.kv, env_key_make(ENV_KEY_ROW, key, room), &row);
         if (err == TL_OK) err = row_decode(row, true, out_row);
-        kv_table_end(group->kv);
+        kv_table_end(group->storage.kv);
     }
-    if (err != TL_OK && err != TL_ERR_NOT_FOUND) node_fail(group->node, kv_table_fault(group->kv));
+    if (err != TL_OK && err != TL_ERR_NOT_FOUND)
+        node_fail(group->node, kv_table_fault(group->storage.kv));
     return err == TL_OK;
 }
 

@@ -15,12 +15,12 @@ enum tl_err node_admit_request(const struct node *node)
 {
     if (node->is_failed || node->is_draining) return TL_ERR_STOPPING;
     if (node->groups_count == 0) return TL_ERR_STARTING;
-    return node->is_diverged ? TL_ERR_DIVERGED : TL_OK;
+    return node->digests.is_diverged ? TL_ERR_DIVERGED : TL_OK;
 }
 
 bool node_begin_request(struct node *node, raft_group group, size_t bytes)
 {
-    struct node_load *load = group == 0 ? &node->admin : &node->clients;
+    struct node_load *load = group == 0 ? &node->requests.admin : &node->requests.clients;
     uint32_t count_max = group == 0 ? NODE_ADMIN_REQUESTS_MAX : NODE_REQUESTS_MAX;
     size_t bytes_max = group == 0 ? NODE_ADMIN_REQUEST_BYTES_MAX
                                   : (size_t)node_limit(node, NODE_REQUEST_BYTES_MAX);
@@ -33,7 +33,7 @@ bool node_begin_request(struct node *node, raft_group group, size_t bytes)
 
 void node_end_request(struct node *node, raft_group group, size_t bytes)
 {
-    struct node_load *load = group == 0 ? &node->admin : &node->clients;
+    struct node_load *load = group == 0 ? &node->requests.admin : &node->requests.clients;
     TL_ASSERT(load->count > 0);
     TL_ASSERT(load->bytes >= bytes);
     load->count--;

@@ -53,11 +53,11 @@ static struct write_list *list_of(struct node *node, const struct node_write *wr
     TL_ASSERT(write->state != WRITE_IDLE);
     switch ((enum write_state)write->state) {
     case WRITE_QUEUED:
-        return &group->queued;
+        return &group->writes.queued;
     case WRITE_PROPOSED:
-        return &group->proposed;
+        return &group->writes.proposed;
     case WRITE_FORWARDED:
-        return &group->forwarded;
+        return &group->writes.forwarded;
     case WRITE_KEPT:
         return &node->outbox.writes;
     case WRITE_ENDING:
@@ -65,7 +65,7 @@ static struct write_list *list_of(struct node *node, const struct node_write *wr
         break;
     }
     TL_ASSERT(write->state == WRITE_ENDING);
-    return &node->writes_ending;
+    return &node->requests.writes_ending;
 }
 
 /* ---- slots: which forwarded write a reply is for ---- */
@@ -77,7 +77,7 @@ static void take_slot(struct node *node, struct node_write *write)
     uint32_t slot = node->forwards.slots_free[--node->forwards.slots_free_count];
     TL_ASSERT(node->forwards.slots[slot] == NULL);
     node->forwards.slots[slot] = write;
-    write->request_id = ++node->forward_sequence * NODE_SLOTS_MAX + slot;
+    write->request_id = ++node->forwards.sequence * NODE_SLOTS_MAX + slot;
 }
 
 static void free_slot(struct node *node, struct node_write *write)
@@ -187,8 +187,8 @@ void node_write_finish_later(struct node *node, struct node_write *write, enum t
 
 void node_deliver_writes(struct node *node)
 {
-    while (node->writes_ending.first != NULL && !node->is_failed) {
-        struct node_write *write = node->writes_ending.first;
+    while (node->requests.writes_ending.first != NULL && !node->is_failed) {
+        struct node_write *write = node->requests.writes_ending.first;
         TL_ASSERT(write->state == WRITE_ENDING);
         node_write_finish(node, write, (enum tl_err)write->outcome, NULL);
     }
@@ -201,7 +201,7 @@ void node_write_requeue(struct node *node, struct node_write *write)
     leave_state(node, write);
     write->retry_ns = node->now_ns + NODE_FORWARD_RETRY_NS;
     enter_state(node, write, WRITE_QUEUED);
-    node->requests_check_ns = TL_MIN(node->requests_check_ns, write->retry_ns);
+    node->requests.check_ns = TL_MIN(node->requests.check_ns, write->retry_ns);
 }
 
 static struct node_write *find_kept(const struct node_outbox *outbox)
@@ -250,12 +250,12 @@ enum tl_err node_write_submit(struct node *node, struct node_write *write)
     write->token_round = 0;
     write->entry_bytes = write->entry->count;
     write->is_tentative = false;
-    node->has_new_requests = true;
+    node->requests.has_new = true;
     uint64_t check_ns = TL_MIN(write->deadline_ns, node->now_ns + NODE_LEADER_WAIT_NS);
     if (write->may_be_tentative) {
         check_ns = TL_MIN(check_ns, node_group_alone_ns(node_find_route(node, write->group)));
     }
-    node->requests_check_ns = TL_MIN(node->requests_check_ns, check_ns);
+    node->requests.check_ns = TL_MIN(node->requests.check_ns, check_ns);
     enter_state(node, write, WRITE_QUEUED);
     return TL_OK;
 }
@@ -294,7 +294,7 @@ static bool take_time(struct node_group *group, struct node_write *write, uint64
     if (token_us <= TL_MAX(*time_us, raft_last_time_us(group->raft) + 1)) return true;
     write->waits_for_time = true;
     write->retry_ns = node_group_time_wait_ns(group, token_us);
-    node->requests_check_ns = TL_MIN(node->requests_check_ns, write->retry_ns);
+    node->requests.check_ns = TL_MIN(node->requests.check_ns, write->retry_ns);
     return false;
 }
 
@@ -304,7 +304,7 @@ static bool is_waiting_for_time(const struct node_group *group, const struct nod
 {
     TL_ASSERT(raft_role_of(group->raft) == RAFT_LEADER);
     return write->waits_for_time && group->node->now_ns < write->retry_ns &&
-           group->log_time.term == raft_leadership_of(group->raft).term;
+           group->log.time.term == raft_leadership_of(group->raft).term;
 }
 
 /* The values that are the same for all writes of a pass. */
@@ -326,7 +326,7 @@ static void propose_one(struct node_group *group, struct node_write *write,
     struct node *node = group->node;
     TL_ASSERT(write->state == WRITE_QUEUED);
     TL_ASSERT(write->group == group->id);
-    if (group->is_apply_stalled) {
+    if (group->apply.is_stalled) {
         node_write_finish_later(node, write, TL_ERR_STALLED);
         return;
     }
@@ -353,13 +353,13 @@ static void propose_one(struct node_group *group, struct node_write *write,
         return;
     }
     write->entry = NULL; /* the core owns it now */
-    group->pushed_bytes += write->entry_bytes;
+    group->writes.turn_bytes += write->entry_bytes;
     if (node->options.mutation == NODE_MUTATION_FULL_THOUGH_TAKEN && is_half_full(group)) {
         node_write_finish_later(node, write, TL_ERR_FULL);
         return;
     }
-    const struct node_write *previous = group->proposed.last;
-    TL_ASSERT(index > group->commit);
+    const struct node_write *previous = group->writes.proposed.last;
+    TL_ASSERT(index > group->core.commit);
     TL_ASSERT(previous == NULL || previous->term < term || previous->index < index); /* (4) */
     write->index = index;
     write->term = term;
@@ -376,8 +376,8 @@ static bool is_token_known(struct node_group *group, struct node_write *write)
     if (group->raft == NULL || !node_group_token_is_ahead(group, write->token_us)) return true;
     TL_ASSERT(write->state == WRITE_QUEUED);
     if (write->token_round == 0) write->token_round = raft_read(group->raft);
-    bool is_over = group->reads_ready_round >= write->token_round &&
-                   group->state.group.index >= group->read_index;
+    bool is_over = group->core.reads_ready_round >= write->token_round &&
+                   group->state.group.index >= group->core.read_index;
     if (is_over) node_write_finish_later(group->node, write, TL_ERR_AHEAD);
     return false;
 }
@@ -385,7 +385,7 @@ static bool is_token_known(struct node_group *group, struct node_write *write)
 static void forward_one(struct node_group *group, struct node_write *write)
 {
     struct node *node = group->node;
-    raft_id leader = group->leader;
+    raft_id leader = group->leader.id;
     TL_ASSERT(leader != RAFT_ID_NONE);
     TL_ASSERT(leader != node->self);
     if (!is_token_known(group, write)) return;
@@ -403,7 +403,7 @@ static void forward_one(struct node_group *group, struct node_write *write)
     write->forwarded_to = leader;
     enter_state(node, write, WRITE_FORWARDED);
     struct buf *frame = forward_encode(&forward);
-    group->pushed_bytes += write->entry_bytes;
+    group->writes.turn_bytes += write->entry_bytes;
     if (!node->io.send(node->io.context, leader, PEER_CLASS_FORWARD, frame)) {
         node_write_requeue(node, write); /* it was not sent */
         return;
@@ -419,18 +419,18 @@ static bool can_forward(const struct node_group *group)
 {
     TL_ASSERT(group->raft == NULL || raft_role_of(group->raft) != RAFT_LEADER);
     struct node *node = group->node;
-    if (group->leader == RAFT_ID_NONE || group->leader == node->self) return false;
-    const struct node_peer *leader = node_find_peer(node, group->leader);
+    if (group->leader.id == RAFT_ID_NONE || group->leader.id == node->self) return false;
+    const struct node_peer *leader = node_find_peer(node, group->leader.id);
     return leader != NULL && node->now_ns < leader->heard_ns + node->options.election_timeout_ns;
 }
 
 void node_group_push_writes(struct node_group *group)
 {
-    group->has_more_to_push = false;
-    if (group->queued.first == NULL) return;
+    group->writes.has_more = false;
+    if (group->writes.queued.first == NULL) return;
     struct node *node = group->node;
     TL_ASSERT(!node->is_failed);
-    if (node->is_diverged) {
+    if (node->digests.is_diverged) {
         node_group_refuse_writes(group); /* a write was returned by a leader */
         return;
     }
@@ -445,12 +445,12 @@ void node_group_push_writes(struct node_group *group)
     }
     bool is_leader_heard = !is_leader && can_forward(group);
     struct node_write *next = NULL;
-    for (struct node_write *write = group->queued.first; write != NULL; write = next) {
+    for (struct node_write *write = group->writes.queued.first; write != NULL; write = next) {
         next = write->next;
         if (is_leader && is_waiting_for_time(group, write)) continue;
         if (node_write_is_held(node, write)) continue;
-        if (group->pushed_bytes >= node_limit(node, NODE_PUSH_TURN_BYTES)) {
-            group->has_more_to_push = true; /* so that heartbeats are sent between large writes */
+        if (group->writes.turn_bytes >= node_limit(node, NODE_PUSH_TURN_BYTES)) {
+            group->writes.has_more = true; /* so that heartbeats are sent between large writes */
             return;
         }
         write->waits_for_time = false;
@@ -468,8 +468,9 @@ void node_group_push_writes(struct node_group *group)
 
 void node_group_writes_committed(struct node_group *group)
 {
-    for (struct node_write *write = group->proposed.first; write != NULL; write = write->next) {
-        if (write->index > group->commit) break;
+    for (struct node_write *write = group->writes.proposed.first; write != NULL;
+         write = write->next) {
+        if (write->index > group->core.commit) break;
         TL_ASSERT(write->state == WRITE_PROPOSED);
         if (write->committed_ns == 0) write->committed_ns = group->node->now_ns;
     }
@@ -477,7 +478,7 @@ void node_group_writes_committed(struct node_group *group)
 
 bool node_group_awaits(const struct node_group *group, raft_index index)
 {
-    return group->proposed.first != NULL && group->proposed.first->index <= index;
+    return group->writes.proposed.first != NULL && group->writes.proposed.first->index <= index;
 }
 
 void node_group_writes_applied(struct node_group *group, raft_index index, raft_term term,
@@ -492,14 +493,14 @@ void node_group_writes_applied(struct node_group *group, raft_index index, raft_
      * leader of the newer term had not replicated the write. */
     struct node_write *next = NULL;
     bool is_by_index = node->options.mutation == NODE_MUTATION_ANSWER_BY_INDEX;
-    for (struct node_write *write = group->proposed.first; write != NULL; write = next) {
+    for (struct node_write *write = group->writes.proposed.first; write != NULL; write = next) {
         next = write->next;
         if (is_by_index || (write->index > index && write->term >= term)) break;
         bool is_other = write->index <= index && write->term != term &&
                         node->options.mutation != NODE_MUTATION_OLDER_TERM;
         if (write->term < term || is_other) node_write_finish_later(node, write, TL_ERR_REPLACED);
     }
-    struct node_write *write = group->proposed.first;
+    struct node_write *write = group->writes.proposed.first;
     if (write == NULL || write->index > index) return;
     TL_ASSERT(write->index == index);
     TL_ASSERT(result != NULL);
@@ -511,10 +512,10 @@ void node_group_writes_applied(struct node_group *group, raft_index index, raft_
 void node_group_writes_installed(struct node_group *group)
 {
     raft_index applied = group->state.group.index;
-    TL_ASSERT(applied == group->flushed);
+    TL_ASSERT(applied == group->flush.durable_index);
     bool is_mutated = group->node->options.mutation == NODE_MUTATION_INSTALL_REPLACED;
     struct node_write *next = NULL;
-    for (struct node_write *write = group->proposed.first; write != NULL; write = next) {
+    for (struct node_write *write = group->writes.proposed.first; write != NULL; write = next) {
         next = write->next;
         if (write->index > applied) continue; /* possibly of an earlier leadership */
         node_write_finish_later(group->node, write, is_mutated ? TL_ERR_REPLACED : TL_ERR_UNKNOWN);
@@ -524,16 +525,16 @@ void node_group_writes_installed(struct node_group *group)
 void node_group_writes_leader_changed(struct node_group *group)
 {
     struct node *node = group->node;
-    if (group->leader == RAFT_ID_NONE) return;
+    if (group->leader.id == RAFT_ID_NONE) return;
     struct node_write *next = NULL;
-    for (struct node_write *write = group->forwarded.first; write != NULL; write = next) {
+    for (struct node_write *write = group->writes.forwarded.first; write != NULL; write = next) {
         next = write->next;
         TL_ASSERT(write->state == WRITE_FORWARDED);
-        if (!write->is_keyed || write->forwarded_to == group->leader) continue;
+        if (!write->is_keyed || write->forwarded_to == group->leader.id) continue;
         /* The old leader may not answer for a long time (compare cockroachdb#80713). */
         write->may_be_executed = true;
         node_write_requeue(node, write);
-        node->has_new_requests = true;
+        node->requests.has_new = true;
     }
 }
 
@@ -541,7 +542,7 @@ void node_writes_link_lost(struct node *node, raft_id peer)
 {
     for (uint32_t i = 0; i < node->routes_count; i++) {
         struct node_write *next = NULL;
-        for (struct node_write *write = node->groups[i]->forwarded.first; write != NULL;
+        for (struct node_write *write = node->groups[i]->writes.forwarded.first; write != NULL;
              write = next) {
             next = write->next;
             if (write->forwarded_to != peer) continue;
@@ -590,12 +591,12 @@ static void expire_queued(struct node_group *group, uint64_t *check_ns)
 {
     struct node *node = group->node;
     struct node_write *next = NULL;
-    for (struct node_write *write = group->queued.first; write != NULL; write = next) {
+    for (struct node_write *write = group->writes.queued.first; write != NULL; write = next) {
         next = write->next;
         uint64_t give_up_ns = write->submitted_ns + NODE_LEADER_WAIT_NS;
         if (write->may_be_executed) give_up_ns = NODE_NEVER; /* "not executed" is not certain */
         if (write->waits_for_time || write->is_patient) give_up_ns = NODE_NEVER;
-        if (group->has_more_to_push) give_up_ns = NODE_NEVER; /* waits for writes, not a leader */
+        if (group->writes.has_more) give_up_ns = NODE_NEVER; /* waits for writes, not a leader */
         if (node_write_is_held(node, write)) give_up_ns = NODE_NEVER;
         if (node->now_ns >= write->deadline_ns) {
             node_write_finish_later(node, write, TL_ERR_TIMEOUT);
@@ -629,8 +630,8 @@ static void expire_sent(struct node *node, struct write_list *list, uint64_t *ch
 void node_group_expire_writes(struct node_group *group, uint64_t *check_ns)
 {
     expire_queued(group, check_ns);
-    expire_sent(group->node, &group->proposed, check_ns);
-    expire_sent(group->node, &group->forwarded, check_ns);
+    expire_sent(group->node, &group->writes.proposed, check_ns);
+    expire_sent(group->node, &group->writes.forwarded, check_ns);
 }
 
 static void refuse_list(struct node *node, struct write_list *list, enum tl_err err)
@@ -641,13 +642,13 @@ static void refuse_list(struct node *node, struct write_list *list, enum tl_err 
 /* Forwarded writes are not refused, because the leader answers them from its own state. */
 void node_group_refuse_writes(struct node_group *group)
 {
-    refuse_list(group->node, &group->queued, TL_ERR_DIVERGED);
-    refuse_list(group->node, &group->proposed, TL_ERR_UNKNOWN);
+    refuse_list(group->node, &group->writes.queued, TL_ERR_DIVERGED);
+    refuse_list(group->node, &group->writes.proposed, TL_ERR_UNKNOWN);
 }
 
 void node_group_lose_writes(struct node_group *group)
 {
-    refuse_list(group->node, &group->proposed, TL_ERR_UNKNOWN);
+    refuse_list(group->node, &group->writes.proposed, TL_ERR_UNKNOWN);
 }
 
 static void close_list(struct node *node, struct write_list *list, enum tl_err err)
@@ -659,15 +660,15 @@ static void close_list(struct node *node, struct write_list *list, enum tl_err e
 void node_writes_close(struct node *node)
 {
     TL_ASSERT(node->is_failed);
-    while (node->writes_ending.first != NULL) {
-        struct node_write *write = node->writes_ending.first;
+    while (node->requests.writes_ending.first != NULL) {
+        struct node_write *write = node->requests.writes_ending.first;
         node_write_finish(node, write, (enum tl_err)write->outcome, NULL);
     }
     close_list(node, &node->outbox.writes, TL_ERR_UNKNOWN); /* they may be on the disk */
     for (uint32_t i = 0; i < node->routes_count; i++) {
         struct node_group *group = node->groups[i];
-        close_list(node, &group->queued, TL_ERR_STOPPING);
-        close_list(node, &group->proposed, TL_ERR_UNKNOWN);
-        close_list(node, &group->forwarded, TL_ERR_UNKNOWN);
+        close_list(node, &group->writes.queued, TL_ERR_STOPPING);
+        close_list(node, &group->writes.proposed, TL_ERR_UNKNOWN);
+        close_list(node, &group->writes.forwarded, TL_ERR_UNKNOWN);
     }
 }

@@ -23,9 +23,9 @@ static void begin_install(struct node *node, struct node_receiving *receiving)
     struct node_group *group = node_find_group(node, receiving->group);
     TL_ASSERT(receiving->state == RECEIVING_READY);
     TL_ASSERT(receiving->table != NULL);
-    TL_ASSERT(group->installing == NULL || group->installing == receiving);
-    TL_ASSERT(group->install == NULL);
-    group->installing = receiving; /* stops apply, freezes and flushes of the group */
+    TL_ASSERT(group->snapshot.installing == NULL || group->snapshot.installing == receiving);
+    TL_ASSERT(group->log.install == NULL);
+    group->snapshot.installing = receiving; /* stops apply, freezes and flushes of the group */
     if (node->flush.group == group) return;
     struct raft *raft = node_group_input(group);
     if (raft == NULL) return;
@@ -46,11 +46,11 @@ static void begin_install(struct node *node, struct node_receiving *receiving)
         receiving->state = RECEIVING_INSTALLING;
         receiving->install = (struct log_install){
             .base = base, .table_number = receiving->table_number, .conf = conf_bytes};
-        group->install = &receiving->install;
+        group->log.install = &receiving->install;
         CRASH_POINT("install-begun");
         return;
     }
-    group->installing = NULL;
+    group->snapshot.installing = NULL;
     /* The next turn tries again; every received frame is followed by one. */
     if (err == TL_ERR_NO_LEADER) return;
     TL_ASSERT(err != TL_ERR_BUSY); /* a group installs only one snapshot at a time */
@@ -67,46 +67,47 @@ static void begin_install(struct node *node, struct node_receiving *receiving)
 static enum tl_err replace_table(struct node_group *group, struct table *table)
 {
     TL_ASSERT(table_state(table)->index > group->state.group.index);
-    kv_table_destroy(TL_TAKE(&group->kv));
-    views_install(group->views, table);
-    group->table = table;
+    kv_table_destroy(TL_TAKE(&group->storage.kv));
+    views_install(group->storage.views, table);
+    group->storage.table = table;
     const struct group_state *state = table_state(table);
     uint32_t mutation = group->state.mutation;
     kv_state_deinit(&group->state);
     kv_state_init(&group->state, state);
     group->state.mutation = mutation;
-    group->flushed = group->base_index = state->index;
-    group->applicable = TL_MAX(group->applicable, state->index);
-    group->commit = TL_MAX(group->commit, state->index);
-    group->generation_began_ns = 0;
-    group->is_apply_stalled = false;
-    memset(group->frozen_order, 0, sizeof group->frozen_order);
+    group->flush.durable_index = group->log.base_index = state->index;
+    group->core.applicable = TL_MAX(group->core.applicable, state->index);
+    group->core.commit = TL_MAX(group->core.commit, state->index);
+    group->flush.generation_began_ns = 0;
+    group->apply.is_stalled = false;
+    memset(group->flush.frozen_order, 0, sizeof group->flush.frozen_order);
     node_group_reset_digests(group);
-    return kv_table_create(group->views, &group->kv);
+    return kv_table_create(group->storage.views, &group->storage.kv);
 }
 
 void node_install_done(struct node_group *group)
 {
     struct node *node = group->node;
-    struct node_receiving *receiving = TL_TAKE(&group->installing);
+    struct node_receiving *receiving = TL_TAKE(&group->snapshot.installing);
     TL_ASSERT(receiving != NULL);
     TL_ASSERT(receiving->state == RECEIVING_INSTALLING);
-    TL_ASSERT(group->install == &receiving->install);
-    group->install = NULL;
+    TL_ASSERT(group->log.install == &receiving->install);
+    group->log.install = NULL;
     const struct snapshot_info *info = &receiving->info;
     raft_index before = group->state.group.index;
     node_group_drop_replay(group); /* the new table contains these entries */
-    memcpy(group->table_dir, receiving->job.dir, sizeof group->table_dir);
-    group->table_number = receiving->table_number;
+    memcpy(group->storage.table_dir, receiving->job.dir, sizeof group->storage.table_dir);
+    group->storage.table_number = receiving->table_number;
     enum tl_err err = replace_table(group, TL_TAKE(&receiving->table));
     if (err != TL_OK) {
         struct tl_fault fault;
-        tl_fault_set(&fault, group->table_dir, group->id, 0, "no reader: %s", tl_err_text(err));
+        tl_fault_set(&fault, group->storage.table_dir, group->id, 0, "no reader: %s",
+                     tl_err_text(err));
         node_fail(node, &fault);
         return;
     }
-    buf_release(group->conf);
-    group->conf = buf_copy(bytes_make(info->conf, info->conf_bytes));
+    buf_release(group->apply.conf);
+    group->apply.conf = buf_copy(bytes_make(info->conf, info->conf_bytes));
     CRASH_POINT("install-published");
     node_member_wake(node);
     node_group_writes_installed(group);
@@ -142,7 +143,7 @@ static void step(struct node *node, struct node_receiving *receiving)
 void node_receive_step(struct node *node)
 {
     for (uint32_t i = 0; i < SNAPSHOT_RECEIVING_MAX && !node->is_failed; i++) {
-        struct node_receiving *receiving = &node->receivings[i];
+        struct node_receiving *receiving = &node->snapshots.receivings[i];
         if (receiving->state != RECEIVING_FREE) step(node, receiving);
     }
 }
@@ -151,9 +152,9 @@ void node_receive_step(struct node *node)
 
 void node_install_retire(struct node *node)
 {
-    struct node_snapshot_job *job = &node->retiring;
+    struct node_snapshot_job *job = &node->snapshots.retiring;
     for (uint32_t i = 0; i < node->groups_count && !job->is_out; i++) {
-        struct table *table = views_take_retired(node->groups[i]->views);
+        struct table *table = views_take_retired(node->groups[i]->storage.views);
         if (table == NULL) continue;
         TL_ASSERT(job->table == NULL);
         job->group = node->groups[i]->id;
@@ -165,15 +166,15 @@ void node_install_retire(struct node *node)
 
 void node_install_retired(struct node *node, enum tl_err err, const struct tl_fault *fault)
 {
-    TL_ASSERT(node->retiring.table == NULL);
+    TL_ASSERT(node->snapshots.retiring.table == NULL);
     if (err == TL_OK) return;
     /* The group does not use this table any more; the next start tries again to delete it. */
     node_log(node, LOG_LEVEL_WARN, "table_not_deleted", "dir=\"%s\" reason=\"%s\"",
-             node->retiring.dir, node_snapshot_reason(err, fault));
+             node->snapshots.retiring.dir, node_snapshot_reason(err, fault));
 }
 
 void node_install_close(struct node *node)
 {
     TL_ASSERT(node->is_failed);
-    node_snapshot_job_clear(&node->retiring);
+    node_snapshot_job_clear(&node->snapshots.retiring);
 }

@@ -1,5 +1,5 @@
 /* job.c - the work of the snapshot thread, which accesses only the job, nothing else of the node.
- */
+ * Chunks are read on the background thread. */
 
 #include "snapshot.h"
 
@@ -173,6 +173,11 @@ static enum tl_err abandon(struct node_snapshot_job *job, struct tl_fault *out_f
     if (job->table == NULL) return TL_OK;
     table_close(TL_TAKE(&job->table));
     return table_delete(job->dir, out_fault);
+}
+
+bool node_snapshot_job_is_short(const struct node_snapshot_job *job)
+{
+    return job->kind == SNAPSHOT_JOB_READ;
 }
 
 enum tl_err node_snapshot_job_run(struct node_snapshot_job *job, struct tl_fault *out_fault)

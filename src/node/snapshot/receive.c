@@ -20,7 +20,7 @@ static const char *address_of(const struct node *node, raft_id id)
 static struct node_receiving *find(struct node *node, raft_group group)
 {
     for (uint32_t i = 0; i < SNAPSHOT_RECEIVING_MAX; i++) {
-        struct node_receiving *receiving = &node->receivings[i];
+        struct node_receiving *receiving = &node->snapshots.receivings[i];
         if (receiving->state != RECEIVING_FREE && receiving->group == group) return receiving;
     }
     return NULL;
@@ -29,7 +29,8 @@ static struct node_receiving *find(struct node *node, raft_group group)
 static struct node_receiving *find_free(struct node *node)
 {
     for (uint32_t i = 0; i < SNAPSHOT_RECEIVING_MAX; i++) {
-        if (node->receivings[i].state == RECEIVING_FREE) return &node->receivings[i];
+        if (node->snapshots.receivings[i].state == RECEIVING_FREE)
+            return &node->snapshots.receivings[i];
     }
     return NULL;
 }
@@ -180,8 +181,8 @@ static bool has_space(struct node *node, raft_id peer, const struct snapshot_inf
     uint64_t needed =
         2 * info->bytes + node->options.log_retain_bytes + node->options.free_bytes_min;
     if (node_free_bytes(node) > needed) return true;
-    if (node->now_ns >= node->snapshot_refused_ns) {
-        node->snapshot_refused_ns = node->now_ns + SNAPSHOT_REFUSED_NS;
+    if (node->now_ns >= node->snapshots.refused_ns) {
+        node->snapshots.refused_ns = node->now_ns + SNAPSHOT_REFUSED_NS;
         node_log(node, LOG_LEVEL_WARN, "snapshot_refused",
                  "group=%u from=%s bytes=%llu reason=\"no space left for it\"", info->group,
                  address_of(node, peer), (unsigned long long)info->bytes);
@@ -211,14 +212,14 @@ static enum tl_err begin(struct node_group *group, raft_id peer, const struct sn
     receiving->group = group->id;
     receiving->peer = peer;
     receiving->info = *info;
-    receiving->table_number = group->table_number + 1;
+    receiving->table_number = group->storage.table_number + 1;
     receiving->chunks_first = 0;
     receiving->arrived = receiving->stored = 0;
     receiving->began_ns = receiving->heard_ns = node->now_ns;
     receiving->job.group = group->id;
     receiving->job.map_bytes = node->options.table_map_bytes;
     receiving->job.map_headroom_bytes = node->options.map_headroom_bytes;
-    receiving->job.data_dir = node->data_dir;
+    receiving->job.data_dir = node->store.data_dir;
     receiving->job.table_name =
         (struct data_dir_table){.group = group->id, .number = receiving->table_number};
     node_log(node, LOG_LEVEL_INFO, "snapshot_receive_begin",
@@ -251,7 +252,7 @@ static void resume(struct node *node, struct node_receiving *receiving, raft_id 
 bool node_receive_is_waiting(const struct node *node, const struct node_receiving *receiving)
 {
     bool is_held_back = receiving->state == RECEIVING_READY &&
-                        node_find_group(node, receiving->group)->installing != receiving;
+                        node_find_group(node, receiving->group)->snapshot.installing != receiving;
     return receiving->state == RECEIVING_STAGING || is_held_back;
 }
 
@@ -268,7 +269,7 @@ static enum tl_err on_offer(struct node *node, raft_id peer, struct bytes chunk)
     }
     struct node_receiving *receiving = find(node, info.group);
     if (receiving != NULL) TL_ASSERT(group != NULL); /* a replica that receives is not destroyed */
-    if (group == NULL || group->is_muted) {
+    if (group == NULL || group->replica.is_muted) {
         answer(node, peer, &busy); /* the replica will be created, or is being destroyed */
     } else if (receiving == NULL) {
         return begin(group, peer, &info, chunk);
@@ -320,7 +321,7 @@ uint64_t node_receive_deadline(const struct node *node)
 {
     uint64_t deadline_ns = NODE_NEVER;
     for (uint32_t i = 0; i < SNAPSHOT_RECEIVING_MAX; i++) {
-        const struct node_receiving *receiving = &node->receivings[i];
+        const struct node_receiving *receiving = &node->snapshots.receivings[i];
         if (!node_receive_is_waiting(node, receiving)) continue;
         deadline_ns = TL_MIN(deadline_ns, receiving->heard_ns + SNAPSHOT_SILENCE_NS + 1);
     }
@@ -331,7 +332,7 @@ void node_receive_close(struct node *node)
 {
     TL_ASSERT(node->is_failed);
     for (uint32_t i = 0; i < SNAPSHOT_RECEIVING_MAX; i++) {
-        struct node_receiving *receiving = &node->receivings[i];
+        struct node_receiving *receiving = &node->snapshots.receivings[i];
         chunks_clear(receiving);
         snapshot_stage_abort(TL_TAKE(&receiving->stage));
         table_close(TL_TAKE(&receiving->table));

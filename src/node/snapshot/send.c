@@ -1,13 +1,17 @@
-/* send.c - sends a snapshot to a peer.
+/* send.c - sends snapshots to peers.
  *
- * A node sends only one snapshot at a time, because two would share the disk and the network, and
- * both would take longer. The core reports only that some peer needs a snapshot. The peer is chosen
- * from the core's status when a transfer can begin, so that the choice is never out of date.
+ * A node has up to SNAPSHOT_SENDING_MAX transfers, each of another group, so that it cuts the next
+ * snapshot while it sends the last one. They share the send rate. A group has only one transfer at
+ * a time, because two would share the disk and the network, and both would take longer.
+ *
+ * The core reports only that some peer needs a snapshot. The peer is chosen from the core's status
+ * when a transfer can begin, so that the choice is never out of date.
  *
  * Invariants, checked by sending_check():
  *   1. the snapshot belongs to the job while this is out, and to the transfer otherwise.
  *   2. acked <= sent <= the number of chunks.
  *   3. the log is kept for the transfer until it ends.
+ *   4. no other transfer is of the same group.
  */
 
 #include "snapshot.h"
@@ -18,7 +22,7 @@
 
 enum send_outcome { SEND_DONE, SEND_USELESS, SEND_FAILED };
 
-/* `sending.peer` and `trail.peer` are ids of replicas, as in the core. */
+/* `sending->peer` and `trail.peer` are ids of replicas, as in the core. */
 static const char *address_of(const struct node *node, raft_id replica)
 {
     const struct member *member = node_member(node, node_store_of(node, replica));
@@ -44,11 +48,30 @@ static const struct raft_peer_status *find_status(const struct raft_status *stat
     return NULL;
 }
 
+/* The transfer of the group's snapshot, or NULL. */
+static struct node_sending *find(struct node *node, raft_group group)
+{
+    for (uint32_t i = 0; i < SNAPSHOT_SENDING_MAX; i++) {
+        struct node_sending *sending = &node->snapshots.sendings[i];
+        if (sending->state != SENDING_IDLE && sending->group == group) return sending;
+    }
+    return NULL;
+}
+
+static struct node_sending *find_idle(struct node *node)
+{
+    for (uint32_t i = 0; i < SNAPSHOT_SENDING_MAX; i++) {
+        if (node->snapshots.sendings[i].state == SENDING_IDLE) return &node->snapshots.sendings[i];
+    }
+    return NULL;
+}
+
 /* ---- end of a transfer ---- */
 
 /* Not between the end of a job and what follows from it. */
-static void sending_check(const struct node_sending *sending)
+static void sending_check(struct node *node, const struct node_sending *sending)
 {
+    if (sending->state != SENDING_IDLE) TL_ASSERT(find(node, sending->group) == sending); /* (4) */
     switch (sending->state) {
     case SENDING_IDLE:
         TL_ASSERT(!sending->job.is_out);
@@ -71,9 +94,8 @@ static void sending_check(const struct node_sending *sending)
     }
 }
 
-static void release(struct node *node)
+static void release(struct node *node, struct node_sending *sending)
 {
-    struct node_sending *sending = &node->sending;
     sending->state = SENDING_RELEASING;
     if (sending->job.is_out) return;
     if (sending->snapshot == NULL) {
@@ -84,14 +106,13 @@ static void release(struct node *node)
     node_snapshot_give(node, &sending->job, SNAPSHOT_JOB_RELEASE);
 }
 
-static void keep_log_for_peer(struct node_sending *sending, uint64_t now_ns)
+static void keep_log_for_peer(struct node_group *group, const struct node_sending *sending)
 {
     TL_ASSERT(sending->info.chunks_count > 0); /* the snapshot was cut */
-    sending->trail = (struct snapshot_trail){
-        .group = sending->group,
+    group->snapshot.trail = (struct snapshot_trail){
         .peer = sending->peer,
         .from = sending->info.state.index + 1,
-        .until_ns = now_ns + SNAPSHOT_CATCH_UP_NS,
+        .until_ns = group->node->now_ns + SNAPSHOT_CATCH_UP_NS,
     };
 }
 
@@ -115,11 +136,11 @@ static void clear_attempts(struct node *node, raft_group group, raft_id id)
     if (peer != NULL) peer->snapshots[group] = (struct snapshot_attempts){0};
 }
 
-static void end(struct node *node, enum send_outcome outcome, const char *reason)
+static void end(struct node *node, struct node_sending *sending, enum send_outcome outcome,
+                const char *reason)
 {
     static const char *const names[] = {
         [SEND_DONE] = "installed", [SEND_USELESS] = "useless", [SEND_FAILED] = "failed"};
-    struct node_sending *sending = &node->sending;
     struct node_group *group = node_find_group(node, sending->group);
     TL_ASSERT(sending->state != SENDING_IDLE);
     TL_ASSERT(sending->state != SENDING_RELEASING);
@@ -130,20 +151,20 @@ static void end(struct node *node, enum send_outcome outcome, const char *reason
              address_of(node, sending->peer), names[outcome], reason, sending->acked,
              sending->info.chunks_count,
              (unsigned long long)((node->now_ns - sending->began_ns) / 1000000));
-    group->snapshot_look_ns = node->now_ns;
-    group->has_snapshot_want = true; /* checked again, because other peers may need one */
+    group->snapshot.look_ns = node->now_ns;
+    group->snapshot.is_wanted = true; /* checked again, because other peers may need one */
     raft_id peer = sending->peer;
     if (outcome == SEND_DONE) {
         node->metrics.snapshots_sent_count++;
-        sending->outdated_count = 0;
+        node->snapshots.outdated_count = 0;
         clear_attempts(node, group->id, peer);
-        keep_log_for_peer(sending, node->now_ns);
+        keep_log_for_peer(group, sending);
     } else {
         node->metrics.snapshots_failed_count++;
     }
     if (outcome == SEND_FAILED) put_off(node, group->id, peer, sending->cut_ns);
     raft_index index = sending->info.state.index;
-    release(node);
+    release(node, sending);
     struct raft *raft = node_group_input(group);
     if (raft == NULL) return;
     if (outcome == SEND_DONE) {
@@ -155,53 +176,53 @@ static void end(struct node *node, enum send_outcome outcome, const char *reason
 
 /* ---- begin of a transfer ---- */
 
-/* Whether the spool fits without making this node refuse writes for lack of space. */
+/* Whether the spool fits without making this node refuse writes for lack of space. The part of it
+ * that is in memory is counted, too: the table's file grows during the cut. */
 static bool has_space(const struct node_group *group)
 {
     const struct node *node = group->node;
-    uint64_t needed = table_data_bytes(group->table) + 2 * node->options.free_bytes_min;
+    uint64_t needed = table_data_bytes(group->storage.table) + 2 * node->options.free_bytes_min;
     return node_free_bytes(node) > needed;
 }
 
-static void begin(struct node_group *group, raft_id peer)
+static void begin(struct node_sending *sending, struct node_group *group, raft_id peer)
 {
     struct node *node = group->node;
-    struct node_sending *sending = &node->sending;
     TL_ASSERT(sending->state == SENDING_IDLE);
-    TL_ASSERT(peer != group->self);
+    TL_ASSERT(peer != group->replica.id);
     if (!has_space(group)) {
         node->metrics.snapshots_failed_count++;
         node_log(node, LOG_LEVEL_WARN, "snapshot_not_cut",
                  "group=%u to=%s bytes=%llu reason=\"no space left for it\"", group->id,
-                 address_of(node, peer), (unsigned long long)table_data_bytes(group->table));
+                 address_of(node, peer),
+                 (unsigned long long)table_data_bytes(group->storage.table));
         put_off(node, group->id, peer, 0);
         return;
     }
     struct table_reader *reader = NULL;
-    if (table_reader_create(group->table, &reader) != TL_OK) {
-        group->snapshot_look_ns = node->now_ns + SNAPSHOT_RETRY_NS; /* no reader slot is free */
+    if (table_reader_create(group->storage.table, &reader) != TL_OK) {
+        group->snapshot.look_ns = node->now_ns + SNAPSHOT_RETRY_NS; /* no reader slot is free */
         return;
     }
     sending->state = SENDING_CUTTING;
     sending->group = group->id;
     sending->peer = peer;
     sending->info = (struct snapshot_info){.group = group->id};
-    sending->keep_from = group->flushed + 1; /* the snapshot contains this flush, or a later one */
+    sending->keep_from =
+        group->flush.durable_index + 1; /* the snapshot contains this flush, or a later one */
     sending->acked = sending->sent = sending->offers_count = sending->busy_count = 0;
     sending->began_ns = sending->progress_ns = sending->heard_ns = node->now_ns;
     sending->reached_ns = node->now_ns;
     sending->cut_ns = 0;
-    sending->offer_ns = sending->send_ns = 0;
-    /* Each attempt that was too slow for the log's retention doubles the minimum rate of the next
-     * one. */
-    send_rate_begin(&sending->rate, SEND_RATE_MIN << sending->outdated_count, node->now_ns);
+    sending->offer_ns = 0;
     sending->job.group = group->id;
     sending->job.reader = reader;
-    sending->job.data_dir = node->data_dir;
+    sending->job.data_dir = node->store.data_dir;
     sending->job.free_bytes_min = 2 * node->options.free_bytes_min;
-    sending->job.cut_ns_max = node_snapshot_cut_ns_max(table_data_bytes(group->table));
+    sending->job.cut_ns_max = node_snapshot_cut_ns_max(table_data_bytes(group->storage.table));
     sending->job.chunk_limit = node->options.snapshot_chunk_bytes;
-    text_format(sending->job.dir, sizeof sending->job.dir, "%s", data_dir_path(node->data_dir));
+    text_format(sending->job.dir, sizeof sending->job.dir, "%s",
+                data_dir_path(node->store.data_dir));
     node_snapshot_give(node, &sending->job, SNAPSHOT_JOB_CUT);
 }
 
@@ -210,9 +231,9 @@ struct choice {
     bool is_any;  /* a peer needs a snapshot */
 };
 
-/* Chooses the peers in turn, starting after the last one, so that a peer that fails does not delay
- * the others. */
-static struct choice choose(const struct node_group *group)
+/* Chooses the peers in turn, starting after the transfer's last one, so that a peer that fails does
+ * not delay the others. */
+static struct choice choose(const struct node_sending *sending, const struct node_group *group)
 {
     TL_ASSERT(group->raft != NULL);
     struct node *node = group->node;
@@ -221,11 +242,11 @@ static struct choice choose(const struct node_group *group)
     struct choice choice = {.peer = RAFT_ID_NONE};
     uint32_t first = 0;
     for (uint32_t i = 0; i < status.peers_count; i++) {
-        if (status.peers[i].id == node->sending.peer) first = i + 1;
+        if (status.peers[i].id == sending->peer) first = i + 1;
     }
     for (uint32_t k = 0; k < status.peers_count; k++) {
         const struct raft_peer_status *peer = &status.peers[(first + k) % status.peers_count];
-        if (peer->state != RAFT_NEEDS_SNAPSHOT || peer->id == group->self) continue;
+        if (peer->state != RAFT_NEEDS_SNAPSHOT || peer->id == group->replica.id) continue;
         choice.is_any = true;
         if (!peer->is_recently_active || !is_reached(node, peer->id)) continue;
         if (node->now_ns < peer_of(node, peer->id)->snapshots[group->id].retry_ns) continue;
@@ -235,18 +256,24 @@ static struct choice choose(const struct node_group *group)
     return choice;
 }
 
-static void look(struct node *node)
+/* Whether a peer may need a snapshot of the group, and no transfer of it is under way. */
+static bool is_wanted(const struct node_group *group)
 {
-    TL_ASSERT(node->sending.state == SENDING_IDLE);
-    if (node->is_draining || node->is_diverged) return;
+    return group->snapshot.is_wanted && find(group->node, group->id) == NULL;
+}
+
+static void look(struct node *node, struct node_sending *sending)
+{
+    TL_ASSERT(sending->state == SENDING_IDLE);
+    if (node->is_draining || node->digests.is_diverged) return;
     for (uint32_t i = 0; i < node->groups_count; i++) {
         struct node_group *group = node->groups[i];
-        if (!group->has_snapshot_want || node->now_ns < group->snapshot_look_ns) continue;
-        struct choice choice = choose(group);
-        group->has_snapshot_want = choice.is_any;
-        group->snapshot_look_ns = node->now_ns + SNAPSHOT_LOOK_NS;
+        if (!is_wanted(group) || node->now_ns < group->snapshot.look_ns) continue;
+        struct choice choice = choose(sending, group);
+        group->snapshot.is_wanted = choice.is_any;
+        group->snapshot.look_ns = node->now_ns + SNAPSHOT_LOOK_NS;
         if (choice.peer == RAFT_ID_NONE) continue;
-        begin(group, choice.peer);
+        begin(sending, group, choice.peer);
         return;
     }
 }
@@ -261,18 +288,17 @@ static void offer_again(struct node_sending *sending, uint64_t at_ns)
     sending->offer_ns = at_ns;
 }
 
-static void read_chunk(struct node *node, uint32_t number)
+static void read_chunk(struct node *node, struct node_sending *sending, uint32_t number)
 {
-    struct node_sending *sending = &node->sending;
     TL_ASSERT(number < sending->info.chunks_count);
     sending->job.snapshot = TL_TAKE(&sending->snapshot);
     sending->job.number = number;
     node_snapshot_give(node, &sending->job, SNAPSHOT_JOB_READ);
 }
 
-static void send_chunk(struct node *node, uint32_t number, struct buf *frame)
+static void send_chunk(struct node *node, struct node_sending *sending, uint32_t number,
+                       struct buf *frame)
 {
-    struct node_sending *sending = &node->sending;
     bool is_offer = sending->state == SENDING_OFFERING;
     if (number != (is_offer ? 0 : sending->sent)) { /* read for an earlier state */
         buf_release(frame);
@@ -292,15 +318,14 @@ static void send_chunk(struct node *node, uint32_t number, struct buf *frame)
     }
     TL_ASSERT(sending->state == SENDING_CHUNKS);
     sending->sent++;
-    sending->send_ns =
-        TL_MAX(sending->send_ns, node->now_ns) + send_rate_span_ns(&sending->rate, bytes);
+    struct node_snapshots *all = &node->snapshots;
+    all->send_ns = TL_MAX(all->send_ns, node->now_ns) + send_rate_span_ns(&all->rate, bytes);
     node->metrics.frames_sent_count++;
     node->metrics.snapshot_bytes_sent_count += bytes;
 }
 
-static void cut_done(struct node *node)
+static void cut_done(struct node *node, struct node_sending *sending)
 {
-    struct node_sending *sending = &node->sending;
     TL_ASSERT(sending->state == SENDING_CUTTING);
     TL_ASSERT(sending->snapshot != NULL);
     sending->info = *snapshot_get_info(sending->snapshot);
@@ -316,9 +341,9 @@ static void cut_done(struct node *node)
     offer_again(sending, 0);
 }
 
-void node_send_done(struct node *node, enum tl_err err, const struct tl_fault *fault)
+void node_send_done(struct node *node, struct node_sending *sending, enum tl_err err,
+                    const struct tl_fault *fault)
 {
-    struct node_sending *sending = &node->sending;
     struct node_snapshot_job *job = &sending->job;
     TL_ASSERT(!job->is_out);
     TL_ASSERT(sending->state != SENDING_IDLE);
@@ -333,24 +358,36 @@ void node_send_done(struct node *node, enum tl_err err, const struct tl_fault *f
     }
     if (sending->state == SENDING_RELEASING) {
         buf_release(chunk);
-        release(node);
+        release(node, sending);
     } else if (err != TL_OK) {
         buf_release(chunk);
         if (is_cut) sending->cut_ns = node->now_ns - sending->began_ns;
-        end(node, SEND_FAILED, node_snapshot_reason(err, fault));
+        end(node, sending, SEND_FAILED, node_snapshot_reason(err, fault));
     } else if (is_cut) {
-        cut_done(node);
+        cut_done(node, sending);
     } else {
-        send_chunk(node, job->number, chunk);
+        send_chunk(node, sending, job->number, chunk);
     }
 }
 
 /* ---- answers of the receiver ---- */
 
-static enum tl_err on_next(struct node *node, uint32_t next)
+/* Only now, because the rate has no influence on commits that are slow during a cut. */
+static void begin_chunks(struct node *node, struct node_sending *sending, uint32_t next)
 {
-    TL_ASSERT(node->sending.info.chunks_count > 0);
-    struct node_sending *sending = &node->sending;
+    TL_ASSERT(sending->state == SENDING_OFFERING);
+    sending->state = SENDING_CHUNKS;
+    sending->acked = sending->sent = next;
+    sending->progress_ns = node->now_ns;
+    /* Each attempt that was too slow for the log's retention doubles the minimum rate of the next
+     * one. */
+    struct node_snapshots *all = &node->snapshots;
+    send_rate_begin(&all->rate, SEND_RATE_MIN << all->outdated_count, node->now_ns);
+}
+
+static enum tl_err on_next(struct node *node, struct node_sending *sending, uint32_t next)
+{
+    TL_ASSERT(sending->info.chunks_count > 0);
     if (next > sending->info.chunks_count) return TL_ERR_INVALID;
     if (next == 0) {
         if (sending->state == SENDING_CHUNKS) offer_again(sending, node->now_ns);
@@ -361,9 +398,7 @@ static enum tl_err on_next(struct node *node, uint32_t next)
                      sending->group, address_of(node, sending->peer), next,
                      sending->info.chunks_count);
         }
-        sending->state = SENDING_CHUNKS;
-        sending->acked = sending->sent = next;
-        sending->progress_ns = node->now_ns;
+        begin_chunks(node, sending, next);
     } else if (next > sending->acked && next <= sending->sent) {
         sending->acked = next;
         sending->progress_ns = node->now_ns;
@@ -376,30 +411,31 @@ enum tl_err node_send_on_answer(struct node *node, raft_id peer, struct bytes pa
     struct snapshot_ack ack;
     enum tl_err err = snapshot_ack_decode(payload, &ack);
     if (err != TL_OK) return err;
-    struct node_sending *sending = &node->sending;
-    sending_check(sending);
-    bool is_open = sending->state == SENDING_OFFERING || sending->state == SENDING_CHUNKS;
-    if (!is_open || node_store_of(node, sending->peer) != peer || sending->group != ack.group ||
+    struct node_sending *sending = find(node, ack.group);
+    bool is_open =
+        sending != NULL && (sending->state == SENDING_OFFERING || sending->state == SENDING_CHUNKS);
+    if (!is_open || node_store_of(node, sending->peer) != peer ||
         !hash_equal(sending->info.id, ack.id)) {
         return TL_OK; /* for a transfer that has ended */
     }
+    sending_check(node, sending);
     sending->heard_ns = node->now_ns;
     switch (ack.answer) {
     case SNAPSHOT_ANSWER_NEXT:
         sending->busy_count = 0;
-        return on_next(node, ack.next);
+        return on_next(node, sending, ack.next);
     case SNAPSHOT_ANSWER_INSTALLED:
-        end(node, SEND_DONE, "installed");
+        end(node, sending, SEND_DONE, "installed");
         break;
     case SNAPSHOT_ANSWER_STALE:
-        end(node, SEND_DONE, "the peer has what is in it");
+        end(node, sending, SEND_DONE, "the peer has what is in it");
         break;
     case SNAPSHOT_ANSWER_BUSY:
         offer_again(sending, node->now_ns + (SNAPSHOT_BUSY_NS << sending->busy_count));
         sending->busy_count = TL_MIN(sending->busy_count + 1, SNAPSHOT_BUSY_SHIFT_MAX);
         break;
     case SNAPSHOT_ANSWER_BROKEN:
-        end(node, SEND_FAILED, "the peer could not take it");
+        end(node, sending, SEND_FAILED, "the peer could not take it");
         break;
     }
     return TL_OK;
@@ -407,13 +443,13 @@ enum tl_err node_send_on_answer(struct node *node, raft_id peer, struct bytes pa
 
 void node_send_link_lost(struct node *node, raft_id peer)
 {
-    struct node_sending *sending = &node->sending;
-    sending_check(sending);
-    if (node_store_of(node, sending->peer) != peer) return;
-    if (sending->state == SENDING_CHUNKS) {
-        offer_again(sending, node->now_ns);
-    } else if (sending->state == SENDING_OFFERING) {
-        sending->offer_ns = node->now_ns; /* offers again at once, because the answer may be lost */
+    for (uint32_t i = 0; i < SNAPSHOT_SENDING_MAX; i++) {
+        struct node_sending *sending = &node->snapshots.sendings[i];
+        sending_check(node, sending);
+        if (node_store_of(node, sending->peer) != peer) continue;
+        /* Offers again at once, because the answer may be lost. */
+        bool is_open = sending->state == SENDING_OFFERING || sending->state == SENDING_CHUNKS;
+        if (is_open) offer_again(sending, node->now_ns);
     }
 }
 
@@ -427,21 +463,23 @@ void node_send_link_up(struct node_peer *peer)
 
 /* ---- each turn ---- */
 
-/* Whether another peer could be served while this one is not connected, or does not accept the
- * snapshot. */
-static bool is_in_the_way(const struct node *node)
+/* Whether another peer could be served instead while this one is not connected, or does not accept
+ * the snapshot. */
+static bool is_in_the_way(struct node *node, const struct node_sending *sending)
 {
-    TL_ASSERT(node->sending.state != SENDING_IDLE);
-    const struct node_sending *sending = &node->sending;
+    TL_ASSERT(sending->state != SENDING_IDLE);
     uint64_t since_ns = sending->reached_ns;
     if (sending->state == SENDING_OFFERING) since_ns = TL_MIN(since_ns, sending->progress_ns);
     if (node->now_ns < since_ns + SNAPSHOT_LOST_NS) return false;
     for (uint32_t i = 0; i < node->groups_count; i++) {
         const struct node_group *group = node->groups[i];
-        if (!group->has_snapshot_want) continue;
-        raft_id peer = choose(group).peer; /* the same peer only if there is no other */
-        bool is_itself = peer == sending->peer && group->id == sending->group;
-        if (peer != RAFT_ID_NONE && !is_itself) return true;
+        bool is_its = group->id == sending->group;
+        /* Another group waits for this transfer only if no other one is idle. */
+        bool is_waiting =
+            is_its ? group->snapshot.is_wanted : is_wanted(group) && find_idle(node) == NULL;
+        if (!is_waiting) continue;
+        raft_id peer = choose(sending, group).peer; /* the same peer only if there is no other */
+        if (peer != RAFT_ID_NONE && !(is_its && peer == sending->peer)) return true;
     }
     return false;
 }
@@ -463,9 +501,8 @@ static const char *find_needless(const struct node_sending *sending,
     return NULL;
 }
 
-static bool end_if_over(struct node *node)
+static bool end_if_over(struct node *node, struct node_sending *sending)
 {
-    struct node_sending *sending = &node->sending;
     const struct node_group *group = node_find_group(node, sending->group);
     TL_ASSERT(group != NULL);
     struct raft_status status;
@@ -474,32 +511,34 @@ static bool end_if_over(struct node *node)
     bool is_all = is_cut && sending->acked == sending->info.chunks_count;
     const char *needless = find_needless(sending, &status);
     if (peer_of(node, sending->peer) == NULL) needless = "the peer is no member any more";
-    bool is_ending = node->is_draining || node->is_diverged; /* a wrong state must not be copied */
+    bool is_ending =
+        node->is_draining || node->digests.is_diverged; /* a wrong state must not be copied */
     if (is_ending) needless = node->is_draining ? "this node stops" : "this node has diverged";
     if (needless != NULL) {
-        end(node, is_all && !is_ending ? SEND_DONE : SEND_USELESS, needless);
+        end(node, sending, is_all && !is_ending ? SEND_DONE : SEND_USELESS, needless);
     } else if (is_cut && status.role == RAFT_LEADER &&
-               group->base_index > sending->info.state.index) {
-        sending->outdated_count = TL_MIN(sending->outdated_count + 1, OUTDATED_COUNT_MAX);
-        end(node, SEND_FAILED, "the log after it is deleted");
+               group->log.base_index > sending->info.state.index) {
+        node->snapshots.outdated_count =
+            TL_MIN(node->snapshots.outdated_count + 1, OUTDATED_COUNT_MAX);
+        end(node, sending, SEND_FAILED, "the log after it is deleted");
     } else if (is_cut && node->now_ns > sending->progress_ns + SNAPSHOT_PROGRESS_NS) {
-        end(node, SEND_FAILED, "no progress");
-    } else if (is_in_the_way(node)) {
-        end(node, SEND_FAILED, "the peer does not take it, and another one waits");
+        end(node, sending, SEND_FAILED, "no progress");
+    } else if (is_in_the_way(node, sending)) {
+        end(node, sending, SEND_FAILED, "the peer does not take it, and another one waits");
     }
     return sending->state == SENDING_RELEASING || sending->state == SENDING_IDLE;
 }
 
-static void step_trail(struct node *node)
+static void step_trail(struct node_group *group)
 {
-    struct snapshot_trail *trail = &node->sending.trail;
+    struct snapshot_trail *trail = &group->snapshot.trail;
     if (trail->peer == RAFT_ID_NONE) return;
-    TL_ASSERT(node_find_group(node, trail->group) != NULL);
+    TL_ASSERT(group->raft != NULL);
     struct raft_status status;
-    raft_get_status(node_find_group(node, trail->group)->raft, &status);
+    raft_get_status(group->raft, &status);
     const struct raft_peer_status *peer = find_status(&status, trail->peer);
     if (status.role != RAFT_LEADER || peer == NULL || peer->is_caught_up ||
-        node->now_ns >= trail->until_ns) {
+        group->node->now_ns >= trail->until_ns) {
         trail->peer = RAFT_ID_NONE;
         return;
     }
@@ -509,42 +548,40 @@ static void step_trail(struct node *node)
 /* Returns the first entry that the log has to keep for a snapshot; 0: none. */
 static raft_index keep_from(const struct node_group *group)
 {
-    const struct node_sending *sending = &group->node->sending;
+    const struct node_sending *sending = find(group->node, group->id);
+    const struct snapshot_trail *trail = &group->snapshot.trail;
     raft_index from = 0;
-    if (sending->state != SENDING_IDLE && sending->state != SENDING_RELEASING &&
-        sending->group == group->id) {
-        from = sending->keep_from;
-    }
-    const struct snapshot_trail *trail = &sending->trail;
-    if (trail->peer != RAFT_ID_NONE && trail->group == group->id) {
-        from = from == 0 ? trail->from : TL_MIN(from, trail->from);
-    }
-    return from;
+    if (sending != NULL && sending->state != SENDING_RELEASING) from = sending->keep_from;
+    if (trail->peer == RAFT_ID_NONE) return from;
+    return from == 0 ? trail->from : TL_MIN(from, trail->from);
 }
 
-static void step(struct node *node)
+bool node_send_is_using(const struct node_group *group)
 {
-    struct node_sending *sending = &node->sending;
-    sending_check(sending);
-    step_trail(node);
-    if (sending->state == SENDING_IDLE) {
-        look(node);
-        return;
-    }
+    return find(group->node, group->id) != NULL || group->snapshot.trail.peer != RAFT_ID_NONE;
+}
+
+static bool has_chunk_to_send(const struct node_sending *sending)
+{
+    return sending->state == SENDING_CHUNKS && sending->sent < sending->info.chunks_count &&
+           sending->sent - sending->acked < SNAPSHOT_WINDOW_CHUNKS;
+}
+
+static void step(struct node *node, struct node_sending *sending)
+{
+    TL_ASSERT(sending->state != SENDING_IDLE);
     if (is_reached(node, sending->peer)) sending->reached_ns = node->now_ns;
-    if (sending->state == SENDING_RELEASING || end_if_over(node)) return;
-    send_rate_judge(&sending->rate, node->now_ns);
+    if (sending->state == SENDING_RELEASING || end_if_over(node, sending)) return;
+    if (sending->state == SENDING_CHUNKS) send_rate_judge(&node->snapshots.rate, node->now_ns);
     if (sending->state == SENDING_CHUNKS && node->now_ns > sending->heard_ns + SNAPSHOT_ANSWER_NS) {
         sending->heard_ns = node->now_ns;
         offer_again(sending, node->now_ns);
     }
     if (sending->job.is_out || !is_reached(node, sending->peer)) return;
     if (sending->state == SENDING_OFFERING && node->now_ns >= sending->offer_ns) {
-        read_chunk(node, 0);
-    } else if (sending->state == SENDING_CHUNKS && sending->sent < sending->info.chunks_count &&
-               sending->sent - sending->acked < SNAPSHOT_WINDOW_CHUNKS &&
-               node->now_ns >= sending->send_ns) {
-        read_chunk(node, sending->sent);
+        read_chunk(node, sending, 0);
+    } else if (has_chunk_to_send(sending) && node->now_ns >= node->snapshots.send_ns) {
+        read_chunk(node, sending, sending->sent);
     }
 }
 
@@ -552,34 +589,35 @@ static void step(struct node *node)
  * few: a transfer begins only here, and then needs fewer and fewer entries. */
 void node_send_step(struct node *node)
 {
-    step(node);
-    sending_check(&node->sending);
+    for (uint32_t i = 0; i < SNAPSHOT_SENDING_MAX; i++) {
+        struct node_sending *sending = &node->snapshots.sendings[i];
+        sending_check(node, sending);
+        if (sending->state != SENDING_IDLE) step(node, sending);
+    }
+    struct node_sending *idle = find_idle(node);
+    if (idle != NULL) look(node, idle);
     for (uint32_t i = 0; i < node->groups_count; i++) {
-        node->groups[i]->keep_from = keep_from(node->groups[i]);
+        step_trail(node->groups[i]);
+        node->groups[i]->log.keep_from = keep_from(node->groups[i]);
     }
 }
 
 static uint64_t look_deadline(const struct node *node)
 {
-    TL_ASSERT(node->sending.state == SENDING_IDLE);
     uint64_t deadline_ns = NODE_NEVER;
-    if (node->is_draining || node->is_diverged) return deadline_ns;
+    if (node->is_draining || node->digests.is_diverged) return deadline_ns;
     for (uint32_t i = 0; i < node->groups_count; i++) {
         const struct node_group *group = node->groups[i];
-        if (!group->has_snapshot_want) continue;
-        deadline_ns = TL_MIN(deadline_ns, TL_MAX(group->snapshot_look_ns, node->now_ns));
+        if (!is_wanted(group)) continue;
+        deadline_ns = TL_MIN(deadline_ns, TL_MAX(group->snapshot.look_ns, node->now_ns));
     }
     return deadline_ns;
 }
 
-uint64_t node_send_deadline(const struct node *node)
+static uint64_t sending_deadline(const struct node *node, const struct node_sending *sending)
 {
-    const struct node_sending *sending = &node->sending;
-    uint64_t deadline_ns = NODE_NEVER;
-    if (sending->trail.peer != RAFT_ID_NONE) deadline_ns = sending->trail.until_ns;
-    if (sending->state == SENDING_IDLE) return TL_MIN(deadline_ns, look_deadline(node));
-    if (sending->state != SENDING_OFFERING && sending->state != SENDING_CHUNKS) return deadline_ns;
-    deadline_ns = TL_MIN(deadline_ns, sending->progress_ns + SNAPSHOT_PROGRESS_NS);
+    if (sending->state != SENDING_OFFERING && sending->state != SENDING_CHUNKS) return NODE_NEVER;
+    uint64_t deadline_ns = sending->progress_ns + SNAPSHOT_PROGRESS_NS;
     if (sending->job.is_out) return deadline_ns;
     /* If the peer is not connected, nothing happens before it is. */
     bool is_up = is_reached((struct node *)node, sending->peer);
@@ -587,9 +625,8 @@ uint64_t node_send_deadline(const struct node *node)
     if (!is_up && lost_ns > node->now_ns) deadline_ns = TL_MIN(deadline_ns, lost_ns);
     if (is_up && sending->state == SENDING_OFFERING) {
         deadline_ns = TL_MIN(deadline_ns, TL_MAX(sending->offer_ns, node->now_ns));
-    } else if (is_up && sending->sent < sending->info.chunks_count &&
-               sending->sent - sending->acked < SNAPSHOT_WINDOW_CHUNKS) {
-        deadline_ns = TL_MIN(deadline_ns, TL_MAX(sending->send_ns, node->now_ns));
+    } else if (is_up && has_chunk_to_send(sending)) {
+        deadline_ns = TL_MIN(deadline_ns, TL_MAX(node->snapshots.send_ns, node->now_ns));
     } else if (sending->state == SENDING_CHUNKS ||
                node->options.mutation == NODE_MUTATION_OFFER_DEADLINE) {
         deadline_ns = TL_MIN(deadline_ns, sending->heard_ns + SNAPSHOT_ANSWER_NS + 1);
@@ -597,15 +634,39 @@ uint64_t node_send_deadline(const struct node *node)
     return deadline_ns;
 }
 
+uint64_t node_send_deadline(const struct node *node)
+{
+    bool is_any_idle = find_idle((struct node *)node) != NULL;
+    uint64_t deadline_ns = is_any_idle ? look_deadline(node) : NODE_NEVER;
+    for (uint32_t i = 0; i < SNAPSHOT_SENDING_MAX; i++) {
+        const struct node_sending *sending = &node->snapshots.sendings[i];
+        deadline_ns = TL_MIN(deadline_ns, sending_deadline(node, sending));
+    }
+    for (uint32_t i = 0; i < node->groups_count; i++) {
+        const struct snapshot_trail *trail = &node->groups[i]->snapshot.trail;
+        if (trail->peer != RAFT_ID_NONE) deadline_ns = TL_MIN(deadline_ns, trail->until_ns);
+    }
+    return deadline_ns;
+}
+
 void node_send_note_commit(struct node *node, uint64_t spent_us)
 {
-    send_rate_note_commit(&node->sending.rate, spent_us, node->sending.state != SENDING_IDLE);
+    bool is_any = false;
+    bool is_sending = false;
+    for (uint32_t i = 0; i < SNAPSHOT_SENDING_MAX; i++) {
+        enum sending_state state = node->snapshots.sendings[i].state;
+        is_any = is_any || state != SENDING_IDLE;
+        is_sending = is_sending || state == SENDING_CHUNKS;
+    }
+    if (is_sending || !is_any) send_rate_note_commit(&node->snapshots.rate, spent_us, is_sending);
 }
 
 void node_send_close(struct node *node)
 {
     TL_ASSERT(node->is_failed);
-    struct node_sending *sending = &node->sending;
-    snapshot_destroy(TL_TAKE(&sending->snapshot));
-    node_snapshot_job_clear(&sending->job);
+    for (uint32_t i = 0; i < SNAPSHOT_SENDING_MAX; i++) {
+        struct node_sending *sending = &node->snapshots.sendings[i];
+        snapshot_destroy(TL_TAKE(&sending->snapshot));
+        node_snapshot_job_clear(&sending->job);
+    }
 }

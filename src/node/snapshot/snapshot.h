@@ -7,7 +7,7 @@
  *   ../rules/send_rate.c   the send rate
  *
  *   sender                                              receiver
- *   CUTTING   one read transaction -> spool file
+ *   CUTTING   one read transaction -> spool
  *   OFFERING  chunk 0 ------------------------------->  begins a stage, or continues it
  *   CHUNKS    chunk k ... <--------------- next = k ---  STAGING
  *             waits       <-------- next = chunks_count  FINISHING  digests, sync, rename, open
@@ -20,6 +20,8 @@
  * content, so both sides can check that they mean the same one. If one of the processes ends, its
  * part is lost. The other one notices this from the answer to its next chunk or offer, and starts
  * from the beginning.
+ *
+ * A node cuts the next group's snapshot while it sends the last one.
  *
  * The log keeps the entries after the snapshot during the transfer, and until the peer has caught
  * up. Otherwise a follower that is slower than the log's retention would need one snapshot after
@@ -88,13 +90,16 @@ bool node_receive_is_waiting(const struct node *node, const struct node_receivin
 /* Called once per turn, before the passes. */
 void node_send_step(struct node *node);
 uint64_t node_send_deadline(const struct node *node);
-void node_send_done(struct node *node, enum tl_err err, const struct tl_fault *fault);
+void node_send_done(struct node *node, struct node_sending *sending, enum tl_err err,
+                    const struct tl_fault *fault);
 TL_MUST_CHECK enum tl_err node_send_on_answer(struct node *node, raft_id peer,
                                               struct bytes payload);
 void node_send_link_lost(struct node *node, raft_id peer);
 /* Called when the peer is connected; it may be a new process. */
 void node_send_link_up(struct node_peer *peer);
 void node_send_note_commit(struct node *node, uint64_t spent_us);
+/* Whether a snapshot of the group is being sent, or its log is kept for a peer that got one. */
+bool node_send_is_using(const struct node_group *group);
 void node_send_close(struct node *node);
 
 #endif

@@ -5,10 +5,9 @@
  *     |   ASKED   the leader, another node, has the request: its reply, or a new leader, ends this
  *     v
  *   MOVING    this node was the leader, and its core transfers leadership. This ends when another
- *   node is
- *             the leader, or when the core's timeout has passed and it accepts proposals again.
- *             Then nothing has happened, unless the target was sent a TIMEOUT_NOW: it may still
- *             campaign when it receives that.
+ *             node is the leader, or when the core's timeout has passed and it accepts proposals
+ *             again. Then nothing has happened, unless the target was sent a TIMEOUT_NOW: it may
+ *             still campaign when it receives that.
  *
  * There is one target at a time, because the core would replace the first by the second, and the
  * first may have been sent a TIMEOUT_NOW. Impossible transfers are refused before the core starts
@@ -21,7 +20,7 @@
  */
 
 #include "../requests/list.h"
-#include "cluster.h"
+#include "leadership.h"
 
 #include <stdlib.h>
 
@@ -172,9 +171,9 @@ static void begin_moving(struct node_group *group, struct node_leader_transfer *
 static void ask_leader(struct node_group *group, struct node_leader_transfer *transfer)
 {
     struct node *node = group->node;
-    TL_ASSERT(group->leader != RAFT_ID_NONE);
-    TL_ASSERT(group->leader != node->self); /* (1) */
-    TL_ASSERT(!transfer->is_inbound);       /* (1) */
+    TL_ASSERT(group->leader.id != RAFT_ID_NONE);
+    TL_ASSERT(group->leader.id != node->self); /* (1) */
+    TL_ASSERT(!transfer->is_inbound);          /* (1) */
     if (node->now_ns < transfer->retry_ns) return;
     uint64_t left_ms = (transfer->deadline_ns - node->now_ns) / 1000000;
     const struct leader_transfer wish = {
@@ -184,15 +183,15 @@ static void ask_leader(struct node_group *group, struct node_leader_transfer *tr
         .target = transfer->target,
         .is_dry_run = transfer->is_dry_run,
     };
-    if (!node->io.send(node->io.context, group->leader, PEER_CLASS_FORWARD,
+    if (!node->io.send(node->io.context, group->leader.id, PEER_CLASS_FORWARD,
                        leader_transfer_encode(&wish))) {
         transfer->retry_ns = node->now_ns + NODE_FORWARD_RETRY_NS; /* never left this node */
         return;
     }
     node->metrics.frames_sent_count++;
     transfer->request_id = wish.request_id;
-    transfer->asked = group->leader;
-    transfer->report.from = group->leader;
+    transfer->asked = group->leader.id;
+    transfer->report.from = group->leader.id;
     transfer->state = WISH_ASKED;
 }
 
@@ -203,17 +202,17 @@ static void seek(struct node_group *group, struct node_leader_transfer *transfer
     if (node->is_draining) {
         finish(transfer, TL_ERR_STOPPING);
     } else if (transfer->is_stranger) {
-        finish_with(transfer, TRANSFER_NOT_VOTER, group->leader);
+        finish_with(transfer, TRANSFER_NOT_VOTER, group->leader.id);
     } else if (raft_role_of(group->raft) == RAFT_LEADER) {
         begin_moving(group, transfer);
     } else if (transfer->is_inbound) {
         finish(transfer, TL_ERR_NOT_LEADER);
-    } else if (group->leader == RAFT_ID_NONE || group->leader == node->self) {
+    } else if (group->leader.id == RAFT_ID_NONE || group->leader.id == node->self) {
         if (node->now_ns - transfer->begun_ns < NODE_LEADER_WAIT_NS) return;
         finish(transfer, node_reaches_quorum(node) ? TL_ERR_NO_LEADER : TL_ERR_NO_QUORUM);
-    } else if (group->leader == transfer->target) {
-        transfer->report.from = group->leader;
-        finish_with(transfer, TRANSFER_SAME, group->leader);
+    } else if (group->leader.id == transfer->target) {
+        transfer->report.from = group->leader.id;
+        finish_with(transfer, TRANSFER_SAME, group->leader.id);
     } else {
         ask_leader(group, transfer);
     }
@@ -223,10 +222,10 @@ static void seek(struct node_group *group, struct node_leader_transfer *transfer
 static void watch_asked(struct node_group *group, struct node_leader_transfer *transfer)
 {
     TL_ASSERT(transfer->state == WISH_ASKED);
-    if (transfer->is_dry_run || group->leader == RAFT_ID_NONE) return;
-    bool is_over = group->leader != transfer->asked &&
-                   (transfer->target == RAFT_ID_NONE || transfer->target == group->leader);
-    if (is_over) finish_with(transfer, TRANSFER_DONE, group->leader);
+    if (transfer->is_dry_run || group->leader.id == RAFT_ID_NONE) return;
+    bool is_over = group->leader.id != transfer->asked &&
+                   (transfer->target == RAFT_ID_NONE || transfer->target == group->leader.id);
+    if (is_over) finish_with(transfer, TRANSFER_DONE, group->leader.id);
 }
 
 static bool has_timeout_now(const struct node *node, const struct raft_status *status,
@@ -252,7 +251,7 @@ static void watch_moving(struct node_group *group, struct node_leader_transfer *
                has_timeout_now(node, &status, transfer->target) ? TL_ERR_UNKNOWN : TL_ERR_TIMEOUT);
         return;
     }
-    raft_id leader = group->leader;
+    raft_id leader = group->leader.id;
     if (leader == RAFT_ID_NONE || leader == node->self) return;
     bool is_right = leader == transfer->target;
     finish_with(transfer, is_right ? TRANSFER_DONE : TRANSFER_OTHER, leader);
@@ -303,7 +302,7 @@ static bool step_one(struct node *node)
 void node_leader_transfers_step(struct node *node)
 {
     TL_ASSERT(!node->is_failed);
-    if (node->leadership.is_leaving || node->is_diverged) {
+    if (node->leadership.is_leaving || node->digests.is_diverged) {
         for (uint32_t i = 0; i < node->groups_count; i++) node_group_hand_over(node->groups[i]);
     }
     while (node->leadership.transfers.first != NULL && step_one(node)) {
@@ -343,7 +342,7 @@ static void start(struct node *node, struct node_leader_transfer *transfer)
     transfer->report = (struct node_leader_transfer_report){.is_changed = false};
     list_push(&node->leadership.transfers, transfer);
     node->leadership.transfers_count++;
-    node->has_new_requests = true;
+    node->requests.has_new = true;
     transfer_check(node, transfer);
 }
 

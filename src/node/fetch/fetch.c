@@ -12,9 +12,9 @@
  *
  * A read can be repeated any number of times. So after any error the next replica is tried, after a
  * pause. A fetch from a peer is carried out by this node or refused at once; the peer then tries
- * other nodes. Each fetch counts as one waiting request (wait.c); while it is READING, its read is
- * counted instead. The bytes of its texts are not counted: they belong to the caller, or to at most
- * NODE_REQUESTS_MAX frames of FETCH_BYTES_MAX.
+ * other nodes. Each fetch counts as one waiting request (requests/wait.c); while it is READING, its
+ * read is counted instead. The bytes of its texts are not counted: they belong to the caller, or to
+ * at most NODE_REQUESTS_MAX frames of FETCH_BYTES_MAX.
  *
  * Invariants, checked by fetch_check() when a fetch enters a state and when it ends:
  *   1. a fetch that a peer carries out has a slot, by which its reply is found.
@@ -22,8 +22,8 @@
  *   3. a row is read at once, a range in slices.
  */
 
-#include "list.h"
-#include "requests.h"
+#include "../requests/list.h"
+#include "fetch.h"
 
 #include <stdlib.h>
 
@@ -170,7 +170,7 @@ static enum tl_err submit(struct node *node, struct node_fetch *fetch)
     fetch->rows_count = 0;
     fetch->seen_bytes = 0;
     look_at(node, fetch->deadline_ns);
-    node->has_new_requests = true;
+    node->requests.has_new = true;
     enter_state(node, fetch, FETCH_SEEKING);
     return TL_OK;
 }
@@ -197,8 +197,8 @@ static bool is_fresh(const struct node_group *group)
 {
     TL_ASSERT(group->raft != NULL);
     if (raft_role_of(group->raft) == RAFT_LEADER) return true;
-    return group->leader != RAFT_ID_NONE && group->caught_up_ns != 0 &&
-           group->node->now_ns < group->caught_up_ns + FRESH_NS;
+    return group->leader.id != RAFT_ID_NONE && group->leader.caught_up_ns != 0 &&
+           group->node->now_ns < group->leader.caught_up_ns + FRESH_NS;
 }
 
 /* Lists the stores with a replica of the group; has_leaving: also those whose replica is being
@@ -255,7 +255,7 @@ static bool may_ask(struct node *node, raft_id store)
 static raft_id leader_of(const struct node *node, raft_group id)
 {
     const struct node_group *route = node_find_route(node, id);
-    return route != NULL ? route->leader : RAFT_ID_NONE;
+    return route != NULL ? route->leader.id : RAFT_ID_NONE;
 }
 
 /* Chooses the leader first, because a follower has to ask it for the read index; then the other
@@ -269,7 +269,7 @@ static raft_id choose_store(struct node *node, const struct node_fetch *fetch)
     if (count == 0) return RAFT_ID_NONE;
     raft_id leader = leader_of(node, group);
     if (fetch->asked == RAFT_ID_NONE && may_ask(node, leader)) return leader;
-    uint32_t first = (uint32_t)(node->forward_sequence % count);
+    uint32_t first = (uint32_t)(node->forwards.sequence % count);
     for (uint32_t i = 0; i < count; i++) {
         if (stores[i] == fetch->asked) first = i + 1;
     }
@@ -284,8 +284,8 @@ static raft_id choose_store(struct node *node, const struct node_fetch *fetch)
  */
 static uint64_t take_slot(struct node *node, struct node_fetch *fetch)
 {
-    uint64_t request_id = ++node->forward_sequence;
-    while (*slot_of(node, request_id) != NULL) request_id = ++node->forward_sequence;
+    uint64_t request_id = ++node->forwards.sequence;
+    while (*slot_of(node, request_id) != NULL) request_id = ++node->forwards.sequence;
     *slot_of(node, request_id) = fetch;
     return request_id;
 }
@@ -392,8 +392,8 @@ static void answer_one(struct node *node, struct node_fetch *fetch, uint64_t lim
 {
     TL_ASSERT(fetch->state == FETCH_READY || fetch->state == FETCH_SCANNING);
     struct node_group *group = node_find_group(node, fetch->fetch.group);
-    if (node->is_diverged || (group == NULL && fetch->is_inbound)) {
-        finish_later(node, fetch, node->is_diverged ? TL_ERR_DIVERGED : TL_ERR_FOREIGN);
+    if (node->digests.is_diverged || (group == NULL && fetch->is_inbound)) {
+        finish_later(node, fetch, node->digests.is_diverged ? TL_ERR_DIVERGED : TL_ERR_FOREIGN);
         return;
     }
     if (group == NULL) { /* the replica was removed meanwhile */
@@ -422,7 +422,7 @@ static void answer_all(struct node *node, enum fetch_state state)
     do {
         answer_one(node, ready->first, limit_ns);
     } while (ready->first != NULL && !node->is_failed && node_monotonic_ns(node) < limit_ns);
-    if (ready->first != NULL) node->has_new_requests = true; /* the next turn continues */
+    if (ready->first != NULL) node->requests.has_new = true; /* the next turn continues */
 }
 
 static void expire_one(struct node *node, struct node_fetch *fetch)
@@ -472,7 +472,7 @@ void node_fetches_step(struct node *node)
     while (ending->first != NULL && !node->is_failed) {
         finish(node, ending->first, (enum tl_err)ending->first->outcome, NULL);
     }
-    node->requests_check_ns = TL_MIN(node->requests_check_ns, node->fetches.check_ns);
+    node->requests.check_ns = TL_MIN(node->requests.check_ns, node->fetches.check_ns);
 }
 
 enum tl_err node_on_fetch_reply(struct node *node, raft_id peer, struct bytes payload)

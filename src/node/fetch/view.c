@@ -1,10 +1,10 @@
-/* fetch_view.c - reads the rows for a fetch from the group's views on this node.
+/* view.c - reads the rows for a fetch from the group's views on this node.
  *
  * A long range is read in slices, each from its own view, so that no turn is long and no view is
  * kept for long. The read index was applied before the first slice, and every later view is newer.
  */
 
-#include "requests.h"
+#include "fetch.h"
 #include "trilith/scan.h"
 
 struct slice {
@@ -102,9 +102,10 @@ static enum tl_err read_view(struct node_group *group, struct node_fetch *fetch,
 {
     struct view_reader *reader = NULL;
     raft_index applied = 0;
-    enum tl_err err = view_reader_create(group->views, &reader);
+    enum tl_err err = view_reader_create(group->storage.views, &reader);
     if (err != TL_OK) {
-        tl_fault_set(out_fault, group->table_dir, group->id, 0, "no reader: %s", tl_err_text(err));
+        tl_fault_set(out_fault, group->storage.table_dir, group->id, 0, "no reader: %s",
+                     tl_err_text(err));
         return err;
     }
     err = view_begin(reader, &applied, out_fault);
@@ -124,7 +125,7 @@ enum tl_err node_group_fetch(struct node_group *group, struct node_fetch *fetch,
 {
     struct node *node = group->node;
     TL_ASSERT(!node->is_failed);
-    TL_ASSERT(group->views != NULL);
+    TL_ASSERT(group->storage.views != NULL);
     const struct group_state *state = &group->state.group;
     struct slice slice = {.node = node, .rows = take_rows(node), .limit_ns = limit_ns};
     struct tl_fault fault;

@@ -16,7 +16,7 @@
  * near the limit.
  */
 
-#include "cluster.h"
+#include "leadership.h"
 
 #include "trilith/placement_plan.h"
 
@@ -76,7 +76,7 @@ static bool is_better(struct node *node, const struct raft_peer_status *peer,
 /* Whether the replica stays a voter; for a tablet according to the tablet's list of replicas. */
 static bool stays(const struct node_group *group, raft_id replica)
 {
-    TL_ASSERT(replica != group->self);
+    TL_ASSERT(replica != group->replica.id);
     const struct node *node = group->node;
     raft_id store = node_store_of(node, replica);
     const struct placement_member *member = placement_find(node->placement, store);
@@ -94,7 +94,7 @@ raft_id node_group_successor(struct node_group *group, const struct raft_status 
     const struct raft_peer_status *best = NULL;
     for (uint32_t i = 0; i < status->peers_count; i++) {
         const struct raft_peer_status *peer = &status->peers[i];
-        if (peer->id == group->self || !stays(group, peer->id)) continue;
+        if (peer->id == group->replica.id || !stays(group, peer->id)) continue;
         if (node_differs(node, node_store_of(node, peer->id))) continue; /* it may not lead */
         if (node_judge_successor(status, peer->id) != TRANSFER_DONE) continue;
         if (best == NULL || is_better(node, peer, best)) best = peer;
@@ -110,7 +110,7 @@ static bool has_other_voter(const struct node_group *group, const struct raft_st
     TL_ASSERT(status->role == RAFT_LEADER);
     for (uint32_t i = 0; i < status->peers_count; i++) {
         const struct raft_peer_status *peer = &status->peers[i];
-        bool may_lead = peer->id != group->self && is_incoming(&status->conf, peer->id);
+        bool may_lead = peer->id != group->replica.id && is_incoming(&status->conf, peer->id);
         if (may_lead && peer->is_recently_active) return true;
     }
     return false;
@@ -123,22 +123,22 @@ static bool has_other_voter(const struct node_group *group, const struct raft_st
  * follower waits at most. */
 static uint64_t handover_interval_ns(const struct node *node)
 {
-    uint64_t timeouts_count = node->is_diverged ? 4 : 1;
+    uint64_t timeouts_count = node->digests.is_diverged ? 4 : 1;
     return timeouts_count * node->options.election_timeout_ns + node->options.heartbeat_interval_ns;
 }
 
 void node_group_hand_over(struct node_group *group)
 {
     struct node *node = group->node;
-    TL_ASSERT(node->leadership.is_leaving || node->is_diverged);
-    if (raft_role_of(group->raft) != RAFT_LEADER || node->now_ns < group->handover_ns) return;
+    TL_ASSERT(node->leadership.is_leaving || node->digests.is_diverged);
+    if (raft_role_of(group->raft) != RAFT_LEADER || node->now_ns < group->transfer.retry_ns) return;
     struct raft_status status;
     raft_get_status(group->raft, &status);
     if (status.transfer_target != RAFT_ID_NONE) return;
     raft_id successor = node_group_successor(group, &status);
     if (successor == RAFT_ID_NONE) return;
-    TL_ASSERT(successor != group->self);
-    group->handover_ns = node->now_ns + handover_interval_ns(node);
+    TL_ASSERT(successor != group->replica.id);
+    group->transfer.retry_ns = node->now_ns + handover_interval_ns(node);
     enum tl_err err = raft_transfer(group->raft, successor);
     TL_ASSERT(err == TL_OK); /* it leads, and the successor is a voter that stays */
     const struct member *member = node_member(node, node_store_of(node, successor));
@@ -152,7 +152,7 @@ void node_hand_over(struct node *node)
     if (node->leadership.is_leaving) return;
     node->leadership.is_leaving = true;
     node->leadership.leaving_until_ns = node->now_ns + NODE_HAND_OVER_MAX_NS;
-    for (uint32_t i = 0; i < node->groups_count; i++) node->groups[i]->handover_ns = 0;
+    for (uint32_t i = 0; i < node->groups_count; i++) node->groups[i]->transfer.retry_ns = 0;
 }
 
 bool node_is_handed_over(const struct node *node)
@@ -207,7 +207,7 @@ static bool is_to_leave(const struct node_group *group)
     if (self != NULL && self->role == MEMBER_LEAVING) return true;
     if (group->id == 0 || !node_is_sharded(node)) return false;
     const struct tablet_replica *listed = placement_replica(node->placement, group->id, node->self);
-    return listed != NULL && listed->left != 0 && listed->joined == group->joined;
+    return listed != NULL && listed->left != 0 && listed->joined == group->replica.joined;
 }
 
 /* A leader that is being removed transfers leadership first, for two reasons. If its own entry
@@ -222,14 +222,14 @@ bool node_group_leave(struct node_group *group, const struct raft_status *status
     struct node *node = group->node;
     if (!is_to_leave(group)) return false;
     if (status->transfer_target != RAFT_ID_NONE) return true;
-    if (node->now_ns < group->handover_ns) return false;
+    if (node->now_ns < group->transfer.retry_ns) return false;
     raft_id successor = node_group_successor(group, status);
     bool leads_all = group->id == 0 && !node_is_sharded(node);
     if (successor == RAFT_ID_NONE && leads_all && !hears_data_groups(node)) {
         successor = draw_successor(node, status);
     }
     if (successor == RAFT_ID_NONE) return false;
-    group->handover_ns = node->now_ns + LEAVING_PAUSE_NS;
+    group->transfer.retry_ns = node->now_ns + LEAVING_PAUSE_NS;
     return raft_transfer(group->raft, successor) == TL_OK;
 }
 
@@ -250,7 +250,8 @@ void node_group_yield(struct node_group *group)
 {
     struct node *node = group->node;
     TL_ASSERT(!node->is_failed);
-    if (raft_role_of(group->raft) != RAFT_LEADER || node->now_ns < group->yield_ns) return;
+    if (raft_role_of(group->raft) != RAFT_LEADER || node->now_ns < group->transfer.space_retry_ns)
+        return;
     if (node->options.mutation == NODE_MUTATION_LEAD_WITHOUT_SPACE) return;
     if (node_space_judge(node, node_space_now(node)) == TL_OK) return;
     if (node_group_quorum_space(group, true) != TL_OK) return; /* others would refuse it too */
@@ -261,16 +262,16 @@ void node_group_yield(struct node_group *group)
     if (successor == RAFT_ID_NONE || !has_ample_room(node, node_store_of(node, successor))) {
         return;
     }
-    TL_ASSERT(successor != group->self);
-    group->yield_ns = node->now_ns + NO_ROOM_PAUSE_NS;
+    TL_ASSERT(successor != group->replica.id);
+    group->transfer.space_retry_ns = node->now_ns + NO_ROOM_PAUSE_NS;
     enum tl_err err = raft_transfer(group->raft, successor);
     TL_ASSERT(err == TL_OK); /* it leads, and the successor is a voter that stays */
     const struct member *member = node_member(node, node_store_of(node, successor));
     node_log(node, LOG_LEVEL_WARN, "hand_over",
              "group=%u to=%s reason=\"no room for new data\" free_bytes=%llu map_free_bytes=%llu",
              group->id, member != NULL ? member->address : "-",
-             (unsigned long long)node->space.free_bytes,
-             (unsigned long long)node->space.map_free_bytes);
+             (unsigned long long)node->store.space.free_bytes,
+             (unsigned long long)node->store.space.map_free_bytes);
 }
 
 /* ---- preferred leaders ---- */
@@ -304,7 +305,7 @@ static bool hand_to_preferred(struct node_group *group)
 void node_prefer_leaders(struct node *node)
 {
     TL_ASSERT(!node->is_failed);
-    if (!node_is_sharded(node) || node->leadership.is_leaving || node->is_diverged) return;
+    if (!node_is_sharded(node) || node->leadership.is_leaving || node->digests.is_diverged) return;
     if (node->now_ns < node->leadership.prefer_ns) return;
     node->leadership.prefer_ns = node->now_ns + PREFER_LOOK_NS;
     for (uint32_t i = 1; i < node->groups_count; i++) {

@@ -1,0 +1,69 @@
+/* load.h - a closed-loop load generator: N keep-alive connections, one request at a time on each.
+ *
+ * Role:       A connection sends its next request when the answer to the last one has arrived, so
+ *             the offered load follows the server.
+ * Thread:     one.
+ * Blocking:   load_run(), until the load ends.
+ */
+
+#ifndef TL_BENCH_LOAD_H
+#define TL_BENCH_LOAD_H
+
+#include <signal.h>
+#include <stdbool.h>
+#include <stdint.h>
+
+#define LOAD_CONNECTIONS_MAX 1000u /* the usual limit of a process is 1,024 files */
+#define LOAD_SECONDS_MAX 86400u
+#define LOAD_KEYS_MAX 1000000000u
+#define LOAD_VALUE_BYTES_MAX (1024u * 1024u)
+
+enum load_mode { LOAD_PUT, LOAD_GET, LOAD_MIXED, LOAD_DELETE };
+
+/* The path of keys, and the text around a value, which needs no escapes. */
+struct load_family {
+    const char *name;
+    const char *path; /* ten digits follow */
+    const char *value_begin;
+    const char *value_end;
+    const struct protocol *protocol; /* NULL: HTTP/1.1 */
+};
+extern const struct load_family load_families[]; /* ends with a name that is NULL */
+
+struct load_settings {
+    const char *targets; /* HOST:PORT,...: connections are spread over them */
+    uint32_t connections_count;
+    uint32_t seconds; /* measured, after one second of warm-up */
+    uint32_t keys_count;
+    uint32_t value_bytes;
+    enum load_mode mode;
+    const struct load_family *family;
+    bool is_once;      /* each key in order, again if that failed; not random ones for some time */
+    const char *query; /* appended to each path */
+    uint64_t seed;
+    const volatile sig_atomic_t *is_stopped; /* NULL, or becomes true when the load has to end */
+};
+#define LOAD_SETTINGS_DEFAULT                                                                      \
+    {                                                                                              \
+        .targets = "127.0.0.1:8081", .connections_count = 64, .seconds = 10, .keys_count = 100000, \
+        .value_bytes = 256, .family = &load_families[0], .query = "", .seed = 1                    \
+    }
+
+struct load_result {
+    uint64_t answers_count; /* all of them, those while warming up too */
+    uint64_t ok_count;
+    uint64_t not_found_count;
+    uint64_t failed_count;
+    double seconds;
+    double ok_per_s;
+    uint32_t p50_us;
+    uint32_t p99_us;
+    uint32_t max_us;
+};
+
+/* Ends the program where it has no memory or sockets, or a target cannot be resolved. false: so
+ * many connections failed that the load was given up. */
+bool load_run(const struct load_settings *settings, struct load_result *out_result);
+void load_print_json(const struct load_result *result); /* one line */
+
+#endif
