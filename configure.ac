@@ -44,7 +44,10 @@ TL_CFLAGS="-std=c11 -Wall -Wextra -Wpedantic -Wshadow -Wconversion -Wstrict-prot
 AS_IF([test "x$enable_verify" = xyes], [TL_CFLAGS="$TL_CFLAGS -DTL_VERIFY"])
 AS_IF([test "x$enable_sanitize" != x && test "x$enable_sanitize" != xno],
     [TL_CFLAGS="$TL_CFLAGS -fsanitize=$enable_sanitize -fno-sanitize-recover=all -fno-omit-frame-pointer -DTL_SMALL_MAPS"
-     LDFLAGS="$LDFLAGS -fsanitize=$enable_sanitize"])
+     LDFLAGS="$LDFLAGS -fsanitize=$enable_sanitize"],
+    [dnl See src/base/hash.c. A sanitizer would not check what the shared library reads.
+     AC_CHECK_HEADER([xxh_x86dispatch.h],
+        [AC_SEARCH_LIBS([XXH3_128bits_dispatch], [xxhash], [TL_CFLAGS="$TL_CFLAGS -DTL_XXH_DISPATCH"])])])
 AC_SUBST([TL_CFLAGS])
 
 AC_CONFIG_FILES([Makefile])

@@ -1,10 +1,20 @@
-/* hash.c - XXH3-128 through the inlined xxHash library. */
+/* hash.c - XXH3-128 through the xxHash library.
+ *
+ * On x86 the shared library chooses the widest vector instructions of the processor at run time,
+ * which hashes long inputs several times as fast as code for any x86-64. Where it cannot, the
+ * library is inlined. The hashes are the same.
+ */
 
-#define XXH_INLINE_ALL
 #include "trilith/hash.h"
 
 #include <stdio.h>
+
+#ifdef TL_XXH_DISPATCH
+#include <xxh_x86dispatch.h>
+#else
+#define XXH_INLINE_ALL
 #include <xxhash.h>
+#endif
 
 #include "trilith/codec.h"
 
@@ -21,6 +31,7 @@ struct hash128 hash_parts(const struct bytes *parts, size_t parts_count)
 {
     size_t total = 0;
     for (size_t i = 0; i < parts_count; i++) total += parts[i].count;
+    if (parts_count > 0 && total == parts[0].count) return hash_bytes(parts[0]);
     if (total <= HASH_GATHER_BYTES_MAX) {
         uint8_t block[HASH_GATHER_BYTES_MAX];
         size_t at = 0;
@@ -31,13 +42,14 @@ struct hash128 hash_parts(const struct bytes *parts, size_t parts_count)
         return hash_bytes(bytes_make(block, total));
     }
 
-    XXH3_state_t state;
-    XXH3_INITSTATE(&state);
-    (void)XXH3_128bits_reset(&state); /* fails only on NULL */
+    XXH3_state_t *state = XXH3_createState(); /* its size depends on the library's version */
+    TL_ASSERT(state != NULL);
+    (void)XXH3_128bits_reset(state); /* fails only on NULL */
     for (size_t i = 0; i < parts_count; i++) {
-        (void)XXH3_128bits_update(&state, parts[i].data, parts[i].count); /* likewise */
+        (void)XXH3_128bits_update(state, parts[i].data, parts[i].count); /* likewise */
     }
-    XXH128_hash_t hash = XXH3_128bits_digest(&state);
+    XXH128_hash_t hash = XXH3_128bits_digest(state);
+    (void)XXH3_freeState(state); /* always succeeds */
     return (struct hash128){.low = hash.low64, .high = hash.high64};
 }
 

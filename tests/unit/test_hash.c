@@ -22,6 +22,28 @@ Test(hash, parts_hash_as_their_concatenation)
     const size_t totals[] = {1, 16, 17, 240, 241, 1023, 1024, 1025, 5000, 100000};
     for (size_t i = 0; i < sizeof totals / sizeof totals[0]; i++) {
         assert_parts_hash_as_whole(totals[i], totals[i] / 3);
+        assert_parts_hash_as_whole(totals[i], totals[i]);
+    }
+}
+
+/* Hashes are stored and sent, so they must not depend on the build or the processor. */
+Test(hash, is_xxh3_128)
+{
+    const struct {
+        size_t count;
+        const char *text;
+    } known[] = {
+        {0, "99aa06d3014798d86001c324468d497f"},
+        {72, "0a4b6ebdd4f8dd077608ca44ed4603c9"},
+        {256, "24ee30633ca52c6aec85b75bafe6ca74"},
+        {5000, "3bf60aa89c7feeaa559fff92c2b7f8ee"},
+    };
+    uint8_t data[5000];
+    for (size_t i = 0; i < sizeof data; i++) data[i] = (uint8_t)(i * 31 + 7);
+    for (size_t i = 0; i < TL_COUNT_OF(known); i++) {
+        char text[HASH_TEXT_BYTES];
+        hash_format(hash_bytes(bytes_make(data, known[i].count)), text);
+        cr_assert_str_eq(text, known[i].text);
     }
 }
 
