@@ -27,6 +27,7 @@
 
 #define FILE_MODE 0600
 #define FILE_NEW_NAME "new.mdb"
+#define PREFETCH_BYTES 4096u /* the smallest page of a machine */
 
 struct table {
     /* Constant after open. */
@@ -565,6 +566,15 @@ enum tl_err table_get_whole(struct table_reader *reader, struct bytes env_key,
 
 /* ---- Walking ------------------------------------------------------------------------------- */
 
+/* Requests the whole page of a key from memory when the cursor enters it. LMDB stores the rows of a
+ * page in any order, so the processor does not predict the next one, and would wait for each. */
+static void prefetch_page(const void *key, const void *key_before)
+{
+    const uint8_t *page = (const uint8_t *)key - (uintptr_t)key % PREFETCH_BYTES;
+    if ((uintptr_t)key_before - (uintptr_t)page < PREFETCH_BYTES) return;
+    for (size_t at = 0; at < PREFETCH_BYTES; at += CACHE_LINE_BYTES) __builtin_prefetch(page + at);
+}
+
 static enum tl_err cursor_move(struct table_cursor *cursor, MDB_val key, MDB_cursor_op op,
                                struct tl_fault *out_fault)
 {
@@ -579,6 +589,7 @@ static enum tl_err cursor_move(struct table_cursor *cursor, MDB_val key, MDB_cur
     if (rc != MDB_SUCCESS) {
         return table_fail(cursor->reader->table, rc, "mdb_cursor_get", out_fault);
     }
+    prefetch_page(key.mv_data, cursor->env_key.data);
     cursor->env_key = bytes_of_val(&key);
     cursor->value = bytes_of_val(&value);
     return check_row(cursor->reader, cursor->env_key, cursor->value, false, out_fault);

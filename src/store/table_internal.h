@@ -40,6 +40,8 @@ enum tl_err table_corrupt(const struct table *table, raft_index index, const cha
 TL_MUST_CHECK enum tl_err table_get_whole(struct table_reader *reader, struct bytes env_key,
                                           struct bytes *out_value, struct tl_fault *out_fault);
 
+#define CACHE_LINE_BYTES 64u
+
 /* A place in the table, inside begin/end. */
 struct table_cursor {
     struct table_reader *reader;

@@ -53,7 +53,6 @@
 #include "table_internal.h"
 
 #define VIEW_BEGIN_TRIES_MAX 1000u
-#define CACHE_LINE_BYTES 64u
 
 /* Each has a cache line of its own, so that readers on different cores do not contend for it. */
 struct slot {
