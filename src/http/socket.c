@@ -13,6 +13,9 @@
 
 #include "http_internal.h"
 
+#include <errno.h>
+#include <sys/socket.h>
+
 #define PARTS_MAX 8u /* of one write: the head of an answer, and what h2o makes of its body */
 #define JOINED_BYTES_MAX 2048u
 
@@ -114,7 +117,8 @@ static unsigned rest_of(const h2o_iovec_t *parts, size_t count, size_t sent_byte
 }
 
 /* Returns how many bytes the kernel accepts at once, or libuv's error. A short answer is sent in
- * one part, which costs the kernel less than to send two. */
+ * one part, which costs the kernel less than to send two, and by send(), which bypasses the file
+ * layer of libuv's write(). libuv has nothing queued, because h2o has one write at a time. */
 static int try_parts(uv_stream_t *stream, const h2o_iovec_t *parts, size_t count, size_t bytes)
 {
     char joined[JOINED_BYTES_MAX];
@@ -126,8 +130,12 @@ static int try_parts(uv_stream_t *stream, const h2o_iovec_t *parts, size_t count
         if (parts[i].len > 0) memcpy(joined + joined_bytes, parts[i].base, parts[i].len);
         joined_bytes += parts[i].len;
     }
-    const uv_buf_t all = uv_buf_init(joined, (unsigned)joined_bytes);
-    return uv_try_write(stream, &all, 1);
+    uv_os_fd_t fd;
+    int err = uv_fileno((const uv_handle_t *)stream, &fd);
+    if (err != 0) return err;
+    ssize_t sent = send(fd, joined, joined_bytes, MSG_NOSIGNAL);
+    if (sent >= 0) return (int)sent;
+    return errno == EINTR || errno == ENOBUFS ? UV_EAGAIN : uv_translate_sys_error(errno);
 }
 
 /* Returns 1 if on_rest_written will be called, 0 if everything was sent, and otherwise libuv's
