@@ -288,6 +288,32 @@ Test(node_shards, an_emptied_disk_gets_its_replicas_again)
     cluster_destroy(cluster);
 }
 
+static uint32_t count_unflushed(const struct node *node)
+{
+    uint32_t count = 0;
+    for (uint32_t i = 0; i < node->groups_count; i++) {
+        count += node->groups[i]->flush.durable_index < node->groups[i]->state.group.index;
+    }
+    return count;
+}
+
+Test(node_shards, tablets_that_are_written_together_are_flushed_at_different_times)
+{
+    struct cluster *cluster = form(2, 1, 0);
+    struct site *site = &cluster->sites[0];
+    uint64_t age_ns = site->options.generation_age_ns;
+    cluster_pass(cluster, 6 * age_ns); /* the preferred leaders lead, and all is flushed */
+    put_keys(site, "1");
+    cluster_pass(cluster, age_ns / 4);
+    uint32_t written_count = count_unflushed(site->node);
+    cluster_pass(cluster, age_ns / 2);
+    cr_assert_gt(count_unflushed(site->node), 0);
+    cr_assert_lt(count_unflushed(site->node), written_count);
+    cluster_pass(cluster, age_ns / 2);
+    cr_assert_eq(count_unflushed(site->node), 0);
+    cluster_destroy(cluster);
+}
+
 /* Whether a node has cut a snapshot while the last one is not installed yet. */
 static bool has_cut_ahead(void *context)
 {

@@ -43,12 +43,20 @@ static bool has_room(const struct node_group *group)
     return views_frozen_count(group->storage.views) < VIEW_FROZEN_MAX;
 }
 
+/* The time at which the active generation has reached its share of the maximum age. */
+static uint64_t aged_ns(const struct node_group *group)
+{
+    TL_ASSERT(group->flush.generation_began_ns != 0);
+    uint64_t age_ns = group->node->options.generation_age_ns;
+    return group->flush.generation_began_ns + age_ns / 1000 * group->flush.generation_permille;
+}
+
 uint64_t node_group_freeze_deadline(const struct node_group *group)
 {
     if (group->flush.generation_began_ns == 0 || group->snapshot.installing != NULL)
         return NODE_NEVER;
     if (!has_room(group)) return NODE_NEVER; /* tried again after the flush */
-    return group->flush.generation_began_ns + group->node->options.generation_age_ns;
+    return aged_ns(group);
 }
 
 /* Counts the groups that need memory. A generation below IDLE_GENERATION_SHARE leaves its share to
@@ -85,9 +93,7 @@ static bool freeze_is_due(const struct node_group *group)
 {
     const struct node *node = group->node;
     if (group->snapshot.installing != NULL || !has_generation(group)) return false;
-    if (node_group_is_generation_full(group)) return true;
-    if (node->now_ns >= group->flush.generation_began_ns + node->options.generation_age_ns)
-        return true;
+    if (node_group_is_generation_full(group) || node->now_ns >= aged_ns(group)) return true;
     return node->is_draining && group->flush.durable_index < group->flush.drain_index;
 }
 
@@ -102,7 +108,8 @@ static void freeze(struct node_group *group)
     views_freeze(group->storage.views, &group->state.group, buf_bytes(group->apply.conf));
     group->flush.frozen_order[frozen_count] = ++node->flush.freezes_count;
     group->flush.generation_began_ns = 0;
-    /* This is random, so that nodes that apply the same entries do not flush at the same time. */
+    /* This is random, so that neither the replicas of a group nor the groups of a node flush at the
+     * same time. */
     group->flush.generation_permille = (uint32_t)prng_between(&node->prng, 500, 1000);
     flush_check(group);
 }
