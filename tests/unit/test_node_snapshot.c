@@ -541,6 +541,21 @@ Test(node_snapshot, what_a_receiver_has_no_room_for_is_offered_again_and_not_cut
     cluster_destroy(scene.cluster);
 }
 
+Test(node_snapshot, a_receiver_that_was_busy_for_long_gets_the_next_offer_soon)
+{
+    struct scene scene = isolate_and_compact();
+    struct site *away = &scene.cluster->sites[scene.away];
+    away->free_bytes = away->options.free_bytes_min;
+    cluster_heal(scene.cluster);
+    cluster_pass(scene.cluster, 10 * CLUSTER_S);
+    cr_assert_eq(metrics_of(&scene, scene.away)->snapshots_installed_count, 0);
+    away->free_bytes = 0;
+    cluster_pass(scene.cluster, 300 * CLUSTER_MS);
+    cr_assert_geq(metrics_of(&scene, scene.away)->snapshots_installed_count, 1);
+    cr_assert_eq(metrics_of(&scene, scene.leader)->snapshot_resumes_count, 0);
+    cluster_destroy(scene.cluster);
+}
+
 Test(node_snapshot, a_sender_without_room_for_the_spool_does_not_begin_it)
 {
     struct scene scene = isolate_and_compact();

@@ -3,12 +3,23 @@
 #include <criterion/criterion.h>
 
 #include "src/node/rules/send_rate.h"
+#include "trilith/assert.h"
 
 #define INTERVAL SEND_RATE_JUDGE_NS
 
 static void commits(struct send_rate *rate, uint32_t count, uint64_t spent_us, bool is_sending)
 {
     for (uint32_t i = 0; i < count; i++) send_rate_note_commit(rate, spent_us, is_sending);
+}
+
+/* A transfer at the highest rate at time 0, on a node whose commits usually take 10 ms. */
+static struct send_rate at_full_rate(void)
+{
+    struct send_rate rate = {0};
+    commits(&rate, 2000, 10000, false);
+    send_rate_begin(&rate, SEND_RATE_MAX, 0);
+    send_rate_begin(&rate, 0, 0);
+    return rate;
 }
 
 Test(send_rate, creeps_up_while_commits_are_as_usual_and_has_an_upper_end)
@@ -18,7 +29,7 @@ Test(send_rate, creeps_up_while_commits_are_as_usual_and_has_an_upper_end)
     send_rate_begin(&rate, 0, 0);
     cr_assert_eq(rate.bytes_per_s, SEND_RATE_FIRST);
     for (uint64_t i = 1; i < 100; i++) {
-        commits(&rate, 50, 1500, true);
+        commits(&rate, 50, 1200, true);
         send_rate_judge(&rate, i * INTERVAL);
     }
     cr_assert_eq(rate.bytes_per_s, SEND_RATE_MAX);
@@ -26,18 +37,12 @@ Test(send_rate, creeps_up_while_commits_are_as_usual_and_has_an_upper_end)
 
 Test(send_rate, is_halved_while_commits_are_slow_and_has_a_lower_end)
 {
-    struct send_rate rate = {0};
-    commits(&rate, 500, 1000, false);
-    send_rate_begin(&rate, 0, 0);
-    commits(&rate, 40, 1000, true);
-    commits(&rate, 10, 20000, true);
-    send_rate_judge(&rate, INTERVAL);
-    cr_assert_eq(rate.bytes_per_s, SEND_RATE_FIRST / 2);
-    for (uint64_t i = 2; i < 20; i++) {
-        commits(&rate, 10, 20000, true);
+    struct send_rate rate = at_full_rate();
+    for (uint64_t i = 1; i < 20; i++) {
+        commits(&rate, 2, 50000, true);
         send_rate_judge(&rate, i * INTERVAL);
+        cr_assert_eq(rate.bytes_per_s, TL_MAX(SEND_RATE_MAX >> i, SEND_RATE_MIN));
     }
-    cr_assert_eq(rate.bytes_per_s, SEND_RATE_MIN);
 }
 
 Test(send_rate, takes_no_notice_of_as_many_slow_commits_as_there_always_are)
@@ -54,33 +59,41 @@ Test(send_rate, takes_no_notice_of_as_many_slow_commits_as_there_always_are)
     cr_assert_gt(rate.bytes_per_s, SEND_RATE_FIRST);
 }
 
-Test(send_rate, a_few_slow_commits_are_judged_with_the_commits_before_them)
+Test(send_rate, settles_where_clients_keep_nearly_three_quarters)
 {
-    struct send_rate rate = {0};
-    commits(&rate, 500, 1000, false);
-    send_rate_begin(&rate, 0, 0);
-    for (uint64_t i = 1; i <= 4; i++) {
-        commits(&rate, 20, 1000, true);
+    const uint64_t disk_bytes_per_s = 2 * SEND_RATE_MAX; /* shared by the log and the snapshot */
+    struct send_rate rate = at_full_rate();
+    uint64_t kept_percent = 0;
+    for (uint64_t i = 1; i < 30; i++) {
+        kept_percent = 100 - 100 * rate.bytes_per_s / disk_bytes_per_s;
+        commits(&rate, 10, 10000 * 100 / kept_percent, true);
         send_rate_judge(&rate, i * INTERVAL);
     }
-    uint64_t learned = rate.bytes_per_s;
-    commits(&rate, 18, 1000, true);
-    commits(&rate, 2, 20000, true);
-    send_rate_judge(&rate, 5 * INTERVAL);
-    cr_assert_gt(rate.bytes_per_s, learned, "a tenth of the last commits, but few of all");
-    commits(&rate, 10, 20000, true);
-    send_rate_judge(&rate, 6 * INTERVAL);
-    cr_assert_lt(rate.bytes_per_s, learned);
+    cr_assert_geq(kept_percent, 72);
+    cr_assert_leq(kept_percent, 76);
 }
 
-Test(send_rate, two_slow_commits_of_a_few_do_not_halve_it)
+Test(send_rate, recovers_if_commits_stay_slow_at_the_lowest_rate)
 {
-    struct send_rate rate = {0};
-    commits(&rate, 500, 1000, false);
-    send_rate_begin(&rate, 0, 0);
-    commits(&rate, 2, 20000, true);
-    send_rate_judge(&rate, INTERVAL);
-    cr_assert_gt(rate.bytes_per_s, SEND_RATE_FIRST);
+    struct send_rate rate = at_full_rate();
+    for (uint64_t i = 1; i <= 600; i++) {
+        commits(&rate, 10, 20000, true);
+        send_rate_judge(&rate, i * INTERVAL);
+        if (i == 20) cr_assert_eq(rate.bytes_per_s, SEND_RATE_MIN);
+    }
+    cr_assert_eq(rate.bytes_per_s, SEND_RATE_MAX);
+}
+
+Test(send_rate, recovers_from_a_stall_within_a_second)
+{
+    struct send_rate rate = at_full_rate();
+    commits(&rate, 2, 5000000, true);
+    for (uint64_t i = 1; i <= 10; i++) {
+        commits(&rate, 10, 10000, true);
+        send_rate_judge(&rate, i * INTERVAL);
+        cr_assert_geq(rate.bytes_per_s, SEND_RATE_MAX / 2);
+    }
+    cr_assert_eq(rate.bytes_per_s, SEND_RATE_MAX);
 }
 
 Test(send_rate, is_halved_by_commits_that_take_longer_than_an_interval)
@@ -133,7 +146,7 @@ Test(send_rate, of_the_last_transfer_is_kept_for_a_while)
     cr_assert_eq(rate.bytes_per_s, SEND_RATE_FIRST);
 }
 
-Test(send_rate, that_was_halved_is_kept_too)
+Test(send_rate, that_has_fallen_is_kept_too)
 {
     struct send_rate rate = {0};
     commits(&rate, 500, 1000, false);
@@ -141,7 +154,7 @@ Test(send_rate, that_was_halved_is_kept_too)
     commits(&rate, 10, 20000, true);
     send_rate_judge(&rate, INTERVAL);
     send_rate_begin(&rate, 0, 2 * INTERVAL);
-    cr_assert_eq(rate.bytes_per_s, SEND_RATE_FIRST / 2);
+    cr_assert_eq(rate.bytes_per_s, SEND_RATE_MIN);
     send_rate_begin(&rate, 2 * SEND_RATE_FIRST, 3 * INTERVAL);
     cr_assert_eq(rate.bytes_per_s, 2 * SEND_RATE_FIRST, "but not below the least");
 }

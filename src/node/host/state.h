@@ -215,7 +215,6 @@ struct node_sending {
     uint32_t acked; /* chunks the receiver has stored */
     uint32_t sent;
     uint32_t offers_count;
-    uint32_t busy_count; /* successive offers that came too early */
     uint64_t began_ns;
     uint64_t cut_ns; /* how long the cut took */
     uint64_t progress_ns;

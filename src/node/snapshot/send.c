@@ -210,7 +210,7 @@ static void begin(struct node_sending *sending, struct node_group *group, raft_i
     sending->info = (struct snapshot_info){.group = group->id};
     sending->keep_from =
         group->flush.durable_index + 1; /* the snapshot contains this flush, or a later one */
-    sending->acked = sending->sent = sending->offers_count = sending->busy_count = 0;
+    sending->acked = sending->sent = sending->offers_count = 0;
     sending->began_ns = sending->progress_ns = sending->heard_ns = node->now_ns;
     sending->reached_ns = node->now_ns;
     sending->cut_ns = 0;
@@ -422,7 +422,6 @@ enum tl_err node_send_on_answer(struct node *node, raft_id peer, struct bytes pa
     sending->heard_ns = node->now_ns;
     switch (ack.answer) {
     case SNAPSHOT_ANSWER_NEXT:
-        sending->busy_count = 0;
         return on_next(node, sending, ack.next);
     case SNAPSHOT_ANSWER_INSTALLED:
         end(node, sending, SEND_DONE, "installed");
@@ -431,8 +430,9 @@ enum tl_err node_send_on_answer(struct node *node, raft_id peer, struct bytes pa
         end(node, sending, SEND_DONE, "the peer has what is in it");
         break;
     case SNAPSHOT_ANSWER_BUSY:
-        offer_again(sending, node->now_ns + (SNAPSHOT_BUSY_NS << sending->busy_count));
-        sending->busy_count = TL_MIN(sending->busy_count + 1, SNAPSHOT_BUSY_SHIFT_MAX);
+        /* There is no backoff: an offer costs little, and the receiver would be idle meanwhile. */
+        offer_again(sending, node->now_ns + SNAPSHOT_BUSY_NS);
+        sending->offers_count = 0; /* the peer has nothing that the next offer would resume */
         break;
     case SNAPSHOT_ANSWER_BROKEN:
         end(node, sending, SEND_FAILED, "the peer could not take it");

@@ -37,8 +37,7 @@
 #define SNAPSHOT_RETRY_SHIFT_MAX 4u         /* the pause is doubled at most this often */
 #define SNAPSHOT_LOOK_NS 50000000ull        /* between two searches for a connected peer */
 #define SNAPSHOT_OFFER_NS 2000000000ull     /* until an offer without an answer is repeated */
-#define SNAPSHOT_BUSY_NS 300000000ull       /* ... and one that was answered with BUSY */
-#define SNAPSHOT_BUSY_SHIFT_MAX 3u          /* this time is doubled at most so often */
+#define SNAPSHOT_BUSY_NS 100000000ull       /* ... and one that was answered with BUSY */
 #define SNAPSHOT_ANSWER_NS 10000000000ull   /* without any answer: offer the snapshot again */
 #define SNAPSHOT_PROGRESS_NS 60000000000ull /* without progress: end the transfer */
 #define SNAPSHOT_LOST_NS 5000000000ull      /* without a receiver: another peer may be served */
