@@ -382,6 +382,7 @@ struct raft_peer_status {
     raft_index next;
     enum raft_progress_state state;
     bool is_recently_active; /* heard from within an election timeout */
+    bool is_awaited;         /* not heard yet, in its first election timeout with this leader */
     bool is_caught_up;       /* active, lags at most an election timeout: may become a voter */
     bool has_timeout_now;    /* was sent a TIMEOUT_NOW in this term, and may still campaign */
 };

@@ -74,8 +74,11 @@ static bool is_able(const struct knowledge *knowledge, raft_id id)
     for (uint32_t i = 0; i < raft->peers_count; i++) {
         const struct raft_peer_status *peer = &raft->peers[i];
         if (peer->id != id) continue;
+        /* A new leader has no acknowledgements yet. It probes where it expects the log to end. */
+        if (peer->is_awaited) return is_connected(knowledge->node, id);
+        raft_index last = peer->state == RAFT_PROBE ? peer->next - 1 : peer->match;
         return peer->is_recently_active && peer->state != RAFT_NEEDS_SNAPSHOT &&
-               peer->match + CAUGHT_UP_ENTRIES_MAX >= raft->commit;
+               last + CAUGHT_UP_ENTRIES_MAX >= raft->commit;
     }
     return false;
 }

@@ -592,6 +592,8 @@ static void status_peers(const struct raft *raft, struct raft_status *out_status
             .next = peer->next,
             .state = peer->state,
             .is_recently_active = raft_is_heard(raft, peer->id),
+            .is_awaited =
+                !peer->has_spoken && raft->now_ns - peer->heard_ns < raft->election_timeout_ns,
             .is_caught_up = raft_peer_is_caught_up(raft, peer),
             .has_timeout_now = peer->timeout_now_term == raft->term,
         };

@@ -173,6 +173,24 @@ Test(http_server, cluster_reports_what_can_be_lost)
     cr_assert_eq(can_lose(), -1);
 }
 
+Test(http_server, a_new_leader_counts_the_peers_that_cannot_have_answered_yet)
+{
+    struct raft_status *raft = &fake.group.raft;
+    raft->last = raft->commit = 5000;
+    for (uint32_t i = 0; i < raft->peers_count; i++) {
+        raft->peers[i] = (struct raft_peer_status){
+            .id = raft->peers[i].id, .next = 5001, .state = RAFT_PROBE, .is_awaited = true};
+    }
+    cr_assert_eq(can_lose(), 1);
+    fake.status.member_is_connected[2] = false;
+    cr_assert_eq(can_lose(), 0);
+    raft->peers[0].is_awaited = false;
+    raft->peers[0].is_recently_active = true;
+    cr_assert_eq(can_lose(), 0, "it has answered a heartbeat, and is flushing the first entry");
+    raft->peers[0].next = 100;
+    cr_assert_eq(can_lose(), -1, "it has rejected that entry");
+}
+
 Test(http_server, before_there_is_a_cluster_can_lose_is_unknown)
 {
     fake.status.groups_count = 0;

@@ -210,7 +210,36 @@ Test(node_replicas, a_tablet_gets_more_replicas_and_fewer)
     cluster_destroy(cluster);
 }
 
-/* The directory of the table is created before the log has the replica. */
+static bool has_report_without_spare(void *context)
+{
+    const struct cluster *cluster = context;
+    for (uint32_t i = 0; i < 3; i++) {
+        const struct node *node = cluster->sites[i].node;
+        struct report_group report;
+        if (node != NULL && node_tablet_report(node, TABLET, &report) && report.can_lose < 1) {
+            return true;
+        }
+    }
+    return false;
+}
+
+Test(node_replicas, a_new_leader_reports_a_loss_only_if_there_is_one)
+{
+    struct cluster *cluster = form(3);
+    move(cluster, 7);
+    cluster_pass(cluster, CLUSTER_S);
+    struct site *leader = holder(cluster);
+    struct handover handover;
+    cr_assert_eq(handover_start(&handover, leader, NULL), TL_OK);
+    cr_assert_not(cluster_run(cluster, CLUSTER_S, has_report_without_spare, cluster));
+    cr_assert_neq(holder(cluster), leader);
+    site_kill(holder(cluster));
+    struct report_group report;
+    cr_assert(node_tablet_report(holder(cluster)->node, TABLET, &report));
+    cr_assert_eq(report.can_lose, 0);
+    cluster_destroy(cluster);
+}
+
 Test(node_replicas, leadership_stays_if_the_new_replicas_have_hardly_more_room)
 {
     const uint64_t limit = 128ull * 1024 * 1024; /* free_bytes_min */
@@ -226,6 +255,7 @@ Test(node_replicas, leadership_stays_if_the_new_replicas_have_hardly_more_room)
     cluster_destroy(cluster);
 }
 
+/* The directory of the table is created before the log has the replica. */
 Test(node_replicas, a_creation_that_a_crash_has_cut_short_is_made_anew)
 {
     struct cluster *cluster = form(2);
@@ -249,21 +279,46 @@ Test(node_replicas, a_creation_that_a_crash_has_cut_short_is_made_anew)
     cluster_destroy(cluster);
 }
 
-Test(node_replicas, a_replica_is_filled_by_a_snapshot)
+/* As form(), with rows whose entries are deleted from the log. */
+static struct cluster *form_compacted(uint32_t sites_count)
 {
-    struct cluster *cluster = cluster_create(2);
-    for (uint32_t i = 0; i < 2; i++) {
+    struct cluster *cluster = cluster_create(sites_count);
+    for (uint32_t i = 0; i < sites_count; i++) {
         cluster->sites[i].options.replicas_count = 1;
         cluster->sites[i].options.log_retain_bytes = 0;
         cluster->sites[i].options.generation_age_ns = 10 * CLUSTER_MS;
     }
     cluster_form(cluster);
-    struct site *after = &cluster->sites[1 - holder(cluster)->place];
     for (uint32_t i = 0; i < 10; i++) {
         put_rows(cluster, "1");
         cluster_pass(cluster, 100 * CLUSTER_MS);
     }
     cr_assert_gt(group_of(holder(cluster))->log.base_index, 0);
+    return cluster;
+}
+
+Test(node_replicas, the_preferred_leader_waits_until_a_snapshot_has_been_sent)
+{
+    struct cluster *cluster = form_compacted(3);
+    struct site *preferred = holder(cluster);
+    struct site *sender = &cluster->sites[(preferred->place + 1) % 3];
+    struct site *receiver = &cluster->sites[(preferred->place + 2) % 3];
+    move(cluster, bit(preferred) | bit(sender));
+    cr_assert_eq(site_hand_over(preferred, sender).err, TL_OK);
+    receiver->holds_finish = true;
+    plan(cluster, 7);
+    cluster_pass(cluster, 15 * CLUSTER_S); /* the preferred one has been up for long enough */
+    cr_assert_eq(holder(cluster), sender);
+    receiver->holds_finish = false;
+    cluster_pass(cluster, 5 * CLUSTER_S);
+    cr_assert_eq(holder(cluster), preferred);
+    cluster_destroy(cluster);
+}
+
+Test(node_replicas, a_replica_is_filled_by_a_snapshot)
+{
+    struct cluster *cluster = form_compacted(2);
+    struct site *after = &cluster->sites[1 - holder(cluster)->place];
     move(cluster, bit(after));
     cr_assert_eq(node_get_metrics(after->node)->snapshots_installed_count, 1);
     assert_rows(after, "1");

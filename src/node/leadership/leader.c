@@ -297,6 +297,7 @@ static bool hand_to_preferred(struct node_group *group)
     raft_get_status(group->raft, &status);
     if (status.transfer_target != RAFT_ID_NONE) return true;
     if (preferred == NULL || preferred->store == node->self) return false;
+    if (node_send_is_using(group)) return false; /* the next leader would cut a snapshot again */
     raft_id replica = raft_id_of_replica(preferred->store, preferred->joined);
     if (!is_preferable(node, &status, replica)) return false;
     return raft_transfer(group->raft, replica) == TL_OK;

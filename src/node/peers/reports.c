@@ -29,6 +29,15 @@ void node_reports_wake(struct node *node)
     node->reports.sent_ns = 0;
 }
 
+/* A new leader reports before its peers can have answered, so it judges them by their stores. */
+static bool is_replica_heard(struct node *node, const struct raft_peer_status *replica)
+{
+    if (!replica->is_awaited) return replica->is_recently_active;
+    const struct node_peer *peer = node_find_peer(node, node_store_of(node, replica->id));
+    return peer != NULL && peer->is_up[PEER_CLASS_RAFT] &&
+           node->now_ns < peer->heard_ns + node->options.election_timeout_ns;
+}
+
 /* The number of voters that may fail while the group keeps its quorum; negative: it has lost it. */
 static int32_t count_spare(const struct node_group *group, const struct raft_status *status)
 {
@@ -38,7 +47,7 @@ static int32_t count_spare(const struct node_group *group, const struct raft_sta
         bool is_heard = status->conf.voters[i] == group->replica.id;
         for (uint32_t k = 0; k < status->peers_count && !is_heard; k++) {
             const struct raft_peer_status *peer = &status->peers[k];
-            is_heard = peer->id == status->conf.voters[i] && peer->is_recently_active;
+            is_heard = peer->id == status->conf.voters[i] && is_replica_heard(group->node, peer);
         }
         heard_count += is_heard ? 1 : 0;
     }
