@@ -397,8 +397,12 @@ def command_line(cluster):
     assert trilith(cluster, "del", "cli/k")[0] == 0 and trilith(cluster, "get", "cli/k")[0] == 3
     code, _, err = trilith(cluster, "members", "remove", "127.0.0.1:9")
     assert code == 3 and b"no member has this address" in err, (code, err)
-    code, out, _ = trilith(cluster, "-o", "table", "status")
-    assert code == 0 and out.strip().endswith(b"Can lose 1 more node."), out
+
+    def shows_all_nodes():              # on a busy machine a node may be silent for a moment
+        code, out, _ = trilith(cluster, "-o", "table", "status")
+        return code == 0 and out.endswith(b"Can lose 1 more node.\n")
+
+    wait_for(shows_all_nodes, 10, "`trilith status` to count all nodes")
 
 
 def ask_fakes(nodes, *args):

@@ -78,23 +78,31 @@ def cpu_us(pids):
     return total / 1000
 
 
-def free_ports(count, taken=()):
-    """Ports, not those taken, whose peer port (+ 10000) is free too; both below those that the kernel gives to outgoing
-    connections, one of which could else sit on the port of a node that is down."""
-    found, port = [], 12000 + os.getpid() % 1000 * 10
-    while len(found) < count:
-        port = port + 1 if port < 22000 else 12000
-        if port in taken:
-            continue
+def reserve_port(port):
+    """Raises OSError if a test has reserved the port, this one or another. The reservation is an abstract socket, so it
+    ends with the process, and holds in one network namespace, as the port does."""
+    with socket.socket(socket.AF_UNIX) as reservation:
+        reservation.bind(f"\0trilith-test-port-{port}")
+        reservation.detach()
+
+
+def free_ports(count):
+    """Ports whose peer port (+ 10000) is free too. They stay free while their node is down: they are reserved, and
+    below those that the kernel gives to outgoing connections."""
+    found, first = [], 12000 + os.getpid() % 1000 * 10
+    for port in (*range(first, 22000), *range(12000, first)):
+        if len(found) == count:
+            return found
         try:
             for p in (port, port + 10000):
                 with socket.socket() as s:
                     s.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
                     s.bind(("127.0.0.1", p))
+            reserve_port(port)
             found.append(port)
         except OSError:
             pass
-    return found
+    raise AssertionError(f"there are no {count} free ports")
 
 
 class Answer:
@@ -278,7 +286,7 @@ class Cluster:
 
     def add(self, join):
         """A further node, which joins through `join`; not started."""
-        node = Node(self, free_ports(1, [n.port for n in self.nodes + self.removed])[0])
+        node = Node(self, free_ports(1)[0])
         node.join = join
         self.nodes.append(node)
         return node

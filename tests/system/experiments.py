@@ -4,7 +4,8 @@
 experiments.py [--docker] [--write]
 
 An answer is right when it has the lines of the page, in any order: numbers, and which nodes are named, may differ.
-A command that only looks is repeated until its answer is right, as what it looks at may take a moment.
+A command that only looks is repeated until its answer is right, as what it looks at may take a moment. So is
+`trilith reshard`, which ends with such a look, and changes nothing the second time.
 
 --docker  runs the command after the `#` where there is one: the lab in containers has to be up. Docker has words of its
           own for what starts and stops a node; they are not compared
@@ -27,7 +28,7 @@ INDENT = "    "
 PATIENCE_S = 30
 CODES = re.compile(r"\x1b\[[0-9;]*[mK]")       # colours, and the end of a line deleted
 CHANGES = re.compile(r"-X|-d |scripts/lab (?!exec)|docker (?!exec)|partition\.sh|reconnect\.sh| put | fault (?!print)"
-                     "|leader transfer|members (add|remove)|reshard|import|sleep")
+                     "|leader transfer|members (add|remove)|import|sleep")
 
 
 def parse(text):

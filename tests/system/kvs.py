@@ -68,7 +68,7 @@ class Store(Cluster):
 
     def add_waiting(self):
         """A further node, without a view; not started."""
-        node = Member(self, free_ports(1, [n.port for n in self.nodes + self.removed])[0])
+        node = Member(self, free_ports(1)[0])
         node.has_view = False
         self.nodes.append(node)
         return node

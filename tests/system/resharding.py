@@ -25,6 +25,7 @@ import json
 import os
 import random
 import re
+import statistics
 import time
 from collections import Counter, defaultdict
 
@@ -42,6 +43,7 @@ SHARES = {2: (226, 374), 3: (151, 249)}     # of the keys, in each of so many sh
 PATH = "/key-value-store-shard"
 TIMEOUT = 70                                # a change that takes longer than a minute is answered before
 VALUE_BYTES = 256
+CHANGES = 7                                 # that are measured; each takes only a few seconds
 
 
 # ---- /key-value-store ----
@@ -412,22 +414,30 @@ def measure_rates(cluster, run):
     return writes, copied, took
 
 
-def copy_rows(rows):
-    with Cluster(6, ["--shards", "2"]) as cluster:
-        fill(cluster.nodes[0], rows)
-        with Bench(cluster.nodes, rows):
-            time.sleep(2)
-            before, _, _ = measure_rates(cluster, lambda: time.sleep(10))
-            during, copied, took = measure_rates(cluster, lambda: settle(cluster, 3))
-            time.sleep(2)
-            after, _, _ = measure_rates(cluster, lambda: time.sleep(10))
-        wait_tidy(cluster)
-        shards.wait_equal(cluster)
+def measure_change(cluster, rows):
+    """From 2 to 3 shards under writes: the MB/s that are copied, and the percentage of their rate that clients keep."""
+    settle(cluster, 2)
+    wait_tidy(cluster)
+    with Bench(cluster.nodes, rows):
+        time.sleep(5)           # until tables are flushed, as they are from then on
+        before, _, _ = measure_rates(cluster, lambda: time.sleep(5))
+        during, copied, took = measure_rates(cluster, lambda: settle(cluster, 3))
+    wait_tidy(cluster)
+    kept = 100 * during / before
     print(f"resharding: {rows} rows of {VALUE_BYTES} bytes, 2 to 3 shards after {took:.1f} s: "
           f"{copied * took / 1e6:.0f} MB copied, {copied / 1e6:.0f} MB/s; "
-          f"writes/s before {before:.0f}, during {during:.0f}, after {after:.0f}")
-    at_least(f"{rows} rows, 2 to 3 shards: copied", copied / 1e6, 50, " MB/s")
-    at_least("writes/s while rows are copied, of those before", 100 * during / before, 70, " %")
+          f"writes/s before {before:.0f}, during {during:.0f}, {kept:.0f} %", flush=True)
+    return copied / 1e6, kept
+
+
+def copy_rows(rows):
+    with Cluster(6, ["--shards", "2"]) as cluster:
+        fill(cluster.nodes[0], rows, connections=512)
+        copied, kept = map(statistics.median, zip(*[measure_change(cluster, rows) for _ in range(CHANGES)]))
+        shards.wait_equal(cluster)
+    print(f"resharding: medians of {CHANGES} changes: {copied:.0f} MB/s, {kept:.0f} %")
+    at_least(f"{rows} rows, 2 to 3 shards: copied", copied, 50, " MB/s")
+    at_least("writes/s while rows are copied, of those before", kept, 70, " %")
 
 
 def main():

@@ -148,8 +148,8 @@ def wait_settled(node):
 
 
 def check_end(node, output, sentence):
-    """Of a reshard. Between its lines there may be one about a tablet that has an election. A new leader counts a node
-    when it has heard it, so that the last line may count too few."""
+    """Of a reshard. Between its lines there may be one about a tablet that has an election. On a busy machine a node
+    may be silent for a moment, and the last line does not count it then."""
     lines = output.splitlines()
     assert lines[0] == sentence and lines[-1] in ("Can lose 1 more node.", "Cannot lose another node."), lines
     wait_shown(node, "status", "Can lose 1 more node.")

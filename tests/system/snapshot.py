@@ -35,9 +35,9 @@ class Load:
         self.process.wait()
 
 
-def fill(leader, rows):
+def fill(leader, rows, connections=64):
     out = subprocess.check_output([program("trilith-bench"), "--targets", leader.address, "--fill",
-                                   "--keys", str(rows), "--value-bytes", "256"])
+                                   "--keys", str(rows), "--value-bytes", "256", "--connections", str(connections)])
     assert json.loads(out)["ok"] == rows, out
 
 
@@ -80,10 +80,11 @@ def compact_past(cluster, away, rows):
     """Kills `away` and writes until the leader's log lacks entries that it needs."""
     away.kill()
     leader = cluster.leader()
+    needed = commit_of(leader)
     fill(leader, rows)
     def is_compacted():
         leader.put("tick", str(time.monotonic()))
-        return next(g for g in status_of(leader)["groups"] if g["group"] == 1)["first"] > rows / 4
+        return next(g for g in status_of(leader)["groups"] if g["group"] == 1)["first"] > needed + rows / 4
     wait_for(is_compacted, 30, "the log to be deleted")
 
 
@@ -123,10 +124,11 @@ def kill_during_transfer(cluster, away, rows, kills):
         for i in range(kills):
             leader = cluster.leader(30)
             least = random.random() * 0.6
-            seen = []
             def is_under_way():
+                if installs_of(away) > 0:       # the transfer has ended between two looks
+                    compact_past(cluster, away, rows)
+                    away.start()
                 t = transfer_of(away)
-                seen.append(t)
                 return t and t["stage"] == "receive" and t["bytes_done"] >= least * t["bytes"]
             wait_for(is_under_way, 60, f"transfer {i} to be under way", away)
             victim = away if i % 2 == 0 else leader
