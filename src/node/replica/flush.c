@@ -43,12 +43,14 @@ static bool has_room(const struct node_group *group)
     return views_frozen_count(group->storage.views) < VIEW_FROZEN_MAX;
 }
 
-/* The time at which the active generation has reached its share of the maximum age. */
+/* The time at which the active generation is frozen for its age. Tablets are written together, and
+ * the log would wait for the flushes of all of them at once, so each has a share of the age. */
 static uint64_t aged_ns(const struct node_group *group)
 {
     TL_ASSERT(group->flush.generation_began_ns != 0);
     uint64_t age_ns = group->node->options.generation_age_ns;
-    return group->flush.generation_began_ns + age_ns / 1000 * group->flush.generation_permille;
+    if (node_is_sharded(group->node)) age_ns = age_ns / 1000 * group->flush.generation_permille;
+    return group->flush.generation_began_ns + age_ns;
 }
 
 uint64_t node_group_freeze_deadline(const struct node_group *group)
