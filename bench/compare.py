@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Stores side by side on this machine: one load generator, the same keys and values, in turns; medians and ratios.
 
-compare.py [--rounds N] [--seconds S] [--loads LOAD,...] [--keys N] [--fills N] [--together] [SIDE ...]
+compare.py [--rounds N] [--seconds S] [--loads LOAD,...] [--keys N] [--fills N] [--sliced] [SIDE ...]
 
 A side is KIND[@PATH][,OPTION...]; the options are those of its program. Ratios are to the first side.
   trilith[@BUILD]   three nodes; BUILD is the build directory of another version (this one)
@@ -11,7 +11,7 @@ A side is KIND[@PATH][,OPTION...]; the options are those of its program. Ratios 
 Without sides: trilith, single, and etcd and redis if they are in the PATH.
 
 A load is put or get and a number of connections to the leader: put64, get64, put1. All servers run all the time, and one
-is asked at a time, or all of them with --together. Reads are linearizable. "CPU" is the processor time of all processes of a
+is asked at a time. Reads are linearizable. "CPU" is the processor time of all processes of a
 side for one request, in us: it depends less on the rest of the machine than the rate does.
 
 Run it from the build directory, or with builddir set. Data is below TRILITH_TEST_DIR (the build directory).
@@ -19,6 +19,7 @@ etcd: apt-get install etcd-server, or conda-forge's package etcd. Redis: apt-get
 """
 
 import argparse
+import itertools
 import json
 import os
 import re
@@ -29,12 +30,13 @@ import statistics
 import subprocess
 import sys
 import tempfile
+import time
 import urllib.request
-from concurrent.futures import ThreadPoolExecutor
 
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "../tests/system"))
 from cluster import Cluster, cpu_us, free_ports, program, wait_for  # noqa: E402
 
+SLICE_S = 0.025
 INSTALL = {"etcd": "apt-get install etcd-server, or conda-forge's package etcd",
            "redis-server": "apt-get install redis-server"}
 
@@ -67,6 +69,14 @@ class Trilith:
     def pids(self):
         return [node.process.pid for node in self.cluster.nodes if node.process]
 
+    def settle(self):
+        """Tables are flushed seconds after the last write, which would else slow down the next side."""
+        def is_flushed():
+            time.sleep(0.2)     # the answers cost CPU time, too
+            return all(g["flushed"] == g["applied"] for g in map(self.cluster.data_group, self.cluster.nodes))
+
+        wait_for(is_flushed, 30, "the tables to be flushed")
+
     def stop(self):
         self.cluster.__exit__(None, None, None)
 
@@ -84,6 +94,9 @@ class Other:
 
     def pids(self):
         return [p.pid for p in self.processes]
+
+    def settle(self):
+        """They leave no work for later."""
 
     def stop(self):
         for p in self.processes:
@@ -157,14 +170,41 @@ def make_side(text):
     return KINDS[kind](path, options)
 
 
-def ask(side, *arguments):
-    """One run of the generator: what it prints, and the side's CPU time for one answer."""
-    before = cpu_us(side.pids())
-    command = [program("trilith-bench"), "--targets", side.leader(), "--family", side.family, *arguments]
-    result = json.loads(subprocess.run(command, stdout=subprocess.PIPE, check=True).stdout)
-    assert result["failed"] == 0 and result["not_found"] == 0, (command, result)
-    result["cpu_us"] = (cpu_us(side.pids()) - before) / result["answers"]
-    return result
+def alternate(generators):
+    """Lets one generator run at a time, until one has ended."""
+    for generator in generators:
+        generator.send_signal(signal.SIGSTOP)
+    try:
+        for generator in itertools.cycle(generators):
+            generator.send_signal(signal.SIGCONT)
+            time.sleep(SLICE_S)
+            generator.send_signal(signal.SIGSTOP)
+            if generator.poll() is not None:
+                return
+    finally:
+        for generator in generators:
+            generator.send_signal(signal.SIGCONT)
+
+
+def ask(sides, *arguments):
+    """One run of a generator for each side, in slices if there are several. Returns for each side what its generator
+    prints, and its CPU time for one answer, deferred work included."""
+    commands = [[program("trilith-bench"), "--targets", s.leader(), "--family", s.family, *arguments] for s in sides]
+    before = [cpu_us(side.pids()) for side in sides]
+    generators = [subprocess.Popen(command, stdout=subprocess.PIPE) for command in commands]
+    if len(sides) > 1:
+        alternate(generators)
+    results = []
+    for side, generator, cpu_before in zip(sides, generators, before):
+        output, _ = generator.communicate()
+        assert generator.returncode == 0, generator
+        result = json.loads(output)
+        assert result["failed"] == 0 and result["not_found"] == 0, (generator.args, result)
+        side.settle()
+        result["cpu_us"] = (cpu_us(side.pids()) - cpu_before) / result["answers"]
+        result["ops_per_s"] *= len(sides)
+        results.append(result)
+    return results
 
 
 def print_load(load, results):
@@ -194,9 +234,9 @@ def main():
     parser.add_argument("--loads", default="put64,get64,put1", metavar="LOAD,...")
     parser.add_argument("--fills", type=int, default=1, help="how often each key is written first: more than once for a log "
                                                              "that has reached its --log-retain")
-    parser.add_argument("--together", action="store_true",
-                        help="ask all sides at once: each has less of the machine, but what other programs take from it is "
-                             "the same for all, and so the ratios are more exact")
+    parser.add_argument("--sliced", action="store_true",
+                        help="the sides share the seconds of a round in slices of 25 ms, so that a machine whose speed "
+                             "varies is the same for all; p99 then includes the waits for the next slice")
     args = parser.parse_args()
     loads = [re.fullmatch(r"(put|get)([1-9]\d*)", text) for text in args.loads.split(",")]
     if None in loads:
@@ -211,15 +251,15 @@ def main():
             sides[name] = make_side(name.rstrip("'"))
             sides[name].start()
             for _ in range(args.fills):
-                ask(sides[name], *keys, "--fill")
+                ask([sides[name]], *keys, "--fill")
         results = {load[0]: {name: [] for name in sides} for load in loads}
         for number in range(args.rounds):
             for load in loads:
                 order = list(sides) if number % 2 == 0 else list(reversed(sides))
                 options = (*keys, "--mode", load[1], "--connections", load[2], "--seconds", str(args.seconds),
                            "--seed", str(number + 1))
-                with ThreadPoolExecutor(len(sides) if args.together else 1) as pool:
-                    for name, result in zip(order, pool.map(lambda side: ask(sides[side], *options), order)):
+                for asked in [order] if args.sliced else [[name] for name in order]:
+                    for name, result in zip(asked, ask([sides[name] for name in asked], *options)):
                         results[load[0]][name].append(result)
             print(f"round {number + 1} of {args.rounds}", file=sys.stderr, flush=True)
         for load, measured in results.items():
