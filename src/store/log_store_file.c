@@ -17,7 +17,9 @@
 
 #define NEW_NAME "new.mdb"
 #define NEW_LOCK_NAME "new.mdb-lock" /* LMDB's suffix with MDB_NOSUBDIR */
-#define FILL_BYTES (1024u * 1024u)
+/* The page cache may keep the bytes of one write in one large folio (ext4 since Linux 6.16). Each
+ * later write and flush of a page visits all blocks of its folio, so these writes are small. */
+#define FILL_BYTES (16u * 1024u)
 
 /* The paths of one creation. */
 struct birth {
