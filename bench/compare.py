@@ -19,9 +19,9 @@ etcd: apt-get install etcd-server, or conda-forge's package etcd. Redis: apt-get
 """
 
 import argparse
-import itertools
 import json
 import os
+import random
 import re
 import shutil
 import signal
@@ -171,16 +171,16 @@ def make_side(text):
 
 
 def alternate(generators):
-    """Lets one generator run at a time, until one has ended."""
+    """Lets one generator run at a time, until one has ended. The order is random, so that a periodic disturbance does
+    not always hit the same one."""
     for generator in generators:
         generator.send_signal(signal.SIGSTOP)
     try:
-        for generator in itertools.cycle(generators):
-            generator.send_signal(signal.SIGCONT)
-            time.sleep(SLICE_S)
-            generator.send_signal(signal.SIGSTOP)
-            if generator.poll() is not None:
-                return
+        while all(generator.poll() is None for generator in generators):
+            for generator in random.sample(generators, len(generators)):
+                generator.send_signal(signal.SIGCONT)
+                time.sleep(SLICE_S)
+                generator.send_signal(signal.SIGSTOP)
     finally:
         for generator in generators:
             generator.send_signal(signal.SIGCONT)
