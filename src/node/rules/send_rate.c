@@ -49,6 +49,7 @@ void send_rate_note_commit(struct send_rate *rate, uint64_t spent_us, bool is_se
         times_add(&rate->recent, spent_us);
         if (rate->bytes_per_s > rate->min + rate->min / 2) return;
     }
+    TL_ASSERT(rate->usual.count < USUAL_COMMITS_MAX);
     times_add(&rate->usual, spent_us);
     if (rate->usual.count < USUAL_COMMITS_MAX) return;
     rate->usual.count /= 2;

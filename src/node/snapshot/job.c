@@ -92,6 +92,7 @@ static bool cut_is_stopped(void *context)
 
 static enum tl_err cut(struct node_snapshot_job *job, struct tl_fault *out_fault)
 {
+    TL_ASSERT(job->cut_ns_max >= SNAPSHOT_CUT_NS);
     job->began_ns = job->io->now_ns(job->io->context); /* excludes the wait for the thread */
     job->stop_reason = NULL;
     const struct snapshot_cut_options options = {
@@ -133,6 +134,7 @@ static enum tl_err stage(struct node_snapshot_job *job, struct tl_fault *out_fau
 
 static enum tl_err open_table(struct node_snapshot_job *job, struct tl_fault *out_fault)
 {
+    TL_ASSERT(job->table == NULL); /* it would be lost */
     const struct table_options options = {
         .dir = job->dir,
         .group = job->group,

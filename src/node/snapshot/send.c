@@ -96,6 +96,7 @@ static void sending_check(struct node *node, const struct node_sending *sending)
 
 static void release(struct node *node, struct node_sending *sending)
 {
+    TL_ASSERT(sending->state != SENDING_IDLE);
     sending->state = SENDING_RELEASING;
     if (sending->job.is_out) return;
     if (sending->snapshot == NULL) {
@@ -180,6 +181,7 @@ static void end(struct node *node, struct node_sending *sending, enum send_outco
  * that is in memory is counted, too: the table's file grows during the cut. */
 static bool has_space(const struct node_group *group)
 {
+    TL_ASSERT(group->storage.table != NULL);
     const struct node *node = group->node;
     uint64_t needed = table_data_bytes(group->storage.table) + 2 * node->options.free_bytes_min;
     return node_free_bytes(node) > needed;
@@ -299,6 +301,7 @@ static void read_chunk(struct node *node, struct node_sending *sending, uint32_t
 static void send_chunk(struct node *node, struct node_sending *sending, uint32_t number,
                        struct buf *frame)
 {
+    TL_ASSERT(number < sending->info.chunks_count);
     bool is_offer = sending->state == SENDING_OFFERING;
     if (number != (is_offer ? 0 : sending->sent)) { /* read for an earlier state */
         buf_release(frame);
