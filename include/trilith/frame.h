@@ -190,6 +190,7 @@ struct report_group {
 
 /* Every member sends a report to all others several times a second. */
 struct report {
+    bool is_short; /* it has only placement_epoch: the form without HELLO_FEATURE_FETCH */
     uint64_t placement_epoch; /* of the placement that it has applied */
     uint64_t tentative_count; /* writes that it has still to send (outbox.h) */
     /* Of a sharded cluster: the tablets that it leads. */

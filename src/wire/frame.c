@@ -61,7 +61,6 @@ void frame_header_encode(enum frame_type type, struct bytes payload, uint8_t at[
 void frame_seal(struct buf *frame, enum frame_type type)
 {
     TL_ASSERT(frame->count >= FRAME_HEADER_BYTES);
-    TL_ASSERT(frame->count >= FRAME_HEADER_BYTES);
     struct bytes payload =
         bytes_make(frame->data + FRAME_HEADER_BYTES, frame->count - FRAME_HEADER_BYTES);
     frame_header_encode(type, payload, frame->data);
@@ -408,12 +407,13 @@ static void write_report_group(struct buf *frame, const struct report_group *gro
 struct buf *report_encode(const struct report *report)
 {
     TL_ASSERT(report->groups_count <= TABLETS_COUNT);
+    TL_ASSERT(!report->is_short || report->groups_count == 0);
     uint32_t group_bytes = report_group_bytes(report);
     struct buf *frame = frame_begin(REPORT_HEAD_BYTES + (size_t)report->groups_count * group_bytes);
     write_u64(frame, report->placement_epoch);
     write_u32(frame, report->groups_count);
     write_u32(frame, group_bytes);
-    write_u64(frame, report->tentative_count);
+    if (!report->is_short) write_u64(frame, report->tentative_count);
     for (uint32_t i = 0; i < report->groups_count; i++) {
         write_report_group(frame, &report->groups[i], group_bytes);
     }
@@ -453,7 +453,8 @@ enum tl_err report_decode(struct bytes payload, struct report *out_report)
     struct report report = {.placement_epoch = read_u64(&reader)};
     report.groups_count = read_u32(&reader);
     uint32_t group_bytes = read_u32(&reader);
-    report.tentative_count = read_u64(&reader);
+    report.is_short = reader_is_done(&reader);
+    if (!report.is_short) report.tentative_count = read_u64(&reader);
     uint64_t groups_bytes = (uint64_t)report.groups_count * group_bytes;
     bool has_groups = report.groups_count > 0;
     if (reader.failed || has_groups != (group_bytes > 0) || groups_bytes != reader_left(&reader) ||

@@ -7,9 +7,9 @@ Three nodes of the old version; each in turn is stopped and started as one of th
 in turn as one of the old again, while clients write small values and values of 1 MiB. Whichever versions
 are mixed: what was acknowledged is there at the end, and no client waits long for a write.
 
---old names the directory of the old trilithd. Without it, it is built from a revision of this repository
+--old names the directory of the old trilithd. Without it, it is built from each of two revisions of this repository
 (as the new one is configured, in a directory of its own that is kept for the next time); without git, or
-without that revision, the test says so and passes.
+without these revisions, the test says so and passes.
 """
 
 import argparse
@@ -25,7 +25,8 @@ import cluster
 from cluster import Cluster
 from limits import at_most
 
-REVISION = "a646f54805"         # the last one before hellos had features
+REVISIONS = ("a646f54805",      # the last one before hellos had features
+             "fd4eae26c5")      # the last one without shards
 LARGE = 1024 * 1024 - 64
 OUTAGE_S = 5                    # of a version that is asked to stop: it hands over first
 
@@ -152,15 +153,17 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__,
                                      formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--old", help="directory of the old trilithd")
-    parser.add_argument("--revision", default=REVISION)
+    parser.add_argument("--revision", help="instead of those that are tried by default")
     parser.add_argument("--rounds", type=int, default=1)
     args = parser.parse_args()
+    revisions = [args.revision] if args.revision else REVISIONS
     try:
-        old = args.old or build_old(args.revision)
+        olds = [args.old] if args.old else [build_old(revision) for revision in revisions]
     except NoOldVersion as error:
         print(f"upgrade: skipped: no old version: {error}")
         return
-    upgrade(old, args.rounds)
+    for old in olds:
+        upgrade(old, args.rounds)
 
 
 if __name__ == "__main__":

@@ -452,6 +452,21 @@ static bool accepts_report(struct bytes source)
     return report_decode(source, &report) == TL_OK;
 }
 
+#define SHORT_REPORT_BYTES 16u
+
+Test(report, of_a_version_without_tablets_is_written_and_read)
+{
+    struct report report = {.is_short = true, .placement_epoch = 7, .tentative_count = 2};
+    const uint8_t expected[SHORT_REPORT_BYTES] = {7};
+    struct buf *frame = report_encode(&report);
+    cr_assert(bytes_equal(payload_of(frame), bytes_make(expected, sizeof expected)));
+    cr_assert_eq(report_decode(payload_of(frame), &report), TL_OK);
+    cr_assert(report.is_short);
+    cr_assert_eq(report.placement_epoch, 7);
+    cr_assert_eq(report.tentative_count, 0);
+    buf_release(frame);
+}
+
 Test(report, is_the_documented_one_and_read_back)
 {
     struct buf *frame = sample_report();
@@ -461,7 +476,10 @@ Test(report, is_the_documented_one_and_read_back)
     cr_assert_eq(report.placement_epoch, 6);
     cr_assert_eq(report.tentative_count, 2);
     cr_assert_eq(report.groups_count, 0);
-    assert_refuses_prefixes(payload_of(frame), accepts_report);
+    for (size_t count = 0; count < payload_of(frame).count; count++) {
+        bool is_accepted = accepts_report(bytes_make(payload_of(frame).data, count));
+        cr_assert_eq(is_accepted, count == SHORT_REPORT_BYTES, "%zu bytes", count);
+    }
     assert_refuses_one_byte_more(payload_of(frame), accepts_report);
     buf_release(frame);
 }

@@ -24,6 +24,12 @@ static bool takes_reports(const struct node_peer *peer)
     return (peer->features[PEER_CLASS_RAFT] & HELLO_FEATURE_REPORT) != 0;
 }
 
+static bool knows_tablets(const struct node_peer *peer)
+{
+    TL_ASSERT(takes_reports(peer));
+    return (peer->features[PEER_CLASS_RAFT] & HELLO_FEATURE_FETCH) != 0;
+}
+
 void node_reports_wake(struct node *node)
 {
     node->reports.sent_ns = 0;
@@ -33,6 +39,7 @@ void node_reports_wake(struct node *node)
 static bool is_replica_heard(struct node *node, const struct raft_peer_status *replica)
 {
     if (!replica->is_awaited) return replica->is_recently_active;
+    TL_ASSERT(!replica->is_recently_active);
     const struct node_peer *peer = node_find_peer(node, node_store_of(node, replica->id));
     return peer != NULL && peer->is_up[PEER_CLASS_RAFT] &&
            node->now_ns < peer->heard_ns + node->options.election_timeout_ns;
@@ -97,6 +104,7 @@ bool node_tablet_report(const struct node *node, raft_group tablet, struct repor
 
 static bool lists(const struct report_group *report, uint32_t first, uint32_t count, raft_id id)
 {
+    TL_ASSERT(first + count <= TL_COUNT_OF(report->replicas));
     for (uint32_t i = first; i < first + count; i++) {
         if (report->replicas[i] == id) return true;
     }
@@ -199,6 +207,7 @@ void node_reports_step(struct node *node)
         if (peer->id == node->self || !takes_reports(peer)) continue;
         node->metrics.frames_sent_count++;
         node->reports.deadline_ns = node->now_ns + REPORT_LATE_NS;
+        report.is_short = report.groups_count == 0 && !knows_tablets(peer);
         /* A lost report is not sent again, because the next one replaces it. */
         (void)node->io.send_urgent(node->io.context, peer->id, report_encode(&report));
     }
