@@ -34,8 +34,8 @@ enum frame_type {
     FRAME_FETCH = 15,      /* a read that the receiver executes (fetch.h) */
     FRAME_FETCH_REPLY = 16,
 };
-/* Limit of a part's payload. Larger frames are sent in parts, except to peers without
- * HELLO_FEATURE_CONTINUATION. */
+/* Limit of a part's payload. Larger frames are sent in parts, except in PEER_CLASS_BULK and to
+ * peers without HELLO_FEATURE_CONTINUATION. */
 #define FRAME_PART_BYTES_MAX (128u * 1024u)
 
 enum peer_class { PEER_CLASS_RAFT = 0, PEER_CLASS_BULK = 1, PEER_CLASS_FORWARD = 2 };

@@ -542,3 +542,16 @@ void world_write(int fd, struct bytes bytes)
 {
     cr_assert_eq(write(fd, bytes.data, bytes.count), (ssize_t)bytes.count);
 }
+
+void world_read(int fd, uint8_t *bytes, size_t count)
+{
+    for (size_t got = 0; got < count;) {
+        ssize_t n = recv(fd, bytes + got, count - got, MSG_DONTWAIT);
+        if (n > 0) {
+            got += (size_t)n;
+        } else {
+            cr_assert(n < 0 && errno == EAGAIN, "closed after %zu bytes", got);
+            world_run_for(1);
+        }
+    }
+}

@@ -107,5 +107,7 @@ int world_connect(uint16_t port);
 /* With a receive buffer of its own; 0: the kernel's default. */
 int world_connect_with(uint16_t port, int receive_bytes);
 void world_write(int fd, struct bytes bytes);
+/* Runs the loop until `count` bytes have been read. */
+void world_read(int fd, uint8_t *bytes, size_t count);
 
 #endif

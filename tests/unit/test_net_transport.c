@@ -680,19 +680,6 @@ static int connect_as_low(uint8_t format)
     return fd;
 }
 
-static void read_all(int fd, uint8_t *bytes, size_t count)
-{
-    for (size_t got = 0; got < count;) {
-        ssize_t n = recv(fd, bytes + got, count - got, MSG_DONTWAIT);
-        if (n > 0) {
-            got += (size_t)n;
-        } else {
-            cr_assert(n < 0 && errno == EAGAIN, "closed after %zu bytes", got);
-            world_run_for(1);
-        }
-    }
-}
-
 Test(net_transport, peer_of_the_first_version_gets_large_frames_whole)
 {
     int fd = connect_as_low(HELLO_FORMAT_FIRST);
@@ -700,11 +687,23 @@ Test(net_transport, peer_of_the_first_version_gets_large_frames_whole)
     uint8_t *bytes = malloc(frame->count);
     cr_assert(send_to(high, 1, PEER_CLASS_RAFT, buf_acquire(frame)));
     pump_wake(high);
-    read_all(fd, bytes, frame->count);
+    world_read(fd, bytes, frame->count);
     cr_assert(bytes_equal(bytes_make(bytes, frame->count), buf_bytes(frame)));
     free(bytes);
     buf_release(frame);
     (void)close(fd);
+}
+
+Test(net_transport, large_frame_of_the_bulk_class_is_sent_without_the_headers_of_parts)
+{
+    join();
+    uint64_t before = pump_get_metrics(high)->bytes_received_count;
+    cr_assert(send_to(low, 2, PEER_CLASS_BULK, world_frame(300000, 1)));
+    pump_wake(low);
+    struct wanted wanted = {high, 1};
+    cr_assert(world_run(has_frames, &wanted, 10000));
+    cr_assert_eq(pump_get_metrics(high)->bytes_received_count - before,
+                 FRAME_HEADER_BYTES + 300000);
 }
 
 Test(net_transport, peer_that_takes_parts_gets_large_frames_in_parts)
@@ -720,10 +719,10 @@ Test(net_transport, peer_that_takes_parts_gets_large_frames_in_parts)
         uint8_t head[FRAME_HEADER_BYTES];
         struct frame_header header;
         struct bytes payload;
-        read_all(fd, head, sizeof head);
+        world_read(fd, head, sizeof head);
         cr_assert_eq(frame_header_decode(head, &header), TL_OK);
         cr_assert_leq(header.payload_bytes, FRAME_PART_BYTES_MAX);
-        read_all(fd, bytes, header.payload_bytes);
+        world_read(fd, bytes, header.payload_bytes);
         struct bytes part = bytes_make(bytes, header.payload_bytes);
         cr_assert(frame_payload_is_right(&header, part));
         err = reassembly_add(&reassembly, header.type, part, &header, &payload);
@@ -834,7 +833,7 @@ static void widen(int fd, uint8_t from, enum peer_class class)
     struct buf *frame = world_frame(60000, 1);
     for (uint32_t i = 0; i < 50; i++) cr_assert(send_to(high, from, class, buf_acquire(frame)));
     pump_wake(high);
-    read_all(fd, bytes, 50u * frame->count);
+    world_read(fd, bytes, 50u * frame->count);
     struct wanted wanted = {high, pump_node(high)->frames_count};
     for (uint32_t i = 0; i < 50; i++) {
         wanted.count++;
@@ -964,7 +963,7 @@ static void check_end_while_held(uint8_t lost)
     cr_assert_eq(*later, left);
     cr_assert_null(left->next_dirty);
     static uint8_t bytes[30 * (60000 + FRAME_HEADER_BYTES)];
-    read_all(fds[3 - lost], bytes, sizeof bytes);
+    world_read(fds[3 - lost], bytes, sizeof bytes);
     cr_assert_null(*later);
     cr_assert_eq(pump_node(high)->down_counts[PEER_CLASS_RAFT], 1);
     for (uint8_t id = 1; id <= 2; id++) (void)close(fds[id]);
