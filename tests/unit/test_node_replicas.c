@@ -315,6 +315,22 @@ Test(node_replicas, the_preferred_leader_waits_until_a_snapshot_has_been_sent)
     cluster_destroy(cluster);
 }
 
+Test(node_replicas, a_replica_that_is_being_removed_is_flushed_later)
+{
+    struct cluster *cluster = form_compacted(2);
+    struct site *before = holder(cluster);
+    struct site *after = &cluster->sites[1 - before->place];
+    after->holds_finish = true;
+    plan(cluster, bit(after));
+    cluster_pass(cluster, CLUSTER_S);
+    cr_assert_eq(site_put(before, "key", "value", NULL), TL_OK);
+    cluster_pass(cluster, 2 * before->options.generation_age_ns);
+    cr_assert_lt(group_of(before)->flush.durable_index, site_applied(before));
+    cluster_pass(cluster, 11 * before->options.generation_age_ns);
+    cr_assert_eq(group_of(before)->flush.durable_index, site_applied(before));
+    cluster_destroy(cluster);
+}
+
 Test(node_replicas, a_replica_is_filled_by_a_snapshot)
 {
     struct cluster *cluster = form_compacted(2);

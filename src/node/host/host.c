@@ -196,6 +196,16 @@ const struct member *node_member(const struct node *node, raft_id id)
     return peer != NULL ? &peer->member : NULL;
 }
 
+bool node_group_is_leaving(const struct node_group *group)
+{
+    const struct node *node = group->node;
+    const struct placement_member *self = placement_find(node->placement, node->self);
+    if (self != NULL && self->role == MEMBER_LEAVING) return true;
+    if (group->id == 0 || !node_is_sharded(node)) return false;
+    const struct tablet_replica *listed = placement_replica(node->placement, group->id, node->self);
+    return listed != NULL && listed->left != 0 && listed->joined == group->replica.joined;
+}
+
 bool node_reaches_quorum(const struct node *node)
 {
     uint32_t reached_count = 0;

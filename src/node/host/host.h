@@ -39,6 +39,9 @@ raft_id node_store_of(const struct node *node, raft_id replica);
 raft_id node_group_replica(const struct node_group *group, raft_id store);
 /* Whether this node's replica is a voter in its newest configuration. */
 bool node_group_votes(const struct node_group *group);
+/* Whether this node's replica is being removed from the group. It may not have applied its own
+ * addition yet. */
+bool node_group_is_leaving(const struct node_group *group);
 /* A majority of the voters is connected, self included. */
 bool node_reaches_quorum(const struct node *node);
 /* Entries that were committed before the start are still being applied. */

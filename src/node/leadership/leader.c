@@ -198,18 +198,6 @@ static raft_id draw_successor(struct node *node, const struct raft_status *statu
     return drawn;
 }
 
-/* Whether this node's replica is being removed from the group. It may not have applied its own
- * addition yet. */
-static bool is_to_leave(const struct node_group *group)
-{
-    const struct node *node = group->node;
-    const struct placement_member *self = placement_find(node->placement, node->self);
-    if (self != NULL && self->role == MEMBER_LEAVING) return true;
-    if (group->id == 0 || !node_is_sharded(node)) return false;
-    const struct tablet_replica *listed = placement_replica(node->placement, group->id, node->self);
-    return listed != NULL && listed->left != 0 && listed->joined == group->replica.joined;
-}
-
 /* A leader that is being removed transfers leadership first, for two reasons. If its own entry
  * removes it, it may be the only node that knows that the entry is committed. And when it is not a
  * member of a data group any more, it does not know that group's configuration, which the leader of
@@ -220,7 +208,7 @@ bool node_group_leave(struct node_group *group, const struct raft_status *status
 {
     TL_ASSERT(status->role == RAFT_LEADER);
     struct node *node = group->node;
-    if (!is_to_leave(group)) return false;
+    if (!node_group_is_leaving(group)) return false;
     if (status->transfer_target != RAFT_ID_NONE) return true;
     if (node->now_ns < group->transfer.retry_ns) return false;
     raft_id successor = node_group_successor(group, status);

@@ -19,6 +19,9 @@
  * generations are smaller when space is low. */
 #define LOW_SPACE_GENERATION_SHARE 8u
 #define IDLE_GENERATION_SHARE 64u /* of the largest size of a generation */
+/* The table of a replica that is being removed will be deleted, so a flush for its age would only
+ * take the disk from the snapshots. The age still has a bound, because the removal may not end. */
+#define LEAVING_AGE_FACTOR 12u
 
 static bool has_generation(const struct node_group *group)
 {
@@ -50,6 +53,8 @@ static uint64_t aged_ns(const struct node_group *group)
     TL_ASSERT(group->flush.generation_began_ns != 0);
     uint64_t age_ns = group->node->options.generation_age_ns;
     if (node_is_sharded(group->node)) age_ns = age_ns / 1000 * group->flush.generation_permille;
+    bool is_aged = group->node->now_ns >= group->flush.generation_began_ns + age_ns;
+    if (is_aged && node_group_is_leaving(group)) age_ns *= LEAVING_AGE_FACTOR;
     return group->flush.generation_began_ns + age_ns;
 }
 
