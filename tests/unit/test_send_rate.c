@@ -59,7 +59,7 @@ Test(send_rate, takes_no_notice_of_as_many_slow_commits_as_there_always_are)
     cr_assert_gt(rate.bytes_per_s, SEND_RATE_FIRST);
 }
 
-Test(send_rate, settles_where_clients_keep_nearly_three_quarters)
+Test(send_rate, settles_where_clients_keep_nearly_four_fifths)
 {
     const uint64_t disk_bytes_per_s = 2 * SEND_RATE_MAX; /* shared by the log and the snapshot */
     struct send_rate rate = at_full_rate();
@@ -69,8 +69,8 @@ Test(send_rate, settles_where_clients_keep_nearly_three_quarters)
         commits(&rate, 10, 10000 * 100 / kept_percent, true);
         send_rate_judge(&rate, i * INTERVAL);
     }
-    cr_assert_geq(kept_percent, 72);
-    cr_assert_leq(kept_percent, 76);
+    cr_assert_geq(kept_percent, 77);
+    cr_assert_leq(kept_percent, 81);
 }
 
 Test(send_rate, recovers_if_commits_stay_slow_at_the_lowest_rate)

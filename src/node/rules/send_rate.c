@@ -62,7 +62,7 @@ void send_rate_judge(struct send_rate *rate, uint64_t now_ns)
     uint64_t present = rate->bytes_per_s;
     uint64_t next = TL_MIN(present + present / 8, SEND_RATE_MAX);
     if (rate->recent.count > 0 && rate->usual.count > 0) {
-        uint64_t limit_us = times_mean_us(&rate->usual) * 4 / 3 + SEND_RATE_SLACK_US;
+        uint64_t limit_us = times_mean_us(&rate->usual) * 5 / 4 + SEND_RATE_SLACK_US;
         uint64_t fitting = present * limit_us / times_mean_us(&rate->recent);
         next = TL_MIN(next, TL_MAX(fitting, present / 2));
     }

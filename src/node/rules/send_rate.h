@@ -2,7 +2,8 @@
  *
  * Role:       A client that waits for each answer writes in inverse proportion to the mean time of
  *             a log commit. So the rate falls while that mean is above a limit, and rises while it
- *             is below, in proportion to the difference. The limit is a third above the usual mean.
+ *             is below, in proportion to the difference. The limit is a quarter above the usual
+ *             mean. Clients should keep 70 %, and the rate does not limit cuts and deletions.
  * Thread:     pure.
  */
 
