@@ -1,13 +1,13 @@
 /* snapshot.h - cuts a group's table into chunks, and builds a second table from them.
  *
- * Role:       The two ends of a transfer. A cut copies the table as of one transaction into a
- *             spool (memory, and an unlinked file for what is beyond 16 MiB), at the speed of the
- *             disk: so a slow receiver keeps only the spool, and not free pages of the table. A
+ * Role:       The two ends of a transfer. A snapshot is a table as of one read transaction. Its
+ *             chunks are read from that transaction, or from a copy in an unlinked file, the spool.
+ *             The first costs less, but LMDB does not reuse the pages that are freed meanwhile. A
  *             stage writes chunks into a new table's directory; log_op.install then makes it the
  *             group's table. src/wire/FORMAT.md 10 has the chunks, src/store/FORMAT.md 4 the steps.
- * Thread:     one at a time per object; the thread for snapshots.
+ * Thread:     one at a time per object; not the loop thread.
  * Blocking:   all of it waits for the disk.
- * Errors:     TL_ERR_CORRUPT, TL_ERR_NEWER_FORMAT of a cut: the table in use is damaged, and the
+ * Errors:     TL_ERR_CORRUPT, TL_ERR_NEWER_FORMAT of a sender: its table is damaged, and the
  *             process must end. After any other error the node's own state is intact: the transfer
  *             ends, and is begun again later.
  */
@@ -26,6 +26,7 @@ struct snapshot_cut_options {
     const char *dir; /* for the file of the spool: the data directory */
     raft_group group;
     uint32_t chunk_limit; /* 0: SNAPSHOT_CHUNK_LIMIT_DEFAULT */
+    bool is_spooled;      /* as with snapshot_spool() after the cut, but the table is read once */
     /* Called before every chunk; true ends the cut with TL_ERR_CANCELED. The transaction of a cut
      * must not become too old, because LMDB does not reuse pages freed meanwhile. NULL: never. */
     bool (*is_stopped)(void *context);
@@ -35,8 +36,8 @@ struct snapshot_cut_options {
 /* Cuts the table as of the begin of the reader's transaction. All items are checked as in
  * table_verify(), so that no damage is sent.
  *
- * reader  of the table, not begun; taken, and destroyed on return in every case. It keeps the table
- *         open until then, even if the table is replaced.
+ * reader  of the table, not begun; taken in every case. It keeps the table open until the snapshot
+ *         is spooled or destroyed, even if the table is replaced.
  *
  * TL_ERR_CANCELED, TL_ERR_IO, TL_ERR_NO_SPACE: there is no snapshot.
  */
@@ -44,6 +45,13 @@ TL_MUST_CHECK enum tl_err snapshot_cut(const struct snapshot_cut_options *option
                                        struct table_reader *reader, struct snapshot **out_snapshot,
                                        struct tl_fault *out_fault);
 void snapshot_destroy(struct snapshot *snapshot); /* accepts NULL; deletes the spool */
+
+/* Copies the chunks of a snapshot that is not spooled into a spool, and ends its transaction. The
+ * options and errors are those of its cut. After an error the snapshot can only be destroyed. */
+TL_MUST_CHECK enum tl_err snapshot_spool(struct snapshot *snapshot,
+                                         const struct snapshot_cut_options *options,
+                                         struct tl_fault *out_fault);
+bool snapshot_is_spooled(const struct snapshot *snapshot);
 
 const struct snapshot_info *snapshot_get_info(const struct snapshot *snapshot);
 

@@ -77,6 +77,7 @@ void node_on_flush_done(struct node *node, struct node_flush_job *job, enum tl_e
     TL_ASSERT(views_base(group->storage.views) == group->flush.durable_index);
     memmove(&group->flush.frozen_order[0], &group->flush.frozen_order[1],
             sizeof group->flush.frozen_order - sizeof group->flush.frozen_order[0]);
+    node_send_note_flush(group);
     node->metrics.flushes_count++;
     histogram_add(&node->metrics.flush_us, (node->now_ns - node->flush.began_ns) / 1000);
 }
@@ -150,8 +151,8 @@ void node_on_snapshot_done(struct node *node, struct node_snapshot_job *job, enu
     TL_ASSERT(job->is_out);
     job->is_out = false;
     if (node->is_failed) return; /* node_close() releases its contents */
-    if (job->kind == SNAPSHOT_JOB_CUT || job->kind == SNAPSHOT_JOB_READ ||
-        job->kind == SNAPSHOT_JOB_RELEASE) {
+    if (job->kind == SNAPSHOT_JOB_CUT || job->kind == SNAPSHOT_JOB_SPOOL ||
+        job->kind == SNAPSHOT_JOB_READ || job->kind == SNAPSHOT_JOB_RELEASE) {
         node_send_done(node, TL_CONTAINER_OF(job, struct node_sending, job), err, fault);
     } else if (job == &node->turnover.job) {
         node_turnover_done(node, err, fault);

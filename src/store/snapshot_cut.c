@@ -1,11 +1,17 @@
-/* snapshot_cut.c - from a table's transaction to a spool of chunks.
+/* snapshot_cut.c - from a table's transaction to chunks.
  *
- * The spool has the chunks as they are sent, chunk 1 first; chunk 0 is encoded on request. The id
- * is computed from the state row, so it is known before the first chunk is written.
+ * A cut checks every item and divides the items into chunks. With a spool it also writes the chunks
+ * as they are sent, chunk 1 first. Without one it notes only the first key of each chunk, and a
+ * read copies the items from the table. Such a snapshot gets its spool from a second cut of the
+ * same transaction.
+ *
+ * Chunk 0 is encoded on request. The id is computed from the state row, so it is known before the
+ * first chunk is written.
  *
  * Invariants:
- * (1) ends[] rises, and its last element is info.bytes, the length of the spool
+ * (1) each extent begins where the one before ends, and the last one ends at info.bytes
  * (2) a chunk has at least one item, and fits into SNAPSHOT_CHUNK_BYTES_MAX
+ * (3) between two calls a snapshot has either its reader or a spool
  */
 
 #include "trilith/snapshot.h"
@@ -16,11 +22,20 @@
 #include "table_internal.h"
 #include "table_sums.h"
 
+/* The place of a chunk in the table and in the spool. */
+struct extent {
+    struct bytes first_key; /* borrowed from the reader's transaction */
+    uint64_t offset;
+    uint32_t bytes; /* with the header */
+    uint32_t items_count;
+};
+
 struct snapshot {
     struct snapshot_info info;
+    struct table_reader *reader; /* begun */
     struct spool *spool;
-    uint64_t *ends; /* ends[i]: where chunk i + 1 ends in the spool; chunks_count - 1 of them */
-    uint32_t ends_capacity;
+    struct extent *extents; /* extents[i] is that of chunk i + 1; chunks_count - 1 of them */
+    uint32_t extents_capacity;
 };
 
 static void snapshot_check(const struct snapshot *snapshot)
@@ -28,81 +43,92 @@ static void snapshot_check(const struct snapshot *snapshot)
     const struct snapshot_info *info = &snapshot->info;
     TL_ASSERT(info->chunks_count >= 1);
     uint32_t count = info->chunks_count - 1; /* without chunk 0 */
-    TL_ASSERT(count <= snapshot->ends_capacity);
-    TL_ASSERT(info->bytes == (count == 0 ? 0 : snapshot->ends[count - 1])); /* (1) */
-    TL_ASSERT(info->items_count >= count);                                  /* (2) */
+    TL_ASSERT(count <= snapshot->extents_capacity);
+    const struct extent *last = count == 0 ? NULL : &snapshot->extents[count - 1];
+    TL_ASSERT(info->bytes == (last == NULL ? 0 : last->offset + last->bytes)); /* (1) */
+    TL_ASSERT(info->items_count >= count);                                     /* (2) */
+    TL_ASSERT((snapshot->reader == NULL) != (snapshot->spool == NULL));        /* (3) */
 }
+
+static enum tl_err fail(const struct snapshot *snapshot, enum tl_err err, const char *reason,
+                        struct tl_fault *fault)
+{
+    TL_ASSERT(err != TL_OK);
+    tl_fault_set(fault, table_dir(table_reader_table(snapshot->reader)), snapshot->info.group,
+                 snapshot->info.state.index, "%s", reason);
+    return err;
+}
+
+static const struct extent *extent_of(const struct snapshot *snapshot, uint32_t number)
+{
+    TL_ASSERT(number >= 1);
+    TL_ASSERT(number < snapshot->info.chunks_count);
+    return &snapshot->extents[number - 1];
+}
+
+/* Writes the header of a chunk before its items. */
+static void seal(const struct snapshot *snapshot, uint32_t number, uint8_t *at)
+{
+    const struct extent *extent = extent_of(snapshot, number);
+    TL_ASSERT(extent->bytes > SNAPSHOT_CHUNK_HEADER_BYTES); /* (2) */
+    const struct snapshot_chunk chunk = {
+        .id = snapshot->info.id,
+        .group = snapshot->info.group,
+        .number = number,
+        .items_count = extent->items_count,
+        .offset = extent->offset,
+        .payload = bytes_make(at + SNAPSHOT_CHUNK_HEADER_BYTES,
+                              extent->bytes - SNAPSHOT_CHUNK_HEADER_BYTES),
+    };
+    snapshot_chunk_seal(&chunk, at);
+}
+
+/* ---- cutting ---- */
 
 /* One cut in progress. */
 struct cut {
     const struct snapshot_cut_options *options;
-    struct table_reader *reader;
     struct snapshot *snapshot;
     struct table_sums sums;
-    struct buf *chunk; /* being filled, after room for its header */
-    uint32_t chunk_items_count;
+    struct extent extent; /* of the chunk that is being filled */
+    struct buf *chunk;    /* room for its bytes; NULL without a spool */
     struct tl_fault *fault;
 };
 
-static void chunk_clear(struct cut *cut)
-{
-    cut->chunk->count = SNAPSHOT_CHUNK_HEADER_BYTES;
-    cut->chunk_items_count = 0;
-}
-
-static void add_end(struct snapshot *snapshot, uint64_t end)
+static void add_extent(struct snapshot *snapshot, const struct extent *extent)
 {
     uint32_t count = snapshot->info.chunks_count - 1;
-    TL_ASSERT(end > (count == 0 ? 0 : snapshot->ends[count - 1])); /* (1) */
-    if (count == snapshot->ends_capacity) {
-        snapshot->ends_capacity = count == 0 ? 256 : 2 * count;
-        snapshot->ends =
-            realloc(snapshot->ends, snapshot->ends_capacity * sizeof snapshot->ends[0]);
-        TL_ASSERT(snapshot->ends != NULL);
+    TL_ASSERT(extent->offset == snapshot->info.bytes); /* (1) */
+    if (count == snapshot->extents_capacity) {
+        snapshot->extents_capacity = count == 0 ? 256 : 2 * count;
+        snapshot->extents = realloc(snapshot->extents, snapshot->extents_capacity * sizeof *extent);
+        TL_ASSERT(snapshot->extents != NULL);
     }
-    snapshot->ends[count] = end;
+    snapshot->extents[count] = *extent;
     snapshot->info.chunks_count++;
+    snapshot->info.items_count += extent->items_count;
+    snapshot->info.bytes += extent->bytes;
 }
 
-/* Seals the chunk and appends it to the spool. */
-static enum tl_err write_chunk(struct cut *cut)
+static enum tl_err end_chunk(struct cut *cut)
 {
-    if (cut->chunk_items_count == 0) {
+    const struct extent extent = cut->extent;
+    if (extent.items_count == 0) {
         return TL_OK;
     }
     if (cut->options->is_stopped != NULL && cut->options->is_stopped(cut->options->context)) {
         return TL_ERR_CANCELED;
     }
-    struct snapshot_info *info = &cut->snapshot->info;
-    struct bytes bytes = buf_bytes(cut->chunk);
-    TL_ASSERT(bytes.count > SNAPSHOT_CHUNK_HEADER_BYTES); /* (2) */
-    const struct snapshot_chunk chunk = {
-        .id = info->id,
-        .group = info->group,
-        .number = info->chunks_count,
-        .items_count = cut->chunk_items_count,
-        .offset = info->bytes,
-        .payload = bytes_make(bytes.data + SNAPSHOT_CHUNK_HEADER_BYTES,
-                              bytes.count - SNAPSHOT_CHUNK_HEADER_BYTES),
-    };
-    snapshot_chunk_seal(&chunk, cut->chunk->data);
-    enum tl_err err = spool_append(cut->snapshot->spool, bytes, cut->fault);
-    if (err != TL_OK) {
-        return err;
+    struct snapshot *snapshot = cut->snapshot;
+    add_extent(snapshot, &extent);
+    cut->extent =
+        (struct extent){.offset = snapshot->info.bytes, .bytes = SNAPSHOT_CHUNK_HEADER_BYTES};
+    TL_ASSERT((cut->chunk != NULL) == (snapshot->spool != NULL));
+    if (cut->chunk == NULL) {
+        return TL_OK;
     }
-    info->bytes += bytes.count;
-    add_end(cut->snapshot, info->bytes);
-    chunk_clear(cut);
-    return TL_OK;
-}
-
-static enum tl_err fail(const struct cut *cut, enum tl_err err, const char *reason)
-{
-    TL_ASSERT(err != TL_OK);
-    const struct snapshot_info *info = &cut->snapshot->info;
-    tl_fault_set(cut->fault, table_dir(table_reader_table(cut->reader)), info->group,
-                 info->state.index, "%s", reason);
-    return err;
+    seal(snapshot, snapshot->info.chunks_count - 1, cut->chunk->data);
+    return spool_append(snapshot->spool, bytes_make(cut->chunk->data, extent.bytes), cut->fault);
 }
 
 static enum tl_err add_item(struct cut *cut, struct bytes env_key, struct bytes value)
@@ -110,33 +136,34 @@ static enum tl_err add_item(struct cut *cut, struct bytes env_key, struct bytes 
     const char *reason = NULL;
     enum tl_err err = table_sums_add(&cut->sums, env_key, value, &reason);
     if (err != TL_OK) {
-        return fail(cut, err, reason);
+        return fail(cut->snapshot, err, reason, cut->fault);
     }
-    struct snapshot_info *info = &cut->snapshot->info;
+    struct extent *extent = &cut->extent;
     size_t item_bytes = snapshot_item_bytes(env_key, value);
-    size_t payload_bytes = cut->chunk->count - SNAPSHOT_CHUNK_HEADER_BYTES;
-    if (payload_bytes + item_bytes > info->chunk_limit) {
-        err = write_chunk(cut);
+    size_t payload_bytes = extent->bytes - SNAPSHOT_CHUNK_HEADER_BYTES;
+    if (payload_bytes + item_bytes > cut->snapshot->info.chunk_limit) {
+        err = end_chunk(cut);
         if (err != TL_OK) {
             return err;
         }
     }
-    TL_ASSERT(item_bytes <= cut->chunk->capacity - cut->chunk->count); /* (2) */
-    snapshot_item_write(cut->chunk->data + cut->chunk->count, env_key, value);
-    cut->chunk->count += (uint32_t)item_bytes;
-    cut->chunk_items_count++;
-    info->items_count++;
+    TL_ASSERT(item_bytes <= SNAPSHOT_CHUNK_BYTES_MAX - extent->bytes); /* (2) */
+    if (cut->chunk != NULL) snapshot_item_write(cut->chunk->data + extent->bytes, env_key, value);
+    if (extent->items_count == 0) extent->first_key = env_key;
+    extent->bytes += (uint32_t)item_bytes;
+    extent->items_count++;
     return TL_OK;
 }
 
-static enum tl_err cut_items(struct cut *cut)
+static enum tl_err add_items(struct cut *cut)
 {
     struct table_cursor cursor;
     enum tl_err err =
-        table_cursor_open(&cursor, cut->reader, bytes_make(NULL, 0), false, cut->fault);
+        table_cursor_open(&cursor, cut->snapshot->reader, bytes_make(NULL, 0), false, cut->fault);
     if (err != TL_OK) {
         return err;
     }
+    cursor.is_unchecked = true; /* add_item() checks more */
     while (err == TL_OK && cursor.is_there) {
         if (cursor.env_key.data[0] != ENV_KEY_META) {
             err = add_item(cut, cursor.env_key, cursor.value);
@@ -144,32 +171,64 @@ static enum tl_err cut_items(struct cut *cut)
         if (err == TL_OK) err = table_cursor_next(&cursor, cut->fault);
     }
     table_cursor_close(&cursor);
-    if (err == TL_OK) err = write_chunk(cut);
+    if (err == TL_OK) err = end_chunk(cut);
     if (err != TL_OK) {
         return err;
     }
-    TL_ASSERT(cut->chunk_items_count == 0); /* all items are in the spool */
+    TL_ASSERT(cut->extent.items_count == 0); /* all items are in chunks */
     const char *reason = table_sums_reason(&cut->sums, &cut->snapshot->info.state);
-    return reason == NULL ? TL_OK : fail(cut, TL_ERR_CORRUPT, reason);
+    return reason == NULL ? TL_OK : fail(cut->snapshot, TL_ERR_CORRUPT, reason, cut->fault);
 }
 
-static enum tl_err cut_steps(struct cut *cut)
+/* Divides the items into chunks, and writes these to the spool if there is one. */
+static enum tl_err cut_items(struct snapshot *snapshot, const struct snapshot_cut_options *options,
+                             struct tl_fault *fault)
 {
-    struct snapshot_info *info = &cut->snapshot->info;
+    TL_ASSERT(snapshot->reader != NULL);
+    snapshot->info.chunks_count = 1;
+    snapshot->info.items_count = 0;
+    snapshot->info.bytes = 0;
+    struct cut cut = {
+        .options = options,
+        .snapshot = snapshot,
+        .extent = {.bytes = SNAPSHOT_CHUNK_HEADER_BYTES},
+        .chunk = snapshot->spool != NULL ? buf_create(SNAPSHOT_CHUNK_BYTES_MAX) : NULL,
+        .fault = fault,
+    };
+    enum tl_err err = add_items(&cut);
+    buf_release(cut.chunk);
+    return err;
+}
+
+enum tl_err snapshot_spool(struct snapshot *snapshot, const struct snapshot_cut_options *options,
+                           struct tl_fault *out_fault)
+{
+    TL_ASSERT(options->group == snapshot->info.group);
+    TL_ASSERT(snapshot->spool == NULL);
+    enum tl_err err = spool_create(options->dir, &snapshot->spool, out_fault);
+    if (err == TL_OK) err = cut_items(snapshot, options, out_fault);
+    table_reader_destroy(TL_TAKE(&snapshot->reader));
+    return err;
+}
+
+static enum tl_err cut_steps(struct snapshot *snapshot, const struct snapshot_cut_options *options,
+                             struct tl_fault *fault)
+{
+    struct snapshot_info *info = &snapshot->info;
     raft_index index;
-    enum tl_err err = table_reader_begin(cut->reader, &index, cut->fault);
+    enum tl_err err = table_reader_begin(snapshot->reader, &index, fault);
     if (err == TL_OK) {
-        err = table_reader_state(cut->reader, &info->state, info->conf, &info->conf_bytes,
-                                 cut->fault);
+        err = table_reader_state(snapshot->reader, &info->state, info->conf, &info->conf_bytes,
+                                 fault);
     }
-    if (err == TL_OK) err = spool_create(cut->options->dir, &cut->snapshot->spool, cut->fault);
     if (err != TL_OK) {
         return err;
     }
     TL_ASSERT(info->state.index == index); /* both are of the same transaction */
     info->id = snapshot_id(info->group, info->chunk_limit, &info->state,
                            bytes_make(info->conf, info->conf_bytes));
-    return cut_items(cut);
+    return options->is_spooled ? snapshot_spool(snapshot, options, fault)
+                               : cut_items(snapshot, options, fault);
 }
 
 enum tl_err snapshot_cut(const struct snapshot_cut_options *options, struct table_reader *reader,
@@ -184,19 +243,8 @@ enum tl_err snapshot_cut(const struct snapshot_cut_options *options, struct tabl
         options->chunk_limit == 0 ? SNAPSHOT_CHUNK_LIMIT_DEFAULT : options->chunk_limit;
     TL_ASSERT(snapshot->info.chunk_limit >= SNAPSHOT_CHUNK_LIMIT_MIN);
     TL_ASSERT(snapshot->info.chunk_limit <= SNAPSHOT_CHUNK_LIMIT_MAX);
-    snapshot->info.chunks_count = 1;
-
-    struct cut cut = {
-        .options = options,
-        .reader = reader,
-        .snapshot = snapshot,
-        .chunk = buf_create(SNAPSHOT_CHUNK_BYTES_MAX),
-        .fault = out_fault,
-    };
-    chunk_clear(&cut);
-    enum tl_err err = cut_steps(&cut);
-    table_reader_destroy(reader);
-    buf_release(cut.chunk);
+    snapshot->reader = reader;
+    enum tl_err err = cut_steps(snapshot, options, out_fault);
     if (err != TL_OK) {
         snapshot_destroy(snapshot);
         return err;
@@ -212,13 +260,77 @@ void snapshot_destroy(struct snapshot *snapshot)
         return;
     }
     spool_destroy(snapshot->spool);
-    free(snapshot->ends);
+    table_reader_destroy(snapshot->reader);
+    free(snapshot->extents);
     free(snapshot);
 }
 
 const struct snapshot_info *snapshot_get_info(const struct snapshot *snapshot)
 {
     return &snapshot->info;
+}
+
+bool snapshot_is_spooled(const struct snapshot *snapshot)
+{
+    snapshot_check(snapshot);
+    return snapshot->spool != NULL;
+}
+
+/* ---- reading ---- */
+
+/* A page may have been read from the disk again since the cut, so lengths are not asserted. */
+static bool item_fits(const struct table_cursor *cursor, size_t room_bytes)
+{
+    if (!cursor->is_there || cursor->env_key.count == 0) return false;
+    size_t bytes = snapshot_item_bytes(cursor->env_key, cursor->value);
+    return cursor->env_key.count <= ENV_KEY_BYTES_MAX &&
+           bytes <= TL_MIN(room_bytes, SNAPSHOT_ITEM_BYTES_MAX);
+}
+
+static enum tl_err read_table(const struct snapshot *snapshot, uint32_t number, uint8_t *at,
+                              struct tl_fault *fault)
+{
+    TL_ASSERT(snapshot->reader != NULL); /* first_key is valid */
+    const struct extent *extent = extent_of(snapshot, number);
+    struct table_cursor cursor;
+    enum tl_err err = table_cursor_open(&cursor, snapshot->reader, extent->first_key, false, fault);
+    if (err != TL_OK) {
+        return err;
+    }
+    cursor.is_unchecked = true; /* the cut has checked the rows, and the receiver does so again */
+    size_t bytes = SNAPSHOT_CHUNK_HEADER_BYTES;
+    while (err == TL_OK && item_fits(&cursor, extent->bytes - bytes)) {
+        snapshot_item_write(at + bytes, cursor.env_key, cursor.value);
+        bytes += snapshot_item_bytes(cursor.env_key, cursor.value);
+        err = table_cursor_next(&cursor, fault);
+    }
+    table_cursor_close(&cursor);
+    if (err != TL_OK) {
+        return err;
+    }
+    if (bytes != extent->bytes) {
+        return fail(snapshot, TL_ERR_CORRUPT, "items have changed within a transaction", fault);
+    }
+    seal(snapshot, number, at);
+    return TL_OK;
+}
+
+static enum tl_err read_spool(const struct snapshot *snapshot, uint32_t number, uint8_t *at,
+                              struct tl_fault *fault)
+{
+    const struct extent *extent = extent_of(snapshot, number);
+    enum tl_err err = spool_read(snapshot->spool, extent->offset, at, extent->bytes, fault);
+    if (err != TL_OK) {
+        return err;
+    }
+    struct snapshot_chunk chunk;
+    if (snapshot_chunk_decode(bytes_make(at, extent->bytes), &chunk) != TL_OK) {
+        tl_fault_set(fault, "spool", snapshot->info.group, snapshot->info.state.index,
+                     "chunk %u of a spooled snapshot fails its checksum", number);
+        return TL_ERR_IO;
+    }
+    TL_ASSERT(chunk.number == number);
+    return TL_OK;
 }
 
 enum tl_err snapshot_read(struct snapshot *snapshot, uint32_t number, size_t head_bytes,
@@ -230,24 +342,15 @@ enum tl_err snapshot_read(struct snapshot *snapshot, uint32_t number, size_t hea
         *out_chunk = snapshot_info_encode(&snapshot->info, head_bytes);
         return TL_OK;
     }
-    uint64_t offset = number == 1 ? 0 : snapshot->ends[number - 2];
-    TL_ASSERT(snapshot->ends[number - 1] > offset); /* (1) */
-    size_t count = snapshot->ends[number - 1] - offset;
-    struct buf *buf = buf_create(head_bytes + count);
-    buf->count = (uint32_t)(head_bytes + count);
-    enum tl_err err = spool_read(snapshot->spool, offset, buf->data + head_bytes, count, out_fault);
-    struct snapshot_chunk chunk;
-    if (err == TL_OK &&
-        snapshot_chunk_decode(bytes_make(buf->data + head_bytes, count), &chunk) != TL_OK) {
-        tl_fault_set(out_fault, "spool", snapshot->info.group, snapshot->info.state.index,
-                     "chunk %u of a spooled snapshot fails its checksum", number);
-        err = TL_ERR_IO;
-    }
+    struct buf *buf = buf_create(head_bytes + extent_of(snapshot, number)->bytes);
+    buf->count = buf->capacity;
+    uint8_t *at = buf->data + head_bytes;
+    enum tl_err err = snapshot->spool != NULL ? read_spool(snapshot, number, at, out_fault)
+                                              : read_table(snapshot, number, at, out_fault);
     if (err != TL_OK) {
         buf_release(buf);
         return err;
     }
-    TL_ASSERT(chunk.number == number);
     *out_chunk = buf;
     return TL_OK;
 }

@@ -1,4 +1,4 @@
-/* spool.h - a temporary sequence of bytes: in memory, and what is beyond in a file without a name.
+/* spool.h - a temporary sequence of bytes in a file without a name.
  *
  * Thread:     one at a time.
  */
@@ -8,10 +8,6 @@
 
 #include "trilith/buf.h"
 #include "trilith/error.h"
-
-/* The first bytes of each spool are in memory, so that a snapshot of a small table costs the disk
- * nothing. The file is created when it is first needed. */
-#define SPOOL_MEMORY_BYTES (16u * 1024u * 1024u)
 
 struct spool;
 

@@ -592,6 +592,7 @@ static enum tl_err cursor_move(struct table_cursor *cursor, MDB_val key, MDB_cur
     prefetch_page(key.mv_data, cursor->env_key.data);
     cursor->env_key = bytes_of_val(&key);
     cursor->value = bytes_of_val(&value);
+    if (cursor->is_unchecked) return TL_OK;
     return check_row(cursor->reader, cursor->env_key, cursor->value, false, out_fault);
 }
 

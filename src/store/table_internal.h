@@ -47,7 +47,8 @@ struct table_cursor {
     struct table_reader *reader;
     MDB_cursor *cursor;
     bool is_reverse;
-    bool is_there; /* false: after the last key, or before the first */
+    bool is_unchecked; /* the caller may set it; then further moves do not check rows' headers */
+    bool is_there;     /* false: after the last key, or before the first */
     struct bytes env_key;
     struct bytes value;
 };

@@ -2,8 +2,7 @@
  *
  * Invariants:
  * (1) `key` is that of the last item, so there is one exactly if an item was added
- * (2) the sequences of the queue items added are queue_first ... queue_first + queue_items_count -
- * 1
+ * (2) the sequences of the queue items added begin at queue_first, and have no hole
  */
 
 #include "table_sums.h"

@@ -77,9 +77,10 @@ static void flush(struct table *table, struct generation *generation,
     generation_destroy(generation);
 }
 
-static void fill(struct table *table, const struct full_table *content)
+void full_table_fill(struct table *table, const struct full_table *content)
 {
-    struct group_state state = {.term = 4,
+    struct group_state state = {.index = table_state(table)->index,
+                                .term = 4,
                                 .time_us = 99,
                                 .chain_hash = {content->index, content->salt},
                                 .revision = content->rows_count + 2,
@@ -87,10 +88,10 @@ static void fill(struct table *table, const struct full_table *content)
                                 .records_next = RECORDS_FIRST};
     uint32_t number = 0;
     uint32_t generations_count = content->rows_count / ROWS_PER_GENERATION + 1;
-    TL_ASSERT(content->index >= generations_count);
+    TL_ASSERT(content->index >= state.index + generations_count);
     for (uint32_t g = 1; g <= generations_count; g++) {
         struct generation *generation = generation_create(state.index);
-        state.index = g < generations_count ? g : content->index;
+        state.index = g < generations_count ? state.index + 1 : content->index;
         for (uint32_t i = 0; i < ROWS_PER_GENERATION && number < content->rows_count; i++) {
             put_row(generation, content, &state, number++);
         }
@@ -113,6 +114,6 @@ struct table *full_table_open(const char *dir, const struct full_table *content)
     struct tl_fault fault;
     enum tl_err err = table_open(&options, &table, &fault);
     TL_ASSERT(err == TL_OK);
-    if (table_state(table)->index == 0) fill(table, content);
+    if (table_state(table)->index == 0) full_table_fill(table, content);
     return table;
 }

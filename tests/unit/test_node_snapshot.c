@@ -169,6 +169,67 @@ Test(node_snapshot, a_broken_connection_costs_no_chunk_twice_over)
     cluster_destroy(scene.cluster);
 }
 
+/* Interrupts the transfer half way, and returns it. No flush is due. */
+static const struct node_sending *stall(struct scene *scene)
+{
+    cluster_heal(scene->cluster);
+    cr_assert(cluster_run(scene->cluster, 10 * CLUSTER_S, is_half_way, scene));
+    cluster_isolate(scene->cluster, scene->away);
+    cluster_pass(scene->cluster, CLUSTER_S);
+    const struct node_sending *sending =
+        scene->cluster->sites[scene->leader].node->snapshots.sendings;
+    cr_assert_eq(sending->group, NODE_DATA_GROUP);
+    cr_assert_not_null(sending->snapshot);
+    return sending;
+}
+
+static void flush_once(struct scene *scene)
+{
+    put_rows(scene, 1000, 1);
+    cluster_pass(scene->cluster, 100 * CLUSTER_MS);
+}
+
+Test(node_snapshot, a_stalled_transfer_is_spooled_when_its_table_changes_and_continues)
+{
+    struct scene scene = isolate_and_compact();
+    const struct node_sending *sending = stall(&scene);
+    struct site *leader = &scene.cluster->sites[scene.leader];
+    for (uint32_t i = 0; i < SNAPSHOT_UNSPOOLED_FLUSHES_MAX; i++) {
+        cr_assert_not(snapshot_is_spooled(sending->snapshot));
+        flush_once(&scene);
+    }
+    cr_assert(snapshot_is_spooled(sending->snapshot));
+    cluster_heal(scene.cluster);
+    assert_level(&scene);
+    cr_assert_eq(leader->cuts_count, 1);
+    cluster_destroy(scene.cluster);
+}
+
+Test(node_snapshot, a_spool_that_fails_ends_only_its_transfer)
+{
+    struct scene scene = isolate_and_compact();
+    const struct node_sending *sending = stall(&scene);
+    struct site *leader = &scene.cluster->sites[scene.leader];
+    leader->snapshot_err = TL_ERR_NO_SPACE;
+    for (uint32_t i = 0; i < SNAPSHOT_UNSPOOLED_FLUSHES_MAX; i++) flush_once(&scene);
+    cr_assert_eq(sending->state, SENDING_IDLE);
+    cr_assert_not_null(strstr(leader->warning, "planted"), "%s", leader->warning);
+    cluster_heal(scene.cluster);
+    assert_level(&scene);
+    cluster_destroy(scene.cluster);
+}
+
+Test(node_snapshot, a_large_table_is_spooled_by_its_cut)
+{
+    struct scene scene = isolate_and_compact();
+    struct node_options *options = &scene.cluster->sites[scene.leader].node->options;
+    options->limits_divisor = SNAPSHOT_UNSPOOLED_BYTES_MAX / (16 * 1024);
+    cr_assert(snapshot_is_spooled(stall(&scene)->snapshot));
+    cluster_heal(scene.cluster);
+    assert_level(&scene);
+    cluster_destroy(scene.cluster);
+}
+
 Test(node_snapshot, a_receiver_that_is_killed_half_way_gets_it_again)
 {
     struct scene scene = isolate_and_compact();

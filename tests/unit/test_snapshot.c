@@ -12,7 +12,7 @@
 
 #include "full_table.h"
 #include "lmdb_fault.h"
-#include "src/store/spool.h"
+#include "src/store/lmdb_env.h"
 #include "src/store/table_internal.h"
 #include "sys_fault.h"
 #include "tmpdir.h"
@@ -23,7 +23,7 @@
 
 static const struct full_table small = {
     .rows_count = 300, .records_count = 20, .value_bytes = 100, .index = 40};
-/* Its spool needs a file. */
+/* Its spool is written out in several steps. */
 static const struct full_table large = {.rows_count = 200, .value_bytes = 100000, .index = 40};
 
 static char root[TMPDIR_PATH_BYTES_MAX];
@@ -299,11 +299,12 @@ Test(snapshot, a_cut_can_be_stopped)
     cr_assert_null(snapshot);
 }
 
-/* In chunks of the size that a node sends. */
+/* Into a spool, in chunks of the size that a node sends. */
 static const struct snapshot_cut_options *large_cut_options(void)
 {
     static struct snapshot_cut_options options;
-    options = (struct snapshot_cut_options){.dir = root, .group = FULL_TABLE_GROUP};
+    options =
+        (struct snapshot_cut_options){.dir = root, .group = FULL_TABLE_GROUP, .is_spooled = true};
     return &options;
 }
 
@@ -311,10 +312,11 @@ static void cut_large(void)
 {
     replace_table(&large);
     cr_assert_eq(cut_with(large_cut_options()), TL_OK, "%s", fault.reason);
-    cr_assert_gt(snapshot_get_info(snapshot)->bytes, SPOOL_MEMORY_BYTES + (1u << 20));
+    cr_assert_gt(snapshot_get_info(snapshot)->bytes, 2 * WRITEOUT_BYTES);
+    cr_assert_eq(table_readers_count(table), 0);
 }
 
-Test(snapshot, a_small_snapshot_needs_no_file)
+Test(snapshot, a_snapshot_that_is_not_spooled_needs_no_file)
 {
     snapshot_destroy(TL_TAKE(&snapshot));
     release_chunks();
@@ -334,37 +336,75 @@ Test(snapshot, a_large_snapshot_carries_the_whole_table)
     assert_installed();
 }
 
-#define PIECE_BYTES 99991u /* a prime: pieces do not end where the memory does */
-#define PIECES_COUNT (SPOOL_MEMORY_BYTES / PIECE_BYTES + 20)
-
-Test(snapshot, a_spool_is_read_back_across_the_end_of_its_memory)
+/* Reads all chunks again, the last one first, and compares them with those of read_chunks(). */
+static void assert_same_chunks(void)
 {
-    size_t count = PIECES_COUNT * PIECE_BYTES;
-    uint8_t *expected = malloc(count);
-    uint8_t *actual = malloc(count);
-    cr_assert(expected != NULL && actual != NULL);
-    uint64_t word = 1;
-    for (size_t i = 0; i < count; i++) {
-        word = word * 6364136223846793005u + 1442695040888963407u;
-        expected[i] = (uint8_t)(word >> 56);
+    cr_assert_eq(snapshot_get_info(snapshot)->chunks_count, chunks_count);
+    for (uint32_t i = chunks_count; i-- > 0;) {
+        struct buf *buf = NULL;
+        cr_assert_eq(snapshot_read(snapshot, i, 0, &buf, &fault), TL_OK, "chunk %u", i);
+        cr_assert(bytes_equal(buf_bytes(buf), buf_bytes(chunks[i])), "chunk %u", i);
+        buf_release(buf);
     }
-    struct spool *spool = NULL;
-    cr_assert_eq(spool_create(root, &spool, &fault), TL_OK);
-    for (size_t at = 0; at < count; at += PIECE_BYTES) {
-        struct bytes piece = bytes_make(expected + at, PIECE_BYTES);
-        cr_assert_eq(spool_append(spool, piece, &fault), TL_OK);
+}
+
+/* Replaces every row of the table, so often that LMDB would reuse the pages of the first ones. */
+static void replace_rows(void)
+{
+    struct full_table content = small;
+    for (content.salt = 1; content.salt <= 5; content.salt++) {
+        content.index = table_state(table)->index + 1;
+        full_table_fill(table, &content);
     }
-    for (size_t at = count; at > 0; at -= PIECE_BYTES) {
-        size_t from = at - PIECE_BYTES;
-        cr_assert_eq(spool_read(spool, from, actual + from, PIECE_BYTES, &fault), TL_OK);
+}
+
+Test(snapshot, chunks_stay_the_same_while_the_table_changes_and_when_they_are_spooled)
+{
+    replace_rows();
+    cr_assert_not(snapshot_is_spooled(snapshot));
+    assert_same_chunks();
+    cr_assert_eq(snapshot_spool(snapshot, cut_options(), &fault), TL_OK, "%s", fault.reason);
+    cr_assert(snapshot_is_spooled(snapshot));
+    table_close(TL_TAKE(&table)); /* asserts that it has no reader */
+    assert_same_chunks();
+}
+
+Test(snapshot, spooling_reports_each_failure_and_ends_the_transaction)
+{
+    uint32_t n = 0;
+    for (bool has_fired = true; has_fired;) {
+        sys_fault_arm(++n, ENOSPC);
+        enum tl_err err = snapshot_spool(snapshot, cut_options(), &fault);
+        has_fired = sys_fault_disarm();
+        cr_assert_eq(err, has_fired ? TL_ERR_NO_SPACE : TL_OK, "fault %u", n);
+        cr_assert_eq(table_readers_count(table), 0);
+        snapshot_destroy(TL_TAKE(&snapshot));
+        cr_assert_eq(cut_with(cut_options()), TL_OK);
     }
-    cr_assert_eq(memcmp(actual, expected, count), 0);
-    memset(actual, 0, count);
-    cr_assert_eq(spool_read(spool, 0, actual, count, &fault), TL_OK);
-    cr_assert_eq(memcmp(actual, expected, count), 0);
-    spool_destroy(spool);
-    free(actual);
-    free(expected);
+    cr_assert_gt(n, chunks_count);
+}
+
+/* In a leaf of LMDB the length of a key is in the two bytes before it. */
+Test(snapshot, a_length_that_is_damaged_after_the_cut_is_reported)
+{
+    static char file[1u << 20];
+    char path[sizeof table_path + 16];
+    (void)snprintf(path, sizeof path, "%s/data.mdb", table_path);
+    FILE *stream = fopen(path, "r+");
+    cr_assert_not_null(stream);
+    size_t count = fread(file, 1, sizeof file, stream);
+    const char *key = memmem(file, count, "rkey-00000299", 13);
+    cr_assert_not_null(key);
+    const uint16_t key_bytes = ENV_KEY_BYTES_MAX + 1;
+    cr_assert_eq(fseek(stream, key - file - 2, SEEK_SET), 0);
+    cr_assert_eq(fwrite(&key_bytes, sizeof key_bytes, 1, stream), 1);
+    cr_assert_eq(fclose(stream), 0);
+    enum tl_err err = TL_OK;
+    release_chunks();
+    for (uint32_t i = 1; i < chunks_count && err == TL_OK; i++) {
+        err = snapshot_read(snapshot, i, 0, &chunks[i], &fault);
+    }
+    cr_assert_eq(err, TL_ERR_CORRUPT);
 }
 
 Test(snapshot, the_spool_has_no_name)
@@ -783,7 +823,7 @@ Test(snapshot, a_cut_that_fails_can_be_done_again)
 {
     cr_assert_gt(sweep_cut(cut_options(), arm_lmdb, lmdb_fault_disarm, lmdb_fault_call), 300);
     replace_table(&large);
-    /* open, unlink, and a write for each chunk beyond the memory */
+    /* open, unlink, and a write for each chunk */
     cr_assert_gt(sweep_cut(large_cut_options(), arm_sys, sys_fault_disarm, sys_fault_call), 10);
 }
 
@@ -811,12 +851,7 @@ Test(snapshot, a_short_write_of_the_spool_goes_on)
     sys_fault_arm_short_write();
     cr_assert_eq(cut_with(large_cut_options()), TL_OK);
     cr_assert(sys_fault_disarm());
-    for (uint32_t i = 0; i < chunks_count; i++) {
-        struct buf *buf = NULL;
-        cr_assert_eq(snapshot_read(snapshot, i, 0, &buf, &fault), TL_OK, "chunk %u", i);
-        cr_assert(bytes_equal(buf_bytes(buf), buf_bytes(chunks[i])), "chunk %u", i);
-        buf_release(buf);
-    }
+    assert_same_chunks();
 }
 
 Test(snapshot, a_spool_that_cannot_be_read_is_reported)

@@ -2,8 +2,7 @@
  *
  *   raft_output() of every group -> one log batch with the ops of all groups
  *                                -> a frame for each peer with the messages of all groups; appends
- *                                are in
- *                                   a separate frame, which the other may overtake
+ *                                   are in a separate frame, which the other may overtake
  *
  * The batch is issued before the frames are encoded, so that the disk works meanwhile. A leader's
  * entries may be sent before they are durable on its own disk (thesis 10.2.1). Messages that have

@@ -149,6 +149,7 @@ struct node_space {
 
 enum snapshot_job_kind {
     SNAPSHOT_JOB_CUT,     /* reader -> snapshot */
+    SNAPSHOT_JOB_SPOOL,   /* snapshot -> snapshot; it uses the fields of its CUT */
     SNAPSHOT_JOB_READ,    /* snapshot, number -> chunk, a sealed frame */
     SNAPSHOT_JOB_RELEASE, /* snapshot -> */
     SNAPSHOT_JOB_STAGE,   /* dir, chunk -> stage */
@@ -172,6 +173,7 @@ struct node_snapshot_job {
     struct snapshot_stage *stage;
     uint32_t number;
     uint32_t chunk_limit; /* CUT */
+    bool is_spooled;      /* CUT */
     struct buf *chunk;
     uint64_t free_bytes_min;          /* CUT: the cut ends when less space is left */
     uint64_t cut_ns_max;              /* CUT: the cut ends when it takes longer */
@@ -215,6 +217,7 @@ struct node_sending {
     uint32_t acked; /* chunks the receiver has stored */
     uint32_t sent;
     uint32_t offers_count;
+    uint32_t flushes_count; /* of the table, since the transfer began */
     uint64_t began_ns;
     uint64_t cut_ns; /* how long the cut took */
     uint64_t progress_ns;

@@ -1,8 +1,7 @@
 /* install.c - switches from a group's table to that of a received snapshot.
  *
- *   READY        the new table is complete, durable and open, beside the one in use; if the core
- *   does not know
- *                yet that the sender is the leader, the table waits while the group continues
+ *   READY        the new table is complete, durable and open, beside the one in use; it waits,
+ *                and the group continues, until the core knows that the sender is the leader
  *   no flush     of the group is running; apply, freezes and flushes of it stop
  *   INSTALLING   raft_snapshot_install(); its op, one transaction of the log, is the switch
  *   done         raft_append_done(); readers get the new view, apply continues after the base

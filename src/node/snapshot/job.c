@@ -19,6 +19,7 @@ static void job_check(const struct node_snapshot_job *job)
         TL_ASSERT(job->chunk == NULL);
         TL_ASSERT(job->snapshot != NULL);
         break;
+    case SNAPSHOT_JOB_SPOOL:
     case SNAPSHOT_JOB_RELEASE:
         TL_ASSERT(job->snapshot != NULL);
         break;
@@ -99,10 +100,14 @@ static enum tl_err cut(struct node_snapshot_job *job, struct tl_fault *out_fault
         .dir = job->dir,
         .group = job->group,
         .chunk_limit = job->chunk_limit,
+        .is_spooled = job->is_spooled,
         .is_stopped = cut_is_stopped,
         .context = job,
     };
-    enum tl_err err = snapshot_cut(&options, TL_TAKE(&job->reader), &job->snapshot, out_fault);
+    enum tl_err err =
+        job->kind == SNAPSHOT_JOB_SPOOL
+            ? snapshot_spool(job->snapshot, &options, out_fault)
+            : snapshot_cut(&options, TL_TAKE(&job->reader), &job->snapshot, out_fault);
     if (job->stop_reason != NULL) {
         tl_fault_set(out_fault, job->dir, job->group, 0, "%s", job->stop_reason);
     }
@@ -186,6 +191,7 @@ enum tl_err node_snapshot_job_run(struct node_snapshot_job *job, struct tl_fault
 {
     switch (job->kind) {
     case SNAPSHOT_JOB_CUT:
+    case SNAPSHOT_JOB_SPOOL:
         return cut(job, out_fault);
     case SNAPSHOT_JOB_READ:
         return read_chunk(job, out_fault);

@@ -177,8 +177,7 @@ static void end(struct node *node, struct node_sending *sending, enum send_outco
 
 /* ---- begin of a transfer ---- */
 
-/* Whether the spool fits without making this node refuse writes for lack of space. The part of it
- * that is in memory is counted, too: the table's file grows during the cut. */
+/* Whether a spool fits without making this node refuse writes for lack of space. */
 static bool has_space(const struct node_group *group)
 {
     TL_ASSERT(group->storage.table != NULL);
@@ -212,7 +211,7 @@ static void begin(struct node_sending *sending, struct node_group *group, raft_i
     sending->info = (struct snapshot_info){.group = group->id};
     sending->keep_from =
         group->flush.durable_index + 1; /* the snapshot contains this flush, or a later one */
-    sending->acked = sending->sent = sending->offers_count = 0;
+    sending->acked = sending->sent = sending->offers_count = sending->flushes_count = 0;
     sending->began_ns = sending->progress_ns = sending->heard_ns = node->now_ns;
     sending->reached_ns = node->now_ns;
     sending->cut_ns = 0;
@@ -221,7 +220,9 @@ static void begin(struct node_sending *sending, struct node_group *group, raft_i
     sending->job.reader = reader;
     sending->job.data_dir = node->store.data_dir;
     sending->job.free_bytes_min = 2 * node->options.free_bytes_min;
-    sending->job.cut_ns_max = node_snapshot_cut_ns_max(table_data_bytes(group->storage.table));
+    uint64_t table_bytes = table_data_bytes(group->storage.table);
+    sending->job.cut_ns_max = node_snapshot_cut_ns_max(table_bytes);
+    sending->job.is_spooled = table_bytes > node_limit(node, SNAPSHOT_UNSPOOLED_BYTES_MAX);
     sending->job.chunk_limit = node->options.snapshot_chunk_bytes;
     text_format(sending->job.dir, sizeof sending->job.dir, "%s",
                 data_dir_path(node->store.data_dir));
@@ -354,7 +355,7 @@ void node_send_done(struct node *node, struct node_sending *sending, enum tl_err
     sending->snapshot = TL_TAKE(&job->snapshot);
     table_reader_destroy(TL_TAKE(&job->reader)); /* the cut was not made */
     bool is_cut = job->kind == SNAPSHOT_JOB_CUT;
-    if (is_cut && (err == TL_ERR_CORRUPT || err == TL_ERR_NEWER_FORMAT)) {
+    if (err == TL_ERR_CORRUPT || err == TL_ERR_NEWER_FORMAT) {
         buf_release(chunk);
         node_fail(node, fault); /* the group's table is damaged */
         return;
@@ -368,7 +369,7 @@ void node_send_done(struct node *node, struct node_sending *sending, enum tl_err
         end(node, sending, SEND_FAILED, node_snapshot_reason(err, fault));
     } else if (is_cut) {
         cut_done(node, sending);
-    } else {
+    } else if (job->kind == SNAPSHOT_JOB_READ) {
         send_chunk(node, sending, job->number, chunk);
     }
 }
@@ -570,6 +571,15 @@ static bool has_chunk_to_send(const struct node_sending *sending)
            sending->sent - sending->acked < SNAPSHOT_WINDOW_CHUNKS;
 }
 
+static void maybe_spool(struct node *node, struct node_sending *sending)
+{
+    if (sending->job.is_out || sending->flushes_count < SNAPSHOT_UNSPOOLED_FLUSHES_MAX) return;
+    TL_ASSERT(sending->snapshot != NULL); /* (1) */
+    if (snapshot_is_spooled(sending->snapshot)) return;
+    sending->job.snapshot = TL_TAKE(&sending->snapshot);
+    node_snapshot_give(node, &sending->job, SNAPSHOT_JOB_SPOOL);
+}
+
 static void step(struct node *node, struct node_sending *sending)
 {
     TL_ASSERT(sending->state != SENDING_IDLE);
@@ -580,6 +590,7 @@ static void step(struct node *node, struct node_sending *sending)
         sending->heard_ns = node->now_ns;
         offer_again(sending, node->now_ns);
     }
+    maybe_spool(node, sending);
     if (sending->job.is_out || !is_reached(node, sending->peer)) return;
     if (sending->state == SENDING_OFFERING && node->now_ns >= sending->offer_ns) {
         read_chunk(node, sending, 0);
@@ -662,6 +673,13 @@ void node_send_note_commit(struct node *node, uint64_t spent_us)
         is_sending = is_sending || state == SENDING_CHUNKS;
     }
     if (is_sending || !is_any) send_rate_note_commit(&node->snapshots.rate, spent_us, is_sending);
+}
+
+void node_send_note_flush(const struct node_group *group)
+{
+    TL_ASSERT(group->storage.table != NULL);
+    struct node_sending *sending = find(group->node, group->id);
+    if (sending != NULL) sending->flushes_count++;
 }
 
 void node_send_close(struct node *node)

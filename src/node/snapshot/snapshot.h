@@ -1,13 +1,13 @@
 /* snapshot.h - the transfer of a group's table from one node to another.
  *
- *   job.c       the work of the snapshot thread: cut, read, stage, open, delete
+ *   job.c       the work of the snapshot thread: cut, spool, read, stage, open, delete
  *   send.c      the sender: chooses the peer and the next chunk, continues or ends the transfer
  *   receive.c   the receiver: offers, chunks in order, the finished table
  *   install.c   the switch to the received table, and the deletion of the replaced one
  *   ../rules/send_rate.c   the send rate
  *
  *   sender                                              receiver
- *   CUTTING   one read transaction -> spool
+ *   CUTTING   one read transaction
  *   OFFERING  chunk 0 ------------------------------->  begins a stage, or continues it
  *   CHUNKS    chunk k ... <--------------- next = k ---  STAGING
  *             waits       <-------- next = chunks_count  FINISHING  digests, sync, rename, open
@@ -48,6 +48,13 @@
 
 /* The time limit for a cut. The time to send the table at SEND_RATE_MIN is added. */
 #define SNAPSHOT_CUT_NS 30000000000ull
+
+/* A table up to this size is sent from its read transaction. A larger one is spooled by its cut,
+ * because no chunk is sent while a snapshot is being spooled. */
+#define SNAPSHOT_UNSPOOLED_BYTES_MAX (64u * 1024u * 1024u)
+/* A snapshot is spooled after so many flushes of its table. LMDB keeps the pages of the last two
+ * transactions anyway; from the second flush on, a reader makes the file grow with each. */
+#define SNAPSHOT_UNSPOOLED_FLUSHES_MAX 2u
 
 /* ---- install.c ---- */
 void node_receive_step(struct node *node);
@@ -97,6 +104,8 @@ void node_send_link_lost(struct node *node, raft_id peer);
 /* Called when the peer is connected; it may be a new process. */
 void node_send_link_up(struct node_peer *peer);
 void node_send_note_commit(struct node *node, uint64_t spent_us);
+/* Called after each flush of the group's table. */
+void node_send_note_flush(const struct node_group *group);
 /* Whether a snapshot of the group is being sent, or its log is kept for a peer that got one. */
 bool node_send_is_using(const struct node_group *group);
 void node_send_close(struct node *node);
