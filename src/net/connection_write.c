@@ -6,7 +6,7 @@
  * turn, and a slow one a bounded queue.
  *
  * Later frames have to wait for the frame that was begun. On a slow link a heartbeat must not wait
- * for 8 MiB of entries. So a large frame is sent in parts (frame_parts.h) if the peer supports
+ * for 8 MiB of entries. So such a frame is sent in parts (frame_parts.h) if the peer supports
  * that. An urgent frame then waits for at most one part, and for the bytes that the kernel has
  * accepted and not sent. TCP_NOTSENT_LOWAT bounds these (connection.c): above the bound the kernel
  * answers EAGAIN (tcp_stream_memory_free()), and the socket becomes writable again when half of the
