@@ -17,7 +17,7 @@ ARFLAGS = cr
 EXTRA_DIST = README.md LICENSE docs/guarantees.md docs/operations.md docs/correctness.md \
     docs/alerts.yml docs/architecture.md docs/experiments.md docs/performance.md docs/sharding.md \
     docs/style.md CHANGELOG.md CONTRIBUTING.md scripts/build scripts/install-packages scripts/lab \
-    scripts/quickstart scripts/test .dockerignore compose.yml docker/Dockerfile \
+    scripts/quickstart scripts/test .dockerignore compose.yml Dockerfile docker/shards/compose.yml \
     docker/partition/compose.yml docker/partition/groups.sh docker/partition/lab.sh \
     docker/partition/partition.sh docker/partition/reconnect.sh docker/partition/start-node
 CLEANFILES =

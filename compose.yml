@@ -2,10 +2,10 @@
 
 x-node: &node
   image: trilith
-  build: {context: ., dockerfile: docker/Dockerfile, target: trilith}
+  build: {context: ., target: trilith}
   stop_grace_period: 15s
 x-environment: &environment
-  VIEW: node1:8080,node2:8080,node3:8080
+  TRILITH_VIEW: node1:8080,node2:8080,node3:8080
   TRILITH_ENDPOINTS: node1:8080,node2:8080,node3:8080
 
 services:
@@ -13,21 +13,21 @@ services:
     <<: *node
     container_name: node1
     hostname: node1
-    environment: {<<: *environment, SOCKET_ADDRESS: "node1:8080"}
+    environment: {<<: *environment, TRILITH_ADDRESS: "node1:8080"}
     ports: ["8080:8080"]
     volumes: ["node1:/var/lib/trilith"]
   node2:
     <<: *node
     container_name: node2
     hostname: node2
-    environment: {<<: *environment, SOCKET_ADDRESS: "node2:8080"}
+    environment: {<<: *environment, TRILITH_ADDRESS: "node2:8080"}
     ports: ["8081:8080"]
     volumes: ["node2:/var/lib/trilith"]
   node3:
     <<: *node
     container_name: node3
     hostname: node3
-    environment: {<<: *environment, SOCKET_ADDRESS: "node3:8080"}
+    environment: {<<: *environment, TRILITH_ADDRESS: "node3:8080"}
     ports: ["8082:8080"]
     volumes: ["node3:/var/lib/trilith"]
 

@@ -3,12 +3,12 @@
 
 x-node: &node
   image: trilith-lab
-  build: {context: ../.., dockerfile: docker/Dockerfile, target: lab}
+  build: {context: ../.., target: lab}
   stop_grace_period: 15s
   cap_add: [NET_ADMIN]
 x-environment: &environment
   TRILITH_ENABLE_FAULT_INJECTION: "yes"
-  VIEW: node1:8080,node2:8080,node3:8080,node4:8080,node5:8080
+  TRILITH_VIEW: node1:8080,node2:8080,node3:8080,node4:8080,node5:8080
   TRILITH_ENDPOINTS: node1:8080,node2:8080,node3:8080,node4:8080,node5:8080
 
 services:
@@ -16,7 +16,7 @@ services:
     <<: *node
     container_name: node1
     hostname: node1
-    environment: {<<: *environment, SOCKET_ADDRESS: "node1:8080"}
+    environment: {<<: *environment, TRILITH_ADDRESS: "node1:8080"}
     ports: ["8080:8080"]
     volumes: ["node1:/var/lib/trilith"]
     networks: {lab: {ipv4_address: "${LAB_NETWORK:-172.30.84}.11"}}
@@ -24,7 +24,7 @@ services:
     <<: *node
     container_name: node2
     hostname: node2
-    environment: {<<: *environment, SOCKET_ADDRESS: "node2:8080"}
+    environment: {<<: *environment, TRILITH_ADDRESS: "node2:8080"}
     ports: ["8081:8080"]
     volumes: ["node2:/var/lib/trilith"]
     networks: {lab: {ipv4_address: "${LAB_NETWORK:-172.30.84}.12"}}
@@ -32,7 +32,7 @@ services:
     <<: *node
     container_name: node3
     hostname: node3
-    environment: {<<: *environment, SOCKET_ADDRESS: "node3:8080"}
+    environment: {<<: *environment, TRILITH_ADDRESS: "node3:8080"}
     ports: ["8082:8080"]
     volumes: ["node3:/var/lib/trilith"]
     networks: {lab: {ipv4_address: "${LAB_NETWORK:-172.30.84}.13"}}
@@ -40,7 +40,7 @@ services:
     <<: *node
     container_name: node4
     hostname: node4
-    environment: {<<: *environment, SOCKET_ADDRESS: "node4:8080"}
+    environment: {<<: *environment, TRILITH_ADDRESS: "node4:8080"}
     ports: ["8083:8080"]
     volumes: ["node4:/var/lib/trilith"]
     networks: {lab: {ipv4_address: "${LAB_NETWORK:-172.30.84}.14"}}
@@ -48,7 +48,7 @@ services:
     <<: *node
     container_name: node5
     hostname: node5
-    environment: {<<: *environment, SOCKET_ADDRESS: "node5:8080"}
+    environment: {<<: *environment, TRILITH_ADDRESS: "node5:8080"}
     ports: ["8084:8080"]
     volumes: ["node5:/var/lib/trilith"]
     networks: {lab: {ipv4_address: "${LAB_NETWORK:-172.30.84}.15"}}

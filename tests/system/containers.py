@@ -1,15 +1,18 @@
 #!/usr/bin/env python3
-"""Nodes in containers: the image, compose.yml, and the partition lab with its scripts.
+"""Nodes in containers: the image, the compose files, the partition lab, and `docker run` as scripts for the older APIs use it.
 
-Without a Docker engine only the scripts' refusals are tested. Needs the ports 8080 to 8084, and that no
-containers node1 to node5 exist; makes images `trilith` and `trilith-lab`, which stay. --no-build takes
-those that are there.
+Without a Docker engine the test is skipped after it has checked the scripts' refusals. It needs the ports 8080 to 8086, and
+that no containers node1 to node7 exist. It builds the images `trilith` and `trilith-lab` and keeps them; --no-build uses
+the existing ones.
 """
 
 import argparse
+import contextlib
 import http.client
+import json
 import os
 import subprocess
+import sys
 import types
 
 from cluster import Node, wait_for
@@ -17,6 +20,8 @@ from cluster import Node, wait_for
 ROOT = os.path.abspath(os.environ.get("srcdir", "."))
 LAB = os.path.join(ROOT, "docker", "partition")
 PROJECT = "trilith-test"            # its volumes are not those of a user's cluster
+
+SUBNET = "172.30.85"
 
 
 def run(*command):
@@ -35,13 +40,27 @@ def script(name, *args):
     return r.stdout.splitlines()
 
 
+def published(count):
+    """Returns nodes that are reached through the published ports."""
+    return [Node(types.SimpleNamespace(dir=""), 8080 + i) for i in range(count)]
+
+
+def wait_ready(nodes):
+    for node in nodes:
+        wait_for(node.ready, 60, f"port {node.port} to be ready")
+
+
+def wait_healthy(name):
+    wait_for(lambda: docker("inspect", "-f", "{{.State.Health.Status}}", name).strip() == "healthy", 60, "the health check")
+
+
 class Containers:
     """The cluster of a compose file; its nodes are asked through the published ports."""
 
     def __init__(self, file, count, build):
         self.compose = ["compose", "-f", os.path.join(ROOT, file), "-p", PROJECT]
         self.build = ["--build"] if build else ["--no-build"]
-        self.nodes = [Node(types.SimpleNamespace(dir=""), 8080 + i) for i in range(count)]
+        self.nodes = published(count)
 
     def run(self, *args):
         docker(*self.compose, *args)
@@ -49,11 +68,7 @@ class Containers:
     def up(self):
         self.run("up", "-d", *self.build)
         self.build = ["--no-build"]
-        self.wait_ready(self.nodes)
-
-    def wait_ready(self, nodes):
-        for node in nodes:
-            wait_for(node.ready, 60, f"port {node.port} to be ready")
+        wait_ready(self.nodes)
 
     def __enter__(self):
         taken = [n for n in docker("ps", "-a", "--format", "{{.Names}}").split() if n.startswith("node")]
@@ -61,14 +76,14 @@ class Containers:
         try:
             self.up()
         except BaseException:
-            self.run("down", "-v")
+            self.run("--profile", "spare", "down", "-v")
             raise
         return self
 
     def __exit__(self, kind, value, trace):
         if kind is not None:
             print(run("docker", *self.compose, "logs", "--tail", "20").stdout)
-        self.run("down", "-v")
+        self.run("--profile", "spare", "down", "-v")
 
 
 def status(node):
@@ -100,10 +115,10 @@ def three_nodes(build):
         wait_status(a, "node2 to be missed", **{"partner_node_status_server_node2:8080": 0})
         assert a.put("stone", "slate").status == 200
         c.run("restart", "node2")
-        c.wait_ready([b])
+        wait_ready([b])
         assert b.get("stone").body == b"slate"
-        wait_for(lambda: docker("inspect", "-f", "{{.State.Health.Status}}", "node2").strip() == "healthy", 60,
-                 "the health check")
+        wait_healthy("node2")
+        assert "client_defaults" not in run("docker", "logs", "node2").stderr, "the compose file stays strict"
         c.run("down")
         c.up()
         assert b.get("stone").body == b"slate", "the volumes stay"
@@ -127,12 +142,82 @@ def partitions(build):
         docker("stop", "node5")
         assert script("reconnect.sh") == ["Every node hears all others."]
         docker("start", "node5")
-        c.wait_ready(c.nodes)
+        wait_ready(c.nodes)
         assert [n.get("stone").body for n in c.nodes] == [b"granite"] * 5
         script("partition.sh", "--one-way", "node1", "node2 node3 node4 node5")
         wait_status(a, "node1 to be alone", has_quorum=False)
         script("reconnect.sh")
-        c.wait_ready(c.nodes)
+        wait_ready(c.nodes)
+
+
+def shards(build):
+    """Runs the commands of docs/sharding.md."""
+    with Containers("docker/shards/compose.yml", 6, build) as c:
+        def shard_sizes():
+            return [len(shard["members"]) for shard in c.nodes[0].request("GET", "/v1/cluster").json()["shards"]]
+
+        assert c.nodes[0].put("stone", "granite").status == 201
+        assert shard_sizes() == [3, 3]
+        c.run("--profile", "spare", "up", "-d")
+        spare = published(7)[6]
+        wait_ready([spare])
+        assert spare.request("GET", "/key-value-store-shard/node-shard-id").json()["shard-id"] == "None"
+        assert spare.get("stone").body == b"granite"
+        docker("exec", "node1", "trilith", "reshard", "3")
+        assert sorted(shard_sizes()) == [2, 2, 3]
+        assert spare.get("stone").body == b"granite"
+
+
+@contextlib.contextmanager
+def scripted(count, port, *variables):
+    """Starts containers as scripts for /key-value-store do: with fixed addresses, SOCKET_ADDRESS and VIEW."""
+    addresses = [f"{SUBNET}.{i + 2}:{port}" for i in range(count)]
+    names = []
+    docker("network", "create", "--subnet", f"{SUBNET}.0/24", PROJECT)
+    try:
+        for i, address in enumerate(addresses):
+            settings = [f"SOCKET_ADDRESS={address}", f"VIEW={','.join(addresses)}", *variables]
+            names.append(docker("run", "-d", "-p", f"{8080 + i}:{port}", "--net", PROJECT, "--ip", address.split(":")[0],
+                                *(f"--env={setting}" for setting in settings), "trilith").strip())
+        nodes = published(count)
+        for node in nodes:
+            wait_for(lambda node=node: status(node), 60, f"port {node.port} to respond")
+        yield nodes, names
+    finally:
+        run("docker", "rm", "-fv", *names)
+        docker("network", "rm", PROJECT)
+
+
+def put_value(node, value):
+    return node.request("PUT", "/key-value-store/stone", body=json.dumps({"value": value, "causal-metadata": ""}))
+
+
+def scripts_with_shards(build):
+    if build:
+        docker("build", "-t", "trilith", ROOT)
+    with scripted(6, 8080, "SHARD_COUNT=2", "http_proxy=http://127.0.0.1:9") as (nodes, names):
+        assert put_value(nodes[0], "granite").status == 201
+        assert nodes[5].request("GET", "/key-value-store/stone").json()["value"] == "granite"
+        assert nodes[3].request("GET", "/key-value-store-shard/shard-ids").json()["shard-ids"] == "1,2"
+        assert docker("exec", names[0], "id", "-u").strip() == "999"
+        wait_healthy(names[0])
+
+
+def scripts_with_a_disconnected_node(_):
+    """A published port ends with its network, so the client of the disconnected node runs inside its container."""
+    with scripted(3, 8085) as (nodes, names):
+        assert put_value(nodes[2], "granite").status == 201
+        wait_ready(nodes)
+        docker("network", "disconnect", PROJECT, names[2])
+
+        def curl(*arguments):
+            return docker("exec", names[2], "curl", "-s", *arguments)
+
+        wait_for(lambda: not json.loads(curl("http://127.0.0.1:8085/admin/status"))["has_quorum"], 30, "the node to be alone")
+        response = curl("-iXPUT", "-d", '{"value":"slate"}', "http://127.0.0.1:8085/key-value-store/stone")
+        assert response.startswith("HTTP/1.1 200") and "trilith-durability: tentative" in response.lower(), response
+        docker("network", "connect", "--ip", f"{SUBNET}.4", PROJECT, names[2])
+        wait_for(lambda: nodes[0].get("stone").body == b'"slate"', 60, "the tentative write to be committed")
 
 
 def main():
@@ -146,9 +231,9 @@ def main():
     except FileNotFoundError:
         has_engine = False
     if not has_engine:
-        print("no Docker engine with Compose: containers were not tested")
-        return
-    for part in (three_nodes, partitions):
+        print("containers: skipped: there is no Docker engine with Compose")
+        sys.exit(77)
+    for part in (scripts_with_shards, scripts_with_a_disconnected_node, three_nodes, shards, partitions):
         part(build)
         print(f"ok {part.__name__}", flush=True)
 

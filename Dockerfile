@@ -1,5 +1,5 @@
-# A node of Trilith. Built from the repository's root: docker build -f docker/Dockerfile -t trilith .
-# Target lab: the same with iptables, for docker/partition.
+# A node of Trilith. Build it with: docker build -t trilith .
+# The target "lab" adds iptables, for docker/partition.
 
 FROM debian:bookworm-slim AS build
 WORKDIR /src
@@ -18,15 +18,19 @@ RUN apt-get update -qq && \
     DEBIAN_FRONTEND=noninteractive xargs apt-get install -y -qq --no-install-recommends curl \
         </usr/local/share/trilith/packages >/dev/null && \
     rm -rf /var/lib/apt/lists/* && \
-    useradd --system --uid 999 --no-create-home --home-dir /var/lib/trilith trilith && \
+    groupadd --system --gid 999 trilith && \
+    useradd --system --uid 999 --gid 999 --no-create-home --home-dir /var/lib/trilith trilith && \
     install -d -o trilith -g trilith /var/lib/trilith
 COPY --from=build /out/bin/ /usr/local/bin/
 RUN trilithd --version && trilith --version
+# HTTP and Raft, if the node's address has port 8080.
+EXPOSE 8080 18080
 # HTTP comes in through published ports, whatever the node's address is.
 ENV TRILITH_LISTEN=0.0.0.0 TRILITH_DATA_DIR=/var/lib/trilith
 VOLUME /var/lib/trilith
 HEALTHCHECK --interval=5s --timeout=3s --start-period=30s \
-    CMD a=${TRILITH_ADDRESS:-${SOCKET_ADDRESS:-$ip_port}}; curl -fsS "http://127.0.0.1:${a##*:}/readyz"
+    CMD a=${TRILITH_ADDRESS:-${SOCKET_ADDRESS:-$ip_port}}; \
+        curl -fsS --noproxy '*' "http://127.0.0.1:${a##*:}/readyz"
 ENTRYPOINT ["trilithd"]
 
 FROM base AS lab
@@ -37,4 +41,5 @@ COPY docker/partition/start-node /usr/local/bin/
 ENTRYPOINT ["start-node"]
 
 FROM base AS trilith
-USER trilith
+# Kubernetes can check runAsNonRoot only against a number.
+USER 999:999

@@ -1,0 +1,106 @@
+#!/usr/bin/env python3
+"""Checks without a Docker engine that the image can be built.
+
+The test copies the files that .dockerignore admits to an empty directory, checks the sources of each COPY instruction, and
+runs the Dockerfile's build command there. It also runs the health check against a node, with proxy variables set.
+containers.py tests the image itself.
+"""
+
+import os
+import re
+import shutil
+import subprocess
+import tempfile
+
+import yaml
+
+from cluster import ROOT, Cluster, base_directory
+
+COMPOSE_FILES = ("compose.yml", "docker/partition/compose.yml", "docker/shards/compose.yml")
+
+
+def read(name):
+    with open(os.path.join(ROOT, name)) as file:
+        return file.read()
+
+
+def ignore_rules():
+    """Returns (admits, regular expression) for each line of .dockerignore. A rule for a directory covers its contents."""
+    rules = []
+    for line in read(".dockerignore").splitlines():
+        if line and not line.startswith("#"):
+            pattern = re.escape(line.removeprefix("!")).replace(r"\*\*/", "(.+/)?").replace(r"\*", "[^/]*")
+            rules.append((line.startswith("!"), re.compile(pattern + "(/.*)?")))
+    return rules
+
+
+def copy_context(target):
+    """The last rule that matches a path decides whether it is copied."""
+    rules = ignore_rules()
+    for directory, subdirectories, names in os.walk(ROOT):
+        if directory == ROOT:           # other tests create and delete files in the build directories
+            subdirectories[:] = [name for name in subdirectories if not name.startswith("build")]
+        for name in names:
+            path = os.path.relpath(os.path.join(directory, name), ROOT)
+            if next((admits for admits, rule in reversed(rules) if rule.fullmatch(path)), True):
+                os.makedirs(os.path.dirname(os.path.join(target, path)), exist_ok=True)
+                shutil.copy2(os.path.join(ROOT, path), os.path.join(target, path))
+
+
+def instructions(name):
+    """Returns the arguments of each instruction with this name."""
+    return re.findall(rf"^{name} (.*)", read("Dockerfile").replace("\\\n", " "), re.MULTILINE)
+
+
+def the_context_builds(directory):
+    context, out = os.path.join(directory, "src"), os.path.join(directory, "out")
+    copy_context(context)
+    for words in map(str.split, instructions("COPY")):
+        if not words[0].startswith("--from="):
+            for source in words[:-1]:
+                assert os.path.exists(os.path.join(context, source)), f"COPY: .dockerignore hides {source}"
+    [build] = [command for command in instructions("RUN") if "./configure" in command]
+    # Without optimization the build takes a third of the time. The image's build has no variables of make.
+    subprocess.run(["sh", "-ec", build.replace("/out/", f"{out}/")], cwd=context, check=True,
+                   env={"PATH": os.environ["PATH"], "CFLAGS": "-O0"})
+    for name in ("trilithd", "trilith"):
+        subprocess.run([os.path.join(out, "bin", name), "--version"], check=True)
+
+
+def the_health_check_ignores_proxies():
+    [command] = [arguments.split(" CMD ", 1)[1] for arguments in instructions("HEALTHCHECK")]
+    proxies = {"PATH": os.environ["PATH"], "http_proxy": "http://127.0.0.1:9", "ALL_PROXY": "http://127.0.0.1:9"}
+
+    def check(variable, node):
+        return subprocess.run(["sh", "-c", command], env={**proxies, variable: f"name:{node.port}"},
+                              capture_output=True).returncode
+
+    with Cluster(1) as cluster:
+        [node] = cluster.nodes
+        for variable in ("TRILITH_ADDRESS", "SOCKET_ADDRESS", "ip_port"):
+            assert check(variable, node) == 0, variable
+        node.kill()
+        assert check("TRILITH_ADDRESS", node) != 0
+
+
+def the_compose_files_name_the_image():
+    """They use TRILITH_ADDRESS, because SOCKET_ADDRESS would turn tentative writes on."""
+    targets = [arguments.split()[-1] for arguments in instructions("FROM")]
+    for name in COMPOSE_FILES:
+        for service in yaml.safe_load(read(name))["services"].values():
+            context = os.path.join(ROOT, os.path.dirname(name), service["build"]["context"])
+            assert os.path.samefile(context, ROOT) and service["build"]["target"] in targets, (name, service)
+            assert "TRILITH_ADDRESS" in service["environment"], (name, service)
+
+
+def main():
+    with tempfile.TemporaryDirectory(prefix="trilith-system-", dir=base_directory()) as directory:
+        the_context_builds(directory)
+    assert re.fullmatch(r"\d+:\d+", instructions("USER")[-1]) and instructions("EXPOSE")
+    the_health_check_ignores_proxies()
+    the_compose_files_name_the_image()
+    print("image: the files that .dockerignore admits build, and the health check works")
+
+
+if __name__ == "__main__":
+    main()
