@@ -447,13 +447,14 @@ paths:
                     oneOf:
                       - {type: array, items: {type: integer}}
                       - {type: string}
+        '503': {$ref: '#/components/responses/StoreRetry'}
   /key-value-store-shard/node-shard-id:
     get:
       tags: [key-value-store]
       summary: The shard that this node belongs to
       responses:
         '200':
-          description: Its id; None when it belongs to none, or has no cluster yet
+          description: Its id; None when it belongs to none
           content:
             application/json:
               schema:
@@ -462,6 +463,7 @@ paths:
                 properties:
                   message: {type: string, enum: [Shard ID of the node retrieved successfully]}
                   shard-id: {$ref: '#/components/schemas/ShardId'}
+        '503': {$ref: '#/components/responses/StoreRetry'}
   /key-value-store-shard/shard-id-members/{id}:
     parameters:
       - $ref: '#/components/parameters/ShardId'
@@ -483,6 +485,7 @@ paths:
                       - {type: array, items: {type: string}}
                       - {type: string}
         '404': {$ref: '#/components/responses/ShardMessage'}
+        '503': {$ref: '#/components/responses/StoreRetry'}
   /key-value-store-shard/shard-id-key-count/{id}:
     parameters:
       - $ref: '#/components/parameters/ShardId'
@@ -578,6 +581,7 @@ paths:
                 properties:
                   message: {type: string, enum: [View retrieved successfully]}
                   view: {type: string}
+        '503': {$ref: '#/components/responses/StoreRetry'}
     put:
       tags: [key-value-store]
       summary: Adds the node that waits at an address; answers when every node has it in its view
@@ -1969,9 +1973,9 @@ components:
       pattern: '^[0-9]+$'
       description: Log time in microseconds
     CausalMetadata:
-      type: string
-      nullable: true
-      pattern: '^[0-9]*$'
+      anyOf:
+        - {type: string, nullable: true, pattern: '^[0-9]*$'}
+        - {type: integer, minimum: 0}
       description: Of an earlier answer; none is as good as an empty one
     ShardId:
       description: A number; with --list-format string a string

@@ -38,6 +38,9 @@ TL_MUST_CHECK enum tl_err data_dir_open(const char *path, const char *address, b
 /* false: there is no identity, so data_dir_open() would create one. true: there is one, or that is
  * unknown. */
 bool data_dir_is_made(const char *path);
+/* Returns whether the directory contains a table that only a sharded cluster has. Takes no lock.
+ * Returns false if the directory cannot be read. */
+bool data_dir_has_tablets(const char *path);
 void data_dir_close(struct data_dir *dir); /* releases the lock; accepts NULL */
 /* Of a start that has failed, before data_dir_close() and with nothing in it open any more: deletes
  * what is in the directory if this open has made it. No other node may have heard of the store. */

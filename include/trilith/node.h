@@ -189,7 +189,9 @@ struct node_options {
     uint32_t view_count;       /* >= 1 */
     const struct member *join; /* a member of a running cluster to join through; NULL: none */
     bool waits_to_be_added;    /* a node without a cluster neither forms one nor looks for one */
-    uint32_t voters_max;       /* without shards: limit of the addresses that it adds; 0: none */
+    /* Limits the addresses that this node adds to a cluster without shards; 0: no limit. Earlier
+     * versions formed such a cluster with --replicas. */
+    uint32_t voters_max;
     /* For a cluster that this node forms with its view. Both 0: without shards. */
     uint16_t shards_count;     /* --shards */
     uint16_t replicas_count;   /* --replicas: of each shard */

@@ -40,12 +40,13 @@ enum plan_verdict {
     PLAN_UNKNOWN_SHARD,
     PLAN_UNKNOWN_MEMBER,  /* no member has this address */
     PLAN_SHARD_TOO_SMALL, /* fewer than two members of the member's present shard would be up */
+    PLAN_LAST_MEMBER,     /* a shard would lose its last member, and no other can replace it */
     PLAN_NO_QUORUM,       /* a tablet that would get other replicas has no quorum */
 };
 
 struct plan_result {
     enum plan_verdict verdict;
-    uint32_t shard; /* the shard that one of the last two verdicts refers to; otherwise 0 */
+    uint32_t shard; /* the shard that one of the last three verdicts refers to; otherwise 0 */
 };
 
 /* Makes the placement of a cluster, sharded or not, before the first change. It depends on the
@@ -64,8 +65,9 @@ struct plan_result placement_plan_assign(struct placement *placement, const char
 
 /* Completes a change of the members that was made in the placement (placement_change.h) and is not
  * written yet; the epoch stays. A store that has replaced another one gets its shard, and a new
- * replica for each of its replicas. After PLAN_NO_QUORUM the caller must not write the placement.
- */
+ * replica for each of its replicas. A shard without members gets a member that is up: one without a
+ * shard, or else one of a shard with more than two. After PLAN_NO_QUORUM, and after
+ * PLAN_LAST_MEMBER, which only a removal can cause, the caller must not write the placement. */
 struct plan_result placement_plan_members(struct placement *placement,
                                           const struct plan_outlook *outlook);
 

@@ -13,6 +13,7 @@ static void check(const struct exchange *exchange)
     if (exchange->waiting == EXCHANGE_TRANSFERRING) TL_ASSERT(exchange->on_changed != NULL);
     if (exchange->waiting == EXCHANGE_LOG) TL_ASSERT(exchange->on_log != NULL);
     if (exchange->waiting == EXCHANGE_PAUSED) TL_ASSERT(exchange->on_resume != NULL);
+    if (exchange->waiting == EXCHANGE_AWAITING_CLUSTER) TL_ASSERT(exchange->on_resume != NULL);
     /* After the answer the exchange waits only to send the rest of the body. */
     if (exchange->is_answered) {
         TL_ASSERT(exchange->waiting == EXCHANGE_IDLE || exchange->waiting == EXCHANGE_PAUSED);
@@ -62,6 +63,7 @@ static void stop_waiting(struct exchange *exchange)
     case EXCHANGE_LOG:
         node_log_query_cancel(node, exchange->log);
         return;
+    case EXCHANGE_AWAITING_CLUSTER:
     case EXCHANGE_PAUSED:
         h2o_linklist_unlink(&exchange->paused);
         return;
@@ -299,6 +301,15 @@ void exchange_hold(struct exchange *exchange, size_t bytes)
     http_connection_count(exchange->connection);
 }
 
+/* The first operation starts the request's timeout, and later operations share the deadline. */
+static uint64_t deadline_of(struct exchange *exchange)
+{
+    if (exchange->deadline_ns == 0) {
+        exchange->deadline_ns = http_now_ns() + exchange->server->options.request_timeout_ns;
+    }
+    return exchange->deadline_ns;
+}
+
 static void wait_begin(struct exchange *exchange, enum exchange_waiting waiting)
 {
     TL_ASSERT(exchange->waiting == EXCHANGE_IDLE);
@@ -377,7 +388,7 @@ void exchange_write(struct exchange *exchange, struct command *command,
     exchange->write = (struct node_write){
         .group = exchange->group,
         .entry = command_encode(command),
-        .deadline_ns = http_now_ns() + server->options.request_timeout_ns,
+        .deadline_ns = deadline_of(exchange),
         .token_us = options->token_us,
         .is_keyed = options->has_idempotency_key,
         .is_patient = exchange->is_patient,
@@ -516,7 +527,7 @@ void exchange_view(struct exchange *exchange, exchange_on_view on_view)
         .is_patient = exchange->is_patient,
         .may_be_tentative = exchange->is_causal,
         .seen_us = exchange->seen_time_us,
-        .deadline_ns = http_now_ns() + server->options.request_timeout_ns,
+        .deadline_ns = deadline_of(exchange),
         .on_ready = on_read_ready,
         .context = exchange,
     };
@@ -546,7 +557,7 @@ void exchange_change(struct exchange *exchange, struct node_change *change,
     struct http_server *server = exchange->server;
     exchange->change = change;
     exchange->on_changed = on_changed;
-    change->deadline_ns = http_now_ns() + server->options.request_timeout_ns;
+    change->deadline_ns = deadline_of(exchange);
     change->on_done = on_change_done;
     change->context = exchange;
     enum tl_err err = node_change(server->node, change);
@@ -570,7 +581,7 @@ void exchange_transfer(struct exchange *exchange, struct node_leader_transfer *t
     struct http_server *server = exchange->server;
     exchange->transfer = transfer;
     exchange->on_changed = on_changed;
-    transfer->deadline_ns = http_now_ns() + server->options.request_timeout_ns;
+    transfer->deadline_ns = deadline_of(exchange);
     transfer->on_done = on_transfer_done;
     transfer->context = exchange;
     enum tl_err err = node_leader_transfer(server->node, transfer);
@@ -631,14 +642,11 @@ void exchange_fetch(struct exchange *exchange, const struct fetch *fetches, uint
     *fetching = (struct fetching){.count = fetches_count};
     exchange->fetching = fetching;
     exchange->on_fetched = on_fetched;
-    if (exchange->deadline_ns == 0) {
-        exchange->deadline_ns = http_now_ns() + server->options.request_timeout_ns;
-    }
     enum tl_err err = TL_OK;
     for (uint32_t i = 0; i < fetches_count; i++) {
         fetching->all[i] = (struct node_fetch){
             .fetch = fetches[i],
-            .deadline_ns = exchange->deadline_ns,
+            .deadline_ns = deadline_of(exchange),
             .is_patient = exchange->is_patient,
             .on_done = on_fetch_done,
             .context = exchange,
@@ -795,6 +803,48 @@ void exchange_read(struct exchange *exchange, exchange_on_row on_row)
     }
 }
 
+/* ---- waiting for the cluster to form ---- */
+
+void exchange_await_cluster(struct exchange *exchange, exchange_on_resume on_resume)
+{
+    if (http_has_cluster(exchange->server)) {
+        on_resume(exchange);
+        return;
+    }
+    (void)deadline_of(exchange);
+    exchange->on_resume = on_resume;
+    h2o_linklist_insert(&exchange->server->awaiting, &exchange->paused);
+    wait_begin(exchange, EXCHANGE_AWAITING_CLUSTER);
+}
+
+static void on_awaiting_timer(uv_timer_t *timer)
+{
+    (void)timer; /* exchange_on_turn() follows in the same iteration of the loop */
+}
+
+/* Resumes the exchanges whose wait is over, as far as the turn's limit allows. They are in the
+ * order of their deadlines. */
+static void resume_awaiting(struct http_server *server)
+{
+    while (!h2o_linklist_is_empty(&server->awaiting)) {
+        struct exchange *exchange = TL_CONTAINER_OF(server->awaiting.next, struct exchange, paused);
+        uint64_t now_ns = http_now_ns();
+        bool is_over = http_has_cluster(server) || server->state != SERVER_OPEN ||
+                       now_ns >= exchange->deadline_ns;
+        if (!is_over || !http_turn_has_room(server)) {
+            uint64_t left_ms = is_over ? 0 : (exchange->deadline_ns - now_ns) / 1000000u;
+            int err = uv_timer_start(&server->awaiting_timer, on_awaiting_timer, left_ms + 1, 0);
+            TL_ASSERT(err == 0);
+            return;
+        }
+        h2o_linklist_unlink(&exchange->paused);
+        wait_end(exchange);
+        if (http_is_sharded(server)) exchange->group = GROUP_NONE;
+        exchange_use_turn(exchange, HTTP_AHEAD_BYTES + exchange_body(exchange).count);
+        exchange->on_resume(exchange); /* may free the exchange */
+    }
+}
+
 /* ---- work in slices ---- */
 
 bool http_turn_has_room(const struct http_server *server)
@@ -865,6 +915,7 @@ void exchange_on_turn(uv_prepare_t *watch)
     http_socket_end_writes(server); /* the next pieces of large answers belong to the last turn */
     server->turn_bytes = 0;
     http_server_forget_readers(server);
+    resume_awaiting(server);
     resume(server, &server->paused_small, HTTP_TURN_BYTES / 2);
     resume(server, &server->paused_large, HTTP_TURN_BYTES);
     resume(server, &server->paused_small, HTTP_TURN_BYTES);

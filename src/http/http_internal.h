@@ -163,6 +163,9 @@ struct http_server {
     h2o_linklist_t paused_small; /* exchanges that go first, see exchange_pause(); in order */
     h2o_linklist_t paused_large; /* the other paused exchanges */
     h2o_linklist_t written;      /* connections, in the order of their answers */
+    h2o_linklist_t awaiting;     /* exchanges that wait for the cluster to form, oldest first */
+    uv_timer_t awaiting_timer;   /* wakes the loop at the deadline of the oldest one */
+    uint32_t closing_count;      /* the timers and watchers that libuv has not closed yet */
     struct http_counters counters;
     enum { SERVER_OPEN, SERVER_CLOSING, SERVER_CLOSED } state;
     void (*on_closed)(void *context);
@@ -227,6 +230,7 @@ enum exchange_waiting {
     EXCHANGE_CHANGING,
     EXCHANGE_TRANSFERRING,
     EXCHANGE_LOG,
+    EXCHANGE_AWAITING_CLUSTER,
     EXCHANGE_PAUSED
 };
 
@@ -264,14 +268,14 @@ struct exchange {
     struct txn_answer *txn_answer;  /* of large results, in req's pool */
     struct scan *scan;              /* in req's pool */
     struct kvs_value *kvs_value;    /* likewise */
-    uint64_t deadline_ns;           /* of the fetches; 0: none was started */
+    uint64_t deadline_ns;           /* of all its operations; 0: none was started */
     uint64_t fetched_count;         /* number of keys in the tablets that have answered */
-    exchange_on_resume on_resume;   /* while it is paused */
+    exchange_on_resume on_resume;   /* while it is paused, or awaits the cluster */
     struct buf *kept;               /* owned; NULL: nothing */
     h2o_generator_t generator;      /* of a body that is sent in pieces */
     struct bytes unsent;            /* of it; in req's pool or static */
     size_t used_bytes;              /* of HTTP_TURN_BYTES, in all turns */
-    h2o_linklist_t paused;          /* linked while waiting is EXCHANGE_PAUSED */
+    h2o_linklist_t paused;          /* linked in these two states */
     union {
         struct node_write write;
         struct node_read read;
@@ -296,6 +300,8 @@ uint64_t http_now_ns(void); /* the node's clock */
 struct view_reader *http_server_reader(struct http_server *server, raft_group group);
 /* Destroys the readers of groups whose replica is being removed from this node. */
 void http_server_forget_readers(struct http_server *server);
+/* Whether the node has formed or joined a cluster. */
+bool http_has_cluster(struct http_server *server);
 /* Whether the keys are in tablets. False before the node has a cluster. */
 bool http_is_sharded(struct http_server *server);
 /* Called when a read has found damaged storage: prints the fault and ends the process with exit
@@ -459,6 +465,9 @@ void exchange_view(struct exchange *exchange, exchange_on_view on_view);
 /* Calls on_resume in a later turn, so that long work does not block the loop. Exchanges go first
  * that have used at most HTTP_SMALL_BYTES and have no next one. */
 void exchange_pause(struct exchange *exchange, exchange_on_resume on_resume);
+/* Calls on_resume once, now or later: when the node has a cluster, when the request's deadline has
+ * passed, or when the server closes. */
+void exchange_await_cluster(struct exchange *exchange, exchange_on_resume on_resume);
 /* Can be called in on_view, which is then called again in a later turn with a new view that is not
  * older. */
 void exchange_pause_view(struct exchange *exchange);

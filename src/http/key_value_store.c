@@ -214,13 +214,14 @@ static const char *take_key(struct exchange *exchange)
     return count_points(exchange->key) > KEY_POINTS_MAX ? too_long : NULL;
 }
 
-/* Digits in a string; absent and null are none, like "". */
+/* Accepts digits, as a string or as a number. An absent field, null and "" mean no metadata. */
 static bool parse_metadata(struct bytes json, uint64_t *out_time_us)
 {
     *out_time_us = 0;
     if (json.count == 0) return true;
     struct json_reader reader = json_reader_make(json);
     enum json_kind kind = json_reader_kind(&reader);
+    if (kind == JSON_KIND_NUMBER) return causal_parse_time(json, out_time_us);
     if (kind != JSON_KIND_STRING) return kind == JSON_KIND_NULL;
     return causal_parse_time(json_reader_string(&reader).raw, out_time_us);
 }

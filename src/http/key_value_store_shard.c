@@ -300,6 +300,10 @@ void key_value_store_shard_serve(struct exchange *exchange)
                                       resource->method == METHOD_GET ? "GET, HEAD" : "PUT");
         return;
     }
+    if (!http_has_cluster(exchange->server)) {
+        key_value_store_fail(exchange, failure_of_err(TL_ERR_STARTING));
+        return;
+    }
     exchange->key = bytes_skip(name, strlen(resource->name));
     exchange->is_patient = true;
     resource->serve(exchange);

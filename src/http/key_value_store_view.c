@@ -120,17 +120,13 @@ static void serve_change(struct exchange *exchange)
 
 void key_value_store_view_serve(struct exchange *exchange)
 {
-    switch (exchange->method) {
-    case METHOD_GET:
-    case METHOD_HEAD:
-        serve_get(exchange);
-        return;
-    case METHOD_PUT:
-    case METHOD_DELETE:
-        serve_change(exchange);
-        return;
-    default:
+    if (exchange->method == METHOD_POST || exchange->method == METHOD_OTHER) {
         key_value_store_refuse_method(exchange, "GET, HEAD, PUT, DELETE");
-        return;
+    } else if (!http_has_cluster(exchange->server)) {
+        key_value_store_fail(exchange, failure_of_err(TL_ERR_STARTING));
+    } else if (exchange->method == METHOD_GET || exchange->method == METHOD_HEAD) {
+        serve_get(exchange);
+    } else {
+        serve_change(exchange);
     }
 }

@@ -147,8 +147,10 @@ static void add_partition(struct text *text, uint32_t shard)
     }
 }
 
-static void add_position(struct exchange *exchange, struct text *text, uint64_t time_us)
+/* The payload is never below the request's, although the log time of the key's tablet may be. */
+static void add_position(struct exchange *exchange, struct text *text, uint64_t key_time_us)
 {
+    uint64_t time_us = TL_MAX(key_time_us, exchange->seen_time_us);
     add_partition(text, shard_of_key(exchange->server, exchange->key));
     item_add_number(text, ",\"causal_payload\":\"", time_us);
     item_add_number(text, "\",\"timestamp\":\"", time_us / 1000000u);
@@ -171,7 +173,7 @@ static void on_row(struct exchange *exchange, enum tl_err err, const struct row_
         refuse(exchange, 409, "not_text");
         return;
     }
-    add_position(exchange, &text, TL_MAX(row->header.time_us, exchange->seen_time_us));
+    add_position(exchange, &text, row->header.time_us);
     text_add_string(&text, "}");
     exchange_use_turn(exchange, text.count); /* other large answers are made in other turns */
     if (row->header.revision != 0) respond_etag(exchange, row->header.revision);
@@ -474,8 +476,7 @@ void kvs_partition_serve(struct exchange *exchange)
     }
     struct fields fields;
     if (!take_fields(exchange, &fields)) return;
-    uint32_t shards[SHARDS_MAX];
-    if (shards_list(exchange->server, shards) == 0) {
+    if (!http_has_cluster(exchange->server)) {
         fail(exchange, failure_of_err(TL_ERR_STARTING));
         return;
     }

@@ -154,6 +154,9 @@ int router_on_request(h2o_handler_t *handler, h2o_req_t *req)
         respond_refusal(exchange, REFUSAL_ROUTE);
     } else if (exchange_body(exchange).count > body_bytes_max(server, route->family)) {
         respond_refusal(exchange, REFUSAL_BODY_LARGE);
+    } else if (route->family == FAMILY_KEY_VALUE_STORE || route->family == FAMILY_KVS) {
+        /* Scripts for these families start the nodes and send requests without a probe. */
+        exchange_await_cluster(exchange, route->serve);
     } else {
         route->serve(exchange);
     }

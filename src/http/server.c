@@ -75,14 +75,19 @@ void http_server_forget_readers(struct http_server *server)
 }
 
 /* The mode is read only once, because a cluster never changes it. */
-bool http_is_sharded(struct http_server *server)
+bool http_has_cluster(struct http_server *server)
 {
-    if (server->has_mode) return server->is_sharded;
+    if (server->has_mode) return true;
     struct node_status status;
     node_get_status(server->node, &status);
     server->has_mode = status.groups_count > 0;
     server->is_sharded = server->has_mode && status.is_sharded;
-    return server->is_sharded;
+    return server->has_mode;
+}
+
+bool http_is_sharded(struct http_server *server)
+{
+    return http_has_cluster(server) && server->is_sharded;
 }
 
 static void on_busy(uv_idle_t *handle)
@@ -228,6 +233,7 @@ enum tl_err http_server_open(const struct http_server_options *options, struct u
     h2o_linklist_init_anchor(&server->paused_small);
     h2o_linklist_init_anchor(&server->paused_large);
     h2o_linklist_init_anchor(&server->written);
+    h2o_linklist_init_anchor(&server->awaiting);
     enum tl_err result = http_socket_try(server, out_fault);
     if (result == TL_OK) result = listen_at(server, out_fault);
     if (result != TL_OK) {
@@ -239,6 +245,9 @@ enum tl_err http_server_open(const struct http_server_options *options, struct u
     int err = uv_timer_init(loop, &server->close_timer);
     TL_ASSERT(err == 0);
     server->close_timer.data = server;
+    err = uv_timer_init(loop, &server->awaiting_timer);
+    TL_ASSERT(err == 0);
+    server->awaiting_timer.data = server;
     err = uv_idle_init(loop, &server->busy);
     TL_ASSERT(err == 0);
     server->busy.data = server;
@@ -295,9 +304,11 @@ static void on_farewell_over(uv_timer_t *timer)
     TL_ASSERT(err == 0);
 }
 
-static void on_turn_watch_closed(uv_handle_t *handle)
+static void on_handle_closed(uv_handle_t *handle)
 {
     struct http_server *server = TL_CAST(http_server, handle->data, HTTP_SERVER_MAGIC);
+    server->closing_count--;
+    if (server->closing_count > 0) return;
     server->state = SERVER_CLOSED;
     for (size_t i = 0; i < TL_COUNT_OF(server->readers); i++) {
         view_reader_destroy(TL_TAKE(&server->readers[i]));
@@ -306,25 +317,20 @@ static void on_turn_watch_closed(uv_handle_t *handle)
     server->on_closed(server->on_closed_context);
 }
 
-static void on_busy_closed(uv_handle_t *handle)
-{
-    struct http_server *server = TL_CAST(http_server, handle->data, HTTP_SERVER_MAGIC);
-    uv_close((uv_handle_t *)&server->turn_watch, on_turn_watch_closed);
-}
-
-static void on_close_timer_closed(uv_handle_t *handle)
-{
-    struct http_server *server = TL_CAST(http_server, handle->data, HTTP_SERVER_MAGIC);
-    uv_close((uv_handle_t *)&server->busy, on_busy_closed);
-}
-
 void http_server_maybe_closed(struct http_server *server)
 {
     check(server);
     if (server->state != SERVER_CLOSING) return;
     if (server->listeners_count > 0 || server->connections_count > 0) return;
     if (uv_is_closing((const uv_handle_t *)&server->close_timer)) return;
-    uv_close((uv_handle_t *)&server->close_timer, on_close_timer_closed);
+    uv_handle_t *const handles[] = {
+        (uv_handle_t *)&server->close_timer,
+        (uv_handle_t *)&server->awaiting_timer,
+        (uv_handle_t *)&server->busy,
+        (uv_handle_t *)&server->turn_watch,
+    };
+    server->closing_count = TL_COUNT_OF(handles);
+    for (size_t i = 0; i < TL_COUNT_OF(handles); i++) uv_close(handles[i], on_handle_closed);
 }
 
 static void on_listener_closed(uv_handle_t *handle)

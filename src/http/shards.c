@@ -5,9 +5,7 @@
 /* Bit n is shard n. */
 static uint32_t shards_set(struct http_server *server)
 {
-    if (!http_is_sharded(server)) {
-        return node_views(server->node, NODE_DATA_GROUP) != NULL ? 1u << SHARD_ONLY : 0;
-    }
+    if (!http_is_sharded(server)) return http_has_cluster(server) ? 1u << SHARD_ONLY : 0;
     struct node_status status;
     node_get_status(server->node, &status);
     return status.shards;

@@ -56,11 +56,10 @@ enum tl_err data_dir_table_make(const struct data_dir *dir, struct data_dir_tabl
     return data_dir_sub(dir, name, out_path, path_bytes, out_fault);
 }
 
-enum tl_err data_dir_tables(const struct data_dir *dir, struct data_dir_table *out_tables,
-                            uint32_t tables_max, uint32_t *out_count, struct tl_fault *out_fault)
+static enum tl_err list_tables(const char *path, struct data_dir_table *out_tables,
+                               uint32_t tables_max, uint32_t *out_count, struct tl_fault *out_fault)
 {
     TL_ASSERT(out_tables != NULL || tables_max == 0);
-    const char *path = data_dir_path(dir);
     DIR *stream = opendir(path);
     if (stream == NULL) {
         return lmdb_env_fail(errno, "opendir", path, UINT32_MAX, out_fault);
@@ -83,6 +82,24 @@ enum tl_err data_dir_tables(const struct data_dir *dir, struct data_dir_table *o
     }
     *out_count = count;
     return TL_OK;
+}
+
+enum tl_err data_dir_tables(const struct data_dir *dir, struct data_dir_table *out_tables,
+                            uint32_t tables_max, uint32_t *out_count, struct tl_fault *out_fault)
+{
+    return list_tables(data_dir_path(dir), out_tables, tables_max, out_count, out_fault);
+}
+
+bool data_dir_has_tablets(const char *path)
+{
+    struct data_dir_table found[TABLES_MAX];
+    uint32_t count = 0;
+    struct tl_fault fault;
+    if (list_tables(path, found, TABLES_MAX, &count, &fault) != TL_OK) return false;
+    for (uint32_t i = 0; i < TL_MIN(count, TABLES_MAX); i++) {
+        if (found[i].group > 1) return true; /* a cluster without shards has groups 0 and 1 */
+    }
+    return false;
 }
 
 static bool is_listed(struct data_dir_table table, const struct data_dir_table *tables,

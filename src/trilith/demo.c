@@ -26,11 +26,10 @@ static void greet(const struct local_cluster *cluster)
 
 int cli_demo(struct cli *cli)
 {
-    uint32_t shards_count = TL_MAX(cli->shards_count, 1);
     uint32_t nodes_count = cli->nodes_count;
-    if (nodes_count == 0) nodes_count = TL_MIN(3 * shards_count, CLI_NODES_MAX);
+    if (nodes_count == 0) nodes_count = TL_MIN(3 * TL_MAX(cli->shards_count, 1), CLI_NODES_MAX);
     struct local_cluster cluster;
-    if (!local_cluster_start(nodes_count, shards_count, &cluster)) return TRILITH_ERROR;
+    if (!local_cluster_start(nodes_count, cli->shards_count, &cluster)) return TRILITH_ERROR;
     greet(&cluster);
     cli->endpoints = cluster.endpoints;
     int code = cli_shell(cli);

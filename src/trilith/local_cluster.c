@@ -93,11 +93,11 @@ static void find_program(char *out_path)
 _Noreturn static void run_node(const struct keeper *keeper, uint32_t i, pid_t keeper_pid)
 {
     const struct local_cluster *cluster = &keeper->cluster;
-    char address[32], name[16], log[32], shards[16];
+    char address[32], name[16], log[32], shards[32];
     (void)snprintf(address, sizeof address, "127.0.0.1:%u", cluster->port + i);
     (void)snprintf(name, sizeof name, "%u", cluster->port + i);
     (void)snprintf(log, sizeof log, "%s.log", name);
-    (void)snprintf(shards, sizeof shards, "%u", cluster->shards_count);
+    (void)snprintf(shards, sizeof shards, "--shards=%u", cluster->shards_count);
     int rc = prctl(PR_SET_PDEATHSIG, SIGKILL);
     TL_ASSERT(rc == 0);
     if (getppid() != keeper_pid) _exit(1); /* it was killed before */
@@ -105,8 +105,9 @@ _Noreturn static void run_node(const struct keeper *keeper, uint32_t i, pid_t ke
     int fd = open(log, O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC, 0600);
     if (fd >= 0) (void)dup2(fd, STDERR_FILENO);
     (void)execlp(keeper->program, "trilithd", "--address", address, "--view", cluster->endpoints,
-                 "--data-dir", name, "--shards", shards, "--enable-fault-injection",
-                 "--allow-any-fs", "--start-timeout", "0s", "--log-format", "text", (char *)NULL);
+                 "--data-dir", name, "--enable-fault-injection", "--allow-any-fs",
+                 "--start-timeout", "0s", "--log-format", "text",
+                 cluster->shards_count > 0 ? shards : NULL, (char *)NULL);
     (void)fprintf(stderr, "%s: %s\n", keeper->program, strerror(errno));
     _exit(1);
 }

@@ -22,7 +22,7 @@
 struct local_cluster {
     char directory[PATH_MAX]; /* has PORT/ and PORT.log of each node */
     uint32_t nodes_count;
-    uint32_t shards_count;
+    uint32_t shards_count;              /* 0: a cluster without shards */
     uint16_t port;                      /* of the first node; the others have the next ones */
     char endpoints[CLI_NODES_MAX * 16]; /* of all nodes, with commas */
 };

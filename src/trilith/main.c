@@ -114,7 +114,7 @@ static const struct argp_option options[] = {
     {"keys-only", OPTION_KEYS_ONLY, NULL, 0, "scan: no values", 0},
     {"count", OPTION_COUNT, NULL, 0, "scan: only the number of keys", 0},
     {"nodes", OPTION_NODES, "N", 0, "demo: how many to start (3 for each shard)", 0},
-    {"shards", OPTION_SHARDS, "N", 0, "demo: divide the keys among so many shards (1)", 0},
+    {"shards", OPTION_SHARDS, "N", 0, "demo: form a cluster with N shards (default: none)", 0},
     {"mode", OPTION_MODE, "MODE", 0, "bench: put, get or mixed (put)", 0},
     {"connections", OPTION_CONNECTIONS, "N", 0, "bench: one request at a time on each (64)", 0},
     {"seconds", OPTION_SECONDS, "N", 0, "bench: measured time, after one second of warm-up (10)",

@@ -343,7 +343,7 @@ static enum tl_err open_pump(struct program *program, struct tl_fault *out_fault
     pump_options.node.view_count = options->view_count;
     pump_options.node.join = options->has_join ? &options->join : NULL;
     pump_options.node.waits_to_be_added = options->waits_to_be_added;
-    pump_options.node.voters_max = options->replicas_max;
+    pump_options.node.voters_max = options->replicas_count;
     pump_options.node.shards_count = (uint16_t)options->shards_count;
     pump_options.node.replicas_count = (uint16_t)options->replicas_count;
     if (options->birth_refusal[0] != '\0') {
@@ -401,6 +401,7 @@ static bool has_address_space(const struct options *options,
         size_t bytes;
     } maps[OPTIONS_SHARDED_TABLE_MAPS_MAX + 1];
     bool is_sharded = options->shards_count > 0 || options->replicas_count > 0;
+    if (data_dir_is_made(options->data_dir)) is_sharded = data_dir_has_tablets(options->data_dir);
     uint32_t tables_count = is_sharded ? OPTIONS_SHARDED_TABLE_MAPS_MAX : OPTIONS_TABLE_MAPS_MAX;
     bool has_room = true;
     for (size_t i = 0; i <= tables_count; i++) {
@@ -420,6 +421,14 @@ static bool has_address_space(const struct options *options,
                       "bytes each (%zu more are mapped for each); take less, or raise ulimit -v",
                       tables_count, options->table_map_bytes, options->map_headroom_bytes);
     return false;
+}
+
+static void log_client_defaults(const struct options *options)
+{
+    if (options->defaults_variable == NULL) return;
+    log_event(LOG_LEVEL_INFO, "client_defaults", "variable=%s tentative_writes=%s list_format=%s",
+              options->defaults_variable, options->has_tentative_writes ? "yes" : "no",
+              options->has_string_lists ? "string" : "array");
 }
 
 static void offer_faults(const struct program *program)
@@ -516,6 +525,7 @@ static int run(struct program *program)
     struct tl_fault fault = {.group = UINT32_MAX};
     log_event(LOG_LEVEL_INFO, "starting", "version=%s pid=%ld data_dir=\"%s\"", PACKAGE_VERSION,
               (long)getpid(), program->options.data_dir);
+    log_client_defaults(&program->options);
     if (files_max() < FILES_MIN) { /* a node could fail later, at a flush or with many tablets */
         tl_fault_set(&fault, "", UINT32_MAX, 0, "it may open %u files, and needs %u", files_max(),
                      FILES_MIN);

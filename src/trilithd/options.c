@@ -13,6 +13,8 @@
 #define GIB (1024 * MIB)
 #define TIB (1024 * GIB)
 
+#define SHARDS_COUNT_MAX (SHARDED_MEMBERS_MAX / 2) /* each of several shards has two members */
+#define STRING_LISTS_PORT 8080u /* clients of the older dialect of /key-value-store use it */
 #define LOG_RETAIN_DEFAULT (128 * MIB)
 #define IDEMPOTENCY_RECORDS_DEFAULT 262144u
 #define CLIENT_MEMORY_DEFAULT (256 * MIB)
@@ -411,35 +413,31 @@ static enum tl_err get_join(struct settings *settings, struct options *options)
     return TL_OK;
 }
 
-/* One shard means a cluster without shards. */
+/* Either option forms tablets, even for one shard. A node with data ignores both options, so a
+ * combination that cannot form a cluster is an error only for a node without data. */
 static enum tl_err get_shards(struct settings *settings, struct options *options)
 {
     const struct setting *shards = &settings->all[SETTING_SHARDS];
-    uint32_t count;
-    enum tl_err err = get_count(settings, SETTING_SHARDS, 1, 1, TABLETS_COUNT, &count);
-    if (err != TL_OK || count == 1) return err;
-    if (settings->all[SETTING_REPLICAS].text != NULL) {
-        return settings_refuse(settings, "%s: the number of shards follows from %s; name one",
-                               shards->source, settings->all[SETTING_REPLICAS].source);
+    const struct setting *replicas = &settings->all[SETTING_REPLICAS];
+    uint32_t count = 0;
+    enum tl_err err = get_count(settings, SETTING_SHARDS, 0, 1, SHARDS_COUNT_MAX, &count);
+    if (err == TL_OK) {
+        err =
+            get_count(settings, SETTING_REPLICAS, 0, 1, RAFT_MEMBERS_MAX, &options->replicas_count);
     }
-    if (options->view_count < 2 * count) {
+    if (err != TL_OK) return err;
+    if (shards->text != NULL && replicas->text != NULL) {
+        refuse_birth(options, "%s: the number of shards follows from %s; give only one of them",
+                     shards->source, replicas->source);
+    }
+    if (count > 1 && !options->has_join && options->view_count < 2 * count) {
         refuse_birth(options, "%s: %lu shards need at least %lu nodes in the view, which has %lu",
                      shards->source, (unsigned long)count, 2 * (unsigned long)count,
                      (unsigned long)options->view_count);
     }
     options->shards_count = count;
-    return TL_OK;
-}
-
-static enum tl_err get_replicas(struct settings *settings, struct options *options)
-{
-    const struct setting *replicas = &settings->all[SETTING_REPLICAS];
-    uint32_t count;
-    enum tl_err err = get_count(settings, SETTING_REPLICAS, 0, 1, RAFT_MEMBERS_MAX, &count);
-    if (err != TL_OK || replicas->text == NULL) return err;
-    bool is_sharded = options->view_count > count;
-    *(is_sharded ? &options->replicas_count : &options->replicas_max) = count;
-    options->waits_to_be_added = settings->all[SETTING_VIEW].text == NULL && !options->has_join;
+    options->waits_to_be_added =
+        replicas->text != NULL && settings->all[SETTING_VIEW].text == NULL && !options->has_join;
     return TL_OK;
 }
 
@@ -507,6 +505,23 @@ static enum tl_err get_words(struct settings *settings, struct options *options)
     return get_flag(settings, SETTING_FAULT_INJECTION, &options->has_fault_injection);
 }
 
+/* Only scripts for /key-value-store and /kvs set the address by SOCKET_ADDRESS or ip_port. These
+ * scripts cannot pass options, so the defaults are the ones that their clients expect. */
+static void set_client_defaults(const struct settings *settings, struct options *options)
+{
+    const char *variable = settings->all[SETTING_ADDRESS].other_variable;
+    if (variable == NULL) return;
+    options->defaults_variable = variable;
+    if (settings->all[SETTING_TENTATIVE_WRITES].text == NULL) options->has_tentative_writes = true;
+    struct address address;
+    enum tl_err err = address_parse(bytes_of(options->address), &address);
+    TL_ASSERT(err == TL_OK);
+    if (settings->all[SETTING_LIST_FORMAT].text == NULL) {
+        options->has_string_lists =
+            strcmp(variable, "SOCKET_ADDRESS") == 0 && address.port == STRING_LISTS_PORT;
+    }
+}
+
 static enum tl_err get_limits(struct settings *settings, struct options *options)
 {
     uint64_t table_map_bytes = 0;
@@ -564,15 +579,13 @@ enum tl_err options_parse(int argc, char **argv, char *const *environment,
         err = get_shards(&settings, &options);
     }
     if (err == TL_OK) {
-        err = get_replicas(&settings, &options);
-    }
-    if (err == TL_OK) {
         err = get_data_dir(&settings, &options);
     }
     if (err == TL_OK) {
         err = get_words(&settings, &options);
     }
     if (err == TL_OK) {
+        set_client_defaults(&settings, &options);
         err = get_limits(&settings, &options);
     }
     settings_clear(&settings);

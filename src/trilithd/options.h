@@ -33,17 +33,19 @@ struct options {
     struct member view[RAFT_MEMBERS_MAX]; /* store ids zero */
     bool has_join;
     struct member join; /* store id zero */
-    /* For a cluster formed with this view; both 0: without shards. */
+    /* --shards and --replicas; 0: not given. Without either, a new cluster has no tablets. */
     uint32_t shards_count;
     uint32_t replicas_count;
-    uint32_t replicas_max;  /* without shards: of each key; 0: one on each member */
     bool waits_to_be_added; /* --replicas without a view and without a node to join through */
     char data_dir[OPTIONS_PATH_BYTES];
     bool allow_any_fs;
     bool has_fault_injection;
+    /* "SOCKET_ADDRESS" or "ip_port" (static) if the address comes from that variable, which changes
+     * the defaults of the next two fields; otherwise NULL. */
+    const char *defaults_variable;
     bool has_tentative_writes;
-    bool is_log_json;
     bool has_string_lists;
+    bool is_log_json;
     bool is_batch; /* its threads have the policy SCHED_BATCH */
     uint64_t log_retain_bytes;
     size_t log_map_bytes;

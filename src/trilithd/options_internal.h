@@ -44,6 +44,7 @@ struct setting {
     enum setting_rank rank;
     const char *text;                     /* NULL when unset; borrowed, or `owned` */
     char *owned;                          /* a text from the file */
+    const char *other_variable;           /* its name with SETTING_OTHER (static); otherwise NULL */
     char source[OPTIONS_PATH_BYTES + 64]; /* "--view", "TRILITH_VIEW", "node.ini:3: view" */
 };
 

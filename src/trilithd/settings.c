@@ -14,7 +14,7 @@
 
 static const struct {
     const char *name;
-    const char *argument;     /* NULL: takes none */
+    const char *argument;     /* NULL: a flag, whose argument is optional */
     const char *variables[2]; /* beside TRILITH_NAME; the second wins */
     const char *help;
 } table[SETTINGS_COUNT] = {
@@ -41,14 +41,15 @@ static const struct {
     [SETTING_SHARDS] = {"shards",
                         "N",
                         {"SHARD_COUNT", NULL},
-                        "Shards to form a cluster with, which needs two nodes for each; 1: it "
-                        "cannot get shards later (1)"},
+                        "Form a cluster with N shards, 1 to 7; each of several shards needs two "
+                        "nodes. The cluster can be resharded later. Even with 1, a transaction "
+                        "is limited to the keys of one {tag}"},
     [SETTING_REPLICAS] = {"replicas",
                           "K",
                           {"K", NULL},
-                          "Replicas of each key: a view of more nodes is divided into as many "
-                          "shards as have K nodes at most. Without a view the node waits to be "
-                          "added to a running cluster"},
+                          "In place of --shards: form a cluster with shards of at most K nodes, "
+                          "whose number follows the number of nodes. Without a view the node "
+                          "waits to be added to a running cluster"},
     [SETTING_JOIN] = {"join",
                       "HOST:PORT[/PEERPORT]",
                       {NULL, NULL},
@@ -142,6 +143,7 @@ static struct setting *setting_claim(struct settings *settings, size_t id, enum 
     }
     free(TL_TAKE(&setting->owned));
     setting->rank = rank;
+    setting->other_variable = NULL;
     return setting;
 }
 
@@ -151,6 +153,7 @@ static void set_borrowed(struct settings *settings, size_t id, enum setting_rank
     struct setting *setting = setting_claim(settings, id, rank);
     if (setting != NULL) {
         setting->text = text;
+        if (rank == SETTING_OTHER) setting->other_variable = source;
         (void)text_format(setting->source, sizeof setting->source, "%s%s", source_prefix, source);
     }
 }
@@ -176,9 +179,11 @@ static enum tl_err collect_arguments(struct settings *settings, int argc, char *
 {
     struct argp_option options[SETTINGS_COUNT + 1] = {{0}};
     for (size_t i = 0; i < SETTINGS_COUNT; i++) {
+        bool is_flag = table[i].argument == NULL;
         options[i] = (struct argp_option){.name = table[i].name,
                                           .key = OPTION_KEY_FIRST + (int)i,
-                                          .arg = table[i].argument,
+                                          .arg = is_flag ? "yes|no" : table[i].argument,
+                                          .flags = is_flag ? OPTION_ARG_OPTIONAL : 0,
                                           .doc = table[i].help};
     }
     const struct argp argp = {
@@ -188,6 +193,10 @@ static enum tl_err collect_arguments(struct settings *settings, int argc, char *
                "Every option is also a variable (--log-retain: TRILITH_LOG_RETAIN) and a line of "
                "the file. An option wins over a TRILITH_ variable, that over SOCKET_ADDRESS, "
                "ip_port, VIEW, SHARD_COUNT and K, and those over the file.\n"
+               "Without --shards and --replicas a cluster is one Raft group: every node has every "
+               "key, a transaction may use any keys, and the cluster cannot be resharded.\n"
+               "If the address comes from SOCKET_ADDRESS or ip_port, --tentative-writes is the "
+               "default; with SOCKET_ADDRESS on port 8080, so is --list-format string.\n"
                "Sizes: 4096, 64KiB, 128MiB, 1GiB, 1TiB. Times: 500ms, 5s, 2m, 1h.\n"
                "Exit codes: 0 stopped, 1 failed, 2 wrong option, 3 data directory in use or not "
                "this node's, 4 storage failed."};

@@ -232,10 +232,12 @@ def key_value_store(unable, one, newborn, small):
             ask(412, path, If_None_Match="*"), *2 * [ask(200, path, Idempotency_Key="twice deleted there")],
             ask(400, long_key), *2 * [ask(404, path, Idempotency_Key="twice not there either")], ask(413, path, large),
             *no_504(unable(path))],
-        "get /key-value-store-shard/shard-ids": [ask(200, shard + "shard-ids", at=node) for node in (one, small)],
-        "get /key-value-store-shard/node-shard-id": [ask(200, shard + "node-shard-id", at=node)
-                                                     for node in (one, newborn, small)],
+        "get /key-value-store-shard/shard-ids": [*(ask(200, shard + "shard-ids", at=node) for node in (one, small)),
+                                                 ask(503, shard + "shard-ids", at=newborn)],
+        "get /key-value-store-shard/node-shard-id": [*(ask(200, shard + "node-shard-id", at=node) for node in (one, small)),
+                                                     ask(503, shard + "node-shard-id", at=newborn)],
         "get /key-value-store-shard/shard-id-members/{id}": [
+            ask(503, shard + "shard-id-members/1", at=newborn),
             ask(200, shard + "shard-id-members/1"), ask(200, shard + "shard-id-members/1", at=small),
             ask(404, shard + "shard-id-members/2")],
         "get /key-value-store-shard/shard-id-key-count/{id}": [
@@ -259,7 +261,7 @@ def key_value_store_view(one, joining, newborn, small, full):
         return {"socket-address": node.address}
 
     return {
-        "get /key-value-store-view": [ask(200, path), ask(200, path, at=newborn)],
+        "get /key-value-store-view": [ask(200, path), ask(503, path, at=newborn)],
         "delete /key-value-store-view": [
             ask(400, path, "{"), ask(404, path, {}), ask(409, path, change(small), small),
             ask(413, path, "x" * 3 * VALUE_BYTES_MAX),
@@ -639,6 +641,7 @@ class Nodes(Cluster):
             node.view = f"{node.address},127.0.0.2:{absent},127.0.0.3:{absent}"  # where no node answers
         small.env = {"TRILITH_IDEMPOTENCY_RECORDS": "1", "TRILITH_LOG_RETAIN": "0", "TRILITH_LIST_FORMAT": "string"}
         slow.env = {"TRILITH_REQUEST_TIMEOUT": "200ms"}
+        newborn.env = {"TRILITH_REQUEST_TIMEOUT": "100ms"}      # some requests wait this long for a cluster
         for node in (newborn, small, full, slow):
             node.env["TRILITH_ENABLE_FAULT_INJECTION"] = "yes"
         return nodes

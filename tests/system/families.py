@@ -24,9 +24,11 @@ from namespaces import Network, enter
 
 PORT = 8085
 KEYS = 30
+STRICT = {"TRILITH_TENTATIVE_WRITES": "no"}
+# The responses are the same with tentative writes, which are the default, and without them.
 DIALECTS = {
     "array": {},
-    "string": {"TRILITH_LIST_FORMAT": "string"},
+    "string": {"TRILITH_LIST_FORMAT": "string", **STRICT},
 }
 
 

@@ -2,9 +2,9 @@
 """/kvs on real processes that are started as its users do: by the variables ip_port, VIEW and K.
 
 - Three nodes and K=3: what is written on one node is read on the next one at once, a value of 1.5 MiB goes both ways,
-  the partition is described, and a fourth node is refused.
+  and the partition is described.
 - Two nodes and K=3: a third one that is started without a view waits, also over a restart. view_update adds it, it has
-  all keys, and is removed again. Without a quorum requests are 503.
+  all keys, and is removed again. Without a quorum and without tentative writes, requests get 503.
 """
 
 import os
@@ -29,10 +29,10 @@ class Member(Node):
 
     has_view = True
 
-    def start(self):
+    def start(self, env=None):
         assert not self.running
         os.makedirs(self.dir, exist_ok=True)
-        variables = {"ip_port": self.address, "K": str(K), **self.cluster.env}
+        variables = {"ip_port": self.address, "K": str(K), **self.cluster.env, **(env or {})}
         if self.has_view:
             variables["VIEW"] = self.cluster.view
         with open(self.log, "ab") as log:
@@ -61,7 +61,7 @@ class Store(Cluster):
     """Requests have the time that a busy machine may take, so that none ends without a result."""
 
     def __init__(self, count):
-        super().__init__(count, env={"TRILITH_REQUEST_TIMEOUT": "30s"})
+        super().__init__(count, env={"TRILITH_REQUEST_TIMEOUT": "30s", "TRILITH_TENTATIVE_WRITES": "no"})
 
     def make_nodes(self, count):
         return [Member(self, port) for port in free_ports(count)]
@@ -79,10 +79,10 @@ def error(text):
 
 
 def put(node, key, value, payload):
-    """Returns the payload of the answer, which is later than the one before."""
+    """Returns the payload of the answer, which is not below the one before. Each tablet has its own log time."""
     status, answer = node.ask("PUT", "/kvs", key=key, value=value, causal_payload=payload)
     later = answer.get("causal_payload", "")
-    assert later.isdigit() and int(later) > int(payload or 0), (payload, answer)
+    assert later.isdigit() and int(later) >= int(payload or 0), (payload, answer)
     expected = {**SUCCESS, "partition_id": 0, "causal_payload": later, "timestamp": later[:-6],
                 "replaced": answer["replaced"]}
     assert answer == expected and status == (200 if answer["replaced"] else 201), (status, answer)
@@ -115,7 +115,7 @@ def expect_partition(nodes, members, keys_count):
 def use(store):
     a, b, c = store.nodes
     payload = put_keys(store.nodes)
-    assert put(a, "key_0", "again", payload) > payload
+    assert put(a, "key_0", "again", payload) >= payload
     assert b.ask("GET", "/kvs", key="key_0")[1]["value"] == "again"
     assert b.ask("DELETE", "/kvs", key="key_0") == (200, SUCCESS)
     assert c.ask("GET", "/kvs", key="key_0") == (404, error("key does not exist"))
@@ -139,18 +139,6 @@ def use_large_values(store):
     assert b.ask("DELETE", "/kvs", key="large") == (200, SUCCESS)
 
 
-def refuse_fourth(store):
-    """A cluster without shards takes no more nodes than there are replicas."""
-    fourth = store.add_waiting()
-    fourth.start()
-    wait_for(lambda: waits(fourth), 20, "the node to say that it waits", fourth)
-    status, answer = store.nodes[1].ask("PUT", "/kvs/view_update", ip_port=fourth.address, type="add")
-    assert status == 409 and "--replicas" in answer["error"], (status, answer)
-    assert waits(fourth)
-    assert fourth.kill(15) == 0
-    store.nodes.remove(fourth)
-
-
 def waits(node):
     try:
         answer = node.request("GET", "/readyz")
@@ -165,7 +153,7 @@ def add_and_remove(store):
     payload = put_keys(founders)
     third = store.add_waiting()
     for _ in range(2):
-        third.start()
+        third.start({"TRILITH_REQUEST_TIMEOUT": "200ms"})     # requests wait this long for a cluster
         wait_for(lambda: waits(third), 20, "the node to say that it waits", third)
         assert third.ask_once("GET", "/kvs", key="key_1") == UNAVAILABLE
         assert third.ask_once("PUT", "/kvs", key="key_1", value="v") == UNAVAILABLE
@@ -211,7 +199,6 @@ def main():
     with Store(K) as store:
         use(store)
         use_large_values(store)
-        refuse_fourth(store)
     with Store(K - 1) as store:
         add_and_remove(store)
         lose_quorum(store)

@@ -26,6 +26,7 @@ dist_check_SCRIPTS += tests/system/alerts.py tests/system/api_description.py tes
     tests/system/dashboard.py tests/system/demo.py tests/system/documents.py \
     tests/system/experiments.py tests/system/export.py \
     tests/system/failover.py tests/system/families.py tests/system/faults.py \
+    tests/system/growth.py tests/system/image.py \
     tests/system/handover.py tests/system/hostile.py tests/system/kvs.py tests/system/lab.py \
     tests/system/limits.py tests/system/linear.py tests/system/links.py tests/system/manual.sh \
     tests/system/members.py tests/system/names.py tests/system/one_key_space.py \
@@ -46,11 +47,11 @@ system-test-needs: $(system_test_needs)
 # What CI runs beyond `make check`, each test with the length that it has by itself. Each is a target of its own, so
 # that `make -j` runs tests that wait beside tests that compute. The longest ones begin.
 SYSTEM_TESTS = resharding members alerts causal clocks crash demo documents experiments export failover \
-    families handover hostile kvs lab names power_cut quickstart rows shards shards_shown slow_flush \
+    families growth handover hostile image kvs lab names power_cut quickstart rows shards shards_shown slow_flush \
     snapshot space synced tentative turns upgrade
 # These are not about disks. With the variable MEMORY_DIR, a directory of a tmpfs, they have their data there: their many nodes
 # would keep a disk busy, and a disk that hangs for all nodes at once causes elections and timeouts at any step.
-MEMORY_TESTS = alerts causal documents export failover families hostile kvs members names resharding \
+MEMORY_TESTS = alerts causal documents export failover families growth hostile kvs members names resharding \
     shards shards_shown tentative
 $(MEMORY_TESTS:%=system-%): data_place = $${MEMORY_DIR:+TRILITH_TEST_DIR=$$MEMORY_DIR TRILITH_ALLOW_ANY_FS=yes}
 run_test = env $(data_place) $(system_test_environment) $(srcdir)/tests/run
@@ -75,7 +76,7 @@ check-crash: $(system_test_needs)
 # Of a build with --enable-verify.
 check-crash-points: $(system_test_needs)
 	$(system_test_environment) $(srcdir)/tests/system/crash_points.py
-# Needs a Docker engine with Compose, and the ports 8080 to 8084.
+# Needs a Docker engine with Compose, and the ports 8080 to 8086.
 check-containers: $(system_test_needs)
 	$(system_test_environment) srcdir=$(srcdir) $(srcdir)/tests/system/containers.py
 # Needs Chromium and chromedriver.

@@ -16,7 +16,7 @@ Nodes whose links are cut have a network namespace of their own each.
 
 - Three nodes with K=2 have a replica of each tablet. What an idle one of them costs is measured.
 
-With --throughput the rates of 1, 2 and 3 shards are measured instead, with trilith-bench.
+With --throughput the rates of one Raft group, of 2 and of 3 shards are measured instead, with trilith-bench.
 """
 
 import argparse
@@ -29,7 +29,7 @@ from urllib.parse import quote
 
 import linear
 from cluster import Cluster, cpu_us, program, wait_for
-from families import FormMember, Store
+from families import STRICT, FormMember, Store
 from limits import at_most
 from load import Caller
 from namespaces import Network, enter
@@ -48,7 +48,7 @@ class Partitions(Store):
     """Nodes that are started with K, and keys whose partitions are remembered."""
 
     def __init__(self, network, count, replicas):
-        super().__init__(network, "ip_port", {"K": str(replicas)}, count)
+        super().__init__(network, "ip_port", {"K": str(replicas), **STRICT}, count)
         self.replicas = replicas
 
     def make_node(self, i):
@@ -340,7 +340,7 @@ def measure(seconds):
     print(f"| {' | '.join(head)} |\n{'|---' * len(head)}|")
     for clients in (64, 512):
         for shards in (1, 2, 3):
-            with Cluster(6, ["--shards", str(shards)]) as cluster:
+            with Cluster(6, ["--shards", str(shards)] if shards > 1 else []) as cluster:
                 run_bench(cluster, "--fill")
                 cells = [cell for mode in ("put", "get") for cell in bench(cluster, mode, clients, seconds)]
             print(f"| {clients} | {shards} | {' | '.join(cells)} |", flush=True)

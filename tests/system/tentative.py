@@ -1,5 +1,7 @@
 #!/usr/bin/env python3
-"""Tentative: nodes with --tentative-writes, each in a network namespace of its own, that lose their quorum.
+"""Tentative: nodes with tentative writes, each in a network namespace of its own, that lose their quorum.
+
+The nodes get their addresses from SOCKET_ADDRESS or ip_port, so tentative writes are the default.
 
 tentative.py [--rounds N] [--seed S]
 
@@ -9,7 +11,6 @@ tentative.py [--rounds N] [--seed S]
   alone is started again, loses its disk, is removed.
 - The node that was alone is killed before, while and after it sends its writes, N times: each that was acknowledged is
   committed exactly once, or dropped because a quorum had written its key.
-- What users of these families do with nodes that come and go (families.py) has the same answers as without the option.
 """
 
 import argparse
@@ -20,12 +21,11 @@ import time
 
 import families
 from cluster import run_trilith, wait_for
-from families import Client, FormMember, Store
+from families import FormMember, Store
 from kvs import UNAVAILABLE
 from limits import at_most
 from namespaces import Network, enter, run
 
-OPTION = {"TRILITH_TENTATIVE_WRITES": "yes"}
 KNOWN_S = 0.7                   # a loss is known after half a second
 KEYS = 40
 
@@ -43,7 +43,7 @@ class Side(Network):
 class Tentative(Store):
     def __init__(self, network, count=3, address_variable="SOCKET_ADDRESS", variables=None):
         self.is_cut = False
-        super().__init__(network, address_variable, {**OPTION, **(variables or {})}, count)
+        super().__init__(network, address_variable, variables, count)
 
     @property
     def alone(self):
@@ -208,7 +208,7 @@ def started_again(network):
         wait_for(lambda: store.alone.ask("GET", "/v1/status")[0] == 200, 20, "an answer", store.alone)
         assert write(store.alone, "kept", 2)[0] == 503, "it cannot know how much it has missed"
         store.alone.kill()
-        store.env = {}                          # what is left is sent without the option, too
+        store.env = families.STRICT             # what is left is sent without the option, too
         store.alone.start()
         store.heal()
         store.wait_ready()
@@ -292,18 +292,6 @@ def killed(network, rounds, seed):
           "a quorum had written its key", flush=True)
 
 
-# ---- as without the option ----
-
-def come_and_go(network):
-    with Store(network, variables=OPTION) as store:
-        client = families.started(store)
-        assert isinstance(client, Client)
-        families.replace_disk(store, client)
-        for node in store.nodes:
-            families.cut_off(store, client, node)
-    print("tentative: a disk replaced and each node cut off: the same answers as without the option", flush=True)
-
-
 def main():
     parser = argparse.ArgumentParser()
     parser.add_argument("--rounds", type=int, default=3)
@@ -315,7 +303,6 @@ def main():
     for test in (two_of_three, one_of_two, both_sides, started_again, removed):
         test(network)
     killed(network, arguments.rounds, arguments.seed)
-    come_and_go(network)
     network.close()
 
 

@@ -1,10 +1,12 @@
 /* /key-value-store/{key} and /key-value-store-shard: statuses and bodies byte for byte. */
 
 #include <criterion/criterion.h>
+#include <unistd.h>
 #include <stdio.h>
 #include <unistd.h>
 
 #include "http_client.h"
+#include "src/http/http_internal.h"
 
 #define KEY "/key-value-store/k"
 #define SHARD "/key-value-store-shard/"
@@ -80,6 +82,7 @@ Test(http_key_value_store, get_gives_the_later_metadata)
         {"\"1501\"", "1501"},
         {"\"\"", "1500"},
         {"null", "1500"},
+        {"1797840968868835", "1797840968868835"},
         {"\"18446744073709551615\"", "18446744073709551615"},
     };
     fake_set_row("k", "application/json", bytes_of("1"), 5);
@@ -127,7 +130,7 @@ Test(http_key_value_store, errors_come_in_their_order)
         {"PUT", long_key, "{\"value\":1,\"causal-metadata\":1}", 400,
          ERROR_OF("PUT", "Key is too long")},
         {"GET", long_key, "{\"causal-metadata\":1}", 400, ERROR_OF("GET", "Key is too long")},
-        {"DELETE", KEY, "{\"causal-metadata\":1}", 400,
+        {"DELETE", KEY, "{\"causal-metadata\":-1}", 400,
          ERROR_OF("DELETE", "Causal metadata is not valid")},
     };
     for (size_t i = 0; i < TL_COUNT_OF(errors); i++) {
@@ -219,19 +222,15 @@ Test(http_key_value_store, bodies_that_are_no_json_objects)
     expect_untouched();
 }
 
-Test(http_key_value_store, metadata_is_digits_in_a_string)
+Test(http_key_value_store, metadata_is_digits)
 {
-    static const char *const wrong[] = {"1",
-                                        "true",
-                                        "{}",
-                                        "[\"1\"]",
-                                        "\"a\"",
-                                        "\"-1\"",
-                                        "\" 1\"",
-                                        "\"1.5\"",
-                                        "\"0x1\"",
-                                        "\"\\u0031\"",
-                                        "\"18446744073709551616\""};
+    static const char *const wrong[] = {"-1",          "1.5",
+                                        "1e3",         "18446744073709551616",
+                                        "true",        "{}",
+                                        "[\"1\"]",     "\"a\"",
+                                        "\"-1\"",      "\" 1\"",
+                                        "\"1.5\"",     "\"0x1\"",
+                                        "\"\\u0031\"", "\"18446744073709551616\""};
     for (size_t i = 0; i < TL_COUNT_OF(wrong); i++) {
         char body[128];
         (void)snprintf(body, sizeof body, "{\"value\":1,\"causal-metadata\":%s}", wrong[i]);
@@ -403,18 +402,32 @@ Test(http_key_value_store, shards_that_are_not)
     expect_untouched();
 }
 
-Test(http_key_value_store, before_there_is_a_cluster)
+Test(http_key_value_store, without_a_cluster_requests_get_503_at_their_deadline)
 {
     fake.has_no_group = true;
-    expect_json("GET", SHARD "shard-ids", NULL, 200,
-                "{\"message\":\"Shard IDs retrieved successfully\",\"shard-ids\":[]}");
-    expect_json(
-        "GET", SHARD "node-shard-id", NULL, 200,
-        "{\"message\":\"Shard ID of the node retrieved successfully\",\"shard-id\":\"None\"}");
-    expect_json("GET", SHARD "shard-id-members/1", NULL, 404,
-                "{\"message\":\"ERROR: shard-id does not exist\"}");
+    fake.status.groups_count = 0;
     fake.read_refusal = TL_ERR_STARTING;
-    expect_json("GET", KEY, NULL, 503, ERROR_OF("GET", "Shard is down"));
+    static const char *const targets[] = {SHARD "shard-ids", "/key-value-store-view", KEY};
+    for (size_t i = 0; i < TL_COUNT_OF(targets); i++) {
+        uint64_t begin_ns = uv_hrtime();
+        expect_json("GET", targets[i], NULL, 503, ERROR_OF("GET", "Shard is down"));
+        cr_assert_geq(uv_hrtime() - begin_ns, TEST_TIMEOUT_NS);
+    }
+}
+
+Test(http_key_value_store, a_request_waits_for_the_cluster_to_form)
+{
+    static const char text[] = "GET " SHARD "shard-ids HTTP/1.1\r\nHost: a\r\n\r\n";
+    fake.status.groups_count = 0;
+    int fds[] = {client_connect(), client_connect()};
+    for (size_t i = 0; i < TL_COUNT_OF(fds); i++) client_send(fds[i], text, strlen(text));
+    while (server->exchanges_waiting_count < 2) server_turn();
+    cr_assert_eq(request("GET", "/livez", "", NULL)->status, 200);
+    close(fds[0]);
+    fake_shard();
+    cr_assert_str_eq(body_of(client_receive(fds[1], true)),
+                     "{\"message\":\"Shard IDs retrieved successfully\",\"shard-ids\":[1,3]}");
+    close(fds[1]);
 }
 
 Test(http_key_value_store, members_are_added_to_no_shard_twice)

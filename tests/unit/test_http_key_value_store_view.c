@@ -57,13 +57,6 @@ Test(http_view, an_address_that_is_taken_over_keeps_its_place)
     expect_view("one.test:8081,two.test:8082,three.test:8083");
 }
 
-Test(http_view, a_node_without_a_cluster_sees_itself)
-{
-    fake.status.members_count = 0;
-    fake.has_no_group = true;
-    expect_view(FAKE_ADDRESS);
-}
-
 Test(http_view, a_node_is_added)
 {
     fake.report = (struct node_change_report){.is_changed = true, .is_complete = true};

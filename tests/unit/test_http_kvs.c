@@ -270,8 +270,16 @@ Test(http_kvs, what_needs_a_quorum_is_503_with_the_outcome)
                 ERROR_OF("key value store is not available"));
 }
 
-Test(http_kvs, waiting_node_answers_503_at_once)
+Test(http_kvs, a_write_does_not_lower_the_payload)
 {
+    fake.result = (struct kv_result){.status = KV_CREATED, .revision = 2, .time_us = 1500};
+    expect_json("PUT", "/kvs", "key=k&value=v&causal_payload=" TIME, 201,
+                "{\"msg\":\"success\"" POSITION ",\"replaced\":0}");
+}
+
+Test(http_kvs, a_node_without_a_cluster_responds_with_503)
+{
+    fake.status.groups_count = 0;
     fake.has_no_group = true;
     fake.read_refusal = TL_ERR_STARTING;
     fake.write_refusal = TL_ERR_STARTING;

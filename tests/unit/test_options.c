@@ -208,8 +208,8 @@ static const struct {
     {A "--scheduling fifo", "--scheduling"},
     {A "--data-dir=", "--data-dir"},
     {A "--shards 0", "--shards"},
-    {A "--shards 25", "--shards"},
-    {A "--shards 2 --replicas 2", "--shards: the number of shards follows from --replicas"},
+    {A "--shards 8", "--shards: \"8\" is not a number between 1 and 7"},
+    {A "--tentative-writes=off", "--tentative-writes"},
     {A "--shards two", "--shards"},
     {A "--replicas 0", "--replicas"},
     {A "--replicas three", "--replicas"},
@@ -284,15 +284,44 @@ Test(options, replicas_without_a_view_wait_to_be_added)
     }
 }
 
-Test(options, more_nodes_than_replicas_make_shards)
+Test(options, shards_or_replicas_form_tablets_even_for_one_shard)
 {
-    cr_assert_eq(parse(A "--replicas 2 --view 127.0.0.1:8085,a:1,a:2"), TL_OK, "%s", message);
+    cr_assert_eq(parse(A), TL_OK);
+    cr_assert_eq(options.shards_count + options.replicas_count, 0);
+    cr_assert_eq(parse(A "--shards 1"), TL_OK);
+    cr_assert_eq(options.shards_count, 1);
     cr_assert_str_eq(options.birth_refusal, "");
-    cr_assert_eq(options.replicas_count, 2);
-    cr_assert_eq(options.replicas_max, 0);
     cr_assert_eq(parse(A "--replicas 3 --view 127.0.0.1:8085,a:1,a:2"), TL_OK, "%s", message);
-    cr_assert_eq(options.replicas_count, 0);
-    cr_assert_eq(options.replicas_max, 3);
+    cr_assert_eq(options.replicas_count, 3);
+    cr_assert_str_eq(options.birth_refusal, "");
+    cr_assert_eq(parse(A "--shards 2 --join a:1"), TL_OK);
+    cr_assert_str_eq(options.birth_refusal, "", "a node that joins needs no view of four");
+    cr_assert_eq(parse(A "--shards 1 --replicas 2"), TL_OK, "a node with data ignores both");
+    cr_assert_neq(strstr(options.birth_refusal, "give only one of them"), NULL);
+}
+
+Test(options, the_variable_of_the_address_chooses_the_defaults)
+{
+    static const struct {
+        const char *arguments;
+        const char *variables;
+        bool has_tentative_writes;
+        bool has_string_lists;
+    } cases[] = {
+        {"", "SOCKET_ADDRESS=a:8080", true, true},
+        {"", "SOCKET_ADDRESS=a:8085", true, false},
+        {"", "ip_port=a:8080", true, false},
+        {"", "TRILITH_ADDRESS=a:8080 SOCKET_ADDRESS=a:8080", false, false},
+        {"--address a:8080", "SOCKET_ADDRESS=a:8080", false, false},
+        {"--tentative-writes=no", "SOCKET_ADDRESS=a:8080", false, true},
+        {"--list-format array", "SOCKET_ADDRESS=a:8080", true, false},
+        {"", "ip_port=a:1 TRILITH_TENTATIVE_WRITES=no TRILITH_LIST_FORMAT=string", false, true},
+    };
+    for (size_t i = 0; i < TL_COUNT_OF(cases); i++) {
+        cr_assert_eq(parse_in(cases[i].arguments, cases[i].variables), TL_OK, "%s", message);
+        cr_assert_eq(options.has_tentative_writes, cases[i].has_tentative_writes, "case %zu", i);
+        cr_assert_eq(options.has_string_lists, cases[i].has_string_lists, "case %zu", i);
+    }
 }
 
 Test(options, wrong_values_are_refused_and_named)
@@ -370,7 +399,7 @@ Test(options, other_variables_are_known)
     cr_assert_eq(options.shards_count, 2);
     cr_assert_str_eq(options.birth_refusal, "");
     cr_assert_eq(parse_in("", "ip_port=c:1 VIEW=c:1,d:1 K=3"), TL_OK, "%s", message);
-    cr_assert_eq(options.replicas_max, 3);
+    cr_assert_eq(options.replicas_count, 3);
     cr_assert_eq(parse_in("", "ip_port=c:1 K=0"), TL_ERR_INVALID);
     cr_assert_neq(strstr(message, "variable K"), NULL, "%s", message);
 }

@@ -505,6 +505,33 @@ static uint32_t shards_count(void)
     return (uint32_t)__builtin_popcount(placement.shards);
 }
 
+static uint32_t shard_of_member(uint32_t number)
+{
+    return placement_find(&placement, store_of(number))->shard;
+}
+
+Test(placement_plan, the_last_member_of_a_shard_is_replaced_or_stays)
+{
+    form(6, 3, 0);
+    expect_result(leave(1), PLAN_CHANGED, 0);
+    settle();
+    static struct placement before;
+    before = placement;
+    expect_result(leave(2), PLAN_LAST_MEMBER, 1);
+    placement = before;
+    expect_result(join(7), PLAN_SAME, 0);
+    expect_result(leave(2), PLAN_CHANGED, 0);
+    cr_assert_eq(shard_of_member(7), 1, "a member without a shard replaces it");
+    check_plan();
+
+    form(5, 2, 0);
+    expect_result(leave(4), PLAN_CHANGED, 0);
+    settle();
+    expect_result(leave(5), PLAN_CHANGED, 0);
+    cr_assert_eq(shard_of_member(3), 2, "a shard of three gives one away");
+    check_plan();
+}
+
 /* With --replicas there are always as few shards as have room for all members. */
 static void check_packed(void)
 {

@@ -78,7 +78,8 @@ static const char *judge_view(struct node *node)
     if (is_sharded && options->view_count > SHARDED_MEMBERS_MAX) {
         return "the view has too many addresses for a cluster with shards";
     }
-    if (options->shards_count > 1 && options->view_count < 2u * options->shards_count) {
+    bool has_few = options->shards_count > 1 && options->view_count < 2u * options->shards_count;
+    if (has_few && !node->birth.is_joining) {
         return "each of several shards needs two addresses of the view";
     }
     /* Every flush writes the genesis in the group's state. */

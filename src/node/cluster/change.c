@@ -280,6 +280,9 @@ static void refuse_by_plan(struct node_change *change, struct plan_result result
         [PLAN_UNKNOWN_MEMBER] = {"unknown_member", "no member has this address"},
         [PLAN_SHARD_TOO_SMALL] =
             {"shard_too_small", "the member's present shard would keep fewer than two that are up"},
+        [PLAN_LAST_MEMBER] = {"last_of_shard",
+                              "the node is the last member of its shard, and no other node can "
+                              "replace it; add a node or reduce the number of shards first"},
         [PLAN_NO_QUORUM] = {CHANGE_NO_QUORUM,
                             "a shard has no quorum, and its keys could not be moved"},
     };

@@ -12,7 +12,8 @@
 
 #include "trilith/placement_change.h"
 
-#define REPLICAS_UP_MIN 3u /* wanted number of running replicas of a tablet, with guests */
+#define SHARD_MEMBERS_MIN 2u /* a plan leaves this many running members in each shard */
+#define REPLICAS_UP_MIN 3u   /* wanted number of running replicas of a tablet, with guests */
 
 /* A set of members; bit i is members[i] of the placement. */
 typedef uint32_t member_set;
@@ -173,6 +174,32 @@ static void pack_members(struct plan *plan)
         spare &= ~added;
     }
     TL_ASSERT(spare == 0);
+    plan_check(plan);
+}
+
+/* Returns a member that is up and that no shard needs; 0: there is none. A member without a shard
+ * is preferred, and then one of the shard with the most members that are up. */
+static member_set find_spare(const struct plan *plan)
+{
+    member_set spare = unassigned(plan) & plan->up;
+    if (spare != 0) return set_first(spare, 1);
+    member_set largest = 0;
+    for (uint32_t shard = 1; shard <= TABLETS_COUNT; shard++) {
+        member_set up = plan->own[shard] & plan->up;
+        if (set_count(up) > set_count(largest)) largest = up;
+    }
+    return set_first(largest & ~set_first(largest, SHARD_MEMBERS_MIN), 1);
+}
+
+/* Gives a spare member to each shard that has no member. */
+static void fill_empty_shards(struct plan *plan)
+{
+    for (uint32_t shard = 1; shard <= TABLETS_COUNT; shard++) {
+        if (!has_shard(plan, shard) || plan->own[shard] != 0) continue;
+        member_set spare = find_spare(plan);
+        for (uint32_t other = 1; other <= TABLETS_COUNT; other++) plan->own[other] &= ~spare;
+        plan->own[shard] = spare;
+    }
     plan_check(plan);
 }
 
@@ -446,7 +473,8 @@ struct plan_result placement_plan_reshard(struct placement *placement, uint32_t 
     }
     struct plan plan = plan_make(placement, outlook);
     if (plan.replicas_count > 0) return refuse(PLAN_BY_REPLICAS);
-    uint32_t needed_count = shards_count == 1 ? 1 : 2 * TL_MIN(shards_count, TABLETS_COUNT);
+    uint32_t needed_count =
+        shards_count == 1 ? 1 : SHARD_MEMBERS_MIN * TL_MIN(shards_count, TABLETS_COUNT);
     if (shards_count == 0 || set_count(plan.up) < needed_count) return refuse(PLAN_FEW_MEMBERS);
     divide_members(&plan, shards_count);
     return plan_finish(&plan, placement, placement->epoch + 1);
@@ -464,7 +492,7 @@ struct plan_result placement_plan_assign(struct placement *placement, const char
     if (member->shard == shard) return refuse(PLAN_SAME);
     member_set moved = 1u << (member - placement->members);
     plan.own[member->shard] &= ~moved;
-    if (member->shard != 0 && set_count(plan.own[member->shard] & plan.up) < 2) {
+    if (member->shard != 0 && set_count(plan.own[member->shard] & plan.up) < SHARD_MEMBERS_MIN) {
         return (struct plan_result){PLAN_SHARD_TOO_SMALL, member->shard};
     }
     plan.own[shard] |= moved;
@@ -477,6 +505,13 @@ struct plan_result placement_plan_members(struct placement *placement,
     if (!genesis_is_sharded(&placement->genesis)) return refuse(PLAN_SAME);
     struct plan plan = plan_make(placement, outlook);
     if (plan.replicas_count > 0) pack_members(&plan);
+    fill_empty_shards(&plan);
+    for (uint32_t i = 0; i < placement->members_count; i++) {
+        uint32_t shard = placement->members[i].shard; /* before this change */
+        if (has_shard(&plan, shard) && plan.own[shard] == 0) {
+            return (struct plan_result){PLAN_LAST_MEMBER, shard};
+        }
+    }
     return plan_finish(&plan, placement, placement->epoch);
 }
 
