@@ -1,23 +1,22 @@
 #!/usr/bin/env python3
-"""The commands of docs/experiments.md, run one after the other, and their answers held against the page.
+"""Runs the commands of docs/experiments.md in order, and compares their output with the page.
 
-experiments.py [--docker] [--write]
-
-An answer is right when it has the lines of the page, in any order: numbers, and which nodes are named, may differ.
-A command that only looks is repeated until its answer is right, as what it looks at may take a moment. So is
-`trilith reshard`, which ends with such a look, and changes nothing the second time.
-
---docker  runs the command after the `#` where there is one: the lab in containers has to be up. Docker has words of its
-          own for what starts and stops a node; they are not compared
---write   puts the answers into the page
+An output matches when it has the lines of the page, in any order; numbers and the names of nodes may differ. What the text
+claims about numbers and nodes is checked by one function for each experiment, first against the output that the page
+shows and then against the real one. As the page tells its reader, a command that shows a status or a log is repeated until
+it matches. Every other command runs once.
 """
 
 import argparse
+import ctypes
+import http.client
+import json
 import os
 import pty
 import re
 import subprocess
 import sys
+import tempfile
 import time
 
 from cluster import ROOT
@@ -26,9 +25,12 @@ BUILD = os.path.abspath(os.environ.get("builddir", os.path.join(ROOT, "build")))
 PAGE = os.path.join(ROOT, "docs", "experiments.md")
 INDENT = "    "
 PATIENCE_S = 30
+PR_SET_CHILD_SUBREAPER = 36
 CODES = re.compile(r"\x1b\[[0-9;]*[mK]")       # colours, and the end of a line deleted
 CHANGES = re.compile(r"-X|-d |scripts/lab (?!exec)|docker (?!exec)|partition\.sh|reconnect\.sh| put | fault (?!print)"
                      "|leader transfer|members (add|remove)|import|sleep")
+SHOWS_STATE = re.compile(r"trilith status|/admin/status|/v1/log|/v1/cluster")
+NODES = [f"node{i}:8080" for i in range(1, 6)]
 
 
 def parse(text):
@@ -55,7 +57,7 @@ def unparse(parts):
 
 def run(command):
     """The lines that are on a terminal in the end."""
-    terminal, inside = pty.openpty()            # the answers are those that a person sees
+    terminal, inside = pty.openpty()            # programs print what a person would see
     process = subprocess.Popen(["bash", "-c", command], env={**os.environ, "TRILITH_BUILD": BUILD},
                                stdin=subprocess.DEVNULL, stdout=inside, stderr=inside)
     os.close(inside)
@@ -75,68 +77,278 @@ def run(command):
 VARYING = (
     (r"node\d", "NODE"),
     (r"leads(, before it NODE:8080| already)", "leads"),
-    # A write to the small side right after a partition: whether the leader still took it depends on the moment.
-    (r'{"error":{"code":"(unknown|no_quorum|no_leader)".*', "NOT ACKNOWLEDGED"),
+    # The code depends on whether the node has noticed yet that its peers are gone. The outcome does not.
+    (r'"code":"(no_quorum|no_leader)","message":"[^"]*"', "NO MAJORITY"),
     (r"\d+(\.\d+)?", "N"),
     (r"[ \t]+", " "),
 )
 
 
 def shape(lines):
-    """What has to be equal."""
+    """Returns the part of an output that must be the same in every run."""
     text = "\n".join(lines)
     for pattern, word in VARYING:
         text = re.sub(pattern, word, text)
     return sorted(text.split("\n"))
 
 
-def check(command, wanted, with_docker=False, normal=shape):
+def difference(command, wanted, found):
+    return "\n".join([f"$ {command}", "--- the page has", *wanted, "--- found", *found])
+
+
+def check(command, wanted, normal=shape):
+    """Checks a command of another page, for documents.py. A command that changes nothing is repeated until it matches."""
     deadline = time.monotonic() + PATIENCE_S
-    if with_docker and " # " in command:
-        command = command.split(" # ", 1)[1]
-        if re.match("docker (?!exec)", command):
-            is_up = " up " in command
-            return is_up or subprocess.run(command, shell=True, capture_output=True, check=False).returncode == 0
     while True:
         found = run(command)
         if normal(found) == normal(wanted):
             return True
         if CHANGES.search(command) or time.monotonic() > deadline:
-            print(f"$ {command}\n--- the page has\n" + "\n".join(wanted) + "\n--- found\n" + "\n".join(found))
+            print(difference(command, wanted, found))
             return False
         time.sleep(0.2)
 
 
+# ---- readers ----
+
+class Mismatch(Exception):
+    pass
+
+
+def decode(lines):
+    return [json.loads(line) if line.startswith("{") else line for line in lines]
+
+
+class Reader:
+    """Goes through the commands of the page, and takes the output that the page shows for each."""
+
+    def __init__(self, commands):
+        self.commands, self.done_count = commands, 0
+
+    def expect(self, text, claim="", holds=lambda _: True):
+        """Executes the commands up to the next one that contains the text, and checks the claim about its output. Returns
+        the lines of that output, with JSON objects decoded."""
+        while self.done_count < len(self.commands):
+            command = self.commands[self.done_count]
+            is_meant = text in command[0]
+            lines = self.execute(command, claim, holds) if is_meant else self.execute(command, "", lambda _: True)
+            self.done_count += 1
+            if is_meant:
+                return decode(lines)
+        raise Mismatch(f"the page has no further command with `{text}`")
+
+    def execute(self, command, claim, holds):
+        if not holds(decode(command[1])):
+            raise Mismatch("\n".join([f"$ {command[0]}", *command[1], f"--- the page does not show that {claim}"]))
+        return command[1]
+
+
+class Typist(Reader):
+    """Runs the commands."""
+
+    def __init__(self, commands, args):
+        super().__init__(commands)
+        self.args = args
+
+    def execute(self, command, claim, holds):
+        time.sleep(self.args.pause)
+        line, _, for_docker = command[0].partition(" # ")
+        if self.args.docker and for_docker:
+            line = for_docker
+        if re.match("docker (?!exec)", line):   # Docker prints messages of its own, which are not compared.
+            if " up " not in line:
+                subprocess.run(line, shell=True, stdout=subprocess.DEVNULL, check=True)
+            return command[1]
+        if self.args.loopback and line == "scripts/lab up":
+            line += " --loopback"
+        deadline = time.monotonic() + PATIENCE_S
+        while True:
+            found = [with_names(each) for each in run(line)]
+            matches = self.args.write or shape(found) == shape(command[1])
+            if matches and holds(decode(found)):
+                command[1] = found
+                return found
+            if not SHOWS_STATE.search(line) or time.monotonic() > deadline:
+                raise Mismatch(difference(line, command[1], found) + (f"\n--- it is not true that {claim}" if matches else ""))
+            time.sleep(0.2)
+
+
+def with_names(line):
+    """Translates the output of a lab on loopback as the page says: 127.0.0.1:8081 is node2:8080. URLs do not change."""
+    return re.sub(r"(?<!/)127\.0\.0\.1:808([0-4])", lambda found: NODES[int(found[1])], line)
+
+
+# ---- the claims of the text ----
+
+def leadership(states):
+    """Returns (leader, term) if all these nodes name the same leader in the same term, and otherwise (None, 0)."""
+    named = {(state["leader"], state["raft_term"]) for state in states}
+    return named.pop() if len(named) == 1 and states[0]["leader"] else (None, 0)
+
+
+def expect_leader(reader, among, after_term=0):
+    """The next states must agree on one of these leaders, in a later term than the given one. Returns (leader, term)."""
+    return leadership(reader.expect("/admin/status", f"all name one leader of {among}, in a term above {after_term}",
+                                    lambda states: leadership(states)[0] in among and leadership(states)[1] > after_term))
+
+
+def expect_no_election(reader, before):
+    reader.expect("/admin/status", f"leader and term are still {before}", lambda states: leadership(states) == before)
+
+
+def expect_value(reader, text, value):
+    reader.expect(text, f"the value is {value}", lambda lines: lines == [value])
+
+
+def expect_outcome(reader, text, outcome):
+    reader.expect(text, f"the outcome is {outcome}", lambda lines: lines[0]["error"]["outcome"] == outcome)
+
+
+def expect_uncommitted(reader, term):
+    """Cuts the leader off with a write. Returns the log entries that the page shows next."""
+    expect_outcome(reader, "--put stone=slate", "unknown")
+    return reader.expect("/v1/log", f"slate is an uncommitted entry of term {term}",
+                         lambda log: (log[-1]["value"], log[-1]["status"], log[-1]["term"]) == ("slate", "tentative", term))
+
+
+def replaces(entry, old):
+    return (entry["index"], entry["type"], entry["status"]) == (old["index"], "noop", "decided") and entry["term"] > old["term"]
+
+
+def one_leader(reader):
+    reader.expect("trilith status", "two nodes may fail", lambda lines: lines[-1] == "Can lose 2 more nodes.")
+    reader.expect("/admin/status", "one node has state 2, and all name it",
+                  lambda states: [s["self"] for s in states if s["state"] == 2] == [leadership(states)[0]])
+
+
+def writes(reader):
+    def indexes(states):
+        return {state[name] for state in states for name in ("log_len", "commit_idx", "last_applied")}
+
+    (last,) = indexes(reader.expect("/admin/status", "all indexes are equal", lambda states: len(indexes(states)) == 1))
+    reader.expect("/admin/status", "all indexes have advanced by two", lambda states: indexes(states) == {last + 2})
+    reader.expect("/v1/log", "the writes are the new entries", lambda log: [e["index"] for e in log] == [last + 1, last + 2])
+
+
+def leader_dies(reader):
+    _, term = expect_leader(reader, NODES[:1])
+    reader.expect("kill node1")
+    reader.expect("-d granite", "the write took effect once", lambda lines: lines[0]["version"] == 1)
+    elected = expect_leader(reader, NODES[1:], term)
+    reader.expect("/v1/log", "the new term begins with a noop", lambda log: (log[0]["type"], log[0]["term"]) == ("noop", elected[1]))
+    expect_value(reader, "8080/v1/kv/stone", "granite")
+    expect_no_election(reader, elected)
+
+
+def no_quorum(reader):
+    expect_outcome(reader, "8080/v1/kv/stone", "not_executed")
+    expect_outcome(reader, "-d slate", "not_executed")
+    expect_value(reader, "consistency=local", "granite")
+    expect_value(reader, "8080/v1/kv/stone", "granite")
+
+
+def all_die(reader):
+    _, term = expect_leader(reader, NODES)
+    expect_value(reader, "8082/v1/kv/stone", "granite")
+    expect_leader(reader, NODES, term)
+
+
+def leader_on_small_side(reader):
+    _, term = expect_leader(reader, NODES[:1])
+    slate, copy = expect_uncommitted(reader, term)
+    if copy != slate:
+        raise Mismatch(f"nodes 1 and 2 have different entries: {slate}, {copy}")
+    majority = reader.expect("/v1/log", "the majority has another entry at the index of slate", lambda log: replaces(log[0], slate))
+    states = reader.expect(
+        "/admin/status", "the small side has its old term and no leader, and the majority a leader in a higher term",
+        lambda states: all((s["leader"], s["raft_term"]) == (None, term) for s in states[:2]) and
+        leadership(states[2:])[0] in NODES[2:] and leadership(states[2:])[1] > term)
+    expect_value(reader, "8080/v1/kv/stone", "basalt")
+    reader.expect("/v1/log", "slate is overwritten on nodes 1 and 2", lambda log: log == 2 * majority)
+    expect_no_election(reader, leadership(states[2:]))
+
+
+def leader_on_large_side(reader):
+    before = expect_leader(reader, NODES[:1])
+    expect_outcome(reader, "8083/v1/kv/stone", "not_executed")
+    expect_value(reader, "consistency=local", "basalt")
+    reader.expect("/admin/status", "the majority has kept its leader and term", lambda states: leadership(states[:3]) == before)
+    marble, slate = expect_uncommitted(reader, before[1])
+    expect_value(reader, "8083/v1/kv/stone", "marble")
+    expect_leader(reader, NODES[1:3], before[1])
+    expect_value(reader, "8080/v1/kv/stone", "marble")
+    reader.expect("/v1/log", "marble is kept and slate is overwritten", lambda log: log[0] == marble and replaces(log[1], slate))
+
+
+def slow_disk(reader):
+    def is_delayed(lines):
+        return float(lines[0].split()[3]) >= 0.3
+
+    reader.expect("-d chalk", "two slow disks do not delay a write", lambda lines: " 200 " in lines[0] and not is_delayed(lines))
+    reader.expect("-d chalk", "three slow disks delay a write", lambda lines: " 200 " in lines[0] and is_delayed(lines))
+
+
+def member_leaves(reader):
+    reader.expect("trilith status", "one node may fail", lambda lines: lines[-1] == "Can lose 1 more node.")
+    reader.expect("/v1/cluster", "nodes 1 to 4 are the voters, and one may fail",
+                  lambda groups: all((sorted(g["voters"]), g["can_lose"]) == (NODES[:4], 1) for g in groups))
+
+
+EXPERIMENTS = (one_leader, writes, leader_dies, no_quorum, all_die, leader_on_small_side, leader_on_large_side, slow_disk,
+               member_leaves)
+
+
+def serves_dashboard(lines):
+    found = re.fullmatch(r"Dashboard: http://(127\.0\.0\.1:\d+)(/.*)", lines[-1])
+    if not found:
+        return False
+    connection = http.client.HTTPConnection(found[1], timeout=PATIENCE_S)
+    connection.request("GET", found[2])
+    response = connection.getresponse()
+    return response.status == 200 and response.getheader("Content-Type").startswith("text/html")
+
+
+def follow(reader):
+    for experiment in EXPERIMENTS:
+        experiment(reader)
+    reader.expect("scripts/lab down")
+    assert reader.done_count == len(reader.commands), "the page has commands after `scripts/lab down`"
+
+
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--docker", action="store_true")
-    parser.add_argument("--write", action="store_true")
+    where = parser.add_mutually_exclusive_group()
+    where.add_argument("--docker", action="store_true",
+                       help="run the command after the `#` where there is one; the lab in containers must be up")
+    where.add_argument("--loopback", action="store_true", help="run the lab on loopback, as for users other than root")
+    parser.add_argument("--pause", type=float, default=0, metavar="SECONDS", help="wait before each command, like a slow typist")
+    parser.add_argument("--write", action="store_true", help="put the output into the page; use it as root, with --pause 1")
     args = parser.parse_args()
     os.chdir(ROOT)
     with open(PAGE) as file:
         parts = parse(file.read())
     commands = [part for part in parts if not isinstance(part, str)]
-    assert commands, "no commands in the page"
+    # The nodes become children of this process, which does not reap them: scripts/lab must cope with their zombies.
+    assert ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) == 0
+    typist = Typist(commands, args)
+    with tempfile.TemporaryDirectory(prefix="trilith-system-", dir=os.environ.get("TRILITH_TEST_DIR", BUILD)) as directory:
+        os.environ["TRILITH_LAB"] = os.path.join(directory, "lab")
+        try:
+            if not args.write:
+                follow(Reader(commands))
+            typist.expect("scripts/lab up", "the last line is the URL of the dashboard", serves_dashboard)
+            follow(typist)
+        except Mismatch as mismatch:
+            print(mismatch)
+        finally:
+            if os.path.exists(os.environ["TRILITH_LAB"]):
+                run("scripts/lab down")
+    print(f"experiments: {typist.done_count} of {len(commands)} commands of docs/experiments.md show what the page says")
+    if typist.done_count < len(commands):
+        sys.exit(1)
     if args.write:
-        for command in commands:
-            if not CHANGES.search(command[0]):
-                time.sleep(1)
-            command[1] = run(command[0])
-            print("$ " + command[0], *command[1], sep="\n", flush=True)
         with open(PAGE, "w") as file:
             file.write(unparse(parts))
-        return
-    right = 0
-    try:
-        for command in commands:
-            if not check(*command, args.docker):
-                break
-            right += 1
-    finally:
-        if right < len(commands) and not args.docker:
-            run("scripts/lab down")
-    print(f"experiments: {right} of {len(commands)} commands of docs/experiments.md give the answers that it shows")
-    sys.exit(0 if right == len(commands) else 1)
 
 
 if __name__ == "__main__":

@@ -50,8 +50,8 @@ SYSTEM_TESTS = resharding members alerts causal clocks crash demo documents expe
     snapshot space synced tentative turns upgrade
 # These are not about disks. With the variable MEMORY_DIR, a directory of a tmpfs, they have their data there: their many nodes
 # would keep a disk busy, and a disk that hangs for all nodes at once causes elections and timeouts at any step.
-MEMORY_TESTS = alerts causal documents export failover families hostile kvs members names resharding \
-    shards shards_shown tentative
+MEMORY_TESTS = alerts causal documents experiments export failover families hostile kvs members names \
+    resharding shards shards_shown tentative
 $(MEMORY_TESTS:%=system-%): data_place = $${MEMORY_DIR:+TRILITH_TEST_DIR=$$MEMORY_DIR TRILITH_ALLOW_ANY_FS=yes}
 run_test = env $(data_place) $(system_test_environment) $(srcdir)/tests/run
 check-system: $(SYSTEM_TESTS:%=system-%) system-power-cut-planted
