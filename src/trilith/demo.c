@@ -13,6 +13,7 @@ static void greet(const struct local_cluster *cluster)
     for (uint32_t i = 0; i < cluster->nodes_count; i++) {
         (void)fprintf(stderr, "  http://127.0.0.1:%u\n", cluster->port + i);
     }
+    (void)fprintf(stderr, "Dashboard: http://127.0.0.1:%u/ui/\n", cluster->port);
     (void)fprintf(stderr,
                   "\nFor another terminal:\n"
                   "  curl -X PUT -d granite http://127.0.0.1:%u/v1/kv/stone\n"

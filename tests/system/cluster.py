@@ -9,6 +9,7 @@ import http.server
 import json
 import os
 import pty
+import re
 import shutil
 import signal
 import socket
@@ -63,6 +64,20 @@ def run_on_terminal(command, timeout=120):
         reader.join()
         os.close(ours)
     return done, b"".join(shown).decode()
+
+
+def names_dashboard(output):
+    """Returns whether the output has a line `Dashboard: URL`, and a node serves a page at that URL."""
+    found = re.search(r"^Dashboard: http://(127\.0\.0\.1:\d+)(/\S*)", output, re.MULTILINE)
+    if not found:
+        return False
+    connection = http.client.HTTPConnection(found[1], timeout=30)
+    try:
+        connection.request("GET", found[2])
+        response = connection.getresponse()
+        return response.status == 200 and response.getheader("Content-Type").startswith("text/html")
+    finally:
+        connection.close()
 
 
 def cpu_us(pids):

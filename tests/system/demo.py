@@ -48,6 +48,7 @@ def from_a_pipe(directory):
             answers, messages = process.communicate("put 'stone' [1, 2]\nget 'stone'\n", timeout=120)
         assert process.returncode == 0 and answers == "success\n[1, 2]\n", (process.returncode, answers, messages)
         assert all(f"  http://127.0.0.1:{port}\n" in messages for port in (8281, 8282, 8283)), messages
+        assert "Dashboard: http://127.0.0.1:8281/ui/\n" in messages, messages
         other.setblocking(False)
         try:
             other.accept()

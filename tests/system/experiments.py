@@ -9,7 +9,6 @@ it matches. Every other command runs once.
 
 import argparse
 import ctypes
-import http.client
 import json
 import os
 import pty
@@ -19,7 +18,7 @@ import sys
 import tempfile
 import time
 
-from cluster import ROOT
+from cluster import ROOT, names_dashboard
 
 BUILD = os.path.abspath(os.environ.get("builddir", os.path.join(ROOT, "build")))
 PAGE = os.path.join(ROOT, "docs", "experiments.md")
@@ -298,16 +297,6 @@ EXPERIMENTS = (one_leader, writes, leader_dies, no_quorum, all_die, leader_on_sm
                member_leaves)
 
 
-def serves_dashboard(lines):
-    found = re.fullmatch(r"Dashboard: http://(127\.0\.0\.1:\d+)(/.*)", lines[-1])
-    if not found:
-        return False
-    connection = http.client.HTTPConnection(found[1], timeout=PATIENCE_S)
-    connection.request("GET", found[2])
-    response = connection.getresponse()
-    return response.status == 200 and response.getheader("Content-Type").startswith("text/html")
-
-
 def follow(reader):
     for experiment in EXPERIMENTS:
         experiment(reader)
@@ -336,7 +325,7 @@ def main():
         try:
             if not args.write:
                 follow(Reader(commands))
-            typist.expect("scripts/lab up", "the last line is the URL of the dashboard", serves_dashboard)
+            typist.expect("scripts/lab up", "it prints the URL of the dashboard", lambda lines: names_dashboard("\n".join(lines)))
             follow(typist)
         except Mismatch as mismatch:
             print(mismatch)

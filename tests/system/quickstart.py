@@ -2,7 +2,8 @@
 """scripts/quickstart, with the programs of this build, in a network namespace of its own, where its ports are free.
 
 - A port that another program has: it says which, starts nothing, and sends no request to that program.
-- It shows what README.md says that it shows, and stays. SIGTERM, and a second one: no process and no file is left.
+- It reads a key before and after a restart, prints the URL of the dashboard, and keeps running. After SIGTERM, and a
+  second one, no process and no file is left.
 """
 
 import os
@@ -12,7 +13,7 @@ import socket
 import subprocess
 import tempfile
 
-from cluster import ROOT, base_directory, program, wait_for
+from cluster import ROOT, base_directory, names_dashboard, program, wait_for
 from namespaces import enter, run
 
 
@@ -83,6 +84,7 @@ def leaves_no_files(directory):
         wait_for(lambda: "stays until" in output_of(directory) or process.poll() is not None, 60, "the demonstration")
         text = output_of(directory)
         assert process.poll() is None and text.count("granite\n") == 2 and "Can lose 1 more node." in text, text
+        assert names_dashboard(text), text
         process.send_signal(signal.SIGTERM)
         wait_for(lambda: is_stopping(directory) or process.poll() is not None, 30, "the first signal to have an effect")
         process.send_signal(signal.SIGTERM)
