@@ -28,6 +28,7 @@ AM_TESTS_ENVIRONMENT = srcdir='$(srcdir)'; export srcdir; builddir='$(builddir)'
 TESTS = tests/lint/tidy.sh $(check_PROGRAMS)
 EXTRA_DIST += tests/sim/coverage.py tests/sim/coverage.min tests/lint/tidy.sh \
     tests/lint/figures.py tests/lib/lsan.supp .clang-format
+EXTRA_DIST += docs/dashboard.png docs/examples.md
 
 # One library per layer, lowest first: a layer that reaches upwards does not link.
 include src/base/local.mk

@@ -6,7 +6,7 @@ A page says in comments what its commands need, <!-- test: DIRECTIVE ARGUMENT...
 Setting. A command that nothing is said about fails the test. Each command line of `trilithd` is run, too: its nodes have to
 form a cluster.
 
-Numbers may differ, and which node has a role. Those of exports and imports may not: how many keys there are is known.
+Numbers may differ, and which node has a role. Those of exports, imports and requests with an Idempotency-Key may not.
 """
 
 import argparse
@@ -27,7 +27,7 @@ from namespaces import enter, run
 
 DATA = "/var/lib"                     # below it the pages have their directories
 DIRECTIVE = re.compile(r"<!-- test: (.*) -->")
-EXACT = re.compile(r"trilith .*\b(export|import)\b|^tail ")
+EXACT = re.compile(r"trilith .*\b(export|import)\b|^tail |Idempotency-Key")
 # Commands without a prompt, and the JSON of the answer, where the next fence has it.
 FENCE = re.compile(r"^```(\w*)\n(.*?)^```\n(?:(?=```json\n(.*?)^```))?", re.DOTALL | re.MULTILINE)
 
