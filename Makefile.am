@@ -20,12 +20,16 @@ EXTRA_DIST = README.md LICENSE docs/guarantees.md docs/operations.md docs/correc
     scripts/quickstart scripts/test .dockerignore compose.yml docker/Dockerfile \
     docker/partition/compose.yml docker/partition/groups.sh docker/partition/lab.sh \
     docker/partition/partition.sh docker/partition/reconnect.sh docker/partition/start-node
+EXTRA_DIST += tests/unit/no_criterion.sh
 CLEANFILES =
 
 AM_TESTS_ENVIRONMENT = srcdir='$(srcdir)'; export srcdir; builddir='$(builddir)'; export builddir; \
     LSAN_OPTIONS='suppressions=$(abs_srcdir)/tests/lib/lsan.supp:print_suppressions=0'; \
     export LSAN_OPTIONS;
 TESTS = tests/lint/tidy.sh $(check_PROGRAMS)
+if !HAVE_CRITERION
+TESTS += tests/unit/no_criterion.sh
+endif
 EXTRA_DIST += tests/sim/coverage.py tests/sim/coverage.min tests/lint/tidy.sh \
     tests/lint/figures.py tests/lib/lsan.supp .clang-format
 
@@ -49,7 +53,7 @@ include bench/local.mk
 # Under ThreadSanitizer, what has threads in it.
 check-threads: tests/unit/test_view_threads trilithd trilith trilith-bench
 	tests/unit/test_view_threads
-	$(system_test_environment) $(srcdir)/tests/system/basic.py
+	$(system_test_environment) $(LOG_COMPILER) $(srcdir)/tests/system/basic.py || test $$? -eq 77
 # The simulator over 250 seeds in two batches that take equally long with `make -j2`, and every
 # planted bug (bug:profile where it takes one to be found soon), which it must find.
 check-sim: check-sim-first check-sim-planted check-sim-second

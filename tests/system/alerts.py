@@ -6,8 +6,7 @@
 - Each alert is raised by its cause: values that are changed in the metrics of the healthy cluster.
 - Each query of the page has a result, and its example of a configuration is valid.
 
-promtool, which evaluates the rules, is part of Debian's package `prometheus`. Where it is not installed, it is taken out of
-the package, because installing that would start a server. Where that fails too, only the names are checked.
+promtool evaluates the rules. scripts/install-packages installs it; without it the test is skipped.
 """
 
 import glob
@@ -22,6 +21,7 @@ import tempfile
 import yaml
 
 from cluster import BUILD, ROOT, Cluster, wait_for
+from needs import need_programs
 
 RULES = os.path.join(ROOT, "docs", "alerts.yml")
 PAGE = os.path.join(ROOT, "docs", "operations.md")
@@ -54,22 +54,6 @@ CAUSES = {
     "TrilithTentativeWritesWait": {r"^trilith_tentative_writes\{": f"3x{STEPS}"},
     "TrilithTentativeWritesDropped": {r"_tentative_writes_dropped_total\{": RISES},
 }
-
-
-def find_promtool():
-    """Its path, or None."""
-    installed = shutil.which("promtool")
-    own = os.path.abspath(os.path.join(BUILD, "promtool"))
-    if installed or os.path.exists(own):
-        return installed or own
-    with tempfile.TemporaryDirectory(prefix="promtool-", dir=BUILD) as directory:
-        done = subprocess.run("apt-get download prometheus && dpkg-deb --fsys-tarfile prometheus_*.deb | "
-                              "tar -x ./usr/bin/promtool", shell=True, cwd=directory, capture_output=True, text=True)
-        if done.returncode != 0:
-            print(f"alerts: no promtool, which Debian's package prometheus has: {done.stderr.strip()}")
-            return None
-        os.replace(os.path.join(directory, "usr", "bin", "promtool"), own)
-    return own
 
 
 def scrape(cluster):
@@ -204,10 +188,7 @@ def test_names(series):
 def main():
     healthy, lost = measure()
     test_names(healthy)
-    promtool = find_promtool()
-    if promtool is None:
-        print("alerts: the metrics of the rules and pages exist; the rules were not evaluated")
-        return
+    promtool, = need_programs("promtool")
     with tempfile.TemporaryDirectory(prefix="trilith-alerts-", dir=BUILD) as directory:
         directory = os.path.abspath(directory)
         test_configuration(promtool, directory)

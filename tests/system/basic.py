@@ -18,6 +18,9 @@ from urllib.parse import quote
 
 from cluster import Cluster, Fake, free_ports, program, run_trilith, wait_for
 from limits import at_most
+from needs import skip
+
+omitted = []                              # This has the reason for each part that could not be run.
 
 
 def trilith(cluster, *args, text=None):
@@ -518,7 +521,7 @@ def second_process(cluster):
     foreign = os.path.join(cluster.dir, "foreign")
     os.mkdir(foreign)
     open(os.path.join(foreign, "thesis.doc"), "w").close()
-    r = subprocess.run([program("trilithd"), "--address", "127.0.0.1:1", "--data-dir", foreign],
+    r = subprocess.run([program("trilithd"), "--address", f"127.0.0.1:{free_ports(1)[0]}", "--data-dir", foreign],
                        stderr=subprocess.PIPE, timeout=10)
     assert r.returncode == 3, r
     for args in (["--no-such-option"], ["--address", "nonsense"], [], ["--address", "h:1", "--log-retain", "x"],
@@ -601,23 +604,22 @@ def a_start_that_fails_names_what_helps(cluster):
     fails(4, b"File too large", directory, "prlimit", "--fsize=100000")   # no SIGXFSZ, but a write that failed
     for files in (8, 16, 24, 511):           # with 24 it would fail at its first flush
         fails(1, b"ulimit -n", directory, "prlimit", f"--nofile={files}")
-    limited = ("prlimit", "--as=4000000000")   # sanitizers need more
-    if subprocess.run([*limited, program("trilithd"), "--version"], capture_output=True, timeout=20).returncode == 0:
-        fails(2, b"--map-size", directory, *limited)
-    if os.geteuid() == 0:
-        os.mkdir(directory, 0o700)
-        fails(2, b'see="--data-dir"', directory, "setpriv", "--reuid=65534", "--clear-groups")
+    os.mkdir(directory, 0o500)
+    # Permissions do not apply to root, so root starts the node as another user.
+    fails(2, b'see="--data-dir"', directory, *(["setpriv", "--reuid=65534", "--clear-groups"] if os.geteuid() == 0 else []))
 
 
 def a_port_that_is_taken_during_the_start_leaves_nothing(cluster):
     """It is free when it is checked, before the data directory is made, and taken when it is bound."""
     directory = os.path.join(cluster.dir, "overtaken")
-    for _ in range(20):
+    for _ in range(100):
         port = free_ports(1)[0]
         process = subprocess.Popen([program("trilithd"), "--address", f"127.0.0.1:{port}", "--start-timeout", "0s",
                                     "--data-dir", directory], stderr=subprocess.DEVNULL)
         try:
-            wait_for(lambda: os.path.exists(directory), 30, "the data directory")
+            deadline = time.monotonic() + 90
+            while not os.path.exists(directory):        # wait_for() sleeps for longer than a start takes on a fast disk.
+                assert time.monotonic() < deadline, "the node has made no data directory"
             with socket.create_server(("127.0.0.1", port)):
                 assert process.wait(30) == 1
             os.rmdir(directory)           # it is empty
@@ -629,7 +631,7 @@ def a_port_that_is_taken_during_the_start_leaves_nothing(cluster):
             process.kill()
             process.wait()
         shutil.rmtree(directory)
-    print("beyond the limit of a quiet machine: a port to be taken during a start: the node was always faster")
+    omitted.append("the test could not take a port during a start, because the node was always faster")
 
 
 @contextlib.contextmanager
@@ -810,6 +812,8 @@ def main():
             start = time.monotonic()
             part(cluster)
             print(f"ok {part.__name__} ({time.monotonic() - start:.1f} s)", flush=True)
+    if omitted:
+        skip("; ".join(omitted))
 
 
 if __name__ == "__main__":

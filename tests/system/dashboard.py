@@ -2,15 +2,15 @@
 """The dashboard in a browser: what it shows of a healthy cluster, without a node and without a quorum; keys are read,
 written and deleted; a key, a value and a content type that are markup remain text; the leadership is moved.
 
-Needs Chromium and its driver (Debian: chromium, chromium-driver), and reports when they are missing.
+Needs Chromium and its driver (Debian: chromium, chromium-driver), and is skipped without them.
 """
 import http.client
 import json
 import os
-import shutil
 import subprocess
 
 from cluster import Cluster, wait_for
+from needs import need_programs
 
 MARKUP = "<img src=x onerror=alert(1)>"
 # Nothing but the nodes is asked.
@@ -126,10 +126,7 @@ def check_leadership(browser, cluster):
 
 
 def main():
-    programs = [shutil.which(name) for name in ("chromium", "chromedriver")]
-    if None in programs:
-        print("dashboard: not tested, for want of chromium and chromedriver")
-        return
+    programs = need_programs("chromium", "chromedriver")
     with Cluster(3) as cluster:
         one, two, three = cluster.nodes
         browser = Browser(programs, os.path.join(cluster.dir, "browser"))

@@ -12,11 +12,12 @@ import ctypes
 import errno
 import fcntl
 import os
-import shutil
 import signal
 import struct
 import subprocess
 import time
+
+from needs import need_programs, need_root, skip, succeeds
 
 SHUTDOWN = 0x8004587D                     # EXT4_IOC_SHUTDOWN
 NO_LOG_FLUSH = 2
@@ -28,21 +29,18 @@ IMAGE_BYTES = 512 << 20                   # sparse; a node refuses writes below 
 OPTIONS = "loop,lazytime,commit=300"
 
 
-def refusal():
-    """Why no disk can be made here, or None."""
-    if os.geteuid() != 0:
-        return "needs root"
-    if not os.path.exists("/dev/loop-control"):
-        return "needs loop devices"
-    for name in ("mkfs.ext4", "mount", "umount", "setpriv"):
-        if shutil.which(name, path=os.environ.get("PATH", "") + ":/usr/sbin:/sbin") is None:
-            return f"needs {name}"
-    return None
+def need_loop_devices(arguments=None):
+    """Returns as root if this machine can make disks, and skips the test otherwise. See need_root() for the arguments."""
+    need_root("loop devices", arguments)
+    need_programs("mkfs.ext4", "losetup", "mount", "umount", "setpriv")
+    if not succeeds("unshare", "--mount", "true"):
+        skip("root is not permitted to mount file systems here")
+    if not succeeds("losetup", "--find"):
+        skip("there is no free loop device")
 
 
 def run(*command):
-    env = {**os.environ, "PATH": os.environ.get("PATH", "") + ":/usr/sbin:/sbin"}
-    r = subprocess.run(command, capture_output=True, text=True, env=env)
+    r = subprocess.run(command, capture_output=True, text=True)
     if r.returncode != 0:
         raise OSError(f"{' '.join(command)}: {r.stderr.strip()}")
 

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
-"""Partitions of five nodes by scripts/lab: in network namespaces where that is allowed, and on loopback.
+"""Partitions of five nodes by scripts/lab: on loopback, and then in network namespaces, which need root or sudo.
 
-lab.py [--loopback]
+lab.py [--loopback | --namespaces]
 
 Two nodes against three with the leader on either side, the leader alone, and two pairs that only one node joins. On a
 side without a majority no write is acknowledged and the term does not change; the majority continues. When the network is
@@ -17,6 +17,7 @@ import types
 import cluster
 from cluster import ROOT, Cluster, Node, wait_for
 from limits import at_most
+from needs import need_root, skip, succeeds
 
 NAMES = [f"node{i}" for i in range(1, 6)]
 
@@ -107,21 +108,29 @@ def bridge(lab):
     return len(written)
 
 
+def check(name, mode):
+    with Lab(mode) as lab:
+        partition(lab, 1, (3, 4, 5), (1, 2))
+        partition(lab, 1, (1, 2, 3), (4, 5))
+        partition(lab, 1, (2, 3, 4, 5), (1,))
+        taken = bridge(lab)
+    print(f"lab: {name}: 2|3 with the leader on either side, 1|4, and a bridge over which {taken} of 20 writes went: "
+          "none acknowledged by a minority, none lost, no term climbed", flush=True)
+
+
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--loopback", action="store_true", help="on loopback alone")
+    only = parser.add_mutually_exclusive_group()
+    only.add_argument("--loopback", action="store_true", help="on loopback alone")
+    only.add_argument("--namespaces", action="store_true", help="in namespaces alone")
     args = parser.parse_args()
-    modes = {"in namespaces": [], "on loopback": ["--loopback"]}
-    for name, mode in modes.items():
-        if not mode and (args.loopback or os.geteuid() != 0):
-            continue
-        with Lab(mode) as lab:
-            partition(lab, 1, (3, 4, 5), (1, 2))
-            partition(lab, 1, (1, 2, 3), (4, 5))
-            partition(lab, 1, (2, 3, 4, 5), (1,))
-            taken = bridge(lab)
-        print(f"lab: {name}: 2|3 with the leader on either side, 1|4, and a bridge over which {taken} of 20 writes went: "
-              "none acknowledged by a minority, none lost, no term climbed", flush=True)
+    if not args.namespaces:
+        check("on loopback", ["--loopback"])
+    if not args.loopback:
+        need_root("the namespaces of the lab", ["--namespaces"])
+        if not succeeds("unshare", "--mount", "--net", "true"):
+            skip("root is not permitted to make namespaces here")
+        check("in namespaces", [])
 
 
 if __name__ == "__main__":

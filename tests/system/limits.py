@@ -15,6 +15,8 @@ import subprocess
 import sys
 import time
 
+from needs import SKIPPED
+
 FIGURES = "TRILITH_FIGURES"     # the file that collects the figures of a run, a JSON object a line
 
 # Each test and its arguments: long enough for a percentile to mean something.
@@ -68,6 +70,9 @@ def measure(test, arguments, path):
                           stderr=subprocess.STDOUT, text=True, check=False)
     print(f"{test}: {time.monotonic() - began:.0f} s", flush=True)
     if done.returncode == 0:
+        return None
+    if done.returncode == SKIPPED:
+        print(done.stdout.splitlines()[-1], flush=True)
         return None
     print(done.stdout[-4000:])
     return f"{' '.join(command)} ended with {done.returncode}"

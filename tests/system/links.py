@@ -16,7 +16,7 @@ With --etcd the same is measured with etcd, where it is installed, beside it: on
 The data directories are in memory, unless TRILITH_TEST_DIR is set. The test and each node have a network
 namespace of their own, which ends with its last process. Each pair of nodes is connected by a veth pair with
 a token bucket at both ends.
-Needs root; otherwise it prints that it was skipped, and passes.
+The test needs root or sudo, and is skipped otherwise.
 """
 
 import argparse
@@ -33,6 +33,7 @@ import time
 import cluster
 from cluster import Cluster, Node, wait_for
 from limits import at_most
+from needs import need_root
 
 MIB = 1024 * 1024
 MISSED_VALUES = 15
@@ -426,9 +427,7 @@ def main():
     parser.add_argument("--etcd", action="store_true")
     parser.add_argument("--build", default=cluster.BUILD, help="where trilithd is")
     args = parser.parse_args()
-    if os.geteuid() != 0:
-        print("links: skipped: needs root")
-        return
+    need_root("links with a limited rate")
     os.environ.setdefault("TRILITH_TEST_DIR", MEMORY if os.path.isdir(MEMORY)
                           else os.path.abspath(cluster.BUILD))
     if os.environ.get("TL_LINKS_NAMESPACE") != str(os.getpid()):

@@ -34,9 +34,7 @@ dist_check_SCRIPTS += tests/system/alerts.py tests/system/api_description.py tes
     tests/system/slow_flush.py tests/system/snapshot.py tests/system/soak.py tests/system/space.py \
     tests/system/synced.py tests/system/tentative.py tests/system/turns.py tests/system/upgrade.py
 EXTRA_DIST += tests/run tests/system/cluster.py tests/system/disk.py tests/system/load.py \
-    tests/system/namespaces.py tests/system/shim.py
-# Unpacked by alerts.py.
-CLEANFILES += promtool
+    tests/system/namespaces.py tests/system/needs.py tests/system/shim.py
 
 system_test_environment = builddir='$(abs_builddir)' PYTHONDONTWRITEBYTECODE=1
 system_test_needs = trilithd trilith trilith-bench tests/system/sync_shim.so \

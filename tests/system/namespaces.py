@@ -4,18 +4,25 @@ import os
 import subprocess
 import sys
 
+from needs import need_root, skip, succeeds
+
 INSIDE = "TRILITH_TEST_INSIDE"
 
 
 def enter():
-    """Runs this program again in a user, a mount and a network namespace of its own; does nothing there. Without
-    the right to make them the test is skipped."""
+    """Runs this program again in a user, a mount and a network namespace of its own; does nothing there. Where user
+    namespaces are not permitted, root makes the other two. If that fails too, the test is skipped."""
     if INSIDE in os.environ:
+        need_root("namespaces")         # The process is root by now; under sudo this arranges for its files to be returned.
         return
-    command = ["unshare", "--user", "--map-root-user", "--mount", "--net", "--propagation", "private"]
-    if subprocess.run([*command, "true"], stderr=subprocess.DEVNULL).returncode != 0:
-        print(f"{os.path.basename(sys.argv[0]).removesuffix('.py')}: no namespaces for this user: skipped")
-        sys.exit(77)
+    command = ["unshare", "--mount", "--net", "--propagation", "private"]
+    user = ["--user", "--map-root-user"]
+    if succeeds(*command, *user, "true"):
+        command += user
+    else:
+        need_root("user namespaces are not permitted, so namespaces")
+        if not succeeds(*command, "true"):
+            skip("root is not permitted to make namespaces here")
     os.execvpe(command[0], [*command, sys.executable, *sys.argv], {**os.environ, INSIDE: "1"})
 
 

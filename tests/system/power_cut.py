@@ -13,7 +13,7 @@ power_cut.py [--cuts N] [--seed S] [--workers N] [--life W.L]
 power_cut.py --expect-loss 40|41      planted: 40 the table's, 41 the log's flush is missing (sync_shim.c)
 power_cut.py --cache                  a page in the cache alone is not taken for durable
 
-Needs root and loop devices; says "skipped" without.
+The test needs loop devices, and root or sudo; it is skipped otherwise.
 """
 
 import argparse
@@ -635,10 +635,7 @@ def main():
     parser.add_argument("--expect-loss", type=int, choices=(40, 41))
     parser.add_argument("--cache", action="store_true")
     args = parser.parse_args()
-    reason = disk.refusal()
-    if reason is not None:
-        print(f"power_cut: skipped: {reason}")
-        return
+    disk.need_loop_devices()
     directory = image_directory()
     print(f"power_cut: seed {args.seed}, images in {directory}", flush=True)
     began = time.monotonic()

@@ -6,7 +6,7 @@ space.py [--only PART] [--old TRILITHD]
 map    three nodes are filled to --map-size: 507 map_full, reads and deletions go on, also after all were killed
        and started again, and deletions make room
 old    (with --old) a node of the older version fills its map and ends; this version opens its directory
-disk   (root: loop devices) file systems of one node each are filled: the leader hands over and no write fails; when
+disk   (root or sudo, loop devices) file systems of one node each are filled: the leader hands over and no write fails; when
        all are nearly full, 507 disk_full, reads and deletions; then room again, and a node that is really full
 options  ranges: what cannot work is refused with 2
 """
@@ -17,6 +17,7 @@ import resource
 import subprocess
 import time
 
+import disk
 from cluster import Cluster, program, run_trilith, wait_for
 from limits import at_most
 
@@ -258,19 +259,14 @@ def really_full(cluster, images):
 
 
 def disks():
-    if os.geteuid() != 0:
-        print("space: loop devices need root: skipped")
-        return
+    disk.need_loop_devices(["--only", "disk"])
+    disk.enter()
     with Cluster(3, start=False) as cluster:
         images = []
         try:
-            try:
-                for number, node in enumerate(cluster.nodes):
-                    images.append(Image(cluster.dir, number, 900 * MIB))
-                    node.dir = os.path.join(images[-1].dir, "data")
-            except subprocess.CalledProcessError as error:
-                print(f"space: no loop devices here ({error}): skipped")
-                return
+            for number, node in enumerate(cluster.nodes):
+                images.append(Image(cluster.dir, number, 900 * MIB))
+                node.dir = os.path.join(images[-1].dir, "data")
             for node in cluster.nodes:
                 node.start()
             cluster.wait_ready()
@@ -297,6 +293,7 @@ def options():
     refused(["--map-size", "43TiB"], "--map-size")
     refused(["--map-size", "17TiB"], "--map-size")
     refused(["--map-size", "100GiB"], "--map-size", limit=1 << 38)
+    refused([], "--map-size", limit=4_000_000_000)
     refused(["--map-size", "64MiB", "--idempotency-records", "1000000"], "--idempotency-records")
     refused(["--peer-listen", "127.0.0.1:1"], "--peer-listen")
     with Cluster(1, options=["--map-size", "16TiB"]) as cluster:

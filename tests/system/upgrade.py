@@ -9,13 +9,12 @@ are mixed: what was acknowledged is there at the end, and no client waits long f
 
 --old names the directory of the old trilithd. Without it, it is built from each of two revisions of this repository
 (as the new one is configured, in a directory of its own that is kept for the next time); without git, or
-without these revisions, the test says so and passes.
+without these revisions, the test is skipped.
 """
 
 import argparse
 import http.client
 import os
-import shutil
 import signal
 import subprocess
 import threading
@@ -24,6 +23,7 @@ import time
 import cluster
 from cluster import Cluster
 from limits import at_most
+from needs import need_programs, skip, succeeds
 
 REVISIONS = ("a646f54805",      # the last one before hellos had features
              "fd4eae26c5")      # the last one without shards
@@ -31,14 +31,10 @@ LARGE = 1024 * 1024 - 64
 OUTAGE_S = 5                    # of a version that is asked to stop: it hands over first
 
 
-class NoOldVersion(Exception):
-    pass
-
-
 def run(*command, **more):
     done = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, **more)
     if done.returncode != 0:
-        raise NoOldVersion(f"{' '.join(command[:3])}: {done.stdout.decode(errors='replace')[-300:]}")
+        raise AssertionError(f"{' '.join(command)}: {done.stdout.decode(errors='replace')[-2000:]}")
 
 
 def build_old(revision):
@@ -48,9 +44,9 @@ def build_old(revision):
     build = os.path.join(target, "build")
     if os.path.exists(os.path.join(build, "trilithd")):
         return build
-    if shutil.which("git") is None:
-        raise NoOldVersion("git is not installed")
-    run("git", "-C", source, "cat-file", "-e", f"{revision}^{{commit}}")
+    need_programs("git")
+    if not succeeds("git", "-C", source, "cat-file", "-e", f"{revision}^{{commit}}"):
+        skip(f"git does not find the old version {revision} in {source}")
     os.makedirs(build, exist_ok=True)
     archive = os.path.join(target, "source.tar")
     run("git", "-C", source, "archive", "-o", archive, revision)
@@ -157,11 +153,7 @@ def main():
     parser.add_argument("--rounds", type=int, default=1)
     args = parser.parse_args()
     revisions = [args.revision] if args.revision else REVISIONS
-    try:
-        olds = [args.old] if args.old else [build_old(revision) for revision in revisions]
-    except NoOldVersion as error:
-        print(f"upgrade: skipped: no old version: {error}")
-        return
+    olds = [args.old] if args.old else [build_old(revision) for revision in revisions]
     for old in olds:
         upgrade(old, args.rounds)
 
