@@ -20,7 +20,7 @@ EXTRA_DIST = README.md LICENSE docs/guarantees.md docs/operations.md docs/correc
     scripts/quickstart scripts/test .dockerignore compose.yml docker/Dockerfile \
     docker/partition/compose.yml docker/partition/groups.sh docker/partition/lab.sh \
     docker/partition/partition.sh docker/partition/reconnect.sh docker/partition/start-node
-EXTRA_DIST += tests/unit/no_criterion.sh
+EXTRA_DIST += scripts/check-fresh tests/unit/no_criterion.sh
 CLEANFILES =
 
 AM_TESTS_ENVIRONMENT = srcdir='$(srcdir)'; export srcdir; builddir='$(builddir)'; export builddir; \
@@ -79,9 +79,12 @@ sim-coverage:
 # Files, fields, circles of calls, asserts and words, before and after a change of structure.
 figures: all
 	$(srcdir)/tests/lint/figures.py $(abs_builddir)
+# This runs the commands of README.md on a newly bootstrapped Debian 12. It needs root or sudo.
+check-fresh:
+	$(srcdir)/scripts/check-fresh
 clean-local:
-	rm -rf sim-coverage.build
-.PHONY: check-threads check-sim check-sim-first check-sim-long check-sim-planted \
+	rm -rf sim-coverage.build fresh-logs
+.PHONY: check-fresh check-threads check-sim check-sim-first check-sim-long check-sim-planted \
     check-sim-second figures sim-coverage
 
 # A test that ends by an assertion, as it should, cannot remove its directory.
