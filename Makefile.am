@@ -20,12 +20,16 @@ EXTRA_DIST = README.md LICENSE docs/guarantees.md docs/operations.md docs/correc
     scripts/quickstart scripts/test .dockerignore compose.yml Dockerfile docker/shards/compose.yml \
     docker/partition/compose.yml docker/partition/groups.sh docker/partition/lab.sh \
     docker/partition/partition.sh docker/partition/reconnect.sh docker/partition/start-node
+EXTRA_DIST += scripts/check-fresh tests/unit/no_criterion.sh
 CLEANFILES =
 
 AM_TESTS_ENVIRONMENT = srcdir='$(srcdir)'; export srcdir; builddir='$(builddir)'; export builddir; \
     LSAN_OPTIONS='suppressions=$(abs_srcdir)/tests/lib/lsan.supp:print_suppressions=0'; \
     export LSAN_OPTIONS;
 TESTS = tests/lint/tidy.sh $(check_PROGRAMS)
+if !HAVE_CRITERION
+TESTS += tests/unit/no_criterion.sh
+endif
 EXTRA_DIST += tests/sim/coverage.py tests/sim/coverage.min tests/lint/tidy.sh \
     tests/lint/figures.py tests/lib/lsan.supp .clang-format
 EXTRA_DIST += docs/dashboard.png docs/examples.md
@@ -50,7 +54,7 @@ include bench/local.mk
 # Under ThreadSanitizer, what has threads in it.
 check-threads: tests/unit/test_view_threads trilithd trilith trilith-bench
 	tests/unit/test_view_threads
-	$(system_test_environment) $(srcdir)/tests/system/basic.py
+	$(system_test_environment) $(LOG_COMPILER) $(srcdir)/tests/system/basic.py || test $$? -eq 77
 # The simulator over 250 seeds in two batches that take equally long with `make -j2`, and every
 # planted bug (bug:profile where it takes one to be found soon), which it must find.
 check-sim: check-sim-first check-sim-planted check-sim-second
@@ -76,9 +80,12 @@ sim-coverage:
 # Files, fields, circles of calls, asserts and words, before and after a change of structure.
 figures: all
 	$(srcdir)/tests/lint/figures.py $(abs_builddir)
+# This runs the commands of README.md on a newly bootstrapped Debian 12. It needs root or sudo.
+check-fresh:
+	$(srcdir)/scripts/check-fresh
 clean-local:
-	rm -rf sim-coverage.build
-.PHONY: check-threads check-sim check-sim-first check-sim-long check-sim-planted \
+	rm -rf sim-coverage.build fresh-logs
+.PHONY: check-fresh check-threads check-sim check-sim-first check-sim-long check-sim-planted \
     check-sim-second figures sim-coverage
 
 # A test that ends by an assertion, as it should, cannot remove its directory.
