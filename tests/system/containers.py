@@ -12,10 +12,10 @@ import http.client
 import json
 import os
 import subprocess
-import sys
 import types
 
 from cluster import Node, wait_for
+from needs import skip
 
 ROOT = os.path.abspath(os.environ.get("srcdir", "."))
 LAB = os.path.join(ROOT, "docker", "partition")
@@ -231,8 +231,7 @@ def main():
     except FileNotFoundError:
         has_engine = False
     if not has_engine:
-        print("containers: skipped: there is no Docker engine with Compose")
-        sys.exit(77)
+        skip("there is no Docker engine with Compose")
     for part in (scripts_with_shards, scripts_with_a_disconnected_node, three_nodes, shards, partitions):
         part(build)
         print(f"ok {part.__name__}", flush=True)
