@@ -51,8 +51,7 @@ struct table_reader {
     struct table *table;
     MDB_txn *txn;
     bool is_begun;
-    raft_index index; /* of the state that transaction index_txn sees */
-    size_t index_txn; /* id of an LMDB transaction; 0: the state was not read yet */
+    raft_index index; /* of the state that the transaction sees */
 };
 
 static const uint8_t meta_key[] = {ENV_KEY_META};
@@ -461,20 +460,18 @@ enum tl_err table_reader_begin(struct table_reader *reader, raft_index *out_inde
         return table_fail(reader->table, rc, "mdb_txn_renew", out_fault);
     }
     reader->is_begun = true;
-    /* The state changes only with a flush, so it is decoded once between two flushes. */
-    size_t txn_id = mdb_txn_id(reader->txn);
-    if (txn_id != reader->index_txn) {
-        struct group_state state;
-        struct bytes conf;
-        enum tl_err err = read_state(reader->table, reader->txn, &state, &conf, out_fault);
-        if (err != TL_OK) {
-            table_reader_end(reader);
-            return err;
-        }
-        reader->index = state.index;
-        reader->index_txn = txn_id;
+    /* The index cannot be cached under mdb_txn_id(). mdb_txn_renew() takes the id first and copies
+     * the meta page afterwards, so a thread that is preempted in between for two commits sees the
+     * later data under the earlier id. */
+    struct group_state state;
+    struct bytes conf;
+    enum tl_err err = read_state(reader->table, reader->txn, &state, &conf, out_fault);
+    if (err != TL_OK) {
+        table_reader_end(reader);
+        return err;
     }
-    *out_index = reader->index;
+    reader->index = state.index;
+    *out_index = state.index;
     return TL_OK;
 }
 

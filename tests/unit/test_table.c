@@ -5,7 +5,9 @@
 #include <fcntl.h>
 #include <inttypes.h>
 #include <lmdb.h>
+#include <pthread.h>
 #include <signal.h>
+#include <stdatomic.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/stat.h>
@@ -666,4 +668,65 @@ Test(table, a_full_map_is_reported_and_latched)
     cr_assert_eq(table_flush(table, generation, &fault), TL_ERR_FULL);
     cr_assert_eq(flush(generation), TL_ERR_FULL);
     cr_assert_eq(table_state(table)->index, 0);
+}
+
+/* A signal stands in for the scheduler: the handler holds the reader's thread, wherever the thread
+ * is, until the test has flushed twice. */
+static int held_pipe[2];
+static int resume_pipe[2];
+static atomic_uint begins_count;
+static atomic_bool is_reading;
+
+static void hold_thread(int number)
+{
+    char byte = (char)number;
+    if (write(held_pipe[1], &byte, 1) != 1 || read(resume_pipe[0], &byte, 1) != 1) abort();
+}
+
+static void flush_index_as_row(void)
+{
+    raft_index index = table_state(table)->index + 1;
+    struct generation *generation = generation_start();
+    rows_put(generation, index, "ra", bytes_make(&index, sizeof index));
+    freeze(generation, index);
+    cr_assert_eq(flush(generation), TL_OK);
+}
+
+static void *count_wrong_indexes(void *out_count)
+{
+    struct table_reader *reader = NULL;
+    if (table_reader_create(table, &reader) != TL_OK) abort();
+    while (is_reading) {
+        raft_index index;
+        struct bytes row;
+        if (table_reader_begin(reader, &index, NULL) != TL_OK) abort();
+        if (table_get(reader, bytes_of("ra"), &row, NULL) != TL_OK) abort();
+        *(uint32_t *)out_count += memcmp(rows_value(row).data, &index, sizeof index) != 0;
+        begins_count++;
+    }
+    table_reader_destroy(reader);
+    return NULL;
+}
+
+Test(table, a_preempted_reader_gets_the_index_of_the_rows_that_it_sees)
+{
+    cr_assert(pipe(held_pipe) == 0 && pipe(resume_pipe) == 0);
+    cr_assert_eq(sigaction(SIGUSR1, &(struct sigaction){.sa_handler = hold_thread}, NULL), 0);
+    flush_index_as_row();
+    uint32_t wrong_count = 0;
+    pthread_t thread;
+    is_reading = true;
+    cr_assert_eq(pthread_create(&thread, NULL, count_wrong_indexes, &wrong_count), 0);
+    for (uint32_t round = 0; round < 500; round++) {
+        for (uint32_t seen = begins_count; begins_count < seen + 2;) (void)usleep(10);
+        char byte;
+        cr_assert_eq(pthread_kill(thread, SIGUSR1), 0);
+        cr_assert_eq(read(held_pipe[0], &byte, 1), 1);
+        flush_index_as_row();
+        flush_index_as_row();
+        cr_assert_eq(write(resume_pipe[1], &byte, 1), 1);
+    }
+    is_reading = false;
+    cr_assert_eq(pthread_join(thread, NULL), 0);
+    cr_assert_eq(wrong_count, 0, "%u reads", wrong_count);
 }
