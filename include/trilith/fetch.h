@@ -16,6 +16,8 @@ enum fetch_kind {
     FETCH_ROW = 1,   /* the row of a key */
     FETCH_PAGE = 2,  /* rows of a range, in its order */
     FETCH_COUNT = 3, /* the number of rows in a range */
+    /* The idempotency record of a key. It is sent only to peers with HELLO_FEATURE_RECORD. */
+    FETCH_RECORD = 4,
 };
 
 /* Keys of users, each of at most KEY_BYTES_MAX bytes; empty: no such bound (scan.h). */
@@ -24,7 +26,7 @@ struct fetch {
     raft_group group;
     uint32_t timeout_ms;
     enum fetch_kind kind;
-    struct bytes key;    /* FETCH_ROW: not empty */
+    struct bytes key;    /* FETCH_ROW: not empty; FETCH_RECORD: HASH_BYTES */
     struct bytes prefix; /* FETCH_PAGE, FETCH_COUNT */
     struct bytes start;
     struct bytes end;
@@ -32,6 +34,21 @@ struct fetch {
     bool is_reverse;
     bool has_no_values; /* FETCH_PAGE: rows come without their values */
     uint32_t rows_max;  /* FETCH_PAGE: >= 1 */
+};
+
+static inline bool fetch_has_range(const struct fetch *fetch)
+{
+    return fetch->kind == FETCH_PAGE || fetch->kind == FETCH_COUNT;
+}
+
+/* The result of a FETCH_RECORD. */
+struct fetch_record {
+    bool exists;
+    uint8_t status;    /* enum kv_status of the recorded write; 0 without a record */
+    uint64_t revision; /* of the recorded write; 0 without a record */
+    /* The group has the records with these sequence numbers (struct group_state). */
+    uint64_t records_first;
+    uint64_t records_next;
 };
 
 /* Limits of a page: it ends early when it has this many rows, or this many bytes of keys and
@@ -47,6 +64,8 @@ struct fetch_result {
     uint64_t rows_count; /* FETCH_COUNT: rows in the range; otherwise the number of `rows` */
     bool is_last;        /* FETCH_PAGE: the range has no further rows */
     struct bytes rows;   /* FETCH_ROW, FETCH_PAGE: rows for fetch_row_next() */
+    bool has_record;     /* FETCH_RECORD */
+    struct fetch_record record;
 };
 /* Of a row that does not exist the result says where the replica was, and nothing else. */
 static inline bool fetch_has_result(enum tl_err err)

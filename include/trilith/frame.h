@@ -33,6 +33,7 @@ enum frame_type {
     FRAME_REPORT = 14,     /* struct report; only with HELLO_FEATURE_REPORT */
     FRAME_FETCH = 15,      /* a read that the receiver executes (fetch.h) */
     FRAME_FETCH_REPLY = 16,
+    FRAME_RELAY = 17, /* like FRAME_FORWARD, but the receiver may forward it to the leader */
 };
 /* Limit of a part's payload. Larger frames are sent in parts, except in PEER_CLASS_BULK and to
  * peers without HELLO_FEATURE_CONTINUATION. */
@@ -78,12 +79,17 @@ enum hello_feature {
     HELLO_FEATURE_REPORT = 1 << 3,
     /* The node executes reads for peers (fetch.h). */
     HELLO_FEATURE_FETCH = 1 << 4,
+    /* The node accepts FRAME_RELAY, and its reports name the tablets whose leader it reaches. */
+    HELLO_FEATURE_RELAY = 1 << 5,
+    /* The node executes fetches of the kind FETCH_RECORD. */
+    HELLO_FEATURE_RECORD = 1 << 6,
 };
 /* The features of this version. */
 #define HELLO_FEATURES                                                      \
     ((uint32_t)HELLO_FEATURE_CONTINUATION | (uint32_t)HELLO_FEATURE_SPACE | \
      (uint32_t)HELLO_FEATURE_POSITION | (uint32_t)HELLO_FEATURE_REPORT |    \
-     (uint32_t)HELLO_FEATURE_FETCH)
+     (uint32_t)HELLO_FEATURE_FETCH | (uint32_t)HELLO_FEATURE_RELAY |        \
+     (uint32_t)HELLO_FEATURE_RECORD)
 
 struct hello {
     uint8_t format; /* HELLO_FORMAT_FIRST or HELLO_FORMAT; an answer has the format of the hello */
@@ -114,8 +120,9 @@ void raft_batch_head_encode(const struct raft_batch_head *head, uint8_t *at);
 TL_MUST_CHECK enum tl_err raft_batch_head_decode(struct reader *reader, bool has_space,
                                                  struct raft_batch_head *out_head);
 
-/* A write that another node forwards to the leader. It is forwarded only once. */
+/* A write that another node forwards to the leader, directly or through one relay. */
 struct forward {
+    bool is_relay;       /* the frame is a FRAME_RELAY; forward_decode() does not set this */
     uint64_t request_id; /* chosen by the sender; the reply has the same */
     raft_group group;
     uint32_t timeout_ms;  /* until the client's deadline */
@@ -193,6 +200,9 @@ struct report {
     bool is_short; /* it has only placement_epoch: the form without HELLO_FEATURE_FETCH */
     uint64_t placement_epoch; /* of the placement that it has applied */
     uint64_t tentative_count; /* writes that it has still to send (outbox.h) */
+    /* With HELLO_FEATURE_RELAY: bit n is set if the sender reaches a leader of tablet n that has a
+     * quorum. The field is encoded only if it is not 0. */
+    uint64_t reached;
     /* Of a sharded cluster: the tablets that it leads. */
     uint32_t groups_count;
     struct report_group groups[TABLETS_COUNT];

@@ -139,6 +139,9 @@ struct node_io {
     void (*ask)(void *context, const char *peer_address, struct buf *frame);
     /* Sets the monotonic time by which node_turn() has to be called; replaces the previous one. */
     void (*set_timer)(void *context, uint64_t deadline_ns);
+    /* Returns whether the fetches of the group wait for a later turn, as they do after the long
+     * scans of many other clients. Only tests set it; NULL: they never wait. */
+    bool (*delays_fetches)(void *context, raft_group group);
     /* Prints the fault and ends the process with this exit code: 4, storage has failed; 3, this
      * store was removed from the cluster. May return before the process ends. */
     void (*fail)(void *context, int exit_code, const struct tl_fault *fault);
@@ -177,6 +180,7 @@ enum node_mutation {
     NODE_MUTATION_FETCH_UNCONFIRMED = 100, /* a peer's fetch is answered without a read index */
     NODE_MUTATION_FORWARD_AGAIN = 101,     /* a write without key is sent again after a lost link */
     NODE_MUTATION_OWN_FIRST_CONF = 102, /* tablets begin here with a replica less than elsewhere */
+    NODE_MUTATION_ANY_REPLICA = 103,    /* a paused read continues on a replica that is new */
     NODE_MUTATION_OUTBOX_UNCONDITIONAL = 130, /* an entry of the outbox is sent without condition */
     NODE_MUTATION_OUTBOX_FORGETS = 131,       /* an entry of the outbox goes without an answer */
     NODE_MUTATION_OUTBOX_FOR_ALL = 132,       /* every read sees the outbox */
@@ -306,7 +310,8 @@ struct node_write {
     uint64_t committed_ns;
     /* The node's own. */
     uint32_t state;
-    bool is_inbound;      /* came from a peer: it is not forwarded again */
+    bool is_inbound;      /* came from a peer */
+    bool is_relayed;      /* ... which has asked this node to forward it to the leader */
     bool may_be_executed; /* it was sent to a leader, and the connection was lost */
     int32_t outcome;      /* enum tl_err, in the last state */
     uint64_t retry_ns;    /* not sent to forwarded_to again before this time */
@@ -345,7 +350,7 @@ void node_write_cancel(struct node *node, struct node_write *write);
 enum node_consistency { NODE_LINEARIZABLE = 0, NODE_CAUSAL = 1, NODE_LOCAL = 2 };
 
 /* A read request. on_ready with TL_OK: the applied state is now recent enough, and the caller reads
- * with its own view_reader in the same turn. Lifetime and cancellation as for node_write. */
+ * with its own view_reader, in the same turn or after node_read_is_valid(). Lifetime and cancellation as for node_write. */
 struct node_read {
     raft_group group;
     enum node_consistency consistency;
@@ -363,7 +368,8 @@ struct node_read {
     uint32_t state;
     int32_t outcome; /* enum tl_err, in the last state */
     uint64_t round;
-    raft_index read_index;
+    raft_index read_index; /* once the read is ready: the applied index at that time */
+    raft_id replica;       /* once the read is ready: the replica that may serve it */
     struct node_read *next;
     struct node_read *previous;
 };
@@ -373,11 +379,15 @@ struct node_read {
  * a read round that began after the request has shown that no entry has the token's time. */
 TL_MUST_CHECK enum tl_err node_read(struct node *node, struct node_read *read, bool *out_is_ready);
 void node_read_cancel(struct node *node, struct node_read *read);
-/* The newest write that is kept here and replaces this row of a view (NULL: there is none), for
- * a read that is ready and may be tentative. NULL: the row is the answer. Borrowed until the next
- * turn. */
-const struct outbox_entry *node_tentative(const struct node *node, const struct node_read *read,
-                                          struct bytes key, const struct row_header *row);
+/* Returns whether a read that was ready in an earlier turn may still be served: the node has the
+ * same replica of the group, and that has applied at least as much as then. While a read pauses,
+ * its replica may be destroyed and replaced by an empty one. */
+bool node_read_is_valid(const struct node *node, const struct node_read *read);
+/* Returns the newest tentative write on this node that replaces `row`, which has just been read
+ * from a view or fetched (NULL: the key has no row). Returns NULL if there is none, or if the read
+ * is not of the causal families. The entry is borrowed until the next turn. */
+const struct outbox_entry *node_tentative(const struct node *node, bool is_causal, struct bytes key,
+                                          const struct row_header *row);
 
 /* ---- tablets ---- */
 
@@ -561,7 +571,7 @@ void node_leader_transfer_cancel(struct node *node, struct node_leader_transfer 
  */
 struct views *node_views(struct node *node, raft_group group);
 /* Whether the replica on this node should serve reads of the group. If it is missing, still being
- * filled, or to be removed, reads would wait for it: use node_fetch(). */
+ * filled, to be removed, or cut off from a leader that other nodes reach, reads would wait for it: use node_fetch(). */
 bool node_serves(const struct node *node, raft_group group);
 /* Time of the last applied entry: the causal token of the present state. */
 uint64_t node_applied_time_us(const struct node *node, raft_group group);
@@ -648,6 +658,8 @@ void node_set_disk_full(struct node *node, bool is_full);
 bool node_is_disk_full(const struct node *node);
 
 /* ---- status ---- */
+#define NODE_TEXT_BYTES 1024u /* of a sentence, with its NUL */
+
 enum node_stage {
     NODE_STAGE_BIRTH = 0,
     NODE_STAGE_REPLAY = 1,
@@ -677,7 +689,6 @@ struct node_group_status {
     uint64_t generation_bytes;
     uint32_t generation_keys_count;
     uint64_t replay_left; /* entries up to the commit index known at start that are not applied */
-    bool is_ready;        /* it has a leader and has caught up with it */
 };
 
 struct node_status {
@@ -720,7 +731,10 @@ struct node_status {
     uint64_t tentative_bytes;
     uint32_t log_commit_age_ms;
     bool is_log_commit_slow; /* older than NODE_LOG_COMMIT_SLOW_NS */
-    char waits_for[1024];    /* birth: a sentence that says what the node waits for; else "" */
+    /* Before the node has a cluster: a sentence that says what it waits for; otherwise "". */
+    char waits_for[NODE_TEXT_BYTES];
+    /* A sentence that names the addresses of --view that are not members; "" if all are. */
+    char view_warning[NODE_TEXT_BYTES];
 };
 void node_get_status(const struct node *node, struct node_status *out_status);
 void node_get_group_status(const struct node *node, raft_group group,
@@ -757,8 +771,25 @@ struct node_waiting_write {
  * ones, the oldest of each first, up to the limit. Returns their number in out_writes. */
 uint32_t node_get_waiting_writes(const struct node *node, raft_group group,
                                  struct node_waiting_write out_writes[NODE_WAITING_WRITES_MAX]);
-/* Whether the node serves clients and every group is ready (/readyz). */
-bool node_is_ready(const struct node *node);
+
+/* Whether the node is ready (/readyz), and what it lacks. src/node/cluster/readiness.c has the
+ * rules. In the sets, bit n is group n; they may be non-empty while the node is ready. */
+struct node_readiness {
+    bool is_ready;
+    char reason[NODE_TEXT_BYTES]; /* why the node is not ready; "" if it is */
+    raft_group group;             /* the group that the reason names; UINT32_MAX: none */
+    uint64_t without_leader;      /* groups of the cluster without a known leader with a quorum */
+    /* Groups of which the placement wants a replica on this node: */
+    uint64_t catching_up; /* the group has a leader, and the replica is missing or lags */
+    uint64_t not_voting;  /* the replica is not a voter of a committed, final configuration */
+};
+void node_get_readiness(const struct node *node, struct node_readiness *out_readiness);
+static inline bool node_is_ready(const struct node *node)
+{
+    struct node_readiness readiness;
+    node_get_readiness(node, &readiness);
+    return readiness.is_ready;
+}
 const struct member *node_member(const struct node *node, raft_id id); /* NULL: none */
 
 /* Counters since start; read by /metrics. */

@@ -1,7 +1,7 @@
 /* outbox.h - writes that a store has accepted without a quorum, until the cluster executes them.
  *
  * Role:       The entries in memory, in their order. log_store.h keeps them on the disk; the node
- *             accepts, reads and sends them (src/node/requests/tentative.c, outbox.c).
+ *             accepts, reads and sends them (src/node/requests/tentative.c, src/node/outbox).
  * Thread:     the loop thread. The log writer reads the entries of an outbox_op until that op is
  *             done; meanwhile entries are only added.
  * Ownership:  the outbox owns its entries.
@@ -15,15 +15,15 @@
  * To repeat the request is not always safe then, because the group deletes idempotency records: at
  * the earliest after 60 s of log time, and only when later keyed requests need the room. So:
  *
- *   - Before an entry is sent, its number is written to the disk as `sent`. Only this entry can
- *     have taken effect without the outbox knowing the result. All others are sent without a check.
- *   - Records are numbered and are deleted in that order. `records_next` is the next number as
- *     known before the entry was sent, so the entry's record cannot have a lower one. As long as no
+ *   - Before an entry is sent, a mark with its number is written to the disk. Only marked entries
+ *     can have taken effect without the outbox knowing the result. Each group has at most one, so
+ *     a group that has lost its quorum does not keep the entries of other groups waiting.
+ *   - Records are numbered and are deleted in that order. The mark contains the group's next number
+ *     before the entry was sent, so the entry's record cannot have a lower one. As long as no
  *     record from there on is deleted, a linearizable read shows the outcome: if the entry has no
  *     record, it has not taken effect, and is sent again. If the first request still arrives after
  *     that, the record of the second one prevents its execution, and vice versa.
- *   - If such records are deleted, or the tablet has no replica on this node any more, a missing
- *     record shows nothing. Then the condition decides:
+ *   - If such records are deleted, a missing record shows nothing. Then the condition decides:
  *       a revision     The entry replaces or deletes one revision of its key. If it has taken
  *                      effect, the key never has this revision again, and the condition of a repeat
  *                      fails. So it is sent again.
@@ -53,11 +53,18 @@ struct outbox_entry {
     struct outbox_entry *next;
 };
 
+/* A mark says that an entry may have been sent. */
+struct outbox_mark {
+    uint64_t number;       /* of the entry */
+    uint64_t records_next; /* of its group, before the entry was sent */
+};
+#define OUTBOX_MARKS_MAX GENESIS_GROUPS_MAX
+
 /* The state beside the entries. */
 struct outbox_head {
-    uint64_t number;       /* the last one in use */
-    uint64_t sent;         /* the entry that may have been sent; 0: none */
-    uint64_t records_next; /* of its group, as known here before it was sent */
+    uint64_t number; /* the last one in use */
+    uint32_t marks_count;
+    struct outbox_mark marks[OUTBOX_MARKS_MAX]; /* each names an entry of the outbox */
 };
 
 struct outbox {
@@ -91,7 +98,13 @@ TL_MUST_CHECK enum tl_err outbox_restore(struct outbox *outbox, const struct out
 const struct outbox_entry *outbox_find(const struct outbox *outbox, uint64_t number);
 /* Whether an entry has this key. */
 bool outbox_holds(const struct outbox *outbox, struct bytes key);
-/* Removes an entry and frees it. */
+/* Returns the mark of an entry, or NULL. It is valid until the marks change. */
+const struct outbox_mark *outbox_find_mark(const struct outbox *outbox, uint64_t number);
+/* Adds a mark, or replaces that of the same entry. No other entry of its group is marked. */
+void outbox_set_mark(struct outbox *outbox, struct outbox_mark mark);
+/* Removes the mark of an entry, if it has one. */
+void outbox_clear_mark(struct outbox *outbox, uint64_t number);
+/* Removes an entry with its mark, and frees it. */
 void outbox_remove(struct outbox *outbox, uint64_t number);
 void outbox_clear(struct outbox *outbox);
 

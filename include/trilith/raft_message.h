@@ -53,7 +53,7 @@ struct raft_message {
     raft_term term;
     raft_index index;   /* VOTE, PREVOTE, TIMEOUT_NOW: last index · APPEND: previous index ·
                        * APPEND_REPLY: match, or on a reject the previous index it answers ·
-                       * READ_REPLY: read index */
+                       * HEARTBEAT: the leader's commit index, not capped · READ_REPLY: read index */
     raft_term log_term; /* VOTE, PREVOTE, TIMEOUT_NOW: last term · APPEND: term at `index` */
     raft_index commit;  /* APPEND: the leader's, the receiver caps it at what the append verifies ·
                          * HEARTBEAT, READ_REPLY: capped at the receiver's match */

@@ -106,7 +106,11 @@ void status_serve(struct exchange *exchange)
     json_put_string(root, "version", PACKAGE_VERSION);
     json_put_string(root, "address", server->options.address);
     json_put_string(root, "stage", describe_stage(node.stage));
-    json_put_bool(root, "ready", node_is_ready(server->node));
+    struct node_readiness readiness;
+    node_get_readiness(server->node, &readiness);
+    json_put_bool(root, "ready", readiness.is_ready);
+    if (!readiness.is_ready) json_put_string(root, "reason", readiness.reason);
+    if (node.view_warning[0] != '\0') json_put_string(root, "warning", node.view_warning);
     if (node.waits_for[0] != '\0') json_put_string(root, "waits_for", node.waits_for);
     json_put_store_id(root, "store_id", &node.store_id);
     json_put_store_id(root, "cluster_id", &node.cluster_id);

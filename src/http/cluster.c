@@ -195,17 +195,6 @@ static void put_group(json_t *array, const struct http_server *server,
 
 /* ---- shards ---- */
 
-/* A set of groups, as an array of their numbers. */
-static void put_groups(json_t *object, const char *name, uint32_t groups)
-{
-    json_t *array = json_put_array(object, name);
-    for (raft_group group = 1; group <= TABLETS_COUNT; group++) {
-        if ((groups & (1u << group)) == 0) continue;
-        int err = json_array_append_new(array, json_integer(group));
-        TL_ASSERT(err == 0);
-    }
-}
-
 static void put_members_of_shard(json_t *object, const struct http_server *server,
                                  const struct node_status *node, const struct shard_status *shard)
 {
@@ -240,9 +229,9 @@ static void put_shards(json_t *root, const struct http_server *server,
         json_t *object = json_add_object(array);
         json_put_u64(object, "id", shard->shard);
         put_members_of_shard(object, server, node, shard);
-        put_groups(object, "tablets", shard->tablets);
-        put_groups(object, "without_leader", shard->without_leader);
-        put_groups(object, "without_quorum", shard->without_quorum);
+        json_put_groups(object, "tablets", shard->tablets);
+        json_put_groups(object, "without_leader", shard->without_leader);
+        json_put_groups(object, "without_quorum", shard->without_quorum);
         json_put_known(object, "keys", shard->has_sizes ? shard->rows_count : UINT64_MAX);
         json_put_known(object, "bytes", shard->has_sizes ? shard->bytes : UINT64_MAX);
         json_put_i64(object, "can_lose", shard->can_lose);

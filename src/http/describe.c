@@ -159,6 +159,16 @@ void json_put_string(struct json_t *object, const char *name, const char *value)
     put(object, name, string != NULL ? string : json_null());
 }
 
+void json_put_groups(json_t *object, const char *name, uint64_t groups)
+{
+    json_t *array = json_put_array(object, name);
+    for (raft_group group = 0; group < NODE_GROUPS_MAX; group++) {
+        if ((groups >> group & 1) == 0) continue;
+        int err = json_array_append_new(array, json_integer(group));
+        TL_ASSERT(err == 0);
+    }
+}
+
 void json_put_shard(struct json_t *object, uint32_t shard)
 {
     put(object, "shard", shard != 0 ? json_integer(shard) : json_null());

@@ -407,8 +407,16 @@ void exchange_write(struct exchange *exchange, struct command *command,
     wait_begin(exchange, EXCHANGE_WRITING);
 }
 
-static void show_kept(struct exchange *exchange, const struct outbox_entry *kept,
-                      struct row_view *out_row)
+/* Returns the tentative write that replaces the row (NULL: the key has none), or NULL. */
+static const struct outbox_entry *find_kept(const struct exchange *exchange,
+                                            const struct row_header *row)
+{
+    return node_tentative(exchange->server->node, exchange->is_causal, exchange->key, row);
+}
+
+/* Returns TL_ERR_NOT_FOUND if the write is a deletion. */
+static enum tl_err show_kept(struct exchange *exchange, const struct outbox_entry *kept,
+                             struct row_view *out_row)
 {
     exchange->is_tentative = true;
     *out_row = (struct row_view){
@@ -416,6 +424,7 @@ static void show_kept(struct exchange *exchange, const struct outbox_entry *kept
         .content_type = kept->command.content_type,
         .value = kept->command.value,
     };
+    return kept->command.type == COMMAND_DELETE ? TL_ERR_NOT_FOUND : TL_OK;
 }
 
 /* Reads the key from the view and passes the row on while the view is pinned. */
@@ -429,13 +438,8 @@ static enum tl_err read_row(struct exchange *exchange, struct view_reader *reade
         view_get(reader, env_key_make(ENV_KEY_ROW, exchange->key, room), &row, &fault);
     if (err == TL_OK) err = row_decode(row, true, &out_row->header);
     if (err != TL_OK && err != TL_ERR_NOT_FOUND) http_storage_failed(&fault);
-    const struct outbox_entry *kept =
-        node_tentative(exchange->server->node, &exchange->read, exchange->key,
-                       err == TL_OK ? &out_row->header : NULL);
-    if (kept != NULL) {
-        show_kept(exchange, kept, out_row);
-        return kept->command.type == COMMAND_DELETE ? TL_ERR_NOT_FOUND : TL_OK;
-    }
+    const struct outbox_entry *kept = find_kept(exchange, err == TL_OK ? &out_row->header : NULL);
+    if (kept != NULL) return show_kept(exchange, kept, out_row);
     if (err != TL_OK) return err;
     out_row->content_type = row_content_type(row, &out_row->header);
     out_row->value = row_value(row, &out_row->header);
@@ -470,7 +474,9 @@ static bool has_room_for_row(const struct exchange *exchange, struct view_reader
 
 static void on_view_of_row(struct exchange *exchange, enum tl_err err, struct view_reader *reader)
 {
-    if (err != TL_OK && is_elsewhere(exchange)) { /* the replica was removed meanwhile */
+    /* The replica has stopped serving meanwhile. It may also lack a tentative write that was sent
+     * since then. */
+    if ((err != TL_OK || exchange->is_causal) && is_elsewhere(exchange)) {
         fetch_row(exchange);
         return;
     }
@@ -488,7 +494,8 @@ static void view_now(struct exchange *exchange)
         exchange_pause_view(exchange);
         return;
     }
-    struct view_reader *reader = http_server_reader(server, exchange->group);
+    bool is_valid = node_read_is_valid(server->node, &exchange->read);
+    struct view_reader *reader = is_valid ? http_server_reader(server, exchange->group) : NULL;
     if (reader == NULL) {
         exchange->on_view(exchange, TL_ERR_STARTING, NULL);
         return;
@@ -727,6 +734,20 @@ static void give_kept_row(struct exchange *exchange)
     give_fetched_row(exchange, buf_bytes(exchange->kept));
 }
 
+/* Passes on the tentative write that replaces a fetched row. Returns false if there is none. */
+static bool give_tentative_row(struct exchange *exchange, struct bytes rows)
+{
+    struct reader reader = reader_make(rows);
+    struct bytes key;
+    struct row_view row;
+    bool has_row = fetch_row_next(&reader, &key, &row.header, &row.content_type, &row.value);
+    const struct outbox_entry *kept = find_kept(exchange, has_row ? &row.header : NULL);
+    if (kept == NULL) return false;
+    enum tl_err err = show_kept(exchange, kept, &row);
+    exchange->on_row(exchange, err, err == TL_OK ? &row : NULL);
+    return true;
+}
+
 static void on_row_fetched(struct exchange *exchange, enum tl_err err, uint32_t at,
                            const struct fetch_result *result)
 {
@@ -735,6 +756,7 @@ static void on_row_fetched(struct exchange *exchange, enum tl_err err, uint32_t 
         exchange->has_position = true;
         exchange->revision = result->revision;
         exchange->token_us = result->time_us;
+        if (exchange->is_causal && give_tentative_row(exchange, result->rows)) return;
     }
     if (err != TL_OK) {
         exchange->on_row(exchange, err, NULL);

@@ -12,126 +12,106 @@ void livez_serve(struct exchange *exchange)
     respond_text(exchange, 200, "ok\n");
 }
 
-/* The reason why the node is not ready. */
-struct readiness {
-    bool is_ready;
+/* What /readyz reports. */
+struct health {
     struct node_status node;
-    struct node_group_status group; /* the one that is not ready, or the data group; or zeros */
-    struct text reason;
+    struct node_readiness readiness;
 };
 
-static void add_group_reason(struct text *reason, const struct node_group_status *group)
+static void get_health(const struct http_server *server, struct health *out_health)
 {
-    text_printf(reason, "group %u: %s", (unsigned)group->group,
-                group->raft.leader == RAFT_ID_NONE ? "no leader is known"
-                                                   : "catching up with the leader");
+    struct node_readiness *readiness = &out_health->readiness;
+    node_get_status(server->node, &out_health->node);
+    node_get_readiness(server->node, readiness);
+    const char *reason = server->state != SERVER_OPEN ? "stopping" : out_health->node.waits_for;
+    if (reason[0] == '\0') return;
+    readiness->is_ready = false;
+    (void)text_format(readiness->reason, sizeof readiness->reason, "%s", reason);
 }
 
-/* One sentence. */
-static void add_reason(const struct http_server *server, struct readiness *readiness)
+/* Returns a sentence about a condition that needs an operator but does not affect readiness, or
+ * NULL. */
+static const char *find_warning(const struct node_status *node)
 {
-    const struct node_status *node = &readiness->node;
-    struct text *reason = &readiness->reason;
-    if (server->state != SERVER_OPEN) {
-        text_add_string(reason, "stopping");
-    } else if (node->waits_for[0] != '\0') {
-        text_add_string(reason, node->waits_for);
-    } else if (node->is_diverged) {
-        text_add_string(reason, "diverged: this node's state is not that of most replicas; empty "
-                                "its data directory");
-    } else {
-        switch (node->stage) {
-        case NODE_STAGE_BIRTH:
-            text_add_string(reason, "no cluster yet");
-            break;
-        case NODE_STAGE_REPLAY:
-            text_add_string(reason, "replaying the log");
-            break;
-        case NODE_STAGE_DRAINING:
-            text_add_string(reason, "stopping");
-            break;
-        case NODE_STAGE_RUNNING:
-            add_group_reason(reason, &readiness->group);
-            break;
-        }
+    if (node->groups_count > 0 && node->space_lack == TL_ERR_MAP_FULL) {
+        return "no room for new data: --map-size is reached";
     }
-}
-
-static void judge(struct exchange *exchange, struct readiness *out_readiness)
-{
-    const struct http_server *server = exchange->server;
-    node_get_status(server->node, &out_readiness->node);
-    const struct node_status *node = &out_readiness->node;
-    (void)describe_group(server, node, describe_data_group(node), &out_readiness->group);
-    for (uint32_t i = 0; i < node->groups_count; i++) {
-        struct node_group_status status;
-        node_get_group_status(server->node, node->groups[i], &status);
-        if (!status.is_ready) {
-            out_readiness->group = status;
-            break;
-        }
+    if (node->groups_count > 0 && node->space_lack != TL_OK) {
+        return "no room for new data: the file system is nearly full";
     }
-    out_readiness->is_ready = node_is_ready(server->node) && server->state == SERVER_OPEN;
-    out_readiness->reason = text_make(&exchange->req->pool, sizeof node->waits_for + 128);
-    if (!out_readiness->is_ready) add_reason(server, out_readiness);
-    text_add(&out_readiness->reason, bytes_make("", 1)); /* a C string */
+    return node->view_warning[0] != '\0' ? node->view_warning : NULL;
 }
 
-/* Returns a note for a node that is ready, but would accept no new data as a leader. NULL: it has
- * room. */
-static const char *lack_text(const struct node_status *node)
+/* Adds the state of the group that the reason names, or else of the first data group. */
+static void put_group(json_t *root, const struct http_server *server, const struct health *health)
 {
-    if (node->groups_count == 0 || node->space_lack == TL_OK) return NULL;
-    return node->space_lack == TL_ERR_MAP_FULL
-               ? "no room for new data: --map-size is reached"
-               : "no room for new data: the file system is nearly full";
+    raft_group id = health->readiness.group;
+    if (id == UINT32_MAX) id = describe_data_group(&health->node);
+    struct node_group_status group;
+    (void)describe_group(server, &health->node, id, &group); /* zeros without a replica */
+    json_put_u64(root, "group", id);
+    json_put_string(root, "leader", describe_address(server, group.raft.leader));
+    json_put_bool(root, "has_quorum", group.raft.has_quorum);
+    json_put_u64(root, "applied", group.raft.applied);
+    json_put_u64(root, "commit", group.raft.commit);
+    json_put_u64(root, "leader_commit", group.raft.leader_commit);
+    json_put_u64(root, "replay_left", group.replay_left);
+    json_put_string(root, "digests", describe_digests(group.digests));
 }
 
-static void respond_verbose(struct exchange *exchange, const struct readiness *readiness)
+static void respond_verbose(struct exchange *exchange, const struct health *health)
 {
-    const struct node_group_status *group = &readiness->group;
+    const struct node_readiness *readiness = &health->readiness;
     json_t *root = json_object();
     json_put_bool(root, "ready", readiness->is_ready);
-    json_put_string(root, "stage", describe_stage(readiness->node.stage));
-    if (!readiness->is_ready) {
-        json_put_string(root, "reason", (const char *)text_bytes(&readiness->reason).data);
-    }
-    json_put_u64(root, "group", group->group);
-    json_put_string(root, "leader", describe_address(exchange->server, group->raft.leader));
-    json_put_bool(root, "has_quorum", group->raft.has_quorum);
-    json_put_u64(root, "applied", group->raft.applied);
-    json_put_u64(root, "commit", group->raft.commit);
-    json_put_u64(root, "leader_commit", group->raft.leader_commit);
-    json_put_u64(root, "replay_left", group->replay_left);
-    json_put_string(root, "digests", describe_digests(group->digests));
-    json_put_string(root, "room", describe_room(readiness->node.space_lack));
-    json_put_string(root, "warning", lack_text(&readiness->node));
+    json_put_string(root, "stage", describe_stage(health->node.stage));
+    if (!readiness->is_ready) json_put_string(root, "reason", readiness->reason);
+    json_put_groups(root, "without_leader", readiness->without_leader);
+    json_put_groups(root, "catching_up", readiness->catching_up);
+    json_put_groups(root, "not_voting", readiness->not_voting);
+    put_group(root, exchange->server, health);
+    json_put_string(root, "room", describe_room(health->node.space_lack));
+    json_put_string(root, "warning", find_warning(&health->node));
     int64_t can_lose;
-    if (cluster_can_lose(exchange->server, &readiness->node, &can_lose)) {
+    if (cluster_can_lose(exchange->server, &health->node, &can_lose)) {
         json_put_i64(root, "can_lose", can_lose);
     }
     respond_document(exchange, readiness->is_ready ? 200 : 503, root);
+}
+
+/* Adds a line with the numbers of the groups, unless the set is empty. */
+static void add_groups(struct text *text, const char *label, uint64_t groups)
+{
+    if (groups == 0) return;
+    text_add_string(text, label);
+    for (raft_group group = 0; group < NODE_GROUPS_MAX; group++) {
+        if ((groups >> group & 1) != 0) item_add_number(text, " ", group);
+    }
+    text_add_string(text, "\n");
 }
 
 void readyz_serve(struct exchange *exchange)
 {
     struct query_param verbose = {.name = "verbose"};
     if (!exchange_take_get(exchange, &verbose, 1)) return;
-    struct readiness readiness;
-    judge(exchange, &readiness);
+    struct health health;
+    get_health(exchange->server, &health);
     if (verbose.is_present) {
-        respond_verbose(exchange, &readiness);
+        respond_verbose(exchange, &health);
         return;
     }
-    struct text text = text_make(&exchange->req->pool, sizeof readiness.node.waits_for + 128);
-    const char *lack = lack_text(&readiness.node);
-    if (readiness.is_ready && lack != NULL) {
-        text_printf(&text, "ready\n%s\n", lack);
-    } else if (readiness.is_ready) {
+    const struct node_readiness *readiness = &health.readiness;
+    struct text text = text_make(&exchange->req->pool, NODE_TEXT_BYTES);
+    if (readiness->is_ready) {
+        const char *warning = find_warning(&health.node);
         text_add_string(&text, "ready\n");
+        if (warning != NULL) text_printf(&text, "%s\n", warning);
+        add_groups(&text, "groups without a leader:", readiness->without_leader);
+        add_groups(&text, "groups whose replica here lags or does not vote:",
+                   readiness->catching_up | readiness->not_voting);
     } else {
-        text_printf(&text, "not ready: %s\n", (const char *)text_bytes(&readiness.reason).data);
+        text_printf(&text, "not ready: %s\n", readiness->reason);
     }
-    respond(exchange, readiness.is_ready ? 200 : 503, bytes_of("text/plain; charset=utf-8"),
+    respond(exchange, readiness->is_ready ? 200 : 503, bytes_of("text/plain; charset=utf-8"),
             text_bytes(&text));
 }

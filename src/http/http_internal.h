@@ -385,6 +385,8 @@ void json_put_i64(struct json_t *object, const char *name, int64_t value);
 void json_put_bool(struct json_t *object, const char *name, bool value);
 void json_put_string(struct json_t *object, const char *name, const char *value); /* NULL: null */
 void json_put_shard(struct json_t *object, uint32_t shard); /* as `shard`; 0: null */
+/* Adds a set of groups, in which bit n is group n, as an array of their numbers. */
+void json_put_groups(struct json_t *object, const char *name, uint64_t groups);
 void json_put_hash(struct json_t *object, const char *name, struct hash128 value);
 void json_put_store_id(struct json_t *object, const char *name, const struct store_id *id);
 /* Returns the object named `name`, which is created if it does not exist; borrowed from `object`.

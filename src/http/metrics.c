@@ -202,6 +202,19 @@ static void add_reads(struct text *text, const struct node_metrics *metrics)
                 metrics->reads_failed_count);
 }
 
+static void add_readiness(struct text *text, const struct http_server *server)
+{
+    struct node_readiness readiness;
+    node_get_readiness(server->node, &readiness);
+    add_gauge(text, "ready", "Whether /readyz responds with 200.", readiness.is_ready ? 1 : 0);
+    add_gauge(text, "groups_without_leader",
+              "Groups of the cluster for which this node knows no leader with a quorum.",
+              (uint64_t)__builtin_popcountll(readiness.without_leader));
+    add_gauge(text, "replicas_not_ready",
+              "Replicas that this node should have, and that are missing, lag or do not vote.",
+              (uint64_t)__builtin_popcountll(readiness.catching_up | readiness.not_voting));
+}
+
 static void add_node(struct text *text, const struct http_server *server,
                      const struct node_metrics *metrics, const struct node_status *node)
 {
@@ -220,8 +233,7 @@ static void add_node(struct text *text, const struct http_server *server,
                 "Messages of a peer that has an old copy of its disk, or has not said yet what it "
                 "found there.",
                 metrics->messages_ignored_count);
-    add_gauge(text, "ready", "Has a leader and has caught up with it.",
-              node_is_ready(server->node) ? 1 : 0);
+    add_readiness(text, server);
     int64_t can_lose;
     if (cluster_can_lose(server, node, &can_lose)) {
         add_head(text, "can_lose", "gauge",

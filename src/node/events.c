@@ -197,7 +197,9 @@ static enum tl_err step_message(struct node *node, struct node_peer *peer, uint6
         raft_message_clear(&message);
         return err;
     }
-    if (message.type == RAFT_APPEND || message.type == RAFT_HEARTBEAT) {
+    bool has_commit = message.type == RAFT_APPEND || message.type == RAFT_HEARTBEAT;
+    if (has_commit && message.to == group->replica.id &&
+        message.term >= raft_current_term(group->raft)) {
         group->leader.has_sent = true;
     }
     if (message.type == RAFT_TIMEOUT_NOW && node->digests.is_diverged) {
@@ -264,7 +266,8 @@ static enum tl_err frame_take(struct node *node, struct node_peer *peer, enum fr
     case FRAME_RAFT:
         return on_raft(node, peer, payload);
     case FRAME_FORWARD:
-        return node_on_forward(node, peer->id, payload);
+    case FRAME_RELAY:
+        return node_on_forward(node, peer->id, type == FRAME_RELAY, payload);
     case FRAME_FORWARD_REPLY:
         return node_on_forward_reply(node, peer->id, payload);
     case FRAME_SNAPSHOT_CHUNK:

@@ -2,8 +2,6 @@
 
 #include "cluster/cluster.h"
 
-#define NODE_READY_AGE_MS 1000u
-
 raft_id node_self(const struct node *node)
 {
     return node->self;
@@ -23,11 +21,7 @@ struct views *node_views(struct node *node, raft_group group)
 bool node_serves(const struct node *node, raft_group group)
 {
     const struct node_group *found = node_find_group(node, group);
-    if (found == NULL || found->replica.is_muted) return false;
-    if (group == 0 || !node_is_sharded(node)) return true;
-    const struct tablet_replica *listed = placement_replica(node->placement, group, node->self);
-    bool is_to_go = listed != NULL && listed->joined == found->replica.joined && listed->left != 0;
-    return !is_to_go && node_group_votes(found);
+    return found != NULL && node_group_serves(found);
 }
 
 uint64_t node_applied_time_us(const struct node *node, raft_group group)
@@ -45,15 +39,7 @@ uint64_t node_applied_revision(const struct node *node, raft_group group)
 uint64_t node_age_ms(const struct node *node, raft_group group)
 {
     const struct node_group *found = node_find_group(node, group);
-    if (found == NULL) return UINT64_MAX;
-    if (raft_role_of(found->raft) == RAFT_LEADER) {
-        struct raft_status status;
-        raft_get_status(found->raft, &status);
-        if (status.has_quorum && node_group_is_caught_up(found, &status)) return 0;
-    }
-    if (found->leader.caught_up_ns == 0) return UINT64_MAX;
-    TL_ASSERT(found->leader.caught_up_ns <= node->now_ns);
-    return (node_monotonic_ns(node) - found->leader.caught_up_ns) / 1000000;
+    return found != NULL ? node_group_age_ms(found) : UINT64_MAX;
 }
 
 raft_group node_group_of_key(const struct node *node, struct bytes key)
@@ -66,24 +52,6 @@ static enum node_stage stage_of(const struct node *node)
     if (node->is_draining) return NODE_STAGE_DRAINING;
     if (node->groups_count == 0) return NODE_STAGE_BIRTH;
     return node_is_replaying(node) ? NODE_STAGE_REPLAY : NODE_STAGE_RUNNING;
-}
-
-static bool is_group_ready(const struct node_group *group)
-{
-    TL_ASSERT(group->raft != NULL);
-    return raft_leader(group->raft) != RAFT_ID_NONE &&
-           node_age_ms(group->node, group->id) <= NODE_READY_AGE_MS;
-}
-
-bool node_is_ready(const struct node *node)
-{
-    if (node->is_failed || stage_of(node) != NODE_STAGE_RUNNING) return false;
-    if (node->digests.is_diverged) return false;
-    for (uint32_t i = 0; i < node->groups_count; i++) {
-        if (!node_serves(node, node->groups[i]->id)) continue; /* other members do */
-        if (!is_group_ready(node->groups[i])) return false;
-    }
-    return true;
 }
 
 static uint32_t shard_of(const struct node *node, raft_id store)
@@ -172,6 +140,7 @@ void node_get_status(const struct node *node, struct node_status *out_status)
     }
     node_birth_waits_for(node, out_status->waits_for, sizeof out_status->waits_for);
     if (node->placement == NULL) return;
+    node_describe_strangers(node, out_status->view_warning, sizeof out_status->view_warning);
     out_status->cluster_id = node->placement->genesis.cluster_id;
     out_status->placement_epoch = node_member_newest(node)->epoch;
     out_status->is_placement_applied = node_has_applied(node, out_status->placement_epoch);
@@ -220,7 +189,6 @@ void node_get_group_status(const struct node *node, raft_group group,
     if (found->state.group.index < found->apply.replay_target) {
         out_status->replay_left = found->apply.replay_target - found->state.group.index;
     }
-    out_status->is_ready = is_group_ready(found);
     raft_get_status(found->raft, &out_status->raft);
     name_all_stores(node, &out_status->raft);
     node_group_describe_digests(found, out_status);

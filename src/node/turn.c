@@ -158,6 +158,7 @@ static uint64_t next_deadline(const struct node *node)
         deadline_ns = TL_MIN(deadline_ns, node_member_deadline(node));
         deadline_ns = TL_MIN(deadline_ns, node_leader_transfers_deadline(node));
         deadline_ns = TL_MIN(deadline_ns, node_log_queries_deadline(node));
+        deadline_ns = TL_MIN(deadline_ns, node_readiness_deadline(node));
     }
     deadline_ns = TL_MIN(deadline_ns, node_log_commit_deadline(node));
     deadline_ns = TL_MIN(deadline_ns, node->digests.deadline_ns);
@@ -215,6 +216,7 @@ static void turn_groups(struct node *node)
     node_replicas_step(node);
     node_maybe_flush(node);
     node_log_queries_step(node);
+    node_readiness_step(node);
     node_digests_step(node);
     if (!node->is_failed) node_reports_step(node);
 }

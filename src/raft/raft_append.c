@@ -256,7 +256,8 @@ void raft_step_heartbeat(struct raft *raft, const struct raft_message *heartbeat
         raft->messages_dropped_count++;
         return;
     }
-    raft->leader_commit = TL_MAX(raft->leader_commit, heartbeat->commit);
+    /* A leader of an earlier version sends index 0. */
+    raft->leader_commit = TL_MAX(raft->leader_commit, TL_MAX(heartbeat->index, heartbeat->commit));
     /* The leader's commit index may be above what it shares with this log. */
     raft_index commit = TL_MIN(heartbeat->commit, raft_common_index(raft));
     if (commit > raft->commit) {

@@ -401,6 +401,7 @@ void raft_send_heartbeat(struct raft *raft, struct raft_peer *peer)
 {
     TL_ASSERT(raft->role == RAFT_LEADER);
     struct raft_message message = raft_message_make(raft, RAFT_HEARTBEAT, peer->id);
+    message.index = raft->commit; /* tells a follower that lags how far it lags */
     message.commit = TL_MIN(raft->commit, peer->match);
     if (raft->mutation == RAFT_MUTATION_COMMIT_UNCAPPED) {
         message.commit = raft->commit;

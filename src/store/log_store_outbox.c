@@ -10,7 +10,8 @@
 #include "trilith/codec.h"
 
 #define HEAD_KEY 0u
-#define HEAD_BYTES 32u
+#define HEAD_BYTES 16u /* and at least one mark */
+#define MARK_BYTES 16u
 #define ENTRY_BYTES 40u /* and the command */
 #define MOVE_BYTES 16u
 
@@ -65,13 +66,16 @@ static enum tl_err put(const struct log_commit *commit, uint64_t key, const uint
 
 static enum tl_err put_head(const struct log_commit *commit, const struct outbox_head *head)
 {
-    TL_ASSERT(head->sent <= head->number); /* only an entry is sent */
-    uint8_t bytes[HEAD_BYTES];
+    uint8_t bytes[HEAD_BYTES + OUTBOX_MARKS_MAX * MARK_BYTES] = {0};
     put_u64(bytes, head->number);
-    put_u64(bytes + 8, head->sent);
-    put_u64(bytes + 16, head->records_next);
-    put_u64(bytes + 24, checksum(HEAD_KEY, bytes, 24, bytes_make(NULL, 0)));
-    return put(commit, HEAD_KEY, bytes, sizeof bytes, bytes_make(NULL, 0));
+    for (uint32_t i = 0; i < head->marks_count; i++) {
+        TL_ASSERT(head->marks[i].number <= head->number); /* only an entry is sent */
+        put_u64(bytes + 8 + i * MARK_BYTES, head->marks[i].number);
+        put_u64(bytes + 16 + i * MARK_BYTES, head->marks[i].records_next);
+    }
+    size_t fields_bytes = 8 + TL_MAX(head->marks_count, 1u) * MARK_BYTES;
+    put_u64(bytes + fields_bytes, checksum(HEAD_KEY, bytes, fields_bytes, bytes_make(NULL, 0)));
+    return put(commit, HEAD_KEY, bytes, fields_bytes + 8, bytes_make(NULL, 0));
 }
 
 static enum tl_err put_entry(const struct log_commit *commit, const struct outbox_entry *entry)
@@ -142,14 +146,14 @@ enum tl_err log_commit_outbox(const struct log_commit *commit, const struct outb
 
 static enum tl_err load_head(struct bytes record, struct outbox *outbox)
 {
-    if (record.count != HEAD_BYTES || !is_intact(HEAD_KEY, record, HEAD_BYTES)) {
-        return TL_ERR_CORRUPT;
+    bool has_size = record.count > HEAD_BYTES && (record.count - HEAD_BYTES) % MARK_BYTES == 0 &&
+                    record.count <= HEAD_BYTES + OUTBOX_MARKS_MAX * MARK_BYTES;
+    if (!has_size || !is_intact(HEAD_KEY, record, record.count)) return TL_ERR_CORRUPT;
+    outbox->head = (struct outbox_head){.number = get_u64(record.data)};
+    for (size_t at = 8; at + 8 < record.count; at += MARK_BYTES) {
+        const struct outbox_mark mark = {get_u64(record.data + at), get_u64(record.data + at + 8)};
+        if (mark.number != 0) outbox_set_mark(outbox, mark);
     }
-    outbox->head = (struct outbox_head){
-        .number = get_u64(record.data),
-        .sent = get_u64(record.data + 8),
-        .records_next = get_u64(record.data + 16),
-    };
     return TL_OK;
 }
 
@@ -211,10 +215,10 @@ static enum tl_err load_all(struct log_store *store, MDB_txn *txn, struct outbox
     if (err == TL_OK && rc != MDB_NOTFOUND) {
         err = log_store_fail(store, rc, "reading the outbox", UINT32_MAX, 0, fault);
     }
-    uint64_t sent = outbox->head.sent;
-    if (err == TL_OK && sent != 0 && outbox_find(outbox, sent) == NULL) {
+    for (uint32_t i = 0; i < outbox->head.marks_count && err == TL_OK; i++) {
+        if (outbox_find(outbox, outbox->head.marks[i].number) != NULL) continue;
         err = log_store_corrupt(store, UINT32_MAX, 0,
-                                "the entry that the outbox has sent is missing", fault);
+                                "an entry that the outbox has sent is missing", fault);
     }
     return err;
 }

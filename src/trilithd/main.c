@@ -309,12 +309,11 @@ static void watch_signals(struct program *program)
     }
 }
 
-/* Checks in each turn of the loop whether the node is ready, until it is for the first time. */
+/* Changes the threshold of malloc when the node is ready for the first time (tune_malloc()). */
 static void on_ready_watch(uv_check_t *handle)
 {
     struct program *program = TL_CAST(program, handle->data, PROGRAM_MAGIC);
-    if (!program->is_stopping && node_is_ready(pump_node(program->pump))) {
-        log_event(LOG_LEVEL_INFO, "ready", NULL);
+    if (node_is_ready(pump_node(program->pump))) {
         (void)mallopt(M_MMAP_THRESHOLD, MMAP_THRESHOLD_SERVING);
         uv_close((uv_handle_t *)handle, NULL);
     }

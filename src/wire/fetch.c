@@ -5,6 +5,9 @@
 #define FLAG_REVERSE 1u
 #define FLAG_NO_VALUES 2u
 #define REPLY_HEAD_BYTES 48u
+#define REPLY_RECORD_BYTES 32u
+#define REPLY_FLAG_LAST 1u
+#define REPLY_FLAG_RECORD 2u
 
 _Static_assert(REPLY_HEAD_BYTES + FETCH_RESULT_BYTES_MAX <= FRAME_PAYLOAD_BYTES_MAX,
                "a frame holds any result");
@@ -55,10 +58,10 @@ static void write_key(struct buf *frame, struct bytes key)
 
 struct buf *fetch_encode(const struct fetch *fetch)
 {
-    bool is_row = fetch->kind == FETCH_ROW;
+    bool has_range = fetch_has_range(fetch);
     bool is_page = fetch->kind == FETCH_PAGE;
     uint8_t flags = 0;
-    if (!is_row && fetch->is_reverse) flags |= FLAG_REVERSE;
+    if (has_range && fetch->is_reverse) flags |= FLAG_REVERSE;
     if (is_page && fetch->has_no_values) flags |= FLAG_NO_VALUES;
     struct buf *frame = frame_begin(FETCH_BYTES_MAX);
     write_u64(frame, fetch->request_id);
@@ -68,7 +71,7 @@ struct buf *fetch_encode(const struct fetch *fetch)
     write_u8(frame, flags);
     write_u16(frame, 0);
     write_u32(frame, is_page ? fetch->rows_max : 0);
-    if (is_row) {
+    if (!has_range) {
         write_key(frame, fetch->key);
     } else {
         write_key(frame, fetch->prefix);
@@ -93,6 +96,8 @@ static bool is_of_kind(const struct fetch *fetch, uint8_t flags)
     switch (fetch->kind) {
     case FETCH_ROW:
         return flags == 0 && fetch->rows_max == 0 && fetch->key.count > 0;
+    case FETCH_RECORD:
+        return flags == 0 && fetch->rows_max == 0 && fetch->key.count == HASH_BYTES;
     case FETCH_PAGE:
         return (flags & ~(FLAG_REVERSE | FLAG_NO_VALUES)) == 0 && fetch->rows_max > 0;
     case FETCH_COUNT:
@@ -111,11 +116,11 @@ enum tl_err fetch_decode(struct bytes payload, struct fetch *out_fetch)
     uint8_t flags = read_u8(&reader);
     uint16_t zero_18 = read_u16(&reader);
     fetch.rows_max = read_u32(&reader);
-    if (reader.failed || kind < FETCH_ROW || kind > FETCH_COUNT || zero_18 != 0) {
+    if (reader.failed || kind < FETCH_ROW || kind > FETCH_RECORD || zero_18 != 0) {
         return TL_ERR_INVALID;
     }
     fetch.kind = (enum fetch_kind)kind;
-    if (fetch.kind == FETCH_ROW) {
+    if (!fetch_has_range(&fetch)) {
         fetch.key = read_key(&reader);
     } else {
         fetch.prefix = read_key(&reader);
@@ -134,19 +139,41 @@ enum tl_err fetch_decode(struct bytes payload, struct fetch *out_fetch)
 
 /* ---- reply ---- */
 
+static void write_record(struct buf *frame, const struct fetch_record *record)
+{
+    write_u32(frame, record->exists ? 1 : 0);
+    write_u32(frame, record->status);
+    write_u64(frame, record->revision);
+    write_u64(frame, record->records_first);
+    write_u64(frame, record->records_next);
+}
+
+static void read_record(struct reader *reader, struct fetch_record *out_record)
+{
+    uint32_t exists = read_u32(reader);
+    uint32_t status = read_u32(reader);
+    if (exists > 1 || status > UINT8_MAX) reader->failed = true;
+    *out_record = (struct fetch_record){.exists = exists == 1, .status = (uint8_t)status};
+    out_record->revision = read_u64(reader);
+    out_record->records_first = read_u64(reader);
+    out_record->records_next = read_u64(reader);
+}
+
 struct buf *fetch_reply_encode(const struct fetch_reply *reply)
 {
     static const struct fetch_result none;
     const struct fetch_result *result = fetch_has_result(reply->err) ? &reply->result : &none;
     TL_ASSERT(reply->err == TL_OK || result->rows_count + result->rows.count == 0);
-    struct buf *frame = frame_begin(REPLY_HEAD_BYTES + result->rows.count);
+    struct buf *frame = frame_begin(REPLY_HEAD_BYTES + REPLY_RECORD_BYTES + result->rows.count);
     write_u64(frame, reply->request_id);
     write_u32(frame, (uint32_t)reply->err);
-    write_u32(frame, result->is_last ? 1 : 0);
+    write_u32(frame, (result->is_last ? REPLY_FLAG_LAST : 0) |
+                         (result->has_record ? REPLY_FLAG_RECORD : 0));
     write_u64(frame, result->applied);
     write_u64(frame, result->revision);
     write_u64(frame, result->time_us);
     write_u64(frame, result->rows_count);
+    if (result->has_record) write_record(frame, &result->record);
     write_bytes(frame, result->rows);
     frame_seal(frame, FRAME_FETCH_REPLY);
     return frame;
@@ -166,8 +193,8 @@ static bool rows_are_right(const struct fetch_result *result)
 static bool lacks_rows(const struct fetch_result *result, bool has_position)
 {
     bool is_nowhere = result->applied == 0 && result->revision == 0 && result->time_us == 0;
-    return !result->is_last && result->rows_count == 0 && result->rows.count == 0 &&
-           (has_position || is_nowhere);
+    return !result->is_last && !result->has_record && result->rows_count == 0 &&
+           result->rows.count == 0 && (has_position || is_nowhere);
 }
 
 enum tl_err fetch_reply_decode(struct bytes payload, struct fetch_reply *out_reply)
@@ -175,15 +202,17 @@ enum tl_err fetch_reply_decode(struct bytes payload, struct fetch_reply *out_rep
     struct reader reader = reader_make(payload);
     struct fetch_reply reply = {.request_id = read_u64(&reader)};
     reply.err = frame_error(read_u32(&reader));
-    uint32_t is_last = read_u32(&reader);
+    uint32_t flags = read_u32(&reader);
     struct fetch_result *result = &reply.result;
-    result->is_last = is_last == 1;
+    result->is_last = flags == REPLY_FLAG_LAST;
+    result->has_record = flags == REPLY_FLAG_RECORD;
     result->applied = read_u64(&reader);
     result->revision = read_u64(&reader);
     result->time_us = read_u64(&reader);
     result->rows_count = read_u64(&reader);
+    if (result->has_record) read_record(&reader, &result->record);
     result->rows = read_bytes(&reader, reader_left(&reader));
-    if (reader.failed || is_last > 1) return TL_ERR_INVALID;
+    if (reader.failed || flags > REPLY_FLAG_RECORD) return TL_ERR_INVALID;
     bool is_right = reply.err == TL_OK ? rows_are_right(result)
                                        : lacks_rows(result, fetch_has_result(reply.err));
     if (!is_right) return TL_ERR_INVALID;
@@ -203,6 +232,7 @@ static bool is_row_of(struct bytes wanted, struct bytes rows)
 bool fetch_is_answered(const struct fetch *fetch, const struct fetch_result *result)
 {
     bool has_rows = result->rows.count > 0;
+    if (result->has_record != (fetch->kind == FETCH_RECORD)) return false;
     switch (fetch->kind) {
     case FETCH_ROW:
         return result->rows_count == 1 && is_row_of(fetch->key, result->rows);
@@ -211,6 +241,7 @@ bool fetch_is_answered(const struct fetch *fetch, const struct fetch_result *res
         return has_rows ? result->rows_count <= fetch->rows_max
                         : result->rows_count == 0 && result->is_last;
     case FETCH_COUNT:
+    case FETCH_RECORD:
         return !has_rows;
     }
     return false;

@@ -83,7 +83,7 @@ enum tl_err frame_header_decode(const uint8_t at[FRAME_HEADER_BYTES],
         get_u16(at + AT_ZERO_6) != 0 || get_u32(at + AT_ZERO_12) != 0) {
         return TL_ERR_INVALID;
     }
-    if (type < FRAME_HELLO || type > FRAME_FETCH_REPLY || payload_bytes > payload_bytes_max(type)) {
+    if (type < FRAME_HELLO || type > FRAME_RELAY || payload_bytes > payload_bytes_max(type)) {
         return TL_ERR_INVALID;
     }
     *out_header = (struct frame_header){
@@ -180,7 +180,7 @@ struct buf *forward_encode(const struct forward *forward)
     write_u32(frame, forward->group);
     write_u32(frame, forward->timeout_ms);
     write_bytes(frame, forward->command);
-    frame_seal(frame, FRAME_FORWARD);
+    frame_seal(frame, forward->is_relay ? FRAME_RELAY : FRAME_FORWARD);
     return frame;
 }
 
@@ -407,9 +407,10 @@ static void write_report_group(struct buf *frame, const struct report_group *gro
 struct buf *report_encode(const struct report *report)
 {
     TL_ASSERT(report->groups_count <= TABLETS_COUNT);
-    TL_ASSERT(!report->is_short || report->groups_count == 0);
+    TL_ASSERT(!report->is_short || (report->groups_count == 0 && report->reached == 0));
     uint32_t group_bytes = report_group_bytes(report);
-    struct buf *frame = frame_begin(REPORT_HEAD_BYTES + (size_t)report->groups_count * group_bytes);
+    struct buf *frame = frame_begin(REPORT_HEAD_BYTES + (size_t)report->groups_count * group_bytes +
+                                    sizeof report->reached);
     write_u64(frame, report->placement_epoch);
     write_u32(frame, report->groups_count);
     write_u32(frame, group_bytes);
@@ -417,6 +418,7 @@ struct buf *report_encode(const struct report *report)
     for (uint32_t i = 0; i < report->groups_count; i++) {
         write_report_group(frame, &report->groups[i], group_bytes);
     }
+    if (report->reached != 0) write_u64(frame, report->reached);
     frame_seal(frame, FRAME_REPORT);
     return frame;
 }
@@ -455,15 +457,18 @@ enum tl_err report_decode(struct bytes payload, struct report *out_report)
     uint32_t group_bytes = read_u32(&reader);
     report.is_short = reader_is_done(&reader);
     if (!report.is_short) report.tentative_count = read_u64(&reader);
-    uint64_t groups_bytes = (uint64_t)report.groups_count * group_bytes;
     bool has_groups = report.groups_count > 0;
-    if (reader.failed || has_groups != (group_bytes > 0) || groups_bytes != reader_left(&reader) ||
-        report.groups_count > TABLETS_COUNT) {
+    if (reader.failed || has_groups != (group_bytes > 0) || report.groups_count > TABLETS_COUNT) {
         return TL_ERR_INVALID;
     }
     for (uint32_t i = 0; i < report.groups_count; i++) {
         if (!report_group_decode(&reader, group_bytes, &report.groups[i])) return TL_ERR_INVALID;
     }
+    if (reader_left(&reader) > 0) {
+        report.reached = read_u64(&reader);
+        if (report.reached == 0) return TL_ERR_INVALID;
+    }
+    if (!reader_is_done(&reader)) return TL_ERR_INVALID;
     *out_report = report;
     return TL_OK;
 }

@@ -8,7 +8,7 @@ set -eu
 cd "${srcdir:-.}"
 sources=$(find src include tests bench -name '*.[ch]' | sort)
 # The rooms of src/node, from the lowest up.
-rooms="rules host peers requests fetch replica snapshot leadership cluster"
+rooms="rules host peers requests fetch outbox replica snapshot leadership cluster"
 errors=$(
     # Layering: the layers from the lowest up; a header belongs to one layer and may be included from
     # that layer on upwards. Third-party headers are confined to the modules that own them.

@@ -30,8 +30,7 @@ static void on_view_begin_step(int step)
 static bool read_kept(const struct sim_node *node, struct bytes key, const struct row_header *row,
                       struct judgement *judgement, uint32_t i)
 {
-    const struct node_read read = {.may_be_tentative = judgement->is_causal};
-    const struct outbox_entry *kept = node_tentative(node->node, &read, key, row);
+    const struct outbox_entry *kept = node_tentative(node->node, judgement->is_causal, key, row);
     if (kept == NULL) return false;
     judgement->is_kept = judgement->is_causal;
     if (kept->command.type == COMMAND_PUT) judgement->values[i] = buf_copy(kept->command.value);

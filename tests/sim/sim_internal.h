@@ -136,6 +136,7 @@ struct swarm {
     uint32_t wipe_weight;      /* a node's disk is emptied */
     uint32_t rollback_weight;  /* a disk goes back to an older copy of itself */
     uint64_t operator_mean_ns; /* between changes of the membership; 0: none */
+    bool delays_fetches;       /* they outlive the replica that they were ready on */
     uint32_t reshard_ppm;      /* of these: the shards change, or a member's */
     uint64_t hang_mean_ns;
     uint32_t class_cut_ppm;  /* partitions that cut some classes of connections only */
@@ -467,9 +468,9 @@ struct judgement {
     bool is_last_page;
     bool is_of_altered; /* given by one that cannot know better */
     bool is_causal;
-    bool is_kept; /* the value of the one key comes from an outbox */
-    bool is_absent;     /* the one key, at an index that the answer does not say */
-    bool is_count;      /* of the rows that the scan's range has: rows_count */
+    bool is_kept;   /* the value of the one key comes from an outbox */
+    bool is_absent; /* the one key, at an index that the answer does not say */
+    bool is_count;  /* of the rows that the scan's range has: rows_count */
     uint64_t rows_count;
     /* transactions: a copy of what result has */
     struct buf *results;

@@ -558,6 +558,8 @@ static void profile_rebalance(struct swarm *swarm)
     /* With replicas the shards follow from the members. */
     swarm->reshard_ppm = swarm->replicas_count > 0 ? 50000 : 800000;
     swarm->wipe_weight = has_wipes;
+    swarm->delays_fetches = !has_wipes;
+    if (swarm->delays_fetches) swarm->request_timeout_ns = 2 * SIM_S;
     swarm->crash_at_point_ppm = 30000;
     swarm->fault_mean_ns = TL_MAX(swarm->fault_mean_ns, 800 * SIM_MS);
     swarm->crash_in_commit_ppm = swarm->crash_in_flush_ppm = swarm->commit_error_ppm = 0;
@@ -630,9 +632,8 @@ bool sim_profile_exists(const char *name)
 /* A seed without another profile may have a sharded cluster, or writes without a quorum. */
 static void maybe_shard(struct swarm *swarm, uint64_t seed)
 {
-    static void (*const applied[])(struct swarm *) = {profile_rebalance, profile_rebalance,
-                                                      profile_shards, profile_tentative,
-                                                      profile_tentative};
+    static void (*const applied[])(struct swarm *) = {
+        profile_rebalance, profile_rebalance, profile_shards, profile_tentative, profile_tentative};
     struct draw draw;
     prng_init(&draw.prng, seed ^ 0x736861726473);
     if (!prng_chance(&draw.prng, SHARDS_PPM)) return;

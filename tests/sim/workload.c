@@ -471,7 +471,8 @@ static void read_now(struct request *request)
 {
     struct sim *sim = request->sim;
     struct sim_node *node = &sim->nodes[request->node];
-    if (is_broken(request) || !reading_read(sim, node, &request->judgement)) {
+    if (is_broken(request) || !node_read_is_valid(node->node, &request->read) ||
+        !reading_read(sim, node, &request->judgement)) {
         finish(request, TL_ERR_UNKNOWN, false);
         return;
     }

@@ -54,8 +54,7 @@ static void set_group(void)
 void fake_reset(void)
 {
     memset(&fake, 0, sizeof fake);
-    fake.is_ready = true;
-    fake.unready_group = UINT32_MAX;
+    fake.readiness = (struct node_readiness){.is_ready = true, .group = UINT32_MAX};
     fake.age_ms = FAKE_AGE_MS;
     fake.applied_revision = 9;
     fake.applied_time_us = 1000;
@@ -386,13 +385,20 @@ enum tl_err node_read(struct node *node, struct node_read *read, bool *out_is_re
     return TL_OK;
 }
 
-const struct outbox_entry *node_tentative(const struct node *node, const struct node_read *read,
-                                          struct bytes key, const struct row_header *row)
+const struct outbox_entry *node_tentative(const struct node *node, bool is_causal, struct bytes key,
+                                          const struct row_header *row)
 {
     (void)node;
     (void)key;
     (void)row;
-    return read->may_be_tentative ? fake.kept : NULL;
+    return is_causal ? fake.kept : NULL;
+}
+
+bool node_read_is_valid(const struct node *node, const struct node_read *read)
+{
+    (void)node;
+    (void)read;
+    return !fake.is_replica_new;
 }
 
 void node_read_cancel(struct node *node, struct node_read *read)
@@ -568,13 +574,12 @@ void node_get_group_status(const struct node *node, raft_group group,
     TL_ASSERT(is_here(group));
     *out_status = fake.group;
     out_status->group = group;
-    out_status->is_ready = group != fake.unready_group;
 }
 
-bool node_is_ready(const struct node *node)
+void node_get_readiness(const struct node *node, struct node_readiness *out_readiness)
 {
     (void)node;
-    return fake.is_ready;
+    *out_readiness = fake.readiness;
 }
 
 const struct member *node_member(const struct node *node, raft_id id)

@@ -42,10 +42,10 @@ struct fake_node {
     enum tl_err leader_transfer_refusal;
     enum tl_err leader_transfer_err; /* given to on_done */
     struct node_leader_transfer_report leader_transfer_report;
-    bool is_held;      /* fake_turn() answers nothing */
-    bool has_no_group; /* birth */
-    bool is_ready;
-    raft_group unready_group; /* UINT32_MAX: none */
+    bool is_held;        /* fake_turn() answers nothing */
+    bool has_no_group;   /* birth */
+    bool is_replica_new; /* reads that were ready are not valid any more */
+    struct node_readiness readiness;
     uint64_t age_ms;
     uint64_t applied_revision;
     uint64_t applied_time_us;

@@ -228,6 +228,12 @@ static void io_set_timer(void *context, uint64_t deadline_ns)
     site->timer_ns = deadline_ns;
 }
 
+static bool io_delays_fetches(void *context, raft_group group)
+{
+    (void)group;
+    return ((const struct site *)context)->holds_fetches;
+}
+
 static void io_fail(void *context, int exit_code, const struct tl_fault *fault)
 {
     struct site *site = context;
@@ -360,6 +366,7 @@ enum tl_err site_try_start(struct site *site)
         .set_peers = io_set_peers,
         .ask = io_ask,
         .set_timer = io_set_timer,
+        .delays_fetches = io_delays_fetches,
         .fail = io_fail,
         .log = io_log,
     };
@@ -571,9 +578,9 @@ static bool is_switch(const struct node_log_batch *batch)
     return false;
 }
 
-static void commit_batches(struct site *site)
+void site_commit_oldest(struct site *site, uint32_t count)
 {
-    uint32_t count = site->batches_count;
+    cr_assert_leq(count, site->batches_count);
     for (uint32_t i = 0; i < count; i++) {
         struct node_log_batch *batch = site->batches[i];
         struct tl_fault fault = {.reason = "planted"};
@@ -625,7 +632,7 @@ static bool work(struct site *site)
 {
     bool has_worked = false;
     if (site->batches_count > 0 && !site->holds_log) {
-        commit_batches(site);
+        site_commit_oldest(site, site->batches_count);
         has_worked = true;
     }
     if (site->flush != NULL && !site->holds_flush) {

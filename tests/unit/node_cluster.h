@@ -55,6 +55,7 @@ struct site {
     bool holds_log;
     bool holds_flush;
     bool holds_reads;
+    bool holds_fetches;
     bool holds_snapshots;
     bool holds_finish;     /* ... only those that finish a table */
     bool lacks_data_group; /* as if it had no replica: node_find_group() finds none */
@@ -126,6 +127,8 @@ void site_start(struct site *site); /* asserts that it opens */
 TL_MUST_CHECK enum tl_err site_try_start(struct site *site);
 void site_kill(struct site *site); /* what is queued is lost */
 void site_empty_disk(struct site *site);
+/* Commits the oldest of the batches that the site holds. */
+void site_commit_oldest(struct site *site, uint32_t count);
 void site_start_all(struct cluster *cluster);
 
 void cluster_cut(struct cluster *cluster, uint32_t a, uint32_t b);

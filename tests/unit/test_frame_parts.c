@@ -69,7 +69,7 @@ Test(frame_parts, frame_is_whole_again_whatever_the_cuts)
 /* Results of a fetch are as large as a value. */
 Test(frame_parts, every_type_of_a_running_connection_may_come_in_parts)
 {
-    enum frame_type last = FRAME_FETCH_REPLY;
+    enum frame_type last = FRAME_RELAY;
     for (enum frame_type type = FRAME_RAFT; type <= last; type++) {
         if (type == FRAME_PART_FIRST || type == FRAME_PART_NEXT) continue;
         struct buf *frame = frame_of(type, 100);

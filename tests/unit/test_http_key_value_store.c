@@ -552,3 +552,25 @@ Test(http_key_value_store, read_without_a_quorum_shows_what_is_kept)
     cr_assert_str_eq(body_of(answer), "1", "not seen by /v1");
     cr_assert_null(header(answer, "Trilith-Age"));
 }
+
+Test(http_key_value_store, a_tentative_write_is_seen_when_the_row_is_fetched)
+{
+    fake_shard();
+    fake.status.groups_count = 1; /* the tablets have moved to other nodes */
+    struct outbox_entry kept = {
+        .time_us = 2000,
+        .command = {.type = COMMAND_PUT,
+                    .content_type = bytes_of("application/json"),
+                    .value = bytes_of("[2]")},
+    };
+    fake.kept = &kept;
+    struct answer *answer = request("GET", KEY, "", NULL);
+    cr_assert_eq(fake.fetches_count, 1);
+    cr_assert_eq(answer->status, 200);
+    cr_assert_not_null(strstr(body_of(answer), "\"value\":[2]"));
+    cr_assert_str_eq(header(answer, "Trilith-Durability"), "tentative");
+    cr_assert_eq(request("GET", "/v1/kv/k", "", NULL)->status, 404);
+    fake_add_row("k", "1", 5);
+    kept.command.type = COMMAND_DELETE;
+    expect_json("GET", KEY, NULL, 404, ABSENT("GET"));
+}

@@ -337,6 +337,14 @@ Test(http_kv, read_that_cannot_be_served_is_503)
     assert_failure(request("GET", "/v1/kv/k", "", NULL), 503, "starting", "not_executed");
 }
 
+Test(http_kv, a_read_is_not_served_by_a_replica_that_is_new)
+{
+    fake_set_row("k", "text/plain", bytes_of("1"), 5);
+    fake.is_replica_new = true;
+    assert_failure(request("GET", "/v1/kv/k", "", NULL), 503, "starting", "not_executed");
+    assert_failure(request("GET", "/v1/kv?count_only", "", NULL), 503, "starting", "not_executed");
+}
+
 Test(http_kv, local_read_before_the_group_exists_is_503)
 {
     fake.read_is_ready = true;

@@ -92,7 +92,7 @@ Test(http_server, status_pages_answer_before_there_is_a_cluster)
     fake.status.members_count = 0;
     fake.status.stage = NODE_STAGE_BIRTH;
     fake.has_no_group = true;
-    fake.is_ready = false;
+    fake.readiness.is_ready = false;
     static const char *const targets[] = {"/admin/status", "/v1/status", "/v1/cluster"};
     for (size_t i = 0; i < TL_COUNT_OF(targets); i++) {
         json_decref(document(targets[i], 200));
@@ -261,7 +261,7 @@ Test(http_server, a_replica_that_differs_is_named)
 
 Test(http_server, a_diverged_node_reports_it_on_every_page)
 {
-    fake.is_ready = false;
+    fake.readiness = (struct node_readiness){.reason = "diverged"};
     fake.status.is_diverged = true;
     fake.group.digests = NODE_DIGESTS_DIVERGED;
     fake.group.differs_at = 256;
@@ -291,7 +291,7 @@ Test(http_server, readyz_gives_the_reason)
 {
     struct answer *answer = request("GET", "/readyz", "", NULL);
     cr_assert_eq(answer->status, 200);
-    fake.is_ready = false;
+    fake.readiness.is_ready = false;
     const char *sentence = "waiting for three.test:8083 to answer";
     memcpy(fake.status.waits_for, sentence, strlen(sentence) + 1);
     answer = request("GET", "/readyz", "", NULL);
@@ -303,24 +303,32 @@ Test(http_server, readyz_gives_the_reason)
     cr_assert_eq(request("GET", "/livez", "", NULL)->status, 200);
 }
 
-Test(http_server, readyz_names_the_group_that_is_not_ready)
+Test(http_server, readyz_names_what_is_missing)
 {
-    fake.is_ready = false;
-    for (raft_group group = 0; group < 2; group++) {
-        fake.unready_group = group;
-        char sentence[64];
-        (void)snprintf(sentence, sizeof sentence, "group %u: catching up with the leader", group);
-        struct answer *answer = request("GET", "/readyz", "", NULL);
-        cr_assert_eq(answer->status, 503);
-        cr_assert_not_null(strstr(body_of(answer), sentence), "%s", body_of(answer));
-        json_t *root = document("/readyz?verbose", 503);
-        cr_assert_str_eq(string(root, "reason"), sentence);
-        cr_assert_eq(number(root, "group"), group);
-        json_decref(root);
-    }
-    fake.group.raft.leader = RAFT_ID_NONE;
+    fake.readiness = (struct node_readiness){
+        .reason = "group 0: catching up with the leader", .catching_up = 1, .not_voting = 3};
     struct answer *answer = request("GET", "/readyz", "", NULL);
-    cr_assert_not_null(strstr(body_of(answer), "group 1: no leader is known"));
+    cr_assert_eq(answer->status, 503);
+    cr_assert_str_eq(body_of(answer), "not ready: group 0: catching up with the leader\n");
+    json_t *root = document("/readyz?verbose", 503);
+    cr_assert_str_eq(string(root, "reason"), fake.readiness.reason);
+    cr_assert_eq(number(root, "group"), 0);
+    cr_assert_eq(json_array_size(json_object_get(root, "catching_up")), 1);
+    cr_assert_eq(json_array_size(json_object_get(root, "not_voting")), 2);
+    json_decref(root);
+}
+
+Test(http_server, a_ready_node_reports_lost_quorums_and_new_replicas)
+{
+    fake.readiness.without_leader = 1u << 0 | 1u << 13;
+    fake.readiness.not_voting = 1u << 5;
+    struct answer *answer = request("GET", "/readyz", "", NULL);
+    cr_assert_eq(answer->status, 200);
+    cr_assert_str_eq(body_of(answer), "ready\ngroups without a leader: 0 13\n"
+                                      "groups whose replica here lags or does not vote: 5\n");
+    const char *metrics = body_of(request("GET", "/metrics", "", NULL));
+    cr_assert_not_null(strstr(metrics, "\ntrilith_groups_without_leader 2\n"));
+    cr_assert_not_null(strstr(metrics, "\ntrilith_replicas_not_ready 1\n"));
 }
 
 Test(http_server, pages_are_for_looking_at)

@@ -26,10 +26,11 @@ Test(node_birth, view_of_one_forms_at_once)
 {
     struct cluster *cluster = cluster_create(1);
     site_start(&cluster->sites[0]);
-    cr_assert(cluster_run(cluster, CLUSTER_S, cluster_is_ready, cluster));
+    cluster_pass(cluster, CLUSTER_MS);
     cr_assert_eq(cluster->sites[0].asks_count, 0);
     cr_assert_eq(site_put(&cluster->sites[0], "a", "1", NULL), TL_OK);
     cr_assert_str_eq(site_get(&cluster->sites[0], "a"), "1");
+    cr_assert(cluster_run(cluster, 2 * CLUSTER_S, cluster_is_ready, cluster));
     cluster_destroy(cluster);
 }
 

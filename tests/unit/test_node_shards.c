@@ -25,22 +25,29 @@ static void on_written(struct node_write *write, enum tl_err err, const struct k
     effort->calls_count++;
 }
 
+static void put_key(struct site *site, const char *key, const char *value, bool is_tentative)
+{
+    struct effort effort = {.err = TL_OK};
+    effort.write = (struct node_write){
+        .group = tablet_of_key(bytes_of(key)),
+        .entry = effort_entry(key, value, false, 0, 0),
+        .deadline_ns = site->cluster->now_ns + 5 * CLUSTER_S,
+        .may_be_tentative = is_tentative,
+        .on_done = on_written,
+        .context = &effort,
+    };
+    cr_assert_eq(node_write(site->node, &effort.write), TL_OK);
+    cr_assert(cluster_run(site->cluster, 10 * CLUSTER_S, effort_is_over, &effort));
+    cr_assert_eq(effort.err, TL_OK, "%s: %s", key, tl_err_text(effort.err));
+    cr_assert_eq(effort.write.is_tentative, is_tentative);
+}
+
 static void put_keys(struct site *site, const char *value)
 {
     for (uint32_t i = 0; i < KEYS_COUNT; i++) {
         char key[16];
         make_key(i, key);
-        struct effort effort = {.err = TL_OK};
-        effort.write = (struct node_write){
-            .group = tablet_of_key(bytes_of(key)),
-            .entry = effort_entry(key, value, false, 0, 0),
-            .deadline_ns = site->cluster->now_ns + 5 * CLUSTER_S,
-            .on_done = on_written,
-            .context = &effort,
-        };
-        cr_assert_eq(node_write(site->node, &effort.write), TL_OK);
-        cr_assert(cluster_run(site->cluster, 10 * CLUSTER_S, effort_is_over, &effort));
-        cr_assert_eq(effort.err, TL_OK, "%s: %s", key, tl_err_text(effort.err));
+        put_key(site, key, value, false);
     }
 }
 
@@ -72,24 +79,34 @@ static bool is_fetched(void *context)
     return ((struct look *)context)->calls_count > 0;
 }
 
+static void start_look(struct look *look, struct site *site, const char *key, uint64_t timeout_ns)
+{
+    *look = (struct look){.calls_count = 0};
+    look->fetch = (struct node_fetch){
+        .fetch = {.group = tablet_of_key(bytes_of(key)), .kind = FETCH_ROW, .key = bytes_of(key)},
+        .deadline_ns = site->cluster->now_ns + timeout_ns,
+        .on_done = on_fetched,
+        .context = look,
+    };
+    cr_assert_eq(node_fetch(site->node, &look->fetch), TL_OK);
+}
+
+static void expect_look(struct look *look, struct site *site, const char *value)
+{
+    cr_assert(cluster_run(site->cluster, 10 * CLUSTER_S, is_fetched, look));
+    cr_assert_eq(look->err, TL_OK, "group %u at %s: %s", look->fetch.fetch.group, site->address,
+                 tl_err_text(look->err));
+    cr_assert_str_eq(look->value, value);
+}
+
 static void expect_keys(struct site *site, const char *value)
 {
     for (uint32_t i = 0; i < KEYS_COUNT; i++) {
         char key[16];
         make_key(i, key);
-        struct look look = {.calls_count = 0};
-        look.fetch = (struct node_fetch){
-            .fetch = {.group = tablet_of_key(bytes_of(key)),
-                      .kind = FETCH_ROW,
-                      .key = bytes_of(key)},
-            .deadline_ns = site->cluster->now_ns + 5 * CLUSTER_S,
-            .on_done = on_fetched,
-            .context = &look,
-        };
-        cr_assert_eq(node_fetch(site->node, &look.fetch), TL_OK);
-        cr_assert(cluster_run(site->cluster, 10 * CLUSTER_S, is_fetched, &look));
-        cr_assert_eq(look.err, TL_OK, "%s at %s: %s", key, site->address, tl_err_text(look.err));
-        cr_assert_str_eq(look.value, value);
+        struct look look;
+        start_look(&look, site, key, 5 * CLUSTER_S);
+        expect_look(&look, site, value);
     }
 }
 
@@ -125,6 +142,7 @@ static struct cluster *form(uint32_t sites_count, uint16_t shards_count, uint16_
     for (uint32_t i = 0; i < CLUSTER_SITES; i++) {
         cluster->sites[i].options.shards_count = shards_count;
         cluster->sites[i].options.replicas_count = replicas_count;
+        cluster->sites[i].options.has_tentative_writes = true;
     }
     cluster_form(cluster);
     cluster_pass(cluster, CLUSTER_S);
@@ -393,19 +411,7 @@ static uint32_t keep_keys(struct site *site, const char *value)
         make_key(i, key);
         raft_group group = tablet_of_key(bytes_of(key));
         if (node_group_alone_ns(node_find_route(site->node, group)) == NODE_NEVER) continue;
-        struct effort effort = {.err = TL_OK};
-        effort.write = (struct node_write){
-            .group = group,
-            .entry = effort_entry(key, value, false, 0, 0),
-            .deadline_ns = site->cluster->now_ns + 5 * CLUSTER_S,
-            .may_be_tentative = true,
-            .on_done = on_written,
-            .context = &effort,
-        };
-        cr_assert_eq(node_write(site->node, &effort.write), TL_OK);
-        cr_assert(cluster_run(site->cluster, 10 * CLUSTER_S, effort_is_over, &effort));
-        cr_assert_eq(effort.err, TL_OK, "%s: %s", key, tl_err_text(effort.err));
-        cr_assert(effort.write.is_tentative);
+        put_key(site, key, value, true);
         count++;
     }
     return count;
@@ -419,13 +425,7 @@ static bool has_sent_all(void *context)
 /* While a node is cut off its tablets go to others: what it has kept for them is sent there. */
 Test(node_shards, writes_that_were_kept_follow_their_tablets)
 {
-    struct cluster *cluster = cluster_create(4);
-    for (uint32_t i = 0; i < 4; i++) {
-        cluster->sites[i].options.shards_count = 2;
-        cluster->sites[i].options.has_tentative_writes = true;
-    }
-    cluster_form(cluster);
-    cluster_pass(cluster, CLUSTER_S);
+    struct cluster *cluster = form(4, 2, 0);
     struct site *site = &cluster->sites[3];
     put_keys(site, "1");
     cluster_pass(cluster, CLUSTER_S);
@@ -441,5 +441,198 @@ Test(node_shards, writes_that_were_kept_follow_their_tablets)
     const struct node_metrics *metrics = node_get_metrics(site->node);
     cr_assert_eq(metrics->tentative_committed_count, count);
     cr_assert_eq(metrics->tentative_dropped_count, 0);
+    cluster_destroy(cluster);
+}
+
+/* ---- reads that pause ---- */
+
+static bool has_all_replicas(void *context)
+{
+    return ((struct site *)context)->node->groups_count == 1 + TABLETS_COUNT;
+}
+
+/* With two shards, each of four nodes lacks a quarter of the tablets. */
+Test(node_shards, a_paused_read_does_not_continue_on_a_new_replica)
+{
+    struct cluster *cluster = form(4, 1, 0);
+    struct site *site = &cluster->sites[3];
+    put_keys(site, "1");
+    static struct look looks[KEYS_COUNT];
+    static char keys[KEYS_COUNT][16];
+    site->holds_fetches = true;
+    for (uint32_t i = 0; i < KEYS_COUNT; i++) {
+        make_key(i, keys[i]);
+        start_look(&looks[i], site, keys[i], 100 * CLUSTER_S);
+    }
+    expect_done(change(site, NODE_CHANGE_RESHARD, NULL, 2));
+    cr_assert(cluster_run(cluster, 30 * CLUSTER_S, is_quiet, cluster));
+    uint32_t invalid_count = 0;
+    struct request request;
+    const struct node_change reshard = {
+        .kind = NODE_CHANGE_RESHARD, .shards = 1, .deadline_ns = cluster->now_ns + 5 * CLUSTER_S};
+    cr_assert_eq(request_change(&request, site, reshard, NULL), TL_OK);
+    cr_assert(cluster_run(cluster, 10 * CLUSTER_S, has_all_replicas, site));
+    for (uint32_t i = 0; i < KEYS_COUNT; i++) {
+        invalid_count += !node_read_is_valid(site->node, &looks[i].fetch.read);
+    }
+    site->holds_fetches = false;
+    for (uint32_t i = 0; i < KEYS_COUNT; i++) expect_look(&looks[i], site, "1");
+    cr_assert_gt(invalid_count, 0);
+    cluster_destroy(cluster);
+}
+
+/* ---- one broken link ---- */
+
+Test(node_shards, writes_go_around_a_broken_link)
+{
+    struct cluster *cluster = form(5, 2, 0);
+    cluster_pass(cluster, 15 * CLUSTER_S); /* every member leads some tablets */
+    struct site *site = &cluster->sites[0];
+    cluster_cut(cluster, 0, 4);
+    put_keys(site, "1");
+    expect_keys(site, "1");
+    struct node_readiness readiness;
+    node_get_readiness(site->node, &readiness);
+    cr_assert_eq(readiness.without_leader >> 1, 0);
+    uint32_t relayed_count = 0;
+    for (raft_group id = 1; id <= TABLETS_COUNT; id++) {
+        bool has_relay = node_group_find_relay(node_find_route(site->node, id)) != RAFT_ID_NONE;
+        cr_assert_not(has_relay && node_serves(site->node, id), "its reads would wait");
+        relayed_count += has_relay;
+    }
+    cr_assert_gt(relayed_count, 0);
+    cluster_destroy(cluster);
+}
+
+Test(node_shards, no_write_is_relayed_through_an_earlier_version)
+{
+    struct cluster *cluster = cluster_create(4);
+    for (uint32_t i = 0; i < 4; i++) cluster->sites[i].options.shards_count = 2;
+    cluster->sites[1].features = cluster->sites[2].features =
+        HELLO_FEATURES & ~(uint32_t)HELLO_FEATURE_RELAY;
+    cluster_form(cluster);
+    cluster_cut(cluster, 0, 3);
+    cluster_pass(cluster, 2 * CLUSTER_S);
+    for (raft_group id = 1; id <= TABLETS_COUNT; id++) {
+        cr_assert_eq(node_group_find_relay(node_find_route(cluster->sites[0].node, id)),
+                     RAFT_ID_NONE);
+    }
+    cluster_destroy(cluster);
+}
+
+/* ---- tentative writes of tablets that have moved ---- */
+
+/* Cuts off the fourth site, which then accepts a write for each key of its shard. */
+static uint32_t isolate_and_keep(struct cluster *cluster)
+{
+    cluster_isolate(cluster, 3);
+    cluster_pass(cluster, 2 * CLUSTER_S);
+    return keep_keys(&cluster->sites[3], "kept");
+}
+
+/* Returns a cluster whose fourth site has tentative writes, and whose other sites have moved all
+ * replicas away from it. */
+static struct cluster *keep_and_move_away(void)
+{
+    struct cluster *cluster = form(4, 1, 0);
+    cr_assert_eq(isolate_and_keep(cluster), KEYS_COUNT);
+    cluster_pass(cluster, 5 * CLUSTER_S);
+    expect_done(change(&cluster->sites[0], NODE_CHANGE_RESHARD, NULL, 1));
+    cluster_heal(cluster);
+    return cluster;
+}
+
+struct outbox_wish {
+    struct site *site;
+    enum outbox_stage stage;
+    uint32_t groups_count_max;
+};
+
+static bool is_at_stage(void *context)
+{
+    const struct outbox_wish *wish = context;
+    const struct node *node = wish->site->node;
+    return node->outbox.stage == wish->stage && node->groups_count <= wish->groups_count_max;
+}
+
+static bool has_no_tablets(void *context)
+{
+    struct site *site = context;
+    site->node->outbox.look_ns = site->cluster->now_ns + CLUSTER_S; /* nothing is sent before */
+    return site->node->groups_count == 1;
+}
+
+/* The site is interrupted at one stage of an entry, after its replicas are gone. */
+static void interrupt_sending(enum outbox_stage stage, bool is_killed)
+{
+    struct cluster *cluster = keep_and_move_away();
+    struct site *site = &cluster->sites[3];
+    cr_assert(cluster_run(cluster, 20 * CLUSTER_S, has_no_tablets, site));
+    struct outbox_wish wish = {site, stage, 1};
+    cr_assert(cluster_run(cluster, 20 * CLUSTER_S, is_at_stage, &wish));
+    if (is_killed) site_kill(site);
+    cluster_isolate(cluster, site->place);
+    cluster_pass(cluster, 10 * CLUSTER_S);
+    cluster_heal(cluster);
+    if (is_killed) site_start(site);
+    cr_assert(cluster_run(cluster, 20 * CLUSTER_S, has_sent_all, site));
+    cr_assert_eq(node_get_metrics(site->node)->tentative_dropped_count, 0, "%s", site->warning);
+    expect_keys(site, "kept");
+    cluster_destroy(cluster);
+}
+
+Test(node_shards, a_tentative_write_that_never_left_the_node_is_not_dropped)
+{
+    interrupt_sending(OUTBOX_MARKING, false);
+}
+
+Test(node_shards, the_outcome_of_a_tentative_write_is_found_without_a_replica)
+{
+    interrupt_sending(OUTBOX_SENT, true);
+}
+
+Test(node_shards, a_row_that_was_fetched_before_a_tentative_write_left_is_fetched_again)
+{
+    struct cluster *cluster = keep_and_move_away();
+    struct site *site = &cluster->sites[3];
+    cr_assert(cluster_run(cluster, 20 * CLUSTER_S, has_sent_all, site));
+    cr_assert(cluster_run(cluster, 20 * CLUSTER_S, has_no_tablets, site));
+    struct look look;
+    start_look(&look, site, "key0", 5 * CLUSTER_S);
+    node_turn(site->node);
+    const struct fetch_reply old = {
+        .request_id = look.fetch.fetch.request_id, .err = TL_ERR_NOT_FOUND, .result.applied = 1};
+    struct buf *frame = fetch_reply_encode(&old);
+    struct bytes payload = bytes_skip(buf_bytes(frame), FRAME_HEADER_BYTES);
+    cr_assert_eq(node_on_frame(site->node, look.fetch.asked, FRAME_FETCH_REPLY, payload), TL_OK);
+    buf_release(frame);
+    expect_look(&look, site, "kept");
+    cluster_destroy(cluster);
+}
+
+/* The second shard has two members, and each of its tablets a guest on one of the other two. */
+Test(node_shards, a_tablet_without_a_quorum_does_not_block_the_outbox)
+{
+    struct cluster *cluster = form(4, 2, 0);
+    struct site *site = &cluster->sites[3];
+    uint32_t kept_count = isolate_and_keep(cluster);
+    cluster_heal(cluster);
+    struct outbox_wish wish = {site, OUTBOX_SENT, 1 + TABLETS_COUNT};
+    cr_assert(cluster_run(cluster, 20 * CLUSTER_S, is_at_stage, &wish));
+    const struct node *node = site->node;
+    bool is_first = placement_gives(node->placement, cluster->sites[0].id, node->outbox.group);
+    struct site *guest = &cluster->sites[is_first ? 0 : 1];
+    site_kill(guest);
+    site_kill(&cluster->sites[2]);
+    cluster_pass(cluster, 15 * CLUSTER_S);
+    cr_assert_lt(node->outbox.entries.count, kept_count - 1);
+    for (const struct outbox_entry *left = node->outbox.entries.first; left != NULL;
+         left = left->next) {
+        cr_assert(placement_gives(node->placement, guest->id, left->group), "group %u",
+                  left->group);
+    }
+    site_start(guest);
+    cr_assert(cluster_run(cluster, 20 * CLUSTER_S, has_sent_all, site));
+    cr_assert_eq(node_get_metrics(node)->tentative_committed_count, kept_count);
     cluster_destroy(cluster);
 }

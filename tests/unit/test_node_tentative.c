@@ -84,7 +84,6 @@ static void keep(struct site *site, const char *key, const char *value, enum kv_
 static const char *look(struct site *site, const char *key, bool is_causal)
 {
     static char text[64];
-    struct node_read read = {.may_be_tentative = is_causal};
     struct view_reader *reader = NULL;
     cr_assert_eq(view_reader_create(node_views(site->node, NODE_DATA_GROUP), &reader), TL_OK);
     raft_index applied;
@@ -97,7 +96,7 @@ static const char *look(struct site *site, const char *key, bool is_causal)
         view_get(reader, env_key_make(ENV_KEY_ROW, bytes_of(key), room), &row, &fault);
     if (err == TL_OK) cr_assert_eq(row_decode(row, true, &header), TL_OK);
     const struct outbox_entry *kept =
-        node_tentative(site->node, &read, bytes_of(key), err == TL_OK ? &header : NULL);
+        node_tentative(site->node, is_causal, bytes_of(key), err == TL_OK ? &header : NULL);
     struct bytes value = err == TL_OK ? row_value(row, &header) : bytes_of("-");
     if (kept != NULL) value = kept->command.value;
     if (kept != NULL && kept->command.type == COMMAND_DELETE) value = bytes_of("-");

@@ -175,6 +175,7 @@ void node_birth_written(struct node *node)
         node_fail(node, &fault);
         return;
     }
+    if (node->peers_count == 1) node->readiness.alone_since_ns = TL_MAX(node->now_ns, 1u);
     char cluster_id[HASH_TEXT_BYTES];
     store_id_format(&node->birth.genesis.cluster_id, cluster_id);
     node_log(node, LOG_LEVEL_INFO, "cluster_joined", "cluster=%s members=%u groups=%u", cluster_id,
@@ -381,7 +382,11 @@ struct buf *node_on_birth(struct node *node, struct bytes payload)
     if (node->is_failed || birth_note_decode(payload, &note) != TL_OK) return NULL;
     enum birth_word word = BIRTH_WORD_NONE;
     if (node->groups_count > 0) {
-        if (is_of_this_cluster(node, &note)) (void)node_member_hear(node, note.placement);
+        if (is_of_this_cluster(node, &note)) {
+            (void)node_member_hear(node, note.placement);
+        } else {
+            node_readiness_on_foreign_note(node, &note);
+        }
         word = judge_asker(node, &note);
     } else if (note.placement.count > 0 && !take_placement(node, &note)) {
         maybe_join_through(node, &note); /* the answer contains this store's id */

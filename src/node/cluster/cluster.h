@@ -8,6 +8,7 @@
 
 #define MEMBER_RETRY_NS 50000000ull          /* after a step that was not possible */
 #define MEMBER_SEAT_SILENT_NS 10000000000ull /* then a silent store may be replaced */
+#define MEMBER_ASK_INTERVAL_NS 1000000000ull /* between two notes to a member without a leader */
 
 /* ---- birth.c ---- */
 /* refusal  why the options are invalid for a node without a cluster; NULL: they are valid. */
@@ -83,6 +84,15 @@ struct buf *node_birth_make_note(const struct node *node, enum birth_word word, 
 const char *node_birth_word_text(enum birth_word word);
 /* A birth note that asks only for the receiver's cluster. */
 struct buf *node_birth_make_probe(const struct node *node);
+
+/* ---- readiness.c ---- */
+/* Notes when a starting node becomes ready. The node calls it once per turn. */
+void node_readiness_step(struct node *node);
+uint64_t node_readiness_deadline(const struct node *node);
+/* Handles a birth note from a member of another cluster. */
+void node_readiness_on_foreign_note(struct node *node, const struct birth_note *note);
+/* Writes a sentence that names the addresses of the view that are not members; "" if all are. */
+void node_describe_strangers(const struct node *node, char *out_text, size_t text_bytes);
 
 /* ---- replicas.c ---- */
 void node_replicas_step(struct node *node);

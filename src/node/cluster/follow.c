@@ -15,7 +15,6 @@
 #include "trilith/crash_point.h"
 
 #define MEMBER_PENDING_NS 100000000ull /* until a member has caught up */
-#define MEMBER_ASK_INTERVAL_NS 1000000000ull
 
 /* ---- following the placement ---- */
 

@@ -19,7 +19,7 @@
  * Invariants, checked by fetch_check() when a fetch enters a state and when it ends:
  *   1. a fetch that a peer carries out has a slot, by which its reply is found.
  *   2. a fetch of a peer is never sent on.
- *   3. a row is read at once, a range in slices.
+ *   3. a row or a record is read at once, a range in slices.
  */
 
 #include "../requests/list.h"
@@ -82,10 +82,10 @@ static void fetch_check(struct node *node, const struct node_fetch *fetch)
         TL_ASSERT(fetch->asked != node->self);
         break;
     case FETCH_READY:
-        TL_ASSERT(fetch->fetch.kind == FETCH_ROW); /* (3) */
+        TL_ASSERT(!fetch_has_range(&fetch->fetch)); /* (3) */
         break;
     case FETCH_SCANNING:
-        TL_ASSERT(fetch->fetch.kind != FETCH_ROW); /* (3) */
+        TL_ASSERT(fetch_has_range(&fetch->fetch)); /* (3) */
         break;
     case FETCH_ENDING:
         TL_ASSERT(!fetch_has_result(fetch->outcome));
@@ -244,11 +244,13 @@ static bool hears_quorum(struct node *node, raft_group group)
     return heard_count > count / 2;
 }
 
-static bool may_ask(struct node *node, raft_id store)
+static bool may_ask(struct node *node, const struct node_fetch *fetch, raft_id store)
 {
+    uint32_t feature =
+        fetch->fetch.kind == FETCH_RECORD ? HELLO_FEATURE_RECORD : HELLO_FEATURE_FETCH;
     const struct node_peer *peer = node_find_peer(node, store);
     return peer != NULL && store != node->self && is_heard(node, store) &&
-           (peer->features[PEER_CLASS_FORWARD] & HELLO_FEATURE_FETCH) != 0;
+           (peer->features[PEER_CLASS_FORWARD] & feature) != 0;
 }
 
 /* The group's leader, also if this node has no replica of it. */
@@ -268,14 +270,14 @@ static raft_id choose_store(struct node *node, const struct node_fetch *fetch)
     uint32_t count = list_stores(node, group, true, stores);
     if (count == 0) return RAFT_ID_NONE;
     raft_id leader = leader_of(node, group);
-    if (fetch->asked == RAFT_ID_NONE && may_ask(node, leader)) return leader;
+    if (fetch->asked == RAFT_ID_NONE && may_ask(node, fetch, leader)) return leader;
     uint32_t first = (uint32_t)(node->forwards.sequence % count);
     for (uint32_t i = 0; i < count; i++) {
         if (stores[i] == fetch->asked) first = i + 1;
     }
     for (uint32_t i = 0; i < count; i++) {
         raft_id store = stores[(first + i) % count];
-        if (may_ask(node, store)) return store;
+        if (may_ask(node, fetch, store)) return store;
     }
     return RAFT_ID_NONE;
 }
@@ -315,7 +317,7 @@ static void ask(struct node *node, struct node_fetch *fetch)
 static void begin_answer(struct node *node, struct node_fetch *fetch)
 {
     leave_state(node, fetch);
-    enter_state(node, fetch, fetch->fetch.kind == FETCH_ROW ? FETCH_READY : FETCH_SCANNING);
+    enter_state(node, fetch, fetch_has_range(&fetch->fetch) ? FETCH_SCANNING : FETCH_READY);
 }
 
 static void on_read_ready(struct node_read *read, enum tl_err err)
@@ -337,6 +339,8 @@ static void read_here(struct node *node, struct node_fetch *fetch)
 {
     TL_ASSERT(fetch->state == FETCH_SEEKING);
     if (fetch->is_inbound && node->options.mutation == NODE_MUTATION_FETCH_UNCONFIRMED) {
+        const struct node_group *group = node_find_group(node, fetch->fetch.group);
+        fetch->read = (struct node_read){.group = group->id, .replica = group->replica.id};
         begin_answer(node, fetch);
         return;
     }
@@ -388,15 +392,31 @@ void node_fetches_seek(struct node *node)
 
 /* ---- outcomes ---- */
 
+/* A result may have been read before an entry of the outbox was executed, and arrive after the
+ * entry was removed. The client would see neither its write nor the row, so the fetch is repeated.
+ */
+static void take_result(struct node *node, struct node_fetch *fetch, enum tl_err err,
+                        const struct fetch_result *result)
+{
+    raft_group group = fetch->fetch.group;
+    bool is_own_row = !fetch->is_inbound && fetch->fetch.kind == FETCH_ROW && fetch_has_result(err);
+    if (is_own_row && group < NODE_GROUPS_MAX && result->applied < node->outbox.executed[group]) {
+        try_again(node, fetch);
+    } else {
+        finish(node, fetch, err, result);
+    }
+}
+
 static void answer_one(struct node *node, struct node_fetch *fetch, uint64_t limit_ns)
 {
     TL_ASSERT(fetch->state == FETCH_READY || fetch->state == FETCH_SCANNING);
     struct node_group *group = node_find_group(node, fetch->fetch.group);
-    if (node->digests.is_diverged || (group == NULL && fetch->is_inbound)) {
+    bool is_valid = node_read_is_valid(node, &fetch->read);
+    if (node->digests.is_diverged || (!is_valid && fetch->is_inbound)) {
         finish_later(node, fetch, node->digests.is_diverged ? TL_ERR_DIVERGED : TL_ERR_FOREIGN);
         return;
     }
-    if (group == NULL) { /* the replica was removed meanwhile */
+    if (!is_valid) { /* the replica was removed, and possibly created again */
         try_again(node, fetch);
         return;
     }
@@ -405,7 +425,7 @@ static void answer_one(struct node *node, struct node_fetch *fetch, uint64_t lim
     enum tl_err err = node_group_fetch(group, fetch, limit_ns, &result, &is_done);
     if (node->is_failed) return;
     if (err != TL_OK || is_done) {
-        finish(node, fetch, err, &result);
+        take_result(node, fetch, err, &result);
         return;
     }
     leave_state(node, fetch); /* to the end of the list */
@@ -420,6 +440,9 @@ static void answer_all(struct node *node, enum fetch_state state)
     if (ready->first == NULL) return;
     uint64_t limit_ns = node_monotonic_ns(node) + TURN_NS;
     do {
+        const struct node_io *io = &node->io;
+        raft_group group = ready->first->fetch.group;
+        if (io->delays_fetches != NULL && io->delays_fetches(io->context, group)) return;
         answer_one(node, ready->first, limit_ns);
     } while (ready->first != NULL && !node->is_failed && node_monotonic_ns(node) < limit_ns);
     if (ready->first != NULL) node->requests.has_new = true; /* the next turn continues */
@@ -486,9 +509,9 @@ enum tl_err node_on_fetch_reply(struct node *node, raft_id peer, struct bytes pa
     TL_ASSERT(fetch->state == FETCH_ASKED);
     if (reply.err == TL_OK) {
         if (!fetch_is_answered(&fetch->fetch, &reply.result)) return TL_ERR_INVALID;
-        finish(node, fetch, TL_OK, &reply.result);
+        take_result(node, fetch, TL_OK, &reply.result);
     } else if (reply.err == TL_ERR_NOT_FOUND && fetch->fetch.kind == FETCH_ROW) {
-        finish(node, fetch, TL_ERR_NOT_FOUND, &reply.result);
+        take_result(node, fetch, TL_ERR_NOT_FOUND, &reply.result);
     } else {
         try_again(node, fetch);
     }

@@ -1,7 +1,8 @@
 /* view.c - reads the rows for a fetch from the group's views on this node.
  *
  * A long range is read in slices, each from its own view, so that no turn is long and no view is
- * kept for long. The read index was applied before the first slice, and every later view is newer.
+ * kept for long. The read index was applied before the first slice, and every later view of the
+ * same replica is newer.
  */
 
 #include "fetch.h"
@@ -12,6 +13,7 @@ struct slice {
     struct buf *rows;
     uint64_t limit_ns;
     struct scan_page page;
+    struct fetch_record record;
 };
 
 static void on_row(void *context, struct bytes key, const struct row_header *header,
@@ -52,6 +54,25 @@ static enum tl_err read_row(struct view_reader *reader, struct node_fetch *fetch
     return err;
 }
 
+static enum tl_err read_record(struct view_reader *reader, const struct node_fetch *fetch,
+                               struct fetch_record *out_record, struct tl_fault *out_fault)
+{
+    uint8_t key_buffer[ENV_KEY_BYTES_MAX];
+    struct bytes source;
+    struct bytes env_key = env_key_make(ENV_KEY_RECORD, fetch->fetch.key, key_buffer);
+    enum tl_err err = view_get(reader, env_key, &source, out_fault);
+    if (err != TL_OK) return err == TL_ERR_NOT_FOUND ? TL_OK : err;
+    struct record record;
+    if (record_decode(source, &record) != TL_OK) {
+        tl_fault_set(out_fault, "", fetch->fetch.group, 0, "an idempotency record does not decode");
+        return TL_ERR_CORRUPT;
+    }
+    out_record->exists = true;
+    out_record->status = record.status;
+    out_record->revision = record.revision;
+    return TL_OK;
+}
+
 static struct scan_range range_of(const struct node_fetch *fetch)
 {
     TL_ASSERT(fetch->seen_bytes <= sizeof fetch->seen);
@@ -72,7 +93,7 @@ static enum tl_err read_range(struct view_reader *reader, struct node_fetch *fet
 {
     const struct fetch *asked = &fetch->fetch;
     struct scan_page *page = &slice->page;
-    TL_ASSERT(asked->kind != FETCH_ROW);
+    TL_ASSERT(fetch_has_range(asked));
     bool is_page = asked->kind == FETCH_PAGE;
     *page = (struct scan_page){
         .range = range_of(fetch),
@@ -111,9 +132,13 @@ static enum tl_err read_view(struct node_group *group, struct node_fetch *fetch,
     err = view_begin(reader, &applied, out_fault);
     if (err == TL_OK) {
         TL_ASSERT(applied == group->state.group.index);
-        err = fetch->fetch.kind == FETCH_ROW
-                  ? read_row(reader, fetch, slice->rows, out_fault)
-                  : read_range(reader, fetch, slice, out_is_done, out_fault);
+        if (fetch->fetch.kind == FETCH_ROW) {
+            err = read_row(reader, fetch, slice->rows, out_fault);
+        } else if (fetch->fetch.kind == FETCH_RECORD) {
+            err = read_record(reader, fetch, &slice->record, out_fault);
+        } else {
+            err = read_range(reader, fetch, slice, out_is_done, out_fault);
+        }
         view_end(reader);
     }
     view_reader_destroy(reader);
@@ -146,5 +171,11 @@ enum tl_err node_group_fetch(struct node_group *group, struct node_fetch *fetch,
         .is_last = fetch->fetch.kind == FETCH_PAGE && slice.page.is_last,
         .rows = buf_bytes(slice.rows),
     };
+    if (fetch->fetch.kind == FETCH_RECORD) {
+        out_result->has_record = true;
+        out_result->record = slice.record;
+        out_result->record.records_first = state->records_first;
+        out_result->record.records_next = state->records_next;
+    }
     return err;
 }

@@ -47,13 +47,13 @@ struct write_list {
     struct node_write *last;
 };
 
-/* The one entry of the outbox that is being sent (requests/outbox.c). */
+/* The stage of the one entry of the outbox that is being sent (outbox/outbox.c). */
 enum outbox_stage {
     OUTBOX_IDLE = 0,
-    OUTBOX_MARKING,  /* its number is being written to the disk */
+    OUTBOX_ASKING,   /* its idempotency record is being read */
+    OUTBOX_DOUBTFUL, /* the outcome of an earlier attempt is not known any more */
+    OUTBOX_MARKING,  /* its mark is being written to the disk */
     OUTBOX_SENT,     /* its write is in progress */
-    OUTBOX_ASKING,   /* a read is in progress, which shows the outcome of an earlier attempt */
-    OUTBOX_DOUBTFUL, /* that outcome is not known any more */
     OUTBOX_DECIDED,  /* its result is known, and is not applied here yet */
 };
 
@@ -73,14 +73,22 @@ struct node_outbox {
     struct outbox_op op;     /* the change that is being written */
     struct outbox_op change; /* the next one, without new entries */
     bool has_change;
-    /* Of the entry that entries.head.sent names. */
+    uint64_t look_ns; /* no entry to send is looked for before this time */
+    /* By group: no entry is sent before this time. */
+    uint64_t retry_ns[NODE_GROUPS_MAX];
+    /* By group: the results of all removed entries are applied at this index. */
+    raft_index executed[NODE_GROUPS_MAX];
+    /* The entry that is being sent. */
     enum outbox_stage stage;
-    struct node_read read;
+    uint64_t number;
+    raft_group group;
+    bool is_first_attempt;
+    uint8_t record_key[HASH_BYTES];
+    struct node_fetch fetch;
     struct node_write write;
     enum kv_status status; /* its result: DECIDED */
     uint64_t revision;
     raft_index index;
-    uint64_t retry_ns; /* nothing is sent before this time */
 };
 
 /* A batch that the log writer has, and the numbers with which the cores are notified when it is
@@ -289,6 +297,7 @@ struct node_peer {
     bool is_gone;               /* as last logged */
     uint64_t placement_epoch;   /* of the placement that it has applied, as last reported */
     uint64_t tentative_count; /* writes that it has still to send, as last reported; not of self */
+    uint64_t reached;         /* the tablets whose leader it reaches, as last reported */
     uint64_t digests_ns;      /* when digests were last sent to it */
     struct snapshot_attempts snapshots[NODE_GROUPS_MAX];
     struct node_promises promises[NODE_LIVES_MAX]; /* per process, the newest last */
@@ -353,8 +362,13 @@ struct group_core {
 struct group_leader {
     raft_id id; /* RAFT_ID_NONE: not known */
     uint64_t since_ns;
-    bool has_sent;         /* a message, since the last turn */
-    uint64_t caught_up_ns; /* when its commit index was last applied here; 0: never */
+    bool has_sent; /* a message, since the last turn */
+    /* This replica has applied everything that was committed at this time; 0: never. */
+    uint64_t caught_up_ns;
+    /* The leader's commit index and term at a later time, which the replica is still applying. */
+    uint64_t target_ns; /* 0: none */
+    raft_index target_index;
+    raft_term target_term;
 };
 
 /* Applying committed entries (replica/apply.c). */
@@ -594,6 +608,17 @@ struct node_membership {
     uint64_t leads_since_ns; /* since when this node leads group 0, if it does */
 };
 
+/* The progress of the node's start, and other clusters that call it (cluster/readiness.c). Times
+ * are 0 until their event has happened. */
+struct node_readiness_state {
+    bool has_started;        /* this process has been ready */
+    bool is_replacing;       /* this process has seen another member with its address */
+    uint64_t waits_since_ns; /* since when only leaders of optional groups are missing */
+    uint64_t alone_since_ns; /* when this process formed a one-node cluster */
+    uint64_t claimed_ns;     /* when another cluster last called this node as its member */
+    char claimed_by[ADDRESS_BYTES_MAX];
+};
+
 /* The reports that this node sends to the other members (peers/reports.c). */
 struct node_reports {
     uint64_t sent_ns;     /* time of the last one; 0: report now */
@@ -657,6 +682,7 @@ struct node {
 
     struct node_birth birth;
     struct node_membership membership;
+    struct node_readiness_state readiness;
     struct node_changes changes;
     struct node_leadership leadership;
     struct node_turnover turnover;

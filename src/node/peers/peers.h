@@ -64,6 +64,14 @@ void node_group_report(const struct node_group *group, struct report_group *out_
 /* Returns the tablet's last report, by this node or another leader. false: it is not recent. */
 bool node_tablet_report(const struct node *node, raft_group tablet,
                         struct report_group *out_report);
+/* Returns a member through which this node can reach the tablet's leader. Returns RAFT_ID_NONE if
+ * this node hears the leader itself, has lost it only just now, or knows no such member. */
+raft_id node_group_find_relay(const struct node_group *group);
+/* Returns whether this node knows a leader with a quorum, directly or through a relay. The group
+ * need not have a replica here. */
+bool node_group_reaches_leader(const struct node_group *group);
+/* Implements node_serves() for a group with or without a replica here. */
+bool node_group_serves(const struct node_group *group);
 /* Whether the tablet's voters are exactly the replicas in the placement. Replicas on members that
  * are not up may be missing. */
 bool node_tablet_is_settled(const struct node *node, raft_group tablet);

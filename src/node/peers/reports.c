@@ -102,6 +102,74 @@ bool node_tablet_report(const struct node *node, raft_group tablet, struct repor
            node_monotonic_ns(node) < group->report.received_ns + REPORT_FRESH_NS;
 }
 
+/* ---- leaders, and relays to them ---- */
+
+static bool is_heard(const struct node *node, const struct node_peer *peer)
+{
+    return peer != NULL && node->now_ns < peer->heard_ns + node->options.election_timeout_ns;
+}
+
+/* Returns whether this node leads the group with a quorum, or hears a leader that has one. */
+static bool hears_leader(const struct node_group *group)
+{
+    const struct node *node = group->node;
+    if (group->raft != NULL && raft_leader(group->raft) != RAFT_ID_NONE) {
+        struct raft_status status;
+        raft_get_status(group->raft, &status);
+        if (status.has_quorum) return true;
+    }
+    const struct received_report *report = &group->report;
+    return report->from != RAFT_ID_NONE && report->from == group->leader.id &&
+           report->content.can_lose >= 0 &&
+           node->now_ns < report->received_ns + node->options.election_timeout_ns;
+}
+
+raft_id node_group_find_relay(const struct node_group *group)
+{
+    const struct node *node = group->node;
+    if (group->leader.id == node->self || !node_is_sharded(node)) return RAFT_ID_NONE;
+    /* If the leader has failed, every member has reported that after this time. A write that is
+     * relayed to a failed leader would have an unknown outcome. */
+    uint64_t silent_ns = node->options.election_timeout_ns + REPORT_LATE_NS;
+    if (node->now_ns < group->report.received_ns + silent_ns) return RAFT_ID_NONE;
+    if (hears_leader(group)) return RAFT_ID_NONE;
+    for (uint32_t i = 0; i < node->peers_count; i++) {
+        /* Each tablet starts at another member, so that the relays share the load. */
+        const struct node_peer *peer = &node->peers[(i + group->id) % node->peers_count];
+        bool can_relay = (peer->features[PEER_CLASS_FORWARD] & HELLO_FEATURE_RELAY) != 0;
+        if (can_relay && (peer->reached >> group->id & 1) != 0 && is_heard(node, peer)) {
+            return peer->id;
+        }
+    }
+    return RAFT_ID_NONE;
+}
+
+bool node_group_reaches_leader(const struct node_group *group)
+{
+    return hears_leader(group) || node_group_find_relay(group) != RAFT_ID_NONE;
+}
+
+bool node_group_serves(const struct node_group *group)
+{
+    const struct node *node = group->node;
+    if (group->raft == NULL || group->replica.is_muted) return false;
+    if (group->id == 0 || !node_is_sharded(node)) return true;
+    const struct tablet_replica *listed = placement_replica(node->placement, group->id, node->self);
+    bool is_to_go = listed != NULL && listed->joined == group->replica.joined && listed->left != 0;
+    return !is_to_go && node_group_votes(group) && node_group_find_relay(group) == RAFT_ID_NONE;
+}
+
+static uint64_t find_reached(const struct node *node)
+{
+    uint64_t reached = 0;
+    for (uint32_t i = 1; i < node->routes_count && node_is_sharded(node); i++) {
+        if (hears_leader(node->groups[i])) reached |= UINT64_C(1) << node->groups[i]->id;
+    }
+    return reached;
+}
+
+/* ---- configurations ---- */
+
 static bool lists(const struct report_group *report, uint32_t first, uint32_t count, raft_id id)
 {
     TL_ASSERT(first + count <= TL_COUNT_OF(report->replicas));
@@ -152,6 +220,8 @@ uint32_t node_tablet_count_filling(const struct node *node, raft_group tablet)
     return count;
 }
 
+/* ---- sending and receiving ---- */
+
 static void report_tablets(const struct node *node, struct report *report)
 {
     if (!node_is_sharded(node)) return;
@@ -200,6 +270,7 @@ void node_reports_step(struct node *node)
     struct report report = {.placement_epoch = node->placement->epoch,
                             .tentative_count = node->outbox.entries.count};
     report_tablets(node, &report);
+    uint64_t reached = find_reached(node);
     node->reports.sent_ns = node->now_ns;
     node->reports.deadline_ns = NODE_NEVER;
     for (uint32_t i = 0; i < node->peers_count; i++) {
@@ -208,6 +279,7 @@ void node_reports_step(struct node *node)
         node->metrics.frames_sent_count++;
         node->reports.deadline_ns = node->now_ns + REPORT_LATE_NS;
         report.is_short = report.groups_count == 0 && !knows_tablets(peer);
+        report.reached = (peer->features[PEER_CLASS_RAFT] & HELLO_FEATURE_RELAY) != 0 ? reached : 0;
         /* A lost report is not sent again, because the next one replaces it. */
         (void)node->io.send_urgent(node->io.context, peer->id, report_encode(&report));
     }
@@ -222,6 +294,7 @@ enum tl_err node_on_report(struct node *node, struct node_peer *peer, struct byt
     if (report.placement_epoch != peer->placement_epoch) node_changes_wake(node);
     peer->placement_epoch = report.placement_epoch;
     peer->tentative_count = report.tentative_count;
+    peer->reached = report.reached;
     for (uint32_t i = 0; i < report.groups_count; i++) {
         hear_tablet(node, peer->id, &report.groups[i]);
     }

@@ -202,26 +202,50 @@ void node_group_apply(struct node_group *group)
 
 /* A leader begins its term with an entry. Until it is applied, the commit index may not cover all
  * entries that earlier leaders committed (thesis 6.4). */
-bool node_group_is_caught_up(const struct node_group *group, const struct raft_status *status)
+static bool has_applied(const struct node_group *group, raft_index commit, raft_term term)
 {
-    return group->state.group.term == status->term &&
-           group->state.group.index >= status->leader_commit;
+    return group->state.group.term >= term && group->state.group.index >= commit;
 }
 
-/* After a message from the leader: notes the time if this replica has applied everything that it
- * knows to be committed. */
+/* Under load a follower may never reach the newest commit index. So it also keeps an earlier one as
+ * a target, and is caught up as of that time when it has applied the target. */
 void node_group_note_caught_up(struct node_group *group)
 {
     TL_ASSERT(group->raft != NULL);
-    /* A leader that may go on alone has to know it of itself. */
+    struct group_leader *leader = &group->leader;
+    if (leader->target_ns != 0 && has_applied(group, leader->target_index, leader->target_term)) {
+        leader->caught_up_ns = leader->target_ns;
+        leader->target_ns = 0;
+    }
+    /* A leader needs the time only for tentative writes. */
     bool is_leader =
         group->node->options.has_tentative_writes && raft_role_of(group->raft) == RAFT_LEADER;
-    if (!group->leader.has_sent && !is_leader) return;
-    group->leader.has_sent = false;
+    if (!leader->has_sent && !is_leader) return;
+    leader->has_sent = false;
     struct raft_status status;
     raft_get_status(group->raft, &status);
     if (status.leader == RAFT_ID_NONE || (is_leader && !status.has_quorum)) return;
-    if (node_group_is_caught_up(group, &status)) group->leader.caught_up_ns = group->node->now_ns;
+    if (has_applied(group, status.leader_commit, status.term)) {
+        leader->caught_up_ns = group->node->now_ns;
+        leader->target_ns = 0;
+    } else if (leader->target_ns == 0) {
+        leader->target_ns = group->node->now_ns;
+        leader->target_index = status.leader_commit;
+        leader->target_term = status.term;
+    }
+}
+
+uint64_t node_group_age_ms(const struct node_group *group)
+{
+    TL_ASSERT(group->raft != NULL);
+    if (raft_role_of(group->raft) == RAFT_LEADER) {
+        struct raft_status status;
+        raft_get_status(group->raft, &status);
+        if (status.has_quorum && has_applied(group, status.commit, status.term)) return 0;
+    }
+    if (group->leader.caught_up_ns == 0) return UINT64_MAX;
+    TL_ASSERT(group->leader.caught_up_ns <= group->node->now_ns);
+    return (node_monotonic_ns(group->node) - group->leader.caught_up_ns) / 1000000;
 }
 
 void node_group_drop_replay(struct node_group *group)

@@ -3,7 +3,7 @@
 #ifndef TL_NODE_REPLICA_H
 #define TL_NODE_REPLICA_H
 
-#include "../fetch/fetch.h"
+#include "../outbox/outbox.h"
 
 #define NODE_TABLE_READERS_MAX 64u
 
@@ -14,10 +14,10 @@ void node_refuse_requests(struct node *node);
 void node_group_replay_come(struct node_group *group, struct node_job *job);
 /* Discards the entries that were read from the log to be applied. */
 void node_group_drop_replay(struct node_group *group);
-bool node_group_is_caught_up(const struct node_group *group, const struct raft_status *status);
-/* After a message from the leader: sets leader.caught_up_ns if everything that it knows to be
- * committed is applied. */
+/* Updates leader.caught_up_ns. The node calls it in each pass, after entries were applied. */
 void node_group_note_caught_up(struct node_group *group);
+/* Implements node_age_ms(). */
+uint64_t node_group_age_ms(const struct node_group *group);
 
 /* ---- flush.c ---- */
 void node_group_maybe_freeze(struct node_group *group);

@@ -1,7 +1,8 @@
 /* forward.c - writes that a node forwards to the leader, and the leader's replies.
  *
  * The leader handles a forwarded write like one of its own clients (write.c), and replies with its
- * outcome. The reply shows the sending node whether it may send the write again.
+ * outcome. The reply shows the sending node whether it may send the write again. A relay
+ * passes the write to the leader, and the leader's reply back.
  */
 
 #include "requests.h"
@@ -56,13 +57,15 @@ static struct node_inbound *take_inbound(struct node *node)
     return inbound;
 }
 
-enum tl_err node_on_forward(struct node *node, raft_id peer, struct bytes payload)
+enum tl_err node_on_forward(struct node *node, raft_id peer, bool is_relay, struct bytes payload)
 {
     struct forward forward;
     enum tl_err err = forward_decode(payload, &forward);
     if (err != TL_OK) return err;
-    struct node_group *group = node_find_group(node, forward.group);
-    if (group == NULL || raft_role_of(group->raft) != RAFT_LEADER) {
+    struct node_group *group = node_find_route(node, forward.group);
+    bool is_leader =
+        group != NULL && group->raft != NULL && raft_role_of(group->raft) == RAFT_LEADER;
+    if (group == NULL || (!is_leader && !is_relay)) {
         reply(node, peer, forward.request_id, TL_ERR_NOT_LEADER, NULL);
         return TL_OK;
     }
@@ -77,6 +80,7 @@ enum tl_err node_on_forward(struct node *node, raft_id peer, struct bytes payloa
         .deadline_ns = node->now_ns + (uint64_t)forward.timeout_ms * 1000000,
         .on_done = on_inbound_done,
         .is_inbound = true,
+        .is_relayed = is_relay,
     };
     TL_ASSERT(inbound->write.entry->count > ENTRY_HEADER_BYTES); /* forward_decode() checks it */
     err = node_write_submit(node, &inbound->write);
@@ -135,7 +139,6 @@ enum tl_err node_on_forward_reply(struct node *node, raft_id peer, struct bytes 
     struct node_write *write = node->forwards.slots[forward_reply.request_id % NODE_SLOTS_MAX];
     if (write == NULL || write->request_id != forward_reply.request_id) return TL_OK; /* late */
     if (write->forwarded_to != peer) return TL_ERR_INVALID;
-    TL_ASSERT(!write->is_inbound); /* such a write is never sent on, and has no request_id */
     TL_ASSERT(write->entry != NULL);
     switch (judge_reply(forward_reply.err)) {
     case REPLY_RESULT:

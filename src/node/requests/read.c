@@ -105,6 +105,20 @@ void node_deliver_reads(struct node *node)
     }
 }
 
+static void bind_to_replica(struct node_read *read, const struct node_group *group)
+{
+    read->replica = group != NULL ? group->replica.id : RAFT_ID_NONE;
+    read->read_index = group != NULL ? group->state.group.index : 0;
+}
+
+bool node_read_is_valid(const struct node *node, const struct node_read *read)
+{
+    const struct node_group *group = node_find_group(node, read->group);
+    if (group == NULL) return false;
+    if (node->options.mutation == NODE_MUTATION_ANY_REPLICA) return true;
+    return group->replica.id == read->replica && group->state.group.index >= read->read_index;
+}
+
 static bool is_covered(const struct node_group *group, const struct node_read *read)
 {
     if (read->consistency == NODE_LOCAL) return true;
@@ -123,6 +137,7 @@ enum tl_err node_read(struct node *node, struct node_read *read, bool *out_is_re
     if (is_covered(group, read)) {
         count_read(node, read->consistency);
         histogram_add(&node->metrics.read_us, 0);
+        bind_to_replica(read, group);
         *out_is_ready = true;
         return TL_OK;
     }
@@ -185,6 +200,7 @@ static void ready_list(struct node_group *group, struct read_list *list)
             /* Everything that was committed when the read arrived is applied. A valid token belongs
              * to one of these entries. */
             bool is_ahead = node_group_token_is_ahead(group, read->token_us);
+            bind_to_replica(read, group);
             finish_later(node, read, is_ahead ? TL_ERR_AHEAD : TL_OK);
         } else if (read->consistency == NODE_LINEARIZABLE && read->state != READ_CONFIRMED) {
             break; /* the list is ordered by round, so the later reads are not ready either */
@@ -224,6 +240,7 @@ static void expire_list(struct node_group *group, struct read_list *list, uint64
             finish_later(node, read, TL_ERR_TIMEOUT);
         } else if (is_alone_with(group, read, check_ns)) {
             read->is_tentative = true;
+            bind_to_replica(read, group);
             finish_later(node, read, TL_OK);
         } else if (node->now_ns >= give_up_ns && group->leader.id == RAFT_ID_NONE) {
             bool has_quorum = node_reaches_quorum(node);

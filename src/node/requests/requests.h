@@ -8,7 +8,8 @@
 #define NODE_FORWARD_RETRY_NS 20000000ull /* after the leader has refused the write */
 
 /* ---- forward.c ---- */
-TL_MUST_CHECK enum tl_err node_on_forward(struct node *node, raft_id peer, struct bytes payload);
+TL_MUST_CHECK enum tl_err node_on_forward(struct node *node, raft_id peer, bool is_relay,
+                                          struct bytes payload);
 TL_MUST_CHECK enum tl_err node_on_forward_reply(struct node *node, raft_id peer,
                                                 struct bytes payload);
 void node_forwards_close(struct node *node);
@@ -24,15 +25,6 @@ void node_log_query_come(struct node *node, struct node_job *job, enum tl_err er
 void node_log_queries_close(struct node *node);
 /* Ends the node after damage was found, when there was time to report it to clients. */
 void node_check_damage(struct node *node);
-
-/* ---- outbox.c ---- */
-TL_MUST_CHECK enum tl_err node_outbox_open(struct node *node, struct tl_fault *out_fault);
-/* Answers the writes whose entries are durable, and sends the next entry. Called once per turn. */
-void node_outbox_step(struct node *node);
-uint64_t node_outbox_deadline(const struct node *node);
-/* Called when the op of the outbox is durable. */
-void node_outbox_written(struct node *node);
-void node_outbox_close(struct node *node);
 
 /* ---- read.c ---- */
 void node_group_begin_reads(struct node_group *group);

@@ -11,7 +11,7 @@
  * entry is missing here, and the client's request waits for it.
  *
  * While the outbox has entries of a key, later writes of the key wait until these are sent
- * (outbox.c). Otherwise they would be executed in the wrong order.
+ * (outbox/outbox.c). Otherwise they would be executed in the wrong order.
  */
 
 #include "requests.h"
@@ -62,6 +62,8 @@ uint64_t node_group_alone_ns(const struct node_group *group)
     const struct node *node = group->node;
     if (!node->options.has_tentative_writes || group->raft == NULL) return NODE_NEVER;
     if (group->replica.is_muted || !is_own(group) || !node_group_votes(group)) return NODE_NEVER;
+    /* The replica lacks a write that has left the outbox through a relay. */
+    if (group->state.group.index < node->outbox.executed[group->id]) return NODE_NEVER;
     const struct raft_conf *conf = raft_newest_conf(group->raft);
     uint64_t quorum_ns = majority_heard_ns(node, conf->voters, conf->voters_count);
     if (conf->outgoing_count > 0) {
@@ -105,19 +107,18 @@ static const struct outbox_entry *newest_over(const struct node *node, struct by
     const struct outbox *outbox = &node->outbox.entries;
     if (outbox->count == 0) return NULL;
     uint64_t made = 0;
-    const struct outbox_entry *sent = NULL;
-    if (outbox->head.sent != 0) sent = outbox_find(outbox, outbox->head.sent);
-    if (sent != NULL && bytes_equal(sent->command.key, key) && has_made(sent, row)) {
-        made = sent->number; /* it was executed, and its result is not known yet */
+    for (uint32_t i = 0; i < outbox->head.marks_count; i++) {
+        const struct outbox_entry *sent = outbox_find(outbox, outbox->head.marks[i].number);
+        /* The entry was executed, and its result is not known yet. */
+        if (bytes_equal(sent->command.key, key) && has_made(sent, row)) made = sent->number;
     }
     return outbox_newest(outbox, key, row != NULL ? row->revision : 0, made, number_max);
 }
 
-const struct outbox_entry *node_tentative(const struct node *node, const struct node_read *read,
-                                          struct bytes key, const struct row_header *row)
+const struct outbox_entry *node_tentative(const struct node *node, bool is_causal, struct bytes key,
+                                          const struct row_header *row)
 {
-    bool sees_outbox =
-        read->may_be_tentative || node->options.mutation == NODE_MUTATION_OUTBOX_FOR_ALL;
+    bool sees_outbox = is_causal || node->options.mutation == NODE_MUTATION_OUTBOX_FOR_ALL;
     return sees_outbox ? newest_over(node, key, row, node->outbox.durable) : NULL;
 }
 

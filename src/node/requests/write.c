@@ -15,6 +15,9 @@
  *
  *          QUEUED --no quorum, and it may be tentative--> KEPT --on the disk--> result
  *
+ * If only the link to a tablet's leader is down, the write is forwarded to a relay: a member that
+ * reports that it reaches the leader (peers/reports.c).
+ *
  * The outcome is "not executed" only if no copy of the write can be in a log and still be
  * committed. After a write with an Idempotency-Key was sent again, its first copy may have been
  * executed (may_be_executed): from then on every outcome except the result is "unknown". Such a
@@ -24,7 +27,8 @@
  * Invariants, checked by write_check() when a write enters a state and when it ends:
  *   1. a write has its entry while it may still be sent, and none while the core owns it.
  *   2. a write has a request id, and the slot of it, exactly while it is FORWARDED.
- *   3. a write of a peer is never forwarded, and a write that may be in a log is never kept.
+ *   3. a write of a peer is forwarded only if the peer has asked for a relay, and then only to the
+ *      leader. A write that may be in a log is never kept.
  *   4. the proposed writes of a group are in the order of the log.
  */
 
@@ -108,7 +112,7 @@ static void write_check(const struct node *node, const struct node_write *write)
     case WRITE_FORWARDED:
         TL_ASSERT(write->entry != NULL);                                              /* (1) */
         TL_ASSERT(node->forwards.slots[write->request_id % NODE_SLOTS_MAX] == write); /* (2) */
-        TL_ASSERT(!write->is_inbound);                                                /* (3) */
+        TL_ASSERT(!write->is_inbound || write->is_relayed);                           /* (3) */
         TL_ASSERT(write->forwarded_to != RAFT_ID_NONE);
         TL_ASSERT(write->forwarded_to != node->self);
         break;
@@ -264,6 +268,7 @@ enum tl_err node_write(struct node *node, struct node_write *write)
 {
     node_enter(node);
     write->is_inbound = false;
+    write->is_relayed = false;
     return node_write_submit(node, write);
 }
 
@@ -382,29 +387,31 @@ static bool is_token_known(struct node_group *group, struct node_write *write)
     return false;
 }
 
-static void forward_one(struct node_group *group, struct node_write *write)
+/* Sends the write to `peer`, which is the leader or a relay. */
+static void forward_one(struct node_group *group, struct node_write *write, raft_id peer,
+                        bool is_relay)
 {
     struct node *node = group->node;
-    raft_id leader = group->leader.id;
-    TL_ASSERT(leader != RAFT_ID_NONE);
-    TL_ASSERT(leader != node->self);
+    TL_ASSERT(peer != RAFT_ID_NONE);
+    TL_ASSERT(peer != node->self);
     if (!is_token_known(group, write)) return;
-    if (write->forwarded_to == leader && node->now_ns < write->retry_ns) return;
+    if (write->forwarded_to == peer && node->now_ns < write->retry_ns) return;
     if (write->deadline_ns <= node->now_ns) return; /* ended in this turn by expire_queued() */
     leave_state(node, write);
     take_slot(node, write);
     uint64_t left_ms = (write->deadline_ns - node->now_ns) / 1000000;
     const struct forward forward = {
+        .is_relay = is_relay,
         .request_id = write->request_id,
         .group = group->id,
         .timeout_ms = (uint32_t)TL_MIN(left_ms, UINT32_MAX),
         .command = entry_payload(write->entry),
     };
-    write->forwarded_to = leader;
+    write->forwarded_to = peer;
     enter_state(node, write, WRITE_FORWARDED);
     struct buf *frame = forward_encode(&forward);
     group->writes.turn_bytes += write->entry_bytes;
-    if (!node->io.send(node->io.context, leader, PEER_CLASS_FORWARD, frame)) {
+    if (!node->io.send(node->io.context, peer, PEER_CLASS_FORWARD, frame)) {
         node_write_requeue(node, write); /* it was not sent */
         return;
     }
@@ -422,6 +429,12 @@ static bool can_forward(const struct node_group *group)
     if (group->leader.id == RAFT_ID_NONE || group->leader.id == node->self) return false;
     const struct node_peer *leader = node_find_peer(node, group->leader.id);
     return leader != NULL && node->now_ns < leader->heard_ns + node->options.election_timeout_ns;
+}
+
+/* A relay makes one attempt. After a refusal, the node that has the client decides what follows. */
+static bool may_relay(const struct node_write *write, bool is_leader_heard)
+{
+    return write->is_relayed && is_leader_heard && write->forwarded_to == RAFT_ID_NONE;
 }
 
 void node_group_push_writes(struct node_group *group)
@@ -444,6 +457,7 @@ void node_group_push_writes(struct node_group *group)
         proposing.space[1] = node_group_space(group, true);
     }
     bool is_leader_heard = !is_leader && can_forward(group);
+    raft_id relay = is_leader ? RAFT_ID_NONE : node_group_find_relay(group);
     struct node_write *next = NULL;
     for (struct node_write *write = group->writes.queued.first; write != NULL; write = next) {
         next = write->next;
@@ -456,10 +470,12 @@ void node_group_push_writes(struct node_group *group)
         write->waits_for_time = false;
         if (is_leader) {
             propose_one(group, write, &proposing);
-        } else if (write->is_inbound) {
+        } else if (write->is_inbound && !may_relay(write, is_leader_heard)) {
             node_write_finish_later(node, write, TL_ERR_NOT_LEADER);
+        } else if (!write->is_inbound && relay != RAFT_ID_NONE) {
+            forward_one(group, write, relay, true);
         } else if (is_leader_heard) {
-            forward_one(group, write);
+            forward_one(group, write, group->leader.id, false);
         }
     }
 }

@@ -1,32 +1,35 @@
 /* outbox.c - sends the writes that were accepted without a quorum, when there is one again.
  *
- *   IDLE --the first entry whose tablet has a leader--> MARKING   `sent` is written to the disk
- *    ^  \__it was marked by an earlier attempt__> ASKING           |
- *    |    a linearizable read, then its record       |             |
- *    |   +--found: DECIDED   not found: sent again --+--> SENT <---+
- *    |   v                                                 | |
- *    +-- DECIDED <--result---------------------------------+ +--no result--> IDLE, after a pause
- *         applied here: the entry is removed
+ *   IDLE --the first entry of a group with a leader--> ASKING   its idempotency record is read
+ *    ^                                                  | | |
+ *    |   +--------------- it has a record --------------+ | +--> DOUBTFUL: the entry is dropped
+ *    |   |                                                v
+ *    |   v                                             MARKING   its mark is written to the disk
+ *    +-- DECIDED <------------ result ------- SENT <------+
+ *    |    applied here: the entry is removed   |
+ *    +------------- no result: the group pauses +
  *
- * outbox.h explains why an entry cannot take effect twice. One transaction removes an entry and
- * marks the next one. The condition of an entry that follows another entry of its key is set from
- * the result of that one. If an entry is dropped, all entries that follow it are dropped, too.
+ * include/trilith/outbox.h explains why an entry cannot take effect twice. The entries of a group
+ * keep their order. The condition of an entry that follows another entry of its key is set from the
+ * result of that one. If an entry is dropped, all entries that follow it are dropped, too.
  *
- * An entry is removed only after its result was applied here. So reads on this node always see
- * either the entry or its result, even if the quorum is lost again.
+ * Reads on this node always see either an entry or its result. If the replica here serves reads, an
+ * entry is removed only after its result was applied here. Otherwise rows are fetched, and a fetch
+ * checks that its result is recent enough (fetch/fetch.c).
  */
 
-#include "requests.h"
+#include "outbox.h"
 
 #define SEND_TIMEOUT_NS 5000000000ull
-#define RETRY_NS 50000000ull           /* no leader, or no answer */
-#define NO_ROOM_RETRY_NS 1000000000ull /* no room for another Idempotency-Key */
+#define RETRY_NS 50000000ull           /* no leader, or no response */
+#define NO_ROOM_RETRY_NS 1000000000ull /* the group has too many idempotency records */
 
-/* The marked entry. */
-static const struct outbox_entry *marked_entry(const struct node_outbox *outbox)
+/* Returns the entry that is being sent. */
+static const struct outbox_entry *current_entry(const struct node_outbox *outbox)
 {
-    const struct outbox_entry *entry = outbox_find(&outbox->entries, outbox->entries.head.sent);
-    TL_ASSERT(entry != NULL); /* take_out() removes the mark with the entry */
+    TL_ASSERT(outbox->stage != OUTBOX_IDLE);
+    const struct outbox_entry *entry = outbox_find(&outbox->entries, outbox->number);
+    TL_ASSERT(entry != NULL);
     return entry;
 }
 
@@ -68,7 +71,6 @@ static void take_out(struct node *node, uint64_t number)
     TL_ASSERT(outbox->change.removed == 0);
     outbox->change.removed = number;
     outbox->has_change = true;
-    if (outbox->entries.head.sent == number) outbox->entries.head.sent = 0;
     outbox_remove(&outbox->entries, number);
     outbox->stage = OUTBOX_IDLE;
     node->requests.has_new = true; /* writes of the same key have waited for it */
@@ -104,7 +106,8 @@ static void conclude(struct node *node)
 {
     struct node_outbox *outbox = &node->outbox;
     TL_ASSERT(outbox->stage == OUTBOX_DECIDED);
-    const struct outbox_entry *entry = marked_entry(outbox);
+    const struct outbox_entry *entry = current_entry(outbox);
+    outbox->executed[entry->group] = outbox->index;
     switch (outbox->status) {
     case KV_CREATED:
     case KV_REPLACED:
@@ -119,23 +122,26 @@ static void conclude(struct node *node)
     }
 }
 
-/* Whether the result of the marked entry is applied here. The wait has a limit, because a replica
- * that was removed from its tablet never applies it. */
-static bool is_applied(struct node *node)
-{
-    const struct node_outbox *outbox = &node->outbox;
-    const struct node_group *group = node_find_group(node, marked_entry(outbox)->group);
-    return group == NULL || group->state.group.index >= outbox->index ||
-           node->now_ns >= outbox->write.deadline_ns;
-}
-
-/* ---- sending ---- */
-
+/* Ends the attempt. Entries of other groups are sent during the pause. */
 static void rest(struct node *node, uint64_t pause_ns)
 {
     node->outbox.stage = OUTBOX_IDLE;
-    node->outbox.retry_ns = node->now_ns + pause_ns;
+    node->outbox.retry_ns[node->outbox.group] = node->now_ns + pause_ns;
 }
+
+/* If the group loses its leader before the result is applied here, the entry keeps its mark, and
+ * the next attempt finds its record. */
+static void conclude_when_applied(struct node *node)
+{
+    const struct node_group *group = node_find_route(node, node->outbox.group);
+    if (!node_group_serves(group) || group->state.group.index >= node->outbox.index) {
+        conclude(node);
+    } else if (!node_group_reaches_leader(group)) {
+        rest(node, RETRY_NS);
+    }
+}
+
+/* ---- sending ---- */
 
 static void decide(struct node_outbox *outbox, enum kv_status status, uint64_t revision,
                    raft_index index)
@@ -147,14 +153,28 @@ static void decide(struct node_outbox *outbox, enum kv_status status, uint64_t r
     outbox->index = index;
 }
 
+/* Handles an attempt that was certainly not executed. If it was the first one, no copy of the entry
+ * can be in a log, so the entry needs no mark. */
+static void rest_unsent(struct node *node, uint64_t pause_ns)
+{
+    struct node_outbox *outbox = &node->outbox;
+    if (outbox->is_first_attempt) {
+        outbox_clear_mark(&outbox->entries, outbox->number);
+        outbox->has_change = true;
+    }
+    rest(node, pause_ns);
+}
+
 static void on_sent(struct node_write *write, enum tl_err err, const struct kv_result *result)
 {
     struct node *node = write->context;
     TL_ASSERT(node->outbox.stage == OUTBOX_SENT);
     if (err != TL_OK && node->options.mutation == NODE_MUTATION_OUTBOX_FORGETS) {
         decide(&node->outbox, KV_REPLACED, 0, 0);
+    } else if (err == TL_ERR_UNKNOWN) {
+        rest(node, RETRY_NS);
     } else if (err != TL_OK) {
-        rest(node, RETRY_NS); /* it may have been executed: the next attempt asks first */
+        rest_unsent(node, RETRY_NS);
     } else if (result->status == KV_NO_ROOM) {
         rest(node, NO_ROOM_RETRY_NS);
     } else {
@@ -165,7 +185,7 @@ static void on_sent(struct node_write *write, enum tl_err err, const struct kv_r
 static void send_marked(struct node *node)
 {
     struct node_outbox *outbox = &node->outbox;
-    const struct outbox_entry *entry = marked_entry(outbox);
+    const struct outbox_entry *entry = current_entry(outbox);
     TL_ASSERT(entry->previous == 0); /* begin() marks no entry that follows another one */
     struct command command = entry->command;
     command.condition = entry->revision != 0 ? CONDITION_REVISION : CONDITION_ABSENT;
@@ -182,108 +202,75 @@ static void send_marked(struct node *node)
         .entry = command_encode(&command),
         .deadline_ns = node->now_ns + SEND_TIMEOUT_NS,
         .is_keyed = true,
-        .is_patient = true,
         .on_done = on_sent,
         .context = node,
     };
     enum tl_err err = node_write_submit(node, &outbox->write);
     if (err != TL_OK) {
         buf_release(TL_TAKE(&outbox->write.entry));
-        rest(node, RETRY_NS);
+        rest_unsent(node, RETRY_NS);
     }
 }
 
-/* ---- the outcome of an earlier attempt ---- */
+/* ---- the idempotency record ---- */
 
-/* Finds the idempotency record of the marked entry. false: none, or the node has failed. */
-static bool find_record(struct node_group *group, struct record *out_record)
+static void on_asked(struct node_fetch *fetch, enum tl_err err, const struct fetch_result *result)
 {
-    const struct node *node = group->node;
-    uint8_t key[HASH_BYTES];
-    uint8_t room[ENV_KEY_BYTES_MAX];
-    hash_put(key, outbox_key(&node->store.id, node->outbox.entries.head.sent));
-    struct bytes source;
-    enum tl_err err = kv_table_begin(group->storage.kv);
-    if (err == TL_OK) {
-        err =
-            kv_table_get(group->storage.kv,
-                         env_key_make(ENV_KEY_RECORD, bytes_make(key, sizeof key), room), &source);
-        if (err == TL_OK) err = record_decode(source, out_record);
-        kv_table_end(group->storage.kv);
-    }
-    if (err != TL_OK && err != TL_ERR_NOT_FOUND)
-        node_fail(group->node, kv_table_fault(group->storage.kv));
-    return err == TL_OK;
-}
-
-/* group NULL: the tablet has no replica here, so its records are not known. */
-static void judge(struct node *node, struct node_group *group)
-{
+    struct node *node = fetch->context;
     struct node_outbox *outbox = &node->outbox;
-    const struct outbox_head *head = &outbox->entries.head;
-    const struct outbox_entry *entry = marked_entry(outbox);
-    struct record record;
-    if (group != NULL && find_record(group, &record)) {
-        decide(outbox, (enum kv_status)record.status, record.revision, group->state.group.index);
+    TL_ASSERT(outbox->stage == OUTBOX_ASKING);
+    if (err != TL_OK) {
+        rest(node, RETRY_NS);
         return;
     }
-    if (node->is_failed) return;
-    bool is_known = group != NULL && group->state.group.records_first <= head->records_next;
-    if (is_known || entry->revision != 0) {
-        outbox->stage = OUTBOX_MARKING; /* it is marked: the next step sends it */
-    } else {
+    const struct fetch_record *record = &result->record;
+    const struct outbox_mark *mark = outbox_find_mark(&outbox->entries, outbox->number);
+    bool is_forgotten = mark != NULL && record->records_first > mark->records_next;
+    if (record->exists) {
+        decide(outbox, (enum kv_status)record->status, record->revision, result->applied);
+    } else if (is_forgotten && current_entry(outbox)->revision == 0) {
         outbox->stage = OUTBOX_DOUBTFUL;
-    }
-    node->requests.has_new = true;
-}
-
-static void on_asked(struct node_read *read, enum tl_err err)
-{
-    struct node *node = read->context;
-    TL_ASSERT(node->outbox.stage == OUTBOX_ASKING);
-    if (err == TL_OK) {
-        judge(node, node_find_group(node, read->group));
     } else {
-        rest(node, RETRY_NS);
+        outbox->is_first_attempt = mark == NULL;
+        outbox_set_mark(&outbox->entries,
+                        (struct outbox_mark){outbox->number, record->records_next});
+        outbox->has_change = true;
+        outbox->stage = OUTBOX_MARKING;
     }
 }
 
+/* The read also shows that the group has a quorum, before the entry is marked. */
 static void ask(struct node *node, const struct outbox_entry *entry)
 {
     struct node_outbox *outbox = &node->outbox;
-    const struct node_group *group = node_find_group(node, entry->group);
-    if (group == NULL || group->replica.is_muted) {
-        judge(node, NULL);
-        return;
-    }
     outbox->stage = OUTBOX_ASKING;
-    outbox->read = (struct node_read){
-        .group = entry->group,
-        .consistency = NODE_LINEARIZABLE,
+    outbox->number = entry->number;
+    outbox->group = entry->group;
+    hash_put(outbox->record_key, outbox_key(&node->store.id, entry->number));
+    outbox->fetch = (struct node_fetch){
+        .fetch = {.group = entry->group,
+                  .kind = FETCH_RECORD,
+                  .key = bytes_make(outbox->record_key, sizeof outbox->record_key)},
         .deadline_ns = node->now_ns + SEND_TIMEOUT_NS,
-        .is_patient = true,
-        .on_ready = on_asked,
+        .on_done = on_asked,
         .context = node,
     };
-    bool is_ready = false;
-    enum tl_err err = node_read(node, &outbox->read, &is_ready);
-    TL_ASSERT(err != TL_OK || !is_ready); /* linearizable reads take a round */
-    if (err != TL_OK) rest(node, RETRY_NS);
+    if (node_fetch(node, &outbox->fetch) != TL_OK) rest(node, RETRY_NS);
 }
 
 /* ---- the next entry ---- */
 
-/* The entry to send next. Entries of a tablet keep their order, and a marked entry is first. */
-static const struct outbox_entry *choose(const struct node *node)
+/* Returns the oldest durable entry whose group has a leader and does not pause, or NULL. */
+static const struct outbox_entry *choose(struct node *node)
 {
-    const struct node_outbox *outbox = &node->outbox;
-    uint64_t sent = outbox->entries.head.sent;
+    struct node_outbox *outbox = &node->outbox;
     for (const struct outbox_entry *entry = outbox->entries.first; entry != NULL;
          entry = entry->next) {
         if (entry->number > outbox->durable) break;
-        if (sent != 0 && entry->number != sent) continue;
         const struct node_group *group = node_find_route(node, entry->group);
-        if (group != NULL && group->leader.id != RAFT_ID_NONE) return entry;
+        if (group == NULL || node->now_ns < outbox->retry_ns[group->id]) continue;
+        if (node_group_reaches_leader(group)) return entry;
+        outbox->retry_ns[group->id] = node->now_ns + RETRY_NS;
     }
     return NULL;
 }
@@ -292,22 +279,14 @@ static void begin(struct node *node)
 {
     struct node_outbox *outbox = &node->outbox;
     TL_ASSERT(outbox->stage == OUTBOX_IDLE);
-    if (node->is_draining || node->now_ns < outbox->retry_ns) return;
+    if (node->is_draining || node->now_ns < outbox->look_ns) return;
     const struct outbox_entry *entry = choose(node);
     if (entry == NULL) {
-        rest(node, RETRY_NS);
-    } else if (entry->previous != 0) {
-        /* One change removes one entry. */
-        if (outbox->change.removed == 0) drop(node, entry, "the write before it was dropped");
-    } else if (entry->number == outbox->entries.head.sent) {
+        outbox->look_ns = node->now_ns + RETRY_NS;
+    } else if (entry->previous == 0) {
         ask(node, entry);
-    } else {
-        const struct node_group *group = node_find_group(node, entry->group);
-        outbox->entries.head.sent = entry->number;
-        /* 0 if there is no replica here, because then the records are not known. */
-        outbox->entries.head.records_next = group != NULL ? group->state.group.records_next : 0;
-        outbox->has_change = true;
-        outbox->stage = OUTBOX_MARKING;
+    } else if (outbox->change.removed == 0) { /* one change removes one entry */
+        drop(node, entry, "the write before it was dropped");
     }
 }
 
@@ -317,10 +296,10 @@ void node_outbox_step(struct node *node)
     node_deliver_kept(node);
     if (node->is_failed || outbox->is_writing) return;
     if (outbox->stage == OUTBOX_DOUBTFUL) {
-        drop(node, marked_entry(outbox), "it was sent, and its outcome is not known any more");
+        drop(node, current_entry(outbox), "it was sent, and its outcome is not known any more");
     }
     if (outbox->stage == OUTBOX_MARKING && !outbox->has_change) send_marked(node);
-    if (outbox->stage == OUTBOX_DECIDED && is_applied(node)) conclude(node);
+    if (outbox->stage == OUTBOX_DECIDED) conclude_when_applied(node);
     if (outbox->stage == OUTBOX_IDLE && outbox->entries.count > 0) begin(node);
     if (!node->is_failed) write_changes(node);
 }
@@ -330,8 +309,8 @@ uint64_t node_outbox_deadline(const struct node *node)
     const struct node_outbox *outbox = &node->outbox;
     /* The completion of a write to the disk causes a turn. */
     if (outbox->entries.count == 0 || outbox->is_writing || node->is_draining) return NODE_NEVER;
-    if (outbox->stage == OUTBOX_IDLE) return outbox->retry_ns;
-    return outbox->stage == OUTBOX_DECIDED ? outbox->write.deadline_ns : NODE_NEVER;
+    if (outbox->stage == OUTBOX_IDLE) return outbox->look_ns;
+    return outbox->stage == OUTBOX_DECIDED ? node->now_ns + RETRY_NS : NODE_NEVER;
 }
 
 /* ---- the node ---- */

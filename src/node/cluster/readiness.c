@@ -1,0 +1,266 @@
+/* readiness.c - decides whether the node is ready (/readyz).
+ *
+ * Operators use readiness to route requests, and to decide when the next node may be stopped.
+ *
+ *   Starting   The node is not ready until it counts for the quorum of its groups again. Each of
+ *              its own data replicas that the placement wants must be caught up and vote. Group 0
+ *              and guest replicas count only while their group has a leader, so that the loss of
+ *              another shard does not keep this node out of service. A store that replaces another
+ *              one waits for all of its replicas, and until the old store has left every group.
+ *   Serving    From then on the node is ready while it knows a leader with a quorum in at least one
+ *              data group. New replicas and lost quorums are reported, but the node stays ready.
+ *
+ * A node that is stopping, has diverged, or appears to belong to another cluster is never ready.
+ */
+
+#include "cluster.h"
+
+#include <stdlib.h>
+
+#define CAUGHT_UP_AGE_MS 1000u /* a replica is caught up if its state is not older than this */
+/* A starting node waits this long for the leaders of group 0 and of its guest replicas, because
+ * their first messages may arrive later than those of the other leaders. */
+#define LEADER_WAIT_NS 1000000000ull
+/* Members call a member without a connection once per MEMBER_ASK_INTERVAL_NS. A new one-node
+ * cluster waits for one such call, and a call counts for several intervals. */
+#define CLAIM_WAIT_NS (MEMBER_ASK_INTERVAL_NS * 3 / 2)
+#define CLAIM_KEPT_NS (MEMBER_ASK_INTERVAL_NS * 5)
+
+static uint64_t bit_of(raft_group group)
+{
+    _Static_assert(NODE_GROUPS_MAX <= 64, "a set of groups has 64 bits");
+    return UINT64_C(1) << group;
+}
+
+/* ---- replicas ---- */
+
+/* The sets of groups of which the placement wants a replica on this node. */
+struct wanted {
+    uint64_t all;
+    uint64_t own; /* without group 0 and without guests */
+};
+
+/* In a joint configuration the outgoing voters still need their own majority, to which a new voter
+ * does not contribute. */
+static bool counts_for_quorum(const struct node_group *group)
+{
+    struct raft_status status;
+    raft_get_status(group->raft, &status);
+    return status.is_conf_committed && status.conf.outgoing_count == 0 && node_group_votes(group);
+}
+
+static void survey_group(const struct node_group *group, const struct placement_member *self,
+                         struct wanted *wanted, struct node_readiness *readiness)
+{
+    const struct node *node = group->node;
+    uint64_t bit = bit_of(group->id);
+    bool has_leader = node_group_reaches_leader(group);
+    if (!has_leader) readiness->without_leader |= bit;
+    if (self == NULL || self->role == MEMBER_LEAVING) return;
+    bool is_here = group->raft != NULL;
+    bool is_own = group->id > 0;
+    if (group->id > 0 && node_is_sharded(node)) {
+        const struct tablet_replica *listed =
+            placement_replica(node->placement, group->id, node->self);
+        if (listed == NULL || listed->left != 0) return;
+        is_here = is_here && group->replica.joined == listed->joined;
+        is_own = self->shard == node->placement->tablets[group->id - 1].shard;
+    }
+    wanted->all |= bit;
+    if (is_own) wanted->own |= bit;
+    if (!is_here || !counts_for_quorum(group)) readiness->not_voting |= bit;
+    if (has_leader && (!is_here || node_group_age_ms(group) > CAUGHT_UP_AGE_MS)) {
+        readiness->catching_up |= bit;
+    }
+}
+
+/* Fills the sets of *readiness. */
+static struct wanted survey(const struct node *node, struct node_readiness *readiness)
+{
+    struct wanted wanted = {.all = 0};
+    const struct placement_member *self = placement_find(node->placement, node->self);
+    for (uint32_t i = 0; i < node->routes_count; i++) {
+        survey_group(node->groups[i], self, &wanted, readiness);
+    }
+    return wanted;
+}
+
+/* Returns whether another store with this node's address is still a member. */
+static bool has_predecessor(const struct node *node)
+{
+    for (uint32_t i = 0; i < node->peers_count; i++) {
+        const struct node_peer *peer = &node->peers[i];
+        bool has_address = strcmp(peer->member.address, node->options.address) == 0;
+        if (has_address && peer->id != node->self && peer->role != MEMBER_LEARNER) return true;
+    }
+    return false;
+}
+
+/* ---- the decision ---- */
+
+static const char *find_process_obstacle(const struct node *node)
+{
+    if (node->is_failed || node->is_draining || node->leadership.is_leaving) return "stopping";
+    if (node->groups_count == 0) return "no cluster yet";
+    if (node->digests.is_diverged) {
+        return "diverged: this node's state differs from that of most replicas; empty its data "
+               "directory";
+    }
+    return node_is_replaying(node) ? "replaying the log" : NULL;
+}
+
+static const char *find_member_obstacle(const struct node *node)
+{
+    const struct placement_member *self = placement_find(node->placement, node->self);
+    if (self == NULL) return "joining: group 0 has not been applied up to this node's addition";
+    if (self->role == MEMBER_LEARNER) {
+        return "replacing the previous store of this address, which must be silent for 10 s first";
+    }
+    return NULL;
+}
+
+static bool is_claimed(const struct node *node)
+{
+    uint64_t claimed_ns = node->readiness.claimed_ns;
+    return node->peers_count == 1 && claimed_ns != 0 &&
+           node_monotonic_ns(node) < claimed_ns + CLAIM_KEPT_NS;
+}
+
+static void set_reason(struct node_readiness *readiness, const char *reason)
+{
+    (void)text_format(readiness->reason, sizeof readiness->reason, "%s", reason);
+}
+
+/* Names the first of the groups. */
+static void set_group_reason(struct node_readiness *readiness, uint64_t groups)
+{
+    TL_ASSERT(groups != 0);
+    readiness->group = (raft_group)__builtin_ctzll(groups);
+    uint64_t bit = bit_of(readiness->group);
+    const char *lack = (readiness->without_leader & bit) != 0 ? "no leader is known"
+                       : (readiness->catching_up & bit) != 0  ? "catching up with the leader"
+                                                              : "this replica does not vote yet";
+    (void)text_format(readiness->reason, sizeof readiness->reason, "group %u: %s", readiness->group,
+                      lack);
+}
+
+/* Sets the reason if a starting node still has to wait. Returns true if it waits only for groups
+ * without a leader that it may do without. */
+static bool judge_start(const struct node *node, struct wanted wanted,
+                        struct node_readiness *readiness)
+{
+    const struct node_readiness_state *state = &node->readiness;
+    uint64_t now_ns = node_monotonic_ns(node);
+    uint64_t lacking =
+        wanted.all & (readiness->without_leader | readiness->catching_up | readiness->not_voting);
+    uint64_t optional = state->is_replacing ? 0 : readiness->without_leader & ~wanted.own;
+    const char *obstacle = find_member_obstacle(node);
+    if (obstacle != NULL) {
+        set_reason(readiness, obstacle);
+    } else if ((lacking & ~optional) != 0) {
+        set_group_reason(readiness, lacking & ~optional);
+    } else if (has_predecessor(node)) {
+        set_reason(readiness, "the previous store of this address has not left all groups yet");
+    } else if (state->alone_since_ns != 0 && now_ns < state->alone_since_ns + CLAIM_WAIT_NS) {
+        set_reason(readiness, "checking that no other cluster has a member with this address");
+    } else if (lacking != 0) {
+        bool has_waited =
+            state->waits_since_ns != 0 && now_ns >= state->waits_since_ns + LEADER_WAIT_NS;
+        if (!has_waited) set_group_reason(readiness, lacking);
+        return true;
+    }
+    return false;
+}
+
+/* Returns the result of judge_start(), or false. */
+static bool judge(const struct node *node, struct node_readiness *out_readiness)
+{
+    *out_readiness = (struct node_readiness){.group = UINT32_MAX};
+    struct wanted wanted = {.all = 0};
+    if (node->groups_count > 0) wanted = survey(node, out_readiness);
+    const char *obstacle = find_process_obstacle(node);
+    uint64_t data_groups = node->routes_count > 0 ? (bit_of(node->routes_count - 1) - 1) << 1 : 0;
+    bool waits_for_leaders = false;
+    if (obstacle != NULL) {
+        set_reason(out_readiness, obstacle);
+    } else if (is_claimed(node)) {
+        (void)text_format(out_readiness->reason, sizeof out_readiness->reason,
+                          "%s belongs to another cluster that has this address as a member; empty "
+                          "this node's data directory and start it with --join, or remove the "
+                          "address from that cluster",
+                          node->readiness.claimed_by);
+    } else if ((data_groups & ~out_readiness->without_leader) == 0) {
+        set_group_reason(out_readiness, data_groups);
+    } else if (!node->readiness.has_started) {
+        waits_for_leaders = judge_start(node, wanted, out_readiness);
+    }
+    out_readiness->is_ready = out_readiness->reason[0] == '\0';
+    return waits_for_leaders;
+}
+
+void node_get_readiness(const struct node *node, struct node_readiness *out_readiness)
+{
+    (void)judge(node, out_readiness);
+}
+
+/* ---- other clusters ---- */
+
+void node_describe_strangers(const struct node *node, char *out_text, size_t text_bytes)
+{
+    TL_ASSERT(text_bytes > 0);
+    out_text[0] = '\0';
+    if (!node->readiness.has_started) return; /* the placement may be old */
+    size_t at = 0;
+    uint32_t count = TL_MIN(node->options.view_count, node->birth.view_count);
+    for (uint32_t i = 0; i < count; i++) {
+        const char *address = node->birth.view[i].member.address;
+        if (placement_holder(node_member_newest(node), address) != NULL) continue;
+        at += text_format(
+            out_text + at, text_bytes - at, "%s%s",
+            at == 0 ? "--view names nodes that are not members of this cluster: " : ", ", address);
+    }
+}
+
+void node_readiness_on_foreign_note(struct node *node, const struct birth_note *note)
+{
+    TL_ASSERT(node->groups_count > 0);
+    if (node->peers_count > 1 || note->placement.count == 0) return;
+    struct placement *theirs = node_placement_copy(node);
+    bool is_listed = placement_decode(note->placement, theirs) == TL_OK &&
+                     placement_holder(theirs, node->options.address) != NULL;
+    free(theirs);
+    if (!is_listed) return;
+    if (!is_claimed(node)) {
+        node_log(node, LOG_LEVEL_ERROR, "other_cluster",
+                 "member=%s reason=\"its cluster has this address as a member\"", note->address);
+    }
+    node->readiness.claimed_ns = TL_MAX(node->now_ns, 1u);
+    memcpy(node->readiness.claimed_by, note->address, sizeof note->address);
+}
+
+/* ---- steps of the node ---- */
+
+void node_readiness_step(struct node *node)
+{
+    struct node_readiness_state *state = &node->readiness;
+    if (state->has_started) return;
+    state->is_replacing = state->is_replacing || has_predecessor(node);
+    struct node_readiness readiness;
+    if (!judge(node, &readiness)) {
+        state->waits_since_ns = 0;
+    } else if (state->waits_since_ns == 0) {
+        state->waits_since_ns = TL_MAX(node->now_ns, 1u);
+    }
+    if (!readiness.is_ready) return;
+    state->has_started = true;
+    node_log(node, LOG_LEVEL_INFO, "ready", NULL);
+    char strangers[NODE_TEXT_BYTES];
+    node_describe_strangers(node, strangers, sizeof strangers);
+    if (strangers[0] == '\0') return;
+    node_log(node, LOG_LEVEL_WARN, "view_differs", "reason=\"%s\"", strangers);
+}
+
+uint64_t node_readiness_deadline(const struct node *node)
+{
+    return node->readiness.has_started ? NODE_NEVER : node->now_ns + MEMBER_RETRY_NS;
+}

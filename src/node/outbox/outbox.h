@@ -1,0 +1,17 @@
+/* outbox.h - the sending of writes that were accepted without a quorum. */
+
+#ifndef TL_NODE_OUTBOX_H
+#define TL_NODE_OUTBOX_H
+
+#include "../fetch/fetch.h"
+
+TL_MUST_CHECK enum tl_err node_outbox_open(struct node *node, struct tl_fault *out_fault);
+/* Completes the writes whose entries are durable, and sends the next entry. The node calls it once
+ * per turn. */
+void node_outbox_step(struct node *node);
+uint64_t node_outbox_deadline(const struct node *node);
+/* Notes that the op of the outbox is durable. */
+void node_outbox_written(struct node *node);
+void node_outbox_close(struct node *node);
+
+#endif

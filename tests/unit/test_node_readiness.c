@@ -1,0 +1,209 @@
+/* node: the rules of readiness, and what "caught up" means. */
+
+#include <criterion/criterion.h>
+#include <stdio.h>
+
+#include "node_cluster.h"
+#include "src/node/cluster/cluster.h"
+
+TestSuite(node_readiness, .timeout = 600);
+
+static bool is_ready(void *site)
+{
+    return node_is_ready(((struct site *)site)->node);
+}
+
+static struct node_readiness readiness_of(const struct site *site)
+{
+    struct node_readiness readiness;
+    node_get_readiness(site->node, &readiness);
+    return readiness;
+}
+
+static void await_ready(struct site *site)
+{
+    cr_assert(cluster_run(site->cluster, 60 * CLUSTER_S, is_ready, site), "%s",
+              readiness_of(site).reason);
+}
+
+static struct cluster *form_shards(uint32_t sites_count, uint16_t shards_count)
+{
+    struct cluster *cluster = cluster_create(sites_count);
+    for (uint32_t i = 0; i < CLUSTER_SITES; i++) {
+        cluster->sites[i].options.shards_count = shards_count;
+    }
+    cluster_form(cluster);
+    return cluster;
+}
+
+/* Empties the disk of each site as soon as the previous site is ready. */
+static void replace_all_disks(struct cluster *cluster, uint32_t sites_count)
+{
+    for (uint32_t i = 0; i < sites_count; i++) {
+        struct site *site = &cluster->sites[i];
+        site_kill(site);
+        site_empty_disk(site);
+        site_start(site);
+        await_ready(site);
+        const struct node_readiness readiness = readiness_of(site);
+        cr_assert_eq(readiness.catching_up | readiness.not_voting, 0);
+    }
+}
+
+Test(node_readiness, a_replaced_disk_is_ready_only_when_the_next_one_may_go)
+{
+    struct cluster *cluster = cluster_create(CLUSTER_NODES);
+    cluster_form(cluster);
+    cr_assert_eq(site_put(&cluster->sites[0], "a", "1", NULL), TL_OK);
+    replace_all_disks(cluster, CLUSTER_NODES);
+    cr_assert_str_eq(site_get(&cluster->sites[2], "a"), "1");
+    cluster_destroy(cluster);
+}
+
+Test(node_readiness, a_replaced_disk_waits_for_all_its_tablets)
+{
+    struct cluster *cluster = form_shards(4, 2);
+    replace_all_disks(cluster, 4);
+    uint32_t replicas_count = 0;
+    for (uint32_t i = 0; i < 4; i++) replicas_count += cluster->sites[i].node->groups_count - 1;
+    cr_assert_eq(replicas_count, 24 * 3);
+    cluster_destroy(cluster);
+}
+
+Test(node_readiness, a_follower_that_needs_a_snapshot_is_not_caught_up)
+{
+    struct cluster *cluster = cluster_create(CLUSTER_NODES);
+    cluster_compact_early(cluster);
+    struct site *leader = &cluster->sites[cluster_form(cluster)];
+    struct site *follower = &cluster->sites[(leader->place + 1) % CLUSTER_NODES];
+    cr_assert_eq(site_put(leader, "a", "1", NULL), TL_OK);
+    cluster_pass(cluster, CLUSTER_S);
+    raft_index last = site_applied(follower);
+    site_kill(follower);
+    struct node_group_status status = {.raft.first = 0};
+    for (uint32_t i = 0; status.raft.first <= last + 1; i++) {
+        cr_assert_lt(i, 5000, "the log is not compacted");
+        cr_assert_eq(site_put(leader, "a", "2", NULL), TL_OK);
+        cluster_pass(cluster, 10 * CLUSTER_MS);
+        site_status(leader, &status);
+    }
+    follower->holds_snapshots = true;
+    site_start(follower);
+    cr_assert_not(cluster_run(cluster, 3 * CLUSTER_S, is_ready, follower));
+    cr_assert_str_eq(readiness_of(follower).reason, "group 1: catching up with the leader");
+    cr_assert_eq(node_age_ms(follower->node, NODE_DATA_GROUP), UINT64_MAX);
+    site_status(follower, &status);
+    cr_assert_eq(status.raft.leader_commit, site_applied(leader));
+    follower->holds_snapshots = false;
+    await_ready(follower);
+    cr_assert_str_eq(site_get(follower, "a"), "2");
+    cluster_destroy(cluster);
+}
+
+/* The follower's disk completes its commits only after the next write is committed. */
+Test(node_readiness, a_follower_that_always_lags_a_little_is_caught_up)
+{
+    struct cluster *cluster = cluster_create(CLUSTER_NODES);
+    struct site *leader = &cluster->sites[cluster_form(cluster)];
+    struct site *follower = &cluster->sites[(leader->place + 1) % CLUSTER_NODES];
+    follower->holds_log = true;
+    for (uint32_t i = 0; i < 30; i++) {
+        cr_assert_eq(site_put(leader, "a", "1", NULL), TL_OK);
+        cluster_pass(cluster, 60 * CLUSTER_MS);
+        site_commit_oldest(follower, follower->batches_count - 1);
+        cr_assert_lt(site_applied(follower), site_applied(leader));
+    }
+    cr_assert_leq(node_age_ms(follower->node, NODE_DATA_GROUP), 300);
+    follower->holds_log = false;
+    cluster_destroy(cluster);
+}
+
+Test(node_readiness, the_survivors_of_a_lost_shard_are_ready)
+{
+    struct cluster *cluster = form_shards(4, 2);
+    site_kill(&cluster->sites[2]);
+    site_kill(&cluster->sites[3]);
+    cluster_pass(cluster, 3 * CLUSTER_S);
+    struct site *site = &cluster->sites[0];
+    cr_assert(is_ready(site));
+    uint64_t second_shard = ((UINT64_C(1) << 12) - 1) << 13;
+    cr_assert_eq(readiness_of(site).without_leader, 1 | second_shard);
+    site_kill(site);
+    site_start(site);
+    await_ready(site); /* without group 0, and without the tablets of which it is a guest */
+    site_kill(&cluster->sites[1]);
+    cluster_pass(cluster, 2 * CLUSTER_S);
+    cr_assert_not(is_ready(site), "no data group has a quorum");
+    cluster_destroy(cluster);
+}
+
+Test(node_readiness, new_replicas_do_not_end_readiness)
+{
+    struct cluster *cluster = form_shards(4, 2);
+    struct site *site = &cluster->sites[0];
+    site->holds_snapshots = true; /* it cannot create tables */
+    struct request request;
+    const struct node_change reshard = {
+        .kind = NODE_CHANGE_RESHARD, .shards = 1, .deadline_ns = cluster->now_ns + 5 * CLUSTER_S};
+    cr_assert_eq(request_change(&request, site, reshard, NULL), TL_OK);
+    cluster_pass(cluster, 5 * CLUSTER_S);
+    cr_assert(is_ready(site));
+    cr_assert_eq(__builtin_popcountll(readiness_of(site).not_voting), 6);
+    site_kill(site);
+    site_start(site);
+    site->holds_snapshots = true;
+    cr_assert_not(cluster_run(cluster, 5 * CLUSTER_S, is_ready, site), "after a start they count");
+    site->holds_snapshots = false;
+    await_ready(site);
+    cluster_destroy(cluster);
+}
+
+Test(node_readiness, a_node_that_stops_is_not_ready)
+{
+    struct cluster *cluster = cluster_create(CLUSTER_NODES);
+    struct site *site = &cluster->sites[cluster_form(cluster)];
+    node_hand_over(site->node);
+    cr_assert_str_eq(readiness_of(site).reason, "stopping");
+    cluster_destroy(cluster);
+}
+
+Test(node_readiness, an_emptied_founder_that_forms_a_new_cluster_is_never_ready)
+{
+    struct cluster *cluster = cluster_create(1);
+    struct site *founder = &cluster->sites[0];
+    site_start(founder);
+    for (uint32_t i = 1; i < CLUSTER_NODES; i++) {
+        site_join(&cluster->sites[i], founder);
+        site_start(&cluster->sites[i]);
+        await_ready(&cluster->sites[i]);
+    }
+    site_kill(founder);
+    site_empty_disk(founder);
+    site_start(founder);
+    cr_assert_not(cluster_run(cluster, 30 * CLUSTER_S, is_ready, founder));
+    cr_assert_not_null(strstr(readiness_of(founder).reason, "belongs to another cluster"));
+    site_kill(founder); /* the remedy that the reason names */
+    site_empty_disk(founder);
+    site_join(founder, &cluster->sites[1]);
+    site_start(founder);
+    await_ready(founder);
+    cluster_destroy(cluster);
+}
+
+Test(node_readiness, a_view_that_names_strangers_causes_a_warning)
+{
+    struct cluster *cluster = cluster_create(1);
+    struct site *site = &cluster->sites[0];
+    site_start(site);
+    await_ready(site);
+    cr_assert_str_eq(site->warning, "");
+    site_kill(site);
+    site->options.view_count = CLUSTER_NODES;
+    site_start(site);
+    await_ready(site);
+    struct node_status status;
+    node_get_status(site->node, &status);
+    cr_assert_not_null(strstr(status.view_warning, ": 127.0.0.1:8082, 127.0.0.1:8083"));
+    cr_assert_not_null(strstr(site->warning, status.view_warning));
+    cluster_destroy(cluster);
+}
