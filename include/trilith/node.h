@@ -139,9 +139,9 @@ struct node_io {
     void (*ask)(void *context, const char *peer_address, struct buf *frame);
     /* Sets the monotonic time by which node_turn() has to be called; replaces the previous one. */
     void (*set_timer)(void *context, uint64_t deadline_ns);
-    /* Returns whether the fetches of the group wait for a later turn, as they do after the long
-     * scans of many other clients. Only tests set it; NULL: they never wait. */
-    bool (*delays_fetches)(void *context, raft_group group);
+    /* Returns whether a fetch that is ready waits for a later turn, as it does after the long scans
+     * of many other clients. Only tests set this function; NULL: fetches never wait. */
+    bool (*delays_fetch)(void *context, const struct fetch *fetch);
     /* Prints the fault and ends the process with this exit code: 4, storage has failed; 3, this
      * store was removed from the cluster. May return before the process ends. */
     void (*fail)(void *context, int exit_code, const struct tl_fault *fault);

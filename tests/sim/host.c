@@ -276,14 +276,14 @@ static void io_log(void *context, enum log_level level, const char *event, const
     }
 }
 
-/* Fetches wait from the time at which their replica is taken away until a new one is created. A
- * scan that takes so long would need more rows than a simulation has. */
-static bool io_delays_fetches(void *context, raft_group group)
+/* A scan waits until its replica has been destroyed and created again, or until its deadline. A
+ * scan that really takes so long would need more rows than a simulation has. */
+static bool io_delays_fetch(void *context, const struct fetch *fetch)
 {
     const struct sim_node *node = context;
-    if (!sim_of->swarm.delays_fetches || sim_of->is_calm) return false;
-    const struct node_group *found = node_find_group(node->node, group);
-    return found == NULL || node_group_is_leaving(found);
+    if (!sim_of->swarm.delays_scans || sim_of->is_calm || !fetch_has_range(fetch)) return false;
+    const struct node_group *group = node_find_group(node->node, fetch->group);
+    return group == NULL || group->state.group.index > 0;
 }
 
 static struct node_io node_io_of(struct sim_node *node)
@@ -303,7 +303,7 @@ static struct node_io node_io_of(struct sim_node *node)
         .set_peers = io_set_peers,
         .ask = io_ask,
         .set_timer = io_set_timer,
-        .delays_fetches = io_delays_fetches,
+        .delays_fetch = io_delays_fetch,
         .fail = io_fail,
         .log = io_log,
     };

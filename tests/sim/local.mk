@@ -36,7 +36,7 @@ SIM_MUTATIONS = 1 4 5:membership 10 11@4 13:deposals 14 15@10 16:errors 17 21@6 
     56:deposals 57:membership@10 58:deposals 59:deposals@51 100:shards@7 101:network 102:shards \
     110:rebalance 113:rebalance@7 117:rebalance 118:rebalance@2 119:rebalance@2 120:rebalance \
     121:rebalance@4 122:rebalance 123:rebalance 124:rebalance 130:tentative 131:tentative@60 \
-    132:tentative
+    132:tentative 103:reshards
 
 if HAVE_CRITERION
 check_PROGRAMS += tests/unit/test_mem_disk

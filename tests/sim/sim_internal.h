@@ -136,7 +136,7 @@ struct swarm {
     uint32_t wipe_weight;      /* a node's disk is emptied */
     uint32_t rollback_weight;  /* a disk goes back to an older copy of itself */
     uint64_t operator_mean_ns; /* between changes of the membership; 0: none */
-    bool delays_fetches;       /* they outlive the replica that they were ready on */
+    bool delays_scans;         /* scans outlive the replica on which they became ready */
     uint32_t reshard_ppm;      /* of these: the shards change, or a member's */
     uint64_t hang_mean_ns;
     uint32_t class_cut_ppm;  /* partitions that cut some classes of connections only */

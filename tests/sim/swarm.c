@@ -558,8 +558,6 @@ static void profile_rebalance(struct swarm *swarm)
     /* With replicas the shards follow from the members. */
     swarm->reshard_ppm = swarm->replicas_count > 0 ? 50000 : 800000;
     swarm->wipe_weight = has_wipes;
-    swarm->delays_fetches = !has_wipes;
-    if (swarm->delays_fetches) swarm->request_timeout_ns = 2 * SIM_S;
     swarm->crash_at_point_ppm = 30000;
     swarm->fault_mean_ns = TL_MAX(swarm->fault_mean_ns, 800 * SIM_MS);
     swarm->crash_in_commit_ppm = swarm->crash_in_flush_ppm = swarm->commit_error_ppm = 0;
@@ -569,6 +567,22 @@ static void profile_rebalance(struct swarm *swarm)
     swarm->delay_mean_ns = TL_MIN(swarm->delay_mean_ns, 2 * SIM_MS);
     swarm->commit_mean_ns = TL_MIN(swarm->commit_mean_ns, 2 * SIM_MS);
     swarm->snapshot_mean_ns = TL_MIN(swarm->snapshot_mean_ns, 5 * SIM_MS);
+}
+
+/* The operator reshards back and forth without faults, while scans take several seconds. */
+static void profile_reshards(struct swarm *swarm)
+{
+    profile_rebalance(swarm);
+    swarm->founders_count = SIM_NODES_MAX;
+    swarm->shards_count = 2;
+    swarm->replicas_count = 0;
+    swarm->reshard_ppm = 1000000;
+    swarm->operator_mean_ns = 200 * SIM_MS;
+    swarm->fault_mean_ns = 1000 * SIM_S;
+    swarm->crash_at_point_ppm = 0;
+    swarm->read_ppm = 500000;
+    swarm->delays_scans = true;
+    swarm->request_timeout_ns = 6 * SIM_S;
 }
 
 static void profile_errors(struct swarm *swarm)
@@ -614,6 +628,7 @@ static const struct profile {
     {"absences", profile_absences},     {"calm", profile_calm},
     {"clocks", profile_clocks},         {"shards", profile_shards},
     {"tentative", profile_tentative},   {"rebalance", profile_rebalance},
+    {"reshards", profile_reshards},
 };
 
 static const struct profile *find_profile(const char *name)

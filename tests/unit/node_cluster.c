@@ -228,9 +228,9 @@ static void io_set_timer(void *context, uint64_t deadline_ns)
     site->timer_ns = deadline_ns;
 }
 
-static bool io_delays_fetches(void *context, raft_group group)
+static bool io_delays_fetch(void *context, const struct fetch *fetch)
 {
-    (void)group;
+    (void)fetch;
     return ((const struct site *)context)->holds_fetches;
 }
 
@@ -366,7 +366,7 @@ enum tl_err site_try_start(struct site *site)
         .set_peers = io_set_peers,
         .ask = io_ask,
         .set_timer = io_set_timer,
-        .delays_fetches = io_delays_fetches,
+        .delays_fetch = io_delays_fetch,
         .fail = io_fail,
         .log = io_log,
     };

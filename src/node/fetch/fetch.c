@@ -432,20 +432,30 @@ static void answer_one(struct node *node, struct node_fetch *fetch, uint64_t lim
     enter_state(node, fetch, FETCH_SCANNING);
 }
 
+/* Returns the first fetch in this state that a test does not delay, or NULL. */
+static struct node_fetch *find_due(struct node *node, enum fetch_state state)
+{
+    const struct node_io *io = &node->io;
+    struct node_fetch *fetch = node->fetches.lists[state].first;
+    while (fetch != NULL && io->delays_fetch != NULL &&
+           io->delays_fetch(io->context, &fetch->fetch)) {
+        fetch = fetch->next;
+    }
+    return fetch;
+}
+
 /* Answers the fetches of one state, at least the first one, until the time for this turn is over.
  */
 static void answer_all(struct node *node, enum fetch_state state)
 {
-    const struct fetch_list *ready = &node->fetches.lists[state];
-    if (ready->first == NULL) return;
+    struct node_fetch *fetch = find_due(node, state);
+    if (fetch == NULL) return;
     uint64_t limit_ns = node_monotonic_ns(node) + TURN_NS;
     do {
-        const struct node_io *io = &node->io;
-        raft_group group = ready->first->fetch.group;
-        if (io->delays_fetches != NULL && io->delays_fetches(io->context, group)) return;
-        answer_one(node, ready->first, limit_ns);
-    } while (ready->first != NULL && !node->is_failed && node_monotonic_ns(node) < limit_ns);
-    if (ready->first != NULL) node->requests.has_new = true; /* the next turn continues */
+        answer_one(node, fetch, limit_ns);
+        fetch = find_due(node, state);
+    } while (fetch != NULL && !node->is_failed && node_monotonic_ns(node) < limit_ns);
+    if (fetch != NULL) node->requests.has_new = true; /* the next turn continues */
 }
 
 static void expire_one(struct node *node, struct node_fetch *fetch)
