@@ -18,7 +18,7 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has no leader, or has not caught up"
+          summary: "{{ $labels.instance }} is not ready"
           description: "/readyz?verbose of the node has the reason."
 
       - alert: TrilithWithoutLeader

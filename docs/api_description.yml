@@ -849,7 +849,7 @@ paths:
   /readyz:
     get:
       tags: [node]
-      summary: Whether it has a leader and has caught up
+      summary: Whether the node can serve requests and counts for the quorum of its groups
       parameters:
         - name: verbose
           in: query
@@ -881,6 +881,8 @@ paths:
                   address: {type: string}
                   stage: {$ref: '#/components/schemas/Stage'}
                   ready: {type: boolean}
+                  reason: {type: string, description: Why the node is not ready}
+                  warning: {type: string, description: The addresses of --view that are not members}
                   waits_for: {type: string}
                   store_id: {type: string}
                   cluster_id: {type: string}
@@ -1723,7 +1725,10 @@ components:
             properties:
               ready: {type: boolean}
               stage: {$ref: '#/components/schemas/Stage'}
-              reason: {type: string, description: Unless it is ready}
+              reason: {type: string, description: Why the node is not ready}
+              without_leader: {type: array, items: {type: integer}, description: Groups without a known leader with a quorum}
+              catching_up: {type: array, items: {type: integer}, description: Groups whose replica on this node is missing or lags}
+              not_voting: {type: array, items: {type: integer}, description: Groups whose replica on this node does not vote yet}
               group: {type: integer, description: 'The group that is not ready, or the data group'}
               leader: {type: string, nullable: true}
               has_quorum: {type: boolean}
@@ -1733,7 +1738,7 @@ components:
               replay_left: {type: integer}
               digests: {type: string, enum: [agree, differ, diverged]}
               room: {$ref: '#/components/schemas/Room'}
-              warning: {type: string, nullable: true, description: What keeps it from leading for new data}
+              warning: {type: string, nullable: true, description: A lack of free space or a --view that differs from the members}
               can_lose: {type: integer, description: Unless there is no cluster yet}
     ToDashboard:
       description: The dashboard's address, for requests that accept text/html

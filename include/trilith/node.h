@@ -350,7 +350,8 @@ void node_write_cancel(struct node *node, struct node_write *write);
 enum node_consistency { NODE_LINEARIZABLE = 0, NODE_CAUSAL = 1, NODE_LOCAL = 2 };
 
 /* A read request. on_ready with TL_OK: the applied state is now recent enough, and the caller reads
- * with its own view_reader, in the same turn or after node_read_is_valid(). Lifetime and cancellation as for node_write. */
+ * with its own view_reader, in the same turn or after node_read_is_valid(). Lifetime and
+ * cancellation are as for node_write. */
 struct node_read {
     raft_group group;
     enum node_consistency consistency;
@@ -571,7 +572,8 @@ void node_leader_transfer_cancel(struct node *node, struct node_leader_transfer 
  */
 struct views *node_views(struct node *node, raft_group group);
 /* Whether the replica on this node should serve reads of the group. If it is missing, still being
- * filled, to be removed, or cut off from a leader that other nodes reach, reads would wait for it: use node_fetch(). */
+ * filled, to be removed, or cut off from a leader that other nodes reach, reads would wait for it:
+ * use node_fetch(). */
 bool node_serves(const struct node *node, raft_group group);
 /* Time of the last applied entry: the causal token of the present state. */
 uint64_t node_applied_time_us(const struct node *node, raft_group group);

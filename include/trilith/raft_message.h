@@ -51,9 +51,10 @@ struct raft_message {
     raft_id from;
     raft_id to;
     raft_term term;
-    raft_index index;   /* VOTE, PREVOTE, TIMEOUT_NOW: last index · APPEND: previous index ·
-                       * APPEND_REPLY: match, or on a reject the previous index it answers ·
-                       * HEARTBEAT: the leader's commit index, not capped · READ_REPLY: read index */
+    /* VOTE, PREVOTE, TIMEOUT_NOW: last index · APPEND: previous index · APPEND_REPLY: match, or on
+     * a reject the previous index of the append · HEARTBEAT: the leader's commit index, not capped
+     * · READ_REPLY: read index */
+    raft_index index;
     raft_term log_term; /* VOTE, PREVOTE, TIMEOUT_NOW: last term · APPEND: term at `index` */
     raft_index commit;  /* APPEND: the leader's, the receiver caps it at what the append verifies ·
                          * HEARTBEAT, READ_REPLY: capped at the receiver's match */

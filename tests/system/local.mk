@@ -30,7 +30,8 @@ dist_check_SCRIPTS += tests/system/alerts.py tests/system/api_description.py tes
     tests/system/handover.py tests/system/hostile.py tests/system/kvs.py tests/system/lab.py \
     tests/system/limits.py tests/system/linear.py tests/system/links.py tests/system/manual.sh \
     tests/system/members.py tests/system/names.py tests/system/one_key_space.py \
-    tests/system/power_cut.py tests/system/quickstart.py tests/system/resharding.py \
+    tests/system/power_cut.py tests/system/quickstart.py tests/system/readiness.py \
+    tests/system/resharding.py \
     tests/system/rows.py tests/system/shards.py tests/system/shards_shown.py tests/system/shell.py \
     tests/system/slow_flush.py tests/system/snapshot.py tests/system/soak.py tests/system/space.py \
     tests/system/synced.py tests/system/tentative.py tests/system/turns.py tests/system/upgrade.py
@@ -44,13 +45,13 @@ system-test-needs: $(system_test_needs)
 
 # What CI runs beyond `make check`, each test with the length that it has by itself. Each is a target of its own, so
 # that `make -j` runs tests that wait beside tests that compute. The longest ones begin.
-SYSTEM_TESTS = resharding members alerts causal clocks crash demo documents experiments export failover \
+SYSTEM_TESTS = resharding readiness members alerts causal clocks crash demo documents experiments export failover \
     families growth handover hostile image kvs lab names power_cut quickstart rows shards shards_shown slow_flush \
     snapshot space synced tentative turns upgrade
 # These are not about disks. With the variable MEMORY_DIR, a directory of a tmpfs, they have their data there: their many nodes
 # would keep a disk busy, and a disk that hangs for all nodes at once causes elections and timeouts at any step.
 MEMORY_TESTS = alerts causal documents experiments export failover families growth hostile kvs members names \
-    resharding shards shards_shown tentative
+    readiness resharding shards shards_shown tentative
 $(MEMORY_TESTS:%=system-%): data_place = $${MEMORY_DIR:+TRILITH_TEST_DIR=$$MEMORY_DIR TRILITH_ALLOW_ANY_FS=yes}
 run_test = env $(data_place) $(system_test_environment) $(srcdir)/tests/run
 check-system: $(SYSTEM_TESTS:%=system-%) system-power-cut-planted

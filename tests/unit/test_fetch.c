@@ -238,3 +238,41 @@ Test(fetch_reply, a_result_has_the_form_that_was_asked_for)
     cr_assert(fetch_is_answered(&page, &none));
     buf_release(frame);
 }
+
+/* ---- records ---- */
+
+Test(fetch, of_a_record_has_a_hash_as_its_key)
+{
+    const uint8_t key[HASH_BYTES + 1] = {1};
+    for (size_t count = HASH_BYTES - 1; count <= HASH_BYTES + 1; count++) {
+        const struct fetch fetch = {
+            .group = 7, .kind = FETCH_RECORD, .key = bytes_make(key, count)};
+        struct buf *frame = fetch_encode(&fetch);
+        cr_assert_eq(accepts_fetch(payload_of(frame)), count == HASH_BYTES);
+        buf_release(frame);
+    }
+}
+
+static bool accepts_record(struct bytes source)
+{
+    struct fetch_reply reply;
+    return fetch_reply_decode(source, &reply) == TL_OK &&
+           fetch_is_answered(&(struct fetch){.kind = FETCH_RECORD}, &reply.result);
+}
+
+Test(fetch_reply, a_record_is_read_back_and_is_the_result_of_no_other_kind)
+{
+    const struct fetch_record sent = {
+        .exists = true, .status = 2, .revision = 9, .records_first = 4, .records_next = 6};
+    struct fetch_reply reply = {.result = {.applied = 12, .has_record = true, .record = sent}};
+    struct buf *frame = fetch_reply_encode(&reply);
+    cr_assert_eq(fetch_reply_decode(payload_of(frame), &reply), TL_OK);
+    const struct fetch_record *record = &reply.result.record;
+    cr_assert(record->exists && record->status == 2 && record->revision == 9);
+    cr_assert(record->records_first == 4 && record->records_next == 6);
+    cr_assert_not(fetch_is_answered(&(struct fetch){.kind = FETCH_COUNT}, &reply.result));
+    cr_assert(accepts_record(payload_of(frame)));
+    assert_refuses_prefixes(payload_of(frame), accepts_record);
+    assert_refuses_one_byte_more(payload_of(frame), accepts_record);
+    buf_release(frame);
+}

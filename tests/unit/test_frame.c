@@ -498,6 +498,18 @@ static const struct report_group led[] = {
     {.group = TABLETS_COUNT, .term = 10, .can_lose = 1, .voters_count = 1, .replicas = {7}},
 };
 
+Test(report, reached_tablets_follow_the_groups_unless_there_are_none)
+{
+    struct report report = {.groups_count = 1, .groups = {led[0]}, .reached = 6};
+    struct buf *frame = report_encode(&report);
+    cr_assert_eq(report_decode(payload_of(frame), &report), TL_OK);
+    cr_assert_eq(report.reached, 6);
+    assert_refuses_one_byte_more(payload_of(frame), accepts_report);
+    frame->data[frame->count - sizeof report.reached] = 0;
+    cr_assert_not(accepts_report(payload_of(frame)), "an empty set is not encoded");
+    buf_release(frame);
+}
+
 Test(report, groups_are_read_back_and_have_to_end_with_the_frame)
 {
     struct report report = {.placement_epoch = 7, .groups_count = 2, .groups = {led[0], led[1]}};
