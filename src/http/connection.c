@@ -6,6 +6,9 @@
  * the request that needs more memory is refused with 429. Requests of at most HTTP_SMALL_BYTES are
  * not counted and never refused for this reason. When the number of connections is at its limit,
  * the one that has been idle for longest is closed for a new one.
+ *
+ * Memory is reserved before it is allocated. A response can be six times as large as the values in
+ * it, so it reserves its encoded size while it grows; see respond_make_text().
  */
 
 #include "http_internal.h"
@@ -54,7 +57,8 @@ static size_t held_bytes_of(const struct connection *connection)
     const struct exchange *exchange = connection->exchange;
     size_t bytes = input->bytes != NULL ? input->capacity : 0;
     if (exchange != NULL) {
-        bytes += exchange->own_bytes + (exchange->kept != NULL ? exchange->kept->capacity : 0);
+        bytes += exchange->decoded_bytes + exchange->response_bytes;
+        if (exchange->kept != NULL) bytes += exchange->kept->capacity;
     }
     return bytes > HTTP_SMALL_BYTES ? bytes : 0;
 }
@@ -88,10 +92,8 @@ static bool is_slow(const struct connection *connection)
     return uv_now(connection->server->loop) - connection->waiting_since_ms >= HTTP_PATIENCE_MS;
 }
 
-bool http_make_room(struct http_server *server, size_t bytes)
+static bool make_room_below(struct http_server *server, size_t bytes, size_t bytes_max)
 {
-    if (bytes <= HTTP_SMALL_BYTES) return true;
-    size_t bytes_max = server->options.held_bytes_max;
     h2o_linklist_t *link = server->holding.next;
     for (uint32_t i = 0; i < GIVE_UP_LOOKS_MAX && link != &server->holding; i++) {
         if (server->held_bytes + bytes <= bytes_max) break;
@@ -100,6 +102,24 @@ bool http_make_room(struct http_server *server, size_t bytes)
         if (is_slow(connection)) http_connection_give_up(connection, failure_of_err(TL_ERR_FULL));
     }
     return server->held_bytes + bytes <= bytes_max;
+}
+
+bool http_make_room(struct http_server *server, size_t bytes)
+{
+    if (bytes <= HTTP_SMALL_BYTES) return true;
+    return make_room_below(server, bytes, server->options.held_bytes_max);
+}
+
+bool http_make_room_to_grow(const struct exchange *exchange, size_t old_bytes, size_t bytes)
+{
+    if (bytes <= HTTP_SMALL_BYTES || bytes <= old_bytes) return true;
+    enum http_family family = exchange->family;
+    size_t bytes_max = exchange->server->options.held_bytes_max;
+    if (family == FAMILY_STATUS || family == FAMILY_CLUSTER || family == FAMILY_METRICS) {
+        bytes_max += HTTP_MONITORING_BYTES;
+    }
+    size_t counted_bytes = TL_MIN(old_bytes, exchange->connection->held_bytes);
+    return make_room_below(exchange->server, bytes - counted_bytes, bytes_max);
 }
 
 /* ---- the end of a connection ---- */

@@ -5,6 +5,8 @@
 #include <jansson.h>
 #include <stdlib.h>
 
+#define DOCUMENT_BYTES 4096u /* the first capacity of a response */
+
 const char *describe_address(const struct http_server *server, raft_id id)
 {
     if (id == RAFT_ID_NONE) return NULL;
@@ -293,12 +295,21 @@ void describe_transfers(const struct http_server *server, struct json_t *root)
     }
 }
 
+static int add_dumped(const char *data, size_t count, void *context)
+{
+    struct text *text = context;
+    text_add(text, bytes_make(data, count));
+    return text->is_refused ? -1 : 0;
+}
+
+/* The report of a change is never refused, because 429 would mean that nothing was executed. */
 void respond_document(struct exchange *exchange, int status, struct json_t *json)
 {
-    char *dump = json_dumps(json, JSON_INDENT(2));
-    TL_ASSERT(dump != NULL);
-    struct bytes body = respond_copy(exchange, bytes_of(dump));
-    free(dump);
+    bool is_read = exchange->method == METHOD_GET || exchange->method == METHOD_HEAD;
+    struct text text = is_read ? respond_make_text(exchange, DOCUMENT_BYTES)
+                               : text_make(&exchange->req->pool, DOCUMENT_BYTES);
+    int err = json_dump_callback(json, add_dumped, &text, JSON_INDENT(2));
+    TL_ASSERT(err == 0 || text.is_refused);
     json_decref(json);
-    respond(exchange, status, bytes_of("application/json"), body);
+    respond_json(exchange, status, &text);
 }

@@ -294,11 +294,12 @@ struct bytes exchange_body(const struct exchange *exchange)
     return bytes_of_iovec(exchange->req->entity);
 }
 
-void exchange_hold(struct exchange *exchange, size_t bytes)
+bool exchange_reserve_decoded(struct exchange *exchange, size_t bytes)
 {
-    if (bytes <= exchange->own_bytes) return;
-    exchange->own_bytes = bytes;
+    if (!http_make_room(exchange->server, bytes)) return false;
+    exchange->decoded_bytes += bytes;
     http_connection_count(exchange->connection);
+    return true;
 }
 
 /* The first operation starts the request's timeout, and later operations share the deadline. */
@@ -664,6 +665,13 @@ void exchange_fetch(struct exchange *exchange, const struct fetch *fetches, uint
     wait_begin(exchange, EXCHANGE_FETCHING);
 }
 
+void exchange_cancel_fetches(struct exchange *exchange)
+{
+    if (exchange->waiting != EXCHANGE_FETCHING) return;
+    cancel_fetches(exchange);
+    wait_end(exchange);
+}
+
 struct fetch fetch_of_range(enum fetch_kind kind, raft_group group, const struct scan_range *range)
 {
     return (struct fetch){
@@ -743,6 +751,8 @@ static void on_row_fetched(struct exchange *exchange, enum tl_err err, uint32_t 
     /* The row is borrowed, so it is copied if the answer has to wait for a later turn. */
     if (http_turn_has_room(exchange->server)) {
         give_fetched_row(exchange, result->rows);
+    } else if (!http_make_room(exchange->server, result->rows.count)) {
+        exchange->on_row(exchange, TL_ERR_FULL, NULL);
     } else {
         exchange_keep(exchange, buf_copy(result->rows));
         exchange_pause(exchange, give_kept_row);

@@ -40,6 +40,9 @@
 /* A request that takes no more than this, and its answer, are not counted against held_bytes_max:
  * what h2o reads at first, and as much again. */
 #define HTTP_SMALL_BYTES (16u * 1024u)
+/* Status documents and metrics may exceed held_bytes_max by this much, so that operators can see
+ * a node whose memory for clients is used up. */
+#define HTTP_MONITORING_BYTES (4u * 1024u * 1024u)
 /* A client that is waited for any longer is slow: its request ends where there is no room. */
 #define HTTP_PATIENCE_MS 2000u
 /* The bytes of answers that one turn of the loop creates or writes to sockets. They take a few
@@ -241,11 +244,12 @@ struct exchange {
     struct http_server *server; /* outlives it */
     h2o_req_t *req;             /* owns this memory through its pool */
     struct connection *connection;
-    size_t own_bytes;   /* of its large blocks in the pool, the answer above all */
-    struct bytes path;  /* raw, without the query; borrowed from req */
-    struct bytes query; /* raw; borrowed from req */
-    struct bytes key;   /* decoded, in req's pool */
-    raft_group group;   /* the group of its key; GROUP_NONE: no group, or several */
+    size_t decoded_bytes;  /* reserved for decoded copies of the body */
+    size_t response_bytes; /* reserved for the body of the response */
+    struct bytes path;     /* raw, without the query; borrowed from req */
+    struct bytes query;    /* raw; borrowed from req */
+    struct bytes key;      /* decoded, in req's pool */
+    raft_group group;      /* the group of its key; GROUP_NONE: no group, or several */
     struct request_options options;
     /* Set by a family before it parses the options, or starts an operation. */
     bool ignores_content_headers; /* Content-Type and Content-Encoding have no effect */
@@ -337,6 +341,8 @@ void http_connection_give_up(struct connection *connection, const struct failure
 /* Whether so much more may be held for clients; requests of slow ones end for that. False: answer
  * with TL_ERR_FULL. */
 bool http_make_room(struct http_server *server, size_t bytes);
+/* The same for a block of the exchange that is counted with `old_bytes` and is to have `bytes`. */
+bool http_make_room_to_grow(const struct exchange *exchange, size_t old_bytes, size_t bytes);
 
 /* ---- socket.c ---- */
 /* Fails if libh2o does not call the functions of socket.c that replace its own. */
@@ -429,8 +435,8 @@ const struct failure *exchange_take_key(struct exchange *exchange, const char *p
 const struct failure *exchange_take_options(struct exchange *exchange,
                                             const struct query_param *consistency);
 struct bytes exchange_body(const struct exchange *exchange);
-/* So much memory does the request take in all, beside its body and what is kept. */
-void exchange_hold(struct exchange *exchange, size_t bytes);
+/* Reserves memory for decoded copies of the body. False: respond with TL_ERR_FULL. */
+bool exchange_reserve_decoded(struct exchange *exchange, size_t bytes);
 /* Starts a write. Fills in the command's key, condition, idempotency key, token and limits.
  * on_written is called once, now or later. */
 void exchange_write(struct exchange *exchange, struct command *command,
@@ -449,6 +455,8 @@ void exchange_read(struct exchange *exchange, exchange_on_row on_row);
  * of them, now (if it is refused) or later. The texts are borrowed until then. */
 void exchange_fetch(struct exchange *exchange, const struct fetch *fetches, uint32_t fetches_count,
                     exchange_on_fetched on_fetched);
+/* Can be called in on_fetched, to cancel the fetches that have not ended yet. */
+void exchange_cancel_fetches(struct exchange *exchange);
 struct fetch fetch_of_range(enum fetch_kind kind, raft_group group, const struct scan_range *range);
 /* Counts the keys of a range in some tablets: bit n of `groups` is group n. The range is borrowed
  * until on_counted, which is called once, now or later. */
@@ -471,8 +479,8 @@ void exchange_await_cluster(struct exchange *exchange, exchange_on_resume on_res
 /* Can be called in on_view, which is then called again in a later turn with a new view that is not
  * older. */
 void exchange_pause_view(struct exchange *exchange);
-/* Keeps a reference to the buffer, which may be NULL, until the exchange is freed or the next
- * buffer is kept. */
+/* Keeps a reference to the buffer, which may be NULL, until the response begins or the next
+ * buffer is kept. The caller has made room for it. */
 void exchange_keep(struct exchange *exchange, struct buf *buf);
 void exchange_on_turn(uv_prepare_t *watch);
 
@@ -490,12 +498,19 @@ bool exchange_take_flags(struct exchange *exchange, const char *const *names, bo
 bool exchange_take_dry_run(struct exchange *exchange, bool *out_is_dry_run);
 
 /* ---- respond.c: the answer; exactly one per exchange ---- */
+/* Returns a text for a response that may be large. It reserves memory for clients before it grows
+ * beyond HTTP_SMALL_BYTES. If there is none, it frees its memory and sets is_refused. */
+struct text respond_make_text(struct exchange *exchange, size_t expected_bytes);
+/* Responds with the text, or with 429 if it was refused. */
+void respond_built(struct exchange *exchange, int status, const char *content_type,
+                   const struct text *text);
 void respond_etag(struct exchange *exchange, uint64_t revision);
 /* The headers of every answer to a write. result NULL: it has none. */
 void respond_write_headers(struct exchange *exchange, const struct kv_result *result);
 /* `body` is in the request's pool or static. HEAD sends its length only. */
 void respond(struct exchange *exchange, int status, struct bytes content_type, struct bytes body);
 void respond_text(struct exchange *exchange, int status, const char *body);
+/* Calls respond_built() with the type application/json. */
 void respond_json(struct exchange *exchange, int status, const struct text *text);
 void respond_empty(struct exchange *exchange, int status);
 /* Adds the headers for a family with error bodies of its own: Trilith-Outcome, which is "unknown"

@@ -146,7 +146,7 @@ static void on_row(struct exchange *exchange, enum tl_err err, const struct row_
         key_value_store_fail(exchange, failure_of_err(err));
         return;
     }
-    struct text text = text_make(&exchange->req->pool, ANSWER_FIXED_BYTES + row->value.count);
+    struct text text = respond_make_text(exchange, ANSWER_FIXED_BYTES + row->value.count);
     text_add_string(&text, "{\"doesExist\":true,\"message\":\"Retrieved successfully\",\"value\":");
     if (!causal_add_value(&text, row)) {
         key_value_store_refuse(exchange, 409, "not_text");
@@ -154,6 +154,10 @@ static void on_row(struct exchange *exchange, enum tl_err err, const struct row_
     }
     uint64_t version_us = row->header.time_us;
     add_position(exchange, &text, version_us, TL_MAX(version_us, exchange->seen_time_us));
+    if (text.is_refused) {
+        key_value_store_fail(exchange, failure_of_err(TL_ERR_FULL));
+        return;
+    }
     exchange_use_turn(exchange, text.count); /* to write it takes as long as to send it */
     if (row->header.revision != 0) respond_etag(exchange, row->header.revision);
     respond_json(exchange, 200, &text);

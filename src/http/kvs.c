@@ -167,7 +167,7 @@ static void on_row(struct exchange *exchange, enum tl_err err, const struct row_
         fail(exchange, failure_of_err(err));
         return;
     }
-    struct text text = text_make(&exchange->req->pool, ANSWER_FIXED_BYTES + row->value.count);
+    struct text text = respond_make_text(exchange, ANSWER_FIXED_BYTES + row->value.count);
     text_add_string(&text, "{\"msg\":\"success\",\"value\":");
     if (!causal_add_value_text(&text, row)) {
         refuse(exchange, 409, "not_text");
@@ -175,6 +175,10 @@ static void on_row(struct exchange *exchange, enum tl_err err, const struct row_
     }
     add_position(exchange, &text, row->header.time_us);
     text_add_string(&text, "}");
+    if (text.is_refused) {
+        fail(exchange, failure_of_err(TL_ERR_FULL));
+        return;
+    }
     exchange_use_turn(exchange, text.count); /* other large answers are made in other turns */
     if (row->header.revision != 0) respond_etag(exchange, row->header.revision);
     respond_json(exchange, 200, &text);
@@ -252,12 +256,15 @@ static void go_on_with_value(struct exchange *exchange)
 
 static void start_put(struct exchange *exchange, struct bytes raw)
 {
+    if (!exchange_reserve_decoded(exchange, raw.count)) {
+        fail(exchange, failure_of_err(TL_ERR_FULL));
+        return;
+    }
     h2o_mem_pool_t *pool = &exchange->req->pool;
     exchange->kvs_value = h2o_mem_alloc_pool(pool, sizeof *exchange->kvs_value);
     *exchange->kvs_value = (struct kvs_value){
         .form = {.raw = raw, .data = h2o_mem_alloc_pool(pool, raw.count)},
     };
-    exchange_hold(exchange, raw.count);
     go_on_with_value(exchange);
 }
 

@@ -75,28 +75,20 @@ static void respond_log_failure(struct exchange *exchange, enum tl_err err,
     }
 }
 
-static size_t entries_bytes(const struct node_log_query *query)
-{
-    size_t bytes = 0;
-    for (uint32_t i = 0; i < query->entries_count; i++) bytes += query->entries[i]->count;
-    return bytes;
-}
-
 static void on_entries(struct exchange *exchange, enum tl_err err,
                        const struct node_log_query *query)
 {
-    if (err == TL_OK && !http_make_room(exchange->server, entries_bytes(query))) err = TL_ERR_FULL;
     if (err != TL_OK) {
         respond_log_failure(exchange, err, query);
         return;
     }
     struct text text =
-        text_make(&exchange->req->pool, (query->entries_count + 1) * (size_t)BLOCK_BYTES);
+        respond_make_text(exchange, (query->entries_count + 1) * (size_t)BLOCK_BYTES);
     add_head(&text, query);
     text_add_string(&text, ",\"blocks\":[");
     struct hash128 previous_hash = query->previous_hash;
     raft_index next = 0;
-    for (uint32_t i = 0; i < query->entries_count; i++) {
+    for (uint32_t i = 0; i < query->entries_count && !text.is_refused; i++) {
         if (i > 0) text_add_string(&text, ",\n");
         add_block(&text, query->entries[i], previous_hash, query->commit);
         previous_hash = entry_hash(query->entries[i]);

@@ -568,7 +568,7 @@ void metrics_serve(struct exchange *exchange)
     const struct node_metrics *metrics = node_get_metrics(server->node);
     struct node_status node;
     node_get_status(server->node, &node);
-    struct text text = text_make(&exchange->req->pool, METRICS_BYTES);
+    struct text text = respond_make_text(exchange, METRICS_BYTES);
     add_writes(&text, metrics);
     add_reads(&text, metrics);
     add_tentative(&text, metrics, &node);
@@ -583,5 +583,5 @@ void metrics_serve(struct exchange *exchange)
     add_http(&text, server);
     add_scans(&text, &server->counters);
     add_process(&text, server);
-    respond(exchange, 200, bytes_of("text/plain; version=0.0.4; charset=utf-8"), text_bytes(&text));
+    respond_built(exchange, 200, "text/plain; version=0.0.4; charset=utf-8", &text);
 }

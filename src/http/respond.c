@@ -189,7 +189,8 @@ static void send_answer(struct exchange *exchange, int status, size_t content_le
     exchange->generator = (h2o_generator_t){.proceed = on_proceed};
     if (exchange->method != METHOD_HEAD) exchange->unsent = body;
     if (exchange_has_next(exchange)) exchange_use_turn(exchange, HTTP_AHEAD_BYTES);
-    exchange_hold(exchange, exchange->unsent.count);
+    exchange->response_bytes = TL_MAX(exchange->response_bytes, exchange->unsent.count);
+    exchange_keep(exchange, NULL); /* also counts the response */
     http_connection_wait(exchange->connection);
     h2o_start_response(req, &exchange->generator);
     send_piece(exchange);
@@ -208,10 +209,38 @@ void respond_text(struct exchange *exchange, int status, const char *body)
     respond(exchange, status, bytes_of("text/plain; charset=utf-8"), bytes_of(body));
 }
 
+static bool reserve_response(void *context, size_t capacity)
+{
+    struct exchange *exchange = TL_CAST(exchange, context, EXCHANGE_MAGIC);
+    if (!http_make_room_to_grow(exchange, exchange->response_bytes, capacity)) return false;
+    exchange->response_bytes = capacity;
+    http_connection_count(exchange->connection);
+    /* A refused response has been read and measured, so it takes a turn as a large one does. */
+    if (capacity == 0) exchange_use_turn(exchange, HTTP_TURN_BYTES);
+    return true;
+}
+
+struct text respond_make_text(struct exchange *exchange, size_t expected_bytes)
+{
+    struct text text = text_make(&exchange->req->pool, TL_MIN(expected_bytes, HTTP_SMALL_BYTES));
+    text.reserve = reserve_response;
+    text.context = exchange;
+    return text;
+}
+
+void respond_built(struct exchange *exchange, int status, const char *content_type,
+                   const struct text *text)
+{
+    if (text->is_refused) {
+        respond_failure(exchange, failure_of_err(TL_ERR_FULL));
+        return;
+    }
+    respond(exchange, status, bytes_of(content_type), text_bytes(text));
+}
+
 void respond_json(struct exchange *exchange, int status, const struct text *text)
 {
-    exchange_hold(exchange, text->allocated_bytes);
-    respond(exchange, status, bytes_of("application/json"), text_bytes(text));
+    respond_built(exchange, status, "application/json", text);
 }
 
 void respond_empty(struct exchange *exchange, int status)

@@ -146,6 +146,7 @@ static void add_item(struct scan *scan, struct bytes key, const struct row_heade
                      struct bytes content_type, struct bytes value)
 {
     struct text *text = &scan->text;
+    if (text->is_refused) return;
     text_add_string(text, scan->page.rows_count > 0 ? ",{" : "{");
     item_add_key(text, key);
     if (!scan->page.has_no_values) item_add_value(text, value);
@@ -167,7 +168,7 @@ static void on_row(void *context, struct bytes key, const struct row_header *hea
 static bool is_time_up(void *context)
 {
     const struct scan *scan = context;
-    return http_now_ns() >= scan->limit_ns;
+    return scan->text.is_refused || http_now_ns() >= scan->limit_ns;
 }
 
 static void add_next(struct text *text, const struct scan_page *page)
@@ -211,7 +212,7 @@ static void on_page_view(struct exchange *exchange, enum tl_err err, struct view
     struct scan *scan = exchange->scan;
     if (err == TL_OK) {
         run(scan, reader, PAGE_TIME_NS);
-        if (!http_make_room(exchange->server, scan->text.allocated_bytes)) err = TL_ERR_FULL;
+        if (scan->text.is_refused) err = TL_ERR_FULL;
     }
     if (err != TL_OK) {
         respond_failure(exchange, failure_of_err(err));
@@ -276,10 +277,6 @@ static void respond_merged(struct exchange *exchange)
     struct scan *scan = exchange->scan;
     struct scan_page *page = &scan->page;
     const struct merge *merge = scan->merge;
-    if (!http_make_room(exchange->server, merge->bytes)) {
-        respond_failure(exchange, failure_of_err(TL_ERR_FULL));
-        return;
-    }
     uint32_t count = merge_count_certain(merge);
     struct reader reader = reader_make(merge->rows);
     struct bytes key;
@@ -299,7 +296,7 @@ static void respond_merged(struct exchange *exchange)
         respond_failure(exchange, failure_of_err(TL_ERR_TIMEOUT));
         return;
     }
-    exchange->server->counters.scan_rows_count += count;
+    if (!scan->text.is_refused) exchange->server->counters.scan_rows_count += count;
     respond_scan(exchange, count);
 }
 
@@ -338,11 +335,21 @@ static bool ask_tablets(struct exchange *exchange)
     return true;
 }
 
+/* merge_add() replaces the kept buffer with one for the rows so far and those of the new page. */
+static bool make_room_to_merge(const struct exchange *exchange, struct bytes page)
+{
+    size_t kept_bytes = exchange->kept != NULL ? exchange->kept->capacity : 0;
+    size_t merged_bytes = exchange->scan->merge->rows.count + page.count;
+    return http_make_room_to_grow(exchange, kept_bytes, merged_bytes);
+}
+
 static void on_tablet_page(struct exchange *exchange, enum tl_err err, uint32_t at,
                            const struct fetch_result *result)
 {
     struct scan *scan = exchange->scan;
+    if (err == TL_OK && !make_room_to_merge(exchange, result->rows)) err = TL_ERR_FULL;
     if (err != TL_OK) {
+        exchange_cancel_fetches(exchange);
         respond_failure(exchange, failure_of_err(err));
         return;
     }
@@ -402,7 +409,7 @@ void scan_serve(struct exchange *exchange)
     if (!take_request(exchange, scan)) return;
     exchange->scan = scan;
     scan->page.context = scan;
-    scan->text = text_make(&exchange->req->pool, ANSWER_BYTES);
+    scan->text = respond_make_text(exchange, ANSWER_BYTES);
     text_add_string(&scan->text, "{\"items\":[");
     if (!is_read_here(exchange)) {
         serve_tablets(exchange);

@@ -1,42 +1,80 @@
-/* text.c - appending to pool memory. */
+/* text.c - see text.h. */
 
 #include "text.h"
 
 #include <ctype.h>
 #include <stdarg.h>
 #include <stdio.h>
+#include <stdlib.h>
 
 #include "parse.h"
 
 #define U64_DIGITS_MAX 20u
+#define SPARE_BYTES_MIN 1024u /* enough for the members that follow a large value */
 #define NEAR_BYTES 8u /* looked at singly from one with an escape on: often more of them follow */
 
 struct text text_make(h2o_mem_pool_t *pool, size_t capacity)
 {
     TL_ASSERT(capacity > 0);
-    return (struct text){.pool = pool,
-                         .data = h2o_mem_alloc_pool(pool, capacity),
-                         .capacity = capacity,
-                         .allocated_bytes = capacity};
+    return (struct text){
+        .pool = pool, .data = h2o_mem_alloc_pool(pool, capacity), .capacity = capacity};
 }
 
-/* Makes room for `count` more bytes. The old memory, in total no more than the new one, is freed
- * with the pool. */
-static void text_reserve(struct text *text, size_t count)
+static void free_block(void *block)
 {
-    if (text->capacity - text->count >= count) return;
-    size_t capacity = TL_MAX(text->capacity * 2, text->count + count);
-    char *data = h2o_mem_alloc_pool(text->pool, capacity);
-    memcpy(data, text->data, text->count);
+    free(*(char **)block);
+}
+
+static void text_resize(struct text *text, size_t capacity)
+{
+    bool is_in_pool = text->block == NULL;
+    if (is_in_pool) {
+        text->block = h2o_mem_alloc_shared(text->pool, sizeof *text->block, free_block);
+        *text->block = NULL;
+    }
+    char *data = realloc(*text->block, capacity);
+    TL_ASSERT(data != NULL);
+    if (is_in_pool) memcpy(data, text->data, text->count);
+    *text->block = data;
     text->data = data;
     text->capacity = capacity;
-    text->allocated_bytes += capacity;
+}
+
+static void text_refuse(struct text *text)
+{
+    if (text->block != NULL) free(TL_TAKE(text->block));
+    text->data = NULL;
+    text->count = 0;
+    text->capacity = 0;
+    text->is_refused = true;
+    (void)text->reserve(text->context, 0);
+}
+
+/* The text asks for spare capacity, so that it is rarely resized. It asks for less and less if that
+ * is refused, so that it fails only if its content does not fit. */
+static bool text_grow(struct text *text, size_t count)
+{
+    if (text->is_refused) return false;
+    for (size_t spare = TL_MAX(text->capacity / 2, SPARE_BYTES_MIN);; spare /= 2) {
+        size_t capacity = text->count + count + spare;
+        if (text->reserve == NULL || text->reserve(text->context, capacity)) {
+            text_resize(text, capacity);
+            return true;
+        }
+        if (spare == 0) break;
+    }
+    text_refuse(text);
+    return false;
+}
+
+bool text_reserve(struct text *text, size_t count)
+{
+    return text->capacity - text->count >= count || text_grow(text, count);
 }
 
 void text_add(struct text *text, struct bytes bytes)
 {
-    if (bytes.count == 0) return;
-    text_reserve(text, bytes.count);
+    if (bytes.count == 0 || !text_reserve(text, bytes.count)) return;
     memcpy(text->data + text->count, bytes.data, bytes.count);
     text->count += bytes.count;
 }
@@ -98,28 +136,37 @@ static char *put_json_byte(char *to, uint8_t byte)
     return to;
 }
 
-static size_t json_bytes(struct bytes utf8)
+/* GCC and clang keep it in one vector register. */
+typedef uint8_t byte_block __attribute__((vector_size(16)));
+
+/* The time does not depend on the content, so that it is cheap to refuse a value of escapes. */
+size_t text_json_bytes(struct bytes utf8)
 {
     size_t count = 0;
-    for (size_t i = 0; i < utf8.count;) {
-        size_t run = json_plain_run(utf8.data + i, utf8.count - i);
-        count += run;
-        i += run;
-        size_t end = TL_MIN(i + NEAR_BYTES, utf8.count);
-        for (; i < end; i++) count += json_byte_bytes(utf8.data[i]);
+    size_t at = 0;
+    for (; at + sizeof(byte_block) <= utf8.count; at += sizeof(byte_block)) {
+        byte_block block;
+        memcpy(&block, utf8.data + at, sizeof block);
+        byte_block extra =
+            (byte_block)(((block < 0x20) & 5) | (((block == '"') | (block == '\\')) & 1));
+        uint64_t halves[2];
+        memcpy(halves, &extra, sizeof halves);
+        /* The product has the sum of all bytes, at most 80, in its highest byte. */
+        count += sizeof block + (size_t)((halves[0] + halves[1]) * 0x0101010101010101u >> 56);
     }
+    for (; at < utf8.count; at++) count += json_byte_bytes(utf8.data[at]);
     return count;
 }
 
-/* The room is made at once: a text of megabytes would be copied again and again as it grows. */
+/* The encoded size is computed first, so that the memory is reserved once and before it is used. */
 void text_add_json(struct text *text, struct bytes utf8)
 {
-    size_t count = json_bytes(utf8);
+    size_t count = text_json_bytes(utf8);
     if (count == utf8.count) { /* nothing needs an escape */
         text_add(text, utf8);
         return;
     }
-    text_reserve(text, count);
+    if (!text_reserve(text, count)) return;
     char *to = text->data + text->count;
     for (size_t i = 0; i < utf8.count;) {
         size_t run = json_plain_run(utf8.data + i, utf8.count - i);
@@ -135,7 +182,7 @@ void text_add_json(struct text *text, struct bytes utf8)
 void text_add_base64(struct text *text, struct bytes bytes)
 {
     static const char digits[] = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    text_reserve(text, (bytes.count + 2) / 3 * 4);
+    if (!text_reserve(text, (bytes.count + 2) / 3 * 4)) return;
     for (size_t i = 0; i < bytes.count; i += 3) {
         size_t left = bytes.count - i;
         uint32_t bits = (uint32_t)bytes.data[i] << 16;
@@ -165,7 +212,7 @@ void text_printf(struct text *text, const char *format, ...)
     int count = vsnprintf(NULL, 0, format, args);
     va_end(args);
     TL_ASSERT(count >= 0);
-    text_reserve(text, (size_t)count + 1);
+    if (!text_reserve(text, (size_t)count + 1)) return;
     va_start(args, format);
     (void)vsnprintf(text->data + text->count, (size_t)count + 1, format, args);
     va_end(args);

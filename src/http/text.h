@@ -1,9 +1,10 @@
-/* text.h - answers are written here: text that grows in a request's pool.
+/* text.h - a growing text in which responses are built.
  *
- * Role:       Appends numbers, strings and JSON strings without a JSON library. A capacity that
- *             is large enough makes it one allocation; growth copies.
+ * Role:       Appends numbers, strings and JSON strings without a JSON library. A text begins in
+ *             the request's pool. If it outgrows its first capacity, it moves to one block of the
+ *             heap, which is resized from then on. Growth may invalidate text_bytes().
  * Thread:     the loop thread.
- * Ownership:  memory belongs to the pool; nothing is freed here.
+ * Ownership:  the block is freed with the pool, or as soon as the text is refused more memory.
  */
 
 #ifndef TL_HTTP_TEXT_H
@@ -18,10 +19,17 @@ struct text {
     char *data;
     size_t count;
     size_t capacity;
-    size_t allocated_bytes; /* with what has become too small: that goes with the pool */
+    char **block; /* in the pool, and owns `data` after the first growth; otherwise NULL */
+    /* Is called before the capacity changes, and may refuse any capacity but 0. NULL: no limit. */
+    bool (*reserve)(void *context, size_t capacity);
+    void *context;
+    bool is_refused; /* reserve() has refused: the text is empty, and additions are ignored */
 };
 
 struct text text_make(h2o_mem_pool_t *pool, size_t capacity);
+
+/* Makes the capacity sufficient for `count` more bytes. False: the text is refused. */
+bool text_reserve(struct text *text, size_t count);
 
 void text_add(struct text *text, struct bytes bytes);
 /* Inline: the length of a literal is known to the compiler. */
@@ -35,6 +43,8 @@ void text_add_i64(struct text *text, int64_t value);
 void text_add_milli(struct text *text, uint64_t thousandths);
 /* The inside of a JSON string. The bytes are UTF-8. */
 void text_add_json(struct text *text, struct bytes utf8);
+/* Returns the number of bytes that text_add_json() adds. */
+size_t text_json_bytes(struct bytes utf8);
 void text_add_base64(struct text *text, struct bytes bytes);
 /* Adds a name that a request has, for a message about it: its beginning, with question marks in
  * place of all but letters, digits, _ and -. */

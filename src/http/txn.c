@@ -8,6 +8,8 @@
 
 /* An answer that is being written as JSON: a small one in one turn, a large one in slices. */
 struct txn_answer {
+    bool has_succeeded;
+    uint64_t revision;
     struct text text;
     struct reader results;
     const struct txn_op *ops;
@@ -81,80 +83,125 @@ static bool add_step(struct txn_answer *answer)
     return true;
 }
 
-static void respond_answer(struct exchange *exchange)
+static void add_outcome(struct text *text, const struct txn_answer *answer)
 {
-    text_add_string(&exchange->txn_answer->text, "]}");
-    respond_json(exchange, 200, &exchange->txn_answer->text);
+    text_add_string(text, answer->has_succeeded ? "{\"succeeded\":true" : "{\"succeeded\":false");
+    item_add_number(text, ",\"revision\":", answer->revision);
+    text_add_string(text, ",\"results\":");
+}
+
+static void respond_without_results(struct exchange *exchange)
+{
+    struct text text = text_make(&exchange->req->pool, ANSWER_FIXED_BYTES);
+    add_outcome(&text, exchange->txn_answer);
+    text_add_string(&text, "null}");
+    respond_json(exchange, 200, &text);
+}
+
+static bool only_reads(const struct txn_answer *answer)
+{
+    for (uint32_t i = 0; i < answer->ops_count; i++) {
+        if (answer->ops[i].type != COMMAND_GET) return false;
+    }
+    return true;
+}
+
+/* A transaction that has written cannot be refused, because 429 means that nothing was executed. */
+static void respond_without_memory(struct exchange *exchange)
+{
+    if (only_reads(exchange->txn_answer)) {
+        respond_failure(exchange, failure_of_err(TL_ERR_FULL));
+    } else {
+        respond_without_results(exchange);
+    }
 }
 
 static void continue_answer(struct exchange *exchange)
 {
     struct txn_answer *answer = exchange->txn_answer;
-    while (answer->position < answer->ops_count) {
+    struct text *text = &answer->text;
+    while (answer->position < answer->ops_count && !text->is_refused) {
         if (!http_turn_has_room(exchange->server) && exchange->kept != NULL) {
             exchange_pause(exchange, continue_answer);
             return;
         }
-        size_t before = answer->text.count;
+        size_t before = text->count;
         if (!add_step(answer)) {
             respond_failure(exchange, failure_of_err(TL_ERR_UNKNOWN));
             return;
         }
-        exchange_use_turn(exchange, answer->text.count - before);
+        if (!text->is_refused) exchange_use_turn(exchange, text->count - before);
     }
-    if (!reader_is_done(&answer->results)) {
+    text_add_string(text, "]}");
+    if (text->is_refused) {
+        respond_without_memory(exchange);
+    } else if (!reader_is_done(&answer->results)) {
         respond_failure(exchange, failure_of_err(TL_ERR_UNKNOWN));
-        return;
+    } else {
+        respond_json(exchange, 200, text);
     }
-    respond_answer(exchange);
 }
 
-static bool only_reads(const struct txn *txn, enum txn_branch branch)
+/* Returns an upper bound of the size of the results in JSON. It allows for both encodings of each
+ * value, because a check for UTF-8 would take too long for one turn. */
+static size_t results_bytes_max(const struct txn_answer *answer)
 {
-    for (uint32_t i = 0; i < txn->ops_count[branch]; i++) {
-        if (txn->ops[branch][i].type != COMMAND_GET) return false;
+    struct reader results = answer->results;
+    struct txn_result result;
+    size_t bytes = 0;
+    for (uint32_t i = 0; i < answer->ops_count; i++) {
+        if (txn_result_decode(&results, &result) != TL_OK) break; /* add_step() reports it */
+        bytes += ANSWER_FIXED_BYTES + 6 * (answer->ops[i].key.count + result.content_type.count);
+        bytes += TL_MAX(text_json_bytes(result.value), (result.value.count + 2) / 3 * 4);
     }
-    return true;
+    return bytes;
+}
+
+/* Large results are kept and encoded in later turns. The whole response is reserved first;
+ * otherwise many partial responses could use up the memory, and few of them would be completed. */
+static void keep_results(struct exchange *exchange, const struct kv_result *result)
+{
+    struct txn_answer *answer = exchange->txn_answer;
+    struct buf *shared = result->results_buf;
+    size_t kept_bytes = shared != NULL ? shared->capacity : result->results.count;
+    size_t response_bytes = results_bytes_max(answer);
+    if (!http_make_room(exchange->server, kept_bytes + response_bytes)) {
+        respond_without_memory(exchange);
+        return;
+    }
+    exchange_keep(exchange, shared != NULL ? buf_acquire(shared) : buf_copy(result->results));
+    if (shared == NULL) answer->results = reader_make(buf_bytes(exchange->kept));
+    (void)text_reserve(&answer->text, response_bytes); /* continue_answer() checks is_refused */
+    exchange_pause(exchange, continue_answer);
 }
 
 static void begin_answer(struct exchange *exchange, const struct kv_result *result)
 {
-    bool succeeded = (result->flags & KV_RESULT_ELSE) == 0;
-    enum txn_branch branch = succeeded ? TXN_THEN : TXN_ELSE;
-    const struct txn *txn = exchange->txn;
-    bool has_room = http_make_room(exchange->server, 2 * result->results.count);
-    if (!has_room && only_reads(txn, branch)) {
-        respond_failure(exchange, failure_of_err(TL_ERR_FULL));
-        return;
-    }
-    size_t results_bytes = has_room ? result->results.count : 0;
+    bool has_succeeded = (result->flags & KV_RESULT_ELSE) == 0;
+    enum txn_branch branch = has_succeeded ? TXN_THEN : TXN_ELSE;
     struct txn_answer *answer = h2o_mem_alloc_pool(&exchange->req->pool, sizeof *answer);
-    *answer = (struct txn_answer){.ops = txn->ops[branch], .ops_count = txn->ops_count[branch]};
-    answer->text = text_make(&exchange->req->pool, ANSWER_FIXED_BYTES + results_bytes +
-                                                       answer->ops_count * ANSWER_RESULT_BYTES);
-    exchange_hold(exchange, answer->text.allocated_bytes);
-    struct text *text = &answer->text;
-    text_add_string(text, succeeded ? "{\"succeeded\":true" : "{\"succeeded\":false");
-    item_add_number(text, ",\"revision\":", result->revision);
-    text_add_string(text, ",\"results\":");
-    /* A repeat whose results were too large for the record, or a write that has been done. */
-    if (results_bytes == 0 && answer->ops_count > 0) {
-        text_add_string(text, "null}");
-        respond_json(exchange, 200, text);
+    *answer = (struct txn_answer){
+        .has_succeeded = has_succeeded,
+        .revision = result->revision,
+        .results = reader_make(result->results),
+        .ops = exchange->txn->ops[branch],
+        .ops_count = exchange->txn->ops_count[branch],
+    };
+    exchange->txn_answer = answer;
+    /* The request is a repeat, and its results were too large for the idempotency record. */
+    if (result->results.count == 0 && answer->ops_count > 0) {
+        respond_without_results(exchange);
         return;
     }
-    text_add_string(text, "[");
-    exchange->txn_answer = answer;
-    answer->results = reader_make(result->results);
+    answer->text = respond_make_text(exchange, ANSWER_FIXED_BYTES + result->results.count +
+                                                   answer->ops_count * ANSWER_RESULT_BYTES);
+    add_outcome(&answer->text, answer);
+    text_add_string(&answer->text, "[");
     if (result->results.count <= HTTP_PIECE_BYTES) {
         continue_answer(exchange);
-        return;
+    } else {
+        keep_results(exchange, result);
     }
-    struct buf *kept =
-        result->results_buf != NULL ? buf_acquire(result->results_buf) : buf_copy(result->results);
-    exchange_keep(exchange, kept);
-    if (result->results_buf == NULL) answer->results = reader_make(buf_bytes(kept));
-    exchange_pause(exchange, continue_answer);
 }
 
 static void on_written(struct exchange *exchange, enum tl_err err, const struct kv_result *result)
@@ -235,7 +282,10 @@ void txn_serve(struct exchange *exchange)
         respond_refusal(exchange, REFUSAL_TXN_LARGE);
         return;
     }
-    exchange_hold(exchange, body.count);
+    if (!exchange_reserve_decoded(exchange, body.count)) {
+        respond_failure(exchange, failure_of_err(TL_ERR_FULL));
+        return;
+    }
     struct failure refused;
     exchange->txn =
         txn_parse(&exchange->req->pool, body, exchange->server->options.value_bytes_max, &refused);

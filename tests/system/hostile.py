@@ -5,6 +5,7 @@ hostile.py [--seconds N] [--only ATTACK[,ATTACK...]] [--seed S]
 
 uploads     bodies of 1 MiB whose last byte never comes
 answers     a hundred requests for 1 MB each on every connection, and nothing is read
+escapes     pages, transactions and values in JSON that are six times as large as the stored value, and nothing is read
 gone        thousands of requests on a connection that is reset at once
 heads       more connections than a node takes, each with a request whose head does not end
 ambiguous   requests that two parsers may read differently, and media types that are headers
@@ -13,10 +14,12 @@ bodies      endless bodies for resources that take none
 Each goes on for --seconds, and until other clients have had their answers. No node ends, nothing that was acknowledged
 is lost, and a node's anonymous memory grows by no more than --client-memory and what malloc() keeps. How long others
 wait is compared with a control run, in which the same attack goes on against another cluster: the attackers take CPU time
-from everything on this machine. `make check-timing` alone judges it.
+from everything on this machine. `make check-timing` alone judges it. The attack `escapes` is repeated against a
+cluster with shards, where pages are merged and rows are fetched from other nodes.
 """
 
 import argparse
+import itertools
 import multiprocessing
 import resource
 import selectors
@@ -34,6 +37,7 @@ from load import Caller
 MIB = 1 << 20
 CLIENT_MEMORY = 32 * MIB         # of each node: the attacks are several times as large
 MALLOC_KEEPS = 64 * MIB          # freed memory below the trim threshold, and the load's own rows and log
+PEER_QUEUES = 3 * 32 * MIB       # fetched rows that wait to be sent to the three other nodes of a cluster with shards
 FILES = 640                      # descriptors of a node: 384 connections of clients
 SERVED = 50                      # requests of others that are answered during each attack
 P99_TIMES_MAX = 5                # of others, against the control run, on a quiet machine
@@ -54,9 +58,9 @@ def is_open(s):
     return s.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 1)[0] == ESTABLISHED
 
 
-def crowd(stop, ports, count, text):
-    """Connections that send `text`, and then nothing; what the server closes is opened again."""
-    selector, members = selectors.DefaultSelector(), {}
+def crowd(stop, ports, count, *texts):
+    """Connections that send one of the texts, and then nothing; what the server closes is opened again."""
+    selector, members, turns = selectors.DefaultSelector(), {}, itertools.cycle(texts)
 
     def join(port):
         try:
@@ -64,7 +68,7 @@ def crowd(stop, ports, count, text):
         except OSError:          # the queue of the listener is full
             return
         s.setblocking(False)
-        members[s] = [port, memoryview(text)]
+        members[s] = [port, memoryview(next(turns))]
         selector.register(s, selectors.EVENT_WRITE)
 
     def leave(s):
@@ -100,6 +104,15 @@ def uploads(stop, ports):
 
 def answers(stop, ports):
     crowd(stop, ports, 600, b"GET /v1/kv/large HTTP/1.1\r\nHost: t\r\n\r\n" * 100)
+
+
+def escapes(stop, ports):
+    """There are five texts, so that each one reaches every node of a cluster of three or four."""
+    txn = '{"then":[{"op":"get","key":"control"}]}'
+    texts = [f"GET {path} HTTP/1.1\r\nHost: t\r\n\r\n" for path in
+             ("/v1/kv?prefix=control", "/v1/kv?prefix=control&limit=1", "/kvs?key=control", "/key-value-store/control")]
+    texts.append(f"POST /v1/txn HTTP/1.1\r\nHost: t\r\nContent-Length: {len(txn)}\r\n\r\n{txn}")
+    crowd(stop, ports, 600, *(text.encode() for text in texts))
 
 
 def heads(stop, ports):
@@ -152,7 +165,7 @@ def ambiguous(stop, ports):
         assert b"smuggled" not in answer, (text, answer)
 
 
-ATTACKS = (uploads, answers, gone, heads, ambiguous, bodies)
+ATTACKS = (uploads, answers, escapes, gone, heads, ambiguous, bodies)
 
 
 # ---- the others ----
@@ -241,9 +254,9 @@ def attack(function, cluster, other, args):
     at_most(f"{name}: p99 of other clients, against the control run", p99 / control, P99_TIMES_MAX)
 
 
-def form():
+def form(count=3, options=()):
     """A cluster whose nodes have few descriptors and little memory for clients."""
-    cluster = Cluster(3, ["--client-memory", str(CLIENT_MEMORY)], start=False)
+    cluster = Cluster(count, ["--client-memory", str(CLIENT_MEMORY), *options], start=False)
     for node in cluster.nodes:
         node.wrapper = ["prlimit", f"--nofile={FILES}:{FILES}"]
     return cluster
@@ -254,6 +267,18 @@ def begin(cluster):
         node.start()
     cluster.wait_ready()
     assert cluster.nodes[0].put("large", b"v" * 1000 * 1000).status == 201
+    assert cluster.nodes[0].put("control", b"\1" * MIB).status == 201
+
+
+def unread_responses_stay_within_client_memory_with_shards(args):
+    with form(4, ["--shards", "2"]) as cluster:
+        begin(cluster)
+        memory = Memory(cluster)
+        memory.start()
+        measure_beside(escapes, cluster, cluster, args)
+        growth = memory.growth()
+        print(f"hostile: escapes, with shards: memory grew by {growth / MIB:.0f} MiB", flush=True)
+        assert growth <= CLIENT_MEMORY + MALLOC_KEEPS + PEER_QUEUES, "escapes, with shards: memory grew too much"
 
 
 def main():
@@ -278,6 +303,8 @@ def main():
         assert cluster.leader().get("smuggled").status == 404, "an ambiguous request was executed"
         cluster.wait_equal()
         print(f"hostile: {load.acked} writes acknowledged, none lost; {load.judged()}")
+    if args.only is None or "escapes" in args.only:
+        unread_responses_stay_within_client_memory_with_shards(args)
 
 
 if __name__ == "__main__":

@@ -279,6 +279,135 @@ Test(http_connection, a_page_needs_room_for_what_it_has)
     cr_assert_eq(request("GET", "/v1/kv", "", NULL)->status, 429);
 }
 
+/* ---- responses that are larger than their values ---- */
+
+#define CONTROL_BYTES 30000u
+#define ENCODED_BYTES (6u * CONTROL_BYTES)
+
+static struct bytes control_bytes(void)
+{
+    static char value[CONTROL_BYTES + 1];
+    memset(value, 1, CONTROL_BYTES);
+    return bytes_of(value);
+}
+
+/* The request must be refused if its encoded value does not fit, and served if it just fits. */
+static void expect_limit_by_encoded_size(const char *method, const char *target, const char *body)
+{
+    server->options.held_bytes_max = ENCODED_BYTES;
+    struct answer *answer = request(method, target, "", body);
+    cr_assert_eq(answer->status, 429, "%s: %d", target, answer->status);
+    cr_assert_str_eq(header(answer, "Retry-After"), "1");
+    cr_assert_null(header(answer, "ETag"));
+    server->options.held_bytes_max = ENCODED_BYTES + CONTROL_BYTES + HTTP_SMALL_BYTES;
+    answer = request(method, target, "", body);
+    cr_assert_eq(answer->status, 200, "%s: %d", target, answer->status);
+    cr_assert_gt(answer->body_bytes, ENCODED_BYTES);
+    json_decref(json_of(answer, 200));
+}
+
+Test(http_connection, a_value_in_json_reserves_its_encoded_size)
+{
+    fake_set_row("k", "text/plain", control_bytes(), 5);
+    expect_limit_by_encoded_size("GET", "/kvs?key=k", NULL);
+    expect_limit_by_encoded_size("GET", "/key-value-store/k", NULL);
+}
+
+Test(http_connection, a_merged_page_reserves_its_encoded_size)
+{
+    fake_shard();
+    fake_add_row("k", (const char *)control_bytes().data, 7);
+    expect_limit_by_encoded_size("GET", "/v1/kv", NULL);
+}
+
+Test(http_connection, a_page_that_cannot_be_merged_cancels_its_other_fetches)
+{
+    fake_shard();
+    for (char key[] = "a"; key[0] <= 'h'; key[0]++) {
+        fake_add_row(key, (const char *)control_bytes().data, 7);
+    }
+    server->options.held_bytes_max = CONTROL_BYTES / 2;
+    expect_failure(request("GET", "/v1/kv", "", NULL), 429, "overloaded");
+    cr_assert_gt(fake.fetches_cancelled_count, 0);
+    cr_assert_eq(server->exchanges_waiting_count, 0);
+}
+
+/* Makes the node return the control bytes for a get, after the result of a put if has_put. */
+static struct buf *script_results(bool has_put)
+{
+    struct buf *results = buf_create(2 * CONTROL_BYTES);
+    if (has_put) txn_result_encode(&(struct txn_result){.status = KV_CREATED}, results);
+    txn_result_encode(&(struct txn_result){.status = KV_FOUND, .value = control_bytes()}, results);
+    fake.result =
+        (struct kv_result){.status = KV_TXN, .revision = 12, .results = buf_bytes(results)};
+    return results;
+}
+
+Test(http_connection, the_results_of_a_transaction_reserve_their_encoded_size)
+{
+    struct buf *results = script_results(false);
+    expect_limit_by_encoded_size("POST", "/v1/txn", "{\"then\":[{\"op\":\"get\",\"key\":\"k\"}]}");
+    buf_release(results);
+}
+
+Test(http_connection, a_transaction_that_has_written_loses_its_results_and_is_not_refused)
+{
+    struct buf *results = script_results(true);
+    server->options.held_bytes_max = ENCODED_BYTES;
+    (void)expect_json("POST", "/v1/txn",
+                      "{\"then\":[{\"op\":\"put\",\"key\":\"a\",\"value\":\"\"},"
+                      "{\"op\":\"get\",\"key\":\"k\"}]}",
+                      200, "{\"succeeded\":true,\"revision\":12,\"results\":null}");
+    buf_release(results);
+}
+
+Test(http_connection, a_page_of_the_log_reserves_its_encoded_size)
+{
+    struct buf *entries[CONTROL_BYTES / KEY_BYTES_MAX];
+    const struct command command = {.type = COMMAND_DELETE,
+                                    .key = bytes_make(control_bytes().data, KEY_BYTES_MAX)};
+    for (uint32_t i = 0; i < TL_COUNT_OF(entries); i++) {
+        entries[i] = command_encode(&command);
+        struct entry_header entry = {.group = 1, .index = i + 1, .term = 1};
+        entry_seal(entries[i], (struct hash128){0}, &entry);
+    }
+    fake.log = (struct node_log_query){.entries = entries, .entries_count = TL_COUNT_OF(entries)};
+    expect_limit_by_encoded_size("GET", "/v1/log", NULL);
+    for (uint32_t i = 0; i < TL_COUNT_OF(entries); i++) buf_release(entries[i]);
+}
+
+Test(http_connection, a_refusal_that_waits_to_be_sent_holds_no_memory)
+{
+    const char *get = "GET /v1/kv HTTP/1.1\r\nHost: t\r\n\r\n";
+    fake_shard();
+    fake_add_row("k", (const char *)control_bytes().data, 7);
+    server->options.held_bytes_max = ENCODED_BYTES;
+    fake.is_held = true;
+    int fd = client_connect();
+    client_send(fd, get, strlen(get));
+    for (int i = 0; i < 1000 && fake.fetches_count == 0; i++) server_turn();
+    fake.is_held = false;
+    fake_turn(); /* the request ends only in the next turn of the loop */
+    const struct exchange *exchange =
+        oldest_of(&server->connections, offsetof(struct connection, link))->exchange;
+    cr_assert_eq(exchange->req->res.status, 429);
+    cr_assert_null(exchange->kept);
+    cr_assert_eq(server->held_bytes, 0);
+    (void)close(fd);
+}
+
+Test(http_connection, metrics_are_served_beyond_the_limit_but_not_without_a_limit)
+{
+    server->options.held_bytes_max = 1;
+    struct answer *answer = request("GET", "/metrics", "", NULL);
+    cr_assert_eq(answer->status, 200);
+    cr_assert_gt(answer->body_bytes, HTTP_SMALL_BYTES);
+    for (int i = 0; i < 1000 && server->connections_count > 0; i++) server_turn();
+    server->held_bytes += 8 * MIB; /* as if other clients held it */
+    expect_failure(request("GET", "/metrics", "", NULL), 429, "overloaded");
+    server->held_bytes -= 8 * MIB;
+}
+
 /* ---- connections ---- */
 
 Test(http_connection, one_that_has_been_idle_makes_room_for_a_new_one)

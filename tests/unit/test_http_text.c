@@ -133,3 +133,20 @@ Test(http_text, printf_of_any_length)
     text_printf(&text, "%s=%d", "a long name", -5);
     assert_text(&text, "a long name=-5");
 }
+
+Test(http_text, the_encoded_size_is_exact_for_every_byte_at_every_position)
+{
+    struct text text = text_make(&pool, 1);
+    for (unsigned byte = 0; byte <= UINT8_MAX; byte++) {
+        for (size_t count = 0; count <= 40; count++) {
+            uint8_t value[40];
+            memset(value, 'a', sizeof value);
+            memset(value, (int)byte, count);
+            size_t extra = byte < 0x20 ? 5 : byte == '"' || byte == '\\';
+            text.count = 0;
+            text_add_json(&text, bytes_make(value, sizeof value));
+            cr_assert_eq(text.count, sizeof value + count * extra);
+            cr_assert_eq(text_json_bytes(bytes_make(value, sizeof value)), text.count);
+        }
+    }
+}
