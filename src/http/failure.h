@@ -40,6 +40,8 @@ struct failure {
     X(REFUSAL_IDEMPOTENCY_KEY, 400, "bad_request", "one Idempotency-Key of 1 to 64 bytes")         \
     X(REFUSAL_TOKEN, 400, "bad_request", "Trilith-Token is not a token of this cluster")           \
     X(REFUSAL_JSON, 400, "invalid_json", "the body is not JSON but its Content-Type says so")      \
+    X(REFUSAL_JSON_ELEMENT, 400, "invalid_json",                                                   \
+      "the value to append is not JSON with at most 2,047 levels of nesting")                      \
     X(REFUSAL_CONTENT_TYPE, 415, "unsupported_media_type",                                         \
       "Content-Type is not type/subtype of at most 255 bytes, or there are several")               \
     X(REFUSAL_CONTENT_ENCODING, 415, "unsupported_media_type", "Content-Encoding is not served")   \

@@ -10,7 +10,8 @@ struct scan {
     const uint8_t *at;
     const uint8_t *end;
     uint32_t depth;
-    uint8_t is_object[JSON_DEPTH_MAX / 8]; /* a bit a level; clear: array */
+    uint32_t depth_max;                        /* at most JSON_DEPTH_MAX + 1 */
+    uint8_t is_object[JSON_DEPTH_MAX / 8 + 1]; /* a bit a level; clear: array */
 };
 
 static void skip_blanks(struct scan *scan)
@@ -120,7 +121,7 @@ static bool is_in_object(const struct scan *scan)
 
 static bool push(struct scan *scan, bool is_object)
 {
-    if (scan->depth == JSON_DEPTH_MAX) return false;
+    if (scan->depth == scan->depth_max) return false;
     uint8_t bit = (uint8_t)(1u << (scan->depth % 8));
     uint8_t *at = &scan->is_object[scan->depth / 8];
     *at = is_object ? (uint8_t)(*at | bit) : (uint8_t)(*at & ~bit);
@@ -168,12 +169,13 @@ static bool take_value_end(struct scan *scan, bool *out_is_done)
     }
 }
 
-bool json_is_valid(struct bytes text)
+static bool is_valid(struct bytes text, uint32_t depth_max)
 {
     if (text.count == 0) return false;
     struct scan scan;
     scan.at = text.data;
     scan.end = text.data + text.count;
+    scan.depth_max = depth_max;
     scan.depth = 0; /* is_object is written level by level */
     for (;;) {
         bool is_whole = false;
@@ -183,6 +185,21 @@ bool json_is_valid(struct bytes text)
         if (!take_value_end(&scan, &is_done)) return false;
         if (is_done) return true;
     }
+}
+
+bool json_is_valid(struct bytes text)
+{
+    return is_valid(text, JSON_DEPTH_MAX);
+}
+
+bool json_is_valid_element(struct bytes text)
+{
+    return is_valid(text, JSON_DEPTH_MAX - 1);
+}
+
+bool json_is_valid_envelope(struct bytes text)
+{
+    return is_valid(text, JSON_DEPTH_MAX + 1);
 }
 
 bool json_is_string_list(struct bytes json)

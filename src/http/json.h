@@ -17,6 +17,10 @@
  * pass and no allocation, because jansson would block the loop for tens of milliseconds per
  * megabyte. */
 bool json_is_valid(struct bytes text);
+/* The same for a value that may be appended to an array, which adds one level. */
+bool json_is_valid_element(struct bytes text);
+/* The same for a request body that contains a value, and therefore may have one more level. */
+bool json_is_valid_envelope(struct bytes text);
 
 /* Whether a text that passed json_is_valid() is an array of strings. */
 bool json_is_string_list(struct bytes json);

@@ -100,7 +100,7 @@ bool key_value_store_take_body(struct exchange *exchange, struct body_field *fie
         key_value_store_fail(exchange, failure_of_refusal(REFUSAL_VALUE_LARGE));
         return false;
     }
-    if (!json_is_valid(body) || !is_object(body)) {
+    if (!json_is_valid_envelope(body) || !is_object(body)) {
         key_value_store_refuse(exchange, 400, "Body is not valid JSON");
         return false;
     }

@@ -93,8 +93,12 @@ static bool take_value(struct exchange *exchange, struct command *command)
         return false;
     }
     if (!media_type_is(command->content_type, "application/json")) return true;
-    command->value_is_json = json_is_valid(command->value);
-    if (!command->value_is_json) respond_refusal(exchange, REFUSAL_JSON);
+    bool is_append = command->type == COMMAND_APPEND;
+    command->value_is_json =
+        is_append ? json_is_valid_element(command->value) : json_is_valid(command->value);
+    if (!command->value_is_json) {
+        respond_refusal(exchange, is_append ? REFUSAL_JSON_ELEMENT : REFUSAL_JSON);
+    }
     return command->value_is_json;
 }
 

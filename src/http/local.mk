@@ -35,7 +35,8 @@ tests_unit_test_http_SOURCES = tests/fuzz/fuzz_http.c tests/unit/fake_node.c \
     tests/unit/test_http_key_value_store.c tests/unit/test_http_key_value_store_view.c \
     tests/unit/test_http_keys.c tests/unit/test_http_kv.c tests/unit/test_http_kvs.c \
     tests/unit/test_http_leader.c tests/unit/test_http_log.c tests/unit/test_http_members.c \
-    tests/unit/test_http_merge.c tests/unit/test_http_parse.c tests/unit/test_http_scan.c \
+    tests/unit/test_http_merge.c tests/unit/test_http_parse.c \
+    tests/unit/test_http_round_trip.c tests/unit/test_http_scan.c \
     tests/unit/test_http_server.c tests/unit/test_http_shard_status.c \
     tests/unit/test_http_shards.c tests/unit/test_http_text.c tests/unit/test_http_txn.c \
     tests/unit/test_http_ui.c \

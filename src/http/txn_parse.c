@@ -230,11 +230,18 @@ static bool take_condition(struct parse *parse, void *item)
 static bool take_content_type(struct parse *parse, const struct object *object, struct txn_op *op)
 {
     if ((object->present & BIT(FIELD_CONTENT_TYPE)) == 0) return true;
-    op->content_type = plain_string(parse, object->strings[FIELD_CONTENT_TYPE]);
+    /* Blanks are removed as in a header; the state machine does not recognize JSON after one. */
+    op->content_type = text_trim(plain_string(parse, object->strings[FIELD_CONTENT_TYPE]));
     if (op->content_type.count > CONTENT_TYPE_BYTES_MAX || !media_type_is_valid(op->content_type)) {
         return refuse(parse, "content_type is not type/subtype of at most 255 bytes");
     }
     if (!media_type_is(op->content_type, "application/json")) return true;
+    if (op->type == COMMAND_APPEND) {
+        const struct failure *failure = failure_of_refusal(REFUSAL_JSON_ELEMENT);
+        op->value_is_json = json_is_valid_element(op->value);
+        return op->value_is_json ||
+               refuse_as(parse, failure->status, failure->code, failure->message);
+    }
     op->value_is_json = json_is_valid(op->value);
     return op->value_is_json || refuse_as(parse, 400, "invalid_json",
                                           "the value is not JSON but its content_type says so");
