@@ -263,6 +263,7 @@ void http_connection_take_input(struct connection *connection, size_t new_bytes)
     if (head->bytes == 0) {
         connection->failure = head_check(request, head);
         if (connection->failure != NULL || head->bytes == 0) return;
+        if (head->has_trailing_blanks) head_move_blanks((uint8_t *)input->bytes, head);
         checked_bytes = head->bytes;
     }
     if (!head->is_chunked) return;

@@ -9,7 +9,13 @@ struct head_fields {
     uint32_t lengths_count; /* Content-Length and Transfer-Encoding */
     bool is_chunked;
     uint32_t hosts_count;
+    bool has_trailing_blanks;
 };
+
+static bool is_blank(uint8_t byte)
+{
+    return byte == ' ' || byte == '\t';
+}
 
 static bool is_field(struct bytes line, const char *name)
 {
@@ -68,14 +74,38 @@ const struct failure *head_check(struct bytes received, struct head *out_head)
     for (;;) {
         if (!take_line(&rest, &line)) return refuse_line(received, rest);
         if (line.count == 0) break;
-        bool is_folded = line.data[0] == ' ' || line.data[0] == '\t';
+        bool is_folded = is_blank(line.data[0]);
         if (is_folded) return failure_of_refusal(REFUSAL_HEAD_LINE);
         count_field(line, &fields);
+        fields.has_trailing_blanks |= is_blank(line.data[line.count - 1]);
     }
     *out_head = (struct head){.bytes = (size_t)(rest.data - received.data),
-                              .is_chunked = fields.is_chunked};
+                              .is_chunked = fields.is_chunked,
+                              .has_trailing_blanks = fields.has_trailing_blanks};
     if (fields.lengths_count > 1) return failure_of_refusal(REFUSAL_HEAD_LENGTH);
     bool has_host =
         fields.hosts_count == 1 || (fields.hosts_count == 0 && is_http_1_0(request_line));
     return has_host ? NULL : failure_of_refusal(REFUSAL_HOST);
+}
+
+static void move_blanks(uint8_t *line, size_t count)
+{
+    uint8_t *colon = memchr(line, ':', count);
+    if (colon == NULL) return; /* h2o refuses the line */
+    size_t blanks_count = 0;
+    while (is_blank(line[count - 1 - blanks_count])) blanks_count++; /* ends at the colon */
+    uint8_t *value = colon + 1;
+    memmove(value + blanks_count, value, (size_t)(line + count - value) - blanks_count);
+    memset(value, ' ', blanks_count);
+}
+
+void head_move_blanks(uint8_t *data, const struct head *head)
+{
+    struct bytes rest = bytes_make(data, head->bytes);
+    bool is_header = false; /* the request line comes first */
+    for (struct bytes line; take_line(&rest, &line);) {
+        if (line.count == 0) continue;
+        if (is_header) move_blanks(data + (line.data - data), line.count);
+        is_header = true;
+    }
 }

@@ -228,3 +228,59 @@ Test(http_head_served, a_client_that_still_sends_reads_why_it_was_refused)
         (void)close(fd);
     }
 }
+
+/* ---- blanks after values ---- */
+
+TestSuite(http_head_blanks, .init = server_begin, .fini = server_end);
+
+static int send_text(const char *text)
+{
+    int fd = client_connect();
+    client_send(fd, text, strlen(text));
+    return fd;
+}
+
+Test(http_head_blanks, blanks_after_a_length_are_ignored_also_in_pipelined_requests)
+{
+    int fd = send_text(PUT HOST "Content-Length: 2 \r\n\r\na " PUT HOST
+                                "Transfer-Encoding:\tchunked \t\r\n\r\n2\r\nb \r\n0\r\n\r\n" PUT
+                                "Host: t \r\nX:  \r\nContent-Length:2\t\r\n\r\nc ");
+    for (int i = 0; i < 1000 && fake.writes_count < 3; i++) server_turn();
+    cr_assert_eq(fake.writes_count, 3);
+    cr_assert(bytes_equal(fake.command.value, bytes_of("c ")));
+    (void)close(fd);
+}
+
+Test(http_head_blanks, blanks_after_expect_and_connection_are_ignored)
+{
+    static const char go_on[] = "HTTP/1.1 100 Continue\r\n\r\n";
+    char received[sizeof go_on] = "";
+    int fd = send_text(PUT HOST ONE "Expect: 100-continue \r\nConnection: close \r\n\r\n");
+    (void)client_receive_bytes(fd, received, strlen(go_on));
+    cr_assert_str_eq(received, go_on);
+    client_send(fd, "1", 1);
+    cr_assert_eq(client_receive(fd, true)->status, 201);
+    cr_assert(client_sees_end(fd));
+    (void)close(fd);
+}
+
+Test(http_head_blanks, other_blanks_in_a_length_do_not_smuggle_a_request)
+{
+    static const char *const lines[] = {
+        "Content-Length: 1 1 ",          "Content-Length:  ",
+        "Content-Length : 1 ",           "Content-Length: 1\v ",
+        "Content-Length: 1\r ",          "Content-Length: 1, 1 ",
+        "Content-Length\t: 1",           "Transfer-Encoding : chunked",
+        "Transfer-Encoding: chunked x ", "Content-Length: 1 \r\nTransfer-Encoding: chunked ",
+    };
+    for (size_t i = 0; i < TL_COUNT_OF(lines); i++) {
+        char text[256];
+        (void)snprintf(text, sizeof text, PUT HOST "%s\r\n\r\n0\r\n\r\n" PUT HOST "\r\n", lines[i]);
+        int fd = send_text(text);
+        char status[sizeof "HTTP/1.1 400"] = "";
+        (void)client_receive_bytes(fd, status, sizeof status - 1);
+        cr_assert_str_eq(status, "HTTP/1.1 400", "%s: %s", lines[i], status);
+        expect_untouched();
+        (void)close(fd);
+    }
+}
