@@ -1458,8 +1458,8 @@ components:
     IfMatch:
       name: If-Match
       in: header
-      description: '"<revision>" in double quotes, or *'
-      schema: {type: string, pattern: '^("[0-9]+"|\*)$'}
+      description: '"<revision>" in double quotes, also as a proxy changes it (W/"7", "7-gzip"), or *'
+      schema: {type: string, pattern: '^((W/)?"[0-9]+(-[a-z]+)?"|\*)$'}
     IfNoneMatch:
       name: If-None-Match
       in: header

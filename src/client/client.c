@@ -40,7 +40,7 @@ struct trilith_client {
     struct client_names *names; /* owned; of the endpoints */
     bool is_single_attempt;
     bool is_single_round;
-    uint32_t lookup_s;          /* for the first look-up, beside the request's time */
+    uint32_t lookup_s; /* for the first look-up, beside the request's time */
 };
 
 /* One request as trilith_request() got it. */
@@ -189,7 +189,8 @@ static size_t on_header(char *data, size_t size, size_t count, void *context)
     size_t bytes = size * count;
     char text[64];
     if (header_is(data, bytes, "ETag", text, sizeof text)) {
-        answer->revision = strtoull(text + (text[0] == '"'), NULL, 10);
+        /* A proxy that compresses responses turns "7" into W/"7" or "7-gzip". */
+        answer->revision = strtoull(text + strspn(text, "W/\""), NULL, 10);
     } else if (header_is(data, bytes, "Trilith-Replayed", text, sizeof text)) {
         answer->replayed = strcmp(text, "true") == 0;
     } else if (!header_is(data, bytes, "Trilith-Node", answer->node, sizeof answer->node) &&
@@ -233,7 +234,9 @@ static void parse_error(struct trilith_answer *answer, char *out_outcome, size_t
 
 enum client_verdict client_judge(int http_status, const char *outcome)
 {
-    if (http_status == 504 || (http_status >= 400 && strcmp(outcome, "unknown") == 0)) {
+    /* A proxy responds with 502 also if it loses the node after it has sent the request. */
+    if (http_status == 502 || http_status == 504 ||
+        (http_status >= 400 && strcmp(outcome, "unknown") == 0)) {
         return CLIENT_MAYBE_EXECUTED;
     }
     switch (http_status) {

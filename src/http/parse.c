@@ -192,10 +192,24 @@ bool parse_i64(struct bytes text, int64_t *out_value)
     return true;
 }
 
+static bool is_coding(struct bytes text)
+{
+    for (size_t i = 0; i < text.count; i++) {
+        if (text.data[i] < 'a' || text.data[i] > 'z') return false;
+    }
+    return text.count > 0;
+}
+
+/* RFC 9110 13.1.1 lets no weak tag match. But a revision identifies the stored value exactly,
+ * however a proxy has encoded it, and a client behind such a proxy has no other tag to send. */
 bool parse_etag(struct bytes text, uint64_t *out_revision)
 {
+    if (text.count >= 2 && text_is(slice(text, 0, 2), "W/")) text = bytes_skip(text, 2);
     if (text.count < 3 || text.data[0] != '"' || text.data[text.count - 1] != '"') return false;
-    return parse_u64(slice(text, 1, text.count - 1), out_revision);
+    struct bytes tag = slice(text, 1, text.count - 1);
+    size_t dash = find_byte(tag, '-');
+    if (dash < tag.count && !is_coding(bytes_skip(tag, dash + 1))) return false;
+    return parse_u64(slice(tag, 0, dash), out_revision);
 }
 
 bool parse_consistency(struct bytes text, enum node_consistency *out_consistency)

@@ -56,8 +56,8 @@ bool form_decode(struct form_value *value, size_t bytes_max);
 bool parse_u64(struct bytes text, uint64_t *out_value);
 bool parse_i64(struct bytes text, int64_t *out_value);
 
-/* Parses "<revision>" in double quotes. Weak tags and lists are invalid, because the server does
- * not send them. */
+/* Parses "<revision>" in double quotes, also in the forms that a compressing proxy gives it:
+ * W/"7" and "7-gzip". Lists are invalid. */
 bool parse_etag(struct bytes text, uint64_t *out_revision);
 
 bool parse_consistency(struct bytes text, enum node_consistency *out_consistency);

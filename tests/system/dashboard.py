@@ -1,14 +1,18 @@
 #!/usr/bin/python3
 """The dashboard in a browser: what it shows of a healthy cluster, without a node and without a quorum; keys are read,
-written and deleted; a key, a value and a content type that are markup remain text; the leadership is moved.
+written and deleted; a key, a value and a content type that are markup remain text; the leadership is moved. The
+editor also works behind a proxy that compresses responses.
 
 Needs Chromium and its driver (Debian: chromium, chromium-driver), and reports when they are missing.
 """
+import gzip
 import http.client
+import http.server
 import json
 import os
 import shutil
 import subprocess
+import threading
 
 from cluster import Cluster, wait_for
 
@@ -79,6 +83,48 @@ class Browser:
             raise AssertionError(f"{error}: {seen}") from None
 
 
+class Proxy(http.server.BaseHTTPRequestHandler):
+    """Passes requests to server.node. Like nginx, it compresses responses, weakens their ETag and sends no length."""
+
+    def serve(self):
+        body = self.rfile.read(int(self.headers.get("Content-Length") or 0))
+        response = self.server.node.request(self.command, self.path, body, dict(self.headers))
+        self.send_response_only(response.status)
+        for name, value in response.headers.items():
+            if name not in ("Content-Length", "Connection"):
+                self.send_header(name, "W/" + value if name == "ETag" else value)
+        self.send_header("Content-Encoding", "gzip")
+        self.end_headers()
+        self.wfile.write(gzip.compress(response.body))
+
+    do_GET = do_PUT = do_DELETE = serve
+
+
+def check_editor_works_behind_a_compressing_proxy(browser, node, address):
+    assert node.put("proxied", "granite " * 10, {"Content-Type": "text/plain"}).status == 201
+    browser.call("/url", {"url": f"http://{address}/"})
+    browser.wait("#health", "All nodes are up")
+    browser.type("[name=key]", "proxied")
+    browser.click("#reader button")
+    browser.wait("#result", f"Revision {node.get('proxied').revision}, 80 bytes")
+    browser.type("textarea", "marble")
+    browser.click("#write")
+    browser.wait("#result", "Replaced")
+    assert node.get("proxied").body == b"marble"
+    browser.click("#delete")
+    browser.click("#yes")
+    browser.wait("#result", "Deleted")
+
+
+def check_proxy(browser, node):
+    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), Proxy) as proxy:
+        proxy.node = node
+        threading.Thread(target=proxy.serve_forever, daemon=True).start()
+        check_editor_works_behind_a_compressing_proxy(browser, node, f"127.0.0.1:{proxy.server_port}")
+        browser.call("/url", {"url": "about:blank"})
+        proxy.shutdown()
+
+
 def check_keys(browser, node):
     """Nothing is overwritten that was not read, and nothing that is stored becomes markup."""
     assert node.request("PUT", "/v1/kv/%3Cimg%20src%3Dx%20onerror%3Dalert(1)%3E", MARKUP,
@@ -134,6 +180,7 @@ def main():
         one, two, three = cluster.nodes
         browser = Browser(programs, os.path.join(cluster.dir, "browser"))
         try:
+            check_proxy(browser, one)
             browser.call("/url", {"url": f"http://{one.address}/"})
             browser.wait("#health", "All nodes are up. Can lose 1 more node.")
             assert browser.run("return location.pathname") == "/ui/"

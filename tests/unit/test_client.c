@@ -51,6 +51,11 @@ Test(client, only_a_definite_refusal_is_not_executed)
     cr_assert_eq(client_judge(507, "not_executed"), CLIENT_NOT_EXECUTED);
 }
 
+Test(client, a_write_that_a_proxy_reports_as_bad_gateway_may_have_been_executed)
+{
+    cr_assert_eq(client_judge(502, ""), CLIENT_MAYBE_EXECUTED);
+}
+
 Test(client, unknown_write_is_repeated_only_while_its_key_is_remembered)
 {
     cr_assert(!client_is_over(59999, 100000, true));
@@ -140,6 +145,26 @@ Test(client, lost_answer_is_asked_for_again_under_the_same_key, .timeout = 600)
     cr_assert_str_eq(keys[0], keys[1]);
 
     trilith_answer_clear(&answer);
+    trilith_client_destroy(client);
+}
+
+Test(client, the_revision_survives_a_proxy_that_compresses, .timeout = 600)
+{
+    static struct server server = {
+        .answers = {"HTTP/1.1 200 OK\r\nETag: W/\"7\"\r\nConnection: close\r\n\r\nok",
+                    "HTTP/1.1 200 OK\r\nETag: \"7-gzip\"\r\nConnection: close\r\n\r\nok"},
+        .answers_count = 2};
+    pthread_t thread;
+    server_start(&server, &thread);
+    struct trilith_client *client = trilith_client_create(server.endpoint, 30000);
+    for (uint32_t i = 0; i < server.answers_count; i++) {
+        struct trilith_answer answer;
+        cr_assert_eq(trilith_get(client, "k", 1, NULL, &answer), TRILITH_OK);
+        cr_assert_eq(answer.revision, 7);
+        cr_assert_str_eq((const char *)answer.body, "ok");
+        trilith_answer_clear(&answer);
+    }
+    server_stop(&server, thread);
     trilith_client_destroy(client);
 }
 

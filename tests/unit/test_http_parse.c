@@ -137,9 +137,21 @@ Test(http_parse, etag_is_a_quoted_revision)
     uint64_t revision;
     cr_assert(parse_etag(bytes_of("\"42\""), &revision));
     cr_assert_eq(revision, 42);
-    static const char *const bad[] = {"42", "\"\"", "\"", "W/\"42\"", "\"4\",\"5\"", "\"x\"", "*"};
+    static const char *const bad[] = {
+        "42",        "\"\"",   "\"",        "W/42",    "\"4\",\"5\"",      "\"x\"", "*", "W/",
+        "W/W/\"4\"", "\"4-\"", "\"-gzip\"", "\"4-5\"", "\"4-br\",\"5-br\""};
     for (size_t i = 0; i < TL_COUNT_OF(bad); i++) {
         cr_assert_not(parse_etag(bytes_of(bad[i]), &revision), "%s", bad[i]);
+    }
+}
+
+Test(http_parse, etag_keeps_its_revision_behind_a_compressing_proxy)
+{
+    static const char *const tags[] = {"W/\"42\"", "\"42-gzip\"", "W/\"42-br\""};
+    for (size_t i = 0; i < TL_COUNT_OF(tags); i++) {
+        uint64_t revision = 0;
+        cr_assert(parse_etag(bytes_of(tags[i]), &revision), "%s", tags[i]);
+        cr_assert_eq(revision, 42);
     }
 }
 

@@ -19,7 +19,9 @@ class Refusal extends Error {
     constructor(status, error) {
         super(error.message);
         this.status = status;
-        this.isUnknown = error.outcome === "unknown";
+        // A proxy's 502 and 504 have no outcome, and the node may have received the request.
+        this.isUnknown = error.outcome === "unknown"
+            || (error.outcome === undefined && (status === 502 || status === 504));
     }
 }
 
@@ -400,6 +402,15 @@ function showValue(bytes) {
     return isText ? "" : ", binary: in hexadecimal, and not to be changed here";
 }
 
+/* A proxy that compresses responses turns the tag "7" into W/"7" or "7-gzip". */
+function revisionOf(response) {
+    const digits = /^(?:W\/)?"(\d+)/.exec(response.headers.get("ETag") ?? "")?.[1];
+    if (digits === undefined) {
+        throw new Refusal(response.status, {message: "a proxy has removed the ETag header"});
+    }
+    return Number(digits);
+}
+
 /* Until the key was read it can only be created. `done` is what has been done to it before. */
 async function readKey(key, done = "") {
     if (opened?.revision > 0) editor.value.value = ""; // of that key
@@ -411,7 +422,7 @@ async function readKey(key, done = "") {
         const answer = await ask(pathOf(key));
         const bytes = new Uint8Array(await answer.arrayBuffer());
         if (opened !== asked) return;
-        openKey(key, Number(answer.headers.get("ETag").replaceAll('"', "")));
+        openKey(key, revisionOf(answer));
         editor.type.value = answer.headers.get("Content-Type");
         const note = showValue(bytes);
         const size = plural(bytes.length, "byte");
