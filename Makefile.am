@@ -20,7 +20,7 @@ EXTRA_DIST = README.md LICENSE docs/guarantees.md docs/operations.md docs/correc
     scripts/quickstart scripts/test .dockerignore compose.yml Dockerfile docker/shards/compose.yml \
     docker/partition/compose.yml docker/partition/groups.sh docker/partition/lab.sh \
     docker/partition/partition.sh docker/partition/reconnect.sh docker/partition/start-node
-EXTRA_DIST += scripts/check-fresh tests/unit/no_criterion.sh
+EXTRA_DIST += scripts/check-fresh tests/planted tests/unit/no_criterion.sh
 CLEANFILES =
 
 AM_TESTS_ENVIRONMENT = srcdir='$(srcdir)'; export srcdir; builddir='$(builddir)'; export builddir; \
@@ -55,21 +55,17 @@ include bench/local.mk
 check-threads: tests/unit/test_view_threads trilithd trilith trilith-bench
 	tests/unit/test_view_threads
 	$(system_test_environment) $(LOG_COMPILER) $(srcdir)/tests/system/basic.py || test $$? -eq 77
-# The simulator over 250 seeds in two batches that take equally long with `make -j2`, and every
-# planted bug (bug:profile where it takes one to be found soon), which it must find.
-check-sim: check-sim-first check-sim-planted check-sim-second
+# The simulator over 250 seeds, in two batches that take equally long with `make -j2`.
+check-sim: check-sim-first check-sim-second
 check-sim-first: trilith-sim
 	./trilith-sim --seed 1 --seeds 140
 check-sim-second: trilith-sim
 	./trilith-sim --seed 141 --seeds 110
-check-sim-planted: trilith-sim
-	for mutation in $(SIM_MUTATIONS); do \
-	    seed=1; case $$mutation in *@*) seed=$${mutation#*@};; esac; \
-	    name=$${mutation%@*}; \
-	    profile=; case $$name in *:*) profile="--profile $${name#*:}";; esac; \
-	    ./trilith-sim --seed $$seed --seeds 200 --mutation $${name%:*} $$profile; \
-	    if [ $$? -ne 1 ]; then echo "sim: planted bug $$mutation was not found"; exit 1; fi; \
-	done
+# Checks that the tests detect the planted bugs, in a copy of the sources. PLANTED has arguments for
+# tests/planted/run.py; without any, all bugs are planted.
+check-planted:
+	$(MAKE) -s distdir distdir=planted.build
+	$(srcdir)/tests/planted/run.py planted.build $(PLANTED)
 # In so many seeds each counter must have counted something.
 check-sim-long: trilith-sim
 	./trilith-sim --seed 1 --seeds 2000
@@ -84,8 +80,8 @@ figures: all
 check-fresh:
 	$(srcdir)/scripts/check-fresh
 clean-local:
-	rm -rf sim-coverage.build fresh-logs
-.PHONY: check-fresh check-threads check-sim check-sim-first check-sim-long check-sim-planted \
+	rm -rf planted.build sim-coverage.build fresh-logs
+.PHONY: check-fresh check-threads check-sim check-sim-first check-sim-long check-planted \
     check-sim-second figures sim-coverage
 
 # A test that ends by an assertion, as it should, cannot remove its directory.

@@ -41,12 +41,6 @@ void raft_id_format(raft_id id, char out_text[RAFT_ID_TEXT_BYTES]);
  * The upper bits name the store. */
 #define RAFT_ID_REPLICA_BITS 24u
 raft_id raft_id_of_replica(raft_id store, uint64_t joined);
-/* Planted bug of that which the simulator must find; 0 in production. */
-enum genesis_mutation {
-    GENESIS_MUTATION_NONE = 0,
-    GENESIS_MUTATION_ONE_REPLICA_ID = 110, /* all replicas of a store have the store's id */
-};
-extern uint32_t genesis_mutation;
 /* Whether two ids, of stores or replicas, belong to one store. */
 static inline bool raft_id_is_same_store(raft_id a, raft_id b)
 {

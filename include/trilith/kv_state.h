@@ -22,12 +22,6 @@
 #define RECORD_EVICT_MAX 4u                  /* evictions per entry */
 #define KV_ROW_COST_BYTES 2048u /* looking up a row costs as much as copying so many bytes */
 
-/* Planted bugs of the test suite (docs/correctness.md numbers them). */
-enum kv_mutation {
-    KV_MUTATION_NONE = 0,
-    KV_MUTATION_OWN_TIME = 27, /* rows and records get a time that is not the entry's */
-};
-
 struct kv_state {
     struct group_state group;
     /* The reason of the last TL_ERR_CORRUPT; NULL: see kv_table_fault(). Static. */
@@ -35,7 +29,6 @@ struct kv_state {
     struct buf *results; /* of the last transaction; owned; NULL before the first one */
     /* Cost of the last entry: bytes read and written, and KV_ROW_COST_BYTES for each row. */
     uint64_t cost_bytes;
-    uint32_t mutation; /* enum kv_mutation; 0 in production */
 };
 
 /* Starts from `from`, the state of the table. */

@@ -149,43 +149,6 @@ struct node_io {
                 va_list args);
 };
 
-/* Planted bugs of the test suite (docs/correctness.md numbers them) that the node implements. Other
- * numbers belong to the core, the state machine or the threads that execute jobs. */
-enum node_mutation {
-    NODE_MUTATION_NONE = 0,
-    NODE_MUTATION_DELETE_APPLIED = 14,    /* log deleted up to the applied index, not the flushed */
-    NODE_MUTATION_IGNORE_LOG_ERROR = 16,  /* a failed log commit counts as done */
-    NODE_MUTATION_TIMEOUT_DEFINITE = 17,  /* a proposed write's deadline says TL_ERR_TIMEOUT */
-    NODE_MUTATION_LIVE_COUNTERS = 25,     /* a flush writes live counters, not the frozen ones */
-    NODE_MUTATION_FULL_THOUGH_TAKEN = 75, /* TL_ERR_FULL for a write that is in the log */
-    NODE_MUTATION_TAKE_OLD_COPY = 28,     /* a disk that is an old copy of itself is not refused */
-    NODE_MUTATION_TIME_FROM_ABOVE = 31,   /* log time follows a clock, bounded from above only */
-    NODE_MUTATION_TIME_ALLOWANCE = 32,    /* each entry may be a second further than the bound */
-    NODE_MUTATION_TIME_TOKEN = 33,        /* a client's token moves log time without a bound */
-    NODE_MUTATION_LEAD_WITHOUT_SPACE = 80, /* a leader without room keeps leading */
-    NODE_MUTATION_DISK_SPACE_ONLY = 81,    /* a full map is no reason to refuse a write */
-    NODE_MUTATION_OLDER_TERM = 44,     /* an older term's entry answers the write at its index */
-    NODE_MUTATION_OFFER_DEADLINE = 47, /* a deadline that has passed is set while an offer waits */
-    /* A process is refused because its disk at start lacked entries that it acknowledged later. */
-    NODE_MUTATION_OWN_PROMISES = 49,
-    /* A resumed process judges the age of its log commit before it takes the commit's completion.
-     */
-    NODE_MUTATION_NO_GRACE = 53,
-    NODE_MUTATION_ONE_GRACE = 60,        /* ... only if it was paused a second time */
-    NODE_MUTATION_ANSWER_BY_INDEX = 56,  /* a write is answered by whatever is at its index */
-    NODE_MUTATION_INSTALL_REPLACED = 58, /* a snapshot's writes are answered `replaced` */
-    /* A process sends its position on the forward connection, so messages on the raft connection
-     * take effect before it. */
-    NODE_MUTATION_LATE_POSITION = 85,
-    NODE_MUTATION_FETCH_UNCONFIRMED = 100, /* a peer's fetch is answered without a read index */
-    NODE_MUTATION_FORWARD_AGAIN = 101,     /* a write without key is sent again after a lost link */
-    NODE_MUTATION_OWN_FIRST_CONF = 102, /* tablets begin here with a replica less than elsewhere */
-    NODE_MUTATION_ANY_REPLICA = 103,    /* a paused read continues on a replica that is new */
-    NODE_MUTATION_OUTBOX_UNCONDITIONAL = 130, /* an entry of the outbox is sent without condition */
-    NODE_MUTATION_OUTBOX_FORGETS = 131,       /* an entry of the outbox goes without an answer */
-    NODE_MUTATION_OUTBOX_FOR_ALL = 132,       /* every read sees the outbox */
-};
-
 struct node_options {
     const char *address;       /* "host:port"; copied, as all strings */
     const char *peer_address;  /* for peers: "host:port"; a member uses that of the placement */
@@ -222,7 +185,6 @@ struct node_options {
     /* A leader takes writes that may grow while it and a quorum have this much, others down to a
      * quarter of it: 128 MiB. */
     uint64_t free_bytes_min;
-    uint32_t mutation; /* planted bug of the test suite, 0 in production */
 };
 
 /* Sets all fields to 0 or to the default named in their comment. */

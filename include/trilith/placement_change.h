@@ -133,26 +133,6 @@ bool placement_has_forgotten(const struct placement *placement, raft_group table
 bool placement_is_gone(const struct placement *placement, raft_id id,
                        const struct raft_conf *const *groups, uint32_t groups_count);
 
-/* Planted bugs that the simulator must find, of these functions, of placement_plan.h, and of how a
- * node creates and destroys replicas; 0 in production. */
-enum placement_mutation {
-    PLACEMENT_MUTATION_NONE = 0,
-    PLACEMENT_MUTATION_NO_SUCCESSORS = 46, /* a data group is left before others can lead group 0 */
-    PLACEMENT_MUTATION_LEFT_STAYS = 111,   /* `left` stays when a replica is wanted again */
-    PLACEMENT_MUTATION_NEW_AGAIN = 112,    /* one that is still listed gets a new `joined` then */
-    PLACEMENT_MUTATION_LEAVE_EARLY = 113,  /* replicas leave before their replacements vote */
-    PLACEMENT_MUTATION_FORGET_EARLY = 114, /* ... are forgotten whatever epoch the tablet reports */
-    PLACEMENT_MUTATION_NO_FENCE = 115, /* a configuration without a replica keeps its old epoch */
-    PLACEMENT_MUTATION_CREATE_AGAIN = 116,     /* a destroyed replica is created once more */
-    PLACEMENT_MUTATION_DESTROY_UNWANTED = 117, /* ... is destroyed while it is still listed */
-    PLACEMENT_MUTATION_DESTROY_BY_OLDER = 118, /* ... by a placement that is older than itself */
-    PLACEMENT_MUTATION_CREATE_FOR_MESSAGE = 120,   /* a message creates the replica it is for */
-    PLACEMENT_MUTATION_PROMISES_OF_STORE = 121,    /* promises do not end with their replica */
-    PLACEMENT_MUTATION_SETTLE_EARLY = 122,         /* a member is removed that tablets still list */
-    PLACEMENT_MUTATION_BEGIN_AS_VOTER = 124,       /* an empty replica can elect itself */
-};
-extern uint32_t placement_mutation;
-
 /* How many voters may still fail: the number of able ones beyond a majority. Negative: how many are
  * missing for a quorum. */
 int32_t placement_can_lose(const struct placement *placement,

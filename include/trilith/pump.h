@@ -37,11 +37,6 @@ struct uv_loop_s;
 /* Limit of accepted connections without a hello; further ones are closed at once. */
 #define PUMP_STRANGERS_MAX 128u
 
-/* Planted bugs of the test suite that the transport implements (docs/correctness.md). */
-enum pump_mutation {
-    PUMP_MUTATION_NO_OVERTAKING = 34, /* urgent frames wait for all that was queued before */
-};
-
 struct pump_options {
     struct node_options node;
     const char *peer_listen_host; /* as listen_sockets_open(); NULL: host of the peer address */

@@ -45,35 +45,6 @@
 #define RAFT_BACKLOG_BYTES_MAX (256u * 1024u)
 #define RAFT_PEERS_MAX (2u * RAFT_MEMBERS_MAX) /* members of a configuration and of the last one */
 
-/* Bugs that the test suite plants and must find; 0 in production (docs/correctness.md). */
-enum raft_mutation {
-    RAFT_MUTATION_NONE = 0,
-    RAFT_MUTATION_VOTE_BEFORE_DURABLE = 1, /* vote replies and own vote before their op is done */
-    RAFT_MUTATION_COMMIT_OLD_TERM = 3,     /* entries of older terms are committed by counting */
-    RAFT_MUTATION_COUNT_MEMORY = 4,     /* the leader counts itself at its in-memory last index */
-    RAFT_MUTATION_JOINT_ONE_HALF = 5,   /* a majority of the new voters is a joint quorum */
-    RAFT_MUTATION_COMMIT_UNCAPPED = 8,  /* follower commit beyond what is verified */
-    RAFT_MUTATION_READ_UNCONFIRMED = 9, /* a read round is ready without a quorum's echo */
-    RAFT_MUTATION_PREVOTE_AS_VOTE = 12, /* a pre-vote's reply counts in the election */
-    RAFT_MUTATION_KEEP_CONFLICTING_SUFFIX = 13, /* of the log, after an installed snapshot */
-    RAFT_MUTATION_CONF_NOT_ROLLED_BACK = 15,    /* a truncated configuration stays in force */
-    RAFT_MUTATION_NO_CHECK_QUORUM = 21,         /* a leader without a quorum does not step down */
-    RAFT_MUTATION_ACK_FROM_SCALAR = 22,       /* append acks say what is durable when they leave */
-    RAFT_MUTATION_IGNORE_DISK = 29,           /* a leader whose disk hangs continues to lead */
-    RAFT_MUTATION_NO_PREVOTE = 30,            /* a follower without a leader campaigns at once */
-    RAFT_MUTATION_ACK_OLDER_APPEND = 35,      /* kept entries of an older term are acknowledged */
-    RAFT_MUTATION_IGNORE_MAJORITY = 72,       /* a leader whose log differs continues to lead */
-    RAFT_MUTATION_IGNORE_LEADER_CHAIN = 73,   /* a log that differs from the leader's is kept */
-    RAFT_MUTATION_WINDOW_STAYS_FULL = 74,     /* heartbeat replies free no room in it */
-    RAFT_MUTATION_CONF_WITHOUT_COMMIT = 45,   /* a configuration's op omits the commit index */
-    RAFT_MUTATION_DISK_JUST_WELL = 48,        /* the first healthy report of a disk counts */
-    RAFT_MUTATION_INSTALL_ACKED_UNASKED = 54, /* an install is acked to a leader of any term */
-    RAFT_MUTATION_OLDER_EPOCH = 57,           /* a configuration of an older epoch is proposed */
-    RAFT_MUTATION_ROUND_BY_ECHO = 96,         /* a new configuration does not end a read round */
-    RAFT_MUTATION_KEEP_UNAPPLIED = 95,        /* entries stay in memory until they are applied */
-    RAFT_MUTATION_LEASE_READS = 59,           /* recent replies of a quorum confirm a read round */
-};
-
 enum raft_role {
     RAFT_FOLLOWER = 0,
     RAFT_PRECANDIDATE = 1,
@@ -141,8 +112,6 @@ struct raft_options {
     uint64_t inflight_bytes_max;    /* RAFT_INFLIGHT_BYTES_MAX */
     uint64_t uncommitted_bytes_max; /* RAFT_UNCOMMITTED_BYTES_MAX */
     uint64_t cache_bytes_max;       /* RAFT_CACHE_BYTES_MAX */
-
-    uint32_t mutation; /* enum raft_mutation */
 };
 
 /* The switch to a snapshot (raft_snapshot_install()): an op without entries, truncation and hard

@@ -97,13 +97,4 @@ TL_MUST_CHECK enum tl_err view_walk(struct view_reader *reader, struct bytes sta
  * the transaction has begun; 5 amid views_install(), between the view and `applied`. */
 extern void (*view_begin_hook)(int step);
 
-/* Planted bugs of view_begin() that the same test must find; VIEW_MUTATION_NONE in production. */
-enum view_mutation {
-    VIEW_MUTATION_NONE = 0,
-    VIEW_MUTATION_TRANSACTION_FIRST, /* the transaction is begun before the pin, F is not checked */
-    VIEW_MUTATION_NO_INDEX_CHECK,    /* F <= R is not checked */
-    VIEW_MUTATION_NO_VIEW_CHECK,     /* it is not checked that the view is still current */
-};
-extern enum view_mutation view_mutation;
-
 #endif

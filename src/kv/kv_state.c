@@ -223,7 +223,6 @@ enum tl_err kv_state_apply(struct kv_state *state, struct kv_table *table, const
     apply.group.term = entry_term(entry);
     apply.group.time_us = apply.time_us;
     apply.group.chain_hash = entry_hash(entry);
-    if (state->mutation == KV_MUTATION_OWN_TIME) apply.time_us++;
     kv_apply_check(&apply);
     enum tl_err err = apply_entry(&apply, entry, out_result);
     if (err != TL_OK) {

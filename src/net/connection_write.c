@@ -79,7 +79,6 @@ bool connection_queue(struct connection *connection, enum connection_lane name, 
         buf_release(frame);
         return true;
     }
-    if (connection->transport->pump->mutation == PUMP_MUTATION_NO_OVERTAKING) name = LANE_IN_ORDER;
     struct lane *lane = &connection->lanes[name];
     size_t bytes = connection->lanes[LANE_URGENT].bytes + connection->lanes[LANE_IN_ORDER].bytes;
     if (lane->count == PUMP_QUEUE_FRAMES_MAX || bytes + frame->count > PUMP_QUEUE_BYTES_MAX) {

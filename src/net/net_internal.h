@@ -496,7 +496,6 @@ struct pump {
     struct background background;
     struct worker snapshots;
     uint32_t workers_ended_count;
-    uint32_t mutation;
 
     struct transport transport;
     char listening[LISTEN_TEXT_BYTES]; /* where, for the log */

@@ -207,7 +207,6 @@ enum tl_err pump_open(const struct pump_options *options, struct uv_loop_s *loop
                       struct pump **out_pump, struct tl_fault *out_fault)
 {
     struct pump *pump = pump_create(loop);
-    pump->mutation = options->node.mutation;
     struct node_io io = pump_io(pump);
     /* The directory is opened before the port: a second process of the same node then reports that
      * the directory is in use, which is the actual problem. */

@@ -50,7 +50,6 @@ void node_on_log_done(struct node *node, struct node_log_batch *log, enum tl_err
     TL_ASSERT(batch == node->commits.oldest); /* batches end in their order, each once */
     node->commits.oldest = batch->next;
     if (node->commits.oldest == NULL) node->commits.newest = NULL;
-    if (err != TL_OK && node->options.mutation == NODE_MUTATION_IGNORE_LOG_ERROR) err = TL_OK;
     if (err != TL_OK) node_fail(node, fault);
     if (!node->is_failed) batch_done(node, batch);
     bool is_genesis = batch->is_genesis;
@@ -192,7 +191,6 @@ static enum tl_err step_message(struct node *node, struct node_peer *peer, uint6
         return TL_OK;
     }
     if (!is_its || group == NULL || group->replica.is_muted) {
-        if (is_its && group == NULL) node_replica_missed(node, &message);
         err = is_its ? TL_OK : TL_ERR_INVALID;
         raft_message_clear(&message);
         return err;

@@ -36,7 +36,7 @@ tests_unit_test_node_SOURCES = tests/lib/lmdb_fault.c tests/lib/tmpdir.c tests/u
     tests/unit/test_send_rate.c tests/lib/lmdb_fault.h tests/lib/tmpdir.h \
     tests/unit/node_cluster.h
 tests_unit_test_node_LDFLAGS = $(AM_LDFLAGS) $(LMDB_FAULT_WRAPS) -Wl,--wrap=data_dir_free_bytes \
-    -Wl,--wrap=node_find_group
+    -Wl,--wrap=node_find_group -Wl,--wrap=kv_state_apply
 tests_unit_test_node_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/tests/lib -I$(top_srcdir) \
     $(CRITERION_CFLAGS)
 tests_unit_test_node_LDADD = libnode.a libkv.a libstore.a libraft.a libwire.a libbase.a \

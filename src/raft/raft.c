@@ -62,7 +62,7 @@ static void check_role(const struct raft *raft)
         break;
     case RAFT_CANDIDATE:
         TL_ASSERT(raft->vote == raft->self); /* T2 */
-        if (raft->has_own_vote && raft->mutation != RAFT_MUTATION_VOTE_BEFORE_DURABLE) {
+        if (raft->has_own_vote) {
             TL_ASSERT(raft->ops.durable_term == raft->term); /* T2 */
             TL_ASSERT(raft->ops.durable_vote == raft->self); /* T2 */
         }
@@ -138,7 +138,6 @@ struct raft *raft_create(const struct raft_options *options)
     raft->inflight_bytes_max = or_default(options->inflight_bytes_max, RAFT_INFLIGHT_BYTES_MAX);
     raft->uncommitted_bytes_max =
         or_default(options->uncommitted_bytes_max, RAFT_UNCOMMITTED_BYTES_MAX);
-    raft->mutation = options->mutation;
     prng_init(&raft->prng, options->seed);
     raft_reads_init(raft, options->seed);
     raft->term = options->hard_state.term;
@@ -225,9 +224,6 @@ void raft_update_evictable(struct raft *raft)
 {
     raft_index stable = TL_MIN(raft->commit, raft->ops.durable);
     raft_index limit = stable == 0 ? 0 : stable - 1;
-    if (raft->mutation == RAFT_MUTATION_KEEP_UNAPPLIED) {
-        limit = TL_MIN(limit, raft->applied);
-    }
     if (limit > raft->log.evictable) {
         raft_log_set_evictable(&raft->log, limit);
     }
@@ -429,9 +425,6 @@ enum tl_err raft_propose(struct raft *raft, struct buf *entry, uint64_t time_us,
     }
     *out_index = raft_append_own(raft, entry, time_us);
     TL_ASSERT(*out_index > raft->commit);
-    if (raft->mutation == RAFT_MUTATION_COUNT_MEMORY) {
-        raft_maybe_commit(raft);
-    }
     *out_term = raft->term;
     raft_check(raft);
     return TL_OK;

@@ -66,7 +66,6 @@ static void judge_own_chain(struct raft *raft, const struct raft_message *append
 {
     TL_ASSERT(index <= raft->log.last);
     if (append->commit <= index) return;
-    if (raft->mutation == RAFT_MUTATION_IGNORE_LEADER_CHAIN) return;
     bool is_again = raft->differs_since_ns != 0 && raft->differs_index == index;
     if (!is_again) {
         raft->differs_index = index;
@@ -153,10 +152,11 @@ static bool is_well_formed(const struct raft_message *append)
 void raft_step_append(struct raft *raft, const struct raft_message *append)
 {
     TL_ASSERT(append->term == raft->term);
-    if (!is_well_formed(append) || !raft_hear_leader(raft, append->from)) {
+    if (!is_well_formed(append)) {
         raft->messages_dropped_count++;
         return;
     }
+    raft_hear_leader(raft, append->from);
     raft->leader_commit = TL_MAX(raft->leader_commit, append->commit);
     if (raft->install.state != RAFT_INSTALL_NONE) {
         return; /* the snapshot decides what the log keeps; the leader sends the entries again */
@@ -185,9 +185,6 @@ void raft_step_append(struct raft *raft, const struct raft_message *append)
     raft->verified = TL_MAX(raft->verified, verified);
     if (raft->verified > raft->differs_index) raft->differs_since_ns = 0;
     raft_index commit = TL_MIN(append->commit, verified);
-    if (raft->mutation == RAFT_MUTATION_COMMIT_UNCAPPED) {
-        commit = TL_MIN(append->commit, log->last);
-    }
     if (commit > raft->commit) {
         raft_commit_to(raft, commit);
     }
@@ -228,13 +225,6 @@ void raft_keep_older_append(struct raft *raft, const struct raft_message *append
         if (!is_kept && verdict != SAME) return;
         if (is_kept) raft_append_entry(raft, buf_acquire(entry));
     }
-    if (raft->mutation == RAFT_MUTATION_ACK_OLDER_APPEND) {
-        struct raft_message reply = raft_message_make(raft, RAFT_APPEND_REPLY, append->from);
-        reply.term = append->term;
-        reply.index = append->index + append->entries_count;
-        reply.sequence = append->sequence;
-        raft_send_after(raft, &reply);
-    }
 }
 
 raft_index raft_common_index(const struct raft *raft)
@@ -243,19 +233,13 @@ raft_index raft_common_index(const struct raft *raft)
     if (raft->install.state != RAFT_INSTALL_NONE && !raft->install.install.keeps_suffix) {
         return raft->commit;
     }
-    if (raft->mutation == RAFT_MUTATION_COMMIT_UNCAPPED) {
-        return last;
-    }
     return raft_log_term(&raft->log, last) == raft->term ? last : TL_MIN(raft->verified, last);
 }
 
 void raft_step_heartbeat(struct raft *raft, const struct raft_message *heartbeat)
 {
     TL_ASSERT(heartbeat->term == raft->term);
-    if (!raft_hear_leader(raft, heartbeat->from)) {
-        raft->messages_dropped_count++;
-        return;
-    }
+    raft_hear_leader(raft, heartbeat->from);
     /* A leader of an earlier version sends index 0. */
     raft->leader_commit = TL_MAX(raft->leader_commit, TL_MAX(heartbeat->index, heartbeat->commit));
     /* The leader's commit index may be above what it shares with this log. */

@@ -104,21 +104,15 @@ void raft_become_follower(struct raft *raft, raft_term term, raft_id leader)
     set_leader(raft, leader);
 }
 
-bool raft_hear_leader(struct raft *raft, raft_id leader)
+void raft_hear_leader(struct raft *raft, raft_id leader)
 {
-    bool is_second =
-        raft->role == RAFT_LEADER || (raft->leader != RAFT_ID_NONE && raft->leader != leader);
-    /* Two leaders in one term: election safety is broken, and to continue would spread the damage.
-     * With a planted bug the simulator has to find this itself. */
-    if (raft->mutation == RAFT_MUTATION_NONE) TL_ASSERT(!is_second);
-    if (is_second) {
-        return false;
-    }
+    /* Two leaders in one term break election safety, and to continue would spread the damage. */
+    TL_ASSERT(raft->role != RAFT_LEADER);
+    TL_ASSERT(raft->leader == RAFT_ID_NONE || raft->leader == leader);
     raft_become_follower(raft, raft->term, leader);
     TL_ASSERT(raft->leader == leader);
     raft->leader_heard_ns = raft->now_ns;
     raft_reset_election_timer(raft);
-    return true;
 }
 
 void raft_hear_partial(struct raft *raft, raft_id peer, uint64_t now_ns)
@@ -205,10 +199,6 @@ static void become_candidate(struct raft *raft, bool is_forced)
             raft_send_after(raft, &message);
         }
     }
-    if (raft->mutation == RAFT_MUTATION_VOTE_BEFORE_DURABLE) {
-        raft->has_own_vote = true;
-        raft_count_votes(raft);
-    }
 }
 
 static void become_leader(struct raft *raft)
@@ -241,10 +231,6 @@ void raft_count_votes(struct raft *raft)
 void raft_campaign(struct raft *raft)
 {
     TL_ASSERT(raft_can_campaign(raft));
-    if (raft->mutation == RAFT_MUTATION_NO_PREVOTE) {
-        become_candidate(raft, false);
-        return;
-    }
     start_tally(raft, RAFT_PRECANDIDATE);
     raft->has_own_vote = true; /* a pre-vote is no promise, so it need not be durable */
     for (uint32_t i = 0; i < raft->peers_count; i++) {
@@ -333,11 +319,7 @@ static bool answers_campaign(const struct raft *raft, const struct raft_message 
                reply->term == raft->term + (reply->granted ? 1 : 0);
     }
     if (raft->role == RAFT_CANDIDATE) {
-        bool is_vote = reply->type == RAFT_VOTE_REPLY;
-        if (raft->mutation == RAFT_MUTATION_PREVOTE_AS_VOTE) {
-            is_vote = true;
-        }
-        return is_vote && reply->term == raft->term;
+        return reply->type == RAFT_VOTE_REPLY && reply->term == raft->term;
     }
     return false;
 }

@@ -113,8 +113,7 @@ struct raft_ops {
     struct raft_hard_state hard_issued; /* as in the newest op that has one */
     raft_term durable_term;             /* as in the newest op that is done */
     raft_id durable_vote;
-    raft_index durable;        /* entries <= this are on disk as in memory */
-    raft_index durable_scalar; /* RAFT_MUTATION_ACK_FROM_SCALAR: ignores truncations */
+    raft_index durable; /* entries <= this are on disk as in memory */
 };
 
 /* ---- snapshots (raft_snapshot.c) ---- */
@@ -219,7 +218,6 @@ struct raft {
     uint64_t message_bytes_max;
     uint64_t inflight_bytes_max;
     uint64_t uncommitted_bytes_max;
-    uint32_t mutation;
 
     struct raft_conf conf;           /* the newest in the log: in force since it was appended */
     raft_index conf_index;           /* of its entry; 0: at or below where the log began */
@@ -377,8 +375,8 @@ bool raft_is_heard(const void *context, raft_id id);
 bool raft_has_active_quorum(const struct raft *raft);
 void raft_reset_election_timer(struct raft *raft);
 void raft_become_follower(struct raft *raft, raft_term term, raft_id leader);
-/* A message of this term's leader has arrived; false: another node leads in this term. */
-bool raft_hear_leader(struct raft *raft, raft_id leader);
+/* Notes that a message of this term's leader has arrived. */
+void raft_hear_leader(struct raft *raft, raft_id leader);
 bool raft_can_campaign(const struct raft *raft);
 void raft_campaign(struct raft *raft);
 void raft_count_votes(struct raft *raft);

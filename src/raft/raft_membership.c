@@ -38,10 +38,7 @@ void raft_check_membership(const struct raft *raft)
 {
     TL_ASSERT(raft->conf_committed_index <= raft->commit);     /* M1 */
     TL_ASSERT(raft->conf_committed_index <= raft->conf_index); /* M1 */
-    if (raft->mutation == RAFT_MUTATION_CONF_NOT_ROLLED_BACK) {
-        return;
-    }
-    TL_ASSERT(raft->conf_index <= raft->log.last); /* M1 */
+    TL_ASSERT(raft->conf_index <= raft->log.last);             /* M1 */
     const struct buf *entry = raft_log_entry(&raft->log, raft->conf_index);
     if (entry != NULL && raft->conf_index > raft->log.base.index)
         TL_ASSERT(is_conf(entry)); /* M1 */
@@ -52,27 +49,14 @@ void raft_check_membership(const struct raft *raft)
 
 /* ---- quorums ---- */
 
-/* The active configuration, or the one that a planted bug uses instead. */
-static const struct raft_conf *quorum_conf(const struct raft *raft, struct raft_conf *copy)
-{
-    if (raft->mutation != RAFT_MUTATION_JOINT_ONE_HALF) {
-        return &raft->conf;
-    }
-    *copy = raft->conf;
-    copy->outgoing_count = 0;
-    return copy;
-}
-
 bool raft_has_quorum(const struct raft *raft, bool (*holds)(const void *, raft_id))
 {
-    struct raft_conf copy;
-    return raft_conf_has_quorum(quorum_conf(raft, &copy), holds, raft);
+    return raft_conf_has_quorum(&raft->conf, holds, raft);
 }
 
 raft_index raft_quorum_index(const struct raft *raft, raft_index (*match)(const void *, raft_id))
 {
-    struct raft_conf copy;
-    return raft_conf_quorum_index(quorum_conf(raft, &copy), match, raft);
+    return raft_conf_quorum_index(&raft->conf, match, raft);
 }
 
 /* ---- peers ---- */
@@ -200,9 +184,7 @@ void raft_membership_on_install(struct raft *raft, const struct raft_conf *conf)
 void raft_membership_on_truncate(struct raft *raft, raft_index from)
 {
     TL_ASSERT(from > raft->conf_committed_index); /* L2 */
-    if (raft->conf_index >= from && raft->mutation != RAFT_MUTATION_CONF_NOT_ROLLED_BACK) {
-        find_active(raft);
-    }
+    if (raft->conf_index >= from) find_active(raft);
 }
 
 void raft_membership_on_commit(struct raft *raft, raft_index commit_before)
@@ -300,9 +282,7 @@ enum tl_err raft_propose_conf(struct raft *raft, const struct raft_conf *target,
         raft_log_term(&raft->log, raft->commit) != raft->term) {
         return TL_ERR_BUSY;
     }
-    if (next.epoch < raft->conf.epoch && raft->mutation != RAFT_MUTATION_OLDER_EPOCH) {
-        return TL_ERR_STALE;
-    }
+    if (next.epoch < raft->conf.epoch) return TL_ERR_STALE;
     if (!is_same_voters(&next, &raft->conf)) {
         next.outgoing_count = raft->conf.voters_count;
         memcpy(next.outgoing, raft->conf.voters, sizeof next.outgoing);

@@ -65,7 +65,6 @@ void raft_ops_init(struct raft *raft, const struct raft_options *options)
     TL_ASSERT(ops->after != NULL);
     ops->issued_last = options->last_index;
     ops->durable = options->last_index;
-    ops->durable_scalar = options->last_index;
     ops->hard_issued = options->hard_state;
     ops->durable_term = options->hard_state.term;
     ops->durable_vote = options->hard_state.vote;
@@ -119,7 +118,6 @@ void raft_ops_on_install(struct raft *raft)
     TL_ASSERT(ops->truncate_from == 0);
     ops->issued_last = raft->log.last;
     ops->durable = raft->log.last;
-    ops->durable_scalar = raft->log.last;
 }
 
 /* The newest acknowledgement or vote covers an older one that waits for the same op. */
@@ -156,9 +154,7 @@ void raft_send_after(struct raft *raft, const struct raft_message *message)
     TL_ASSERT(message->entries_count == 0);
     TL_ASSERT(message->reject == RAFT_REJECT_NONE);
     bool is_dirty = raft_ops_is_dirty(raft);
-    bool is_early =
-        raft->mutation == RAFT_MUTATION_VOTE_BEFORE_DURABLE && message->type == RAFT_VOTE_REPLY;
-    if (is_early || (!is_dirty && ops->count == 0)) {
+    if (!is_dirty && ops->count == 0) {
         raft_send(raft, message);
         return;
     }
@@ -221,8 +217,7 @@ bool raft_ops_can_issue(const struct raft *raft)
 static bool has_hard_state(const struct raft *raft, raft_index last)
 {
     const struct raft_hard_state *issued = &raft->ops.hard_issued;
-    bool has_conf = raft->conf_index > raft->ops.issued_last && raft->conf_index <= last &&
-                    raft->mutation != RAFT_MUTATION_CONF_WITHOUT_COMMIT;
+    bool has_conf = raft->conf_index > raft->ops.issued_last && raft->conf_index <= last;
     uint64_t lag_max = has_conf ? 0 : RAFT_COMMIT_HINT_LAG;
     return issued->term != raft->term || issued->vote != raft->vote ||
            raft->commit > issued->commit + lag_max;
@@ -299,11 +294,6 @@ static void release_message(struct raft *raft, struct raft_message *message)
         (raft->role != RAFT_CANDIDATE || message->term != raft->term)) {
         return; /* its election is over */
     }
-    if (raft->mutation == RAFT_MUTATION_ACK_FROM_SCALAR && message->type == RAFT_APPEND_REPLY) {
-        message->term = raft->term;
-        message->to = raft->leader != RAFT_ID_NONE ? raft->leader : message->to;
-        message->index = raft->ops.durable_scalar;
-    }
     raft_send(raft, message);
 }
 
@@ -319,7 +309,6 @@ void raft_ops_done(struct raft *raft, uint64_t sequence)
     ops->pointers_begin = (ops->pointers_begin + op->pointers_count) % RAFT_OP_POINTERS_MAX;
     ops->pointers_used -= op->pointers_count;
     ops->durable = TL_MAX(ops->durable, op->valid_last);
-    ops->durable_scalar = TL_MAX(ops->durable_scalar, op->last);
     if (op->op.has_hard_state) {
         ops->durable_term = op->op.hard_state.term;
         ops->durable_vote = op->op.hard_state.vote;

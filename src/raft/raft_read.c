@@ -133,14 +133,7 @@ void raft_reads_confirm(struct raft *raft)
     if (!raft->reads.is_round) {
         return;
     }
-    bool is_confirmed = raft_has_quorum(raft, has_echoed);
-    if (raft->mutation == RAFT_MUTATION_READ_UNCONFIRMED ||
-        (raft->mutation == RAFT_MUTATION_LEASE_READS && raft_has_active_quorum(raft))) {
-        is_confirmed = true;
-    }
-    if (is_confirmed) {
-        finish_round(raft);
-    }
+    if (raft_has_quorum(raft, has_echoed)) finish_round(raft);
 }
 
 static void begin_round(struct raft *raft)
@@ -209,10 +202,7 @@ void raft_step_read_reply(struct raft *raft, const struct raft_message *message)
     struct raft_reads *reads = &raft->reads;
     raft_reads_check(raft);
     TL_ASSERT(message->term == raft->term);
-    if (!raft_hear_leader(raft, message->from)) {
-        raft->messages_dropped_count++;
-        return;
-    }
+    raft_hear_leader(raft, message->from);
     raft_index commit = TL_MIN(message->commit, raft_common_index(raft));
     if (commit > raft->commit) {
         raft_commit_to(raft, commit);
@@ -285,7 +275,7 @@ void raft_reads_advance(struct raft *raft)
     }
     /* The peers that have echoed may be a quorum of a configuration that is in force since then; a
      * leader that is the only voter of it receives no further echo. */
-    if (raft->mutation != RAFT_MUTATION_ROUND_BY_ECHO) raft_reads_confirm(raft);
+    raft_reads_confirm(raft);
     if (!reads->is_round || reads->is_widened ||
         raft->now_ns - reads->round_ns < RAFT_READ_WIDEN_NS) {
         return;

@@ -207,9 +207,6 @@ static raft_index match_of(const void *context, raft_id id)
     const struct raft_peer *peer = raft_peer_look(raft, id);
     if (peer != NULL) return peer->match;
     TL_ASSERT(id == raft->self);
-    if (raft->mutation == RAFT_MUTATION_COUNT_MEMORY) {
-        return raft->log.last;
-    }
     return raft->ops.durable;
 }
 
@@ -232,11 +229,7 @@ void raft_maybe_commit(struct raft *raft)
         return;
     }
     /* Figure 3.7: an entry of an older term may be on a majority and still be replaced. */
-    bool is_own_term = raft_log_term(&raft->log, index) == raft->term;
-    if (raft->mutation == RAFT_MUTATION_COMMIT_OLD_TERM) {
-        is_own_term = true;
-    }
-    if (is_own_term) {
+    if (raft_log_term(&raft->log, index) == raft->term) {
         raft_commit_to(raft, index);
         raft->leader_commit = raft->commit;
         schedule_commit_notify(raft);
@@ -305,8 +298,7 @@ static void step_chain_mismatch(struct raft *raft, struct raft_peer *peer,
     peer->is_chain_broken = true;
     raft_peer_to_probe(peer, TL_MAX(peer->match + 1, TL_MIN(reply->index + 1, raft->log.last + 1)));
     pause_probe(raft, peer, RAFT_NUMBER_MAX, 0); /* until the next heartbeat */
-    bool is_ignored = raft->mutation == RAFT_MUTATION_IGNORE_MAJORITY;
-    if (!is_ignored && raft_has_quorum(raft, is_chain_broken_at)) {
+    if (raft_has_quorum(raft, is_chain_broken_at)) {
         raft->is_chain_broken = true;
         raft_become_follower(raft, raft->term, RAFT_ID_NONE);
         return;
@@ -383,8 +375,7 @@ void raft_step_heartbeat_reply(struct raft *raft, const struct raft_message *rep
     hear_peer(raft, peer, reply->sequence);
     if (may_probe_be_lost(raft, peer)) peer->is_paused = false;
     if (peer->state == RAFT_REPLICATE && peer->match < raft->log.last) {
-        bool stays_full = raft->mutation == RAFT_MUTATION_WINDOW_STAYS_FULL;
-        while (inflight_is_full(raft, peer) && !stays_full) inflight_remove_first(peer);
+        while (inflight_is_full(raft, peer)) inflight_remove_first(peer);
         if (peer->match == peer->match_at_heartbeat) {
             peer->is_append_due = true;
         }
@@ -403,9 +394,6 @@ void raft_send_heartbeat(struct raft *raft, struct raft_peer *peer)
     struct raft_message message = raft_message_make(raft, RAFT_HEARTBEAT, peer->id);
     message.index = raft->commit; /* tells a follower that lags how far it lags */
     message.commit = TL_MIN(raft->commit, peer->match);
-    if (raft->mutation == RAFT_MUTATION_COMMIT_UNCAPPED) {
-        message.commit = raft->commit;
-    }
     message.sequence = raft->reads.sequence;
     peer->sequence_sent = raft->reads.sequence;
     peer->commit_sent = TL_MAX(peer->commit_sent, message.commit);
@@ -630,7 +618,7 @@ static void notify_commit(struct raft *raft)
 void raft_advance_leader(struct raft *raft)
 {
     TL_ASSERT(raft->role == RAFT_LEADER);
-    if (!raft_has_active_quorum(raft) && raft->mutation != RAFT_MUTATION_NO_CHECK_QUORUM) {
+    if (!raft_has_active_quorum(raft)) {
         /* It sends no further heartbeats: they would keep the nodes that receive them from electing
          * another leader (openraft #2080). */
         raft_become_follower(raft, raft->term, RAFT_ID_NONE);

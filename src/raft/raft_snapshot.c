@@ -108,9 +108,6 @@ enum tl_err raft_snapshot_install(struct raft *raft, raft_id sender, const struc
         raft->chain_mismatches_count++;
         return TL_ERR_CORRUPT;
     }
-    if (raft->mutation == RAFT_MUTATION_KEEP_CONFLICTING_SUFFIX) {
-        keeps_suffix = base->index <= raft->log.last;
-    }
     if (makes_shorter(raft, base, keeps_suffix) && raft->leader != sender) {
         return TL_ERR_NO_LEADER;
     }
@@ -152,9 +149,6 @@ void raft_install_done(struct raft *raft)
      * have been committed in a still later term, which neither node knows, and the leader may have
      * another entry at its index. */
     bool is_author = raft->term == base->term;
-    if (raft->mutation == RAFT_MUTATION_INSTALL_ACKED_UNASKED) {
-        is_author = true;
-    }
     if (raft->leader != RAFT_ID_NONE && is_author) {
         struct raft_message reply = raft_message_make(raft, RAFT_APPEND_REPLY, raft->leader);
         reply.index = base->index;

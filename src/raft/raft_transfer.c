@@ -26,9 +26,8 @@ static bool may_take_over(const struct raft *raft, const struct raft_peer *peer)
 static bool has_healthy_disk(const struct raft *raft, const struct raft_peer *peer)
 {
     TL_ASSERT(peer->disk_heard_ns <= raft->now_ns);
-    bool was_sick = peer->disk_sick_ns != 0 &&
-                    raft->now_ns - peer->disk_sick_ns < RAFT_DISK_STALLED_NS &&
-                    raft->mutation != RAFT_MUTATION_DISK_JUST_WELL;
+    bool was_sick =
+        peer->disk_sick_ns != 0 && raft->now_ns - peer->disk_sick_ns < RAFT_DISK_STALLED_NS;
     return !was_sick && peer->disk_heard_ns != 0 && peer->disk_age_ns < RAFT_DISK_HEALTHY_NS &&
            raft->now_ns - peer->disk_heard_ns <= RAFT_DISK_REPORT_NS;
 }
@@ -161,9 +160,7 @@ static void handle_slow_disk(struct raft *raft)
 {
     TL_ASSERT(raft->disk_acted_ns <= raft->now_ns);
     raft_id target = raft_is_disk_stalled(raft) ? healthy_target(raft) : RAFT_ID_NONE;
-    if (target == RAFT_ID_NONE || raft->mutation == RAFT_MUTATION_IGNORE_DISK) {
-        return;
-    }
+    if (target == RAFT_ID_NONE) return;
     bool has_acted = raft->disk_acted_ns != 0;
     if (!has_acted || raft->now_ns - raft->disk_acted_ns >= RAFT_DISK_ACT_NS) {
         raft->disk_acted_ns = raft->now_ns;

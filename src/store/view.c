@@ -91,7 +91,6 @@ struct view_reader {
 };
 
 void (*view_begin_hook)(int step);
-enum view_mutation view_mutation;
 
 static void at_step(int step)
 {
@@ -503,34 +502,22 @@ static bool try_begin(struct view_reader *reader, enum tl_err *out_err, raft_ind
                       struct tl_fault *out_fault)
 {
     struct views *views = reader->views;
-    bool is_early = view_mutation == VIEW_MUTATION_TRANSACTION_FIRST;
     *out_err = TL_OK;
-    if (is_early) {
-        if (reader->table == NULL) reader->table = atomic_exchange(&reader->slot->idle, NULL);
-        *out_err = table_reader_begin(reader->table, out_index, out_fault);
-    }
-
     at_step(0);
     reader->view = atomic_load(&views->current);
     atomic_store(&reader->slot->pinned, reader->view);
     at_step(1);
     reader->applied = views_applied(views);
     at_step(2);
-    if (atomic_load(&views->current) != reader->view &&
-        view_mutation != VIEW_MUTATION_NO_VIEW_CHECK) {
+    if (atomic_load(&views->current) != reader->view) {
         return false; /* the view may be freed already, and was not dereferenced */
     }
     reader->applied = TL_MAX(reader->applied, reader->view->base); /* amid views_install() */
     at_step(3);
-    if (!is_early) {
-        *out_err = take_table_reader(reader, out_fault);
-        if (*out_err == TL_OK) {
-            *out_err = table_reader_begin(reader->table, out_index, out_fault);
-        }
-    }
+    *out_err = take_table_reader(reader, out_fault);
+    if (*out_err == TL_OK) *out_err = table_reader_begin(reader->table, out_index, out_fault);
     at_step(4);
-    return *out_err != TL_OK || *out_index <= reader->applied ||
-           view_mutation != VIEW_MUTATION_NONE;
+    return *out_err != TL_OK || *out_index <= reader->applied;
 }
 
 enum tl_err view_begin(struct view_reader *reader, raft_index *out_applied,
@@ -547,7 +534,7 @@ enum tl_err view_begin(struct view_reader *reader, raft_index *out_applied,
     const char *reason = NULL;
     if (!is_done) {
         reason = "the table is ahead of what was applied";
-    } else if (err == TL_OK && index < reader->view->base && view_mutation == VIEW_MUTATION_NONE) {
+    } else if (err == TL_OK && index < reader->view->base) {
         reason = "the table went back";
     }
     if (reason != NULL) {

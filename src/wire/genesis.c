@@ -46,11 +46,8 @@ void raft_id_format(raft_id id, char out_text[RAFT_ID_TEXT_BYTES])
     format_hex(bytes, sizeof bytes, out_text);
 }
 
-uint32_t genesis_mutation;
-
 raft_id raft_id_of_replica(raft_id store, uint64_t joined)
 {
-    if (genesis_mutation == GENESIS_MUTATION_ONE_REPLICA_ID) return store;
     const raft_id low = (UINT64_C(1) << RAFT_ID_REPLICA_BITS) - 1;
     return (store & ~low) | ((store + joined) & low);
 }

@@ -8,7 +8,7 @@ SEEDS_PER_PROFILE of each profile, and prints for each file of src/raft and src/
 its branches were taken. Fails when one of the two is below its line in tests/sim/coverage.min.
 --missed also prints the source lines with a branch that was not taken.
 
-Not counted, for no run can take them: branches of assertions, and of planted bugs.
+Branches of assertions are not counted, because no run can take them.
 """
 
 import json
@@ -67,8 +67,6 @@ def uncounted(path):
             lines.add(number)
         elif depth > 0:
             depth += line.count("(") - line.count(")")
-            lines.add(number)
-        elif "mutat" in line.lower():
             lines.add(number)
     return lines
 

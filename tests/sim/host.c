@@ -267,11 +267,10 @@ static void io_log(void *context, enum log_level level, const char *event, const
     if (format != NULL) (void)vsnprintf(text, sizeof text, format, args);
     sim_trace(sim_of, "n%u log %d %s %s", node->number, (int)level, event, text);
     if (strcmp(event, "tentative_write_dropped") == 0) tentative_on_log(sim_of, node, text);
-    /* Invariant 26. Of planted bug 27 the verdict is looked for, not the suspicion. */
-    bool is_planted = sim_of->options.mutation == KV_MUTATION_OWN_TIME;
+    /* Invariant 26. */
     /* Of one whose last entry was written wrongly they may tell it first. */
     if (sim_of->result->counters.entries_altered > 0) return;
-    if (strcmp(event, "diverged") == 0 || (!is_planted && strcmp(event, "digests_differ") == 0)) {
+    if (strcmp(event, "diverged") == 0 || strcmp(event, "digests_differ") == 0) {
         sim_fail(sim_of, "[26] node %u: %s %s", node->number, event, text);
     }
 }
@@ -391,22 +390,6 @@ bool host_leads_data(const struct sim *sim, const struct sim_node *node)
     return false;
 }
 
-/* Planted bug 25 looks where a flusher must not look. */
-static bool live_state(void *context, struct mem_disk *disk, raft_group group,
-                       struct group_state *out_state)
-{
-    struct sim *sim = context;
-    for (uint32_t i = 0; i < sim->swarm.nodes_count; i++) {
-        struct sim_node *node = &sim->nodes[i];
-        if (node->disk != disk || node->node == NULL) continue;
-        struct node_group_status status;
-        node_get_group_status(node->node, group, &status);
-        *out_state = status.state;
-        return true;
-    }
-    return false;
-}
-
 /* Counter at_stage_chunk is of the point "stage-chunk". */
 static bool is_named(const char *counter, const char *point)
 {
@@ -483,9 +466,6 @@ void host_init(struct sim *sim)
     sim_of = sim;
     sim->at_disk = NULL;
     crash_point_hook = on_crash_point;
-    mem_disk_hooks.live_state = live_state;
-    mem_disk_hooks.mutation = sim->options.mutation;
-    placement_mutation = genesis_mutation = sim->options.mutation;
     for (uint32_t i = 0; i < sim->swarm.nodes_count; i++) {
         struct sim_node *node = &sim->nodes[i];
         node->number = i;
@@ -564,12 +544,7 @@ static void fill_options(struct sim *sim, struct sim_node *node, struct member *
         .limits_divisor = sim->swarm.limits_divisor,
         .snapshot_chunk_bytes = sim->swarm.snapshot_chunk_bytes,
         .has_tentative_writes = sim->swarm.causal_ppm > 0,
-        .mutation = sim->options.mutation,
     };
-    /* Planted bugs of a single machine. */
-    bool is_of_one = sim->options.mutation == KV_MUTATION_OWN_TIME ||
-                     sim->options.mutation == NODE_MUTATION_OWN_FIRST_CONF;
-    if (is_of_one && node->number != 0) options->mutation = 0;
 }
 
 void host_start(struct sim *sim, struct sim_node *node)
@@ -647,7 +622,7 @@ static void commit_flush(struct sim *sim, struct sim_node *node)
 {
     struct tl_fault fault;
     enum tl_err err = table_flush(node->flush->table, node->flush->generation, &fault);
-    if (err != TL_OK && !mem_table_stops_half_way && !node->disk->is_cut_off) {
+    if (err != TL_OK && !node->disk->is_cut_off) {
         sim_fail(sim, "flush of node %u: %s", node->number, tl_err_text(err));
     }
     node->flush_is_durable = true;
@@ -670,11 +645,7 @@ static void settle_writes(struct sim *sim, struct sim_node *node)
     }
     if (node->flush == NULL || node->flush_is_durable) return;
     counters->crashes_in_flush++;
-    if (prng_chance(&sim->disk_random, 500000)) {
-        mem_table_stops_half_way = prng_chance(&sim->disk_random, 500000);
-        commit_flush(sim, node);
-        mem_table_stops_half_way = false;
-    }
+    if (prng_chance(&sim->disk_random, 500000)) commit_flush(sim, node);
 }
 
 static void count_up(struct sim *sim, struct sim_node *node)
@@ -794,11 +765,7 @@ static void fail_commit(struct sim *sim, struct sim_node *node, struct node_log_
         sim_push(sim, sim->now_ns + SIM_TELL_DELAY_NS, &event);
         batch = next;
     }
-    if (sim->options.mutation == NODE_MUTATION_IGNORE_LOG_ERROR) {
-        take_queue(sim, node);
-    } else {
-        node->disk->is_cut_off = true; /* the store takes nothing any more */
-    }
+    node->disk->is_cut_off = true; /* the store takes nothing any more */
 }
 
 static void on_log_done(struct sim *sim, struct sim_node *node, struct node_log_batch *batch,
@@ -807,7 +774,7 @@ static void on_log_done(struct sim *sim, struct sim_node *node, struct node_log_
     struct tl_fault fault;
     bool has_failed = err != TL_OK;
     tl_fault_set(&fault, node->data_dir, UINT32_MAX, 0, "a simulated error of the disk");
-    node->has_failed = has_failed && sim->options.mutation != NODE_MUTATION_IGNORE_LOG_ERROR;
+    node->has_failed = has_failed;
     sim->at_disk = node; /* a snapshot may be switched to: it can die at that */
     node_on_log_done(node->node, batch, err, &fault);
     sim->at_disk = NULL;

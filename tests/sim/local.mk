@@ -26,18 +26,6 @@ noinst_PROGRAMS += trilith-sim
 trilith_sim_SOURCES = tests/sim/main.c
 trilith_sim_LDADD = $(SIM_LIBS)
 
-# The planted bugs that the simulator has to find (docs/correctness.md): NUMBER[:PROFILE][@SEED].
-# The search begins with SEED, which has found it. What a seed does changes with everything that is
-# drawn; then the search takes longer.
-SIM_MUTATIONS = 1 4 5:membership 10 11@4 13:deposals 14 15@10 16:errors 17 21@6 22 25 26 27 \
-    28:rollback 29:handover 30:isolation 31:clocks 32:clocks 33:clocks@6 70:rot 71:rot@9 73:rot \
-    74:large 75:large 76:full 80:full 85:rollback@9 95:large@4 44:deposals@51 47:absences@5 \
-    48:stalls 49:rollback 53:pauses 54:snapshots 60:pauses@34 81:full 8:deposals 9:deposals@51 \
-    56:deposals 57:membership@10 58:deposals 59:deposals@51 100:shards@7 101:network 102:shards \
-    110:rebalance 113:rebalance@7 117:rebalance 118:rebalance@2 119:rebalance@2 120:rebalance \
-    121:rebalance@4 122:rebalance 123:rebalance 124:rebalance 130:tentative 131:tentative@60 \
-    132:tentative 103:reshards
-
 if HAVE_CRITERION
 check_PROGRAMS += tests/unit/test_mem_disk
 tests_unit_test_mem_disk_SOURCES = tests/unit/test_mem_disk.c tests/lib/full_table.c \

@@ -1,8 +1,9 @@
 /* main.c - trilith-sim: runs seeds.
  *
- * Usage: trilith-sim [--seed N] [--seeds COUNT] [--mutation M] [--profile NAME] [--trace]
- * [--verbose] Every 20th seed is run twice and its traces compared, but not with --mutation, whose
- * violation is what is looked for. Exit: 0 clean, 1 violation, 2 usage.
+ * Usage: trilith-sim [--seed N] [--seeds COUNT] [--profile NAME] [--trace] [--verbose]
+ *
+ * Every 20th seed is run twice, and its traces are compared. The exit code is 0 without a
+ * violation, 1 with a violation, and 2 for wrong arguments.
  */
 
 #include <inttypes.h>
@@ -23,8 +24,8 @@ struct arguments {
 
 static int usage(void)
 {
-    fprintf(stderr, "usage: trilith-sim [--seed N] [--seeds COUNT] [--mutation M] "
-                    "[--profile NAME] [--trace] [--verbose]\n");
+    fprintf(stderr, "usage: trilith-sim [--seed N] [--seeds COUNT] [--profile NAME] [--trace] "
+                    "[--verbose]\n");
     return 2;
 }
 
@@ -58,8 +59,6 @@ static bool parse(int argc, char **argv, struct arguments *arguments)
             arguments->options.seed = number;
         } else if (strcmp(argv[i], "--seeds") == 0) {
             arguments->seeds_count = number;
-        } else if (strcmp(argv[i], "--mutation") == 0) {
-            arguments->options.mutation = (uint32_t)number;
         } else {
             return false;
         }
@@ -72,7 +71,6 @@ static void print_violation(const struct sim_options *options, const struct sim_
 {
     printf("seed %" PRIu64 ": %s\n", options->seed, result->violation);
     printf("replay: trilith-sim --seed %" PRIu64 " --trace", options->seed);
-    if (options->mutation != 0) printf(" --mutation %" PRIu32, options->mutation);
     if (options->profile != NULL) printf(" --profile %s", options->profile);
     printf("\n");
 }
@@ -109,7 +107,7 @@ int main(int argc, char **argv)
     struct sim_counters sum = {0};
     for (uint64_t i = 0; i < arguments.seeds_count; i++) {
         options.seed = arguments.options.seed + i;
-        bool is_repeated = i % REPEAT_EVERY == 0 && options.mutation == 0;
+        bool is_repeated = i % REPEAT_EVERY == 0;
         options.has_trace = is_repeated || options.is_traced || arguments.is_verbose;
         struct sim_result result;
         sim_run(&options, &result);
@@ -126,8 +124,7 @@ int main(int argc, char **argv)
         }
         if (is_repeated && !is_repeatable(&options, &result)) return 1;
     }
-    bool must_cover = options.mutation == 0 && options.profile == NULL &&
-                      arguments.seeds_count >= COVERAGE_SEEDS_MIN;
+    bool must_cover = options.profile == NULL && arguments.seeds_count >= COVERAGE_SEEDS_MIN;
     bool is_covered = print_counters(&sum, must_cover);
     printf("%" PRIu64 " seeds from %" PRIu64 ": no violation\n", arguments.seeds_count,
            arguments.options.seed);

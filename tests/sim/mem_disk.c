@@ -34,7 +34,6 @@ void mem_disks_reset(uint64_t seed)
     }
     disks_count = 0;
     mem_disk_hooks = (struct mem_disk_hooks){0};
-    mem_table_stops_half_way = false;
     prng_init(&store_ids, seed);
 }
 

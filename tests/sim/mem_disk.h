@@ -20,17 +20,6 @@
 #define MEM_DISK_GROUPS_MAX (1u + TABLETS_COUNT)
 #define MEM_DISK_TABLES_MAX 64u
 
-/* Planted bug: a table made of a snapshot lacks the idempotency records. */
-#define MEM_MUTATION_NO_RECORDS 11u
-/* Planted bugs: a log is cut off at a damaged record; one is given out unchecked. */
-#define MEM_MUTATION_CUT_DAMAGE 70u
-#define MEM_MUTATION_READ_UNCHECKED 71u
-/* Planted bug: what is left of a file system is not seen. */
-#define MEM_MUTATION_FREE_BYTES_UNSEEN 76u
-/* Planted bugs: a destroyed replica leaves no tombstone; a log does not say whose it is. */
-#define MEM_MUTATION_NO_TOMBSTONE 119u
-#define MEM_MUTATION_NO_JOINED 123u
-
 /* The durable log of one group. entries[i] is entry i + 1; deleted ones are NULL. */
 struct mem_log {
     bool exists;
@@ -118,18 +107,10 @@ struct mem_disk_hooks {
     raft_index (*retain_floor)(void *context, raft_group group);
     void (*on_table_open)(void *context, struct mem_disk *disk, raft_group group,
                           const struct mem_table_version *version);
-    /* Planted bug 25: what a flush would find if it looked at the live state. */
-    bool (*live_state)(void *context, struct mem_disk *disk, raft_group group,
-                       struct group_state *out_state);
     /* A check of the disk has failed. */
     void (*on_damage_found)(void *context, struct mem_disk *disk);
-    uint32_t mutation;
 };
 extern struct mem_disk_hooks mem_disk_hooks;
-
-/* Planted bug 10, while a crash is being carried out: the next table_flush() stops between its two
- * transactions. */
-extern bool mem_table_stops_half_way;
 
 void mem_disks_reset(uint64_t seed); /* empties the registry; store ids follow from the seed */
 /* The disk of `path`, which is a data directory or a path in it; created if it does not exist. */

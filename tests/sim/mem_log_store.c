@@ -198,7 +198,7 @@ static void log_destroy(struct mem_disk *disk, struct mem_log *log)
     free(log->entries);
     *log = (struct mem_log){
         .table_number = log->table_number,
-        .has_destroyed = mem_disk_hooks.mutation != MEM_MUTATION_NO_TOMBSTONE,
+        .has_destroyed = true,
         .destroyed = log->joined,
     };
 }
@@ -359,15 +359,11 @@ enum tl_err log_store_recover(struct log_store *store, raft_group group,
     *out_info = (struct log_group_info){0};
     if (group >= MEM_DISK_GROUPS_MAX) return TL_OK;
     struct mem_log *log = &store->disk->logs[group];
-    out_info->joined = mem_disk_hooks.mutation == MEM_MUTATION_NO_JOINED ? 0 : log->joined;
+    out_info->joined = log->joined;
     out_info->has_destroyed = log->has_destroyed;
     out_info->destroyed = log->destroyed;
     out_info->table_number = log->table_number;
     if (!log->exists) return TL_OK;
-    if (mem_disk_hooks.mutation == MEM_MUTATION_CUT_DAMAGE && log->damaged != NULL) {
-        log_truncate(store->disk, log, log->damaged_index);
-        log->hard_state.commit = TL_MIN(log->hard_state.commit, log->last);
-    }
     enum tl_err err = check_ends(store->disk, log, group, out_fault);
     if (err != TL_OK) return err;
     out_info->exists = true;
@@ -483,8 +479,7 @@ enum tl_err log_reader_read(struct log_reader *reader, raft_group group, raft_in
         const struct buf *record = mem_log_record(disk, log, i);
         if (err != TL_OK || (count > 0 && bytes + record->count > bytes_max)) break;
         bytes += record->count;
-        bool is_unchecked = mem_disk_hooks.mutation == MEM_MUTATION_READ_UNCHECKED;
-        if (!is_unchecked) err = check_record(disk, group, i, &hash, &hash, out_fault);
+        err = check_record(disk, group, i, &hash, &hash, out_fault);
         if (err == TL_OK) out_entries[count++] = buf_copy(buf_bytes(record));
     }
     if (err == TL_OK) *out_count = count;

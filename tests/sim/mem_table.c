@@ -8,11 +8,6 @@
 #include "src/store/table_internal.h"
 #include "trilith/crash_point.h"
 
-#define MUTATION_INDEX_APART 10u /* the applied index in another transaction than its data */
-#define MUTATION_LIVE_STATE 25u  /* the live state flushed in place of the frozen one */
-
-bool mem_table_stops_half_way;
-
 struct table {
     struct mem_disk *disk;
     struct mem_table *durable;
@@ -253,25 +248,7 @@ enum tl_err table_flush(struct table *table, const struct generation *generation
     if (err != TL_OK) return err;
     struct group_state final = *generation_final(generation);
     struct bytes conf = generation_conf(generation);
-    struct group_state live;
-    if (mem_disk_hooks.mutation == MUTATION_LIVE_STATE &&
-        mem_disk_hooks.live_state(mem_disk_hooks.context, table->disk, table->group, &live)) {
-        live.index = final.index;
-        live.term = final.term;
-        live.time_us = final.time_us;
-        live.chain_hash = final.chain_hash;
-        final = live;
-    }
-    if (mem_disk_hooks.mutation == MUTATION_INDEX_APART) {
-        commit(table->durable, generation, NULL, conf);
-        if (mem_table_stops_half_way) {
-            tl_fault_set(out_fault, table->durable->path, table->group, 0, "crash");
-            return TL_ERR_IO;
-        }
-        commit(table->durable, NULL, &final, conf);
-    } else {
-        commit(table->durable, generation, &final, conf);
-    }
+    commit(table->durable, generation, &final, conf);
     table->state = final;
     table->disk->flushes_count++;
     return TL_OK;

@@ -201,8 +201,6 @@ static void check_table_item(struct table_check *check, const struct mem_table_i
     struct bytes key = bytes_make(item->key->data + 1, item->key->count - 1);
     const struct model_version *version =
         model_find(&check->sim->models[check->group], key, check->index);
-    /* What planted bug 27 does is for the nodes to notice. */
-    if (check->sim->options.mutation == KV_MUTATION_OWN_TIME) return;
     if (!row_equals(buf_bytes(item->value), version)) {
         sim_fail(check->sim,
                  "[23] node %u recovers a table at %" PRIu64 " whose row %.*s is not the model's",
@@ -561,8 +559,6 @@ static void check_state(struct sim *sim, const struct sim_node *node, raft_group
         ghost->rows_digest = state->rows_digest;
         ghost->records_digest = state->records_digest;
     }
-    /* As above. */
-    if (sim->options.mutation == KV_MUTATION_OWN_TIME) return;
     is_right = is_right && hash_equal(ghost->rows_digest, state->rows_digest) &&
                hash_equal(ghost->records_digest, state->records_digest);
     if (!is_right) {

@@ -5,8 +5,6 @@
 
 #include "trilith/scan.h"
 
-#define MUTATION_BEGIN_EARLY 26u /* the reader's transaction begun before the view is pinned */
-
 /* The node whose reader is in view_begin(), so that a flush may run between its steps; NULL: none.
  */
 static struct sim *meeting_sim;
@@ -101,12 +99,8 @@ static enum tl_err read_keys(struct sim *sim, struct sim_node *node, struct judg
     meeting_sim = sim;
     meeting_node = node;
     view_begin_hook = on_view_begin_step;
-    if (sim->options.mutation == MUTATION_BEGIN_EARLY) {
-        view_mutation = VIEW_MUTATION_TRANSACTION_FIRST;
-    }
     enum tl_err err = view_begin(reader, &judgement->applied, &fault);
     view_begin_hook = NULL;
-    view_mutation = VIEW_MUTATION_NONE;
     uint32_t keys_count = judgement->scan.is_scan ? 0 : judgement->keys_count;
     for (uint32_t i = 0; i < keys_count && err == TL_OK; i++) {
         err = read_key(sim, node, reader, judgement, i);

@@ -160,7 +160,6 @@ struct sim_counters {
 
 struct sim_options {
     uint64_t seed;
-    uint32_t mutation;   /* planted bug, docs/correctness.md; 0 none */
     const char *profile; /* NULL: drawn from the seed; else a name of SIM_PROFILES */
     bool has_trace;      /* compute the hash of the trace, which takes a tenth of the time */
     bool is_traced;      /* also print every event */
@@ -170,7 +169,7 @@ struct sim_result {
     bool is_violated;
     char violation[768];
     uint64_t trace_hash; /* 0 without has_trace */
-    uint64_t end_ns; /* virtual */
+    uint64_t end_ns;     /* virtual */
     struct sim_counters counters;
 };
 

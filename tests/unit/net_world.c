@@ -391,8 +391,7 @@ struct store_id world_id(uint8_t number)
     return id;
 }
 
-static struct pump *world_open_with(uint8_t number, const char *listen_host, uint32_t mutation,
-                                    uint16_t *port)
+struct pump *world_open_at(uint8_t number, const char *listen_host, uint16_t *port)
 {
     if (*port == 0) {
         *port = world_free_port();
@@ -401,7 +400,7 @@ static struct pump *world_open_with(uint8_t number, const char *listen_host, uin
     (void)snprintf(address, sizeof address, "127.0.0.1:%u", (unsigned)*port);
     next_id = world_id(number);
     const struct pump_options options = {
-        .node = {.peer_address = address, .mutation = mutation},
+        .node = {.peer_address = address},
         .peer_listen_host = listen_host,
     };
     struct pump *pump = NULL;
@@ -412,17 +411,7 @@ static struct pump *world_open_with(uint8_t number, const char *listen_host, uin
 
 struct pump *world_open(uint8_t number, uint16_t *port)
 {
-    return world_open_with(number, NULL, 0, port);
-}
-
-struct pump *world_open_at(uint8_t number, const char *listen_host, uint16_t *port)
-{
-    return world_open_with(number, listen_host, 0, port);
-}
-
-struct pump *world_open_mutant(uint8_t number, uint16_t *port, uint32_t mutation)
-{
-    return world_open_with(number, NULL, mutation, port);
+    return world_open_at(number, NULL, port);
 }
 
 static void on_stopped(void *context)

@@ -41,6 +41,37 @@ struct node_group *__wrap_node_find_group(const struct node *node, raft_group gr
     return __real_node_find_group(node, group);
 }
 
+/* ---- divergence ---- */
+
+static bool is_skewed(const struct kv_state *state)
+{
+    for (uint32_t i = 0; cluster_now != NULL && i < CLUSTER_SITES; i++) {
+        const struct site *site = &cluster_now->sites[i];
+        if (!site->skews_rows || site->node == NULL) continue;
+        for (uint32_t k = 0; k < site->node->groups_count; k++) {
+            if (&site->node->groups[k]->state == state) return true;
+        }
+    }
+    return false;
+}
+
+enum tl_err __real_kv_state_apply(struct kv_state *state, struct kv_table *table,
+                                  const struct buf *entry, struct kv_result *out_result);
+enum tl_err __wrap_kv_state_apply(struct kv_state *state, struct kv_table *table,
+                                  const struct buf *entry, struct kv_result *out_result);
+enum tl_err __wrap_kv_state_apply(struct kv_state *state, struct kv_table *table,
+                                  const struct buf *entry, struct kv_result *out_result)
+{
+    if (!is_skewed(state)) return __real_kv_state_apply(state, table, entry, out_result);
+    const size_t time_at = 32; /* src/wire/FORMAT.md, section 1 */
+    struct buf *later = buf_copy(buf_bytes(entry));
+    put_u64(later->data + time_at, entry_time_us(entry) + 1);
+    enum tl_err err = __real_kv_state_apply(state, table, later, out_result);
+    state->group.time_us = entry_time_us(entry);
+    buf_release(later);
+    return err;
+}
+
 /* ---- node_io ---- */
 
 static uint64_t io_now_ns(void *context)

@@ -58,6 +58,7 @@ struct site {
     bool holds_fetches;
     bool holds_snapshots;
     bool holds_finish;     /* ... only those that finish a table */
+    bool skews_rows;       /* the site diverges: its rows get a later time than their entries */
     bool lacks_data_group; /* as if it had no replica: node_find_group() finds none */
     uint64_t tick_ns;      /* added to its clock at each reading */
     uint64_t cut_chunk_ns; /* duration of a cut's chunk by its clock */

@@ -165,7 +165,6 @@ void cluster_start(struct cluster *cluster, raft_id id)
         .append_entries_max = cluster->append_entries_max,
         .inflight_messages_max = cluster->inflight_messages_max,
         .cache_bytes_max = cluster->cache_bytes_max,
-        .mutation = node->mutation,
     };
     node->raft = raft_create(&options);
     node->role = RAFT_FOLLOWER;

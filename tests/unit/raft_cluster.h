@@ -46,7 +46,6 @@ struct cluster_node {
     raft_id id;
     struct raft *raft; /* NULL: down */
     uint64_t now_ns;
-    uint32_t mutation;
     struct raft_conf conf; /* at its base */
     uint64_t starts_count;
     uint64_t token_first; /* of its reads; the trace shows it as 1 */

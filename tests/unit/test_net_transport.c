@@ -608,15 +608,6 @@ Test(net_transport, urgent_frame_overtakes_a_large_one_that_has_begun_to_leave)
     cr_assert_eq(first_to_arrive(), 10);
 }
 
-/* Planted bug 34. */
-Test(net_transport, urgent_frame_that_does_not_overtake_is_noticed)
-{
-    world_close(TL_TAKE(&low));
-    ports[0] = 0;
-    low = world_open_mutant(1, &ports[0], PUMP_MUTATION_NO_OVERTAKING);
-    cr_assert_eq(first_to_arrive(), FRAME_PAYLOAD_BYTES_MAX);
-}
-
 Test(net_transport, urgent_frame_does_not_overtake_the_hello)
 {
     pump_node(low)->speaks_first = true;

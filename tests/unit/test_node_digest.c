@@ -1,5 +1,5 @@
 /* node: digests of states, and the behaviour of a diverged replica. The difference is planted: one
- * node applies entries with another time (KV_MUTATION_OWN_TIME). */
+ * node applies entries with another time (skews_rows). */
 
 #include <criterion/criterion.h>
 #include <stdio.h>
@@ -53,7 +53,7 @@ static struct node_group_status status_of(struct site *site)
 static struct cluster *diverged_cluster(uint32_t wrong)
 {
     struct cluster *cluster = make_cluster(CLUSTER_NODES);
-    cluster->sites[wrong].options.mutation = KV_MUTATION_OWN_TIME;
+    cluster->sites[wrong].skews_rows = true;
     cluster_form(cluster);
     put_many(cluster, 2 * INTERVAL);
     return cluster;
@@ -186,7 +186,7 @@ Test(node_digest, it_hands_over_the_groups_whose_state_is_right)
 {
     struct cluster *cluster = make_cluster(CLUSTER_NODES);
     struct site *site = &cluster->sites[1];
-    site->options.mutation = KV_MUTATION_OWN_TIME;
+    site->skews_rows = true;
     cluster_form(cluster);
     make_leader(site, 0);
     make_leader(&cluster->sites[0], NODE_DATA_GROUP);
@@ -243,7 +243,7 @@ Test(node_digest, a_restart_does_not_make_it_serve_again)
     struct cluster *cluster = diverged_cluster(1);
     struct site *site = &cluster->sites[1];
     site_kill(site);
-    site->options.mutation = 0;
+    site->skews_rows = false;
     site_start(site);
     cluster_pass(cluster, CLUSTER_S);
     cr_assert(is_diverged(site));
@@ -259,7 +259,7 @@ Test(node_digest, a_mark_that_was_cut_short_keeps_it_from_leading)
     struct cluster *cluster = diverged_cluster(1);
     struct site *site = &cluster->sites[1];
     site_kill(site);
-    site->options.mutation = 0;
+    site->skews_rows = false;
     char path[160];
     snprintf(path, sizeof path, "%s/diverged", site->dir);
     FILE *mark = fopen(path, "w");
@@ -301,7 +301,7 @@ Test(node_digest, one_that_was_away_is_compared_when_it_is_back)
     uint32_t wrong = (leader + 1) % CLUSTER_NODES;
     site_kill(&cluster->sites[wrong]);
     put_many(cluster, 5 * INTERVAL);
-    cluster->sites[wrong].options.mutation = KV_MUTATION_OWN_TIME;
+    cluster->sites[wrong].skews_rows = true;
     site_start(&cluster->sites[wrong]);
     cluster_pass(cluster, 2 * CLUSTER_S);
     cr_assert(is_diverged(&cluster->sites[wrong]));
@@ -312,7 +312,7 @@ Test(node_digest, one_that_was_away_is_compared_when_it_is_back)
 Test(node_digest, without_a_majority_of_one_state_nothing_stops)
 {
     struct cluster *cluster = make_cluster(2);
-    cluster->sites[0].options.mutation = KV_MUTATION_OWN_TIME;
+    cluster->sites[0].skews_rows = true;
     cluster_form(cluster);
     put_many(cluster, 2 * INTERVAL);
     for (uint32_t i = 0; i < 2; i++) {
@@ -335,9 +335,8 @@ Test(node_digest, a_majority_that_comes_later_decides)
     uint32_t wrong = leader;
     uint32_t third = (leader + 1) % CLUSTER_NODES;
     uint32_t other = (leader + 2) % CLUSTER_NODES;
-    /* The mutation takes effect at the start. */
     site_kill(&cluster->sites[wrong]);
-    cluster->sites[wrong].options.mutation = KV_MUTATION_OWN_TIME;
+    cluster->sites[wrong].skews_rows = true;
     site_start(&cluster->sites[wrong]);
     (void)cluster_await_leader(cluster);
     cluster_pass(cluster, CLUSTER_S);
@@ -394,7 +393,7 @@ Test(node_digest, two_of_five_that_have_diverged_leave_it_to_a_third)
     const uint32_t wrong[] = {leader, second};
     for (uint32_t i = 0; i < 2; i++) {
         site_kill(&cluster->sites[wrong[i]]);
-        cluster->sites[wrong[i]].options.mutation = KV_MUTATION_OWN_TIME;
+        cluster->sites[wrong[i]].skews_rows = true;
         site_start(&cluster->sites[wrong[i]]);
         (void)cluster_await_leader(cluster);
     }
@@ -426,7 +425,7 @@ Test(node_digest, what_a_snapshot_has_replaced_is_not_judged_any_more)
     uint32_t other = (leader + 2) % CLUSTER_NODES;
     struct site *site = &cluster->sites[wrong];
     site_kill(site);
-    site->options.mutation = KV_MUTATION_OWN_TIME;
+    site->skews_rows = true;
     site_start(site);
     cluster_pass(cluster, CLUSTER_S);
     cr_assert_eq(cluster_await_leader(cluster), leader);

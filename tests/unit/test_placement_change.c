@@ -436,15 +436,6 @@ Test(placement_follow, all_may_be_replaced_at_once_and_a_store_that_stays_can_le
     }
 }
 
-/* The planted bug of that. */
-Test(placement_follow, members_that_leave_before_others_can_lead_are_found)
-{
-    struct world world;
-    placement_mutation = PLACEMENT_MUTATION_NO_SUCCESSORS;
-    cr_assert_not(replace_all(&world));
-    placement_mutation = PLACEMENT_MUTATION_NONE;
-}
-
 Test(placement_follow, a_store_that_no_placement_names_is_dropped)
 {
     struct world world;

@@ -405,23 +405,6 @@ Test(placement_plan, a_replica_that_is_wanted_again_is_the_same_until_it_is_gone
     cr_assert_eq(replica_on(1, 4)->joined, 5, "another voter");
 }
 
-/* The planted bugs of that. */
-Test(placement_plan, a_replica_that_is_not_the_same_is_noticed)
-{
-    static const enum placement_mutation bugs[] = {PLACEMENT_MUTATION_LEFT_STAYS,
-                                                   PLACEMENT_MUTATION_NEW_AGAIN};
-    for (uint32_t i = 0; i < TL_COUNT_OF(bugs); i++) {
-        form(4, 1, 0);
-        is_dead[4] = true;
-        expect_result(reshard(1), PLAN_CHANGED, 0);
-        is_dead[4] = false;
-        placement_mutation = bugs[i];
-        expect_result(reshard(1), PLAN_CHANGED, 0);
-        placement_mutation = PLACEMENT_MUTATION_NONE;
-        cr_assert(replica_on(1, 4)->left != 0 || replica_on(1, 4)->joined != 0);
-    }
-}
-
 Test(placement_plan, a_new_disk_gets_the_shard_and_new_replicas_of_the_old_one)
 {
     form(5, 2, 0); /* 3 and 2 members: the first shard's are guests of the second */

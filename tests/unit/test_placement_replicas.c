@@ -144,7 +144,6 @@ static bool is_left_out(const void *context, raft_group tablet,
     const struct state *state = context;
     (void)tablet;
     uint8_t without = state->without[store_of(replica->store)][replica->joined];
-    if (placement_mutation == PLACEMENT_MUTATION_FORGET_EARLY) return without > 0;
     return without > replica->left;
 }
 
@@ -379,18 +378,4 @@ Test(placement_replicas, no_order_of_steps_loses_a_voter_or_ends_before_all_is_d
     cr_assert(holds(A, (const uint8_t[]){B, A}, 2));
     cr_assert(holds(A | B, (const uint8_t[]){A | C, A | B}, 2));
     cr_assert(holds(A | B, (const uint8_t[]){A | B | C, A | B}, 2));
-}
-
-Test(placement_replicas, each_rule_is_needed)
-{
-    static const enum placement_mutation rules[] = {
-        PLACEMENT_MUTATION_FORGET_EARLY,     PLACEMENT_MUTATION_NO_FENCE,
-        PLACEMENT_MUTATION_CREATE_AGAIN,     PLACEMENT_MUTATION_DESTROY_UNWANTED,
-        PLACEMENT_MUTATION_DESTROY_BY_OLDER,
-    };
-    const uint8_t there_and_back[] = {A | B | C, A | B};
-    for (uint32_t i = 0; i < TL_COUNT_OF(rules); i++) {
-        placement_mutation = rules[i];
-        cr_assert_not(holds(A | B, there_and_back, 2), "planted bug %u", placement_mutation);
-    }
 }

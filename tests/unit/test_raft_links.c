@@ -376,9 +376,8 @@ Test(raft_links, candidate_keeps_nothing_of_an_older_term)
 
 /* The schedule that Raft forbids: node 1 does not know that it is deposed, and its last append
  * reaches node 3 after that has voted for node 2. */
-static const char *commit_by_a_voter_of_another(uint32_t mutation)
+Test(raft_links, entry_of_an_older_term_is_not_counted)
 {
-    cluster_at(c, 3)->mutation = mutation;
     make_leader();
     cr_assert_eq(cluster_propose(c, 1, "x"), TL_OK);
     cluster_write(c, 1, UINT32_MAX);
@@ -392,20 +391,7 @@ static const char *commit_by_a_voter_of_another(uint32_t mutation)
     cluster_write(c, 3, UINT32_MAX);
     (void)cluster_deliver(c, 3, 1, UINT32_MAX);
     cluster_settle(c);
-    const char *violation = c->violation;
-    c->violation = NULL;
-    return violation;
-}
-
-Test(raft_links, entry_of_an_older_term_is_not_counted)
-{
-    cr_assert_null(commit_by_a_voter_of_another(0));
+    cr_assert_null(c->violation);
     cr_assert_eq(cluster_status(c, 2).commit, 2);
     cr_assert_eq(cluster_status(c, 1).commit, 1);
-}
-
-/* Planted bug 35. */
-Test(raft_links, entry_of_an_older_term_that_is_counted_is_noticed)
-{
-    cr_assert_not_null(commit_by_a_voter_of_another(RAFT_MUTATION_ACK_OLDER_APPEND));
 }

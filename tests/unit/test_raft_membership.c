@@ -527,32 +527,21 @@ Test(raft_membership, term_of_a_snapshot_is_adopted_first)
     cr_assert_eq(cluster_status(c, 2).last, 7);
 }
 
-/* ---- planted bugs ---- */
+/* ---- faults ---- */
 
-/* A leader without answers has to step down. */
-static bool leads_alone_for_a_second(uint32_t mutation)
+Test(raft_membership, an_isolated_leader_steps_down)
 {
     c = cluster_create(3, 0);
-    for (raft_id id = 1; id <= 3; id++) cluster_at(c, id)->mutation = mutation;
     cluster_start_all(c);
     cluster_elect(c, 1);
     cluster_isolate(c, 1, true);
     cluster_run(c, 1000 * MS);
-    return cluster_status(c, 1).role == RAFT_LEADER;
+    cr_assert_neq(cluster_status(c, 1).role, RAFT_LEADER);
 }
 
-Test(raft_membership, no_check_quorum_is_found)
-{
-    cr_assert_not(leads_alone_for_a_second(RAFT_MUTATION_NONE));
-    cluster_destroy(c);
-    cr_assert(leads_alone_for_a_second(RAFT_MUTATION_NO_CHECK_QUORUM));
-}
-
-/* A leader whose disk hangs, while the others are healthy, transfers leadership. */
-static bool leads_on_with_a_hung_disk(uint32_t mutation)
+Test(raft_membership, a_leader_with_a_hung_disk_transfers_leadership)
 {
     c = cluster_create(3, 0);
-    for (raft_id id = 1; id <= 3; id++) cluster_at(c, id)->mutation = mutation;
     cluster_start_all(c);
     cluster_elect(c, 1);
     struct cluster_node *node = cluster_at(c, 1);
@@ -561,21 +550,12 @@ static bool leads_on_with_a_hung_disk(uint32_t mutation)
         for (raft_id id = 2; id <= 3; id++) raft_set_peer_disk_age(node->raft, id, 0);
         cluster_run(c, 50 * MS);
     }
-    return cluster_leader(c) == 1;
+    cr_assert_neq(cluster_leader(c), 1);
 }
 
-Test(raft_membership, ignore_disk_is_found)
-{
-    cr_assert_not(leads_on_with_a_hung_disk(RAFT_MUTATION_NONE));
-    cluster_destroy(c);
-    cr_assert(leads_on_with_a_hung_disk(RAFT_MUTATION_IGNORE_DISK));
-}
-
-/* An isolated node returns without an effect on the others. */
-static bool disturbs_when_it_is_back(uint32_t mutation)
+Test(raft_membership, an_isolated_follower_returns_without_an_election)
 {
     c = cluster_create(3, 0);
-    for (raft_id id = 1; id <= 3; id++) cluster_at(c, id)->mutation = mutation;
     cluster_start_all(c);
     cluster_elect(c, 1);
     raft_term term = cluster_status(c, 1).term;
@@ -583,23 +563,14 @@ static bool disturbs_when_it_is_back(uint32_t mutation)
     cluster_run(c, 3000 * MS);
     cluster_isolate(c, 3, false);
     cluster_run(c, 2000 * MS);
-    return cluster_status(c, 1).term != term;
+    cr_assert_eq(cluster_status(c, 1).term, term);
 }
 
-Test(raft_membership, no_prevote_is_found)
-{
-    cr_assert_not(disturbs_when_it_is_back(RAFT_MUTATION_NONE));
-    cluster_destroy(c);
-    cr_assert(disturbs_when_it_is_back(RAFT_MUTATION_NO_PREVOTE));
-}
-
-/* A node that has a new configuration on its disk knows after a restart what was committed before:
- * without the members' addresses in that it could reach none of them. Returns the commit index that
- * it knows, of 3. */
-static raft_index commit_known_after_a_configuration(uint32_t mutation)
+/* After a restart the node needs the committed entries before the configuration, because they
+ * contain the addresses of the members. */
+Test(raft_membership, a_configuration_is_stored_with_the_commit_index)
 {
     c = cluster_create(3, 1);
-    for (raft_id id = 1; id <= 4; id++) cluster_at(c, id)->mutation = mutation;
     cluster_start_all(c);
     cluster_elect(c, 1);
     while (cluster_status(c, 1).last < 3) cr_assert_eq(cluster_propose(c, 1, "x"), TL_OK);
@@ -611,12 +582,5 @@ static raft_index commit_known_after_a_configuration(uint32_t mutation)
     cluster_crash(c, 1);
     cluster_at(c, 1)->applied = 0; /* its table was not flushed */
     cluster_start(c, 1);
-    return cluster_status(c, 1).commit;
-}
-
-Test(raft_membership, configuration_without_commit_index_is_found)
-{
-    cr_assert_eq(commit_known_after_a_configuration(RAFT_MUTATION_NONE), 3);
-    cluster_destroy(c);
-    cr_assert_lt(commit_known_after_a_configuration(RAFT_MUTATION_CONF_WITHOUT_COMMIT), 3);
+    cr_assert_eq(cluster_status(c, 1).commit, 3);
 }

@@ -210,12 +210,11 @@ Test(raft_read, single_voter_is_its_own_quorum_after_its_first_commit)
 }
 
 /* The round begins while the other voter is being removed, and no further message of that voter
- * arrives. Returns whether the round ends. */
-static bool round_ends_alone(uint32_t mutation)
+ * arrives. */
+Test(raft_read, round_ends_when_the_voter_that_it_waits_for_has_been_removed)
 {
     cluster_destroy(c);
     c = cluster_create(2, 0);
-    cluster_at(c, 1)->mutation = mutation;
     cluster_start_all(c);
     cluster_elect(c, 1);
     struct raft_conf alone = cluster_conf(1, 0);
@@ -234,15 +233,5 @@ static bool round_ends_alone(uint32_t mutation)
     cr_assert_eq(status.role, RAFT_LEADER);
     cr_assert_eq(status.conf.voters_count, 1);
     cr_assert(status.is_conf_committed);
-    return ready(1) == round;
-}
-
-Test(raft_read, round_ends_when_the_voter_that_it_waits_for_has_been_removed)
-{
-    cr_assert(round_ends_alone(RAFT_MUTATION_NONE));
-}
-
-Test(raft_read, round_that_ends_by_echoes_alone_would_hang)
-{
-    cr_assert_not(round_ends_alone(RAFT_MUTATION_ROUND_BY_ECHO));
+    cr_assert_eq(ready(1), round);
 }

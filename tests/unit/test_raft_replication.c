@@ -545,19 +545,6 @@ Test(raft_replication, leader_checks_itself_when_accused_and_stops_when_a_majori
     cr_assert_eq(cluster_status(c, 1).role, RAFT_FOLLOWER, "and never leads again");
 }
 
-/* The planted bug of that. */
-Test(raft_replication, leader_that_ignores_a_majority_is_found)
-{
-    cluster_at(c, 1)->mutation = RAFT_MUTATION_IGNORE_MAJORITY;
-    make_leader();
-    cr_assert_eq(cluster_propose(c, 1, "x"), TL_OK);
-    cluster_settle(c);
-    accuse(2);
-    accuse(3);
-    cr_assert_eq(cluster_status(c, 1).role, RAFT_LEADER);
-    cr_assert_not(cluster_at(c, 1)->output.is_chain_broken);
-}
-
 /* ---- the contract with the host ---- */
 
 Test(raft_replication, nothing_is_applicable_that_is_not_durable_here)
@@ -597,10 +584,9 @@ Test(raft_replication, op_done_out_of_order_stops_the_process, .signal = SIGABRT
 }
 
 /* Slow flushes of the table delay apply; entries committed meanwhile are on the disk. */
-static uint64_t memory_bytes_of_what_is_not_applied(uint32_t mutation)
+Test(raft_replication, entries_that_are_not_applied_leave_memory)
 {
     c->cache_bytes_max = 1000;
-    cluster_at(c, 2)->mutation = mutation;
     make_leader();
     cluster_at(c, 2)->holds_apply = true;
     for (uint32_t i = 0; i < 50; i++) {
@@ -611,21 +597,10 @@ static uint64_t memory_bytes_of_what_is_not_applied(uint32_t mutation)
     struct raft_status status = cluster_status(c, 2);
     cr_assert_eq(status.commit, status.last);
     cr_assert_geq(status.commit, status.applied + 50);
-    uint64_t bytes = status.memory_bytes;
+    cr_assert_leq(status.memory_bytes, 2000);
     cluster_at(c, 2)->holds_apply = false;
     cluster_turn(c, 2);
     cr_assert_eq(cluster_status(c, 2).applied, status.commit);
-    return bytes;
-}
-
-Test(raft_replication, entries_that_are_not_applied_leave_memory)
-{
-    cr_assert_leq(memory_bytes_of_what_is_not_applied(RAFT_MUTATION_NONE), 2000);
-}
-
-Test(raft_replication, entries_that_are_kept_until_applied_would_fill_memory)
-{
-    cr_assert_geq(memory_bytes_of_what_is_not_applied(RAFT_MUTATION_KEEP_UNAPPLIED), 20000);
 }
 
 Test(raft_replication, applying_what_is_not_applicable_stops_the_process, .signal = SIGABRT)

@@ -12,7 +12,6 @@
  *     fill N T T ...                  writes entries 1, 2, ... with these terms to N's disk
  *     term N T                        its durable term
  *     conf N V L                      the configuration on its disk: V voters, then L learners
- *     mutation N M                    plants a bug
  *     start [N]                       N, or all
  *     crash N · restart N             unfinished writes are lost
  *     timeout N                       advances N's clock until it campaigns
@@ -124,8 +123,6 @@ static bool run_building(struct scenario *s, char **words, uint32_t count)
     } else if (strcmp(verb, "conf") == 0) {
         cluster_at(s->cluster, number(words[1]))->conf =
             cluster_conf((uint32_t)number(words[2]), (uint32_t)number(words[3]));
-    } else if (strcmp(verb, "mutation") == 0) {
-        cluster_at(s->cluster, number(words[1]))->mutation = (uint32_t)number(words[2]);
     } else if (strcmp(verb, "start") == 0 && count == 1) {
         cluster_start_all(s->cluster);
     } else if (strcmp(verb, "start") == 0) {

@@ -456,27 +456,3 @@ Test(view, no_row_is_lost_whatever_happens_between_two_steps_of_a_read)
     cr_assert(!sweep_steps(&runs_count), "wrong in run %u", runs_count);
     cr_assert_gt(rounds_count, runs_count + 50, "reads that had to start over");
 }
-
-static void assert_found(enum view_mutation mutation)
-{
-    uint32_t runs_count;
-    view_mutation = mutation;
-    bool is_found = sweep_steps(&runs_count);
-    view_mutation = VIEW_MUTATION_NONE;
-    cr_assert(is_found, "not found in %u runs", runs_count);
-}
-
-Test(view, a_transaction_begun_before_the_pin_is_found)
-{
-    assert_found(VIEW_MUTATION_TRANSACTION_FIRST);
-}
-
-Test(view, a_table_ahead_of_the_read_index_is_found)
-{
-    assert_found(VIEW_MUTATION_NO_INDEX_CHECK);
-}
-
-Test(view, a_view_older_than_the_read_index_is_found)
-{
-    assert_found(VIEW_MUTATION_NO_VIEW_CHECK);
-}

@@ -103,15 +103,6 @@ enum tl_err node_birth_init(struct node *node, const char *refusal, struct tl_fa
 
 /* ---- writing and taking a genesis ---- */
 
-/* Planted bug. */
-static void take_replicas_away(struct placement *placement)
-{
-    for (uint32_t i = 0; i < TABLETS_COUNT; i++) {
-        struct tablet *tablet = &placement->tablets[i];
-        if (tablet->replicas_count > 1) tablet->replicas_count--;
-    }
-}
-
 /* Writes entry 1 of every group that the genesis gives this store in one commit, so it has all of
  * them or none. A newer placement is not used here, because the others may need this node's votes.
  */
@@ -125,7 +116,6 @@ static void write_genesis(struct node *node, const struct genesis *genesis)
     struct placement *first = malloc(sizeof *first);
     TL_ASSERT(first != NULL);
     placement_plan_first(first, genesis);
-    if (node->options.mutation == NODE_MUTATION_OWN_FIRST_CONF) take_replicas_away(first);
     struct node_batch *batch = node_take_batch(node);
     batch->is_genesis = true;
     for (raft_group id = 0; id < genesis->groups_count; id++) {

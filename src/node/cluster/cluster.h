@@ -103,8 +103,6 @@ void node_replicas_wake(struct node *node);
 void node_turnover_done(struct node *node, enum tl_err err, const struct tl_fault *fault);
 /* The log env has recorded the creation or destruction of a replica. */
 void node_replica_written(struct node *node, const struct log_op *op);
-/* A message has come for a replica that is not here: nothing follows from that. */
-void node_replica_missed(struct node *node, const struct raft_message *message);
 void node_replicas_close(struct node *node);
 
 #endif

@@ -178,8 +178,7 @@ static bool is_left_out(const void *context, raft_group tablet,
     struct report_group report = group->report.content;
     bool is_led_here = group->raft != NULL && raft_role_of(group->raft) == RAFT_LEADER;
     if (is_led_here) node_group_report(group, &report);
-    bool is_new =
-        report.epoch >= replica->left || placement_mutation == PLACEMENT_MUTATION_FORGET_EARLY;
+    bool is_new = report.epoch >= replica->left;
     bool is_final = report.voters_count > 0 && !report.is_joint && is_new;
     return is_final && !names(&report, raft_id_of_replica(replica->store, replica->joined));
 }

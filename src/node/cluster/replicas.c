@@ -298,14 +298,6 @@ void node_replicas_step(struct node *node)
     }
 }
 
-void node_replica_missed(struct node *node, const struct raft_message *message)
-{
-    if (placement_mutation != PLACEMENT_MUTATION_CREATE_FOR_MESSAGE) return;
-    struct node_group *group = node_find_route(node, message->group);
-    if (group == NULL || node->turnover.state != TURNOVER_NONE) return;
-    begin_creating(group, (message->to - node->self) % (UINT64_C(1) << RAFT_ID_REPLICA_BITS));
-}
-
 uint64_t node_replicas_deadline(const struct node *node)
 {
     return node->turnover.state == TURNOVER_NONE ? node->turnover.check_ns : NODE_NEVER;

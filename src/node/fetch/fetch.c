@@ -338,12 +338,6 @@ static void on_read_ready(struct node_read *read, enum tl_err err)
 static void read_here(struct node *node, struct node_fetch *fetch)
 {
     TL_ASSERT(fetch->state == FETCH_SEEKING);
-    if (fetch->is_inbound && node->options.mutation == NODE_MUTATION_FETCH_UNCONFIRMED) {
-        const struct node_group *group = node_find_group(node, fetch->fetch.group);
-        fetch->read = (struct node_read){.group = group->id, .replica = group->replica.id};
-        begin_answer(node, fetch);
-        return;
-    }
     leave_state(node, fetch);
     fetch->read = (struct node_read){
         .group = fetch->fetch.group,

@@ -13,14 +13,6 @@
 
 /* ---- one core's output ---- */
 
-static raft_index deletable(const struct node_group *group)
-{
-    if (group->node->options.mutation == NODE_MUTATION_DELETE_APPLIED) {
-        return group->state.group.index;
-    }
-    return group->flush.durable_index;
-}
-
 static void add_op(struct node_group *group, struct node_batch *batch)
 {
     const struct raft_append_op *op = group->core.output->op;
@@ -41,7 +33,7 @@ static void add_op(struct node_group *group, struct node_batch *batch)
         group->log.install->keeps_suffix = op->install->keeps_suffix;
         batch->log.ops[i].install = group->log.install;
     } else {
-        batch->log.ops[i].deletable = deletable(group);
+        batch->log.ops[i].deletable = group->flush.durable_index;
         batch->log.ops[i].keep_from = group->log.keep_from;
     }
     batch->sequences[i] = op->sequence;

@@ -17,8 +17,7 @@ void node_group_check(const struct node_group *group)
     TL_ASSERT(group->id < node->routes_count);
     TL_ASSERT(group->core.output == NULL);
     TL_ASSERT(group->flush.durable_index <= group->state.group.index); /* (2) */
-    TL_ASSERT(group->log.base_index <= group->flush.durable_index ||
-              node->options.mutation == NODE_MUTATION_DELETE_APPLIED); /* (2) */
+    TL_ASSERT(group->log.base_index <= group->flush.durable_index);    /* (2) */
     TL_ASSERT(group->state.group.index <= group->core.applicable);     /* (2) */
     TL_ASSERT(group->core.applicable <= group->core.commit);           /* (2) */
     if (group->log.install != NULL) TL_ASSERT(group->snapshot.installing != NULL);

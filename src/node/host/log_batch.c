@@ -91,17 +91,13 @@ void node_check_log_commit(struct node *node)
     if (age_ns < NODE_LOG_COMMIT_MAX_NS) return;
     /* The process itself may have been paused for that time, and the completions of its disk arrive
      * only after this turn. So there is a grace period after each pause. */
-    bool was_stopped = node->now_ns - node->commits.overdue_look_ns > 2 * NODE_LOG_COMMIT_LOOK_NS &&
-                       node->options.mutation != NODE_MUTATION_ONE_GRACE;
+    bool was_stopped = node->now_ns - node->commits.overdue_look_ns > 2 * NODE_LOG_COMMIT_LOOK_NS;
     if (oldest->sequence > node->commits.overdue_sequence || was_stopped) {
         node->commits.overdue_sequence = oldest->sequence;
         node->commits.overdue_ns = node->now_ns;
     }
     node->commits.overdue_look_ns = node->now_ns;
-    if (node->now_ns < node->commits.overdue_ns + NODE_LOG_COMMIT_GRACE_NS &&
-        node->options.mutation != NODE_MUTATION_NO_GRACE) {
-        return;
-    }
+    if (node->now_ns < node->commits.overdue_ns + NODE_LOG_COMMIT_GRACE_NS) return;
     struct tl_fault fault;
     tl_fault_set(&fault, data_dir_path(node->store.data_dir), UINT32_MAX, 0,
                  "a log commit has not ended for %llu s",

@@ -240,7 +240,6 @@ void node_group_yield(struct node_group *group)
     TL_ASSERT(!node->is_failed);
     if (raft_role_of(group->raft) != RAFT_LEADER || node->now_ns < group->transfer.space_retry_ns)
         return;
-    if (node->options.mutation == NODE_MUTATION_LEAD_WITHOUT_SPACE) return;
     if (node_space_judge(node, node_space_now(node)) == TL_OK) return;
     if (node_group_quorum_space(group, true) != TL_OK) return; /* others would refuse it too */
     struct raft_status status;

@@ -169,9 +169,7 @@ static void on_sent(struct node_write *write, enum tl_err err, const struct kv_r
 {
     struct node *node = write->context;
     TL_ASSERT(node->outbox.stage == OUTBOX_SENT);
-    if (err != TL_OK && node->options.mutation == NODE_MUTATION_OUTBOX_FORGETS) {
-        decide(&node->outbox, KV_REPLACED, 0, 0);
-    } else if (err == TL_ERR_UNKNOWN) {
+    if (err == TL_ERR_UNKNOWN) {
         rest(node, RETRY_NS);
     } else if (err != TL_OK) {
         rest_unsent(node, RETRY_NS);
@@ -192,10 +190,6 @@ static void send_marked(struct node *node)
     command.condition_revision = entry->revision;
     command.has_idempotency_key = true;
     command.idempotency_key = outbox_key(&node->store.id, entry->number);
-    if (node->options.mutation == NODE_MUTATION_OUTBOX_UNCONDITIONAL) {
-        command.condition = CONDITION_NONE;
-        command.condition_revision = 0;
-    }
     outbox->stage = OUTBOX_SENT;
     outbox->write = (struct node_write){
         .group = entry->group,

@@ -37,7 +37,6 @@ uint64_t node_clock_us(const struct node *node)
     uint32_t count = sorted_clocks(node, own_us, clocks);
     uint64_t median_us = clocks[(count - 1) / 2];
     uint64_t highest_us = median_us + NODE_CLOCK_APART_US;
-    if (node->options.mutation == NODE_MUTATION_TIME_FROM_ABOVE) return TL_MIN(own_us, highest_us);
     uint64_t lowest_us = median_us - TL_MIN(median_us, NODE_CLOCK_APART_US);
     return TL_MIN(TL_MAX(own_us, lowest_us), highest_us);
 }
@@ -51,12 +50,7 @@ uint64_t node_group_time_us(struct node_group *group, uint64_t wish_us)
     if (time->term != leadership.term) {
         log_time_begin(time, leadership.term, leadership.began_ns, leadership.last_time_us);
     }
-    if (node->options.mutation == NODE_MUTATION_TIME_FROM_ABOVE) return wish_us;
-    uint64_t time_us = log_time_advance(time, node->now_ns, wish_us);
-    if (node->options.mutation == NODE_MUTATION_TIME_ALLOWANCE) {
-        time_us = time->time_us = TL_MIN(TL_MAX(time_us, wish_us), time_us + 1000000);
-    }
-    return time_us;
+    return log_time_advance(time, node->now_ns, wish_us);
 }
 
 uint64_t node_group_time_wait_ns(const struct node_group *group, uint64_t time_us)

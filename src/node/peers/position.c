@@ -25,28 +25,18 @@
 
 #include "peers.h"
 
-static enum peer_class class_of(const struct node *node)
-{
-    bool is_late = node->options.mutation == NODE_MUTATION_LATE_POSITION;
-    return is_late ? PEER_CLASS_FORWARD : PEER_CLASS_RAFT;
-}
-
 static void send(struct node *node, raft_id peer, const struct position *position)
 {
     node->metrics.frames_sent_count++;
     struct buf *frame = position_encode(position);
     /* A position that is lost with its connection is sent again on the next one. It is sent in the
      * same way as votes, so that they cannot overtake it. */
-    if (class_of(node) == PEER_CLASS_RAFT) {
-        (void)node->io.send_urgent(node->io.context, peer, frame);
-    } else {
-        (void)node->io.send(node->io.context, peer, PEER_CLASS_FORWARD, frame);
-    }
+    (void)node->io.send_urgent(node->io.context, peer, frame);
 }
 
 void node_position_peer_up(struct node *node, struct node_peer *peer, enum peer_class class)
 {
-    if (node->groups_count == 0 || class != class_of(node)) return;
+    if (node->groups_count == 0 || class != PEER_CLASS_RAFT) return;
     struct position position = {.life = node->life};
     bool knows_records = (peer->features[PEER_CLASS_RAFT] & HELLO_FEATURE_POSITION) != 0;
     if (knows_records) position.records_max = node->options.idempotency_records;
@@ -117,7 +107,7 @@ void node_position_note(struct node_peer *peer, uint64_t life, const struct raft
     raft_index *index = &promises->index[message->group];
     if (promises->replica[message->group] != message->from) { /* the previous one was destroyed */
         promises->replica[message->group] = message->from;
-        if (placement_mutation != PLACEMENT_MUTATION_PROMISES_OF_STORE) *term = *index = 0;
+        *term = *index = 0;
     }
     if (message->term > *term) *index = 0;
     if (message->term >= *term && is_ack) *index = TL_MAX(*index, message->index);
@@ -142,10 +132,8 @@ static bool lacks_replica(raft_id store, raft_id replica, const struct position_
 static bool breaks(const struct node_peer *peer, const struct node_promises *promises,
                    const struct position *position)
 {
-    bool has_replicas =
-        position->has_replicas && placement_mutation != PLACEMENT_MUTATION_PROMISES_OF_STORE;
     for (raft_group id = 0; id < NODE_GROUPS_MAX; id++) {
-        if (has_replicas && promises->term[id] > 0) {
+        if (position->has_replicas && promises->term[id] > 0) {
             const struct position_replica *known = &position->replicas[id];
             raft_id replica = promises->replica[id];
             if (is_destroyed(peer->id, replica, known)) continue;
@@ -173,7 +161,6 @@ static void mark_refused(struct node *node)
 bool node_position_admits(const struct node *node, const struct node_peer *peer, uint64_t life)
 {
     TL_ASSERT(peer->id != node->self);
-    if (node->options.mutation == NODE_MUTATION_LATE_POSITION) return true;
     if (life == peer->refused_life) return false;
     bool is_said_first = (peer->features[PEER_CLASS_RAFT] & HELLO_FEATURE_POSITION) != 0;
     return !is_said_first || life == peer->judged_life;
@@ -207,11 +194,10 @@ enum tl_err node_on_position(struct node *node, struct node_peer *peer, struct b
     bool is_old_copy = false;
     for (uint32_t i = 0; i < peer->promises_count; i++) {
         const struct node_promises *promises = &peer->promises[i];
-        is_old_copy = is_old_copy || ((promises->life != position.life ||
-                                       node->options.mutation == NODE_MUTATION_OWN_PROMISES) &&
-                                      breaks(peer, promises, &position));
+        is_old_copy =
+            is_old_copy || (promises->life != position.life && breaks(peer, promises, &position));
     }
-    if (!is_old_copy || node->options.mutation == NODE_MUTATION_TAKE_OLD_COPY) {
+    if (!is_old_copy) {
         peer->judged_life = position.life;
         peer->records_max = position.records_max;
         return TL_OK;

@@ -89,10 +89,8 @@ enum tl_err node_group_space(const struct node_group *group, bool may_grow)
 {
     TL_ASSERT(raft_role_of(group->raft) == RAFT_LEADER);
     struct node *node = group->node;
-    bool is_mutated = node->options.mutation == NODE_MUTATION_DISK_SPACE_ONLY;
     enum tl_err err = lack_of(node, node_space_now(node), may_grow);
-    if (err == TL_OK) err = node_group_quorum_space(group, may_grow);
-    return err == TL_ERR_MAP_FULL && is_mutated ? TL_OK : err;
+    return err != TL_OK ? err : node_group_quorum_space(group, may_grow);
 }
 
 static bool ops_may_grow(const struct txn_op *ops, uint32_t ops_count)

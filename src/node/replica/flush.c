@@ -126,18 +126,6 @@ void node_group_maybe_freeze(struct node_group *group)
     if (freeze_is_due(group) && has_room(group)) freeze(group);
 }
 
-/* Mutation for tests: makes the flush write the present counters, an error that tests with crashes
- * must detect. */
-static void leak_live_counters(struct node_group *group, const struct generation *generation)
-{
-    TL_ASSERT(group->node->options.mutation == NODE_MUTATION_LIVE_COUNTERS);
-    struct group_state *final = (struct group_state *)generation_final(generation);
-    final->revision = group->state.group.revision;
-    final->rows_count = group->state.group.rows_count;
-    final->records_first = group->state.group.records_first;
-    final->records_next = group->state.group.records_next;
-}
-
 void node_maybe_flush(struct node *node)
 {
     if (node->flush.group != NULL) return;
@@ -154,9 +142,6 @@ void node_maybe_flush(struct node *node)
     const struct generation *generation = views_oldest_frozen(oldest->storage.views);
     TL_ASSERT(generation_first(generation) == oldest->flush.durable_index);
     TL_ASSERT(generation_final(generation)->index <= oldest->core.applicable);
-    if (node->options.mutation == NODE_MUTATION_LIVE_COUNTERS) {
-        leak_live_counters(oldest, generation);
-    }
     node->flush.group = oldest;
     node->flush.index = generation_final(generation)->index;
     node->flush.began_ns = node->now_ns;

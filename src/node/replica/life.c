@@ -123,7 +123,6 @@ static void make_core(struct node_group *group, const struct log_group_info *inf
         .message_bytes_max = node_limit(node, RAFT_MESSAGE_BYTES_MAX),
         .inflight_bytes_max = node_limit(node, RAFT_INFLIGHT_BYTES_MAX),
         .uncommitted_bytes_max = node_limit(node, RAFT_UNCOMMITTED_BYTES_MAX),
-        .mutation = node->options.mutation,
     };
     group->raft = raft_create(&options);
 }
@@ -247,7 +246,6 @@ static enum tl_err open_state(struct node_group *group, struct tl_fault *out_fau
         return err;
     }
     kv_state_init(&group->state, table_state(group->storage.table));
-    group->state.mutation = node->options.mutation;
     group->flush.durable_index = group->state.group.index;
     group->core.applicable = group->state.group.index;
     group->core.commit = group->state.group.index;
@@ -358,10 +356,7 @@ enum tl_err node_group_create(struct node_group *group, uint64_t joined, uint64_
     TL_ASSERT(table != NULL);
     identify(group, joined, table_number);
     /* Without voters, so that it cannot campaign. */
-    const struct raft_conf conf = {
-        .voters = {group->replica.id},
-        .voters_count = placement_mutation == PLACEMENT_MUTATION_BEGIN_AS_VOTER,
-    };
+    const struct raft_conf conf = {.voters_count = 0};
     group->storage.table = table;
     text_format(group->storage.table_dir, sizeof group->storage.table_dir, "%s", table_dir(table));
     enum tl_err err = open_state(group, out_fault);

@@ -114,9 +114,8 @@ static void bind_to_replica(struct node_read *read, const struct node_group *gro
 bool node_read_is_valid(const struct node *node, const struct node_read *read)
 {
     const struct node_group *group = node_find_group(node, read->group);
-    if (group == NULL) return false;
-    if (node->options.mutation == NODE_MUTATION_ANY_REPLICA) return true;
-    return group->replica.id == read->replica && group->state.group.index >= read->read_index;
+    return group != NULL && group->replica.id == read->replica &&
+           group->state.group.index >= read->read_index;
 }
 
 static bool is_covered(const struct node_group *group, const struct node_read *read)

@@ -118,8 +118,7 @@ static const struct outbox_entry *newest_over(const struct node *node, struct by
 const struct outbox_entry *node_tentative(const struct node *node, bool is_causal, struct bytes key,
                                           const struct row_header *row)
 {
-    bool sees_outbox = is_causal || node->options.mutation == NODE_MUTATION_OUTBOX_FOR_ALL;
-    return sees_outbox ? newest_over(node, key, row, node->outbox.durable) : NULL;
+    return is_causal ? newest_over(node, key, row, node->outbox.durable) : NULL;
 }
 
 /* The key's row as it is applied here. false: there is none, or the node has failed. */

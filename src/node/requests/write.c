@@ -287,10 +287,6 @@ static bool take_time(struct node_group *group, struct node_write *write, uint64
                       uint64_t *time_us)
 {
     struct node *node = group->node;
-    if (node->options.mutation == NODE_MUTATION_TIME_TOKEN) {
-        *time_us = TL_MAX(node_group_time_us(group, *time_us), token_us);
-        return true;
-    }
     if (node_group_token_is_ahead(group, token_us)) {
         node_write_finish_later(node, write, TL_ERR_AHEAD);
         return false;
@@ -317,13 +313,6 @@ struct proposing {
     uint64_t time_us;
     enum tl_err space[2]; /* of node_group_space(); index: the command may grow the data */
 };
-
-static bool is_half_full(const struct node_group *group)
-{
-    struct raft_status status;
-    raft_get_status(group->raft, &status);
-    return 2 * status.uncommitted_bytes > node_limit(group->node, RAFT_UNCOMMITTED_BYTES_MAX);
-}
 
 static void propose_one(struct node_group *group, struct node_write *write,
                         const struct proposing *proposing)
@@ -359,10 +348,6 @@ static void propose_one(struct node_group *group, struct node_write *write,
     }
     write->entry = NULL; /* the core owns it now */
     group->writes.turn_bytes += write->entry_bytes;
-    if (node->options.mutation == NODE_MUTATION_FULL_THOUGH_TAKEN && is_half_full(group)) {
-        node_write_finish_later(node, write, TL_ERR_FULL);
-        return;
-    }
     const struct node_write *previous = group->writes.proposed.last;
     TL_ASSERT(index > group->core.commit);
     TL_ASSERT(previous == NULL || previous->term < term || previous->index < index); /* (4) */
@@ -508,12 +493,10 @@ void node_group_writes_applied(struct node_group *group, raft_index index, raft_
      * proposed at this index in another term was replaced, even if the entry's term is older: the
      * leader of the newer term had not replicated the write. */
     struct node_write *next = NULL;
-    bool is_by_index = node->options.mutation == NODE_MUTATION_ANSWER_BY_INDEX;
     for (struct node_write *write = group->writes.proposed.first; write != NULL; write = next) {
         next = write->next;
-        if (is_by_index || (write->index > index && write->term >= term)) break;
-        bool is_other = write->index <= index && write->term != term &&
-                        node->options.mutation != NODE_MUTATION_OLDER_TERM;
+        if (write->index > index && write->term >= term) break;
+        bool is_other = write->index <= index && write->term != term;
         if (write->term < term || is_other) node_write_finish_later(node, write, TL_ERR_REPLACED);
     }
     struct node_write *write = group->writes.proposed.first;
@@ -529,12 +512,11 @@ void node_group_writes_installed(struct node_group *group)
 {
     raft_index applied = group->state.group.index;
     TL_ASSERT(applied == group->flush.durable_index);
-    bool is_mutated = group->node->options.mutation == NODE_MUTATION_INSTALL_REPLACED;
     struct node_write *next = NULL;
     for (struct node_write *write = group->writes.proposed.first; write != NULL; write = next) {
         next = write->next;
         if (write->index > applied) continue; /* possibly of an earlier leadership */
-        node_write_finish_later(group->node, write, is_mutated ? TL_ERR_REPLACED : TL_ERR_UNKNOWN);
+        node_write_finish_later(group->node, write, TL_ERR_UNKNOWN);
     }
 }
 
@@ -562,7 +544,7 @@ void node_writes_link_lost(struct node *node, raft_id peer)
              write = next) {
             next = write->next;
             if (write->forwarded_to != peer) continue;
-            if (write->is_keyed || node->options.mutation == NODE_MUTATION_FORWARD_AGAIN) {
+            if (write->is_keyed) {
                 write->may_be_executed = true;
                 node_write_requeue(node, write);
             } else {
@@ -630,13 +612,12 @@ static void expire_queued(struct node_group *group, uint64_t *check_ns)
 
 static void expire_sent(struct node *node, struct write_list *list, uint64_t *check_ns)
 {
-    bool is_mutated = node->options.mutation == NODE_MUTATION_TIMEOUT_DEFINITE;
     struct node_write *next = NULL;
     for (struct node_write *write = list->first; write != NULL; write = next) {
         next = write->next;
         TL_ASSERT(write->state == WRITE_PROPOSED || write->state == WRITE_FORWARDED);
         if (node->now_ns >= write->deadline_ns) {
-            node_write_finish_later(node, write, is_mutated ? TL_ERR_TIMEOUT : TL_ERR_UNKNOWN);
+            node_write_finish_later(node, write, TL_ERR_UNKNOWN);
         } else {
             *check_ns = TL_MIN(*check_ns, write->deadline_ns);
         }

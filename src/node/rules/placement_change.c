@@ -2,8 +2,6 @@
 
 #include "trilith/placement_change.h"
 
-uint32_t placement_mutation;
-
 static raft_id id_of(const struct placement_member *member)
 {
     return store_id_raft(&member->member.store_id);
@@ -181,7 +179,6 @@ enum placement_verdict placement_remove(struct placement *placement, const char 
 
 static bool has_replica(const struct placement *placement, raft_id store)
 {
-    if (placement_mutation == PLACEMENT_MUTATION_SETTLE_EARLY) return false;
     for (raft_group tablet = 1; tablet <= TABLETS_COUNT; tablet++) {
         if (placement_replica(placement, tablet, store) != NULL) return true;
     }
@@ -286,7 +283,6 @@ static bool has_successors(const struct placement *placement,
 {
     TL_ASSERT(outlook->group > 0);
     const struct raft_conf *conf = outlook->groups[0];
-    if (placement_mutation == PLACEMENT_MUTATION_NO_SUCCESSORS) return true;
     if (conf == NULL || conf->outgoing_count > 0) return false;
     uint32_t successors_count = 0;
     for (uint32_t i = 0; i < placement->members_count; i++) {
@@ -451,8 +447,7 @@ static void keep_replicas(const struct tablet *tablet, const struct raft_conf *c
     for (uint32_t i = 0; i < conf->voters_count; i++) {
         staying_count += is_wanted(tablet, conf->voters[i]);
     }
-    bool may_go = is_enough(target->voters_count + staying_count, count_wanted(tablet), conf) ||
-                  placement_mutation == PLACEMENT_MUTATION_LEAVE_EARLY;
+    bool may_go = is_enough(target->voters_count + staying_count, count_wanted(tablet), conf);
     for (uint32_t i = 0; i < conf->voters_count; i++) {
         if (may_go && !is_wanted(tablet, conf->voters[i])) continue;
         TL_ASSERT(target->voters_count < RAFT_MEMBERS_MAX);
@@ -467,7 +462,6 @@ static void keep_replicas(const struct tablet *tablet, const struct raft_conf *c
 static bool needs_replica_fence(const struct tablet *tablet, const struct raft_conf *conf)
 {
     TL_ASSERT(conf->outgoing_count == 0);
-    if (placement_mutation == PLACEMENT_MUTATION_NO_FENCE) return false;
     for (uint32_t i = 0; i < tablet->replicas_count; i++) {
         const struct tablet_replica *replica = &tablet->replicas[i];
         if (conf->epoch < replica->left && !raft_conf_is_member(conf, replica_id(replica))) {
@@ -523,17 +517,15 @@ const struct tablet_replica *placement_missing(const struct placement *placement
 {
     const struct tablet_replica *listed = placement_replica(placement, tablet, store);
     bool was_here = listed != NULL && past->has_destroyed && past->destroyed >= listed->joined;
-    return was_here && placement_mutation != PLACEMENT_MUTATION_CREATE_AGAIN ? NULL : listed;
+    return was_here ? NULL : listed;
 }
 
 bool placement_has_forgotten(const struct placement *placement, raft_group tablet, raft_id store,
                              uint64_t joined)
 {
-    bool is_older = placement->epoch < joined;
-    if (is_older && placement_mutation != PLACEMENT_MUTATION_DESTROY_BY_OLDER) return false;
+    if (placement->epoch < joined) return false;
     const struct tablet_replica *listed = placement_replica(placement, tablet, store);
-    if (listed == NULL || listed->joined != joined) return true;
-    return placement_mutation == PLACEMENT_MUTATION_DESTROY_UNWANTED && listed->left != 0;
+    return listed == NULL || listed->joined != joined;
 }
 
 int32_t placement_can_lose(const struct placement *placement,

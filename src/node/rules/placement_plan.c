@@ -375,10 +375,6 @@ static void take_or_want(struct tablet_replica *replica, uint64_t epoch)
 {
     TL_ASSERT(replica->left != 0 || epoch > replica->joined);
     bool is_wanted_again = replica->left != 0;
-    if (is_wanted_again && placement_mutation == PLACEMENT_MUTATION_LEFT_STAYS) return;
-    if (is_wanted_again && placement_mutation == PLACEMENT_MUTATION_NEW_AGAIN) {
-        replica->joined = epoch;
-    }
     replica->left = is_wanted_again ? 0 : epoch;
 }
 

@@ -70,10 +70,8 @@ static enum tl_err replace_table(struct node_group *group, struct table *table)
     views_install(group->storage.views, table);
     group->storage.table = table;
     const struct group_state *state = table_state(table);
-    uint32_t mutation = group->state.mutation;
     kv_state_deinit(&group->state);
     kv_state_init(&group->state, state);
-    group->state.mutation = mutation;
     group->flush.durable_index = group->log.base_index = state->index;
     group->core.applicable = TL_MAX(group->core.applicable, state->index);
     group->core.commit = TL_MAX(group->core.commit, state->index);

@@ -641,8 +641,7 @@ static uint64_t sending_deadline(const struct node *node, const struct node_send
         deadline_ns = TL_MIN(deadline_ns, TL_MAX(sending->offer_ns, node->now_ns));
     } else if (is_up && has_chunk_to_send(sending)) {
         deadline_ns = TL_MIN(deadline_ns, TL_MAX(node->snapshots.send_ns, node->now_ns));
-    } else if (sending->state == SENDING_CHUNKS ||
-               node->options.mutation == NODE_MUTATION_OFFER_DEADLINE) {
+    } else if (sending->state == SENDING_CHUNKS) {
         deadline_ns = TL_MIN(deadline_ns, sending->heard_ns + SNAPSHOT_ANSWER_NS + 1);
     }
     return deadline_ns;

@@ -1,0 +1,93 @@
+#!/usr/bin/env python3
+"""Plants bugs in a copy of the sources, one at a time, and checks that the tests detect each of them.
+
+A planted bug is a patch in this directory. The text before the diff describes the bug, and has one or more lines
+"Detected-by: COMMAND". The first word of the command is a program that make can build. With the patch applied, the
+command must exit with 1, which is how the simulator and the unit tests report a failure.
+
+Every run first checks that all patches still apply.
+"""
+
+import argparse
+import pathlib
+import re
+import shlex
+import subprocess
+import sys
+import time
+
+HERE = pathlib.Path(__file__).resolve().parent
+TIMEOUT_S = 3600
+
+
+def run(tree, *command):
+    return subprocess.run(command, cwd=tree, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
+                          text=True, errors="replace", timeout=TIMEOUT_S)
+
+
+def require(tree, *command):
+    done = run(tree, *command)
+    if done.returncode != 0:
+        sys.exit(f"{done.stdout[-4000:]}planted: `{shlex.join(command)}` failed in {tree}")
+
+
+def apply(tree, patch, *options):
+    require(tree, "patch", "--force", "--no-backup-if-mismatch", "--strip=1", f"--input={patch}", *options)
+
+
+def detectors_of(patch):
+    commands = [shlex.split(line) for line in re.findall(r"^Detected-by: (.+)", patch.read_text(), re.MULTILINE)]
+    if not commands:
+        sys.exit(f"planted: {patch.name} has no line Detected-by")
+    return commands
+
+
+def detects(tree, name, program, *arguments):
+    require(tree, "make", "-s", "-j2", program)
+    began = time.monotonic()
+    done = run(tree, f"./{program}", *arguments)
+    finding = re.search(r"^(seed \d+: .*|\[FAIL\] \S+)", done.stdout, re.MULTILINE)
+    is_detected = done.returncode == 1 and finding is not None
+    verdict = finding[0][:110] if is_detected else f"NOT DETECTED by {program}, which exited with {done.returncode}"
+    print(f"planted: {name} ({time.monotonic() - began:.0f} s): {verdict}", flush=True)
+    return is_detected
+
+
+def plant(tree, patch):
+    """Returns whether all detectors of the bug fail while the patch is applied."""
+    apply(tree, patch)
+    try:
+        return all([detects(tree, patch.stem, *command) for command in detectors_of(patch)])
+    finally:
+        apply(tree, patch, "--reverse")
+
+
+def sample_of(patches, count):
+    """The sample depends on the commit, so every commit checks other bugs and a failure can be repeated."""
+    commit = run(HERE, "sh", "-c", "git rev-parse HEAD 2>/dev/null || echo 0").stdout
+    return [patches[(int(commit, 16) + i * len(patches) // count) % len(patches)] for i in range(count)]
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("tree", help="a copy of the sources from `make distdir`, which is changed and built in")
+    parser.add_argument("names", nargs="*", help="the bugs to plant, without .patch (default: all)")
+    parser.add_argument("--sample", type=int, metavar="COUNT", help="plant only this many bugs")
+    options = parser.parse_args()
+    patches = sorted(HERE.glob("*.patch"))
+    for patch in patches:
+        detectors_of(patch)
+        apply(options.tree, patch, "--dry-run")
+    print(f"planted: all {len(patches)} patches apply", flush=True)
+    chosen = [HERE / f"{name}.patch" for name in options.names] or patches
+    if options.sample is not None:
+        chosen = sample_of(chosen, min(options.sample, len(chosen)))
+    if not pathlib.Path(options.tree, "Makefile").exists():
+        require(options.tree, "./configure", "CFLAGS=-O1")
+    missed = [patch.stem for patch in chosen if not plant(options.tree, patch)]
+    if missed:
+        sys.exit(f"planted: not detected; to repeat: make check-planted PLANTED='{' '.join(missed)}'")
+
+
+if __name__ == "__main__":
+    main()
