@@ -30,13 +30,12 @@ enum frame_type {
     FRAME_LEADER_TRANSFER_REPLY = 11,
     FRAME_PART_FIRST = 12, /* the first bytes of a larger frame, its header included */
     FRAME_PART_NEXT = 13,  /* the bytes after those of the part before */
-    FRAME_REPORT = 14,     /* struct report; only with HELLO_FEATURE_REPORT */
+    FRAME_REPORT = 14,     /* struct report */
     FRAME_FETCH = 15,      /* a read that the receiver executes (fetch.h) */
     FRAME_FETCH_REPLY = 16,
     FRAME_RELAY = 17, /* like FRAME_FORWARD, but the receiver may forward it to the leader */
 };
-/* Limit of a part's payload. Larger frames are sent in parts, except in PEER_CLASS_BULK and to
- * peers without HELLO_FEATURE_CONTINUATION. */
+/* Limit of a part's payload. Larger frames are sent in parts, except in PEER_CLASS_BULK. */
 #define FRAME_PART_BYTES_MAX (128u * 1024u)
 
 enum peer_class { PEER_CLASS_RAFT = 0, PEER_CLASS_BULK = 1, PEER_CLASS_FORWARD = 2 };
@@ -61,40 +60,20 @@ TL_MUST_CHECK enum tl_err frame_header_decode(const uint8_t at[FRAME_HEADER_BYTE
 enum tl_err frame_error(uint32_t number);
 bool frame_payload_is_right(const struct frame_header *header, struct bytes payload);
 
-/* A hello of format 1 has neither features nor a refusal. A node that knows only format 1 closes a
- * connection that begins with another format. */
-#define HELLO_FORMAT_FIRST 1u
-#define HELLO_FORMAT 2u
-
-/* Optional features of the protocol, one bit each; sent. A receiver ignores unknown bits. A
- * connection uses the features that both nodes have announced. */
+/* Optional features of the protocol, one bit each. A receiver ignores unknown bits. A connection
+ * uses the features that both nodes have announced. The bits 0 to 4 are taken (FORMAT.md 7). */
 enum hello_feature {
-    /* A large frame may arrive in parts (FORMAT.md 7). */
-    HELLO_FEATURE_CONTINUATION = 1 << 0,
-    /* The head of a raft batch says how many bytes are free on the sender's disk. */
-    HELLO_FEATURE_SPACE = 1 << 1,
-    /* The first frame on a raft connection is the position of the process. */
-    HELLO_FEATURE_POSITION = 1 << 2,
-    /* The node sends and accepts FRAME_REPORT. */
-    HELLO_FEATURE_REPORT = 1 << 3,
-    /* The node executes reads for peers (fetch.h). */
-    HELLO_FEATURE_FETCH = 1 << 4,
     /* The node accepts FRAME_RELAY, and its reports name the tablets whose leader it reaches. */
     HELLO_FEATURE_RELAY = 1 << 5,
     /* The node executes fetches of the kind FETCH_RECORD. */
     HELLO_FEATURE_RECORD = 1 << 6,
 };
 /* The features of this version. */
-#define HELLO_FEATURES                                                      \
-    ((uint32_t)HELLO_FEATURE_CONTINUATION | (uint32_t)HELLO_FEATURE_SPACE | \
-     (uint32_t)HELLO_FEATURE_POSITION | (uint32_t)HELLO_FEATURE_REPORT |    \
-     (uint32_t)HELLO_FEATURE_FETCH | (uint32_t)HELLO_FEATURE_RELAY |        \
-     (uint32_t)HELLO_FEATURE_RECORD)
+#define HELLO_FEATURES ((uint32_t)HELLO_FEATURE_RELAY | (uint32_t)HELLO_FEATURE_RECORD)
 
 struct hello {
-    uint8_t format; /* HELLO_FORMAT_FIRST or HELLO_FORMAT; an answer has the format of the hello */
     enum peer_class class;
-    bool is_refused;   /* in an answer: the connection is closed, for a reason besides its format */
+    bool is_refused;   /* set in a reply: the sender closes the connection */
     uint32_t features; /* of the sender, enum hello_feature */
     struct store_id cluster_id;
     struct store_id from;
@@ -104,20 +83,17 @@ struct buf *hello_encode(const struct hello *hello); /* a sealed frame */
 TL_MUST_CHECK enum tl_err hello_decode(struct bytes payload, struct hello *out_hello);
 
 /* The beginning of a FRAME_RAFT; its messages follow. */
-#define RAFT_BATCH_HEAD_BYTES 24u
+#define RAFT_BATCH_HEAD_BYTES 40u
 struct raft_batch_head {
     uint64_t clock_us;          /* sender's wall clock */
     uint64_t life;              /* of the sending process, as in struct position */
     uint32_t log_commit_age_ms; /* of the sender's oldest unfinished log commit; 0: none */
     uint32_t messages_count;
-    bool has_space;          /* the fields below are valid: with HELLO_FEATURE_SPACE */
     uint64_t free_bytes;     /* of the file system with the sender's data */
     uint64_t map_free_bytes; /* until the sender's fullest table, or its log, reaches its limit */
 };
-/* RAFT_BATCH_HEAD_BYTES, and RAFT_BATCH_SPACE_BYTES more when head->has_space. */
-#define RAFT_BATCH_SPACE_BYTES 16u
 void raft_batch_head_encode(const struct raft_batch_head *head, uint8_t *at);
-TL_MUST_CHECK enum tl_err raft_batch_head_decode(struct reader *reader, bool has_space,
+TL_MUST_CHECK enum tl_err raft_batch_head_decode(struct reader *reader,
                                                  struct raft_batch_head *out_head);
 
 /* A write that another node forwards to the leader, directly or through one relay. */
@@ -163,7 +139,7 @@ TL_MUST_CHECK enum tl_err snapshot_ack_decode(struct bytes payload, struct snaps
 struct position {
     bool is_refused;      /* in the answer: the store has acknowledged more than is on its disk */
     uint64_t life;        /* a random number of the process with that disk */
-    uint32_t records_max; /* its --idempotency-records; 0: unknown, to or from a peer of format 1 */
+    uint32_t records_max; /* its --idempotency-records; 0: the default */
     uint32_t groups_count;
     raft_index last[GENESIS_GROUPS_MAX];
     raft_term term[GENESIS_GROUPS_MAX]; /* of the hard state */
@@ -197,7 +173,6 @@ struct report_group {
 
 /* Every member sends a report to all others several times a second. */
 struct report {
-    bool is_short; /* it has only placement_epoch: the form without HELLO_FEATURE_FETCH */
     uint64_t placement_epoch; /* of the placement that it has applied */
     uint64_t tentative_count; /* writes that it has still to send (outbox.h) */
     /* With HELLO_FEATURE_RELAY: bit n is set if the sender reaches a leader of tablet n that has a
@@ -220,7 +195,7 @@ enum transfer_verdict {
     TRANSFER_LAGGING = 5,      /* the target's log lags too far */
     TRANSFER_NO_SUCCESSOR = 6, /* no target was named, and no other voter can lead */
     TRANSFER_OTHER = 7,        /* a node other than the target was elected */
-    /* The target has no room for new data. Only with HELLO_FEATURE_SPACE. */
+    /* The target has no room for new data. */
     TRANSFER_NO_SPACE = 8,
 };
 #define TRANSFER_VERDICTS_COUNT 9u

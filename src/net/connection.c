@@ -162,9 +162,7 @@ void connection_end(struct connection *connection, enum connection_end how)
     if (connection->state == CONNECTION_CLOSING) {
         return;
     }
-    bool is_tried_in_first_format = how == END_UNHEARD && connection->hello_format == HELLO_FORMAT;
-    if (connection->state == CONNECTION_GREETING && connection->endpoint != NULL &&
-        !is_tried_in_first_format) {
+    if (connection->state == CONNECTION_GREETING && connection->endpoint != NULL) {
         endpoint_failed(connection->endpoint, connection_where(connection));
     }
     struct transport *transport = connection->transport;
@@ -195,13 +193,6 @@ void connection_reject(struct connection *connection, uint64_t *counter, const c
     }
     transport_log_refusal(transport, connection->address, reason);
     connection_end(connection, END_REJECTED);
-}
-
-void connection_lost(struct connection *connection)
-{
-    bool is_unheard =
-        connection->purpose == CONNECTION_LINK && connection->state == CONNECTION_GREETING;
-    connection_end(connection, is_unheard ? END_UNHEARD : END_LOST);
 }
 
 static void connect_failed(struct connection *connection, int reason);
@@ -261,7 +252,6 @@ static void on_alloc(uv_handle_t *handle, size_t suggested_bytes, uv_buf_t *out_
 
 static enum tl_err on_part(struct connection *connection, enum frame_type type, struct bytes part)
 {
-    if ((connection->features & HELLO_FEATURE_CONTINUATION) == 0) return TL_ERR_INVALID;
     struct frame_header header;
     struct bytes payload;
     enum tl_err err = reassembly_add(&connection->reassembly, type, part, &header, &payload);
@@ -410,7 +400,7 @@ static void on_read(uv_stream_t *stream, ssize_t count, const uv_buf_t *buffer)
     (void)buffer; /* it is connection->received */
     struct connection *connection = TL_CAST(connection, stream->data, CONNECTION_MAGIC);
     if (count < 0) {
-        connection_lost(connection);
+        connection_end(connection, END_LOST);
         return;
     }
     if (connection->is_silenced) return;
@@ -428,7 +418,7 @@ void connection_read_on(struct connection *connection)
     if (!connection->is_read_held || connection->state != CONNECTION_UP) return;
     connection->is_read_held = false;
     int rc = uv_read_start((uv_stream_t *)&connection->tcp, on_alloc, on_read);
-    if (rc != 0) connection_lost(connection);
+    if (rc != 0) connection_end(connection, END_LOST);
 }
 
 /* ---- connecting and accepting ---- */

@@ -117,9 +117,8 @@ static void cursor_pass(struct lane_cursor *cursor, const struct lane *lane, siz
 /* Parts cost a copy and two checksums, and no urgent frame waits for the chunks of a snapshot. */
 static bool goes_in_parts(const struct connection *connection, const struct buf *frame)
 {
-    bool is_understood = (connection->features & HELLO_FEATURE_CONTINUATION) != 0;
     bool is_bulk = connection->link != NULL && connection->link->class == PEER_CLASS_BULK;
-    return is_understood && !is_bulk && frame->count > PART_BYTES;
+    return !is_bulk && frame->count > PART_BYTES;
 }
 
 static struct piece piece_make(const struct connection *connection, enum connection_lane name,
@@ -232,7 +231,7 @@ static void on_written(uv_write_t *request, int status)
         return; /* the lanes are cleared when the handles have closed */
     }
     if (status != 0) {
-        connection_lost(connection);
+        connection_end(connection, END_LOST);
         return;
     }
     connection_check(connection);
@@ -254,7 +253,7 @@ static void write_rest(struct connection *connection)
     int rc = uv_write(&connection->write_request, (uv_stream_t *)&connection->tcp, ranges, count,
                       on_written);
     if (rc != 0) {
-        connection_lost(connection);
+        connection_end(connection, END_LOST);
         return;
     }
     connection->is_writing = true;
@@ -277,7 +276,7 @@ void connection_flush(struct connection *connection)
         uint32_t ranges_count = pieces_ranges(pieces, count, ranges, &bytes);
         int sent = uv_try_write((uv_stream_t *)&connection->tcp, ranges, ranges_count);
         if (sent < 0 && sent != UV_EAGAIN) {
-            connection_lost(connection);
+            connection_end(connection, END_LOST);
             return;
         }
         if (pieces_consume(connection, pieces, count, sent > 0 ? (size_t)sent : 0) < count) {

@@ -106,8 +106,7 @@ enum fault_link fault_break_link(struct pump *pump, const char *name)
 }
 
 /* Connections that the peer has opened, and whose hello was not answered, do not belong to a link
- * yet and stay open until the peer closes them. If this node closed one without an answer, the peer
- * would assume a node of an older version (handshake.c). */
+ * yet and stay open until the peer closes them. */
 enum fault_link fault_fix_link(struct pump *pump, const char *name)
 {
     struct transport *transport = &pump->transport;

@@ -13,8 +13,7 @@ static void say_hello(struct connection *connection, enum peer_class class,
                       const struct store_id *to)
 {
     const struct transport *transport = connection->transport;
-    const struct hello hello = {.format = connection->hello_format,
-                                .class = class,
+    const struct hello hello = {.class = class,
                                 .features = HELLO_FEATURES,
                                 .cluster_id = transport->cluster_id,
                                 .from = transport->self,
@@ -66,17 +65,12 @@ static const char *hello_objection(const struct connection *connection, const st
     return NULL;
 }
 
-/* Closes a connection that is not for this node. The answer tells the sender only that its hello
- * was understood, and does not reveal this node's ids. Without an answer the sender would assume a
- * node of an older version, and send the next hello in the first format. */
+/* Closes a connection that is not for this node. The reply does not reveal this node's ids. */
 static void refuse(struct connection *connection, const struct hello *hello, uint64_t *counter,
                    const char *objection)
 {
-    bool is_answered =
-        connection->purpose == CONNECTION_ACCEPTED && hello->format != HELLO_FORMAT_FIRST;
-    if (is_answered) {
-        const struct hello answer = {
-            .format = hello->format, .class = hello->class, .is_refused = true};
+    if (connection->purpose == CONNECTION_ACCEPTED) {
+        const struct hello answer = {.class = hello->class, .is_refused = true};
         bool is_queued = connection_queue(connection, LANE_URGENT, hello_encode(&answer));
         TL_ASSERT(is_queued);         /* the first frame of a connection */
         connection_flush(connection); /* bytes that the socket does not accept at once are lost */
@@ -106,11 +100,9 @@ static void on_hello(struct connection *connection, const struct hello *hello)
     if (connection->purpose == CONNECTION_ACCEPTED) {
         TL_ASSERT(transport->strangers_count > 0);
         transport->strangers_count--;
-        connection->hello_format = hello->format;
         say_hello(connection, hello->class, &hello->from);
     }
-    bool is_first = connection->hello_format == HELLO_FORMAT_FIRST; /* our hello had no features */
-    connection->features = is_first ? 0 : hello->features & HELLO_FEATURES;
+    connection->features = hello->features & HELLO_FEATURES;
     connection->state = CONNECTION_UP;
     connection_worked(connection);
     link_on_up(link, connection);
@@ -154,7 +146,7 @@ void handshake_on_frame(struct connection *connection, enum frame_type type, str
             return;
         }
         if (err == TL_OK && connection->purpose == CONNECTION_LINK) {
-            connection_end(connection, END_LOST); /* tried again later, in the same format */
+            connection_end(connection, END_LOST); /* the link tries again later */
             return;
         }
     } else if (connection->state == CONNECTION_GREETING && type == FRAME_BIRTH) {

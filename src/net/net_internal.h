@@ -216,7 +216,6 @@ enum connection_state {
 
 enum connection_end {
     END_LOST,     /* closed, reset, timed out, unreachable */
-    END_UNHEARD,  /* opened by this node, and closed by the peer before its hello */
     END_REFUSED,  /* refused at every reachable address: no process listens */
     END_REJECTED, /* closed by this node because of what the peer has sent */
     END_DONE,     /* its purpose is fulfilled */
@@ -273,7 +272,6 @@ struct connection {
     struct connection *next;         /* in transport->connections */
     struct connection *previous;
     struct buf *greeting; /* ASK: the question, owned until it is queued */
-    uint8_t hello_format; /* of our hello */
     uint32_t features;    /* UP: of both sides */
     uint64_t up_since_ns;
     bool is_silenced; /* its link is broken (faults.c): all frames are dropped */
@@ -333,8 +331,6 @@ void connection_close(struct connection *connection);
 void connection_silence(struct connection *connection);
 /* Closes the connection and notifies its link or peer, or the node that waits for an answer. */
 void connection_end(struct connection *connection, enum connection_end how);
-/* connection_end(), because the other side has closed or reset the connection. */
-void connection_lost(struct connection *connection);
 /* connection_end(), because of what the other side has sent; counted, and logged at a limited rate.
  */
 void connection_reject(struct connection *connection, uint64_t *counter, const char *reason);

@@ -54,7 +54,7 @@ static bool link_is_wanted(const struct link *link)
     return link->class == PEER_CLASS_RAFT || peer->links[PEER_CLASS_RAFT].connection != NULL;
 }
 
-static void link_try_in(struct link *link, uint8_t hello_format)
+static void link_try(struct link *link)
 {
     if (!link_is_wanted(link)) {
         return;
@@ -64,13 +64,7 @@ static void link_try_in(struct link *link, uint8_t hello_format)
     const struct peer *peer = link->peer;
     link->attempt = connection_create(peer->transport, CONNECTION_LINK, peer->member.peer_address);
     link->attempt->link = link;
-    link->attempt->hello_format = hello_format;
     connection_start(link->attempt);
-}
-
-static void link_try(struct link *link)
-{
-    link_try_in(link, HELLO_FORMAT);
 }
 
 static void on_backoff(uv_timer_t *timer)
@@ -238,11 +232,7 @@ void link_on_end(struct link *link, struct connection *connection, enum connecti
         if (how == END_REFUSED) {
             peer_on_refused(peer);
         }
-        if (how == END_UNHEARD && connection->hello_format == HELLO_FORMAT) {
-            link_try_in(link, HELLO_FORMAT_FIRST);
-        } else {
-            link_try_later(link);
-        }
+        link_try_later(link);
     }
     peer_check(peer);
 }

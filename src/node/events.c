@@ -223,14 +223,12 @@ static enum tl_err on_raft(struct node *node, struct node_peer *peer, struct byt
     TL_ASSERT(peer->id != node->self);
     struct reader reader = reader_make(payload);
     struct raft_batch_head head;
-    bool has_space = (peer->features[PEER_CLASS_RAFT] & HELLO_FEATURE_SPACE) != 0;
-    enum tl_err err = raft_batch_head_decode(&reader, has_space, &head);
+    enum tl_err err = raft_batch_head_decode(&reader, &head);
     if (err != TL_OK) return err;
     peer->has_clock = true;
     peer->clock_us = head.clock_us;
     peer->clock_read_ns = node->now_ns;
-    peer->space = (struct node_space){UINT64_MAX, UINT64_MAX};
-    if (has_space) peer->space = (struct node_space){head.free_bytes, head.map_free_bytes};
+    peer->space = (struct node_space){head.free_bytes, head.map_free_bytes};
     peer->log_commit_age_ms = head.log_commit_age_ms;
     bool is_unfit = node_differs(node, peer->id);
     for (uint32_t i = 0; i < head.messages_count && !node->is_failed; i++) {

@@ -14,6 +14,8 @@
 _Static_assert(AT_CHECKSUM + 8 == FRAME_HEADER_BYTES, "the layout fills the header");
 
 #define HELLO_BYTES 56u
+#define HELLO_FORMAT 2u
+#define HELLO_REQUIRED 0x1fu /* bits of `features` that every supported version sets */
 #define POSITION_FORMAT_FIRST 1u
 #define POSITION_FORMAT 2u          /* with records_max */
 #define POSITION_FORMAT_REPLICAS 3u /* ... and the present and destroyed replicas */
@@ -30,8 +32,7 @@ _Static_assert(AT_CHECKSUM + 8 == FRAME_HEADER_BYTES, "the layout fills the head
 
 _Static_assert(FORWARD_HEAD_BYTES + ENTRY_PAYLOAD_BYTES_MAX <= FRAME_PAYLOAD_BYTES_MAX,
                "a frame holds any command");
-_Static_assert(RAFT_BATCH_HEAD_BYTES + RAFT_BATCH_SPACE_BYTES + RAFT_MESSAGE_ENCODED_BYTES_MAX <=
-                   FRAME_PAYLOAD_BYTES_MAX,
+_Static_assert(RAFT_BATCH_HEAD_BYTES + RAFT_MESSAGE_ENCODED_BYTES_MAX <= FRAME_PAYLOAD_BYTES_MAX,
                "a frame holds any message");
 
 /* A new frame with room for its payload; the next write follows the header. */
@@ -101,16 +102,12 @@ bool frame_payload_is_right(const struct frame_header *header, struct bytes payl
 
 struct buf *hello_encode(const struct hello *hello)
 {
-    bool has_features = hello->format != HELLO_FORMAT_FIRST;
-    TL_ASSERT(hello->format >= HELLO_FORMAT_FIRST);
-    TL_ASSERT(hello->format <= HELLO_FORMAT);
-    if (!has_features) TL_ASSERT(!hello->is_refused);
     struct buf *frame = frame_begin(HELLO_BYTES);
-    write_u8(frame, hello->format);
+    write_u8(frame, HELLO_FORMAT);
     write_u8(frame, (uint8_t)hello->class);
     write_u8(frame, hello->is_refused ? 1 : 0);
     write_u8(frame, 0);
-    write_u32(frame, has_features ? hello->features : 0);
+    write_u32(frame, hello->features | (hello->is_refused ? 0 : HELLO_REQUIRED));
     store_id_write(frame, &hello->cluster_id);
     store_id_write(frame, &hello->from);
     store_id_write(frame, &hello->to);
@@ -121,22 +118,21 @@ struct buf *hello_encode(const struct hello *hello)
 enum tl_err hello_decode(struct bytes payload, struct hello *out_hello)
 {
     struct reader reader = reader_make(payload);
-    struct hello hello = {.format = read_u8(&reader)};
+    uint8_t format = read_u8(&reader);
     uint8_t class = read_u8(&reader);
     uint8_t is_refused = read_u8(&reader);
     uint8_t zero_3 = read_u8(&reader);
-    hello.features = read_u32(&reader);
+    uint32_t features = read_u32(&reader);
+    uint32_t required = is_refused == 0 ? HELLO_REQUIRED : 0;
+    struct hello hello = {.features = features & ~required};
     store_id_read(&reader, &hello.cluster_id);
     store_id_read(&reader, &hello.from);
     store_id_read(&reader, &hello.to);
-    bool is_known = hello.format == HELLO_FORMAT_FIRST || hello.format == HELLO_FORMAT;
-    if (!reader_is_done(&reader) || !is_known || class >= PEER_CLASSES_COUNT || is_refused > 1 ||
-        zero_3 != 0) {
+    if (!reader_is_done(&reader) || format != HELLO_FORMAT || class >= PEER_CLASSES_COUNT ||
+        is_refused > 1 || zero_3 != 0) {
         return TL_ERR_INVALID;
     }
-    if (hello.format == HELLO_FORMAT_FIRST && (is_refused != 0 || hello.features != 0)) {
-        return TL_ERR_INVALID;
-    }
+    if ((features & required) != required) return TL_ERR_INVALID;
     hello.class = (enum peer_class) class;
     hello.is_refused = is_refused == 1;
     *out_hello = hello;
@@ -149,23 +145,18 @@ void raft_batch_head_encode(const struct raft_batch_head *head, uint8_t *at)
     put_u64(at + 8, head->life);
     put_u32(at + 16, head->log_commit_age_ms);
     put_u32(at + 20, head->messages_count);
-    if (!head->has_space) return;
-    put_u64(at + RAFT_BATCH_HEAD_BYTES, head->free_bytes);
-    put_u64(at + RAFT_BATCH_HEAD_BYTES + 8, head->map_free_bytes);
+    put_u64(at + 24, head->free_bytes);
+    put_u64(at + 32, head->map_free_bytes);
 }
 
-enum tl_err raft_batch_head_decode(struct reader *reader, bool has_space,
-                                   struct raft_batch_head *out_head)
+enum tl_err raft_batch_head_decode(struct reader *reader, struct raft_batch_head *out_head)
 {
     struct raft_batch_head head = {.clock_us = read_u64(reader)};
     head.life = read_u64(reader);
     head.log_commit_age_ms = read_u32(reader);
     head.messages_count = read_u32(reader);
-    head.has_space = has_space;
-    if (has_space) {
-        head.free_bytes = read_u64(reader);
-        head.map_free_bytes = read_u64(reader);
-    }
+    head.free_bytes = read_u64(reader);
+    head.map_free_bytes = read_u64(reader);
     if (reader->failed || head.messages_count > reader_left(reader) / RAFT_MESSAGE_HEAD_BYTES) {
         return TL_ERR_INVALID;
     }
@@ -407,14 +398,13 @@ static void write_report_group(struct buf *frame, const struct report_group *gro
 struct buf *report_encode(const struct report *report)
 {
     TL_ASSERT(report->groups_count <= TABLETS_COUNT);
-    TL_ASSERT(!report->is_short || (report->groups_count == 0 && report->reached == 0));
     uint32_t group_bytes = report_group_bytes(report);
     struct buf *frame = frame_begin(REPORT_HEAD_BYTES + (size_t)report->groups_count * group_bytes +
                                     sizeof report->reached);
     write_u64(frame, report->placement_epoch);
     write_u32(frame, report->groups_count);
     write_u32(frame, group_bytes);
-    if (!report->is_short) write_u64(frame, report->tentative_count);
+    write_u64(frame, report->tentative_count);
     for (uint32_t i = 0; i < report->groups_count; i++) {
         write_report_group(frame, &report->groups[i], group_bytes);
     }
@@ -455,8 +445,7 @@ enum tl_err report_decode(struct bytes payload, struct report *out_report)
     struct report report = {.placement_epoch = read_u64(&reader)};
     report.groups_count = read_u32(&reader);
     uint32_t group_bytes = read_u32(&reader);
-    report.is_short = reader_is_done(&reader);
-    if (!report.is_short) report.tentative_count = read_u64(&reader);
+    report.tentative_count = read_u64(&reader);
     bool has_groups = report.groups_count > 0;
     if (reader.failed || has_groups != (group_bytes > 0) || report.groups_count > TABLETS_COUNT) {
         return TL_ERR_INVALID;

@@ -50,7 +50,7 @@ void ack_on_frame(struct sim *sim, const struct sim_node *to, struct bytes paylo
     if (!is_any) return;
     struct reader reader = reader_make(payload);
     struct raft_batch_head head;
-    enum tl_err err = raft_batch_head_decode(&reader, true, &head);
+    enum tl_err err = raft_batch_head_decode(&reader, &head);
     for (uint32_t i = 0; err == TL_OK && i < head.messages_count; i++) {
         struct raft_message message;
         err = raft_message_decode(&reader, &message);

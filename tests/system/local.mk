@@ -115,10 +115,9 @@ check-slow-flush: $(system_test_needs)
 check-snapshot: $(system_test_needs)
 	$(system_test_environment) $(srcdir)/tests/system/snapshot.py --rows 1000000 \
 	    --kills 10
-# Full disks and maps (loop devices: root). With a trilithd of an older version in the variable OLD, the data directory
-# of that version is opened too.
+# Full disks and maps (loop devices: root).
 check-space: $(system_test_needs)
-	$(system_test_environment) $(srcdir)/tests/system/space.py $${OLD:+--old "$$OLD"}
+	$(system_test_environment) $(srcdir)/tests/system/space.py
 check-soak: $(system_test_needs)
 	$(system_test_environment) $(srcdir)/tests/system/soak.py --minutes 10
 check-chain: $(system_test_needs)

@@ -1,11 +1,10 @@
 #!/usr/bin/env python3
 """Room for new data: what a full disk, or a table at its --map-size, stops, and what goes on.
 
-space.py [--only PART] [--old TRILITHD]
+space.py [--only PART]
 
 map    three nodes are filled to --map-size: 507 map_full, reads and deletions go on, also after all were killed
        and started again, and deletions make room
-old    (with --old) a node of the older version fills its map and ends; this version opens its directory
 disk   (root or sudo, loop devices) file systems of one node each are filled: the leader hands over and no write fails; when
        all are nearly full, 507 disk_full, reads and deletions; then room again, and a node that is really full
 options  ranges: what cannot work is refused with 2
@@ -100,38 +99,6 @@ def map_limit():
         cluster.wait_equal()
         assert all(n.running for n in cluster.nodes)
     print(f"space: --map-size reached with {count} values: refused, read, deleted, started again, and room again")
-
-
-def old_directory(old):
-    with Cluster(1, options=["--map-size", "64MiB"], start=False) as cluster:
-        node = cluster.nodes[0]
-        command = [old, "--address", node.address, "--data-dir", node.dir, "--map-size", "64MiB"]
-
-        def run_old():
-            with open(node.log, "ab") as log:
-                node.process = subprocess.Popen(command, stderr=log, stdin=subprocess.DEVNULL)
-
-        run_old()
-        wait_for(node.ready, 20, "the older node", node)
-        number = 0
-        try:
-            while number < 600:
-                if node.put(f"big{number}", VALUE).status not in (200, 201):
-                    break
-                number += 1
-        except OSError:
-            pass
-        assert node.wait() == 4, "the older version has not ended"
-        run_old()
-        assert node.wait() == 4, "the older version starts again"
-        node.start()
-        cluster.wait_ready()
-        wait_for(lambda: b"no room" in node.request("GET", "/readyz").body, 15, "what the log holds to be flushed", node)
-        expect_refused(cluster, "map_full")
-        for i in range(1, number):
-            assert node.request("DELETE", f"/v1/kv/big{i}").status == 200
-        await_writes(cluster)
-    print(f"space: the directory of an older version that ended with a full map ({number} values) is opened and served")
 
 
 class Image:
@@ -303,15 +270,12 @@ def options():
 
 def main():
     parser = argparse.ArgumentParser()
-    parser.add_argument("--old", help="trilithd of an older version, for its directories")
-    parser.add_argument("--only", choices=["options", "map", "old", "disk"])
+    parser.add_argument("--only", choices=["options", "map", "disk"])
     args = parser.parse_args()
     if args.only in (None, "options"):
         options()
     if args.only in (None, "map"):
         map_limit()
-    if args.only in (None, "old") and args.old:
-        old_directory(args.old)
     if args.only in (None, "disk"):
         disks()
 

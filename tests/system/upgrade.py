@@ -7,9 +7,9 @@ Three nodes of the old version; each in turn is stopped and started as one of th
 in turn as one of the old again, while clients write small values and values of 1 MiB. Whichever versions
 are mixed: what was acknowledged is there at the end, and no client waits long for a write.
 
---old names the directory of the old trilithd. Without it, it is built from each of two revisions of this repository
+--old names the directory of the old trilithd. Without it, it is built from a revision of this repository
 (as the new one is configured, in a directory of its own that is kept for the next time); without git, or
-without these revisions, the test is skipped.
+without that revision, the test is skipped.
 """
 
 import argparse
@@ -25,8 +25,7 @@ from cluster import Cluster
 from limits import at_most
 from needs import need_programs, skip, succeeds
 
-REVISIONS = ("a646f54805",      # the last one before hellos had features
-             "fd4eae26c5")      # the last one without shards
+REVISION = "41d977d"            # the oldest version from which a rolling upgrade is supported
 LARGE = 1024 * 1024 - 64
 OUTAGE_S = 5                    # of a version that is asked to stop: it hands over first
 
@@ -149,13 +148,10 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__,
                                      formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--old", help="directory of the old trilithd")
-    parser.add_argument("--revision", help="instead of those that are tried by default")
+    parser.add_argument("--revision", default=REVISION)
     parser.add_argument("--rounds", type=int, default=1)
     args = parser.parse_args()
-    revisions = [args.revision] if args.revision else REVISIONS
-    olds = [args.old] if args.old else [build_old(revision) for revision in revisions]
-    for old in olds:
-        upgrade(old, args.rounds)
+    upgrade(args.old or build_old(args.revision), args.rounds)
 
 
 if __name__ == "__main__":

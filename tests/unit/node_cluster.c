@@ -143,33 +143,22 @@ static uint32_t place_of(const struct cluster *cluster, raft_id id)
     return CLUSTER_SITES;
 }
 
-/* Counts the messages of a batch and the appends among them. false: its head has another length. */
-static bool count_messages(const struct buf *frame, bool has_space, uint32_t *out_count,
-                           uint32_t *out_appends_count)
+/* Returns whether the frame contains only appends. */
+static bool is_of_appends(const struct buf *frame)
 {
     struct reader reader = reader_make(
         bytes_make(frame->data + FRAME_HEADER_BYTES, frame->count - FRAME_HEADER_BYTES));
     struct raft_batch_head head;
-    if (raft_batch_head_decode(&reader, has_space, &head) != TL_OK) return false;
-    *out_count = head.messages_count;
-    *out_appends_count = 0;
-    for (uint32_t i = 0; i < head.messages_count; i++) {
+    cr_assert_eq(raft_batch_head_decode(&reader, &head), TL_OK);
+    uint32_t count = head.messages_count;
+    uint32_t appends_count = 0;
+    for (uint32_t i = 0; i < count; i++) {
         struct raft_message message;
-        if (raft_message_decode(&reader, &message) != TL_OK) return false;
-        *out_appends_count += message.type == RAFT_APPEND;
+        cr_assert_eq(raft_message_decode(&reader, &message), TL_OK);
+        appends_count += message.type == RAFT_APPEND;
         raft_message_clear(&message);
     }
-    return reader_is_done(&reader);
-}
-
-/* Whether the frame contains only appends. The features of a connection are unknown before it is
- * up, so both lengths of the head are tried. */
-static bool is_of_appends(const struct buf *frame)
-{
-    uint32_t count = 0;
-    uint32_t appends_count = 0;
-    cr_assert(count_messages(frame, false, &count, &appends_count) ||
-              count_messages(frame, true, &count, &appends_count));
+    cr_assert(reader_is_done(&reader));
     cr_assert_gt(count, 0);
     cr_assert(appends_count == 0 || appends_count == count, "mixed");
     return appends_count > 0;

@@ -55,7 +55,7 @@ static bool accepts_batch_head(struct bytes source)
 {
     struct reader reader = reader_make(source);
     struct raft_batch_head head;
-    return raft_batch_head_decode(&reader, false, &head) == TL_OK;
+    return raft_batch_head_decode(&reader, &head) == TL_OK;
 }
 
 Test(frame, header_is_read_back_and_knows_its_payload)
@@ -126,46 +126,22 @@ Test(hello, is_the_documented_one_and_read_back)
     assert_is_format_example("hello", buf_bytes(frame));
     struct hello hello;
     cr_assert_eq(hello_decode(payload_of(frame), &hello), TL_OK);
-    cr_assert_eq(hello.format, HELLO_FORMAT);
     cr_assert_eq(hello.class, PEER_CLASS_FORWARD);
     cr_assert_not(hello.is_refused);
-    cr_assert_eq(hello.features, HELLO_FEATURE_CONTINUATION | HELLO_FEATURE_SPACE);
+    cr_assert_eq(hello.features, HELLO_FEATURE_RELAY);
     cr_assert(store_id_equal(&hello.cluster_id, &sample_genesis_value.cluster_id));
     cr_assert(store_id_equal(&hello.from, &sample_genesis_value.members[0].store_id));
     cr_assert(store_id_equal(&hello.to, &sample_genesis_value.members[1].store_id));
     buf_release(frame);
 }
 
-/* The hello of nodes of the first version, byte by byte. */
-Test(hello, first_format_is_the_documented_one_and_read_back)
-{
-    struct buf *frame = sample_hello_first();
-    assert_is_format_example("hello_first", buf_bytes(frame));
-    struct hello hello;
-    cr_assert_eq(hello_decode(payload_of(frame), &hello), TL_OK);
-    cr_assert_eq(hello.format, HELLO_FORMAT_FIRST);
-    cr_assert_eq(hello.features, 0);
-    cr_assert_not(hello.is_refused);
-    buf_release(frame);
-}
-
-Test(hello, first_format_carries_no_features)
-{
-    const struct hello hello = {.format = HELLO_FORMAT_FIRST, .features = UINT32_MAX};
-    struct hello read;
-    struct buf *frame = hello_encode(&hello);
-    cr_assert_eq(hello_decode(payload_of(frame), &read), TL_OK);
-    cr_assert_eq(read.features, 0);
-    buf_release(frame);
-}
-
 Test(hello, features_that_are_not_known_are_read_all_the_same)
 {
-    const struct hello hello = {.format = HELLO_FORMAT, .is_refused = true, .features = 0xa5a5a5a5};
+    const struct hello hello = {.is_refused = true, .features = 0xa5a5a5a0};
     struct hello read;
     struct buf *frame = hello_encode(&hello);
     cr_assert_eq(hello_decode(payload_of(frame), &read), TL_OK);
-    cr_assert_eq(read.features, 0xa5a5a5a5);
+    cr_assert_eq(read.features, 0xa5a5a5a0);
     cr_assert(read.is_refused);
     buf_release(frame);
 }
@@ -192,24 +168,18 @@ static void assert_refuses_bytes(struct buf *frame, const struct bad_byte *bad, 
 Test(hello, prefixes_and_values_that_mean_nothing_are_refused)
 {
     static const struct bad_byte bad[] = {
-        {0, 0}, {0, HELLO_FORMAT + 1}, {1, PEER_CLASSES_COUNT}, {2, 2}, {3, 1}};
+        {0, 1}, {0, 3}, {1, PEER_CLASSES_COUNT}, {2, 2}, {3, 1}, {4, 0x0f}, {4, 0x1e}};
     assert_refuses_bytes(sample_hello(), bad, TL_COUNT_OF(bad));
-    static const struct bad_byte bad_first[] = {
-        {0, 0}, {1, PEER_CLASSES_COUNT}, {2, 1}, {3, 1}, {4, 1}, {7, 128}};
-    assert_refuses_bytes(sample_hello_first(), bad_first, TL_COUNT_OF(bad_first));
 }
 
 /* ---- batches of messages ---- */
 
-Test(raft_batch, is_the_documented_one_and_read_back)
+Test(raft_batch, messages_follow_the_head)
 {
     struct buf *frame = sample_raft_batch();
-    assert_is_format_example("raft_batch",
-                             bytes_make(frame->data, FRAME_HEADER_BYTES + RAFT_BATCH_HEAD_BYTES));
     struct reader reader = reader_make(payload_of(frame));
     struct raft_batch_head head;
-    cr_assert_eq(raft_batch_head_decode(&reader, false, &head), TL_OK);
-    cr_assert_not(head.has_space);
+    cr_assert_eq(raft_batch_head_decode(&reader, &head), TL_OK);
     cr_assert_eq(head.clock_us, 1700000000000000u);
     cr_assert_eq(head.life, 12);
     cr_assert_eq(head.log_commit_age_ms, 7);
@@ -221,33 +191,30 @@ Test(raft_batch, is_the_documented_one_and_read_back)
     buf_release(frame);
 }
 
-Test(raft_batch, with_space_is_the_documented_one_and_read_back)
+Test(raft_batch, head_is_the_documented_one_and_read_back)
 {
     const struct raft_batch_head head = {
         .clock_us = 1700000000000000u,
         .life = 12,
         .log_commit_age_ms = 7,
-        .has_space = true,
         .free_bytes = 3u << 30,
         .map_free_bytes = 1u << 30,
     };
-    struct buf *frame =
-        buf_create(FRAME_HEADER_BYTES + RAFT_BATCH_HEAD_BYTES + RAFT_BATCH_SPACE_BYTES);
+    struct buf *frame = buf_create(FRAME_HEADER_BYTES + RAFT_BATCH_HEAD_BYTES);
     raft_batch_head_encode(&head, frame->data + FRAME_HEADER_BYTES);
-    frame->count = FRAME_HEADER_BYTES + RAFT_BATCH_HEAD_BYTES + RAFT_BATCH_SPACE_BYTES;
+    frame->count = FRAME_HEADER_BYTES + RAFT_BATCH_HEAD_BYTES;
     frame_seal(frame, FRAME_RAFT);
-    assert_is_format_example("raft_batch_space", buf_bytes(frame));
+    assert_is_format_example("raft_batch", buf_bytes(frame));
     struct reader reader = reader_make(payload_of(frame));
     struct raft_batch_head read;
-    cr_assert_eq(raft_batch_head_decode(&reader, true, &read), TL_OK);
+    cr_assert_eq(raft_batch_head_decode(&reader, &read), TL_OK);
     cr_assert(reader_is_done(&reader));
-    cr_assert(read.has_space);
     cr_assert_eq(read.messages_count, 0);
     cr_assert_eq(read.free_bytes, 3u << 30);
     cr_assert_eq(read.map_free_bytes, 1u << 30);
-    for (size_t count = 0; count < RAFT_BATCH_HEAD_BYTES + RAFT_BATCH_SPACE_BYTES; count++) {
+    for (size_t count = 0; count < RAFT_BATCH_HEAD_BYTES; count++) {
         reader = reader_make(bytes_make(payload_of(frame).data, count));
-        cr_assert_eq(raft_batch_head_decode(&reader, true, &read), TL_ERR_INVALID);
+        cr_assert_eq(raft_batch_head_decode(&reader, &read), TL_ERR_INVALID);
     }
     buf_release(frame);
 }
@@ -452,21 +419,6 @@ static bool accepts_report(struct bytes source)
     return report_decode(source, &report) == TL_OK;
 }
 
-#define SHORT_REPORT_BYTES 16u
-
-Test(report, of_a_version_without_tablets_is_written_and_read)
-{
-    struct report report = {.is_short = true, .placement_epoch = 7, .tentative_count = 2};
-    const uint8_t expected[SHORT_REPORT_BYTES] = {7};
-    struct buf *frame = report_encode(&report);
-    cr_assert(bytes_equal(payload_of(frame), bytes_make(expected, sizeof expected)));
-    cr_assert_eq(report_decode(payload_of(frame), &report), TL_OK);
-    cr_assert(report.is_short);
-    cr_assert_eq(report.placement_epoch, 7);
-    cr_assert_eq(report.tentative_count, 0);
-    buf_release(frame);
-}
-
 Test(report, is_the_documented_one_and_read_back)
 {
     struct buf *frame = sample_report();
@@ -476,10 +428,7 @@ Test(report, is_the_documented_one_and_read_back)
     cr_assert_eq(report.placement_epoch, 6);
     cr_assert_eq(report.tentative_count, 2);
     cr_assert_eq(report.groups_count, 0);
-    for (size_t count = 0; count < payload_of(frame).count; count++) {
-        bool is_accepted = accepts_report(bytes_make(payload_of(frame).data, count));
-        cr_assert_eq(is_accepted, count == SHORT_REPORT_BYTES, "%zu bytes", count);
-    }
+    assert_refuses_prefixes(payload_of(frame), accepts_report);
     assert_refuses_one_byte_more(payload_of(frame), accepts_report);
     buf_release(frame);
 }

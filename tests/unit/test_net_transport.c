@@ -302,10 +302,9 @@ static void write_hello(int fd, const struct hello *hello)
     buf_release(frame);
 }
 
-static void say_hello_in(int fd, uint8_t format, uint8_t from, uint8_t to, enum peer_class class)
+static void say_full_hello(int fd, uint8_t from, uint8_t to, enum peer_class class)
 {
-    const struct hello hello = {.format = format,
-                                .class = class,
+    const struct hello hello = {.class = class,
                                 .features = UINT32_MAX,
                                 .cluster_id = world_id(9),
                                 .from = world_id(from),
@@ -315,8 +314,7 @@ static void say_hello_in(int fd, uint8_t format, uint8_t from, uint8_t to, enum 
 
 static void say_hello(int fd, uint8_t cluster, uint8_t from, uint8_t to, enum peer_class class)
 {
-    const struct hello hello = {.format = HELLO_FORMAT,
-                                .class = class,
+    const struct hello hello = {.class = class,
                                 .cluster_id = world_id(cluster),
                                 .from = world_id(from),
                                 .to = world_id(to)};
@@ -358,7 +356,7 @@ Test(net_transport, wrong_hellos_are_refused_and_wrong_clusters_counted)
         struct wanted wanted = {high, i + 1};
         cr_assert(world_run(has_refused, &wanted, 500), "%s", cases[i].what);
         struct hello answer = take_hello(fd);
-        cr_assert(answer.is_refused, "so that it is not taken for a node of an older version");
+        cr_assert(answer.is_refused);
         cr_assert(store_id_is_zero(&answer.cluster_id), "a stranger learns nothing");
         cr_assert(store_id_is_zero(&answer.from));
         cr_assert(is_closed(fd));
@@ -397,8 +395,7 @@ Test(net_transport, hello_may_arrive_byte_by_byte)
 {
     world_set_peers(high, 9, numbers, ports, 2);
     world_run_for(5);
-    const struct hello hello = {.format = HELLO_FORMAT,
-                                .class = PEER_CLASS_BULK,
+    const struct hello hello = {.class = PEER_CLASS_BULK,
                                 .cluster_id = world_id(9),
                                 .from = world_id(1),
                                 .to = world_id(2)};
@@ -414,39 +411,17 @@ Test(net_transport, hello_may_arrive_byte_by_byte)
     (void)close(fd);
 }
 
-/* ---- versions of the hello ---- */
+/* ---- features and failed hellos ---- */
 
-Test(net_transport, peer_is_answered_in_the_format_of_its_hello)
-{
-    world_set_peers(high, 9, numbers, ports, 2);
-    world_run_for(5);
-    for (uint8_t format = HELLO_FORMAT_FIRST; format <= HELLO_FORMAT; format++) {
-        int fd = world_connect(ports[1]);
-        say_hello_in(fd, format, 1, 2, PEER_CLASS_RAFT);
-        world_run_for(20);
-        struct hello answer = take_hello(fd);
-        bool is_first = format == HELLO_FORMAT_FIRST;
-        cr_assert_eq(answer.format, format);
-        cr_assert_eq(answer.features, is_first ? 0 : HELLO_FEATURES);
-        cr_assert_eq(pump_node(high)->up_counts[PEER_CLASS_RAFT], format);
-        cr_assert_eq(pump_node(high)->features[PEER_CLASS_RAFT], answer.features,
-                     "bits that this node does not know are not in force");
-        (void)close(fd);
-    }
-    cr_assert_eq(pump_get_metrics(high)->connections_refused_count, 0);
-}
-
-/* A refused hello of the first format is not answered, because its sender does not know the answer.
- */
-Test(net_transport, refusal_of_the_first_format_is_silent)
+Test(net_transport, unknown_features_are_not_used)
 {
     world_set_peers(high, 9, numbers, ports, 2);
     world_run_for(5);
     int fd = world_connect(ports[1]);
-    say_hello_in(fd, HELLO_FORMAT_FIRST, 7, 2, PEER_CLASS_RAFT);
-    struct wanted wanted = {high, 1};
-    cr_assert(world_run(has_refused, &wanted, 500));
-    cr_assert(is_closed(fd));
+    say_full_hello(fd, 1, 2, PEER_CLASS_RAFT);
+    world_run_for(20);
+    cr_assert_eq(take_hello(fd).features, HELLO_FEATURES);
+    cr_assert_eq(pump_node(high)->features[PEER_CLASS_RAFT], HELLO_FEATURES);
     (void)close(fd);
 }
 
@@ -499,62 +474,47 @@ static bool is_raft_up(void *context)
     return pump_node(low)->up_counts[PEER_CLASS_RAFT] == *(const uint32_t *)context;
 }
 
-static bool is_raft_down(void *context)
-{
-    return pump_node(low)->down_counts[PEER_CLASS_RAFT] == *(const uint32_t *)context;
-}
-
-/* This is the behaviour of a node of the first version. */
-Test(net_transport, peer_of_the_first_version_is_spoken_to_in_its_format_at_once)
+Test(net_transport, connection_after_one_that_was_closed_before_the_hello_has_all_features)
 {
     int listener = listen_as_high();
     struct hello hello;
-    for (uint32_t round = 1; round <= 2; round++) {
-        int fd = accept_raft_within(listener, 500, &hello);
-        cr_assert_geq(fd, 0);
-        cr_assert_eq(hello.format, HELLO_FORMAT, "the newest first, also after a loss");
-        (void)close(fd);
-        fd = accept_raft_within(listener, PUMP_BACKOFF_MIN_MS / 2, &hello);
-        cr_assert_geq(fd, 0, "without a back-off");
-        cr_assert_eq(hello.format, HELLO_FORMAT_FIRST);
-        cr_assert_eq(hello.features, 0);
-        say_hello_in(fd, HELLO_FORMAT_FIRST, 2, 1, hello.class);
-        cr_assert(world_run(is_raft_up, &round, 3000));
-        cr_assert_eq(pump_node(low)->features[PEER_CLASS_RAFT], 0);
-        (void)close(fd);
-        cr_assert(world_run(is_raft_down, &round, 3000));
-    }
+    int fd = accept_raft_within(listener, 500, &hello);
+    cr_assert_geq(fd, 0);
+    (void)close(fd);
+    fd = accept_raft_within(listener, 3000, &hello);
+    cr_assert_geq(fd, 0);
+    say_full_hello(fd, 2, 1, hello.class);
+    cr_assert(world_run(is_raft_up, &(uint32_t){1}, 3000));
+    cr_assert_eq(pump_node(low)->features[PEER_CLASS_RAFT], HELLO_FEATURES);
+    (void)close(fd);
     (void)close(listener);
 }
 
-Test(net_transport, peer_that_takes_neither_format_is_left_alone_for_the_back_off)
+Test(net_transport, peer_that_closes_every_connection_is_left_alone_for_the_back_off)
 {
     int listener = listen_as_high();
-    uint32_t counts[2] = {0, 0};
-    int fd;
+    uint32_t count = 0;
     uint64_t began_ms = uv_now(&world_loop);
     while (uv_now(&world_loop) - began_ms < 1000) {
-        fd = accept_within(listener, 50);
+        int fd = accept_within(listener, 50);
         if (fd < 0) continue;
-        counts[await_hello(fd).format == HELLO_FORMAT]++;
+        count++;
         (void)close(fd);
     }
-    cr_assert_geq(counts[1], 4);
-    cr_assert_leq(counts[1], 10, "the back-off grows");
-    cr_assert_leq(counts[0], counts[1]);
-    cr_assert_geq(counts[0] + 1, counts[1]);
+    cr_assert_geq(count, 4);
+    cr_assert_leq(count, 10, "the back-off grows");
     (void)close(listener);
 }
 
-/* It may not be in the cluster yet. Otherwise it would never be able to use its features. */
-Test(net_transport, peer_that_refuses_is_not_taken_for_one_of_an_older_version)
+/* This node may not be a member of the peer's cluster yet. */
+Test(net_transport, peer_that_refuses_is_called_again)
 {
     int listener = listen_as_high();
-    const struct hello refusal = {.format = HELLO_FORMAT, .is_refused = true};
+    const struct hello refusal = {.is_refused = true};
     for (uint32_t i = 0; i < 3; i++) {
         int fd = accept_within(listener, 500);
         cr_assert_geq(fd, 0);
-        cr_assert_eq(await_hello(fd).format, HELLO_FORMAT);
+        (void)await_hello(fd);
         write_hello(fd, &refusal);
         world_run_for(5);
         cr_assert(is_closed(fd));
@@ -658,31 +618,17 @@ Test(net_transport, turn_follows_when_a_backlog_has_left)
     cr_assert_geq(pump_node(low)->turns_count, turns_before + 2, "one that sends, and one more");
 }
 
-/* A socket that has said hello as node 1, in this format. */
-static int connect_as_low(uint8_t format)
+/* A socket that has said hello as node 1. */
+static int connect_as_low(void)
 {
     world_set_peers(high, 9, numbers, ports, 2);
     world_run_for(5);
     int fd = world_connect(ports[1]);
-    say_hello_in(fd, format, 1, 2, PEER_CLASS_RAFT);
+    say_full_hello(fd, 1, 2, PEER_CLASS_RAFT);
     world_run_for(20);
     cr_assert_eq(pump_node(high)->up_counts[PEER_CLASS_RAFT], 1);
     (void)take_hello(fd);
     return fd;
-}
-
-Test(net_transport, peer_of_the_first_version_gets_large_frames_whole)
-{
-    int fd = connect_as_low(HELLO_FORMAT_FIRST);
-    struct buf *frame = world_frame(300000, 1);
-    uint8_t *bytes = malloc(frame->count);
-    cr_assert(send_to(high, 1, PEER_CLASS_RAFT, buf_acquire(frame)));
-    pump_wake(high);
-    world_read(fd, bytes, frame->count);
-    cr_assert(bytes_equal(bytes_make(bytes, frame->count), buf_bytes(frame)));
-    free(bytes);
-    buf_release(frame);
-    (void)close(fd);
 }
 
 Test(net_transport, large_frame_of_the_bulk_class_is_sent_without_the_headers_of_parts)
@@ -697,9 +643,9 @@ Test(net_transport, large_frame_of_the_bulk_class_is_sent_without_the_headers_of
                  FRAME_HEADER_BYTES + 300000);
 }
 
-Test(net_transport, peer_that_takes_parts_gets_large_frames_in_parts)
+Test(net_transport, large_frames_are_sent_in_parts)
 {
-    int fd = connect_as_low(HELLO_FORMAT);
+    int fd = connect_as_low();
     struct buf *frame = world_frame(300000, 1);
     cr_assert(send_to(high, 1, PEER_CLASS_RAFT, buf_acquire(frame)));
     pump_wake(high);
@@ -743,23 +689,16 @@ static void check_part_is_refused(int fd, const struct buf *frame, size_t begin,
     (void)close(fd);
 }
 
-Test(net_transport, part_of_a_peer_that_has_not_announced_them_is_refused)
-{
-    struct buf *frame = world_frame(1000, 1);
-    check_part_is_refused(connect_as_low(HELLO_FORMAT_FIRST), frame, 0, 500);
-    buf_release(frame);
-}
-
 Test(net_transport, part_that_continues_nothing_is_refused)
 {
     struct buf *frame = world_frame(1000, 1);
-    check_part_is_refused(connect_as_low(HELLO_FORMAT), frame, 500, 600);
+    check_part_is_refused(connect_as_low(), frame, 500, 600);
     buf_release(frame);
 }
 
 Test(net_transport, frames_between_the_parts_of_another_are_handed_on_at_once)
 {
-    int fd = connect_as_low(HELLO_FORMAT);
+    int fd = connect_as_low();
     struct buf *large = world_frame(1000, 1);
     struct buf *small = world_frame(10, 2);
     write_part(fd, large, 0, 500);
@@ -784,7 +723,7 @@ Test(net_transport, kernel_holds_little_that_is_not_sent)
     world_set_peers(high, 9, numbers, ports, 2);
     world_run_for(5);
     int fd = world_connect_with(ports[1], 4096);
-    say_hello_in(fd, HELLO_FORMAT, 1, 2, PEER_CLASS_RAFT);
+    say_full_hello(fd, 1, 2, PEER_CLASS_RAFT);
     world_run_for(20);
     cr_assert_eq(pump_node(high)->up_counts[PEER_CLASS_RAFT], 1);
     cr_assert(send_to(high, 1, PEER_CLASS_RAFT, world_frame(8 * 1024 * 1024, 1)));
@@ -811,7 +750,7 @@ static int connect_wide(uint8_t from, enum peer_class class)
     int on = 1;
     cr_assert_eq(setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &on, sizeof on), 0);
     struct store_id to = pump_node(high)->store_id;
-    say_hello_in(fd, HELLO_FORMAT, from, to.bytes[0], class);
+    say_full_hello(fd, from, to.bytes[0], class);
     world_run_for(20);
     (void)take_hello(fd);
     return fd;
@@ -950,7 +889,7 @@ static void check_end_while_held(uint8_t lost)
     struct store_id lost_id = world_id(lost);
     bool is_first = (*later)->link->peer->id == store_id_raft(&lost_id);
     struct connection *left = is_first ? second : *later;
-    connection_lost(is_first ? *later : second);
+    connection_end(is_first ? *later : second, END_LOST);
     cr_assert_eq(*later, left);
     cr_assert_null(left->next_dirty);
     static uint8_t bytes[30 * (60000 + FRAME_HEADER_BYTES)];
@@ -977,7 +916,7 @@ static bool has_partials(void *context)
 
 Test(net_transport, node_hears_of_a_frame_that_is_arriving)
 {
-    int fd = connect_as_low(HELLO_FORMAT);
+    int fd = connect_as_low();
     struct buf *frame = world_frame(100000, 1);
     cr_assert_eq(pump_node(high)->partials_count, 0);
     for (uint32_t i = 0; i < 10; i++) {
@@ -999,7 +938,7 @@ Test(net_transport, node_hears_of_a_frame_that_is_arriving)
 
 Test(net_transport, node_hears_of_a_frame_that_arrives_in_parts)
 {
-    int fd = connect_as_low(HELLO_FORMAT);
+    int fd = connect_as_low();
     struct buf *frame = world_frame(10000, 1);
     write_part(fd, frame, 0, 1000);
     struct wanted heard = {high, 1};
@@ -1013,7 +952,7 @@ Test(net_transport, frame_on_another_class_is_no_sign_of_the_leader)
     world_set_peers(high, 9, numbers, ports, 2);
     world_run_for(5);
     int fd = world_connect(ports[1]);
-    say_hello_in(fd, HELLO_FORMAT, 1, 2, PEER_CLASS_BULK);
+    say_full_hello(fd, 1, 2, PEER_CLASS_BULK);
     world_run_for(20);
     struct buf *frame = world_frame(10000, 1);
     world_write(fd, bytes_make(frame->data, 1000));
@@ -1026,7 +965,7 @@ Test(net_transport, frame_on_another_class_is_no_sign_of_the_leader)
 /* Otherwise a broken leader could keep its followers for ever. */
 Test(net_transport, frame_that_dribbles_is_not_heard_for_ever)
 {
-    int fd = connect_as_low(HELLO_FORMAT);
+    int fd = connect_as_low();
     struct buf *frame = world_frame(100000, 1);
     uint32_t heard_count = 0;
     for (uint32_t i = 0; i < 30; i++) {

@@ -80,27 +80,28 @@ Test(node_digest, equal_replicas_agree)
     cluster_destroy(cluster);
 }
 
+static uint32_t count_all_but_reports(const struct site *site)
+{
+    return site->frames_count - site->reports_count;
+}
+
 Test(node_digest, an_idle_cluster_sends_no_digests)
 {
     struct cluster *cluster = make_cluster(CLUSTER_NODES);
-    for (uint32_t i = 0; i < CLUSTER_NODES; i++) {
-        cluster->sites[i].features &=
-            ~(uint32_t)HELLO_FEATURE_REPORT; /* reports are sent all the time */
-    }
     uint32_t leader = cluster_form(cluster);
     put_many(cluster, 3 * INTERVAL);
     uint32_t follower = (leader + 1) % CLUSTER_NODES;
     uint32_t other = (leader + 2) % CLUSTER_NODES;
     cluster_pass(cluster, CLUSTER_S);
-    uint32_t frames_count = cluster->sites[follower].frames_count;
+    uint32_t frames_count = count_all_but_reports(&cluster->sites[follower]);
     cluster_cut(cluster, follower, other);
     cluster_pass(cluster, CLUSTER_S);
-    uint32_t with_leader_only = cluster->sites[follower].frames_count - frames_count;
+    uint32_t with_leader_only = count_all_but_reports(&cluster->sites[follower]) - frames_count;
     cluster_heal(cluster);
     cluster_pass(cluster, CLUSTER_S);
-    frames_count = cluster->sites[follower].frames_count;
+    frames_count = count_all_but_reports(&cluster->sites[follower]);
     cluster_pass(cluster, CLUSTER_S);
-    uint32_t with_both = cluster->sites[follower].frames_count - frames_count;
+    uint32_t with_both = count_all_but_reports(&cluster->sites[follower]) - frames_count;
     cr_assert_leq(with_both, with_leader_only + 2, "answers to heartbeats and nothing else");
     cluster_destroy(cluster);
 }

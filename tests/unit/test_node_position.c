@@ -33,9 +33,9 @@ static raft_term term_of(const struct site *site)
     return status.raft.term;
 }
 
-static void connect(const struct scene *scene, uint32_t features)
+static void connect(const struct scene *scene)
 {
-    node_on_peer_up(scene->site->node, scene->peer, PEER_CLASS_RAFT, features);
+    node_on_peer_up(scene->site->node, scene->peer, PEER_CLASS_RAFT, HELLO_FEATURES);
 }
 
 /* A heartbeat of a leader of this term. */
@@ -79,7 +79,7 @@ Test(node_position, no_message_counts_before_the_position)
 {
     struct scene scene = scene_begin();
     raft_term term = term_of(scene.site);
-    connect(&scene, HELLO_FEATURE_POSITION);
+    connect(&scene);
     hear(&scene, LIFE, term + 3);
     cr_assert_eq(term_of(scene.site), term);
     cr_assert_eq(ignored_count(scene.site), 1);
@@ -94,10 +94,10 @@ Test(node_position, judged_process_stays_judged_when_its_connection_is_made_anew
 {
     struct scene scene = scene_begin();
     raft_term term = term_of(scene.site);
-    connect(&scene, HELLO_FEATURE_POSITION);
+    connect(&scene);
     say_position(&scene, LIFE, 1000, term);
     node_on_peer_down(scene.site->node, scene.peer, PEER_CLASS_RAFT, false);
-    connect(&scene, HELLO_FEATURE_POSITION);
+    connect(&scene);
     hear(&scene, LIFE, term + 1);
     cr_assert_eq(term_of(scene.site), term + 1);
     hear(&scene, LIFE + 1, term + 2);
@@ -109,30 +109,17 @@ Test(node_position, no_message_of_an_old_copy_counts)
 {
     struct scene scene = scene_begin();
     raft_term term = term_of(scene.site);
-    connect(&scene, HELLO_FEATURE_POSITION);
+    connect(&scene);
     say_position(&scene, LIFE, 0, 0);
     hear(&scene, LIFE, term + 1);
     cr_assert_eq(term_of(scene.site), term);
     cr_assert_eq(ignored_count(scene.site), 1);
     node_on_peer_down(scene.site->node, scene.peer, PEER_CLASS_RAFT, false);
-    connect(&scene, 0);
+    connect(&scene);
     hear(&scene, LIFE, term + 1);
-    cr_assert_eq(term_of(scene.site), term, "whatever version it is of");
+    cr_assert_eq(term_of(scene.site), term, "also on a new connection");
     say_position(&scene, LIFE + 1, 1000, term);
     hear(&scene, LIFE + 1, term + 1);
     cr_assert_eq(term_of(scene.site), term + 1, "the disk was emptied, or is the right one again");
-    cluster_destroy(scene.cluster);
-}
-
-Test(node_position, peer_of_an_older_version_counts_before_its_position)
-{
-    struct scene scene = scene_begin();
-    raft_term term = term_of(scene.site);
-    connect(&scene, 0);
-    hear(&scene, LIFE, term + 1);
-    cr_assert_eq(term_of(scene.site), term + 1);
-    say_position(&scene, LIFE, 0, 0); /* on its forward connection */
-    hear(&scene, LIFE, term + 2);
-    cr_assert_eq(term_of(scene.site), term + 1, "refused all the same");
     cluster_destroy(scene.cluster);
 }

@@ -106,23 +106,6 @@ Test(node_report, one_line_says_that_a_member_has_gone_and_one_that_it_is_back)
     cluster_destroy(cluster);
 }
 
-/* The leader receives its answers to heartbeats. */
-Test(node_report, a_member_of_an_older_version_is_heard_by_its_other_frames)
-{
-    struct cluster *cluster = cluster_create(CLUSTER_NODES);
-    for (uint32_t i = 0; i < CLUSTER_NODES; i++) {
-        cluster->sites[i].features &= ~(uint32_t)HELLO_FEATURE_REPORT;
-    }
-    uint32_t leader = cluster_form(cluster);
-    cluster_pass(cluster, 10 * CLUSTER_S);
-    for (uint32_t i = 0; i < CLUSTER_NODES; i++) {
-        cr_assert_eq(cluster->sites[i].reports_count, 0);
-        cr_assert(is_up(&cluster->sites[leader], &cluster->sites[i]));
-        cr_assert(is_up(&cluster->sites[i], &cluster->sites[leader]));
-    }
-    cluster_destroy(cluster);
-}
-
 /* ---- awaited changes ---- */
 
 static void start(struct request *request, struct site *at, enum node_change_kind kind,
@@ -255,23 +238,6 @@ Test(node_report, an_awaited_addition_waits_for_every_member_that_is_up)
     struct node_change_report report = await(&request, &cluster->sites[leader], 10 * CLUSTER_S);
     cr_assert(report.is_complete);
     expect_members(cluster, 4);
-    cluster_destroy(cluster);
-}
-
-/* A node without reports is not waited for. */
-Test(node_report, an_awaited_addition_does_not_wait_for_older_versions)
-{
-    struct cluster *cluster = cluster_create(CLUSTER_NODES);
-    for (uint32_t i = 0; i < CLUSTER_SITES; i++) {
-        if (i != 1) cluster->sites[i].features &= ~(uint32_t)HELLO_FEATURE_REPORT;
-    }
-    cluster_form(cluster);
-    struct site *newcomer = &cluster->sites[3];
-    site_wait_to_be_added(newcomer);
-    site_start(newcomer);
-    struct request request;
-    start(&request, &cluster->sites[1], NODE_CHANGE_ADD, newcomer);
-    cr_assert(await(&request, &cluster->sites[1], 10 * CLUSTER_S).is_complete);
     cluster_destroy(cluster);
 }
 

@@ -136,33 +136,6 @@ Test(node_space, a_transfer_to_a_node_without_room_is_refused)
     cluster_destroy(cluster);
 }
 
-Test(node_space, an_older_node_hears_a_refusal_that_it_knows)
-{
-    struct cluster *cluster = cluster_create(CLUSTER_NODES);
-    for (uint32_t i = 0; i < CLUSTER_NODES; i++) cluster->sites[i].free_bytes = AMPLE;
-    cluster->sites[1].features = 0;
-    uint32_t leader = cluster_form(cluster);
-    if (leader == 1) {
-        struct handover handover = transfer(&cluster->sites[1], &cluster->sites[0]);
-        cr_assert(handover.transfer.report.is_changed);
-        leader = 0;
-    }
-    struct site *full = &cluster->sites[leader == 0 ? 2 : 0];
-    full->free_bytes = LITTLE;
-    pass(cluster);
-    struct handover handover = transfer(&cluster->sites[1], full);
-    expect_refused(&handover, "no_successor");
-    struct node_status status;
-    node_get_status(cluster->sites[leader].node, &status);
-    for (uint32_t i = 0; i < status.members_count; i++) {
-        if (strcmp(status.members[i].address, cluster->sites[1].address) != 0) continue;
-        cr_assert_eq(status.member_free_bytes[i], UINT64_MAX, "it does not say it");
-        cr_assert_eq(status.member_space_lack[i], TL_OK);
-    }
-    cr_assert_eq(site_put(&cluster->sites[1], "a", "1", NULL), TL_OK);
-    cluster_destroy(cluster);
-}
-
 Test(node_space, when_no_quorum_has_room_what_may_grow_is_refused_and_leadership_stays)
 {
     uint32_t leader;

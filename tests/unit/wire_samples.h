@@ -34,7 +34,6 @@ struct buf *sample_placement(void);
 struct buf *sample_genesis_sharded(void); /* payload only */
 struct buf *sample_placement_sharded(void);
 struct buf *sample_hello(void); /* a frame, as the next ones */
-struct buf *sample_hello_first(void);
 struct buf *sample_raft_batch(void);
 struct buf *sample_forward(void);
 struct buf *sample_forward_reply(void);

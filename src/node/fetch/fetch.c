@@ -246,11 +246,10 @@ static bool hears_quorum(struct node *node, raft_group group)
 
 static bool may_ask(struct node *node, const struct node_fetch *fetch, raft_id store)
 {
-    uint32_t feature =
-        fetch->fetch.kind == FETCH_RECORD ? HELLO_FEATURE_RECORD : HELLO_FEATURE_FETCH;
     const struct node_peer *peer = node_find_peer(node, store);
-    return peer != NULL && store != node->self && is_heard(node, store) &&
-           (peer->features[PEER_CLASS_FORWARD] & feature) != 0;
+    if (peer == NULL || store == node->self || !is_heard(node, store)) return false;
+    if (fetch->fetch.kind != FETCH_RECORD) return peer->is_up[PEER_CLASS_FORWARD];
+    return (peer->features[PEER_CLASS_FORWARD] & HELLO_FEATURE_RECORD) != 0;
 }
 
 /* The group's leader, also if this node has no replica of it. */

@@ -211,10 +211,7 @@ static void send_frame(struct node *node, raft_id to, struct message_cursor *cur
 {
     TL_ASSERT(to != node->self);
     struct message_cursor ahead = *cursor;
-    const struct node_peer *peer = node_find_peer(node, to);
-    bool has_space = peer != NULL && (peer->features[PEER_CLASS_RAFT] & HELLO_FEATURE_SPACE) != 0;
-    const size_t head_bytes = RAFT_BATCH_HEAD_BYTES + (has_space ? RAFT_BATCH_SPACE_BYTES : 0u);
-    size_t bytes = head_bytes;
+    size_t bytes = RAFT_BATCH_HEAD_BYTES;
     uint32_t count = 0;
     const struct raft_message *message = NULL;
     while ((message = cursor_seek(node, &ahead, to)) != NULL) {
@@ -231,13 +228,12 @@ static void send_frame(struct node *node, raft_id to, struct message_cursor *cur
         .life = node->life,
         .log_commit_age_ms = node_log_commit_age_ms(node),
         .messages_count = count,
-        .has_space = has_space,
         .free_bytes = node_space_now(node)->free_bytes,
         .map_free_bytes = node_space_now(node)->map_free_bytes,
     };
     struct buf *frame = buf_create(FRAME_HEADER_BYTES + bytes);
     raft_batch_head_encode(&head, frame->data + FRAME_HEADER_BYTES);
-    frame->count = FRAME_HEADER_BYTES + (uint32_t)head_bytes;
+    frame->count = FRAME_HEADER_BYTES + RAFT_BATCH_HEAD_BYTES;
     for (uint32_t i = 0; i < count; i++) {
         raft_message_encode(cursor_seek(node, cursor, to), frame);
         cursor->message++;

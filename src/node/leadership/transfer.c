@@ -413,9 +413,6 @@ static void on_inbound_done(struct node_leader_transfer *transfer, enum tl_err e
         .verdict = err == TL_OK ? verdict_of(&transfer->report) : TRANSFER_NONE,
         .leader = transfer->report.to,
     };
-    const struct node_peer *asker = node_find_peer(transfer->node, inbound->peer);
-    bool is_old = asker == NULL || (asker->features[PEER_CLASS_FORWARD] & HELLO_FEATURE_SPACE) == 0;
-    if (answer.verdict == TRANSFER_NO_SPACE && is_old) answer.verdict = TRANSFER_NO_SUCCESSOR;
     reply(transfer->node, inbound->peer, &answer);
     free(inbound);
 }

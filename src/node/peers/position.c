@@ -16,9 +16,7 @@
  *
  * The position is the first frame on each raft connection. Until it is checked, and after it was
  * refused, no message of that process is accepted: two voters of three may need its vote, and would
- * elect a leader without entries that it had acknowledged. A peer of an older version sends its
- * position on the forward connection, while its votes arrive on another one; its messages are
- * accepted until it is refused.
+ * elect a leader without entries that it had acknowledged.
  *
  * Invariants, checked by promises_check(): a peer's promises are those of different processes.
  */
@@ -37,10 +35,11 @@ static void send(struct node *node, raft_id peer, const struct position *positio
 void node_position_peer_up(struct node *node, struct node_peer *peer, enum peer_class class)
 {
     if (node->groups_count == 0 || class != PEER_CLASS_RAFT) return;
-    struct position position = {.life = node->life};
-    bool knows_records = (peer->features[PEER_CLASS_RAFT] & HELLO_FEATURE_POSITION) != 0;
-    if (knows_records) position.records_max = node->options.idempotency_records;
-    position.has_replicas = node_is_sharded(node) && knows_records;
+    struct position position = {
+        .life = node->life,
+        .records_max = node->options.idempotency_records,
+        .has_replicas = node_is_sharded(node),
+    };
     for (uint32_t i = 0; i < node->routes_count; i++) {
         const struct node_group *group = node->groups[i];
         bool is_held = group->raft != NULL;
@@ -161,9 +160,7 @@ static void mark_refused(struct node *node)
 bool node_position_admits(const struct node *node, const struct node_peer *peer, uint64_t life)
 {
     TL_ASSERT(peer->id != node->self);
-    if (life == peer->refused_life) return false;
-    bool is_said_first = (peer->features[PEER_CLASS_RAFT] & HELLO_FEATURE_POSITION) != 0;
-    return !is_said_first || life == peer->judged_life;
+    return life != peer->refused_life && life == peer->judged_life;
 }
 
 /* All replicas evict records by the number in the entry. With the number of the receiving node, a

@@ -19,17 +19,6 @@
 /* The same if it refuses connections: its process has ended, but may be restarting. */
 #define UP_REFUSED_NS 1000000000ull
 
-static bool takes_reports(const struct node_peer *peer)
-{
-    return (peer->features[PEER_CLASS_RAFT] & HELLO_FEATURE_REPORT) != 0;
-}
-
-static bool knows_tablets(const struct node_peer *peer)
-{
-    TL_ASSERT(takes_reports(peer));
-    return (peer->features[PEER_CLASS_RAFT] & HELLO_FEATURE_FETCH) != 0;
-}
-
 void node_reports_wake(struct node *node)
 {
     node->reports.sent_ns = 0;
@@ -275,10 +264,9 @@ void node_reports_step(struct node *node)
     node->reports.deadline_ns = NODE_NEVER;
     for (uint32_t i = 0; i < node->peers_count; i++) {
         const struct node_peer *peer = &node->peers[i];
-        if (peer->id == node->self || !takes_reports(peer)) continue;
+        if (peer->id == node->self || !peer->is_up[PEER_CLASS_RAFT]) continue;
         node->metrics.frames_sent_count++;
         node->reports.deadline_ns = node->now_ns + REPORT_LATE_NS;
-        report.is_short = report.groups_count == 0 && !knows_tablets(peer);
         report.reached = (peer->features[PEER_CLASS_RAFT] & HELLO_FEATURE_RELAY) != 0 ? reached : 0;
         /* A lost report is not sent again, because the next one replaces it. */
         (void)node->io.send_urgent(node->io.context, peer->id, report_encode(&report));
@@ -320,8 +308,6 @@ bool node_has_applied(const struct node *node, uint64_t epoch)
     for (uint32_t i = 0; i < node->peers_count; i++) {
         const struct node_peer *peer = &node->peers[i];
         bool is_asked = peer->id != node->self && peer->role != MEMBER_LEAVING;
-        /* A member of an older version never reports the placement that it has applied. */
-        if (peer->is_up[PEER_CLASS_RAFT] && !takes_reports(peer)) is_asked = false;
         if (is_asked && peer->placement_epoch < epoch && node_peer_is_up(node, peer)) return false;
     }
     return true;

@@ -7,9 +7,8 @@
  *   reached its limit; - others, such as deletions: only below a last reserve, because they are the
  *   way to free space; - both also if no quorum has the space, because too few voters would be left
  *   when those without it fail.
- * A silent voter does not count as one with room. A voter of an older version, which does not
- * report its space, does. host/host.c measures the space of this node. A leader without room
- * transfers leadership if another voter has room (leadership/leader.c).
+ * A silent voter counts as one without free space. host/host.c measures the space of this node. A
+ * leader without free space transfers leadership to a voter that has some (leadership/leader.c).
  */
 
 #include "peers.h"

@@ -16,9 +16,6 @@ static void reply(struct node *node, raft_id peer, uint64_t request_id, enum tl_
 {
     TL_ASSERT((err == TL_OK) == (result != NULL));
     if (node->is_failed) return;
-    const struct node_peer *asker = node_find_peer(node, peer);
-    bool is_old = asker == NULL || (asker->features[PEER_CLASS_FORWARD] & HELLO_FEATURE_SPACE) == 0;
-    if (err == TL_ERR_MAP_FULL && is_old) err = TL_ERR_NO_SPACE; /* the error that it knows */
     struct forward_reply forward_reply = {.request_id = request_id, .err = err};
     if (result != NULL) forward_reply.result = *result;
     node->metrics.frames_sent_count++;
