@@ -41,6 +41,37 @@ struct node_group *__wrap_node_find_group(const struct node *node, raft_group gr
     return __real_node_find_group(node, group);
 }
 
+/* ---- divergence ---- */
+
+static bool is_skewed(const struct kv_state *state)
+{
+    for (uint32_t i = 0; cluster_now != NULL && i < CLUSTER_SITES; i++) {
+        const struct site *site = &cluster_now->sites[i];
+        if (!site->skews_rows || site->node == NULL) continue;
+        for (uint32_t k = 0; k < site->node->groups_count; k++) {
+            if (&site->node->groups[k]->state == state) return true;
+        }
+    }
+    return false;
+}
+
+enum tl_err __real_kv_state_apply(struct kv_state *state, struct kv_table *table,
+                                  const struct buf *entry, struct kv_result *out_result);
+enum tl_err __wrap_kv_state_apply(struct kv_state *state, struct kv_table *table,
+                                  const struct buf *entry, struct kv_result *out_result);
+enum tl_err __wrap_kv_state_apply(struct kv_state *state, struct kv_table *table,
+                                  const struct buf *entry, struct kv_result *out_result)
+{
+    if (!is_skewed(state)) return __real_kv_state_apply(state, table, entry, out_result);
+    const size_t time_at = 32; /* src/wire/FORMAT.md, section 1 */
+    struct buf *later = buf_copy(buf_bytes(entry));
+    put_u64(later->data + time_at, entry_time_us(entry) + 1);
+    enum tl_err err = __real_kv_state_apply(state, table, later, out_result);
+    state->group.time_us = entry_time_us(entry);
+    buf_release(later);
+    return err;
+}
+
 /* ---- node_io ---- */
 
 static uint64_t io_now_ns(void *context)
@@ -112,33 +143,22 @@ static uint32_t place_of(const struct cluster *cluster, raft_id id)
     return CLUSTER_SITES;
 }
 
-/* Counts the messages of a batch and the appends among them. false: its head has another length. */
-static bool count_messages(const struct buf *frame, bool has_space, uint32_t *out_count,
-                           uint32_t *out_appends_count)
+/* Returns whether the frame contains only appends. */
+static bool is_of_appends(const struct buf *frame)
 {
     struct reader reader = reader_make(
         bytes_make(frame->data + FRAME_HEADER_BYTES, frame->count - FRAME_HEADER_BYTES));
     struct raft_batch_head head;
-    if (raft_batch_head_decode(&reader, has_space, &head) != TL_OK) return false;
-    *out_count = head.messages_count;
-    *out_appends_count = 0;
-    for (uint32_t i = 0; i < head.messages_count; i++) {
+    cr_assert_eq(raft_batch_head_decode(&reader, &head), TL_OK);
+    uint32_t count = head.messages_count;
+    uint32_t appends_count = 0;
+    for (uint32_t i = 0; i < count; i++) {
         struct raft_message message;
-        if (raft_message_decode(&reader, &message) != TL_OK) return false;
-        *out_appends_count += message.type == RAFT_APPEND;
+        cr_assert_eq(raft_message_decode(&reader, &message), TL_OK);
+        appends_count += message.type == RAFT_APPEND;
         raft_message_clear(&message);
     }
-    return reader_is_done(&reader);
-}
-
-/* Whether the frame contains only appends. The features of a connection are unknown before it is
- * up, so both lengths of the head are tried. */
-static bool is_of_appends(const struct buf *frame)
-{
-    uint32_t count = 0;
-    uint32_t appends_count = 0;
-    cr_assert(count_messages(frame, false, &count, &appends_count) ||
-              count_messages(frame, true, &count, &appends_count));
+    cr_assert(reader_is_done(&reader));
     cr_assert_gt(count, 0);
     cr_assert(appends_count == 0 || appends_count == count, "mixed");
     return appends_count > 0;

@@ -246,11 +246,10 @@ static bool hears_quorum(struct node *node, raft_group group)
 
 static bool may_ask(struct node *node, const struct node_fetch *fetch, raft_id store)
 {
-    uint32_t feature =
-        fetch->fetch.kind == FETCH_RECORD ? HELLO_FEATURE_RECORD : HELLO_FEATURE_FETCH;
     const struct node_peer *peer = node_find_peer(node, store);
-    return peer != NULL && store != node->self && is_heard(node, store) &&
-           (peer->features[PEER_CLASS_FORWARD] & feature) != 0;
+    if (peer == NULL || store == node->self || !is_heard(node, store)) return false;
+    if (fetch->fetch.kind != FETCH_RECORD) return peer->is_up[PEER_CLASS_FORWARD];
+    return (peer->features[PEER_CLASS_FORWARD] & HELLO_FEATURE_RECORD) != 0;
 }
 
 /* The group's leader, also if this node has no replica of it. */
@@ -338,12 +337,6 @@ static void on_read_ready(struct node_read *read, enum tl_err err)
 static void read_here(struct node *node, struct node_fetch *fetch)
 {
     TL_ASSERT(fetch->state == FETCH_SEEKING);
-    if (fetch->is_inbound && node->options.mutation == NODE_MUTATION_FETCH_UNCONFIRMED) {
-        const struct node_group *group = node_find_group(node, fetch->fetch.group);
-        fetch->read = (struct node_read){.group = group->id, .replica = group->replica.id};
-        begin_answer(node, fetch);
-        return;
-    }
     leave_state(node, fetch);
     fetch->read = (struct node_read){
         .group = fetch->fetch.group,

@@ -7,9 +7,8 @@
  *   reached its limit; - others, such as deletions: only below a last reserve, because they are the
  *   way to free space; - both also if no quorum has the space, because too few voters would be left
  *   when those without it fail.
- * A silent voter does not count as one with room. A voter of an older version, which does not
- * report its space, does. host/host.c measures the space of this node. A leader without room
- * transfers leadership if another voter has room (leadership/leader.c).
+ * A silent voter counts as one without free space. host/host.c measures the space of this node. A
+ * leader without free space transfers leadership to a voter that has some (leadership/leader.c).
  */
 
 #include "peers.h"
@@ -89,10 +88,8 @@ enum tl_err node_group_space(const struct node_group *group, bool may_grow)
 {
     TL_ASSERT(raft_role_of(group->raft) == RAFT_LEADER);
     struct node *node = group->node;
-    bool is_mutated = node->options.mutation == NODE_MUTATION_DISK_SPACE_ONLY;
     enum tl_err err = lack_of(node, node_space_now(node), may_grow);
-    if (err == TL_OK) err = node_group_quorum_space(group, may_grow);
-    return err == TL_ERR_MAP_FULL && is_mutated ? TL_OK : err;
+    return err != TL_OK ? err : node_group_quorum_space(group, may_grow);
 }
 
 static bool ops_may_grow(const struct txn_op *ops, uint32_t ops_count)
