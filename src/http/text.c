@@ -139,11 +139,11 @@ static char *put_json_byte(char *to, uint8_t byte)
 /* GCC and clang keep it in one vector register. */
 typedef uint8_t byte_block __attribute__((vector_size(16)));
 
-/* The time does not depend on the content, so that it is cheap to refuse a value of escapes. */
+/* Escapes are counted 16 bytes at a time, so that it is cheap to refuse a value full of them. */
 size_t text_json_bytes(struct bytes utf8)
 {
-    size_t count = 0;
-    size_t at = 0;
+    size_t at = json_plain_run(utf8.data, utf8.count); /* most texts have no escapes */
+    size_t count = at;
     for (; at + sizeof(byte_block) <= utf8.count; at += sizeof(byte_block)) {
         byte_block block;
         memcpy(&block, utf8.data + at, sizeof block);
