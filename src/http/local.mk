@@ -1,17 +1,28 @@
 noinst_LIBRARIES += libhttp.a
-libhttp_a_SOURCES = src/http/admin.c src/http/causal.c src/http/chunks.c src/http/cluster.c \
-    src/http/connection.c src/http/describe.c src/http/exchange.c src/http/failure.c \
-    src/http/faults.c src/http/head.c src/http/health.c src/http/items.c src/http/json.c \
-    src/http/json_reader.c src/http/key_value_store.c src/http/key_value_store_shard.c \
-    src/http/key_value_store_view.c src/http/keys.c src/http/kv.c src/http/kvs.c src/http/leader.c \
-    src/http/log.c src/http/members.c src/http/merge.c src/http/metrics.c src/http/operation.c \
-    src/http/parse.c src/http/respond.c src/http/router.c src/http/scan.c src/http/server.c \
-    src/http/shard_status.c src/http/shards.c src/http/socket.c src/http/text.c src/http/txn.c \
-    src/http/txn_parse.c src/http/ui.c \
-    include/trilith/http_server.h src/http/causal.h src/http/chunks.h src/http/failure.h \
-    src/http/head.h src/http/http_internal.h src/http/json.h src/http/json_reader.h \
-    src/http/key_value_store.h src/http/merge.h src/http/parse.h src/http/shard_status.h \
-    src/http/shards.h src/http/text.h src/http/txn_parse.h
+libhttp_a_SOURCES = include/trilith/http_server.h src/http/server.c \
+    src/http/syntax/failure.c src/http/syntax/failure.h src/http/syntax/items.c \
+    src/http/syntax/json.c src/http/syntax/json.h src/http/syntax/json_reader.c \
+    src/http/syntax/json_reader.h src/http/syntax/parse.c src/http/syntax/parse.h \
+    src/http/syntax/syntax.h src/http/syntax/text.c src/http/syntax/text.h \
+    src/http/exchange/control.c src/http/exchange/exchange.c src/http/exchange/exchange.h \
+    src/http/exchange/read.c src/http/exchange/request.c src/http/exchange/respond.c \
+    src/http/exchange/shared.c src/http/exchange/write.c \
+    src/http/status/cluster.c src/http/status/describe.c src/http/status/health.c \
+    src/http/status/metrics.c src/http/status/shard_status.c src/http/status/shard_status.h \
+    src/http/status/shards.c src/http/status/shards.h src/http/status/status.c \
+    src/http/status/status.h src/http/status/ui.c \
+    src/http/kv/kv.c src/http/kv/kv.h src/http/kv/merge.c src/http/kv/merge.h src/http/kv/scan.c \
+    src/http/kv/txn.c src/http/kv/txn_parse.c src/http/kv/txn_parse.h \
+    src/http/admin/admin.h src/http/admin/faults.c src/http/admin/leader.c src/http/admin/log.c \
+    src/http/admin/members.c src/http/admin/operation.c \
+    src/http/compat/causal.c src/http/compat/causal.h src/http/compat/compat.h \
+    src/http/compat/key_value_store.c src/http/compat/key_value_store.h \
+    src/http/compat/key_value_store_shard.c src/http/compat/key_value_store_view.c \
+    src/http/compat/keys.c src/http/compat/kvs.c \
+    src/http/router/router.c src/http/router/router.h \
+    src/http/protocol/chunks.c src/http/protocol/chunks.h src/http/protocol/connection.c \
+    src/http/protocol/head.c src/http/protocol/head.h src/http/protocol/http1.c \
+    src/http/protocol/protocol.h src/http/protocol/socket.c
 libhttp_a_CPPFLAGS = $(AM_CPPFLAGS) $(H2O_CFLAGS) $(UV_CFLAGS) $(JANSSON_CFLAGS)
 EXTRA_DIST += docs/api.md docs/api_description.yml $(ui_files)
 
@@ -23,7 +34,7 @@ src/http/ui_files.inc: $(ui_files)
 	    od -An -v -tx1 $$file | sed 's/ \(..\)/0x\1,/g'; \
 	    echo '};'; \
 	done >$@.new && mv $@.new $@
-src/http/libhttp_a-ui.$(OBJEXT): src/http/ui_files.inc
+src/http/status/libhttp_a-ui.$(OBJEXT): src/http/ui_files.inc
 CLEANFILES += src/http/ui_files.inc
 
 if HAVE_CRITERION
@@ -49,8 +60,8 @@ endif
 
 # As fuzz_wire: make fuzz && ./fuzz_http -max_total_time=60.
 fuzz: fuzz_http
-fuzz_http: src/http/chunks.c src/http/failure.c src/http/head.c src/http/parse.c $(libbase_a_SOURCES) \
-    tests/fuzz/fuzz_http.c tests/fuzz/fuzz_http.h
+fuzz_http: src/http/protocol/chunks.c src/http/protocol/head.c src/http/syntax/failure.c \
+    src/http/syntax/parse.c $(libbase_a_SOURCES) tests/fuzz/fuzz_http.c tests/fuzz/fuzz_http.h
 	$(FUZZ_CC) -std=c11 -g -O1 -fsanitize=fuzzer,address,undefined $(DEFS) $(AM_CPPFLAGS) -I$(top_srcdir) \
 	    -o $@ $(filter %.c,$^)
 CLEANFILES += fuzz_http

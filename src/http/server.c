@@ -1,107 +1,49 @@
-/* server.c - runs libh2o on the caller's loop: listening, accepting, closing.
+/* server.c - opens and closes the HTTP server, and runs its work in each turn of the loop.
  *
- * Closing: the next answer on each connection has the header "Connection: close". Clients first get
- *          some time for a last request,
- * because a request on a closing socket would have an unknown outcome. An idle connection would
- * stay open until its timeout, so its reading side is then shut down. For h2o that is the client's
- * end of file: it closes an idle connection at once, and a busy one after its answer. Connections
- * that are still open after the time limit, because a client does not read its answer, are shut
- * down in both directions. A request that still waits for the node keeps its connection until the
- * node answers, at the latest at its deadline. Closing is complete when the listener and the last
- * connection are closed.
+ * Closing has three steps:
+ *   1. The listeners close, and every further response has "Connection: close". Clients get some
+ *      time for a last request, because a request on a closing socket has an unknown outcome.
+ *   2. The reading side of each connection is shut down. h2o then closes an idle connection at
+ *      once, and a busy one after its response.
+ *   3. After a time limit, connections whose clients do not read are shut down in both directions.
+ * A request that waits for the node keeps its connection until the node responds, at the latest at
+ * its deadline. Closing is complete when the listeners and all connections are closed.
  */
 
-#include "http_internal.h"
+#include "protocol/protocol.h"
 
 #include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/socket.h>
-#include <time.h>
 #include <unistd.h>
-
-#include "trilith/log.h"
 
 #define NS_PER_MS 1000000u
 #define CLOSE_GRACE_MS 1000u
 #define CLOSE_LIMIT_MS 3000u /* below HTTP_CLOSE_TIMEOUT_MS of src/trilithd/main.c */
-#define EXIT_STORAGE_FAILED 4
+#define LISTEN_BACKLOG 1024
 
 static void check(const struct http_server *server)
 {
     TL_ASSERT(server->magic == HTTP_SERVER_MAGIC);
-    TL_ASSERT((server->connections.next == &server->connections) ==
-              (server->connections_count == 0));
     if (server->state == SERVER_OPEN) TL_ASSERT(server->listeners_count > 0);
     if (server->state == SERVER_CLOSED) TL_ASSERT(server->connections_count == 0);
     if (server->state == SERVER_CLOSED) TL_ASSERT(server->exchanges_waiting_count == 0);
 }
 
-uint64_t http_now_ns(void)
+static void on_turn(uv_prepare_t *watch)
 {
-    struct timespec now;
-    int err = clock_gettime(CLOCK_BOOTTIME, &now);
-    TL_ASSERT(err == 0);
-    return (uint64_t)now.tv_sec * 1000000000u + (uint64_t)now.tv_nsec;
-}
-
-void http_storage_failed(const struct tl_fault *fault)
-{
-    log_fault("storage_failed", fault);
-    log_flush();
-    _Exit(EXIT_STORAGE_FAILED);
-}
-
-struct view_reader *http_server_reader(struct http_server *server, raft_group group)
-{
-    TL_ASSERT(group < NODE_GROUPS_MAX);
-    struct view_reader **reader = &server->readers[group];
-    if (*reader != NULL) return *reader;
-    struct views *views = node_views(server->node, group);
-    if (views == NULL) return NULL;
-    if (view_reader_create(views, reader) != TL_OK) {
-        *reader = NULL; /* no reader slot is free: answered like a starting node, and tried again */
-    }
-    return *reader;
-}
-
-void http_server_forget_readers(struct http_server *server)
-{
-    if (!server->has_mode || !server->is_sharded) return;
-    for (raft_group group = 0; group < TL_COUNT_OF(server->readers); group++) {
-        if (server->readers[group] == NULL || node_views(server->node, group) != NULL) continue;
-        view_reader_destroy(TL_TAKE(&server->readers[group]));
-    }
-}
-
-/* The mode is read only once, because a cluster never changes it. */
-bool http_has_cluster(struct http_server *server)
-{
-    if (server->has_mode) return true;
-    struct node_status status;
-    node_get_status(server->node, &status);
-    server->has_mode = status.groups_count > 0;
-    server->is_sharded = server->has_mode && status.is_sharded;
-    return server->has_mode;
-}
-
-bool http_is_sharded(struct http_server *server)
-{
-    return http_has_cluster(server) && server->is_sharded;
-}
-
-static void on_busy(uv_idle_t *handle)
-{
-    (void)handle; /* the handle only has to be active */
-}
-
-void http_server_stay_awake(struct http_server *server)
-{
-    int err = uv_idle_start(&server->busy, on_busy);
+    struct http_server *server = TL_CAST(http_server, watch->data, HTTP_SERVER_MAGIC);
+    http1_on_turn(server); /* the next pieces of large responses belong to the last turn */
+    bool has_paused = exchanges_resume(server);
+    if (has_paused || !h2o_linklist_is_empty(&server->http1->written)) return;
+    int err = uv_idle_stop(&server->busy);
     TL_ASSERT(err == 0);
 }
 
 /* ---- open ---- */
+
+static void maybe_closed(struct http_server *server);
 
 static void on_connection(uv_stream_t *listener, int status)
 {
@@ -112,45 +54,6 @@ static void on_connection(uv_stream_t *listener, int status)
     } else {
         server->counters.accept_failures_count++;
     }
-}
-
-static void add_handler(struct http_server *server, h2o_pathconf_t *path,
-                        int (*on_request)(h2o_handler_t *handler, h2o_req_t *req))
-{
-    struct router_handler *handler =
-        (struct router_handler *)h2o_create_handler(path, sizeof *handler);
-    handler->super.on_req = on_request;
-    handler->server = server;
-}
-
-static void configure(struct http_server *server)
-{
-    h2o_globalconf_t *config = &server->config;
-    h2o_config_init(config);
-    config->server_name = h2o_iovec_init(NULL, 0); /* respond.c adds the header at less cost */
-    h2o_socket_buffer_prototype.allocator.max = HTTP_KEPT_BUFFERS_MAX;
-    server->body_bytes_max =
-        TL_MAX((size_t)server->options.value_bytes_max * 2, (size_t)TXN_BYTES_MAX) +
-        HTTP_BODY_OVERHEAD_BYTES;
-    /* This is the largest limit of all families, because h2o reads a body before the request is
-     * routed. */
-    config->max_request_entity_size = TL_MAX(server->body_bytes_max, (size_t)KVS_BODY_BYTES_MAX);
-    config->http1.req_timeout = HTTP_IDLE_TIMEOUT_MS;
-    /* No HTTP/2, neither by upgrade nor by its preface: libh2o 2.2.5 fails an assertion when a
-     * client sends a WINDOW_UPDATE for a stream whose last bytes are being written. */
-    config->http1.upgrade_to_http2 = 0;
-    config->http2.callbacks.request_shutdown = NULL; /* would start a timer, also without HTTP/2 */
-    h2o_hostconf_t *host =
-        h2o_config_register_host(config, h2o_iovec_init(H2O_STRLIT("default")), 65535);
-    TL_ASSERT(host != NULL);
-    /* The fallback takes every path, also those that h2o's matching would not give to "/". */
-    add_handler(server, &host->fallback_path, router_check_head);
-    add_handler(server, &host->fallback_path, router_on_request);
-    h2o_create_logger(&host->fallback_path, sizeof(h2o_logger_t))->log_access =
-        http_connection_on_request_over;
-    h2o_context_init(&server->context, server->loop, config);
-    server->accept.ctx = &server->context;
-    server->accept.hosts = config->hosts;
 }
 
 /* A port of 0 is the kernel's to choose. */
@@ -173,7 +76,7 @@ static int listen_on(struct http_server *server, int *socket)
     err = uv_tcp_open(listener, *socket);
     if (err != 0) return err;
     *socket = -1;
-    return uv_listen((uv_stream_t *)listener, HTTP_LISTEN_BACKLOG, on_connection);
+    return uv_listen((uv_stream_t *)listener, LISTEN_BACKLOG, on_connection);
 }
 
 static enum tl_err listen_at(struct http_server *server, struct tl_fault *out_fault)
@@ -227,12 +130,11 @@ enum tl_err http_server_open(const struct http_server_options *options, struct u
     server->loop = loop;
     server->pump = pump;
     server->node = pump_node(pump);
+    server->body_bytes_max = TL_MAX((size_t)options->value_bytes_max * 2, (size_t)TXN_BYTES_MAX) +
+                             HTTP_BODY_OVERHEAD_BYTES;
     server->opened_ns = http_now_ns();
-    h2o_linklist_init_anchor(&server->connections);
-    h2o_linklist_init_anchor(&server->holding);
     h2o_linklist_init_anchor(&server->paused_small);
     h2o_linklist_init_anchor(&server->paused_large);
-    h2o_linklist_init_anchor(&server->written);
     h2o_linklist_init_anchor(&server->awaiting);
     enum tl_err result = http_socket_try(server, out_fault);
     if (result == TL_OK) result = listen_at(server, out_fault);
@@ -241,7 +143,7 @@ enum tl_err http_server_open(const struct http_server_options *options, struct u
         if (server->listeners_count == 0) free(server);
         return result;
     }
-    configure(server);
+    http1_create(server, maybe_closed);
     int err = uv_timer_init(loop, &server->close_timer);
     TL_ASSERT(err == 0);
     server->close_timer.data = server;
@@ -254,7 +156,7 @@ enum tl_err http_server_open(const struct http_server_options *options, struct u
     err = uv_prepare_init(loop, &server->turn_watch);
     TL_ASSERT(err == 0);
     server->turn_watch.data = server;
-    err = uv_prepare_start(&server->turn_watch, exchange_on_turn);
+    err = uv_prepare_start(&server->turn_watch, on_turn);
     TL_ASSERT(err == 0);
     check(server);
     *out_server = server;
@@ -273,31 +175,15 @@ const char *http_server_listening(const struct http_server *server)
 
 /* ---- close ---- */
 
-void http_shut_down(const uv_tcp_t *tcp, int how)
-{
-    uv_os_fd_t fd;
-    if (uv_fileno((const uv_handle_t *)tcp, &fd) == 0) {
-        (void)shutdown(fd, how); /* ENOTCONN: the client was faster */
-    }
-}
-
-static void shut_down_all(const struct http_server *server, int how)
-{
-    const h2o_linklist_t *all = &server->connections;
-    for (h2o_linklist_t *link = all->next; link != all; link = link->next) {
-        http_shut_down(&TL_CONTAINER_OF(link, struct connection, link)->tcp, how);
-    }
-}
-
 static void on_close_timer(uv_timer_t *timer)
 {
-    shut_down_all(TL_CAST(http_server, timer->data, HTTP_SERVER_MAGIC), SHUT_RDWR);
+    http_connections_shut_down(TL_CAST(http_server, timer->data, HTTP_SERVER_MAGIC), SHUT_RDWR);
 }
 
 static void on_farewell_over(uv_timer_t *timer)
 {
     struct http_server *server = TL_CAST(http_server, timer->data, HTTP_SERVER_MAGIC);
-    shut_down_all(server, SHUT_RD);
+    http_connections_shut_down(server, SHUT_RD);
     uint64_t limit_ms = server->options.request_timeout_ns / NS_PER_MS + CLOSE_GRACE_MS;
     limit_ms = TL_MIN(limit_ms, CLOSE_LIMIT_MS) - HTTP_FAREWELL_MS;
     int err = uv_timer_start(timer, on_close_timer, limit_ms, CLOSE_GRACE_MS);
@@ -317,7 +203,7 @@ static void on_handle_closed(uv_handle_t *handle)
     server->on_closed(server->on_closed_context);
 }
 
-void http_server_maybe_closed(struct http_server *server)
+static void maybe_closed(struct http_server *server)
 {
     check(server);
     if (server->state != SERVER_CLOSING) return;
@@ -337,7 +223,7 @@ static void on_listener_closed(uv_handle_t *handle)
 {
     struct http_server *server = TL_CAST(http_server, handle->data, HTTP_SERVER_MAGIC);
     server->listeners_count--;
-    http_server_maybe_closed(server);
+    maybe_closed(server);
 }
 
 void http_server_close(struct http_server *server, void (*on_closed)(void *context), void *context)
@@ -348,7 +234,7 @@ void http_server_close(struct http_server *server, void (*on_closed)(void *conte
     server->on_closed = on_closed;
     server->on_closed_context = context;
     close_listeners(server, on_listener_closed);
-    h2o_context_request_shutdown(&server->context);
+    h2o_context_request_shutdown(&server->http1->context);
     int err = uv_timer_start(&server->close_timer, on_farewell_over, HTTP_FAREWELL_MS, 0);
     TL_ASSERT(err == 0);
 }
@@ -358,8 +244,7 @@ void http_server_destroy(struct http_server *server)
     if (server == NULL) return;
     check(server);
     TL_ASSERT(server->state == SERVER_CLOSED);
-    h2o_context_dispose(&server->context);
-    h2o_config_dispose(&server->config);
+    http1_destroy(server);
     server->magic = 0;
     free(server);
 }

@@ -75,7 +75,7 @@ static int read_head(FILE *stream)
     return status;
 }
 
-/* The message needs no escapes in JSON (src/http/failure.h). */
+/* The message needs no escapes in JSON (src/http/syntax/failure.h). */
 static void print_error(FILE *stream)
 {
     static const char begin[] = "\"message\":\"";

@@ -2,8 +2,8 @@
 
 #include "fuzz_http.h"
 
-#include "src/http/chunks.h"
-#include "src/http/head.h"
+#include "src/http/protocol/chunks.h"
+#include "src/http/protocol/head.h"
 
 /* What is certain of the beginning of a request stays so when the rest has arrived. */
 static void try_head(struct bytes whole, struct bytes beginning)

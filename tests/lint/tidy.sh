@@ -1,69 +1,21 @@
 #!/bin/sh
 # tidy.sh - the rules of the code base that a machine can check. Run by `make check`.
 #
-# Checks: layering of includes, calls into higher rooms of src/node, lines > 100 columns, functions >
+# Checks: layering of includes, calls into higher rooms of src/node and src/http, lines > 100 columns, functions >
 # 70 lines, files > 1,200 lines, banned calls, head comment and thread line of headers, unfinished
 # marks, skipped tests, commented-out assertions, crash points that are not counted or documented.
 set -eu
 cd "${srcdir:-.}"
 sources=$(find src include tests bench -name '*.[ch]' | sort)
-# The rooms of src/node, from the lowest up.
-rooms="rules host peers requests fetch outbox replica snapshot leadership cluster"
-errors=$(
-    # Layering: the layers from the lowest up; a header belongs to one layer and may be included from
-    # that layer on upwards. Third-party headers are confined to the modules that own them.
-    awk -v rooms="$rooms" '
-        BEGIN {
-            n = split("base wire raft store kv node net http trilithd", order, " ")
-            for (i = 1; i <= n; i++) rank[order[i]] = i
-            split("address assert buf codec crash_point error fault_command hash histogram log prng std_streams utf8",
-                  b, " ")
-            for (i in b) layer[b[i]] = "base"
-            split("entry conf_entry raft_message command row genesis frame frame_parts placement digest_report" \
-                  " snapshot_chunk fetch tablet txn", w, " ")
-            for (i in w) layer[w[i]] = "wire"
-            layer["raft"] = "raft"
-            split("log_store outbox table generation view kv_table data_dir snapshot scan", s, " ")
-            for (i in s) layer[s[i]] = "store"
-            layer["kv_state"] = "kv"; layer["pump"] = "net"; layer["listener"] = "net"
-            layer["faults"] = "net"; layer["log_relay"] = "net"
-            layer["node"] = "node"; layer["placement_change"] = "node"
-            layer["placement_plan"] = "node"
-            layer["http_server"] = "http"
-            confined["lmdb.h"] = "store"
-            confined["uv.h"] = "net http trilithd bench"
-            confined["h2o.h"] = "http"
-            confined["curl/curl.h"] = "client"
-            confined["pthread.h"] = "net http client"
-            impure = " time.h unistd.h stdio.h pthread.h "
-            pure = " wire raft kv node "
-            n = split(rooms, r, " ")
-            for (i = 1; i <= n; i++) room[r[i]] = i
-        }
-        function listed(list, word) { return index(" " list " ", " " word " ") != 0 }
-        FNR == 1 { split(FILENAME, path, "/"); module = path[2] }
-        path[1] == "src" && /^#include/ {
-            name = $2; gsub(/[<>"]/, "", name); where = FILENAME ":" FNR ": "
-            if (name in confined && !listed(confined[name], module))
-                print where name " is confined to: " confined[name]
-            if (index(impure, " " name " ") && index(pure, " " module " "))
-                print where module " is pure: " name " is not allowed"
-            if (name ~ /^trilith\//) {
-                stem = name; sub(/^trilith\//, "", stem); sub(/\.h$/, "", stem)
-                if (!(stem in layer) && stem != "client")
-                    print where "header without a layer, name it in tidy.sh: " name
-                if (stem in layer && module in rank && rank[layer[stem]] > rank[module])
-                    print where "layering: " module " may not include " name
-            } else if (module == "node" && path[4] != "" && split(name, part, "/") == 3) {
-                if (!(part[2] in room) || room[part[2]] > room[path[3]])
-                    print where "layering: src/node/" path[3] " may not include " name
-            }
-        }
-    ' $sources
-    # The rooms of src/node call downwards only. Prototypes of higher rooms are not visible, except
-    # those of trilith/node.h: so calls are checked, too. The first pass finds where functions are.
-    node=$(find src/node -name '*.c' | sort)
-    awk -v rooms="$rooms" '
+# The rooms of src/node and src/http, from the lowest up.
+node_rooms="rules host peers requests fetch outbox replica snapshot leadership cluster"
+http_rooms="syntax exchange status kv admin compat router protocol"
+
+# A room includes and calls only its own room and lower ones. Calls are checked besides includes, because
+# the public header of a layer declares functions of all its rooms. The first pass finds the functions.
+check_rooms() { # layer rooms
+    files=$(find "src/$1" -name '*.[ch]' | sort)
+    awk -v rooms="$2" '
         BEGIN {
             n = split(rooms, r, " ")
             for (i = 1; i <= n; i++) room[r[i]] = i
@@ -73,20 +25,56 @@ errors=$(
             own = path[4] == "" ? n + 1 : room[path[3]]
             if (FILENAME == first) is_second = 1
             if (first == "") first = FILENAME
+            if (is_second && own == "") print FILENAME ": the folder is not a room, name it in tidy.sh"
         }
-        !is_second && /^[a-z].*[ *]node_[a-z_]+\(/ && !/^static/ {
-            match($0, /node_[a-z_]+\(/)
+        !is_second && FILENAME ~ /c$/ && /^[a-z_A-Z].*\(/ && !/^static/ && match($0, /[a-z][a-z0-9_]+\(/) {
             home[substr($0, RSTART, RLENGTH)] = own
+        }
+        is_second && /^#include "\.\.\// {
+            split($2, part, "/")
+            if (room[part[2]] == "" || room[part[2]] > own) print FILENAME ":" FNR ": an include of a higher room: " $2
         }
         is_second && /^ / && !/^ \*/ {
             gsub(/\/\*.*/, "")
-            while (match($0, /node_[a-z_]+\(/)) {
+            while (match($0, /[a-z][a-z0-9_]+\(/)) {
                 name = substr($0, RSTART, RLENGTH)
                 if (home[name] > own) print FILENAME ":" FNR ": a call into a higher room: " name ")"
                 $0 = substr($0, RSTART + RLENGTH)
             }
         }
-    ' $node $node
+    ' $files $files
+}
+
+errors=$(
+    # A file includes the public headers of its own layer and of lower ones. Third-party headers are confined to
+    # the modules that own them.
+    awk '
+        BEGIN {
+            n = split("base wire raft store kv node net http trilithd", order, " ")
+            for (i = 1; i <= n; i++) rank[order[i]] = i
+            confined["lmdb.h"] = "store"
+            confined["uv.h"] = "net http trilithd bench"
+            confined["curl/curl.h"] = "client"
+            confined["pthread.h"] = "net http client"
+            impure = " time.h unistd.h stdio.h pthread.h "
+            pure = " wire raft kv node "
+        }
+        function listed(list, word) { return index(" " list " ", " " word " ") != 0 }
+        FNR == 1 { split(FILENAME, path, "/"); module = path[1] == "include" ? path[3] : path[2] }
+        (path[1] == "src" || path[1] == "include") && /^#include/ {
+            name = $2; gsub(/[<>"]/, "", name); where = FILENAME ":" FNR ": "
+            if (name in confined && !listed(confined[name], module))
+                print where name " is confined to: " confined[name]
+            if (name == "h2o.h" && FILENAME !~ /^src\/http\/(protocol\/|server\.c)/)
+                print where "h2o.h is confined to src/http/protocol and src/http/server.c"
+            if (path[1] == "src" && index(impure, " " name " ") && index(pure, " " module " "))
+                print where module " is pure: " name " is not allowed"
+            if (split(name, part, "/") == 3 && part[1] == "trilith" && module in rank && rank[part[2]] > rank[module])
+                print where "layering: " module " may not include " name
+        }
+    ' $sources
+    check_rooms node "$node_rooms"
+    check_rooms http "$http_rooms"
     awk '
         function report(text) { print FILENAME ":" FNR ": " text }
         function file_end() {

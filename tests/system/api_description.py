@@ -328,7 +328,7 @@ def faults(one, newborn, small):
         "post /v1/faults/fail-process": [ask(400, "/v1/faults/fail-process", {}, newborn),
                                          ask(403, "/v1/faults/fail-process", at=one)],
         "get /v1/debug/{name}": [
-            *(ask(200, "/v1/debug/" + name, at=small) for names in c_table("faults.c", "views") for name in names[:2]),
+            *(ask(200, "/v1/debug/" + name, at=small) for names in c_table("admin/faults.c", "views") for name in names[:2]),
             ask(400, "/v1/debug/bc?limit=0", at=small), ask(403, "/v1/debug/bc", at=one),
             ask(404, "/v1/debug/nothing", at=small), ask(410, "/v1/debug/bc?from=1", at=small),
             ask(414, "/v1/debug/kv?prefix=" + "k" * 481, at=small),
@@ -348,16 +348,18 @@ def c_table(file, name):
 
 
 # Files whose tables hold what follows a prefix: names, and whether a key follows those.
-NAMES_BELOW = (("faults.c", "faults", "/v1/faults/"),
-               ("key_value_store_shard.c", "resources", "/key-value-store-shard/"),
-               ("kvs.c", "partition_requests", "/kvs/"))
+NAMES_BELOW = (("admin/faults.c", "faults", "/v1/faults/"),
+               ("compat/key_value_store_shard.c", "resources", "/key-value-store-shard/"),
+               ("compat/kvs.c", "partition_requests", "/kvs/"))
 
 
 def routes():
     """What the file has to describe: paths, and whether something follows them."""
-    with open(os.path.join(ROOT, "src", "http", "http_internal.h")) as header:
-        names = dict(re.findall(r'#define (\w+_PREFIX) "(.*)"', header.read()))
-    for path, is_prefix, *_ in c_table("router.c", "routes"):
+    names = {}
+    for room in ("admin", "status"):
+        with open(os.path.join(ROOT, "src", "http", room, f"{room}.h")) as header:
+            names.update(re.findall(r'#define (\w+_PREFIX) "(.*)"', header.read()))
+    for path, is_prefix, *_ in c_table("router/router.c", "routes"):
         yield names.get(path, path), is_prefix == "true"
     for file, table, prefix in NAMES_BELOW:
         for name, *_ in c_table(file, table):

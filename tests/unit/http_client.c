@@ -12,7 +12,7 @@
 #include <sys/socket.h>
 #include <unistd.h>
 
-#include "src/http/http_internal.h"
+#include "src/http/protocol/protocol.h"
 
 #define WAIT_MS 3000u
 #define CLOSE_WAIT_MS 6000u /* the request timeout, a second, and a slow machine */
@@ -108,20 +108,25 @@ void server_end(void)
     cr_assert_eq(uv_loop_close(&loop), 0, "a handle was left on the loop");
 }
 
-static h2o_socket_t *get_socket(h2o_conn_t *conn)
+static h2o_mem_pool_t direct_pool;
+
+struct exchange *server_begin_exchange(const char *method, const char *target, const char *body)
 {
-    (void)conn;
-    static struct connection connection = {.magic = CONNECTION_MAGIC};
-    static h2o_socket_t socket = {.on_close = {.data = &connection}};
-    connection.server = server;
-    return &socket;
+    /* The exchange ends before it responds, so it never calls the protocol. */
+    static const struct http_protocol protocol;
+    static struct exchange exchange;
+    const struct http_request request = {
+        .method = bytes_of(method), .target = bytes_of(target), .body = bytes_of(body)};
+    h2o_mem_init_pool(&direct_pool);
+    exchange_init(&exchange, server, &protocol, &direct_pool, &request);
+    router_serve(&exchange);
+    return &exchange;
 }
 
-struct st_h2o_conn_t *server_conn(void)
+void server_end_exchange(struct exchange *exchange)
 {
-    static const h2o_conn_callbacks_t callbacks = {.get_socket = get_socket};
-    static h2o_conn_t conn = {.callbacks = &callbacks};
-    return &conn;
+    exchange_deinit(exchange);
+    h2o_mem_clear_pool(&direct_pool);
 }
 
 int client_connect(void)

@@ -44,8 +44,10 @@ struct uv_loop_s *server_loop(void);
 /* The request that goes on next, of those that have paused; NULL: none has. */
 struct exchange *server_paused(void);
 
-/* A connection without a client, for requests that a test makes by hand; static. */
-struct st_h2o_conn_t *server_conn(void);
+/* Serves a request without a connection. The node must hold the request, and the test ends it with
+ * server_end_exchange() before it begins the next one. */
+struct exchange *server_begin_exchange(const char *method, const char *target, const char *body);
+void server_end_exchange(struct exchange *exchange);
 
 int client_connect(void);
 void client_send(int fd, const void *data, size_t count);

@@ -2,7 +2,7 @@
 
 #include <criterion/criterion.h>
 
-#include "src/http/causal.h"
+#include "src/http/compat/causal.h"
 
 static uint64_t time_of(const char *text)
 {

@@ -6,7 +6,7 @@
 #include <unistd.h>
 
 #include "http_client.h"
-#include "src/http/http_internal.h"
+#include "src/http/protocol/protocol.h"
 
 #define MIB (1024u * 1024u)
 #define UPLOADS_MAX 8u
@@ -87,7 +87,7 @@ Test(http_connection, an_upload_that_has_stalled_gives_way_to_a_new_one)
 {
     int fds[UPLOADS_MAX];
     fill_with_uploads(fds, "");
-    make_slow(oldest_of(&server->holding, offsetof(struct connection, holding)));
+    make_slow(oldest_of(&server->http1->holding, offsetof(struct connection, holding)));
     int fd = stall("/v1/kv/k", "", 600000);
     assert_overloaded(fds[0]);
     fds[0] = fd;
@@ -108,7 +108,7 @@ Test(http_connection, a_request_that_the_node_has_not_answered_does_not_give_way
     client_send(fd, text, strlen(text));
     client_send(fd, blanks, sizeof blanks);
     for (int i = 0; i < 1000 && fake.writes_count == 0; i++) server_turn();
-    make_slow(oldest_of(&server->holding, offsetof(struct connection, holding)));
+    make_slow(oldest_of(&server->http1->holding, offsetof(struct connection, holding)));
     server->options.held_bytes_max = server->held_bytes;
     assert_overloaded(stall("/v1/kv/k", "", 600000));
     fake.is_held = false;
@@ -168,7 +168,7 @@ Test(http_connection, an_answer_that_is_not_taken_counts_and_gives_way, .timeout
     cr_assert_not_null(strstr(body_of(answer), "\"overloaded\""));
     cr_assert_eq(fake.lent_count, lent_count, "a value without room was read and checked");
 
-    make_slow(oldest_of(&server->holding, offsetof(struct connection, holding)));
+    make_slow(oldest_of(&server->http1->holding, offsetof(struct connection, holding)));
     cr_assert_eq(request("GET", "/v1/kv/k", "", NULL)->status, 200);
     uint32_t reads_count = fake.reads_count;
     for (int i = 0; i < 100; i++) server_turn();
@@ -257,8 +257,8 @@ Test(http_connection, one_that_is_given_up_while_its_answer_leaves_ends_once)
     fake.is_held = false;
     fake_turn();
     struct connection *connection =
-        oldest_of(&server->connections, offsetof(struct connection, link));
-    cr_assert(connection->exchange->is_answered);
+        oldest_of(&server->http1->connections, offsetof(struct connection, link));
+    cr_assert(connection->exchange->has_responded);
     http_connection_give_up(connection, failure_of_err(TL_ERR_FULL));
     for (int i = 0; i < 100 && server->connections_count > 0; i++) server_turn();
     cr_assert_eq(server->connections_count, 0);
@@ -389,8 +389,10 @@ Test(http_connection, a_refusal_that_waits_to_be_sent_holds_no_memory)
     fake.is_held = false;
     fake_turn(); /* the request ends only in the next turn of the loop */
     const struct exchange *exchange =
-        oldest_of(&server->connections, offsetof(struct connection, link))->exchange;
-    cr_assert_eq(exchange->req->res.status, 429);
+        oldest_of(&server->http1->connections, offsetof(struct connection, link))->exchange;
+    cr_assert(exchange->has_responded);
+    cr_assert_eq(server->counters.requests[exchange->family][exchange->method][429 - STATUS_MIN],
+                 1);
     cr_assert_null(exchange->kept);
     cr_assert_eq(server->held_bytes, 0);
     (void)close(fd);
@@ -417,7 +419,7 @@ Test(http_connection, one_that_has_been_idle_makes_room_for_a_new_one)
         fds[i] = client_connect();
         server_turn();
     }
-    make_slow(oldest_of(&server->connections, offsetof(struct connection, link)));
+    make_slow(oldest_of(&server->http1->connections, offsetof(struct connection, link)));
     cr_assert_eq(request("GET", "/livez", "", NULL)->status, 200);
     cr_assert(client_sees_end(fds[0]));
     close_all(fds, TL_COUNT_OF(fds));

@@ -3,7 +3,7 @@
 #include <criterion/criterion.h>
 #include <signal.h>
 
-#include "src/http/failure.h"
+#include "src/http/syntax/failure.h"
 
 Test(http_failure, errors_have_their_status_and_only_unknown_ones_may_have_happened)
 {

@@ -11,8 +11,8 @@
 
 #include "../fuzz/fuzz_http.h"
 #include "http_client.h"
-#include "src/http/chunks.h"
-#include "src/http/head.h"
+#include "src/http/protocol/chunks.h"
+#include "src/http/protocol/head.h"
 #include "trilith/prng.h"
 
 #define PUT "PUT /v1/kv/k HTTP/1.1\r\n"

@@ -4,7 +4,7 @@
 #include <jansson.h>
 #include <stdlib.h>
 
-#include "src/http/json.h"
+#include "src/http/syntax/json.h"
 #include "trilith/prng.h"
 
 Test(http_json, json_is_any_one_text)

@@ -4,8 +4,8 @@
 #include <jansson.h>
 #include <stdlib.h>
 
-#include "src/http/json.h"
-#include "src/http/json_reader.h"
+#include "src/http/syntax/json.h"
+#include "src/http/syntax/json_reader.h"
 #include "trilith/prng.h"
 
 #define DEPTH_MAX 4u

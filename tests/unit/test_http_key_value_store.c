@@ -6,7 +6,7 @@
 #include <unistd.h>
 
 #include "http_client.h"
-#include "src/http/http_internal.h"
+#include "src/http/protocol/protocol.h"
 
 #define KEY "/key-value-store/k"
 #define SHARD "/key-value-store-shard/"
@@ -178,9 +178,9 @@ Test(http_key_value_store, keys_that_are_no_text)
 {
     static char target[4096] = "/key-value-store/";
     expect_json("GET", "/key-value-store/%zz", NULL, 400,
-                ERROR_OF("GET", "the path holds a bad percent escape"));
+                ERROR_OF("GET", "the path has a % that is not followed by two hex digits"));
     expect_json("GET", "/key-value-store/%", NULL, 400,
-                ERROR_OF("GET", "the path holds a bad percent escape"));
+                ERROR_OF("GET", "the path has a % that is not followed by two hex digits"));
     static const char *const wrong[] = {"%FF", "\xff", "%C0%AF", "%ED%A0%80", "a%E2%82"};
     for (size_t i = 0; i < TL_COUNT_OF(wrong); i++) {
         char path[64];
@@ -264,8 +264,9 @@ Test(http_key_value_store, values_have_a_limit)
     expect_json("PUT", KEY, body_with(TEST_VALUE_BYTES_MAX), 201,
                 "{\"message\":\"Added successfully\",\"replaced\":false" WRITE_POSITION);
     cr_assert_eq(fake.command.value.count, TEST_VALUE_BYTES_MAX);
-    struct answer *answer = expect_json("PUT", KEY, body_with(TEST_VALUE_BYTES_MAX + 1), 413,
-                                        ERROR_OF("PUT", "the value is over --max-value-size"));
+    struct answer *answer =
+        expect_json("PUT", KEY, body_with(TEST_VALUE_BYTES_MAX + 1), 413,
+                    ERROR_OF("PUT", "the value is larger than --max-value-size"));
     cr_assert_str_eq(header(answer, "Trilith-Outcome"), "not_executed");
     cr_assert_eq(fake.writes_count, 1);
 }
@@ -274,7 +275,8 @@ Test(http_key_value_store, bodies_have_a_limit_before_they_are_read)
 {
     static char body[TEST_VALUE_BYTES_MAX + 64 * 1024 + 2];
     memset(body, '[', sizeof body - 1);
-    expect_json("GET", KEY, body, 413, ERROR_OF("GET", "the value is over --max-value-size"));
+    expect_json("GET", KEY, body, 413,
+                ERROR_OF("GET", "the value is larger than --max-value-size"));
     expect_untouched();
 }
 

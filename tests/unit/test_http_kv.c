@@ -7,7 +7,7 @@
 #include <unistd.h>
 
 #include "http_client.h"
-#include "src/http/http_internal.h"
+#include "src/http/protocol/protocol.h"
 #include "trilith/prng.h"
 
 TestSuite(http_kv, .init = server_begin, .fini = server_end);
@@ -533,10 +533,10 @@ Test(http_kv, bad_requests_are_refused_and_say_what_is_wrong)
         const char *named;
     } bad[] = {
         {"PUT", "/v1/kv/", "", "v", 400, "key"},
-        {"PUT", "/v1/kv/a%2", "", "v", 400, "escape"},
-        {"GET", "/v1/kv/%zz", "", NULL, 400, "escape"},
+        {"PUT", "/v1/kv/a%2", "", "v", 400, "hex digits"},
+        {"GET", "/v1/kv/%zz", "", NULL, 400, "hex digits"},
         {"GET", "/v1/kv/k?unknown=1", "", NULL, 400, "unknown"},
-        {"PUT", "/v1/kv/k?op=append", "", "v", 400, "op is"},
+        {"PUT", "/v1/kv/k?op=append", "", "v", 400, "op must"},
         {"GET", "/v1/kv/k?consistency=strong", "", NULL, 400, "consistency"},
         {"GET", "/v1/kv/k?consistency=local&consistency=local", "", NULL, 400, "consistency"},
         {"GET", "/v1/kv/k?consistency=local", "Trilith-Consistency: local\r\n", NULL, 400,
@@ -548,12 +548,12 @@ Test(http_kv, bad_requests_are_refused_and_say_what_is_wrong)
         {"PUT", "/v1/kv/k", "Idempotency-Key: a\r\nIdempotency-Key: a\r\n", "v", 400,
          "Idempotency-Key"},
         {"PUT", "/v1/kv/k", "Trilith-Token: 1.5.x\r\n", "v", 400, "Trilith-Token"},
-        {"POST", "/v1/kv/k", "", "v", 400, "op is"},
-        {"POST", "/v1/kv/k?op=square", "", "v", 400, "op is"},
-        {"POST", "/v1/kv/k?op=incr&by=many", "", NULL, 400, "by is"},
-        {"POST", "/v1/kv/k?op=incr&by=9223372036854775808", "", NULL, 400, "by is"},
+        {"POST", "/v1/kv/k", "", "v", 400, "op must"},
+        {"POST", "/v1/kv/k?op=square", "", "v", 400, "op must"},
+        {"POST", "/v1/kv/k?op=incr&by=many", "", NULL, 400, "by must"},
+        {"POST", "/v1/kv/k?op=incr&by=9223372036854775808", "", NULL, 400, "by must"},
         {"POST", "/v1/kv/k?op=incr", "", "v", 400, "body"},
-        {"POST", "/v1/kv/k?op=append&by=1", "", "v", 400, "by is"},
+        {"POST", "/v1/kv/k?op=append&by=1", "", "v", 400, "by must"},
         {"PUT", "/v1/kv/k", "Content-Type: nonsense\r\n", "v", 415, "Content-Type"},
         {"PUT", "/v1/kv/k", "Content-Type: text/caf\xe9\r\n", "v", 415, "Content-Type"},
         {"PUT", "/v1/kv/k", "Content-Encoding: gzip\r\n", "v", 415, "Content-Encoding"},

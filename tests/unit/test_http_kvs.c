@@ -6,7 +6,7 @@
 #include <unistd.h>
 
 #include "http_client.h"
-#include "src/http/http_internal.h"
+#include "src/http/protocol/protocol.h"
 
 #define TIME "1256953732000417"
 #define TIME_US 1256953732000417u
@@ -254,7 +254,7 @@ Test(http_kvs, what_needs_a_quorum_is_503_with_the_outcome)
         {TL_ERR_NO_QUORUM, 503, "key value store is not available", "not_executed"},
         {TL_ERR_NO_LEADER, 503, "key value store is not available", "not_executed"},
         {TL_ERR_UNKNOWN, 503, "key value store is not available", "unknown"},
-        {TL_ERR_FULL, 429, "too much waits at this node or at the leader", "not_executed"},
+        {TL_ERR_FULL, 429, "this node or the leader is overloaded; retry later", "not_executed"},
     };
     for (size_t i = 0; i < TL_COUNT_OF(failures); i++) {
         char expected[128];
@@ -360,7 +360,7 @@ Test(http_kvs, refused_view_update_gives_the_reason)
         {"ip_port=a:1&type=replace", what},
         {"ip_port=a:1&type=addaddaddadd", what},
         {"ip_port=a:1&type=ad%", "the form is not valid"},
-        {"ip_port=a&type=add", "a member is named HOST:PORT or HOST:PORT/PEERPORT"},
+        {"ip_port=a&type=add", "the address must be HOST:PORT or HOST:PORT/PEERPORT"},
     };
     for (size_t i = 0; i < TL_COUNT_OF(bad); i++) {
         char expected[128];

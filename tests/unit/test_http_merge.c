@@ -4,7 +4,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-#include "src/http/merge.h"
+#include "src/http/kv/merge.h"
 #include "trilith/prng.h"
 
 #define ROWS_MAX 400u

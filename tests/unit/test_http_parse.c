@@ -5,7 +5,7 @@
 #include <string.h>
 #include <time.h>
 
-#include "src/http/parse.h"
+#include "src/http/syntax/parse.h"
 #include "trilith/prng.h"
 
 static struct bytes decoded(const char *source, uint8_t *room)
@@ -38,7 +38,8 @@ Test(http_parse, query_fills_known_parameters_in_any_order)
     struct query_param params[] = {{.name = "op"}, {.name = "by"}, {.name = "verbose"}};
     uint8_t scratch[64];
     struct bytes wrong;
-    cr_assert(query_parse(bytes_of("&by=%2D5&verbose&op=in%63r"), scratch, params, 3, &wrong));
+    cr_assert_eq(QUERY_OK,
+                 query_parse(bytes_of("&by=%2D5&verbose&op=in%63r"), scratch, params, 3, &wrong));
     cr_assert(text_is(params[0].value, "incr"));
     cr_assert(text_is(params[1].value, "-5"));
     cr_assert(params[2].is_present);
@@ -53,7 +54,8 @@ Test(http_parse, query_refuses_unknown_repeated_and_badly_escaped_parameters)
     for (size_t i = 0; i < TL_COUNT_OF(bad); i++) {
         struct query_param params[] = {{.name = "op"}};
         struct bytes wrong;
-        cr_assert_not(query_parse(bytes_of(bad[i]), scratch, params, 1, &wrong), "%s", bad[i]);
+        cr_assert_neq(QUERY_OK, query_parse(bytes_of(bad[i]), scratch, params, 1, &wrong), "%s",
+                      bad[i]);
         cr_assert(text_is(wrong, names[i]), "%s", bad[i]);
     }
 }

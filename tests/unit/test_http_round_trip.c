@@ -4,7 +4,7 @@
 #include <stdio.h>
 
 #include "http_client.h"
-#include "src/http/http_internal.h"
+#include "src/http/protocol/protocol.h"
 
 #define JSON_TYPE "Content-Type: application/json\r\n"
 #define APPEND_IN_TXN                                               \

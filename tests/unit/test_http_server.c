@@ -12,7 +12,7 @@
 #include <unistd.h>
 
 #include "http_client.h"
-#include "src/http/http_internal.h"
+#include "src/http/protocol/protocol.h"
 #include "trilith/log.h"
 
 TestSuite(http_server, .init = server_begin, .fini = server_end);
@@ -691,17 +691,12 @@ Test(http_server, request_that_is_disposed_of_is_cancelled_at_the_node)
         {"POST", "/v1/cluster/leader", "{}", &fake.leader_transfers_cancelled_count},
         {"GET", "/v1/log/verify", "", &fake.log_queries_cancelled_count},
     };
-    struct router_handler router = {.server = server};
     fake.is_held = true;
     for (size_t i = 0; i < TL_COUNT_OF(waiting); i++) {
-        static h2o_req_t req;
-        h2o_init_request(&req, server_conn(), NULL);
-        req.method = h2o_strdup(&req.pool, waiting[i].method, SIZE_MAX);
-        req.path = h2o_strdup(&req.pool, waiting[i].target, SIZE_MAX);
-        req.entity = h2o_strdup(&req.pool, waiting[i].body, SIZE_MAX);
-        (void)router_on_request(&router.super, &req);
+        struct exchange *exchange =
+            server_begin_exchange(waiting[i].method, waiting[i].target, waiting[i].body);
         cr_assert_eq(server->exchanges_waiting_count, 1, "%s", waiting[i].target);
-        h2o_mem_clear_pool(&req.pool);
+        server_end_exchange(exchange);
         cr_assert_eq(server->exchanges_waiting_count, 0, "%s", waiting[i].target);
         cr_assert_eq(*waiting[i].cancelled_count, 1, "%s", waiting[i].target);
     }

@@ -4,7 +4,7 @@
 #include <jansson.h>
 
 #include "http_client.h"
-#include "src/http/http_internal.h"
+#include "src/http/protocol/protocol.h"
 
 TestSuite(http_shard_status, .init = server_begin, .fini = server_end, .timeout = 600);
 

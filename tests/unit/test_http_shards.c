@@ -8,7 +8,7 @@
 #include <unistd.h>
 
 #include "http_client.h"
-#include "src/http/http_internal.h"
+#include "src/http/protocol/protocol.h"
 
 #define SHARD "/key-value-store-shard/"
 #define TAGGED "{t}" /* what a key with it begins with is in one tablet */
@@ -408,15 +408,10 @@ Test(http_shards, what_the_node_refuses_is_refused)
 
 Test(http_shards, a_request_that_is_disposed_of_cancels_its_fetches)
 {
-    struct router_handler router = {.server = server};
-    static h2o_req_t req;
     fake.is_held = true;
-    h2o_init_request(&req, server_conn(), NULL);
-    req.method = h2o_strdup(&req.pool, "GET", SIZE_MAX);
-    req.path = h2o_strdup(&req.pool, "/v1/kv", SIZE_MAX);
-    (void)router_on_request(&router.super, &req);
+    struct exchange *exchange = server_begin_exchange("GET", "/v1/kv", "");
     cr_assert_eq(server->exchanges_waiting_count, 1);
-    h2o_mem_clear_pool(&req.pool);
+    server_end_exchange(exchange);
     cr_assert_eq(server->exchanges_waiting_count, 0);
     cr_assert_eq(fake.fetches_cancelled_count, TABLETS_COUNT);
     cr_assert_null(fake.fetches);

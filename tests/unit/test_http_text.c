@@ -4,7 +4,7 @@
 #include <stdio.h>
 #include <time.h>
 
-#include "src/http/text.h"
+#include "src/http/syntax/text.h"
 #include "trilith/prng.h"
 
 static h2o_mem_pool_t pool;

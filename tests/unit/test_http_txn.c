@@ -8,7 +8,7 @@
 #include <unistd.h>
 
 #include "http_client.h"
-#include "src/http/http_internal.h"
+#include "src/http/protocol/protocol.h"
 #include "trilith/prng.h"
 #include "trilith/txn.h"
 
@@ -202,7 +202,7 @@ Test(http_txn, failures_of_the_node_are_returned_as_for_other_writes)
 
 Test(http_txn, what_is_no_transaction_is_refused_with_the_place)
 {
-#define WHOLE "a transaction is an object with if, then and else"
+#define WHOLE "a transaction must be an object with if, then and else"
     static const struct {
         const char *body;
         const char *message;
@@ -211,10 +211,10 @@ Test(http_txn, what_is_no_transaction_is_refused_with_the_place)
         {"{\"wh\\\"n\":[]}", "wh??n is unknown"},
         {"{\"then\":[],\"then\":[]}", "then is repeated"},
         {"{\"then\":{}}", "then is no array"},
-        {"{\"then\":[1]}", "then[0]: it is no object"},
+        {"{\"then\":[1]}", "then[0]: the element must be an object"},
         {"{\"then\":[{\"op\":\"get\",\"key\":\"a\"},{}]}", "then[1]: op is missing"},
         {"{\"then\":[{\"op\":\"set\",\"key\":\"a\"}]}",
-         "then[0]: op is put, get, delete, append or incr"},
+         "then[0]: op must be put, get, delete, append or incr"},
         {"{\"then\":[{\"op\":1,\"key\":\"a\"}]}", "then[0]: op is of the wrong type"},
         {"{\"then\":[{\"op\":\"get\",\"op\":\"get\"}]}", "then[0]: op is repeated"},
         {"{\"then\":[{\"op\":\"get\",\"name\":\"a\"}]}", "then[0]: name is unknown"},
@@ -230,35 +230,36 @@ Test(http_txn, what_is_no_transaction_is_refused_with_the_place)
         {"{\"then\":[{\"op\":\"put\",\"key\":\"a\",\"value\":\"A\",\"encoding\":\"base64\"}]}",
          "then[0]: value is malformed base64"},
         {"{\"then\":[{\"op\":\"put\",\"key\":\"a\",\"value\":\"\",\"content_type\":\"text\"}]}",
-         "then[0]: content_type is not type/subtype of at most 255 bytes"},
+         "then[0]: content_type must be type/subtype with at most 255 bytes"},
         {"{\"then\":[{\"op\":\"put\",\"key\":\"a\",\"value\":\"\","
          "\"content_type\":\"a/b;\\r\\nSet-Cookie: c=d\"}]}",
-         "then[0]: content_type is not type/subtype of at most 255 bytes"},
+         "then[0]: content_type must be type/subtype with at most 255 bytes"},
         {"{\"else\":[{\"op\":\"incr\",\"key\":\"a\",\"by\":1.5}]}",
-         "else[0]: by is no integer of 64 bits"},
+         "else[0]: by must be a 64-bit integer"},
         {"{\"else\":[{\"op\":\"incr\",\"key\":\"a\",\"by\":9223372036854775808}]}",
-         "else[0]: by is no integer of 64 bits"},
-        {"{\"if\":[{\"key\":\"a\"}]}", "if[0]: a condition has revision, version, value or exists"},
+         "else[0]: by must be a 64-bit integer"},
+        {"{\"if\":[{\"key\":\"a\"}]}",
+         "if[0]: a condition must have one of revision, version, value and exists"},
         {"{\"if\":[{\"key\":\"a\",\"revision\":-1}]}",
-         "if[0]: revision is no integer from 0 to 2^64 - 1"},
+         "if[0]: revision must be an integer from 0 to 2^64 - 1"},
         {"{\"if\":[{\"key\":\"a\",\"version\":1e3}]}",
-         "if[0]: version is no integer from 0 to 2^64 - 1"},
+         "if[0]: version must be an integer from 0 to 2^64 - 1"},
         {"{\"if\":[{\"key\":\"a\",\"exists\":1}]}", "if[0]: exists is of the wrong type"},
         {"{\"if\":[{\"key\":\"a\",\"exists\":true,\"version\":1}]}",
          "if[0]: exists does not belong here"},
         {"{\"then\":[{\"op\":\"put\",\"key\":\"a\",\"value\":\"\"},{\"op\":\"get\",\"key\":\"a\"},"
          "{\"op\":\"delete\",\"key\":\"a\"}]}",
-         "then[2]: this key is written by an operation before"},
+         "then[2]: an earlier operation writes the same key"},
     };
     for (size_t i = 0; i < TL_COUNT_OF(cases); i++) {
         assert_refused(cases[i].body, 400, "bad_request", cases[i].message);
     }
-    assert_refused("{\"then\":[}", 400, "invalid_json", "the body is not JSON");
-    assert_refused(NULL, 400, "invalid_json", "the body is not JSON");
+    assert_refused("{\"then\":[}", 400, "invalid_json", "the body is not valid JSON");
+    assert_refused(NULL, 400, "invalid_json", "the body is not valid JSON");
     assert_refused("{\"then\":[{\"op\":\"put\",\"key\":\"a\",\"value\":\"[\","
                    "\"content_type\":\"application/json\"}]}",
                    400, "invalid_json",
-                   "then[0]: the value is not JSON but its content_type says so");
+                   "then[0]: content_type is application/json, but the value is not valid JSON");
 }
 
 Test(http_txn, lists_have_their_limit)
@@ -276,7 +277,8 @@ Test(http_txn, lists_have_their_limit)
             cr_assert_eq(post(body)->status, 200);
             cr_assert_eq(txn.ops_count[TXN_THEN], TXN_LIST_MAX);
         } else {
-            assert_refused(body, 400, "bad_request", "then[128]: there are more than 128");
+            assert_refused(body, 400, "bad_request",
+                           "then[128]: the list has more than 128 elements");
         }
         free(body);
         json_decref(root);
@@ -412,7 +414,7 @@ static int begin_large(const void *data, size_t count)
     client_send(fd, data, count);
     for (int i = 0; i < 100 && server_paused() == NULL; i++) server_turn();
     cr_assert_not_null(server_paused(), "it was made in one turn");
-    cr_assert_not(server_paused()->is_answered);
+    cr_assert_not(server_paused()->has_responded);
     cr_assert_eq(uv_backend_timeout(server_loop()), 0, "the loop would sleep");
     return fd;
 }
@@ -464,7 +466,7 @@ static void assert_other_is_answered_meanwhile(void)
     char byte;
     for (int i = 0; i < 100 && recv(fd, &byte, 1, MSG_DONTWAIT | MSG_PEEK) < 1; i++) server_turn();
     cr_assert_not_null(server_paused(), "it had to wait for the large one");
-    cr_assert_not(server_paused()->is_answered);
+    cr_assert_not(server_paused()->has_responded);
     cr_assert_eq(client_receive(fd, true)->status, 404);
     (void)close(fd);
 }

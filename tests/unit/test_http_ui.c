@@ -4,7 +4,7 @@
 #include <regex.h>
 
 #include "http_client.h"
-#include "src/http/http_internal.h"
+#include "src/http/protocol/protocol.h"
 
 TestSuite(http_ui, .init = server_begin, .fini = server_end);
 

@@ -1,0 +1,47 @@
+/* admin.h - the requests of operators.
+ *
+ * Role:       Serves changes of members, shards and leaders, the log, and fault injection.
+ * Thread:     the loop thread.
+ */
+
+#ifndef TL_HTTP_ADMIN_H
+#define TL_HTTP_ADMIN_H
+
+#include "../kv/kv.h"
+
+#define FAULTS_PREFIX "/v1/faults/"
+#define DEBUG_PREFIX "/v1/debug/"
+
+/* ---- members.c: changes for handlers that respond when the change is complete ----
+ *
+ * `address` has the form of --view. If it is invalid, a function returns the error and does not
+ * call on_done. Otherwise it returns NULL and calls on_done once, now or later. In on_done,
+ * exchange->change->report is valid if members_failure() returns NULL. */
+
+const struct failure *members_change(struct exchange *exchange, enum node_change_kind kind,
+                                     struct bytes address, exchange_on_changed on_done);
+void members_reshard(struct exchange *exchange, uint32_t shards_count, exchange_on_changed on_done);
+const struct failure *members_assign(struct exchange *exchange, struct bytes address,
+                                     uint32_t shard, exchange_on_changed on_done);
+/* Returns, in on_done, why the change has failed, or NULL if the change is complete. */
+const struct failure *members_failure(struct exchange *exchange, enum tl_err err);
+#define MEMBERS_NO_ANSWER "no_answer" /* the error code if no node responds at the address */
+
+/* ---- operation.c ---- */
+
+/* Adds an object that describes the operation of a log entry. Adds null if the entry has no
+ * operation that this version knows. */
+void operation_add(struct text *text, const struct buf *entry);
+
+/* ---- handlers: each responds to the exchange, now or later ---- */
+
+void members_serve(struct exchange *exchange);
+void member_serve(struct exchange *exchange);
+void reshard_serve(struct exchange *exchange);
+void leader_serve(struct exchange *exchange);
+void log_serve(struct exchange *exchange);
+void log_verify_serve(struct exchange *exchange);
+void faults_serve(struct exchange *exchange);
+void debug_serve(struct exchange *exchange);
+
+#endif

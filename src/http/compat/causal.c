@@ -1,0 +1,58 @@
+/* causal.c - times, values and failures as /key-value-store and /kvs see them. */
+
+#include "compat.h"
+
+#include "causal.h"
+
+bool causal_parse_time(struct bytes text, uint64_t *out_time_us)
+{
+    *out_time_us = 0;
+    return text.count == 0 || parse_u64(text, out_time_us);
+}
+
+uint64_t causal_time_of(const struct kv_result *result)
+{
+    bool is_repeated = (result->flags & KV_RESULT_REPLAYED) != 0;
+    return is_repeated && result->number > 0 ? (uint64_t)result->number : result->time_us;
+}
+
+const struct failure *causal_take_request(struct exchange *exchange, struct bytes key)
+{
+    TL_ASSERT(key.count > 0 && key.count <= KEY_BYTES_MAX);
+    exchange->key = key;
+    exchange->ignores_content_headers = true;
+    exchange->is_causal = true;
+    const struct failure *failure = exchange_take_options(exchange, NULL);
+    exchange->options.consistency = NODE_LINEARIZABLE;
+    exchange->options.token_us = 0;
+    return failure;
+}
+
+static bool add_string(struct text *text, struct bytes value)
+{
+    if (!utf8_is_valid(value)) return false;
+    text_add_string(text, "\"");
+    text_add_json(text, value);
+    text_add_string(text, "\"");
+    return true;
+}
+
+bool causal_add_value(struct text *text, const struct row_view *row)
+{
+    if (!media_type_is(row->content_type, "application/json")) return add_string(text, row->value);
+    text_add(text, row->value);
+    return true;
+}
+
+bool causal_add_value_text(struct text *text, const struct row_view *row)
+{
+    return add_string(text, row->value);
+}
+
+int causal_respond_outcome(struct exchange *exchange, const struct failure *failure)
+{
+    struct failure answered = *failure;
+    if (answered.status == 504) answered.status = 503;
+    respond_outcome(exchange, &answered);
+    return answered.status;
+}

@@ -1,0 +1,478 @@
+/* exchange.h - one request and its response, independent of the protocol.
+ *
+ * Role:       Provides the steps of every handler: parse the key and the options, write or read,
+ *             respond. A protocol embeds the exchange in a struct of its own, and implements struct
+ *             http_protocol.
+ * Ownership:  The protocol calls exchange_deinit() after the response was sent, or when the client
+ *             has disconnected. That cancels any operation of the node for which the exchange still
+ *             waits, so the node never calls back into freed memory.
+ * Thread:     the loop thread.
+ */
+
+#ifndef TL_HTTP_EXCHANGE_H
+#define TL_HTTP_EXCHANGE_H
+
+#include <h2o/linklist.h>
+#include <uv.h>
+
+#include "../syntax/syntax.h"
+#include "trilith/faults.h"
+#include "trilith/http_server.h"
+#include "trilith/listener.h"
+#include "trilith/scan.h"
+#include "trilith/txn.h"
+#include "trilith/view.h"
+
+#define HTTP_SERVER_MAGIC 0x74746803u
+#define EXCHANGE_MAGIC 0x68637865u
+
+/* A request and its response are not counted against held_bytes_max if they need at most this much
+ * memory. That is twice the size of a connection's first input buffer. */
+#define HTTP_SMALL_BYTES (16u * 1024u)
+/* Status documents and metrics may exceed held_bytes_max by this much, so that operators can see
+ * a node whose memory for clients is used up. */
+#define HTTP_MONITORING_BYTES (4u * 1024u * 1024u)
+/* The budget of one turn of the loop: the bytes of responses that it creates or writes to sockets.
+ * They take a few tenths of a millisecond. */
+#define HTTP_TURN_BYTES (128u * 1024u)
+/* A pipelined request uses this much of the budget in addition to its body. Otherwise one client
+ * could have hundreds of requests served in a turn while other clients wait. */
+#define HTTP_AHEAD_BYTES 2048u
+#define HTTP_PIECE_BYTES (64u * 1024u) /* large responses are sent in pieces of this size */
+/* A body may exceed the largest value by this much. A value may have JSON escapes, and a client
+ * with a slightly too large value should get a response instead of a closed connection. */
+#define HTTP_BODY_OVERHEAD_BYTES (64u * 1024u)
+
+enum http_family {
+    FAMILY_KV,
+    FAMILY_SCAN,
+    FAMILY_TXN,
+    FAMILY_KEYS,
+    FAMILY_KEY_VALUE_STORE,
+    FAMILY_KVS,
+    FAMILY_STATUS,
+    FAMILY_CLUSTER,
+    FAMILY_LOG,
+    FAMILY_FAULTS,
+    FAMILY_METRICS,
+    FAMILY_HEALTH,
+    FAMILY_UI,
+    FAMILY_OTHER,
+    FAMILIES_COUNT
+};
+
+enum http_method {
+    METHOD_GET,
+    METHOD_HEAD,
+    METHOD_PUT,
+    METHOD_POST,
+    METHOD_DELETE,
+    METHOD_OTHER,
+    METHODS_COUNT
+};
+
+#define STATUS_MIN 200
+#define STATUSES_COUNT 400u /* 200 ... 599 */
+
+struct http_counters {
+    uint64_t requests[FAMILIES_COUNT][METHODS_COUNT][STATUSES_COUNT]; /* that got a response */
+    uint64_t connections_accepted_count;
+    uint64_t accept_failures_count;
+    uint64_t connections_refused_count; /* connections over connections_max */
+    uint64_t given_up_count;            /* connections closed to free memory, or for bad input */
+    uint64_t unreadable_count;          /* requests that the HTTP/1 parser has refused */
+    uint64_t bodies_too_large_count;    /* bodies that the HTTP/1 parser has cut off */
+    uint64_t requestless_count;         /* connections that ended without a request */
+    uint64_t abandoned_count;           /* requests whose client disconnected before the response */
+    uint64_t scan_rows_count;           /* rows in responses */
+    uint64_t scan_pages_cut_count;      /* pages that ended early because their time was up */
+    uint64_t scan_slices_count;         /* turns of counts that were not the last one */
+};
+
+struct http_server {
+    uint32_t magic;
+    /* These fields are constant after http_server_open(). */
+    struct http_server_options options;
+    uv_loop_t *loop;     /* owned by the caller, outlives the server */
+    struct pump *pump;   /* owned by the caller, valid until on_closed */
+    struct node *node;   /* owned by the pump */
+    struct http1 *http1; /* owned; protocol/protocol.h */
+    uint16_t port;
+    char listening[LISTEN_TEXT_BYTES]; /* the bound addresses, for the log */
+    size_t body_bytes_max;             /* the limit of all families except /kvs */
+    uint64_t opened_ns;
+
+    uint32_t listeners_count; /* listeners that are open */
+    uv_tcp_t listeners[LISTEN_SOCKETS_MAX];
+    uv_timer_t close_timer; /* runs after http_server_close(), and ends the remaining connections */
+    uint32_t connections_count;
+    size_t held_bytes; /* memory for clients: bodies that arrive and responses that wait */
+    uint32_t exchanges_waiting_count;
+    struct view_reader *readers[NODE_GROUPS_MAX]; /* by group; created by the first read */
+    bool has_mode; /* the node has a cluster, and is_sharded is valid */
+    bool is_sharded;
+    uv_prepare_t turn_watch;     /* runs before each poll, and continues paused exchanges */
+    uv_idle_t busy;              /* while it is active, the loop does not sleep */
+    size_t turn_bytes;           /* the part of HTTP_TURN_BYTES that this turn has used */
+    h2o_linklist_t paused_small; /* paused exchanges that go first, see exchange_pause() */
+    h2o_linklist_t paused_large; /* the other paused exchanges */
+    h2o_linklist_t awaiting;     /* exchanges that wait for the cluster to form, oldest first */
+    uv_timer_t awaiting_timer;   /* wakes the loop at the deadline of the oldest of these */
+    uint32_t closing_count;      /* the timers and watchers that libuv has not closed yet */
+    struct http_counters counters;
+    enum { SERVER_OPEN, SERVER_CLOSING, SERVER_CLOSED } state;
+    void (*on_closed)(void *context);
+    void *on_closed_context;
+};
+
+/* ---- the interface to a protocol ---- */
+
+struct exchange;
+
+struct http_field {
+    struct bytes name;
+    struct bytes value;
+};
+
+/* All bytes are borrowed from the protocol until exchange_deinit(). */
+struct http_request {
+    struct bytes method;
+    struct bytes target;
+    struct bytes body;
+    const struct http_field *fields; /* the names are in lower case */
+    size_t fields_count;
+};
+
+struct http_protocol {
+    /* Sends the status and exchange->response_fields. With a content_length of SIZE_MAX the
+     * response has neither a body nor a Content-Length. */
+    void (*begin)(struct exchange *exchange, int status, size_t content_length);
+    /* Sends a piece of the body. Unless the piece is the last one, the protocol calls
+     * respond_on_sent() in a later turn. The piece stays valid until exchange_deinit(). */
+    void (*send)(struct exchange *exchange, struct bytes piece, bool is_last);
+    /* Updates server->held_bytes after exchange_held_bytes() has changed. */
+    void (*count)(struct exchange *exchange);
+    /* Returns whether a block of the exchange may grow from old_bytes to `bytes` without
+     * server->held_bytes exceeding bytes_max. The protocol may disconnect slow clients for that. */
+    bool (*reserve)(const struct exchange *exchange, size_t old_bytes, size_t bytes,
+                    size_t bytes_max);
+    /* Returns whether the client has already sent its next request. */
+    bool (*has_next)(const struct exchange *exchange);
+};
+
+/* ---- the exchange ---- */
+
+/* The options of a request in its query and headers. */
+struct request_options {
+    enum node_consistency consistency;
+    bool has_consistency;
+    bool has_token;
+    uint64_t token_us;
+    enum command_condition condition;
+    uint64_t condition_revision;
+    bool has_idempotency_key;
+    struct hash128 idempotency_key;
+    struct bytes content_type; /* empty if the request has none */
+    bool has_content_type;
+};
+
+#define GROUP_NONE 0u /* group 0 has no keys of clients */
+
+/* A row as a reader sees it. The bytes are borrowed until on_row returns. */
+struct row_view {
+    struct row_header header;
+    struct bytes content_type;
+    struct bytes value;
+};
+/* err is TL_OK with a row, TL_ERR_NOT_FOUND, or an error of node_read(). */
+typedef void (*exchange_on_row)(struct exchange *exchange, enum tl_err err,
+                                const struct row_view *row);
+/* The reader has a view of the exchange's group with the requested consistency, which is pinned
+ * until on_view returns. The reader is NULL unless err is TL_OK. */
+typedef void (*exchange_on_view)(struct exchange *exchange, enum tl_err err,
+                                 struct view_reader *reader);
+/* result is NULL unless err is TL_OK. */
+typedef void (*exchange_on_written)(struct exchange *exchange, enum tl_err err,
+                                    const struct kv_result *result);
+/* Is called when the fetch at `at` has ended. After the last fetch exchange->waiting is
+ * EXCHANGE_IDLE. An error ends all fetches, and is passed only once. result is borrowed, and is
+ * valid only if fetch_has_result(err). */
+typedef void (*exchange_on_fetched)(struct exchange *exchange, enum tl_err err, uint32_t at,
+                                    const struct fetch_result *result);
+typedef void (*exchange_on_counted)(struct exchange *exchange, enum tl_err err, uint64_t count);
+typedef void (*exchange_on_resume)(struct exchange *exchange);
+typedef void (*exchange_on_changed)(struct exchange *exchange, enum tl_err err);
+typedef void (*exchange_on_log)(struct exchange *exchange, enum tl_err err,
+                                const struct node_log_query *query);
+
+/* The concurrent fetches of an exchange. */
+struct fetching {
+    uint32_t count;
+    uint32_t left_count; /* fetches that have not ended */
+    bool is_left[TABLETS_COUNT];
+    struct node_fetch all[];
+};
+
+enum exchange_waiting {
+    EXCHANGE_IDLE,
+    EXCHANGE_WRITING,
+    EXCHANGE_READING,
+    EXCHANGE_FETCHING,
+    EXCHANGE_CHANGING,
+    EXCHANGE_TRANSFERRING,
+    EXCHANGE_LOG,
+    EXCHANGE_AWAITING_CLUSTER,
+    EXCHANGE_PAUSED
+};
+
+/* Pointers without a note on ownership point into the pool. */
+struct exchange {
+    uint32_t magic;
+    enum http_family family;
+    enum http_method method;
+    struct http_server *server;           /* outlives the exchange */
+    const struct http_protocol *protocol; /* static */
+    h2o_mem_pool_t *pool;                 /* owned by the protocol; freed with the exchange */
+    struct http_request request;
+    size_t decoded_bytes;  /* memory that is reserved for decoded copies of the body */
+    size_t response_bytes; /* memory that is reserved for the body of the response */
+    struct bytes path;     /* a part of request.target, not decoded */
+    struct bytes query;    /* a part of request.target, not decoded */
+    struct bytes key;      /* decoded */
+    raft_group group;      /* the group of the key; GROUP_NONE: no group, or several */
+    struct request_options options;
+
+    /* A handler sets these fields before it parses the options or starts an operation. */
+    bool ignores_content_headers; /* Content-Type and Content-Encoding have no effect */
+    bool is_patient;              /* the request waits for a quorum until its deadline */
+    /* Set for /key-value-store and /kvs: with --tentative-writes, the local replica serves the
+     * request when there is no quorum. */
+    bool is_causal;
+    uint64_t seen_time_us; /* the time in the client's causal metadata; 0: none */
+
+    /* The response. */
+    bool has_responded;
+    struct http_field *response_fields; /* the names are spelled as in the documentation */
+    uint32_t response_fields_count;
+    struct bytes unsent; /* the rest of the body; in the pool or static */
+    bool has_position;   /* revision and token_us belong to a result, not to the present state */
+    uint64_t revision;
+    uint64_t token_us;
+    raft_index applied;     /* the applied index of the last view */
+    bool is_tentative;      /* the value that was written or read is only on this node */
+    bool is_without_quorum; /* the read was served without a quorum */
+    uint64_t retry_after_s; /* the value of Retry-After if it is known; 0: the default */
+
+    /* The operation that the exchange waits for, and the state of its handler. */
+    enum exchange_waiting waiting;
+    enum command_type command_type;
+    const struct txn *txn;
+    struct txn_response *txn_response;
+    struct scan *scan;
+    struct kvs_value *kvs_value;
+    uint64_t deadline_ns;         /* shared by all operations; 0: none was started */
+    uint64_t fetched_count;       /* the keys in the tablets that have been counted so far */
+    exchange_on_resume on_resume; /* set while the exchange is paused or awaits the cluster */
+    h2o_linklist_t paused;        /* linked in these two states */
+    struct buf *kept;             /* owned; see exchange_keep() */
+    size_t used_bytes;            /* the budget that the exchange has used, in all turns */
+    union {
+        struct node_write write;
+        struct node_read read;
+        /* These operations are too large to be a part of every exchange. */
+        struct node_change *change;
+        struct node_leader_transfer *transfer;
+        struct node_log_query *log;
+        struct fetching *fetching;
+    };
+    exchange_on_written on_written;
+    exchange_on_view on_view;
+    exchange_on_row on_row;
+    exchange_on_changed on_changed; /* for a change of the members or a transfer */
+    exchange_on_log on_log;
+    exchange_on_fetched on_fetched;
+    exchange_on_counted on_counted;
+};
+
+/* ---- shared.c: what the exchanges of a server share ---- */
+
+uint64_t http_now_ns(void); /* reads the node's clock */
+/* Returns a reader of the group, or NULL if this node has no replica of the group. */
+struct view_reader *http_server_reader(struct http_server *server, raft_group group);
+/* Destroys the readers of groups whose replica is being removed from this node. */
+void http_server_forget_readers(struct http_server *server);
+/* Returns whether the node has formed or joined a cluster. */
+bool http_has_cluster(struct http_server *server);
+/* Returns whether the keys are in tablets. Returns false before the node has a cluster. */
+bool http_is_sharded(struct http_server *server);
+/* Logs that a read has found damaged storage, and ends the process with exit code 4. */
+_Noreturn void http_storage_failed(const struct tl_fault *fault);
+/* Makes the loop turn again at once, even if no input arrives. */
+void http_server_stay_awake(struct http_server *server);
+
+/* ---- exchange.c: lifetime, memory, waits and pauses ---- */
+
+void exchange_init(struct exchange *exchange, struct http_server *server,
+                   const struct http_protocol *protocol, h2o_mem_pool_t *pool,
+                   const struct http_request *request);
+void exchange_deinit(struct exchange *exchange);
+/* Returns whether the request comes from a browser that opens a page. */
+bool exchange_is_from_browser(const struct exchange *exchange);
+
+/* Returns uninitialized memory that lives as long as the exchange. */
+static inline void *exchange_alloc(const struct exchange *exchange, size_t bytes)
+{
+    return h2o_mem_alloc_pool(exchange->pool, bytes);
+}
+/* Returns the memory that the exchange holds for its client, besides the request itself. */
+size_t exchange_held_bytes(const struct exchange *exchange);
+/* Returns whether --client-memory allows the exchange this much more memory. If it does not, the
+ * caller responds with TL_ERR_FULL. */
+bool exchange_reserve(const struct exchange *exchange, size_t bytes);
+/* Like exchange_reserve(), for a block that is counted with old_bytes and grows to `bytes`. */
+bool exchange_reserve_growth(const struct exchange *exchange, size_t old_bytes, size_t bytes);
+/* Like exchange_reserve(), and counts the bytes as decoded copies of the body. */
+bool exchange_reserve_decoded(struct exchange *exchange, size_t bytes);
+/* Takes a reference to the buffer, which may be NULL, and keeps it until the response begins or the
+ * next buffer is kept. The caller has reserved the buffer's memory. */
+void exchange_keep(struct exchange *exchange, struct buf *buf);
+
+/* Returns whether some of HTTP_TURN_BYTES is left in this turn. */
+bool http_turn_has_budget(const struct http_server *server);
+/* Charges bytes to the budget of this turn. */
+void exchange_use_turn(struct exchange *exchange, size_t bytes);
+/* Calls on_resume in a later turn, so that long work does not block the loop. Exchanges go first if
+ * they have used at most HTTP_SMALL_BYTES and no pipelined request follows them. */
+void exchange_pause(struct exchange *exchange, exchange_on_resume on_resume);
+/* Calls on_resume once, now or later: when the node has a cluster, when the request's deadline has
+ * passed, or when the server closes. */
+void exchange_await_cluster(struct exchange *exchange, exchange_on_resume on_resume);
+/* Begins a turn with a new budget, and continues waiting exchanges. Returns whether paused
+ * exchanges are left for the next turn. */
+bool exchanges_resume(struct http_server *server);
+
+/* The files of this room use these functions to start and end operations of the node. The first
+ * call of exchange_deadline() starts the request's timeout. */
+uint64_t exchange_deadline(struct exchange *exchange);
+void exchange_wait_begin(struct exchange *exchange, enum exchange_waiting waiting);
+void exchange_wait_end(struct exchange *exchange);
+void fetching_cancel(struct fetching *fetching, struct node *node);
+
+/* ---- respond.c: the response; each exchange has exactly one ---- */
+
+/* Adds a header. The name is static, and the value is in the pool or static. */
+void respond_header(struct exchange *exchange, const char *name, struct bytes value);
+void respond_etag(struct exchange *exchange, uint64_t revision);
+/* Adds the headers of every response to a write. result is NULL if the write has failed. */
+void respond_write_headers(struct exchange *exchange, const struct kv_result *result);
+/* Adds the headers of an error for a family with error bodies of its own: Trilith-Outcome, and
+ * Retry-After if the client should try again. */
+void respond_outcome(struct exchange *exchange, const struct failure *failure);
+/* Adds the header Allow to a 405 of such a family. */
+void respond_allow(struct exchange *exchange, const char *methods);
+/* Makes a browser sandbox a response that contains bytes of a client. Otherwise a stored script
+ * could act with the rights of the dashboard, which has the same origin. */
+void respond_sandbox(struct exchange *exchange);
+
+/* Returns a text for a response that may be large. The text reserves memory before it grows beyond
+ * HTTP_SMALL_BYTES. If that is refused, the text frees its memory and sets is_refused. */
+struct text respond_make_text(struct exchange *exchange, size_t expected_bytes);
+/* Copies bytes that are borrowed from a view into the pool. */
+struct bytes respond_copy(struct exchange *exchange, struct bytes bytes);
+
+/* Sends the response. `body` is in the pool or static. For HEAD only its length is sent. */
+void respond(struct exchange *exchange, int status, struct bytes content_type, struct bytes body);
+/* Responds with the text, or with 429 if its memory was refused. */
+void respond_built(struct exchange *exchange, int status, const char *content_type,
+                   const struct text *text);
+/* Calls respond_built() with the type application/json. */
+void respond_json(struct exchange *exchange, int status, const struct text *text);
+void respond_text(struct exchange *exchange, int status, const char *body);
+void respond_empty(struct exchange *exchange, int status);
+/* The protocol calls this function when it can take the next piece of the body. */
+void respond_on_sent(struct exchange *exchange);
+
+/* Adds the JSON of an error. `more` is empty, or has further members beginning with a comma. */
+void failure_add(struct text *text, const struct failure *failure, struct bytes more);
+/* Responds with the JSON of an error, and with Retry-After if the client should try again. */
+void respond_failure(struct exchange *exchange, const struct failure *failure);
+/* Like respond_failure(), with the additional member `name`. */
+void respond_failure_with(struct exchange *exchange, const struct failure *failure,
+                          const char *name, uint64_t value);
+void respond_refusal(struct exchange *exchange, enum refusal refusal);
+void respond_method(struct exchange *exchange, const char *allow);
+/* Responds with 412 and the present revision, which is 0 if the key is absent. */
+void respond_condition_failed(struct exchange *exchange, uint64_t revision);
+/* Responds that the transaction has failed because of one operation. */
+void respond_operation_failed(struct exchange *exchange, const struct failure *failure,
+                              const char *branch, uint64_t position);
+
+/* ---- request.c: the query, the key and the headers ----
+ *
+ * A function that returns a failure returns NULL for a valid request. A function that returns bool
+ * responds to an invalid request itself, and then returns false. */
+
+/* Fills the parameters, of which there may be none, from the query. */
+const struct failure *exchange_parse_query(struct exchange *exchange, struct query_param *params,
+                                           size_t params_count);
+bool exchange_take_query(struct exchange *exchange, struct query_param *params,
+                         size_t params_count);
+/* Returns an error that says "the query parameter NAME must be EXPECTED". */
+const struct failure *exchange_wrong_param(struct exchange *exchange, const char *name,
+                                           const char *expected);
+/* Accepts GET or HEAD with these parameters, for a resource that can only be read. */
+bool exchange_take_get(struct exchange *exchange, struct query_param *params, size_t params_count);
+/* Accepts a query that has only these parameters, each with the value 0 or 1. */
+#define FLAGS_MAX 2u
+bool exchange_take_flags(struct exchange *exchange, const char *const *names, bool *out_flags,
+                         size_t count);
+/* Accepts a query that has only the flag dry_run. */
+bool exchange_take_dry_run(struct exchange *exchange, bool *out_is_dry_run);
+/* Decodes and checks the key that follows `prefix` in the path. */
+const struct failure *exchange_take_key(struct exchange *exchange, const char *prefix);
+/* Fills exchange->options from the headers, and from the query parameter, which may be NULL. */
+const struct failure *exchange_take_options(struct exchange *exchange,
+                                            const struct query_param *consistency);
+/* Adapts the options to a sharded cluster, in which tokens have no meaning. */
+void exchange_forget_token(struct exchange *exchange);
+
+/* ---- write.c, read.c, control.c: operations of the node ----
+ *
+ * Each function calls its callback exactly once, before it returns or in a later turn. */
+
+/* Starts a write. Fills in the command's key, condition, idempotency key, token and limits. */
+void exchange_write(struct exchange *exchange, struct command *command,
+                    exchange_on_written on_written);
+
+/* Reads the exchange's key with its consistency, from another node if the group has no replica on
+ * this node. */
+void exchange_read(struct exchange *exchange, exchange_on_row on_row);
+/* Passes a view in which any key of exchange->group can be read. The node must have a replica of
+ * the group, or no cluster yet. */
+void exchange_view(struct exchange *exchange, exchange_on_view on_view);
+/* Can be called in on_view, which is then called again in a later turn with a new view that is not
+ * older. */
+void exchange_pause_view(struct exchange *exchange);
+/* Starts 1 to TABLETS_COUNT fetches from groups of a sharded cluster. on_fetched is called for each
+ * of them. The keys are borrowed until then. */
+void exchange_fetch(struct exchange *exchange, const struct fetch *fetches, uint32_t fetches_count,
+                    exchange_on_fetched on_fetched);
+/* Can be called in on_fetched, to cancel the fetches that have not ended yet. */
+void exchange_cancel_fetches(struct exchange *exchange);
+struct fetch fetch_of_range(enum fetch_kind kind, raft_group group, const struct scan_range *range);
+/* Counts the keys of a range in some tablets: bit n of `groups` is group n. The range is borrowed
+ * until on_counted. */
+void exchange_count(struct exchange *exchange, uint32_t groups, const struct scan_range *range,
+                    exchange_on_counted on_counted);
+
+/* Starts a change of the members or shards. The change is in the pool. */
+void exchange_change(struct exchange *exchange, struct node_change *change,
+                     exchange_on_changed on_changed);
+/* Starts a transfer of leadership. The transfer is in the pool. */
+void exchange_transfer(struct exchange *exchange, struct node_leader_transfer *transfer,
+                       exchange_on_changed on_changed);
+/* Starts a query of the log. */
+void exchange_query_log(struct exchange *exchange, const struct node_log_query *query,
+                        exchange_on_log on_log);
+
+#endif

@@ -1,0 +1,363 @@
+/* read.c - reads rows and views for an exchange, on this node or from other nodes. */
+
+#include "exchange.h"
+
+/* Returns the tentative write that replaces the row (NULL: the key has none), or NULL. */
+static const struct outbox_entry *find_kept(const struct exchange *exchange,
+                                            const struct row_header *row)
+{
+    return node_tentative(exchange->server->node, exchange->is_causal, exchange->key, row);
+}
+
+/* Returns TL_ERR_NOT_FOUND if the write is a deletion. */
+static enum tl_err show_kept(struct exchange *exchange, const struct outbox_entry *kept,
+                             struct row_view *out_row)
+{
+    exchange->is_tentative = true;
+    *out_row = (struct row_view){
+        .header = {.time_us = kept->time_us, .value_bytes = (uint32_t)kept->command.value.count},
+        .content_type = kept->command.content_type,
+        .value = kept->command.value,
+    };
+    return kept->command.type == COMMAND_DELETE ? TL_ERR_NOT_FOUND : TL_OK;
+}
+
+/* Reads the key from the view and passes the row on while the view is pinned. */
+static enum tl_err read_row(struct exchange *exchange, struct view_reader *reader,
+                            struct row_view *out_row)
+{
+    uint8_t key_buffer[ENV_KEY_BYTES_MAX];
+    struct tl_fault fault = {.reason = "a row does not decode", .group = exchange->group};
+    struct bytes row;
+    enum tl_err err =
+        view_get(reader, env_key_make(ENV_KEY_ROW, exchange->key, key_buffer), &row, &fault);
+    if (err == TL_OK) err = row_decode(row, true, &out_row->header);
+    if (err != TL_OK && err != TL_ERR_NOT_FOUND) http_storage_failed(&fault);
+    const struct outbox_entry *kept = find_kept(exchange, err == TL_OK ? &out_row->header : NULL);
+    if (kept != NULL) return show_kept(exchange, kept, out_row);
+    if (err != TL_OK) return err;
+    out_row->content_type = row_content_type(row, &out_row->header);
+    out_row->value = row_value(row, &out_row->header);
+    return TL_OK;
+}
+
+static void fetch_row(struct exchange *exchange);
+
+static bool is_elsewhere(const struct exchange *exchange)
+{
+    struct http_server *server = exchange->server;
+    return http_is_sharded(server) && !node_serves(server->node, exchange->group);
+}
+
+/* When memory is short, the row's header is read first to learn the size of the value. A refusal
+ * must not cost as much as a response. */
+static bool has_memory_for_any_row(const struct http_server *server)
+{
+    return server->held_bytes + VALUE_BYTES_MAX <= server->options.held_bytes_max;
+}
+
+static bool reserve_for_row(const struct exchange *exchange, struct view_reader *reader)
+{
+    if (has_memory_for_any_row(exchange->server)) return true;
+    uint8_t key_buffer[ENV_KEY_BYTES_MAX];
+    struct row_header header;
+    enum tl_err err = view_get_header(reader, env_key_make(ENV_KEY_ROW, exchange->key, key_buffer),
+                                      &header, NULL);
+    return err != TL_OK ||
+           exchange_reserve(exchange, header.value_bytes); /* read_row() reports errors */
+}
+
+static void on_view_of_row(struct exchange *exchange, enum tl_err err, struct view_reader *reader)
+{
+    /* The replica has stopped serving meanwhile. It may also lack a tentative write that was sent
+     * since then. */
+    if ((err != TL_OK || exchange->is_causal) && is_elsewhere(exchange)) {
+        fetch_row(exchange);
+        return;
+    }
+    struct row_view row;
+    if (err == TL_OK && !reserve_for_row(exchange, reader)) err = TL_ERR_FULL;
+    if (err == TL_OK) err = read_row(exchange, reader, &row);
+    if (err == TL_OK) exchange_use_turn(exchange, row.value.count); /* all of it was checked */
+    exchange->on_row(exchange, err, err == TL_OK ? &row : NULL);
+}
+
+static void view_now(struct exchange *exchange)
+{
+    struct http_server *server = exchange->server;
+    if (!http_turn_has_budget(server)) {
+        exchange_pause_view(exchange);
+        return;
+    }
+    bool is_valid = node_read_is_valid(server->node, &exchange->read);
+    struct view_reader *reader = is_valid ? http_server_reader(server, exchange->group) : NULL;
+    if (reader == NULL) {
+        exchange->on_view(exchange, TL_ERR_STARTING, NULL);
+        return;
+    }
+    raft_index applied;
+    struct tl_fault fault;
+    if (view_begin(reader, &applied, &fault) != TL_OK) http_storage_failed(&fault);
+    exchange->has_position = true;
+    exchange->revision = node_applied_revision(server->node, exchange->group);
+    exchange->token_us = node_applied_time_us(server->node, exchange->group);
+    exchange->applied = applied;
+    exchange->on_view(exchange, TL_OK, reader);
+    view_end(reader);
+}
+
+static void on_read_ready(struct node_read *read, enum tl_err err)
+{
+    struct exchange *exchange = TL_CAST(exchange, read->context, EXCHANGE_MAGIC);
+    exchange_wait_end(exchange);
+    if (err != TL_OK) {
+        exchange->on_view(exchange, err, NULL);
+        return;
+    }
+    exchange->is_without_quorum = read->is_tentative;
+    view_now(exchange);
+}
+
+void exchange_view(struct exchange *exchange, exchange_on_view on_view)
+{
+    struct http_server *server = exchange->server;
+    exchange->on_view = on_view;
+    exchange->read = (struct node_read){
+        .group = exchange->group,
+        .consistency = exchange->options.consistency,
+        .token_us = exchange->options.token_us,
+        .is_patient = exchange->is_patient,
+        .may_be_tentative = exchange->is_causal,
+        .seen_us = exchange->seen_time_us,
+        .deadline_ns = exchange_deadline(exchange),
+        .on_ready = on_read_ready,
+        .context = exchange,
+    };
+    bool is_ready = false;
+    enum tl_err err = node_read(server->node, &exchange->read, &is_ready);
+    if (err != TL_OK) {
+        on_view(exchange, err, NULL);
+        return;
+    }
+    if (is_ready) {
+        view_now(exchange);
+        return;
+    }
+    exchange_wait_begin(exchange, EXCHANGE_READING);
+}
+
+void exchange_pause_view(struct exchange *exchange)
+{
+    exchange_pause(exchange, view_now);
+}
+
+/* ---- reads of any group, also from other nodes ---- */
+
+static void on_fetch_done(struct node_fetch *fetch, enum tl_err err,
+                          const struct fetch_result *result)
+{
+    struct exchange *exchange = TL_CAST(exchange, fetch->context, EXCHANGE_MAGIC);
+    struct fetching *fetching = exchange->fetching;
+    uint32_t at = (uint32_t)(fetch - fetching->all);
+    fetching->is_left[at] = false;
+    fetching->left_count--;
+    if (err != TL_OK) fetching_cancel(exchange->fetching, exchange->server->node);
+    if (fetching->left_count == 0) exchange_wait_end(exchange);
+    exchange->on_fetched(exchange, err, at, result);
+}
+
+void exchange_fetch(struct exchange *exchange, const struct fetch *fetches, uint32_t fetches_count,
+                    exchange_on_fetched on_fetched)
+{
+    TL_ASSERT(fetches_count >= 1);
+    TL_ASSERT(fetches_count <= TABLETS_COUNT);
+    struct http_server *server = exchange->server;
+    struct fetching *fetching =
+        exchange_alloc(exchange, sizeof *fetching + fetches_count * sizeof fetching->all[0]);
+    *fetching = (struct fetching){.count = fetches_count};
+    exchange->fetching = fetching;
+    exchange->on_fetched = on_fetched;
+    enum tl_err err = TL_OK;
+    for (uint32_t i = 0; i < fetches_count; i++) {
+        fetching->all[i] = (struct node_fetch){
+            .fetch = fetches[i],
+            .deadline_ns = exchange_deadline(exchange),
+            .is_patient = exchange->is_patient,
+            .on_done = on_fetch_done,
+            .context = exchange,
+        };
+        err = node_fetch(server->node, &fetching->all[i]);
+        if (err != TL_OK) break;
+        fetching->is_left[i] = true;
+        fetching->left_count++;
+    }
+    if (err != TL_OK) {
+        fetching_cancel(exchange->fetching, exchange->server->node);
+        on_fetched(exchange, err, 0, NULL);
+        return;
+    }
+    exchange_wait_begin(exchange, EXCHANGE_FETCHING);
+}
+
+void exchange_cancel_fetches(struct exchange *exchange)
+{
+    if (exchange->waiting != EXCHANGE_FETCHING) return;
+    fetching_cancel(exchange->fetching, exchange->server->node);
+    exchange_wait_end(exchange);
+}
+
+struct fetch fetch_of_range(enum fetch_kind kind, raft_group group, const struct scan_range *range)
+{
+    return (struct fetch){
+        .kind = kind,
+        .group = group,
+        .prefix = range->prefix,
+        .start = range->start,
+        .end = range->end,
+        .after = range->after,
+        .is_reverse = range->is_reverse,
+    };
+}
+
+static void on_tablet_counted(struct exchange *exchange, enum tl_err err, uint32_t at,
+                              const struct fetch_result *result)
+{
+    (void)at;
+    if (err != TL_OK) {
+        exchange->on_counted(exchange, err, 0);
+        return;
+    }
+    exchange->fetched_count += result->rows_count;
+    if (exchange->waiting == EXCHANGE_FETCHING) return;
+    exchange->on_counted(exchange, TL_OK, exchange->fetched_count);
+}
+
+void exchange_count(struct exchange *exchange, uint32_t groups, const struct scan_range *range,
+                    exchange_on_counted on_counted)
+{
+    struct fetch fetches[TABLETS_COUNT];
+    uint32_t count = 0;
+    for (raft_group group = 1; group <= TABLETS_COUNT; group++) {
+        if ((groups & (1u << group)) == 0) continue;
+        fetches[count++] = fetch_of_range(FETCH_COUNT, group, range);
+    }
+    if (count == 0) {
+        on_counted(exchange, TL_OK, 0);
+        return;
+    }
+    exchange->on_counted = on_counted;
+    exchange_fetch(exchange, fetches, count, on_tablet_counted);
+}
+
+/* ---- rows ---- */
+
+static void give_fetched_row(struct exchange *exchange, struct bytes rows)
+{
+    struct reader reader = reader_make(rows);
+    struct bytes key;
+    struct row_view row;
+    if (!fetch_row_next(&reader, &key, &row.header, &row.content_type, &row.value)) {
+        exchange->on_row(exchange, TL_ERR_NEWER_FORMAT, NULL);
+        return;
+    }
+    enum tl_err err = exchange_reserve(exchange, row.value.count) ? TL_OK : TL_ERR_FULL;
+    exchange->on_row(exchange, err, err == TL_OK ? &row : NULL);
+}
+
+static void give_kept_row(struct exchange *exchange)
+{
+    give_fetched_row(exchange, buf_bytes(exchange->kept));
+}
+
+/* Passes on the tentative write that replaces a fetched row. Returns false if there is none. */
+static bool give_tentative_row(struct exchange *exchange, struct bytes rows)
+{
+    struct reader reader = reader_make(rows);
+    struct bytes key;
+    struct row_view row;
+    bool has_row = fetch_row_next(&reader, &key, &row.header, &row.content_type, &row.value);
+    const struct outbox_entry *kept = find_kept(exchange, has_row ? &row.header : NULL);
+    if (kept == NULL) return false;
+    enum tl_err err = show_kept(exchange, kept, &row);
+    exchange->on_row(exchange, err, err == TL_OK ? &row : NULL);
+    return true;
+}
+
+static void on_row_fetched(struct exchange *exchange, enum tl_err err, uint32_t at,
+                           const struct fetch_result *result)
+{
+    (void)at;
+    if (fetch_has_result(err)) {
+        exchange->has_position = true;
+        exchange->revision = result->revision;
+        exchange->token_us = result->time_us;
+        if (exchange->is_causal && give_tentative_row(exchange, result->rows)) return;
+    }
+    if (err != TL_OK) {
+        exchange->on_row(exchange, err, NULL);
+        return;
+    }
+    /* The row is borrowed, so it is copied if the answer has to wait for a later turn. */
+    if (http_turn_has_budget(exchange->server)) {
+        give_fetched_row(exchange, result->rows);
+    } else if (!exchange_reserve(exchange, result->rows.count)) {
+        exchange->on_row(exchange, TL_ERR_FULL, NULL);
+    } else {
+        exchange_keep(exchange, buf_copy(result->rows));
+        exchange_pause(exchange, give_kept_row);
+    }
+}
+
+static void fetch_whole_row(struct exchange *exchange)
+{
+    const struct fetch fetch = {.group = exchange->group, .kind = FETCH_ROW, .key = exchange->key};
+    exchange_fetch(exchange, &fetch, 1, on_row_fetched);
+}
+
+static void on_header_fetched(struct exchange *exchange, enum tl_err err, uint32_t at,
+                              const struct fetch_result *result)
+{
+    (void)at;
+    if (err != TL_OK) {
+        exchange->on_row(exchange, err, NULL);
+        return;
+    }
+    struct reader reader = reader_make(result->rows);
+    struct bytes key, content_type, value;
+    struct row_header header;
+    bool is_there = fetch_row_next(&reader, &key, &header, &content_type, &value) &&
+                    bytes_equal(key, exchange->key);
+    if (is_there && !exchange_reserve(exchange, header.value_bytes)) {
+        exchange->on_row(exchange, TL_ERR_FULL, NULL);
+    } else {
+        fetch_whole_row(exchange);
+    }
+}
+
+static void fetch_row(struct exchange *exchange)
+{
+    if (has_memory_for_any_row(exchange->server)) {
+        fetch_whole_row(exchange);
+        return;
+    }
+    const struct fetch header = {
+        .kind = FETCH_PAGE,
+        .group = exchange->group,
+        .start = exchange->key,
+        .rows_max = 1,
+        .has_no_values = true,
+    };
+    exchange_fetch(exchange, &header, 1, on_header_fetched);
+}
+
+void exchange_read(struct exchange *exchange, exchange_on_row on_row)
+{
+    exchange->on_row = on_row;
+    exchange->group = node_group_of_key(exchange->server->node, exchange->key);
+    exchange_forget_token(exchange);
+    if (is_elsewhere(exchange)) {
+        fetch_row(exchange);
+    } else {
+        exchange_view(exchange, on_view_of_row);
+    }
+}

@@ -1,0 +1,217 @@
+/* request.c - parses the query, the key and the headers of a request. */
+
+#include "exchange.h"
+
+#define MESSAGE_BYTES 192u
+
+static struct text begin_message(struct exchange *exchange, struct bytes param)
+{
+    struct text message = text_make(exchange->pool, MESSAGE_BYTES);
+    text_add_string(&message, "the query parameter ");
+    text_add_name(&message, param);
+    return message;
+}
+
+static const struct failure *end_message(struct exchange *exchange, struct text *message)
+{
+    text_add(message, bytes_make("", 1));
+    struct failure *failure = exchange_alloc(exchange, sizeof *failure);
+    *failure = *failure_of_refusal(REFUSAL_QUERY);
+    failure->message = message->data;
+    return failure;
+}
+
+const struct failure *exchange_wrong_param(struct exchange *exchange, const char *name,
+                                           const char *expected)
+{
+    struct text message = begin_message(exchange, bytes_of(name));
+    text_printf(&message, " must be %s", expected);
+    return end_message(exchange, &message);
+}
+
+const struct failure *exchange_parse_query(struct exchange *exchange, struct query_param *params,
+                                           size_t params_count)
+{
+    if (exchange->query.count == 0) return NULL;
+    uint8_t *scratch = exchange_alloc(exchange, exchange->query.count);
+    struct bytes wrong;
+    enum query_error error = query_parse(exchange->query, scratch, params, params_count, &wrong);
+    if (error == QUERY_OK) return NULL;
+    if (wrong.count == 0) return failure_of_refusal(REFUSAL_QUERY);
+    struct text message = begin_message(exchange, wrong);
+    if (error == QUERY_REPEATED) {
+        text_add_string(&message, " must not be repeated");
+    } else if (error == QUERY_ESCAPE) {
+        text_add_string(&message, " has a % that is not followed by two hex digits");
+    } else {
+        text_add_string(&message, " is unknown; this request accepts ");
+        if (params_count == 0) text_add_string(&message, "no parameters");
+        for (size_t i = 0; i < params_count; i++) {
+            text_printf(&message, "%s%s", i > 0 ? ", " : "", params[i].name);
+        }
+    }
+    return end_message(exchange, &message);
+}
+
+bool exchange_take_query(struct exchange *exchange, struct query_param *params, size_t params_count)
+{
+    const struct failure *failure = exchange_parse_query(exchange, params, params_count);
+    if (failure != NULL) respond_failure(exchange, failure);
+    return failure == NULL;
+}
+
+bool exchange_take_flags(struct exchange *exchange, const char *const *names, bool *out_flags,
+                         size_t count)
+{
+    struct query_param params[FLAGS_MAX];
+    TL_ASSERT(count <= FLAGS_MAX);
+    for (size_t i = 0; i < count; i++) params[i] = (struct query_param){.name = names[i]};
+    if (!exchange_take_query(exchange, params, count)) return false;
+    for (size_t i = 0; i < count; i++) {
+        out_flags[i] = params[i].is_present && text_is(params[i].value, "1");
+        if (!params[i].is_present || out_flags[i] || text_is(params[i].value, "0")) continue;
+        respond_failure(exchange, exchange_wrong_param(exchange, names[i], "0 or 1"));
+        return false;
+    }
+    return true;
+}
+
+bool exchange_take_dry_run(struct exchange *exchange, bool *out_is_dry_run)
+{
+    static const char *const name = "dry_run";
+    return exchange_take_flags(exchange, &name, out_is_dry_run, 1);
+}
+
+bool exchange_take_get(struct exchange *exchange, struct query_param *params, size_t params_count)
+{
+    if (exchange->method != METHOD_GET && exchange->method != METHOD_HEAD) {
+        respond_method(exchange, "GET, HEAD");
+        return false;
+    }
+    return exchange_take_query(exchange, params, params_count);
+}
+
+const struct failure *exchange_take_key(struct exchange *exchange, const char *prefix)
+{
+    size_t prefix_bytes = strlen(prefix);
+    TL_ASSERT(exchange->path.count >= prefix_bytes);
+    struct bytes raw =
+        bytes_make(exchange->path.data + prefix_bytes, exchange->path.count - prefix_bytes);
+    if (raw.count == 0) return failure_of_refusal(REFUSAL_KEY_EMPTY);
+    uint8_t *key = exchange_alloc(exchange, raw.count);
+    size_t key_bytes;
+    if (!percent_decode(raw, key, &key_bytes)) return failure_of_refusal(REFUSAL_ESCAPE);
+    if (key_bytes > KEY_BYTES_MAX) return failure_of_refusal(REFUSAL_KEY_LONG);
+    exchange->key = bytes_make(key, key_bytes);
+    return NULL;
+}
+
+static const struct failure *take_consistency(struct request_options *options, struct bytes value)
+{
+    if (options->has_consistency || !parse_consistency(value, &options->consistency)) {
+        return failure_of_refusal(REFUSAL_CONSISTENCY);
+    }
+    options->has_consistency = true;
+    return NULL;
+}
+
+static const struct failure *take_if_match(struct request_options *options, struct bytes value)
+{
+    if (options->condition != CONDITION_NONE) return failure_of_refusal(REFUSAL_CONDITION);
+    if (text_is(value, "*")) {
+        options->condition = CONDITION_EXISTS;
+        return NULL;
+    }
+    if (!parse_etag(value, &options->condition_revision)) {
+        return failure_of_refusal(REFUSAL_CONDITION);
+    }
+    options->condition = CONDITION_REVISION;
+    return NULL;
+}
+
+static const struct failure *take_if_none_match(struct request_options *options, struct bytes value)
+{
+    if (options->condition != CONDITION_NONE || !text_is(value, "*")) {
+        return failure_of_refusal(REFUSAL_CONDITION);
+    }
+    options->condition = CONDITION_ABSENT;
+    return NULL;
+}
+
+static const struct failure *take_idempotency_key(struct request_options *options,
+                                                  struct bytes value)
+{
+    if (options->has_idempotency_key || value.count == 0 ||
+        value.count > IDEMPOTENCY_KEY_BYTES_MAX) {
+        return failure_of_refusal(REFUSAL_IDEMPOTENCY_KEY);
+    }
+    options->has_idempotency_key = true;
+    options->idempotency_key = hash_bytes(value);
+    return NULL;
+}
+
+/* The node checks whether the token is ahead of the cluster's time. */
+static const struct failure *take_token(struct request_options *options, struct bytes value)
+{
+    if (options->has_token || !parse_u64(value, &options->token_us)) {
+        return failure_of_refusal(REFUSAL_TOKEN);
+    }
+    options->has_token = true;
+    return NULL;
+}
+
+static const struct failure *take_content_type(struct request_options *options, struct bytes value)
+{
+    if (options->has_content_type || value.count > CONTENT_TYPE_BYTES_MAX ||
+        !media_type_is_valid(value)) {
+        return failure_of_refusal(REFUSAL_CONTENT_TYPE);
+    }
+    options->has_content_type = true;
+    options->content_type = value;
+    return NULL;
+}
+
+static const struct failure *take_field(struct exchange *exchange, const struct http_field *field)
+{
+    struct request_options *options = &exchange->options;
+    struct bytes name = field->name;
+    struct bytes value = text_trim(field->value);
+    if (text_is(name, "trilith-consistency")) return take_consistency(options, value);
+    if (text_is(name, "trilith-token")) return take_token(options, value);
+    if (text_is(name, "idempotency-key")) return take_idempotency_key(options, value);
+    if (!exchange->ignores_content_headers) {
+        if (text_is(name, "content-type")) return take_content_type(options, value);
+        if (text_is(name, "content-encoding") && !text_is_nocase(value, "identity")) {
+            return failure_of_refusal(REFUSAL_CONTENT_ENCODING);
+        }
+    }
+    /* Reads ignore conditions, so a cache that revalidates gets the complete response. */
+    if (exchange->method == METHOD_GET || exchange->method == METHOD_HEAD) return NULL;
+    if (text_is(name, "if-match")) return take_if_match(options, value);
+    if (text_is(name, "if-none-match")) return take_if_none_match(options, value);
+    return NULL;
+}
+
+const struct failure *exchange_take_options(struct exchange *exchange,
+                                            const struct query_param *consistency)
+{
+    const struct failure *failure = NULL;
+    if (consistency != NULL && consistency->is_present) {
+        failure = take_consistency(&exchange->options, consistency->value);
+    }
+    const struct http_request *request = &exchange->request;
+    for (size_t i = 0; i < request->fields_count && failure == NULL; i++) {
+        failure = take_field(exchange, &request->fields[i]);
+    }
+    return failure;
+}
+
+/* Each tablet has its own log time, so a token of one tablet has no meaning for another. In a
+ * sharded cluster no request waits for a token, and causal reads are linearizable instead. */
+void exchange_forget_token(struct exchange *exchange)
+{
+    struct request_options *options = &exchange->options;
+    if (!http_is_sharded(exchange->server)) return;
+    options->token_us = 0;
+    if (options->consistency == NODE_CAUSAL) options->consistency = NODE_LINEARIZABLE;
+}

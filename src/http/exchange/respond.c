@@ -1,0 +1,301 @@
+/* respond.c - sends and counts responses: headers, bodies and errors. */
+
+#include "exchange.h"
+
+#define FIELDS_STEP 12u /* enough for most responses */
+#define RETRY_AFTER_S 1u
+#define NUMBER_HEADER_BYTES 24u
+#define SERVER_TIMING_BYTES 96u
+#define FAILURE_BODY_BYTES 256u
+#define FAILURE_MORE_BYTES 64u
+
+void respond_header(struct exchange *exchange, const char *name, struct bytes value)
+{
+    uint32_t count = exchange->response_fields_count++;
+    if (count % FIELDS_STEP == 0) {
+        struct http_field *fields =
+            exchange_alloc(exchange, (count + FIELDS_STEP) * sizeof *fields);
+        if (count > 0) memcpy(fields, exchange->response_fields, count * sizeof *fields);
+        exchange->response_fields = fields;
+    }
+    exchange->response_fields[count] = (struct http_field){.name = bytes_of(name), .value = value};
+}
+
+static void add_number(struct exchange *exchange, const char *name, uint64_t value)
+{
+    struct text text = text_make(exchange->pool, NUMBER_HEADER_BYTES);
+    text_add_u64(&text, value);
+    respond_header(exchange, name, text_bytes(&text));
+}
+
+void respond_etag(struct exchange *exchange, uint64_t revision)
+{
+    struct text text = text_make(exchange->pool, NUMBER_HEADER_BYTES);
+    text_add_string(&text, "\"");
+    text_add_u64(&text, revision);
+    text_add_string(&text, "\"");
+    respond_header(exchange, "ETag", text_bytes(&text));
+}
+
+/* Adds the headers of a local read: its applied index, and the maximum age of the data. */
+static void add_local(struct exchange *exchange)
+{
+    add_number(exchange, "Trilith-Applied", exchange->applied);
+    uint64_t age_ms = node_age_ms(exchange->server->node, exchange->group);
+    add_number(exchange, "Trilith-Age-Ms", TL_MIN(age_ms, (uint64_t)INT64_MAX)); /* as in JSON */
+}
+
+/* A step that was not reached counts with no time, and the last one with the remaining time. */
+static void add_server_timing(struct exchange *exchange)
+{
+    const struct node_write *write = &exchange->write;
+    uint64_t now_ns = http_now_ns();
+    uint64_t submitted_ns = write->submitted_ns > 0 ? write->submitted_ns : now_ns;
+    uint64_t proposed_ns = write->proposed_ns > 0 ? write->proposed_ns : now_ns;
+    uint64_t committed_ns = write->committed_ns > 0 ? write->committed_ns : now_ns;
+    const struct {
+        const char *name;
+        uint64_t begin_ns;
+        uint64_t end_ns;
+    } steps[] = {
+        {"queue;dur=", submitted_ns, proposed_ns},
+        {", replicate;dur=", proposed_ns, committed_ns},
+        {", apply;dur=", committed_ns, now_ns},
+    };
+    struct text text = text_make(exchange->pool, SERVER_TIMING_BYTES);
+    for (size_t i = 0; i < TL_COUNT_OF(steps); i++) {
+        uint64_t step_ns =
+            steps[i].end_ns > steps[i].begin_ns ? steps[i].end_ns - steps[i].begin_ns : 0;
+        text_add_string(&text, steps[i].name);
+        text_add_milli(&text, step_ns / 1000);
+    }
+    respond_header(exchange, "Server-Timing", text_bytes(&text));
+}
+
+void respond_write_headers(struct exchange *exchange, const struct kv_result *result)
+{
+    add_server_timing(exchange);
+    bool is_replayed = result != NULL && (result->flags & KV_RESULT_REPLAYED) != 0;
+    if (is_replayed) respond_header(exchange, "Trilith-Replayed", bytes_of("true"));
+}
+
+static void add_position(struct exchange *exchange)
+{
+    struct http_server *server = exchange->server;
+    raft_group group = exchange->group;
+    if (!exchange->has_position && group != GROUP_NONE && node_views(server->node, group) != NULL) {
+        exchange->revision = node_applied_revision(server->node, group);
+        exchange->token_us = node_applied_time_us(server->node, group);
+    }
+    respond_header(exchange, "Server", bytes_of("trilith"));
+    /* Without this header a cache might serve a key that has been deleted. */
+    respond_header(exchange, "Cache-Control", bytes_of("no-store"));
+    add_number(exchange, "Trilith-Revision", exchange->revision);
+    add_number(exchange, "Trilith-Token", exchange->token_us);
+    respond_header(exchange, "Trilith-Node", bytes_of(server->options.address));
+    bool is_local_read = exchange->applied > 0 && exchange->options.consistency == NODE_LOCAL;
+    if (is_local_read) add_local(exchange);
+    if (exchange->is_tentative)
+        respond_header(exchange, "Trilith-Durability", bytes_of("tentative"));
+    if (exchange->is_without_quorum) {
+        add_number(exchange, "Trilith-Age", node_age_ms(server->node, group) / 1000);
+    }
+}
+
+static void count_response(struct exchange *exchange, int status)
+{
+    TL_ASSERT(status >= STATUS_MIN);
+    TL_ASSERT((uint32_t)(status - STATUS_MIN) < STATUSES_COUNT);
+    exchange->server->counters.requests[exchange->family][exchange->method][status - STATUS_MIN]++;
+}
+
+/* Sends the next piece of a large body when the socket has accepted the previous one and the turn's
+ * limit allows it. A response of megabytes takes milliseconds, and there may be many at the same
+ * time. */
+static void send_piece(struct exchange *exchange)
+{
+    struct bytes *unsent = &exchange->unsent;
+    size_t count = TL_MIN(unsent->count, HTTP_PIECE_BYTES);
+    struct bytes piece = bytes_make(unsent->data, count);
+    *unsent = bytes_skip(*unsent, count);
+    exchange_use_turn(exchange, count);
+    exchange->protocol->send(exchange, piece, unsent->count == 0);
+}
+
+void respond_on_sent(struct exchange *exchange)
+{
+    if (http_turn_has_budget(exchange->server)) {
+        send_piece(exchange);
+    } else {
+        exchange_pause(exchange, send_piece);
+    }
+}
+
+static void send_response(struct exchange *exchange, int status, size_t content_length,
+                          struct bytes body)
+{
+    TL_ASSERT(!exchange->has_responded);
+    TL_ASSERT(exchange->waiting == EXCHANGE_IDLE);
+    exchange->has_responded = true;
+    count_response(exchange, status);
+    add_position(exchange);
+    if (exchange->method != METHOD_HEAD) exchange->unsent = body;
+    if (exchange->protocol->has_next(exchange)) exchange_use_turn(exchange, HTTP_AHEAD_BYTES);
+    exchange->response_bytes = TL_MAX(exchange->response_bytes, exchange->unsent.count);
+    exchange_keep(exchange, NULL); /* also counts the response */
+    exchange->protocol->begin(exchange, status, content_length);
+    send_piece(exchange);
+}
+
+void respond(struct exchange *exchange, int status, struct bytes content_type, struct bytes body)
+{
+    if (content_type.count > 0) {
+        respond_header(exchange, "Content-Type", content_type);
+    }
+    send_response(exchange, status, body.count, body);
+}
+
+void respond_text(struct exchange *exchange, int status, const char *body)
+{
+    respond(exchange, status, bytes_of("text/plain; charset=utf-8"), bytes_of(body));
+}
+
+static bool reserve_response(void *context, size_t capacity)
+{
+    struct exchange *exchange = TL_CAST(exchange, context, EXCHANGE_MAGIC);
+    if (!exchange_reserve_growth(exchange, exchange->response_bytes, capacity)) return false;
+    exchange->response_bytes = capacity;
+    exchange->protocol->count(exchange);
+    /* A refused response has been read and measured, so it takes a turn as a large one does. */
+    if (capacity == 0) exchange_use_turn(exchange, HTTP_TURN_BYTES);
+    return true;
+}
+
+struct text respond_make_text(struct exchange *exchange, size_t expected_bytes)
+{
+    struct text text = text_make(exchange->pool, TL_MIN(expected_bytes, HTTP_SMALL_BYTES));
+    text.reserve = reserve_response;
+    text.context = exchange;
+    return text;
+}
+
+void respond_built(struct exchange *exchange, int status, const char *content_type,
+                   const struct text *text)
+{
+    if (text->is_refused) {
+        respond_failure(exchange, failure_of_err(TL_ERR_FULL));
+        return;
+    }
+    respond(exchange, status, bytes_of(content_type), text_bytes(text));
+}
+
+void respond_json(struct exchange *exchange, int status, const struct text *text)
+{
+    respond_built(exchange, status, "application/json", text);
+}
+
+void respond_empty(struct exchange *exchange, int status)
+{
+    send_response(exchange, status, status == 204 ? SIZE_MAX : 0, bytes_make(NULL, 0));
+}
+
+static void add_retry_after(struct exchange *exchange)
+{
+    struct text value = text_make(exchange->pool, NUMBER_HEADER_BYTES);
+    text_add_u64(&value, TL_MAX(exchange->retry_after_s, RETRY_AFTER_S));
+    respond_header(exchange, "Retry-After", text_bytes(&value));
+}
+
+static const char *outcome_of(const struct failure *failure)
+{
+    return failure->is_unknown ? "unknown" : "not_executed";
+}
+
+void respond_outcome(struct exchange *exchange, const struct failure *failure)
+{
+    if (failure->status == 429 || failure->status == 503) add_retry_after(exchange);
+    respond_header(exchange, "Trilith-Outcome", bytes_of(outcome_of(failure)));
+}
+
+void failure_add(struct text *text, const struct failure *failure, struct bytes more)
+{
+    text_add_string(text, "{\"error\":{\"code\":\"");
+    text_add_string(text, failure->code);
+    text_add_string(text, "\",\"message\":\"");
+    text_add_string(text, failure->message);
+    text_add_string(text, "\",\"outcome\":\"");
+    text_add_string(text, outcome_of(failure));
+    text_add_string(text, "\"");
+    text_add(text, more);
+    text_add_string(text, "}}");
+}
+
+static void respond_failure_and(struct exchange *exchange, const struct failure *failure,
+                                struct bytes more)
+{
+    if (failure->status == 429 || failure->status == 503) {
+        add_retry_after(exchange);
+    }
+    struct text text = text_make(exchange->pool, FAILURE_BODY_BYTES);
+    failure_add(&text, failure, more);
+    respond_json(exchange, failure->status, &text);
+}
+
+void respond_failure(struct exchange *exchange, const struct failure *failure)
+{
+    respond_failure_and(exchange, failure, bytes_make(NULL, 0));
+}
+
+void respond_failure_with(struct exchange *exchange, const struct failure *failure,
+                          const char *name, uint64_t value)
+{
+    struct text more = text_make(exchange->pool, FAILURE_MORE_BYTES);
+    text_printf(&more, ",\"%s\":", name);
+    text_add_u64(&more, value);
+    respond_failure_and(exchange, failure, text_bytes(&more));
+}
+
+void respond_condition_failed(struct exchange *exchange, uint64_t revision)
+{
+    if (revision != 0) respond_etag(exchange, revision);
+    respond_failure_with(exchange, failure_of_outcome(KV_CONDITION_FAILED), "revision", revision);
+}
+
+void respond_operation_failed(struct exchange *exchange, const struct failure *failure,
+                              const char *branch, uint64_t position)
+{
+    struct text more = text_make(exchange->pool, FAILURE_MORE_BYTES);
+    text_printf(&more, ",\"branch\":\"%s\"", branch);
+    item_add_number(&more, ",\"operation\":", position);
+    respond_failure_and(exchange, failure, text_bytes(&more));
+}
+
+void respond_refusal(struct exchange *exchange, enum refusal refusal)
+{
+    respond_failure(exchange, failure_of_refusal(refusal));
+}
+
+void respond_allow(struct exchange *exchange, const char *methods)
+{
+    respond_header(exchange, "Allow", bytes_of(methods));
+}
+
+void respond_sandbox(struct exchange *exchange)
+{
+    if (!exchange_is_from_browser(exchange)) return;
+    respond_header(exchange, "Content-Security-Policy", bytes_of("sandbox"));
+}
+
+void respond_method(struct exchange *exchange, const char *allow)
+{
+    respond_allow(exchange, allow);
+    respond_refusal(exchange, REFUSAL_METHOD);
+}
+
+struct bytes respond_copy(struct exchange *exchange, struct bytes bytes)
+{
+    if (bytes.count == 0) return bytes;
+    void *copy = exchange_alloc(exchange, bytes.count);
+    memcpy(copy, bytes.data, bytes.count);
+    return bytes_make(copy, bytes.count);
+}

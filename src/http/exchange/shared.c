@@ -1,0 +1,74 @@
+/* shared.c - what the exchanges of a server share: the clock, the readers, the loop. */
+
+#include "exchange.h"
+
+#include <stdlib.h>
+#include <time.h>
+
+#include "trilith/log.h"
+
+#define EXIT_STORAGE_FAILED 4
+
+uint64_t http_now_ns(void)
+{
+    struct timespec now;
+    int err = clock_gettime(CLOCK_BOOTTIME, &now);
+    TL_ASSERT(err == 0);
+    return (uint64_t)now.tv_sec * 1000000000u + (uint64_t)now.tv_nsec;
+}
+
+void http_storage_failed(const struct tl_fault *fault)
+{
+    log_fault("storage_failed", fault);
+    log_flush();
+    _Exit(EXIT_STORAGE_FAILED);
+}
+
+struct view_reader *http_server_reader(struct http_server *server, raft_group group)
+{
+    TL_ASSERT(group < NODE_GROUPS_MAX);
+    struct view_reader **reader = &server->readers[group];
+    if (*reader != NULL) return *reader;
+    struct views *views = node_views(server->node, group);
+    if (views == NULL) return NULL;
+    if (view_reader_create(views, reader) != TL_OK) {
+        *reader = NULL; /* no reader slot is free: the read fails, and the next one tries again */
+    }
+    return *reader;
+}
+
+void http_server_forget_readers(struct http_server *server)
+{
+    if (!server->has_mode || !server->is_sharded) return;
+    for (raft_group group = 0; group < TL_COUNT_OF(server->readers); group++) {
+        if (server->readers[group] == NULL || node_views(server->node, group) != NULL) continue;
+        view_reader_destroy(TL_TAKE(&server->readers[group]));
+    }
+}
+
+/* The mode is read only once, because a cluster never changes it. */
+bool http_has_cluster(struct http_server *server)
+{
+    if (server->has_mode) return true;
+    struct node_status status;
+    node_get_status(server->node, &status);
+    server->has_mode = status.groups_count > 0;
+    server->is_sharded = server->has_mode && status.is_sharded;
+    return server->has_mode;
+}
+
+bool http_is_sharded(struct http_server *server)
+{
+    return http_has_cluster(server) && server->is_sharded;
+}
+
+static void on_busy(uv_idle_t *handle)
+{
+    (void)handle; /* the handle only has to be active */
+}
+
+void http_server_stay_awake(struct http_server *server)
+{
+    int err = uv_idle_start(&server->busy, on_busy);
+    TL_ASSERT(err == 0);
+}

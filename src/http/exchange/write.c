@@ -1,0 +1,69 @@
+/* write.c - starts the write of an exchange, and takes its result. */
+
+#include "exchange.h"
+
+static void on_write_done(struct node_write *write, enum tl_err err, const struct kv_result *result)
+{
+    struct exchange *exchange = TL_CAST(exchange, write->context, EXCHANGE_MAGIC);
+    exchange_wait_end(exchange);
+    exchange->is_tentative = err == TL_OK && write->is_tentative;
+    if (err == TL_OK && !write->is_tentative) { /* a tentative write is not in the log yet */
+        exchange->has_position = true;
+        exchange->revision = result->group_revision;
+        exchange->token_us = result->time_us;
+    }
+    if (err == TL_OK && result->status == KV_NO_ROOM) {
+        exchange->retry_after_s = node_log_time_seconds((uint64_t)TL_MAX(result->number, 0));
+    }
+    respond_write_headers(exchange, result);
+    exchange->on_written(exchange, err, result);
+}
+
+/* The node sends a tentative write with a condition and an Idempotency-Key of its own. */
+static bool may_be_tentative(const struct exchange *exchange)
+{
+    const struct request_options *options = &exchange->options;
+    return exchange->is_causal && options->condition == CONDITION_NONE &&
+           !options->has_idempotency_key;
+}
+
+void exchange_write(struct exchange *exchange, struct command *command,
+                    exchange_on_written on_written)
+{
+    const struct request_options *options = &exchange->options;
+    struct http_server *server = exchange->server;
+    if (command->type != COMMAND_TXN)
+        exchange->group = node_group_of_key(exchange->server->node, exchange->key);
+    exchange_forget_token(exchange);
+    command->condition = options->condition;
+    command->condition_revision = options->condition_revision;
+    command->has_idempotency_key = options->has_idempotency_key;
+    command->idempotency_key = options->idempotency_key;
+    command->origin = node_self(server->node);
+    command->token_us = options->token_us;
+    command->value_bytes_max = server->options.value_bytes_max;
+    command->records_max = server->options.idempotency_records;
+    command->key = exchange->key;
+
+    exchange->on_written = on_written;
+    exchange->write = (struct node_write){
+        .group = exchange->group,
+        .entry = command_encode(command),
+        .deadline_ns = exchange_deadline(exchange),
+        .token_us = options->token_us,
+        .is_keyed = options->has_idempotency_key,
+        .is_patient = exchange->is_patient,
+        .may_be_tentative = may_be_tentative(exchange),
+        .seen_us = exchange->seen_time_us,
+        .on_done = on_write_done,
+        .context = exchange,
+    };
+    enum tl_err err = node_write(server->node, &exchange->write);
+    if (err != TL_OK) {
+        buf_release(TL_TAKE(&exchange->write.entry));
+        respond_write_headers(exchange, NULL);
+        on_written(exchange, err, NULL);
+        return;
+    }
+    exchange_wait_begin(exchange, EXCHANGE_WRITING);
+}

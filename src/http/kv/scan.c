@@ -1,0 +1,423 @@
+/* scan.c - GET /v1/kv: a page of a range of keys, or their number.
+ *
+ * A page is read from one view. It ends after PAGE_TIME_NS, or at its limit of bytes or rows; the
+ * client requests the following rows with `next`. A count continues in later turns, for
+ * COUNT_TIME_NS in each and with a new view, until the request's timeout.
+ *
+ * In a sharded cluster every range has keys in all tablets. Each tablet is asked for its share of
+ * the page. Tablets with more rows in the page's part of the range are asked again.
+ */
+
+#include "kv.h"
+#include "merge.h"
+
+#define LIMIT_DEFAULT 100u
+#define LIMIT_MAX 1000u
+#define PAGE_BYTES_MAX (1024u * 1024u)
+#define PAGE_TIME_NS 10000000ull /* the longest time for which a page pins its view */
+#define COUNT_TIME_NS 1000000ull /* per turn */
+#define ANSWER_BYTES 16384u
+#define ROUNDS_MAX 2u /* of fetches from the tablets */
+#define TABLETS_ALL ((1u << (TABLETS_COUNT + 1)) - 2u)
+
+struct scan {
+    struct scan_page page;
+    bool is_count;
+    bool has_content_types;
+    uint64_t limit_ns;            /* of this page or slice */
+    uint64_t rows_count;          /* of the slices before */
+    struct text text;             /* the answer so far */
+    uint8_t after[KEY_BYTES_MAX]; /* the next slice begins after this key */
+    /* Of a page out of several tablets. */
+    struct merge *merge;
+    uint32_t tablets_count; /* that have rows of the page, as far as is known at first */
+    uint32_t rounds_count;
+    uint32_t sources[TABLETS_COUNT]; /* of this round's fetches */
+};
+
+/* ---- what is asked for ---- */
+
+enum {
+    PARAM_CONSISTENCY,
+    PARAM_PREFIX,
+    PARAM_START,
+    PARAM_END,
+    PARAM_AFTER,
+    PARAM_LIMIT,
+    PARAM_REVERSE,
+    PARAM_KEYS_ONLY,
+    PARAM_COUNT_ONLY,
+    PARAM_GROUP,
+    PARAM_CONTENT_TYPES,
+    PARAMS_COUNT
+};
+
+/* Of "name", "name=1" and "name=true": set. */
+static bool take_flag(const struct query_param *param, bool *out_is_set)
+{
+    struct bytes value = param->value;
+    bool is_off = !param->is_present || text_is(value, "0") || text_is(value, "false");
+    *out_is_set = !is_off;
+    return is_off || value.count == 0 || text_is(value, "1") || text_is(value, "true");
+}
+
+static bool take_limit(const struct query_param *param, uint32_t *out_limit)
+{
+    uint64_t limit = LIMIT_DEFAULT;
+    if (param->is_present && !parse_u64(param->value, &limit)) return false;
+    *out_limit = (uint32_t)limit;
+    return limit >= 1 && limit <= LIMIT_MAX;
+}
+
+static const struct failure *take_range(const struct query_param *params,
+                                        struct scan_range *out_range)
+{
+    for (size_t i = PARAM_PREFIX; i <= PARAM_AFTER; i++) {
+        if (params[i].value.count > KEY_BYTES_MAX) return failure_of_refusal(REFUSAL_KEY_LONG);
+    }
+    *out_range = (struct scan_range){
+        .prefix = params[PARAM_PREFIX].value,
+        .start = params[PARAM_START].value,
+        .end = params[PARAM_END].value,
+        .after = params[PARAM_AFTER].value,
+    };
+    return NULL;
+}
+
+static const struct failure *take_params(struct exchange *exchange,
+                                         const struct query_param *params, struct scan *scan)
+{
+    const struct failure *failure = take_range(params, &scan->page.range);
+    if (failure != NULL) return failure;
+    const struct {
+        const struct query_param *param;
+        bool *out_is_set;
+    } flags[] = {
+        {&params[PARAM_REVERSE], &scan->page.range.is_reverse},
+        {&params[PARAM_KEYS_ONLY], &scan->page.has_no_values},
+        {&params[PARAM_COUNT_ONLY], &scan->is_count},
+        {&params[PARAM_CONTENT_TYPES], &scan->has_content_types},
+    };
+    for (size_t i = 0; i < TL_COUNT_OF(flags); i++) {
+        if (take_flag(flags[i].param, flags[i].out_is_set)) continue;
+        return exchange_wrong_param(exchange, flags[i].param->name, "0 or 1");
+    }
+    if (!take_limit(&params[PARAM_LIMIT], &scan->page.rows_max) ||
+        (scan->is_count && params[PARAM_LIMIT].is_present)) {
+        return failure_of_refusal(REFUSAL_LIMIT);
+    }
+    return NULL;
+}
+
+/* One group alone; without it exchange->group stays what it is. */
+static const struct failure *take_group(struct exchange *exchange, const struct query_param *param)
+{
+    uint64_t group = 0;
+    uint32_t last = http_is_sharded(exchange->server) ? TABLETS_COUNT : NODE_DATA_GROUP;
+    if (!param->is_present) return NULL;
+    if (!parse_u64(param->value, &group)) {
+        return exchange_wrong_param(exchange, param->name, "the number of a group");
+    }
+    if (group < NODE_DATA_GROUP || group > last) return failure_of_refusal(REFUSAL_GROUP);
+    exchange->group = (raft_group)group;
+    return NULL;
+}
+
+/* False: refused. */
+static bool take_request(struct exchange *exchange, struct scan *scan)
+{
+    struct query_param params[PARAMS_COUNT] = {
+        {.name = "consistency"}, {.name = "prefix"},        {.name = "start"},
+        {.name = "end"},         {.name = "after"},         {.name = "limit"},
+        {.name = "reverse"},     {.name = "keys_only"},     {.name = "count_only"},
+        {.name = "group"},       {.name = "content_types"},
+    };
+    if (!exchange_take_query(exchange, params, PARAMS_COUNT)) return false;
+    const struct failure *failure = exchange_take_options(exchange, &params[PARAM_CONSISTENCY]);
+    if (failure == NULL) failure = take_params(exchange, params, scan);
+    if (failure == NULL) failure = take_group(exchange, &params[PARAM_GROUP]);
+    if (failure != NULL) respond_failure(exchange, failure);
+    return failure == NULL;
+}
+
+/* ---- answers ---- */
+
+static void add_item(struct scan *scan, struct bytes key, const struct row_header *header,
+                     struct bytes content_type, struct bytes value)
+{
+    struct text *text = &scan->text;
+    if (text->is_refused) return;
+    text_add_string(text, scan->page.rows_count > 0 ? ",{" : "{");
+    item_add_key(text, key);
+    if (!scan->page.has_no_values) item_add_value(text, value);
+    if (scan->has_content_types) item_add_content_type(text, content_type);
+    item_add_number(text, ",\"revision\":", header->revision);
+    item_add_number(text, ",\"version\":", header->version);
+    text_add_string(text, "}");
+}
+
+static void on_row(void *context, struct bytes key, const struct row_header *header,
+                   struct bytes value)
+{
+    struct scan *scan = context;
+    struct bytes content_type = {0};
+    if (scan->has_content_types) content_type = row_content_type(scan->page.row, header);
+    add_item(scan, key, header, content_type, value);
+}
+
+static bool is_time_up(void *context)
+{
+    const struct scan *scan = context;
+    return scan->text.is_refused || http_now_ns() >= scan->limit_ns;
+}
+
+static void add_next(struct text *text, const struct scan_page *page)
+{
+    struct bytes next = bytes_make(page->next, page->next_bytes);
+    if (page->is_last) {
+        text_add_string(text, ",\"next\":null");
+    } else if (utf8_is_valid(next)) {
+        text_add_string(text, ",\"next\":\"");
+        text_add_json(text, next);
+        text_add_string(text, "\"");
+    } else {
+        text_add_string(text, ",\"next\":\"");
+        text_add_base64(text, next);
+        text_add_string(text, "\",\"next_encoding\":\"base64\"");
+    }
+}
+
+/* Writes the end of the answer, after the items. */
+static void respond_scan(struct exchange *exchange, uint64_t rows_count)
+{
+    struct scan *scan = exchange->scan;
+    text_add_string(&scan->text, "]");
+    add_next(&scan->text, &scan->page);
+    item_add_number(&scan->text, ",\"count\":", rows_count);
+    text_add_string(&scan->text, "}");
+    respond_json(exchange, 200, &scan->text);
+}
+
+/* ---- pages ---- */
+
+static void run(struct scan *scan, struct view_reader *reader, uint64_t time_ns)
+{
+    struct tl_fault fault;
+    scan->limit_ns = http_now_ns() + time_ns;
+    if (scan_run(reader, &scan->page, &fault) != TL_OK) http_storage_failed(&fault);
+}
+
+static void on_page_view(struct exchange *exchange, enum tl_err err, struct view_reader *reader)
+{
+    struct scan *scan = exchange->scan;
+    if (err == TL_OK) {
+        run(scan, reader, PAGE_TIME_NS);
+        if (scan->text.is_refused) err = TL_ERR_FULL;
+    }
+    if (err != TL_OK) {
+        respond_failure(exchange, failure_of_err(err));
+        return;
+    }
+    struct http_counters *counters = &exchange->server->counters;
+    counters->scan_rows_count += scan->page.rows_count;
+    counters->scan_pages_cut_count += scan->page.is_cut;
+    respond_scan(exchange, scan->page.rows_count);
+}
+
+/* ---- counts ---- */
+
+/* The state machine keeps the count of all rows of the group. */
+static void respond_count_of_all(struct exchange *exchange)
+{
+    struct node_group_status status;
+    node_get_group_status(exchange->server->node, exchange->group, &status);
+    exchange->scan->page.is_last = true;
+    respond_scan(exchange, status.state.rows_count);
+}
+
+static void on_count_view(struct exchange *exchange, enum tl_err err, struct view_reader *reader)
+{
+    struct scan *scan = exchange->scan;
+    struct scan_page *page = &scan->page;
+    if (err != TL_OK) {
+        respond_failure(exchange, failure_of_err(err));
+        return;
+    }
+    if (scan_range_is_all(&page->range)) {
+        respond_count_of_all(exchange);
+        return;
+    }
+    run(scan, reader, COUNT_TIME_NS);
+    exchange_use_turn(exchange, HTTP_TURN_BYTES);
+    scan->rows_count += page->rows_count;
+    if (page->is_last || http_now_ns() >= exchange->read.deadline_ns) {
+        respond_scan(exchange, scan->rows_count);
+        return;
+    }
+    memcpy(scan->after, page->next, page->next_bytes);
+    page->range.after = bytes_make(scan->after, page->next_bytes);
+    exchange->server->counters.scan_slices_count++;
+    exchange_pause_view(exchange);
+}
+
+/* ---- of several tablets ---- */
+
+static void on_all_counted(struct exchange *exchange, enum tl_err err, uint64_t count)
+{
+    if (err != TL_OK) {
+        respond_failure(exchange, failure_of_err(err));
+        return;
+    }
+    exchange->scan->page.is_last = true;
+    respond_scan(exchange, count);
+}
+
+static void respond_merged(struct exchange *exchange)
+{
+    struct scan *scan = exchange->scan;
+    struct scan_page *page = &scan->page;
+    const struct merge *merge = scan->merge;
+    uint32_t count = merge_count_certain(merge);
+    struct reader reader = reader_make(merge->rows);
+    struct bytes key;
+    struct row_header header;
+    struct bytes content_type;
+    struct bytes value;
+    page->rows_count = 0;
+    while (page->rows_count < count &&
+           fetch_row_next(&reader, &key, &header, &content_type, &value)) {
+        add_item(scan, key, &header, content_type, value);
+        memcpy(page->next, key.data, key.count);
+        page->next_bytes = key.count;
+        page->rows_count++;
+    }
+    page->is_last = count == merge->rows_count && merge_is_complete(merge);
+    if (count == 0 && !page->is_last) { /* a tablet has returned no row, so there is no `next` */
+        respond_failure(exchange, failure_of_err(TL_ERR_TIMEOUT));
+        return;
+    }
+    if (!scan->text.is_refused) exchange->server->counters.scan_rows_count += count;
+    respond_scan(exchange, count);
+}
+
+/* The tablets' shares of a page are nearly equal, so each is asked for slightly more, and a second
+ * round is rare. The second round asks for enough rows to avoid a third one. */
+static uint32_t rows_to_ask(const struct scan *scan)
+{
+    uint32_t limit = scan->page.rows_max;
+    if (scan->rounds_count > 0) return limit - merge_count_certain(scan->merge);
+    return TL_MIN(limit, 2 * limit / scan->tablets_count + 12);
+}
+
+static void on_tablet_page(struct exchange *exchange, enum tl_err err, uint32_t at,
+                           const struct fetch_result *result);
+
+/* Asks the tablets that may have more rows of the page. False: there are none. */
+static bool ask_tablets(struct exchange *exchange)
+{
+    struct scan *scan = exchange->scan;
+    struct fetch fetches[TABLETS_COUNT];
+    uint32_t count = 0;
+    uint32_t rows_max = rows_to_ask(scan);
+    for (uint32_t i = 0; i < TABLETS_COUNT; i++) {
+        const struct merge_source *source = &scan->merge->sources[i];
+        if (!merge_needs(scan->merge, i)) continue;
+        struct fetch *fetch = &fetches[count];
+        *fetch = fetch_of_range(FETCH_PAGE, i + 1, &scan->page.range);
+        fetch->has_no_values = scan->page.has_no_values;
+        fetch->rows_max = TL_MAX(rows_max, 1u);
+        if (source->last_bytes > 0) fetch->after = bytes_make(source->last, source->last_bytes);
+        scan->sources[count++] = i;
+    }
+    if (count == 0) return false;
+    scan->rounds_count++;
+    exchange_fetch(exchange, fetches, count, on_tablet_page);
+    return true;
+}
+
+/* merge_add() replaces the kept buffer with one for the rows so far and those of the new page. */
+static bool reserve_for_merge(const struct exchange *exchange, struct bytes page)
+{
+    size_t kept_bytes = exchange->kept != NULL ? exchange->kept->capacity : 0;
+    size_t merged_bytes = exchange->scan->merge->rows.count + page.count;
+    return exchange_reserve_growth(exchange, kept_bytes, merged_bytes);
+}
+
+static void on_tablet_page(struct exchange *exchange, enum tl_err err, uint32_t at,
+                           const struct fetch_result *result)
+{
+    struct scan *scan = exchange->scan;
+    if (err == TL_OK && !reserve_for_merge(exchange, result->rows)) err = TL_ERR_FULL;
+    if (err != TL_OK) {
+        exchange_cancel_fetches(exchange);
+        respond_failure(exchange, failure_of_err(err));
+        return;
+    }
+    exchange_keep(exchange,
+                  merge_add(scan->merge, scan->sources[at], result->rows, result->is_last));
+    if (exchange->waiting == EXCHANGE_FETCHING) return;
+    if (scan->rounds_count < ROUNDS_MAX && ask_tablets(exchange)) return;
+    if (http_turn_has_budget(exchange->server)) {
+        respond_merged(exchange);
+    } else {
+        exchange_pause(exchange, respond_merged);
+    }
+}
+
+/* The one that was asked for, or all. */
+static void serve_tablets(struct exchange *exchange)
+{
+    struct scan *scan = exchange->scan;
+    uint32_t tablets = exchange->group != GROUP_NONE ? 1u << exchange->group : TABLETS_ALL;
+    exchange->group = GROUP_NONE; /* the answer is not of the replica here */
+    if (scan->is_count) {
+        exchange_count(exchange, tablets, &scan->page.range, on_all_counted);
+        return;
+    }
+    scan->merge = exchange_alloc(exchange, sizeof *scan->merge);
+    *scan->merge = (struct merge){
+        .is_reverse = scan->page.range.is_reverse,
+        .rows_max = scan->page.rows_max,
+        .bytes_max = scan->page.bytes_max,
+    };
+    for (uint32_t i = 0; i < TABLETS_COUNT; i++) {
+        bool is_asked = (tablets & (1u << (i + 1))) != 0;
+        scan->merge->sources[i].is_complete = !is_asked;
+        scan->tablets_count += is_asked;
+    }
+    (void)ask_tablets(exchange); /* there is one at least */
+}
+
+/* Whether the scan reads the replica on this node. In a sharded cluster only a local scan does: it
+ * also works when this replica is the only one left. */
+static bool is_read_here(const struct exchange *exchange)
+{
+    struct http_server *server = exchange->server;
+    if (!http_is_sharded(server)) return true;
+    return exchange->group != GROUP_NONE && exchange->options.consistency == NODE_LOCAL &&
+           node_serves(server->node, exchange->group);
+}
+
+void scan_serve(struct exchange *exchange)
+{
+    if (exchange->method != METHOD_GET) {
+        respond_method(exchange, "GET");
+        return;
+    }
+    struct scan *scan = exchange_alloc(exchange, sizeof *scan);
+    *scan = (struct scan){.page = {.bytes_max = PAGE_BYTES_MAX, .is_time_up = is_time_up}};
+    if (!take_request(exchange, scan)) return;
+    exchange->scan = scan;
+    scan->page.context = scan;
+    scan->text = respond_make_text(exchange, ANSWER_BYTES);
+    text_add_string(&scan->text, "{\"items\":[");
+    if (!is_read_here(exchange)) {
+        serve_tablets(exchange);
+    } else if (scan->is_count) {
+        scan->page.rows_max = UINT32_MAX;
+        exchange_view(exchange, on_count_view);
+    } else {
+        scan->page.on_row = on_row;
+        exchange_view(exchange, on_page_view);
+    }
+}

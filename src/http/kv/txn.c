@@ -1,0 +1,297 @@
+/* txn.c - POST /v1/txn: several keys in one step. */
+
+#include "kv.h"
+#include "txn_parse.h"
+
+#define ANSWER_FIXED_BYTES 256u
+#define ANSWER_RESULT_BYTES 128u
+
+/* An answer that is being written as JSON: a small one in one turn, a large one in slices. */
+struct txn_response {
+    bool has_succeeded;
+    uint64_t revision;
+    struct text text;
+    struct reader results;
+    const struct txn_op *ops;
+    uint32_t ops_count;
+    uint32_t position; /* of the next operation, or of the one whose value is being added */
+    bool is_in_value;
+    struct item_value value;
+    struct txn_result result; /* of the operation at `position`, while in its value */
+};
+
+static void add_result_head(struct txn_response *answer)
+{
+    struct text *text = &answer->text;
+    const struct txn_op *op = &answer->ops[answer->position];
+    text_add_string(text, answer->position > 0 ? ",{\"op\":\"" : "{\"op\":\"");
+    text_add_string(text, describe_op(op->type));
+    text_add_string(text, "\",");
+    item_add_key(text, op->key);
+    if (op->type != COMMAND_GET) return;
+    answer->is_in_value = answer->result.status == KV_FOUND;
+    text_add_string(text, answer->is_in_value ? ",\"exists\":true" : ",\"exists\":false");
+    if (answer->is_in_value) item_value_begin(text, answer->result.value, &answer->value);
+}
+
+static void end_value(struct txn_response *answer)
+{
+    struct text *text = &answer->text;
+    answer->is_in_value = false;
+    item_value_end(text, &answer->value);
+    item_add_content_type(text, answer->result.content_type);
+}
+
+static void add_result_tail(struct txn_response *answer)
+{
+    struct text *text = &answer->text;
+    const struct txn_result *result = &answer->result;
+    switch (answer->ops[answer->position].type) {
+    case COMMAND_DELETE:
+        text_add_string(text,
+                        result->status == KV_DELETED ? ",\"deleted\":true" : ",\"deleted\":false");
+        break;
+    case COMMAND_INCR:
+        text_add_string(text, ",\"value\":");
+        text_add_i64(text, result->number);
+        break;
+    case COMMAND_APPEND:
+        item_add_number(text, ",\"length\":", (uint64_t)result->number);
+        break;
+    default:
+        break;
+    }
+    if (result->revision != 0) item_add_number(text, ",\"revision\":", result->revision);
+    if (result->version != 0) item_add_number(text, ",\"version\":", result->version);
+    if (result->status == KV_CREATED) text_add_string(text, ",\"replaced\":false");
+    if (result->status == KV_REPLACED) text_add_string(text, ",\"replaced\":true");
+    text_add_string(text, "}");
+    answer->position++;
+}
+
+/* A step of at most about HTTP_PIECE_BYTES. False: the results are not those of the operations. */
+static bool add_step(struct txn_response *answer)
+{
+    if (!answer->is_in_value) {
+        if (txn_result_decode(&answer->results, &answer->result) != TL_OK) return false;
+        add_result_head(answer);
+    } else {
+        item_value_add_piece(&answer->text, &answer->value, HTTP_PIECE_BYTES);
+        if (answer->value.left.count == 0) end_value(answer);
+    }
+    if (!answer->is_in_value) add_result_tail(answer);
+    return true;
+}
+
+static void add_outcome(struct text *text, const struct txn_response *answer)
+{
+    text_add_string(text, answer->has_succeeded ? "{\"succeeded\":true" : "{\"succeeded\":false");
+    item_add_number(text, ",\"revision\":", answer->revision);
+    text_add_string(text, ",\"results\":");
+}
+
+static void respond_without_results(struct exchange *exchange)
+{
+    struct text text = text_make(exchange->pool, ANSWER_FIXED_BYTES);
+    add_outcome(&text, exchange->txn_response);
+    text_add_string(&text, "null}");
+    respond_json(exchange, 200, &text);
+}
+
+static bool only_reads(const struct txn_response *answer)
+{
+    for (uint32_t i = 0; i < answer->ops_count; i++) {
+        if (answer->ops[i].type != COMMAND_GET) return false;
+    }
+    return true;
+}
+
+/* A transaction that has written cannot be refused, because 429 means that nothing was executed. */
+static void respond_without_memory(struct exchange *exchange)
+{
+    if (only_reads(exchange->txn_response)) {
+        respond_failure(exchange, failure_of_err(TL_ERR_FULL));
+    } else {
+        respond_without_results(exchange);
+    }
+}
+
+static void continue_answer(struct exchange *exchange)
+{
+    struct txn_response *answer = exchange->txn_response;
+    struct text *text = &answer->text;
+    while (answer->position < answer->ops_count && !text->is_refused) {
+        if (!http_turn_has_budget(exchange->server) && exchange->kept != NULL) {
+            exchange_pause(exchange, continue_answer);
+            return;
+        }
+        size_t before = text->count;
+        if (!add_step(answer)) {
+            respond_failure(exchange, failure_of_err(TL_ERR_UNKNOWN));
+            return;
+        }
+        if (!text->is_refused) exchange_use_turn(exchange, text->count - before);
+    }
+    text_add_string(text, "]}");
+    if (text->is_refused) {
+        respond_without_memory(exchange);
+    } else if (!reader_is_done(&answer->results)) {
+        respond_failure(exchange, failure_of_err(TL_ERR_UNKNOWN));
+    } else {
+        respond_json(exchange, 200, text);
+    }
+}
+
+/* Returns an upper bound of the size of the results in JSON. It allows for both encodings of each
+ * value, because a check for UTF-8 would take too long for one turn. */
+static size_t results_bytes_max(const struct txn_response *answer)
+{
+    struct reader results = answer->results;
+    struct txn_result result;
+    size_t bytes = 0;
+    for (uint32_t i = 0; i < answer->ops_count; i++) {
+        if (txn_result_decode(&results, &result) != TL_OK) break; /* add_step() reports it */
+        bytes += ANSWER_FIXED_BYTES + 6 * (answer->ops[i].key.count + result.content_type.count);
+        bytes += TL_MAX(text_json_bytes(result.value), (result.value.count + 2) / 3 * 4);
+    }
+    return bytes;
+}
+
+/* Large results are kept and encoded in later turns. The whole response is reserved first;
+ * otherwise many partial responses could use up the memory, and few of them would be completed. */
+static void keep_results(struct exchange *exchange, const struct kv_result *result)
+{
+    struct txn_response *answer = exchange->txn_response;
+    struct buf *shared = result->results_buf;
+    size_t kept_bytes = shared != NULL ? shared->capacity : result->results.count;
+    size_t response_bytes = results_bytes_max(answer);
+    if (!exchange_reserve(exchange, kept_bytes + response_bytes)) {
+        respond_without_memory(exchange);
+        return;
+    }
+    exchange_keep(exchange, shared != NULL ? buf_acquire(shared) : buf_copy(result->results));
+    if (shared == NULL) answer->results = reader_make(buf_bytes(exchange->kept));
+    (void)text_reserve(&answer->text, response_bytes); /* continue_answer() checks is_refused */
+    exchange_pause(exchange, continue_answer);
+}
+
+static void begin_answer(struct exchange *exchange, const struct kv_result *result)
+{
+    bool has_succeeded = (result->flags & KV_RESULT_ELSE) == 0;
+    enum txn_branch branch = has_succeeded ? TXN_THEN : TXN_ELSE;
+    struct txn_response *answer = exchange_alloc(exchange, sizeof *answer);
+    *answer = (struct txn_response){
+        .has_succeeded = has_succeeded,
+        .revision = result->revision,
+        .results = reader_make(result->results),
+        .ops = exchange->txn->ops[branch],
+        .ops_count = exchange->txn->ops_count[branch],
+    };
+    exchange->txn_response = answer;
+    /* The request is a repeat, and its results were too large for the idempotency record. */
+    if (result->results.count == 0 && answer->ops_count > 0) {
+        respond_without_results(exchange);
+        return;
+    }
+    answer->text = respond_make_text(exchange, ANSWER_FIXED_BYTES + result->results.count +
+                                                   answer->ops_count * ANSWER_RESULT_BYTES);
+    add_outcome(&answer->text, answer);
+    text_add_string(&answer->text, "[");
+    if (result->results.count <= HTTP_PIECE_BYTES) {
+        continue_answer(exchange);
+    } else {
+        keep_results(exchange, result);
+    }
+}
+
+static void on_written(struct exchange *exchange, enum tl_err err, const struct kv_result *result)
+{
+    if (err != TL_OK) {
+        respond_failure(exchange, failure_of_err(err));
+        return;
+    }
+    if (result->status == KV_KEY_REUSED || result->status == KV_NO_ROOM) {
+        respond_failure(exchange, failure_of_outcome(result->status));
+        return;
+    }
+    if (result->status != KV_TXN) {
+        bool is_else = (result->flags & KV_RESULT_ELSE) != 0;
+        respond_operation_failed(exchange, failure_of_outcome(result->status),
+                                 is_else ? "else" : "then", (uint64_t)result->number);
+        return;
+    }
+    begin_answer(exchange, result);
+}
+
+static bool is_in_group(const struct exchange *exchange, raft_group *group, struct bytes key)
+{
+    raft_group found = node_group_of_key(exchange->server->node, key);
+    if (*group == GROUP_NONE) *group = found;
+    return *group == found;
+}
+
+/* The group that holds all its keys; GROUP_NONE: they are in several. */
+static raft_group group_of(const struct exchange *exchange)
+{
+    const struct txn *txn = exchange->txn;
+    if (!http_is_sharded(exchange->server)) return NODE_DATA_GROUP;
+    raft_group group = GROUP_NONE;
+    for (uint32_t i = 0; i < txn->conditions_count; i++) {
+        if (!is_in_group(exchange, &group, txn->conditions[i].key)) return GROUP_NONE;
+    }
+    for (uint32_t branch = 0; branch < TXN_BRANCHES_COUNT; branch++) {
+        for (uint32_t i = 0; i < txn->ops_count[branch]; i++) {
+            if (!is_in_group(exchange, &group, txn->ops[branch][i].key)) return GROUP_NONE;
+        }
+    }
+    return group != GROUP_NONE ? group : NODE_DATA_GROUP; /* without a key any will do */
+}
+
+static void start_write(struct exchange *exchange)
+{
+    exchange->group = group_of(exchange);
+    if (exchange->group == GROUP_NONE) {
+        respond_refusal(exchange, REFUSAL_CROSS_SHARD);
+        return;
+    }
+    struct buf *body = txn_encode(exchange->txn);
+    TL_ASSERT(body != NULL); /* never longer than the JSON it was parsed from */
+    struct command command = {.type = COMMAND_TXN, .value = buf_bytes(body)};
+    exchange_write(exchange, &command, on_written);
+    buf_release(body);
+}
+
+void txn_serve(struct exchange *exchange)
+{
+    if (exchange->method != METHOD_POST) {
+        respond_method(exchange, "POST");
+        return;
+    }
+    if (!exchange_take_query(exchange, NULL, 0)) return;
+    const struct failure *failure = exchange_take_options(exchange, NULL);
+    if (failure != NULL) {
+        respond_failure(exchange, failure);
+        return;
+    }
+    if (exchange->options.condition != CONDITION_NONE) {
+        respond_refusal(exchange, REFUSAL_TXN_CONDITION);
+        return;
+    }
+    struct bytes body = exchange->request.body;
+    if (body.count > TXN_BYTES_MAX) {
+        respond_refusal(exchange, REFUSAL_TXN_LARGE);
+        return;
+    }
+    if (!exchange_reserve_decoded(exchange, body.count)) {
+        respond_failure(exchange, failure_of_err(TL_ERR_FULL));
+        return;
+    }
+    struct failure refused;
+    exchange->txn =
+        txn_parse(exchange->pool, body, exchange->server->options.value_bytes_max, &refused);
+    if (exchange->txn == NULL) {
+        respond_failure(exchange, &refused);
+        return;
+    }
+    start_write(exchange);
+}

@@ -1,0 +1,90 @@
+/* chunks.c - see chunks.h. */
+
+#include "chunks.h"
+
+#include "../syntax/parse.h"
+
+/* What an extension and a trailer may hold. */
+static bool is_text(uint8_t byte)
+{
+    return (byte >= ' ' && byte != 0x7f) || byte == '\t';
+}
+
+static void take_digit(struct chunks *chunks, uint8_t byte)
+{
+    int digit = hex_digit(byte);
+    if (digit >= 0) {
+        chunks->left = chunks->left * 16 + (uint64_t)digit;
+        chunks->state = chunks->left < CHUNK_BYTES_MAX ? CHUNKS_DIGITS : CHUNKS_WRONG;
+    } else if (chunks->state == CHUNKS_DIGITS && byte == ';') {
+        chunks->state = CHUNKS_EXTENSION;
+    } else if (chunks->state == CHUNKS_DIGITS && byte == '\r') {
+        chunks->state = CHUNKS_SIZE_LF;
+    } else {
+        chunks->state = CHUNKS_WRONG;
+    }
+}
+
+/* Text goes on, and CR ends it. */
+static void take_text(struct chunks *chunks, uint8_t byte, enum chunks_state state_of_text,
+                      enum chunks_state state_of_cr)
+{
+    chunks->state = byte == '\r' ? state_of_cr : is_text(byte) ? state_of_text : CHUNKS_WRONG;
+}
+
+static void take_byte(struct chunks *chunks, uint8_t byte)
+{
+    switch (chunks->state) {
+    case CHUNKS_SIZE:
+    case CHUNKS_DIGITS:
+        take_digit(chunks, byte);
+        return;
+    case CHUNKS_EXTENSION:
+        take_text(chunks, byte, CHUNKS_EXTENSION, CHUNKS_SIZE_LF);
+        return;
+    case CHUNKS_SIZE_LF:
+        chunks->state = byte != '\n'       ? CHUNKS_WRONG
+                        : chunks->left > 0 ? CHUNKS_DATA
+                                           : CHUNKS_TRAILER;
+        return;
+    case CHUNKS_DATA_CR:
+        chunks->state = byte == '\r' ? CHUNKS_DATA_LF : CHUNKS_WRONG;
+        return;
+    case CHUNKS_DATA_LF:
+        chunks->state = byte == '\n' ? CHUNKS_SIZE : CHUNKS_WRONG;
+        return;
+    case CHUNKS_TRAILER:
+        take_text(chunks, byte, CHUNKS_TRAILER_LINE, CHUNKS_END_LF);
+        return;
+    case CHUNKS_TRAILER_LINE:
+        take_text(chunks, byte, CHUNKS_TRAILER_LINE, CHUNKS_TRAILER_LF);
+        return;
+    case CHUNKS_TRAILER_LF:
+        chunks->state = byte == '\n' ? CHUNKS_TRAILER : CHUNKS_WRONG;
+        return;
+    case CHUNKS_END_LF:
+        chunks->state = byte == '\n' ? CHUNKS_END : CHUNKS_WRONG;
+        return;
+    case CHUNKS_DATA:
+    case CHUNKS_END:
+    case CHUNKS_WRONG:
+        break;
+    }
+    TL_ASSERT(false); /* chunks_take() handles these */
+}
+
+void chunks_take(struct chunks *chunks, struct bytes received)
+{
+    while (received.count > 0 && chunks->state != CHUNKS_END && chunks->state != CHUNKS_WRONG) {
+        size_t count = 1;
+        if (chunks->state == CHUNKS_DATA) {
+            TL_ASSERT(chunks->left > 0);
+            count = TL_MIN(received.count, chunks->left);
+            chunks->left -= count;
+            if (chunks->left == 0) chunks->state = CHUNKS_DATA_CR;
+        } else {
+            take_byte(chunks, received.data[0]);
+        }
+        received = bytes_skip(received, count);
+    }
+}

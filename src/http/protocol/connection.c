@@ -1,0 +1,428 @@
+/* connection.c - connections of clients: accepting them, checking their input, giving them up.
+ *
+ * Slow clients must not use up the server's memory. Bodies that have not arrived completely, and
+ * answers that have not been sent completely, share one limit, held_bytes_max. When it is reached,
+ * the connections whose clients have been slow for longest are closed. If no client has been slow,
+ * the request that needs more memory is refused with 429. Requests of at most HTTP_SMALL_BYTES are
+ * not counted and never refused for this reason. When the number of connections is at its limit,
+ * the one that has been idle for longest is closed for a new one.
+ *
+ * Memory is reserved before it is allocated. A response can be six times as large as the values in
+ * it, so it reserves its encoded size while it grows; see respond_make_text().
+ */
+
+#include "protocol.h"
+
+#include <fcntl.h>
+#include <netinet/tcp.h>
+#include <stdlib.h>
+#include <sys/socket.h>
+#include <unistd.h>
+
+#define GIVE_UP_LOOKS_MAX 64u        /* connections that one search for slow clients examines */
+#define UNREADABLE_ANSWER_BYTES 119u /* of h2o's answer to input that is not HTTP/1 */
+#define REFUSAL_BYTES_MAX 1024u
+
+struct connection *http_connection_of_tcp(void *tcp)
+{
+    struct connection *connection =
+        TL_CONTAINER_OF((uv_tcp_t *)tcp, struct connection, tcp); /* its `data` is h2o's */
+    TL_ASSERT(connection->magic == CONNECTION_MAGIC);
+    return connection;
+}
+
+struct connection *http_connection_of_request(const h2o_req_t *req)
+{
+    const h2o_socket_t *socket = req->conn->callbacks->get_socket(req->conn);
+    return TL_CAST(connection, socket->on_close.data, CONNECTION_MAGIC);
+}
+
+static void unlink_if_linked(h2o_linklist_t *link)
+{
+    if (h2o_linklist_is_linked(link)) h2o_linklist_unlink(link);
+}
+
+static void move_to_end(h2o_linklist_t *list, h2o_linklist_t *link)
+{
+    unlink_if_linked(link);
+    h2o_linklist_insert(list, link);
+}
+
+/* ---- what is held for clients ---- */
+
+static size_t held_bytes_of(const struct connection *connection)
+{
+    if (connection->socket == NULL || connection->is_given_up) return 0;
+    const h2o_buffer_t *input = connection->socket->input;
+    const struct exchange *exchange = connection->exchange;
+    size_t bytes = input->bytes != NULL ? input->capacity : 0;
+    if (exchange != NULL) bytes += exchange_held_bytes(exchange);
+    return bytes > HTTP_SMALL_BYTES ? bytes : 0;
+}
+
+void http_connection_count(struct connection *connection)
+{
+    struct http_server *server = connection->server;
+    size_t bytes = held_bytes_of(connection);
+    TL_ASSERT(server->held_bytes >= connection->held_bytes);
+    server->held_bytes = server->held_bytes - connection->held_bytes + bytes;
+    connection->held_bytes = bytes;
+    if (bytes == 0) {
+        unlink_if_linked(&connection->holding);
+    } else if (!h2o_linklist_is_linked(&connection->holding)) {
+        http_connection_wait(connection);
+    }
+}
+
+void http_connection_wait(struct connection *connection)
+{
+    struct http_server *server = connection->server;
+    connection->waiting_since_ms = uv_now(server->loop);
+    if (connection->held_bytes > 0) move_to_end(&server->http1->holding, &connection->holding);
+}
+
+/* Whether the server has waited for this client for at least HTTP_PATIENCE_MS. */
+static bool is_slow(const struct connection *connection)
+{
+    const struct exchange *exchange = connection->exchange;
+    if (exchange != NULL && !exchange->has_responded) return false;
+    return uv_now(connection->server->loop) - connection->waiting_since_ms >= HTTP_PATIENCE_MS;
+}
+
+bool http_reserve_memory(struct http_server *server, size_t bytes, size_t bytes_max)
+{
+    h2o_linklist_t *link = server->http1->holding.next;
+    for (uint32_t i = 0; i < GIVE_UP_LOOKS_MAX && link != &server->http1->holding; i++) {
+        if (server->held_bytes + bytes <= bytes_max) break;
+        struct connection *connection = TL_CONTAINER_OF(link, struct connection, holding);
+        link = link->next;
+        if (is_slow(connection)) http_connection_give_up(connection, failure_of_err(TL_ERR_FULL));
+    }
+    return server->held_bytes + bytes <= bytes_max;
+}
+
+/* ---- the end of a connection ---- */
+
+static bool refuse_the_rest(struct connection *connection);
+
+static void shut_down(const uv_tcp_t *tcp, int how)
+{
+    uv_os_fd_t fd;
+    if (uv_fileno((const uv_handle_t *)tcp, &fd) == 0) {
+        (void)shutdown(fd, how); /* ENOTCONN: the client was faster */
+    }
+}
+
+void http_connections_shut_down(const struct http_server *server, int how)
+{
+    const h2o_linklist_t *all = &server->http1->connections;
+    for (h2o_linklist_t *link = all->next; link != all; link = link->next) {
+        shut_down(&TL_CONTAINER_OF(link, struct connection, link)->tcp, how);
+    }
+}
+
+static void on_connection_closed(uv_handle_t *handle)
+{
+    struct connection *connection = http_connection_of_tcp(handle);
+    struct http_server *server = connection->server;
+    if (connection->refused_fd >= 0 && refuse_the_rest(connection)) return;
+    h2o_linklist_unlink(&connection->link);
+    TL_ASSERT(!h2o_linklist_is_linked(&connection->holding));
+    server->connections_count--;
+    connection->magic = 0;
+    free(connection);
+    server->http1->on_connection_closed(server);
+}
+
+static void end_refusal(struct connection *connection)
+{
+    h2o_timeout_unlink(&connection->refusal_timeout);
+    uv_close((uv_handle_t *)&connection->tcp, on_connection_closed);
+}
+
+static void on_refusal_timeout(h2o_timeout_entry_t *entry)
+{
+    end_refusal(TL_CONTAINER_OF(entry, struct connection, refusal_timeout));
+}
+
+static void allocate_discarded(uv_handle_t *handle, size_t size, uv_buf_t *out_buffer)
+{
+    static char discarded[HTTP_PIECE_BYTES]; /* never read */
+    (void)handle;
+    (void)size;
+    *out_buffer = uv_buf_init(discarded, sizeof discarded);
+}
+
+static void on_discarded(uv_stream_t *stream, ssize_t count, const uv_buf_t *buffer)
+{
+    (void)buffer;
+    if (count < 0) end_refusal(http_connection_of_tcp(stream));
+}
+
+/* If a server closes a connection while the client is still sending, the client gets a reset and
+ * may lose the answer (RFC 9112 9.6). So the connection of a refused request is closed for sending
+ * only, and further input is discarded until the client closes it too, for a second at most. false:
+ * the connection has ended already. */
+static bool refuse_the_rest(struct connection *connection)
+{
+    struct http_server *server = connection->server;
+    uv_tcp_t *tcp = &connection->tcp;
+    int fd = connection->refused_fd;
+    connection->refused_fd = -1;
+    bool has_ended = server->state != SERVER_OPEN || shutdown(fd, SHUT_WR) != 0;
+    if (has_ended || uv_tcp_init(server->loop, tcp) != 0) {
+        (void)close(fd);
+        return false;
+    }
+    int err = uv_tcp_open(tcp, fd);
+    if (err == 0) err = uv_read_start((uv_stream_t *)tcp, allocate_discarded, on_discarded);
+    TL_ASSERT(err == 0); /* it is a connected socket */
+    connection->refusal_timeout = (h2o_timeout_entry_t){.cb = on_refusal_timeout};
+    h2o_timeout_link(server->loop, &server->http1->context.one_sec_timeout,
+                     &connection->refusal_timeout);
+    return true;
+}
+
+/* Duplicates the descriptor for refuse_the_rest(), because h2o closes its own. */
+static void keep_for_refusal(struct connection *connection)
+{
+    int fd;
+    if (uv_fileno((uv_handle_t *)&connection->tcp, &fd) != 0) return;
+    connection->refused_fd = fcntl(fd, F_DUPFD_CLOEXEC, 0); /* -1: it is closed at once */
+}
+
+/* Answers a request that has not arrived completely, which h2o cannot do while it reads. */
+static void send_refusal(struct connection *connection, const struct failure *failure)
+{
+    h2o_mem_pool_t pool;
+    h2o_mem_init_pool(&pool);
+    h2o_timestamp_t now;
+    h2o_get_timestamp(&connection->server->http1->context, &pool, &now);
+    struct text body = text_make(&pool, REFUSAL_BYTES_MAX);
+    failure_add(&body, failure, bytes_make(NULL, 0));
+    struct text text = text_make(&pool, REFUSAL_BYTES_MAX);
+    text_printf(&text,
+                "HTTP/1.1 %d %s\r\nDate: %s\r\nConnection: close\r\nContent-Length: %zu\r\n"
+                "Content-Type: application/json\r\nCache-Control: no-store\r\n%s\r\n",
+                failure->status, status_reason(failure->status), now.str->rfc1123, body.count,
+                failure->status == 429 ? "Retry-After: 1\r\n" : "");
+    text_add(&text, text_bytes(&body));
+    const uv_buf_t buffer = uv_buf_init(text.data, (unsigned)text.count);
+    (void)uv_try_write((uv_stream_t *)&connection->tcp, &buffer, 1); /* the client may have gone */
+    h2o_mem_clear_pool(&pool);
+}
+
+void http_connection_give_up(struct connection *connection, const struct failure *failure)
+{
+    h2o_socket_t *socket = connection->socket;
+    TL_ASSERT(socket != NULL);
+    TL_ASSERT(!connection->is_given_up);
+    connection->is_given_up = true;
+    connection->server->counters.given_up_count++;
+    http_connection_count(connection);
+    if (!h2o_socket_is_reading(socket)) {
+        shut_down(&connection->tcp, SHUT_RDWR); /* what h2o writes, or will, fails */
+        return;
+    }
+    if (socket->input->size > 0) {
+        send_refusal(connection, failure);
+        keep_for_refusal(connection);
+    }
+    socket->_cb.read(socket, h2o_socket_error_closed); /* h2o closes the connection */
+}
+
+/* h2o neither counts nor logs the input that its HTTP/1 parser refuses. Its answer to such input is
+ * recognized by the number of bytes that were sent after the last answer to a request. */
+static void on_socket_closed(void *memory)
+{
+    struct connection *connection = TL_CAST(connection, memory, CONNECTION_MAGIC);
+    size_t sent_bytes = TL_TAKE(&connection->socket)->bytes_written;
+    unlink_if_linked(&connection->written);
+    struct http_counters *counters = &connection->server->counters;
+    if (sent_bytes - connection->answered_bytes == UNREADABLE_ANSWER_BYTES) {
+        connection->server->http1->unparsed_count++;
+    }
+    if (!connection->has_had_request) counters->requestless_count++;
+    http_connection_count(connection);
+}
+
+/* ---- requests as they arrive ---- */
+
+void http_connection_take_input(struct connection *connection, size_t new_bytes)
+{
+    const h2o_buffer_t *input = connection->socket->input;
+    struct head *head = &connection->head;
+    TL_ASSERT(new_bytes <= input->size);
+    if (connection->failure != NULL || new_bytes == 0) return;
+    struct bytes request = bytes_make(input->bytes, input->size);
+    size_t checked_bytes = input->size - new_bytes;
+    if (head->bytes == 0) {
+        connection->failure = head_check(request, head);
+        if (connection->failure != NULL || head->bytes == 0) return;
+        if (head->has_trailing_blanks) head_move_blanks((uint8_t *)input->bytes, head);
+        checked_bytes = head->bytes;
+    }
+    if (!head->is_chunked) return;
+    chunks_take(&connection->chunks, bytes_skip(request, checked_bytes));
+    if (connection->chunks.state != CHUNKS_WRONG) return;
+    connection->failure = failure_of_refusal(REFUSAL_CHUNKS);
+}
+
+const struct failure *http_connection_check(const struct connection *connection)
+{
+    const struct head *head = &connection->head;
+    if (connection->failure != NULL) return connection->failure;
+    /* h2o has found the end of a request that is not complete. */
+    if (head->bytes == 0) return failure_of_refusal(REFUSAL_HEAD_LINE);
+    bool has_end = !head->is_chunked || connection->chunks.state == CHUNKS_END;
+    return has_end ? NULL : failure_of_refusal(REFUSAL_CHUNKS);
+}
+
+/* Removes the text up to and including `end` from *rest, and returns it without `end`. Returns an
+ * empty text if `end` does not occur. */
+static struct bytes take_until(struct bytes *rest, char end)
+{
+    const uint8_t *found = rest->count > 0 ? memchr(rest->data, end, rest->count) : NULL;
+    if (found == NULL) return bytes_make(NULL, 0);
+    struct bytes text = bytes_make(rest->data, (size_t)(found - rest->data));
+    *rest = bytes_skip(*rest, text.count + 1);
+    return text;
+}
+
+/* Returns the target in the request line, or an empty text if the line is incomplete. */
+static struct bytes find_target(const h2o_buffer_t *input)
+{
+    struct bytes rest = bytes_make(input->bytes, TL_MIN(input->size, HEAD_BYTES_MAX));
+    (void)take_until(&rest, ' ');
+    return take_until(&rest, ' ');
+}
+
+/* Refuses a body, before all of it has arrived, that is too large for its resource or for the
+ * memory that is left. */
+static void judge_body(struct connection *connection)
+{
+    struct http_server *server = connection->server;
+    const h2o_buffer_t *input = connection->socket->input;
+    size_t bytes_max = router_body_bytes_max(server, find_target(input));
+    if (input->size > HEAD_BYTES_MAX + bytes_max) {
+        http_connection_give_up(connection, failure_of_refusal(REFUSAL_BODY_LARGE));
+        return;
+    }
+    if (server->held_bytes <= server->options.held_bytes_max) return;
+    bool has_memory =
+        http_reserve_memory(server, HTTP_SMALL_BYTES + 1, server->options.held_bytes_max);
+    /* http_reserve_memory() may have given up this connection itself. */
+    if (has_memory || connection->is_given_up) return;
+    http_connection_give_up(connection, failure_of_err(TL_ERR_FULL));
+}
+
+void http_connection_judge_input(struct connection *connection)
+{
+    TL_ASSERT(h2o_socket_is_reading(connection->socket));
+    if (connection->failure != NULL) {
+        http_connection_give_up(connection, connection->failure);
+    } else if (connection->held_bytes > 0) {
+        judge_body(connection);
+    }
+}
+
+/* ---- the end of a request ---- */
+
+bool http_connection_is_lost(struct connection *connection)
+{
+    bool has_read = connection->has_read;
+    connection->has_read = false;
+    if (connection->is_given_up) return true;
+    if (has_read) return false;
+    struct tcp_info info;
+    socklen_t info_bytes = sizeof info;
+    int fd;
+    if (uv_fileno((const uv_handle_t *)&connection->tcp, &fd) != 0) return true;
+    int err = getsockopt(fd, IPPROTO_TCP, TCP_INFO, &info, &info_bytes);
+    return err == 0 && info.tcpi_state == TCP_CLOSE;
+}
+
+void http_connection_on_request_over(h2o_logger_t *logger, h2o_req_t *req)
+{
+    (void)logger;
+    struct connection *connection = http_connection_of_request(req);
+    connection->answered_bytes = connection->socket->bytes_written;
+    connection->has_had_request = true;
+    connection->waiting_since_ms = uv_now(connection->server->loop);
+    move_to_end(&connection->server->http1->connections, &connection->link);
+    if (req->http1_is_persistent) {
+        connection->head = (struct head){0};
+        connection->chunks = (struct chunks){0};
+    } else if (req->res.status >= 400) {
+        keep_for_refusal(connection);
+    }
+}
+
+/* ---- accepting ---- */
+
+/* Otherwise a client that does not read its answer would keep it in memory for an unlimited time,
+ * and some megabytes in the kernel too. */
+static void set_limits(const uv_tcp_t *tcp)
+{
+    uv_os_fd_t fd;
+    unsigned timeout_ms = HTTP_IDLE_TIMEOUT_MS;
+    unsigned unsent_bytes = HTTP_UNSENT_BYTES;
+    if (uv_fileno((const uv_handle_t *)tcp, &fd) != 0) return;
+    (void)setsockopt(fd, IPPROTO_TCP, TCP_USER_TIMEOUT, &timeout_ms, sizeof timeout_ms);
+    (void)setsockopt(fd, IPPROTO_TCP, TCP_NOTSENT_LOWAT, &unsent_bytes, sizeof unsent_bytes);
+}
+
+static struct connection *connection_create(struct http_server *server)
+{
+    struct connection *connection = calloc(1, sizeof *connection);
+    TL_ASSERT(connection != NULL);
+    connection->magic = CONNECTION_MAGIC;
+    connection->server = server;
+    connection->refused_fd = -1;
+    connection->waiting_since_ms = uv_now(server->loop);
+    int err = uv_tcp_init(server->loop, &connection->tcp);
+    TL_ASSERT(err == 0);
+    h2o_linklist_insert(&server->http1->connections, &connection->link);
+    server->connections_count++;
+    return connection;
+}
+
+/* Closes the connection that has had no request for the longest time. false: none can be closed. */
+static bool close_idlest(struct http_server *server)
+{
+    h2o_linklist_t *link = server->http1->connections.next;
+    for (uint32_t i = 0; i < GIVE_UP_LOOKS_MAX && link != &server->http1->connections; i++) {
+        struct connection *connection = TL_CONTAINER_OF(link, struct connection, link);
+        link = link->next;
+        bool is_open = connection->socket != NULL && !connection->is_given_up;
+        if (!is_open || !is_slow(connection)) continue;
+        http_connection_give_up(connection, failure_of_err(TL_ERR_FULL));
+        return true;
+    }
+    return false;
+}
+
+void http_connection_accept(struct http_server *server, uv_stream_t *listener)
+{
+    struct connection *connection = connection_create(server);
+    uv_stream_t *stream = (uv_stream_t *)&connection->tcp;
+    if (uv_accept(listener, stream) != 0) {
+        server->counters.accept_failures_count++;
+        uv_close((uv_handle_t *)stream, on_connection_closed);
+        return;
+    }
+    server->counters.connections_accepted_count++;
+    if (server->connections_count > server->options.connections_max && !close_idlest(server)) {
+        server->counters.connections_refused_count++;
+        uv_close((uv_handle_t *)stream, on_connection_closed);
+        return;
+    }
+    (void)uv_tcp_nodelay(&connection->tcp, 1); /* a hint: an answer is one write anyway */
+    (void)uv_tcp_keepalive(&connection->tcp, 1, HTTP_TCP_KEEPALIVE_S); /* likewise */
+    set_limits(&connection->tcp);
+    h2o_socket_t *socket = h2o_uv_socket_create(stream, on_connection_closed);
+    socket->on_close.cb = on_socket_closed;
+    socket->on_close.data = connection;
+    h2o_accept(&server->http1->accept, socket);
+    TL_ASSERT(connection->socket == socket); /* h2o reads from it; see http_socket_try() */
+}

@@ -1,0 +1,111 @@
+/* head.c - see head.h. */
+
+#include "head.h"
+
+#include "../syntax/parse.h"
+
+/* How often the fields occur that say where the request ends, and for which host it is. */
+struct head_fields {
+    uint32_t lengths_count; /* Content-Length and Transfer-Encoding */
+    bool is_chunked;
+    uint32_t hosts_count;
+    bool has_trailing_blanks;
+};
+
+static bool is_blank(uint8_t byte)
+{
+    return byte == ' ' || byte == '\t';
+}
+
+static bool is_field(struct bytes line, const char *name)
+{
+    size_t count = strlen(name);
+    return line.count > count && line.data[count] == ':' &&
+           text_is_nocase(bytes_make(line.data, count), name);
+}
+
+static void count_field(struct bytes line, struct head_fields *fields)
+{
+    if (is_field(line, "content-length")) {
+        fields->lengths_count++;
+    } else if (is_field(line, "transfer-encoding")) {
+        fields->lengths_count++;
+        fields->is_chunked = true;
+    } else if (is_field(line, "host")) {
+        fields->hosts_count++;
+    }
+}
+
+/* Takes a line from the beginning of `rest`, without its CR LF. */
+static bool take_line(struct bytes *rest, struct bytes *out_line)
+{
+    const uint8_t *end = rest->count > 0 ? memchr(rest->data, '\n', rest->count) : NULL;
+    if (end == NULL || end == rest->data || end[-1] != '\r') return false;
+    size_t count = (size_t)(end - rest->data);
+    *out_line = bytes_make(rest->data, count - 1);
+    *rest = bytes_skip(*rest, count + 1);
+    return true;
+}
+
+/* The failure of take_line(); NULL: the line has not arrived as a whole. */
+static const struct failure *refuse_line(struct bytes received, struct bytes rest)
+{
+    bool has_end = rest.count > 0 && memchr(rest.data, '\n', rest.count) != NULL;
+    if (has_end) return failure_of_refusal(REFUSAL_HEAD_LINE);
+    return received.count >= HEAD_BYTES_MAX ? failure_of_refusal(REFUSAL_HEAD_LARGE) : NULL;
+}
+
+static bool is_http_1_0(struct bytes request_line)
+{
+    return request_line.count > 0 && request_line.data[request_line.count - 1] == '0';
+}
+
+const struct failure *head_check(struct bytes received, struct head *out_head)
+{
+    *out_head = (struct head){0};
+    struct bytes rest = bytes_make(received.data, TL_MIN(received.count, HEAD_BYTES_MAX));
+    struct bytes request_line;
+    struct bytes line;
+    struct head_fields fields = {0};
+    if (!take_line(&rest, &request_line)) return refuse_line(received, rest);
+    /* An empty line may precede the request (RFC 9112 2.2). */
+    if (request_line.count == 0 && !take_line(&rest, &request_line))
+        return refuse_line(received, rest);
+    for (;;) {
+        if (!take_line(&rest, &line)) return refuse_line(received, rest);
+        if (line.count == 0) break;
+        bool is_folded = is_blank(line.data[0]);
+        if (is_folded) return failure_of_refusal(REFUSAL_HEAD_LINE);
+        count_field(line, &fields);
+        fields.has_trailing_blanks |= is_blank(line.data[line.count - 1]);
+    }
+    *out_head = (struct head){.bytes = (size_t)(rest.data - received.data),
+                              .is_chunked = fields.is_chunked,
+                              .has_trailing_blanks = fields.has_trailing_blanks};
+    if (fields.lengths_count > 1) return failure_of_refusal(REFUSAL_HEAD_LENGTH);
+    bool has_host =
+        fields.hosts_count == 1 || (fields.hosts_count == 0 && is_http_1_0(request_line));
+    return has_host ? NULL : failure_of_refusal(REFUSAL_HOST);
+}
+
+static void move_blanks(uint8_t *line, size_t count)
+{
+    uint8_t *colon = memchr(line, ':', count);
+    if (colon == NULL) return; /* h2o refuses the line */
+    size_t blanks_count = 0;
+    while (is_blank(line[count - 1 - blanks_count])) blanks_count++; /* ends at the colon */
+    uint8_t *value = colon + 1;
+    memmove(value + blanks_count, value, (size_t)(line + count - value) - blanks_count);
+    memset(value, ' ', blanks_count);
+}
+
+void head_move_blanks(uint8_t *data, const struct head *head)
+{
+    struct bytes rest = bytes_make(data, head->bytes);
+    bool is_header = false; /* the request line comes first */
+    for (struct bytes line; take_line(&rest, &line);) {
+        if (line.count == 0) continue;
+        if (is_header) move_blanks(data + (line.data - data), line.count);
+        is_header = true;
+    }
+}

@@ -1,0 +1,32 @@
+/* head.h - refuses requests with an ambiguous head.
+ *
+ * Role:       Prevents request smuggling (RFC 9112 11.2): h2o's parser is lenient, and a proxy
+ *             before the server may find another end of a request. So a request that two parsers
+ *             may read differently is refused before it is executed.
+ * Thread:     pure.
+ */
+
+#ifndef TL_HTTP_HEAD_H
+#define TL_HTTP_HEAD_H
+
+#include "../syntax/failure.h"
+#include "trilith/buf.h"
+
+#define HEAD_BYTES_MAX (64u * 1024u)
+
+struct head {
+    size_t bytes;             /* up to the body; 0: it has not arrived as a whole */
+    bool is_chunked;          /* the body has a Transfer-Encoding */
+    bool has_trailing_blanks; /* a header line ends with a space or a tab */
+};
+
+/* `received` is what has arrived of a request, from its first byte on; any bytes may follow its
+ * head. Returns NULL, or why the request is refused. */
+const struct failure *head_check(struct bytes received, struct head *out_head);
+
+/* Moves the spaces and tabs after each header value to its front, in place. They are not part of
+ * the value (RFC 9110 5.5), but h2o ignores them only in front. The head must have passed
+ * head_check(); its length, its lines and its header names do not change. */
+void head_move_blanks(uint8_t *data, const struct head *head);
+
+#endif

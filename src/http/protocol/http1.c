@@ -1,0 +1,210 @@
+/* http1.c - turns h2o's HTTP/1.1 requests into exchanges, and their responses into calls of h2o.
+ *
+ * An exchange is a shared chunk in the pool of its h2o request. So h2o frees the exchange together
+ * with the request: after the response was sent, or when the connection is closed.
+ */
+
+#include "protocol.h"
+
+#include <stdlib.h>
+
+#define KEPT_BUFFERS_MAX 128u /* input buffers of 8 KiB that h2o keeps for the next requests */
+
+struct http1_exchange {
+    struct exchange exchange;
+    h2o_req_t *req; /* owns this memory through its pool */
+    struct connection *connection;
+    h2o_generator_t generator;
+};
+
+static struct http1_exchange *http1_of(const struct exchange *exchange)
+{
+    return TL_CONTAINER_OF((struct exchange *)exchange, struct http1_exchange, exchange);
+}
+
+static struct bytes bytes_of_iovec(h2o_iovec_t iovec)
+{
+    return bytes_make(iovec.base, iovec.len);
+}
+
+/* ---- struct http_protocol ---- */
+
+/* h2o_add_header() would copy and look up each name. */
+static void copy_fields(const struct exchange *exchange, h2o_headers_t *headers)
+{
+    size_t count = exchange->response_fields_count;
+    TL_ASSERT(headers->size == 0);
+    h2o_header_t *entries =
+        exchange_alloc(exchange, count * (sizeof *entries + sizeof(h2o_iovec_t)));
+    h2o_iovec_t *names = (h2o_iovec_t *)(entries + count);
+    for (size_t i = 0; i < count; i++) {
+        const struct http_field *field = &exchange->response_fields[i];
+        names[i] = (h2o_iovec_t){(char *)field->name.data, field->name.count};
+        entries[i] = (h2o_header_t){.name = &names[i],
+                                    .value = {(char *)field->value.data, field->value.count}};
+    }
+    *headers = (h2o_headers_t){.entries = entries, .size = count, .capacity = count};
+}
+
+static void on_proceed(h2o_generator_t *generator, h2o_req_t *req)
+{
+    (void)req;
+    respond_on_sent(&TL_CONTAINER_OF(generator, struct http1_exchange, generator)->exchange);
+}
+
+static void begin_response(struct exchange *exchange, int status, size_t content_length)
+{
+    struct http1_exchange *http1 = http1_of(exchange);
+    h2o_req_t *req = http1->req;
+    req->res.status = status;
+    req->res.reason = status_reason(status);
+    req->res.content_length = content_length;
+    copy_fields(exchange, &req->res.headers);
+    /* h2o decides this when it has read the head of a request, which may be before the closing. */
+    if (exchange->server->state != SERVER_OPEN) req->http1_is_persistent = 0;
+    http_connection_wait(http1->connection);
+    http1->generator = (h2o_generator_t){.proceed = on_proceed};
+    h2o_start_response(req, &http1->generator);
+}
+
+static void send_piece(struct exchange *exchange, struct bytes piece, bool is_last)
+{
+    h2o_iovec_t part = h2o_iovec_init(piece.data, piece.count);
+    h2o_send(http1_of(exchange)->req, &part, piece.count > 0 ? 1 : 0,
+             is_last ? H2O_SEND_STATE_FINAL : H2O_SEND_STATE_IN_PROGRESS);
+}
+
+static void count_memory(struct exchange *exchange)
+{
+    http_connection_count(http1_of(exchange)->connection);
+}
+
+/* The old block is not counted if the connection has been small so far. */
+static bool reserve_memory(const struct exchange *exchange, size_t old_bytes, size_t bytes,
+                           size_t bytes_max)
+{
+    size_t counted_bytes = TL_MIN(old_bytes, http1_of(exchange)->connection->held_bytes);
+    return http_reserve_memory(exchange->server, bytes - counted_bytes, bytes_max);
+}
+
+static bool has_next(const struct exchange *exchange)
+{
+    const struct connection *connection = http1_of(exchange)->connection;
+    size_t request_bytes = connection->head.bytes + exchange->request.body.count;
+    return !connection->head.is_chunked && connection->socket->input->size > request_bytes;
+}
+
+static const struct http_protocol protocol = {
+    .begin = begin_response,
+    .send = send_piece,
+    .count = count_memory,
+    .reserve = reserve_memory,
+    .has_next = has_next,
+};
+
+/* ---- requests ---- */
+
+static void dispose(void *memory)
+{
+    struct http1_exchange *http1 = memory;
+    exchange_deinit(&http1->exchange);
+    http1->connection->exchange = NULL;
+}
+
+static struct exchange *create_exchange(struct connection *connection, h2o_req_t *req)
+{
+    const h2o_headers_t *headers = &req->headers;
+    struct http_field *fields = NULL;
+    if (headers->size > 0) fields = h2o_mem_alloc_pool(&req->pool, headers->size * sizeof *fields);
+    for (size_t i = 0; i < headers->size; i++) {
+        fields[i].name = bytes_of_iovec(*headers->entries[i].name);
+        fields[i].value = bytes_of_iovec(headers->entries[i].value);
+    }
+    const struct http_request request = {
+        .method = bytes_of_iovec(req->method),
+        .target = bytes_of_iovec(req->path), /* not normalized */
+        .body = bytes_of_iovec(req->entity),
+        .fields = fields,
+        .fields_count = headers->size,
+    };
+    struct http1_exchange *http1 = h2o_mem_alloc_shared(&req->pool, sizeof *http1, dispose);
+    http1->req = req;
+    http1->connection = connection;
+    exchange_init(&http1->exchange, connection->server, &protocol, &req->pool, &request);
+    connection->exchange = &http1->exchange;
+    return &http1->exchange;
+}
+
+static int on_request(h2o_handler_t *handler, h2o_req_t *req)
+{
+    (void)handler;
+    struct connection *connection = http_connection_of_request(req);
+    if (http_connection_is_lost(connection)) { /* its pipelined requests are dropped too */
+        connection->server->counters.abandoned_count++;
+        h2o_send_error_503(req, "Service Unavailable", "", H2O_SEND_ERROR_HTTP1_CLOSE_CONNECTION);
+        return 0;
+    }
+    const struct failure *failure = http_connection_check(connection);
+    struct exchange *exchange = create_exchange(connection, req);
+    if (failure == NULL) {
+        router_serve(exchange);
+    } else {
+        req->http1_is_persistent = 0; /* it is uncertain where the next request begins */
+        respond_failure(exchange, failure);
+    }
+    return 0;
+}
+
+/* ---- the server ---- */
+
+void http1_create(struct http_server *server,
+                  void (*on_connection_closed)(struct http_server *server))
+{
+    struct http1 *http1 = calloc(1, sizeof *http1);
+    TL_ASSERT(http1 != NULL);
+    server->http1 = http1;
+    http1->on_connection_closed = on_connection_closed;
+    h2o_linklist_init_anchor(&http1->connections);
+    h2o_linklist_init_anchor(&http1->holding);
+    h2o_linklist_init_anchor(&http1->written);
+    h2o_globalconf_t *config = &http1->config;
+    h2o_config_init(config);
+    config->server_name = h2o_iovec_init(NULL, 0); /* respond.c adds the header at less cost */
+    h2o_socket_buffer_prototype.allocator.max = KEPT_BUFFERS_MAX;
+    /* This is the largest limit of all families, because h2o reads a body before the request is
+     * routed. */
+    config->max_request_entity_size = TL_MAX(server->body_bytes_max, (size_t)KVS_BODY_BYTES_MAX);
+    config->http1.req_timeout = HTTP_IDLE_TIMEOUT_MS;
+    /* No HTTP/2, neither by upgrade nor by its preface: libh2o 2.2.5 fails an assertion when a
+     * client sends a WINDOW_UPDATE for a stream whose last bytes are being written. */
+    config->http1.upgrade_to_http2 = 0;
+    config->http2.callbacks.request_shutdown = NULL; /* would start a timer, also without HTTP/2 */
+    h2o_hostconf_t *host =
+        h2o_config_register_host(config, h2o_iovec_init(H2O_STRLIT("default")), 65535);
+    TL_ASSERT(host != NULL);
+    /* The fallback takes every path, also those that h2o's matching would not give to "/". */
+    h2o_create_handler(&host->fallback_path, sizeof(h2o_handler_t))->on_req = on_request;
+    h2o_create_logger(&host->fallback_path, sizeof(h2o_logger_t))->log_access =
+        http_connection_on_request_over;
+    h2o_context_init(&http1->context, server->loop, config);
+    http1->accept.ctx = &http1->context;
+    http1->accept.hosts = config->hosts;
+}
+
+void http1_destroy(struct http_server *server)
+{
+    struct http1 *http1 = TL_TAKE(&server->http1);
+    TL_ASSERT(h2o_linklist_is_empty(&http1->connections));
+    h2o_context_dispose(&http1->context);
+    h2o_config_dispose(&http1->config);
+    free(http1);
+}
+
+void http1_on_turn(struct http_server *server)
+{
+    http_socket_end_writes(server);
+    const uint64_t *errors = server->http1->context.emitted_error_status;
+    server->counters.unreadable_count =
+        server->http1->unparsed_count + errors[H2O_STATUS_ERROR_400] + errors[H2O_STATUS_ERROR_417];
+    server->counters.bodies_too_large_count = errors[H2O_STATUS_ERROR_413];
+}

@@ -1,0 +1,108 @@
+/* protocol.h - HTTP/1.1 on libh2o: connections, sockets, and the checks of input.
+ *
+ * Role:       Turns requests into exchanges. Only this room and server.c include h2o.h.
+ * Thread:     the loop thread.
+ */
+
+#ifndef TL_HTTP_PROTOCOL_H
+#define TL_HTTP_PROTOCOL_H
+
+#include <h2o.h>
+
+#include "../router/router.h"
+#include "chunks.h"
+#include "head.h"
+
+#define CONNECTION_MAGIC 0x6e6e6f63u
+
+#define HTTP_IDLE_TIMEOUT_MS 75000u
+#define HTTP_TCP_KEEPALIVE_S 60u
+/* A client is slow if the server has waited this long for it. Slow clients are disconnected when
+ * memory or connections are short. */
+#define HTTP_PATIENCE_MS 2000u
+#define HTTP_UNSENT_BYTES (2u * HTTP_PIECE_BYTES) /* the kernel buffers this many unsent bytes */
+
+/* The state of a server that belongs to this protocol. */
+struct http1 {
+    h2o_globalconf_t config;
+    h2o_context_t context;
+    h2o_accept_ctx_t accept;
+    h2o_linklist_t connections; /* ordered by the time of their last request */
+    h2o_linklist_t holding;     /* connections that hold memory, the longest waiting first */
+    h2o_linklist_t written;     /* connections whose completed write h2o does not know yet */
+    uint64_t unparsed_count;    /* inputs that h2o has refused without counting them */
+    void (*on_connection_closed)(struct http_server *server);
+};
+
+/* An accepted connection. h2o owns it. When h2o closes it, it is removed from the server's list. */
+struct connection {
+    uint32_t magic;
+    uv_tcp_t tcp;
+    struct http_server *server; /* outlives the connection */
+    h2o_linklist_t link;        /* in http1->connections */
+    h2o_linklist_t holding;     /* linked while held_bytes > 0 */
+    size_t held_bytes;          /* the connection's part of server->held_bytes */
+    uint64_t waiting_since_ms;  /* when the server began to wait for the client */
+    struct exchange *exchange;  /* the present request; NULL: none has arrived */
+    h2o_socket_t *socket;       /* h2o's, from h2o_socket_read_start() to on_socket_closed() */
+    size_t answered_bytes;      /* bytes that were sent up to the end of the last response */
+    uv_write_t rest;            /* writes the bytes that the kernel did not accept at once */
+    h2o_linklist_t written;     /* in http1->written */
+    const char *write_error;    /* the error of the last write; NULL: none */
+    /* These fields describe the present request. */
+    struct head head;
+    struct chunks chunks;
+    const struct failure *failure; /* why the request is refused; NULL: nothing is wrong yet */
+    bool has_had_request;
+    bool has_read;                       /* input has arrived since the last request began */
+    bool is_given_up;                    /* the descriptor is shut down, or h2o has closed it */
+    int refused_fd;                      /* see refuse_the_rest(); -1: none */
+    h2o_timeout_entry_t refusal_timeout; /* linked while `tcp` discards what arrives */
+};
+
+/* ---- http1.c ---- */
+
+/* Creates server->http1. on_connection_closed is called after each connection has closed. */
+void http1_create(struct http_server *server,
+                  void (*on_connection_closed)(struct http_server *server));
+/* Frees server->http1. All connections are closed. */
+void http1_destroy(struct http_server *server);
+/* Completes the writes of the last turn, and copies h2o's counters to the server. */
+void http1_on_turn(struct http_server *server);
+
+/* ---- connection.c ---- */
+
+void http_connection_accept(struct http_server *server, uv_stream_t *listener);
+/* Calls shutdown() with `how` for every connection. */
+void http_connections_shut_down(const struct http_server *server, int how);
+struct connection *http_connection_of_tcp(void *tcp); /* takes a uv_tcp_t as any kind of handle */
+struct connection *http_connection_of_request(const h2o_req_t *req);
+/* h2o calls this logger when the response has been sent, or the connection ends. */
+void http_connection_on_request_over(h2o_logger_t *logger, h2o_req_t *req);
+/* Checks the last `new_bytes` in the socket's buffer, which holds the request as far as it has
+ * arrived. The check comes before h2o sees the bytes, because h2o decodes chunks in place. */
+void http_connection_take_input(struct connection *connection, size_t new_bytes);
+/* Gives up a connection whose request is invalid or too large, while h2o waits for more input. */
+void http_connection_judge_input(struct connection *connection);
+/* Updates held_bytes after the connection's input buffer or exchange has changed. */
+void http_connection_count(struct connection *connection);
+/* Notes that the server waits for the client from now on. */
+void http_connection_wait(struct connection *connection);
+/* Returns why the request that has just arrived is ambiguous, or NULL if it is not. */
+const struct failure *http_connection_check(const struct connection *connection);
+/* Returns, at the start of a request, whether the client has disconnected. */
+bool http_connection_is_lost(struct connection *connection);
+/* Closes the connection. A request that has not arrived completely gets `failure` as response. */
+void http_connection_give_up(struct connection *connection, const struct failure *failure);
+/* Returns whether server->held_bytes can grow by `bytes` without exceeding bytes_max. Disconnects
+ * slow clients if that is necessary. */
+bool http_reserve_memory(struct http_server *server, size_t bytes, size_t bytes_max);
+
+/* ---- socket.c ---- */
+
+/* Fails if libh2o does not call the functions of socket.c that replace its own. */
+enum tl_err http_socket_try(struct http_server *server, struct tl_fault *out_fault);
+/* Calls h2o for each socket to which everything was written since the last call. */
+void http_socket_end_writes(struct http_server *server);
+
+#endif

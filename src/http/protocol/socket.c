@@ -1,0 +1,228 @@
+/* socket.c - reads from and writes to the sockets of clients, in place of libh2o.
+ *
+ * libh2o 2.2.5 reads requests itself and has no hook for a body that arrives. So this file replaces
+ * its h2o_socket_read_start(), h2o_socket_read_stop() and h2o_socket_write(): the dynamic linker
+ * prefers a program's definitions to those of a shared library. All bytes from clients arrive in
+ * on_input(), which has them checked before h2o sees them, and counted.
+ *
+ * These functions also save system calls. libh2o stops reading while it handles a request. libuv
+ * 1.44 then forgets that epoll watches the socket, and adds it again for the next request, which
+ * always fails. And libuv sets the registration anew after each uv_write(), also if all bytes were
+ * sent at once. Here the socket stays registered as it is.
+ */
+
+#include "protocol.h"
+
+#include <errno.h>
+#include <sys/socket.h>
+
+#define PARTS_MAX 8u /* of one write: the head of an answer, and what h2o makes of its body */
+#define JOINED_BYTES_MAX 2048u
+
+/* ---- reading ---- */
+
+static void allocate_input(uv_handle_t *handle, size_t size, uv_buf_t *out_buffer)
+{
+    (void)size;
+    h2o_socket_t *socket = http_connection_of_tcp(handle)->socket;
+    h2o_iovec_t room = {NULL, 0}; /* makes libuv report UV_ENOBUFS and read nothing */
+    if (h2o_socket_is_reading(socket)) {
+        room = h2o_buffer_reserve(&socket->input, H2O_SOCKET_INITIAL_INPUT_BUFFER_SIZE);
+    }
+    *out_buffer = uv_buf_init(room.base, (unsigned)room.len);
+}
+
+/* After h2o has seen what has arrived. If it waits for more, no handler refuses the request. */
+static void judge_input(struct connection *connection)
+{
+    bool is_over = connection->socket == NULL || connection->is_given_up;
+    if (is_over) return; /* h2o has closed it, or will */
+    if (h2o_socket_is_reading(connection->socket)) http_connection_judge_input(connection);
+}
+
+/* Reading stops only when bytes arrive before the answer is sent. These stay in the socket: the
+ * request points into h2o's buffer, which may move when it grows. */
+static void on_input(uv_stream_t *stream, ssize_t count, const uv_buf_t *buffer)
+{
+    (void)buffer;
+    struct connection *connection = http_connection_of_tcp(stream);
+    h2o_socket_t *socket = connection->socket;
+    if (!h2o_socket_is_reading(socket)) {
+        (void)uv_read_stop(stream); /* always succeeds */
+        return;
+    }
+    /* Bytes that arrived before a connection was shut down can still be read. */
+    bool has_ended = count < 0 || connection->is_given_up;
+    connection->has_read = true;
+    socket->bytes_read = has_ended ? 0 : (size_t)count;
+    socket->input->size += socket->bytes_read;
+    http_connection_take_input(connection, socket->bytes_read);
+    socket->_cb.read(socket, has_ended ? h2o_socket_error_closed : NULL);
+    http_connection_count(connection);
+    judge_input(connection);
+}
+
+void h2o_socket_read_start(h2o_socket_t *socket, h2o_socket_cb on_read)
+{
+    struct connection *connection = TL_CAST(connection, socket->on_close.data, CONNECTION_MAGIC);
+    connection->socket = socket;
+    socket->_cb.read = on_read;
+    /* UV_EALREADY: reading has not stopped. UV_ENOTCONN: h2o's timeout closes the connection. */
+    (void)uv_read_start((uv_stream_t *)&connection->tcp, allocate_input, on_input);
+    /* The beginning of the next request may have arrived with the last one. */
+    if (connection->head.bytes == 0) http_connection_take_input(connection, socket->input->size);
+    http_connection_count(connection);
+}
+
+void h2o_socket_read_stop(h2o_socket_t *socket)
+{
+    TL_ASSERT(socket->ssl == NULL); /* TLS has input of its own */
+    socket->_cb.read = NULL;
+}
+
+/* ---- writing ---- */
+
+static void end_write(struct connection *connection)
+{
+    h2o_socket_t *socket = connection->socket;
+    h2o_socket_cb on_written = TL_TAKE(&socket->_cb.write);
+    TL_ASSERT(on_written != NULL);
+    /* May close the connection, or begin with a request that the client has sent ahead. */
+    on_written(socket, TL_TAKE(&connection->write_error));
+    judge_input(connection);
+}
+
+static void on_rest_written(uv_write_t *request, int status)
+{
+    struct connection *connection = http_connection_of_tcp(request->handle);
+    if (connection->socket == NULL) return; /* h2o has closed it */
+    if (status != 0) connection->write_error = h2o_socket_error_io;
+    end_write(connection);
+}
+
+/* Fills `out_rest` with what follows the first `sent_bytes` of the parts, which have more. Returns
+ * its number of parts. */
+static unsigned rest_of(const h2o_iovec_t *parts, size_t count, size_t sent_bytes,
+                        uv_buf_t out_rest[PARTS_MAX])
+{
+    unsigned rest_count = 0;
+    for (size_t i = 0; i < count; i++) {
+        size_t skipped_bytes = TL_MIN(sent_bytes, parts[i].len);
+        size_t left_bytes = parts[i].len - skipped_bytes;
+        sent_bytes -= skipped_bytes;
+        if (left_bytes == 0) continue;
+        out_rest[rest_count++] = uv_buf_init(parts[i].base + skipped_bytes, (unsigned)left_bytes);
+    }
+    return rest_count;
+}
+
+/* Returns how many bytes the kernel accepts at once, or libuv's error. A short answer is sent in
+ * one part, which costs the kernel less than to send two, and by send(), which bypasses the file
+ * layer of libuv's write(). libuv has nothing queued, because h2o has one write at a time. */
+static int try_parts(uv_stream_t *stream, const h2o_iovec_t *parts, size_t count, size_t bytes)
+{
+    char joined[JOINED_BYTES_MAX];
+    size_t joined_bytes = 0;
+    if (bytes > sizeof joined) {
+        return uv_try_write(stream, (const uv_buf_t *)parts, (unsigned)count); /* the same type */
+    }
+    for (size_t i = 0; i < count; i++) {
+        if (parts[i].len > 0) memcpy(joined + joined_bytes, parts[i].base, parts[i].len);
+        joined_bytes += parts[i].len;
+    }
+    uv_os_fd_t fd;
+    int err = uv_fileno((const uv_handle_t *)stream, &fd);
+    if (err != 0) return err;
+    ssize_t sent = send(fd, joined, joined_bytes, MSG_NOSIGNAL);
+    if (sent >= 0) return (int)sent;
+    return errno == EINTR || errno == ENOBUFS ? UV_EAGAIN : uv_translate_sys_error(errno);
+}
+
+/* Returns 1 if on_rest_written will be called, 0 if everything was sent, and otherwise libuv's
+ * error. */
+static int write_parts(struct connection *connection, const h2o_iovec_t *parts, size_t count,
+                       size_t bytes)
+{
+    uv_stream_t *stream = (uv_stream_t *)&connection->tcp;
+    int sent = try_parts(stream, parts, count, bytes);
+    if (sent == (int)bytes) return 0;
+    if (sent < 0 && sent != UV_EAGAIN) return sent;
+    uv_buf_t rest[PARTS_MAX];
+    unsigned rest_count = rest_of(parts, count, sent > 0 ? (size_t)sent : 0, rest);
+    int err = uv_write(&connection->rest, stream, rest, rest_count, on_rest_written);
+    return err == 0 ? 1 : err;
+}
+
+/* Sends what the kernel accepts at once, which usually is everything. on_written is never called
+ * from here, because it may free the request whose handler is still running. */
+void h2o_socket_write(h2o_socket_t *socket, h2o_iovec_t *parts, size_t count,
+                      h2o_socket_cb on_written)
+{
+    struct connection *connection = TL_CAST(connection, socket->on_close.data, CONNECTION_MAGIC);
+    TL_ASSERT(socket->ssl == NULL);
+    TL_ASSERT(socket->_cb.write == NULL);
+    TL_ASSERT(count <= PARTS_MAX);
+    socket->_cb.write = on_written;
+    size_t bytes = 0;
+    for (size_t i = 0; i < count; i++) bytes += parts[i].len;
+    socket->bytes_written += bytes;
+    int result = write_parts(connection, parts, count, bytes);
+    if (result > 0) return;
+    if (result < 0) connection->write_error = h2o_socket_error_io;
+    h2o_linklist_insert(&connection->server->http1->written, &connection->written);
+    http_server_stay_awake(connection->server);
+}
+
+void http_socket_end_writes(struct http_server *server)
+{
+    h2o_linklist_t written;
+    h2o_linklist_init_anchor(&written);
+    h2o_linklist_insert_list(&written,
+                             &server->http1->written); /* later ones wait for the next turn */
+    while (!h2o_linklist_is_empty(&written)) {
+        struct connection *connection = TL_CONTAINER_OF(written.next, struct connection, written);
+        h2o_linklist_unlink(&connection->written);
+        end_write(connection);
+    }
+}
+
+/* ---- the replacement itself ---- */
+
+static void on_trial_closed(uv_handle_t *handle)
+{
+    (void)handle; /* its memory is on the stack */
+}
+
+/* h2o starts to read from a connection as soon as it accepts it. So this function lets it accept a
+ * socket that is not open, on a temporary loop. */
+enum tl_err http_socket_try(struct http_server *server, struct tl_fault *out_fault)
+{
+    struct connection connection = {.magic = CONNECTION_MAGIC, .server = server};
+    uv_loop_t loop;
+    int err = uv_loop_init(&loop);
+    if (err != 0) {
+        tl_fault_set(out_fault, "", UINT32_MAX, 0, "no event loop: %s", uv_strerror(err));
+        return TL_ERR_FULL;
+    }
+    h2o_globalconf_t config;
+    h2o_context_t context;
+    h2o_config_init(&config);
+    (void)h2o_config_register_host(&config, h2o_iovec_init(H2O_STRLIT("none")), 65535);
+    h2o_context_init(&context, &loop, &config);
+    h2o_accept_ctx_t accept = {.ctx = &context, .hosts = config.hosts};
+    err = uv_tcp_init(&loop, &connection.tcp);
+    TL_ASSERT(err == 0); /* opens nothing yet */
+    h2o_socket_t *socket = h2o_uv_socket_create((uv_stream_t *)&connection.tcp, on_trial_closed);
+    socket->on_close.data = &connection;
+    h2o_accept(&accept, socket);
+    socket->_cb.read(socket, h2o_socket_error_closed); /* h2o closes it */
+    h2o_context_dispose(&context);                     /* turns the loop */
+    h2o_config_dispose(&config);
+    err = uv_loop_close(&loop);
+    TL_ASSERT(err == 0);
+    if (connection.socket != NULL) return TL_OK;
+    tl_fault_set(out_fault, "", UINT32_MAX, 0,
+                 "libh2o calls its own h2o_socket_read_start(), not that of this program: it was "
+                 "linked with -Bsymbolic");
+    return TL_ERR_FULL;
+}

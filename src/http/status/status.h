@@ -1,0 +1,91 @@
+/* status.h - the status documents, health checks, metrics and dashboard.
+ *
+ * Role:       Describes the state of the node and the cluster. No handler here changes anything.
+ * Thread:     the loop thread.
+ */
+
+#ifndef TL_HTTP_STATUS_H
+#define TL_HTTP_STATUS_H
+
+#include "../exchange/exchange.h"
+
+#define UI_PREFIX "/ui/"
+
+/* ---- describe.c: the node's status as JSON ---- */
+struct json_t;
+/* Returns the address of a member; NULL for other ids and RAFT_ID_NONE. */
+const char *describe_address(const struct http_server *server, raft_id id);
+/* Fills the view: the addresses of the members that are up, in the order in which they were added.
+ * A node without a cluster has only its own address. The texts are borrowed from `status` and
+ * `server`. Returns their number. */
+uint32_t describe_view(const struct http_server *server, const struct node_status *status,
+                       const char *out_addresses[RAFT_MEMBERS_MAX]);
+/* Gets the status of a group. Returns false and zeros if this node has no replica of the group. */
+bool describe_group(const struct http_server *server, const struct node_status *node,
+                    raft_group group, struct node_group_status *out_status);
+/* Returns the first group with clients' keys and a replica on this node; NODE_DATA_GROUP without
+ * shards. */
+raft_group describe_data_group(const struct node_status *node);
+const char *describe_role(enum raft_role role);
+const char *describe_op(enum command_type type);
+const char *describe_member_role(enum member_role role);
+/* Adds the snapshots that this node is sending or receiving, as array `transfers`. */
+void describe_transfers(const struct http_server *server, struct json_t *root);
+const char *describe_stage(enum node_stage stage);
+/* Adds the addresses of the nodes whose links are broken by fault injection, as array `name`. */
+void describe_broken_links(const struct http_server *server, struct json_t *root, const char *name);
+/* Adds the numbers of waiting requests and log batches, as object `name`. */
+void describe_queues(const struct http_server *server, const struct node_status *node,
+                     struct json_t *root, const char *name);
+/* Adds the numbers of this node's tentative writes, as object `tentative`. */
+void json_put_tentative(struct json_t *root, const struct http_server *server,
+                        const struct node_status *node);
+/* Returns "ok", or the error code with which a leader in this state refuses writes of new data. */
+const char *describe_room(enum tl_err lack);
+const char *describe_digests(enum node_digests digests);
+/* Adds the results of comparing a group's digests: digests, differs_at, differing. */
+void json_put_digests(struct json_t *group, const struct http_server *server,
+                      const struct node_group_status *status);
+void json_put_u64(struct json_t *object, const char *name, uint64_t value);
+void json_put_i64(struct json_t *object, const char *name, int64_t value);
+void json_put_bool(struct json_t *object, const char *name, bool value);
+void json_put_string(struct json_t *object, const char *name, const char *value); /* NULL: null */
+void json_put_shard(struct json_t *object, uint32_t shard); /* as `shard`; 0: null */
+/* Adds a set of groups, in which bit n is group n, as an array of their numbers. */
+void json_put_groups(struct json_t *object, const char *name, uint64_t groups);
+void json_put_hash(struct json_t *object, const char *name, struct hash128 value);
+void json_put_store_id(struct json_t *object, const char *name, const struct store_id *id);
+/* Returns the object named `name`, which is created if it does not exist; borrowed from `object`.
+ */
+struct json_t *json_put_object(struct json_t *object, const char *name);
+struct json_t *json_put_array(struct json_t *object, const char *name);
+struct json_t *json_add_object(struct json_t *array);
+/* Adds the addresses of these members; null for other ids. */
+void json_put_addresses(struct json_t *object, const char *name, const struct http_server *server,
+                        const raft_id *ids, uint32_t ids_count);
+/* Responds with a JSON document, and takes the reference to `json`. */
+void respond_document(struct exchange *exchange, int status, struct json_t *json);
+
+/* ---- cluster.c ---- */
+
+/* Computes how many more voters may fail, as the minimum over all groups. A negative count is the
+ * number of voters that a quorum lacks. Returns false if the node has no cluster yet. */
+bool cluster_can_lose(const struct http_server *server, const struct node_status *node,
+                      int64_t *out_count);
+/* Returns that count for one group with a replica on this node. */
+int64_t cluster_group_can_lose(const struct http_server *server, const struct node_status *node,
+                               const struct node_group_status *group);
+
+/* ---- handlers: each responds to the exchange, now or later ---- */
+
+void status_serve(struct exchange *exchange);
+void admin_serve(struct exchange *exchange);
+void cluster_serve(struct exchange *exchange);
+void metrics_serve(struct exchange *exchange);
+void livez_serve(struct exchange *exchange);
+void readyz_serve(struct exchange *exchange);
+void ui_serve(struct exchange *exchange);
+void ui_enter(struct exchange *exchange); /* redirects to the dashboard */
+void root_serve(struct exchange *exchange);
+
+#endif

@@ -1,0 +1,112 @@
+/* failure.h - the one table that gives errors and outcomes their HTTP status, code and text.
+ *
+ * Role:       The answers to requests that did not succeed, with the outcome: whether the request
+ *             may have been executed. Only this table assigns statuses to codes.
+ * Thread:     pure.
+ */
+
+#ifndef TL_HTTP_FAILURE_H
+#define TL_HTTP_FAILURE_H
+
+#include "trilith/command.h"
+
+struct failure {
+    int status;
+    const char *code;    /* of the error JSON: a word clients may switch on */
+    const char *message; /* a sentence; needs no JSON escaping */
+    bool is_unknown;     /* outcome "unknown": it may have been executed */
+};
+
+/* Requests that the HTTP layer refuses without the node. X(name, status, code, message) */
+#define REFUSAL_LIST(X)                                                                            \
+    X(REFUSAL_ROUTE, 404, "no_route", "no resource has this path")                                 \
+    X(REFUSAL_HEAD_LINE, 400, "bad_request",                                                       \
+      "each header line must end with CR LF, and must not continue the previous line")             \
+    X(REFUSAL_HEAD_LENGTH, 400, "bad_request",                                                     \
+      "a request must have at most one Content-Length or Transfer-Encoding header")                \
+    X(REFUSAL_HEAD_LARGE, 400, "bad_request", "the request line and the headers exceed 64 KiB")    \
+    X(REFUSAL_CHUNKS, 400, "bad_request", "the chunked encoding of the body is malformed")         \
+    X(REFUSAL_HOST, 400, "bad_request", "a request must have exactly one Host header")             \
+    X(REFUSAL_METHOD, 405, "method_not_allowed",                                                   \
+      "the resource does not support this method; the Allow header lists its methods")             \
+    X(REFUSAL_ESCAPE, 400, "bad_request",                                                          \
+      "the path has a % that is not followed by two hex digits")                                   \
+    X(REFUSAL_KEY_EMPTY, 400, "bad_request", "the key is empty")                                   \
+    X(REFUSAL_KEY_LONG, 414, "key_too_long", "the key is longer than 480 bytes")                   \
+    X(REFUSAL_QUERY, 400, "bad_request",                                                           \
+      "the query must have at most 100 parameters, each with a name")                              \
+    X(REFUSAL_OP, 400, "bad_request",                                                              \
+      "op must be append or incr; by must be an integer, and requires op=incr")                    \
+    X(REFUSAL_BODY, 400, "bad_request", "this request must not have a body")                       \
+    X(REFUSAL_CONSISTENCY, 400, "bad_request",                                                     \
+      "the consistency must be linearizable, causal or local, and be given only once")             \
+    X(REFUSAL_CONDITION, 400, "bad_request",                                                       \
+      "a request may have one condition: If-Match with a quoted revision or *, or If-None-Match: " \
+      "*")                                                                                         \
+    X(REFUSAL_IDEMPOTENCY_KEY, 400, "bad_request",                                                 \
+      "Idempotency-Key must have 1 to 64 bytes, and be given only once")                           \
+    X(REFUSAL_TOKEN, 400, "bad_request",                                                           \
+      "Trilith-Token must be the number from an earlier response, and be given only once")         \
+    X(REFUSAL_JSON, 400, "invalid_json",                                                           \
+      "the Content-Type is application/json, but the body is not valid JSON")                      \
+    X(REFUSAL_JSON_ELEMENT, 400, "invalid_json",                                                   \
+      "the value to append must be JSON with at most 2,047 levels of nesting")                     \
+    X(REFUSAL_CONTENT_TYPE, 415, "unsupported_media_type",                                         \
+      "Content-Type must be type/subtype with at most 255 bytes, and be given only once")          \
+    X(REFUSAL_CONTENT_ENCODING, 415, "unsupported_media_type",                                     \
+      "Content-Encoding is not supported; send the body uncompressed")                             \
+    X(REFUSAL_MEMBER, 400, "bad_request",                                                          \
+      "the body must be a JSON object with one field, address")                                    \
+    X(REFUSAL_LEADER, 400, "bad_request",                                                          \
+      "the body must be a JSON object with the optional fields group (a number) and to (an "       \
+      "address)")                                                                                  \
+    X(REFUSAL_RESHARD, 400, "bad_request",                                                         \
+      "the body must be a JSON object with one field, shards (1 to 24)")                           \
+    X(REFUSAL_GROUP, 404, "no_group", "this node has no such group")                               \
+    X(REFUSAL_ADDRESS, 400, "bad_request", "the address must be HOST:PORT or HOST:PORT/PEERPORT")  \
+    X(REFUSAL_NO_MEMBER, 404, "unknown_member", "no member has this address")                      \
+    X(REFUSAL_PEER_PORT, 400, "bad_request",                                                       \
+      "the default peer port, PORT + 10000, is above 65535; use HOST:PORT/PEERPORT")               \
+    X(REFUSAL_VALUE_LARGE, 413, "value_too_large", "the value is larger than --max-value-size")    \
+    X(REFUSAL_BODY_LARGE, 413, "body_too_large", "the body is too large for this resource")        \
+    X(REFUSAL_LIMIT, 400, "bad_request", "limit must be 1 to 1000, and cannot be used with count") \
+    X(REFUSAL_TXN_LARGE, 413, "txn_too_large", "the transaction is larger than 1 MiB")             \
+    X(REFUSAL_TXN_CONDITION, 400, "bad_request",                                                   \
+      "If-Match and If-None-Match do not apply to a transaction; put conditions in its body")      \
+    X(REFUSAL_CROSS_SHARD, 409, "cross_shard",                                                     \
+      "the keys of the transaction are in several tablets; give them the same {tag}")              \
+    X(REFUSAL_FAULTS_OFF, 403, "fault_injection_off",                                              \
+      "this node was started without --enable-fault-injection")                                    \
+    X(REFUSAL_FAULT, 404, "not_found", "Does not exist")                                           \
+    X(REFUSAL_FAULT_NODE, 400, "bad_request",                                                      \
+      "the body must be a JSON object with one field, to (the address or port of a node)")         \
+    X(REFUSAL_FAULT_PAUSE, 400, "bad_request",                                                     \
+      "the body must be a JSON object with one field, ms (0 to 60000)")                            \
+    X(REFUSAL_FAULT_SLOW, 400, "bad_request",                                                      \
+      "the body must be a JSON object with one field, ms (0 to 5000)")                             \
+    X(REFUSAL_FAULT_FULL, 400, "bad_request",                                                      \
+      "the body must be a JSON object with one field, on (true or false)")                         \
+    X(REFUSAL_NODE_UNKNOWN, 404, "unknown_node", "no other node has this address or port")         \
+    X(REFUSAL_NODE_AMBIGUOUS, 409, "ambiguous_node",                                               \
+      "several nodes have this port; use the node's full address")                                 \
+    X(REFUSAL_LINKS, 409, "too_many_links", "too many links are broken: fix one first")
+
+enum refusal {
+#define REFUSAL_ENUM(name, status, code, message) name,
+    REFUSAL_LIST(REFUSAL_ENUM)
+#undef REFUSAL_ENUM
+        REFUSALS_COUNT
+};
+
+const struct failure *failure_of_refusal(enum refusal refusal);
+
+/* Returns the failure for an error of the node, which is not TL_OK. Never returns NULL. */
+const struct failure *failure_of_err(enum tl_err err);
+
+/* Returns the error for a write that the state machine rejected, or NULL if it succeeded. */
+const struct failure *failure_of_outcome(enum kv_status status);
+
+/* The reason phrase of every status this server sends. */
+const char *status_reason(int status);
+
+#endif

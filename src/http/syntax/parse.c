@@ -1,0 +1,309 @@
+/* parse.c - see parse.h. */
+
+#include "parse.h"
+
+#include <strings.h>
+
+#include "trilith/codec.h"
+
+/* A table: the digits of a value in a form are random, and branches on them would be mispredicted
+ * a million times. */
+int hex_digit(uint8_t byte)
+{
+    static const uint8_t digits[UINT8_MAX + 1] = {
+        ['0'] = 1,  ['1'] = 2,  ['2'] = 3,  ['3'] = 4,  ['4'] = 5,  ['5'] = 6,
+        ['6'] = 7,  ['7'] = 8,  ['8'] = 9,  ['9'] = 10, ['a'] = 11, ['b'] = 12,
+        ['c'] = 13, ['d'] = 14, ['e'] = 15, ['f'] = 16, ['A'] = 11, ['B'] = 12,
+        ['C'] = 13, ['D'] = 14, ['E'] = 15, ['F'] = 16,
+    };
+    return digits[byte] - 1;
+}
+
+/* Decodes source from *at up to `end`, or to the end of an escape that begins before `end`. A '+'
+ * is decoded as `plus`. */
+static bool decode(struct bytes source, size_t *at, size_t end, uint8_t plus, uint8_t *out_bytes,
+                   size_t *out_count)
+{
+    size_t i = *at;
+    size_t count = 0;
+    while (i < end) {
+        uint8_t byte = source.data[i++];
+        if (byte == '+') {
+            byte = plus;
+        } else if (byte == '%') {
+            if (source.count - i < 2) return false;
+            int high = hex_digit(source.data[i]);
+            int low = hex_digit(source.data[i + 1]);
+            if (high < 0 || low < 0) return false;
+            byte = (uint8_t)(high * 16 + low);
+            i += 2;
+        }
+        out_bytes[count++] = byte;
+    }
+    *at = i;
+    *out_count = count;
+    return true;
+}
+
+bool percent_decode(struct bytes source, uint8_t *out_bytes, size_t *out_count)
+{
+    size_t at = 0;
+    return decode(source, &at, source.count, '+', out_bytes, out_count);
+}
+
+static int base64_digit(uint8_t byte)
+{
+    if (byte >= 'A' && byte <= 'Z') return byte - 'A';
+    if (byte >= 'a' && byte <= 'z') return byte - 'a' + 26;
+    if (byte >= '0' && byte <= '9') return byte - '0' + 52;
+    if (byte == '+') return 62;
+    if (byte == '/') return 63;
+    return -1;
+}
+
+bool base64_decode(struct bytes source, uint8_t *out_bytes, size_t *out_count)
+{
+    if (source.count % 4 != 0) return false;
+    size_t digits_count = source.count;
+    while (digits_count > 0 && source.count - digits_count < 2 &&
+           source.data[digits_count - 1] == '=') {
+        digits_count--;
+    }
+    uint32_t bits = 0;
+    uint32_t bits_count = 0;
+    size_t count = 0;
+    for (size_t i = 0; i < digits_count; i++) {
+        int digit = base64_digit(source.data[i]);
+        if (digit < 0) return false;
+        bits = bits << 6 | (uint32_t)digit;
+        bits_count += 6;
+        if (bits_count < 8) continue;
+        bits_count -= 8;
+        out_bytes[count++] = (uint8_t)(bits >> bits_count);
+        bits &= (1u << bits_count) - 1;
+    }
+    if (bits != 0) return false;
+    *out_count = count;
+    return true;
+}
+
+static struct bytes slice(struct bytes text, size_t begin, size_t end)
+{
+    TL_ASSERT(begin <= end);
+    TL_ASSERT(end <= text.count);
+    return bytes_make(end > begin ? text.data + begin : NULL, end - begin);
+}
+
+/* Position of `byte`, or text.count. */
+static size_t find_byte(struct bytes text, uint8_t byte)
+{
+    const uint8_t *at = text.count > 0 ? memchr(text.data, byte, text.count) : NULL;
+    return at != NULL ? (size_t)(at - text.data) : text.count;
+}
+
+/* A space is '+' in what browsers and client libraries make of a query or a form (URL Standard
+ * 5.1), and a plus "%2B". */
+bool form_decode(struct form_value *value, size_t bytes_max)
+{
+    size_t end = value->raw_at + TL_MIN(value->raw.count - value->raw_at, bytes_max);
+    size_t count;
+    if (!decode(value->raw, &value->raw_at, end, ' ', value->data + value->count, &count)) {
+        return false;
+    }
+    value->count += count;
+    return true;
+}
+
+/* The parameter of this name; NULL: it is not among them. */
+static struct query_param *find_param(struct bytes name, struct query_param *params,
+                                      size_t params_count)
+{
+    for (size_t i = 0; i < params_count; i++) {
+        if (text_is(name, params[i].name)) return &params[i];
+    }
+    return NULL;
+}
+
+/* Leaves the values undecoded. */
+static enum query_error find_pairs(struct bytes query, bool takes_others,
+                                   struct query_param *params, size_t params_count,
+                                   struct bytes *out_wrong)
+{
+    *out_wrong = bytes_make(NULL, 0);
+    for (uint32_t pairs_count = 0; query.count > 0; pairs_count++) {
+        if (pairs_count == QUERY_PAIRS_MAX) return QUERY_TOO_MANY;
+        struct bytes pair = slice(query, 0, find_byte(query, '&'));
+        query = slice(query, TL_MIN(pair.count + 1, query.count), query.count);
+        if (pair.count == 0) continue;
+        size_t name_count = find_byte(pair, '=');
+        struct query_param *param = find_param(slice(pair, 0, name_count), params, params_count);
+        if (param == NULL && takes_others) continue;
+        if (param == NULL || param->is_present) {
+            *out_wrong = slice(pair, 0, name_count);
+            return param == NULL ? QUERY_UNKNOWN : QUERY_REPEATED;
+        }
+        param->is_present = true;
+        param->value = slice(pair, TL_MIN(name_count + 1, pair.count), pair.count);
+    }
+    return QUERY_OK;
+}
+
+bool form_parse(struct bytes form, struct query_param *params, size_t params_count)
+{
+    struct bytes wrong;
+    return find_pairs(form, true, params, params_count, &wrong) == QUERY_OK;
+}
+
+enum query_error query_parse(struct bytes query, uint8_t *scratch, struct query_param *params,
+                             size_t params_count, struct bytes *out_wrong)
+{
+    enum query_error error = find_pairs(query, false, params, params_count, out_wrong);
+    if (error != QUERY_OK) return error;
+    for (size_t i = 0; i < params_count; i++) {
+        struct form_value value = {.raw = params[i].value, .data = scratch};
+        if (!form_decode(&value, value.raw.count)) {
+            *out_wrong = bytes_of(params[i].name);
+            return QUERY_ESCAPE;
+        }
+        params[i].value = bytes_make(value.data, value.count);
+        scratch += value.count;
+    }
+    return QUERY_OK;
+}
+
+bool parse_u64(struct bytes text, uint64_t *out_value)
+{
+    if (text.count == 0) return false;
+    uint64_t value = 0;
+    for (size_t i = 0; i < text.count; i++) {
+        if (text.data[i] < '0' || text.data[i] > '9') return false;
+        if (__builtin_mul_overflow(value, 10u, &value)) return false;
+        if (__builtin_add_overflow(value, (uint64_t)(text.data[i] - '0'), &value)) return false;
+    }
+    *out_value = value;
+    return true;
+}
+
+bool parse_i64(struct bytes text, int64_t *out_value)
+{
+    bool is_negative = text.count > 0 && text.data[0] == '-';
+    uint64_t magnitude;
+    if (!parse_u64(slice(text, is_negative ? 1 : 0, text.count), &magnitude)) return false;
+    if (magnitude > (uint64_t)INT64_MAX + (is_negative ? 1u : 0u)) return false;
+    *out_value = is_negative ? (int64_t)(0 - magnitude) : (int64_t)magnitude;
+    return true;
+}
+
+static bool is_coding(struct bytes text)
+{
+    for (size_t i = 0; i < text.count; i++) {
+        if (text.data[i] < 'a' || text.data[i] > 'z') return false;
+    }
+    return text.count > 0;
+}
+
+/* RFC 9110 13.1.1 lets no weak tag match. But a revision identifies the stored value exactly,
+ * however a proxy has encoded it, and a client behind such a proxy has no other tag to send. */
+bool parse_etag(struct bytes text, uint64_t *out_revision)
+{
+    if (text.count >= 2 && text_is(slice(text, 0, 2), "W/")) text = bytes_skip(text, 2);
+    if (text.count < 3 || text.data[0] != '"' || text.data[text.count - 1] != '"') return false;
+    struct bytes tag = slice(text, 1, text.count - 1);
+    size_t dash = find_byte(tag, '-');
+    if (dash < tag.count && !is_coding(bytes_skip(tag, dash + 1))) return false;
+    return parse_u64(slice(tag, 0, dash), out_revision);
+}
+
+bool parse_consistency(struct bytes text, enum node_consistency *out_consistency)
+{
+    static const char *const names[] = {
+        [NODE_LINEARIZABLE] = "linearizable", [NODE_CAUSAL] = "causal", [NODE_LOCAL] = "local"};
+    for (size_t i = 0; i < TL_COUNT_OF(names); i++) {
+        if (!text_is(text, names[i])) continue;
+        *out_consistency = (enum node_consistency)i;
+        return true;
+    }
+    return false;
+}
+
+static bool is_blank(uint8_t byte)
+{
+    return byte == ' ' || byte == '\t';
+}
+
+struct bytes text_trim(struct bytes text)
+{
+    size_t begin = 0;
+    size_t end = text.count;
+    while (begin < end && is_blank(text.data[begin])) begin++;
+    while (end > begin && is_blank(text.data[end - 1])) end--;
+    return slice(text, begin, end);
+}
+
+/* Returns the media type without its parameters. */
+static struct bytes media_type_of(struct bytes content_type)
+{
+    return text_trim(slice(content_type, 0, find_byte(content_type, ';')));
+}
+
+bool media_type_is(struct bytes content_type, const char *media_type)
+{
+    return text_is_nocase(media_type_of(content_type), media_type);
+}
+
+bool media_type_is_valid(struct bytes content_type)
+{
+    struct bytes type = media_type_of(content_type);
+    size_t slash = find_byte(type, '/');
+    if (slash == 0 || slash + 1 >= type.count) return false;
+    for (size_t i = 0; i < type.count; i++) {
+        if (is_blank(type.data[i]) || (type.data[i] == '/' && i != slash)) return false;
+    }
+    for (size_t i = 0; i < content_type.count; i++) {
+        uint8_t byte = content_type.data[i];
+        if ((byte < ' ' && byte != '\t') || byte >= 0x7f) return false;
+    }
+    return true;
+}
+
+struct bytes content_type_to_send(struct bytes stored)
+{
+    return media_type_is_valid(stored) ? stored : bytes_make(NULL, 0);
+}
+
+#define EACH_BYTE(byte) ((byte)*0x0101010101010101u)
+
+/* Sets bit 7 of the first byte that needs an escape. Bits of later bytes may be wrong, because the
+ * subtractions borrow from them. */
+static uint64_t mark_escaped(uint64_t word)
+{
+    uint64_t is_control = word - EACH_BYTE(0x20u);
+    uint64_t is_quote = (word ^ EACH_BYTE('"')) - EACH_BYTE(1u);
+    uint64_t is_backslash = (word ^ EACH_BYTE('\\')) - EACH_BYTE(1u);
+    return (is_control | is_quote | is_backslash) & ~word & EACH_BYTE(0x80u);
+}
+
+/* GCC and clang make one vector register of it, on every processor that has them. */
+typedef uint8_t byte_block __attribute__((vector_size(16)));
+
+static bool needs_escape(const uint8_t *data)
+{
+    byte_block block;
+    memcpy(&block, data, sizeof block);
+    byte_block marks = (byte_block)((block < 0x20) | (block == '"') | (block == '\\'));
+    uint64_t halves[2];
+    memcpy(halves, &marks, sizeof halves);
+    return (halves[0] | halves[1]) != 0;
+}
+
+size_t json_plain_run(const uint8_t *data, size_t count)
+{
+    size_t at = 0;
+    while (at + sizeof(byte_block) <= count && !needs_escape(data + at)) at += sizeof(byte_block);
+    for (; at + sizeof(uint64_t) <= count; at += sizeof(uint64_t)) {
+        uint64_t marks = mark_escaped(get_u64(data + at));
+        if (marks != 0) return at + (size_t)__builtin_ctzll(marks) / 8;
+    }
+    while (at < count && data[at] >= 0x20 && data[at] != '"' && data[at] != '\\') at++;
+    return at;
+}

@@ -1,0 +1,93 @@
+/* parse.h - parses input of clients: escapes, queries, numbers, header values.
+ *
+ * Role:       The functions accept any bytes; for invalid input they return false and change
+ *             nothing. They do not depend on h2o.
+ * Thread:     pure.
+ */
+
+#ifndef TL_HTTP_PARSE_H
+#define TL_HTTP_PARSE_H
+
+#include "trilith/node.h"
+#include "trilith/utf8.h"
+
+/* Returns the value of a hex digit; -1: the byte is not one. */
+int hex_digit(uint8_t byte);
+
+/* Decodes %XX once; '+' stays as it is. out_bytes has room for source.count and may be the
+ * source. False: a '%' is not followed by two hex digits. */
+bool percent_decode(struct bytes source, uint8_t *out_bytes, size_t *out_count);
+
+/* Decodes standard base64 with its padding (RFC 4648 4), strictly: no blanks, no bits left over.
+ * out_bytes has room for source.count. */
+bool base64_decode(struct bytes source, uint8_t *out_bytes, size_t *out_count);
+
+struct query_param {
+    const char *name;
+    bool is_present;
+    struct bytes value; /* decoded; of "name" and "name=": empty */
+};
+
+#define QUERY_PAIRS_MAX 100u
+
+enum query_error { QUERY_OK, QUERY_UNKNOWN, QUERY_REPEATED, QUERY_ESCAPE, QUERY_TOO_MANY };
+
+/* Fills the parameters that a request may have from its query, the text after the '?'. Values are
+ * decoded into scratch (query.count bytes), and '+' is a space. After an error other than
+ * QUERY_TOO_MANY, *out_wrong is the name of the parameter as the client sent it. */
+enum query_error query_parse(struct bytes query, uint8_t *scratch, struct query_param *params,
+                             size_t params_count, struct bytes *out_wrong);
+
+/* Parses a form (application/x-www-form-urlencoded), which may have megabytes. Unknown names
+ * are ignored, and the values are not decoded; see form_decode(). */
+bool form_parse(struct bytes form, struct query_param *params, size_t params_count);
+
+/* A value of a form that is decoded in several turns of the loop. */
+struct form_value {
+    struct bytes raw; /* not decoded; borrowed */
+    size_t raw_at;    /* the part before this position is decoded */
+    uint8_t *data;    /* buffer for the decoded value */
+    size_t count;
+};
+/* Decodes the next bytes_max bytes of `raw`, or up to two more to complete an escape. False: an
+ * escape is invalid. */
+bool form_decode(struct form_value *value, size_t bytes_max);
+
+/* Decimal digits only, in range; i64 also with a leading '-'. */
+bool parse_u64(struct bytes text, uint64_t *out_value);
+bool parse_i64(struct bytes text, int64_t *out_value);
+
+/* Parses "<revision>" in double quotes, also in the forms that a compressing proxy gives it:
+ * W/"7" and "7-gzip". Lists are invalid. */
+bool parse_etag(struct bytes text, uint64_t *out_revision);
+
+bool parse_consistency(struct bytes text, enum node_consistency *out_consistency);
+
+static inline bool text_is(struct bytes text, const char *expected)
+{
+    return bytes_equal(text, bytes_of(expected));
+}
+
+static inline bool text_is_nocase(struct bytes text, const char *expected)
+{
+    size_t count = strlen(expected);
+    return text.count == count && strncasecmp((const char *)text.data, expected, count) == 0;
+}
+
+/* Without the blanks around it. */
+struct bytes text_trim(struct bytes text);
+
+/* Whether a Content-Type names this media type; parameters and case do not matter. */
+bool media_type_is(struct bytes content_type, const char *media_type);
+/* type/subtype with or without parameters, of visible ASCII characters and blanks: it is sent as a
+ * header again. */
+bool media_type_is_valid(struct bytes content_type);
+/* Returns the content type of a stored row for a header; empty if it is invalid, because older
+ * versions stored any bytes. */
+struct bytes content_type_to_send(struct bytes stored);
+
+/* Returns the number of bytes at the beginning that need no escape in a JSON string: no quote,
+ * backslash or control character. */
+size_t json_plain_run(const uint8_t *data, size_t count);
+
+#endif
