@@ -688,7 +688,8 @@ struct node_group_status {
     uint32_t frozen_count;
     uint64_t generation_bytes;
     uint32_t generation_keys_count;
-    uint64_t replay_left; /* entries up to the commit index known at start that are not applied */
+    uint64_t replay_left;   /* entries up to the commit index known at start that are not applied */
+    enum tl_err space_lack; /* why this node, as the leader, refuses new data; or TL_OK */
 };
 
 struct node_status {

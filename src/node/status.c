@@ -182,6 +182,7 @@ void node_get_group_status(const struct node *node, raft_group group,
         .flushed = found->flush.durable_index,
         .map_used_bytes = table_data_bytes(found->storage.table),
         .frozen_count = views_frozen_count(found->storage.views),
+        .space_lack = node_group_refusal(found, true),
     };
     const struct generation *active = views_active(found->storage.views);
     out_status->generation_bytes = generation_bytes(active);

@@ -217,6 +217,7 @@ static void turn_groups(struct node *node)
     node_maybe_flush(node);
     node_log_queries_step(node);
     node_readiness_step(node);
+    node_space_step(node);
     node_digests_step(node);
     if (!node->is_failed) node_reports_step(node);
 }

@@ -85,6 +85,7 @@ struct site {
     char warning[512];        /* the last one */
     uint32_t gone_count;      /* log lines that say that a member has gone */
     uint32_t back_count;      /* ... that it is back */
+    char space_events[256];   /* the log events about free space, each followed by a blank */
     uint32_t cuts_count;
     uint64_t ticked_ns; /* by tick_ns, so far */
     bool is_cutting;

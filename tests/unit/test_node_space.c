@@ -337,3 +337,40 @@ Test(node_space, a_disk_that_is_full_on_purpose_is_full_until_it_is_not)
     cr_assert_eq(site_put(site, "a", "1", NULL), TL_OK);
     cluster_destroy(cluster);
 }
+
+Test(node_space, a_node_logs_once_when_it_starts_and_stops_refusing_writes)
+{
+    struct cluster *cluster = cluster_create(1);
+    struct site *site = &cluster->sites[0];
+    site->free_bytes = AMPLE;
+    cluster_form(cluster);
+    site->free_bytes = LITTLE;
+    pass(cluster);
+    cr_assert_eq(site_put(site, "a", "1", NULL), TL_ERR_NO_SPACE);
+    cr_assert_str_eq(site->space_events, "space_low refusing_writes ");
+    cr_assert_not_null(strstr(site->warning, "code=disk_full deletions=accepted"));
+    site->free_bytes = AMPLE;
+    pass(cluster);
+    cr_assert_str_eq(site->space_events,
+                     "space_low refusing_writes space_recovered stopped_refusing_writes ");
+    cluster_destroy(cluster);
+}
+
+Test(node_space, a_leader_logs_that_it_refuses_writes_for_the_disks_of_its_followers)
+{
+    uint32_t leader;
+    struct cluster *cluster = form_with(AMPLE, &leader);
+    struct site *site = &cluster->sites[leader];
+    next_of(cluster, leader, 1)->free_bytes = RESERVE;
+    pass(cluster);
+    cr_assert_str_eq(site->space_events, "");
+    next_of(cluster, leader, 2)->free_bytes = RESERVE;
+    pass(cluster);
+    cr_assert_str_eq(site->space_events, "refusing_writes ");
+    cr_assert_not_null(strstr(site->warning, "code=disk_full deletions=refused full="));
+    next_of(cluster, leader, 1)->free_bytes = AMPLE;
+    pass(cluster);
+    cr_assert_str_eq(site->space_events, "refusing_writes stopped_refusing_writes ");
+    cr_assert_str_eq(next_of(cluster, leader, 1)->space_events, "space_low space_recovered ");
+    cluster_destroy(cluster);
+}

@@ -619,6 +619,13 @@ struct node_readiness_state {
     char claimed_by[ADDRESS_BYTES_MAX];
 };
 
+/* What the log last said about free space (peers/space.c). TL_OK means that there is enough. */
+struct node_space_log {
+    enum tl_err own;
+    enum tl_err new_data;  /* the error of a write that may grow, in a group that this node leads */
+    enum tl_err deletions; /* the error of other writes */
+};
+
 /* The reports that this node sends to the other members (peers/reports.c). */
 struct node_reports {
     uint64_t sent_ns;     /* time of the last one; 0: report now */
@@ -679,6 +686,7 @@ struct node {
     struct node_peer peers[RAFT_MEMBERS_MAX]; /* of the newer placement; with this node */
     struct node_reports reports;
     struct node_digest_state digests;
+    struct node_space_log space_log;
 
     struct node_birth birth;
     struct node_membership membership;

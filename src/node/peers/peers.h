@@ -98,5 +98,10 @@ bool node_command_may_grow(raft_group group, const struct command *command);
 const struct node_space *node_space_of(struct node *node, raft_id id);
 /* Whether a quorum of the group has room for new data; errors as above. */
 enum tl_err node_group_quorum_space(const struct node_group *group, bool may_grow);
+/* Returns the error with which this replica refuses writes for lack of space. Only the leader of a
+ * data group refuses any. */
+enum tl_err node_group_refusal(const struct node_group *group, bool may_grow);
+/* Logs when free space runs low or recovers, and when refusals of writes start or stop. */
+void node_space_step(struct node *node);
 
 #endif

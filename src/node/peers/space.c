@@ -114,3 +114,73 @@ bool node_command_may_grow(raft_group group, const struct command *command)
     return ops_may_grow(txn.ops[TXN_THEN], txn.ops_count[TXN_THEN]) ||
            ops_may_grow(txn.ops[TXN_ELSE], txn.ops_count[TXN_ELSE]);
 }
+
+/* ---- the log ---- */
+
+static const char *code_of(enum tl_err lack)
+{
+    return lack == TL_ERR_MAP_FULL ? "map_full" : "disk_full";
+}
+
+static void log_own_space(struct node *node)
+{
+    const struct node_space *space = node_space_now(node);
+    enum tl_err lack = node_space_judge(node, space);
+    if (lack == node->space_log.own) return;
+    node->space_log.own = lack;
+    unsigned long long free_bytes = space->free_bytes;
+    if (lack == TL_OK) {
+        node_log(node, LOG_LEVEL_INFO, "space_recovered", "free_bytes=%llu", free_bytes);
+    } else {
+        node_log(node, LOG_LEVEL_WARN, "space_low", "code=%s free_bytes=%llu", code_of(lack),
+                 free_bytes);
+    }
+}
+
+enum tl_err node_group_refusal(const struct node_group *group, bool may_grow)
+{
+    /* During a transfer of leadership, writes wait for the next leader. */
+    bool decides = group->id > 0 && raft_role_of(group->raft) == RAFT_LEADER &&
+                   raft_transfer_target(group->raft) == RAFT_ID_NONE;
+    return decides ? node_group_space(group, may_grow) : TL_OK;
+}
+
+/* Lists the members that lack free space, and returns whether there are any. */
+static bool list_full_members(struct node *node, char *out_text, size_t text_bytes)
+{
+    size_t at = 0;
+    out_text[0] = '\0';
+    for (uint32_t i = 0; i < node->peers_count; i++) {
+        const struct node_peer *peer = &node->peers[i];
+        const struct node_space *space =
+            peer->id == node->self ? node_space_now(node) : &peer->space;
+        if (node_space_judge(node, space) == TL_OK) continue;
+        at += text_format(out_text + at, text_bytes - at, "%s%s", at > 0 ? "," : "",
+                          peer->member.address);
+    }
+    return at > 0;
+}
+
+/* A node writes one line for all of its groups, because they share the disks. */
+void node_space_step(struct node *node)
+{
+    log_own_space(node);
+    char full[NODE_TEXT_BYTES];
+    bool is_any_full = list_full_members(node, full, sizeof full);
+    enum tl_err new_data = TL_OK;
+    enum tl_err deletions = TL_OK;
+    for (uint32_t i = 0; is_any_full && i < node->groups_count; i++) {
+        if (new_data == TL_OK) new_data = node_group_refusal(node->groups[i], true);
+        if (deletions == TL_OK) deletions = node_group_refusal(node->groups[i], false);
+    }
+    struct node_space_log *logged = &node->space_log;
+    if (new_data == logged->new_data && deletions == logged->deletions) return;
+    logged->new_data = new_data;
+    logged->deletions = deletions;
+    if (new_data == TL_OK) {
+        node_log(node, LOG_LEVEL_INFO, "stopped_refusing_writes", NULL);
+    } else {
+        node_log(node, LOG_LEVEL_WARN, "refusing_writes", "code=%s deletions=%s full=%s",
+                 code_of(new_data), deletions == TL_OK ? "accepted" : "refused", full);
+    }
+}
