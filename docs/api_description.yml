@@ -882,6 +882,10 @@ paths:
                   stage: {$ref: '#/components/schemas/Stage'}
                   ready: {type: boolean}
                   waits_for: {type: string}
+                  without_leader:
+                    type: array
+                    description: Groups whose leader this node reaches neither directly nor through a relay
+                    items: {type: integer}
                   store_id: {type: string}
                   cluster_id: {type: string}
                   shard: {$ref: '#/components/schemas/ShardOfNode'}
@@ -1084,6 +1088,10 @@ paths:
                               next: {type: integer}
                               state: {type: string, enum: [probe, replicate, needs_snapshot]}
                               active: {type: boolean}
+                        room:
+                          type: string
+                          enum: [ok, disk_full, map_full]
+                          description: On the group's leader; the error with which it refuses new data
                         can_lose: {type: integer}
                   can_lose:
                     type: integer

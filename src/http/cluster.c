@@ -188,7 +188,10 @@ static void put_group(json_t *array, const struct http_server *server,
         json_put_addresses(group, "outgoing", server, raft->conf.outgoing,
                            raft->conf.outgoing_count);
     }
-    if (raft->role == RAFT_LEADER) put_peers(group, server, raft);
+    if (raft->role == RAFT_LEADER) {
+        put_peers(group, server, raft);
+        json_put_string(group, "room", describe_room(status.space_lack));
+    }
     json_put_digests(group, server, &status);
     json_put_i64(group, "can_lose", cluster_group_can_lose(server, node, &status));
 }
