@@ -9,7 +9,7 @@ import json
 import os
 import subprocess
 
-from cluster import Cluster, wait_for
+from cluster import Cluster, run_trilith, wait_for
 from needs import need_programs
 
 MARKUP = "<img src=x onerror=alert(1)>"
@@ -125,9 +125,21 @@ def check_leadership(browser, cluster):
     assert cluster.leader() is not leader
 
 
+def full_disks_are_not_shown_as_a_lost_quorum(browser, cluster):
+    def set_full(is_full):
+        for node in cluster.nodes:
+            assert run_trilith([node], "fault", "fullDisk", "on" if is_full else "off").returncode == 0
+
+    set_full(True)
+    browser.wait("#health", "New data is refused")
+    browser.wait("#health", "Disk full on ")
+    set_full(False)
+    browser.wait("#health", "All nodes are up. Can lose 1 more node.")
+
+
 def main():
     programs = need_programs("chromium", "chromedriver")
-    with Cluster(3) as cluster:
+    with Cluster(3, options=["--enable-fault-injection"]) as cluster:
         one, two, three = cluster.nodes
         browser = Browser(programs, os.path.join(cluster.dir, "browser"))
         try:
@@ -136,6 +148,7 @@ def main():
             assert browser.run("return location.pathname") == "/ui/"
             check_keys(browser, one)
             check_leadership(browser, cluster)
+            full_disks_are_not_shown_as_a_lost_quorum(browser, cluster)
             two.kill()
             browser.wait("#health", "1 node is down. Cannot lose another node.")
             three.kill()

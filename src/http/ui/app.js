@@ -114,11 +114,27 @@ function confirmed(question, verb) {
 let shownGroup = null; // its number; null: none was chosen yet
 let logSeen = "";      // which state of the log is shown
 
+/* Returns a sentence about the members that lack free space, or "". */
+function describeFull(members) {
+    return [["disk_full", "Disk full"], ["map_full", "--map-size reached"]].map(([code, label]) => {
+        const full = members.filter(({room}) => room === code).map(({address}) => address);
+        return full.length === 0 ? "" : `${label} on ${full.join(", ")}. `;
+    }).join("");
+}
+
 /* What an operator should know first: [kind, sentence]. */
 function judge(cluster, status) {
     const {can_lose: canLose, members, groups} = cluster;
     const waitsFor = status.waits_for ? `: ${status.waits_for}` : "";
     if (canLose === null) return ["warn", `This node has no cluster yet${waitsFor}`];
+    // can_lose does not count members without free space, although they still vote.
+    const full = describeFull(members);
+    const hasQuorum = groups.every(group => group.has_quorum)
+        && cluster.shards.every(shard => shard.without_quorum.length === 0);
+    const isRefusing = canLose < 0 || groups.some(({room}) => room && room !== "ok");
+    if (full && hasQuorum && isRefusing) {
+        return ["bad", `${full}New data is refused; reads continue.`];
+    }
     if (canLose < 0) {
         return ["bad", `No quorum: ${plural(-canLose, "more node")} must answer before all keys `
             + "can be read and written again."];
@@ -130,8 +146,8 @@ function judge(cluster, status) {
     const down = members.filter(member => !member.live).length;
     const up = down === 0 ? "All nodes are up."
         : `${plural(down, "node")} ${down === 1 ? "is" : "are"} down.`;
-    if (canLose === 0) return ["warn", `${up} Cannot lose another node.`];
-    return ["good", `${up} Can lose ${plural(canLose, "more node")}.`];
+    if (canLose === 0) return ["warn", `${full}${up} Cannot lose another node.`];
+    return [full ? "warn" : "good", `${full}${up} Can lose ${plural(canLose, "more node")}.`];
 }
 
 function roleOf(member, group, own) {
@@ -169,17 +185,22 @@ function showNode(element, member, {group, status, isSharded}) {
     button.hidden = role !== "follower" || !group?.leader;
 }
 
-function judgeShard(shard) {
+function judgeShard(shard, members) {
     const lost = shard.without_quorum.length, waiting = shard.without_leader.length;
     if (lost > 0) return ["bad", `${plural(lost, "tablet")} without a quorum`];
     if (waiting > 0) return ["warn", `${plural(waiting, "tablet")} without a leader`];
+    if (shard.can_lose < 0) {
+        const addresses = shard.members.concat(shard.guests);
+        const full = describeFull(members.filter(({address}) => addresses.includes(address)));
+        return ["bad", full ? `${full}New data is refused` : "Too few replicas are caught up"];
+    }
     if (!shard.settled) return ["warn", `Replicas are moved, ${shard.replicas_to_fill} to fill`];
     if (shard.can_lose === 0) return ["warn", "Cannot lose another node"];
     return ["good", `Can lose ${plural(shard.can_lose, "more node")}`];
 }
 
-function showShard(element, shard) {
-    const [kind, state] = judgeShard(shard);
+function showShard(element, shard, members) {
+    const [kind, state] = judgeShard(shard, members);
     element.className = kind;
     setTexts(element, {id: shard.id, state, keys: shard.keys ?? "not known",
         tablets: shard.tablets.length});
@@ -210,7 +231,10 @@ function showCluster(cluster, status) {
     fill($("nodes"), "node", cluster.members,
         (element, member) => showNode(element, member, {group, status, isSharded}));
     $("shards-section").hidden = !isSharded;
-    if (isSharded) fill($("shards"), "shard", cluster.shards, showShard);
+    if (isSharded) {
+        fill($("shards"), "shard", cluster.shards,
+            (element, shard) => showShard(element, shard, cluster.members));
+    }
     return group;
 }
 
