@@ -74,6 +74,13 @@ void trilith_client_set_single_attempt(struct trilith_client *client);
 /* From now on a request that a node has refused after waiting for a leader or a quorum is not tried
  * for longer than until every endpoint has had its turn. */
 void trilith_client_set_single_round(struct trilith_client *client);
+/* From now on the client does not fail over into another cluster. Before it sends a request to
+ * another endpoint, it reads the cluster id there. If the id differs, the request ends with
+ * TRILITH_ERROR, or with TRILITH_UNKNOWN if an earlier attempt may have been executed. Requests
+ * that the first endpoint serves cost nothing extra.
+ *
+ * cluster_id  the expected id; "": the first failover compares all endpoints that respond */
+void trilith_client_set_cluster(struct trilith_client *client, const char *cluster_id);
 
 /* Sends one request, and retries it until the timeout before it returns TRILITH_UNAVAILABLE or
  * TRILITH_UNKNOWN. A write of unknown outcome is retried for at most a minute, because the nodes

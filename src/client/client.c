@@ -28,6 +28,8 @@
 #define PAUSE_MS_MAX 200u
 #define WAITED_MS_MIN 400u       /* a refusal that comes sooner is of the node, not the cluster */
 #define KEY_REMEMBERED_MS 60000u /* at least, however many keys there are (docs/api.md) */
+#define COMPARE_MS_MAX 500u      /* for the cluster id of an endpoint that is not needed yet */
+#define CLUSTER_ID_BYTES 40u
 #define BODY_BYTES_MAX (64u * 1024u * 1024u)
 
 struct trilith_client {
@@ -40,7 +42,11 @@ struct trilith_client {
     struct client_names *names; /* owned; of the endpoints */
     bool is_single_attempt;
     bool is_single_round;
-    uint32_t lookup_s;          /* for the first look-up, beside the request's time */
+    uint32_t lookup_s; /* for the first look-up, beside the request's time */
+    bool checks_cluster;
+    char cluster_id[CLUSTER_ID_BYTES]; /* "": it is not known yet */
+    uint32_t trusted; /* the endpoint that needs no check of its cluster; ENDPOINTS_MAX: none */
+    uint32_t silent;  /* bit n is set if the last request to endpoint n got no response */
 };
 
 /* One request as trilith_request() got it. */
@@ -147,6 +153,12 @@ void trilith_client_set_single_attempt(struct trilith_client *client)
 void trilith_client_set_single_round(struct trilith_client *client)
 {
     client->is_single_round = true;
+}
+
+void trilith_client_set_cluster(struct trilith_client *client, const char *cluster_id)
+{
+    client->checks_cluster = client->endpoints_count > 1;
+    (void)snprintf(client->cluster_id, sizeof client->cluster_id, "%s", cluster_id);
 }
 
 static size_t on_body(char *data, size_t size, size_t count, void *context)
@@ -311,24 +323,17 @@ static void set_request(struct trilith_client *client, const struct request *req
     }
 }
 
-static enum client_verdict attempt(struct trilith_client *client, const struct request *request,
-                                   struct trilith_answer *answer)
+/* Sends the request once. `hint` is the result of client_names_await() for the endpoint. */
+static enum client_verdict send_to(struct trilith_client *client, uint32_t index, const char *hint,
+                                   const struct request *request, struct trilith_answer *answer)
 {
-    answer_begin(answer);
     size_t url_bytes = strlen(request->path) + ENDPOINT_BYTES_MAX + sizeof "http://";
     char *url = malloc(url_bytes);
     if (url == NULL) {
         (void)snprintf(answer->message, sizeof answer->message, "out of memory");
         return CLIENT_NOT_EXECUTED;
     }
-    char hint[CLIENT_HINT_BYTES];
-    if (!client_names_await(client->names, &client->endpoint, request->deadline_ms, hint)) {
-        (void)snprintf(answer->message, sizeof answer->message, "%s: the name is not found",
-                       client->endpoints[client->endpoint]);
-        free(url);
-        return CLIENT_NOT_EXECUTED;
-    }
-    const char *endpoint = client->endpoints[client->endpoint];
+    const char *endpoint = client->endpoints[index];
     (void)snprintf(url, url_bytes, "http://%s%s", endpoint, request->path);
     set_request(client, request, answer, url);
     struct curl_slist *hints = hint[0] != '\0' ? curl_slist_append(NULL, hint) : NULL;
@@ -337,17 +342,112 @@ static enum client_verdict attempt(struct trilith_client *client, const struct r
     (void)curl_easy_setopt(client->curl, CURLOPT_RESOLVE, NULL);
     curl_slist_free_all(hints);
     free(url);
+    _Static_assert(ENDPOINTS_MAX <= 32, "a set of endpoints has 32 bits");
     if (code != CURLE_OK) {
+        client->silent |= 1u << index;
         (void)snprintf(answer->message, sizeof answer->message, "%s: %s", endpoint,
                        curl_easy_strerror(code));
         return judge_transport(code);
     }
+    client->silent &= ~(1u << index);
     long status = 0;
     (void)curl_easy_getinfo(client->curl, CURLINFO_RESPONSE_CODE, &status);
     answer->http_status = (int)status;
     char outcome[32];
     parse_error(answer, outcome, sizeof outcome);
     return client_judge(answer->http_status, outcome);
+}
+
+/* Reads the id of the endpoint's cluster, which is "" if the node has no cluster yet. Returns false
+ * if the node does not respond; the message of *answer then has the reason. */
+static bool read_cluster_id(struct trilith_client *client, uint32_t index, const char *hint,
+                            uint64_t deadline_ms, char out_id[CLUSTER_ID_BYTES],
+                            struct trilith_answer *answer)
+{
+    const struct request request = {.method = "GET",
+                                    .path = "/v1/status",
+                                    .silence_s_min = CLIENT_SILENCE_S_MIN,
+                                    .deadline_ms = deadline_ms};
+    struct trilith_answer status = {.attempts_count = 0};
+    bool has_response = send_to(client, index, hint, &request, &status) == CLIENT_FINAL;
+    if (!has_response) memcpy(answer->message, status.message, sizeof answer->message);
+    json_t *root = json_loadb((const char *)status.body, status.body_bytes, 0, NULL);
+    const char *id = json_string_value(json_object_get(root, "cluster_id"));
+    bool has_id = id != NULL && id[strspn(id, "0")] != '\0';
+    (void)snprintf(out_id, CLUSTER_ID_BYTES, "%s", has_id ? id : "");
+    json_decref(root);
+    trilith_answer_clear(&status);
+    return has_response;
+}
+
+/* Returns whether all other endpoints that respond are in the cluster `id`. They get at most half
+ * of the remaining time, and endpoints that have just failed to respond get none. */
+static bool are_others_in(struct trilith_client *client, const char *id, uint64_t deadline_ms,
+                          struct trilith_answer *answer)
+{
+    uint64_t now_ms = clock_ms();
+    uint64_t left_ms = deadline_ms > now_ms ? deadline_ms - now_ms : 0;
+    uint64_t share_ms = left_ms / 2 / client->endpoints_count;
+    if (share_ms > COMPARE_MS_MAX) share_ms = COMPARE_MS_MAX;
+    for (uint32_t i = 0; i < client->endpoints_count; i++) {
+        if (i == client->endpoint || (client->silent >> i & 1) != 0) continue;
+        uint64_t until_ms = clock_ms() + share_ms;
+        uint32_t resolved = i;
+        char hint[CLIENT_HINT_BYTES];
+        if (!client_names_await(client->names, &resolved, until_ms, hint) || resolved != i)
+            continue;
+        char other[CLUSTER_ID_BYTES];
+        struct trilith_answer ignored;
+        (void)read_cluster_id(client, i, hint, until_ms, other, &ignored);
+        if (other[0] == '\0' || strcmp(other, id) == 0) continue;
+        (void)snprintf(answer->message, sizeof answer->message,
+                       "the nodes are in different clusters: %.150s is in %s, %.150s is in %s",
+                       client->endpoints[i], other, client->endpoints[client->endpoint], id);
+        return false;
+    }
+    return true;
+}
+
+/* Returns CLIENT_FINAL if the present endpoint may get the request. */
+static enum client_verdict check_cluster(struct trilith_client *client, const char *hint,
+                                         uint64_t deadline_ms, struct trilith_answer *answer)
+{
+    char id[CLUSTER_ID_BYTES];
+    if (!read_cluster_id(client, client->endpoint, hint, deadline_ms, id, answer)) {
+        return CLIENT_NOT_EXECUTED;
+    }
+    if (id[0] == '\0') return CLIENT_FINAL; /* a node without a cluster serves no keys */
+    if (client->cluster_id[0] == '\0') {
+        if (!are_others_in(client, id, deadline_ms, answer)) return CLIENT_OTHER_CLUSTER;
+        memcpy(client->cluster_id, id, sizeof id);
+    } else if (strcmp(id, client->cluster_id) != 0) {
+        (void)snprintf(answer->message, sizeof answer->message,
+                       "the nodes are in different clusters: %s is in %s, not in %s",
+                       client->endpoints[client->endpoint], id, client->cluster_id);
+        return CLIENT_OTHER_CLUSTER;
+    }
+    client->trusted = client->endpoint;
+    return CLIENT_FINAL;
+}
+
+static enum client_verdict attempt(struct trilith_client *client, const struct request *request,
+                                   struct trilith_answer *answer)
+{
+    answer_begin(answer);
+    char hint[CLIENT_HINT_BYTES];
+    if (!client_names_await(client->names, &client->endpoint, request->deadline_ms, hint)) {
+        (void)snprintf(answer->message, sizeof answer->message, "%s: the name is not found",
+                       client->endpoints[client->endpoint]);
+        return CLIENT_NOT_EXECUTED;
+    }
+    if (client->checks_cluster && client->endpoint != client->trusted) {
+        enum client_verdict verdict = check_cluster(client, hint, request->deadline_ms, answer);
+        if (verdict != CLIENT_FINAL) return verdict;
+    }
+    enum client_verdict verdict = send_to(client, client->endpoint, hint, request, answer);
+    /* After a lost connection, another process may have this address. */
+    if (answer->http_status == 0) client->trusted = ENDPOINTS_MAX;
+    return verdict;
 }
 
 static enum trilith_status status_of_answer(const struct trilith_answer *answer)
@@ -410,6 +510,11 @@ static enum trilith_status run(struct trilith_client *client, const struct reque
         enum client_verdict verdict = attempt(client, request, answer);
         if (verdict == CLIENT_FINAL) {
             return status_of_answer(answer);
+        }
+        if (verdict == CLIENT_OTHER_CLUSTER) {
+            /* The next request of a long-lived client starts at the next endpoint. */
+            client->endpoint = (client->endpoint + 1) % client->endpoints_count;
+            return is_unknown ? TRILITH_UNKNOWN : TRILITH_ERROR;
         }
         is_unknown |= request->is_write && verdict == CLIENT_MAYBE_EXECUTED;
         if (verdict == CLIENT_NOT_EXECUTED) note_refusal(&refusal, answer, clock_ms() - asked_ms);

@@ -46,6 +46,7 @@ bool client_names_await(struct client_names *names, uint32_t *endpoint, uint64_t
 /* What the result of one attempt means for the request. */
 enum client_verdict {
     CLIENT_FINAL,         /* the caller gets the answer */
+    CLIENT_OTHER_CLUSTER, /* nothing was sent, because the endpoints are in different clusters */
     CLIENT_NOT_EXECUTED,  /* certainly not executed: another endpoint may be tried */
     CLIENT_MAYBE_EXECUTED /* may have been executed: unknown unless a repeat has an answer */
 };

@@ -121,6 +121,31 @@ static void idempotency_key_of(const char *request, char out_key[64])
     cr_assert_eq(sscanf(header, "Idempotency-Key: %63s", out_key), 1);
 }
 
+Test(client, lost_write_is_not_repeated_in_another_cluster, .timeout = 600)
+{
+    static struct server own = {.answers = {NULL}, .answers_count = 1};
+    static struct server other = {
+        .answers = {"HTTP/1.1 200 OK\r\nContent-Length: 18\r\n\r\n{\"cluster_id\":\"b\"}"},
+        .answers_count = 1};
+    pthread_t threads[2];
+    server_start(&own, &threads[0]);
+    server_start(&other, &threads[1]);
+    char endpoints[160];
+    snprintf(endpoints, sizeof endpoints, "%s,%s", own.endpoint, other.endpoint);
+    struct trilith_client *client = trilith_client_create(endpoints, 30000);
+    trilith_client_set_cluster(client, "a");
+    struct trilith_answer answer;
+    cr_assert_eq(trilith_put(client, "k", 1, "v", 1, NULL, &answer), TRILITH_UNKNOWN);
+    server_stop(&own, threads[0]);
+    server_stop(&other, threads[1]);
+    cr_assert_not_null(strstr(answer.message, "different clusters"), "%s", answer.message);
+    cr_assert_not_null(strstr(own.requests[0], "PUT /v1/kv/k"),
+                       "the first endpoint is not checked");
+    cr_assert_not_null(strstr(other.requests[0], "GET /v1/status"));
+    trilith_answer_clear(&answer);
+    trilith_client_destroy(client);
+}
+
 Test(client, lost_answer_is_asked_for_again_under_the_same_key, .timeout = 600)
 {
     static struct server server = {.answers = {NULL, ok_answer}, .answers_count = 2};
