@@ -1,7 +1,6 @@
 /* bench.c - bench: measures a running cluster with keys of its own, which it deletes afterwards. */
 
 #include <inttypes.h>
-#include <jansson.h>
 #include <signal.h>
 #include <stdio.h>
 #include <string.h>
@@ -79,10 +78,10 @@ static int measure(const struct cli *cli, const struct load_settings *load)
 
 int cli_bench(struct cli *cli)
 {
-    int code;
-    json_t *cluster = cli_get_cluster(cli, "bench", &code);
-    if (cluster == NULL) return code;
-    json_decref(cluster);
+    struct cli_survey survey;
+    int code = cli_survey_begin(cli, "bench", &survey);
+    cli_survey_end(&survey);
+    if (code != TRILITH_OK) return code;
     uint64_t id;
     if (getrandom(&id, sizeof id, 0) != sizeof id) return TRILITH_ERROR;
     char path[64];

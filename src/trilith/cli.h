@@ -11,7 +11,16 @@ enum cli_format { CLI_FORMAT_TABLE, CLI_FORMAT_JSON, CLI_FORMAT_RAW, CLI_FORMAT_
 #define CLI_ARGS_MAX 8u
 #define CLI_NODES_MAX 15u /* of a demo, as of a cluster with shards */
 
+#define CLI_ENDPOINT_BYTES 280u
+#define CLI_ID_BYTES 40u
+
 struct load_settings;
+
+/* The cluster that the command works on. The first node that names a cluster defines it. */
+struct cli_identity {
+    char cluster_id[CLI_ID_BYTES];     /* "": no node has named one yet */
+    char endpoint[CLI_ENDPOINT_BYTES]; /* of that node */
+};
 
 /* The parsed command line. All strings are borrowed from argv or the environment. */
 struct cli {
@@ -35,6 +44,7 @@ struct cli {
     int args_count;                   /* after the verb */
     char *args[CLI_ARGS_MAX];
     struct trilith_client *client;
+    struct cli_identity identity;
 };
 
 /* Each verb returns the exit code of the process. */
@@ -47,6 +57,7 @@ int cli_scan(struct cli *cli);
 int cli_txn(struct cli *cli);
 int cli_status(struct cli *cli);
 int cli_members(struct cli *cli);
+int cli_can_stop(struct cli *cli);
 int cli_shards(struct cli *cli);
 int cli_reshard(struct cli *cli);
 int cli_export(struct cli *cli);
@@ -97,6 +108,8 @@ struct json_t *cli_get_json(struct trilith_client *client, const char *path,
 unsigned long long cli_json_number(const struct json_t *object, const char *name); /* 0: none */
 long long cli_json_integer(const struct json_t *object, const char *name);         /* 0: none */
 const char *cli_json_text(const struct json_t *object, const char *name);          /* "-": none */
+/* Returns whether the report of a dry run says that the action would be refused. */
+bool cli_is_refused(const struct json_t *report);
 
 /* ---- items.c ---- */
 
@@ -114,13 +127,55 @@ struct json_t *cli_get_page(struct trilith_client *client,
                             const struct trilith_scan_options *options, const char *verb,
                             int *out_code);
 
+/* ---- survey.c ---- */
+
+/* A member, and what the node that has its store says. */
+struct cli_member {
+    struct json_t *entry;              /* borrowed from `members` of the survey's cluster */
+    const char *address;               /* borrowed from the entry */
+    char endpoint[CLI_ENDPOINT_BYTES]; /* the endpoint that has its store, or else its address */
+    bool is_endpoint;                  /* the user has named it as an endpoint */
+    struct json_t *status;             /* its /v1/status; NULL: the store does not respond */
+    struct json_t *cluster;            /* its /v1/cluster; NULL likewise */
+    struct json_t *other;              /* the /v1/status of another store at its address, or NULL */
+};
+
+struct cli_survey {
+    struct json_t *cluster; /* the /v1/cluster of one endpoint */
+    size_t members_count;
+    struct cli_member *members;
+};
+
+/* The functions that return an exit code have printed the error, if there is one. */
+
+/* Checks that a document of this endpoint names the command's cluster, or none. */
+int cli_check_cluster(struct cli *cli, const char *verb, const char *endpoint,
+                      const struct json_t *document);
+/* Checks that all endpoints that respond are in one cluster, and binds cli->client to it. */
+int cli_check_endpoints(struct cli *cli, const char *verb);
+/* Checks the endpoints, and queries every member. The caller ends the survey in any case. */
+int cli_survey_begin(struct cli *cli, const char *verb, struct cli_survey *out_survey);
+void cli_survey_end(struct cli_survey *survey);
+/* Checks that no member's address leads to another cluster or to another node. */
+int cli_survey_check(struct cli *cli, const char *verb, const struct cli_survey *survey);
+/* Returns the member with this address, preferably one that responds; NULL: there is none. */
+const struct cli_member *cli_survey_find(const struct cli_survey *survey, const char *address);
+/* Returns the member that says that it leads the group with a quorum; NULL: none does. */
+const struct cli_member *cli_survey_leader(const struct cli_survey *survey, long long group);
+/* Returns the element of the document's `groups` with this number, or NULL. */
+struct json_t *cli_find_group(const struct json_t *document, long long group);
+/* Returns the numbers below 64 in a JSON array as a set of bits. */
+uint64_t cli_group_set(const struct json_t *array);
+
 /* ---- cluster.c ---- */
 
-/* Requests a document from one node. NULL: the node does not answer. */
-struct json_t *cli_ask_node(const char *address, const char *path);
-/* Returns GET /v1/cluster, with `can_lose` from the leaders of the groups. NULL: the error was
- * printed, and *out_code is the exit code. */
-struct json_t *cli_get_cluster(struct cli *cli, const char *verb, int *out_code);
+/* Makes a checked survey, and corrects its `cluster` with what the other members know. The caller
+ * ends the survey in any case. */
+int cli_get_cluster(struct cli *cli, const char *verb, struct cli_survey *out_survey);
+/* Returns whether the member reaches a leader of the group, directly or through a relay. */
+bool cli_reaches_leader(const struct cli_member *member, long long group);
+/* Returns whether some group refuses new data for lack of space. */
+bool cli_is_full(const struct json_t *cluster);
 bool cli_is_sharded(const struct json_t *cluster);
 /* Prints a sentence for each shard without a quorum or a leader. */
 void cli_print_shard_problems(const struct json_t *cluster);

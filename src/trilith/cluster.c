@@ -7,22 +7,6 @@
 
 #include "cli.h"
 
-#define NODE_TIMEOUT_MS 1000u
-#define NODE_LOOKUP_S 10u /* enough for a slow name server */
-
-json_t *cli_ask_node(const char *address, const char *path)
-{
-    struct trilith_client *client = trilith_client_create(address, NODE_TIMEOUT_MS);
-    if (client == NULL) return NULL;
-    trilith_client_set_lookup(client, NODE_LOOKUP_S);
-    struct trilith_answer answer;
-    enum trilith_status status;
-    json_t *root = cli_get_json(client, path, &answer, &status);
-    trilith_answer_clear(&answer);
-    trilith_client_destroy(client);
-    return root;
-}
-
 bool cli_is_sharded(const json_t *cluster)
 {
     const char *mode = json_string_value(json_object_get(cluster, "mode"));
@@ -40,115 +24,172 @@ void cli_table_set_shard(struct cli_table *table, uint32_t row, uint32_t column,
     }
 }
 
-/* ---- can_lose ----
+/* ---- what the other members know ----
  *
- * Only a group's leader knows which voters are caught up; other nodes count their connections.
+ * Only a group's leader knows which voters are caught up; other nodes count their connections. A
+ * node with a broken link also takes the node at the other end for down, and that node's groups for
+ * groups without a leader.
  */
 
-/* Returns the leader's document about the cluster; null: it does not answer. `documents` keeps the
- * documents by address, and initially contains that of the first node. */
-static const json_t *document_of(json_t *documents, const char *leader)
+bool cli_reaches_leader(const struct cli_member *member, long long group)
 {
-    const json_t *known = json_object_get(documents, leader);
-    if (known != NULL) return known;
-    json_t *document = cli_ask_node(leader, "/v1/cluster");
-    cli_json_put(documents, leader, document != NULL ? document : json_null());
-    return json_object_get(documents, leader);
+    if (json_array_size(json_object_get(member->status, "groups")) == 0) return false;
+    const json_t *without = json_object_get(member->status, "without_leader");
+    if (without != NULL)
+        return group >= 0 && group < 64 && (cli_group_set(without) >> group & 1) == 0;
+    /* A node of an older version does not send that list. */
+    return json_is_true(json_object_get(cli_find_group(member->status, group), "has_quorum"));
 }
 
-static bool is_led_by(const json_t *group, const char *leader)
+static bool is_reached(const struct cli_survey *survey, long long group)
 {
-    return strcmp(cli_json_text(group, "leader"), leader) == 0;
+    for (size_t i = 0; i < survey->members_count; i++) {
+        if (cli_reaches_leader(&survey->members[i], group)) return true;
+    }
+    return cli_survey_leader(survey, group) != NULL;
 }
 
-static void ask_leader_of_group(json_t *documents, json_t *group)
+static void correct_group(const struct cli_survey *survey, json_t *group)
 {
-    const char *leader = json_string_value(json_object_get(group, "leader"));
-    if (leader == NULL) return;
+    static const char *const names[] = {"leader", "can_lose", "room"};
+    long long id = cli_json_integer(group, "group");
+    if (is_reached(survey, id)) cli_json_put(group, "has_quorum", json_true());
+    const struct cli_member *leader = cli_survey_leader(survey, id);
+    for (size_t i = 0; leader != NULL && i < sizeof names / sizeof names[0]; i++) {
+        json_t *value = json_object_get(cli_find_group(leader->cluster, id), names[i]);
+        if (value != NULL) cli_json_put(group, names[i], json_incref(value));
+    }
+}
+
+/* Removes the tablets that have a leader from a list of the shard. */
+static void remove_reached(const struct cli_survey *survey, json_t *tablets)
+{
+    for (size_t i = json_array_size(tablets); i > 0; i--) {
+        if (!is_reached(survey, json_integer_value(json_array_get(tablets, i - 1)))) continue;
+        (void)json_array_remove(tablets, i - 1);
+    }
+}
+
+static void count_leader(json_t *leaders, const char *address)
+{
     size_t i;
-    json_t *theirs;
-    json_array_foreach(json_object_get(document_of(documents, leader), "groups"), i, theirs)
+    json_t *leader;
+    json_array_foreach(leaders, i, leader)
     {
-        bool is_same = cli_json_integer(theirs, "group") == cli_json_integer(group, "group");
-        json_t *can_lose = json_object_get(theirs, "can_lose");
-        if (!is_same || !is_led_by(theirs, leader) || !json_is_integer(can_lose)) continue;
-        cli_json_put(group, "can_lose", json_incref(can_lose));
+        if (strcmp(cli_json_text(leader, "address"), address) != 0) continue;
+        cli_json_put(leader, "tablets", json_integer(cli_json_integer(leader, "tablets") + 1));
         return;
     }
+    (void)json_array_append_new(leaders, json_pack("{s:s, s:i}", "address", address, "tablets", 1));
 }
 
-static bool has_tablet(const json_t *shard, long long group)
+static bool is_out_of_space(const json_t *object)
 {
-    size_t i;
-    json_t *tablet;
-    json_array_foreach(json_object_get(shard, "tablets"), i, tablet)
-    {
-        if (json_integer_value(tablet) == group) return true;
+    const char *room = json_string_value(json_object_get(object, "room"));
+    return room != NULL && strcmp(room, "ok") != 0; /* an older version does not send the field */
+}
+
+/* Keeps the first node's values for tablets whose leader does not respond. */
+static void correct_shard(const struct cli_survey *survey, json_t *shard)
+{
+    uint64_t tablets = cli_group_set(json_object_get(shard, "tablets"));
+    uint64_t unled = cli_group_set(json_object_get(shard, "without_leader"));
+    long long least = tablets != 0 ? LLONG_MAX : cli_json_integer(shard, "can_lose");
+    for (; tablets != 0; tablets &= tablets - 1) {
+        int tablet = __builtin_ctzll(tablets);
+        const struct cli_member *leader = cli_survey_leader(survey, tablet);
+        const json_t *source = leader != NULL ? cli_find_group(leader->cluster, tablet) : shard;
+        if (cli_json_integer(source, "can_lose") < least)
+            least = cli_json_integer(source, "can_lose");
+        if (leader == NULL) continue;
+        if (is_out_of_space(source)) {
+            cli_json_put(shard, "room", json_incref(json_object_get(source, "room")));
+        }
+        if ((unled >> tablet & 1) != 0)
+            count_leader(json_object_get(shard, "leaders"), leader->address);
     }
-    return false;
+    cli_json_put(shard, "can_lose", json_integer((json_int_t)least));
+    remove_reached(survey, json_object_get(shard, "without_leader"));
+    remove_reached(survey, json_object_get(shard, "without_quorum"));
 }
 
-/* Uses the first node's values for tablets whose leader does not answer. */
-static void ask_leaders_of_shard(json_t *documents, json_t *shard)
+/* Returns `live` of the member in the document of `viewer`; NULL: the viewer does not know it. */
+static const json_t *live_for(const struct cli_member *viewer, const struct cli_member *member)
 {
-    long long least = LLONG_MAX;
-    size_t asked_count = 0;
+    const char *store_id = cli_json_text(member->entry, "store_id");
     size_t i;
-    size_t k;
-    json_t *leader;
-    json_t *theirs;
-    json_array_foreach(json_object_get(shard, "leaders"), i, leader)
+    json_t *entry;
+    json_array_foreach(json_object_get(viewer->cluster, "members"), i, entry)
     {
-        const char *address = cli_json_text(leader, "address");
-        json_array_foreach(json_object_get(document_of(documents, address), "groups"), k, theirs)
-        {
-            if (!is_led_by(theirs, address) ||
-                !has_tablet(shard, cli_json_integer(theirs, "group"))) {
-                continue;
-            }
-            long long can_lose = cli_json_integer(theirs, "can_lose");
-            if (can_lose < least) least = can_lose;
-            asked_count++;
+        bool is_same = strcmp(cli_json_text(entry, "store_id"), store_id) == 0;
+        if (is_same) return json_object_get(entry, "live");
+    }
+    return NULL;
+}
+
+/* A member is live if any other member is connected to it. */
+static void correct_member(const struct cli_survey *survey, const struct cli_member *member)
+{
+    for (size_t i = 0; i < survey->members_count; i++) {
+        const struct cli_member *viewer = &survey->members[i];
+        if (viewer == member || !json_is_true(live_for(viewer, member))) continue;
+        cli_json_put(member->entry, "live", json_true());
+    }
+    static const char *const names[] = {"reason", "warning"};
+    for (size_t i = 0; i < sizeof names / sizeof names[0]; i++) {
+        json_t *value = json_object_get(member->status, names[i]);
+        if (value != NULL) cli_json_put(member->entry, names[i], json_incref(value));
+    }
+}
+
+static bool is_up(const struct cli_member *member)
+{
+    return member->status != NULL || json_is_true(json_object_get(member->entry, "live"));
+}
+
+/* Returns the pairs of members that are up and have no connection with each other. */
+static json_t *find_broken_links(const struct cli_survey *survey)
+{
+    json_t *links = json_array();
+    for (size_t i = 0; i < survey->members_count; i++) {
+        for (size_t k = i + 1; k < survey->members_count; k++) {
+            const struct cli_member *one = &survey->members[i];
+            const struct cli_member *other = &survey->members[k];
+            bool is_broken =
+                json_is_false(live_for(one, other)) || json_is_false(live_for(other, one));
+            if (!is_broken || !is_up(one) || !is_up(other)) continue;
+            (void)json_array_append_new(links, json_pack("[s, s]", one->address, other->address));
         }
     }
-    long long own = cli_json_integer(shard, "can_lose");
-    if (asked_count < json_array_size(json_object_get(shard, "tablets")) && own < least)
-        least = own;
-    cli_json_put(shard, "can_lose", json_integer((json_int_t)least));
+    return links;
 }
 
-static void ask_leaders(json_t *cluster)
+int cli_get_cluster(struct cli *cli, const char *verb, struct cli_survey *out_survey)
 {
-    json_t *documents = json_object();
-    cli_json_put(documents, cli_json_text(cluster, "answered_by"), json_incref(cluster));
+    int code = cli_survey_begin(cli, verb, out_survey);
+    if (code == TRILITH_OK) code = cli_survey_check(cli, verb, out_survey);
+    if (code != TRILITH_OK) return code;
+    json_t *cluster = out_survey->cluster;
     long long least = LLONG_MAX;
     size_t i;
     json_t *part;
     json_array_foreach(json_object_get(cluster, "groups"), i, part)
     {
-        ask_leader_of_group(documents, part);
+        correct_group(out_survey, part);
         long long can_lose = cli_json_integer(part, "can_lose");
         if (can_lose < least) least = can_lose;
     }
     json_array_foreach(json_object_get(cluster, "shards"), i, part)
     {
-        ask_leaders_of_shard(documents, part);
+        correct_shard(out_survey, part);
         long long can_lose = cli_json_integer(part, "can_lose");
         if (can_lose < least) least = can_lose;
     }
     if (least != LLONG_MAX) cli_json_put(cluster, "can_lose", json_integer((json_int_t)least));
-    json_decref(documents);
-}
-
-json_t *cli_get_cluster(struct cli *cli, const char *verb, int *out_code)
-{
-    struct trilith_answer answer;
-    enum trilith_status status;
-    json_t *cluster = cli_get_json(cli->client, "/v1/cluster", &answer, &status);
-    *out_code = cluster != NULL ? TRILITH_OK : cli_report(&answer, status, verb);
-    trilith_answer_clear(&answer);
-    if (cluster != NULL) ask_leaders(cluster);
-    return cluster;
+    for (i = 0; i < out_survey->members_count; i++)
+        correct_member(out_survey, &out_survey->members[i]);
+    cli_json_put(cluster, "broken_links", find_broken_links(out_survey));
+    return TRILITH_OK;
 }
 
 /* ---- sentences ---- */
@@ -179,26 +220,30 @@ void cli_print_shard_problems(const json_t *cluster)
     }
 }
 
-static bool has_quorum(const json_t *cluster)
+/* Returns whether some element of one of the cluster's arrays lacks free space. */
+static bool is_any_out_of_space(const json_t *cluster, const char *name)
 {
     size_t i;
-    json_t *group;
-    json_array_foreach(json_object_get(cluster, "groups"), i, group)
+    json_t *element;
+    json_array_foreach(json_object_get(cluster, name), i, element)
     {
-        if (!json_is_true(json_object_get(group, "has_quorum"))) return false;
+        if (is_out_of_space(element)) return true;
     }
-    return true;
+    return false;
 }
 
-/* Of some member. */
-static bool lacks_room(const json_t *cluster)
+bool cli_is_full(const json_t *cluster)
 {
+    if (is_any_out_of_space(cluster, "shards")) return true;
+    /* If a leader does not respond, the free space of the members has to suffice as evidence. */
     size_t i;
-    json_t *member;
-    json_array_foreach(json_object_get(cluster, "members"), i, member)
+    json_t *shard;
+    json_array_foreach(json_object_get(cluster, "shards"), i, shard)
     {
-        const char *room = json_string_value(json_object_get(member, "room"));
-        if (room != NULL && strcmp(room, "ok") != 0) return true; /* none: of an older version */
+        bool has_leaders = json_array_size(json_object_get(shard, "without_leader")) == 0;
+        if (has_leaders && cli_json_integer(shard, "can_lose") < 0) {
+            return is_any_out_of_space(cluster, "members");
+        }
     }
     return false;
 }
@@ -208,7 +253,7 @@ void cli_print_can_lose(const json_t *cluster)
     long long can_lose = cli_json_integer(cluster, "can_lose");
     if (json_array_size(json_object_get(cluster, "groups")) == 0) {
         (void)printf("There is no cluster yet.\n");
-    } else if (can_lose < 0 && lacks_room(cluster) && has_quorum(cluster)) {
+    } else if (cli_is_full(cluster)) {
         (void)printf("Too few voters have room: new data is refused; reads and deletions go on.\n");
     } else if (can_lose < 0 && !cli_is_sharded(cluster)) {
         (void)printf("No quorum: writes are refused.\n");

@@ -214,17 +214,15 @@ static int export_tablets(struct export *export)
 
 /* ---- the whole ---- */
 
-/* Of the members that answer, by address. */
-static json_t *ask_members(const json_t *cluster)
+/* Returns the documents of the members that respond, by endpoint. A node of another cluster at a
+ * member's address is left out and is no error, because this export saves what is left. */
+static json_t *collect_documents(const struct cli_survey *survey)
 {
     json_t *documents = json_object();
-    size_t i;
-    json_t *member;
-    json_array_foreach(json_object_get(cluster, "members"), i, member)
-    {
-        const char *address = cli_json_text(member, "address");
-        json_t *document = cli_ask_node(address, "/v1/cluster");
-        if (document != NULL) cli_json_put(documents, address, document);
+    for (size_t i = 0; i < survey->members_count; i++) {
+        const struct cli_member *member = &survey->members[i];
+        if (member->cluster == NULL) continue;
+        cli_json_put(documents, member->endpoint, json_incref(member->cluster));
     }
     return documents;
 }
@@ -273,12 +271,13 @@ static int export_all(struct export *export, const char *path)
 
 int cli_export(struct cli *cli)
 {
-    struct trilith_answer answer;
-    enum trilith_status status;
-    json_t *cluster = cli_get_json(cli->client, "/v1/cluster", &answer, &status);
-    int code = cluster != NULL ? TRILITH_OK : cli_report(&answer, status, "export");
-    trilith_answer_clear(&answer);
-    if (cluster == NULL) return code;
+    struct cli_survey survey;
+    int code = cli_survey_begin(cli, "export", &survey);
+    if (code != TRILITH_OK) {
+        cli_survey_end(&survey);
+        return code;
+    }
+    const json_t *cluster = survey.cluster;
     struct export export = {.cli = cli, .cluster = cluster, .missing = json_array()};
     export.progress = progress_begin(0, "export");
     size_t i;
@@ -286,7 +285,7 @@ int cli_export(struct cli *cli)
     const json_t *shards = json_object_get(cluster, "shards");
     json_array_foreach(shards, i, shard) export.keys_total += cli_json_number(shard, "keys");
     if (cli->consistency != NULL && strcmp(cli->consistency, "local") == 0) {
-        export.documents = ask_members(cluster);
+        export.documents = collect_documents(&survey);
     }
     if (json_array_size(shards) > 0) {
         code = export_all(&export, cli->args[0]);
@@ -296,6 +295,6 @@ int cli_export(struct cli *cli)
     }
     json_decref(export.documents);
     json_decref(export.missing);
-    json_decref(cluster);
+    cli_survey_end(&survey);
     return code;
 }

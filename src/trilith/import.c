@@ -414,6 +414,7 @@ static bool open_file(struct import *import, const char *path)
 
 int cli_import(struct cli *cli)
 {
+    if (cli_check_endpoints(cli, "import") != TRILITH_OK) return TRILITH_ERROR;
     static struct import import;
     import = (struct import){.cli = cli};
     struct trilith_answer answer;

@@ -101,6 +101,7 @@ static int transfer(struct cli *cli, long long group)
     } else if (root != NULL) {
         cli_print_json(root);
     }
+    if (cli_is_refused(root)) code = TRILITH_ERROR;
     json_decref(successor);
     json_decref(root);
     return code;
@@ -133,17 +134,19 @@ static int transfer_all(struct cli *cli)
 }
 
 /* Connects to the next leader: in a sharded cluster a node knows only the groups of which it has a
- * replica, and the next leader has one of each group that it can lead. NULL: any node can be asked.
- */
-static struct trilith_client *create_successor_client(const struct cli *cli, const char *address)
+ * replica, and the next leader has one of each group that it can lead. *out_client stays NULL if
+ * the endpoints have to be asked instead. */
+static int connect_successor(struct cli *cli, const char *address,
+                             struct trilith_client **out_client)
 {
-    struct trilith_answer answer;
-    enum trilith_status status;
-    json_t *cluster = cli_get_json(cli->client, "/v1/cluster", &answer, &status);
-    bool is_sharded = cli_is_sharded(cluster);
-    json_decref(cluster);
-    trilith_answer_clear(&answer);
-    return is_sharded ? trilith_client_create(address, cli->timeout_ms) : NULL;
+    struct cli_survey survey;
+    int code = cli_survey_begin(cli, "leader", &survey);
+    const struct cli_member *member = cli_survey_find(&survey, address);
+    if (cli_is_sharded(survey.cluster) && member != NULL && member->status != NULL) {
+        *out_client = trilith_client_create(member->endpoint, cli->timeout_ms);
+    }
+    cli_survey_end(&survey);
+    return code;
 }
 
 int cli_leader(struct cli *cli)
@@ -152,11 +155,13 @@ int cli_leader(struct cli *cli)
         (void)fprintf(stderr, "trilith: leader transfer [HOST:PORT]\n");
         return TRILITH_USAGE;
     }
+    struct trilith_client *client = NULL;
+    int code = cli->args_count > 1 ? connect_successor(cli, cli->args[1], &client)
+                                   : cli_check_endpoints(cli, "leader");
+    if (code != TRILITH_OK) return code;
     struct cli asking = *cli;
-    struct trilith_client *client =
-        cli->args_count > 1 ? create_successor_client(cli, cli->args[1]) : NULL;
     if (client != NULL) asking.client = client;
-    int code = cli->group >= 0 ? transfer(&asking, (long long)cli->group) : transfer_all(&asking);
+    code = cli->group >= 0 ? transfer(&asking, (long long)cli->group) : transfer_all(&asking);
     trilith_client_destroy(client);
     return code;
 }

@@ -2,13 +2,14 @@ trilith_literal_sources = src/trilith/literal.c src/trilith/literal_number.c \
     src/trilith/literal_store.c src/trilith/literal_string.c src/trilith/literal_unicode.c \
     src/trilith/text.c src/trilith/literal.h src/trilith/literal_internal.h src/trilith/text.h
 bin_PROGRAMS += trilith
-trilith_SOURCES = src/trilith/bench.c src/trilith/cluster.c src/trilith/demo.c \
+trilith_SOURCES = src/trilith/bench.c src/trilith/can_stop.c src/trilith/cluster.c src/trilith/demo.c \
     src/trilith/export.c src/trilith/fault.c src/trilith/import.c src/trilith/import_row.c \
     src/trilith/inspect.c src/trilith/items.c src/trilith/leader.c src/trilith/local_cluster.c \
     src/trilith/log.c src/trilith/log_show.c src/trilith/main.c src/trilith/members.c \
     src/trilith/output.c src/trilith/progress.c src/trilith/reshard.c src/trilith/scan.c \
     src/trilith/shards.c src/trilith/shell.c src/trilith/shell_complete.c \
-    src/trilith/shell_editor.c src/trilith/shell_verbs.c src/trilith/status.c src/trilith/txn.c \
+    src/trilith/shell_editor.c src/trilith/shell_verbs.c src/trilith/status.c \
+    src/trilith/survey.c src/trilith/txn.c \
     src/trilith/verbs.c src/trilith/cli.h src/trilith/import_row.h src/trilith/local_cluster.h \
     src/trilith/progress.h src/trilith/shell.h $(trilith_literal_sources) $(load_sources)
 trilith_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/bench $(JANSSON_CFLAGS) $(EDIT_CFLAGS) \

@@ -14,7 +14,6 @@
 
 #include "cli.h"
 
-#define PROBE_LOOKUP_S 10u        /* a name server may be slow */
 #define PROBE_TIMEOUT_MS 1000u    /* a node that is down is not waited for */
 #define VERIFY_TIMEOUT_MS 120000u /* gigabytes may have to come from the disk */
 #define NODES_MAX 16u
@@ -110,6 +109,7 @@ static int verify_one(struct cli *cli)
         (void)fprintf(stderr, "trilith: out of memory\n");
         return TRILITH_ERROR;
     }
+    trilith_client_set_cluster(client, cli->identity.cluster_id);
     struct trilith_answer answer;
     enum trilith_status status;
     json_t *result = verify_some_node(cli, client, &answer, &status);
@@ -133,27 +133,14 @@ static int verify_one(struct cli *cli)
 
 /* ---- log verify --cluster ---- */
 
-static bool answers(const char *address)
-{
-    struct trilith_client *client = trilith_client_create(address, PROBE_TIMEOUT_MS);
-    if (client == NULL) return false;
-    trilith_client_set_lookup(client, PROBE_LOOKUP_S);
-    struct trilith_answer answer;
-    enum trilith_status status;
-    json_t *root = cli_get_json(client, "/v1/status", &answer, &status);
-    json_decref(root);
-    trilith_answer_clear(&answer);
-    trilith_client_destroy(client);
-    return root != NULL;
-}
-
-static void check_node(const struct cli *cli, struct checked *node, const char *address,
+static void check_node(const struct cli *cli, struct checked *node, const struct cli_member *member,
                        bool is_sharded)
 {
+    const char *address = member->address;
     *node = (struct checked){.status = TRILITH_UNAVAILABLE, .message = "no answer"};
     (void)snprintf(node->address, sizeof node->address, "%s", address);
-    if (!answers(address)) return;
-    node->client = trilith_client_create(address, verify_timeout_ms(cli));
+    if (member->status == NULL) return;
+    node->client = trilith_client_create(member->endpoint, verify_timeout_ms(cli));
     if (node->client == NULL) return;
     char path[PATH_BYTES];
     verify_path(cli, path);
@@ -360,28 +347,24 @@ static int code_of(const struct checked *nodes, uint32_t nodes_count,
 
 static int verify_cluster(struct cli *cli)
 {
-    struct trilith_answer answer;
-    enum trilith_status status;
-    json_t *cluster = cli_get_json(cli->client, "/v1/cluster", &answer, &status);
-    int code = TRILITH_OK;
-    if (cluster == NULL) code = cli_report(&answer, status, "log verify");
-    trilith_answer_clear(&answer);
-    if (cluster == NULL) return code;
+    struct cli_survey survey;
+    int code = cli_survey_begin(cli, "log verify", &survey);
+    if (code == TRILITH_OK) code = cli_survey_check(cli, "log verify", &survey);
+    if (code != TRILITH_OK) {
+        cli_survey_end(&survey);
+        return code;
+    }
     static struct checked nodes[NODES_MAX];
     uint32_t nodes_count = 0;
-    bool is_sharded = cli_is_sharded(cluster); /* then a group is on some nodes only */
-    size_t i;
-    json_t *member;
-    json_array_foreach(json_object_get(cluster, "members"), i, member)
-    {
-        if (nodes_count == NODES_MAX) break;
+    bool is_sharded = cli_is_sharded(survey.cluster); /* then a group is on some nodes only */
+    for (size_t i = 0; i < survey.members_count && nodes_count < NODES_MAX; i++) {
         struct checked *node = &nodes[nodes_count++];
-        check_node(cli, node, cli_json_text(member, "address"), is_sharded);
+        check_node(cli, node, &survey.members[i], is_sharded);
         if (!is_sharded || node->status != TRILITH_NOT_FOUND) continue;
         trilith_client_destroy(node->client);
         nodes_count--;
     }
-    json_decref(cluster);
+    cli_survey_end(&survey);
     if (is_sharded && nodes_count == 0) {
         (void)fprintf(stderr, "trilith: log verify: no node has a replica of group %" PRId64 "\n",
                       cli->group);

@@ -43,6 +43,8 @@ static const char doc[] =
     "  members add ADDRESS   add the node that waits at ADDRESS\n"
     "  members remove ADDRESS\n"
     "                        remove a node; its data directory cannot be used again\n"
+    "  members can-stop ADDRESS\n"
+    "                        exit with 0 if no group needs this node for its quorum\n"
     "  leader transfer [ADDRESS]\n"
     "                        transfer leadership to this node, or to the best one\n"
     "  log show              the newest entries of the log, or from an index on\n"
@@ -56,8 +58,9 @@ static const char doc[] =
     "  version               print the version\n"
     "\n"
     "Exit codes: 0 ok, 1 error, 2 usage, 3 not found, 4 condition failed,\n"
-    "5 unavailable, 6 outcome unknown. Endpoints also come from\n"
-    "TRILITH_ENDPOINTS.";
+    "5 unavailable, 6 outcome unknown. status exits with 5 when writes are refused,\n"
+    "and --dry-run with 1 when the action would be refused. Endpoints also come\n"
+    "from TRILITH_ENDPOINTS.";
 
 enum {
     OPTION_TIMEOUT = 256,
@@ -178,6 +181,7 @@ static const struct verb verbs[] = {
     {"members", NULL, cli_members, 0, 2, 0},
     {"members", "add", cli_members, 2, 2, BIT(OPTION_DRY_RUN)},
     {"members", "remove", cli_members, 2, 2, BIT(OPTION_DRY_RUN)},
+    {"members", "can-stop", cli_can_stop, 2, 2, 0},
     {"leader", NULL, cli_leader, 1, 2, BIT(OPTION_DRY_RUN) | BIT(OPTION_GROUP)},
     {"fault", NULL, cli_fault, 1, 2, 0},
     {"shell", NULL, cli_shell, 0, 0, 0},
@@ -542,6 +546,7 @@ int main(int argc, char **argv)
         return TRILITH_USAGE;
     }
     if (!is_offline && run != cli_shell) trilith_client_set_single_round(cli.client);
+    if (!is_offline) trilith_client_set_cluster(cli.client, "");
     int code = run(&cli);
     trilith_client_destroy(cli.client);
     if (fflush(stdout) != 0) {

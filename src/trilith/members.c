@@ -35,15 +35,15 @@ static void print_members(const json_t *cluster)
 
 static int list(struct cli *cli)
 {
-    int code;
-    json_t *cluster = cli_get_cluster(cli, "members", &code);
-    if (cluster != NULL && cli->format == CLI_FORMAT_TABLE) {
-        print_members(cluster);
-        cli_print_can_lose(cluster);
-    } else if (cluster != NULL) {
-        cli_print_json(cluster);
+    struct cli_survey survey;
+    int code = cli_get_cluster(cli, "members", &survey);
+    if (code == TRILITH_OK && cli->format == CLI_FORMAT_TABLE) {
+        print_members(survey.cluster);
+        cli_print_can_lose(survey.cluster);
+    } else if (code == TRILITH_OK) {
+        cli_print_json(survey.cluster);
     }
-    json_decref(cluster);
+    cli_survey_end(&survey);
     return code;
 }
 
@@ -73,14 +73,15 @@ static int finish(const struct cli *cli, enum trilith_status status, struct tril
     json_t *root = NULL;
     if (status != TRILITH_OK) {
         code = cli_report(answer, status, cli->args[1]);
-    } else if (cli->format != CLI_FORMAT_TABLE) {
-        (void)printf("%s\n", (const char *)answer->body);
-    } else if ((root = json_loads((const char *)answer->body, 0, NULL)) != NULL) {
-        print_change(cli, root, verb);
-    } else {
+    } else if ((root = json_loads((const char *)answer->body, 0, NULL)) == NULL) {
         (void)fprintf(stderr, "trilith: %s: the answer is not JSON\n", cli->args[1]);
         code = TRILITH_ERROR;
+    } else if (cli->format != CLI_FORMAT_TABLE) {
+        (void)printf("%s\n", (const char *)answer->body);
+    } else {
+        print_change(cli, root, verb);
     }
+    if (cli_is_refused(root)) code = TRILITH_ERROR;
     json_decref(root);
     trilith_answer_clear(answer);
     return code;
@@ -138,12 +139,12 @@ int cli_members(struct cli *cli)
         return list(cli);
     }
     if (strcmp(verb, "add") == 0 && cli->args_count == 2) {
-        return add(cli);
+        return cli_check_endpoints(cli, "members") == TRILITH_OK ? add(cli) : TRILITH_ERROR;
     }
     if (strcmp(verb, "remove") == 0 && cli->args_count == 2) {
-        return remove_member(cli);
+        return cli_check_endpoints(cli, "members") == TRILITH_OK ? remove_member(cli)
+                                                                 : TRILITH_ERROR;
     }
-    (void)fprintf(stderr, "trilith: members [list] | members add HOST:PORT | members remove "
-                          "HOST:PORT\n");
+    (void)fprintf(stderr, "trilith: members [list] | members add|remove|can-stop HOST:PORT\n");
     return TRILITH_USAGE;
 }

@@ -107,6 +107,11 @@ long long cli_json_integer(const json_t *object, const char *name)
     return (long long)json_integer_value(json_object_get(object, name));
 }
 
+bool cli_is_refused(const json_t *report)
+{
+    return json_is_string(json_object_get(report, "refused"));
+}
+
 void cli_write_json(const char *text)
 {
     const char *begin = text; /* of what is not written yet */

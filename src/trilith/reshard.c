@@ -140,14 +140,15 @@ static void print_plan(const json_t *report, unsigned long count)
 
 static int print_done(struct cli *cli, unsigned long count)
 {
-    int code;
-    json_t *cluster = cli_get_cluster(cli, "reshard", &code);
-    if (cluster == NULL) return code;
-    (void)printf("The cluster has %lu shard%s.\n", count, count == 1 ? "" : "s");
-    cli_print_shard_problems(cluster);
-    cli_print_can_lose(cluster);
-    json_decref(cluster);
-    return TRILITH_OK;
+    struct cli_survey survey;
+    int code = cli_get_cluster(cli, "reshard", &survey);
+    if (code == TRILITH_OK) {
+        (void)printf("The cluster has %lu shard%s.\n", count, count == 1 ? "" : "s");
+        cli_print_shard_problems(survey.cluster);
+        cli_print_can_lose(survey.cluster);
+    }
+    cli_survey_end(&survey);
+    return code;
 }
 
 int cli_reshard(struct cli *cli)
@@ -158,7 +159,8 @@ int cli_reshard(struct cli *cli)
                       TABLETS_COUNT, cli->args[0]);
         return TRILITH_USAGE;
     }
-    int code;
+    int code = cli_check_endpoints(cli, "reshard");
+    if (code != TRILITH_OK) return code;
     json_t *report = ask(cli, count, &code);
     if (report != NULL && !cli->is_dry_run) code = follow(cli, cli_json_integer(report, "epoch"));
     if (report == NULL || code != TRILITH_OK) {
@@ -172,6 +174,7 @@ int cli_reshard(struct cli *cli)
     } else {
         code = print_done(cli, count);
     }
+    if (cli_is_refused(report)) code = TRILITH_ERROR;
     json_decref(report);
     return code;
 }

@@ -119,8 +119,9 @@ static void print_table(const json_t *cluster)
 
 int cli_shards(struct cli *cli)
 {
-    int code;
-    json_t *cluster = cli_get_cluster(cli, "shards", &code);
+    struct cli_survey survey;
+    int code = cli_get_cluster(cli, "shards", &survey);
+    const json_t *cluster = code == TRILITH_OK ? survey.cluster : NULL;
     const json_t *shards = json_object_get(cluster, "shards");
     if (cluster != NULL && shards == NULL) {
         (void)fprintf(stderr, "trilith: shards: the node is of an older version, without shards\n");
@@ -130,6 +131,6 @@ int cli_shards(struct cli *cli)
     } else if (cluster != NULL) {
         cli_print_json(shards);
     }
-    json_decref(cluster);
+    cli_survey_end(&survey);
     return code;
 }

@@ -243,19 +243,23 @@ static void find_members(struct shell *shell, const char *endpoints)
 {
     struct trilith_client *asked = trilith_client_create(endpoints, MEMBERS_TIMEOUT_MS);
     if (asked == NULL) return;
+    trilith_client_set_cluster(asked, shell->cli.identity.cluster_id);
     struct trilith_answer answer;
     enum trilith_status status;
     json_t *cluster = cli_get_json(asked, "/v1/cluster", &answer, &status);
     const json_t *members = json_object_get(cluster, "members");
     struct trilith_client *client = NULL;
-    if (json_array_size(members) > 0) {
-        client = connect_members(shell, trilith_client_endpoint(asked), members);
+    const char *endpoint = trilith_client_endpoint(asked);
+    if (json_array_size(members) > 0 &&
+        cli_check_cluster(&shell->cli, "shell", endpoint, cluster) == TRILITH_OK) {
+        client = connect_members(shell, endpoint, members);
     }
     json_decref(cluster);
     trilith_answer_clear(&answer);
     trilith_client_destroy(asked);
     if (client == NULL) return;
     trilith_client_set_silence(client, SILENCE_S);
+    trilith_client_set_cluster(client, shell->cli.identity.cluster_id);
     trilith_client_destroy(shell->cli.client);
     shell->cli.client = client;
     shell->knows_members = true;
@@ -309,6 +313,11 @@ int cli_shell(struct cli *cli)
     if (!cli->has_timeout) shell.cli.timeout_ms = TIMEOUT_MS;
     shell.cli.client = trilith_client_create(cli->endpoints, shell.cli.timeout_ms);
     if (shell.cli.client == NULL) return TRILITH_ERROR;
+    trilith_client_set_cluster(shell.cli.client, "");
+    if (cli_check_endpoints(&shell.cli, "shell") != TRILITH_OK) {
+        trilith_client_destroy(shell.cli.client);
+        return TRILITH_ERROR;
+    }
     (void)snprintf(shell.endpoint, sizeof shell.endpoint, "%s",
                    trilith_client_endpoint(shell.cli.client));
     find_members(&shell, cli->endpoints);

@@ -10,7 +10,7 @@
 
 #include "cli.h"
 
-#define NOTES_BYTES 4096u
+#define NOTES_BYTES 16384u
 
 /* Sentences below the table. */
 struct notes {
@@ -90,8 +90,22 @@ static void note_tentative(struct notes *notes, const char *address, const json_
          count, count == 1 ? "" : "s", count == 1 ? "it" : "them");
 }
 
-/* One that has no groups yet, or does not answer (`root` is NULL). From outside the network of the
- * nodes, as that of containers, the names of nodes that run may mean nothing. */
+/* Notes why the node is not ready, and its warning. */
+static void note_readiness(struct notes *notes, const char *address, const json_t *root)
+{
+    const char *waits_for = json_string_value(json_object_get(root, "waits_for"));
+    const char *reason = json_string_value(json_object_get(root, "reason"));
+    const char *warning = json_string_value(json_object_get(root, "warning"));
+    if (waits_for != NULL) {
+        note(notes, "%s: %s.\n", address, waits_for);
+    } else if (reason != NULL) {
+        note(notes, "%s is not ready: %s.\n", address, reason);
+    }
+    if (warning != NULL) note(notes, "%s warns: %s.\n", address, warning);
+}
+
+/* Adds a node that has no groups yet, or does not respond (`root` is NULL). Outside the network of
+ * the nodes, such as that of containers, only the endpoints may be reachable. */
 static void add_node_without_groups(struct cli_table *table, struct notes *notes,
                                     const json_t *member, const json_t *root)
 {
@@ -106,8 +120,17 @@ static void add_node_without_groups(struct cli_table *table, struct notes *notes
     } else {
         cli_table_set(table, row, 2, "down");
     }
-    const char *waits_for = json_string_value(json_object_get(root, "waits_for"));
-    if (waits_for != NULL) note(notes, "%s: %s.\n", address, waits_for);
+}
+
+/* Notes a member whose address has another store now. */
+static void note_other_store(struct notes *notes, const struct cli_survey *survey,
+                             const struct cli_member *member)
+{
+    if (member->other == NULL) return;
+    note(notes, "%s has the new store %s; the store %s is gone.\n", member->address,
+         cli_json_text(member->other, "store_id"), cli_json_text(member->entry, "store_id"));
+    bool has_own_row = cli_survey_find(survey, member->address)->status != NULL;
+    if (!has_own_row) note_readiness(notes, member->address, member->other);
 }
 
 /* `root` is the node's /v1/status, NULL when it does not answer. only_group -1: all of them. */
@@ -197,9 +220,89 @@ static void print_members_problem(const json_t *cluster)
     (void)printf("Most members do not answer: members cannot be added or removed.\n");
 }
 
-/* Returns the exit code. */
-static int print_table(const struct cli *cli, const json_t *cluster)
+static void print_broken_links(const json_t *cluster)
 {
+    size_t i;
+    json_t *link;
+    json_array_foreach(json_object_get(cluster, "broken_links"), i, link)
+    {
+        (void)printf("The link between %s and %s is broken, although both nodes are up.\n",
+                     json_string_value(json_array_get(link, 0)),
+                     json_string_value(json_array_get(link, 1)));
+    }
+}
+
+static bool has_diverged(const json_t *status)
+{
+    size_t i;
+    json_t *group;
+    json_array_foreach(json_object_get(status, "groups"), i, group)
+    {
+        if (is_diverged(group)) return true;
+    }
+    return false;
+}
+
+/* Returns whether endpoints respond, but none of them can pass a write to the group's leader. */
+static bool is_cut_off(const struct cli_survey *survey, long long group)
+{
+    bool has_endpoint = false;
+    for (size_t i = 0; i < survey->members_count; i++) {
+        const struct cli_member *member = &survey->members[i];
+        bool is_known = json_object_get(member->status, "without_leader") != NULL;
+        if (!member->is_endpoint || !is_known) continue;
+        if (cli_reaches_leader(member, group) && !has_diverged(member->status)) return false;
+        has_endpoint = true;
+    }
+    return has_endpoint;
+}
+
+enum refusal { WRITES_ACCEPTED, WRITES_REFUSED, WRITES_REFUSED_BY_ENDPOINTS };
+
+static enum refusal find_refusal(const struct cli_survey *survey)
+{
+    const json_t *cluster = survey->cluster;
+    if (json_array_size(json_object_get(cluster, "groups")) == 0 || cli_is_full(cluster)) {
+        return WRITES_REFUSED;
+    }
+    uint64_t tablets = 0;
+    size_t i;
+    json_t *shard;
+    json_array_foreach(json_object_get(cluster, "shards"), i, shard)
+    {
+        if (json_array_size(json_object_get(shard, "without_leader")) > 0) return WRITES_REFUSED;
+        tablets |= cli_group_set(json_object_get(shard, "tablets"));
+    }
+    /* This is the condition for the sentence "No quorum". */
+    if (!cli_is_sharded(cluster) && cli_json_integer(cluster, "can_lose") < 0)
+        return WRITES_REFUSED;
+    for (; tablets != 0; tablets &= tablets - 1) {
+        if (is_cut_off(survey, __builtin_ctzll(tablets))) return WRITES_REFUSED_BY_ENDPOINTS;
+    }
+    return WRITES_ACCEPTED;
+}
+
+static void print_problems(const struct cli_survey *survey)
+{
+    const json_t *cluster = survey->cluster;
+    const json_t *shard = json_array_get(json_object_get(cluster, "shards"), 0);
+    print_broken_links(cluster);
+    if (cli_is_sharded(cluster)) {
+        cli_print_shard_problems(cluster);
+        print_members_problem(cluster);
+    } else if (json_array_size(json_object_get(shard, "without_leader")) > 0 &&
+               cli_json_integer(cluster, "can_lose") >= 0) {
+        (void)printf("There is no leader: writes wait for an election.\n");
+    }
+    if (find_refusal(survey) == WRITES_REFUSED_BY_ENDPOINTS) {
+        (void)printf("The endpoints refuse writes that other members accept.\n");
+    }
+}
+
+/* Returns the exit code. */
+static int print_table(const struct cli *cli, const struct cli_survey *survey)
+{
+    const json_t *cluster = survey->cluster;
     static const char *const heads[] = {"NODE",   "GROUP",   "ROLE",    "TERM",
                                         "COMMIT", "APPLIED", "FLUSHED", "REVISION"};
     static const char *const summary_heads[] = {"NODE",    "SHARD", "STATE",
@@ -212,24 +315,22 @@ static int print_table(const struct cli *cli, const json_t *cluster)
         cli_table_begin(&table, heads, sizeof heads / sizeof heads[0]);
     }
     struct notes notes = {.count = 0};
-    const json_t *members = json_object_get(cluster, "members");
-    size_t i;
-    json_t *member;
-    json_array_foreach(members, i, member)
-    {
-        json_t *root = cli_ask_node(cli_json_text(member, "address"), "/v1/status");
+    for (size_t i = 0; i < survey->members_count; i++) {
+        const struct cli_member *member = &survey->members[i];
         if (is_summary) {
-            add_summary(&table, &notes, member, root);
+            add_summary(&table, &notes, member->entry, member->status);
         } else {
-            add_groups(&table, &notes, member, root, cli->group);
+            add_groups(&table, &notes, member->entry, member->status, cli->group);
         }
-        json_decref(root);
+        note_readiness(&notes, member->address, member->status);
+        note_other_store(&notes, survey, member);
     }
-    if (json_array_size(members) == 0) { /* it has no cluster yet, and so no members */
+    if (survey->members_count == 0) { /* it has no cluster yet, and so no members */
         struct trilith_answer answer;
         enum trilith_status status;
         json_t *root = cli_get_json(cli->client, "/v1/status", &answer, &status);
         if (root != NULL) add_groups(&table, &notes, root, root, -1); /* it has its address, too */
+        note_readiness(&notes, cli_json_text(root, "address"), root);
         trilith_answer_clear(&answer);
         json_decref(root);
     }
@@ -240,24 +341,21 @@ static int print_table(const struct cli *cli, const json_t *cluster)
     }
     cli_table_print(&table);
     (void)printf("%s", notes.text);
-    if (cli_is_sharded(cluster)) {
-        cli_print_shard_problems(cluster);
-        print_members_problem(cluster);
-    }
+    print_problems(survey);
     cli_print_can_lose(cluster);
     return TRILITH_OK;
 }
 
 int cli_status(struct cli *cli)
 {
-    int code;
-    json_t *cluster = cli_get_cluster(cli, "status", &code);
-    if (cluster == NULL) return code;
-    if (cli->format == CLI_FORMAT_JSON) {
-        cli_print_json(cluster);
-    } else { /* in a pipe too: scripts search it */
-        code = print_table(cli, cluster);
+    struct cli_survey survey;
+    int code = cli_get_cluster(cli, "status", &survey);
+    if (code == TRILITH_OK && cli->format == CLI_FORMAT_JSON) {
+        cli_print_json(survey.cluster);
+    } else if (code == TRILITH_OK) { /* in a pipe too: scripts search it */
+        code = print_table(cli, &survey);
     }
-    json_decref(cluster);
+    if (code == TRILITH_OK && find_refusal(&survey) != WRITES_ACCEPTED) code = TRILITH_UNAVAILABLE;
+    cli_survey_end(&survey);
     return code;
 }

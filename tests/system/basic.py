@@ -426,6 +426,7 @@ def status_says_what_leaders_know(_):
                 return {"stage": "running", "groups": [{"group": 0, "role": "follower"}]}
             groups = [{"group": 0, "leader": nodes[0].address, "can_lose": 1},
                       {"group": 1, "leader": nodes[1].address, "can_lose": 0 if node is nodes[1] else 1}]
+            groups = [{**g, "has_quorum": True, "peers": []} if g["leader"] == node.address else g for g in groups]
             return {"answered_by": node.address, "members": [{"address": n.address} for n in nodes],
                     "groups": groups, "can_lose": 1}
 
@@ -455,11 +456,11 @@ def status_tells_a_node_that_is_down_from_one_out_of_reach(_):
 def status_before_there_is_a_cluster(_):
     with Cluster(3, start=False) as other:
         node = other.nodes[0].start()
-        wait_for(lambda: run_trilith([node], "--timeout", "1", "status").returncode == 0, 20, "a node at birth")
+        wait_for(lambda: run_trilith([node], "--timeout", "1", "status").stdout, 20, "a node at birth")
         r = run_trilith([node], "-o", "table", "status", text=True)
         lines = r.stdout.splitlines()
         assert lines[1].split() == [node.address, "birth"] and "waiting for" in lines[2], r.stdout
-        assert lines[-1] == "There is no cluster yet.", r.stdout
+        assert lines[-1] == "There is no cluster yet." and r.returncode == 5, r
 
 
 def what_was_not_executed_is_said_at_once(_):

@@ -38,6 +38,7 @@ expect 'trilith put k --idem' '--idempotency-key'
 expect 'trilith -e ' ''
 expect 'trilith log s' 'show'
 expect 'trilith members a' 'add'
+expect 'trilith members c' 'can-stop'
 expect 'trilith members add ' ''
 expect 'trilith leader ' 'transfer'
 expect 'trilith fault fi' 'fixLink'
@@ -67,7 +68,8 @@ own_options=$("$build_dir/trilith" --help | grep -o -e '^ *--[a-z-]*=\?' | grep 
 [[ $(wc -w <<<"$own_options") == 23 ]] || { echo "options: $own_options"; failures=1; }
 for words in 'get k' 'put k v' 'append k v' 'incr k' 'delete k' 'del k' 'scan p' 'ls p' help version 'txn {}' status shards 'reshard 2' 'export f' 'import f' \
     'log show' 'log verify' \
-    'inspect /nowhere' shell demo bench members 'members list' 'members add a' 'members remove a' 'leader transfer' 'fault print'; do
+    'inspect /nowhere' shell demo bench members 'members list' 'members add a' 'members remove a' \
+    'members can-stop a' 'leader transfer' 'fault print'; do
     taken=
     for option in $own_options; do
         takes "$option" $words && taken+="${option%=} "

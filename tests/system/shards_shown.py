@@ -28,7 +28,7 @@ def wait_shown(node, verb, *sentences):
     shown = [""]
 
     def is_shown():
-        shown[0] = trilith(node, "-o", "table", verb)
+        shown[0] = run_trilith([node], "-o", "table", verb, text=True).stdout
         return all(sentence in shown[0] for sentence in sentences)
 
     try:
@@ -105,7 +105,7 @@ def check_groups(nodes, shard):
     assert "no node has a replica" in trilith(other, "log", "verify", "--cluster", "--group", "25", code=3)
     wait_for(lambda: run_trilith([other], "leader", "transfer", to, "--group", str(group)).returncode == 0, 30,
              "a transfer")
-    wait_for(lambda: trilith(other, "status", "--group", str(group)).count("leader") == 1, 30, "the leader")
+    wait_for(lambda: run_trilith([other], "status", "--group", str(group)).stdout.count(b"leader") == 1, 30, "the leader")
     assert re.search(rf"{to} +{group} +leader", trilith(other, "status", "--group", str(group)))
 
 
@@ -159,7 +159,8 @@ def check_reshard(nodes):
     """On a terminal, and with its output in a pipe."""
     a = nodes[0]
     wait_for(lambda: re.match(r"Would make 1 shard; about \d+ bytes to move\.\n$",
-                              trilith(a, "reshard", "1", "--dry-run")), 30, "all shards to have a quorum")
+                              run_trilith([a], "reshard", "1", "--dry-run", text=True).stdout),
+             30, "all shards to have a quorum")
     assert "too_few_members" in trilith(a, "reshard", "3", code=1)
     assert 'a number of shards is 1 to 24, not "x"' in trilith(a, "reshard", "x", code=2)
     done, shown = run_on_terminal([program("trilith"), "-e", a.address, "reshard", "1"])
