@@ -15,19 +15,30 @@
 #define NODE_TIMEOUT_MS 1000u
 #define NODE_LOOKUP_S 10u /* enough for a slow name server */
 
-/* Requests a document from one node. NULL: the node does not respond. */
-static json_t *ask_node(const char *endpoint, const char *path)
+static json_t *get_document(struct trilith_client *client, const char *path)
 {
-    struct trilith_client *client = trilith_client_create(endpoint, NODE_TIMEOUT_MS);
-    if (client == NULL) return NULL;
-    trilith_client_set_lookup(client, NODE_LOOKUP_S);
-    trilith_client_set_single_attempt(client);
     struct trilith_answer answer;
     enum trilith_status status;
     json_t *root = cli_get_json(client, path, &answer, &status);
     trilith_answer_clear(&answer);
-    trilith_client_destroy(client);
     return root;
+}
+
+/* Returns an object with the node's `status` and `cluster`, as far as the node responds. Both
+ * requests use one client, so that the name is looked up only once. */
+static json_t *ask_node(const char *endpoint)
+{
+    json_t *node = json_object();
+    struct trilith_client *client = trilith_client_create(endpoint, NODE_TIMEOUT_MS);
+    if (client == NULL) return node;
+    trilith_client_set_lookup(client, NODE_LOOKUP_S);
+    trilith_client_set_single_attempt(client);
+    json_t *status = get_document(client, "/v1/status");
+    json_t *cluster = status != NULL ? get_document(client, "/v1/cluster") : NULL;
+    if (status != NULL) cli_json_put(node, "status", status);
+    if (cluster != NULL) cli_json_put(node, "cluster", cluster);
+    trilith_client_destroy(client);
+    return node;
 }
 
 static bool have_same(const json_t *one, const json_t *other, const char *name)
@@ -62,8 +73,8 @@ int cli_check_cluster(struct cli *cli, const char *verb, const char *endpoint,
     return TRILITH_ERROR;
 }
 
-/* Adds the /v1/status of each endpoint to `statuses`, or null if the endpoint does not respond. */
-static int ask_endpoints(struct cli *cli, const char *verb, json_t *statuses)
+/* Adds the result of ask_node() for each endpoint to `nodes`. */
+static int ask_endpoints(struct cli *cli, const char *verb, json_t *nodes)
 {
     int code = TRILITH_OK;
     for (const char *at = cli->endpoints; *at != '\0'; at += *at == ',') {
@@ -71,9 +82,10 @@ static int ask_endpoints(struct cli *cli, const char *verb, json_t *statuses)
         size_t count = strcspn(at, ",");
         (void)snprintf(endpoint, sizeof endpoint, "%.*s", (int)count, at);
         at += count;
-        json_t *status = ask_node(endpoint, "/v1/status");
+        json_t *node = ask_node(endpoint);
+        const json_t *status = json_object_get(node, "status");
         if (cli_check_cluster(cli, verb, endpoint, status) != TRILITH_OK) code = TRILITH_ERROR;
-        cli_json_put(statuses, endpoint, status != NULL ? status : json_null());
+        cli_json_put(nodes, endpoint, node);
     }
     return code;
 }
@@ -81,24 +93,25 @@ static int ask_endpoints(struct cli *cli, const char *verb, json_t *statuses)
 int cli_check_endpoints(struct cli *cli, const char *verb)
 {
     if (strchr(cli->endpoints, ',') == NULL) return TRILITH_OK;
-    json_t *statuses = json_object();
-    int code = ask_endpoints(cli, verb, statuses);
-    json_decref(statuses);
+    json_t *nodes = json_object();
+    int code = ask_endpoints(cli, verb, nodes);
+    json_decref(nodes);
     return code;
 }
 
 /* ---- members ---- */
 
 /* Gets the list of members. It prefers an endpoint that is known to have one. */
-static int ask_cluster(struct cli *cli, const char *verb, json_t *statuses, json_t **out_cluster)
+static int ask_cluster(struct cli *cli, const char *verb, json_t *nodes, json_t **out_cluster)
 {
     const char *endpoint;
-    json_t *document;
-    json_object_foreach(statuses, endpoint, document)
+    json_t *node;
+    json_object_foreach(nodes, endpoint, node)
     {
-        if (json_array_size(json_object_get(document, "groups")) == 0) continue;
-        *out_cluster = ask_node(endpoint, "/v1/cluster");
-        if (*out_cluster != NULL) return cli_check_cluster(cli, verb, endpoint, *out_cluster);
+        const json_t *cluster = json_object_get(node, "cluster");
+        if (json_array_size(json_object_get(cluster, "members")) == 0) continue;
+        *out_cluster = json_deep_copy(cluster); /* the caller changes it */
+        return cli_check_cluster(cli, verb, endpoint, cluster);
     }
     struct trilith_answer answer;
     enum trilith_status status;
@@ -113,13 +126,14 @@ static int ask_cluster(struct cli *cli, const char *verb, json_t *statuses, json
 
 /* Returns the endpoint that has the member's store; otherwise one that has its address with another
  * store; otherwise the member's address. */
-static const char *find_endpoint(json_t *statuses, const struct cli_member *member)
+static const char *find_endpoint(json_t *nodes, const struct cli_member *member)
 {
     const char *found = member->address;
     const char *endpoint;
-    json_t *status;
-    json_object_foreach(statuses, endpoint, status)
+    json_t *node;
+    json_object_foreach(nodes, endpoint, node)
     {
+        const json_t *status = json_object_get(node, "status");
         if (!json_is_string(json_object_get(status, "store_id"))) continue;
         if (have_same(status, member->entry, "store_id")) return endpoint;
         if (have_same(status, member->entry, "address")) found = endpoint;
@@ -127,30 +141,30 @@ static const char *find_endpoint(json_t *statuses, const struct cli_member *memb
     return found;
 }
 
-static void ask_member(json_t *statuses, json_t *entry, struct cli_member *out_member)
+static void ask_member(json_t *nodes, json_t *entry, struct cli_member *out_member)
 {
     *out_member = (struct cli_member){.entry = entry, .address = cli_json_text(entry, "address")};
-    const char *endpoint = find_endpoint(statuses, out_member);
+    const char *endpoint = find_endpoint(nodes, out_member);
     (void)snprintf(out_member->endpoint, sizeof out_member->endpoint, "%s", endpoint);
-    json_t *known = json_object_get(statuses, endpoint);
+    json_t *known = json_object_get(nodes, endpoint);
     out_member->is_endpoint = known != NULL;
-    if (json_is_null(known)) return;
-    json_t *status = known != NULL ? json_incref(known) : ask_node(endpoint, "/v1/status");
-    if (status == NULL) return;
-    if (!have_same(status, entry, "store_id")) {
+    json_t *node = known != NULL ? json_incref(known) : ask_node(endpoint);
+    json_t *status = json_incref(json_object_get(node, "status"));
+    if (have_same(status, entry, "store_id")) {
+        out_member->status = status;
+        out_member->cluster = json_incref(json_object_get(node, "cluster"));
+    } else {
         out_member->other = status;
-        return;
     }
-    out_member->status = status;
-    out_member->cluster = ask_node(endpoint, "/v1/cluster");
+    json_decref(node);
 }
 
 int cli_survey_begin(struct cli *cli, const char *verb, struct cli_survey *out_survey)
 {
     *out_survey = (struct cli_survey){.cluster = NULL};
-    json_t *statuses = json_object();
-    int code = ask_endpoints(cli, verb, statuses);
-    if (code == TRILITH_OK) code = ask_cluster(cli, verb, statuses, &out_survey->cluster);
+    json_t *nodes = json_object();
+    int code = ask_endpoints(cli, verb, nodes);
+    if (code == TRILITH_OK) code = ask_cluster(cli, verb, nodes, &out_survey->cluster);
     const json_t *entries = json_object_get(out_survey->cluster, "members");
     if (code == TRILITH_OK && json_array_size(entries) > 0) {
         out_survey->members_count = json_array_size(entries);
@@ -158,9 +172,9 @@ int cli_survey_begin(struct cli *cli, const char *verb, struct cli_survey *out_s
         if (out_survey->members == NULL) abort();
     }
     for (size_t i = 0; i < out_survey->members_count; i++) {
-        ask_member(statuses, json_array_get(entries, i), &out_survey->members[i]);
+        ask_member(nodes, json_array_get(entries, i), &out_survey->members[i]);
     }
-    json_decref(statuses);
+    json_decref(nodes);
     return code;
 }
 
