@@ -374,3 +374,25 @@ Test(node_space, a_leader_logs_that_it_refuses_writes_for_the_disks_of_its_follo
     cr_assert_str_eq(next_of(cluster, leader, 1)->space_events, "space_low space_recovered ");
     cluster_destroy(cluster);
 }
+
+Test(node_space, a_dry_run_reports_that_full_disks_would_refuse_the_change)
+{
+    uint32_t leader;
+    struct cluster *cluster = form_with(AMPLE, &leader);
+    for (uint32_t i = 0; i < CLUSTER_NODES; i++) cluster->sites[i].free_bytes = RESERVE;
+    pass(cluster);
+    const struct node_change change = {.kind = NODE_CHANGE_REMOVE,
+                                       .is_dry_run = true,
+                                       .deadline_ns = cluster->now_ns + 5 * CLUSTER_S};
+    for (uint32_t i = 0; i < CLUSTER_NODES; i++) {
+        struct request request;
+        cr_assert_eq(
+            request_change(&request, &cluster->sites[i], change, next_of(cluster, leader, 1)),
+            TL_OK);
+        cr_assert(cluster_run(cluster, 10 * CLUSTER_S, request_is_over, &request));
+        cr_assert_eq(request.err, TL_OK, "%s", tl_err_text(request.err));
+        cr_assert_not_null(request.change.report.refusal_code, "it is not refused");
+        cr_assert_str_eq(request.change.report.refusal_code, "disk_full");
+    }
+    cluster_destroy(cluster);
+}

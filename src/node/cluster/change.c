@@ -471,6 +471,17 @@ static bool has_to_rest(struct node_change *change)
            (lacks_quorum(change) && rest_for_quorum(change));
 }
 
+/* A dry run writes nothing, so it has to predict that the leader of group 0 refuses the write. A
+ * follower may know the free space only of itself and of the leader. */
+static void predict_full_disks(struct node_change *change)
+{
+    struct node *node = change->node;
+    const struct node_group *group = node_find_group(node, 0);
+    if (node_group_predict_space(group, false) == TL_OK) return;
+    refuse(change, "disk_full",
+           "the file system of the leader, or of too many voters, is nearly full");
+}
+
 /* Decides the change. The placement is the newest, and the store id of a node to add is known. */
 static void decide(struct node_change *change, const struct member *newcomer)
 {
@@ -481,6 +492,9 @@ static void decide(struct node_change *change, const struct member *newcomer)
     if (has_to_rest(change)) {
         free(next);
         return;
+    }
+    if (change->is_dry_run && report->is_changed && report->refusal == NULL) {
+        predict_full_disks(change);
     }
     if (report->refusal != NULL) report->is_changed = false;
     if (report->is_changed) report->bytes_to_move = bytes_to_move(change, next);

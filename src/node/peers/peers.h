@@ -93,6 +93,8 @@ enum tl_err node_space_judge(const struct node *node, const struct node_space *s
 enum tl_err node_space_lack(struct node *node, raft_id id);
 /* Whether the leader accepts a write: TL_OK, TL_ERR_NO_SPACE or TL_ERR_MAP_FULL. */
 enum tl_err node_group_space(const struct node_group *group, bool may_grow);
+/* Predicts the result of node_group_space() on any replica, from the space that it knows. */
+enum tl_err node_group_predict_space(const struct node_group *group, bool may_grow);
 bool node_command_may_grow(raft_group group, const struct command *command);
 /* The space that a member has left, as far as it is known; borrowed. */
 const struct node_space *node_space_of(struct node *node, raft_id id);

@@ -95,6 +95,14 @@ enum tl_err node_group_space(const struct node_group *group, bool may_grow)
     return err == TL_ERR_MAP_FULL && is_mutated ? TL_OK : err;
 }
 
+enum tl_err node_group_predict_space(const struct node_group *group, bool may_grow)
+{
+    struct node *node = group->node;
+    raft_id leader = node_store_of(node, raft_leader(group->raft));
+    enum tl_err err = lack_of(node, node_space_of(node, leader), may_grow);
+    return err != TL_OK ? err : node_group_quorum_space(group, may_grow);
+}
+
 static bool ops_may_grow(const struct txn_op *ops, uint32_t ops_count)
 {
     for (uint32_t i = 0; i < ops_count; i++) {
