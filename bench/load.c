@@ -22,8 +22,8 @@
 #include <unistd.h>
 
 #include "protocol.h"
-#include "trilith/assert.h"
-#include "trilith/prng.h"
+#include "trilith/base/assert.h"
+#include "trilith/base/prng.h"
 
 #define TARGETS_MAX 16u
 #define SECOND_NS 1000000000ull

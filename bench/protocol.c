@@ -6,7 +6,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "trilith/assert.h"
+#include "trilith/base/assert.h"
 
 /* ---- Redis: RESP 2 ---- */
 

@@ -1,6 +1,6 @@
 /* address.c - "host:port" texts. */
 
-#include "trilith/address.h"
+#include "trilith/base/address.h"
 
 #include <arpa/inet.h>
 #include <stdio.h>

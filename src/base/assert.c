@@ -1,11 +1,11 @@
 /* assert.c - how a failed assertion ends the process. */
 
-#include "trilith/assert.h"
+#include "trilith/base/assert.h"
 
 #include <stdio.h>
 #include <stdlib.h>
 
-#include "trilith/log.h"
+#include "trilith/base/log.h"
 
 void tl_assert_failed(const char *condition, const char *file, int line, const char *function)
 {

@@ -1,6 +1,6 @@
 /* buf.c - reference-counted buffers. */
 
-#include "trilith/buf.h"
+#include "trilith/base/buf.h"
 
 #include <stdlib.h>
 

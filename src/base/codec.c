@@ -1,6 +1,6 @@
 /* codec.c - bounded cursors. */
 
-#include "trilith/codec.h"
+#include "trilith/base/codec.h"
 
 struct reader reader_make(struct bytes source)
 {

@@ -1,6 +1,6 @@
 /* crash_point.c - the hook of crash points, and the hook that kills the process. */
 
-#include "trilith/crash_point.h"
+#include "trilith/base/crash_point.h"
 
 #include <signal.h>
 #include <stdatomic.h>

@@ -1,6 +1,6 @@
 /* error.c - texts of error codes and the fault record. */
 
-#include "trilith/error.h"
+#include "trilith/base/error.h"
 
 #include <stdarg.h>
 #include <stdio.h>

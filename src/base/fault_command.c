@@ -1,11 +1,11 @@
 /* fault_command.c - parses the commands of fault injection. */
 
-#include "trilith/fault_command.h"
+#include "trilith/base/fault_command.h"
 
 #include <string.h>
 
-#include "trilith/assert.h"
-#include "trilith/log.h"
+#include "trilith/base/assert.h"
+#include "trilith/base/log.h"
 
 #define WORD_BYTES_MAX 290u /* HOST:PORT */
 #define DIGITS "0123456789"

@@ -5,7 +5,7 @@
  * library is inlined. The hashes are the same.
  */
 
-#include "trilith/hash.h"
+#include "trilith/base/hash.h"
 
 #include <stdio.h>
 
@@ -16,7 +16,7 @@
 #include <xxhash.h>
 #endif
 
-#include "trilith/codec.h"
+#include "trilith/base/codec.h"
 
 /* Below this many bytes copying into one block is cheaper than a streaming state. */
 #define HASH_GATHER_BYTES_MAX 1024u

@@ -1,8 +1,8 @@
 /* histogram.c - log-linear buckets: 0 ... 3 exactly, then four to each power of two. */
 
-#include "trilith/histogram.h"
+#include "trilith/base/histogram.h"
 
-#include "trilith/assert.h"
+#include "trilith/base/assert.h"
 
 static uint32_t bucket_of(uint64_t value)
 {

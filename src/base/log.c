@@ -1,7 +1,7 @@
 /* log.c - event lines. For JSON the formatted pairs are parsed again. Events are rare, so this
  * costs little and keeps the callers readable. */
 
-#include "trilith/log.h"
+#include "trilith/base/log.h"
 
 #include <errno.h>
 #include <stdatomic.h>
@@ -11,7 +11,7 @@
 #include <time.h>
 #include <unistd.h>
 
-#include "trilith/utf8.h"
+#include "trilith/base/utf8.h"
 
 #define LINE_BYTES_MAX 2048u
 

@@ -1,8 +1,8 @@
 /* prng.c - splitmix64 and xoshiro256** (Blackman, Vigna). */
 
-#include "trilith/prng.h"
+#include "trilith/base/prng.h"
 
-#include "trilith/assert.h"
+#include "trilith/base/assert.h"
 
 static uint64_t splitmix64(uint64_t *state)
 {

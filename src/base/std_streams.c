@@ -1,12 +1,12 @@
 /* std_streams.c - opens closed standard streams, as the C library does for set-user-ID programs. */
 
-#include "trilith/std_streams.h"
+#include "trilith/base/std_streams.h"
 
 #include <errno.h>
 #include <fcntl.h>
 #include <unistd.h>
 
-#include "trilith/assert.h"
+#include "trilith/base/assert.h"
 
 enum tl_err std_streams_hold(void)
 {

@@ -1,6 +1,6 @@
 /* utf8.c - see utf8.h. */
 
-#include "trilith/utf8.h"
+#include "trilith/base/utf8.h"
 
 /* Unicode, table 3-7. */
 size_t utf8_sequence(const uint8_t *at, size_t room)

@@ -6,9 +6,10 @@ pkginclude_HEADERS += include/trilith/client.h
 
 if HAVE_CRITERION
 check_PROGRAMS += tests/unit/test_client
-tests_unit_test_client_SOURCES = tests/unit/net_names.c tests/unit/test_client.c \
-    tests/unit/net_names.h
-tests_unit_test_client_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/src/client $(CRITERION_CFLAGS)
+tests_unit_test_client_SOURCES = tests/lib/net_names.c tests/unit/client/test_client.c \
+    tests/lib/net_names.h
+tests_unit_test_client_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir) -I$(top_srcdir)/src/client \
+    $(CRITERION_CFLAGS)
 tests_unit_test_client_LDADD = libtrilith.a libbase.a $(CURL_LIBS) $(JANSSON_LIBS) \
     $(CRITERION_LIBS) -lpthread
 endif

@@ -1,5 +1,5 @@
 noinst_LIBRARIES += libhttp.a
-libhttp_a_SOURCES = include/trilith/http_server.h src/http/server.c \
+libhttp_a_SOURCES = include/trilith/http/http_server.h src/http/server.c \
     src/http/syntax/failure.c src/http/syntax/failure.h src/http/syntax/items.c \
     src/http/syntax/json.c src/http/syntax/json.h src/http/syntax/json_reader.c \
     src/http/syntax/json_reader.h src/http/syntax/parse.c src/http/syntax/parse.h \
@@ -39,19 +39,21 @@ CLEANFILES += src/http/ui_files.inc
 
 if HAVE_CRITERION
 check_PROGRAMS += tests/unit/test_http
-tests_unit_test_http_SOURCES = tests/fuzz/fuzz_http.c tests/unit/fake_node.c \
-    tests/unit/http_client.c tests/unit/test_http_causal.c tests/unit/test_http_connection.c \
-    tests/unit/test_http_failure.c tests/unit/test_http_faults.c tests/unit/test_http_head.c \
-    tests/unit/test_http_json.c tests/unit/test_http_json_reader.c \
-    tests/unit/test_http_key_value_store.c tests/unit/test_http_key_value_store_view.c \
-    tests/unit/test_http_keys.c tests/unit/test_http_kv.c tests/unit/test_http_kvs.c \
-    tests/unit/test_http_leader.c tests/unit/test_http_log.c tests/unit/test_http_members.c \
-    tests/unit/test_http_merge.c tests/unit/test_http_parse.c \
-    tests/unit/test_http_round_trip.c tests/unit/test_http_scan.c \
-    tests/unit/test_http_server.c tests/unit/test_http_shard_status.c \
-    tests/unit/test_http_shards.c tests/unit/test_http_text.c tests/unit/test_http_txn.c \
-    tests/unit/test_http_ui.c \
-    tests/fuzz/fuzz_http.h tests/unit/fake_node.h tests/unit/http_client.h
+tests_unit_test_http_SOURCES = tests/fuzz/fuzz_http.c tests/unit/http/fake_node.c \
+    tests/unit/http/http_client.c tests/unit/http/test_http_causal.c \
+    tests/unit/http/test_http_connection.c tests/unit/http/test_http_failure.c \
+    tests/unit/http/test_http_faults.c tests/unit/http/test_http_head.c \
+    tests/unit/http/test_http_json.c tests/unit/http/test_http_json_reader.c \
+    tests/unit/http/test_http_key_value_store.c tests/unit/http/test_http_key_value_store_view.c \
+    tests/unit/http/test_http_keys.c tests/unit/http/test_http_kv.c \
+    tests/unit/http/test_http_kvs.c tests/unit/http/test_http_leader.c \
+    tests/unit/http/test_http_log.c tests/unit/http/test_http_members.c \
+    tests/unit/http/test_http_merge.c tests/unit/http/test_http_parse.c \
+    tests/unit/http/test_http_round_trip.c tests/unit/http/test_http_scan.c \
+    tests/unit/http/test_http_server.c tests/unit/http/test_http_shard_status.c \
+    tests/unit/http/test_http_shards.c tests/unit/http/test_http_text.c \
+    tests/unit/http/test_http_txn.c tests/unit/http/test_http_ui.c tests/fuzz/fuzz_http.h \
+    tests/unit/http/fake_node.h tests/unit/http/http_client.h
 tests_unit_test_http_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir) $(H2O_CFLAGS) $(UV_CFLAGS) \
     $(JANSSON_CFLAGS) $(CRITERION_CFLAGS)
 tests_unit_test_http_LDADD = libhttp.a libnet.a libwire.a libbase.a $(H2O_LIBS) $(UV_LIBS) \

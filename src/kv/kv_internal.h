@@ -8,7 +8,7 @@
 #ifndef TL_KV_INTERNAL_H
 #define TL_KV_INTERNAL_H
 
-#include "trilith/kv_state.h"
+#include "trilith/kv/kv_state.h"
 
 /* One entry that is being applied. `group` replaces the state's when the entry has succeeded. */
 struct kv_apply {

@@ -11,7 +11,7 @@
  */
 
 #include "kv_internal.h"
-#include "trilith/txn.h"
+#include "trilith/wire/txn.h"
 
 /* The plan of an operation. */
 struct step {

@@ -9,7 +9,7 @@
 #include <netdb.h>
 #include <string.h>
 
-#include "trilith/log.h"
+#include "trilith/base/log.h"
 
 static bool is_usable(const struct addrinfo *info)
 {

@@ -7,7 +7,7 @@
 
 #include "net_internal.h"
 
-#include "trilith/log_store.h"
+#include "trilith/store/log_store.h"
 
 void background_carry_out(struct worker *worker, struct job_list *jobs)
 {

@@ -12,7 +12,7 @@
 #include <unistd.h>
 
 #include "net_internal.h"
-#include "trilith/faults.h"
+#include "trilith/net/faults.h"
 
 static bool is_at(const struct member *member, const char *address)
 {

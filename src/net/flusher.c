@@ -3,7 +3,7 @@
 
 #include "net_internal.h"
 
-#include "trilith/table.h"
+#include "trilith/store/table.h"
 
 void flusher_carry_out(struct worker *worker, struct job_list *jobs)
 {

@@ -1,6 +1,6 @@
 /* listener.c - sockets that listen at every address of a host. */
 
-#include "trilith/listener.h"
+#include "trilith/net/listener.h"
 
 #include <arpa/inet.h>
 #include <errno.h>
@@ -9,7 +9,7 @@
 #include <unistd.h>
 
 #include "net_internal.h"
-#include "trilith/log.h"
+#include "trilith/base/log.h"
 
 #define LISTEN_BACKLOG 1024 /* clients that connect at the same time after a restart */
 

@@ -2,18 +2,18 @@ noinst_LIBRARIES += libnet.a
 libnet_a_SOURCES = src/net/address_list.c src/net/background.c src/net/connection.c \
     src/net/connection_write.c src/net/faults.c src/net/flusher.c src/net/handshake.c \
     src/net/listener.c src/net/log_relay.c src/net/log_writer.c src/net/peer.c src/net/pump.c \
-    src/net/pump_io.c src/net/resolver.c src/net/snapshots.c src/net/thread.c \
-    src/net/transport.c src/net/turn.c src/net/worker.c include/trilith/faults.h \
-    include/trilith/listener.h include/trilith/log_relay.h include/trilith/pump.h src/net/net_internal.h
+    src/net/pump_io.c src/net/resolver.c src/net/snapshots.c src/net/thread.c src/net/transport.c \
+    src/net/turn.c src/net/worker.c include/trilith/net/faults.h include/trilith/net/listener.h \
+    include/trilith/net/log_relay.h include/trilith/net/pump.h src/net/net_internal.h
 libnet_a_CPPFLAGS = $(AM_CPPFLAGS) $(UV_CFLAGS)
 
 if HAVE_CRITERION
 check_PROGRAMS += tests/unit/test_net
-tests_unit_test_net_SOURCES = tests/unit/net_names.c tests/unit/net_world.c \
-    tests/unit/test_net_faults.c tests/unit/test_net_log.c tests/unit/test_net_names.c \
-    tests/unit/test_net_thread.c tests/unit/test_net_transport.c tests/unit/test_net_turn.c \
-    tests/unit/net_names.h tests/unit/net_world.h
-tests_unit_test_net_CPPFLAGS = $(AM_CPPFLAGS) $(UV_CFLAGS) $(CRITERION_CFLAGS)
+tests_unit_test_net_SOURCES = tests/lib/net_names.c tests/unit/net/net_world.c \
+    tests/unit/net/test_net_faults.c tests/unit/net/test_net_log.c tests/unit/net/test_net_names.c \
+    tests/unit/net/test_net_thread.c tests/unit/net/test_net_transport.c \
+    tests/unit/net/test_net_turn.c tests/lib/net_names.h tests/unit/net/net_world.h
+tests_unit_test_net_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir) $(UV_CFLAGS) $(CRITERION_CFLAGS)
 tests_unit_test_net_LDADD = libnet.a libwire.a libbase.a $(UV_LIBS) $(XXHASH_LIBS) \
     $(CRITERION_LIBS) -lpthread
 endif

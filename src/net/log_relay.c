@@ -1,6 +1,6 @@
 /* log_relay.c - a pipe that buffers log lines, and the thread that reads it. */
 
-#include "trilith/log_relay.h"
+#include "trilith/net/log_relay.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -11,7 +11,7 @@
 #include <unistd.h>
 
 #include "net_internal.h"
-#include "trilith/log.h"
+#include "trilith/base/log.h"
 
 #define READ_BYTES 4096u
 #define FLUSH_S 1

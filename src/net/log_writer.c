@@ -9,7 +9,7 @@
 
 #include <time.h>
 
-#include "trilith/log_store.h"
+#include "trilith/store/log_store.h"
 
 /* Moves batches from `jobs` to `part` until the next would not fit, and returns their ops. The ops
  * of a single batch are used in place, those of several are copied into one array. */

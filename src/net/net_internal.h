@@ -26,10 +26,10 @@
 #include <stdatomic.h>
 #include <uv.h>
 
-#include "trilith/address.h"
-#include "trilith/frame_parts.h"
-#include "trilith/listener.h"
-#include "trilith/pump.h"
+#include "trilith/base/address.h"
+#include "trilith/wire/frame_parts.h"
+#include "trilith/net/listener.h"
+#include "trilith/net/pump.h"
 
 #define PUMP_MAGIC 0x504d5550u
 #define WORKER_MAGIC 0x4b524f57u

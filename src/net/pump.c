@@ -14,7 +14,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "trilith/faults.h"
+#include "trilith/net/faults.h"
 
 static void pump_check(const struct pump *pump)
 {

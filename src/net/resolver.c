@@ -17,7 +17,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "trilith/error.h"
+#include "trilith/base/error.h"
 
 struct mailbox {
     pthread_mutex_t lock;

@@ -9,7 +9,7 @@
 
 #include <sys/resource.h>
 
-#include "trilith/error.h"
+#include "trilith/base/error.h"
 
 void job_list_push(struct job_list *list, struct job *job)
 {

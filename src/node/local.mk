@@ -1,11 +1,10 @@
 noinst_LIBRARIES += libnode.a
 libnode_a_SOURCES = src/node/cluster/birth.c src/node/cluster/change.c src/node/cluster/follow.c \
     src/node/cluster/members.c src/node/cluster/newcomer.c src/node/cluster/note.c \
-    src/node/cluster/readiness.c \
-    src/node/cluster/replicas.c src/node/events.c src/node/fetch/fetch.c src/node/fetch/view.c \
-    src/node/host/core.c src/node/host/host.c src/node/host/log_batch.c \
-    src/node/leadership/leader.c src/node/leadership/transfer.c src/node/open.c \
-    src/node/peers/clocks.c src/node/peers/digests.c src/node/peers/position.c \
+    src/node/cluster/readiness.c src/node/cluster/replicas.c src/node/events.c \
+    src/node/fetch/fetch.c src/node/fetch/view.c src/node/host/core.c src/node/host/host.c \
+    src/node/host/log_batch.c src/node/leadership/leader.c src/node/leadership/transfer.c \
+    src/node/open.c src/node/peers/clocks.c src/node/peers/digests.c src/node/peers/position.c \
     src/node/peers/reports.c src/node/peers/space.c src/node/replica/apply.c \
     src/node/replica/flush.c src/node/replica/life.c src/node/requests/forward.c \
     src/node/requests/log_query.c src/node/outbox/outbox.c src/node/requests/read.c \
@@ -13,28 +12,31 @@ libnode_a_SOURCES = src/node/cluster/birth.c src/node/cluster/change.c src/node/
     src/node/rules/log_time.c src/node/rules/placement_change.c src/node/rules/placement_plan.c \
     src/node/rules/send_rate.c src/node/snapshot/install.c src/node/snapshot/job.c \
     src/node/snapshot/receive.c src/node/snapshot/send.c src/node/status.c src/node/turn.c \
-    include/trilith/node.h include/trilith/placement_change.h include/trilith/placement_plan.h \
-    src/node/cluster/cluster.h src/node/fetch/fetch.h src/node/host/host.h src/node/host/state.h \
-    src/node/leadership/leadership.h src/node/outbox/outbox.h \
-    src/node/peers/peers.h src/node/replica/replica.h \
+    include/trilith/node/node.h include/trilith/node/placement_change.h \
+    include/trilith/node/placement_plan.h src/node/cluster/cluster.h src/node/fetch/fetch.h \
+    src/node/host/host.h src/node/host/state.h src/node/leadership/leadership.h \
+    src/node/outbox/outbox.h src/node/peers/peers.h src/node/replica/replica.h \
     src/node/requests/list.h src/node/requests/requests.h src/node/rules/log_time.h \
     src/node/rules/send_rate.h src/node/snapshot/snapshot.h
 
 if HAVE_CRITERION
 check_PROGRAMS += tests/unit/test_node
-tests_unit_test_node_SOURCES = tests/lib/lmdb_fault.c tests/lib/tmpdir.c tests/unit/node_cluster.c \
-    tests/unit/test_log_time.c tests/unit/test_node_admin.c tests/unit/test_node_birth.c \
-    tests/unit/test_node_digest.c tests/unit/test_node_fetch.c \
-    tests/unit/test_node_leader_transfer.c tests/unit/test_node_links.c tests/unit/test_node_log.c \
-    tests/unit/test_node_member.c tests/unit/test_node_newcomer.c tests/unit/test_node_position.c \
-    tests/unit/test_node_read.c tests/unit/test_node_readiness.c \
-    tests/unit/test_node_records.c tests/unit/test_node_replicas.c \
-    tests/unit/test_node_report.c tests/unit/test_node_shards.c tests/unit/test_node_snapshot.c \
-    tests/unit/test_node_space.c tests/unit/test_node_store.c tests/unit/test_node_tentative.c \
-    tests/unit/test_node_time.c tests/unit/test_node_write.c tests/unit/test_placement_change.c \
-    tests/unit/test_placement_plan.c tests/unit/test_placement_replicas.c \
-    tests/unit/test_send_rate.c tests/lib/lmdb_fault.h tests/lib/tmpdir.h \
-    tests/unit/node_cluster.h
+tests_unit_test_node_SOURCES = tests/lib/lmdb_fault.c tests/lib/tmpdir.c \
+    tests/unit/node/node_cluster.c tests/unit/node/test_log_time.c \
+    tests/unit/node/test_node_admin.c tests/unit/node/test_node_birth.c \
+    tests/unit/node/test_node_digest.c tests/unit/node/test_node_fetch.c \
+    tests/unit/node/test_node_leader_transfer.c tests/unit/node/test_node_links.c \
+    tests/unit/node/test_node_log.c tests/unit/node/test_node_member.c \
+    tests/unit/node/test_node_newcomer.c tests/unit/node/test_node_position.c \
+    tests/unit/node/test_node_read.c tests/unit/node/test_node_readiness.c \
+    tests/unit/node/test_node_records.c tests/unit/node/test_node_replicas.c \
+    tests/unit/node/test_node_report.c tests/unit/node/test_node_shards.c \
+    tests/unit/node/test_node_snapshot.c tests/unit/node/test_node_space.c \
+    tests/unit/node/test_node_store.c tests/unit/node/test_node_tentative.c \
+    tests/unit/node/test_node_time.c tests/unit/node/test_node_write.c \
+    tests/unit/node/test_placement_change.c tests/unit/node/test_placement_plan.c \
+    tests/unit/node/test_placement_replicas.c tests/unit/node/test_send_rate.c \
+    tests/lib/lmdb_fault.h tests/lib/tmpdir.h tests/unit/node/node_cluster.h
 tests_unit_test_node_LDFLAGS = $(AM_LDFLAGS) $(LMDB_FAULT_WRAPS) -Wl,--wrap=data_dir_free_bytes \
     -Wl,--wrap=node_find_group -Wl,--wrap=kv_state_apply
 tests_unit_test_node_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/tests/lib -I$(top_srcdir) \

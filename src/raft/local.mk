@@ -2,16 +2,18 @@ noinst_LIBRARIES += libraft.a
 libraft_a_SOURCES = src/raft/raft.c src/raft/raft_append.c src/raft/raft_conf.c \
     src/raft/raft_election.c src/raft/raft_log.c src/raft/raft_membership.c src/raft/raft_op.c \
     src/raft/raft_read.c src/raft/raft_replication.c src/raft/raft_snapshot.c \
-    src/raft/raft_transfer.c include/trilith/raft.h src/raft/raft_internal.h
+    src/raft/raft_transfer.c include/trilith/raft/raft.h src/raft/raft_internal.h
 
 if HAVE_CRITERION
 check_PROGRAMS += tests/unit/test_raft
-tests_unit_test_raft_SOURCES = tests/unit/raft_cluster.c tests/unit/test_raft_conf.c \
-    tests/unit/test_raft_conf_change.c tests/unit/test_raft_election.c \
-    tests/unit/test_raft_links.c tests/unit/test_raft_membership.c tests/unit/test_raft_paper.c \
-    tests/unit/test_raft_random.c tests/unit/test_raft_read.c tests/unit/test_raft_replication.c \
-    tests/unit/test_raft_restart.c tests/unit/test_raft_scenario.c tests/unit/test_raft_snapshot.c \
-    tests/unit/test_raft_transfer.c tests/unit/raft_cluster.h
+tests_unit_test_raft_SOURCES = tests/unit/raft/raft_cluster.c tests/unit/raft/test_raft_conf.c \
+    tests/unit/raft/test_raft_conf_change.c tests/unit/raft/test_raft_election.c \
+    tests/unit/raft/test_raft_links.c tests/unit/raft/test_raft_membership.c \
+    tests/unit/raft/test_raft_paper.c tests/unit/raft/test_raft_random.c \
+    tests/unit/raft/test_raft_read.c tests/unit/raft/test_raft_replication.c \
+    tests/unit/raft/test_raft_restart.c tests/unit/raft/test_raft_scenario.c \
+    tests/unit/raft/test_raft_snapshot.c tests/unit/raft/test_raft_transfer.c \
+    tests/unit/raft/raft_cluster.h
 tests_unit_test_raft_CPPFLAGS = $(AM_CPPFLAGS) $(CRITERION_CFLAGS) \
     -DTL_SOURCE_DIR='"$(srcdir)"'
 tests_unit_test_raft_LDADD = libraft.a libwire.a libbase.a $(CRITERION_LIBS)
@@ -35,4 +37,4 @@ RAFT_SCENARIOS = async_storage_writes async_storage_writes_append_aba_race campa
     snapshot_succeed_via_app_resp_behind snapshot_suffix snapshot_while_installing transfer \
     transfer_after_snapshot transfer_again transfer_back transfer_higher_term transfer_late \
     transfer_refused transfer_replaced transfer_timeout
-EXTRA_DIST += $(RAFT_SCENARIOS:%=tests/unit/scenarios/%.txt)
+EXTRA_DIST += $(RAFT_SCENARIOS:%=tests/unit/raft/scenarios/%.txt)

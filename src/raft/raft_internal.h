@@ -17,7 +17,7 @@
 #ifndef TL_RAFT_INTERNAL_H
 #define TL_RAFT_INTERNAL_H
 
-#include "trilith/raft.h"
+#include "trilith/raft/raft.h"
 
 /* Room in the ring that only no-ops and a recovered tail may use: the commit index on disk lags by
  * up to RAFT_COMMIT_HINT_LAG entries, and all entries above it must fit after a restart. */

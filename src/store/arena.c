@@ -16,7 +16,7 @@
 
 #include <sys/mman.h>
 
-#include "trilith/assert.h"
+#include "trilith/base/assert.h"
 
 /* Pieces above this get a chunk of their own, so that at most a quarter of a chunk is lost. */
 #define PIECE_BYTES_MAX (ARENA_CHUNK_BYTES / 4)

@@ -8,7 +8,7 @@
  * (2) the identity is durable and has an address and a store id that is a valid member id
  */
 
-#include "trilith/data_dir.h"
+#include "trilith/store/data_dir.h"
 
 #include <dirent.h>
 #include <errno.h>
@@ -26,8 +26,8 @@
 #include <unistd.h>
 
 #include "lmdb_env.h"
-#include "trilith/hash.h"
-#include "trilith/table.h"
+#include "trilith/base/hash.h"
+#include "trilith/store/table.h"
 
 #define NAME_LOCK "lock"
 #define NAME_IDENTITY "identity"

@@ -11,7 +11,7 @@
 #include <unistd.h>
 
 #include "lmdb_env.h"
-#include "trilith/data_dir.h"
+#include "trilith/store/data_dir.h"
 
 #define NAME_DIVERGED "diverged"
 #define NAME_REFUSED "refused"

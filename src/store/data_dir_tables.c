@@ -1,7 +1,7 @@
 /* data_dir_tables.c - lists the directories of tables, and deletes unused ones: FORMAT.md 1 and 4.
  */
 
-#include "trilith/data_dir.h"
+#include "trilith/store/data_dir.h"
 
 #include <dirent.h>
 #include <errno.h>
@@ -10,7 +10,7 @@
 #include <stdio.h>
 
 #include "lmdb_env.h"
-#include "trilith/table.h"
+#include "trilith/store/table.h"
 
 #define TABLES_MAX 1024u
 #define NAME_BYTES_MAX 64u

@@ -28,8 +28,8 @@
 #include <stdlib.h>
 
 #include "arena.h"
-#include "trilith/hash.h"
-#include "trilith/prng.h"
+#include "trilith/base/hash.h"
+#include "trilith/base/prng.h"
 
 #define HEIGHT_MAX 12u /* a quarter of the nodes of one level reach the next: enough for 4^12 */
 

@@ -6,7 +6,7 @@
 #ifndef TL_STORE_GENERATION_INTERNAL_H
 #define TL_STORE_GENERATION_INTERNAL_H
 
-#include "trilith/generation.h"
+#include "trilith/store/generation.h"
 
 /* Adds the reference of a view. A new generation has none. */
 void generation_acquire(struct generation *generation);

@@ -9,7 +9,7 @@
  * (2) the transaction of a batch is between the base of the view and the applied index
  */
 
-#include "trilith/kv_table.h"
+#include "trilith/store/kv_table.h"
 
 #include <stdlib.h>
 

@@ -12,8 +12,8 @@
 
 #include <lmdb.h>
 
-#include "trilith/buf.h"
-#include "trilith/error.h"
+#include "trilith/base/buf.h"
+#include "trilith/base/error.h"
 
 /* No env in use has one of these: with them a commit may return before it is durable, or a stray
  * write may damage the file. */

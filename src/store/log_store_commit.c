@@ -14,8 +14,8 @@
 #include <stdio.h>
 
 #include "lmdb_env.h"
-#include "trilith/codec.h"
-#include "trilith/crash_point.h"
+#include "trilith/base/codec.h"
+#include "trilith/base/crash_point.h"
 
 /* Deleting one record frees its overflow pages, and leaf and branch pages by merging. */
 #define FREED_TREE_PAGES_MAX 4u

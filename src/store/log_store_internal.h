@@ -22,7 +22,7 @@
 #include <lmdb.h>
 #include <stdatomic.h>
 
-#include "trilith/log_store.h"
+#include "trilith/store/log_store.h"
 
 #define LOG_STORE_FORMAT 1u
 #define LOG_STORE_NAME_HARD_STATE "hard_state"

@@ -7,7 +7,7 @@
 
 #include "log_store_internal.h"
 
-#include "trilith/codec.h"
+#include "trilith/base/codec.h"
 
 #define HEAD_KEY 0u
 #define HEAD_BYTES 16u /* and at least one mark */

@@ -2,7 +2,7 @@
 
 #include "log_store_internal.h"
 
-#include "trilith/codec.h"
+#include "trilith/base/codec.h"
 
 #define FORMAT_MAGIC 0x474c4c54u /* "TLLG" */
 

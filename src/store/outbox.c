@@ -4,7 +4,7 @@
  * only requests of a node with entries pay for it.
  */
 
-#include "trilith/outbox.h"
+#include "trilith/store/outbox.h"
 
 #include <stdlib.h>
 

@@ -4,7 +4,7 @@
  * is another row, so a page that is full at the end of the range is marked as the last.
  */
 
-#include "trilith/scan.h"
+#include "trilith/store/scan.h"
 
 #define STEPS_PER_LOOK 16u /* between two calls of is_time_up() */
 

@@ -14,7 +14,7 @@
  * (3) between two calls a snapshot has either its reader or a spool
  */
 
-#include "trilith/snapshot.h"
+#include "trilith/store/snapshot.h"
 
 #include <stdlib.h>
 

@@ -9,13 +9,13 @@
  * (3) `sums` covers exactly the items taken
  */
 
-#include "trilith/snapshot.h"
+#include "trilith/store/snapshot.h"
 
 #include <stdlib.h>
 
 #include "table_builder.h"
 #include "table_sums.h"
-#include "trilith/crash_point.h"
+#include "trilith/base/crash_point.h"
 
 struct snapshot_stage {
     struct snapshot_info info;

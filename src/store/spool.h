@@ -6,8 +6,8 @@
 #ifndef TL_STORE_SPOOL_H
 #define TL_STORE_SPOOL_H
 
-#include "trilith/buf.h"
-#include "trilith/error.h"
+#include "trilith/base/buf.h"
+#include "trilith/base/error.h"
 
 struct spool;
 

@@ -19,7 +19,7 @@
 #include <unistd.h>
 
 #include "lmdb_env.h"
-#include "trilith/crash_point.h"
+#include "trilith/base/crash_point.h"
 
 #define FILE_MODE 0600
 

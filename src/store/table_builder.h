@@ -8,7 +8,7 @@
 #ifndef TL_STORE_TABLE_BUILDER_H
 #define TL_STORE_TABLE_BUILDER_H
 
-#include "trilith/row.h"
+#include "trilith/wire/row.h"
 
 struct table_builder;
 

@@ -1,6 +1,6 @@
 /* table_delete.c - the end of a table's directory. */
 
-#include "trilith/table.h"
+#include "trilith/store/table.h"
 
 #include <dirent.h>
 #include <errno.h>
@@ -10,7 +10,7 @@
 #include <unistd.h>
 
 #include "lmdb_env.h"
-#include "trilith/crash_point.h"
+#include "trilith/base/crash_point.h"
 
 /* The directory has only files of LMDB and of this program. A subdirectory is foreign, and unlink()
  * refuses it. */

@@ -8,7 +8,7 @@
 
 #include <lmdb.h>
 
-#include "trilith/table.h"
+#include "trilith/store/table.h"
 
 raft_group table_group(const struct table *table); /* any thread */
 

@@ -9,7 +9,7 @@
 #ifndef TL_STORE_TABLE_SUMS_H
 #define TL_STORE_TABLE_SUMS_H
 
-#include "trilith/row.h"
+#include "trilith/wire/row.h"
 
 struct table_sums {
     uint64_t rows_count;

@@ -6,7 +6,7 @@
 #ifndef TL_STORE_VIEW_INTERNAL_H
 #define TL_STORE_VIEW_INTERNAL_H
 
-#include "trilith/view.h"
+#include "trilith/store/view.h"
 
 #define VIEW_GENERATIONS_MAX (1u + VIEW_FROZEN_MAX)
 

@@ -8,7 +8,7 @@
 
 #include "cli.h"
 #include "load.h"
-#include "trilith/assert.h"
+#include "trilith/base/assert.h"
 
 static volatile sig_atomic_t is_stopped;
 

@@ -13,7 +13,7 @@
 
 #include "cli.h"
 
-#include "trilith/tablet.h"
+#include "trilith/wire/tablet.h"
 
 #define VERB "members can-stop"
 #define GROUPS_COUNT (TABLETS_COUNT + 1u)

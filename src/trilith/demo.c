@@ -4,7 +4,7 @@
 #include <stdio.h>
 
 #include "local_cluster.h"
-#include "trilith/assert.h"
+#include "trilith/base/assert.h"
 
 /* On standard error, as all messages of the shell: its output has the answers alone. */
 static void greet(const struct local_cluster *cluster)

@@ -17,7 +17,7 @@
 #include "cli.h"
 #include "progress.h"
 
-#include "trilith/tablet.h"
+#include "trilith/wire/tablet.h"
 
 #define PAGE_ROWS_MAX 1000u
 #define PATH_BYTES 4096u

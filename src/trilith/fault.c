@@ -1,6 +1,6 @@
 /* fault.c - fault ...: fault injection. */
 
-#include "trilith/fault_command.h"
+#include "trilith/base/fault_command.h"
 
 #include <stdio.h>
 #include <stdlib.h>

@@ -25,7 +25,7 @@
 #include "import_row.h"
 #include "progress.h"
 
-#include "trilith/tablet.h"
+#include "trilith/wire/tablet.h"
 
 #define BATCH_ROWS_MAX 128u      /* the operations that a transaction may have */
 #define BATCH_BYTES_MAX 1000000u /* of its JSON, unless it is one row: the server takes 1 MiB */

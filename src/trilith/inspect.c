@@ -14,10 +14,10 @@
 
 #include "cli.h"
 #include "progress.h"
-#include "trilith/data_dir.h"
-#include "trilith/log_store.h"
-#include "trilith/placement.h"
-#include "trilith/table.h"
+#include "trilith/store/data_dir.h"
+#include "trilith/store/log_store.h"
+#include "trilith/wire/placement.h"
+#include "trilith/store/table.h"
 
 #define EXIT_NOT_OURS 3 /* in use, or not a data directory; the same code as of trilithd */
 #define MAP_BYTES ((size_t)1 << 30) /* LMDB takes more by itself when the file is larger */

@@ -2,16 +2,16 @@ trilith_literal_sources = src/trilith/literal.c src/trilith/literal_number.c \
     src/trilith/literal_store.c src/trilith/literal_string.c src/trilith/literal_unicode.c \
     src/trilith/text.c src/trilith/literal.h src/trilith/literal_internal.h src/trilith/text.h
 bin_PROGRAMS += trilith
-trilith_SOURCES = src/trilith/bench.c src/trilith/can_stop.c src/trilith/cluster.c src/trilith/demo.c \
-    src/trilith/export.c src/trilith/fault.c src/trilith/import.c src/trilith/import_row.c \
-    src/trilith/inspect.c src/trilith/items.c src/trilith/leader.c src/trilith/local_cluster.c \
-    src/trilith/log.c src/trilith/log_show.c src/trilith/main.c src/trilith/members.c \
-    src/trilith/output.c src/trilith/progress.c src/trilith/reshard.c src/trilith/scan.c \
-    src/trilith/shards.c src/trilith/shell.c src/trilith/shell_complete.c \
-    src/trilith/shell_editor.c src/trilith/shell_verbs.c src/trilith/status.c \
-    src/trilith/survey.c src/trilith/txn.c \
-    src/trilith/verbs.c src/trilith/cli.h src/trilith/import_row.h src/trilith/local_cluster.h \
-    src/trilith/progress.h src/trilith/shell.h $(trilith_literal_sources) $(load_sources)
+trilith_SOURCES = src/trilith/bench.c src/trilith/can_stop.c src/trilith/cluster.c \
+    src/trilith/demo.c src/trilith/export.c src/trilith/fault.c src/trilith/import.c \
+    src/trilith/import_row.c src/trilith/inspect.c src/trilith/items.c src/trilith/leader.c \
+    src/trilith/local_cluster.c src/trilith/log.c src/trilith/log_show.c src/trilith/main.c \
+    src/trilith/members.c src/trilith/output.c src/trilith/progress.c src/trilith/reshard.c \
+    src/trilith/scan.c src/trilith/shards.c src/trilith/shell.c src/trilith/shell_complete.c \
+    src/trilith/shell_editor.c src/trilith/shell_verbs.c src/trilith/status.c src/trilith/survey.c \
+    src/trilith/txn.c src/trilith/verbs.c src/trilith/cli.h src/trilith/import_row.h \
+    src/trilith/local_cluster.h src/trilith/progress.h src/trilith/shell.h \
+    $(trilith_literal_sources) $(load_sources)
 trilith_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/bench $(JANSSON_CFLAGS) $(EDIT_CFLAGS) \
     -DPACKAGE_VERSION_TEXT='"$(PACKAGE_VERSION)"'
 trilith_LDADD = libtrilith.a libstore.a libwire.a libbase.a $(CURL_LIBS) $(JANSSON_LIBS) \
@@ -22,14 +22,14 @@ dist_bashcompletion_DATA += scripts/completions/trilith
 if HAVE_CRITERION
 check_PROGRAMS += tests/unit/test_import_row
 tests_unit_test_import_row_SOURCES = src/trilith/import_row.c src/trilith/items.c \
-    src/trilith/output.c src/trilith/text.c tests/unit/test_import_row.c src/trilith/cli.h \
+    src/trilith/output.c src/trilith/text.c tests/unit/trilith/test_import_row.c src/trilith/cli.h \
     src/trilith/import_row.h src/trilith/text.h
 tests_unit_test_import_row_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/src/trilith $(JANSSON_CFLAGS) \
     $(CRITERION_CFLAGS)
 tests_unit_test_import_row_LDADD = libtrilith.a libbase.a $(CURL_LIBS) $(JANSSON_LIBS) \
     $(CRITERION_LIBS)
 check_PROGRAMS += tests/unit/test_literal
-tests_unit_test_literal_SOURCES = tests/unit/test_literal.c $(trilith_literal_sources)
+tests_unit_test_literal_SOURCES = tests/unit/trilith/test_literal.c $(trilith_literal_sources)
 tests_unit_test_literal_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/src/trilith $(CRITERION_CFLAGS)
 tests_unit_test_literal_LDADD = libbase.a $(CRITERION_LIBS) -lm
 endif

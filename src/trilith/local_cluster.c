@@ -16,7 +16,7 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
-#include "trilith/assert.h"
+#include "trilith/base/assert.h"
 
 #define PORT_FIRST 8081u
 #define PORT_LAST 22000u /* a peer port is higher than the port by the next number */

@@ -10,7 +10,7 @@
 #include "cli.h"
 #include "load.h"
 
-#include "trilith/std_streams.h"
+#include "trilith/base/std_streams.h"
 
 #define LONG_TIMEOUT_MS 30000u
 #define TIMEOUT_S_MAX 1000000 /* in milliseconds it fits 32 bits */

@@ -9,7 +9,7 @@
 
 #include "cli.h"
 
-#include "trilith/assert.h"
+#include "trilith/base/assert.h"
 
 #define INPUT_BYTES_MAX (4u * 1024u * 1024u)
 

@@ -10,7 +10,7 @@
 #include "cli.h"
 #include "progress.h"
 
-#include "trilith/tablet.h"
+#include "trilith/wire/tablet.h"
 
 #define PATH "/v1/cluster/reshard"
 #define LOOK_MS 200u

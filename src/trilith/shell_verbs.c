@@ -7,7 +7,7 @@
 
 #include "shell.h"
 
-#include "trilith/row.h"
+#include "trilith/wire/row.h"
 
 #define LOOKS_MAX 100u /* at a key that others create and delete at the same time */
 

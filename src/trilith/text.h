@@ -3,7 +3,7 @@
 #ifndef TRILITH_TEXT_H
 #define TRILITH_TEXT_H
 
-#include "trilith/buf.h"
+#include "trilith/base/buf.h"
 
 /* Zeroed: empty. Without memory the process ends, as for buf.h. */
 struct text {

@@ -11,7 +11,7 @@ trilithd_LDADD = libhttp.a libnet.a libnode.a libkv.a libstore.a libraft.a libwi
 if HAVE_CRITERION
 check_PROGRAMS += tests/unit/test_options
 tests_unit_test_options_SOURCES = src/trilithd/options.c src/trilithd/settings.c \
-    tests/unit/test_options.c
+    tests/unit/trilithd/test_options.c
 tests_unit_test_options_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/src/trilithd \
     $(INIH_CFLAGS) $(CRITERION_CFLAGS)
 tests_unit_test_options_LDADD = libbase.a $(INIH_LIBS) $(XXHASH_LIBS) $(CRITERION_LIBS)

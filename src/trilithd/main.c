@@ -23,12 +23,12 @@
 #include "options.h"
 #include "terminal.h"
 
-#include "trilith/crash_point.h"
-#include "trilith/http_server.h"
-#include "trilith/listener.h"
-#include "trilith/log.h"
-#include "trilith/log_relay.h"
-#include "trilith/std_streams.h"
+#include "trilith/base/crash_point.h"
+#include "trilith/http/http_server.h"
+#include "trilith/net/listener.h"
+#include "trilith/base/log.h"
+#include "trilith/net/log_relay.h"
+#include "trilith/base/std_streams.h"
 
 #define PROGRAM_MAGIC 0x474f5250u
 /* These two limits and NODE_HAND_OVER_MAX_NS are together below the ten seconds after which Docker

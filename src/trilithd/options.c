@@ -6,7 +6,7 @@
 #include <stdarg.h>
 #include <stdio.h>
 
-#include "trilith/log.h"
+#include "trilith/base/log.h"
 
 #define KIB ((uint64_t)1024)
 #define MIB (1024 * KIB)

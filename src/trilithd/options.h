@@ -9,8 +9,8 @@
 #ifndef TL_TRILITHD_OPTIONS_H
 #define TL_TRILITHD_OPTIONS_H
 
-#include "trilith/address.h"
-#include "trilith/genesis.h"
+#include "trilith/base/address.h"
+#include "trilith/wire/genesis.h"
 
 #define OPTIONS_MESSAGE_BYTES 512u
 #define OPTIONS_PATH_BYTES 1024u

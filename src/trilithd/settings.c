@@ -8,7 +8,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-#include "trilith/log.h"
+#include "trilith/base/log.h"
 
 #define OPTION_KEY_FIRST 0x100 /* above all characters, because no option has a short name */
 

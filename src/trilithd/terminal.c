@@ -15,9 +15,9 @@
 #include <unistd.h>
 #include <uv.h>
 
-#include "trilith/address.h"
-#include "trilith/fault_command.h"
-#include "trilith/log.h"
+#include "trilith/base/address.h"
+#include "trilith/base/fault_command.h"
+#include "trilith/base/log.h"
 
 #define LINE_BYTES 1024u
 #define WORDS_MAX 8

@@ -6,7 +6,7 @@
 #ifndef TL_TRILITHD_TERMINAL_H
 #define TL_TRILITHD_TERMINAL_H
 
-#include "trilith/http_server.h"
+#include "trilith/http/http_server.h"
 
 /* Starts to read commands from standard input, line by line until its end or an error, and prints
  * the answers to standard output. Each command is a request to this server, which listens at

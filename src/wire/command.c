@@ -1,8 +1,8 @@
 /* command.c - commands and their results: src/wire/FORMAT.md 3. */
 
-#include "trilith/command.h"
+#include "trilith/wire/command.h"
 
-#include "trilith/txn.h"
+#include "trilith/wire/txn.h"
 
 #define RECORDS_MAX_AT 16u /* in the payload */
 #define COMMAND_FORMAT 1u

@@ -1,8 +1,8 @@
 /* conf_entry.c - configurations in the log: src/wire/FORMAT.md 8. */
 
-#include "trilith/conf_entry.h"
+#include "trilith/wire/conf_entry.h"
 
-#include "trilith/genesis.h"
+#include "trilith/wire/genesis.h"
 
 #define CONF_FORMAT 1u
 #define CONF_KIND 1u /* a genesis payload has 0 here */

@@ -1,6 +1,6 @@
 /* digest_report.c - digests of states at applied indexes: src/wire/FORMAT.md 7. */
 
-#include "trilith/digest_report.h"
+#include "trilith/wire/digest_report.h"
 
 #define HEAD_BYTES 8u
 #define POINT_BYTES (8u + HASH_BYTES)

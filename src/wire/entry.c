@@ -1,8 +1,8 @@
 /* entry.c - log entries: the header's layout is src/wire/FORMAT.md 1. */
 
-#include "trilith/entry.h"
+#include "trilith/wire/entry.h"
 
-#include "trilith/codec.h"
+#include "trilith/base/codec.h"
 
 #define AT_FORMAT 0u
 #define AT_TYPE 1u

@@ -1,6 +1,6 @@
 /* fetch.c - reads for peers and their answers: src/wire/FORMAT.md 7. */
 
-#include "trilith/fetch.h"
+#include "trilith/wire/fetch.h"
 
 #define FLAG_REVERSE 1u
 #define FLAG_NO_VALUES 2u

@@ -1,8 +1,8 @@
 /* frame.c - frames between nodes, and their payloads: src/wire/FORMAT.md 7. */
 
-#include "trilith/frame.h"
+#include "trilith/wire/frame.h"
 
-#include "trilith/raft_message.h"
+#include "trilith/wire/raft_message.h"
 
 #define AT_MAGIC 0u
 #define AT_TYPE 4u

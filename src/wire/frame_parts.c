@@ -1,6 +1,6 @@
 /* frame_parts.c - parts of frames: src/wire/FORMAT.md 7. */
 
-#include "trilith/frame_parts.h"
+#include "trilith/wire/frame_parts.h"
 
 #include <stdlib.h>
 

@@ -1,6 +1,6 @@
 /* genesis.c - identities, genesis and birth notes: src/wire/FORMAT.md 6. */
 
-#include "trilith/genesis.h"
+#include "trilith/wire/genesis.h"
 
 #define GENESIS_FORMAT 1u
 #define GENESIS_FORMAT_SHARDED 2u

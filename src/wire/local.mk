@@ -2,22 +2,24 @@ noinst_LIBRARIES += libwire.a
 libwire_a_SOURCES = src/wire/command.c src/wire/conf_entry.c src/wire/digest_report.c \
     src/wire/entry.c src/wire/fetch.c src/wire/frame.c src/wire/frame_parts.c src/wire/genesis.c \
     src/wire/placement.c src/wire/raft_message.c src/wire/row.c src/wire/snapshot_chunk.c \
-    src/wire/tablet.c src/wire/txn.c include/trilith/command.h include/trilith/conf_entry.h \
-    include/trilith/digest_report.h include/trilith/entry.h include/trilith/fetch.h \
-    include/trilith/frame.h include/trilith/frame_parts.h include/trilith/genesis.h \
-    include/trilith/placement.h include/trilith/raft_message.h include/trilith/row.h \
-    include/trilith/snapshot_chunk.h include/trilith/tablet.h include/trilith/txn.h
+    src/wire/tablet.c src/wire/txn.c include/trilith/wire/command.h \
+    include/trilith/wire/conf_entry.h include/trilith/wire/digest_report.h \
+    include/trilith/wire/entry.h include/trilith/wire/fetch.h include/trilith/wire/frame.h \
+    include/trilith/wire/frame_parts.h include/trilith/wire/genesis.h \
+    include/trilith/wire/placement.h include/trilith/wire/raft_message.h \
+    include/trilith/wire/row.h include/trilith/wire/snapshot_chunk.h include/trilith/wire/tablet.h \
+    include/trilith/wire/txn.h
 EXTRA_DIST += src/wire/FORMAT.md
 
 if HAVE_CRITERION
 check_PROGRAMS += tests/unit/test_wire
-tests_unit_test_wire_SOURCES = tests/fuzz/fuzz_wire.c tests/unit/test_command.c \
-    tests/unit/test_conf_entry.c tests/unit/test_entry.c tests/unit/test_fetch.c \
-    tests/unit/test_frame.c tests/unit/test_frame_parts.c tests/unit/test_genesis.c \
-    tests/unit/test_placement.c tests/unit/test_raft_message.c tests/unit/test_row.c \
-    tests/unit/test_snapshot_chunk.c tests/unit/test_tablet.c tests/unit/test_txn.c \
-    tests/unit/test_wire_fuzz.c tests/unit/wire_samples.c tests/fuzz/fuzz_wire.h \
-    tests/unit/wire_samples.h
+tests_unit_test_wire_SOURCES = tests/fuzz/fuzz_wire.c tests/unit/wire/test_command.c \
+    tests/unit/wire/test_conf_entry.c tests/unit/wire/test_entry.c tests/unit/wire/test_fetch.c \
+    tests/unit/wire/test_frame.c tests/unit/wire/test_frame_parts.c tests/unit/wire/test_genesis.c \
+    tests/unit/wire/test_placement.c tests/unit/wire/test_raft_message.c \
+    tests/unit/wire/test_row.c tests/unit/wire/test_snapshot_chunk.c tests/unit/wire/test_tablet.c \
+    tests/unit/wire/test_txn.c tests/unit/wire/test_wire_fuzz.c tests/unit/wire/wire_samples.c \
+    tests/fuzz/fuzz_wire.h tests/unit/wire/wire_samples.h
 tests_unit_test_wire_CPPFLAGS = $(AM_CPPFLAGS) $(CRITERION_CFLAGS) \
     -DTL_SRCDIR='"$(abs_top_srcdir)"'
 tests_unit_test_wire_LDADD = libwire.a libbase.a $(CRITERION_LIBS)

@@ -1,8 +1,8 @@
 /* placement.c - the placement's encoding: src/wire/FORMAT.md 9. */
 
-#include "trilith/placement.h"
+#include "trilith/wire/placement.h"
 
-#include "trilith/conf_entry.h"
+#include "trilith/wire/conf_entry.h"
 
 #define PLACEMENT_FORMAT 1u
 #define PLACEMENT_FORMAT_SHARDED 2u

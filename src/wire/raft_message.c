@@ -1,6 +1,6 @@
 /* raft_message.c - messages between consensus cores: src/wire/FORMAT.md 2. */
 
-#include "trilith/raft_message.h"
+#include "trilith/wire/raft_message.h"
 
 #include <stdlib.h>
 

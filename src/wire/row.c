@@ -5,7 +5,7 @@
  * by a newer version, and is not damage.
  */
 
-#include "trilith/row.h"
+#include "trilith/wire/row.h"
 
 #define ROW_AT_FORMAT 0u
 #define ROW_AT_FLAGS 1u

@@ -1,8 +1,8 @@
 /* snapshot_chunk.c - chunks of a snapshot: src/wire/FORMAT.md 10. */
 
-#include "trilith/snapshot_chunk.h"
+#include "trilith/wire/snapshot_chunk.h"
 
-#include "trilith/frame.h"
+#include "trilith/wire/frame.h"
 
 #define AT_FORMAT 0u
 #define AT_ZERO_1 1u

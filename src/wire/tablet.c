@@ -1,6 +1,6 @@
 /* tablet.c - maps keys to tablets: src/wire/FORMAT.md 9. */
 
-#include "trilith/tablet.h"
+#include "trilith/wire/tablet.h"
 
 /* The part of a key that chooses its tablet: its tag, or the whole key. */
 static struct bytes hashed_part(struct bytes key)

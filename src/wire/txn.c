@@ -1,6 +1,6 @@
 /* txn.c - transactions and their results: src/wire/FORMAT.md 3. */
 
-#include "trilith/txn.h"
+#include "trilith/wire/txn.h"
 
 #define HEAD_BYTES 8u
 #define CONDITION_HEAD_BYTES 16u

@@ -1,5 +1,5 @@
 /* fuzz_http.h - the fuzz target of the checks before h2o's parser, also called by
- * tests/unit/test_http_head.c.
+ * tests/unit/http/test_http_head.c.
  *
  * Thread:     pure.
  */

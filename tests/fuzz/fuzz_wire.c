@@ -9,15 +9,15 @@
 
 #include <stdlib.h>
 
-#include "trilith/conf_entry.h"
-#include "trilith/digest_report.h"
-#include "trilith/fetch.h"
-#include "trilith/frame.h"
-#include "trilith/frame_parts.h"
-#include "trilith/placement.h"
-#include "trilith/raft_message.h"
-#include "trilith/snapshot_chunk.h"
-#include "trilith/txn.h"
+#include "trilith/wire/conf_entry.h"
+#include "trilith/wire/digest_report.h"
+#include "trilith/wire/fetch.h"
+#include "trilith/wire/frame.h"
+#include "trilith/wire/frame_parts.h"
+#include "trilith/wire/placement.h"
+#include "trilith/wire/raft_message.h"
+#include "trilith/wire/snapshot_chunk.h"
+#include "trilith/wire/txn.h"
 
 uint64_t fuzz_wire_accepted_count;
 

@@ -1,4 +1,5 @@
-/* fuzz_wire.h - the fuzz target of the wire formats, also called by tests/unit/test_wire_fuzz.c.
+/* fuzz_wire.h - the fuzz target of the wire formats, also called by
+ * tests/unit/wire/test_wire_fuzz.c.
  *
  * Thread:     pure.
  */

@@ -7,7 +7,7 @@
 #ifndef TL_TESTS_FULL_TABLE_H
 #define TL_TESTS_FULL_TABLE_H
 
-#include "trilith/table.h"
+#include "trilith/store/table.h"
 
 #define FULL_TABLE_GROUP 3u
 #define FULL_TABLE_CONF "a configuration"

@@ -8,7 +8,7 @@
 #ifndef TL_TESTS_LOG_ENTRIES_H
 #define TL_TESTS_LOG_ENTRIES_H
 
-#include "trilith/entry.h"
+#include "trilith/wire/entry.h"
 
 /* The end of a group's log. A copy of it continues the log from the same position. */
 struct log_chain {

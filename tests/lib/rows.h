@@ -6,7 +6,7 @@
 #ifndef TL_TESTS_ROWS_H
 #define TL_TESTS_ROWS_H
 
-#include "trilith/generation.h"
+#include "trilith/store/generation.h"
 
 /* Puts a row with this value; the env key starts with 'r'. */
 void rows_put(struct generation *generation, raft_index index, const char *env_key,

@@ -16,7 +16,7 @@
 #include <sys/uio.h>
 #include <unistd.h>
 
-#include "trilith/assert.h"
+#include "trilith/base/assert.h"
 
 #define FILES_MAX 64u
 #define NAMES_MAX 64u

@@ -6,7 +6,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-#include "trilith/assert.h"
+#include "trilith/base/assert.h"
 
 void tmpdir_create(char out_path[TMPDIR_PATH_BYTES_MAX])
 {

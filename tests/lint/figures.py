@@ -123,7 +123,7 @@ def main():
         print(f"{layer}: {count} objects, circles of calls {sizes or 'none'}; {len(lengths)} functions, median "
               f"{statistics.median(lengths):.0f} lines, {sum(n > 50 for n in lengths)} over 50; "
               f"{len(ASSERT.findall(text)) / len(lengths):.2f} asserts a function")
-    places = {"public headers": glob.glob(f"{ROOT}/include/trilith/*.h"),
+    places = {"public headers": glob.glob(f"{ROOT}/include/trilith/**/*.h", recursive=True),
               "src": [p for layer in LAYERS for p in glob.glob(f"{ROOT}/src/{layer}/**/*.[ch]", recursive=True)],
               "tests": glob.glob(f"{ROOT}/tests/**/*.[ch]", recursive=True),
               "documents": glob.glob(f"{ROOT}/*.md") + glob.glob(f"{ROOT}/docs/*") + glob.glob(f"{ROOT}/src/*/*.md")}

@@ -5,7 +5,7 @@
 
 #include <stdlib.h>
 
-#include "trilith/assert.h"
+#include "trilith/base/assert.h"
 
 void event_heap_init(struct event_heap *heap)
 {

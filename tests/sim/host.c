@@ -7,8 +7,8 @@
 #include <stdio.h>
 
 #include "src/node/host/host.h"
-#include "trilith/crash_point.h"
-#include "trilith/placement_change.h"
+#include "trilith/base/crash_point.h"
+#include "trilith/node/placement_change.h"
 
 #define DRAIN_NS (5 * SIM_S)       /* as long as the server waits before it just ends */
 #define COMMIT_MAX_NS (19 * SIM_S) /* by its clock 20: a process whose commit hangs longer ends */

@@ -5,7 +5,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-#include "trilith/prng.h"
+#include "trilith/base/prng.h"
 
 struct mem_disk_hooks mem_disk_hooks;
 

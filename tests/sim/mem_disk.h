@@ -11,10 +11,10 @@
 #ifndef TL_SIM_MEM_DISK_H
 #define TL_SIM_MEM_DISK_H
 
-#include "trilith/data_dir.h"
-#include "trilith/log_store.h"
-#include "trilith/table.h"
-#include "trilith/tablet.h"
+#include "trilith/store/data_dir.h"
+#include "trilith/store/log_store.h"
+#include "trilith/store/table.h"
+#include "trilith/wire/tablet.h"
 
 #define MEM_DISKS_MAX 128u
 #define MEM_DISK_GROUPS_MAX (1u + TABLETS_COUNT)

@@ -3,7 +3,7 @@
 #include <stdlib.h>
 
 #include "mem_disk.h"
-#include "trilith/crash_point.h"
+#include "trilith/base/crash_point.h"
 
 struct log_store {
     struct mem_disk *disk;

@@ -6,7 +6,7 @@
 #include "mem_disk.h"
 #include "src/store/spool.h"
 #include "src/store/table_builder.h"
-#include "trilith/crash_point.h"
+#include "trilith/base/crash_point.h"
 
 struct spool {
     struct mem_disk *disk;

@@ -6,7 +6,7 @@
 
 #include "mem_disk.h"
 #include "src/store/table_internal.h"
-#include "trilith/crash_point.h"
+#include "trilith/base/crash_point.h"
 
 struct table {
     struct mem_disk *disk;

@@ -9,8 +9,8 @@
 #ifndef TL_SIM_MODEL_H
 #define TL_SIM_MODEL_H
 
-#include "trilith/kv_state.h"
-#include "trilith/txn.h"
+#include "trilith/kv/kv_state.h"
+#include "trilith/wire/txn.h"
 
 /* What a key held from an index on. */
 struct model_version {

@@ -14,7 +14,7 @@
 
 #include <inttypes.h>
 
-#include "trilith/frame.h"
+#include "trilith/wire/frame.h"
 
 static struct sim_link *link_of(struct sim *sim, uint32_t a, uint32_t b, enum peer_class class)
 {

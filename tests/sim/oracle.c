@@ -10,7 +10,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-#include "trilith/frame.h"
+#include "trilith/wire/frame.h"
 
 static struct ghost_entry *ghost_at(struct ghost_log *ghost, raft_index index)
 {

@@ -7,7 +7,7 @@
 
 #include <inttypes.h>
 
-#include "trilith/frame.h"
+#include "trilith/wire/frame.h"
 
 void ack_on_install(struct sim *sim, uint32_t node, const struct mem_log *log,
                     const struct log_op *op)

@@ -3,7 +3,7 @@
 
 #include "sim_internal.h"
 
-#include "trilith/scan.h"
+#include "trilith/store/scan.h"
 
 /* The node whose reader is in view_begin(), so that a flush may run between its steps; NULL: none.
  */

@@ -14,7 +14,7 @@
 
 #include <inttypes.h>
 
-#include "trilith/frame.h"
+#include "trilith/wire/frame.h"
 
 #define QUIET_NS (2 * SIM_S)   /* before the disk is replaced, so that other faults can end */
 #define ELECT_NS (3 * SIM_S)   /* if it led: the others elect another before it comes back */

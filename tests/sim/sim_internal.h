@@ -19,9 +19,9 @@
 #include "mem_disk.h"
 #include "model.h"
 #include "sim.h"
-#include "trilith/node.h"
-#include "trilith/placement_change.h"
-#include "trilith/prng.h"
+#include "trilith/node/node.h"
+#include "trilith/node/placement_change.h"
+#include "trilith/base/prng.h"
 
 #define SIM_NODES_MAX 6u
 #define SIM_STORES_MAX 48u /* disks with an identity of their own, in one run */

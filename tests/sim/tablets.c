@@ -11,7 +11,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-#include "trilith/placement_plan.h"
+#include "trilith/node/placement_plan.h"
 
 #define TABLET_KEYS 2u /* neighbouring numbers: their keys have one tag */
 

@@ -6,7 +6,7 @@
 
 #include <jansson.h>
 
-#include "trilith/address.h"
+#include "trilith/base/address.h"
 
 #define LINE_BYTES (ADDRESS_BYTES_MAX + 64u)
 

@@ -4,7 +4,7 @@
 
 #include <jansson.h>
 
-#include "trilith/address.h"
+#include "trilith/base/address.h"
 
 static void put_address(json_t *root, const char *name, const struct exchange *exchange, raft_id id)
 {

@@ -7,7 +7,7 @@
 
 #include <jansson.h>
 
-#include "trilith/address.h"
+#include "trilith/base/address.h"
 
 #define PREFIX "/v1/cluster/members/"
 #define AWAIT_NS 60000000000ull

@@ -4,8 +4,8 @@
 
 #include <stdlib.h>
 
-#include "trilith/conf_entry.h"
-#include "trilith/txn.h"
+#include "trilith/wire/conf_entry.h"
+#include "trilith/wire/txn.h"
 
 #define VALUE_SHOWN_BYTES 256u /* only the length of longer values is shown */
 

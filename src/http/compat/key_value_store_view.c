@@ -9,7 +9,7 @@
 #include "causal.h"
 #include "../syntax/json_reader.h"
 #include "key_value_store.h"
-#include "trilith/address.h"
+#include "trilith/base/address.h"
 
 #define VIEW_BYTES 512u /* of a usual one */
 

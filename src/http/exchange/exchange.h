@@ -16,12 +16,12 @@
 #include <uv.h>
 
 #include "../syntax/syntax.h"
-#include "trilith/faults.h"
-#include "trilith/http_server.h"
-#include "trilith/listener.h"
-#include "trilith/scan.h"
-#include "trilith/txn.h"
-#include "trilith/view.h"
+#include "trilith/net/faults.h"
+#include "trilith/http/http_server.h"
+#include "trilith/net/listener.h"
+#include "trilith/store/scan.h"
+#include "trilith/wire/txn.h"
+#include "trilith/store/view.h"
 
 #define HTTP_SERVER_MAGIC 0x74746803u
 #define EXCHANGE_MAGIC 0x68637865u

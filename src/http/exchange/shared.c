@@ -5,7 +5,7 @@
 #include <stdlib.h>
 #include <time.h>
 
-#include "trilith/log.h"
+#include "trilith/base/log.h"
 
 #define EXIT_STORAGE_FAILED 4
 

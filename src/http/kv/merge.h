@@ -11,8 +11,8 @@
 #ifndef TL_HTTP_MERGE_H
 #define TL_HTTP_MERGE_H
 
-#include "trilith/fetch.h"
-#include "trilith/tablet.h"
+#include "trilith/wire/fetch.h"
+#include "trilith/wire/tablet.h"
 
 /* The state of one tablet's pages. */
 struct merge_source {

@@ -11,7 +11,7 @@
 #include <h2o/memory.h>
 
 #include "../syntax/failure.h"
-#include "trilith/txn.h"
+#include "trilith/wire/txn.h"
 
 /* NULL: the transaction is invalid; *out_failure has the reason. */
 const struct txn *txn_parse(h2o_mem_pool_t *pool, struct bytes body, uint32_t value_bytes_max,

@@ -9,7 +9,7 @@
 #ifndef TL_HTTP_CHUNKS_H
 #define TL_HTTP_CHUNKS_H
 
-#include "trilith/buf.h"
+#include "trilith/base/buf.h"
 
 enum chunks_state {
     CHUNKS_SIZE,   /* at the first digit */

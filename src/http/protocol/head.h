@@ -10,7 +10,7 @@
 #define TL_HTTP_HEAD_H
 
 #include "../syntax/failure.h"
-#include "trilith/buf.h"
+#include "trilith/base/buf.h"
 
 #define HEAD_BYTES_MAX (64u * 1024u)
 

@@ -8,7 +8,7 @@
 
 #include "shard_status.h"
 
-#include "trilith/log.h"
+#include "trilith/base/log.h"
 
 #define METRICS_BYTES 65536u
 #define LE_BUCKET_FIRST 15u /* <= 31 us */

@@ -6,7 +6,7 @@
 
 #include <jansson.h>
 
-#include "trilith/log.h"
+#include "trilith/base/log.h"
 
 #define FIELD_BYTES_MAX (ADDRESS_BYTES_MAX + 64u)
 #define PARTNER_CONNECTED 2u

@@ -2,7 +2,7 @@
 
 #include "failure.h"
 
-#include "trilith/error.h"
+#include "trilith/base/error.h"
 
 const struct failure *failure_of_refusal(enum refusal refusal)
 {

@@ -8,7 +8,7 @@
 #ifndef TL_HTTP_JSON_H
 #define TL_HTTP_JSON_H
 
-#include "trilith/buf.h"
+#include "trilith/base/buf.h"
 
 #define JSON_DEPTH_MAX 2048u
 

@@ -13,7 +13,7 @@
 #ifndef TL_HTTP_JSON_READER_H
 #define TL_HTTP_JSON_READER_H
 
-#include "trilith/buf.h"
+#include "trilith/base/buf.h"
 
 enum json_kind {
     JSON_KIND_OBJECT,

@@ -4,7 +4,7 @@
 
 #include <strings.h>
 
-#include "trilith/codec.h"
+#include "trilith/base/codec.h"
 
 /* A table: the digits of a value in a form are random, and branches on them would be mispredicted
  * a million times. */

@@ -8,8 +8,8 @@
 #ifndef TL_HTTP_PARSE_H
 #define TL_HTTP_PARSE_H
 
-#include "trilith/node.h"
-#include "trilith/utf8.h"
+#include "trilith/node/node.h"
+#include "trilith/base/utf8.h"
 
 /* Returns the value of a hex digit; -1: the byte is not one. */
 int hex_digit(uint8_t byte);

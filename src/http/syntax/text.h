@@ -12,7 +12,7 @@
 
 #include <h2o/memory.h>
 
-#include "trilith/buf.h"
+#include "trilith/base/buf.h"
 
 struct text {
     h2o_mem_pool_t *pool; /* outlives it */

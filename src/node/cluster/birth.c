@@ -31,7 +31,7 @@
 
 #include <stdlib.h>
 
-#include "trilith/placement_plan.h"
+#include "trilith/node/placement_plan.h"
 
 #define BIRTH_WAIT_NS 3000000000ull
 

@@ -4,7 +4,7 @@
 #define TL_NODE_CLUSTER_H
 
 #include "../leadership/leadership.h"
-#include "trilith/placement_plan.h"
+#include "trilith/node/placement_plan.h"
 
 #define MEMBER_RETRY_NS 50000000ull          /* after a step that was not possible */
 #define MEMBER_SEAT_SILENT_NS 10000000000ull /* then a silent store may be replaced */

@@ -12,7 +12,7 @@
 
 #include <stdlib.h>
 
-#include "trilith/crash_point.h"
+#include "trilith/base/crash_point.h"
 
 #define MEMBER_PENDING_NS 100000000ull /* until a member has caught up */
 

@@ -16,7 +16,7 @@
 
 #include <stdlib.h>
 
-#include "trilith/crash_point.h"
+#include "trilith/base/crash_point.h"
 
 #define MEMBER_WRITE_TIMEOUT_NS 5000000000ull
 

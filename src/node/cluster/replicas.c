@@ -24,7 +24,7 @@
 
 #include "cluster.h"
 
-#include "trilith/crash_point.h"
+#include "trilith/base/crash_point.h"
 
 #define TURNOVER_RETRY_NS 1000000000ull /* after a table could not be created */
 #define TURNOVER_LOOK_NS 5000000ull /* while jobs or requests of a muted replica are outstanding */

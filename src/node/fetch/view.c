@@ -6,7 +6,7 @@
  */
 
 #include "fetch.h"
-#include "trilith/scan.h"
+#include "trilith/store/scan.h"
 
 struct slice {
     struct node *node;

@@ -21,10 +21,10 @@
 
 #include "../rules/log_time.h"
 #include "../rules/send_rate.h"
-#include "trilith/conf_entry.h"
-#include "trilith/node.h"
-#include "trilith/prng.h"
-#include "trilith/snapshot.h"
+#include "trilith/wire/conf_entry.h"
+#include "trilith/node/node.h"
+#include "trilith/base/prng.h"
+#include "trilith/store/snapshot.h"
 
 #define NODE_DIGEST_RINGS (RAFT_MEMBERS_MAX + 1u) /* its own, and one for each other member */
 #define NODE_NEVER UINT64_MAX

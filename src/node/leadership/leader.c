@@ -18,7 +18,7 @@
 
 #include "leadership.h"
 
-#include "trilith/placement_plan.h"
+#include "trilith/node/placement_plan.h"
 
 #define NODE_LOG_COMMIT_HEALTHY_MS 100u
 

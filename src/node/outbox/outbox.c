@@ -9,9 +9,9 @@
  *    |    applied here: the entry is removed   |
  *    +------------- no result: the group pauses +
  *
- * include/trilith/outbox.h explains why an entry cannot take effect twice. The entries of a group
- * keep their order. The condition of an entry that follows another entry of its key is set from the
- * result of that one. If an entry is dropped, all entries that follow it are dropped, too.
+ * include/trilith/store/outbox.h explains why an entry cannot take effect twice. The entries of a
+ * group keep their order. The condition of an entry that follows another entry of its key is set
+ * from the result of that one. If an entry is dropped, all entries that follow it are dropped, too.
  *
  * Reads on this node always see either an entry or its result. If the replica here serves reads, an
  * entry is removed only after its result was applied here. Otherwise rows are fetched, and a fetch

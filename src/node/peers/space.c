@@ -13,7 +13,7 @@
 
 #include "peers.h"
 
-#include "trilith/txn.h"
+#include "trilith/wire/txn.h"
 
 #define LAST_RESERVE_SHARE 4u /* of free_bytes_min */
 

@@ -9,7 +9,7 @@
 
 #include "replica.h"
 
-#include "trilith/crash_point.h"
+#include "trilith/base/crash_point.h"
 
 #define NODE_REPLAY_READ_BYTES (4u * 1024u * 1024u)
 

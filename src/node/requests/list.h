@@ -3,7 +3,7 @@
 #ifndef TL_NODE_REQUESTS_LIST_H
 #define TL_NODE_REQUESTS_LIST_H
 
-#include "trilith/assert.h"
+#include "trilith/base/assert.h"
 
 /* Defines list_push() and list_remove() for a list with the fields `first` and `last`, whose items
  * have `next` and `previous`. */

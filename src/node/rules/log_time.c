@@ -2,7 +2,7 @@
 
 #include "log_time.h"
 
-#include "trilith/assert.h"
+#include "trilith/base/assert.h"
 
 #define NS_PER_US 1000u
 #define US_PER_S 1000000u

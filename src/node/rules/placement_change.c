@@ -1,6 +1,6 @@
 /* placement_change.c - changes of the placement, and the configurations derived from it. */
 
-#include "trilith/placement_change.h"
+#include "trilith/node/placement_change.h"
 
 static raft_id id_of(const struct placement_member *member)
 {

@@ -8,9 +8,9 @@
  *   2. a shard that does not exist has no members.
  */
 
-#include "trilith/placement_plan.h"
+#include "trilith/node/placement_plan.h"
 
-#include "trilith/placement_change.h"
+#include "trilith/node/placement_change.h"
 
 #define SHARD_MEMBERS_MIN 2u /* a plan leaves this many running members in each shard */
 #define REPLICAS_UP_MIN 3u   /* wanted number of running replicas of a tablet, with guests */

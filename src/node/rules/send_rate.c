@@ -5,7 +5,7 @@
 
 #include "send_rate.h"
 
-#include "trilith/assert.h"
+#include "trilith/base/assert.h"
 
 #define USUAL_COMMITS_MAX 4096u /* several seconds of a busy node, with a flush of each table */
 #define COMMIT_US_MAX 1000000u  /* a longer commit counts as this; the process may have paused */

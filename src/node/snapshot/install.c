@@ -13,7 +13,7 @@
 
 #include "snapshot.h"
 
-#include "trilith/crash_point.h"
+#include "trilith/base/crash_point.h"
 
 /* ---- before the switch ---- */
 

@@ -5,7 +5,7 @@
 
 #include <stdatomic.h>
 
-#include "trilith/crash_point.h"
+#include "trilith/base/crash_point.h"
 
 /* What each kind of job needs. The snapshot thread takes it, and returns it in the same fields. */
 static void job_check(const struct node_snapshot_job *job)

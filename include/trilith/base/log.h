@@ -1,0 +1,50 @@
+/* log.h - event lines on stderr: key=value, or JSON.
+ *
+ * Role:       Writes each event as one line with one write(2). Called only by the layers that
+ *             handle an error finally (node through its I/O table, net, http, the programs), so
+ *             that an error is logged once.
+ * Thread:     any.
+ */
+
+#ifndef TL_LOG_H
+#define TL_LOG_H
+
+#include <stdarg.h>
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+
+#include "trilith/base/error.h"
+
+enum log_level { LOG_LEVEL_DEBUG = 0, LOG_LEVEL_INFO = 1, LOG_LEVEL_WARN = 2, LOG_LEVEL_ERROR = 3 };
+
+/* Called before threads start. `node` (may be NULL) is printed in every line; borrowed until the
+ * process ends. */
+void log_configure(bool is_json, enum log_level level_min, const char *node);
+
+/* Writes lines to `fd` from now on. A line for which `fd` has no room (EAGAIN) is dropped and
+ * counted. `flush` writes out the lines that the reader of `fd` still has to write, within a
+ * bounded time. Called before threads start. */
+void log_redirect(int fd, void (*flush)(void));
+/* Called before the process ends. Later lines may be lost. */
+void log_flush(void);
+uint64_t log_dropped_count(void);
+
+/* Logs an event.
+ *
+ * event   one snake_case word
+ * format  printf format of "key=value key2=\"two words\"" pairs. The caller puts a value with a
+ *         space in double quotes; it must not contain a double quote. NULL: no pairs. */
+__attribute__((format(printf, 3, 4))) void log_event(enum log_level level, const char *event,
+                                                     const char *format, ...);
+__attribute__((format(printf, 3, 0))) void log_event_v(enum log_level level, const char *event,
+                                                       const char *format, va_list args);
+
+/* Logs a storage fault as an event, with group and index if they are known. */
+void log_fault(const char *event, const struct tl_fault *fault);
+
+/* snprintf for layers that see no stdio.h. Always NUL-terminated; returns the bytes written. */
+__attribute__((format(printf, 3, 4))) size_t text_format(char *out_text, size_t text_bytes,
+                                                         const char *format, ...);
+
+#endif

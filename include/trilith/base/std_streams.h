@@ -1,0 +1,20 @@
+/* std_streams.h - keeps descriptors 0, 1 and 2 from being used for other files.
+ *
+ * Role:       A program may be started with some of its standard streams closed. The next file or
+ *             socket that it opens would get their numbers, and a log line for stderr would be
+ *             written into a database file or to a peer.
+ * Thread:     the main thread, before anything else is opened.
+ */
+
+#ifndef TL_STD_STREAMS_H
+#define TL_STD_STREAMS_H
+
+#include "trilith/base/error.h"
+
+/* Opens the closed ones in a way that reads and writes still fail with EBADF, so that the program
+ * notices the missing stream.
+ *
+ * TL_ERR_IO  one is closed and cannot be opened (no /dev/null): the program must not continue. */
+TL_MUST_CHECK enum tl_err std_streams_hold(void);
+
+#endif

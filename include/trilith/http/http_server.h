@@ -1,0 +1,60 @@
+/* http_server.h - the HTTP front end: libh2o on the node's uv loop.
+ *
+ * Role:       Listens, routes, and serves the API families (docs/api.md). One file per family in
+ *             src/http. Talks to the node by node_write, node_read and views.
+ * Thread:     the loop thread. The program ignores SIGPIPE.
+ * Errors:     http_server_open(): as listen_sockets_open(); TL_ERR_FULL also if libh2o is linked
+ *             with -Bsymbolic. A read that meets damaged storage prints it and ends the process
+ *             with exit code 4: nothing wrong is given out.
+ */
+
+#ifndef TL_HTTP_SERVER_H
+#define TL_HTTP_SERVER_H
+
+#include "trilith/net/pump.h"
+
+struct http_server;
+
+#define HTTP_FAREWELL_MS 200u
+
+struct http_server_options {
+    const char *listen_host;      /* as listen_sockets_open(); until open returns */
+    uint16_t listen_port;         /* 0: any free one */
+    const char *address;          /* this node's, for Trilith-Node; borrowed until destroy */
+    uint64_t request_timeout_ns;  /* --request-timeout, 5 s */
+    uint32_t value_bytes_max;     /* --max-value-size, 1 MiB */
+    uint32_t idempotency_records; /* --idempotency-records, 262,144 */
+    uint32_t connections_max;     /* more are closed at once; leaves descriptors for the rest */
+    size_t held_bytes_max;        /* --client-memory, 256 MiB: of bodies and answers that wait */
+    bool has_fault_injection;     /* --enable-fault-injection: serves /v1/faults and /v1/debug */
+    bool has_string_lists; /* --list-format string: lists and shard ids of /key-value-store */
+};
+
+/* Opens the server, after pump_open(). After an error the caller still runs the loop once, which
+ * closes and frees the handles that were opened. */
+TL_MUST_CHECK enum tl_err http_server_open(const struct http_server_options *options,
+                                           struct uv_loop_s *loop, struct pump *pump,
+                                           struct http_server **out_server,
+                                           struct tl_fault *out_fault);
+
+/* The port it listens at. */
+uint16_t http_server_port(const struct http_server *server);
+/* The addresses at which it listens, as listen_sockets_describe(). */
+const char *http_server_listening(const struct http_server *server);
+
+/* Stops accepting connections, answers the requests that are under way and those that arrive within
+ * HTTP_FAREWELL_MS, each with `Connection: close`, closes idle connections, and calls on_closed. A
+ * connection whose client does not read its answer is closed after 3 s; a request that waits for
+ * the node is answered at its deadline at the latest. From on_closed on the server reads no views.
+ * Called once, while the node still turns: before or during pump_stop(), not after its on_stopped.
+ */
+void http_server_close(struct http_server *server, void (*on_closed)(void *context), void *context);
+/* Frees the server after on_closed, before pump_destroy(), and outside uv_run(), because h2o runs
+ * the loop once to close its handles. These handles keep uv_run() from returning by itself: use
+ * uv_stop(). Accepts NULL.
+ *
+ * A program that does not wait for on_closed calls neither this nor pump_destroy(), because a
+ * reader of the views still exists; it simply ends. */
+void http_server_destroy(struct http_server *server);
+
+#endif

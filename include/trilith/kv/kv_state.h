@@ -1,0 +1,49 @@
+/* kv_state.h - the replicated state machine of a data group.
+ *
+ * Role:       Applies entries in order. The result is a pure function of state, rows and entry: it
+ *             does not depend on a clock, random source, locale, address or option, so equal logs
+ *             give equal states.
+ * Thread:     the loop thread (apply).
+ * Errors:     those of kv_table.h; TL_ERR_CORRUPT also for an entry whose payload does not decode
+ *             (its chain hash is correct, so the cause is a bug or a newer version), and
+ *             TL_ERR_NEWER_FORMAT for a row or record that a newer version wrote. An error leaves
+ *             the state unchanged but not the table, so the process must end.
+ */
+
+#ifndef TL_KV_STATE_H
+#define TL_KV_STATE_H
+
+#include "trilith/wire/command.h"
+#include "trilith/store/kv_table.h"
+
+#define RECORDS_MAX_DEFAULT 262144u
+#define RECORD_KEEP_US (5ull * 60 * 1000000) /* older records may be evicted */
+#define RECORD_KEEP_MIN_US (60ull * 1000000) /* younger ones are never evicted */
+#define RECORD_EVICT_MAX 4u                  /* evictions per entry */
+#define KV_ROW_COST_BYTES 2048u /* looking up a row costs as much as copying so many bytes */
+
+struct kv_state {
+    struct group_state group;
+    /* The reason of the last TL_ERR_CORRUPT; NULL: see kv_table_fault(). Static. */
+    const char *fault_reason;
+    struct buf *results; /* of the last transaction; owned; NULL before the first one */
+    /* Cost of the last entry: bytes read and written, and KV_ROW_COST_BYTES for each row. */
+    uint64_t cost_bytes;
+};
+
+/* Starts from `from`, the state of the table. */
+void kv_state_init(struct kv_state *state, const struct group_state *from);
+void kv_state_deinit(struct kv_state *state);
+
+/* Applies and publishes the entry state->group.index + 1, between kv_table_begin() and
+ * kv_table_end(). ENTRY_GENESIS sets the revision to 1; ENTRY_NOOP and ENTRY_CONF change only
+ * index, term, time and hash.
+ *
+ * out_result  set for ENTRY_COMMAND; its results are borrowed until kv_table_end() or the next
+ * call.
+ *             NULL: no request waits for the result, so the gets of a transaction read no values.
+ *             */
+TL_MUST_CHECK enum tl_err kv_state_apply(struct kv_state *state, struct kv_table *table,
+                                         const struct buf *entry, struct kv_result *out_result);
+
+#endif

@@ -1,0 +1,91 @@
+/* pump.h - runs a node in production: threads, queues, the uv loop and peer connections.
+ *
+ * Role:       Implements node_io with a log writer thread, a flusher thread, a background thread, a
+ *             thread for snapshots, a peer transport with three connections for each pair of nodes,
+ *             and a timer. Runs node_turn() once in each turn of the loop. No lower layer uses
+ *             threads or locks.
+ * Thread:     the loop thread (the one that runs the uv loop).
+ * Errors:     pump_open(): message in *out_fault; the exit code to end with is the caller's to
+ *             derive (TL_ERR_INVALID, DENIED: 2 · IN_USE, FOREIGN, NEWER_FORMAT: 3 · IO, CORRUPT,
+ *             NO_SPACE: 4 · others: 1). TL_ERR_NOT_FOUND: the peer address cannot be resolved or
+ *             bound. Later storage errors end the process with exit code 4 (node_io.fail).
+ * Limits:     the constants below.
+ */
+
+#ifndef TL_PUMP_H
+#define TL_PUMP_H
+
+#include "trilith/node/node.h"
+
+struct pump;
+struct uv_loop_s;
+
+/* An unreachable peer is tried again after at most PUMP_BACKOFF_MAX_MS: longer waits prolong an
+ * outage (etcd-io/etcd#14653: after a partition of 12-20 s there was no leader for 26 s). */
+#define PUMP_CONNECT_TIMEOUT_MS 200u /* at each address of a peer's name */
+/* A resolver asks its second name server after five seconds, the default of resolv.conf(5), and
+ * does so for each name of the search list. The timeout is longer than that. */
+#define PUMP_LOOKUP_TIMEOUT_MS 30000u
+#define PUMP_BACKOFF_MIN_MS 20u
+#define PUMP_BACKOFF_MAX_MS 250u
+#define PUMP_USER_TIMEOUT_MS 2000u /* sent bytes not acknowledged by the other kernel */
+#define PUMP_HELLO_TIMEOUT_MS 1000u
+#define PUMP_ASK_TIMEOUT_MS 1000u /* for the answer to a birth note, after connecting */
+/* Limits of the frames that wait to be sent on one connection. */
+#define PUMP_QUEUE_BYTES_MAX (32u * 1024u * 1024u)
+#define PUMP_QUEUE_FRAMES_MAX 4096u
+/* Limit of accepted connections without a hello; further ones are closed at once. */
+#define PUMP_STRANGERS_MAX 128u
+
+struct pump_options {
+    struct node_options node;
+    const char *peer_listen_host; /* as listen_sockets_open(); NULL: host of the peer address */
+    uint16_t peer_listen_port;    /* 0: port of the peer address */
+};
+
+/* Counters of the transport, for /metrics. */
+struct pump_metrics {
+    uint64_t connections_accepted_count;
+    /* Closed because of garbage, a wrong cluster, an unknown store id, a wrong version, or no hello
+     * within PUMP_HELLO_TIMEOUT_MS. */
+    uint64_t connections_refused_count;
+    uint64_t garbage_count;         /* of those: bytes that are not a valid frame */
+    uint64_t foreign_cluster_count; /* of those: a peer of another cluster */
+    uint64_t connects_count;
+    uint64_t connect_failures_count;
+    uint64_t frames_dropped_count; /* the peer's queue was full, or there was no connection */
+    uint64_t bytes_sent_count;
+    uint64_t bytes_received_count;
+    struct histogram loop_lag_us;   /* length of loop turns, poll excluded */
+    struct histogram loop_cpu_us;   /* thread CPU time of loop turns, poll included */
+    struct histogram log_commit_us; /* log_store_commit() alone, without waiting for the writer */
+    uint64_t log_queue_depth;       /* batches that wait for their commit */
+};
+
+/* Opens the node, binds the peer port, starts the threads. The loop is borrowed; turns happen while
+ * the caller runs it. */
+TL_MUST_CHECK enum tl_err pump_open(const struct pump_options *options, struct uv_loop_s *loop,
+                                    struct pump **out_pump, struct tl_fault *out_fault);
+/* Undoes pump_open() where the start fails after it, before the caller has run the loop: the data
+ * directory is as it was before. */
+void pump_abandon(struct pump *pump);
+struct node *pump_node(struct pump *pump);
+/* The addresses at which peers are listened to, as listen_sockets_describe(). */
+const char *pump_listening(const struct pump *pump);
+const struct pump_metrics *pump_get_metrics(const struct pump *pump);
+
+/* Requests a turn of the node before the loop sleeps. The HTTP front end calls this after a call of
+ * the node. Cheap, idempotent. */
+void pump_wake(struct pump *pump);
+
+/* Transfers the leadership of the node's groups (node_hand_over()), then calls on_handed_over on
+ * the loop, within NODE_HAND_OVER_MAX_NS. Called once, before pump_stop(). */
+void pump_hand_over(struct pump *pump, void (*on_handed_over)(void *context), void *context);
+/* Drains the node (bounded by timeout_ns), then calls on_stopped on the loop: all threads have
+ * ended and all handles are closed. Called once. */
+void pump_stop(struct pump *pump, uint64_t timeout_ns, void (*on_stopped)(void *context),
+               void *context);
+/* After on_stopped. Closes the node and frees. Accepts NULL. */
+void pump_destroy(struct pump *pump);
+
+#endif

@@ -1,0 +1,87 @@
+/* placement_plan.h - plans the placement of a sharded cluster: the members and tablets of each
+ *                    shard, and the replicas of each tablet.
+ *
+ * Role:       Decisions without effects, derived from the placement and from the members that are
+ *             up. A plan changes the list of a tablet's replicas; a row never moves to another
+ *             tablet. placement_change.h then derives the tablets' configurations from the lists.
+ * Thread:     pure.
+ *
+ *   Members    are divided evenly among the shards; as few as possible change their shard.
+ *   Tablets    are divided evenly among the shards; as few as possible change their shard.
+ *   Replicas   of a tablet are on the members of its shard, at most TABLET_REPLICAS_MAX. While
+ *              fewer than three of these members are up, members of other shards hold replicas as
+ *              guests: those that are up and have the fewest replicas. A cluster with one replica
+ *              for each shard has no guests.
+ *
+ * With --replicas the number of shards follows from the number of members: the smallest that has
+ * room for all of them. With --shards an operator sets the number of shards, and a new member
+ * belongs to no shard until the operator assigns it or divides the members again.
+ */
+
+#ifndef TL_PLACEMENT_PLAN_H
+#define TL_PLACEMENT_PLAN_H
+
+#include "trilith/wire/placement.h"
+
+/* What the planning node knows of the other members and of the tablets. */
+struct plan_outlook {
+    bool (*is_up)(const void *context, raft_id store);
+    /* The tablet has a leader that is in contact with a majority of the voters. */
+    bool (*has_quorum)(const void *context, raft_group tablet);
+    const void *context;
+};
+
+enum plan_verdict {
+    PLAN_CHANGED = 0,
+    PLAN_SAME,        /* nothing to change; the placement is unchanged, as with all that follow */
+    PLAN_NOT_SHARDED, /* the cluster was formed without shards, which cannot be changed */
+    PLAN_BY_REPLICAS, /* formed with --replicas: the number of shards cannot be set */
+    PLAN_FEW_MEMBERS, /* fewer than two members for each of several shards are up */
+    PLAN_UNKNOWN_SHARD,
+    PLAN_UNKNOWN_MEMBER,  /* no member has this address */
+    PLAN_SHARD_TOO_SMALL, /* fewer than two members of the member's present shard would be up */
+    PLAN_LAST_MEMBER,     /* a shard would lose its last member, and no other can replace it */
+    PLAN_NO_QUORUM,       /* a tablet that would get other replicas has no quorum */
+};
+
+struct plan_result {
+    enum plan_verdict verdict;
+    uint32_t shard; /* the shard that one of the last three verdicts refers to; otherwise 0 */
+};
+
+/* Makes the placement of a cluster, sharded or not, before the first change. It depends on the
+ * genesis alone. Its replicas have `joined` 0. */
+void placement_plan_first(struct placement *placement, const struct genesis *genesis);
+
+/* Divides the members that are up into shards_count (>= 1) shards; other members then belong to
+ * none. With the present number of shards this repairs them: it replaces members that are not up.
+ * The epoch rises by one. */
+struct plan_result placement_plan_reshard(struct placement *placement, uint32_t shards_count,
+                                          const struct plan_outlook *outlook);
+
+/* Moves the member with this address to the shard. The epoch rises by one. */
+struct plan_result placement_plan_assign(struct placement *placement, const char *address,
+                                         uint32_t shard, const struct plan_outlook *outlook);
+
+/* Completes a change of the members that was made in the placement (placement_change.h) and is not
+ * written yet; the epoch stays. A store that has replaced another one gets its shard, and a new
+ * replica for each of its replicas. A shard without members gets a member that is up: one without a
+ * shard, or else one of a shard with more than two. After PLAN_NO_QUORUM, and after
+ * PLAN_LAST_MEMBER, which only a removal can cause, the caller must not write the placement. */
+struct plan_result placement_plan_members(struct placement *placement,
+                                          const struct plan_outlook *outlook);
+
+/* Deletes taken-away replicas from the lists once they are gone: the tablet has a committed
+ * configuration without them that is not joint and whose epoch is not below `left`. Returns whether
+ * that changed the placement; if so, the epoch has risen by one. */
+bool placement_forget(struct placement *placement,
+                      bool (*is_gone)(const void *context, raft_group tablet,
+                                      const struct tablet_replica *replica),
+                      const void *context);
+
+/* The replica that should lead the tablet when possible. It is on a member of the tablet's shard,
+ * chosen so that the shard's members lead equally many tablets. NULL: none. */
+const struct tablet_replica *placement_preferred_leader(const struct placement *placement,
+                                                        raft_group tablet);
+
+#endif

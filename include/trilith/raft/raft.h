@@ -1,0 +1,413 @@
+/* raft.h - the consensus core of one group: a pure function of its inputs.
+ *
+ * Role:       Elections, replication, commitment and read indexes by Raft (Ongaro's thesis) with
+ *             PreVote and CheckQuorum. It uses no disk, network, clock or thread: the host passes
+ *             inputs, then takes one output per turn and executes it. Same inputs, same outputs.
+ * Thread:     pure; the loop thread in production.
+ * Ownership:  per call. Entry bufs and messages move into the core where a parameter says `taken`.
+ * Errors:     raft_message() is total: no bytes that decode can stop the core, except where a
+ *             safety property is already broken (two leaders of one term), which is asserted.
+ * Limits:     the RAFT_*_MAX below. No allocation after raft_create() but for message entry arrays.
+ *
+ * One turn of the host:
+ *     raft_set_disk_began() when it has changed; raft_advance(now); any of the other inputs
+ *     (messages, proposals, reads, changes, transfers, snapshots, completions), in any number and
+ *     order;
+ *     then raft_output() once, and all of it is executed.
+ *
+ * The contract of the output, on which safety depends:
+ *   - `messages` may be sent at once. Messages that depend on durability (vote requests and
+ *     replies, append acks) are in a later output, after raft_append_done() of the op that they
+ *     depend on.
+ *   - The host writes `op` as one atomic, flushed transaction; ops of a group complete in the order
+ *     in which they were issued. A failed op has no completion: the process ends.
+ *   - The host applies entries only up to `applicable` (committed and durable here), and none while
+ *     it executes an op with `install`.
+ */
+
+#ifndef TL_RAFT_H
+#define TL_RAFT_H
+
+#include "trilith/wire/conf_entry.h"
+#include "trilith/base/prng.h"
+#include "trilith/wire/raft_message.h"
+
+#define RAFT_LOG_RING_ENTRIES 65536u /* entries held in memory, a power of two */
+#define RAFT_UNCOMMITTED_BYTES_MAX (32u * 1024u * 1024u)
+#define RAFT_UNCOMMITTED_ENTRIES_MAX 32768u
+/* Of entries in memory that are committed and durable, applied or not. */
+#define RAFT_CACHE_BYTES_MAX (16u * 1024u * 1024u)
+#define RAFT_OPS_IN_FLIGHT_MAX 64u
+#define RAFT_OP_ENTRIES_MAX 4096u
+#define RAFT_INFLIGHT_BYTES_MAX (8u * 1024u * 1024u) /* appends unacknowledged by one peer */
+#define RAFT_INFLIGHT_MESSAGES_MAX 256u
+/* A peer is sent no further entries while this many bytes for it wait at the host. */
+#define RAFT_BACKLOG_BYTES_MAX (256u * 1024u)
+#define RAFT_PEERS_MAX (2u * RAFT_MEMBERS_MAX) /* members of a configuration and of the last one */
+
+enum raft_role {
+    RAFT_FOLLOWER = 0,
+    RAFT_PRECANDIDATE = 1,
+    RAFT_CANDIDATE = 2,
+    RAFT_LEADER = 3,
+};
+
+/* Of struct raft_conf (conf_entry.h). */
+bool raft_conf_is_voter(const struct raft_conf *conf, raft_id id);  /* in either half */
+bool raft_conf_is_member(const struct raft_conf *conf, raft_id id); /* voter or learner */
+
+/* Whether the members for which holds(context, id) is true are a quorum (of both halves). */
+bool raft_conf_has_quorum(const struct raft_conf *conf, bool (*holds)(const void *, raft_id),
+                          const void *context);
+
+/* The largest index that a quorum has reached, `match(context, id)` being each voter's. */
+raft_index raft_conf_quorum_index(const struct raft_conf *conf,
+                                  raft_index (*match)(const void *, raft_id), const void *context);
+
+/* The durable state besides the entries, written in the same transaction as they are. */
+struct raft_hard_state {
+    raft_term term;
+    raft_id vote;      /* this node's vote in `term`, or RAFT_ID_NONE */
+    raft_index commit; /* a lower bound of the commit index, <= the durable last index */
+};
+
+/* The newest deleted entry, after which the log begins; {0, 0, zero hash, 0} for a whole log. */
+struct raft_base {
+    raft_index index;
+    raft_term term;
+    struct hash128 hash;
+    uint64_t time_us;
+};
+
+struct raft_options {
+    raft_id self;
+    raft_group group;
+    /* Of the timeout jitter and of the first read token. It differs at every start, because late
+     * answers to tokens of an earlier process may still arrive. */
+    uint64_t seed;
+    uint64_t election_timeout_ns;   /* T: timeouts are uniform in [T, 2T); default 300 ms */
+    uint64_t heartbeat_interval_ns; /* default 50 ms */
+    /* Heartbeats are sent when the time modulo the interval is this. The groups of a host have the
+     * same phase, so that one turn and one frame to each peer have the heartbeats of all groups. */
+    uint64_t heartbeat_phase_ns;
+    /* The newest configuration at or below max(hard_state.commit, applied); those above are read
+     * from `entries`. All 0 for a node that waits to be added. */
+    struct raft_conf conf;
+
+    struct raft_hard_state hard_state; /* as recovered */
+    struct raft_base base;             /* as recovered */
+    raft_index applied;                /* of the table; base.index <= applied <= last_index */
+    raft_index last_index;
+    /* Entries (max(hard_state.commit, applied) - 1, last_index], or (base.index, last_index] when
+     * that is less; borrowed during create. entries[0] may be at or below commit, because the core
+     * needs the hash of the entry before each one that it may still replace. */
+    struct buf *const *entries;
+    uint32_t entries_count;
+
+    /* 0: the constants above. With smaller values a simulator reaches partial messages, full
+     * windows and reads of evicted entries in a short log. */
+    uint32_t append_entries_max;    /* RAFT_MESSAGE_ENTRIES_MAX */
+    uint32_t inflight_messages_max; /* RAFT_INFLIGHT_MESSAGES_MAX */
+    uint64_t message_bytes_max;     /* RAFT_MESSAGE_BYTES_MAX */
+    uint64_t inflight_bytes_max;    /* RAFT_INFLIGHT_BYTES_MAX */
+    uint64_t uncommitted_bytes_max; /* RAFT_UNCOMMITTED_BYTES_MAX */
+    uint64_t cache_bytes_max;       /* RAFT_CACHE_BYTES_MAX */
+};
+
+/* The switch to a snapshot (raft_snapshot_install()): an op without entries, truncation and hard
+ * state. The core issues no other op of the group until it is done, and the host does not call
+ * raft_applied() for the group until raft_append_done(). The host stops apply and flush, discards
+ * unflushed state, and in one transaction of the log env names the new table, writes base and
+ * configuration, and keeps the log's entries above the base or deletes all. */
+struct raft_install {
+    struct raft_base base;
+    struct raft_conf conf; /* in force at base.index */
+    bool keeps_suffix;     /* the log has the entry (base.index, base.term): those above it stay */
+};
+
+/* One atomic write to the log. Owned by the core until raft_append_done(sequence). */
+struct raft_append_op {
+    uint64_t sequence;        /* rises by one */
+    raft_index truncate_from; /* delete entries >= this first; 0: none */
+    uint32_t entries_count;   /* may be 0 */
+    struct buf **entries;     /* sealed, contiguous */
+    bool has_hard_state;
+    struct raft_hard_state hard_state;  /* valid if has_hard_state */
+    const struct raft_install *install; /* not NULL: this op is the switch to a snapshot */
+};
+
+/* Entries that a lagging peer needs and that are no longer in memory. The host reads the entries
+ * [first - 1, last_max] from the log and calls raft_log_read_done(); one at a time per peer. */
+struct raft_log_read {
+    raft_id peer;
+    raft_index first;
+    raft_index last_max; /* inclusive */
+    size_t bytes_max;    /* at least entry `first` is read even if larger */
+};
+
+/* A peer that needs deleted entries, and so a snapshot at or above `index`. Each request is given
+ * out once; the next one follows after raft_snapshot_sent() or raft_snapshot_failed(). Until the
+ * peer has installed the snapshot the host keeps the log from there on. It gives up when the peer's
+ * state is no longer RAFT_NEEDS_SNAPSHOT. */
+struct raft_snapshot_wanted {
+    raft_id peer;
+    raft_index index;
+};
+
+#define RAFT_OUTPUT_MESSAGES_MAX 1024u
+
+/* The work of the host in this turn. Overwritten by the next raft_output(). */
+struct raft_output {
+    uint32_t messages_count;
+    struct raft_message *messages; /* the host clears each one after encoding it */
+
+    const struct raft_append_op *op; /* NULL: nothing to write */
+
+    uint32_t log_reads_count;
+    struct raft_log_read log_reads[RAFT_PEERS_MAX];
+
+    uint32_t snapshots_count;
+    struct raft_snapshot_wanted snapshots[RAFT_PEERS_MAX];
+
+    raft_index commit;
+    raft_index applicable; /* min(commit, last durable index): apply up to here */
+
+    /* Read rounds <= reads_ready_round may be served once applied >= read_index. Both only rise. */
+    uint64_t reads_ready_round;
+    raft_index read_index;
+
+    /* Not 0: this log and a peer's differ around this index. The host checks the record
+     * verify_index on disk: if it is damaged, the process ends (exit 4), otherwise the host calls
+     * raft_verified(). Given out once per check, one check at a time. */
+    raft_index verify_index;
+    /* This log differs from those of the other nodes: a majority has reported that to this leader,
+     * which has stepped down, or for an election timeout a leader has committed entries that do not
+     * follow from this log. The process must end. */
+    bool is_chain_broken;
+
+    uint64_t deadline_ns; /* call raft_advance() at this time at the latest; UINT64_MAX: never */
+};
+
+struct raft;
+
+/* Creates a follower from the recovered state. Never fails on memory (process policy); asserts the
+ * relations between the options that recovery has checked. Time is 0 until raft_advance(). */
+struct raft *raft_create(const struct raft_options *options);
+void raft_destroy(struct raft *raft); /* accepts NULL */
+
+/* Sets the time (monotonic, ns; a smaller one than before is ignored) and fires due timers. */
+void raft_advance(struct raft *raft, uint64_t now_ns);
+
+/* Steps one message of a peer. `message` is taken: cleared on return. Messages of another group or
+ * to another id are dropped and counted. So are messages of an id that is not a member, except vote
+ * requests (thesis 4.2.3) and those that only a leader sends (4.2.2: a lagging node does not yet
+ * know the configuration of which its leader is a member). */
+void raft_message(struct raft *raft, struct raft_message *message);
+
+/* Seals `entry` (made by entry_create) as the next of this leader's log.
+ *
+ * time_us     the wanted time of the entry, which gets max(time_us, last entry's time + 1). The
+ *             caller bounds how fast it rises (src/node/rules/log_time.h).
+ * out_index, out_term   of the entry. It is lost when an entry of another term commits there.
+ *
+ * TL_OK takes `entry`; on an error it stays the caller's.
+ * TL_ERR_NOT_LEADER  nothing was proposed: this node does not lead, or transfers leadership.
+ * TL_ERR_FULL        the uncommitted tail is at its limit; nothing was proposed.
+ */
+TL_MUST_CHECK enum tl_err raft_propose(struct raft *raft, struct buf *entry, uint64_t time_us,
+                                       raft_index *out_index, raft_term *out_term);
+
+/* Changes to the voters, learners and epoch of `target`, whose outgoing half is empty. A change of
+ * voters uses a joint configuration (thesis 4.3), which this or any later leader leaves by itself;
+ * other changes take one entry. A configuration is in force from its append until it is truncated.
+ * After any outcome the caller derives the next change from status.conf.
+ *
+ * out_index, out_term   of the first entry.
+ *
+ * TL_ERR_NOT_LEADER  as in raft_propose().
+ * TL_ERR_BUSY        the active configuration is joint or not committed, or no entry of this term
+ *                    is committed: try again (Ongaro, raft-dev 2015-07-10: without an own-term
+ *                    commit two leaders can each change voters, and their quorums do not overlap).
+ * TL_ERR_STALE       the epoch is older than the active configuration's.
+ * TL_ERR_INVALID     the target is malformed, joint, equal to the present configuration, has more
+ *                    than RAFT_MEMBERS_MAX members together with it, or has a new voter that is not
+ *                    a learner now.
+ * TL_ERR_NO_QUORUM   a majority of the target's voters is not active, or a new one has not caught
+ *                    up: try again.
+ * TL_ERR_FULL        as in raft_propose(). */
+TL_MUST_CHECK enum tl_err raft_propose_conf(struct raft *raft, const struct raft_conf *target,
+                                            uint64_t time_us, raft_index *out_index,
+                                            raft_term *out_term);
+
+/* Transfers leadership to `target`, or with RAFT_ID_NONE to the best active voter. Until that is
+ * done or an election timeout has passed (status.transfer_target), proposals are refused; reads
+ * continue. Another target replaces the present one; the same one changes nothing.
+ *
+ * TL_ERR_NOT_LEADER  this node does not lead.
+ * TL_ERR_INVALID     the target is this node, not a member, a learner, or a voter that is being
+ *                    removed.
+ * TL_ERR_NO_QUORUM   no target was named, and no other voter is active. */
+TL_MUST_CHECK enum tl_err raft_transfer(struct raft *raft, raft_id target);
+
+/* Sets when the oldest unfinished log commit of this node began, by the clock of raft_advance();
+ * 0: no commit is in flight. Called when it changes, before raft_advance(). A node whose commit is
+ * older than 500 ms does not campaign. A leader then transfers leadership if an up-to-date voter
+ * has reported a healthy disk, at most once in ten seconds, and steps down when that has not
+ * succeeded after a second. */
+void raft_set_disk_began(struct raft *raft, uint64_t began_ns);
+
+/* Sets the age of the peer's oldest unfinished log commit, as the frame of its last message
+ * reports; 0: none. Called with each message of the peer. */
+void raft_set_peer_disk_age(struct raft *raft, raft_id peer, uint64_t age_ns);
+
+/* Sets whether the host has a reason why the peer should not lead. Then only a transfer that names
+ * the peer goes to it. Called repeatedly, like raft_set_peer_disk_age(), because the state of a
+ * peer begins anew when it is added again. */
+void raft_set_peer_unfit(struct raft *raft, raft_id peer, bool is_unfit);
+
+/* Sets how many bytes of the messages to the peer have not left the host, 0 at first. Called before
+ * raft_output(). The host calls raft_output() again when a backlog of RAFT_BACKLOG_BYTES_MAX or
+ * more has become smaller. */
+void raft_set_peer_backlog(struct raft *raft, raft_id peer, uint64_t bytes);
+
+/* Part of a message of the peer has arrived. When the peer is this follower's leader, that counts
+ * as a heartbeat; otherwise nothing happens. Fires no timer, unlike raft_advance(). */
+void raft_hear_partial(struct raft *raft, raft_id peer, uint64_t now_ns);
+
+/* Asks for a linearizable read index (thesis 6.4) and returns its round: the read may be served
+ * when output.reads_ready_round has reached it. Works in every role. Rounds survive changes of
+ * leader, because they are asked for again with a new token. Deadlines are up to the host. */
+uint64_t raft_read(struct raft *raft);
+
+/* The op with this sequence, the oldest in flight, is durable. */
+void raft_append_done(struct raft *raft, uint64_t sequence);
+
+/* Answers a raft_log_read. entries[0] is entry first - 1 unless that is the base. The core acquires
+ * references of its own; array and entries stay the caller's. entries_count 0: the entries were
+ * deleted meanwhile. The peer may have been removed. */
+void raft_log_read_done(struct raft *raft, raft_id peer, struct buf *const *entries,
+                        uint32_t entries_count);
+
+/* Entries up to `index` are applied; lets the core evict. index <= output.applicable. */
+void raft_applied(struct raft *raft, raft_index index);
+
+/* The log store has deleted entries: `base` is the newest deleted one, below `applied`. */
+void raft_compacted(struct raft *raft, const struct raft_base *base);
+
+/* The peer has installed a snapshot at `index`. Appends continue after it; if those entries were
+ * deleted meanwhile, another snapshot is requested. Usually the peer's own acknowledgement arrives
+ * first. Ignored when the peer needs no snapshot any more or was removed, or this node does not
+ * lead. */
+void raft_snapshot_sent(struct raft *raft, raft_id peer, raft_index index);
+
+/* The snapshot was not installed, and is requested again if still needed. Ignored as above. */
+void raft_snapshot_failed(struct raft *raft, raft_id peer);
+
+/* Whether a snapshot at `index` would be installed now. Called before a transfer is accepted. */
+bool raft_snapshot_is_wanted(const struct raft *raft, raft_index index);
+
+/* Installs a snapshot that is complete and durable in a second table: an op with `install` is in
+ * the next or a later raft_output(), after the ops in flight. Until that op is done this node does
+ * not campaign and accepts no entries; from then on its applied index is base->index.
+ *
+ * TL_OK             the op will follow.
+ * TL_ERR_STALE      the snapshot is at or below the commit index, or this node leads.
+ * TL_ERR_BUSY       another snapshot is being installed.
+ * TL_ERR_NO_LEADER  the log would become shorter, and `sender` is not known here as the leader: try
+ *                   again after the next message.
+ * TL_ERR_CORRUPT    the log has other bytes at the same index and term: one of the two is damaged.
+ */
+TL_MUST_CHECK enum tl_err raft_snapshot_install(struct raft *raft, raft_id sender,
+                                                const struct raft_base *base,
+                                                const struct raft_conf *conf);
+
+/* The record asked for by output.verify_index is good on disk. */
+void raft_verified(struct raft *raft);
+
+/* A hint that the peer's process has ended (connection reset and reconnect refused). If the peer is
+ * the leader, a pre-vote follows after 5-50 ms, which is safe because no lease depends on it. */
+void raft_peer_lost(struct raft *raft, raft_id peer);
+
+/* The output of this turn. Valid until the next call of any function but the queries below. */
+const struct raft_output *raft_output(struct raft *raft);
+
+/* Whether the message buffer could overflow in another step: then call raft_output() first. */
+bool raft_must_output(const struct raft *raft);
+
+/* ---- queries: change nothing ---- */
+
+/* The entry, borrowed until the next call; NULL when it is not in memory (read it from the log). */
+struct buf *raft_entry(const struct raft *raft, raft_index index);
+
+enum raft_progress_state {
+    RAFT_PROBE = 0,
+    RAFT_REPLICATE = 1,
+    RAFT_NEEDS_SNAPSHOT = 2, /* the entries that it needs are deleted */
+};
+
+struct raft_peer_status {
+    raft_id id;
+    raft_index match;
+    raft_index next;
+    enum raft_progress_state state;
+    bool is_recently_active; /* heard from within an election timeout */
+    bool is_awaited;         /* not heard yet, in its first election timeout with this leader */
+    bool is_caught_up;       /* active, lags at most an election timeout: may become a voter */
+    bool has_timeout_now;    /* was sent a TIMEOUT_NOW in this term, and may still campaign */
+};
+
+struct raft_status {
+    enum raft_role role;
+    raft_term term;
+    raft_id vote;
+    raft_id leader; /* RAFT_ID_NONE: none known */
+    /* Heard from a leader within an election timeout; as leader: from a quorum. */
+    bool has_quorum;
+    raft_index first; /* base.index + 1 */
+    raft_index last;
+    raft_index durable; /* last index whose op is done */
+    raft_index commit;
+    raft_index applied;
+    raft_index leader_commit; /* the highest one received from a leader; own commit as leader */
+    uint64_t last_time_us;    /* of the last entry */
+    uint64_t uncommitted_bytes;
+    uint64_t memory_bytes; /* of entries in memory */
+    struct raft_conf conf; /* the newest in the log */
+    raft_index conf_index; /* of its entry; 0: older than what the core was given */
+    bool is_conf_committed;
+    bool is_installing;      /* a snapshot */
+    raft_id transfer_target; /* leader: RAFT_ID_NONE when none is under way */
+    uint32_t peers_count;    /* leader only, else 0 */
+    struct raft_peer_status peers[RAFT_PEERS_MAX];
+    /* Since create. */
+    uint64_t elections_started_count;
+    uint64_t elections_won_count;
+    uint64_t leader_changes_count; /* times a leader other than the last one became known */
+    uint64_t messages_dropped_count;
+    uint64_t read_rounds_count; /* of this leader: quorum rounds begun */
+    uint64_t chain_mismatches_count;
+    uint64_t transfers_count;   /* begun, by request or not */
+    uint64_t disk_stalls_count; /* transfers begun because the disk hung */
+    uint64_t installs_count;
+};
+
+void raft_get_status(const struct raft *raft, struct raft_status *out_status);
+/* Borrowed until the next call. */
+const struct raft_conf *raft_newest_conf(const struct raft *raft);
+raft_id raft_transfer_target(const struct raft *raft); /* RAFT_ID_NONE: none is under way */
+
+/* Single fields of the status, without the cost of the rest. */
+enum raft_role raft_role_of(const struct raft *raft);
+raft_id raft_leader(const struct raft *raft);
+raft_term raft_current_term(const struct raft *raft);
+uint64_t raft_last_time_us(const struct raft *raft); /* of the last entry */
+
+/* As the leader: the term, when it began to lead, and the time of the last entry then. */
+struct raft_leadership {
+    raft_term term;
+    uint64_t began_ns; /* by the clock of raft_advance(); after that entry was made */
+    uint64_t last_time_us;
+};
+struct raft_leadership raft_leadership_of(const struct raft *raft);
+
+#endif

@@ -1,0 +1,119 @@
+/* data_dir.h - the data directory of a node: lock, format mark, identity.
+ *
+ * Role:       DIR/lock (flock), DIR/identity (format, store id, address, checksum), DIR/log (log
+ *             env), DIR/kv.<group>.<n> (tables), DIR/diverged and DIR/refused (marks).
+ *             src/store/FORMAT.md 1.
+ * Thread:     the owner, before anything else runs.
+ * Blocking:   creation waits for fsync of file and directory: an identity is durable before it is
+ *             used.
+ */
+
+#ifndef TL_DATA_DIR_H
+#define TL_DATA_DIR_H
+
+#include "trilith/wire/genesis.h"
+
+#define DATA_DIR_FORMAT 1u
+
+struct data_dir;
+
+/* Creates (with parents) or opens the directory, locks it, and reads or creates the identity.
+ *
+ * address    of this node; a directory made under another address is refused.
+ *
+ * TL_ERR_IN_USE        another process holds the lock.
+ * TL_ERR_FOREIGN       not empty and without our identity file, or of another address.
+ * TL_ERR_NEWER_FORMAT  written by a newer version.
+ * TL_ERR_CORRUPT       the identity fails its checksum.
+ * TL_ERR_DENIED        no permission, a file in its place, a path that is too long or leads
+ *                      nowhere; also on file systems where a flush does not make data durable on a
+ *                      device of this machine (in memory, of other machines, overlay, FUSE), unless
+ *                      `allow_any_fs`.
+ * TL_ERR_FULL          the process may not open more files.
+ * TL_ERR_IO, TL_ERR_NO_SPACE  the directory cannot be created, read or flushed.
+ * *out_fault carries the sentence for the user.
+ */
+TL_MUST_CHECK enum tl_err data_dir_open(const char *path, const char *address, bool allow_any_fs,
+                                        struct data_dir **out_dir, struct tl_fault *out_fault);
+/* false: there is no identity, so data_dir_open() would create one. true: there is one, or that is
+ * unknown. */
+bool data_dir_is_made(const char *path);
+/* Returns whether the directory contains a table that only a sharded cluster has. Takes no lock.
+ * Returns false if the directory cannot be read. */
+bool data_dir_has_tablets(const char *path);
+void data_dir_close(struct data_dir *dir); /* releases the lock; accepts NULL */
+/* Of a start that has failed, before data_dir_close() and with nothing in it open any more: deletes
+ * what is in the directory if this open has made it. No other node may have heard of the store. */
+void data_dir_discard(struct data_dir *dir);
+
+/* Opens an existing directory of any address for inspection: takes the lock and reads the identity.
+ * It writes only the process id into the lock file.
+ *
+ * TL_ERR_NOT_FOUND     no such directory.
+ * TL_ERR_FOREIGN       not a directory, or one without an identity file: foreign, or never used.
+ * TL_ERR_IN_USE, TL_ERR_NEWER_FORMAT, TL_ERR_CORRUPT, TL_ERR_IO  as data_dir_open().
+ */
+TL_MUST_CHECK enum tl_err data_dir_open_to_inspect(const char *path, struct data_dir **out_dir,
+                                                   struct tl_fault *out_fault);
+
+const struct store_id *data_dir_store_id(const struct data_dir *dir);
+/* The number (statfs(2), f_type) of a file system on which a flush may not make data durable; 0: a
+ * known file system, or not checked (`allow_any_fs`). */
+uint32_t data_dir_unknown_fs(const struct data_dir *dir);
+const char *data_dir_path(const struct data_dir *dir);
+const char *data_dir_address(const struct data_dir *dir);
+
+/* Creates the subdirectory durably, if it is absent, and writes its path to out_path.
+ * name: "log", "kv.<group>.<n>". */
+TL_MUST_CHECK enum tl_err data_dir_sub(const struct data_dir *dir, const char *name, char *out_path,
+                                       size_t path_bytes, struct tl_fault *out_fault);
+
+/* Marks the directory for as long as the identity exists: its state of a group differs from that of
+ * most other replicas, so no node serves clients from it any more. Durable on return. */
+TL_MUST_CHECK enum tl_err data_dir_mark_diverged(const struct data_dir *dir, raft_group group,
+                                                 raft_index index, struct tl_fault *out_fault);
+/* TL_ERR_NOT_FOUND: it is not marked. An unreadable mark counts, with *out_index 0. Any other
+ * error: it is unknown whether it is marked. */
+TL_MUST_CHECK enum tl_err data_dir_diverged(const struct data_dir *dir, raft_group *out_group,
+                                            raft_index *out_index, struct tl_fault *out_fault);
+
+/* Marks the directory for as long as the identity exists: the cluster has refused this store,
+ * because the disk is an old copy of itself. Durable on return. */
+TL_MUST_CHECK enum tl_err data_dir_mark_refused(const struct data_dir *dir,
+                                                struct tl_fault *out_fault);
+/* TL_ERR_NOT_FOUND: it is not marked. Any other error: it is unknown. */
+TL_MUST_CHECK enum tl_err data_dir_refused(const struct data_dir *dir, struct tl_fault *out_fault);
+
+/* A table's directory, kv.<group>.<number>. log_group_info.table_number is the number in use. */
+struct data_dir_table {
+    raft_group group;
+    uint64_t number;
+};
+
+/* Writes its path to out_path, without creating it. */
+TL_MUST_CHECK enum tl_err data_dir_table_path(const struct data_dir *dir,
+                                              struct data_dir_table table, char *out_path,
+                                              size_t path_bytes, struct tl_fault *out_fault);
+
+/* Creates its directory durably, if it is absent, and writes its path to out_path. */
+TL_MUST_CHECK enum tl_err data_dir_table_make(const struct data_dir *dir,
+                                              struct data_dir_table table, char *out_path,
+                                              size_t path_bytes, struct tl_fault *out_fault);
+
+/* Lists the existing tables, in no order: at most tables_max of them in out_tables, and their total
+ * number in *out_count. */
+TL_MUST_CHECK enum tl_err data_dir_tables(const struct data_dir *dir,
+                                          struct data_dir_table *out_tables, uint32_t tables_max,
+                                          uint32_t *out_count, struct tl_fault *out_fault);
+
+/* Deletes the directories of all tables except `tables`: a crash may have left one that was being
+ * installed or had been replaced. At start, before a table is opened. */
+TL_MUST_CHECK enum tl_err data_dir_keep_tables(const struct data_dir *dir,
+                                               const struct data_dir_table *tables,
+                                               uint32_t tables_count, uint32_t *out_deleted_count,
+                                               struct tl_fault *out_fault);
+
+/* Free bytes of the file system, even if the directory was deleted. */
+uint64_t data_dir_free_bytes(const struct data_dir *dir);
+
+#endif

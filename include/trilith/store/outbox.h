@@ -1,0 +1,124 @@
+/* outbox.h - writes that a store has accepted without a quorum, until the cluster executes them.
+ *
+ * Role:       The entries in memory, in their order. log_store.h keeps them on the disk; the node
+ *             accepts, reads and sends them (src/node/requests/tentative.c, src/node/outbox).
+ * Thread:     the loop thread. The log writer reads the entries of an outbox_op until that op is
+ *             done; meanwhile entries are only added.
+ * Ownership:  the outbox owns its entries.
+ * Limits:     OUTBOX_ENTRIES_MAX, OUTBOX_BYTES_MAX.
+ *
+ * Entries are sent one after the other as ordinary conditional writes. The Idempotency-Key of each
+ * is made of the store id and the entry's number. An entry takes effect once, or never if its
+ * condition does not hold any more.
+ *
+ * The process may end, or lose its peers, after it has sent an entry and before it gets the result.
+ * To repeat the request is not always safe then, because the group deletes idempotency records: at
+ * the earliest after 60 s of log time, and only when later keyed requests need the room. So:
+ *
+ *   - Before an entry is sent, a mark with its number is written to the disk. Only marked entries
+ *     can have taken effect without the outbox knowing the result. Each group has at most one, so
+ *     a group that has lost its quorum does not keep the entries of other groups waiting.
+ *   - Records are numbered and are deleted in that order. The mark contains the group's next number
+ *     before the entry was sent, so the entry's record cannot have a lower one. As long as no
+ *     record from there on is deleted, a linearizable read shows the outcome: if the entry has no
+ *     record, it has not taken effect, and is sent again. If the first request still arrives after
+ *     that, the record of the second one prevents its execution, and vice versa.
+ *   - If such records are deleted, a missing record shows nothing. Then the condition decides:
+ *       a revision     The entry replaces or deletes one revision of its key. If it has taken
+ *                      effect, the key never has this revision again, and the condition of a repeat
+ *                      fails. So it is sent again.
+ *       the key is     The entry may have created the key, and another client may have deleted it
+ *       absent         since. A repeat would create it again. So the entry is dropped, and the
+ *                      reason is logged.
+ *     This happens only after an interruption of more than a minute between request and result.
+ */
+
+#ifndef TL_OUTBOX_H
+#define TL_OUTBOX_H
+
+#include "trilith/wire/command.h"
+#include "trilith/wire/genesis.h"
+
+#define OUTBOX_ENTRIES_MAX 16384u
+#define OUTBOX_BYTES_MAX (32u * 1024u * 1024u)
+
+struct outbox_entry {
+    uint64_t number; /* from 1; a store uses none twice */
+    raft_group group;
+    uint64_t previous;      /* the entry of the same key that it follows; 0: it follows a row */
+    uint64_t revision;      /* of that row; 0: there was none */
+    uint64_t time_us;       /* in the answer to its client */
+    struct buf *buf;        /* command_encode() of a put or delete without condition and key */
+    struct command command; /* decoded; borrows from buf */
+    struct outbox_entry *next;
+};
+
+/* A mark says that an entry may have been sent. */
+struct outbox_mark {
+    uint64_t number;       /* of the entry */
+    uint64_t records_next; /* of its group, before the entry was sent */
+};
+#define OUTBOX_MARKS_MAX GENESIS_GROUPS_MAX
+
+/* The state beside the entries. */
+struct outbox_head {
+    uint64_t number; /* the last one in use */
+    uint32_t marks_count;
+    struct outbox_mark marks[OUTBOX_MARKS_MAX]; /* each names an entry of the outbox */
+};
+
+struct outbox {
+    struct outbox_head head;
+    struct outbox_entry *first; /* by number */
+    struct outbox_entry *last;
+    uint32_t count;
+    size_t bytes;
+};
+
+/* A change of the outbox on the disk, in one transaction. */
+struct outbox_op {
+    struct outbox_head head;
+    const struct outbox_entry *added; /* the first new entry */
+    uint32_t added_count;
+    uint64_t removed; /* 0: none */
+    /* The entry that followed the removed one, and now follows the row it has written. 0: none. */
+    uint64_t moved;
+    uint64_t revision; /* of that row; 0: it is deleted */
+};
+
+/* Whether there is room for another entry with a buf of this size. */
+bool outbox_has_room(const struct outbox *outbox, size_t buf_bytes);
+/* Adds an entry with the next number. Takes `buf`, for which there is room (outbox_has_room()). The
+ * caller sets `previous` and `revision`. */
+struct outbox_entry *outbox_add(struct outbox *outbox, raft_group group, struct buf *buf);
+/* Adds an entry from the disk at the end. Takes `buf`, also on failure. TL_ERR_CORRUPT: it is not a
+ * valid entry, or its number is not above that of the last one. */
+TL_MUST_CHECK enum tl_err outbox_restore(struct outbox *outbox, const struct outbox_entry *fields,
+                                         struct buf *buf);
+const struct outbox_entry *outbox_find(const struct outbox *outbox, uint64_t number);
+/* Whether an entry has this key. */
+bool outbox_holds(const struct outbox *outbox, struct bytes key);
+/* Returns the mark of an entry, or NULL. It is valid until the marks change. */
+const struct outbox_mark *outbox_find_mark(const struct outbox *outbox, uint64_t number);
+/* Adds a mark, or replaces that of the same entry. No other entry of its group is marked. */
+void outbox_set_mark(struct outbox *outbox, struct outbox_mark mark);
+/* Removes the mark of an entry, if it has one. */
+void outbox_clear_mark(struct outbox *outbox, uint64_t number);
+/* Removes an entry with its mark, and frees it. */
+void outbox_remove(struct outbox *outbox, uint64_t number);
+void outbox_clear(struct outbox *outbox);
+
+/* The entry that follows `number`; NULL: none does. */
+struct outbox_entry *outbox_successor(const struct outbox *outbox, uint64_t number);
+
+/* The newest entry of the key, with a number up to `number_max`, that follows the row of this
+ * revision (0: there is no row) directly or through other entries. NULL: the row is the newest.
+ *
+ * made  an entry that was executed and has written this row; 0: none */
+const struct outbox_entry *outbox_newest(const struct outbox *outbox, struct bytes key,
+                                         uint64_t revision, uint64_t made, uint64_t number_max);
+
+/* The Idempotency-Key of an entry. Its bytes cannot be those of a header. */
+struct hash128 outbox_key(const struct store_id *store_id, uint64_t number);
+
+#endif

@@ -1,0 +1,115 @@
+/* snapshot.h - cuts a group's table into chunks, and builds a second table from them.
+ *
+ * Role:       The two ends of a transfer. A snapshot is a table as of one read transaction. Its
+ *             chunks are read from that transaction, or from a copy in an unlinked file, the spool.
+ *             The first costs less, but LMDB does not reuse the pages that are freed meanwhile. A
+ *             stage writes chunks into a new table's directory; log_op.install then makes it the
+ *             group's table. src/wire/FORMAT.md 10 has the chunks, src/store/FORMAT.md 4 the steps.
+ * Thread:     one at a time per object; not the loop thread.
+ * Blocking:   all of it waits for the disk.
+ * Errors:     TL_ERR_CORRUPT, TL_ERR_NEWER_FORMAT of a sender: its table is damaged, and the
+ *             process must end. After any other error the node's own state is intact: the transfer
+ *             ends, and is begun again later.
+ */
+
+#ifndef TL_SNAPSHOT_H
+#define TL_SNAPSHOT_H
+
+#include "trilith/wire/snapshot_chunk.h"
+#include "trilith/store/table.h"
+
+#define SNAPSHOT_CHUNK_LIMIT_DEFAULT (256u * 1024u)
+
+struct snapshot;
+
+struct snapshot_cut_options {
+    const char *dir; /* for the file of the spool: the data directory */
+    raft_group group;
+    uint32_t chunk_limit; /* 0: SNAPSHOT_CHUNK_LIMIT_DEFAULT */
+    bool is_spooled;      /* as with snapshot_spool() after the cut, but the table is read once */
+    /* Called before every chunk; true ends the cut with TL_ERR_CANCELED. The transaction of a cut
+     * must not become too old, because LMDB does not reuse pages freed meanwhile. NULL: never. */
+    bool (*is_stopped)(void *context);
+    void *context;
+};
+
+/* Cuts the table as of the begin of the reader's transaction. All items are checked as in
+ * table_verify(), so that no damage is sent.
+ *
+ * reader  of the table, not begun; taken in every case. It keeps the table open until the snapshot
+ *         is spooled or destroyed, even if the table is replaced.
+ *
+ * TL_ERR_CANCELED, TL_ERR_IO, TL_ERR_NO_SPACE: there is no snapshot.
+ */
+TL_MUST_CHECK enum tl_err snapshot_cut(const struct snapshot_cut_options *options,
+                                       struct table_reader *reader, struct snapshot **out_snapshot,
+                                       struct tl_fault *out_fault);
+void snapshot_destroy(struct snapshot *snapshot); /* accepts NULL; deletes the spool */
+
+/* Copies the chunks of a snapshot that is not spooled into a spool, and ends its transaction. The
+ * options and errors are those of its cut. After an error the snapshot can only be destroyed. */
+TL_MUST_CHECK enum tl_err snapshot_spool(struct snapshot *snapshot,
+                                         const struct snapshot_cut_options *options,
+                                         struct tl_fault *out_fault);
+bool snapshot_is_spooled(const struct snapshot *snapshot);
+
+const struct snapshot_info *snapshot_get_info(const struct snapshot *snapshot);
+
+/* Reads chunk `number` (< chunks_count) into a buf, after head_bytes free bytes for a frame's
+ * header. Chunks may be read in any order and repeatedly, because a transfer resumes after a lost
+ * connection.
+ *
+ * TL_ERR_IO  also when the spool's bytes fail their checksum. */
+TL_MUST_CHECK enum tl_err snapshot_read(struct snapshot *snapshot, uint32_t number,
+                                        size_t head_bytes, struct buf **out_chunk,
+                                        struct tl_fault *out_fault);
+
+struct snapshot_stage;
+
+struct snapshot_stage_options {
+    const char *dir; /* of data_dir_table_make(), of a number above the one in use; emptied */
+    raft_group group;
+    size_t map_bytes;
+};
+
+/* Begins with chunk 0, as received from a peer.
+ *
+ * TL_ERR_INVALID, TL_ERR_NEWER_FORMAT  not a chunk 0. TL_ERR_FOREIGN: of another group.
+ * TL_ERR_IO, TL_ERR_NO_SPACE, TL_ERR_FULL
+ */
+TL_MUST_CHECK enum tl_err snapshot_stage_create(const struct snapshot_stage_options *options,
+                                                struct bytes chunk,
+                                                struct snapshot_stage **out_stage,
+                                                struct tl_fault *out_fault);
+
+/* The number of the next chunk; chunks_count when all are there. */
+uint32_t snapshot_stage_next(const struct snapshot_stage *stage);
+
+/* Writes the next chunk, as a whole or not at all. It is durable only after
+ * snapshot_stage_finish().
+ *
+ * TL_ERR_INVALID       malformed, or damaged, or its items are.
+ * TL_ERR_NEWER_FORMAT
+ * TL_ERR_FOREIGN       of another snapshot or group.
+ * TL_ERR_OUT_OF_ORDER  not the next one: a repeated or an early chunk.
+ *                      After these four the stage is unchanged and can continue.
+ * TL_ERR_IO, TL_ERR_NO_SPACE, TL_ERR_FULL (the map)  the stage is broken: abort it.
+ */
+TL_MUST_CHECK enum tl_err snapshot_stage_write(struct snapshot_stage *stage, struct bytes chunk,
+                                               struct tl_fault *out_fault);
+
+/* Checks that the items add up to the state's counts and digests, makes the table durable, and
+ * frees the stage in every case. TL_OK: its directory holds a table for table_open(), at
+ * info.state.index. Otherwise the directory is deleted.
+ *
+ * TL_ERR_OUT_OF_ORDER  chunks are missing. TL_ERR_INVALID: the items do not add up.
+ * TL_ERR_IO, TL_ERR_NO_SPACE, TL_ERR_FULL
+ */
+TL_MUST_CHECK enum tl_err snapshot_stage_finish(struct snapshot_stage *stage,
+                                                struct tl_fault *out_fault);
+
+/* Frees the stage and deletes its directory. After an error the next start deletes the rest.
+ * Accepts NULL. */
+void snapshot_stage_abort(struct snapshot_stage *stage);
+
+#endif

@@ -1,0 +1,103 @@
+/* table.h - the key/value table of one group replica: one LMDB environment.
+ *
+ * Role:       Contains the flushed state of the group at exactly one index. Written only by whole
+ *             generations (table_flush), read through pooled transactions. src/store/FORMAT.md 3.
+ * Thread:     open, close: the owner. table_flush(): one thread, the flusher. Readers: any thread,
+ *             one at a time per reader.
+ * Blocking:   table_flush() waits for its fsync; reads may fault pages in.
+ * Ownership:  values point into the map and are borrowed inside begin/end.
+ * Errors:     TL_ERR_IO, TL_ERR_FULL, TL_ERR_NO_SPACE, TL_ERR_CORRUPT of a flush latch the table:
+ *             the process must end. It must also end after TL_ERR_CORRUPT of a read, which returns
+ *             no damaged data.
+ */
+
+#ifndef TL_TABLE_H
+#define TL_TABLE_H
+
+#include "trilith/store/generation.h"
+#include "trilith/wire/row.h"
+
+struct table;
+struct table_reader;
+
+struct table_options {
+    const char *dir; /* existing directory; copied */
+    raft_group group;
+    size_t map_bytes; /* limit of the data, which the writer has to observe; 1 TiB by default */
+    /* The map is larger by this, even if the data file is longer than map_bytes: for writes that
+     * were accepted before the limit was reached, and for the pages that a flush replaces, even a
+     * flush of deletions. It costs address space only. */
+    size_t map_headroom_bytes;
+    uint32_t readers_max;
+    /* For inspection: the table is not created, not written, and has no lock file. Only while the
+     * data directory's lock is held; table_flush() is not called. */
+    bool is_read_only;
+};
+
+/* Opens or creates the table. A new one has a group_state of all zeros; its file appears complete,
+ * by a rename. The caller compares the state with the log's base to see whether the table may be
+ * new or is too old.
+ *
+ * TL_ERR_IO, TL_ERR_NO_SPACE, TL_ERR_CORRUPT, TL_ERR_NEWER_FORMAT: *out_fault says what.
+ * TL_ERR_NOT_FOUND: is_read_only, and there is no table.
+ */
+TL_MUST_CHECK enum tl_err table_open(const struct table_options *options, struct table **out_table,
+                                     struct tl_fault *out_fault);
+void table_close(struct table *table); /* accepts NULL; readers are destroyed before */
+
+const char *table_dir(const struct table *table); /* any thread */
+
+/* Deletes the directory of a table, which is not open, and its files. After a crash in the middle
+ * the same call deletes the rest. A missing directory is not an error. */
+TL_MUST_CHECK enum tl_err table_delete(const char *dir, struct tl_fault *out_fault);
+
+/* The state of the last flush, or as found at open. Owner's thread, no flush running. */
+const struct group_state *table_state(const struct table *table);
+
+/* Bytes of the pages that hold rows, as of the last flush: about what a copy takes. Any thread. */
+uint64_t table_data_bytes(const struct table *table);
+
+/* Writes a frozen generation and its final state in one synced transaction, in key order.
+ * generation->first == the table's index. TL_OK: durable. Otherwise the outcome is unknown;
+ * TL_ERR_IO also when the data file was deleted meanwhile. */
+TL_MUST_CHECK enum tl_err table_flush(struct table *table, const struct generation *generation,
+                                      struct tl_fault *out_fault);
+
+TL_MUST_CHECK enum tl_err table_reader_create(struct table *table,
+                                              struct table_reader **out_reader);
+void table_reader_destroy(struct table_reader *reader); /* accepts NULL */
+
+/* Begins a read transaction; *out_index is the index of the state that it sees. It ends with
+ * table_reader_end(), or with another begin. It lasts at most one turn of the loop. */
+TL_MUST_CHECK enum tl_err table_reader_begin(struct table_reader *reader, raft_index *out_index,
+                                             struct tl_fault *out_fault);
+void table_reader_end(struct table_reader *reader);
+
+/* Looks up an env key (with its kind byte) inside begin/end. *out_value points into the map and is
+ * borrowed until table_reader_end(). A row's header is checked (TL_ERR_CORRUPT); the caller checks
+ * records and queue items when it decodes them. TL_ERR_NOT_FOUND when absent. */
+TL_MUST_CHECK enum tl_err table_get(struct table_reader *reader, struct bytes env_key,
+                                    struct bytes *out_value, struct tl_fault *out_fault);
+
+/* The result of table_verify(). */
+struct table_totals {
+    uint64_t rows_count;
+    uint64_t records_count;
+    uint64_t queue_items_count;
+    uint64_t bytes; /* of keys and values */
+};
+
+/* Checks all rows with their values, all records and queue items, that records and queue match, and
+ * that counts and digests are those of the state row. Inside begin/end. on_progress (NULL allowed)
+ * is called about every TABLE_VERIFY_STEP items and at the end; false ends the check.
+ *
+ * TL_ERR_CORRUPT, TL_ERR_NEWER_FORMAT: *out_fault says what. TL_ERR_CANCELED: by on_progress.
+ */
+#define TABLE_VERIFY_STEP 4096u
+TL_MUST_CHECK enum tl_err table_verify(struct table_reader *reader,
+                                       bool (*on_progress)(void *context, uint64_t items_done,
+                                                           uint64_t items_count),
+                                       void *context, struct table_totals *out_totals,
+                                       struct tl_fault *out_fault);
+
+#endif

@@ -1,0 +1,40 @@
+/* conf_entry.h - a group's configuration, and its encoding in log entries.
+ *
+ * Role:       Encoding of configurations (src/wire/FORMAT.md 8): the payload of ENTRY_CONF, which
+ *             the log store and a table's state also store. raft.h says how a configuration decides
+ *             votes and commitment.
+ * Thread:     pure.
+ */
+
+#ifndef TL_CONF_ENTRY_H
+#define TL_CONF_ENTRY_H
+
+#include "trilith/base/codec.h"
+#include "trilith/wire/entry.h"
+
+/* A configuration. Joint while outgoing_count > 0 (thesis 4.3): votes, commitment, reads and
+ * CheckQuorum then need a majority of both `voters` and `outgoing`. A voter that is being demoted
+ * is in both `outgoing` and `learners`: it becomes a learner when the group leaves the joint
+ * configuration. */
+struct raft_conf {
+    uint32_t voters_count;
+    uint32_t outgoing_count;
+    uint32_t learners_count;
+    raft_id voters[RAFT_MEMBERS_MAX];
+    raft_id outgoing[RAFT_MEMBERS_MAX];
+    raft_id learners[RAFT_MEMBERS_MAX];
+    uint64_t epoch; /* of the placement that it was derived from; genesis: 0 */
+};
+
+/* Whether the configuration is valid: it has a voter, no id 0, no id twice in one of its lists, no
+ * learner that is also a voter, and at most RAFT_MEMBERS_MAX members in all. */
+bool raft_conf_is_right(const struct raft_conf *conf);
+
+/* A new ENTRY_CONF entry, not sealed. The configuration is valid. */
+struct buf *conf_entry_create(const struct raft_conf *conf);
+
+/* Decodes the configuration in the payload of an ENTRY_CONF or an ENTRY_GENESIS. Total: TL_OK, or
+ * TL_ERR_INVALID for any other bytes. */
+TL_MUST_CHECK enum tl_err conf_payload_decode(struct bytes payload, struct raft_conf *out_conf);
+
+#endif

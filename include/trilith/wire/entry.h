@@ -1,0 +1,86 @@
+/* entry.h - a log entry as it is hashed, sent and stored: one encoding for all three.
+ *
+ * Role:       Layout, sealing and checking of entries (src/wire/FORMAT.md 1). The leader encodes an
+ *             entry once; its bytes are the same in memory, on the wire and in the log env.
+ * Thread:     pure.
+ * Ownership:  an entry is a `struct buf`: ENTRY_HEADER_BYTES of header, then the payload. The
+ *             proposer leaves room for the header, and the core fills it in (entry_seal).
+ */
+
+#ifndef TL_ENTRY_H
+#define TL_ENTRY_H
+
+#include "trilith/base/buf.h"
+#include "trilith/base/error.h"
+#include "trilith/base/hash.h"
+
+typedef uint64_t raft_index; /* 1-based; 0 is "before the first entry" */
+typedef uint64_t raft_term;  /* 0 only before genesis */
+typedef uint64_t raft_id;    /* a member of a group: first 8 bytes of its store id; never 0 */
+typedef uint32_t raft_group; /* 0 is the cluster's metadata, 1 and up hold data */
+
+/* No correct peer sends a larger term or index; sums of smaller ones cannot overflow. */
+#define RAFT_NUMBER_MAX (UINT64_C(1) << 62)
+
+#define RAFT_ID_NONE ((raft_id)0)
+#define RAFT_MEMBERS_MAX 16u /* voters and learners of one group */
+
+#define ENTRY_FORMAT 1u
+#define ENTRY_HEADER_BYTES 64u
+/* Largest payload: a command with a key and a 2 MiB value (the limit of --max-value-size). */
+#define ENTRY_PAYLOAD_BYTES_MAX (2u * 1024u * 1024u + 64u * 1024u)
+
+/* Stored and sent: explicit numbers. */
+enum entry_type {
+    ENTRY_GENESIS = 1, /* index 1 of every group; payload: struct genesis */
+    ENTRY_NOOP = 2,    /* the first entry of a leader's term; empty payload */
+    ENTRY_COMMAND = 3, /* payload: struct command */
+    ENTRY_CONF = 4,    /* payload: a configuration */
+};
+
+/* The latest time of an entry. The time of a genesis is at most half of it (genesis.h), so the
+ * times of a log never reach this limit, whatever time the log begins with. */
+#define ENTRY_TIME_MAX_US (UINT64_MAX / 2)
+
+/* The decoded header. */
+struct entry_header {
+    enum entry_type type;
+    raft_group group;
+    raft_index index;
+    raft_term term;
+    uint64_t time_us;    /* hybrid time: microseconds since 1970, strictly rising along the log */
+    struct hash128 hash; /* chain hash of the previous hash, the fields above, and the payload */
+    uint32_t payload_bytes;
+};
+
+/* A buf with count = ENTRY_HEADER_BYTES + payload_bytes. All fields of the header but the type are
+ * zero; the caller fills the payload at buf->data + ENTRY_HEADER_BYTES. */
+struct buf *entry_create(enum entry_type type, size_t payload_bytes);
+
+/* Completes the entry's header in place with group, index, term and time from *header, the
+ * payload's length from entry->count, and the chain hash. Sets header->type, hash and
+ * payload_bytes. */
+void entry_seal(struct buf *entry, struct hash128 previous_hash, struct entry_header *header);
+
+/* Decodes and checks the header of an entry that came from disk or peer: format, known type,
+ * payload_bytes == source.count - ENTRY_HEADER_BYTES, index and term > 0, a possible time. Does not
+ * check the hash. TL_ERR_CORRUPT otherwise; *out_header is then untouched. */
+TL_MUST_CHECK enum tl_err entry_decode(struct bytes source, struct entry_header *out_header);
+
+/* The payload's length according to the header, unchecked: finds the end of an entry that is
+ * followed by others. entry_decode() then checks the length. */
+uint32_t entry_claimed_payload_bytes(const uint8_t header[ENTRY_HEADER_BYTES]);
+
+/* Whether the entry's chain hash is correct for an entry that follows `previous_hash`. `source` has
+ * passed entry_decode(). */
+bool entry_hash_is_right(struct bytes source, struct hash128 previous_hash);
+
+/* Fields of an entry that was sealed here or has passed entry_decode(). */
+enum entry_type entry_type_of(const struct buf *entry);
+raft_index entry_index(const struct buf *entry);
+raft_term entry_term(const struct buf *entry);
+uint64_t entry_time_us(const struct buf *entry);
+struct hash128 entry_hash(const struct buf *entry);
+struct bytes entry_payload(const struct buf *entry);
+
+#endif

@@ -1,0 +1,111 @@
+/* fetch.h - the encoding of a read that another node executes, and of its result.
+ *
+ * Role:       A node without a replica of a tablet asks a node that has one for a row, a page of
+ *             rows or a count (src/wire/FORMAT.md 7). Such a read is always linearizable, and the
+ *             receiver never forwards it.
+ * Thread:     pure.
+ */
+
+#ifndef TL_FETCH_H
+#define TL_FETCH_H
+
+#include "trilith/wire/frame.h"
+#include "trilith/wire/row.h"
+
+enum fetch_kind {
+    FETCH_ROW = 1,   /* the row of a key */
+    FETCH_PAGE = 2,  /* rows of a range, in its order */
+    FETCH_COUNT = 3, /* the number of rows in a range */
+    /* The idempotency record of a key. It is sent only to peers with HELLO_FEATURE_RECORD. */
+    FETCH_RECORD = 4,
+};
+
+/* Keys of users, each of at most KEY_BYTES_MAX bytes; empty: no such bound (scan.h). */
+struct fetch {
+    uint64_t request_id;
+    raft_group group;
+    uint32_t timeout_ms;
+    enum fetch_kind kind;
+    struct bytes key;    /* FETCH_ROW: not empty; FETCH_RECORD: HASH_BYTES */
+    struct bytes prefix; /* FETCH_PAGE, FETCH_COUNT */
+    struct bytes start;
+    struct bytes end;
+    struct bytes after;
+    bool is_reverse;
+    bool has_no_values; /* FETCH_PAGE: rows come without their values */
+    uint32_t rows_max;  /* FETCH_PAGE: >= 1 */
+};
+
+static inline bool fetch_has_range(const struct fetch *fetch)
+{
+    return fetch->kind == FETCH_PAGE || fetch->kind == FETCH_COUNT;
+}
+
+/* The result of a FETCH_RECORD. */
+struct fetch_record {
+    bool exists;
+    uint8_t status;    /* enum kv_status of the recorded write; 0 without a record */
+    uint64_t revision; /* of the recorded write; 0 without a record */
+    /* The group has the records with these sequence numbers (struct group_state). */
+    uint64_t records_first;
+    uint64_t records_next;
+};
+
+/* Limits of a page: it ends early when it has this many rows, or this many bytes of keys and
+ * values. It has at least one row unless the range is empty. */
+#define FETCH_ROWS_MAX 1024u
+#define FETCH_PAGE_BYTES (512u * 1024u)
+
+/* Borrowed from the frame, or from the view that it was made from. */
+struct fetch_result {
+    raft_index applied; /* the replica's applied index at the time of the read */
+    uint64_t revision;  /* the group's revision at that index */
+    uint64_t time_us;
+    uint64_t rows_count; /* FETCH_COUNT: rows in the range; otherwise the number of `rows` */
+    bool is_last;        /* FETCH_PAGE: the range has no further rows */
+    struct bytes rows;   /* FETCH_ROW, FETCH_PAGE: rows for fetch_row_next() */
+    bool has_record;     /* FETCH_RECORD */
+    struct fetch_record record;
+};
+/* Of a row that does not exist the result says where the replica was, and nothing else. */
+static inline bool fetch_has_result(enum tl_err err)
+{
+    return err == TL_OK || err == TL_ERR_NOT_FOUND;
+}
+
+/* Reads the next row of `rows`; false at the end. In a page without values *out_value is empty, and
+ * the header still has the value's length. */
+bool fetch_row_next(struct reader *rows, struct bytes *out_key, struct row_header *out_header,
+                    struct bytes *out_content_type, struct bytes *out_value);
+
+/* Appends a row for fetch_row_next(). `row` is complete, or ends before its value. `rows` has room
+ * for FETCH_ROW_HEAD_BYTES, the key and the row. */
+#define FETCH_ROW_HEAD_BYTES 8u
+void fetch_row_write(struct buf *rows, struct bytes key, struct bytes row);
+/* The largest size of `rows` in a result. */
+#define FETCH_RESULT_BYTES_MAX                            \
+    (FETCH_PAGE_BYTES + KEY_BYTES_MAX + VALUE_BYTES_MAX + \
+     FETCH_ROWS_MAX * (FETCH_ROW_HEAD_BYTES + ROW_HEADER_BYTES + CONTENT_TYPE_BYTES_MAX))
+
+/* ---- frames ---- */
+
+/* Limit of the payload of a FRAME_FETCH. */
+#define FETCH_HEAD_BYTES 24u
+#define FETCH_BYTES_MAX (FETCH_HEAD_BYTES + 4u * (4u + KEY_BYTES_MAX))
+
+/* A sealed frame. Fields that the kind does not use are not encoded. */
+struct buf *fetch_encode(const struct fetch *fetch);
+TL_MUST_CHECK enum tl_err fetch_decode(struct bytes payload, struct fetch *out_fetch);
+
+struct fetch_reply {
+    uint64_t request_id; /* the asker's */
+    enum tl_err err;
+    struct fetch_result result; /* if fetch_has_result(err), else zeros */
+};
+struct buf *fetch_reply_encode(const struct fetch_reply *reply); /* a sealed frame */
+/* Checks all rows but not their values, which the frame's checksum covers. */
+TL_MUST_CHECK enum tl_err fetch_reply_decode(struct bytes payload, struct fetch_reply *out_reply);
+/* Whether a result from a peer has the form that the fetch asks for. */
+bool fetch_is_answered(const struct fetch *fetch, const struct fetch_result *result);
+
+#endif

@@ -1,0 +1,226 @@
+/* frame.h - the frames that two nodes exchange over a connection.
+ *
+ * Role:       Frames: a header of FRAME_HEADER_BYTES {length, type, checksum}, then the payload.
+ *             src/wire/FORMAT.md 7. Garbage is recognised at the first header.
+ * Thread:     pure.
+ */
+
+#ifndef TL_FRAME_H
+#define TL_FRAME_H
+
+#include "trilith/wire/command.h"
+#include "trilith/wire/genesis.h"
+
+#define FRAME_HEADER_BYTES 24u
+#define FRAME_PAYLOAD_BYTES_MAX (16u * 1024u * 1024u)
+#define FRAME_MAGIC 0x314c5254u /* "TRL1" */
+
+/* Sent. */
+enum frame_type {
+    FRAME_HELLO = 1,   /* first on every connection, both ways */
+    FRAME_BIRTH = 2,   /* birth_note and its answer; then the connection is closed */
+    FRAME_RAFT = 3,    /* struct raft_batch_head, then raft messages */
+    FRAME_FORWARD = 4, /* a write for the leader */
+    FRAME_FORWARD_REPLY = 5,
+    FRAME_SNAPSHOT_CHUNK = 6,   /* a chunk (snapshot_chunk.h) for a peer that needs a snapshot */
+    FRAME_SNAPSHOT_ACK = 7,     /* snapshot_ack, the receiver's answer */
+    FRAME_DIGESTS = 8,          /* a sequence of digest reports (digest_report.h) */
+    FRAME_POSITION = 9,         /* struct position; also the answer that refuses the sender */
+    FRAME_LEADER_TRANSFER = 10, /* asks the leader to transfer leadership */
+    FRAME_LEADER_TRANSFER_REPLY = 11,
+    FRAME_PART_FIRST = 12, /* the first bytes of a larger frame, its header included */
+    FRAME_PART_NEXT = 13,  /* the bytes after those of the part before */
+    FRAME_REPORT = 14,     /* struct report */
+    FRAME_FETCH = 15,      /* a read that the receiver executes (fetch.h) */
+    FRAME_FETCH_REPLY = 16,
+    FRAME_RELAY = 17, /* like FRAME_FORWARD, but the receiver may forward it to the leader */
+};
+/* Limit of a part's payload. Larger frames are sent in parts, except in PEER_CLASS_BULK. */
+#define FRAME_PART_BYTES_MAX (128u * 1024u)
+
+enum peer_class { PEER_CLASS_RAFT = 0, PEER_CLASS_BULK = 1, PEER_CLASS_FORWARD = 2 };
+#define PEER_CLASSES_COUNT 3u
+
+struct frame_header {
+    uint32_t payload_bytes;
+    enum frame_type type;
+    uint64_t checksum; /* of the payload */
+};
+void frame_header_encode(enum frame_type type, struct bytes payload,
+                         uint8_t at[FRAME_HEADER_BYTES]);
+/* Fills the first FRAME_HEADER_BYTES of `frame` with the header. The payload already follows. */
+void frame_seal(struct buf *frame, enum frame_type type);
+/* A sealed frame with a copy of `payload`: for rare frames, such as birth notes. */
+struct buf *frame_create(enum frame_type type, struct bytes payload);
+/* Decodes a header. TL_ERR_INVALID: wrong magic, unknown type, or too long for its type. */
+TL_MUST_CHECK enum tl_err frame_header_decode(const uint8_t at[FRAME_HEADER_BYTES],
+                                              struct frame_header *out_header);
+/* The error with this number in a reply. A newer node may send a number that this version does not
+ * know: that becomes TL_ERR_UNKNOWN, the only error that promises nothing. */
+enum tl_err frame_error(uint32_t number);
+bool frame_payload_is_right(const struct frame_header *header, struct bytes payload);
+
+/* Optional features of the protocol, one bit each. A receiver ignores unknown bits. A connection
+ * uses the features that both nodes have announced. The bits 0 to 4 are taken (FORMAT.md 7). */
+enum hello_feature {
+    /* The node accepts FRAME_RELAY, and its reports name the tablets whose leader it reaches. */
+    HELLO_FEATURE_RELAY = 1 << 5,
+    /* The node executes fetches of the kind FETCH_RECORD. */
+    HELLO_FEATURE_RECORD = 1 << 6,
+};
+/* The features of this version. */
+#define HELLO_FEATURES ((uint32_t)HELLO_FEATURE_RELAY | (uint32_t)HELLO_FEATURE_RECORD)
+
+struct hello {
+    enum peer_class class;
+    bool is_refused;   /* set in a reply: the sender closes the connection */
+    uint32_t features; /* of the sender, enum hello_feature */
+    struct store_id cluster_id;
+    struct store_id from;
+    struct store_id to;
+};
+struct buf *hello_encode(const struct hello *hello); /* a sealed frame */
+TL_MUST_CHECK enum tl_err hello_decode(struct bytes payload, struct hello *out_hello);
+
+/* The beginning of a FRAME_RAFT; its messages follow. */
+#define RAFT_BATCH_HEAD_BYTES 40u
+struct raft_batch_head {
+    uint64_t clock_us;          /* sender's wall clock */
+    uint64_t life;              /* of the sending process, as in struct position */
+    uint32_t log_commit_age_ms; /* of the sender's oldest unfinished log commit; 0: none */
+    uint32_t messages_count;
+    uint64_t free_bytes;     /* of the file system with the sender's data */
+    uint64_t map_free_bytes; /* until the sender's fullest table, or its log, reaches its limit */
+};
+void raft_batch_head_encode(const struct raft_batch_head *head, uint8_t *at);
+TL_MUST_CHECK enum tl_err raft_batch_head_decode(struct reader *reader,
+                                                 struct raft_batch_head *out_head);
+
+/* A write that another node forwards to the leader, directly or through one relay. */
+struct forward {
+    bool is_relay;       /* the frame is a FRAME_RELAY; forward_decode() does not set this */
+    uint64_t request_id; /* chosen by the sender; the reply has the same */
+    raft_group group;
+    uint32_t timeout_ms;  /* until the client's deadline */
+    struct bytes command; /* payload of the ENTRY_COMMAND */
+};
+struct buf *forward_encode(const struct forward *forward); /* a sealed frame */
+/* Checks the command with command_decode(), too, so that every entry of a log can be applied. */
+TL_MUST_CHECK enum tl_err forward_decode(struct bytes payload, struct forward *out_forward);
+
+struct forward_reply {
+    uint64_t request_id;
+    enum tl_err err; /* TL_OK: result is valid */
+    struct kv_result result;
+};
+struct buf *forward_reply_encode(const struct forward_reply *reply); /* a sealed frame */
+TL_MUST_CHECK enum tl_err forward_reply_decode(struct bytes payload,
+                                               struct forward_reply *out_reply);
+
+/* Answers of a snapshot's receiver to the sender. Sent. */
+enum snapshot_answer {
+    SNAPSHOT_ANSWER_NEXT = 0,      /* send chunk `next` and the following ones; 0: from the start */
+    SNAPSHOT_ANSWER_INSTALLED = 1, /* the snapshot is the group's table now */
+    SNAPSHOT_ANSWER_STALE = 2,     /* not needed: the receiver has committed all that it covers */
+    SNAPSHOT_ANSWER_BUSY = 3,      /* offer it again later */
+    SNAPSHOT_ANSWER_BROKEN = 4,    /* it could not be stored, or failed the final check */
+};
+struct snapshot_ack {
+    raft_group group;
+    enum snapshot_answer answer;
+    uint32_t next; /* SNAPSHOT_ANSWER_NEXT; otherwise 0 */
+    struct hash128 id;
+};
+struct buf *snapshot_ack_encode(const struct snapshot_ack *ack); /* a sealed frame */
+TL_MUST_CHECK enum tl_err snapshot_ack_decode(struct bytes payload, struct snapshot_ack *out_ack);
+
+/* The end of each log and the terms that a process found on its disk at start. Peers compare them
+ * with what the store has acknowledged before, to detect a lost or restored disk. */
+struct position {
+    bool is_refused;      /* in the answer: the store has acknowledged more than is on its disk */
+    uint64_t life;        /* a random number of the process with that disk */
+    uint32_t records_max; /* its --idempotency-records; 0: the default */
+    uint32_t groups_count;
+    raft_index last[GENESIS_GROUPS_MAX];
+    raft_term term[GENESIS_GROUPS_MAX]; /* of the hard state */
+    /* Of a member of a sharded cluster: the replicas that it has, and those it has destroyed. */
+    bool has_replicas;
+    struct position_replica {
+        bool is_held;
+        uint64_t joined;
+        bool has_destroyed;
+        uint64_t destroyed; /* `joined` of the newest destroyed one */
+    } replicas[GENESIS_GROUPS_MAX];
+};
+struct buf *position_encode(const struct position *position); /* a sealed frame */
+TL_MUST_CHECK enum tl_err position_decode(struct bytes payload, struct position *out_position);
+
+/* The state of a tablet, from its leader. */
+struct report_group {
+    raft_group group;
+    raft_term term;
+    uint64_t epoch;   /* of its latest committed configuration */
+    bool is_joint;    /* that configuration is joint */
+    int32_t can_lose; /* how many of its voters may still fail; negative: how many are missing */
+    uint64_t rows_count;
+    uint64_t bytes; /* of its table */
+    /* The members of that configuration; if it is joint, of its incoming half. Both counts are 0
+     * while the leader's newest configuration is not committed. */
+    uint32_t voters_count;
+    uint32_t learners_count;
+    raft_id replicas[RAFT_MEMBERS_MAX]; /* the voters, then the learners */
+};
+
+/* Every member sends a report to all others several times a second. */
+struct report {
+    uint64_t placement_epoch; /* of the placement that it has applied */
+    uint64_t tentative_count; /* writes that it has still to send (outbox.h) */
+    /* With HELLO_FEATURE_RELAY: bit n is set if the sender reaches a leader of tablet n that has a
+     * quorum. The field is encoded only if it is not 0. */
+    uint64_t reached;
+    /* Of a sharded cluster: the tablets that it leads. */
+    uint32_t groups_count;
+    struct report_group groups[TABLETS_COUNT];
+};
+struct buf *report_encode(const struct report *report); /* a sealed frame */
+TL_MUST_CHECK enum tl_err report_decode(struct bytes payload, struct report *out_report);
+
+/* Results of a leadership transfer. Sent. */
+enum transfer_verdict {
+    TRANSFER_NONE = 0,         /* in a reply with an error */
+    TRANSFER_DONE = 1,         /* the transfer has succeeded; dry run: it would be started */
+    TRANSFER_SAME = 2,         /* the target is the leader already */
+    TRANSFER_NOT_VOTER = 3,    /* the target is not a voter, or is being removed */
+    TRANSFER_SILENT = 4,       /* the leader receives no messages from the target */
+    TRANSFER_LAGGING = 5,      /* the target's log lags too far */
+    TRANSFER_NO_SUCCESSOR = 6, /* no target was named, and no other voter can lead */
+    TRANSFER_OTHER = 7,        /* a node other than the target was elected */
+    /* The target has no room for new data. */
+    TRANSFER_NO_SPACE = 8,
+};
+#define TRANSFER_VERDICTS_COUNT 9u
+
+/* A request to transfer leadership, for the leader. */
+struct leader_transfer {
+    uint64_t request_id; /* chosen by the sender; the reply has the same */
+    raft_group group;
+    uint32_t timeout_ms;
+    raft_id target; /* RAFT_ID_NONE: the leader chooses the best voter */
+    bool is_dry_run;
+};
+struct buf *leader_transfer_encode(const struct leader_transfer *transfer); /* a sealed frame */
+TL_MUST_CHECK enum tl_err leader_transfer_decode(struct bytes payload,
+                                                 struct leader_transfer *out_transfer);
+
+struct leader_transfer_reply {
+    uint64_t request_id;
+    enum tl_err err; /* TL_OK: the verdict is valid */
+    enum transfer_verdict verdict;
+    raft_id leader; /* after the transfer; dry run: the node that would become leader */
+};
+struct buf *leader_transfer_reply_encode(
+    const struct leader_transfer_reply *reply); /* a sealed frame */
+TL_MUST_CHECK enum tl_err leader_transfer_reply_decode(struct bytes payload,
+                                                       struct leader_transfer_reply *out_reply);
+
+#endif

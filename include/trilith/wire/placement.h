@@ -1,0 +1,88 @@
+/* placement.h - the placement: the wanted members of the cluster, and the stores of each tablet.
+ *
+ * Role:       The placement and its encoding (src/wire/FORMAT.md 9). It is the value of one key of
+ *             group 0, PLACEMENT_KEY, and is written with a condition on the revision that was
+ *             read. So it needs no state machine of its own, and snapshots, digests and flushes
+ *             cover it like any row. placement_change.h derives changes and configurations from it;
+ *             placement_plan.h plans that of a sharded cluster.
+ * Thread:     pure.
+ */
+
+#ifndef TL_PLACEMENT_H
+#define TL_PLACEMENT_H
+
+#include "trilith/wire/genesis.h"
+
+#define PLACEMENT_KEY "placement"
+#define PLACEMENT_REMOVED_MAX 4096u
+
+/* Stored. The member's role in group 0. In a cluster without shards it has the same role in all
+ * groups. */
+enum member_role {
+    MEMBER_LEARNER = 1, /* receives all entries, but does not count for a quorum */
+    MEMBER_VOTER = 2,
+    MEMBER_LEAVING = 3, /* is being removed, until no group's configuration contains it */
+};
+
+struct placement_member {
+    struct member member;
+    enum member_role role;
+    uint32_t shard; /* 0: none; also in a cluster without shards */
+};
+
+/* Limit of the wanted replicas of a tablet, guests (placement_plan.h) included. */
+#define TABLET_REPLICAS_MAX 7u
+
+/* A replica of a tablet. In the consensus core it is raft_id_of_replica(store, joined). */
+struct tablet_replica {
+    raft_id store;   /* of a member */
+    uint64_t joined; /* the epoch in which it was added */
+    uint64_t left;   /* the epoch in which it was taken away; 0: it is wanted */
+};
+
+/* A replica that was taken away stays in the list until no configuration of the tablet can contain
+ * it. A store gets another one only after that, so it has at most one entry in the list. */
+struct tablet {
+    uint32_t shard;
+    uint32_t replicas_count;
+    struct tablet_replica replicas[RAFT_MEMBERS_MAX]; /* in the order of `store` */
+};
+
+/* Members are in the order in which their addresses were added. Several may have the same address:
+ * the store that has been there, and its successor after the disk was emptied. At most one of them
+ * is a voter. */
+struct placement {
+    uint64_t epoch;         /* rises by one with every change; 0: derived from the genesis alone */
+    struct genesis genesis; /* new members make entry 1 of every group from it */
+    uint32_t members_count; /* 1 ... RAFT_MEMBERS_MAX */
+    struct placement_member members[RAFT_MEMBERS_MAX];
+    uint32_t removed_count;
+    raft_id removed[PLACEMENT_REMOVED_MAX]; /* refused; the oldest first */
+    /* Of a sharded cluster (genesis_is_sharded); otherwise zeros. */
+    uint32_t shards;                      /* a set: bit n is shard n, 1 ... TABLETS_COUNT */
+    struct tablet tablets[TABLETS_COUNT]; /* that of group n is tablets[n - 1] */
+};
+
+/* Limit of the encoding. It leaves room in a birth note, of which a node accepts 64 KiB from a node
+ * that it does not know. */
+#define PLACEMENT_BYTES_MAX (60u * 1024u)
+
+/* The placement before the first change: the members of the genesis, all of them voters. For a
+ * sharded cluster it is not complete: use placement_plan_first(). */
+void placement_from_genesis(struct placement *placement, const struct genesis *genesis);
+
+/* Whether the placement is valid: no store twice, no member that was removed, at least one voter,
+ * and at most one voter for an address. Members and tablets refer to existing shards, replicas to
+ * members, and each tablet has a wanted replica. */
+bool placement_is_right(const struct placement *placement);
+
+/* The sealed entry 1 of a group, made from the placement before the first change: byte-identical on
+ * every node. Entry 1 of a tablet is its configuration; that of any other group is the genesis. */
+struct buf *placement_first_entry(const struct placement *placement, raft_group group);
+
+/* A new buf with the encoding. The placement is valid. */
+struct buf *placement_encode(const struct placement *placement);
+/* Total: TL_OK or TL_ERR_INVALID. *out_placement is too large for the stack. */
+TL_MUST_CHECK enum tl_err placement_decode(struct bytes source, struct placement *out_placement);
+
+#endif

@@ -1,0 +1,498 @@
+/* node: a tablet gets replicas on other stores, as the placement lists them. */
+
+#include <criterion/criterion.h>
+#include <stdio.h>
+
+#include "node_cluster.h"
+#include "src/node/cluster/cluster.h"
+#include "trilith/wire/frame.h"
+
+struct node_group *__real_node_find_group(const struct node *node, raft_group group);
+
+TestSuite(node_replicas, .timeout = 600);
+
+/* The group of site_put() and similar functions. */
+#define TABLET ((raft_group)NODE_DATA_GROUP)
+#define ROWS_COUNT 20u
+
+/* Each tablet has one replica, so that there are no more tables than tablets. */
+static struct cluster *form(uint32_t sites_count)
+{
+    struct cluster *cluster = cluster_create(sites_count);
+    for (uint32_t i = 0; i < CLUSTER_SITES; i++) cluster->sites[i].options.replicas_count = 1;
+    cluster_form(cluster);
+    return cluster;
+}
+
+static struct node_group *group_of(const struct site *site)
+{
+    return __real_node_find_group(site->node, TABLET);
+}
+
+static bool holds(const struct site *site)
+{
+    return site->node != NULL && node_views(site->node, TABLET) != NULL;
+}
+
+static struct site *holder(struct cluster *cluster)
+{
+    return &cluster->sites[cluster_await_leader(cluster)];
+}
+
+/* ---- placements ---- */
+
+struct await {
+    struct cluster *cluster;
+    uint32_t places; /* a set: bit i is site i */
+    uint64_t epoch;
+};
+
+static bool leads_group_0(const struct site *site)
+{
+    return site->node != NULL && raft_role_of(site->node->groups[0]->raft) == RAFT_LEADER;
+}
+
+static bool is_applied(void *context)
+{
+    const struct await *await = context;
+    for (uint32_t i = 0; i < CLUSTER_SITES; i++) {
+        const struct site *site = &await->cluster->sites[i];
+        if (site->node != NULL && site->node->placement->epoch < await->epoch) return false;
+    }
+    return true;
+}
+
+static void take_away(struct tablet *tablet, uint32_t i, uint64_t epoch)
+{
+    if (tablet->replicas[i].left == 0) tablet->replicas[i].left = epoch;
+}
+
+static void add(struct tablet *tablet, raft_id store, uint64_t epoch)
+{
+    uint32_t at = tablet->replicas_count++;
+    for (; at > 0 && tablet->replicas[at - 1].store > store; at--) {
+        tablet->replicas[at] = tablet->replicas[at - 1];
+    }
+    tablet->replicas[at] = (struct tablet_replica){.store = store, .joined = epoch};
+}
+
+/* Plans the tablet for these sites, as placement_plan.c does. */
+static void plan(struct cluster *cluster, uint32_t places)
+{
+    struct site *leader = NULL;
+    for (uint32_t i = 0; i < CLUSTER_SITES; i++) {
+        if (leads_group_0(&cluster->sites[i])) leader = &cluster->sites[i];
+    }
+    cr_assert_not_null(leader);
+    struct placement *next = node_placement_copy(leader->node);
+    uint64_t epoch = ++next->epoch;
+    struct tablet *tablet = &next->tablets[TABLET - 1];
+    for (uint32_t i = 0; i < CLUSTER_SITES; i++) {
+        raft_id store = cluster->sites[i].id;
+        uint32_t at = 0;
+        while (at < tablet->replicas_count && tablet->replicas[at].store != store) at++;
+        bool is_listed = at < tablet->replicas_count;
+        bool is_wanted = (places >> i & 1) != 0;
+        if (is_listed && is_wanted) tablet->replicas[at].left = 0;
+        if (is_listed && !is_wanted) take_away(tablet, at, epoch);
+        if (!is_listed && is_wanted) add(tablet, store, epoch);
+    }
+    node_member_write_next(leader->node, next);
+    struct await await = {.cluster = cluster, .epoch = epoch};
+    cr_assert(cluster_run(cluster, 10 * CLUSTER_S, is_applied, &await), "not applied");
+}
+
+/* Whether the tablet's leader has a configuration of exactly these sites, and has committed it. */
+static bool is_followed(void *context)
+{
+    const struct await *await = context;
+    uint32_t at = cluster_leader(await->cluster);
+    if (at == CLUSTER_NONE) return false;
+    struct node_group_status status;
+    site_status(&await->cluster->sites[at], &status);
+    const struct raft_conf *conf = &status.raft.conf;
+    if (!status.raft.is_conf_committed || conf->outgoing_count + conf->learners_count > 0) {
+        return false;
+    }
+    uint32_t voters_count = 0;
+    for (uint32_t i = 0; i < CLUSTER_SITES; i++) {
+        bool is_wanted = (await->places >> i & 1) != 0;
+        if (is_wanted != raft_conf_is_voter(conf, await->cluster->sites[i].id)) return false;
+        voters_count += is_wanted;
+    }
+    return conf->voters_count == voters_count;
+}
+
+static void move(struct cluster *cluster, uint32_t places)
+{
+    struct await await = {.cluster = cluster, .places = places};
+    plan(cluster, places);
+    cr_assert(cluster_run(cluster, 30 * CLUSTER_S, is_followed, &await), "not followed: %x",
+              places);
+}
+
+/* ---- rows ---- */
+
+static void put_rows(struct cluster *cluster, const char *value)
+{
+    for (uint32_t i = 0; i < ROWS_COUNT; i++) {
+        char key[16];
+        snprintf(key, sizeof key, "key%u", i);
+        cr_assert_eq(site_put(&cluster->sites[i % 2], key, value, NULL), TL_OK);
+    }
+}
+
+static void assert_rows(struct site *site, const char *value)
+{
+    for (uint32_t i = 0; i < ROWS_COUNT; i++) {
+        char key[16];
+        snprintf(key, sizeof key, "key%u", i);
+        const char *found = site_get(site, key);
+        cr_assert_not_null(found, "%s is not at %s", key, site->address);
+        cr_assert_str_eq(found, value);
+    }
+}
+
+static uint32_t bit(const struct site *site)
+{
+    return 1u << site->place;
+}
+
+/* ---- creation ---- */
+
+Test(node_replicas, a_tablet_moves_to_a_store_that_never_had_it)
+{
+    struct cluster *cluster = form(2);
+    struct site *before = holder(cluster);
+    struct site *after = &cluster->sites[1 - before->place];
+    cr_assert_not(holds(after));
+    put_rows(cluster, "1");
+    move(cluster, bit(after));
+    cr_assert_eq(holder(cluster), after);
+    assert_rows(after, "1");
+    cr_assert_neq(group_of(after)->replica.id, after->id, "a replica with a number");
+    put_rows(cluster, "2");
+    assert_rows(after, "2");
+    cluster_destroy(cluster);
+}
+
+Test(node_replicas, a_restarted_store_knows_its_replicas_and_their_ids)
+{
+    struct cluster *cluster = form(2);
+    struct site *before = holder(cluster);
+    struct site *after = &cluster->sites[1 - before->place];
+    put_rows(cluster, "1");
+    move(cluster, bit(after));
+    raft_id replica = group_of(after)->replica.id;
+    site_kill(after);
+    site_start(after);
+    cr_assert_eq(group_of(after)->replica.id, replica);
+    cr_assert(cluster_run(cluster, 10 * CLUSTER_S, cluster_is_ready, cluster));
+    cr_assert_eq(holder(cluster), after);
+    put_rows(cluster, "2");
+    assert_rows(after, "2");
+    cluster_destroy(cluster);
+}
+
+Test(node_replicas, a_tablet_gets_more_replicas_and_fewer)
+{
+    struct cluster *cluster = form(3);
+    struct site *first = holder(cluster);
+    put_rows(cluster, "1");
+    move(cluster, 7);
+    put_rows(cluster, "2");
+    cluster_pass(cluster, CLUSTER_S);
+    for (uint32_t i = 0; i < 3; i++) assert_rows(&cluster->sites[i], "2");
+    move(cluster, 7 & ~bit(first));
+    put_rows(cluster, "3");
+    cr_assert_neq(holder(cluster), first);
+    assert_rows(holder(cluster), "3");
+    cluster_destroy(cluster);
+}
+
+static bool has_report_without_spare(void *context)
+{
+    const struct cluster *cluster = context;
+    for (uint32_t i = 0; i < 3; i++) {
+        const struct node *node = cluster->sites[i].node;
+        struct report_group report;
+        if (node != NULL && node_tablet_report(node, TABLET, &report) && report.can_lose < 1) {
+            return true;
+        }
+    }
+    return false;
+}
+
+Test(node_replicas, a_new_leader_reports_a_loss_only_if_there_is_one)
+{
+    struct cluster *cluster = form(3);
+    move(cluster, 7);
+    cluster_pass(cluster, CLUSTER_S);
+    struct site *leader = holder(cluster);
+    struct handover handover;
+    cr_assert_eq(handover_start(&handover, leader, NULL), TL_OK);
+    cr_assert_not(cluster_run(cluster, CLUSTER_S, has_report_without_spare, cluster));
+    cr_assert_neq(holder(cluster), leader);
+    site_kill(holder(cluster));
+    struct report_group report;
+    cr_assert(node_tablet_report(holder(cluster)->node, TABLET, &report));
+    cr_assert_eq(report.can_lose, 0);
+    cluster_destroy(cluster);
+}
+
+Test(node_replicas, leadership_stays_if_the_new_replicas_have_hardly_more_room)
+{
+    const uint64_t limit = 128ull * 1024 * 1024; /* free_bytes_min */
+    struct cluster *cluster = form(3);
+    move(cluster, 7);
+    cluster_pass(cluster, 15 * CLUSTER_S); /* the preferred leader leads */
+    struct site *leader = holder(cluster);
+    for (uint32_t i = 0; i < 3; i++) cluster->sites[i].free_bytes = limit + 1;
+    cluster_pass(cluster, 2 * CLUSTER_S);
+    leader->free_bytes = limit - 1;
+    cluster_pass(cluster, 5 * CLUSTER_S);
+    cr_assert_eq(holder(cluster), leader);
+    cluster_destroy(cluster);
+}
+
+/* The directory of the table is created before the log has the replica. */
+Test(node_replicas, a_creation_that_a_crash_has_cut_short_is_made_anew)
+{
+    struct cluster *cluster = form(2);
+    struct site *before = holder(cluster);
+    struct site *after = &cluster->sites[1 - before->place];
+    put_rows(cluster, "1");
+    after->holds_snapshots = true;
+    plan(cluster, 3);
+    after->holds_log = true;
+    after->holds_snapshots = false;
+    cluster_pass(cluster, 100 * CLUSTER_MS);
+    cr_assert_eq(after->node->turnover.state, TURNOVER_CREATING);
+    site_kill(after);
+    after->holds_log = false;
+    site_start(after);
+    cr_assert_not(holds(after));
+    struct await await = {.cluster = cluster, .places = 3};
+    cr_assert(cluster_run(cluster, 30 * CLUSTER_S, is_followed, &await));
+    cluster_pass(cluster, CLUSTER_S);
+    assert_rows(after, "1");
+    cluster_destroy(cluster);
+}
+
+/* As form(), with rows whose entries are deleted from the log. */
+static struct cluster *form_compacted(uint32_t sites_count)
+{
+    struct cluster *cluster = cluster_create(sites_count);
+    for (uint32_t i = 0; i < sites_count; i++) {
+        cluster->sites[i].options.replicas_count = 1;
+        cluster->sites[i].options.log_retain_bytes = 0;
+        cluster->sites[i].options.generation_age_ns = 10 * CLUSTER_MS;
+    }
+    cluster_form(cluster);
+    for (uint32_t i = 0; i < 10; i++) {
+        put_rows(cluster, "1");
+        cluster_pass(cluster, 100 * CLUSTER_MS);
+    }
+    cr_assert_gt(group_of(holder(cluster))->log.base_index, 0);
+    return cluster;
+}
+
+Test(node_replicas, the_preferred_leader_waits_until_a_snapshot_has_been_sent)
+{
+    struct cluster *cluster = form_compacted(3);
+    struct site *preferred = holder(cluster);
+    struct site *sender = &cluster->sites[(preferred->place + 1) % 3];
+    struct site *receiver = &cluster->sites[(preferred->place + 2) % 3];
+    move(cluster, bit(preferred) | bit(sender));
+    cr_assert_eq(site_hand_over(preferred, sender).err, TL_OK);
+    receiver->holds_finish = true;
+    plan(cluster, 7);
+    cluster_pass(cluster, 15 * CLUSTER_S); /* the preferred one has been up for long enough */
+    cr_assert_eq(holder(cluster), sender);
+    receiver->holds_finish = false;
+    cluster_pass(cluster, 5 * CLUSTER_S);
+    cr_assert_eq(holder(cluster), preferred);
+    cluster_destroy(cluster);
+}
+
+Test(node_replicas, a_replica_that_is_being_removed_is_flushed_later)
+{
+    struct cluster *cluster = form_compacted(2);
+    struct site *before = holder(cluster);
+    struct site *after = &cluster->sites[1 - before->place];
+    after->holds_finish = true;
+    plan(cluster, bit(after));
+    cluster_pass(cluster, CLUSTER_S);
+    cr_assert_eq(site_put(before, "key", "value", NULL), TL_OK);
+    cluster_pass(cluster, 2 * before->options.generation_age_ns);
+    cr_assert_lt(group_of(before)->flush.durable_index, site_applied(before));
+    cluster_pass(cluster, 11 * before->options.generation_age_ns);
+    cr_assert_eq(group_of(before)->flush.durable_index, site_applied(before));
+    cluster_destroy(cluster);
+}
+
+Test(node_replicas, a_replica_is_filled_by_a_snapshot)
+{
+    struct cluster *cluster = form_compacted(2);
+    struct site *after = &cluster->sites[1 - holder(cluster)->place];
+    move(cluster, bit(after));
+    cr_assert_eq(node_get_metrics(after->node)->snapshots_installed_count, 1);
+    assert_rows(after, "1");
+    cluster_destroy(cluster);
+}
+
+/* ---- destruction ---- */
+
+static bool is_given_up(void *context)
+{
+    const struct site *site = context;
+    return !holds(site) && site->node->turnover.state == TURNOVER_NONE;
+}
+
+static uint32_t tables_count(const struct site *site)
+{
+    struct data_dir_table tables[NODE_GROUPS_MAX];
+    struct tl_fault fault;
+    uint32_t count = 0;
+    uint32_t of_tablet = 0;
+    cr_assert_eq(
+        data_dir_tables(site->node->store.data_dir, tables, NODE_GROUPS_MAX, &count, &fault),
+        TL_OK);
+    for (uint32_t i = 0; i < count; i++) of_tablet += tables[i].group == TABLET;
+    return of_tablet;
+}
+
+Test(node_replicas, a_store_that_gives_a_tablet_up_keeps_nothing_of_it)
+{
+    struct cluster *cluster = form(2);
+    struct site *before = holder(cluster);
+    struct site *after = &cluster->sites[1 - before->place];
+    put_rows(cluster, "1");
+    cr_assert_eq(tables_count(before), 1);
+    move(cluster, bit(after));
+    cr_assert(cluster_run(cluster, 30 * CLUSTER_S, is_given_up, before));
+    cr_assert_eq(tables_count(before), 0);
+    put_rows(cluster, "2");
+    site_kill(before);
+    site_start(before);
+    cr_assert_not(holds(before));
+    cr_assert(cluster_run(cluster, 10 * CLUSTER_S, cluster_is_ready, cluster));
+    put_rows(cluster, "3");
+    assert_rows(after, "3");
+    cr_assert_eq(before->failures_count, 0, "it is no old copy");
+    cluster_destroy(cluster);
+}
+
+Test(node_replicas, a_store_that_gets_a_tablet_back_is_another_voter)
+{
+    struct cluster *cluster = form(2);
+    struct site *first = holder(cluster);
+    struct site *other = &cluster->sites[1 - first->place];
+    raft_id former = group_of(first)->replica.id;
+    for (uint32_t i = 0; i < 3; i++) {
+        char value[] = {(char)('1' + i), '\0'};
+        put_rows(cluster, value);
+        move(cluster, bit(other));
+        cr_assert(cluster_run(cluster, 30 * CLUSTER_S, is_given_up, first));
+        move(cluster, bit(first));
+        cr_assert(cluster_run(cluster, 30 * CLUSTER_S, is_given_up, other));
+        cr_assert_neq(group_of(first)->replica.id, former);
+        former = group_of(first)->replica.id;
+        assert_rows(first, value);
+        site_kill(first);
+        site_start(first);
+        cr_assert(cluster_run(cluster, 10 * CLUSTER_S, cluster_is_ready, cluster));
+    }
+    cluster_destroy(cluster);
+}
+
+/* A replica that is wanted again before it was removed stays the same replica. */
+Test(node_replicas, a_replica_that_is_wanted_again_stays)
+{
+    struct cluster *cluster = form(2);
+    struct site *first = holder(cluster);
+    struct site *other = &cluster->sites[1 - first->place];
+    raft_id replica = group_of(first)->replica.id;
+    put_rows(cluster, "1");
+    other->holds_snapshots = true; /* it gets no table, so no replica can be removed */
+    plan(cluster, bit(other));
+    cluster_pass(cluster, CLUSTER_S);
+    move(cluster, bit(first));
+    other->holds_snapshots = false;
+    cr_assert(cluster_run(cluster, 30 * CLUSTER_S, is_given_up, other));
+    cluster_pass(cluster, 5 * CLUSTER_S);
+    cr_assert_eq(group_of(first)->replica.id, replica);
+    assert_rows(first, "1");
+    cluster_destroy(cluster);
+}
+
+/* ---- votes and acknowledgements of replicas ---- */
+
+#define PROMISED 3u /* `joined` of the replica that has voted */
+#define VOTE_TERM 900u
+
+/* A vote request, which shows its sender's term. */
+static void hear_vote(struct site *site, raft_id peer, uint64_t life)
+{
+    const struct raft_message message = {.type = RAFT_VOTE,
+                                         .group = TABLET,
+                                         .from = raft_id_of_replica(peer, PROMISED),
+                                         .to = group_of(site)->replica.id,
+                                         .term = VOTE_TERM};
+    const struct raft_batch_head head = {.clock_us = 1, .life = life, .messages_count = 1};
+    struct buf *payload = buf_create(RAFT_BATCH_HEAD_BYTES + raft_message_bytes(&message));
+    raft_batch_head_encode(&head, payload->data);
+    payload->count = RAFT_BATCH_HEAD_BYTES;
+    raft_message_encode(&message, payload);
+    cr_assert_eq(node_on_frame(site->node, peer, FRAME_RAFT, buf_bytes(payload)), TL_OK);
+    buf_release(payload);
+}
+
+/* Whether a process is accepted whose disk has these replicas of the tablet. */
+static bool is_admitted(struct site *site, raft_id peer, uint64_t life,
+                        struct position_replica replica)
+{
+    struct position position = {
+        .life = life, .groups_count = 1 + TABLETS_COUNT, .has_replicas = true};
+    for (uint32_t i = 0; i < position.groups_count; i++) {
+        position.last[i] = 1000000;
+        position.term[i] = VOTE_TERM + 1;
+        position.replicas[i].is_held = true;
+    }
+    position.replicas[TABLET] = replica;
+    struct buf *frame = position_encode(&position);
+    struct bytes payload =
+        bytes_make(frame->data + FRAME_HEADER_BYTES, frame->count - FRAME_HEADER_BYTES);
+    cr_assert_eq(node_on_frame(site->node, peer, FRAME_POSITION, payload), TL_OK);
+    buf_release(frame);
+    return node_find_peer(site->node, peer)->judged_life == life;
+}
+
+Test(node_replicas, a_promise_ends_with_its_replica)
+{
+    struct cluster *cluster = form(2);
+    struct site *site = holder(cluster);
+    raft_id peer = cluster->sites[1 - site->place].id;
+    cluster_isolate(cluster, site->place);
+    node_on_peer_up(site->node, peer, PEER_CLASS_RAFT, HELLO_FEATURES);
+    const struct position_replica held = {.is_held = true, .joined = PROMISED};
+    cr_assert(is_admitted(site, peer, 1, held));
+    hear_vote(site, peer, 1);
+    const struct {
+        struct position_replica replica;
+        bool is_right;
+    } cases[] = {
+        {held, true},
+        {{.has_destroyed = true, .destroyed = PROMISED}, true},
+        {{.has_destroyed = true, .destroyed = PROMISED + 4}, true},
+        {{.is_held = true, .joined = 9, .has_destroyed = true, .destroyed = PROMISED}, true},
+        {{.is_held = false}, false},
+        {{.is_held = true, .joined = PROMISED - 1}, false},
+        {{.has_destroyed = true, .destroyed = PROMISED - 1}, false},
+    };
+    for (uint32_t i = 0; i < TL_COUNT_OF(cases); i++) {
+        cr_assert_eq(is_admitted(site, peer, 2 + i, cases[i].replica), cases[i].is_right, "case %u",
+                     i);
+    }
+    cluster_destroy(cluster);
+}
