@@ -19,6 +19,8 @@ PKG_CHECK_MODULES([XXHASH], [libxxhash >= 0.8])
 PKG_CHECK_MODULES([CURL], [libcurl >= 7.80])
 PKG_CHECK_MODULES([INIH], [inih])
 PKG_CHECK_MODULES([EDIT], [libedit])
+AC_CHECK_LIB([unistring], [uc_is_general_category_withtable], [AC_SUBST([UNISTRING_LIBS], [-lunistring])],
+    [AC_MSG_ERROR([libunistring is required; on Debian install libunistring-dev])])
 PKG_CHECK_MODULES([CRITERION], [criterion >= 2.4], [have_criterion=yes], [have_criterion=no])
 AM_CONDITIONAL([HAVE_CRITERION], [test "x$have_criterion" = xyes])
 

@@ -6,34 +6,7 @@
 #include <string.h>
 
 #include "cli.h"
-
-static int base64_digit(char c)
-{
-    static const char digits[] = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    const char *at = c != '\0' ? strchr(digits, c) : NULL;
-    return at != NULL ? (int)(at - digits) : -1;
-}
-
-/* With its padding, and nothing else in it. */
-static bool base64_decode(const char *text, size_t text_bytes, uint8_t *out_data, size_t *out_count)
-{
-    size_t digits_count = text_bytes;
-    while (digits_count > 0 && text_bytes - digits_count < 2 && text[digits_count - 1] == '=')
-        digits_count--;
-    uint32_t bits = 0;
-    uint32_t bits_count = 0;
-    *out_count = 0;
-    for (size_t i = 0; i < digits_count; i++) {
-        int digit = base64_digit(text[i]);
-        if (digit < 0) return false;
-        bits = bits << 6 | (uint32_t)digit;
-        bits_count += 6;
-        if (bits_count < 8) continue;
-        bits_count -= 8;
-        out_data[(*out_count)++] = (uint8_t)(bits >> bits_count);
-    }
-    return text_bytes % 4 == 0;
-}
+#include "trilith/base/base64.h"
 
 struct cli_bytes cli_decode(const json_t *object, const char *name, const char *encoding_name)
 {
@@ -48,7 +21,7 @@ struct cli_bytes cli_decode(const json_t *object, const char *name, const char *
     if (decoded.is_text) {
         memcpy(decoded.data, text, count + 1);
         decoded.count = count;
-    } else if (!base64_decode(text, count, decoded.data, &decoded.count)) {
+    } else if (!base64_decode(bytes_make(text, count), decoded.data, &decoded.count)) {
         free(decoded.data);
         decoded.data = NULL;
     }

@@ -58,8 +58,4 @@ bool literal_write_string(struct bytes chars, bool is_bytes, enum literal_form f
 /* The length of the character that `text` begins with; 0: it is not UTF-8. */
 size_t literal_decode(struct bytes text, uint32_t *out_code);
 
-/* ---- literal_unicode.c ---- */
-
-bool literal_is_printable(uint32_t code); /* as str.isprintable() of Python 3.11 */
-
 #endif

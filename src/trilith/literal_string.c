@@ -6,6 +6,8 @@
 
 #include "literal_internal.h"
 
+#include <unictype.h>
+
 #define SURROGATE_FIRST 0xd800u
 #define SURROGATE_LOW_FIRST 0xdc00u
 #define SURROGATE_LAST 0xdfffu
@@ -250,10 +252,17 @@ bool literal_read_string(struct literal_reader *reader)
 
 /* ---- writing ---- */
 
+/* Python's repr() escapes the Unicode categories Other and Separator, except for the space. */
+static bool is_printable(uint32_t code)
+{
+    uint32_t escaped = UC_CATEGORY_MASK_C | UC_CATEGORY_MASK_Z;
+    return code == ' ' || !uc_is_general_category_withtable(code, escaped);
+}
+
 static bool is_plain(uint32_t code, enum literal_form form)
 {
     if (code < 0x20) return false;
-    if (form == LITERAL_REPR) return literal_is_printable(code);
+    if (form == LITERAL_REPR) return is_printable(code);
     return code != 0x7f && !is_surrogate(code);
 }
 

@@ -1,5 +1,5 @@
 trilith_literal_sources = src/trilith/literal.c src/trilith/literal_number.c \
-    src/trilith/literal_store.c src/trilith/literal_string.c src/trilith/literal_unicode.c \
+    src/trilith/literal_store.c src/trilith/literal_string.c \
     src/trilith/text.c src/trilith/literal.h src/trilith/literal_internal.h src/trilith/text.h
 bin_PROGRAMS += trilith
 trilith_SOURCES = src/trilith/bench.c src/trilith/can_stop.c src/trilith/cluster.c \
@@ -15,7 +15,7 @@ trilith_SOURCES = src/trilith/bench.c src/trilith/can_stop.c src/trilith/cluster
 trilith_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/bench $(JANSSON_CFLAGS) $(EDIT_CFLAGS) \
     -DPACKAGE_VERSION_TEXT='"$(PACKAGE_VERSION)"'
 trilith_LDADD = libtrilith.a libstore.a libwire.a libbase.a $(CURL_LIBS) $(JANSSON_LIBS) \
-    $(LMDB_LIBS) $(XXHASH_LIBS) $(EDIT_LIBS) -lm
+    $(LMDB_LIBS) $(XXHASH_LIBS) $(EDIT_LIBS) $(UNISTRING_LIBS) -lm
 dist_man_MANS += docs/trilith.1
 dist_bashcompletion_DATA += scripts/completions/trilith
 
@@ -31,5 +31,5 @@ tests_unit_test_import_row_LDADD = libtrilith.a libbase.a $(CURL_LIBS) $(JANSSON
 check_PROGRAMS += tests/unit/test_literal
 tests_unit_test_literal_SOURCES = tests/unit/trilith/test_literal.c $(trilith_literal_sources)
 tests_unit_test_literal_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/src/trilith $(CRITERION_CFLAGS)
-tests_unit_test_literal_LDADD = libbase.a $(CRITERION_LIBS) -lm
+tests_unit_test_literal_LDADD = libbase.a $(CRITERION_LIBS) $(UNISTRING_LIBS) -lm
 endif

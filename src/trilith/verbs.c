@@ -6,6 +6,7 @@
 #include <string.h>
 
 #include "cli.h"
+#include "trilith/base/base64.h"
 
 static void print_raw(const void *data, size_t bytes)
 {
@@ -33,27 +34,13 @@ static bool is_text(const uint8_t *data, size_t bytes)
     return text != NULL;
 }
 
-static const char base64_digits[] =
-    "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-
 static json_t *base64_string(const uint8_t *data, size_t bytes)
 {
-    char *text = malloc((bytes + 2) / 3 * 4 + 1);
-    if (text == NULL) {
-        return NULL;
-    }
-    size_t at = 0;
-    for (size_t i = 0; i < bytes; i += 3) {
-        size_t left = bytes - i;
-        uint32_t group = (uint32_t)data[i] << 16;
-        group |= left > 1 ? (uint32_t)data[i + 1] << 8 : 0;
-        group |= left > 2 ? (uint32_t)data[i + 2] : 0;
-        text[at++] = base64_digits[group >> 18];
-        text[at++] = base64_digits[(group >> 12) & 63];
-        text[at++] = left > 1 ? base64_digits[(group >> 6) & 63] : '=';
-        text[at++] = left > 2 ? base64_digits[group & 63] : '=';
-    }
-    json_t *string = json_stringn(text, at);
+    size_t count = base64_encoded_bytes(bytes);
+    char *text = malloc(count + 1);
+    if (text == NULL) return NULL;
+    base64_encode(bytes_make(data, bytes), text);
+    json_t *string = json_stringn(text, count);
     free(text);
     return string;
 }

@@ -10,7 +10,6 @@
 
 #include <errno.h>
 #include <malloc.h>
-#include <sched.h>
 #include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -163,17 +162,6 @@ static void tune_malloc(void)
     (void)mallopt(M_ARENA_MAX, 2); /* fails with another malloc, which is not tuned */
     (void)mallopt(M_MMAP_THRESHOLD, MMAP_THRESHOLD_OPENING);
     (void)mallopt(M_TRIM_THRESHOLD, 64 * 1024 * 1024);
-}
-
-/* With SCHED_BATCH a thread that is woken does not interrupt the one that runs, on this node or on
- * another one beside it. So a thread finds more work when its turn comes: commits and frames hold
- * more entries. Beside busy programs it may wait too long. Threads inherit the policy of the one
- * that starts them. Another policy than the usual one was chosen by the operator. */
-static void set_scheduling(const struct options *options)
-{
-    if (!options->is_batch || sched_getscheduler(0) != SCHED_OTHER) return;
-    const struct sched_param none = {.sched_priority = 0};
-    (void)sched_setscheduler(0, SCHED_BATCH, &none); /* refused: as without */
 }
 
 static int exit_code_of(enum tl_err err)
@@ -586,7 +574,6 @@ int main(int argc, char **argv)
     handle_signals(&program.options);
     raise_files_limit();
     tune_malloc();
-    set_scheduling(&program.options);
     if (log_relay_start() != TL_OK) log_event(LOG_LEVEL_WARN, "no_log_relay", NULL);
     int code = run(&program);
     log_flush();

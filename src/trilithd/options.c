@@ -146,19 +146,6 @@ static enum tl_err get_count(struct settings *settings, enum setting_id id, uint
     return TL_OK;
 }
 
-/* Options of the documented interface that this version does not support are refused, not ignored.
- */
-static enum tl_err check_refused(struct settings *settings)
-{
-    uint32_t threads_count;
-    enum tl_err err = get_count(settings, SETTING_HTTP_THREADS, 0, 0, 1024, &threads_count);
-    if (err == TL_OK && threads_count > 0) {
-        err = settings_refuse(settings, "%s: this version serves HTTP on its one loop (0)",
-                              settings->all[SETTING_HTTP_THREADS].source);
-    }
-    return err;
-}
-
 /* ---- addresses ---- */
 
 static enum tl_err get_address(struct settings *settings, enum setting_id id,
@@ -494,9 +481,6 @@ static enum tl_err get_words(struct settings *settings, struct options *options)
         err =
             get_word(settings, SETTING_LIST_FORMAT, "array", "string", &options->has_string_lists);
     }
-    if (err == TL_OK) {
-        err = get_word(settings, SETTING_SCHEDULING, "normal", "batch", &options->is_batch);
-    }
     if (err == TL_OK) err = get_flag(settings, SETTING_ALLOW_ANY_FS, &options->allow_any_fs);
     if (err == TL_OK) {
         err = get_flag(settings, SETTING_TENTATIVE_WRITES, &options->has_tentative_writes);
@@ -566,9 +550,6 @@ enum tl_err options_parse(int argc, char **argv, char *const *environment,
     struct options options = {.view_count = 0};
     out_message[0] = '\0';
     enum tl_err err = settings_collect(&settings, argc, argv, environment);
-    if (err == TL_OK) {
-        err = check_refused(&settings);
-    }
     if (err == TL_OK) {
         err = get_addresses(&settings, &options);
     }

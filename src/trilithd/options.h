@@ -46,7 +46,6 @@ struct options {
     bool has_tentative_writes;
     bool has_string_lists;
     bool is_log_json;
-    bool is_batch; /* its threads have the policy SCHED_BATCH */
     uint64_t log_retain_bytes;
     size_t log_map_bytes;
     size_t table_map_bytes;

@@ -63,10 +63,6 @@ static const struct {
                           "SIZE",
                           {NULL, NULL},
                           "What the table may hold, at most 16TiB (1TiB)"},
-    [SETTING_HTTP_THREADS] = {"http-threads",
-                              "N",
-                              {NULL, NULL},
-                              "Threads for HTTP beside the loop; only 0 is supported (0)"},
     [SETTING_REQUEST_TIMEOUT] = {"request-timeout",
                                  "TIME",
                                  {NULL, NULL},
@@ -105,11 +101,6 @@ static const struct {
                                   "/key-value-store and /kvs go on without a quorum: such writes "
                                   "are on this node alone until it can send them, and may be "
                                   "dropped then"},
-    [SETTING_SCHEDULING] = {"scheduling",
-                            "batch|normal",
-                            {NULL, NULL},
-                            "The kernel's policy for this process (normal); batch for a node that "
-                            "does not share its processors with busy programs"},
     [SETTING_ALLOW_ANY_FS] = {"allow-any-fs",
                               NULL,
                               {NULL, NULL},

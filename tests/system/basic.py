@@ -726,11 +726,6 @@ def foreign_cluster(cluster):
         assert stranger.get("theirs").body == b"x" and identity.get("theirs").status == 404
 
 
-def policies(node):
-    """The scheduling policies of its threads."""
-    return {os.sched_getscheduler(int(thread)) for thread in os.listdir(f"/proc/{node.process.pid}/task")}
-
-
 def restarts(cluster):
     for node in cluster.nodes:
         node.process.kill()
@@ -748,10 +743,9 @@ def restarts(cluster):
     follower.kill()
     wait_for(lambda: leader.status()[f"partner_node_status_server_{follower.address}"] == 0, 20, "the loss to show")
     assert leader.put("missed", "1").status == 201
-    follower.start(options=["--scheduling", "batch"])
+    follower.start()
     cluster.wait_ready()
     assert follower.get("missed").body == b"1"
-    assert (policies(leader), policies(follower)) == ({os.SCHED_OTHER}, {os.SCHED_BATCH})
     elections = cluster.data_group(leader)["term"] - term
     at_most("elections because a follower was away and back", elections, 0)
     assert elections > 0 or follower.status()["state"] == 0

@@ -49,7 +49,6 @@ expect 'trilithd --address ' ''
 expect 'trilithd --allow-any-fs --peer' '--peer-listen'
 expect 'trilithd --log-format ' 'text json'
 expect 'trilithd --list-format ' 'array string'
-expect 'trilithd --scheduling ' 'batch normal'
 expect 'trilithd --log-format = j' 'json'
 
 # Options are suggested with the verbs that take them, and with no others.

@@ -51,42 +51,6 @@ bool percent_decode(struct bytes source, uint8_t *out_bytes, size_t *out_count)
     return decode(source, &at, source.count, '+', out_bytes, out_count);
 }
 
-static int base64_digit(uint8_t byte)
-{
-    if (byte >= 'A' && byte <= 'Z') return byte - 'A';
-    if (byte >= 'a' && byte <= 'z') return byte - 'a' + 26;
-    if (byte >= '0' && byte <= '9') return byte - '0' + 52;
-    if (byte == '+') return 62;
-    if (byte == '/') return 63;
-    return -1;
-}
-
-bool base64_decode(struct bytes source, uint8_t *out_bytes, size_t *out_count)
-{
-    if (source.count % 4 != 0) return false;
-    size_t digits_count = source.count;
-    while (digits_count > 0 && source.count - digits_count < 2 &&
-           source.data[digits_count - 1] == '=') {
-        digits_count--;
-    }
-    uint32_t bits = 0;
-    uint32_t bits_count = 0;
-    size_t count = 0;
-    for (size_t i = 0; i < digits_count; i++) {
-        int digit = base64_digit(source.data[i]);
-        if (digit < 0) return false;
-        bits = bits << 6 | (uint32_t)digit;
-        bits_count += 6;
-        if (bits_count < 8) continue;
-        bits_count -= 8;
-        out_bytes[count++] = (uint8_t)(bits >> bits_count);
-        bits &= (1u << bits_count) - 1;
-    }
-    if (bits != 0) return false;
-    *out_count = count;
-    return true;
-}
-
 static struct bytes slice(struct bytes text, size_t begin, size_t end)
 {
     TL_ASSERT(begin <= end);

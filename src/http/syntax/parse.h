@@ -9,6 +9,7 @@
 #define TL_HTTP_PARSE_H
 
 #include "trilith/node/node.h"
+#include "trilith/base/base64.h"
 #include "trilith/base/utf8.h"
 
 /* Returns the value of a hex digit; -1: the byte is not one. */
@@ -17,10 +18,6 @@ int hex_digit(uint8_t byte);
 /* Decodes %XX once; '+' stays as it is. out_bytes has room for source.count and may be the
  * source. False: a '%' is not followed by two hex digits. */
 bool percent_decode(struct bytes source, uint8_t *out_bytes, size_t *out_count);
-
-/* Decodes standard base64 with its padding (RFC 4648 4), strictly: no blanks, no bits left over.
- * out_bytes has room for source.count. */
-bool base64_decode(struct bytes source, uint8_t *out_bytes, size_t *out_count);
 
 struct query_param {
     const char *name;

@@ -60,7 +60,6 @@ Test(options, address_alone_is_a_one_node_cluster_with_all_defaults)
     cr_assert_str_eq(options.data_dir, "./data/127.0.0.1_8085");
     cr_assert_not(options.allow_any_fs);
     cr_assert_not(options.is_log_json);
-    cr_assert_not(options.is_batch);
     cr_assert_eq(options.log_retain_bytes, 128u << 20);
     cr_assert_eq(options.request_timeout_ns, 5000000000u);
     cr_assert_eq(options.start_timeout_ns, 60000000000u);
@@ -142,7 +141,7 @@ Test(options, values_are_read)
     cr_assert_eq(options.start_timeout_ns, 0);
     cr_assert_eq(options.value_bytes_max, 4096);
     cr_assert_eq(parse(A "--log-format json --allow-any-fs --idempotency-records 1 --shards 1 "
-                         "--http-threads 0 --enable-fault-injection --list-format string"),
+                         "--enable-fault-injection --list-format string"),
                  TL_OK, "%s", message);
     cr_assert(options.is_log_json);
     cr_assert(options.allow_any_fs);
@@ -150,11 +149,9 @@ Test(options, values_are_read)
     cr_assert(options.has_string_lists);
     cr_assert_eq(options.idempotency_records, 1);
     cr_assert_not(options.has_tentative_writes);
-    cr_assert_not(options.is_batch);
-    cr_assert_eq(parse(A "--list-format array --tentative-writes --scheduling batch"), TL_OK);
+    cr_assert_eq(parse(A "--list-format array --tentative-writes"), TL_OK);
     cr_assert_not(options.has_string_lists);
     cr_assert(options.has_tentative_writes);
-    cr_assert(options.is_batch);
 }
 
 /* The message must contain the second text, which is the place of the error. */
@@ -205,7 +202,6 @@ static const struct {
     {A "--idempotency-records 1KiB", "--idempotency-records"},
     {A "--log-format xml", "--log-format"},
     {A "--list-format json", "--list-format"},
-    {A "--scheduling fifo", "--scheduling"},
     {A "--data-dir=", "--data-dir"},
     {A "--shards 0", "--shards"},
     {A "--shards 8", "--shards: \"8\" is not a number between 1 and 7"},
@@ -214,7 +210,6 @@ static const struct {
     {A "--replicas 0", "--replicas"},
     {A "--replicas three", "--replicas"},
     {A "--join a", "--join"},
-    {A "--http-threads 2", "--http-threads"},
     {A "--config /no/such/file", "/no/such/file"},
 };
 
