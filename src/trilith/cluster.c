@@ -10,7 +10,7 @@
 bool cli_is_sharded(const json_t *cluster)
 {
     const char *mode = json_string_value(json_object_get(cluster, "mode"));
-    return mode != NULL && strcmp(mode, "unsharded") != 0; /* or a node of an older version */
+    return mode != NULL && strcmp(mode, "unsharded") != 0;
 }
 
 void cli_table_set_shard(struct cli_table *table, uint32_t row, uint32_t column,
@@ -86,7 +86,7 @@ static void count_leader(json_t *leaders, const char *address)
 static bool is_out_of_space(const json_t *object)
 {
     const char *room = json_string_value(json_object_get(object, "room"));
-    return room != NULL && strcmp(room, "ok") != 0; /* an older version does not send the field */
+    return room != NULL && strcmp(room, "ok") != 0; /* only leaders send it for a group */
 }
 
 /* Keeps the first node's values for tablets whose leader does not respond. */

@@ -124,7 +124,7 @@ int cli_shards(struct cli *cli)
     const json_t *cluster = code == TRILITH_OK ? survey.cluster : NULL;
     const json_t *shards = json_object_get(cluster, "shards");
     if (cluster != NULL && shards == NULL) {
-        (void)fprintf(stderr, "trilith: shards: the node is of an older version, without shards\n");
+        (void)fprintf(stderr, "trilith: shards: the response has no list of shards\n");
         code = TRILITH_ERROR;
     } else if (cluster != NULL && cli->format == CLI_FORMAT_TABLE) {
         print_table(cluster);

@@ -72,7 +72,7 @@ static void note_room(struct notes *notes, const char *address, const json_t *ro
 {
     const json_t *disk = json_object_get(root, "disk");
     const char *room = json_string_value(json_object_get(disk, "room"));
-    if (room == NULL || strcmp(room, "ok") == 0) return; /* or a node of an older version */
+    if (room == NULL || strcmp(room, "ok") == 0) return;
     if (strcmp(room, "map_full") == 0) {
         note(notes, "%s has no room for new data: its --map-size of %llu bytes is reached.\n",
              address, cli_json_number(disk, "map_limit_bytes"));
