@@ -2,11 +2,11 @@
  *
  * Role:       Sends requests to a list of endpoints, tries the next one after a failure, and
  *             retries requests that were certainly not executed. The client adds an Idempotency-Key
- *             to writes: so it can repeat one whose answer was lost, and the write still takes
+ *             to writes: so it can repeat one whose response was lost, and the write still takes
  *             effect once.
  * Thread:     one thread per trilith_client; any number of clients.
  * Blocking:   every request, up to the timeout.
- * Ownership:  the caller owns what it passes in; answers are freed with trilith_answer_clear().
+ * Ownership:  the caller owns what it passes in; responses are freed with trilith_answer_clear().
  */
 
 #ifndef TRILITH_CLIENT_H
@@ -38,25 +38,26 @@ struct trilith_header {
 };
 
 struct trilith_answer {
-    int http_status; /* 0: no answer arrived */
+    int http_status; /* 0: no response arrived */
     uint8_t *body;   /* followed by a NUL, which body_bytes does not count */
     size_t body_bytes;
     char content_type[256];
-    uint64_t revision; /* of the ETag, else 0 */
+    uint64_t revision; /* the revision in the ETag; 0: none */
     bool replayed;
     char node[280];    /* Trilith-Node */
     char token[64];    /* Trilith-Token */
-    char code[64];     /* of an error */
-    char message[512]; /* set unless TRILITH_OK: of an error, or why no answer arrived */
+    char code[64];     /* the error code, if any */
+    char message[512]; /* unless TRILITH_OK: the error message, or why no response arrived */
     uint32_t attempts_count;
 };
 
-/* endpoints: "HOST:PORT,HOST:PORT". NULL when none is usable or out of memory. */
+/* Creates a client. `endpoints` is "HOST:PORT,HOST:PORT". Returns NULL if no endpoint is usable or
+ * memory is exhausted. */
 struct trilith_client *trilith_client_create(const char *endpoints, uint32_t timeout_ms);
 void trilith_client_destroy(struct trilith_client *client); /* accepts NULL */
 
-/* The endpoint that gets the next request first: the one that answered last. Valid until the next
- * request. */
+/* Returns the endpoint that gets the next request first: the one that responded last. Valid until
+ * the next request. */
 const char *trilith_client_endpoint(const struct trilith_client *client);
 
 /* Sets how long a node may send nothing before the client tries the next one. 0, the default: the
@@ -68,11 +69,11 @@ void trilith_client_set_silence(struct trilith_client *client, uint32_t seconds)
  * 0, the default: the timeout includes the look-up. */
 void trilith_client_set_lookup(struct trilith_client *client, uint32_t seconds);
 
-/* From now on each request is sent only once, to the endpoint that answered last, or to the first
+/* From now on each request is sent only once, to the endpoint that responded last, or to the first
  * one: for requests that must not happen twice and accept no Idempotency-Key. */
 void trilith_client_set_single_attempt(struct trilith_client *client);
-/* From now on a request that a node has refused after waiting for a leader or a quorum is not tried
- * for longer than until every endpoint has had its turn. */
+/* From now on, when nodes refuse a request after waiting for a leader or a quorum, the client gives
+ * up once it has tried every endpoint. */
 void trilith_client_set_single_round(struct trilith_client *client);
 /* From now on the client does not fail over into another cluster. Before it sends a request to
  * another endpoint, it reads the cluster id there. If the id differs, the request ends with
@@ -101,7 +102,7 @@ enum trilith_status trilith_get(struct trilith_client *client, const void *key, 
 
 struct trilith_write_options {
     const char *content_type;    /* NULL: application/octet-stream */
-    const char *idempotency_key; /* NULL: one is made */
+    const char *idempotency_key; /* NULL: the client generates one */
     uint64_t if_match;           /* revision; 0: no condition */
     bool if_absent;
 };
@@ -128,25 +129,25 @@ struct trilith_scan_options {
     size_t start_bytes;
     const void *end; /* exclusive */
     size_t end_bytes;
-    const void *after; /* `next` of the page before */
+    const void *after; /* `next` of the previous page */
     size_t after_bytes;
     uint32_t limit; /* 1 to 1,000; 0: 100 */
     bool reverse;
     bool keys_only;
     bool count_only;
     bool has_content_types;
-    uint32_t group;          /* of this tablet alone; 0: of all */
+    uint32_t group;          /* scans only this tablet; 0: all tablets */
     const char *consistency; /* NULL: linearizable */
 };
-/* Reads one page; the answer's body is its JSON. A page may have fewer rows than the limit, even
+/* Reads one page; the response's body is its JSON. A page may have fewer rows than the limit, even
  * none. It is the last one when its `next` is null. */
 enum trilith_status trilith_scan(struct trilith_client *client,
                                  const struct trilith_scan_options *options,
                                  struct trilith_answer *out_answer);
 
 /* Executes a transaction {"if":[...],"then":[...],"else":[...]}. TRILITH_CONDITION_FAILED: the
- * `else` branch was executed. The answer's body is JSON. Only the idempotency key of the options is
- * used; NULL: the client makes one. */
+ * `else` branch was executed. The response's body is JSON. Only the idempotency key of the options
+ * is used; NULL: the client makes one. */
 enum trilith_status trilith_txn(struct trilith_client *client, const char *json, size_t json_bytes,
                                 const struct trilith_write_options *options,
                                 struct trilith_answer *out_answer);

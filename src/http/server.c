@@ -56,7 +56,7 @@ static void on_connection(uv_stream_t *listener, int status)
     }
 }
 
-/* A port of 0 is the kernel's to choose. */
+/* Returns the listener's port, which the kernel chooses if port 0 was requested; 0 on error. */
 static uint16_t bound_port(const uv_tcp_t *listener)
 {
     struct sockaddr_storage address;
@@ -66,7 +66,7 @@ static uint16_t bound_port(const uv_tcp_t *listener)
                                          : ntohs(((const struct sockaddr_in *)&address)->sin_port);
 }
 
-/* The socket is libuv's from here on, unless it is not taken. */
+/* Listens on the socket. Once libuv has taken ownership of it, sets *socket to -1. */
 static int listen_on(struct http_server *server, int *socket)
 {
     uv_tcp_t *listener = &server->listeners[server->listeners_count++];

@@ -18,23 +18,25 @@ struct address {
     uint16_t port;                     /* 1 ... 65535 */
 };
 
-/* TL_ERR_INVALID: no port, port 0 or above 65535, an empty or too long host, a colon in a host
- * without brackets, or characters that neither a name nor a literal can contain. */
+/* Parses HOST:PORT or [IPV6]:PORT. Returns TL_ERR_INVALID for no port, port 0 or above 65535, an
+ * empty or too long host, a colon in a host without brackets, or characters that neither a name nor
+ * a literal can contain. */
 TL_MUST_CHECK enum tl_err address_parse(struct bytes text, struct address *out_address);
 
-/* Whether the host is 0.0.0.0 or "::": to listen at, and no address to be found by. */
+/* Returns whether the host is 0.0.0.0 or "::". A node can listen there, but not be reached by
+ * it. */
 bool address_is_wildcard(const struct address *address);
 
-/* Where a node listens for peers unless its name says so: its port + this. */
+/* A node listens for peers at its port plus this offset, unless its name has a PEERPORT. */
 #define ADDRESS_PEER_PORT_OFFSET 10000u
 
 /* Parses HOST:PORT[/PEERPORT] into the node's address and the address that its peers use. The
  * latter is "" when the text has no PEERPORT and PORT + ADDRESS_PEER_PORT_OFFSET is above 65535:
  * such a text identifies a node, but does not say how to reach it.
  *
- * room  bytes of each out text; ADDRESS_HOST_BYTES_MAX + 10 are enough.
+ * room  size of each output buffer; ADDRESS_HOST_BYTES_MAX + 10 are enough.
  *
- * TL_ERR_INVALID: as address_parse(), a wildcard, a peer port that is none, or no room. */
+ * TL_ERR_INVALID: as address_parse(), a wildcard, an invalid peer port, or too small a buffer. */
 TL_MUST_CHECK enum tl_err address_parse_node(struct bytes text, char *out_address,
                                              char *out_peer_address, size_t room);
 

@@ -15,7 +15,7 @@
 _Noreturn void tl_assert_failed(const char *condition, const char *file, int line,
                                 const char *function);
 
-/* Independent of NDEBUG, always on. */
+/* This assertion is always on, independent of NDEBUG. */
 #define TL_ASSERT(condition)                                            \
     do {                                                                \
         if (__builtin_expect(!(condition), 0)) {                        \

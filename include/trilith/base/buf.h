@@ -30,14 +30,14 @@ static inline struct bytes bytes_make(const void *data, size_t count)
     return (struct bytes){.data = data, .count = count};
 }
 
-/* The bytes of a C string, without its NUL. */
+/* Returns the bytes of a C string, without its NUL. */
 static inline struct bytes bytes_of(const char *text)
 {
     return bytes_make(text, strlen(text));
 }
 
-/* The range without its first `count` bytes. An empty range may have a null pointer, and adding
- * even 0 to a null pointer is undefined. */
+/* Returns the range without its first `count` bytes. An empty range may have a null pointer, and
+ * adding even 0 to a null pointer is undefined. */
 static inline struct bytes bytes_skip(struct bytes bytes, size_t count)
 {
     return count == 0 ? bytes : bytes_make(bytes.data + count, bytes.count - count);
@@ -48,7 +48,7 @@ static inline bool bytes_equal(struct bytes a, struct bytes b)
     return a.count == b.count && (a.count == 0 || memcmp(a.data, b.data, a.count) == 0);
 }
 
-/* memcmp order, the shorter first when one is a prefix of the other (LMDB's order). */
+/* Compares in memcmp order; a prefix comes before the longer range (LMDB's order). */
 static inline int bytes_compare(struct bytes a, struct bytes b)
 {
     size_t shared = a.count < b.count ? a.count : b.count;
@@ -66,14 +66,14 @@ struct buf {
     uint8_t data[];
 };
 
-/* A new buffer with count 0 and one reference. capacity <= BUF_BYTES_MAX. */
+/* buf_create() returns a new buffer with count 0 and one reference. capacity <= BUF_BYTES_MAX. */
 #define BUF_BYTES_MAX (64u * 1024u * 1024u)
 struct buf *buf_create(size_t capacity);
 
-/* A new buffer that holds a copy of `source`. */
+/* Returns a new buffer that holds a copy of `source`. */
 struct buf *buf_copy(struct bytes source);
 
-/* One more reference; returns its argument. */
+/* Adds a reference, and returns its argument. */
 static inline struct buf *buf_acquire(struct buf *buf)
 {
     TL_ASSERT(buf->refs_count > 0);

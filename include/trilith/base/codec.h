@@ -13,7 +13,7 @@
 
 #include "trilith/base/buf.h"
 
-/* Copies, and not loops over bytes, which gcc 12 leaves as loops at -O2. */
+/* These functions use memcpy(), because gcc 12 does not optimize loops over bytes at -O2. */
 static inline void put_u16(uint8_t *at, uint16_t value)
 {
     value = htole16(value);
@@ -53,7 +53,8 @@ static inline uint64_t get_u64(const uint8_t *at)
     return le64toh(value);
 }
 
-/* Big-endian, for integers inside LMDB keys: memcmp order is numeric order. */
+/* These functions are big-endian, for integers in LMDB keys, so that memcmp order is numeric
+ * order. */
 static inline void put_u64_be(uint8_t *at, uint64_t value)
 {
     value = htobe64(value);
@@ -80,10 +81,10 @@ uint16_t read_u16(struct reader *reader);
 uint32_t read_u32(struct reader *reader);
 uint64_t read_u64(struct reader *reader);
 
-/* The next `count` bytes, borrowed from the source; an empty range when fewer are left. */
+/* Returns the next `count` bytes, borrowed from the source, or an empty range if fewer are left. */
 struct bytes read_bytes(struct reader *reader, size_t count);
 
-/* A u32 length and that many bytes. */
+/* Reads a u32 length and that many bytes. */
 struct bytes read_block(struct reader *reader);
 
 static inline size_t reader_left(const struct reader *reader)
@@ -91,7 +92,7 @@ static inline size_t reader_left(const struct reader *reader)
     return (size_t)(reader->end - reader->at);
 }
 
-/* Whether no read has failed and all bytes were read. */
+/* Returns whether no read has failed and all bytes were read. */
 static inline bool reader_is_done(const struct reader *reader)
 {
     return !reader->failed && reader->at == reader->end;

@@ -15,7 +15,7 @@
 
 #include "trilith/base/assert.h"
 
-/* NULL in production. Called with the name; it may not return. */
+/* The hook is called with the name of each point, and need not return. It is NULL in production. */
 extern void (*crash_point_hook)(const char *name);
 
 #define CRASH_POINT(name)                                                          \

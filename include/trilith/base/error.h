@@ -10,7 +10,7 @@
 
 #include "trilith/base/assert.h"
 
-/* X(name, number, text). Numbers travel between nodes in forwarded answers: never reused. */
+/* X(name, number, text). Numbers travel between nodes in replies, so they are never reused. */
 #define TL_ERR_LIST(X)                                                        \
     X(TL_OK, 0, "ok")                                                         \
     X(TL_ERR_INVALID, -1, "invalid input")                                    \
@@ -48,10 +48,10 @@ enum tl_err {
 #undef TL_ERR_ENUM
 };
 
-/* The text of a code; "unknown error" for any other number. Never NULL, static. */
+/* Returns the text of a code; "unknown error" for any other number. Never NULL, static. */
 const char *tl_err_text(enum tl_err err);
 
-/* The code's name, "TL_ERR_IO"; for logs. Never NULL, static. */
+/* Returns the code's name, "TL_ERR_IO"; for logs. Never NULL, static. */
 const char *tl_err_name(enum tl_err err);
 
 /* Describes a storage error. Store functions that return TL_ERR_IO or TL_ERR_CORRUPT fill it; the

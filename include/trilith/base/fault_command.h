@@ -19,13 +19,13 @@ struct fault_command {
     const char *method;
     char path[FAULT_COMMAND_BYTES];
     char body[FAULT_COMMAND_BYTES]; /* JSON; "": none */
-    bool ends_process;              /* on success the server dies and sends no answer */
+    bool ends_process;              /* on success the server dies and sends no response */
 };
 
 /* One line for each command. */
 extern const char fault_command_usage[];
 
-/* False: the words are not a command, or its arguments are wrong. */
+/* Parses a command. Returns false if the words are not a command, or its arguments are wrong. */
 bool fault_command_parse(int words_count, char *const *words, struct fault_command *out_command);
 
 #endif

@@ -17,12 +17,12 @@ struct hash128 {
     uint64_t high;
 };
 
-/* The hash of the concatenation of `parts`, which are not copied. */
+/* Returns the hash of the concatenation of `parts`, which are not copied. */
 struct hash128 hash_parts(const struct bytes *parts, size_t parts_count);
 
 struct hash128 hash_bytes(struct bytes source);
 
-/* The low 64 bits of hash_bytes(): for checksums inside records. */
+/* Returns the low 64 bits of hash_bytes(): for checksums inside records. */
 uint64_t hash_checksum(struct bytes source);
 
 static inline bool hash_equal(struct hash128 a, struct hash128 b)

@@ -19,9 +19,10 @@ struct histogram {
 };
 
 void histogram_add(struct histogram *histogram, uint64_t value_us);
-/* Upper bound of bucket i, inclusive, in microseconds. */
+/* Returns the inclusive upper bound of the bucket, in microseconds. */
 uint64_t histogram_bound_us(uint32_t bucket);
-/* Upper bound of the bucket that holds the quantile; 0 when empty. permille: 990 is p99. */
+/* Returns the upper bound of the bucket that holds the quantile; 0 when empty. permille: 990 is
+ * p99. */
 uint64_t histogram_quantile_us(const struct histogram *histogram, uint32_t permille);
 
 #endif

@@ -22,7 +22,7 @@ enum log_level { LOG_LEVEL_DEBUG = 0, LOG_LEVEL_INFO = 1, LOG_LEVEL_WARN = 2, LO
  * process ends. */
 void log_configure(bool is_json, enum log_level level_min, const char *node);
 
-/* Writes lines to `fd` from now on. A line for which `fd` has no room (EAGAIN) is dropped and
+/* Writes lines to `fd` from now on. A line that `fd` does not accept (EAGAIN) is dropped and
  * counted. `flush` writes out the lines that the reader of `fd` still has to write, within a
  * bounded time. Called before threads start. */
 void log_redirect(int fd, void (*flush)(void));
@@ -43,7 +43,8 @@ __attribute__((format(printf, 3, 0))) void log_event_v(enum log_level level, con
 /* Logs a storage fault as an event, with group and index if they are known. */
 void log_fault(const char *event, const struct tl_fault *fault);
 
-/* snprintf for layers that see no stdio.h. Always NUL-terminated; returns the bytes written. */
+/* Works like snprintf(), for layers that see no stdio.h. Always NUL-terminated; returns the bytes
+ * written. */
 __attribute__((format(printf, 3, 4))) size_t text_format(char *out_text, size_t text_bytes,
                                                          const char *format, ...);
 

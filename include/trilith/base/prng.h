@@ -18,13 +18,13 @@ struct prng {
 void prng_init(struct prng *prng, uint64_t seed);
 uint64_t prng_next(struct prng *prng);
 
-/* Uniform in [0, bound); bound > 0. */
+/* Returns a uniform number in [0, bound); bound > 0. */
 uint64_t prng_below(struct prng *prng, uint64_t bound);
 
-/* Uniform in [low, high], both inclusive; low <= high, high - low < 2^64 - 1. */
+/* Returns a uniform number in [low, high], both inclusive; low <= high, high - low < 2^64 - 1. */
 uint64_t prng_between(struct prng *prng, uint64_t low, uint64_t high);
 
-/* True with `per_million` in 1,000,000. */
+/* Returns true with a probability of `per_million` in 1,000,000. */
 bool prng_chance(struct prng *prng, uint32_t per_million);
 
 #endif

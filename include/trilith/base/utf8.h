@@ -1,6 +1,6 @@
-/* utf8.h - which bytes are UTF-8.
+/* utf8.h - validation of UTF-8.
  *
- * Role:       What is not goes into no JSON and into no log line.
+ * Role:       Keeps bytes that are not UTF-8 out of JSON and log lines.
  * Thread:     pure.
  */
 
@@ -9,11 +9,13 @@
 
 #include "trilith/base/buf.h"
 
-/* Bytes of the well-formed sequence at `at` (room > 0); 0 when there is none. */
+/* Returns the length of the well-formed sequence at `at`, or 0 if there is none. `room` (> 0) is
+ * the number of bytes that may be read. */
 size_t utf8_sequence(const uint8_t *at, size_t room);
-/* Strictly: no surrogates, nothing overlong, nothing above U+10FFFF. */
+/* Returns whether the text is strict UTF-8: no surrogates, overlong forms or points above
+ * U+10FFFF. */
 bool utf8_is_valid(struct bytes text);
-/* Bytes of its longest beginning that is valid. */
+/* Returns the length of the longest valid prefix of the text. */
 size_t utf8_valid_count(struct bytes text);
 
 #endif

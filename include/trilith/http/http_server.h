@@ -1,6 +1,6 @@
 /* http_server.h - the HTTP front end: libh2o on the node's uv loop.
  *
- * Role:       Listens, routes, and serves the API families (docs/api.md). One file per family in
+ * Role:       Listens, routes, and serves the API families (docs/api.md). The handlers are in
  *             src/http. Talks to the node by node_write, node_read and views.
  * Thread:     the loop thread. The program ignores SIGPIPE.
  * Errors:     http_server_open(): as listen_sockets_open(); TL_ERR_FULL also if libh2o is linked
@@ -18,14 +18,14 @@ struct http_server;
 #define HTTP_FAREWELL_MS 200u
 
 struct http_server_options {
-    const char *listen_host;      /* as listen_sockets_open(); until open returns */
+    const char *listen_host;      /* as in listen_sockets_open(); borrowed until open returns */
     uint16_t listen_port;         /* 0: any free one */
     const char *address;          /* this node's, for Trilith-Node; borrowed until destroy */
     uint64_t request_timeout_ns;  /* --request-timeout, 5 s */
     uint32_t value_bytes_max;     /* --max-value-size, 1 MiB */
     uint32_t idempotency_records; /* --idempotency-records, 262,144 */
-    uint32_t connections_max;     /* more are closed at once; leaves descriptors for the rest */
-    size_t held_bytes_max;        /* --client-memory, 256 MiB: of bodies and answers that wait */
+    uint32_t connections_max;     /* limits connections, to leave descriptors for other uses */
+    size_t held_bytes_max;        /* --client-memory, 256 MiB: for waiting bodies and responses */
     bool has_fault_injection;     /* --enable-fault-injection: serves /v1/faults and /v1/debug */
     bool has_string_lists; /* --list-format string: lists and shard ids of /key-value-store */
 };
@@ -37,17 +37,17 @@ TL_MUST_CHECK enum tl_err http_server_open(const struct http_server_options *opt
                                            struct http_server **out_server,
                                            struct tl_fault *out_fault);
 
-/* The port it listens at. */
+/* Returns the port at which the server listens. */
 uint16_t http_server_port(const struct http_server *server);
-/* The addresses at which it listens, as listen_sockets_describe(). */
+/* Returns the addresses at which the server listens, in the form of listen_sockets_describe(). */
 const char *http_server_listening(const struct http_server *server);
 
-/* Stops accepting connections, answers the requests that are under way and those that arrive within
- * HTTP_FAREWELL_MS, each with `Connection: close`, closes idle connections, and calls on_closed. A
- * connection whose client does not read its answer is closed after 3 s; a request that waits for
- * the node is answered at its deadline at the latest. From on_closed on the server reads no views.
- * Called once, while the node still turns: before or during pump_stop(), not after its on_stopped.
- */
+/* Stops accepting connections, responds to the requests that are under way and those that arrive
+ * within HTTP_FAREWELL_MS, each with `Connection: close`, closes idle connections, and calls
+ * on_closed. A connection whose client does not read its response is closed after 3 s; a request
+ * that waits for the node gets its response at its deadline at the latest. From on_closed on the
+ * server reads no views. Called once, while the node still turns: before or during pump_stop(), not
+ * after its on_stopped. */
 void http_server_close(struct http_server *server, void (*on_closed)(void *context), void *context);
 /* Frees the server after on_closed, before pump_destroy(), and outside uv_run(), because h2o runs
  * the loop once to close its handles. These handles keep uv_run() from returning by itself: use

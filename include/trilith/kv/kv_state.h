@@ -26,7 +26,7 @@ struct kv_state {
     struct group_state group;
     /* The reason of the last TL_ERR_CORRUPT; NULL: see kv_table_fault(). Static. */
     const char *fault_reason;
-    struct buf *results; /* of the last transaction; owned; NULL before the first one */
+    struct buf *results; /* results of the last transaction; owned; NULL before the first one */
     /* Cost of the last entry: bytes read and written, and KV_ROW_COST_BYTES for each row. */
     uint64_t cost_bytes;
 };

@@ -38,14 +38,15 @@ TL_MUST_CHECK enum tl_err listen_sockets_open(const char *host, uint16_t port,
 /* Closes the sockets that no other owner has taken. */
 void listen_sockets_close(struct listen_sockets *sockets);
 
-/* The addresses that are really bound: "127.0.0.1:8081,[::1]:8081". Before the sockets are taken
- * over. */
+/* Writes the addresses that are actually bound, such as "127.0.0.1:8081,[::1]:8081". Must be called
+ * before another owner takes the sockets. */
 void listen_sockets_describe(const struct listen_sockets *sockets,
                              char out_text[LISTEN_TEXT_BYTES]);
 
-/* Whether the other members could not reach a node that listens at the host of its own address
- * alone: a name that is an address of loopback here (Debian's /etc/hosts has "127.0.1.1 HOSTNAME"),
- * while the host of another member is none, or is not known here. A literal means what it says. */
+/* Returns whether other members could not reach a node that listens only at the host of its own
+ * address. That is so if the host is a name that resolves to a loopback address here (Debian's
+ * /etc/hosts has "127.0.1.1 HOSTNAME"), while another member's host does not, or is unknown here.
+ * Returns false for a literal address. */
 bool listen_misses_others(const char *own_address, const struct member *members,
                           uint32_t members_count);
 

@@ -30,7 +30,7 @@ struct uv_loop_s;
 #define PUMP_BACKOFF_MAX_MS 250u
 #define PUMP_USER_TIMEOUT_MS 2000u /* sent bytes not acknowledged by the other kernel */
 #define PUMP_HELLO_TIMEOUT_MS 1000u
-#define PUMP_ASK_TIMEOUT_MS 1000u /* for the answer to a birth note, after connecting */
+#define PUMP_ASK_TIMEOUT_MS 1000u /* for the reply to a birth note, after connecting */
 /* Limits of the frames that wait to be sent on one connection. */
 #define PUMP_QUEUE_BYTES_MAX (32u * 1024u * 1024u)
 #define PUMP_QUEUE_FRAMES_MAX 4096u
@@ -49,8 +49,8 @@ struct pump_metrics {
     /* Closed because of garbage, a wrong cluster, an unknown store id, a wrong version, or no hello
      * within PUMP_HELLO_TIMEOUT_MS. */
     uint64_t connections_refused_count;
-    uint64_t garbage_count;         /* of those: bytes that are not a valid frame */
-    uint64_t foreign_cluster_count; /* of those: a peer of another cluster */
+    uint64_t garbage_count;         /* connections refused for an invalid frame */
+    uint64_t foreign_cluster_count; /* connections refused as coming from another cluster */
     uint64_t connects_count;
     uint64_t connect_failures_count;
     uint64_t frames_dropped_count; /* the peer's queue was full, or there was no connection */
@@ -66,11 +66,11 @@ struct pump_metrics {
  * the caller runs it. */
 TL_MUST_CHECK enum tl_err pump_open(const struct pump_options *options, struct uv_loop_s *loop,
                                     struct pump **out_pump, struct tl_fault *out_fault);
-/* Undoes pump_open() where the start fails after it, before the caller has run the loop: the data
- * directory is as it was before. */
+/* Undoes pump_open() if the start fails after it, before the caller has run the loop. Restores the
+ * data directory to its earlier state. */
 void pump_abandon(struct pump *pump);
 struct node *pump_node(struct pump *pump);
-/* The addresses at which peers are listened to, as listen_sockets_describe(). */
+/* Returns the addresses at which the node listens for peers, as listen_sockets_describe() does. */
 const char *pump_listening(const struct pump *pump);
 const struct pump_metrics *pump_get_metrics(const struct pump *pump);
 
@@ -85,7 +85,7 @@ void pump_hand_over(struct pump *pump, void (*on_handed_over)(void *context), vo
  * ended and all handles are closed. Called once. */
 void pump_stop(struct pump *pump, uint64_t timeout_ns, void (*on_stopped)(void *context),
                void *context);
-/* After on_stopped. Closes the node and frees. Accepts NULL. */
+/* Closes the node and frees the pump. Called after on_stopped. Accepts NULL. */
 void pump_destroy(struct pump *pump);
 
 #endif

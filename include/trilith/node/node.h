@@ -93,7 +93,7 @@ struct node_log_read {
     /* Filled by node_log_read_carry_out(); the node releases the entries. */
     struct buf *entries[NODE_LOG_READ_ENTRIES_MAX];
     uint32_t entries_count;
-    struct hash128 previous_hash; /* of the entry before the first one; if entries_count > 0 */
+    struct hash128 previous_hash; /* hash of the entry before entries[0], if entries_count > 0 */
     struct node_log_read *next;
 };
 /* Executes a log read, on the thread of the reader. Errors as log_reader_read(). */
@@ -104,7 +104,7 @@ TL_MUST_CHECK enum tl_err node_log_read_carry_out(struct node_log_read *read,
 /* A step of a snapshot's transfer: cutting, reading, staging, opening or deleting a table. */
 struct node_snapshot_job;
 
-/* The node's access to the outside. Every job is answered exactly once, later, by its node_on_*
+/* The node's access to the outside. Every job is completed exactly once, later, by its node_on_*
  * function. */
 struct node_io {
     void *context;
@@ -133,7 +133,7 @@ struct node_io {
     void (*set_peers)(void *context, const struct store_id *cluster_id,
                       const struct member *members, uint32_t members_count);
     /* Sends a FRAME_BIRTH (sealed, taken) to peer_address. node_on_birth_reply() follows with the
-     * payload of the answer, or with NULL if the connection is refused or closed, no answer comes
+     * payload of the reply, or with NULL if the connection is refused or closed, no reply comes
      * within a second, or the name is not resolved within 30 s. A second call for an address whose
      * name is still being resolved is merged with the first. */
     void (*ask)(void *context, const char *peer_address, struct buf *frame);
@@ -161,29 +161,29 @@ struct node_options {
     uint32_t voters_max;
     /* For a cluster that this node forms with its view. Both 0: without shards. */
     uint16_t shards_count;     /* --shards */
-    uint16_t replicas_count;   /* --replicas: of each shard */
+    uint16_t replicas_count;   /* --replicas: members in each shard */
     const char *birth_refusal; /* why `view` and `join` are invalid for a node without a cluster;
                                 * NULL: they are valid, as far as is known */
     const char *data_dir;
     bool allow_any_fs;
-    uint32_t data_groups_count;     /* 1 */
+    uint32_t data_groups_count;     /* default 1 */
     uint64_t log_retain_bytes;      /* 128 MiB */
     uint64_t log_prefill_bytes;     /* 128 MiB */
     size_t log_map_bytes;           /* limit of the log: 64 GiB */
     size_t table_map_bytes;         /* limit of each table, --map-size: 1 TiB */
-    size_t map_headroom_bytes;      /* by which each map is larger than its limit: 64 GiB */
+    size_t map_headroom_bytes;      /* each map exceeds its limit by this: 64 GiB */
     uint64_t election_timeout_ns;   /* 300 ms */
     uint64_t heartbeat_interval_ns; /* 50 ms */
     uint64_t generation_age_ns;     /* freeze at most this long after the first entry: 5 s */
     uint32_t digest_interval;       /* entries between two digests: 256; less in the simulator */
     uint32_t generation_rows_max;   /* 0: GENERATION_ROWS_MAX; smaller in the simulator */
     uint64_t log_cache_bytes;       /* 0: RAFT_CACHE_BYTES_MAX; smaller in the simulator */
-    uint32_t limits_divisor;        /* divides all limits in bytes; 0, 1: none; the simulator's */
+    uint32_t limits_divisor;        /* divides all byte limits in the simulator; 0, 1: no effect */
     uint32_t snapshot_chunk_bytes;  /* 0: SNAPSHOT_CHUNK_LIMIT_DEFAULT; smaller in the simulator */
     uint32_t idempotency_records;   /* --idempotency-records; 0: as each command says */
     bool has_tentative_writes;      /* --tentative-writes */
-    /* A leader takes writes that may grow while it and a quorum have this much, others down to a
-     * quarter of it: 128 MiB. */
+    /* A leader accepts writes that may need more space while it and a quorum have this much free
+     * space, and other writes down to a quarter of it: 128 MiB. */
     uint64_t free_bytes_min;
 };
 
@@ -201,16 +201,16 @@ void node_options_init(struct node_options *options);
  *   TL_ERR_CORRUPT  log and table contradict each other */
 TL_MUST_CHECK enum tl_err node_open(const struct node_options *options, const struct node_io *io,
                                     struct node **out_node, struct tl_fault *out_fault);
-/* Frees the node. All jobs have been answered, or the threads that had them have ended. Requests
- * that still wait are answered with TL_ERR_STOPPING or TL_ERR_UNKNOWN. Accepts NULL. */
+/* Frees the node. All jobs have completed, or the threads that had them have ended. Requests that
+ * still wait end with TL_ERR_STOPPING or TL_ERR_UNKNOWN. Accepts NULL. */
 void node_close(struct node *node);
-/* The same, of a node whose start has failed before its first turn: a store that node_open() has
- * made is deleted again. */
+/* Like node_close(), for a node whose start has failed before its first turn. Also deletes the
+ * store if node_open() has created it. */
 void node_abandon(struct node *node);
 
 void node_turn(struct node *node);
 
-/* The log store, for the threads that execute the commits and reads of node_io. Valid until
+/* Returns the log store, for the threads that execute the commits and reads of node_io. Valid until
  * node_close(). */
 struct log_store *node_log_store(struct node *node);
 
@@ -226,24 +226,25 @@ void node_on_snapshot_done(struct node *node, struct node_snapshot_job *job, enu
 /* Executes a snapshot job. Any thread; accesses the job and no other part of the node. */
 TL_MUST_CHECK enum tl_err node_snapshot_job_run(struct node_snapshot_job *job,
                                                 struct tl_fault *out_fault);
-/* Whether the job only reads a chunk of the snapshot that is sent. */
+/* Returns whether the job only reads a chunk of the snapshot that is sent. */
 bool node_snapshot_job_is_short(const struct node_snapshot_job *job);
 /* Handles the payload (borrowed) of a frame from `peer`, as the connection's hello names it.
  * TL_ERR_INVALID: the caller closes the connection and counts the frame as garbage. */
 TL_MUST_CHECK enum tl_err node_on_frame(struct node *node, raft_id peer, enum frame_type type,
                                         struct bytes payload);
-/* Part of a frame has arrived on the raft connection of `peer`. */
+/* Reports that part of a frame has arrived on the raft connection of `peer`. */
 void node_on_partial_frame(struct node *node, raft_id peer);
-/* The connection of a class to a peer came up or went down.
+/* Reports that the connection of a class to a peer came up or went down.
  *
  * features    of the connection, until it goes down (enum hello_feature)
  * is_refused  false: the connection was lost, reported at once. true: a new connection was refused,
  *             so the peer's process has ended; this is a second call for the same class. */
 void node_on_peer_up(struct node *node, raft_id peer, enum peer_class class, uint32_t features);
 void node_on_peer_down(struct node *node, raft_id peer, enum peer_class class, bool is_refused);
-/* Handles a FRAME_BIRTH from any node: returns the sealed answer, or NULL if it does not decode. */
+/* Handles a FRAME_BIRTH from any node: returns the sealed reply, or NULL if it does not decode. */
 struct buf *node_on_birth(struct node *node, struct bytes payload);
-/* false: if the name of `peer_address` has several addresses, another one is to be asked next. */
+/* Handles the reply to node_io.ask(). Returns false if the next address is to be asked, in case the
+ * name in `peer_address` has several. */
 bool node_on_birth_reply(struct node *node, const char *peer_address, const struct bytes *payload);
 
 /* ---- clients ---- */
@@ -253,24 +254,25 @@ struct node_write {
     /* Set by the caller. */
     raft_group group;
     struct buf *entry;    /* from command_encode(); taken by node_write() when it returns TL_OK */
-    uint64_t deadline_ns; /* of the request (--request-timeout) */
-    uint64_t token_us;    /* the command's */
+    uint64_t deadline_ns; /* the request's deadline (--request-timeout) */
+    uint64_t token_us;    /* the command's causal token */
     bool is_keyed;        /* has an Idempotency-Key: may be sent again after a lost connection */
     bool is_patient;      /* waits for a leader up to its deadline */
-    /* Of the causal families, a put or a delete without condition and Idempotency-Key: without a
-     * quorum it may be kept here and sent later, if the client has seen nothing later than this
-     * node has (docs/guarantees.md). */
+    /* Set for a put or delete of /key-value-store or /kvs without condition and Idempotency-Key.
+     * Without a quorum this node may store the write and send it later, if the client has seen
+     * nothing newer than this node has (docs/guarantees.md). */
     bool may_be_tentative;
-    uint64_t seen_us; /* what the client has seen */
+    uint64_t seen_us; /* the latest time that the client has seen */
     void (*on_done)(struct node_write *write, enum tl_err err, const struct kv_result *result);
     void *context;
-    /* Set by the node: with TL_OK, it was kept. Of the result there are status and time. */
+    /* Set by the node, with TL_OK: the write is only stored in this node's outbox. The result then
+     * has only a status and a time. */
     bool is_tentative;
     /* Set by the node: monotonic times for Server-Timing; 0 where it did not get that far. */
     uint64_t submitted_ns;
     uint64_t proposed_ns; /* proposed to the core, or sent to the leader */
     uint64_t committed_ns;
-    /* The node's own. */
+    /* Private to the node. */
     uint32_t state;
     bool is_inbound;      /* came from a peer */
     bool is_relayed;      /* ... which has asked this node to forward it to the leader */
@@ -284,7 +286,7 @@ struct node_write {
     bool waits_for_time;  /* at the leader, until log time reaches its token */
     uint64_t token_round; /* the read round that shows whether the token's entry exists; 0: none */
     size_t entry_bytes;
-    uint64_t kept_number; /* answered when the outbox is on the disk up to there */
+    uint64_t kept_number; /* the write completes when the outbox is durable up to this number */
     uint64_t kept_time_us;
     uint32_t kept_status; /* enum kv_status */
     struct node_write *next;
@@ -297,10 +299,10 @@ struct node_write {
  *   TL_ERR_NO_LEADER, TL_ERR_NO_QUORUM, TL_ERR_STARTING, TL_ERR_STOPPING, TL_ERR_FULL,
  *   TL_ERR_REPLACED, TL_ERR_TIMEOUT, TL_ERR_INVALID (the leader refuses the command),
  *   TL_ERR_AHEAD (no entry has the time of its token),
- *   TL_ERR_NO_SPACE (of the leader: it, or too many voters, are below free_bytes_min),
- *   TL_ERR_MAP_FULL (likewise, by table_map_bytes or log_map_bytes), TL_ERR_STALLED (of the leader:
- *   no more can be frozen before a flush ends), TL_ERR_DIVERGED (this replica's state is
- *   not that of the others)
+ *   TL_ERR_NO_SPACE (the leader, or too many voters, are below free_bytes_min),
+ *   TL_ERR_MAP_FULL (the leader, or too many voters, have reached table_map_bytes or
+ *   log_map_bytes), TL_ERR_STALLED (the leader cannot freeze a generation before a flush ends),
+ *   TL_ERR_DIVERGED (this replica's state differs from that of the others)
  *                   certainly not executed
  * Returned: TL_ERR_FULL, TL_ERR_STARTING, TL_ERR_STOPPING, TL_ERR_DIVERGED; on_done is then never
  * called, and the entry stays the caller's. on_done may start and cancel requests. */
@@ -319,14 +321,15 @@ struct node_read {
     enum node_consistency consistency;
     uint64_t token_us; /* 0: none; causal reads wait for it */
     uint64_t deadline_ns;
-    bool is_patient; /* as of a write */
-    /* Of the causal families: it may be served without a quorum, as writes may be kept. */
+    bool is_patient; /* waits for a leader up to its deadline */
+    /* Set for /key-value-store and /kvs: with --tentative-writes, the local replica serves the read
+     * when there is no quorum. */
     bool may_be_tentative;
     uint64_t seen_us;
     void (*on_ready)(struct node_read *read, enum tl_err err);
     void *context;
-    bool is_tentative; /* set by the node, with TL_OK: it was */
-    /* The node's own. */
+    bool is_tentative; /* set by the node, with TL_OK: the read is served without a quorum */
+    /* Private to the node. */
     uint64_t submitted_ns;
     uint32_t state;
     int32_t outcome; /* enum tl_err, in the last state */
@@ -348,13 +351,13 @@ void node_read_cancel(struct node *node, struct node_read *read);
 bool node_read_is_valid(const struct node *node, const struct node_read *read);
 /* Returns the newest tentative write on this node that replaces `row`, which has just been read
  * from a view or fetched (NULL: the key has no row). Returns NULL if there is none, or if the read
- * is not of the causal families. The entry is borrowed until the next turn. */
+ * is not for /key-value-store or /kvs (is_causal). The entry is borrowed until the next turn. */
 const struct outbox_entry *node_tentative(const struct node *node, bool is_causal, struct bytes key,
                                           const struct row_header *row);
 
 /* ---- tablets ---- */
 
-/* The group of a key: NODE_DATA_GROUP without shards. */
+/* Returns the group of a key: NODE_DATA_GROUP without shards. */
 raft_group node_group_of_key(const struct node *node, struct bytes key);
 
 /* A read of any group, which another node executes if this one has no replica of the group. Also
@@ -363,12 +366,12 @@ struct node_fetch {
     /* Set by the caller; the texts are borrowed until on_done or node_fetch_cancel(). */
     struct fetch fetch; /* without request_id and timeout_ms */
     uint64_t deadline_ns;
-    bool is_patient; /* as of a write */
-    /* TL_ERR_NOT_FOUND: of a row. Other errors as of node_read, and without a result. That is
-     * borrowed until on_done returns. */
+    bool is_patient; /* waits for a leader up to its deadline */
+    /* Gets TL_ERR_NOT_FOUND, with a result, if the row does not exist. Other errors are those of
+     * node_read(), and have no result. The result is borrowed until on_done returns. */
     void (*on_done)(struct node_fetch *fetch, enum tl_err err, const struct fetch_result *result);
     void *context;
-    /* The node's own. */
+    /* Private to the node. */
     uint64_t submitted_ns;
     uint32_t state;
     bool is_inbound; /* came from a peer: it is not forwarded again */
@@ -398,11 +401,11 @@ struct node_tablet_status {
     uint32_t replicas_count;
     raft_id replicas[RAFT_MEMBERS_MAX]; /* stores with a wanted replica, guests included */
     uint64_t rows_count;
-    uint64_t bytes;   /* of its table */
-    int32_t can_lose; /* of its voters; negative: so many are missing */
-    /* Replicas that are to vote and do not yet, but for those on members that are not up. */
+    uint64_t bytes;   /* size of the tablet's table */
+    int32_t can_lose; /* voters that may still fail; negative: voters missing for a quorum */
+    /* Wanted replicas that do not vote yet, except those on members that are not up. */
     uint32_t filling_count;
-    bool is_settled; /* no others vote than those that are to, and none is to be filled */
+    bool is_settled; /* only wanted replicas vote, and none remains to be filled */
 };
 /* Lists the tablets of a sharded cluster in the order of their groups; returns their number.
  * Without shards: 0. */
@@ -421,7 +424,7 @@ enum node_change_kind {
 /* The result of a change, or of its dry run. */
 struct node_change_report {
     bool is_changed; /* false: refused, or nothing to change */
-    uint64_t epoch;  /* of the placement after the change */
+    uint64_t epoch;  /* the placement's epoch after the change */
     /* How many more voters may fail, given those that are up. Negative: how many are missing. */
     int32_t can_lose_before;
     int32_t can_lose_after;
@@ -443,7 +446,7 @@ struct node_change {
     uint64_t deadline_ns;
     /* 0: the request ends when the placement is changed. Otherwise the change is awaited: the
      * request ends when the change is complete, at this time at the latest, and a node to add that
-     * does not answer is asked again until deadline_ns.
+     * does not reply is asked again until deadline_ns.
      *
      * A change is complete when every member that is up has applied the placement, and
      *   an addition  when a member with the address is up and votes in every group
@@ -455,7 +458,7 @@ struct node_change {
     void *context;
     /* Valid in on_done with TL_OK. */
     struct node_change_report report;
-    /* The node's own. */
+    /* Private to the node. */
     struct node *node;
     uint32_t state;
     uint64_t retry_ns;
@@ -491,14 +494,14 @@ struct node_leader_transfer_report {
 struct node_leader_transfer {
     /* Set by the caller. */
     raft_group group;
-    char address[ADDRESS_BYTES_MAX]; /* of the target; "": the leader chooses the best voter */
+    char address[ADDRESS_BYTES_MAX]; /* the target; "": the leader chooses the best voter */
     bool is_dry_run;
     uint64_t deadline_ns;
     void (*on_done)(struct node_leader_transfer *transfer, enum tl_err err);
     void *context;
     /* Valid in on_done with TL_OK. */
     struct node_leader_transfer_report report;
-    /* The node's own. */
+    /* Private to the node. */
     struct node *node;
     uint32_t state;
     bool is_inbound;  /* came from a peer: it is not forwarded again */
@@ -521,7 +524,7 @@ struct node_leader_transfer {
  *   TL_ERR_BUSY     another transfer, to another voter, is under way
  *   TL_ERR_NO_LEADER, TL_ERR_NO_QUORUM, TL_ERR_STOPPING, TL_ERR_FULL
  *                   no transfer was started
- *   TL_ERR_UNKNOWN  the leader has not answered, or the target was asked to campaign and is not the
+ *   TL_ERR_UNKNOWN  the leader has not replied, or the target was asked to campaign and is not the
  *                   leader yet
  * Returned: TL_ERR_STARTING, TL_ERR_STOPPING, TL_ERR_DIVERGED, TL_ERR_FULL, TL_ERR_NOT_FOUND (no
  * such group). */
@@ -529,26 +532,26 @@ TL_MUST_CHECK enum tl_err node_leader_transfer(struct node *node,
                                                struct node_leader_transfer *transfer);
 void node_leader_transfer_cancel(struct node *node, struct node_leader_transfer *transfer);
 
-/* The group's views. NULL if this node has no replica of the group yet, and when the replica is
- * about to be destroyed: the owner of a view_reader then destroys it in the same turn of the loop.
- */
+/* Returns the group's views. NULL if this node has no replica of the group yet, and when the
+ * replica is about to be destroyed: the owner of a view_reader then destroys it in the same turn of
+ * the loop. */
 struct views *node_views(struct node *node, raft_group group);
-/* Whether the replica on this node should serve reads of the group. If it is missing, still being
- * filled, to be removed, or cut off from a leader that other nodes reach, reads would wait for it:
- * use node_fetch(). */
+/* Returns whether the replica on this node should serve reads of the group. If it is missing, still
+ * being filled, to be removed, or cut off from a leader that other nodes reach, reads would wait
+ * for it: use node_fetch(). */
 bool node_serves(const struct node *node, raft_group group);
-/* Time of the last applied entry: the causal token of the present state. */
+/* Returns the time of the last applied entry, which is the causal token of the present state. */
 uint64_t node_applied_time_us(const struct node *node, raft_group group);
-/* After how many whole seconds, at least 1, log time has certainly risen by `span_us` if the group
- * has a leader: for Retry-After. */
+/* Returns the whole seconds, at least 1, after which log time has certainly risen by `span_us` if
+ * the group has a leader. Used for Retry-After. */
 uint64_t node_log_time_seconds(uint64_t span_us);
 uint64_t node_applied_revision(const struct node *node, raft_group group);
-/* The possible age of a local read in ms: the time since this replica last was known to be caught
- * up with a leader. */
+/* Returns the possible age of a local read in ms: the time since this replica last was known to be
+ * caught up with a leader. */
 uint64_t node_age_ms(const struct node *node, raft_group group);
 raft_id node_self(const struct node *node);
-/* "host:port" for peers: as in the placement, or in the options if that does not list this store.
- */
+/* Returns the "host:port" for peers: from the placement, or from the options if the placement does
+ * not list this store. */
 const char *node_peer_address(const struct node *node);
 
 /* ---- queries of the log ---- */
@@ -569,7 +572,7 @@ struct node_log_query {
     enum node_log_query_kind kind;
     raft_index from; /* ENTRIES: the first index; 0: the newest entries */
     uint32_t limit;  /* ENTRIES: 1 ... NODE_LOG_QUERY_ENTRIES_MAX */
-    /* ENTRIES: for the whole query; VERIFY: for each slice, because a log may be long. */
+    /* Limits the whole query for ENTRIES, but each slice for VERIFY, because a log may be long. */
     uint64_t timeout_ns;
     void (*on_done)(struct node_log_query *query, enum tl_err err);
     void *context;
@@ -580,10 +583,10 @@ struct node_log_query {
     /* ENTRIES: borrowed until on_done returns. */
     struct buf *const *entries;
     uint32_t entries_count;
-    struct hash128 previous_hash; /* of the entry before entries[0] */
-    struct hash128 last_hash;     /* VERIFY: of entry `last` */
+    struct hash128 previous_hash; /* hash of the entry before entries[0] */
+    struct hash128 last_hash;     /* VERIFY: hash of entry `last` */
     struct tl_fault fault;        /* TL_ERR_CORRUPT: where, and why */
-    /* The node's own. */
+    /* Private to the node. */
     uint32_t state;
     uint64_t deadline_ns;
     raft_index next_index; /* VERIFY: the next slice begins here; 0: not begun */
@@ -597,7 +600,7 @@ struct node_log_query {
  *   TL_OK             ENTRIES: the entries; VERIFY: the chain is intact
  *   TL_ERR_COMPACTED  ENTRIES: `from` is below `first`
  *   TL_ERR_CORRUPT    a record failed its check; `fault` names it. The node has reported it and
- *                     ends (exit 4) NODE_DAMAGE_GRACE_NS later, so that the client gets an answer
+ *                     ends (exit 4) NODE_DAMAGE_GRACE_NS later, so that the client gets a response
  *   TL_ERR_TIMEOUT, TL_ERR_STOPPING
  * Returned: TL_ERR_NOT_FOUND (no such group), TL_ERR_STARTING (also while the log is replayed: its
  * reads go first), TL_ERR_STOPPING, TL_ERR_FULL; on_done is then never called. */
@@ -622,7 +625,7 @@ void node_set_disk_full(struct node *node, bool is_full);
 bool node_is_disk_full(const struct node *node);
 
 /* ---- status ---- */
-#define NODE_TEXT_BYTES 1024u /* of a sentence, with its NUL */
+#define NODE_TEXT_BYTES 1024u /* size of a status message, including its NUL */
 
 enum node_stage {
     NODE_STAGE_BIRTH = 0,
@@ -648,7 +651,7 @@ struct node_group_status {
     struct raft_status raft;
     struct group_state state; /* as applied; digests included */
     raft_index flushed;
-    uint64_t map_used_bytes; /* of the table, as of its last flush */
+    uint64_t map_used_bytes; /* size of the table at its last flush */
     uint32_t frozen_count;
     uint64_t generation_bytes;
     uint32_t generation_keys_count;
@@ -664,15 +667,15 @@ struct node_status {
     struct member members[RAFT_MEMBERS_MAX];
     enum member_role member_roles[RAFT_MEMBERS_MAX];
     bool member_is_connected[RAFT_MEMBERS_MAX]; /* raft class; self: true */
-    /* It sent a message within 5 s, or within 1 s if it refuses connections; self: true. */
+    /* The member sent a message within 5 s, or within 1 s if it refuses connections; self: true. */
     bool member_is_up[RAFT_MEMBERS_MAX];
-    /* The age of its oldest unfinished log commit, from its last message; self: now. */
+    /* The age of the member's oldest unfinished log commit, from its last message; self: now. */
     uint32_t member_log_commit_age_ms[RAFT_MEMBERS_MAX];
-    /* From its last message; UINT64_MAX: not known. */
+    /* The member's free space, from its last message; UINT64_MAX: not known. */
     uint64_t member_free_bytes[RAFT_MEMBERS_MAX];
     uint64_t member_map_free_bytes[RAFT_MEMBERS_MAX];
-    /* Why the member has no room for new data: then it should not lead, and does not count for the
-     * quorum that can store the data. TL_OK: it has room, as far as is known. */
+    /* Why the member has no free space for new data: then it should not lead, and does not count
+     * for the quorum that can store the data. TL_OK: it has free space, as far as is known. */
     enum tl_err member_space_lack[RAFT_MEMBERS_MAX];
     uint64_t placement_epoch;
     bool is_placement_applied; /* by every member that is up */
@@ -688,9 +691,9 @@ struct node_status {
     uint64_t request_bytes_waiting;
     uint64_t log_used_bytes;
     uint64_t free_bytes;
-    uint64_t map_limit_bytes; /* of each table: --map-size */
+    uint64_t map_limit_bytes; /* limit of each table: --map-size */
     uint64_t log_limit_bytes;
-    enum tl_err space_lack;   /* why this node takes no new data as a leader; TL_OK: it has room */
+    enum tl_err space_lack;   /* why this node, as a leader, refuses new data; or TL_OK */
     uint64_t replayed_count;  /* entries replayed at the last start */
     uint32_t tentative_count; /* writes that are kept here until they can be sent */
     uint64_t tentative_bytes;
@@ -719,7 +722,7 @@ struct node_transfer_status {
     uint64_t bytes_per_s; /* outgoing: the sender's present limit */
     uint64_t age_ms;
 };
-/* Returns how many there are. */
+/* Lists the snapshot transfers, and returns their number. */
 uint32_t node_get_transfers(const struct node *node,
                             struct node_transfer_status out_transfers[NODE_TRANSFERS_MAX]);
 
@@ -790,14 +793,15 @@ struct node_metrics {
     uint64_t snapshot_resumes_count;
     uint64_t snapshot_bytes_sent_count;
     uint64_t snapshot_bytes_received_count;
-    uint64_t replays_count; /* idempotent repeats answered from the record */
+    uint64_t replays_count; /* idempotent repeats served from the record */
     uint64_t confs_proposed_count;
     uint64_t log_queries_count;
     uint64_t log_entries_verified_count; /* by queries and at start */
     uint64_t log_commits_slow_count; /* took longer than NODE_LOG_COMMIT_SLOW_NS, or still run */
     uint64_t writes_without_space_count; /* refused by this leader: no disk space, or map full */
-    uint64_t tentative_writes_count;     /* kept here without a quorum */
-    uint64_t tentative_committed_count;  /* of these, and of those of earlier processes */
+    uint64_t tentative_writes_count;     /* writes stored here without a quorum */
+    /* Tentative writes that were committed later, including those from before a restart. */
+    uint64_t tentative_committed_count;
     uint64_t tentative_dropped_count;
 };
 const struct node_metrics *node_get_metrics(const struct node *node);

@@ -34,19 +34,19 @@ enum placement_verdict {
     PLACEMENT_LAST,          /* the last voter cannot leave */
 };
 
-/* The member with this id; NULL: none. */
+/* Returns the member with this id; NULL: none. */
 const struct placement_member *placement_find(const struct placement *placement, raft_id id);
-/* The store's replica of the tablet, wanted or not; NULL: the list has none. */
+/* Returns the store's replica of the tablet, wanted or not; NULL: the list has none. */
 const struct tablet_replica *placement_replica(const struct placement *placement, raft_group tablet,
                                                raft_id store);
 uint32_t placement_voters_count(const struct placement *placement);
-/* Whether the placement lists a replica of the group on the store. */
+/* Returns whether the placement lists a replica of the group on the store. */
 bool placement_gives(const struct placement *placement, raft_id store, raft_group group);
 bool placement_has_removed(const struct placement *placement, raft_id id);
-/* The voter that has the address; NULL: none. */
+/* Returns the voter that has the address; NULL: none. */
 const struct placement_member *placement_holder(const struct placement *placement,
                                                 const char *address);
-/* The learner that is to replace the voter of the address; NULL: none. */
+/* Returns the learner that is to replace the voter of the address; NULL: none. */
 const struct placement_member *placement_successor(const struct placement *placement,
                                                    const char *address);
 
@@ -54,12 +54,13 @@ const struct placement_member *placement_successor(const struct placement *place
  * is to replace that voter, and an earlier such learner leaves. */
 enum placement_verdict placement_add(struct placement *placement, const struct member *member);
 
-/* The learner `id` becomes the voter of its address, and the present voter leaves.
- * PLACEMENT_UNKNOWN: `id` is not a learner, or its address has no voter. */
+/* Makes the learner `id` the voter of its address; the present voter leaves. PLACEMENT_UNKNOWN:
+ * `id` is not a learner, or its address has no voter. */
 enum placement_verdict placement_seat(struct placement *placement, raft_id id);
 
-/* All stores of the address leave. PLACEMENT_SAME: they are leaving already. PLACEMENT_UNKNOWN: no
- * member has the address; a repeated request gets this after the removal is complete. */
+/* Makes all stores of the address leave. PLACEMENT_SAME: they are leaving already.
+ * PLACEMENT_UNKNOWN: no member has the address; a repeated request gets this after the removal is
+ * complete. */
 enum placement_verdict placement_remove(struct placement *placement, const char *address);
 
 /* Moves the leaving store `id` to the removed ones. PLACEMENT_UNKNOWN: it is not leaving, or a
@@ -77,7 +78,7 @@ struct placement_outlook {
      * NULL: unknown. That of `group` is not used. */
     const struct raft_conf *const *groups;
     uint32_t groups_count;
-    /* Whether a learner in `conf` has caught up, so that it may become a voter. */
+    /* Returns whether a learner in `conf` has caught up, so that it may become a voter. */
     bool (*is_ready)(const void *context, raft_id id);
     const void *context;
 };
@@ -105,8 +106,8 @@ bool placement_follow(const struct placement *placement, const struct placement_
 bool placement_follow_tablet(const struct placement *placement,
                              const struct placement_outlook *outlook, struct raft_conf *out_target);
 
-/* Whether the configuration is the one that the placement wants: not joint, and with exactly the
- * wanted replicas, all of them voters. */
+/* Returns whether the configuration is the one that the placement wants: not joint, and with
+ * exactly the wanted replicas, all of them voters. */
 bool placement_is_followed(const struct placement *placement, raft_group tablet,
                            const struct raft_conf *conf);
 
@@ -116,30 +117,30 @@ struct replica_past {
     uint64_t destroyed; /* `joined` of the newest destroyed one */
 };
 
-/* The replica that a store without one has to create: the placement lists it, and the store has not
- * destroyed it before. NULL: none. */
+/* Returns the replica that a store without one has to create: the placement lists it, and the store
+ * has not destroyed it before. NULL: none. */
 const struct tablet_replica *placement_missing(const struct placement *placement, raft_group tablet,
                                                raft_id store, const struct replica_past *past);
 
-/* Whether the store has to destroy its replica of the tablet, because the placement does not list
- * it any more. false if the placement is older than the replica. */
+/* Returns whether the store has to destroy its replica of the tablet, because the placement does
+ * not list it any more. false if the placement is older than the replica. */
 bool placement_has_forgotten(const struct placement *placement, raft_group tablet, raft_id store,
                              uint64_t joined);
 
-/* Whether no configuration contains the leaving member `id`, now or later. The known configurations
- * may be old, and the leader of a group may not know this placement yet. So each group needs a
- * configuration of this epoch without the member: the group then accepts none of an older epoch,
- * and configurations of this and later epochs do not add a leaving member. */
+/* Returns whether no configuration contains the leaving member `id`, now or later. The known
+ * configurations may be old, and the leader of a group may not know this placement yet. So each
+ * group needs a configuration of this epoch without the member: the group then accepts none of an
+ * older epoch, and configurations of this and later epochs do not add a leaving member. */
 bool placement_is_gone(const struct placement *placement, raft_id id,
                        const struct raft_conf *const *groups, uint32_t groups_count);
 
-/* How many voters may still fail: the number of able ones beyond a majority. Negative: how many are
- * missing for a quorum. */
+/* Returns how many voters may still fail: the number of able ones beyond a majority. Negative: how
+ * many are missing for a quorum. */
 int32_t placement_can_lose(const struct placement *placement,
                            bool (*is_able)(const void *context, raft_id id), const void *context);
 
-/* The same for each tablet that is placed, when its replicas are as wanted; the least of these and
- * of placement_can_lose(). */
+/* Returns the minimum of placement_can_lose() and of the same count for each placed tablet,
+ * assuming that the tablet has its wanted replicas. */
 int32_t placement_all_can_lose(const struct placement *placement,
                                bool (*is_able)(const void *context, raft_id id),
                                const void *context);

@@ -13,8 +13,8 @@
  *              guests: those that are up and have the fewest replicas. A cluster with one replica
  *              for each shard has no guests.
  *
- * With --replicas the number of shards follows from the number of members: the smallest that has
- * room for all of them. With --shards an operator sets the number of shards, and a new member
+ * With --replicas the number of shards follows from the number of members: the smallest that can
+ * hold all of them. With --shards an operator sets the number of shards, and a new member
  * belongs to no shard until the operator assigns it or divides the members again.
  */
 
@@ -79,8 +79,8 @@ bool placement_forget(struct placement *placement,
                                       const struct tablet_replica *replica),
                       const void *context);
 
-/* The replica that should lead the tablet when possible. It is on a member of the tablet's shard,
- * chosen so that the shard's members lead equally many tablets. NULL: none. */
+/* Returns the replica that should lead the tablet when possible. It is on a member of the tablet's
+ * shard, chosen so that the shard's members lead equally many tablets. NULL: none. */
 const struct tablet_replica *placement_preferred_leader(const struct placement *placement,
                                                         raft_group tablet);
 

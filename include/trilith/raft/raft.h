@@ -35,7 +35,7 @@
 #define RAFT_LOG_RING_ENTRIES 65536u /* entries held in memory, a power of two */
 #define RAFT_UNCOMMITTED_BYTES_MAX (32u * 1024u * 1024u)
 #define RAFT_UNCOMMITTED_ENTRIES_MAX 32768u
-/* Of entries in memory that are committed and durable, applied or not. */
+/* Limit of the bytes of entries in memory that are committed and durable, applied or not. */
 #define RAFT_CACHE_BYTES_MAX (16u * 1024u * 1024u)
 #define RAFT_OPS_IN_FLIGHT_MAX 64u
 #define RAFT_OP_ENTRIES_MAX 4096u
@@ -52,15 +52,16 @@ enum raft_role {
     RAFT_LEADER = 3,
 };
 
-/* Of struct raft_conf (conf_entry.h). */
+/* These functions query a struct raft_conf (conf_entry.h). */
 bool raft_conf_is_voter(const struct raft_conf *conf, raft_id id);  /* in either half */
 bool raft_conf_is_member(const struct raft_conf *conf, raft_id id); /* voter or learner */
 
-/* Whether the members for which holds(context, id) is true are a quorum (of both halves). */
+/* Returns whether the members for which holds(context, id) is true are a quorum (of both
+ * halves). */
 bool raft_conf_has_quorum(const struct raft_conf *conf, bool (*holds)(const void *, raft_id),
                           const void *context);
 
-/* The largest index that a quorum has reached, `match(context, id)` being each voter's. */
+/* Returns the largest index that a quorum has reached, `match(context, id)` being each voter's. */
 raft_index raft_conf_quorum_index(const struct raft_conf *conf,
                                   raft_index (*match)(const void *, raft_id), const void *context);
 
@@ -82,8 +83,8 @@ struct raft_base {
 struct raft_options {
     raft_id self;
     raft_group group;
-    /* Of the timeout jitter and of the first read token. It differs at every start, because late
-     * answers to tokens of an earlier process may still arrive. */
+    /* Seeds the timeout jitter and the first read token. It must differ at every start, because
+     * late replies to tokens of an earlier process may still arrive. */
     uint64_t seed;
     uint64_t election_timeout_ns;   /* T: timeouts are uniform in [T, 2T); default 300 ms */
     uint64_t heartbeat_interval_ns; /* default 50 ms */
@@ -96,7 +97,7 @@ struct raft_options {
 
     struct raft_hard_state hard_state; /* as recovered */
     struct raft_base base;             /* as recovered */
-    raft_index applied;                /* of the table; base.index <= applied <= last_index */
+    raft_index applied;                /* the table's index; base.index <= applied <= last_index */
     raft_index last_index;
     /* Entries (max(hard_state.commit, applied) - 1, last_index], or (base.index, last_index] when
      * that is less; borrowed during create. entries[0] may be at or below commit, because the core
@@ -270,8 +271,8 @@ void raft_set_peer_unfit(struct raft *raft, raft_id peer, bool is_unfit);
  * more has become smaller. */
 void raft_set_peer_backlog(struct raft *raft, raft_id peer, uint64_t bytes);
 
-/* Part of a message of the peer has arrived. When the peer is this follower's leader, that counts
- * as a heartbeat; otherwise nothing happens. Fires no timer, unlike raft_advance(). */
+/* Reports that part of a message of the peer has arrived. When the peer is this follower's leader,
+ * that counts as a heartbeat; otherwise nothing happens. Fires no timer, unlike raft_advance(). */
 void raft_hear_partial(struct raft *raft, raft_id peer, uint64_t now_ns);
 
 /* Asks for a linearizable read index (thesis 6.4) and returns its round: the read may be served
@@ -279,31 +280,35 @@ void raft_hear_partial(struct raft *raft, raft_id peer, uint64_t now_ns);
  * leader, because they are asked for again with a new token. Deadlines are up to the host. */
 uint64_t raft_read(struct raft *raft);
 
-/* The op with this sequence, the oldest in flight, is durable. */
+/* Reports that the op with this sequence, the oldest in flight, is durable. */
 void raft_append_done(struct raft *raft, uint64_t sequence);
 
-/* Answers a raft_log_read. entries[0] is entry first - 1 unless that is the base. The core acquires
- * references of its own; array and entries stay the caller's. entries_count 0: the entries were
- * deleted meanwhile. The peer may have been removed. */
+/* Completes a raft_log_read. entries[0] is entry first - 1 unless that is the base. The core
+ * acquires references of its own; array and entries stay the caller's. entries_count 0: the entries
+ * were deleted meanwhile. The peer may have been removed. */
 void raft_log_read_done(struct raft *raft, raft_id peer, struct buf *const *entries,
                         uint32_t entries_count);
 
-/* Entries up to `index` are applied; lets the core evict. index <= output.applicable. */
+/* Reports that entries up to `index` are applied, so that the core may evict them. index <=
+ * output.applicable. */
 void raft_applied(struct raft *raft, raft_index index);
 
-/* The log store has deleted entries: `base` is the newest deleted one, below `applied`. */
+/* Reports that the log store has deleted entries: `base` is the newest deleted one, below
+ * `applied`. */
 void raft_compacted(struct raft *raft, const struct raft_base *base);
 
-/* The peer has installed a snapshot at `index`. Appends continue after it; if those entries were
- * deleted meanwhile, another snapshot is requested. Usually the peer's own acknowledgement arrives
- * first. Ignored when the peer needs no snapshot any more or was removed, or this node does not
- * lead. */
+/* Reports that the peer has installed a snapshot at `index`. Appends continue after it; if those
+ * entries were deleted meanwhile, another snapshot is requested. Usually the peer's own
+ * acknowledgement arrives first. Ignored when the peer needs no snapshot any more or was removed,
+ * or this node does not lead. */
 void raft_snapshot_sent(struct raft *raft, raft_id peer, raft_index index);
 
-/* The snapshot was not installed, and is requested again if still needed. Ignored as above. */
+/* Reports that the snapshot was not installed. It is requested again if it is still needed. Ignored
+ * in the same cases as raft_snapshot_sent(). */
 void raft_snapshot_failed(struct raft *raft, raft_id peer);
 
-/* Whether a snapshot at `index` would be installed now. Called before a transfer is accepted. */
+/* Returns whether a snapshot at `index` would be installed now. Called before a transfer is
+ * accepted. */
 bool raft_snapshot_is_wanted(const struct raft *raft, raft_index index);
 
 /* Installs a snapshot that is complete and durable in a second table: an op with `install` is in
@@ -321,22 +326,25 @@ TL_MUST_CHECK enum tl_err raft_snapshot_install(struct raft *raft, raft_id sende
                                                 const struct raft_base *base,
                                                 const struct raft_conf *conf);
 
-/* The record asked for by output.verify_index is good on disk. */
+/* Reports that the record that output.verify_index has asked for is intact on disk. */
 void raft_verified(struct raft *raft);
 
-/* A hint that the peer's process has ended (connection reset and reconnect refused). If the peer is
+/* Hints that the peer's process has ended (connection reset and reconnect refused). If the peer is
  * the leader, a pre-vote follows after 5-50 ms, which is safe because no lease depends on it. */
 void raft_peer_lost(struct raft *raft, raft_id peer);
 
-/* The output of this turn. Valid until the next call of any function but the queries below. */
+/* Returns the output of this turn. Valid until the next call of any function but the queries
+ * below. */
 const struct raft_output *raft_output(struct raft *raft);
 
-/* Whether the message buffer could overflow in another step: then call raft_output() first. */
+/* Returns whether the message buffer could overflow in another step: then call raft_output()
+ * first. */
 bool raft_must_output(const struct raft *raft);
 
 /* ---- queries: change nothing ---- */
 
-/* The entry, borrowed until the next call; NULL when it is not in memory (read it from the log). */
+/* Returns the entry, borrowed until the next call; NULL when it is not in memory (read it from the
+ * log). */
 struct buf *raft_entry(const struct raft *raft, raft_index index);
 
 enum raft_progress_state {
@@ -369,40 +377,41 @@ struct raft_status {
     raft_index commit;
     raft_index applied;
     raft_index leader_commit; /* the highest one received from a leader; own commit as leader */
-    uint64_t last_time_us;    /* of the last entry */
+    uint64_t last_time_us;    /* time of the last entry */
     uint64_t uncommitted_bytes;
-    uint64_t memory_bytes; /* of entries in memory */
+    uint64_t memory_bytes; /* size of the entries in memory */
     struct raft_conf conf; /* the newest in the log */
-    raft_index conf_index; /* of its entry; 0: older than what the core was given */
+    raft_index conf_index; /* index of conf's entry; 0: older than what the core was given */
     bool is_conf_committed;
-    bool is_installing;      /* a snapshot */
+    bool is_installing;      /* a snapshot is being installed */
     raft_id transfer_target; /* leader: RAFT_ID_NONE when none is under way */
     uint32_t peers_count;    /* leader only, else 0 */
     struct raft_peer_status peers[RAFT_PEERS_MAX];
-    /* Since create. */
+    /* Counters since raft_create(). */
     uint64_t elections_started_count;
     uint64_t elections_won_count;
     uint64_t leader_changes_count; /* times a leader other than the last one became known */
     uint64_t messages_dropped_count;
-    uint64_t read_rounds_count; /* of this leader: quorum rounds begun */
+    uint64_t read_rounds_count; /* quorum rounds for reads that this node began as leader */
     uint64_t chain_mismatches_count;
-    uint64_t transfers_count;   /* begun, by request or not */
+    uint64_t transfers_count;   /* leadership transfers begun, requested or not */
     uint64_t disk_stalls_count; /* transfers begun because the disk hung */
     uint64_t installs_count;
 };
 
 void raft_get_status(const struct raft *raft, struct raft_status *out_status);
-/* Borrowed until the next call. */
+/* Returns the newest configuration in the log, borrowed until the next call. */
 const struct raft_conf *raft_newest_conf(const struct raft *raft);
 raft_id raft_transfer_target(const struct raft *raft); /* RAFT_ID_NONE: none is under way */
 
-/* Single fields of the status, without the cost of the rest. */
+/* These functions return single fields of the status, without the cost of the rest. */
 enum raft_role raft_role_of(const struct raft *raft);
 raft_id raft_leader(const struct raft *raft);
 raft_term raft_current_term(const struct raft *raft);
-uint64_t raft_last_time_us(const struct raft *raft); /* of the last entry */
+uint64_t raft_last_time_us(const struct raft *raft); /* time of the last entry */
 
-/* As the leader: the term, when it began to lead, and the time of the last entry then. */
+/* A leader's term, the time when it began to lead, and the time of its last entry at that
+ * moment. */
 struct raft_leadership {
     raft_term term;
     uint64_t began_ns; /* by the clock of raft_advance(); after that entry was made */

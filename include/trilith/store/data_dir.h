@@ -35,15 +35,16 @@ struct data_dir;
  */
 TL_MUST_CHECK enum tl_err data_dir_open(const char *path, const char *address, bool allow_any_fs,
                                         struct data_dir **out_dir, struct tl_fault *out_fault);
-/* false: there is no identity, so data_dir_open() would create one. true: there is one, or that is
- * unknown. */
+/* Returns false if there is no identity, so that data_dir_open() would create one. Returns true if
+ * there is one, or if that is unknown. */
 bool data_dir_is_made(const char *path);
 /* Returns whether the directory contains a table that only a sharded cluster has. Takes no lock.
  * Returns false if the directory cannot be read. */
 bool data_dir_has_tablets(const char *path);
 void data_dir_close(struct data_dir *dir); /* releases the lock; accepts NULL */
-/* Of a start that has failed, before data_dir_close() and with nothing in it open any more: deletes
- * what is in the directory if this open has made it. No other node may have heard of the store. */
+/* Deletes the directory's contents after a failed start, if data_dir_open() has just created the
+ * store. Called before data_dir_close(), when no file in it is open any more. No other node may
+ * have heard of the store. */
 void data_dir_discard(struct data_dir *dir);
 
 /* Opens an existing directory of any address for inspection: takes the lock and reads the identity.
@@ -57,8 +58,8 @@ TL_MUST_CHECK enum tl_err data_dir_open_to_inspect(const char *path, struct data
                                                    struct tl_fault *out_fault);
 
 const struct store_id *data_dir_store_id(const struct data_dir *dir);
-/* The number (statfs(2), f_type) of a file system on which a flush may not make data durable; 0: a
- * known file system, or not checked (`allow_any_fs`). */
+/* Returns the number (statfs(2), f_type) of a file system on which a flush may not make data
+ * durable; 0: a known file system, or not checked (`allow_any_fs`). */
 uint32_t data_dir_unknown_fs(const struct data_dir *dir);
 const char *data_dir_path(const struct data_dir *dir);
 const char *data_dir_address(const struct data_dir *dir);
@@ -72,8 +73,8 @@ TL_MUST_CHECK enum tl_err data_dir_sub(const struct data_dir *dir, const char *n
  * most other replicas, so no node serves clients from it any more. Durable on return. */
 TL_MUST_CHECK enum tl_err data_dir_mark_diverged(const struct data_dir *dir, raft_group group,
                                                  raft_index index, struct tl_fault *out_fault);
-/* TL_ERR_NOT_FOUND: it is not marked. An unreadable mark counts, with *out_index 0. Any other
- * error: it is unknown whether it is marked. */
+/* Reads the diverged mark. Returns TL_ERR_NOT_FOUND if there is none. An unreadable mark counts,
+ * with *out_index 0. After any other error it is unknown whether there is a mark. */
 TL_MUST_CHECK enum tl_err data_dir_diverged(const struct data_dir *dir, raft_group *out_group,
                                             raft_index *out_index, struct tl_fault *out_fault);
 
@@ -81,7 +82,8 @@ TL_MUST_CHECK enum tl_err data_dir_diverged(const struct data_dir *dir, raft_gro
  * because the disk is an old copy of itself. Durable on return. */
 TL_MUST_CHECK enum tl_err data_dir_mark_refused(const struct data_dir *dir,
                                                 struct tl_fault *out_fault);
-/* TL_ERR_NOT_FOUND: it is not marked. Any other error: it is unknown. */
+/* Returns TL_OK if the directory is marked as refused, and TL_ERR_NOT_FOUND if it is not. After any
+ * other error that is unknown. */
 TL_MUST_CHECK enum tl_err data_dir_refused(const struct data_dir *dir, struct tl_fault *out_fault);
 
 /* A table's directory, kv.<group>.<number>. log_group_info.table_number is the number in use. */
@@ -90,12 +92,12 @@ struct data_dir_table {
     uint64_t number;
 };
 
-/* Writes its path to out_path, without creating it. */
+/* Writes a table's path to out_path, without creating it. */
 TL_MUST_CHECK enum tl_err data_dir_table_path(const struct data_dir *dir,
                                               struct data_dir_table table, char *out_path,
                                               size_t path_bytes, struct tl_fault *out_fault);
 
-/* Creates its directory durably, if it is absent, and writes its path to out_path. */
+/* Creates a table's directory durably, if it is absent, and writes its path to out_path. */
 TL_MUST_CHECK enum tl_err data_dir_table_make(const struct data_dir *dir,
                                               struct data_dir_table table, char *out_path,
                                               size_t path_bytes, struct tl_fault *out_fault);
@@ -113,7 +115,7 @@ TL_MUST_CHECK enum tl_err data_dir_keep_tables(const struct data_dir *dir,
                                                uint32_t tables_count, uint32_t *out_deleted_count,
                                                struct tl_fault *out_fault);
 
-/* Free bytes of the file system, even if the directory was deleted. */
+/* Returns the free bytes of the file system, even if the directory was deleted. */
 uint64_t data_dir_free_bytes(const struct data_dir *dir);
 
 #endif

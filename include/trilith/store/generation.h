@@ -17,7 +17,7 @@
 
 #define GENERATION_ROWS_MAX 65536u
 #define GENERATION_BYTES_MAX (32u * 1024u * 1024u)
-#define GENERATION_PAGES_MAX 16384u /* of LMDB that a flush dirties, as estimated */
+#define GENERATION_PAGES_MAX 16384u /* estimated LMDB pages that a flush may dirty */
 
 struct generation;
 
@@ -27,12 +27,12 @@ struct generation_version {
     struct bytes value; /* borrowed while the generation lives */
 };
 
-/* An empty generation for the entries after `first`. */
+/* Returns an empty generation for the entries after `first`. */
 struct generation *generation_create(raft_index first);
 void generation_destroy(struct generation *generation); /* accepts NULL */
 
 /* Adds the version of `env_key` that entry `index` writes. `index` is never below that of an
- * earlier put. Returns room for value_bytes, which the caller fills before generation_publish();
+ * earlier put. Returns memory for value_bytes, which the caller fills before generation_publish();
  * NULL for a deletion, whose value_bytes is 0. A second put of the same key and index replaces the
  * first.
  *
@@ -44,12 +44,12 @@ uint8_t *generation_put(struct generation *generation, raft_index index, struct 
  * entry, even if it wrote nothing. The caller then publishes `applied` (views_publish). */
 void generation_publish(struct generation *generation, raft_index index);
 
-/* The newest version of env_key, including the entry that is being applied; for the writer only.
- * Stores the position, so that a following put of the same key needs no second search. */
+/* Returns the newest version of env_key, including the entry that is being applied; for the writer
+ * only. Stores the position, so that a following put of the same key needs no second search. */
 bool generation_find_tip(struct generation *generation, struct bytes env_key,
                          struct generation_version *out_version);
 
-/* The newest version of env_key with index <= at. false: this generation has none. */
+/* Returns the newest version of env_key with index <= at. false: this generation has none. */
 bool generation_find(const struct generation *generation, struct bytes env_key, raft_index at,
                      struct generation_version *out_version);
 
@@ -81,7 +81,8 @@ uint64_t generation_leaf_pages(const struct generation *generation);
 /* Estimates how many LMDB pages a flush of the generation would dirty. */
 uint64_t generation_pages(const struct generation *generation);
 
-/* Whether the generation has reached `permille` thousandths (500 ... 1000) of one of its limits. */
+/* Returns whether the generation has reached `permille` thousandths (500 ... 1000) of one of its
+ * limits. */
 bool generation_is_full(const struct generation *generation, uint32_t permille);
 
 #endif

@@ -30,7 +30,7 @@ void kv_table_end(struct kv_table *table);
 TL_MUST_CHECK enum tl_err kv_table_get(struct kv_table *table, struct bytes env_key,
                                        struct bytes *out_value);
 
-/* Returns room for the value that entry `index` gives env_key; the caller fills it before
+/* Returns memory for the value that entry `index` gives env_key; the caller fills it before
  * kv_table_publish(). If an entry puts or deletes a key several times, the last one is in effect.
  *
  * replaced_bytes  length of the value that kv_table_get() returned, 0 if there was none; used to

@@ -40,8 +40,7 @@ struct log_store_options {
 
 /* The switch to an installed snapshot: the new base of the log, and the new table. */
 struct log_install {
-    struct raft_base
-        base; /* above the group's base and its stored commit index, which becomes it */
+    struct raft_base base; /* above the group's base and stored commit index, which is set to it */
     /* The log has the entry (base.index, base.term): the entries after it stay. Otherwise all
      * entries are deleted, even those above base.index (thesis 5.1, hashicorp/raft#697). */
     bool keeps_suffix;
@@ -49,12 +48,12 @@ struct log_install {
     struct bytes conf;     /* payload of the configuration in force at the base; borrowed */
 };
 
-/* What becomes of a replica as a whole. */
+/* How an op changes the replica as a whole. */
 enum log_replica_change {
     LOG_REPLICA_STAYS = 0,
-    /* An empty one: no entry, term 0. There is none of the group here. */
+    /* Creates an empty replica: no entries, term 0. The group must have no replica here. */
     LOG_REPLICA_CREATED = 1,
-    /* Its log, hard state and base go. What stays says that it was here. */
+    /* Deletes the replica's log, hard state and base. A record that it existed remains. */
     LOG_REPLICA_DESTROYED = 2,
 };
 
@@ -72,20 +71,22 @@ struct log_op {
      * deletable, until LOG_RETAIN_TRANSFER_FACTOR times the retention is in use: then the transfer
      * fails, which is better than a full disk. 0: none. */
     raft_index keep_from;
-    /* NULL, or the op has only this and possibly a hard state. */
+    /* If this is not NULL, the op has nothing else except possibly a hard state. */
     const struct log_install *install;
-    /* If it does not stay, the op consists of this. */
+    /* If this is not LOG_REPLICA_STAYS, the op does nothing else. */
     enum log_replica_change replica;
-    uint64_t joined;       /* of that replica (genesis.h); 0 of one that is made by its entries */
+    /* The epoch in which that replica was added (genesis.h); 0 for a replica that is created by its
+     * first entries. */
+    uint64_t joined;
     uint64_t table_number; /* LOG_REPLICA_CREATED: above that of any earlier replica's table */
-    /* NULL, or the op consists of this and a group, which it does not touch. */
+    /* If this is not NULL, the op changes only the outbox, and does not touch its group. */
     const struct outbox_op *outbox;
     /* Out: set when the commit deleted entries, or installed. */
     bool out_has_base;
     struct raft_base out_base;
 };
 
-/* Most of what a commit deletes: as many entries as it appends and LOG_DELETE_EXTRA, or, if that is
+/* A commit deletes at most as many entries as it appends plus LOG_DELETE_EXTRA, or, if that is
  * more, two pieces of at most LOG_DELETE_MAX entries. */
 #define LOG_DELETE_EXTRA 64u
 #define LOG_DELETE_MAX 4096u
@@ -103,15 +104,15 @@ static inline uint64_t log_piece_bytes(uint64_t retain_bytes)
 /* The stored state of a group, checked. */
 struct log_group_info {
     bool exists;        /* a replica is here */
-    uint64_t joined;    /* of that replica */
+    uint64_t joined;    /* the epoch in which that replica was added */
     bool has_destroyed; /* an earlier one was destroyed */
-    uint64_t destroyed; /* `joined` of the newest of those */
+    uint64_t destroyed; /* `joined` of the newest destroyed replica */
     struct raft_hard_state hard_state;
     struct raft_base base;
     raft_index last_index; /* base.index when no entry is stored */
     struct buf *conf; /* payload of the newest ENTRY_GENESIS or ENTRY_CONF at or below last_index;
                        * NULL when there is none. The caller releases it. */
-    raft_index conf_index; /* of its entry, or the base it was installed with; 0: none */
+    raft_index conf_index; /* index of conf's entry, or of the base installed with it; 0: none */
     /* The table is kv.<group>.<table_number>; without a replica that of the last one, which may
      * be deleted. */
     uint64_t table_number;
@@ -127,7 +128,7 @@ TL_MUST_CHECK enum tl_err log_store_open(const struct log_store_options *options
                                          struct log_store **out_store, struct tl_fault *out_fault);
 void log_store_close(struct log_store *store); /* accepts NULL; readers are destroyed before */
 
-/* The groups that have a replica here, in no order; returns how many. Owner's thread. */
+/* Lists the groups that have a replica here, in no order; returns their number. Owner's thread. */
 uint32_t log_store_groups(const struct log_store *store,
                           raft_group out_groups[LOG_STORE_GROUPS_MAX]);
 
@@ -136,7 +137,7 @@ TL_MUST_CHECK enum tl_err log_store_recover(struct log_store *store, raft_group 
                                             struct log_group_info *out_info,
                                             struct tl_fault *out_fault);
 
-/* Fills an empty outbox with what is kept here. TL_ERR_IO, TL_ERR_CORRUPT: it is empty. */
+/* Loads the stored outbox into an empty one, which is empty after TL_ERR_IO or TL_ERR_CORRUPT. */
 TL_MUST_CHECK enum tl_err log_store_outbox(struct log_store *store, struct outbox *out_outbox,
                                            struct tl_fault *out_fault);
 
@@ -152,16 +153,17 @@ TL_MUST_CHECK enum tl_err log_store_outbox(struct log_store *store, struct outbo
 TL_MUST_CHECK enum tl_err log_store_commit(struct log_store *store, struct log_op *ops,
                                            uint32_t ops_count, struct tl_fault *out_fault);
 
-/* Bytes of the pages that hold entries, all groups, as of the last commit. Any thread. */
+/* Returns the bytes of the pages that hold entries of any group, at the last commit. Any thread. */
 uint64_t log_store_used_bytes(const struct log_store *store);
 
-/* The same of one group; 0 for one never written. Owner's thread, no commit running. */
+/* Like log_store_used_bytes(), for one group; 0 if it was never written. Called on the owner's
+ * thread while no commit runs. */
 uint64_t log_store_group_bytes(struct log_store *store, raft_group group);
 
-/* Size of the data file. Never shrinks. Any thread. */
+/* Returns the size of the data file, which never shrinks. Any thread. */
 uint64_t log_store_file_bytes(const struct log_store *store);
 
-/* A reader: a pooled read transaction. Any thread may create one. */
+/* Creates a reader, which is a pooled read transaction. Any thread. */
 TL_MUST_CHECK enum tl_err log_reader_create(struct log_store *store,
                                             struct log_reader **out_reader);
 void log_reader_destroy(struct log_reader *reader); /* accepts NULL */
@@ -180,8 +182,8 @@ TL_MUST_CHECK enum tl_err log_reader_read(struct log_reader *reader, raft_group 
                                           size_t bytes_max, struct buf **out_entries,
                                           uint32_t *out_count, struct tl_fault *out_fault);
 
-/* The chain hash before the first entry of the last successful read (out_count > 0): that of the
- * previous entry or of the base, as checked by that read. */
+/* Returns the chain hash before the first entry of the last successful read (out_count > 0): that
+ * of the previous entry or of the base, as checked by that read. */
 struct hash128 log_reader_previous_hash(const struct log_reader *reader);
 
 /* Checks a group's whole log as of now, from the base to the end: indexes without a gap, every

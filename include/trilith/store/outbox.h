@@ -13,7 +13,7 @@
  *
  * The process may end, or lose its peers, after it has sent an entry and before it gets the result.
  * To repeat the request is not always safe then, because the group deletes idempotency records: at
- * the earliest after 60 s of log time, and only when later keyed requests need the room. So:
+ * the earliest after 60 s of log time, and only when later keyed requests need the space. So:
  *
  *   - Before an entry is sent, a mark with its number is written to the disk. Only marked entries
  *     can have taken effect without the outbox knowing the result. Each group has at most one, so
@@ -46,8 +46,8 @@ struct outbox_entry {
     uint64_t number; /* from 1; a store uses none twice */
     raft_group group;
     uint64_t previous;      /* the entry of the same key that it follows; 0: it follows a row */
-    uint64_t revision;      /* of that row; 0: there was none */
-    uint64_t time_us;       /* in the answer to its client */
+    uint64_t revision;      /* revision of that row; 0: there was none */
+    uint64_t time_us;       /* the time in the response to the client */
     struct buf *buf;        /* command_encode() of a put or delete without condition and key */
     struct command command; /* decoded; borrows from buf */
     struct outbox_entry *next;
@@ -55,8 +55,8 @@ struct outbox_entry {
 
 /* A mark says that an entry may have been sent. */
 struct outbox_mark {
-    uint64_t number;       /* of the entry */
-    uint64_t records_next; /* of its group, before the entry was sent */
+    uint64_t number;       /* the entry's number */
+    uint64_t records_next; /* the group's next record number before the entry was sent */
 };
 #define OUTBOX_MARKS_MAX GENESIS_GROUPS_MAX
 
@@ -83,20 +83,20 @@ struct outbox_op {
     uint64_t removed; /* 0: none */
     /* The entry that followed the removed one, and now follows the row it has written. 0: none. */
     uint64_t moved;
-    uint64_t revision; /* of that row; 0: it is deleted */
+    uint64_t revision; /* revision of that row; 0: the row is deleted */
 };
 
-/* Whether there is room for another entry with a buf of this size. */
+/* Returns whether the limits allow another entry with a buf of this size. */
 bool outbox_has_room(const struct outbox *outbox, size_t buf_bytes);
-/* Adds an entry with the next number. Takes `buf`, for which there is room (outbox_has_room()). The
- * caller sets `previous` and `revision`. */
+/* Adds an entry with the next number. Takes `buf`, which outbox_has_room() has allowed. The caller
+ * sets `previous` and `revision`. */
 struct outbox_entry *outbox_add(struct outbox *outbox, raft_group group, struct buf *buf);
 /* Adds an entry from the disk at the end. Takes `buf`, also on failure. TL_ERR_CORRUPT: it is not a
  * valid entry, or its number is not above that of the last one. */
 TL_MUST_CHECK enum tl_err outbox_restore(struct outbox *outbox, const struct outbox_entry *fields,
                                          struct buf *buf);
 const struct outbox_entry *outbox_find(const struct outbox *outbox, uint64_t number);
-/* Whether an entry has this key. */
+/* Returns whether an entry has this key. */
 bool outbox_holds(const struct outbox *outbox, struct bytes key);
 /* Returns the mark of an entry, or NULL. It is valid until the marks change. */
 const struct outbox_mark *outbox_find_mark(const struct outbox *outbox, uint64_t number);
@@ -108,17 +108,18 @@ void outbox_clear_mark(struct outbox *outbox, uint64_t number);
 void outbox_remove(struct outbox *outbox, uint64_t number);
 void outbox_clear(struct outbox *outbox);
 
-/* The entry that follows `number`; NULL: none does. */
+/* Returns the entry that follows `number`; NULL: none does. */
 struct outbox_entry *outbox_successor(const struct outbox *outbox, uint64_t number);
 
-/* The newest entry of the key, with a number up to `number_max`, that follows the row of this
- * revision (0: there is no row) directly or through other entries. NULL: the row is the newest.
+/* Returns the newest entry of the key, with a number up to `number_max`, that follows the row of
+ * this revision (0: there is no row) directly or through other entries. Returns NULL if the row is
+ * the newest.
  *
  * made  an entry that was executed and has written this row; 0: none */
 const struct outbox_entry *outbox_newest(const struct outbox *outbox, struct bytes key,
                                          uint64_t revision, uint64_t made, uint64_t number_max);
 
-/* The Idempotency-Key of an entry. Its bytes cannot be those of a header. */
+/* Returns the Idempotency-Key of an entry. No key in a client's header can have the same bytes. */
 struct hash128 outbox_key(const struct store_id *store_id, uint64_t number);
 
 #endif

@@ -24,8 +24,8 @@ struct scan_range {
 struct scan_page {
     struct scan_range range;
     uint32_t rows_max;  /* >= 1 */
-    size_t bytes_max;   /* of keys and values; a page has at least one row, whatever its size */
-    bool has_no_values; /* they are neither checked nor counted */
+    size_t bytes_max;   /* limit of key and value bytes; the first row may exceed it */
+    bool has_no_values; /* values are neither checked nor counted */
     /* NULL: rows are only counted. */
     void (*on_row)(void *context, struct bytes key, const struct row_header *header,
                    struct bytes value);
@@ -41,7 +41,7 @@ struct scan_page {
     size_t next_bytes;
 };
 
-/* Whether the range includes all keys, in either direction. */
+/* Returns whether the range includes all keys, in either direction. */
 bool scan_range_is_all(const struct scan_range *range);
 
 /* Reads a page, between view_begin() and view_end(). Errors as view_walk(); on_row may have been

@@ -67,7 +67,7 @@ TL_MUST_CHECK enum tl_err snapshot_read(struct snapshot *snapshot, uint32_t numb
 struct snapshot_stage;
 
 struct snapshot_stage_options {
-    const char *dir; /* of data_dir_table_make(), of a number above the one in use; emptied */
+    const char *dir; /* from data_dir_table_make(), with a number above that in use; is emptied */
     raft_group group;
     size_t map_bytes;
 };
@@ -82,7 +82,7 @@ TL_MUST_CHECK enum tl_err snapshot_stage_create(const struct snapshot_stage_opti
                                                 struct snapshot_stage **out_stage,
                                                 struct tl_fault *out_fault);
 
-/* The number of the next chunk; chunks_count when all are there. */
+/* Returns the number of the next chunk; chunks_count when all are there. */
 uint32_t snapshot_stage_next(const struct snapshot_stage *stage);
 
 /* Writes the next chunk, as a whole or not at all. It is durable only after

@@ -51,10 +51,11 @@ const char *table_dir(const struct table *table); /* any thread */
  * the same call deletes the rest. A missing directory is not an error. */
 TL_MUST_CHECK enum tl_err table_delete(const char *dir, struct tl_fault *out_fault);
 
-/* The state of the last flush, or as found at open. Owner's thread, no flush running. */
+/* Returns the state of the last flush, or as found at open. Owner's thread, no flush running. */
 const struct group_state *table_state(const struct table *table);
 
-/* Bytes of the pages that hold rows, as of the last flush: about what a copy takes. Any thread. */
+/* Returns the bytes of the pages that hold rows at the last flush, which is about the size of a
+ * copy. Any thread. */
 uint64_t table_data_bytes(const struct table *table);
 
 /* Writes a frozen generation and its final state in one synced transaction, in key order.
@@ -84,7 +85,7 @@ struct table_totals {
     uint64_t rows_count;
     uint64_t records_count;
     uint64_t queue_items_count;
-    uint64_t bytes; /* of keys and values */
+    uint64_t bytes; /* total size of keys and values */
 };
 
 /* Checks all rows with their values, all records and queue items, that records and queue match, and

@@ -31,7 +31,7 @@ void views_destroy(struct views *views); /* accepts NULL; after all readers and 
 struct generation *views_active(struct views *views);
 uint32_t views_frozen_count(const struct views *views);
 
-/* The oldest frozen generation, the one to flush next; NULL: none. */
+/* Returns the oldest frozen generation, the one to flush next; NULL: none. */
 const struct generation *views_oldest_frozen(const struct views *views);
 
 /* Freezes the active generation with `final` and starts a new one. Requires: frozen count <
@@ -53,7 +53,7 @@ void views_install(struct views *views, struct table *table);
  */
 struct table *views_take_retired(struct views *views);
 
-/* Entry `index` is applied and all its versions are complete. */
+/* Publishes that entry `index` is applied and that all its versions are complete. */
 void views_publish(struct views *views, raft_index index);
 raft_index views_applied(const struct views *views); /* any thread */
 raft_index views_base(const struct views *views);    /* index of the last flush; loop thread */
@@ -61,8 +61,8 @@ raft_index views_base(const struct views *views);    /* index of the last flush;
 /* Frees replaced views that are not pinned any more. Called once a turn; cheap. */
 void views_collect(struct views *views);
 
-/* A reader: a pin slot and a table reader. TL_ERR_FULL: VIEW_READERS_MAX exist, or the table's
- * readers_max. */
+/* Creates a reader: a pin slot and a table reader. TL_ERR_FULL: VIEW_READERS_MAX exist, or the
+ * table's readers_max. */
 TL_MUST_CHECK enum tl_err view_reader_create(struct views *views, struct view_reader **out_reader);
 void view_reader_destroy(struct view_reader *reader); /* accepts NULL */
 bool views_has_readers(const struct views *views);
@@ -77,7 +77,8 @@ void view_end(struct view_reader *reader);
  * table are checked, so that no damaged row is returned. TL_ERR_NOT_FOUND: absent. */
 TL_MUST_CHECK enum tl_err view_get(struct view_reader *reader, struct bytes env_key,
                                    struct bytes *out_value, struct tl_fault *out_fault);
-/* Likewise the header of a row alone, whose value is not read: to check a large one takes time. */
+/* Like view_get(), but returns only the row's header. The value is not read, because checking a
+ * large one takes time. */
 TL_MUST_CHECK enum tl_err view_get_header(struct view_reader *reader, struct bytes env_key,
                                           struct row_header *out_header,
                                           struct tl_fault *out_fault);

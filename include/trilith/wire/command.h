@@ -15,7 +15,7 @@
 #define IDEMPOTENCY_KEY_BYTES_MAX 64u
 #define TXN_BYTES_MAX (1024u * 1024u)
 
-/* Stored: explicit numbers. */
+/* These numbers are stored, and must not change. */
 enum command_type {
     COMMAND_PUT = 1,
     COMMAND_DELETE = 2,
@@ -45,29 +45,29 @@ struct command {
     int64_t by;                     /* INCR */
     uint64_t origin;                /* raft_id of the node that received it */
     uint64_t token_us;              /* hybrid time the client has seen; 0 none */
-    uint32_t value_bytes_max;  /* limit for the result of appends: of the node that received it */
-    uint32_t records_max;      /* --idempotency-records there, or more; 0 means 262,144 */
+    uint32_t value_bytes_max;       /* the receiving node's limit for the result of appends */
+    uint32_t records_max;      /* that node's --idempotency-records, or more; 0 means 262,144 */
     struct bytes key;          /* 1 ... KEY_BYTES_MAX; TXN: empty */
     struct bytes content_type; /* <= CONTENT_TYPE_BYTES_MAX */
     struct bytes value;        /* <= VALUE_BYTES_MAX; TXN: txn_encode(), <= TXN_BYTES_MAX */
 };
 
-/* A new ENTRY_COMMAND entry whose payload is the command. Lengths are in range. */
+/* Returns a new ENTRY_COMMAND entry whose payload is the command. Lengths are in range. */
 struct buf *command_encode(const struct command *command);
 /* Changes the records_max of such an entry before it is proposed. */
 void command_set_records_max(struct buf *entry, uint32_t records_max);
 
-/* Total over any bytes: TL_OK or TL_ERR_INVALID. */
+/* Decodes a command. Is safe for any bytes: returns TL_OK or TL_ERR_INVALID. */
 TL_MUST_CHECK enum tl_err command_decode(struct bytes payload, struct command *out_command);
 
-/* Hash of what the request asks for: type, condition, key, content type, value and `by`. It does
- * not depend on the node that received the request, or on the time. */
+/* Returns the hash of what the request asks for: type, condition, key, content type, value and
+ * `by`. It does not depend on the node that received the request, or on the time. */
 struct hash128 command_fingerprint(const struct command *command);
 
-/* Stored in records and sent: explicit numbers. */
+/* These numbers are stored in records and sent to peers, and must not change. */
 enum kv_status {
     KV_CREATED = 1,  /* the key was absent */
-    KV_REPLACED = 2, /* it was there */
+    KV_REPLACED = 2, /* the key existed */
     KV_DELETED = 3,
     KV_NOT_FOUND = 4,        /* delete of an absent key */
     KV_CONDITION_FAILED = 5, /* 412; result.revision is the present revision, 0 absent */
@@ -77,16 +77,16 @@ enum kv_status {
     KV_NOT_LIST = 9,    /* an element was to be appended to a value that is not an array of strings,
                          * or bytes that are not JSON to a JSON array */
     KV_KEY_REUSED = 10, /* 409 idempotency_key_reused; not recorded */
-    KV_NO_ROOM = 11,    /* 429: no room for the idempotency record; not recorded */
+    KV_NO_ROOM = 11,    /* 429: too many idempotency records; not recorded */
     KV_TXN = 12,        /* a transaction was executed; `results` has the result of each operation.
                          * If an operation makes the transaction fail, the transaction has that
                          * operation's status, and `number` is its position in the branch. */
     KV_TXN_TOO_LARGE = 13, /* 413: a transaction would write and return too many bytes */
-    KV_FOUND = 14,         /* only of a get within a transaction */
+    KV_FOUND = 14,         /* only for a get within a transaction */
 };
-#define KV_STATUS_LAST KV_TXN_TOO_LARGE /* of a whole request */
+#define KV_STATUS_LAST KV_TXN_TOO_LARGE /* the highest status of a whole request */
 
-/* Whether an idempotency record may contain the status. */
+/* Returns whether an idempotency record may contain the status. */
 static inline bool kv_status_is_recorded(enum kv_status status)
 {
     return status >= KV_CREATED && status <= KV_STATUS_LAST && status != KV_KEY_REUSED &&
@@ -101,8 +101,8 @@ static inline bool kv_status_is_recorded(enum kv_status status)
 struct kv_result {
     enum kv_status status;
     uint8_t flags;
-    uint64_t
-        revision; /* of the key after the write; CONDITION_FAILED: present one; TXN: the group's */
+    /* The key's revision after the write. CONDITION_FAILED: its present one. TXN: the group's. */
+    uint64_t revision;
     uint64_t version;
     /* INCR: new value · APPEND, LIST_APPEND: new length in bytes · NO_ROOM: microseconds of log
      * time until records may be evicted for a new one · a repeated PUT or DELETE: entry time of the

@@ -23,17 +23,17 @@ struct raft_conf {
     raft_id voters[RAFT_MEMBERS_MAX];
     raft_id outgoing[RAFT_MEMBERS_MAX];
     raft_id learners[RAFT_MEMBERS_MAX];
-    uint64_t epoch; /* of the placement that it was derived from; genesis: 0 */
+    uint64_t epoch; /* epoch of the placement that it was derived from; genesis: 0 */
 };
 
-/* Whether the configuration is valid: it has a voter, no id 0, no id twice in one of its lists, no
- * learner that is also a voter, and at most RAFT_MEMBERS_MAX members in all. */
+/* Returns whether the configuration is valid: it has a voter, no id 0, no id twice in one of its
+ * lists, no learner that is also a voter, and at most RAFT_MEMBERS_MAX members in all. */
 bool raft_conf_is_right(const struct raft_conf *conf);
 
-/* A new ENTRY_CONF entry, not sealed. The configuration is valid. */
+/* Returns a new ENTRY_CONF entry, not sealed. The configuration is valid. */
 struct buf *conf_entry_create(const struct raft_conf *conf);
 
-/* Decodes the configuration in the payload of an ENTRY_CONF or an ENTRY_GENESIS. Total: TL_OK, or
+/* Decodes the configuration in the payload of an ENTRY_CONF or an ENTRY_GENESIS. Returns TL_OK, or
  * TL_ERR_INVALID for any other bytes. */
 TL_MUST_CHECK enum tl_err conf_payload_decode(struct bytes payload, struct raft_conf *out_conf);
 

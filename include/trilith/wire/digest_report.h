@@ -23,9 +23,9 @@ struct digest_report {
     struct digest_point points[DIGEST_POINTS_MAX]; /* in ascending order of index */
 };
 size_t digest_report_bytes(uint32_t points_count);
-/* Appends the encoding to `frame`, which has that much room. */
+/* Appends the encoding to `frame`, which has that much spare capacity. */
 void digest_report_encode(const struct digest_report *report, struct buf *frame);
-/* Decodes one report that starts at the reader. Total: TL_OK or TL_ERR_INVALID. */
+/* Decodes one report that starts at the reader. Returns TL_OK or TL_ERR_INVALID. */
 TL_MUST_CHECK enum tl_err digest_report_decode(struct reader *reader,
                                                struct digest_report *out_report);
 

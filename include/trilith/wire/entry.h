@@ -4,7 +4,7 @@
  *             entry once; its bytes are the same in memory, on the wire and in the log env.
  * Thread:     pure.
  * Ownership:  an entry is a `struct buf`: ENTRY_HEADER_BYTES of header, then the payload. The
- *             proposer leaves room for the header, and the core fills it in (entry_seal).
+ *             proposer leaves space for the header, and the core fills it in (entry_seal).
  */
 
 #ifndef TL_ENTRY_H
@@ -30,7 +30,7 @@ typedef uint32_t raft_group; /* 0 is the cluster's metadata, 1 and up hold data 
 /* Largest payload: a command with a key and a 2 MiB value (the limit of --max-value-size). */
 #define ENTRY_PAYLOAD_BYTES_MAX (2u * 1024u * 1024u + 64u * 1024u)
 
-/* Stored and sent: explicit numbers. */
+/* These numbers are stored and sent to peers, and must not change. */
 enum entry_type {
     ENTRY_GENESIS = 1, /* index 1 of every group; payload: struct genesis */
     ENTRY_NOOP = 2,    /* the first entry of a leader's term; empty payload */
@@ -53,8 +53,8 @@ struct entry_header {
     uint32_t payload_bytes;
 };
 
-/* A buf with count = ENTRY_HEADER_BYTES + payload_bytes. All fields of the header but the type are
- * zero; the caller fills the payload at buf->data + ENTRY_HEADER_BYTES. */
+/* Returns a buf with count = ENTRY_HEADER_BYTES + payload_bytes. All fields of the header but the
+ * type are zero; the caller fills the payload at buf->data + ENTRY_HEADER_BYTES. */
 struct buf *entry_create(enum entry_type type, size_t payload_bytes);
 
 /* Completes the entry's header in place with group, index, term and time from *header, the
@@ -67,15 +67,15 @@ void entry_seal(struct buf *entry, struct hash128 previous_hash, struct entry_he
  * check the hash. TL_ERR_CORRUPT otherwise; *out_header is then untouched. */
 TL_MUST_CHECK enum tl_err entry_decode(struct bytes source, struct entry_header *out_header);
 
-/* The payload's length according to the header, unchecked: finds the end of an entry that is
- * followed by others. entry_decode() then checks the length. */
+/* Returns the payload's length according to the header, unchecked: finds the end of an entry that
+ * is followed by others. entry_decode() then checks the length. */
 uint32_t entry_claimed_payload_bytes(const uint8_t header[ENTRY_HEADER_BYTES]);
 
-/* Whether the entry's chain hash is correct for an entry that follows `previous_hash`. `source` has
- * passed entry_decode(). */
+/* Returns whether the entry's chain hash is correct for an entry that follows `previous_hash`.
+ * `source` has passed entry_decode(). */
 bool entry_hash_is_right(struct bytes source, struct hash128 previous_hash);
 
-/* Fields of an entry that was sealed here or has passed entry_decode(). */
+/* These functions return fields of an entry that was sealed here or has passed entry_decode(). */
 enum entry_type entry_type_of(const struct buf *entry);
 raft_index entry_index(const struct buf *entry);
 raft_term entry_term(const struct buf *entry);

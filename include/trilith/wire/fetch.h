@@ -45,7 +45,7 @@ static inline bool fetch_has_range(const struct fetch *fetch)
 struct fetch_record {
     bool exists;
     uint8_t status;    /* enum kv_status of the recorded write; 0 without a record */
-    uint64_t revision; /* of the recorded write; 0 without a record */
+    uint64_t revision; /* revision of the recorded write; 0 without a record */
     /* The group has the records with these sequence numbers (struct group_state). */
     uint64_t records_first;
     uint64_t records_next;
@@ -67,7 +67,8 @@ struct fetch_result {
     bool has_record;     /* FETCH_RECORD */
     struct fetch_record record;
 };
-/* Of a row that does not exist the result says where the replica was, and nothing else. */
+/* Returns whether a fetch that ended with `err` has a result. For a row that does not exist, the
+ * result has only the replica's position. */
 static inline bool fetch_has_result(enum tl_err err)
 {
     return err == TL_OK || err == TL_ERR_NOT_FOUND;
@@ -78,8 +79,8 @@ static inline bool fetch_has_result(enum tl_err err)
 bool fetch_row_next(struct reader *rows, struct bytes *out_key, struct row_header *out_header,
                     struct bytes *out_content_type, struct bytes *out_value);
 
-/* Appends a row for fetch_row_next(). `row` is complete, or ends before its value. `rows` has room
- * for FETCH_ROW_HEAD_BYTES, the key and the row. */
+/* Appends a row for fetch_row_next(). `row` is complete, or ends before its value. `rows` has
+ * capacity for FETCH_ROW_HEAD_BYTES, the key and the row. */
 #define FETCH_ROW_HEAD_BYTES 8u
 void fetch_row_write(struct buf *rows, struct bytes key, struct bytes row);
 /* The largest size of `rows` in a result. */
@@ -93,19 +94,19 @@ void fetch_row_write(struct buf *rows, struct bytes key, struct bytes row);
 #define FETCH_HEAD_BYTES 24u
 #define FETCH_BYTES_MAX (FETCH_HEAD_BYTES + 4u * (4u + KEY_BYTES_MAX))
 
-/* A sealed frame. Fields that the kind does not use are not encoded. */
+/* Returns a sealed frame. Fields that the kind does not use are not encoded. */
 struct buf *fetch_encode(const struct fetch *fetch);
 TL_MUST_CHECK enum tl_err fetch_decode(struct bytes payload, struct fetch *out_fetch);
 
 struct fetch_reply {
-    uint64_t request_id; /* the asker's */
+    uint64_t request_id; /* copied from the fetch */
     enum tl_err err;
     struct fetch_result result; /* if fetch_has_result(err), else zeros */
 };
 struct buf *fetch_reply_encode(const struct fetch_reply *reply); /* a sealed frame */
 /* Checks all rows but not their values, which the frame's checksum covers. */
 TL_MUST_CHECK enum tl_err fetch_reply_decode(struct bytes payload, struct fetch_reply *out_reply);
-/* Whether a result from a peer has the form that the fetch asks for. */
+/* Returns whether a result from a peer has the form that the fetch asks for. */
 bool fetch_is_answered(const struct fetch *fetch, const struct fetch_result *result);
 
 #endif

@@ -15,17 +15,17 @@
 #define FRAME_PAYLOAD_BYTES_MAX (16u * 1024u * 1024u)
 #define FRAME_MAGIC 0x314c5254u /* "TRL1" */
 
-/* Sent. */
+/* These numbers are sent to peers, and must not change. */
 enum frame_type {
     FRAME_HELLO = 1,   /* first on every connection, both ways */
-    FRAME_BIRTH = 2,   /* birth_note and its answer; then the connection is closed */
+    FRAME_BIRTH = 2,   /* birth_note and its reply; then the connection is closed */
     FRAME_RAFT = 3,    /* struct raft_batch_head, then raft messages */
     FRAME_FORWARD = 4, /* a write for the leader */
     FRAME_FORWARD_REPLY = 5,
     FRAME_SNAPSHOT_CHUNK = 6,   /* a chunk (snapshot_chunk.h) for a peer that needs a snapshot */
-    FRAME_SNAPSHOT_ACK = 7,     /* snapshot_ack, the receiver's answer */
+    FRAME_SNAPSHOT_ACK = 7,     /* snapshot_ack, the receiver's reply */
     FRAME_DIGESTS = 8,          /* a sequence of digest reports (digest_report.h) */
-    FRAME_POSITION = 9,         /* struct position; also the answer that refuses the sender */
+    FRAME_POSITION = 9,         /* struct position; also the reply that refuses the sender */
     FRAME_LEADER_TRANSFER = 10, /* asks the leader to transfer leadership */
     FRAME_LEADER_TRANSFER_REPLY = 11,
     FRAME_PART_FIRST = 12, /* the first bytes of a larger frame, its header included */
@@ -44,19 +44,19 @@ enum peer_class { PEER_CLASS_RAFT = 0, PEER_CLASS_BULK = 1, PEER_CLASS_FORWARD =
 struct frame_header {
     uint32_t payload_bytes;
     enum frame_type type;
-    uint64_t checksum; /* of the payload */
+    uint64_t checksum; /* checksum of the payload */
 };
 void frame_header_encode(enum frame_type type, struct bytes payload,
                          uint8_t at[FRAME_HEADER_BYTES]);
 /* Fills the first FRAME_HEADER_BYTES of `frame` with the header. The payload already follows. */
 void frame_seal(struct buf *frame, enum frame_type type);
-/* A sealed frame with a copy of `payload`: for rare frames, such as birth notes. */
+/* Returns a sealed frame with a copy of `payload`: for rare frames, such as birth notes. */
 struct buf *frame_create(enum frame_type type, struct bytes payload);
 /* Decodes a header. TL_ERR_INVALID: wrong magic, unknown type, or too long for its type. */
 TL_MUST_CHECK enum tl_err frame_header_decode(const uint8_t at[FRAME_HEADER_BYTES],
                                               struct frame_header *out_header);
-/* The error with this number in a reply. A newer node may send a number that this version does not
- * know: that becomes TL_ERR_UNKNOWN, the only error that promises nothing. */
+/* Returns the error with this number in a reply. A newer node may send a number that this version
+ * does not know: that becomes TL_ERR_UNKNOWN, the only error that promises nothing. */
 enum tl_err frame_error(uint32_t number);
 bool frame_payload_is_right(const struct frame_header *header, struct bytes payload);
 
@@ -74,7 +74,7 @@ enum hello_feature {
 struct hello {
     enum peer_class class;
     bool is_refused;   /* set in a reply: the sender closes the connection */
-    uint32_t features; /* of the sender, enum hello_feature */
+    uint32_t features; /* the sender's enum hello_feature bits */
     struct store_id cluster_id;
     struct store_id from;
     struct store_id to;
@@ -86,10 +86,10 @@ TL_MUST_CHECK enum tl_err hello_decode(struct bytes payload, struct hello *out_h
 #define RAFT_BATCH_HEAD_BYTES 40u
 struct raft_batch_head {
     uint64_t clock_us;          /* sender's wall clock */
-    uint64_t life;              /* of the sending process, as in struct position */
-    uint32_t log_commit_age_ms; /* of the sender's oldest unfinished log commit; 0: none */
+    uint64_t life;              /* identifies the sending process, as in struct position */
+    uint32_t log_commit_age_ms; /* age of the sender's oldest unfinished log commit; 0: none */
     uint32_t messages_count;
-    uint64_t free_bytes;     /* of the file system with the sender's data */
+    uint64_t free_bytes;     /* free space on the file system with the sender's data */
     uint64_t map_free_bytes; /* until the sender's fullest table, or its log, reaches its limit */
 };
 void raft_batch_head_encode(const struct raft_batch_head *head, uint8_t *at);
@@ -117,7 +117,7 @@ struct buf *forward_reply_encode(const struct forward_reply *reply); /* a sealed
 TL_MUST_CHECK enum tl_err forward_reply_decode(struct bytes payload,
                                                struct forward_reply *out_reply);
 
-/* Answers of a snapshot's receiver to the sender. Sent. */
+/* Replies of a snapshot's receiver to the sender. These numbers are sent to peers. */
 enum snapshot_answer {
     SNAPSHOT_ANSWER_NEXT = 0,      /* send chunk `next` and the following ones; 0: from the start */
     SNAPSHOT_ANSWER_INSTALLED = 1, /* the snapshot is the group's table now */
@@ -137,13 +137,14 @@ TL_MUST_CHECK enum tl_err snapshot_ack_decode(struct bytes payload, struct snaps
 /* The end of each log and the terms that a process found on its disk at start. Peers compare them
  * with what the store has acknowledged before, to detect a lost or restored disk. */
 struct position {
-    bool is_refused;      /* in the answer: the store has acknowledged more than is on its disk */
+    bool is_refused;      /* in the reply: the store has acknowledged more than is on its disk */
     uint64_t life;        /* a random number of the process with that disk */
-    uint32_t records_max; /* its --idempotency-records; 0: the default */
+    uint32_t records_max; /* the process's --idempotency-records; 0: the default */
     uint32_t groups_count;
     raft_index last[GENESIS_GROUPS_MAX];
-    raft_term term[GENESIS_GROUPS_MAX]; /* of the hard state */
-    /* Of a member of a sharded cluster: the replicas that it has, and those it has destroyed. */
+    raft_term term[GENESIS_GROUPS_MAX]; /* the term in each group's hard state */
+    /* Set by a member of a sharded cluster: the replicas that it has, and those it has
+     * destroyed. */
     bool has_replicas;
     struct position_replica {
         bool is_held;
@@ -159,11 +160,11 @@ TL_MUST_CHECK enum tl_err position_decode(struct bytes payload, struct position 
 struct report_group {
     raft_group group;
     raft_term term;
-    uint64_t epoch;   /* of its latest committed configuration */
+    uint64_t epoch;   /* epoch of the tablet's latest committed configuration */
     bool is_joint;    /* that configuration is joint */
     int32_t can_lose; /* how many of its voters may still fail; negative: how many are missing */
     uint64_t rows_count;
-    uint64_t bytes; /* of its table */
+    uint64_t bytes; /* size of the tablet's table */
     /* The members of that configuration; if it is joint, of its incoming half. Both counts are 0
      * while the leader's newest configuration is not committed. */
     uint32_t voters_count;
@@ -173,19 +174,19 @@ struct report_group {
 
 /* Every member sends a report to all others several times a second. */
 struct report {
-    uint64_t placement_epoch; /* of the placement that it has applied */
+    uint64_t placement_epoch; /* epoch of the placement that the sender has applied */
     uint64_t tentative_count; /* writes that it has still to send (outbox.h) */
     /* With HELLO_FEATURE_RELAY: bit n is set if the sender reaches a leader of tablet n that has a
      * quorum. The field is encoded only if it is not 0. */
     uint64_t reached;
-    /* Of a sharded cluster: the tablets that it leads. */
+    /* In a sharded cluster, these are the tablets that the sender leads. */
     uint32_t groups_count;
     struct report_group groups[TABLETS_COUNT];
 };
 struct buf *report_encode(const struct report *report); /* a sealed frame */
 TL_MUST_CHECK enum tl_err report_decode(struct bytes payload, struct report *out_report);
 
-/* Results of a leadership transfer. Sent. */
+/* Results of a leadership transfer. These numbers are sent to peers. */
 enum transfer_verdict {
     TRANSFER_NONE = 0,         /* in a reply with an error */
     TRANSFER_DONE = 1,         /* the transfer has succeeded; dry run: it would be started */
@@ -195,7 +196,7 @@ enum transfer_verdict {
     TRANSFER_LAGGING = 5,      /* the target's log lags too far */
     TRANSFER_NO_SUCCESSOR = 6, /* no target was named, and no other voter can lead */
     TRANSFER_OTHER = 7,        /* a node other than the target was elected */
-    /* The target has no room for new data. */
+    /* The target has no free space for new data. */
     TRANSFER_NO_SPACE = 8,
 };
 #define TRANSFER_VERDICTS_COUNT 9u

@@ -14,13 +14,13 @@
 
 #include "trilith/wire/frame.h"
 
-/* The header of the part that carries bytes [begin, end) of the sealed frame. */
+/* Writes the header of the part that carries bytes [begin, end) of the sealed frame. */
 void frame_part_head(const struct buf *frame, size_t begin, size_t end,
                      uint8_t out_head[FRAME_HEADER_BYTES]);
 
 /* A frame that is being reassembled. All zeros before the first part. */
 struct reassembly {
-    uint8_t *bytes; /* of the frame, its header first; owned */
+    uint8_t *bytes; /* the frame so far, beginning with its header; owned */
     size_t count;   /* bytes that have arrived */
     size_t capacity;
     size_t frame_bytes; /* length of the whole frame */

@@ -24,14 +24,14 @@ static inline bool store_id_equal(const struct store_id *a, const struct store_i
     return memcmp(a, b, sizeof *a) == 0;
 }
 bool store_id_is_zero(const struct store_id *id);
-/* memcmp order. Of two nodes, the one with the smaller id opens the connections. */
+/* Compares in memcmp order. Of two nodes, the one with the smaller id opens the connections. */
 int store_id_compare(const struct store_id *a, const struct store_id *b);
-/* 32 hex digits. */
+/* Writes the id as 32 hex digits. */
 void store_id_format(const struct store_id *id, char out_text[HASH_TEXT_BYTES]);
-/* The store's id in the consensus core: the first 8 bytes of its id, little-endian. A new store id
- * is drawn again if this is 0, and a genesis in which two members share it is refused. */
+/* Returns the store's id in the consensus core: the first 8 bytes of its id, little-endian. A new
+ * store id is drawn again if this is 0, and a genesis in which two members share it is refused. */
 raft_id store_id_raft(const struct store_id *id);
-/* The first 16 digits of store_id_format(). */
+/* raft_id_format() writes the first 16 digits of store_id_format(). */
 #define RAFT_ID_TEXT_BYTES 17u
 void raft_id_format(raft_id id, char out_text[RAFT_ID_TEXT_BYTES]);
 /* The id of a tablet's replica in the consensus core. A store that leaves a tablet and later gets a
@@ -41,7 +41,7 @@ void raft_id_format(raft_id id, char out_text[RAFT_ID_TEXT_BYTES]);
  * The upper bits name the store. */
 #define RAFT_ID_REPLICA_BITS 24u
 raft_id raft_id_of_replica(raft_id store, uint64_t joined);
-/* Whether two ids, of stores or replicas, belong to one store. */
+/* Returns whether two ids, of stores or replicas, belong to one store. */
 static inline bool raft_id_is_same_store(raft_id a, raft_id b)
 {
     return (a ^ b) >> RAFT_ID_REPLICA_BITS == 0;
@@ -81,9 +81,9 @@ static inline bool genesis_is_sharded(const struct genesis *genesis)
     return genesis->shards_count > 0 || genesis->replicas_count > 0;
 }
 
-/* Whether two ids are too similar for two members of the cluster: in a sharded one the ids have to
- * differ in the bits that name the store in a replica's id. No member has an id that clashes with
- * RAFT_ID_NONE. */
+/* Returns whether two ids are too similar for two members of the cluster: in a sharded one the ids
+ * have to differ in the bits that name the store in a replica's id. No member has an id that
+ * clashes with RAFT_ID_NONE. */
 static inline bool genesis_ids_clash(const struct genesis *genesis, raft_id a, raft_id b)
 {
     return genesis_is_sharded(genesis) ? raft_id_is_same_store(a, b) : a == b;
@@ -93,26 +93,26 @@ static inline bool genesis_ids_clash(const struct genesis *genesis, raft_id a, r
  * store of a member whose disk was replaced. */
 #define SHARDED_MEMBERS_MAX (RAFT_MEMBERS_MAX - 1)
 
-/* Whether the genesis is valid: no address twice, no ids that clash, and all fields in range. A
- * sharded cluster has TABLETS_COUNT data groups and, if it has several shards, at least two members
- * for each. */
+/* Returns whether the genesis is valid: no address twice, no ids that clash, and all fields in
+ * range. A sharded cluster has TABLETS_COUNT data groups and, if it has several shards, at least
+ * two members for each. */
 bool genesis_is_right(const struct genesis *genesis);
 
-/* Hash of the addresses in their order and, for a sharded cluster, of shards_count and
+/* Returns a hash of the addresses in their order and, for a sharded cluster, of shards_count and
  * replicas_count. Nodes without a cluster compare it, so that nodes with different options do not
  * form a cluster together. The other fields of the genesis may still be unset. */
 struct hash128 genesis_view_hash(const struct genesis *genesis);
 
-/* A new ENTRY_GENESIS entry, not sealed. The genesis is valid. */
+/* Returns a new ENTRY_GENESIS entry, not sealed. The genesis is valid. */
 struct buf *genesis_encode(const struct genesis *genesis);
-/* The sealed entry 1 of a group: byte-identical on every node. */
+/* Returns the sealed entry 1 of a group: byte-identical on every node. */
 struct buf *genesis_entry(const struct genesis *genesis, raft_group group);
-/* Total: TL_OK or TL_ERR_INVALID (also for duplicate ids or addresses). */
+/* Decodes a genesis. Returns TL_ERR_INVALID for any other bytes, or duplicate ids or addresses. */
 TL_MUST_CHECK enum tl_err genesis_decode(struct bytes payload, struct genesis *out_genesis);
 
-/* Answers of a node to another one that looks for its cluster. Sent: explicit numbers. */
+/* Replies of a node to another one that looks for its cluster. These numbers are sent to peers. */
 enum birth_word {
-    BIRTH_WORD_NONE = 0,          /* the node that answers has no cluster */
+    BIRTH_WORD_NONE = 0,          /* the node that replies has no cluster */
     BIRTH_WORD_MEMBER = 1,        /* the store is a member; the placement is in the note */
     BIRTH_WORD_WAIT = 2,          /* the store is being added: ask again */
     BIRTH_WORD_REMOVED = 3,       /* the store was removed, for ever */
@@ -123,20 +123,20 @@ enum birth_word {
                                    * is no majority and cannot add it */
     BIRTH_WORD_FULL = 8,          /* the cluster accepts no further member */
     BIRTH_WORD_OTHER_PORT = 9,    /* the address is taken with another peer address */
-    BIRTH_WORD_UNREACHED = 10,    /* this store does not answer at the peer address it names */
+    BIRTH_WORD_UNREACHED = 10,    /* this store does not reply at the peer address it names */
 };
 #define BIRTH_WORD_LAST BIRTH_WORD_UNREACHED
 
-/* The question of a node that looks for its cluster, and the answer. It may be without a cluster,
- * or a member that has lost contact with the others. */
+/* The request of a node that looks for its cluster, and the reply. The asking node either has no
+ * cluster, or is a member that has lost contact with the others. */
 struct birth_note {
-    enum birth_word word; /* in answers */
+    enum birth_word word; /* only in replies */
     struct store_id store_id;
     struct store_id cluster_id; /* zero: no cluster */
     struct hash128 view_hash;   /* genesis_view_hash() */
     char address[ADDRESS_BYTES_MAX];
     char peer_address[ADDRESS_BYTES_MAX];
-    struct bytes placement; /* encoded; only in answers to members, otherwise empty */
+    struct bytes placement; /* encoded; only in replies to members, otherwise empty */
 };
 struct buf *birth_note_encode(const struct birth_note *note);
 /* out_note->placement borrows from source. */

@@ -16,8 +16,8 @@
 #define PLACEMENT_KEY "placement"
 #define PLACEMENT_REMOVED_MAX 4096u
 
-/* Stored. The member's role in group 0. In a cluster without shards it has the same role in all
- * groups. */
+/* The member's role in group 0. In a cluster without shards it has the same role in all groups.
+ * These numbers are stored. */
 enum member_role {
     MEMBER_LEARNER = 1, /* receives all entries, but does not count for a quorum */
     MEMBER_VOTER = 2,
@@ -35,7 +35,7 @@ struct placement_member {
 
 /* A replica of a tablet. In the consensus core it is raft_id_of_replica(store, joined). */
 struct tablet_replica {
-    raft_id store;   /* of a member */
+    raft_id store;   /* the store of the member that holds the replica */
     uint64_t joined; /* the epoch in which it was added */
     uint64_t left;   /* the epoch in which it was taken away; 0: it is wanted */
 };
@@ -57,32 +57,34 @@ struct placement {
     uint32_t members_count; /* 1 ... RAFT_MEMBERS_MAX */
     struct placement_member members[RAFT_MEMBERS_MAX];
     uint32_t removed_count;
-    raft_id removed[PLACEMENT_REMOVED_MAX]; /* refused; the oldest first */
-    /* Of a sharded cluster (genesis_is_sharded); otherwise zeros. */
+    raft_id removed[PLACEMENT_REMOVED_MAX]; /* stores that are refused; the oldest first */
+    /* These fields are zero unless the cluster is sharded (genesis_is_sharded). */
     uint32_t shards;                      /* a set: bit n is shard n, 1 ... TABLETS_COUNT */
     struct tablet tablets[TABLETS_COUNT]; /* that of group n is tablets[n - 1] */
 };
 
-/* Limit of the encoding. It leaves room in a birth note, of which a node accepts 64 KiB from a node
- * that it does not know. */
+/* Limit of the encoding. It fits into a birth note, of which a node accepts 64 KiB from a node that
+ * it does not know. */
 #define PLACEMENT_BYTES_MAX (60u * 1024u)
 
-/* The placement before the first change: the members of the genesis, all of them voters. For a
- * sharded cluster it is not complete: use placement_plan_first(). */
+/* Makes the placement before the first change: the members of the genesis, all of them voters. For
+ * a sharded cluster it is not complete: use placement_plan_first(). */
 void placement_from_genesis(struct placement *placement, const struct genesis *genesis);
 
-/* Whether the placement is valid: no store twice, no member that was removed, at least one voter,
- * and at most one voter for an address. Members and tablets refer to existing shards, replicas to
- * members, and each tablet has a wanted replica. */
+/* Returns whether the placement is valid: no store twice, no member that was removed, at least one
+ * voter, and at most one voter for an address. Members and tablets refer to existing shards,
+ * replicas to members, and each tablet has a wanted replica. */
 bool placement_is_right(const struct placement *placement);
 
-/* The sealed entry 1 of a group, made from the placement before the first change: byte-identical on
- * every node. Entry 1 of a tablet is its configuration; that of any other group is the genesis. */
+/* Returns the sealed entry 1 of a group, made from the placement before the first change:
+ * byte-identical on every node. Entry 1 of a tablet is its configuration; that of any other group
+ * is the genesis. */
 struct buf *placement_first_entry(const struct placement *placement, raft_group group);
 
-/* A new buf with the encoding. The placement is valid. */
+/* Returns a new buf with the encoding. The placement is valid. */
 struct buf *placement_encode(const struct placement *placement);
-/* Total: TL_OK or TL_ERR_INVALID. *out_placement is too large for the stack. */
+/* Decodes a placement; returns TL_OK or TL_ERR_INVALID. *out_placement is too large for the
+ * stack. */
 TL_MUST_CHECK enum tl_err placement_decode(struct bytes source, struct placement *out_placement);
 
 #endif

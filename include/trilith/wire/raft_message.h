@@ -21,7 +21,7 @@
 /* Encoded size of one message, entries included. */
 #define RAFT_MESSAGE_ENCODED_BYTES_MAX (8u * 1024u * 1024u)
 
-/* Sent: explicit numbers. 20 and up are kept for snapshots. */
+/* These numbers are sent to peers, and must not change. 20 and up are reserved for snapshots. */
 enum raft_message_type {
     RAFT_PREVOTE = 1,
     RAFT_PREVOTE_REPLY = 2,
@@ -36,7 +36,7 @@ enum raft_message_type {
     RAFT_TIMEOUT_NOW = 11, /* leadership transfer (thesis 3.10) */
 };
 
-/* Why an append was refused. Sent. */
+/* Why an append was refused. These numbers are sent to peers. */
 enum raft_reject {
     RAFT_REJECT_NONE = 0,
     RAFT_REJECT_MISMATCH = 1,       /* no entry (prev_index, prev_term) here; see hint */
@@ -61,7 +61,7 @@ struct raft_message {
     uint64_t sequence;  /* APPEND, HEARTBEAT: the leader's read sequence; replies echo it */
     uint64_t context;   /* READ: the asker's round; READ_REPLY echoes it */
     bool granted;       /* vote replies */
-    bool is_forced;     /* VOTE: requested by the leader; answered although it is active */
+    bool is_forced;     /* VOTE: requested by the leader; handled although it is active */
     enum raft_reject reject;
     raft_index hint_index; /* reject: the largest index that may match */
     raft_term hint_term;   /* reject: the term there, 0 when not known */
@@ -75,16 +75,16 @@ struct raft_message {
 /* Releases the entries and frees the array. The message may be used again. */
 void raft_message_clear(struct raft_message *message);
 
-/* Bytes raft_message_encode() will append. */
+/* Returns the number of bytes that raft_message_encode() will append. */
 size_t raft_message_bytes(const struct raft_message *message);
 
-/* Appends the encoding to `buf`, which has that much room. */
+/* Appends the encoding to `buf`, which has that much spare capacity. */
 void raft_message_encode(const struct raft_message *message, struct buf *buf);
 
-/* Decodes one message that starts at the reader. Total: any bytes give TL_OK or TL_ERR_INVALID.
- * Entries are copied into bufs of their own and pass entry_decode(); their indexes follow
- * `index`, their terms do not fall and are <= term, their group is the message's. The core checks
- * the chain hashes. On TL_OK the message owns its entries. */
+/* Decodes one message that starts at the reader. Any bytes give TL_OK or TL_ERR_INVALID. Entries
+ * are copied into bufs of their own and pass entry_decode(); their indexes follow `index`, their
+ * terms do not fall and are <= term, their group is the message's. The core checks the chain
+ * hashes. On TL_OK the message owns its entries. */
 TL_MUST_CHECK enum tl_err raft_message_decode(struct reader *reader,
                                               struct raft_message *out_message);
 

@@ -23,16 +23,16 @@ struct row_header {
     uint64_t time_us; /* entry time of the last write */
     uint64_t origin;  /* raft_id of the node that received the write; 0 unknown */
     uint64_t create_revision;
-    uint64_t revision; /* of the last write */
+    uint64_t revision; /* revision of the last write */
     uint64_t version;  /* 1 at creation, + 1 each write */
     uint64_t lease;    /* 0: none */
     uint32_t value_bytes;
     uint16_t content_type_bytes;
     uint64_t value_checksum;  /* hash_checksum of the value */
-    uint64_t header_checksum; /* of the fields above and the content type; set by encode */
+    uint64_t header_checksum; /* covers the fields above and the content type; set by encode */
 };
 
-/* Bytes of a whole row. */
+/* Returns the size of the whole row. */
 static inline size_t row_bytes(const struct row_header *header)
 {
     return ROW_HEADER_BYTES + header->content_type_bytes + header->value_bytes;
@@ -48,15 +48,15 @@ void row_encode_head(struct row_header *header, struct bytes content_type, uint8
 TL_MUST_CHECK enum tl_err row_decode(struct bytes row, bool is_whole,
                                      struct row_header *out_header);
 
-/* Parts of a whole row that passed row_decode(). Borrowed. */
+/* These functions return borrowed parts of a whole row that has passed row_decode(). */
 struct bytes row_content_type(struct bytes row, const struct row_header *header);
 struct bytes row_value(struct bytes row, const struct row_header *header);
 
-/* Whether the value's bytes match header->value_checksum. */
+/* Returns whether the value's bytes match header->value_checksum. */
 bool row_value_is_right(struct bytes row, const struct row_header *header);
 
-/* The row's element of the digest: XXH3-128(key, encoded header). `key` is the user's, without the
- * env key's kind byte. */
+/* Returns the row's element of the digest: XXH3-128(key, encoded header). `key` is the user's,
+ * without the env key's kind byte. */
 struct hash128 row_element(struct bytes key, struct bytes row);
 
 /* Keys of the kv env and of the memtable begin with a byte for their kind. The rest, and the value
@@ -78,7 +78,7 @@ struct bytes env_key_make(enum env_key_kind kind, struct bytes rest,
 #define RECORD_BYTES 96u /* without the results, which follow */
 #define RECORD_RESULTS_BYTES_MAX 1024u
 struct record {
-    struct hash128 fingerprint; /* of the request; another request with the same key is refused */
+    struct hash128 fingerprint; /* the request's hash; another request with this key is refused */
     uint64_t sequence;          /* its place in the queue */
     uint64_t time_us;           /* entry time */
     uint8_t status;             /* enum kv_status */
@@ -86,7 +86,7 @@ struct record {
     uint64_t revision;
     uint64_t version;
     int64_t number;
-    struct bytes results; /* of a transaction; <= RECORD_RESULTS_BYTES_MAX; borrowed */
+    struct bytes results; /* a transaction's results; <= RECORD_RESULTS_BYTES_MAX; borrowed */
 };
 static inline size_t record_bytes(const struct record *record)
 {
@@ -95,14 +95,15 @@ static inline size_t record_bytes(const struct record *record)
 /* Writes record_bytes(record) bytes. */
 void record_encode(const struct record *record, uint8_t *out_bytes);
 TL_MUST_CHECK enum tl_err record_decode(struct bytes source, struct record *out_record);
-/* The record's element of the records' digest. `env_key` is the whole key, with the kind byte. */
+/* Returns the record's element of the records' digest. `env_key` is the whole key, with the kind
+ * byte. */
 struct hash128 record_element(struct bytes env_key, struct bytes record);
 
 /* The value of an ENV_KEY_QUEUE key: the key and the time of a record, so that eviction can decide
  * about the oldest record without reading it. */
 #define QUEUE_ITEM_BYTES 32u
 struct queue_item {
-    struct hash128 key; /* of the record */
+    struct hash128 key; /* the record's key hash */
     uint64_t time_us;
 };
 void queue_item_encode(const struct queue_item *item, uint8_t out_bytes[QUEUE_ITEM_BYTES]);
@@ -129,7 +130,7 @@ size_t group_state_encode(const struct group_state *state, struct bytes conf,
                           uint8_t out_bytes[GROUP_STATE_BYTES_MAX]);
 TL_MUST_CHECK enum tl_err group_state_decode(struct bytes source, struct group_state *out_state,
                                              struct bytes *out_conf);
-/* Covers all fields: equal logs give equal digests at equal indexes. */
+/* Returns a digest of all fields. Equal logs give equal digests at equal indexes. */
 struct hash128 group_state_digest(const struct group_state *state);
 
 #endif

@@ -31,7 +31,7 @@ struct snapshot_info {
     uint32_t chunk_limit;     /* bytes of payload at which a chunk was closed */
     uint32_t chunks_count;    /* chunk 0 included */
     uint64_t items_count;     /* rows, records and queue items */
-    uint64_t bytes;           /* of all chunks after chunk 0 */
+    uint64_t bytes;           /* total size of the chunks after chunk 0 */
     struct group_state state; /* the table's */
     uint32_t conf_bytes;
     uint8_t conf[GROUP_STATE_CONF_BYTES_MAX]; /* the configuration in force at state.index */
@@ -40,7 +40,7 @@ struct snapshot_info {
 struct hash128 snapshot_id(raft_group group, uint32_t chunk_limit, const struct group_state *state,
                            struct bytes conf);
 
-/* Chunk 0 in a new buf, after head_bytes free bytes for a frame's header. */
+/* Encodes chunk 0 in a new buf, after head_bytes free bytes for a frame's header. */
 struct buf *snapshot_info_encode(const struct snapshot_info *info, size_t head_bytes);
 
 /* Decodes chunk 0. TL_ERR_INVALID: any other bytes; TL_ERR_NEWER_FORMAT. */

@@ -14,8 +14,8 @@
  * of shards. */
 #define TABLETS_COUNT 24u
 
-/* The tablet of the key. Keys with the same tag are in one tablet: the tag is the text between the
- * first '{' and the next '}', if it is not empty. */
+/* Returns the tablet of the key. Keys with the same tag are in one tablet: the tag is the text
+ * between the first '{' and the next '}', if it is not empty. */
 raft_group tablet_of_key(struct bytes key);
 
 #endif

@@ -1,4 +1,4 @@
-/* txn.h - the encoding of a transaction in commands, and of its results in answers.
+/* txn.h - the encoding of a transaction in commands, and of its results in replies.
  *
  * Role:       Encoding of the body of a COMMAND_TXN and of the results of its operations
  *             (src/wire/FORMAT.md 3). Checks forms and limits; src/kv executes the operations.
@@ -17,10 +17,10 @@
  * value writes far more bytes than the request has, and one entry must not fill a generation. */
 #define TXN_EFFECT_BYTES_MAX (4u * 1024u * 1024u)
 
-/* Stored: explicit numbers. */
+/* These numbers are stored, and must not change. */
 enum txn_condition_type {
-    TXN_IF_REVISION = 1, /* number; 0: the key is absent */
-    TXN_IF_VERSION = 2,  /* likewise */
+    TXN_IF_REVISION = 1, /* compares the revision with `number`; 0: the key is absent */
+    TXN_IF_VERSION = 2,  /* compares the version with `number`; 0: the key is absent */
     TXN_IF_VALUE = 3,
     TXN_IF_EXISTS = 4, /* number is 1 or 0 */
 };
@@ -51,20 +51,21 @@ struct txn {
     struct txn_op ops[TXN_BRANCHES_COUNT][TXN_LIST_MAX];
 };
 
-/* The first operation that writes a key that an earlier one has written; ops_count: none. */
+/* Returns the index of the first operation that writes a key that an earlier one has written, or
+ * ops_count if there is none. */
 uint32_t txn_find_second_write(const struct txn_op *ops, uint32_t ops_count);
 
 /* Encodes the transaction into a new buf. Lengths and counts are in range and no branch writes a
  * key twice. NULL: the encoding is larger than TXN_BYTES_MAX. */
 struct buf *txn_encode(const struct txn *txn);
 
-/* Total over any bytes: TL_OK or TL_ERR_INVALID. */
+/* Decodes a transaction. Is safe for any bytes: returns TL_OK or TL_ERR_INVALID. */
 TL_MUST_CHECK enum tl_err txn_decode(struct bytes source, struct txn *out_txn);
 
 /* The result of one operation. */
 struct txn_result {
     enum kv_status status; /* CREATED, REPLACED, DELETED, FOUND, NOT_FOUND (get and delete) */
-    uint64_t revision;     /* of the key after the transaction */
+    uint64_t revision;     /* the key's revision after the transaction */
     uint64_t version;
     int64_t number;            /* as in struct kv_result */
     struct bytes content_type; /* FOUND */
@@ -81,7 +82,7 @@ static inline size_t txn_result_bytes(const struct txn_result *result)
 void txn_result_encode(const struct txn_result *result, struct buf *buf);
 TL_MUST_CHECK enum tl_err txn_result_decode(struct reader *reader, struct txn_result *out_result);
 
-/* Whether the bytes are a valid sequence of results, possibly empty. */
+/* Returns whether the bytes are a valid sequence of results, possibly empty. */
 bool txn_results_are_right(struct bytes results);
 
 #endif

@@ -1,6 +1,6 @@
 /* faults.c - /v1/faults and /v1/debug: fault injection, and the node's internal state. Served only
- * with --enable-fault-injection. The answers to faults are lines of text, because users type these
- * requests, and scripts search for the words. */
+ * with --enable-fault-injection. The responses to faults are lines of text, because users type
+ * these requests, and scripts search for the words. */
 
 #include "admin.h"
 
@@ -19,7 +19,7 @@ __attribute__((format(printf, 2, 3))) static void respond_line(struct exchange *
     char line[LINE_BYTES];
     va_list args;
     va_start(args, format);
-    (void)vsnprintf(line, sizeof line, format, args); /* a name that was found is short enough */
+    (void)vsnprintf(line, sizeof line, format, args); /* the name of a known node always fits */
     va_end(args);
     log_event(LOG_LEVEL_WARN, "fault", "text=\"%s\"", line);
     struct bytes body = respond_copy(exchange, bytes_of(line));
@@ -28,7 +28,7 @@ __attribute__((format(printf, 2, 3))) static void respond_line(struct exchange *
 
 /* ---- links ---- */
 
-/* json_parse() gives every number as a real one. */
+/* Parses a node's address or port. json_parse() returns every number as a double. */
 static bool take_name(const json_t *to, char out_name[ADDRESS_BYTES_MAX])
 {
     double port = json_number_value(to);
@@ -39,7 +39,7 @@ static bool take_name(const json_t *to, char out_name[ADDRESS_BYTES_MAX])
     size_t count = json_string_length(to);
     if (!json_is_string(to) || count == 0 || count >= ADDRESS_BYTES_MAX) return false;
     memcpy(out_name, json_string_value(to), count + 1);
-    return strlen(out_name) == count; /* \u0000 is in no name */
+    return strlen(out_name) == count; /* a name cannot contain \u0000 */
 }
 
 static void respond_link(struct exchange *exchange, enum fault_link result, const char *name,
@@ -92,7 +92,7 @@ static bool take_ms(const json_t *ms, uint32_t ms_max, uint32_t *out_ms)
     return (double)*out_ms >= value;
 }
 
-/* The answer leaves before the loop polls again. */
+/* The response is sent before the loop polls again, and so before the pause begins. */
 static bool pause_loop(struct exchange *exchange, const json_t *ms)
 {
     uint32_t pause_ms;
@@ -134,9 +134,9 @@ static bool fail_process(struct exchange *exchange, const json_t *nothing)
 
 static const struct fault {
     const char *name;
-    const char *argument; /* the one member of the body; NULL: the request has none */
-    enum refusal refusal; /* when it is not right */
-    bool (*inject)(struct exchange *exchange, const json_t *argument); /* false: it is not */
+    const char *argument; /* the body's only field; NULL: the request has no body */
+    enum refusal refusal; /* the error for an invalid body */
+    bool (*inject)(struct exchange *exchange, const json_t *argument); /* false: invalid argument */
 } faults[] = {
     {"fail-process", NULL, REFUSAL_BODY, fail_process},
     {"fail-link", "to", REFUSAL_FAULT_NODE, fail_link},
@@ -146,7 +146,7 @@ static const struct fault {
     {"full-disk", "on", REFUSAL_FAULT_FULL, full_disk},
 };
 
-/* What follows the prefix. */
+/* Returns the part of the path that follows the prefix. */
 static struct bytes name_of(const struct exchange *exchange, const char *prefix)
 {
     size_t count = strlen(prefix);
@@ -209,7 +209,7 @@ static void print_depth(struct exchange *exchange)
     struct node_status node;
     struct node_group_status group;
     node_get_status(server->node, &node);
-    (void)describe_group(server, &node, describe_data_group(&node), &group); /* or zeros */
+    (void)describe_group(server, &node, describe_data_group(&node), &group); /* or all zeros */
     json_t *root = json_object();
     json_put_u64(root, "depth", group.raft.commit);
     json_put_u64(root, "tentative", group.raft.last - group.raft.commit);

@@ -42,7 +42,7 @@ static void on_transferred(struct exchange *exchange, enum tl_err err)
     }
 }
 
-/* json_parse() gives every number as a real one. */
+/* Parses the optional group number. json_parse() returns every number as a double. */
 static bool take_group(const json_t *group, raft_group *out_group)
 {
     *out_group = NODE_DATA_GROUP;
@@ -53,7 +53,7 @@ static bool take_group(const json_t *group, raft_group *out_group)
     return (double)*out_group >= number;
 }
 
-/* {"group": 1, "address": "HOST:PORT"}, both optional. */
+/* Parses the body {"group": 1, "address": "HOST:PORT"}; both fields are optional. */
 static bool take_body(const json_t *root, struct node_leader_transfer *out_transfer,
                       enum refusal *out_refusal)
 {

@@ -5,7 +5,7 @@
 #include <time.h>
 
 #define LIMIT_DEFAULT 100u
-#define BLOCK_BYTES 512u /* of room to begin with */
+#define BLOCK_BYTES 512u /* initial capacity for the JSON of one block */
 #define TIME_TEXT_BYTES 40u
 
 static const char *type_name(enum entry_type type)
@@ -25,7 +25,7 @@ static const char *type_name(enum entry_type type)
 
 /* ---- blocks ---- */
 
-/* RFC 3339, in UTC, with microseconds. */
+/* Adds the time in RFC 3339 format, in UTC, with microseconds. */
 static void add_time(struct text *text, uint64_t time_us)
 {
     time_t seconds = (time_t)(time_us / 1000000u);
@@ -33,7 +33,7 @@ static void add_time(struct text *text, uint64_t time_us)
     char date[TIME_TEXT_BYTES];
     if (gmtime_r(&seconds, &parts) == NULL ||
         strftime(date, sizeof date, "%Y-%m-%dT%H:%M:%S", &parts) == 0) {
-        text_add_string(text, ",\"time\":null"); /* a year that is no number */
+        text_add_string(text, ",\"time\":null"); /* the year is out of range */
         return;
     }
     text_printf(text, ",\"time\":\"%s.%06uZ\"", date, (unsigned)(time_us % 1000000u));
@@ -113,7 +113,8 @@ static uint64_t default_group(const struct exchange *exchange)
     return describe_data_group(&node);
 }
 
-/* false: it is refused, and that has been answered. */
+/* Parses an optional integer parameter. If it is invalid, responds with an error and returns
+ * false. */
 static bool take_number(struct exchange *exchange, const struct query_param *param, uint64_t min,
                         uint64_t max, uint64_t *out_value)
 {
@@ -164,9 +165,9 @@ static void on_verified(struct exchange *exchange, enum tl_err err,
     if (err == TL_ERR_CORRUPT) {
         item_add_number(&text, ",\"broken_at\":", query->fault.index);
         text_add_string(&text, ",\"file\":");
-        (void)item_add_bytes(&text, bytes_of(query->fault.file)); /* a path may be of any bytes */
+        (void)item_add_bytes(&text, bytes_of(query->fault.file)); /* a path may not be UTF-8 */
         text_add_string(&text, ",\"reason\":");
-        (void)item_add_bytes(&text, bytes_of(query->fault.reason)); /* is ours: UTF-8 */
+        (void)item_add_bytes(&text, bytes_of(query->fault.reason)); /* always UTF-8 */
     }
     text_add_string(&text, "}\n");
     respond_json(exchange, 200, &text);

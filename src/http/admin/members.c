@@ -1,5 +1,6 @@
 /* members.c - POST /v1/cluster/members, DELETE /v1/cluster/members/{address} and POST
- * /v1/cluster/reshard; and changes of the members for families that answer when all is done. */
+ * /v1/cluster/reshard; and membership changes for API families that respond when the change is
+ * complete. */
 
 #include "admin.h"
 
@@ -12,7 +13,7 @@
 #define PREFIX "/v1/cluster/members/"
 #define AWAIT_NS 60000000000ull
 
-/* The request's context is the exchange; the change lives in the request's pool. */
+/* Responds with the report of a change, or with 409 if the change was refused. */
 static void answer(struct exchange *exchange, const struct node_change *change)
 {
     const struct node_change_report *report = &change->report;
@@ -22,7 +23,7 @@ static void answer(struct exchange *exchange, const struct node_change *change)
         respond_failure(exchange, &failure);
         return;
     }
-    /* One that is not awaited is complete at once only when there is nothing to remove. */
+    /* A removal that is not awaited is complete at once only if there was nothing to remove. */
     if (change->kind == NODE_CHANGE_REMOVE && report->is_complete) {
         respond_refusal(exchange, REFUSAL_NO_MEMBER);
         return;
@@ -55,7 +56,8 @@ static void on_changed(struct exchange *exchange, enum tl_err err)
     }
 }
 
-/* `text` names a node, as in --view. Returns what is wrong with it; NULL: nothing. */
+/* Creates a change for the node that `text` names, in the form of --view. Returns the error if the
+ * address is invalid, otherwise NULL. */
 static const struct failure *make_change(struct exchange *exchange, enum node_change_kind kind,
                                          struct bytes text, struct node_change **out_change)
 {
@@ -190,7 +192,8 @@ void member_serve(struct exchange *exchange)
 
 /* ---- POST /v1/cluster/reshard ---- */
 
-/* 0: the body is not {"shards": n}. json_parse() gives every number as a real one. */
+/* Returns n from the body {"shards": n}, or 0 if the body is invalid. json_parse() returns every
+ * number as a double. */
 static uint32_t take_shards_count(struct exchange *exchange)
 {
     json_t *root = json_parse(exchange->request.body);

@@ -94,7 +94,7 @@ static void add_txn(struct text *text, struct bytes encoded)
     struct txn *txn = malloc(sizeof *txn);
     TL_ASSERT(txn != NULL);
     enum tl_err err = txn_decode(encoded, txn);
-    TL_ASSERT(err == TL_OK); /* command_decode() has seen to it */
+    TL_ASSERT(err == TL_OK); /* command_decode() has checked it */
     text_add_string(text, ",\"if\":[");
     for (uint32_t i = 0; i < txn->conditions_count; i++) {
         if (i > 0) text_add_string(text, ",");

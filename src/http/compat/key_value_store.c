@@ -21,7 +21,8 @@
 
 /* ---- errors ---- */
 
-/* HEAD is answered like GET, up to the length of the body. */
+/* Returns the method's name for an error message. HEAD is reported as GET, so that both responses
+ * have the same Content-Length. */
 static struct bytes method_name(const struct exchange *exchange)
 {
     if (exchange->method == METHOD_HEAD) return bytes_of("GET");
@@ -110,7 +111,7 @@ bool key_value_store_take_body(struct exchange *exchange, struct body_field *fie
     return true;
 }
 
-/* ---- answers ---- */
+/* ---- responses ---- */
 
 void key_value_store_add_shard(struct text *text, const struct http_server *server, uint32_t shard)
 {
@@ -124,7 +125,7 @@ void key_value_store_add_shard(struct text *text, const struct http_server *serv
     text_add_string(text, quote);
 }
 
-/* What every answer about a key ends with. */
+/* Adds the members that end every response about a key: version, causal metadata and shard id. */
 static void add_position(struct exchange *exchange, struct text *text, uint64_t version_us,
                          uint64_t metadata_us)
 {
@@ -160,7 +161,7 @@ static void on_row(struct exchange *exchange, enum tl_err err, const struct row_
         key_value_store_fail(exchange, failure_of_err(TL_ERR_FULL));
         return;
     }
-    exchange_use_turn(exchange, text.count); /* to write it takes as long as to send it */
+    exchange_use_turn(exchange, text.count); /* encoding takes as long as sending */
     if (row->header.revision != 0) respond_etag(exchange, row->header.revision);
     respond_json(exchange, 200, &text);
 }
@@ -209,7 +210,7 @@ static size_t count_points(struct bytes utf8)
     return count;
 }
 
-/* Returns what is wrong with the key; NULL: nothing. */
+/* Parses the key. Returns an error message, or NULL if the key is valid. */
 static const char *take_key(struct exchange *exchange)
 {
     static const char too_long[] = "Key is too long";

@@ -10,7 +10,7 @@
 #define ANSWER_BYTES 256u
 #define NUMBER_BYTES 24u
 
-/* Most answers are a message alone. SHARD_NONE: it does not end with a shard's number. */
+/* Responds with only a message. Appends the shard's number to it unless `shard` is SHARD_NONE. */
 static void respond_message(struct exchange *exchange, int status, const char *message,
                             uint32_t shard)
 {
@@ -22,7 +22,7 @@ static void respond_message(struct exchange *exchange, int status, const char *m
     respond_json(exchange, status, &text);
 }
 
-/* {"message":message,"name": up to the value. */
+/* Begins a response with {"message":message,"name": and leaves the value to the caller. */
 static struct text begin_answer(struct exchange *exchange, const char *message, const char *name)
 {
     struct text text = text_make(exchange->pool, ANSWER_BYTES);
@@ -40,7 +40,8 @@ static void end_answer(struct exchange *exchange, struct text *text)
     respond_json(exchange, 200, text);
 }
 
-/* ["a","b"] or [1,2]; with --list-format string "a,b" or "1,2". No item needs escaping. */
+/* Adds a list: ["a","b"] or [1,2]; with --list-format string "a,b" or "1,2". No item needs
+ * escaping. */
 static void add_list(struct text *text, const struct http_server *server, const struct bytes *items,
                      uint32_t items_count, bool are_numbers)
 {
@@ -56,7 +57,7 @@ static void add_list(struct text *text, const struct http_server *server, const 
     text_add_string(text, is_string ? "\"" : "]");
 }
 
-/* The shard whose id ends the path; SHARD_NONE: there is none. */
+/* Returns the shard whose id ends the path, or SHARD_NONE if there is no such shard. */
 static uint32_t named_shard(const struct exchange *exchange)
 {
     uint64_t id;
@@ -69,7 +70,7 @@ static void refuse_shard(struct exchange *exchange)
     respond_message(exchange, 404, "ERROR: shard-id does not exist", SHARD_NONE);
 }
 
-/* ---- what there is ---- */
+/* ---- queries ---- */
 
 static void serve_ids(struct exchange *exchange)
 {
@@ -94,7 +95,8 @@ static void serve_node(struct exchange *exchange)
     end_answer(exchange, &text);
 }
 
-/* Borrowed from `node`, which is filled. */
+/* Lists the addresses of a shard's members and returns their number. Fills `node`, from which the
+ * addresses are borrowed. */
 static uint32_t find_addresses(const struct exchange *exchange, uint32_t shard,
                                struct node_status *node,
                                struct bytes out_addresses[RAFT_MEMBERS_MAX])
@@ -152,7 +154,7 @@ static bool is_refusal(const struct exchange *exchange, const char *code)
     return refusal != NULL && strcmp(refusal, code) == 0;
 }
 
-/* What both changes may end with. */
+/* Responds with an error that both add-member and reshard can end with. */
 static void refuse_change(struct exchange *exchange, enum tl_err err, const struct failure *failure)
 {
     if (err != TL_OK) {
@@ -225,12 +227,12 @@ static void on_resharded(struct exchange *exchange, enum tl_err err)
     }
 }
 
-/* The leader gives every member a replica by itself, so that nothing is left to repair when a
- * quorum answers. */
+/* Completes a reshard of a cluster without shards. The leader gives every member a replica by
+ * itself, so nothing is left to repair once a quorum has replied. */
 static void on_view_of_reshard(struct exchange *exchange, enum tl_err err,
                                struct view_reader *reader)
 {
-    (void)reader; /* that there is one is enough */
+    (void)reader; /* a successful read is all that is needed */
     if (err != TL_OK) {
         key_value_store_fail(exchange, failure_of_err(err));
     } else {

@@ -11,7 +11,7 @@
 #include "key_value_store.h"
 #include "trilith/base/address.h"
 
-#define VIEW_BYTES 512u /* of a usual one */
+#define VIEW_BYTES 512u /* enough for a typical response */
 
 static void serve_get(struct exchange *exchange)
 {
@@ -86,7 +86,7 @@ static bool is_in_view(const struct exchange *exchange, struct bytes text)
     return false;
 }
 
-/* The string that one of the fields holds; empty: it was not sent. */
+/* Returns the first non-empty string among the fields, decoded; empty if none was sent. */
 static struct bytes take_address(struct exchange *exchange, const struct body_field *fields,
                                  size_t fields_count)
 {

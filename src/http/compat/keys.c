@@ -17,7 +17,8 @@ static void refuse(struct exchange *exchange, const char *text)
     respond(exchange, 400, bytes_of("text/plain"), bytes_of(text));
 }
 
-/* 400 in this family's words; the others say more than this family has words for. */
+/* Responds to a 400 or 415 with this family's own 400. Other errors keep the general form, because
+ * this family has no texts for them. */
 static void refuse_failure(struct exchange *exchange, const struct failure *failure)
 {
     if (failure->status != 400 && failure->status != 415) {

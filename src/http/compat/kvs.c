@@ -1,7 +1,7 @@
 /* kvs.c - /kvs: texts by key, with a time that clients carry along, and the partitions of the keys.
  *
  * Requests are made of fields, in the query of the URL or in a form as body, whatever the method
- * and the Content-Type. Fields that a request does not know are passed over. Every value is a text:
+ * and the Content-Type. Fields that a request does not know are ignored. Every value is a text:
  * clients see it in JSON.
  */
 
@@ -13,7 +13,7 @@
 #define PREFIX "/kvs/"
 #define KEY_CHARACTERS_MAX 250u
 #define PAYLOAD_BYTES_MAX 64u /* digits of a time, and dots */
-#define TYPE_BYTES_MAX 8u     /* of what view_update does */
+#define TYPE_BYTES_MAX 8u     /* limit of the field `type` of view_update */
 #define ERROR_BYTES 128u
 #define ANSWER_FIXED_BYTES 192u
 
@@ -21,7 +21,7 @@ static const char bad_form[] = "the form is not valid";
 
 /* ---- errors ---- */
 
-/* `error` needs no escaping. */
+/* Responds with an error in this family's form. `error` needs no escaping. */
 static void refuse(struct exchange *exchange, int status, const char *error)
 {
     struct text text = text_make(exchange->pool, ERROR_BYTES);
@@ -37,7 +37,7 @@ static void refuse_method(struct exchange *exchange, const char *allow)
     refuse(exchange, 405, "method not allowed");
 }
 
-/* What other families answer too, and the node. */
+/* Responds with an error of the node, or one that all families share. */
 static void fail(struct exchange *exchange, const struct failure *failure)
 {
     int status = causal_respond_outcome(exchange, failure);
@@ -69,7 +69,8 @@ static const struct fields no_fields = {{
     [FIELD_TYPE] = {.name = "type"},
 }};
 
-/* As they came. A field of the body wins over one of the URL. False: it has been refused. */
+/* Finds the fields, without decoding them. A field in the body overrides one in the URL. If the
+ * form is invalid, responds with an error and returns false. */
 static bool take_fields(struct exchange *exchange, struct fields *out_fields)
 {
     struct bytes body = exchange->request.body;
@@ -86,8 +87,8 @@ static bool take_fields(struct exchange *exchange, struct fields *out_fields)
     return is_right;
 }
 
-/* The field's text; of one that is longer than bytes_max no more than shows that it is. False: a
- * bad escape. */
+/* Decodes a field. A text longer than bytes_max may be truncated, but is still longer than
+ * bytes_max. Returns false for an invalid escape. */
 static bool decode_short(struct exchange *exchange, const struct query_param *field,
                          size_t bytes_max, struct bytes *out_text)
 {
@@ -107,7 +108,7 @@ static bool is_key_character(uint8_t byte)
            (byte >= '0' && byte <= '9') || byte == '_';
 }
 
-/* Returns what is wrong with it; NULL: nothing. */
+/* Decodes and checks the key. Returns an error message, or NULL if the key is valid. */
 static const char *take_key(struct exchange *exchange, const struct query_param *field,
                             struct bytes *out_key)
 {
@@ -122,7 +123,7 @@ static const char *take_key(struct exchange *exchange, const struct query_param 
     return NULL;
 }
 
-/* Clients may write dots between the digits. */
+/* Parses causal_payload into exchange->seen_time_us. Clients may write dots between the digits. */
 static bool take_payload(struct exchange *exchange, const struct query_param *field)
 {
     struct bytes text;
@@ -136,9 +137,9 @@ static bool take_payload(struct exchange *exchange, const struct query_param *fi
     return causal_parse_time(bytes_make(digits, count), &exchange->seen_time_us);
 }
 
-/* ---- answers about a key ---- */
+/* ---- responses about a key ---- */
 
-/* Partitions are shards, counted from 0; null: none. */
+/* Adds the partition id: the shard's number counted from 0, or null for SHARD_NONE. */
 static void add_partition(struct text *text, uint32_t shard)
 {
     text_add_string(text, ",\"partition_id\":");
@@ -181,7 +182,7 @@ static void on_row(struct exchange *exchange, enum tl_err err, const struct row_
         fail(exchange, failure_of_err(TL_ERR_FULL));
         return;
     }
-    exchange_use_turn(exchange, text.count); /* other large answers are made in other turns */
+    exchange_use_turn(exchange, text.count); /* other large responses wait for later turns */
     if (row->header.revision != 0) respond_etag(exchange, row->header.revision);
     respond_json(exchange, 200, &text);
 }
@@ -214,14 +215,14 @@ static void on_written(struct exchange *exchange, enum tl_err err, const struct 
 
 /* ---- requests for a key ---- */
 
-/* A value on its way from the form into a command. */
+/* A value that is being decoded from the form for a command. */
 struct kvs_value {
     struct form_value form;
-    size_t text_count; /* of what is decoded, so much is known to be UTF-8 */
+    size_t text_count; /* decoded bytes that are known to be valid UTF-8 */
 };
 
-/* Returns what is wrong with what is decoded; NULL: nothing yet. The last character may still have
- * to be completed. */
+/* Checks the bytes decoded so far. Returns an error message, or NULL if they are valid. The last
+ * character may be incomplete until the whole value is decoded. */
 static const char *judge_value(struct kvs_value *value)
 {
     const struct form_value *form = &value->form;
@@ -285,7 +286,7 @@ static void start(struct exchange *exchange, const struct fields *fields)
     }
 }
 
-/* The order of the checks is documented; what is wrong with a value is found last. */
+/* The order of the checks is documented; the value is checked last. */
 void kvs_serve(struct exchange *exchange)
 {
     if (exchange->method == METHOD_POST || exchange->method == METHOD_OTHER) {
@@ -411,7 +412,7 @@ static void on_view_updated(struct exchange *exchange, enum tl_err err)
         fail(exchange, failure);
         return;
     }
-    if (failure != NULL) { /* of the change, and not of the store */
+    if (failure != NULL) { /* the change has failed, but the store is available */
         refuse(exchange, causal_respond_outcome(exchange, failure), failure->message);
         return;
     }
@@ -447,7 +448,7 @@ static void serve_view_update(struct exchange *exchange, const struct fields *fi
     if (failure != NULL) refuse(exchange, failure->status, failure->message);
 }
 
-/* ---- their paths ---- */
+/* ---- routes ---- */
 
 static const struct partition_request {
     const char *name;

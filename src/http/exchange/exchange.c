@@ -14,7 +14,7 @@ static void check(const struct exchange *exchange)
     if (exchange->waiting == EXCHANGE_LOG) TL_ASSERT(exchange->on_log != NULL);
     if (exchange->waiting == EXCHANGE_PAUSED) TL_ASSERT(exchange->on_resume != NULL);
     if (exchange->waiting == EXCHANGE_AWAITING_CLUSTER) TL_ASSERT(exchange->on_resume != NULL);
-    /* After the answer the exchange waits only to send the rest of the body. */
+    /* After the response has begun the exchange waits only to send the rest of the body. */
     if (exchange->has_responded) {
         TL_ASSERT(exchange->waiting == EXCHANGE_IDLE || exchange->waiting == EXCHANGE_PAUSED);
     }
@@ -267,7 +267,7 @@ static void resume(struct http_server *server, h2o_linklist_t *paused, size_t tu
 }
 
 /* Continues paused exchanges until the turn's limit is reached, so that any number of them does not
- * delay other work of the loop. Those that have used few bytes come first, so that a small answer
+ * delay other work of the loop. Those that have used few bytes come first, so that a small response
  * does not wait for many large ones; half of the turn is reserved for the large ones. */
 bool exchanges_resume(struct http_server *server)
 {

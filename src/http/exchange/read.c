@@ -297,7 +297,7 @@ static void on_row_fetched(struct exchange *exchange, enum tl_err err, uint32_t 
         exchange->on_row(exchange, err, NULL);
         return;
     }
-    /* The row is borrowed, so it is copied if the answer has to wait for a later turn. */
+    /* The row is borrowed, so it is copied if the response has to wait for a later turn. */
     if (http_turn_has_budget(exchange->server)) {
         give_fetched_row(exchange, result->rows);
     } else if (!exchange_reserve(exchange, result->rows.count)) {

@@ -1,11 +1,11 @@
-/* kv.c - /v1/kv/{key}: values by key, over HTTP as it is meant. */
+/* kv.c - /v1/kv/{key}: reads and writes values by key, with standard HTTP semantics. */
 
 #include "kv.h"
 
 #define PREFIX "/v1/kv/"
 #define ANSWER_FIXED_BYTES 160u
 
-/* ---- answers of writes ---- */
+/* ---- responses to writes ---- */
 
 static void add_outcome(struct text *text, const struct exchange *exchange,
                         const struct kv_result *result)
@@ -62,7 +62,7 @@ static void start_write(struct exchange *exchange, struct command *command)
     exchange_write(exchange, command, on_written);
 }
 
-/* ---- what a request asks for ---- */
+/* ---- parsing requests ---- */
 
 enum { PARAM_CONSISTENCY, PARAM_OP, PARAM_BY, PARAMS_COUNT };
 
@@ -70,7 +70,7 @@ struct params {
     struct query_param all[PARAMS_COUNT];
 };
 
-/* Query, key and options. False: refused. */
+/* Parses the query, the key and the options. Responds and returns false if one is invalid. */
 static bool take_request(struct exchange *exchange, struct params *params)
 {
     *params = (struct params){{{.name = "consistency"}, {.name = "op"}, {.name = "by"}}};
@@ -82,7 +82,8 @@ static bool take_request(struct exchange *exchange, struct params *params)
     return failure == NULL;
 }
 
-/* The body as a value: within the limit, and JSON when it says that it is. */
+/* Takes the body as the command's value. Responds with an error and returns false if it is too
+ * large, or if its Content-Type is JSON and it is not valid JSON. */
 static bool take_value(struct exchange *exchange, struct command *command)
 {
     command->value = exchange->request.body;

@@ -2,13 +2,13 @@
 
 #include "merge.h"
 
-/* Rows on their way into the page, and the first of them. */
+/* A sorted sequence of rows that is being merged, with its current row. */
 struct run {
     struct reader reader;
     bool has_row;
     struct bytes key;
-    struct bytes row;   /* its encoding in the page */
-    size_t value_bytes; /* of the value */
+    struct bytes row;   /* the encoded row in the page */
+    size_t value_bytes; /* length of the row's value */
 };
 
 static void run_next(struct run *run)
@@ -47,7 +47,7 @@ static bool is_full(const struct merge *merge)
            (merge->rows_count >= merge->rows_max || merge->bytes >= merge->bytes_max);
 }
 
-/* The run whose first row comes next; NULL: there is none. */
+/* Returns the run whose current row comes next, or NULL if both runs have ended. */
 static struct run *choose(const struct merge *merge, struct run *old, struct run *new)
 {
     if (old->has_row && new->has_row) return is_before(merge, new->key, old->key) ? new : old;

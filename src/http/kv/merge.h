@@ -16,37 +16,37 @@
 
 /* The state of one tablet's pages. */
 struct merge_source {
-    bool is_complete; /* it has no more rows in the range */
+    bool is_complete; /* the tablet has no more rows in the range */
     size_t last_bytes;
-    uint8_t last[KEY_BYTES_MAX]; /* key of the last row that came; last_bytes 0: none has */
+    uint8_t last[KEY_BYTES_MAX]; /* key of the last row received; last_bytes 0: none yet */
 };
 
 struct merge {
     /* Set by the caller; all else is zero at first. */
     bool is_reverse;
     uint32_t rows_max; /* >= 1 */
-    size_t bytes_max;  /* of keys and values; there is one row at least, whatever its size */
+    size_t bytes_max;  /* limit of key and value bytes; the first row may exceed it */
     /* Set by merge_add(). */
     struct bytes rows; /* in order, for fetch_row_next(); borrowed from its buffer */
     uint32_t rows_count;
     size_t bytes;
-    struct bytes last; /* key of the last one, borrowed likewise */
-    bool is_cut;       /* rows after it were dropped */
+    struct bytes last; /* key of the last row; borrowed from the same buffer */
+    bool is_cut;       /* rows after `last` were dropped */
     struct merge_source sources[TABLETS_COUNT];
 };
 
 /* Takes the next page of a tablet, whose rows are in the range's order. Returns a new buffer, which
- * holds merge->rows from now on; the one before is not needed any more. */
+ * holds merge->rows from now on; the previous buffer is not needed any more. */
 struct buf *merge_add(struct merge *merge, uint32_t source, struct bytes page, bool is_last);
 
-/* Whether rows of the tablet that have not come yet may belong to the page. */
+/* Returns whether rows of the tablet that have not arrived yet may belong to the page. */
 bool merge_needs(const struct merge *merge, uint32_t source);
 
 /* Returns the number of rows at the beginning that are final: no row that has not arrived yet can
  * come before them. */
 uint32_t merge_count_certain(const struct merge *merge);
 
-/* Whether all rows of the range are in merge->rows. */
+/* Returns whether all rows of the range are in merge->rows. */
 bool merge_is_complete(const struct merge *merge);
 
 #endif

@@ -17,25 +17,25 @@
 #define PAGE_TIME_NS 10000000ull /* the longest time for which a page pins its view */
 #define COUNT_TIME_NS 1000000ull /* per turn */
 #define ANSWER_BYTES 16384u
-#define ROUNDS_MAX 2u /* of fetches from the tablets */
+#define ROUNDS_MAX 2u /* rounds of fetches from the tablets for one page */
 #define TABLETS_ALL ((1u << (TABLETS_COUNT + 1)) - 2u)
 
 struct scan {
     struct scan_page page;
     bool is_count;
     bool has_content_types;
-    uint64_t limit_ns;            /* of this page or slice */
-    uint64_t rows_count;          /* of the slices before */
-    struct text text;             /* the answer so far */
+    uint64_t limit_ns;            /* when the time for this page or slice is up */
+    uint64_t rows_count;          /* rows counted in earlier slices */
+    struct text text;             /* the response so far */
     uint8_t after[KEY_BYTES_MAX]; /* the next slice begins after this key */
-    /* Of a page out of several tablets. */
+    /* These fields are used for a page that is merged from several tablets. */
     struct merge *merge;
-    uint32_t tablets_count; /* that have rows of the page, as far as is known at first */
+    uint32_t tablets_count; /* tablets that the first round asks */
     uint32_t rounds_count;
-    uint32_t sources[TABLETS_COUNT]; /* of this round's fetches */
+    uint32_t sources[TABLETS_COUNT]; /* the merge source of each fetch in this round */
 };
 
-/* ---- what is asked for ---- */
+/* ---- parsing requests ---- */
 
 enum {
     PARAM_CONSISTENCY,
@@ -52,7 +52,8 @@ enum {
     PARAMS_COUNT
 };
 
-/* Of "name", "name=1" and "name=true": set. */
+/* Parses a flag: "name", "name=1" and "name=true" set it; "name=0" and "name=false" do not. Returns
+ * false for any other value. */
 static bool take_flag(const struct query_param *param, bool *out_is_set)
 {
     struct bytes value = param->value;
@@ -109,7 +110,7 @@ static const struct failure *take_params(struct exchange *exchange,
     return NULL;
 }
 
-/* One group alone; without it exchange->group stays what it is. */
+/* Restricts the scan to one group. Without the parameter, exchange->group is unchanged. */
 static const struct failure *take_group(struct exchange *exchange, const struct query_param *param)
 {
     uint64_t group = 0;
@@ -123,7 +124,7 @@ static const struct failure *take_group(struct exchange *exchange, const struct 
     return NULL;
 }
 
-/* False: refused. */
+/* Parses the request into `scan`. Responds with an error and returns false if it is invalid. */
 static bool take_request(struct exchange *exchange, struct scan *scan)
 {
     struct query_param params[PARAMS_COUNT] = {
@@ -140,7 +141,7 @@ static bool take_request(struct exchange *exchange, struct scan *scan)
     return failure == NULL;
 }
 
-/* ---- answers ---- */
+/* ---- responses ---- */
 
 static void add_item(struct scan *scan, struct bytes key, const struct row_header *header,
                      struct bytes content_type, struct bytes value)
@@ -187,7 +188,7 @@ static void add_next(struct text *text, const struct scan_page *page)
     }
 }
 
-/* Writes the end of the answer, after the items. */
+/* Writes the end of the response, after the items. */
 static void respond_scan(struct exchange *exchange, uint64_t rows_count)
 {
     struct scan *scan = exchange->scan;
@@ -260,7 +261,7 @@ static void on_count_view(struct exchange *exchange, enum tl_err err, struct vie
     exchange_pause_view(exchange);
 }
 
-/* ---- of several tablets ---- */
+/* ---- scans of several tablets ---- */
 
 static void on_all_counted(struct exchange *exchange, enum tl_err err, uint64_t count)
 {
@@ -312,7 +313,7 @@ static uint32_t rows_to_ask(const struct scan *scan)
 static void on_tablet_page(struct exchange *exchange, enum tl_err err, uint32_t at,
                            const struct fetch_result *result);
 
-/* Asks the tablets that may have more rows of the page. False: there are none. */
+/* Asks the tablets that may have more rows of the page. Returns false if there are none. */
 static bool ask_tablets(struct exchange *exchange)
 {
     struct scan *scan = exchange->scan;
@@ -364,12 +365,12 @@ static void on_tablet_page(struct exchange *exchange, enum tl_err err, uint32_t 
     }
 }
 
-/* The one that was asked for, or all. */
+/* Scans the tablet that the request names, or else all tablets. */
 static void serve_tablets(struct exchange *exchange)
 {
     struct scan *scan = exchange->scan;
     uint32_t tablets = exchange->group != GROUP_NONE ? 1u << exchange->group : TABLETS_ALL;
-    exchange->group = GROUP_NONE; /* the answer is not of the replica here */
+    exchange->group = GROUP_NONE; /* the response does not come from the local replica */
     if (scan->is_count) {
         exchange_count(exchange, tablets, &scan->page.range, on_all_counted);
         return;
@@ -385,11 +386,11 @@ static void serve_tablets(struct exchange *exchange)
         scan->merge->sources[i].is_complete = !is_asked;
         scan->tablets_count += is_asked;
     }
-    (void)ask_tablets(exchange); /* there is one at least */
+    (void)ask_tablets(exchange); /* at least one tablet is asked */
 }
 
-/* Whether the scan reads the replica on this node. In a sharded cluster only a local scan does: it
- * also works when this replica is the only one left. */
+/* Returns whether the scan reads the replica on this node. In a sharded cluster only a local scan
+ * does: it also works when this replica is the only one left. */
 static bool is_read_here(const struct exchange *exchange)
 {
     struct http_server *server = exchange->server;

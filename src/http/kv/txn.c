@@ -6,7 +6,7 @@
 #define ANSWER_FIXED_BYTES 256u
 #define ANSWER_RESULT_BYTES 128u
 
-/* An answer that is being written as JSON: a small one in one turn, a large one in slices. */
+/* A response that is being written as JSON: a small one in one turn, a large one in slices. */
 struct txn_response {
     bool has_succeeded;
     uint64_t revision;
@@ -14,10 +14,10 @@ struct txn_response {
     struct reader results;
     const struct txn_op *ops;
     uint32_t ops_count;
-    uint32_t position; /* of the next operation, or of the one whose value is being added */
+    uint32_t position; /* index of the next operation, or of the one whose value is being added */
     bool is_in_value;
     struct item_value value;
-    struct txn_result result; /* of the operation at `position`, while in its value */
+    struct txn_result result; /* result at `position`, while is_in_value */
 };
 
 static void add_result_head(struct txn_response *answer)
@@ -69,7 +69,8 @@ static void add_result_tail(struct txn_response *answer)
     answer->position++;
 }
 
-/* A step of at most about HTTP_PIECE_BYTES. False: the results are not those of the operations. */
+/* Adds the next part of the results, at most about HTTP_PIECE_BYTES. Returns false if the results
+ * do not match the operations. */
 static bool add_step(struct txn_response *answer)
 {
     if (!answer->is_in_value) {
@@ -230,7 +231,8 @@ static bool is_in_group(const struct exchange *exchange, raft_group *group, stru
     return *group == found;
 }
 
-/* The group that holds all its keys; GROUP_NONE: they are in several. */
+/* Returns the group that holds all keys of the transaction, or GROUP_NONE if they are in
+ * several. */
 static raft_group group_of(const struct exchange *exchange)
 {
     const struct txn *txn = exchange->txn;
@@ -244,7 +246,7 @@ static raft_group group_of(const struct exchange *exchange)
             if (!is_in_group(exchange, &group, txn->ops[branch][i].key)) return GROUP_NONE;
         }
     }
-    return group != GROUP_NONE ? group : NODE_DATA_GROUP; /* without a key any will do */
+    return group != GROUP_NONE ? group : NODE_DATA_GROUP; /* without keys any group will do */
 }
 
 static void start_write(struct exchange *exchange)

@@ -50,7 +50,7 @@ static const struct {
 
 /* An object's fields as they were read. */
 struct object {
-    uint32_t present; /* bits */
+    uint32_t present; /* BIT() of each field that was read */
     struct json_string strings[FIELDS_COUNT];
     struct bytes numbers[FIELDS_COUNT];
     bool exists;
@@ -60,7 +60,7 @@ struct parse {
     h2o_mem_pool_t *pool;
     struct json_reader reader;
     uint32_t value_bytes_max;
-    const char *list; /* "if", "then" or "else", and the position in it: where a fault is */
+    const char *list; /* "if", "then" or "else"; with `position` it locates an error */
     uint32_t position;
     struct failure *failure;
 };
@@ -133,7 +133,8 @@ static bool take_object(struct parse *parse, struct object *out_object)
     return true;
 }
 
-/* The string's bytes: borrowed from the body when they stand there as they are. */
+/* Returns the decoded string. Without escapes it is borrowed from the body, otherwise in the
+ * pool. */
 static struct bytes plain_string(struct parse *parse, struct json_string string)
 {
     if (!string.has_escapes) return string.raw;
@@ -141,7 +142,7 @@ static struct bytes plain_string(struct parse *parse, struct json_string string)
     return bytes_make(bytes, json_string_decode(string, bytes));
 }
 
-/* The string in the encoding that another field names. */
+/* Decodes the string in `field` with the encoding that the field `encoding` names. */
 static bool take_bytes(struct parse *parse, const struct object *object, enum field field,
                        enum field encoding, struct bytes *out_bytes)
 {
@@ -169,7 +170,7 @@ static bool take_key(struct parse *parse, const struct object *object, struct by
     return true;
 }
 
-/* Whether the object has no field beside these. */
+/* Refuses the object and returns false if it has a field that is not in `bits`. */
 static bool has_only(struct parse *parse, const struct object *object, uint32_t bits)
 {
     uint32_t others = object->present & ~bits;
@@ -297,9 +298,9 @@ static bool take_op(struct parse *parse, void *item)
            take_key(parse, &object, &op->key) && take_operands(parse, &object, op);
 }
 
-/* ---- the whole ---- */
+/* ---- the transaction ---- */
 
-/* The three members: where their items go. */
+/* One of the lists "if", "then" and "else", and where its items are stored. */
 struct list {
     const char *name;
     bool is_present;

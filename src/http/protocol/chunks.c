@@ -4,7 +4,7 @@
 
 #include "../syntax/parse.h"
 
-/* What an extension and a trailer may hold. */
+/* Returns whether the byte is allowed in a chunk extension or a trailer. */
 static bool is_text(uint8_t byte)
 {
     return (byte >= ' ' && byte != 0x7f) || byte == '\t';
@@ -25,7 +25,8 @@ static void take_digit(struct chunks *chunks, uint8_t byte)
     }
 }
 
-/* Text goes on, and CR ends it. */
+/* Continues a line: CR leads to state_of_cr, text to state_of_text, any other byte to
+ * CHUNKS_WRONG. */
 static void take_text(struct chunks *chunks, uint8_t byte, enum chunks_state state_of_text,
                       enum chunks_state state_of_cr)
 {

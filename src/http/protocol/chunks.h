@@ -1,4 +1,4 @@
-/* chunks.h - whether a chunked body can be read in one way only.
+/* chunks.h - checks that a chunked body can be read in one way only.
  *
  * Role:       h2o's decoder takes `0x5` for a chunk of no bytes, and a lone LF for a line's end;
  *             a proxy may take them otherwise, and find another end of the request (RFC 9112 7.1).
@@ -13,7 +13,7 @@
 
 enum chunks_state {
     CHUNKS_SIZE,   /* at the first digit */
-    CHUNKS_DIGITS, /* after one */
+    CHUNKS_DIGITS, /* after at least one digit */
     CHUNKS_EXTENSION,
     CHUNKS_SIZE_LF,
     CHUNKS_DATA,
@@ -29,13 +29,13 @@ enum chunks_state {
 
 struct chunks {
     enum chunks_state state;
-    uint64_t left; /* of the chunk */
+    uint64_t left; /* bytes of the current chunk that are still to come */
 };
 
 #define CHUNK_BYTES_MAX (1u << 28) /* seven digits, more than any body may have */
 
-/* Takes what follows; all zero is a body of which nothing has come. Stops at CHUNKS_END, whatever
- * follows it, and at CHUNKS_WRONG. */
+/* Checks the next bytes of a body. `chunks` is all zeros before the first call. Stops at
+ * CHUNKS_END, ignoring what follows, and at CHUNKS_WRONG. */
 void chunks_take(struct chunks *chunks, struct bytes received);
 
 #endif

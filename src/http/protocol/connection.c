@@ -1,7 +1,7 @@
 /* connection.c - connections of clients: accepting them, checking their input, giving them up.
  *
- * Slow clients must not use up the server's memory. Bodies that have not arrived completely, and
- * answers that have not been sent completely, share one limit, held_bytes_max. When it is reached,
+ * Slow clients must not use up the server's memory. Request bodies and responses that have not
+ * been transferred completely share one limit, held_bytes_max. When that limit is reached,
  * the connections whose clients have been slow for longest are closed. If no client has been slow,
  * the request that needs more memory is refused with 429. Requests of at most HTTP_SMALL_BYTES are
  * not counted and never refused for this reason. When the number of connections is at its limit,
@@ -20,13 +20,13 @@
 #include <unistd.h>
 
 #define GIVE_UP_LOOKS_MAX 64u        /* connections that one search for slow clients examines */
-#define UNREADABLE_ANSWER_BYTES 119u /* of h2o's answer to input that is not HTTP/1 */
+#define UNREADABLE_ANSWER_BYTES 119u /* size of h2o's response to input that is not HTTP/1 */
 #define REFUSAL_BYTES_MAX 1024u
 
 struct connection *http_connection_of_tcp(void *tcp)
 {
     struct connection *connection =
-        TL_CONTAINER_OF((uv_tcp_t *)tcp, struct connection, tcp); /* its `data` is h2o's */
+        TL_CONTAINER_OF((uv_tcp_t *)tcp, struct connection, tcp); /* tcp->data belongs to h2o */
     TL_ASSERT(connection->magic == CONNECTION_MAGIC);
     return connection;
 }
@@ -48,7 +48,7 @@ static void move_to_end(h2o_linklist_t *list, h2o_linklist_t *link)
     h2o_linklist_insert(list, link);
 }
 
-/* ---- what is held for clients ---- */
+/* ---- memory held for clients ---- */
 
 static size_t held_bytes_of(const struct connection *connection)
 {
@@ -81,7 +81,7 @@ void http_connection_wait(struct connection *connection)
     if (connection->held_bytes > 0) move_to_end(&server->http1->holding, &connection->holding);
 }
 
-/* Whether the server has waited for this client for at least HTTP_PATIENCE_MS. */
+/* Returns whether the server has waited for this client for at least HTTP_PATIENCE_MS. */
 static bool is_slow(const struct connection *connection)
 {
     const struct exchange *exchange = connection->exchange;
@@ -109,7 +109,7 @@ static void shut_down(const uv_tcp_t *tcp, int how)
 {
     uv_os_fd_t fd;
     if (uv_fileno((const uv_handle_t *)tcp, &fd) == 0) {
-        (void)shutdown(fd, how); /* ENOTCONN: the client was faster */
+        (void)shutdown(fd, how); /* ENOTCONN: the client has already closed it */
     }
 }
 
@@ -160,9 +160,9 @@ static void on_discarded(uv_stream_t *stream, ssize_t count, const uv_buf_t *buf
 }
 
 /* If a server closes a connection while the client is still sending, the client gets a reset and
- * may lose the answer (RFC 9112 9.6). So the connection of a refused request is closed for sending
- * only, and further input is discarded until the client closes it too, for a second at most. false:
- * the connection has ended already. */
+ * may lose the response (RFC 9112 9.6). So the connection of a refused request is closed for
+ * sending only, and further input is discarded until the client closes it too, for a second at
+ * most. Returns false if the connection has ended already. */
 static bool refuse_the_rest(struct connection *connection)
 {
     struct http_server *server = connection->server;
@@ -191,7 +191,7 @@ static void keep_for_refusal(struct connection *connection)
     connection->refused_fd = fcntl(fd, F_DUPFD_CLOEXEC, 0); /* -1: it is closed at once */
 }
 
-/* Answers a request that has not arrived completely, which h2o cannot do while it reads. */
+/* Responds to a request that has not arrived completely, which h2o cannot do while it reads. */
 static void send_refusal(struct connection *connection, const struct failure *failure)
 {
     h2o_mem_pool_t pool;
@@ -221,7 +221,7 @@ void http_connection_give_up(struct connection *connection, const struct failure
     connection->server->counters.given_up_count++;
     http_connection_count(connection);
     if (!h2o_socket_is_reading(socket)) {
-        shut_down(&connection->tcp, SHUT_RDWR); /* what h2o writes, or will, fails */
+        shut_down(&connection->tcp, SHUT_RDWR); /* h2o's current or next write fails */
         return;
     }
     if (socket->input->size > 0) {
@@ -231,8 +231,8 @@ void http_connection_give_up(struct connection *connection, const struct failure
     socket->_cb.read(socket, h2o_socket_error_closed); /* h2o closes the connection */
 }
 
-/* h2o neither counts nor logs the input that its HTTP/1 parser refuses. Its answer to such input is
- * recognized by the number of bytes that were sent after the last answer to a request. */
+/* h2o neither counts nor logs the input that its HTTP/1 parser refuses. Its response to such input
+ * is recognized by the number of bytes that were sent after the last response to a request. */
 static void on_socket_closed(void *memory)
 {
     struct connection *connection = TL_CAST(connection, memory, CONNECTION_MAGIC);
@@ -360,8 +360,8 @@ void http_connection_on_request_over(h2o_logger_t *logger, h2o_req_t *req)
 
 /* ---- accepting ---- */
 
-/* Otherwise a client that does not read its answer would keep it in memory for an unlimited time,
- * and some megabytes in the kernel too. */
+/* Limits how long and how much the kernel buffers. Otherwise a client that does not read its
+ * response would keep it in memory indefinitely, and some megabytes in the kernel too. */
 static void set_limits(const uv_tcp_t *tcp)
 {
     uv_os_fd_t fd;
@@ -417,8 +417,8 @@ void http_connection_accept(struct http_server *server, uv_stream_t *listener)
         uv_close((uv_handle_t *)stream, on_connection_closed);
         return;
     }
-    (void)uv_tcp_nodelay(&connection->tcp, 1); /* a hint: an answer is one write anyway */
-    (void)uv_tcp_keepalive(&connection->tcp, 1, HTTP_TCP_KEEPALIVE_S); /* likewise */
+    (void)uv_tcp_nodelay(&connection->tcp, 1); /* optional: a response is one write anyway */
+    (void)uv_tcp_keepalive(&connection->tcp, 1, HTTP_TCP_KEEPALIVE_S); /* optional too */
     set_limits(&connection->tcp);
     h2o_socket_t *socket = h2o_uv_socket_create(stream, on_connection_closed);
     socket->on_close.cb = on_socket_closed;

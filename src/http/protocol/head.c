@@ -4,7 +4,7 @@
 
 #include "../syntax/parse.h"
 
-/* How often the fields occur that say where the request ends, and for which host it is. */
+/* Counts the header fields that determine where the request ends and which host it is for. */
 struct head_fields {
     uint32_t lengths_count; /* Content-Length and Transfer-Encoding */
     bool is_chunked;
@@ -47,7 +47,7 @@ static bool take_line(struct bytes *rest, struct bytes *out_line)
     return true;
 }
 
-/* The failure of take_line(); NULL: the line has not arrived as a whole. */
+/* Returns the error after take_line() has failed, or NULL if the line is only incomplete. */
 static const struct failure *refuse_line(struct bytes received, struct bytes rest)
 {
     bool has_end = rest.count > 0 && memchr(rest.data, '\n', rest.count) != NULL;

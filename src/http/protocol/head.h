@@ -15,13 +15,13 @@
 #define HEAD_BYTES_MAX (64u * 1024u)
 
 struct head {
-    size_t bytes;             /* up to the body; 0: it has not arrived as a whole */
+    size_t bytes;             /* length up to the body; 0: the head is incomplete */
     bool is_chunked;          /* the body has a Transfer-Encoding */
     bool has_trailing_blanks; /* a header line ends with a space or a tab */
 };
 
-/* `received` is what has arrived of a request, from its first byte on; any bytes may follow its
- * head. Returns NULL, or why the request is refused. */
+/* Checks the head of a request. `received` is what has arrived of a request, from its first byte
+ * on; any bytes may follow its head. Returns NULL, or why the request is refused. */
 const struct failure *head_check(struct bytes received, struct head *out_head);
 
 /* Moves the spaces and tabs after each header value to its front, in place. They are not part of

@@ -60,7 +60,8 @@ static void begin_response(struct exchange *exchange, int status, size_t content
     req->res.reason = status_reason(status);
     req->res.content_length = content_length;
     copy_fields(exchange, &req->res.headers);
-    /* h2o decides this when it has read the head of a request, which may be before the closing. */
+    /* h2o decides this when it has read the head of a request, which may be before the server began
+     * to close. */
     if (exchange->server->state != SERVER_OPEN) req->http1_is_persistent = 0;
     http_connection_wait(http1->connection);
     http1->generator = (h2o_generator_t){.proceed = on_proceed};

@@ -16,7 +16,7 @@
 #include <errno.h>
 #include <sys/socket.h>
 
-#define PARTS_MAX 8u /* of one write: the head of an answer, and what h2o makes of its body */
+#define PARTS_MAX 8u /* parts of one write: a response's head, and h2o's parts of its body */
 #define JOINED_BYTES_MAX 2048u
 
 /* ---- reading ---- */
@@ -32,7 +32,8 @@ static void allocate_input(uv_handle_t *handle, size_t size, uv_buf_t *out_buffe
     *out_buffer = uv_buf_init(room.base, (unsigned)room.len);
 }
 
-/* After h2o has seen what has arrived. If it waits for more, no handler refuses the request. */
+/* Checks the input after h2o has seen it. While h2o waits for more, no handler runs that could
+ * refuse the request. */
 static void judge_input(struct connection *connection)
 {
     bool is_over = connection->socket == NULL || connection->is_given_up;
@@ -40,7 +41,7 @@ static void judge_input(struct connection *connection)
     if (h2o_socket_is_reading(connection->socket)) http_connection_judge_input(connection);
 }
 
-/* Reading stops only when bytes arrive before the answer is sent. These stay in the socket: the
+/* Reading stops only when bytes arrive before the response is sent. These stay in the socket: the
  * request points into h2o's buffer, which may move when it grows. */
 static void on_input(uv_stream_t *stream, ssize_t count, const uv_buf_t *buffer)
 {
@@ -87,7 +88,7 @@ static void end_write(struct connection *connection)
     h2o_socket_t *socket = connection->socket;
     h2o_socket_cb on_written = TL_TAKE(&socket->_cb.write);
     TL_ASSERT(on_written != NULL);
-    /* May close the connection, or begin with a request that the client has sent ahead. */
+    /* The callback may close the connection, or start a pipelined request. */
     on_written(socket, TL_TAKE(&connection->write_error));
     judge_input(connection);
 }
@@ -116,7 +117,7 @@ static unsigned rest_of(const h2o_iovec_t *parts, size_t count, size_t sent_byte
     return rest_count;
 }
 
-/* Returns how many bytes the kernel accepts at once, or libuv's error. A short answer is sent in
+/* Returns how many bytes the kernel accepts at once, or libuv's error. A short response is sent in
  * one part, which costs the kernel less than to send two, and by send(), which bypasses the file
  * layer of libuv's write(). libuv has nothing queued, because h2o has one write at a time. */
 static int try_parts(uv_stream_t *stream, const h2o_iovec_t *parts, size_t count, size_t bytes)
@@ -186,7 +187,7 @@ void http_socket_end_writes(struct http_server *server)
     }
 }
 
-/* ---- the replacement itself ---- */
+/* ---- checking that the replacement is in effect ---- */
 
 static void on_trial_closed(uv_handle_t *handle)
 {

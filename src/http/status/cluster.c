@@ -37,7 +37,8 @@ static bool is_voter(const struct raft_conf *conf, raft_id id)
     return false;
 }
 
-/* Whether the replica has diverged. It still stores the log and votes, but serves no requests. */
+/* Returns whether the replica has diverged. It still stores the log and votes, but serves no
+ * requests. */
 static bool has_diverged(const struct knowledge *knowledge, raft_id id)
 {
     const struct node_group_status *group = knowledge->group;
@@ -55,7 +56,7 @@ static bool has_diverged(const struct knowledge *knowledge, raft_id id)
     return is_found && voters_count + conf->voters_count / 2 + 1 <= conf->voters_count;
 }
 
-/* Whether the member has no room. It has all data, but the next write may end it. */
+/* Whether the member lacks free space. It has all data, but the next write may make it fail. */
 static bool lacks_room(const struct node_status *node, raft_id id)
 {
     for (uint32_t i = 0; i < node->members_count; i++) {
@@ -123,7 +124,7 @@ bool cluster_can_lose(const struct http_server *server, const struct node_status
     return true;
 }
 
-/* null: it is not known. */
+/* Adds the value, or null if it is UINT64_MAX, which means unknown. */
 static void json_put_known(json_t *object, const char *name, uint64_t value)
 {
     if (value == UINT64_MAX) {
@@ -174,7 +175,7 @@ static void put_group(json_t *array, const struct http_server *server,
                       const struct node_status *node, raft_group id)
 {
     struct node_group_status status;
-    (void)describe_group(server, node, id, &status); /* it is here */
+    (void)describe_group(server, node, id, &status); /* the replica exists */
     const struct raft_status *raft = &status.raft;
     json_t *group = json_add_object(array);
     json_put_u64(group, "group", id);

@@ -131,8 +131,8 @@ const char *describe_stage(enum node_stage stage)
     return "unknown";
 }
 
-/* Takes `value`. Names are literals, values are built from numbers and checked text, so a refusal
- * of jansson can only be a bug (or memory, where the process ends as well). */
+/* Takes ownership of `value`. Names are literals, and values are built from numbers and checked
+ * text, so jansson can only fail because of a bug or a lack of memory. Both end the process. */
 static void put(json_t *object, const char *name, json_t *value)
 {
     int err = json_object_set_new(object, name, value);

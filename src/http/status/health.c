@@ -4,7 +4,7 @@
 
 #include <jansson.h>
 
-/* Any answer shows that the process works. It does not depend on a quorum, because otherwise a
+/* Any response shows that the process works. It does not depend on a quorum, because otherwise a
  * supervisor would restart healthy nodes during a partition. */
 void livez_serve(struct exchange *exchange)
 {

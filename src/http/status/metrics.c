@@ -1,7 +1,7 @@
 /* metrics.c - GET /metrics: Prometheus text exposition 0.0.4.
  *
- * Histograms are thinned to powers of two: four buckets to a power are worth their bytes in
- * memory, not in every scrape. The CPU time of loop turns has all four: its bound lies between two.
+ * Histograms have four buckets for each power of two, but only one is exported, to keep scrapes
+ * small. The CPU time of loop turns has all four, because its bound lies between two powers.
  */
 
 #include "status.h"
@@ -275,7 +275,7 @@ static void add_snapshots(struct text *text, const struct http_server *server,
                 metrics->snapshot_bytes_received_count);
 }
 
-/* Of each group. */
+/* The metrics that are exported for each group. */
 static const struct {
     const char *name;
     const char *type;
@@ -312,7 +312,7 @@ static void get_group_values(const struct http_server *server, const struct node
                              raft_group group, uint64_t out_values[TL_COUNT_OF(group_metrics)])
 {
     struct node_group_status status;
-    (void)describe_group(server, node, group, &status); /* it exists: group < count */
+    (void)describe_group(server, node, group, &status); /* the replica exists */
     const struct raft_status *raft = &status.raft;
     const uint64_t row[] = {
         raft->term,
@@ -404,7 +404,7 @@ static int64_t bytes_of_tables(const struct shard_status *shard)
     return (int64_t)TL_MIN(shard->bytes, (uint64_t)INT64_MAX);
 }
 
-/* Every node has them of all shards, as their leaders report. */
+/* Adds the metrics of all shards, which every node knows from the reports of their leaders. */
 static void add_shards(struct text *text, struct http_server *server,
                        const struct node_status *node)
 {

@@ -2,8 +2,8 @@
 
 #include "shard_status.h"
 
-/* Returns the position of the member whose store or replica has this id; the number of members:
- * none has. */
+/* Returns the position of the member whose store or replica has this id, or node->members_count if
+ * there is none. */
 static uint32_t member_at(const struct node_status *node, raft_id id)
 {
     uint32_t at = 0;
@@ -70,7 +70,7 @@ static void add_tablet(struct shard_status *shard, const struct http_server *ser
     shard->is_settled = shard->is_settled && tablet->is_settled;
 }
 
-/* Without shards the data group is the one tablet there is. */
+/* Lists the tablets and returns their number. Without shards the data group is the only tablet. */
 static uint32_t get_tablets(const struct http_server *server, const struct node_status *node,
                             struct node_tablet_status out_tablets[TABLETS_COUNT])
 {

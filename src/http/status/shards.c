@@ -4,7 +4,7 @@
 
 #include "shards.h"
 
-/* Bit n is shard n. */
+/* Returns the set of existing shards, in which bit n is shard n. */
 static uint32_t shards_set(struct http_server *server)
 {
     if (!http_is_sharded(server)) return http_has_cluster(server) ? 1u << SHARD_ONLY : 0;
@@ -81,7 +81,7 @@ uint32_t shard_members(const struct node_status *status, uint32_t shard,
         if (status->member_roles[i] == MEMBER_LEAVING) continue;
         uint32_t shard_of_it = status->is_sharded ? status->member_shards[i] : SHARD_ONLY;
         if (shard_of_it != shard) continue;
-        /* Two members have one address while the store of an emptied disk takes it over. */
+        /* Two members have the same address while a new store replaces that of an emptied disk. */
         const struct member *member = &status->members[i];
         if (!has_address(out_members, count, member->address)) out_members[count++] = member;
     }

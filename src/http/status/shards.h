@@ -1,7 +1,7 @@
 /* shards.h - which shard holds a key, and what a shard consists of.
  *
  * Role:       The only place of the front end that knows how tablets and members belong to shards.
- *             A cluster without shards is one, SHARD_ONLY, with all members and keys.
+ *             A cluster without shards counts as one shard, SHARD_ONLY, with all members and keys.
  * Thread:     the loop thread.
  */
 
@@ -14,22 +14,23 @@
 #define SHARD_ONLY 1u
 #define SHARDS_MAX TABLETS_COUNT
 
-/* The ids, in order. Returns their count; 0 before this node has a cluster. */
+/* Lists the shard ids in order. Returns their number, which is 0 before this node has a cluster. */
 uint32_t shards_list(struct http_server *server, uint32_t out_shards[SHARDS_MAX]);
 bool shard_exists(struct http_server *server, uint64_t id);
-/* SHARD_NONE: it is not known. */
+/* Returns the shard that holds the key, or SHARD_NONE if it is not known. */
 uint32_t shard_of_key(struct http_server *server, struct bytes key);
-/* SHARD_NONE: this node belongs to none, or has no cluster yet. */
+/* Returns this node's shard, or SHARD_NONE if it belongs to none or has no cluster yet. */
 uint32_t shard_of_node(struct http_server *server);
-/* Of the member that has this address; SHARD_NONE: it belongs to none, or there is none. */
+/* Returns the shard of the member with this address, or SHARD_NONE if that member belongs to no
+ * shard or does not exist. */
 uint32_t shard_of_member(struct http_server *server, const char *address);
 
-/* The members of a shard, in the order of `status`, but for those that are leaving; one for each
- * address. Borrowed from `status`. Returns their count. */
+/* Lists the members of a shard in the order of `status`, one for each address, without those that
+ * are leaving. They are borrowed from `status`. Returns their number. */
 uint32_t shard_members(const struct node_status *status, uint32_t shard,
                        const struct member *out_members[RAFT_MEMBERS_MAX]);
 
-/* Whether a voter, or a leader, is the store or a replica of it. */
+/* Returns whether `id`, the id of a voter or leader, names `store` or one of its replicas. */
 bool shard_is_of_store(const struct node_status *status, raft_id id, raft_id store);
 
 /* Counts the keys of a shard, each of its tablets linearizably; SHARD_NONE has none. on_counted is

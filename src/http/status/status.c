@@ -11,7 +11,7 @@
 #define FIELD_BYTES_MAX (ADDRESS_BYTES_MAX + 64u)
 #define PARTNER_CONNECTED 2u
 #define PARTNER_LOST 0u
-#define CODE_VERSION 0u /* of replicated code that is switched on cluster-wide; there is one */
+#define CODE_VERSION 0u /* cluster-wide version of the replicated code; there is only one */
 
 #ifndef PACKAGE_VERSION
 #error "configure defines PACKAGE_VERSION"
@@ -135,9 +135,9 @@ void status_serve(struct exchange *exchange)
     respond_document(exchange, 200, root);
 }
 
-/* ---- /admin/status: flat, of the first group here that has keys ---- */
+/* ---- /admin/status: a flat document about the first local data group ---- */
 
-/* Fields whose name ends in a partner's address. */
+/* Adds a field whose name ends with a partner's address. */
 static void put_of_address(json_t *root, const char *name, const char *address, uint64_t value)
 {
     char field[FIELD_BYTES_MAX];
@@ -198,7 +198,7 @@ void admin_serve(struct exchange *exchange)
     struct node_status node;
     struct node_group_status group;
     node_get_status(server->node, &node);
-    (void)describe_group(server, &node, describe_data_group(&node), &group); /* or zeros */
+    (void)describe_group(server, &node, describe_data_group(&node), &group); /* or all zeros */
     const struct raft_status *raft = &group.raft;
     json_t *root = json_object();
     json_put_string(root, "version", PACKAGE_VERSION);

@@ -1,6 +1,6 @@
 /* failure.h - the one table that gives errors and outcomes their HTTP status, code and text.
  *
- * Role:       The answers to requests that did not succeed, with the outcome: whether the request
+ * Role:       The responses to requests that did not succeed, with the outcome: whether the request
  *             may have been executed. Only this table assigns statuses to codes.
  * Thread:     pure.
  */
@@ -12,9 +12,9 @@
 
 struct failure {
     int status;
-    const char *code;    /* of the error JSON: a word clients may switch on */
+    const char *code;    /* the code in the error JSON; clients may switch on it */
     const char *message; /* a sentence; needs no JSON escaping */
-    bool is_unknown;     /* outcome "unknown": it may have been executed */
+    bool is_unknown;     /* the request may have been executed (outcome "unknown") */
 };
 
 /* Requests that the HTTP layer refuses without the node. X(name, status, code, message) */
@@ -106,7 +106,7 @@ const struct failure *failure_of_err(enum tl_err err);
 /* Returns the error for a write that the state machine rejected, or NULL if it succeeded. */
 const struct failure *failure_of_outcome(enum kv_status status);
 
-/* The reason phrase of every status this server sends. */
+/* Returns the reason phrase for a status that this server sends. */
 const char *status_reason(int status);
 
 #endif

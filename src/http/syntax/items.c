@@ -29,7 +29,7 @@ void item_value_begin(struct text *text, struct bytes value, struct item_value *
 
 void item_value_add_piece(struct text *text, struct item_value *item, size_t bytes_max)
 {
-    size_t count = TL_MIN(item->left.count, bytes_max / 3 * 3); /* a border of base64 */
+    size_t count = TL_MIN(item->left.count, bytes_max / 3 * 3); /* base64 groups of 3 bytes */
     struct bytes piece = bytes_make(item->left.data, count);
     if (item->is_text) {
         text_add_json(text, piece);

@@ -11,7 +11,7 @@ struct scan {
     const uint8_t *end;
     uint32_t depth;
     uint32_t depth_max;                        /* at most JSON_DEPTH_MAX + 1 */
-    uint8_t is_object[JSON_DEPTH_MAX / 8 + 1]; /* a bit a level; clear: array */
+    uint8_t is_object[JSON_DEPTH_MAX / 8 + 1]; /* one bit per level; clear: an array */
 };
 
 static void skip_blanks(struct scan *scan)
@@ -47,15 +47,15 @@ static bool take_digits(struct scan *scan)
 
 static bool take_number(struct scan *scan)
 {
-    (void)take(scan, '-'); /* may be there */
+    (void)take(scan, '-'); /* the sign is optional */
     if (!take(scan, '0') && !take_digits(scan)) return false;
     if (take(scan, '.') && !take_digits(scan)) return false;
     if (!take(scan, 'e') && !take(scan, 'E')) return true;
-    if (!take(scan, '+')) (void)take(scan, '-'); /* either, or none */
+    if (!take(scan, '+')) (void)take(scan, '-'); /* the sign is optional */
     return take_digits(scan);
 }
 
-/* Four hex digits. */
+/* Scans the four hex digits of a UTF-16 code unit. */
 static bool take_unit(struct scan *scan, uint32_t *out_unit)
 {
     uint32_t unit = 0;
@@ -89,7 +89,7 @@ static bool take_string(struct scan *scan)
         scan->at += json_plain_run(scan->at, (size_t)(scan->end - scan->at));
         if (scan->at == scan->end) return false;
         uint8_t byte = *scan->at++;
-        /* No sequence of UTF-8 holds a quote or a backslash. */
+        /* A multibyte UTF-8 sequence never contains a quote or a backslash. */
         if (byte == '"') return utf8_is_valid(bytes_make(begin, (size_t)(scan->at - 1 - begin)));
         if (byte < 0x20 || (byte == '\\' && !take_escape(scan))) return false;
     }
@@ -129,7 +129,7 @@ static bool push(struct scan *scan, bool is_object)
     return true;
 }
 
-/* A member's name and its colon. */
+/* Scans a member's name and its colon. */
 static bool take_name(struct scan *scan)
 {
     skip_blanks(scan);

@@ -12,17 +12,18 @@
 
 #define JSON_DEPTH_MAX 2048u
 
-/* Whether the bytes are one JSON text (RFC 8259) of any kind, in UTF-8, without unpaired
+/* Returns whether the bytes are one JSON text (RFC 8259) of any kind, in UTF-8, without unpaired
  * surrogates, nested at most JSON_DEPTH_MAX deep. Numbers are not interpreted. The check needs one
  * pass and no allocation, because jansson would block the loop for tens of milliseconds per
  * megabyte. */
 bool json_is_valid(struct bytes text);
-/* The same for a value that may be appended to an array, which adds one level. */
+/* Like json_is_valid(), for a value that may be appended to an array, which adds one level. */
 bool json_is_valid_element(struct bytes text);
-/* The same for a request body that contains a value, and therefore may have one more level. */
+/* Like json_is_valid(), for a request body that contains a value, and therefore may have one more
+ * level. */
 bool json_is_valid_envelope(struct bytes text);
 
-/* Whether a text that passed json_is_valid() is an array of strings. */
+/* Returns whether a text that passed json_is_valid() is an array of strings. */
 bool json_is_string_list(struct bytes json);
 
 /* Loads a JSON text of any kind; NULL: it is invalid. The caller releases the reference. */

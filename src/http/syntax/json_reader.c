@@ -1,4 +1,4 @@
-/* json_reader.c - a cursor over a valid text: every byte looked for is there. */
+/* json_reader.c - a cursor over valid JSON, so every byte that it expects is present. */
 
 #include "json_reader.h"
 
@@ -6,7 +6,7 @@
 
 struct json_reader json_reader_make(struct bytes valid_text)
 {
-    const uint8_t *end = valid_text.data; /* NULL has no end to add to */
+    const uint8_t *end = valid_text.data; /* adding even 0 to NULL is undefined */
     if (valid_text.count > 0) end += valid_text.count;
     return (struct json_reader){.at = valid_text.data, .end = end};
 }
@@ -25,7 +25,7 @@ static void skip_blanks(struct json_reader *reader)
     }
 }
 
-/* The next byte that is no blank, stepped over. */
+/* Skips blanks, then consumes and returns the next byte. */
 static uint8_t take(struct json_reader *reader)
 {
     skip_blanks(reader);
@@ -82,7 +82,7 @@ struct json_string json_reader_string(struct json_reader *reader)
         if (peek(reader) == '"') break;
         bool is_escape = peek(reader) == '\\';
         string.has_escapes |= is_escape;
-        reader->at += is_escape ? 2 : 1; /* \u1234 goes on with plain digits */
+        reader->at += is_escape ? 2 : 1; /* the digits of \u1234 are plain bytes */
     }
     string.raw.count = (size_t)(reader->at - string.raw.data);
     reader->at++;
@@ -104,7 +104,7 @@ static bool is_in_word(uint8_t byte)
            byte == '+' || byte == '-' || byte == '.';
 }
 
-/* A number, true, false or null. */
+/* Consumes and returns a number, true, false or null. */
 static struct bytes take_word(struct json_reader *reader)
 {
     skip_blanks(reader);
@@ -131,7 +131,7 @@ void json_reader_skip(struct json_reader *reader)
         skip_blanks(reader);
         uint8_t byte = peek(reader);
         if (byte == '"') {
-            (void)json_reader_string(reader); /* its brackets are none */
+            (void)json_reader_string(reader); /* brackets in a string do not count */
         } else if (is_in_word(byte)) {
             (void)take_word(reader);
         } else {
@@ -159,7 +159,8 @@ static uint32_t unit_at(const uint8_t *digits)
     return unit;
 }
 
-/* At most three bytes for one unit of six, four for a pair of twelve. */
+/* Encodes a code point and returns its length: at most three bytes for an escape of six, and four
+ * for a surrogate pair of twelve. */
 static size_t put_utf8(uint32_t point, uint8_t *out_bytes)
 {
     if (point < 0x80) {
@@ -189,7 +190,7 @@ static uint8_t plain_escape(uint8_t letter)
     static const char letters[] = "bfnrt";
     static const char bytes[] = "\b\f\n\r\t";
     const char *at = strchr(letters, letter);
-    return at != NULL ? (uint8_t)bytes[at - letters] : letter; /* quote, slashes */
+    return at != NULL ? (uint8_t)bytes[at - letters] : letter; /* a quote, slash or backslash */
 }
 
 /* Decodes the escape at `at`, which is after its backslash. Returns its length in the text. */

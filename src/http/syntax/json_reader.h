@@ -37,27 +37,27 @@ struct json_string {
 
 struct json_reader json_reader_make(struct bytes valid_text);
 
-/* The kind of the next value. */
+/* Returns the kind of the next value. */
 enum json_kind json_reader_kind(struct json_reader *reader);
 
 /* Enters the next value, an object or array. */
 void json_reader_enter(struct json_reader *reader);
-/* Whether another member or element follows; otherwise leaves the object or array. */
+/* Returns whether another member or element follows. If none does, leaves the object or array. */
 bool json_reader_more(struct json_reader *reader);
 struct json_string json_reader_name(struct json_reader *reader);
 
 /* Reads the next value, which must be of that kind. */
 struct json_string json_reader_string(struct json_reader *reader);
-struct bytes json_reader_number(struct json_reader *reader); /* as it is written */
+struct bytes json_reader_number(struct json_reader *reader); /* returns its text */
 bool json_reader_bool(struct json_reader *reader);
-/* Of any kind. */
+/* These functions consume the next value, of any kind. */
 void json_reader_skip(struct json_reader *reader);
-struct bytes json_reader_value(struct json_reader *reader); /* as it is written */
+struct bytes json_reader_value(struct json_reader *reader); /* returns its JSON text */
 
-/* Writes the string's bytes, in UTF-8; out_bytes has room for raw.count. Returns their count. */
+/* Decodes the string to UTF-8 in out_bytes, which holds raw.count bytes. Returns the length. */
 size_t json_string_decode(struct json_string string, uint8_t *out_bytes);
 
-/* For names: a string with escapes equals none. */
+/* Compares a name with `text`. A string with escapes never matches. */
 bool json_string_is(struct json_string string, const char *text);
 
 #endif

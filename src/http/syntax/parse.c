@@ -6,8 +6,8 @@
 
 #include "trilith/base/codec.h"
 
-/* A table: the digits of a value in a form are random, and branches on them would be mispredicted
- * a million times. */
+/* Uses a table, because the hex digits in a large form value are random, and branches on them would
+ * often be mispredicted. */
 int hex_digit(uint8_t byte)
 {
     static const uint8_t digits[UINT8_MAX + 1] = {
@@ -58,15 +58,15 @@ static struct bytes slice(struct bytes text, size_t begin, size_t end)
     return bytes_make(end > begin ? text.data + begin : NULL, end - begin);
 }
 
-/* Position of `byte`, or text.count. */
+/* Returns the position of the first `byte`, or text.count if there is none. */
 static size_t find_byte(struct bytes text, uint8_t byte)
 {
     const uint8_t *at = text.count > 0 ? memchr(text.data, byte, text.count) : NULL;
     return at != NULL ? (size_t)(at - text.data) : text.count;
 }
 
-/* A space is '+' in what browsers and client libraries make of a query or a form (URL Standard
- * 5.1), and a plus "%2B". */
+/* Browsers and client libraries encode a space in a query or form as '+', and a plus as "%2B" (URL
+ * Standard 5.1). */
 bool form_decode(struct form_value *value, size_t bytes_max)
 {
     size_t end = value->raw_at + TL_MIN(value->raw.count - value->raw_at, bytes_max);
@@ -78,7 +78,7 @@ bool form_decode(struct form_value *value, size_t bytes_max)
     return true;
 }
 
-/* The parameter of this name; NULL: it is not among them. */
+/* Returns the parameter with this name, or NULL if there is none. */
 static struct query_param *find_param(struct bytes name, struct query_param *params,
                                       size_t params_count)
 {
@@ -88,7 +88,7 @@ static struct query_param *find_param(struct bytes name, struct query_param *par
     return NULL;
 }
 
-/* Leaves the values undecoded. */
+/* Fills the parameters from the name=value pairs of the query, without decoding the values. */
 static enum query_error find_pairs(struct bytes query, bool takes_others,
                                    struct query_param *params, size_t params_count,
                                    struct bytes *out_wrong)
@@ -247,7 +247,7 @@ static uint64_t mark_escaped(uint64_t word)
     return (is_control | is_quote | is_backslash) & ~word & EACH_BYTE(0x80u);
 }
 
-/* GCC and clang make one vector register of it, on every processor that has them. */
+/* GCC and clang keep this type in one vector register on processors that have them. */
 typedef uint8_t byte_block __attribute__((vector_size(16)));
 
 static bool needs_escape(const uint8_t *data)

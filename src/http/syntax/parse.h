@@ -15,14 +15,14 @@
 /* Returns the value of a hex digit; -1: the byte is not one. */
 int hex_digit(uint8_t byte);
 
-/* Decodes %XX once; '+' stays as it is. out_bytes has room for source.count and may be the
- * source. False: a '%' is not followed by two hex digits. */
+/* Decodes %XX once; '+' stays as it is. out_bytes holds source.count bytes and may be the source.
+ * Returns false if a '%' is not followed by two hex digits. */
 bool percent_decode(struct bytes source, uint8_t *out_bytes, size_t *out_count);
 
 struct query_param {
     const char *name;
     bool is_present;
-    struct bytes value; /* decoded; of "name" and "name=": empty */
+    struct bytes value; /* decoded; empty for "name" and "name=" */
 };
 
 #define QUERY_PAIRS_MAX 100u
@@ -46,11 +46,11 @@ struct form_value {
     uint8_t *data;    /* buffer for the decoded value */
     size_t count;
 };
-/* Decodes the next bytes_max bytes of `raw`, or up to two more to complete an escape. False: an
- * escape is invalid. */
+/* Decodes the next bytes_max bytes of `raw`, or up to two more to complete an escape. Returns false
+ * if an escape is invalid. */
 bool form_decode(struct form_value *value, size_t bytes_max);
 
-/* Decimal digits only, in range; i64 also with a leading '-'. */
+/* These functions parse decimal digits and check the range. parse_i64() accepts a leading '-'. */
 bool parse_u64(struct bytes text, uint64_t *out_value);
 bool parse_i64(struct bytes text, int64_t *out_value);
 
@@ -71,13 +71,13 @@ static inline bool text_is_nocase(struct bytes text, const char *expected)
     return text.count == count && strncasecmp((const char *)text.data, expected, count) == 0;
 }
 
-/* Without the blanks around it. */
+/* Returns the text without leading and trailing spaces and tabs. */
 struct bytes text_trim(struct bytes text);
 
-/* Whether a Content-Type names this media type; parameters and case do not matter. */
+/* Returns whether a Content-Type names this media type; parameters and case do not matter. */
 bool media_type_is(struct bytes content_type, const char *media_type);
-/* type/subtype with or without parameters, of visible ASCII characters and blanks: it is sent as a
- * header again. */
+/* Returns whether the text is type/subtype, with or without parameters. Only visible ASCII and
+ * blanks are allowed, because the text is sent in a header again. */
 bool media_type_is_valid(struct bytes content_type);
 /* Returns the content type of a stored row for a header; empty if it is invalid, because older
  * versions stored any bytes. */

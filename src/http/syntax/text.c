@@ -11,7 +11,7 @@
 
 #define U64_DIGITS_MAX 20u
 #define SPARE_BYTES_MIN 1024u /* enough for the members that follow a large value */
-#define NEAR_BYTES 8u /* looked at singly from one with an escape on: often more of them follow */
+#define NEAR_BYTES 8u         /* bytes encoded one by one from an escape on, as more often follow */
 
 struct text text_make(h2o_mem_pool_t *pool, size_t capacity)
 {
@@ -110,7 +110,7 @@ void text_add_milli(struct text *text, uint64_t thousandths)
     text_add(text, bytes_make(digits, sizeof digits));
 }
 
-/* What a byte of UTF-8 takes in a JSON string. */
+/* Returns the number of bytes that a byte of UTF-8 takes in a JSON string. */
 static size_t json_byte_bytes(uint8_t byte)
 {
     if (byte < 0x20) return 6;
@@ -136,7 +136,7 @@ static char *put_json_byte(char *to, uint8_t byte)
     return to;
 }
 
-/* GCC and clang keep it in one vector register. */
+/* GCC and clang keep this type in one vector register. */
 typedef uint8_t byte_block __attribute__((vector_size(16)));
 
 /* Escapes are counted 16 bytes at a time, so that it is cheap to refuse a value full of them. */

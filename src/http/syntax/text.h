@@ -1,7 +1,7 @@
 /* text.h - a growing text in which responses are built.
  *
  * Role:       Appends numbers, strings and JSON strings without a JSON library. A text begins in
- *             the request's pool. If it outgrows its first capacity, it moves to one block of the
+ *             the exchange's pool. If it outgrows its first capacity, it moves to one block of the
  *             heap, which is resized from then on. Growth may invalidate text_bytes().
  * Thread:     the loop thread.
  * Ownership:  the block is freed with the pool, or as soon as the text is refused more memory.
@@ -15,7 +15,7 @@
 #include "trilith/base/buf.h"
 
 struct text {
-    h2o_mem_pool_t *pool; /* outlives it */
+    h2o_mem_pool_t *pool; /* outlives the text */
     char *data;
     size_t count;
     size_t capacity;
@@ -28,26 +28,26 @@ struct text {
 
 struct text text_make(h2o_mem_pool_t *pool, size_t capacity);
 
-/* Makes the capacity sufficient for `count` more bytes. False: the text is refused. */
+/* Makes the capacity sufficient for `count` more bytes. Returns false if the text is refused. */
 bool text_reserve(struct text *text, size_t count);
 
 void text_add(struct text *text, struct bytes bytes);
-/* Inline: the length of a literal is known to the compiler. */
+/* This function is inline so that the compiler can compute the length of a literal. */
 static inline void text_add_string(struct text *text, const char *string)
 {
     text_add(text, bytes_of(string));
 }
 void text_add_u64(struct text *text, uint64_t value);
 void text_add_i64(struct text *text, int64_t value);
-/* Thousandths: 1234 is "1.234". */
+/* Adds a number of thousandths as a decimal: 1234 becomes "1.234". */
 void text_add_milli(struct text *text, uint64_t thousandths);
-/* The inside of a JSON string. The bytes are UTF-8. */
+/* Adds UTF-8 bytes with JSON escapes, without the surrounding quotes. */
 void text_add_json(struct text *text, struct bytes utf8);
 /* Returns the number of bytes that text_add_json() adds. */
 size_t text_json_bytes(struct bytes utf8);
 void text_add_base64(struct text *text, struct bytes bytes);
-/* Adds a name that a request has, for a message about it: its beginning, with question marks in
- * place of all but letters, digits, _ and -. */
+/* Adds a name from a request to an error message. Truncates it, and replaces all bytes except
+ * letters, digits, _ and - with question marks. */
 #define TEXT_NAME_BYTES_MAX 32u
 void text_add_name(struct text *text, struct bytes name);
 
