@@ -1,7 +1,7 @@
 # Alert rules for Prometheus. docs/operations.md describes how to use them.
 #
 # critical: clients are not served, or the next failure may stop the cluster.
-# warning:  something is slower, fuller or less even than it should be.
+# warning:  a node is down, slow or short of resources, and needs attention.
 groups:
   - name: trilith
     rules:
@@ -22,7 +22,7 @@ groups:
           description: "/readyz?verbose of the node has the reason."
 
       - alert: TrilithWithoutLeader
-        # A node that is cut off sees no leader. So all nodes have to say so.
+        # An isolated node sees no leader, so the alert fires only if all nodes report the condition.
         expr: min by (job, shard) (trilith_shard_tablets_without_leader) > 0
         for: 30s
         labels: {severity: critical}
@@ -31,7 +31,7 @@ groups:
           description: "Requests for their keys fail until a majority of their replicas is up and connected. `trilith status` shows the nodes."
 
       - alert: TrilithCannotLoseNode
-        # A cluster of one or two nodes never can.
+        # Clusters of one or two nodes are excluded, because they can never lose a node.
         expr: min by (job) (trilith_can_lose) < 1 and max by (job) (trilith_members) > 2
         for: 5m
         labels: {severity: critical}
@@ -40,8 +40,8 @@ groups:
           description: "A voter is down, lags, has diverged or has no room. `trilith status` names it."
 
       - alert: TrilithReplicaLags
-        # An entry that was committed two minutes ago is not applied: in time, because how many entries are many depends
-        # on the load.
+        # The replica has not applied an entry that was committed two minutes ago. The rule measures the lag in time,
+        # because a threshold in entries would depend on the load.
         expr: trilith_raft_applied_index < on (job, group) group_left max by (job, group) (trilith_raft_commit_index offset 2m)
         for: 5m
         labels: {severity: warning}
@@ -94,7 +94,7 @@ groups:
           description: "Enlarge the volume, or delete keys, or raise --map-size: see `Disk and memory` in docs/operations.md."
 
       - alert: TrilithDiskFillsUp
-        # Below 128 MiB a node takes no new data.
+        # A node with less than 128 MiB of free space accepts no new data.
         expr: predict_linear(trilith_free_bytes[1h], 4 * 3600) < 128 * 1024 * 1024
         for: 30m
         labels: {severity: warning}
@@ -119,7 +119,7 @@ groups:
           description: "The log is kept for a follower that receives a snapshot, or for flushes that do not keep up."
 
       - alert: TrilithRequestsFail
-        # /readyz answers 503 on purpose.
+        # Health checks are not counted as failures, because 503 is a normal response of /readyz.
         expr: >
           sum by (job, instance) (rate(trilith_http_requests_total{family!="health",status=~"429|5.."}[5m]))
           > 0.01 * sum by (job, instance) (rate(trilith_http_requests_total[5m]))
@@ -138,7 +138,7 @@ groups:
           description: "There are more than it has descriptors for (ulimit -n), or slow clients have used up --client-memory."
 
       - alert: TrilithLoopLags
-        # Heartbeats are sent between two turns of the loop, and followers wait 300 ms for one.
+        # Heartbeats are sent between turns of the event loop, and followers wait 300 ms for a heartbeat.
         expr: histogram_quantile(0.999, sum by (job, instance, le) (rate(trilith_loop_lag_seconds_bucket[5m]))) > 0.1
         for: 10m
         labels: {severity: warning}
