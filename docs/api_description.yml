@@ -3,9 +3,9 @@ info:
   title: Trilith
   version: 0.1.0
   description: |
-    A durable, replicated key/value database. docs/api.md says the same for people. Every answer
-    carries Trilith-Revision, Trilith-Token, Trilith-Node and Cache-Control: no-store. HEAD is answered
-    wherever GET is, /v1/kv alone excepted.
+    A durable, replicated key/value database. docs/api.md is the reference manual for this API. Every
+    response has the headers Trilith-Revision, Trilith-Token, Trilith-Node and Cache-Control: no-store.
+    Every resource that supports GET also supports HEAD, except /v1/kv.
 servers:
   - url: http://127.0.0.1:8081
 tags:
@@ -22,7 +22,7 @@ paths:
       - $ref: '#/components/parameters/Key'
     get:
       tags: [values]
-      summary: The value of a key
+      summary: Returns the value of a key
       parameters:
         - $ref: '#/components/parameters/Consistency'
         - $ref: '#/components/parameters/ConsistencyHeader'
@@ -37,7 +37,7 @@ paths:
         '503': {$ref: '#/components/responses/Retry'}
     head:
       tags: [values]
-      summary: The headers of GET
+      summary: Returns the same headers as GET
       parameters:
         - $ref: '#/components/parameters/Consistency'
         - $ref: '#/components/parameters/ConsistencyHeader'
@@ -45,7 +45,7 @@ paths:
       responses:
         '200': {$ref: '#/components/responses/ValueHeaders'}
         '400': {description: Bad request}
-        '404': {description: It does not exist}
+        '404': {description: The key does not exist}
         '414': {description: The key is too long}
         '415': {description: Bad Content-Type or Content-Encoding}
         '429': {$ref: '#/components/responses/RetryHeaders'}
@@ -120,14 +120,14 @@ paths:
           schema: {type: string, enum: [append, incr]}
         - name: by
           in: query
-          description: With op=incr only
+          description: The amount to add; only for op=incr
           schema: {type: integer, format: int64, default: 1}
         - $ref: '#/components/parameters/IfMatch'
         - $ref: '#/components/parameters/IfNoneMatch'
         - $ref: '#/components/parameters/IdempotencyKey'
         - $ref: '#/components/parameters/Token'
       requestBody:
-        description: With op=append only
+        description: The data to append; only for op=append
         content:
           '*/*':
             schema: {type: string, format: binary}
@@ -148,12 +148,12 @@ paths:
   /v1/kv:
     get:
       tags: [values]
-      summary: A page of keys in order, or how many there are
+      summary: Returns a page of keys in order, or counts keys
       parameters:
-        - {name: prefix, in: query, description: Only keys that begin with this, schema: {type: string}}
-        - {name: start, in: query, description: First key wanted, schema: {type: string}}
-        - {name: end, in: query, description: First key not wanted any more, schema: {type: string}}
-        - {name: after, in: query, description: next of the page before, schema: {type: string}}
+        - {name: prefix, in: query, description: Only keys with this prefix, schema: {type: string}}
+        - {name: start, in: query, description: The start of the range (inclusive), schema: {type: string}}
+        - {name: end, in: query, description: The end of the range (exclusive), schema: {type: string}}
+        - {name: after, in: query, description: The next field of the previous page, schema: {type: string}}
         - name: limit
           in: query
           schema: {type: integer, minimum: 1, maximum: 1000, default: 100}
@@ -163,7 +163,7 @@ paths:
         - {name: content_types, in: query, allowEmptyValue: true, schema: {type: boolean}}
         - name: group
           in: query
-          description: Only keys of this tablet; an unsharded cluster has tablet 1 alone
+          description: Only keys of this tablet; an unsharded cluster has only tablet 1
           schema: {type: integer, minimum: 1, maximum: 24}
         - $ref: '#/components/parameters/Consistency'
         - $ref: '#/components/parameters/ConsistencyHeader'
@@ -171,8 +171,8 @@ paths:
       responses:
         '200':
           description: |
-            All rows of a page are of one moment; in a sharded cluster each of them is linearizable. A page
-            may hold fewer rows than the limit, even none; next is null on the last one.
+            All items of a page come from one point in time. In a sharded cluster they do not, but each item is
+            linearizable. A page may have fewer items than the limit, or none. next is null on the last page.
           headers:
             Trilith-Revision: {$ref: '#/components/headers/Revision'}
             Trilith-Token: {$ref: '#/components/headers/Token'}
@@ -192,7 +192,7 @@ paths:
   /v1/txn:
     post:
       tags: [values]
-      summary: Several keys in one step; in a sharded cluster all of them in one tablet
+      summary: Executes a transaction; in a sharded cluster all keys must be in one tablet
       parameters:
         - $ref: '#/components/parameters/IdempotencyKey'
         - $ref: '#/components/parameters/Token'
@@ -220,8 +220,8 @@ paths:
       responses:
         '200':
           description: |
-            One of the branches was carried out as a whole. results is null in a repeat whose results were
-            too large to be kept, and where the node has no room for large ones.
+            One of the branches was executed atomically. results is null in a retry if the results were too
+            large to be recorded, and also if the node has no memory left for large results.
           headers:
             Trilith-Revision: {$ref: '#/components/headers/Revision'}
             Trilith-Token: {$ref: '#/components/headers/Token'}
@@ -254,7 +254,7 @@ paths:
       - $ref: '#/components/parameters/Key'
     get:
       tags: [lists]
-      summary: A list of strings
+      summary: Returns a list of strings
       parameters:
         - $ref: '#/components/parameters/Consistency'
         - $ref: '#/components/parameters/ConsistencyHeader'
@@ -271,7 +271,7 @@ paths:
               schema:
                 type: array
                 items: {type: string}
-        '400': {description: 'The value is not a list of strings, or the request is wrong; no body'}
+        '400': {description: 'The value is not a list of strings, or the request is invalid; no body'}
         '404': {description: The key does not exist; no body}
         '414': {$ref: '#/components/responses/Error'}
         '429': {$ref: '#/components/responses/Retry'}
@@ -304,13 +304,13 @@ paths:
                     value: {type: string}
       responses:
         '204':
-          description: Done
+          description: The list was written
           headers:
             ETag: {$ref: '#/components/headers/ETag'}
             Server-Timing: {$ref: '#/components/headers/ServerTiming'}
             Trilith-Replayed: {$ref: '#/components/headers/Replayed'}
         '400':
-          description: The first that holds
+          description: The first of these messages that applies
           content:
             text/plain:
               schema:
@@ -333,13 +333,13 @@ paths:
       - name: key
         in: path
         required: true
-        description: Up to 50 characters after percent-decoding, which are UTF-8; a slash only as %2F
+        description: Up to 50 UTF-8 characters after percent-decoding; a slash must be written as %2F
         schema: {type: string, minLength: 1, maxLength: 50}
     get:
       tags: [key-value-store]
-      summary: The value of a key, and the later one of its time and of the metadata in the body
+      summary: Returns the value of a key, and the later of its version and the request's metadata
       description: |
-        May have a body, {"causal-metadata":"..."}, which OpenAPI 3.0 has no place for. HEAD gives the headers.
+        The request may have the body {"causal-metadata":"..."}, which OpenAPI 3.0 cannot describe. HEAD returns the headers.
       responses:
         '200':
           description: The key exists
@@ -374,7 +374,7 @@ paths:
         - $ref: '#/components/parameters/IdempotencyKey'
       requestBody:
         required: true
-        description: Content-Type is not looked at
+        description: The Content-Type header is ignored
         content:
           application/json:
             schema:
@@ -397,7 +397,7 @@ paths:
       tags: [key-value-store]
       summary: Deletes a key
       description: |
-        May have a body, {"causal-metadata":"..."}, which OpenAPI 3.0 has no place for.
+        The request may have the body {"causal-metadata":"..."}, which OpenAPI 3.0 cannot describe.
       parameters:
         - $ref: '#/components/parameters/IfMatch'
         - $ref: '#/components/parameters/IfNoneMatch'
@@ -432,10 +432,10 @@ paths:
   /key-value-store-shard/shard-ids:
     get:
       tags: [key-value-store]
-      summary: The shards there are
+      summary: Lists the shards
       responses:
         '200':
-          description: Their ids; with --list-format string comma-separated
+          description: The shard ids; a comma-separated string with --list-format string
           content:
             application/json:
               schema:
@@ -451,10 +451,10 @@ paths:
   /key-value-store-shard/node-shard-id:
     get:
       tags: [key-value-store]
-      summary: The shard that this node belongs to
+      summary: Returns the shard of this node
       responses:
         '200':
-          description: Its id; None when it belongs to none
+          description: The shard id, or None if the node belongs to no shard
           content:
             application/json:
               schema:
@@ -469,10 +469,10 @@ paths:
       - $ref: '#/components/parameters/ShardId'
     get:
       tags: [key-value-store]
-      summary: The members of a shard
+      summary: Lists the members of a shard
       responses:
         '200':
-          description: Their addresses; with --list-format string comma-separated
+          description: The addresses of the members; a comma-separated string with --list-format string
           content:
             application/json:
               schema:
@@ -491,10 +491,10 @@ paths:
       - $ref: '#/components/parameters/ShardId'
     get:
       tags: [key-value-store]
-      summary: How many keys a shard has
+      summary: Counts the keys of a shard
       responses:
         '200':
-          description: Their number
+          description: The number of keys
           content:
             application/json:
               schema:
@@ -511,7 +511,7 @@ paths:
       - $ref: '#/components/parameters/ShardId'
     put:
       tags: [key-value-store]
-      summary: Moves a member into a shard; answers when its keys are there
+      summary: Moves a member into a shard, and responds when the keys have moved
       requestBody:
         required: true
         content:
@@ -526,7 +526,7 @@ paths:
         '400': {$ref: '#/components/responses/StoreError'}
         '401': {$ref: '#/components/responses/ShardMessage'}
         '404':
-          description: The node is in the shard already, no address was sent, or no member has it
+          description: The node is already in the shard, no address was sent, or no member has the address
           content:
             application/json:
               schema:
@@ -540,7 +540,7 @@ paths:
   /key-value-store-shard/reshard:
     put:
       tags: [key-value-store]
-      summary: Divides the store into so many shards; answers when the keys are there
+      summary: Divides the cluster into the given number of shards, and responds when the keys have moved
       requestBody:
         required: true
         content:
@@ -553,7 +553,7 @@ paths:
       responses:
         '200': {$ref: '#/components/responses/ShardMessage'}
         '400':
-          description: The store cannot be divided, or the request is wrong
+          description: The cluster cannot be divided, or the request is invalid
           content:
             application/json:
               schema:
@@ -569,10 +569,10 @@ paths:
   /key-value-store-view:
     get:
       tags: [key-value-store]
-      summary: The nodes that are up, in the order in which they came
+      summary: Lists the nodes that are up, in the order in which they were added
       responses:
         '200':
-          description: Their addresses, separated by commas
+          description: The addresses of the nodes, separated by commas
           content:
             application/json:
               schema:
@@ -584,17 +584,17 @@ paths:
         '503': {$ref: '#/components/responses/StoreRetry'}
     put:
       tags: [key-value-store]
-      summary: Adds the node that waits at an address; answers when every node has it in its view
+      summary: Adds the node that is waiting at an address, and responds when it is in the view of every node
       requestBody:
         required: true
-        description: Content-Type is not looked at
+        description: The Content-Type header is ignored
         content:
           application/json:
             schema:
               type: object
               properties:
                 socket-address: {type: string, description: 'HOST:PORT or HOST:PORT/PEERPORT'}
-                SA: {type: string, description: 'The same, when socket-address is absent'}
+                SA: {type: string, description: 'Another name for socket-address, used if that field is absent'}
       responses:
         '201':
           description: Added
@@ -614,9 +614,9 @@ paths:
         '507': {$ref: '#/components/responses/StoreError'}
     delete:
       tags: [key-value-store]
-      summary: Removes a node; answers when it is no member any more
+      summary: Removes a node, and responds when it is no longer a member
       description: |
-        Has a body as of PUT, which OpenAPI 3.0 has no place for.
+        The request has the same body as PUT, which OpenAPI 3.0 cannot describe for DELETE.
       responses:
         '200':
           description: Removed
@@ -638,16 +638,16 @@ paths:
   /kvs:
     get:
       tags: [kvs]
-      summary: The value of a key as a text
+      summary: Returns the value of a key as text
       description: |
-        With every method the fields may stand in the query or in a form body, which OpenAPI 3.0 has no place for
-        in GET and DELETE. Fields that a request does not know are passed over.
+        With any method, the fields may be in the query or in a form body. OpenAPI 3.0 cannot describe a body
+        for GET and DELETE. Unknown fields are ignored.
       parameters:
         - $ref: '#/components/parameters/KvsKey'
         - $ref: '#/components/parameters/CausalPayload'
       responses:
         '200':
-          description: It exists
+          description: The key exists
           headers:
             ETag: {$ref: '#/components/headers/ETag'}
             Trilith-Age: {$ref: '#/components/headers/Age'}
@@ -730,10 +730,10 @@ paths:
   /kvs/get_partition_id:
     get:
       tags: [kvs]
-      summary: The partition that this node belongs to
+      summary: Returns the partition of this node
       responses:
         '200':
-          description: Partitions are counted from 0
+          description: The partition id; partitions are numbered from 0
           content:
             application/json:
               schema:
@@ -748,10 +748,10 @@ paths:
   /kvs/get_all_partition_ids:
     get:
       tags: [kvs]
-      summary: The partitions there are
+      summary: Lists the partitions
       responses:
         '200':
-          description: In rising order
+          description: The partition ids in ascending order
           content:
             application/json:
               schema:
@@ -767,7 +767,7 @@ paths:
   /kvs/get_partition_members:
     get:
       tags: [kvs]
-      summary: The nodes of a partition
+      summary: Lists the nodes of a partition
       parameters:
         - name: partition_id
           in: query
@@ -775,7 +775,7 @@ paths:
           schema: {type: integer, minimum: 0}
       responses:
         '200':
-          description: Their addresses
+          description: The addresses of the nodes
           content:
             application/json:
               schema:
@@ -793,10 +793,10 @@ paths:
   /kvs/get_number_of_keys:
     get:
       tags: [kvs]
-      summary: How many keys this node's partition has
+      summary: Counts the keys in this node's partition
       responses:
         '200':
-          description: All of them are counted
+          description: The number of keys
           content:
             application/json:
               schema:
@@ -810,7 +810,7 @@ paths:
   /kvs/view_update:
     put:
       tags: [kvs]
-      summary: Adds a node or removes one, and answers when that is done
+      summary: Adds or removes a node, and responds when the change is complete
       requestBody:
         required: true
         content:
@@ -823,7 +823,7 @@ paths:
                 type: {type: string, enum: [add, remove]}
       responses:
         '200':
-          description: partition_id is that of a node that was added
+          description: The change is complete; partition_id is the partition of an added node
           content:
             application/json:
               schema:
@@ -843,18 +843,18 @@ paths:
   /livez:
     get:
       tags: [node]
-      summary: Whether the process serves; never depends on a quorum
+      summary: Reports whether the process serves requests; never depends on a quorum
       responses:
         '200': {$ref: '#/components/responses/Text'}
   /readyz:
     get:
       tags: [node]
-      summary: Whether the node can serve requests and counts for the quorum of its groups
+      summary: Reports whether the node can serve requests and counts towards the quorum of its groups
       parameters:
         - name: verbose
           in: query
           allowEmptyValue: true
-          description: JSON instead of a sentence
+          description: Returns JSON instead of text
           schema: {type: string}
       responses:
         '200': {$ref: '#/components/responses/Readiness'}
@@ -862,13 +862,13 @@ paths:
   /metrics:
     get:
       tags: [node]
-      summary: Prometheus text
+      summary: Returns metrics in the Prometheus text format
       responses:
         '200': {$ref: '#/components/responses/Text'}
   /v1/status:
     get:
       tags: [node]
-      summary: This node, group by group
+      summary: Returns the status of this node and of each of its groups
       responses:
         '200':
           description: Status
@@ -918,7 +918,7 @@ paths:
                       room: {$ref: '#/components/schemas/Room'}
                   faults:
                     type: object
-                    description: With --enable-fault-injection
+                    description: Present only with --enable-fault-injection
                     properties:
                       broken_links: {type: array, items: {type: string}}
                       slow_disk_ms: {type: integer}
@@ -933,12 +933,12 @@ paths:
   /v1/log:
     get:
       tags: [node]
-      summary: Entries of this node's durable log, as blocks of a hash chain
+      summary: Returns entries of this node's durable log, as blocks of a hash chain
       parameters:
         - {name: group, in: query, schema: {type: integer, minimum: 0, default: 1}}
         - name: from
           in: query
-          description: The first entry wanted; the newest ones without it
+          description: The index of the first entry; by default the newest entries are returned
           schema: {type: integer, format: int64, minimum: 1}
         - {name: limit, in: query, schema: {type: integer, minimum: 1, maximum: 1000, default: 100}}
       responses:
@@ -956,12 +956,12 @@ paths:
   /v1/log/verify:
     get:
       tags: [node]
-      summary: Reads the whole kept log back from the disk and checks the chain
+      summary: Reads the whole retained log from disk and checks the hash chain
       parameters:
         - {name: group, in: query, schema: {type: integer, minimum: 0, default: 1}}
       responses:
         '200':
-          description: What the check found
+          description: The result of the check
           content:
             application/json:
               schema:
@@ -985,7 +985,7 @@ paths:
   /v1/cluster:
     get:
       tags: [node]
-      summary: Members and groups as this node knows them
+      summary: Returns the members and groups, as known to this node
       responses:
         '200':
           description: Cluster
@@ -997,13 +997,13 @@ paths:
                   cluster_id: {type: string}
                   answered_by: {type: string}
                   placement_epoch: {type: integer}
-                  placement_applied: {type: boolean, description: By every member that is up}
+                  placement_applied: {type: boolean, description: Whether every member that is up knows placement_epoch}
                   mode:
                     type: string
                     enum: [unsharded, shards, replicas, null]
                     nullable: true
-                    description: How the cluster was formed; null before there is one
-                  removed: {type: integer, description: Removed stores that are remembered}
+                    description: How the cluster was formed; null until it has formed
+                  removed: {type: integer, description: The number of removed stores that the cluster remembers}
                   members:
                     type: array
                     items:
@@ -1020,7 +1020,7 @@ paths:
                         map_free_bytes: {type: integer, format: int64, nullable: true}
                   shards:
                     type: array
-                    description: All of them, whichever node is asked; an unsharded cluster is shard 1
+                    description: All shards, on every node; an unsharded cluster appears as shard 1
                     items:
                       type: object
                       properties:
@@ -1028,7 +1028,7 @@ paths:
                         members: {type: array, items: {type: string, nullable: true}}
                         guests:
                           type: array
-                          description: Nodes that are no members of the shard and have replicas of its tablets
+                          description: Nodes outside the shard that hold replicas of its tablets
                           items: {type: string, nullable: true}
                         leaders:
                           type: array
@@ -1036,24 +1036,24 @@ paths:
                             type: object
                             properties:
                               address: {type: string, nullable: true}
-                              tablets: {type: integer, description: How many of them it leads}
+                              tablets: {type: integer, description: The number of tablets that this node leads}
                         tablets: {type: array, items: {type: integer}}
                         without_leader:
                           type: array
-                          description: Tablets for which no leader that hears a quorum is known
+                          description: Tablets with no known leader that is in contact with a quorum
                           items: {type: integer}
                         without_quorum:
                           type: array
-                          description: Of these, those of which too few replicas are connected
+                          description: Tablets in without_leader that have too few connected replicas
                           items: {type: integer}
                         keys: {type: integer, format: int64, nullable: true}
-                        bytes: {type: integer, format: int64, nullable: true, description: Of one copy of the tables}
+                        bytes: {type: integer, format: int64, nullable: true, description: The size of one copy of the tables}
                         can_lose: {type: integer}
                         replicas_to_fill:
                           type: integer
-                          description: Replicas on members that are up, that are to vote and do not yet
-                        bytes_to_fill: {type: integer, format: int64, description: Of the tables of these}
-                        settled: {type: boolean, description: Whether each tablet has the replicas that it is to have}
+                          description: Replicas, on members that are up, that should vote but do not vote yet
+                        bytes_to_fill: {type: integer, format: int64, description: The size of the tables of those replicas}
+                        settled: {type: boolean, description: Whether each tablet has exactly its assigned replicas}
                   tentative: {$ref: '#/components/schemas/Tentative'}
                   transfers:
                     type: array
@@ -1074,14 +1074,14 @@ paths:
                         learners: {type: array, items: {type: string, nullable: true}}
                         outgoing: {type: array, items: {type: string, nullable: true}}
                         digests: {type: string, enum: [agree, differ, diverged]}
-                        differs_at: {type: integer, description: Unless digests agree}
+                        differs_at: {type: integer, description: The first index that differs; absent if the digests agree}
                         differing:
                           type: array
-                          description: Members whose state is not this node's; unless digests agree
+                          description: Members whose state differs from this node's; absent if the digests agree
                           items: {type: string, nullable: true}
                         peers:
                           type: array
-                          description: On the group's leader
+                          description: Present only on the group's leader
                           items:
                             type: object
                             properties:
@@ -1093,16 +1093,16 @@ paths:
                         room:
                           type: string
                           enum: [ok, disk_full, map_full]
-                          description: On the group's leader; the error with which it refuses new data
+                          description: Present only on the group's leader; ok, or the error with which it refuses new data
                         can_lose: {type: integer}
                   can_lose:
                     type: integer
                     nullable: true
-                    description: Voters that may still fail; negative when so many are missing; null before there is a cluster
+                    description: How many more voters may fail; negative if voters are missing; null until the cluster has formed
   /v1/cluster/leader:
     post:
       tags: [node]
-      summary: Hands leadership of a group over
+      summary: Transfers the leadership of a group
       parameters:
         - $ref: '#/components/parameters/DryRun'
       requestBody:
@@ -1114,10 +1114,10 @@ paths:
               additionalProperties: false
               properties:
                 group: {type: integer, minimum: 0, default: 1}
-                address: {type: string, description: 'HOST:PORT of the voter; without it the best there is'}
+                address: {type: string, description: HOST:PORT of the target; by default the leader chooses the best voter}
       responses:
         '200':
-          description: Another leads, or the same already, or a dry run
+          description: The leadership was transferred, the target was already the leader, or this was a dry run
           content:
             application/json:
               schema:
@@ -1139,7 +1139,7 @@ paths:
   /v1/cluster/members:
     post:
       tags: [node]
-      summary: Adds the node that waits at an address
+      summary: Adds the node that is waiting at an address
       parameters:
         - $ref: '#/components/parameters/DryRun'
       requestBody:
@@ -1169,7 +1169,7 @@ paths:
         schema: {type: string}
     delete:
       tags: [node]
-      summary: Removes a node; its data directory is refused for ever
+      summary: Removes a node; its data directory is rejected permanently
       parameters:
         - $ref: '#/components/parameters/DryRun'
       responses:
@@ -1186,12 +1186,12 @@ paths:
   /v1/cluster/reshard:
     post:
       tags: [node]
-      summary: Divides the nodes that are up, and the keys, into so many shards
+      summary: Divides the keys and the nodes that are up into the given number of shards
       parameters:
         - $ref: '#/components/parameters/DryRun'
         - name: wait
           in: query
-          description: '1: the answer comes when it is done, or after 60 s with 202, and it goes on'
+          description: With 1, responds when the change is complete, or with 202 after 60 s while the change continues
           schema: {type: integer, enum: [0, 1], default: 0}
       requestBody:
         required: true
@@ -1214,7 +1214,7 @@ paths:
   /v1/faults/fail-link:
     post:
       tags: [faults]
-      summary: Drops all traffic of peers with a node, in both directions
+      summary: Drops all peer traffic with a node, in both directions
       requestBody:
         required: true
         content:
@@ -1224,7 +1224,9 @@ paths:
               required: [to]
               additionalProperties: false
               properties:
-                to: {description: 'HOST:PORT of another node, its peer address, or the port of either', oneOf: [{type: string}, {type: integer}]}
+                to:
+                  description: 'HOST:PORT of another node, its peer address, or the port of either'
+                  oneOf: [{type: string}, {type: integer}]
       responses:
         '200': {$ref: '#/components/responses/Text'}
         '400': {$ref: '#/components/responses/Error'}
@@ -1234,7 +1236,7 @@ paths:
   /v1/faults/fix-link:
     post:
       tags: [faults]
-      summary: Lets traffic with that node pass again
+      summary: Restores the peer traffic with a node
       requestBody:
         required: true
         content:
@@ -1244,7 +1246,9 @@ paths:
               required: [to]
               additionalProperties: false
               properties:
-                to: {description: 'HOST:PORT of another node, its peer address, or the port of either', oneOf: [{type: string}, {type: integer}]}
+                to:
+                  description: 'HOST:PORT of another node, its peer address, or the port of either'
+                  oneOf: [{type: string}, {type: integer}]
       responses:
         '200': {$ref: '#/components/responses/Text'}
         '400': {$ref: '#/components/responses/Error'}
@@ -1254,7 +1258,7 @@ paths:
   /v1/faults/pause:
     post:
       tags: [faults]
-      summary: The event loop sleeps so long, once
+      summary: Makes the event loop sleep once for the given time
       requestBody:
         required: true
         content:
@@ -1272,7 +1276,7 @@ paths:
   /v1/faults/slow-disk:
     post:
       tags: [faults]
-      summary: Every log flush takes so much longer; 0 ends it
+      summary: Delays every log flush by the given time; 0 ends the fault
       requestBody:
         required: true
         content:
@@ -1290,7 +1294,7 @@ paths:
   /v1/faults/full-disk:
     post:
       tags: [faults]
-      summary: The file system counts as full, or no longer
+      summary: Treats the file system as full, or ends that fault
       requestBody:
         required: true
         content:
@@ -1308,15 +1312,15 @@ paths:
   /v1/faults/fail-process:
     post:
       tags: [faults]
-      summary: The process dies at once, as by SIGKILL; no answer comes
+      summary: Ends the process immediately, like SIGKILL, without a response
       responses:
         '400': {$ref: '#/components/responses/Error'}
         '403': {$ref: '#/components/responses/Error'}
   /v1/debug/{name}:
     get:
       tags: [faults]
-      summary: The node from inside, without a quorum
-      description: bc takes the parameters of /v1/log, kv those of /v1/kv
+      summary: Returns internal state of the node; does not need a quorum
+      description: bc accepts the parameters of /v1/log, and kv accepts those of /v1/kv
       parameters:
         - name: name
           in: path
@@ -1326,7 +1330,7 @@ paths:
             enum: [blockchain, bc, kvstore, kv, depth, requestQueue, rq, serverList, sl, brokenLinks, bl]
       responses:
         '200':
-          description: What was asked for
+          description: The requested state
           headers:
             Trilith-Applied: {$ref: '#/components/headers/Applied'}
             Trilith-Age-Ms: {$ref: '#/components/headers/AgeMs'}
@@ -1352,7 +1356,7 @@ paths:
   /admin/status:
     get:
       tags: [node]
-      summary: The data group as this node sees it, flat
+      summary: Returns this node's view of the data group, as a flat object
       responses:
         '200':
           description: Status
@@ -1383,7 +1387,7 @@ paths:
                   self_code_version: {type: integer}
                   enabled_code_version: {type: integer}
                   readonly_nodes_count: {type: integer}
-                  group: {type: integer, description: In a sharded cluster; what all this is said of}
+                  group: {type: integer, description: The tablet that these fields describe; only in a sharded cluster}
                   shard: {$ref: '#/components/schemas/ShardOfNode'}
                 additionalProperties:
                   type: integer
@@ -1393,26 +1397,26 @@ paths:
   /:
     get:
       tags: [node]
-      summary: Where to look first
+      summary: Returns a line of text, or redirects a browser to the dashboard
       responses:
         '200': {$ref: '#/components/responses/Text'}
         '302': {$ref: '#/components/responses/ToDashboard'}
   /ui:
     get:
       tags: [node]
-      summary: Leads to the dashboard
+      summary: Redirects to the dashboard
       responses:
         '302': {$ref: '#/components/responses/ToDashboard'}
   /ui/:
     get:
       tags: [node]
-      summary: The dashboard, a page for browsers
+      summary: Returns the dashboard, a web page
       responses:
         '200': {$ref: '#/components/responses/DashboardFile'}
   /ui/{file}:
     get:
       tags: [node]
-      summary: What the dashboard's page consists of
+      summary: Returns a file that the dashboard uses
       parameters:
         - {name: file, in: path, required: true, schema: {type: string, enum: [style.css, app.js, icon.svg]}}
       responses:
@@ -1435,21 +1439,21 @@ components:
     CausalPayload:
       name: causal_payload
       in: query
-      description: Of an earlier answer; dots are ignored
+      description: The payload from an earlier response; dots are ignored
       allowEmptyValue: true
       schema: {type: string, pattern: '^[0-9.]*$'}
     DryRun:
       name: dry_run
       in: query
-      description: Says what would happen and changes nothing
+      description: Reports what would happen, and changes nothing
       schema: {type: string, enum: ['0', '1']}
     Key:
       name: key
       in: path
       required: true
       description: |
-        1 to 480 bytes after percent-decoding; the rest of the path, slashes included, not
-        normalised
+        The rest of the path, including slashes. It has 1 to 480 bytes after percent-decoding, and is not
+        normalised.
       schema: {type: string, minLength: 1}
     Consistency:
       name: consistency
@@ -1458,17 +1462,17 @@ components:
     ConsistencyHeader:
       name: Trilith-Consistency
       in: header
-      description: Instead of the query parameter
+      description: An alternative to the query parameter consistency
       schema: {type: string, enum: [linearizable, causal, local]}
     Token:
       name: Trilith-Token
       in: header
-      description: Of an earlier answer
+      description: The token from an earlier response
       schema: {type: string, pattern: '^[0-9]+$'}
     IfMatch:
       name: If-Match
       in: header
-      description: '"<revision>" in double quotes, also as a proxy changes it (W/"7", "7-gzip"), or *'
+      description: A revision in double quotes, or *. The forms that proxies produce (W/"7", "7-gzip") are also accepted
       schema: {type: string, pattern: '^((W/)?"[0-9]+(-[a-z]+)?"|\*)$'}
     IfNoneMatch:
       name: If-None-Match
@@ -1480,28 +1484,28 @@ components:
       schema: {type: string, minLength: 1, maxLength: 64}
   headers:
     Revision: {description: Revision of the data, schema: {type: integer, format: int64}}
-    Token: {description: For causal reads, schema: {type: string}}
-    Node: {description: Address of the node that answered, schema: {type: string}}
+    Token: {description: A log time to send with a later causal read, schema: {type: string}}
+    Node: {description: Address of the node that responded, schema: {type: string}}
     ETag: {description: '"<revision>" of the key', schema: {type: string}}
     ServerTiming:
-      description: 'Of writes: queue, replicate and apply in milliseconds'
+      description: Milliseconds that a write spent in queue, replicate and apply
       schema: {type: string}
-    Replayed: {description: The recorded outcome of an earlier request, schema: {type: string}}
+    Replayed: {description: The response is the recorded outcome of an earlier request, schema: {type: string}}
     Outcome:
       description: Whether the request may have been executed
       schema: {type: string, enum: [not_executed, unknown]}
-    RetryAfter: {description: Seconds, required: true, schema: {type: integer}}
-    Applied: {description: Log index of a local read, schema: {type: integer, format: int64}}
-    AgeMs: {description: Age of a local read, schema: {type: integer, format: int64}}
+    RetryAfter: {description: Seconds to wait before a retry, required: true, schema: {type: integer}}
+    Applied: {description: The applied index of the replica that served a local read, schema: {type: integer, format: int64}}
+    AgeMs: {description: Milliseconds since that replica was last up to date, schema: {type: integer, format: int64}}
     Age:
-      description: 'With --tentative-writes, of a read without a quorum: seconds since the node was up to date'
+      description: 'For a read without a quorum (--tentative-writes): seconds since the node was last up to date'
       schema: {type: integer, format: int64}
     Durability:
-      description: 'With --tentative-writes: it is on this node alone until the node has a quorum'
+      description: 'With --tentative-writes: the write is stored only on this node until there is a quorum'
       schema: {type: string, enum: [tentative]}
   responses:
     ShardRetry:
-      description: No quorum, or the change is still under way and goes on
+      description: There is no quorum, or the change is still in progress
       headers:
         Retry-After: {$ref: '#/components/headers/RetryAfter'}
         Trilith-Outcome: {$ref: '#/components/headers/Outcome'}
@@ -1514,14 +1518,14 @@ components:
               error: {type: string}
               message: {type: string}
     MemberChange:
-      description: 200 it is so already, or a dry run; 202 the placement is changed and the groups follow
+      description: 200 if nothing is left to do or for a dry run; 202 if the groups are still applying the new placement
       content:
         application/json:
           schema:
             type: object
             properties:
-              address: {type: string, description: Not of reshard}
-              shards: {type: integer, description: Of reshard}
+              address: {type: string, description: Absent for reshard}
+              shards: {type: integer, description: Only for reshard}
               dry_run: {type: boolean}
               changed: {type: boolean}
               epoch: {type: integer}
@@ -1543,7 +1547,7 @@ components:
         '*/*':
           schema: {type: string, format: binary}
     ValueHeaders:
-      description: It exists; headers as of GET
+      description: The key exists; the headers are the same as for GET
       headers:
         ETag: {$ref: '#/components/headers/ETag'}
         Trilith-Revision: {$ref: '#/components/headers/Revision'}
@@ -1552,11 +1556,11 @@ components:
         Trilith-Applied: {$ref: '#/components/headers/Applied'}
         Trilith-Age-Ms: {$ref: '#/components/headers/AgeMs'}
     RetryHeaders:
-      description: Not done; worth trying again
+      description: The request was not executed, and can be retried
       headers:
         Retry-After: {$ref: '#/components/headers/RetryAfter'}
     Written:
-      description: Written; 201 when the key was created (never of op=incr)
+      description: The value was written; 201 if the key was created, except for op=incr
       headers:
         ETag: {$ref: '#/components/headers/ETag'}
         Server-Timing: {$ref: '#/components/headers/ServerTiming'}
@@ -1574,11 +1578,11 @@ components:
               key_encoding: {type: string, enum: [base64]}
               revision: {type: integer, format: int64}
               version: {type: integer, format: int64}
-              replaced: {type: boolean, description: Not of op=incr}
-              length: {type: integer, description: Of op=append}
-              value: {type: integer, format: int64, description: Of op=incr}
+              replaced: {type: boolean, description: Absent for op=incr}
+              length: {type: integer, description: Only for op=append}
+              value: {type: integer, format: int64, description: Only for op=incr}
     Error:
-      description: Not done
+      description: The request failed
       headers:
         Server-Timing: {$ref: '#/components/headers/ServerTiming'}
         Trilith-Replayed: {$ref: '#/components/headers/Replayed'}
@@ -1586,7 +1590,7 @@ components:
         application/json:
           schema: {$ref: '#/components/schemas/Error'}
     ConditionFailed:
-      description: The condition does not hold; ETag and body have the present revision
+      description: The condition does not hold; ETag and the body have the current revision
       headers:
         ETag: {$ref: '#/components/headers/ETag'}
         Server-Timing: {$ref: '#/components/headers/ServerTiming'}
@@ -1595,7 +1599,7 @@ components:
         application/json:
           schema: {$ref: '#/components/schemas/Error'}
     Retry:
-      description: Not done; worth trying again
+      description: The request was not executed, and can be retried
       headers:
         Server-Timing: {$ref: '#/components/headers/ServerTiming'}
         Retry-After: {$ref: '#/components/headers/RetryAfter'}
@@ -1603,14 +1607,14 @@ components:
         application/json:
           schema: {$ref: '#/components/schemas/Error'}
     Unknown:
-      description: It may have been done, or still be
+      description: The request may have been executed, or may still be executed
       headers:
         Server-Timing: {$ref: '#/components/headers/ServerTiming'}
       content:
         application/json:
           schema: {$ref: '#/components/schemas/Error'}
     StoreWritten:
-      description: Written; 201 when the key was created
+      description: The value was written; 201 if the key was created
       headers:
         ETag: {$ref: '#/components/headers/ETag'}
         Server-Timing: {$ref: '#/components/headers/ServerTiming'}
@@ -1642,7 +1646,7 @@ components:
               error: {type: string, enum: [Key does not exist]}
               message: {type: string}
     StoreError:
-      description: Not done; error says why
+      description: The request failed; the error field gives the reason
       headers:
         Server-Timing: {$ref: '#/components/headers/ServerTiming'}
         Trilith-Outcome: {$ref: '#/components/headers/Outcome'}
@@ -1650,7 +1654,7 @@ components:
         application/json:
           schema: {$ref: '#/components/schemas/StoreError'}
     StoreConditionFailed:
-      description: The condition does not hold; ETag has the present revision, if the key exists
+      description: The condition does not hold; ETag has the current revision if the key exists
       headers:
         ETag: {$ref: '#/components/headers/ETag'}
         Server-Timing: {$ref: '#/components/headers/ServerTiming'}
@@ -1659,7 +1663,7 @@ components:
         application/json:
           schema: {$ref: '#/components/schemas/StoreError'}
     StoreRetry:
-      description: Worth trying again; Trilith-Outcome says whether it may have been done
+      description: The request can be retried; Trilith-Outcome says whether it may have been executed
       headers:
         Retry-After: {$ref: '#/components/headers/RetryAfter'}
         Server-Timing: {$ref: '#/components/headers/ServerTiming'}
@@ -1668,7 +1672,7 @@ components:
         application/json:
           schema: {$ref: '#/components/schemas/StoreError'}
     ShardMessage:
-      description: What was done, or why nothing was
+      description: The result, or the reason why the request was refused
       content:
         application/json:
           schema:
@@ -1677,7 +1681,7 @@ components:
             properties:
               message: {type: string}
     KvsWritten:
-      description: Written; 201 when the key was created
+      description: The value was written; 201 if the key was created
       headers:
         ETag: {$ref: '#/components/headers/ETag'}
         Server-Timing: {$ref: '#/components/headers/ServerTiming'}
@@ -1695,7 +1699,7 @@ components:
               timestamp: {type: string, pattern: '^[0-9]+$'}
               replaced: {type: integer, enum: [0, 1]}
     KvsError:
-      description: Not done; error says why
+      description: The request failed; the error field gives the reason
       headers:
         Server-Timing: {$ref: '#/components/headers/ServerTiming'}
         Trilith-Replayed: {$ref: '#/components/headers/Replayed'}
@@ -1704,7 +1708,7 @@ components:
         application/json:
           schema: {$ref: '#/components/schemas/KvsError'}
     KvsConditionFailed:
-      description: The condition does not hold; ETag has the present revision, if the key exists
+      description: The condition does not hold; ETag has the current revision if the key exists
       headers:
         ETag: {$ref: '#/components/headers/ETag'}
         Server-Timing: {$ref: '#/components/headers/ServerTiming'}
@@ -1713,7 +1717,7 @@ components:
         application/json:
           schema: {$ref: '#/components/schemas/KvsError'}
     KvsRetry:
-      description: Worth trying again; Trilith-Outcome says whether it may have been done
+      description: The request can be retried; Trilith-Outcome says whether it may have been executed
       headers:
         Retry-After: {$ref: '#/components/headers/RetryAfter'}
         Server-Timing: {$ref: '#/components/headers/ServerTiming'}
@@ -1722,7 +1726,7 @@ components:
         application/json:
           schema: {$ref: '#/components/schemas/KvsError'}
     Readiness:
-      description: A sentence, or JSON with verbose
+      description: Text, or JSON with the parameter verbose
       content:
         text/plain:
           schema: {type: string}
@@ -1734,8 +1738,11 @@ components:
               ready: {type: boolean}
               stage: {$ref: '#/components/schemas/Stage'}
               reason: {type: string, description: Why the node is not ready}
-              without_leader: {type: array, items: {type: integer}, description: Groups without a known leader with a quorum}
-              catching_up: {type: array, items: {type: integer}, description: Groups whose replica on this node is missing or lags}
+              without_leader: {type: array, items: {type: integer}, description: Groups with no known leader that has a quorum}
+              catching_up:
+                type: array
+                items: {type: integer}
+                description: Groups whose replica on this node is missing or lags
               not_voting: {type: array, items: {type: integer}, description: Groups whose replica on this node does not vote yet}
               group: {type: integer, description: 'The group that is not ready, or the data group'}
               leader: {type: string, nullable: true}
@@ -1746,8 +1753,8 @@ components:
               replay_left: {type: integer}
               digests: {type: string, enum: [agree, differ, diverged]}
               room: {$ref: '#/components/schemas/Room'}
-              warning: {type: string, nullable: true, description: A lack of free space or a --view that differs from the members}
-              can_lose: {type: integer, description: Unless there is no cluster yet}
+              warning: {type: string, nullable: true, description: Low free space or a --view that differs from the members}
+              can_lose: {type: integer, description: Absent until the cluster has formed}
     ToDashboard:
       description: The dashboard's address, for requests that accept text/html
       headers:
@@ -1756,7 +1763,7 @@ components:
       description: One file of the dashboard
       headers:
         Content-Security-Policy:
-          description: The page may use nothing but these files and the API of the same node
+          description: The page may use only these files and the API of the same node
           required: true
           schema: {type: string}
         X-Content-Type-Options: {required: true, schema: {type: string, enum: [nosniff]}}
@@ -1778,7 +1785,7 @@ components:
     Room:
       type: string
       enum: [ok, disk_full, map_full]
-      description: Whether it takes new data as a leader, or the code of its refusal; ok also when it is not known
+      description: The error with which the node would refuse new data as a leader; ok if there is none or it is unknown
     Page:
       type: object
       required: [items, next, count]
@@ -1803,7 +1810,7 @@ components:
         next: {type: integer, format: int64, nullable: true}
     Queues:
       type: object
-      description: What waits at this node, and how much may
+      description: The work that is waiting on this node, and its limits
       required: [requests, requests_max, request_bytes, request_bytes_max, log_batches, connections]
       properties:
         requests: {type: integer}
@@ -1817,7 +1824,7 @@ components:
       required: [depth, tentative]
       properties:
         depth: {type: integer, format: int64, description: Index of the last committed entry}
-        tentative: {type: integer, format: int64, description: Entries after it}
+        tentative: {type: integer, format: int64, description: Number of entries after that index}
     RequestQueue:
       type: object
       required: [queues]
@@ -1825,16 +1832,16 @@ components:
         queues: {$ref: '#/components/schemas/Queues'}
         writes:
           type: array
-          description: At most 100; absent before there is a cluster
+          description: Up to 100 waiting writes; absent until the cluster has formed
           items:
             type: object
             required: [state, age_ms, of_peer]
             properties:
               state: {type: string}
               age_ms: {type: integer}
-              of_peer: {type: boolean, description: Whether another node has sent it}
-              index: {type: integer, format: int64, description: Of one that is in the log}
-              leader: {type: string, nullable: true, description: Of one that was sent to it}
+              of_peer: {type: boolean, description: Whether another node forwarded the write}
+              index: {type: integer, format: int64, description: Only for a write that is in the log}
+              leader: {type: string, nullable: true, description: Only for a write that was sent to a leader}
     ServerList:
       type: object
       required: [servers]
@@ -1869,7 +1876,7 @@ components:
     LogOperation:
       type: object
       nullable: true
-      description: What the entry does; null of a noop
+      description: The effect of the entry; null for a noop
       required: [op]
       properties:
         op:
@@ -1883,10 +1890,10 @@ components:
             - {type: integer, format: int64}
             - {type: string, enum: ['*']}
         if_none_match: {type: string, enum: ['*']}
-        by: {type: integer, format: int64, description: Of incr}
+        by: {type: integer, format: int64, description: Only for incr}
         value_bytes: {type: integer}
         content_type: {type: string}
-        value: {type: string, description: Unless it has more than 256 bytes}
+        value: {type: string, description: Absent if the value is longer than 256 bytes}
         encoding: {type: string, enum: [base64]}
         idempotency_key_hash: {type: string}
         if:
@@ -1906,12 +1913,12 @@ components:
               encoding: {type: string, enum: [base64]}
         then: {type: array, items: {$ref: '#/components/schemas/LogTxnOperation'}}
         else: {type: array, items: {$ref: '#/components/schemas/LogTxnOperation'}}
-        cluster_id: {type: string, description: Of genesis}
-        members: {type: array, description: Of genesis, items: {type: string}}
-        epoch: {type: integer, format: int64, description: Of a configuration}
-        voters: {type: array, description: 'Of a configuration: store ids', items: {type: string}}
-        learners: {type: array, description: Of a configuration, items: {type: string}}
-        outgoing: {type: array, description: Of a configuration, items: {type: string}}
+        cluster_id: {type: string, description: Only for genesis}
+        members: {type: array, description: Only for genesis, items: {type: string}}
+        epoch: {type: integer, format: int64, description: Only for a configuration}
+        voters: {type: array, description: Store ids; only for a configuration, items: {type: string}}
+        learners: {type: array, description: Only for a configuration, items: {type: string}}
+        outgoing: {type: array, description: Only for a configuration, items: {type: string}}
     LogTxnOperation:
       type: object
       required: [op, key]
@@ -1929,10 +1936,10 @@ components:
       required: [key, revision, version]
       properties:
         key: {type: string}
-        key_encoding: {type: string, enum: [base64], description: Of a key that is not UTF-8}
-        value: {type: string, description: Not with keys_only}
+        key_encoding: {type: string, enum: [base64], description: Present if the key is not valid UTF-8}
+        value: {type: string, description: Absent with keys_only}
         encoding: {type: string, enum: [utf-8, base64]}
-        content_type: {type: string, description: With content_types; of a value that has one}
+        content_type: {type: string, description: Present with content_types if the value has a content type}
         revision: {type: integer, format: int64}
         version: {type: integer, format: int64}
     Condition:
@@ -1950,7 +1957,7 @@ components:
         exists: {type: boolean}
     Operation:
       type: object
-      description: value for put and append, content_type for these only, by for incr only
+      description: value and content_type apply only to put and append; by applies only to incr
       required: [op, key]
       additionalProperties: false
       properties:
@@ -1968,19 +1975,19 @@ components:
         op: {type: string, enum: [put, get, delete, append, incr]}
         key: {type: string}
         key_encoding: {type: string, enum: [base64]}
-        exists: {type: boolean, description: get}
-        deleted: {type: boolean, description: delete}
+        exists: {type: boolean, description: Only for get}
+        deleted: {type: boolean, description: Only for delete}
         value:
-          description: get, the value; incr, the new number
+          description: The value for get, or the new number for incr
           oneOf:
             - {type: string}
             - {type: integer, format: int64}
-        encoding: {type: string, enum: [utf-8, base64], description: get}
-        content_type: {type: string, description: get}
-        length: {type: integer, description: append}
+        encoding: {type: string, enum: [utf-8, base64], description: Only for get}
+        content_type: {type: string, description: Only for get}
+        length: {type: integer, description: Only for append}
         revision: {type: integer, format: int64}
         version: {type: integer, format: int64}
-        replaced: {type: boolean, description: 'put, append, incr'}
+        replaced: {type: boolean, description: 'Only for put, append and incr'}
     LogTime:
       type: string
       pattern: '^[0-9]+$'
@@ -1989,9 +1996,9 @@ components:
       anyOf:
         - {type: string, nullable: true, pattern: '^[0-9]*$'}
         - {type: integer, minimum: 0}
-      description: Of an earlier answer; none is as good as an empty one
+      description: The metadata from an earlier response; it may be omitted or empty
     ShardId:
-      description: A number; with --list-format string a string
+      description: A number, or a string with --list-format string
       oneOf:
         - {type: integer, minimum: 1}
         - {type: string}
@@ -2000,7 +2007,7 @@ components:
       required: [error, message]
       properties:
         error: {type: string}
-        message: {type: string, description: 'Error in GET, or whatever the method is'}
+        message: {type: string, description: 'Names the method of the request, as in Error in GET'}
     KvsError:
       type: object
       required: [msg, error]
@@ -2018,12 +2025,12 @@ components:
             code: {type: string}
             message: {type: string}
             outcome: {type: string, enum: [not_executed, unknown]}
-            revision: {type: integer, format: int64, description: Of code condition_failed}
-            first: {type: integer, format: int64, description: Of code compacted}
-            index: {type: integer, format: int64, description: Of code log_damaged}
-            branch: {type: string, enum: [then, else], description: Of a transaction that failed as a whole}
-            operation: {type: integer, description: Position in the branch of what made it fail}
-    ShardOfNode: {type: integer, nullable: true, description: Null when it belongs to none}
+            revision: {type: integer, format: int64, description: Only with the code condition_failed}
+            first: {type: integer, format: int64, description: Only with the code compacted}
+            index: {type: integer, format: int64, description: Only with the code log_damaged}
+            branch: {type: string, enum: [then, else], description: The branch in which a transaction failed}
+            operation: {type: integer, description: The position of the failed operation in that branch}
+    ShardOfNode: {type: integer, nullable: true, description: Null if the node belongs to no shard}
     Stage: {type: string, enum: [birth, replay, running, draining]}
     Latency:
       type: object
@@ -2034,25 +2041,25 @@ components:
         max_us: {type: integer}
     Tentative:
       type: object
-      description: Writes that the node has taken without a quorum
+      description: Writes that the node has accepted without a quorum
       properties:
-        writes: {type: integer, description: Those that it keeps until it can send them}
+        writes: {type: integer, description: Writes that are waiting to be sent}
         bytes: {type: integer, format: int64}
-        committed: {type: integer, format: int64, description: Since its start}
-        dropped: {type: integer, format: int64, description: Likewise}
+        committed: {type: integer, format: int64, description: Writes committed since the node started}
+        dropped: {type: integer, format: int64, description: Writes dropped since the node started}
     Transfer:
       type: object
       description: A snapshot that is being sent or received
       properties:
         group: {type: integer}
-        to: {type: string, nullable: true, description: Of one that is sent}
-        from: {type: string, nullable: true, description: Of one that is received}
+        to: {type: string, nullable: true, description: Only for an outgoing snapshot}
+        from: {type: string, nullable: true, description: Only for an incoming snapshot}
         stage: {type: string}
         index: {type: integer, format: int64}
         rows: {type: integer, format: int64}
         bytes_done: {type: integer, format: int64}
         bytes: {type: integer, format: int64}
-        bytes_per_s: {type: integer, format: int64, description: Of one that is sent}
+        bytes_per_s: {type: integer, format: int64, description: Only for an outgoing snapshot}
         age_ms: {type: integer}
     GroupStatus:
       type: object
@@ -2078,10 +2085,10 @@ components:
         rows_digest: {type: string}
         records_digest: {type: string}
         digests: {type: string, enum: [agree, differ, diverged]}
-        differs_at: {type: integer, description: Unless digests agree}
+        differs_at: {type: integer, description: The first index that differs; absent if the digests agree}
         differing:
           type: array
-          description: Members whose state is not this node's; unless digests agree
+          description: Members whose state differs from this node's; absent if the digests agree
           items: {type: string, nullable: true}
         idempotency_records: {type: integer}
         generation_bytes: {type: integer}
