@@ -90,7 +90,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} has no room for new data"
+          summary: "{{ $labels.instance }} has no free space for new data"
           description: "Enlarge the volume, or delete keys, or raise --map-size: see `Disk and memory` in docs/operations.md."
 
       - alert: TrilithDiskFillsUp

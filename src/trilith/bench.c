@@ -71,7 +71,7 @@ static int measure(const struct cli *cli, const struct load_settings *load)
     }
     struct load_result result;
     bool is_complete = load_run(load, &result);
-    if (!is_complete) (void)fprintf(stderr, "trilith: bench: the nodes do not answer any more\n");
+    if (!is_complete) (void)fprintf(stderr, "trilith: bench: the nodes no longer respond\n");
     print_result(cli, &result);
     return is_complete && result.ok_count > 0 ? TRILITH_OK : TRILITH_ERROR;
 }

@@ -254,7 +254,8 @@ void cli_print_can_lose(const json_t *cluster)
     if (json_array_size(json_object_get(cluster, "groups")) == 0) {
         (void)printf("There is no cluster yet.\n");
     } else if (cli_is_full(cluster)) {
-        (void)printf("Too few voters have room: new data is refused; reads and deletions go on.\n");
+        (void)printf(
+            "Too few voters have free space: new data is refused; reads and deletions continue.\n");
     } else if (can_lose < 0 && !cli_is_sharded(cluster)) {
         (void)printf("No quorum: writes are refused.\n");
     } else if (can_lose <= 0) {

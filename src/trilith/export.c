@@ -251,7 +251,7 @@ static void print_end(const struct export *export)
     }
     if (missing_count == 0) return;
     (void)fprintf(stderr,
-                  "trilith: export: no replica answers of %zu of %u tablets: their keys are "
+                  "trilith: export: no replica responds for %zu of %u tablets: their keys are "
                   "missing\n",
                   missing_count, TABLETS_COUNT);
 }

@@ -41,7 +41,7 @@ json_t *cli_get_page(struct trilith_client *client, const struct trilith_scan_op
     if (status != TRILITH_OK) {
         *out_code = cli_report(&answer, status, verb);
     } else if (page == NULL) {
-        (void)fprintf(stderr, "trilith: %s: the answer is not JSON\n", verb);
+        (void)fprintf(stderr, "trilith: %s: the response is not JSON\n", verb);
     }
     trilith_answer_clear(&answer);
     return page;

@@ -59,7 +59,7 @@ static json_t *ask(struct cli *cli, long long group, const char *address, bool i
     if (status != TRILITH_OK) {
         *out_code = cli_report(&answer, status, "leader");
     } else if ((root = json_loads((const char *)answer.body, 0, NULL)) == NULL) {
-        (void)fprintf(stderr, "trilith: leader: the answer is not JSON\n");
+        (void)fprintf(stderr, "trilith: leader: the response is not JSON\n");
         *out_code = TRILITH_ERROR;
     }
     trilith_answer_clear(&answer);
@@ -76,7 +76,7 @@ static json_t *find_successor(struct cli *cli, long long group, int *out_code)
     if (refused != NULL) {
         (void)fprintf(stderr, "trilith: leader: %s (%s)\n", text(root, "reason"), refused);
     } else if (root != NULL && !json_is_string(json_object_get(root, "leader"))) {
-        (void)fprintf(stderr, "trilith: leader: the answer names no successor\n");
+        (void)fprintf(stderr, "trilith: leader: the response names no successor\n");
     } else {
         return root;
     }
@@ -118,7 +118,7 @@ static int transfer_all(struct cli *cli)
     if (status != TRILITH_OK) {
         code = cli_report(&answer, status, "leader");
     } else if ((cluster = json_loads((const char *)answer.body, 0, NULL)) == NULL) {
-        (void)fprintf(stderr, "trilith: leader: the answer is not JSON\n");
+        (void)fprintf(stderr, "trilith: leader: the response is not JSON\n");
         code = TRILITH_ERROR;
     }
     trilith_answer_clear(&answer);

@@ -74,7 +74,7 @@ static int finish(const struct cli *cli, enum trilith_status status, struct tril
     if (status != TRILITH_OK) {
         code = cli_report(answer, status, cli->args[1]);
     } else if ((root = json_loads((const char *)answer->body, 0, NULL)) == NULL) {
-        (void)fprintf(stderr, "trilith: %s: the answer is not JSON\n", cli->args[1]);
+        (void)fprintf(stderr, "trilith: %s: the response is not JSON\n", cli->args[1]);
         code = TRILITH_ERROR;
     } else if (cli->format != CLI_FORMAT_TABLE) {
         (void)printf("%s\n", (const char *)answer->body);

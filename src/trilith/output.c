@@ -92,7 +92,7 @@ json_t *cli_get_json(struct trilith_client *client, const char *path, struct tri
     json_t *root = json_loadb((const char *)answer->body, answer->body_bytes, JSON_ALLOW_NUL, NULL);
     if (root == NULL) {
         *out_status = TRILITH_ERROR;
-        (void)snprintf(answer->message, sizeof answer->message, "the answer is not JSON");
+        (void)snprintf(answer->message, sizeof answer->message, "the response is not JSON");
     }
     return root;
 }

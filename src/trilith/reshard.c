@@ -43,7 +43,7 @@ static json_t *ask(struct cli *cli, unsigned long count, int *out_code)
     if (status != TRILITH_OK) {
         *out_code = cli_report(&answer, status, "reshard");
     } else if ((report = json_loads((const char *)answer.body, 0, NULL)) == NULL) {
-        (void)fprintf(stderr, "trilith: reshard: the answer is not JSON\n");
+        (void)fprintf(stderr, "trilith: reshard: the response is not JSON\n");
         *out_code = TRILITH_ERROR;
     }
     trilith_answer_clear(&answer);

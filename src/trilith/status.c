@@ -74,11 +74,11 @@ static void note_room(struct notes *notes, const char *address, const json_t *ro
     const char *room = json_string_value(json_object_get(disk, "room"));
     if (room == NULL || strcmp(room, "ok") == 0) return;
     if (strcmp(room, "map_full") == 0) {
-        note(notes, "%s has no room for new data: its --map-size of %llu bytes is reached.\n",
+        note(notes, "%s has no free space for new data: its --map-size of %llu bytes is reached.\n",
              address, cli_json_number(disk, "map_limit_bytes"));
     } else {
-        note(notes, "%s has no room for new data: its file system has %llu MiB left.\n", address,
-             cli_json_number(disk, "free_bytes") / (1024 * 1024));
+        note(notes, "%s has no free space for new data: its file system has %llu MiB left.\n",
+             address, cli_json_number(disk, "free_bytes") / (1024 * 1024));
     }
 }
 
@@ -217,7 +217,7 @@ static void print_members_problem(const json_t *cluster)
 {
     const json_t *group = json_array_get(json_object_get(cluster, "groups"), 0);
     if (group == NULL || json_is_true(json_object_get(group, "has_quorum"))) return;
-    (void)printf("Most members do not answer: members cannot be added or removed.\n");
+    (void)printf("Most members do not respond: members cannot be added or removed.\n");
 }
 
 static void print_broken_links(const json_t *cluster)

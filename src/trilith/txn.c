@@ -70,7 +70,7 @@ static int print_answer(const struct cli *cli, const struct trilith_answer *answ
     }
     json_t *root = json_loadb(body, answer->body_bytes, JSON_ALLOW_NUL, NULL);
     if (root == NULL) {
-        (void)fprintf(stderr, "trilith: txn: the answer is not JSON\n");
+        (void)fprintf(stderr, "trilith: txn: the response is not JSON\n");
         return TRILITH_ERROR;
     }
     print_table(root);

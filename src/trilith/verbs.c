@@ -56,7 +56,7 @@ static int print_json(json_t *taken)
     char *text = taken != NULL ? json_dumps(taken, JSON_COMPACT) : NULL;
     json_decref(taken);
     if (text == NULL) {
-        (void)fprintf(stderr, "trilith: the answer cannot be shown as JSON\n");
+        (void)fprintf(stderr, "trilith: the response cannot be shown as JSON\n");
         return TRILITH_ERROR;
     }
     cli_write_json(text);
@@ -129,7 +129,7 @@ static int print_write(const struct cli *cli, const char *key, const struct tril
     }
     json_t *root = json_loads(body, 0, NULL);
     if (root == NULL) {
-        (void)fprintf(stderr, "trilith: %s: the answer is not JSON\n", key);
+        (void)fprintf(stderr, "trilith: %s: the response is not JSON\n", key);
         return TRILITH_ERROR;
     }
     if (cli->format == CLI_FORMAT_RAW) {

@@ -66,7 +66,7 @@ static const struct {
     [SETTING_REQUEST_TIMEOUT] = {"request-timeout",
                                  "TIME",
                                  {NULL, NULL},
-                                 "An answer is given within this time (5s)"},
+                                 "Every request gets a response within this time (5s)"},
     [SETTING_START_TIMEOUT] = {"start-timeout",
                                "TIME",
                                {NULL, NULL},

@@ -116,7 +116,7 @@ static void carry_out(char *line)
     FILE *stream = ask(&command);
     int status = stream != NULL ? read_head(stream) : 0;
     if (status == 0) {
-        (void)printf("The server does not answer\n");
+        (void)printf("The server does not respond\n");
     } else if (status < 400) {
         print_body(stream);
     } else {

@@ -50,7 +50,7 @@ def expect_refused(cluster, code):
 def expect_no_room(node, code):
     """Expects that the node reports that it has no room."""
     wait_for(node.ready, 10, "a node without room to be ready", node)
-    assert b"no room for new data" in node.request("GET", "/readyz").body
+    assert b"no free space for new data" in node.request("GET", "/readyz").body
     verbose = node.request("GET", "/readyz?verbose").json()
     assert verbose["ready"] and verbose["room"] == code and "can_lose" in verbose, verbose
     assert node.request("GET", "/v1/status").json()["disk"]["room"] == code
@@ -79,14 +79,14 @@ def map_limit():
         count, error = fill(cluster, "map_full", 600)
         assert "--map-size" in error["message"], error
         assert count > 100, count
-        wait_for(lambda: all(b"no room" in n.request("GET", "/readyz").body for n in cluster.nodes), 15,
+        wait_for(lambda: all(b"no free space" in n.request("GET", "/readyz").body for n in cluster.nodes), 15,
                  "all to have no room")
         for node in cluster.nodes:
             expect_no_room(node, "map_full")
         expect_refused(cluster, "map_full")
         assert cluster.leader().metrics()["trilith_can_lose"] < 0
         text = status_text(cluster)
-        assert "Too few voters have room" in text and "--map-size" in text, text
+        assert "Too few voters have free space" in text and "--map-size" in text, text
         for node in cluster.nodes:
             node.kill()
         for node in cluster.nodes:
@@ -172,7 +172,7 @@ def leader_full(cluster, images):
         answer = node.request("POST", "/v1/cluster/leader", body=body)
         assert answer.status == 409 and answer.json()["error"]["code"] == "no_space", answer
     text = status_text(cluster)
-    assert f"{leader.address} has no room for new data" in text, text
+    assert f"{leader.address} has no free space for new data" in text, text
     image.release()
     wait_for(lambda: now.request("GET", "/v1/cluster").json()["can_lose"] == 1, 10, "the cluster to report the room")
     print(f"space: the leader's disk is nearly full: another one leads after {moved:.2f} s, {number} writes, "

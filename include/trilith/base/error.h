@@ -23,7 +23,7 @@
     X(TL_ERR_NEWER_FORMAT, -8, "written by a newer version")                  \
     X(TL_ERR_NOT_LEADER, -9, "this node is not the leader")                   \
     X(TL_ERR_NO_LEADER, -10, "no leader is known")                            \
-    X(TL_ERR_NO_QUORUM, -11, "no quorum of the voters answers")               \
+    X(TL_ERR_NO_QUORUM, -11, "a majority of the replicas is not reachable")   \
     X(TL_ERR_REPLACED, -12, "another entry took its place")                   \
     X(TL_ERR_TIMEOUT, -13, "the deadline passed")                             \
     X(TL_ERR_UNKNOWN, -14, "the outcome is unknown")                          \

@@ -34,10 +34,10 @@ static void get_health(const struct http_server *server, struct health *out_heal
 static const char *find_warning(const struct node_status *node)
 {
     if (node->groups_count > 0 && node->space_lack == TL_ERR_MAP_FULL) {
-        return "no room for new data: --map-size is reached";
+        return "no free space for new data: --map-size is reached";
     }
     if (node->groups_count > 0 && node->space_lack != TL_OK) {
-        return "no room for new data: the file system is nearly full";
+        return "no free space for new data: the file system is nearly full";
     }
     return node->view_warning[0] != '\0' ? node->view_warning : NULL;
 }

@@ -119,13 +119,14 @@ static void add_disk(struct text *text, const struct node_metrics *metrics,
     add_buckets(text, "log_batch_entries", "", &metrics->log_batch_entries, 1);
     add_seconds(text, "flush_seconds", "Table flushes.", &metrics->flush_us);
     add_counter(text, "flushes_total", "Generations flushed to the table.", metrics->flushes_count);
-    add_counter(text, "log_queries_total", "Looks of clients at the log.",
+    add_counter(text, "log_queries_total", "Queries of the log by clients.",
                 metrics->log_queries_count);
     add_counter(text, "log_entries_verified_total", "Log records read back and checked.",
                 metrics->log_entries_verified_count);
     add_gauge(text, "log_commit_age_ms", "Age of the oldest unfinished log commit.",
               node->log_commit_age_ms);
-    add_gauge(text, "log_commit_slow", "Whether that is older than half a second.",
+    add_gauge(text, "log_commit_slow",
+              "Whether the oldest unfinished log commit is older than half a second.",
               node->is_log_commit_slow ? 1 : 0);
     add_counter(text, "log_commits_slow_total", "Log commits older than half a second.",
                 metrics->log_commits_slow_count);
@@ -163,7 +164,7 @@ static void add_space(struct text *text, const struct node_metrics *metrics,
               node->map_limit_bytes);
     add_gauge(text, "free_bytes", "Free space of the data directory's file system.",
               node->free_bytes);
-    add_gauge(text, "has_room", "Whether this node would take new data as a leader.",
+    add_gauge(text, "has_room", "Whether this node would accept new data as a leader.",
               node->space_lack == TL_OK ? 1 : 0);
     add_member_values(text, "member_free_bytes",
                       "Free space of a member's file system, as last reported.", node,
@@ -172,7 +173,7 @@ static void add_space(struct text *text, const struct node_metrics *metrics,
                       "Bytes until a member's table or log reaches its limit, as last reported.",
                       node, node->member_map_free_bytes);
     add_counter(text, "writes_without_space_total",
-                "Writes refused by this leader for want of space.",
+                "Writes refused by this leader for lack of space.",
                 metrics->writes_without_space_count);
 }
 
@@ -187,7 +188,7 @@ static void add_writes(struct text *text, const struct node_metrics *metrics)
     add_line(text, "writes_total", "outcome=\"unknown\"", metrics->writes_unknown_count);
     add_counter(text, "writes_forwarded_total", "Writes sent on to the leader.",
                 metrics->writes_forwarded_count);
-    add_counter(text, "replays_total", "Idempotent repeats answered from the record.",
+    add_counter(text, "replays_total", "Repeated writes that got the recorded result.",
                 metrics->replays_count);
 }
 
@@ -245,9 +246,9 @@ static void add_node(struct text *text, const struct http_server *server,
         text_add_i64(text, can_lose);
         text_add_string(text, "\n");
     }
-    add_gauge(text, "requests_waiting", "Requests the node is at work on.",
-              node->requests_waiting_count);
-    add_gauge(text, "request_bytes_waiting", "Bytes of those.", node->request_bytes_waiting);
+    add_gauge(text, "requests_waiting", "Requests in progress.", node->requests_waiting_count);
+    add_gauge(text, "request_bytes_waiting", "Bytes of the requests in progress.",
+              node->request_bytes_waiting);
     add_gauge(text, "members", "Members of the placement, leaving ones too.", node->members_count);
     add_gauge(text, "members_removed", "Removed stores that are remembered.", node->removed_count);
     add_gauge(text, "placement_epoch", "Changes of the placement so far.", node->placement_epoch);
@@ -296,15 +297,16 @@ static const struct {
     {"raft_elections_started_total", "counter", "Elections begun by this node."},
     {"raft_elections_won_total", "counter", "Elections won by this node."},
     {"raft_leader_changes_total", "counter", "New leaders seen."},
-    {"raft_messages_dropped_total", "counter", "Messages of strangers or of other groups."},
+    {"raft_messages_dropped_total", "counter",
+     "Messages from unknown replicas or for other groups."},
     {"raft_read_rounds_total", "counter", "Quorum rounds for reads begun by this leader."},
     {"raft_chain_mismatches_total", "counter", "Appends that did not fit the hash chain."},
     {"raft_leader_transfers_total", "counter", "Transfers of leadership begun by this leader."},
-    {"raft_disk_stalls_total", "counter", "Of these, because its disk hung."},
+    {"raft_disk_stalls_total", "counter", "Transfers of leadership because the disk hung."},
     {"raft_voters", "gauge", "Voters of the newest configuration."},
-    {"raft_learners", "gauge", "Its learners."},
+    {"raft_learners", "gauge", "Learners of the newest configuration."},
     {"raft_outgoing", "gauge", "Voters of the configuration that is being left; 0: none is."},
-    {"diverged", "gauge", "1: this state is not that of most replicas; nothing is served."},
+    {"diverged", "gauge", "1: this replica differs from most others; nothing is served."},
     {"digest_differing_members", "gauge", "Members whose state is not this replica's."},
 };
 
@@ -415,13 +417,14 @@ static void add_shards(struct text *text, struct http_server *server,
               shard_of_node(server));
     add_shard_values(text, "shard_tablets", "Tablets of a shard.", shards, count, count_tablets);
     add_shard_values(text, "shard_tablets_without_leader",
-                     "Of these: no leader that hears a quorum is known.", shards, count,
+                     "Tablets of a shard without a known leader with a quorum.", shards, count,
                      count_without_leader);
     add_shard_values(text, "shard_tablets_without_quorum",
-                     "Of these: too few replicas are connected.", shards, count,
+                     "Tablets of a shard with too few connected replicas.", shards, count,
                      count_without_quorum);
-    add_shard_values(text, "shard_can_lose", "As can_lose, of the tablets of a shard.", shards,
-                     count, can_lose_of);
+    add_shard_values(text, "shard_can_lose",
+                     "Voters that may fail before a tablet of the shard stops.", shards, count,
+                     can_lose_of);
     uint32_t known_count = 0; /* a sum that lacks a tablet would look like a loss */
     for (uint32_t i = 0; i < count; i++) {
         if (shards[i].has_sizes) shards[known_count++] = shards[i];
@@ -489,7 +492,7 @@ static void add_requests(struct text *text, const struct http_counters *counters
     };
     _Static_assert(TL_COUNT_OF(families) == FAMILIES_COUNT, "a name for each");
     _Static_assert(TL_COUNT_OF(methods) == METHODS_COUNT, "a name for each");
-    add_head(text, "http_requests_total", "counter", "Requests answered.");
+    add_head(text, "http_requests_total", "counter", "Requests that got a response.");
     for (size_t family = 0; family < FAMILIES_COUNT; family++) {
         for (size_t method = 0; method < METHODS_COUNT; method++) {
             for (size_t i = 0; i < STATUSES_COUNT; i++) {
@@ -513,7 +516,8 @@ static void add_http(struct text *text, const struct http_server *server)
                 counters->unreadable_count);
     add_counter(text, "http_bodies_too_large_total", "Bodies cut off by the HTTP parser.",
                 counters->bodies_too_large_count);
-    add_counter(text, "http_abandoned_total", "Clients that went before their answer.",
+    add_counter(text, "http_abandoned_total",
+                "Requests whose client disconnected before the response.",
                 counters->abandoned_count);
     add_counter(text, "http_connections_accepted_total", "Connections accepted.",
                 counters->connections_accepted_count);
@@ -527,9 +531,9 @@ static void add_http(struct text *text, const struct http_server *server)
                 "Connections that ended without a request: silent, too slow, not HTTP.",
                 counters->requestless_count);
     add_counter(text, "http_given_up_total",
-                "Connections ended for want of room, or over what was arriving.",
+                "Connections closed to free memory, or because of invalid input.",
                 counters->given_up_count);
-    add_gauge(text, "http_held_bytes", "Bodies and answers that wait for clients.",
+    add_gauge(text, "http_held_bytes", "Memory of bodies and responses that wait for clients.",
               server->held_bytes);
     add_gauge(text, "http_held_limit_bytes", "--client-memory.", server->options.held_bytes_max);
     add_gauge(text, "http_connections", "Connections open.", server->connections_count);
@@ -539,8 +543,8 @@ static void add_http(struct text *text, const struct http_server *server)
 
 static void add_scans(struct text *text, const struct http_counters *counters)
 {
-    add_counter(text, "scan_rows_total", "Rows given out in pages.", counters->scan_rows_count);
-    add_counter(text, "scan_pages_cut_total", "Pages that ended for want of time.",
+    add_counter(text, "scan_rows_total", "Rows returned in pages.", counters->scan_rows_count);
+    add_counter(text, "scan_pages_cut_total", "Pages that ended early because their time was up.",
                 counters->scan_pages_cut_count);
     add_counter(text, "scan_count_slices_total", "Turns of counts that another turn followed.",
                 counters->scan_slices_count);
@@ -560,14 +564,15 @@ static void add_process(struct text *text, const struct http_server *server)
 static void add_tentative(struct text *text, const struct node_metrics *metrics,
                           const struct node_status *node)
 {
-    add_gauge(text, "tentative_writes", "Writes kept here until they can be sent.",
+    add_gauge(text, "tentative_writes", "Tentative writes that this node has not sent yet.",
               node->tentative_count);
-    add_gauge(text, "tentative_write_bytes", "Their bytes.", node->tentative_bytes);
-    add_counter(text, "tentative_writes_total", "Writes taken without a quorum.",
+    add_gauge(text, "tentative_write_bytes", "Bytes of the unsent tentative writes.",
+              node->tentative_bytes);
+    add_counter(text, "tentative_writes_total", "Writes accepted without a quorum.",
                 metrics->tentative_writes_count);
-    add_counter(text, "tentative_writes_committed_total", "Of these, committed later.",
+    add_counter(text, "tentative_writes_committed_total", "Tentative writes that were committed.",
                 metrics->tentative_committed_count);
-    add_counter(text, "tentative_writes_dropped_total", "Of these, dropped.",
+    add_counter(text, "tentative_writes_dropped_total", "Tentative writes that were dropped.",
                 metrics->tentative_dropped_count);
     add_counter(text, "reads_tentative_total", "Reads served without a quorum.",
                 metrics->reads_tentative_count);

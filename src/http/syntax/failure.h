@@ -58,8 +58,7 @@ struct failure {
     X(REFUSAL_MEMBER, 400, "bad_request",                                                          \
       "the body must be a JSON object with one field, address")                                    \
     X(REFUSAL_LEADER, 400, "bad_request",                                                          \
-      "the body must be a JSON object with the optional fields group (a number) and to (an "       \
-      "address)")                                                                                  \
+      "the body must be a JSON object with the optional fields group and address")                 \
     X(REFUSAL_RESHARD, 400, "bad_request",                                                         \
       "the body must be a JSON object with one field, shards (1 to 24)")                           \
     X(REFUSAL_GROUP, 404, "no_group", "this node has no such group")                               \
@@ -69,7 +68,8 @@ struct failure {
       "the default peer port, PORT + 10000, is above 65535; use HOST:PORT/PEERPORT")               \
     X(REFUSAL_VALUE_LARGE, 413, "value_too_large", "the value is larger than --max-value-size")    \
     X(REFUSAL_BODY_LARGE, 413, "body_too_large", "the body is too large for this resource")        \
-    X(REFUSAL_LIMIT, 400, "bad_request", "limit must be 1 to 1000, and cannot be used with count") \
+    X(REFUSAL_LIMIT, 400, "bad_request",                                                           \
+      "limit must be 1 to 1000, and cannot be used with count_only")                               \
     X(REFUSAL_TXN_LARGE, 413, "txn_too_large", "the transaction is larger than 1 MiB")             \
     X(REFUSAL_TXN_CONDITION, 400, "bad_request",                                                   \
       "If-Match and If-None-Match do not apply to a transaction; put conditions in its body")      \

@@ -254,7 +254,7 @@ static void refuse_by_verdict(struct node_change *change, enum placement_verdict
                "a member has this address, or this peer address, together with another");
         break;
     case PLACEMENT_FULL:
-        refuse(change, "too_many_members", "there is no room for another store");
+        refuse(change, "too_many_members", "the cluster has the largest number of members");
         break;
     case PLACEMENT_LAST:
         refuse(change, "last_voter", "the last voter cannot be removed");
@@ -453,7 +453,7 @@ static enum placement_verdict plan_change(struct node_change *change, struct pla
     report->is_changed = verdict == PLACEMENT_CHANGED;
     if (report->is_changed && takes_away && placement_can_lose(next, is_able, change) < 0) {
         refuse(change, "would_lose_quorum",
-               "the remaining voters that answer would be no majority");
+               "the remaining voters that respond would not be a majority");
     }
     return verdict;
 }
@@ -536,7 +536,7 @@ static void refuse_silent(struct node_change *change)
 {
     TL_ASSERT(change->kind == NODE_CHANGE_ADD);
     if (rest_for_answer(change)) return;
-    refuse(change, "no_answer", "no node answers at this address; start it with --join first");
+    refuse(change, "no_answer", "no node responds at this address; start it with --join first");
     finish(change, TL_OK);
 }
 

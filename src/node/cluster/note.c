@@ -74,7 +74,7 @@ const char *node_birth_word_text(enum birth_word word)
         return "its cluster has two voters, of which this address is one: the other alone cannot "
                "replace it";
     case BIRTH_WORD_FULL:
-        return "its cluster has no room for another store";
+        return "its cluster has the largest number of members";
     case BIRTH_WORD_OTHER_PORT:
         return "its cluster knows this address, or this peer address, together with another";
     }

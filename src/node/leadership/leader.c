@@ -254,11 +254,12 @@ void node_group_yield(struct node_group *group)
     enum tl_err err = raft_transfer(group->raft, successor);
     TL_ASSERT(err == TL_OK); /* it leads, and the successor is a voter that stays */
     const struct member *member = node_member(node, node_store_of(node, successor));
-    node_log(node, LOG_LEVEL_WARN, "hand_over",
-             "group=%u to=%s reason=\"no room for new data\" free_bytes=%llu map_free_bytes=%llu",
-             group->id, member != NULL ? member->address : "-",
-             (unsigned long long)node->store.space.free_bytes,
-             (unsigned long long)node->store.space.map_free_bytes);
+    node_log(
+        node, LOG_LEVEL_WARN, "hand_over",
+        "group=%u to=%s reason=\"no free space for new data\" free_bytes=%llu map_free_bytes=%llu",
+        group->id, member != NULL ? member->address : "-",
+        (unsigned long long)node->store.space.free_bytes,
+        (unsigned long long)node->store.space.map_free_bytes);
 }
 
 /* ---- preferred leaders ---- */

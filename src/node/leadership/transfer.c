@@ -87,8 +87,9 @@ static const struct {
     [TRANSFER_LAGGING] = {"not_caught_up", "the node lacks too much of the log"},
     [TRANSFER_NO_SUCCESSOR] = {"no_successor", "no other voter could take over"},
     [TRANSFER_OTHER] = {"other_elected", "another node was elected meanwhile"},
-    [TRANSFER_NO_SPACE] = {"no_space", "the node has no room for new data: its file system is "
-                                       "nearly full, or its --map-size is reached"},
+    [TRANSFER_NO_SPACE] = {"no_space",
+                           "the node has no free space for new data: its file system is "
+                           "nearly full, or its --map-size is reached"},
 };
 
 static enum transfer_verdict verdict_of(const struct node_leader_transfer_report *report)
