@@ -155,7 +155,7 @@ def damaged_files(cluster):
     row, end = '{"key":"damaged/%d","value":"v"}\n', '{"keys":2}\n'
     cases = (
         (row % 1 + "}\n" + end, "line 2: it is not a JSON object"),
-        (row % 1 + '{"key":"damaged/2","value":"v","content_type":"none"}\n' + end, "line 2: content_type is not"),
+        (row % 1 + '{"key":"damaged/2","value":"v","content_type":"none"}\n' + end, "line 2: content_type must be"),
         (row % 1 + '{"key":"%s","value":"v"}\n' % ("k" * 481) + end, "line 2: the key is longer than 480 bytes"),
         (row % 1 + '{"key":"damaged/2","value":"%s"}\n' % ("v" * (VALUE_BYTES_MAX + 1)) + end, "line 2: "),
         (row % 1 + row % 2 + row % 3 + end, "line 4: it counts 2 keys, but 3 lines are before it"),

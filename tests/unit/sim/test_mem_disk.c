@@ -5,7 +5,7 @@
 #include <criterion/criterion.h>
 #include <signal.h>
 
-#include "../sim/mem_disk.h"
+#include "../../sim/mem_disk.h"
 #include "full_table.h"
 #include "log_entries.h"
 #include "trilith/base/crash_point.h"

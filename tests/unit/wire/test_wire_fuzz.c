@@ -3,7 +3,7 @@
 #include <criterion/criterion.h>
 #include <stdlib.h>
 
-#include "../fuzz/fuzz_wire.h"
+#include "../../fuzz/fuzz_wire.h"
 #include "trilith/base/prng.h"
 #include "wire_samples.h"
 
