@@ -2,8 +2,11 @@
  *
  * Only a group's leader knows which replicas are complete. A replica counts if the leader
  * replicates to it, it has the committed entries, and its node responds here with the expected
- * store and is ready. Under load a follower is always a few entries behind, so a negative result is
- * checked again a little later, against the commit indexes of the first check.
+ * store and is ready.
+ *
+ * The check runs twice, and the second result decides. The pause lets the leaders notice a failure
+ * that has just happened. It also lets followers, which always lag a little under load, reach the
+ * commit indexes of the first check.
  */
 
 #include <jansson.h>
@@ -13,11 +16,12 @@
 
 #include "cli.h"
 
+#include "trilith/wire/conf_entry.h"
 #include "trilith/wire/tablet.h"
 
 #define VERB "members can-stop"
 #define GROUPS_COUNT (TABLETS_COUNT + 1u)
-#define CATCH_UP_MS 500
+#define PAUSE_MS 700 /* more than two default election timeouts */
 
 /* A later value is the worse result. */
 enum obstacle { NO_OBSTACLE, LOSES_QUORUM, LOSES_LAST_COPY, IS_UNKNOWN, OBSTACLES_COUNT };
@@ -76,6 +80,11 @@ static const char *find_defect(const struct check *check, const struct cli_membe
     const json_t *group = cli_find_group(leader->cluster, id);
     if (lists(json_object_get(group, "differing"), address))
         return "its state differs from the leader's";
+    /* A group that is already full must not prevent the restarts that give it more space. */
+    bool accepts_data = id > 0 && !cli_is_out_of_space(group);
+    if (accepts_data && cli_is_out_of_space(json_object_get(member->status, "disk"))) {
+        return "it has no free space for new data";
+    }
     if (member == leader) return NULL;
     const json_t *peer = find_only(json_object_get(group, "peers"), address);
     if (peer == NULL) return "its replica is being replaced";
@@ -87,12 +96,32 @@ static const char *find_defect(const struct check *check, const struct cli_membe
 
 /* ---- groups ---- */
 
+/* Returns the largest number of the members that are connected to one of them, which could be their
+ * leader. Adds the members that lack a connection to `uncounted`. */
+static size_t count_connected(const struct cli_member *const *members, size_t count,
+                              json_t *uncounted)
+{
+    size_t most = 0;
+    for (size_t i = 0; i < count; i++) {
+        size_t connected = 0;
+        for (size_t k = 0; k < count; k++)
+            connected += i == k || !cli_is_link_down(members[i], members[k]);
+        if (connected < count) {
+            cli_json_put(uncounted, members[i]->address,
+                         json_string("its link to another voter is broken"));
+        }
+        if (connected > most) most = connected;
+    }
+    return most;
+}
+
 /* Judges one half of a configuration. */
 static enum obstacle judge_voters(struct check *check, const struct cli_member *leader, uint32_t id,
                                   const json_t *voters)
 {
     if (!lists(voters, check->address)) return NO_OBSTACLE;
     json_t *uncounted = json_object();
+    const struct cli_member *counted[RAFT_MEMBERS_MAX];
     size_t count = 0;
     size_t i;
     json_t *voter;
@@ -101,10 +130,13 @@ static enum obstacle judge_voters(struct check *check, const struct cli_member *
         const char *address = json_string_value(voter); /* NULL: the store was removed */
         if (address == NULL || strcmp(address, check->address) == 0) continue;
         const char *defect = find_defect(check, leader, id, address);
-        if (defect != NULL) cli_json_put(uncounted, address, json_string(defect));
-        count += defect == NULL;
+        if (defect != NULL) {
+            cli_json_put(uncounted, address, json_string(defect));
+        } else if (count < RAFT_MEMBERS_MAX) {
+            counted[count++] = cli_survey_find(&check->survey, address);
+        }
     }
-    bool keeps_quorum = count > json_array_size(voters) / 2;
+    bool keeps_quorum = count_connected(counted, count, uncounted) > json_array_size(voters) / 2;
     if (!keeps_quorum) (void)json_object_update(check->uncounted, uncounted);
     json_decref(uncounted);
     if (keeps_quorum) return NO_OBSTACLE;
@@ -221,10 +253,10 @@ static void print_text(const struct check *check)
 
 int cli_can_stop(struct cli *cli)
 {
-    static const struct timespec pause = {.tv_nsec = CATCH_UP_MS * 1000000L};
+    static const struct timespec pause = {.tv_nsec = PAUSE_MS * 1000000L};
     struct check check = {.address = cli->args[1], .uncounted = json_object()};
     int code = run_check(cli, &check);
-    if (code == TRILITH_OK && code_of(&check) != TRILITH_OK) {
+    if (code == TRILITH_OK) {
         (void)nanosleep(&pause, NULL); /* waking early is harmless */
         code = run_check(cli, &check);
     }

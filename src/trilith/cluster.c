@@ -83,7 +83,7 @@ static void count_leader(json_t *leaders, const char *address)
     (void)json_array_append_new(leaders, json_pack("{s:s, s:i}", "address", address, "tablets", 1));
 }
 
-static bool is_out_of_space(const json_t *object)
+bool cli_is_out_of_space(const json_t *object)
 {
     const char *room = json_string_value(json_object_get(object, "room"));
     return room != NULL && strcmp(room, "ok") != 0; /* only leaders send it for a group */
@@ -102,7 +102,7 @@ static void correct_shard(const struct cli_survey *survey, json_t *shard)
         if (cli_json_integer(source, "can_lose") < least)
             least = cli_json_integer(source, "can_lose");
         if (leader == NULL) continue;
-        if (is_out_of_space(source)) {
+        if (cli_is_out_of_space(source)) {
             cli_json_put(shard, "room", json_incref(json_object_get(source, "room")));
         }
         if ((unled >> tablet & 1) != 0)
@@ -147,6 +147,11 @@ static bool is_up(const struct cli_member *member)
     return member->status != NULL || json_is_true(json_object_get(member->entry, "live"));
 }
 
+bool cli_is_link_down(const struct cli_member *one, const struct cli_member *other)
+{
+    return json_is_false(live_for(one, other)) || json_is_false(live_for(other, one));
+}
+
 /* Returns the pairs of members that are up and have no connection with each other. */
 static json_t *find_broken_links(const struct cli_survey *survey)
 {
@@ -155,9 +160,7 @@ static json_t *find_broken_links(const struct cli_survey *survey)
         for (size_t k = i + 1; k < survey->members_count; k++) {
             const struct cli_member *one = &survey->members[i];
             const struct cli_member *other = &survey->members[k];
-            bool is_broken =
-                json_is_false(live_for(one, other)) || json_is_false(live_for(other, one));
-            if (!is_broken || !is_up(one) || !is_up(other)) continue;
+            if (!cli_is_link_down(one, other) || !is_up(one) || !is_up(other)) continue;
             (void)json_array_append_new(links, json_pack("[s, s]", one->address, other->address));
         }
     }
@@ -227,7 +230,7 @@ static bool is_any_out_of_space(const json_t *cluster, const char *name)
     json_t *element;
     json_array_foreach(json_object_get(cluster, name), i, element)
     {
-        if (is_out_of_space(element)) return true;
+        if (cli_is_out_of_space(element)) return true;
     }
     return false;
 }

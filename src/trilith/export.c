@@ -202,10 +202,13 @@ static int export_replica(struct export *export, uint32_t group)
 
 static int export_tablets(struct export *export)
 {
+    /* The only member has all keys, and may refuse other reads with other_cluster. */
+    bool is_alone = json_array_size(json_object_get(export->cluster, "members")) == 1;
     int code = TRILITH_OK;
     for (uint32_t group = 1; group <= TABLETS_COUNT && code == TRILITH_OK; group++) {
         if (!is_listed(export, "tablets", group)) continue;
-        bool is_local = export->documents != NULL && is_listed(export, "without_leader", group);
+        bool is_local =
+            export->documents != NULL && (is_alone || is_listed(export, "without_leader", group));
         code = is_local ? export_replica(export, group)
                         : export_group(export, export->cli->client, group, NULL);
     }

@@ -59,7 +59,7 @@ static const char doc[] =
     "\n"
     "Exit codes: 0 ok, 1 error, 2 usage, 3 not found, 4 condition failed,\n"
     "5 unavailable, 6 outcome unknown. status exits with 5 when writes are refused,\n"
-    "and --dry-run with 1 when the action would be refused. Endpoints also come\n"
+    "and --dry-run fails when the action would be refused. Endpoints also come\n"
     "from TRILITH_ENDPOINTS.";
 
 enum {

@@ -146,6 +146,21 @@ def can_stop_refuses_the_second_of_three(cluster):
     expect([a], ["status"], 0, "Cannot lose another node.", absent=["is broken"])
 
 
+def can_stop_counts_broken_links_and_full_disks(cluster):
+    a, b, c = cluster.nodes
+    expect([a], can_stop(a), 0)
+    fault(b, "failLink", c.address)
+    expect([a], can_stop(a), 4)
+    fault(b, "fixLink", c.address)
+    expect([a], can_stop(a), 0)
+    fault(b, "fullDisk", "on")
+    expect([a], can_stop(c), 4, f"{b.address} does not count: it has no free space")
+    fault(a, "fullDisk", "on")
+    expect([a], can_stop(c), 0)           # writes are refused already, and a restart may be the remedy
+    for node in a, b:
+        fault(node, "fullDisk", "off")
+
+
 def status_and_can_stop_fail_without_a_quorum(cluster):
     a, b, _ = cluster.nodes
     b.kill()
@@ -226,7 +241,7 @@ def emptied_founder_is_not_taken_for_the_member():
                 node.kill()
             _, errors = shell.communicate("put 'stone' 2\n")
         assert shell.returncode != 0 and "different clusters" in errors, errors
-        assert founder.get("stone").status != 200
+        assert founder.get("stone?consistency=local").status != 200
 
 
 def main():
@@ -235,8 +250,8 @@ def main():
     emptied_founder_is_not_taken_for_the_member()
     common = commands_match_endpoints_to_members_by_id, status_fails_while_disks_are_full, refused_dry_run_fails
     with Cluster(3, options=FAULTS) as cluster:
-        for check in (*common, status_fails_if_the_endpoint_is_cut_off, can_stop_refuses_the_second_of_three,
-                      status_and_can_stop_fail_without_a_quorum):
+        for check in (*common, status_fails_if_the_endpoint_is_cut_off, can_stop_counts_broken_links_and_full_disks,
+                      can_stop_refuses_the_second_of_three, status_and_can_stop_fail_without_a_quorum):
             check(cluster)
     with Cluster(6, options=[*FAULTS, "--shards", "2"]) as cluster:
         for check in (*common, status_shows_a_broken_link_and_no_lost_quorum, can_stop_names_the_tablets_of_the_weak_shard):

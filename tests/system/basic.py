@@ -708,10 +708,9 @@ def foreign_cluster(cluster):
         goes.dir += "-another"
         goes.start(view=goes.address)  # a cluster of its own where a member of another one was
         wait_for(lambda: "event=other_cluster" in goes.log_text(), 30, "the new cluster to be called", goes)
-        goes.patience = 30
         name = 'trilith_peer_connections_refused_total{reason="foreign_cluster"}'
         wait_for(lambda: goes.metrics()[name] > 0, 20, "the refusal to be counted")
-        assert goes.get("theirs").status == 404 and goes.put("mine", "x").status == 201
+        assert goes.get("theirs?consistency=local").status == 404 and goes.put("mine", "x").status == 503
         assert stays.request("GET", "/v1/kv/theirs?consistency=local").body == b"x"
         assert stays.status()["has_quorum"] is False
     with Cluster(1) as other:

@@ -153,6 +153,9 @@ def an_emptied_founder_that_forms_a_new_cluster_is_not_ready():
         founder.empty()
         founder.start()
         wait_for(lambda: "belongs to another cluster" in readiness(founder).get("reason", ""), 30, "the reason", founder)
+        founder.patience = 0
+        assert founder.put("mine", "1").json()["error"]["code"] == "other_cluster" and founder.get("key0").status == 503
+        assert b"Exported 0 keys" in run_trilith([founder], "export", "--consistency", "local", "-", check=True).stderr
         founder.kill()
         founder.empty()
         founder.join = cluster.nodes[1]

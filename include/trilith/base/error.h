@@ -40,7 +40,8 @@
     X(TL_ERR_STALLED, -25, "what is decided waits for the disk")              \
     X(TL_ERR_AHEAD, -26, "further ahead than anything that is known")         \
     X(TL_ERR_MAP_FULL, -27, "the table or the log is as large as it may be")  \
-    X(TL_ERR_DENIED, -28, "not permitted, or not what was expected there")
+    X(TL_ERR_DENIED, -28, "not permitted, or not what was expected there")    \
+    X(TL_ERR_OTHER_CLUSTER, -29, "the address is a member of another cluster")
 
 enum tl_err {
 #define TL_ERR_ENUM(name, number, text) name = number,

@@ -109,21 +109,20 @@ static const char *find_process_obstacle(const struct node *node)
     return node_is_replaying(node) ? "replaying the log" : NULL;
 }
 
-static const char *find_member_obstacle(const struct node *node)
+static const char *find_member_obstacle(const struct node *node,
+                                        const struct node_readiness *readiness)
 {
     const struct placement_member *self = placement_find(node->placement, node->self);
     if (self == NULL) return "joining: group 0 has not been applied up to this node's addition";
+    if (self->role == MEMBER_LEARNER && readiness->without_leader != 0) {
+        return "replacing the previous store of this address, but some groups have no leader; if "
+               "a majority of their replicas is lost, see \"After a lost majority\" in "
+               "operations.md";
+    }
     if (self->role == MEMBER_LEARNER) {
         return "replacing the previous store of this address, which must be silent for 10 s first";
     }
     return NULL;
-}
-
-static bool is_claimed(const struct node *node)
-{
-    uint64_t claimed_ns = node->readiness.claimed_ns;
-    return node->peers_count == 1 && claimed_ns != 0 &&
-           node_monotonic_ns(node) < claimed_ns + CLAIM_KEPT_NS;
 }
 
 static void set_reason(struct node_readiness *readiness, const char *reason)
@@ -154,7 +153,7 @@ static bool judge_start(const struct node *node, struct wanted wanted,
     uint64_t lacking =
         wanted.all & (readiness->without_leader | readiness->catching_up | readiness->not_voting);
     uint64_t optional = state->is_replacing ? 0 : readiness->without_leader & ~wanted.own;
-    const char *obstacle = find_member_obstacle(node);
+    const char *obstacle = find_member_obstacle(node, readiness);
     if (obstacle != NULL) {
         set_reason(readiness, obstacle);
     } else if ((lacking & ~optional) != 0) {
@@ -183,11 +182,12 @@ static bool judge(const struct node *node, struct node_readiness *out_readiness)
     bool waits_for_leaders = false;
     if (obstacle != NULL) {
         set_reason(out_readiness, obstacle);
-    } else if (is_claimed(node)) {
+    } else if (node_is_claimed(node)) {
         (void)text_format(out_readiness->reason, sizeof out_readiness->reason,
-                          "%s belongs to another cluster that has this address as a member; empty "
-                          "this node's data directory and start it with --join, or remove the "
-                          "address from that cluster",
+                          "%s belongs to another cluster that has this address as a member; remove "
+                          "the address from that cluster, or save this node's keys with `trilith "
+                          "export --consistency local`, empty its data directory and start it with "
+                          "--join",
                           node->readiness.claimed_by);
     } else if ((data_groups & ~out_readiness->without_leader) == 0) {
         set_group_reason(out_readiness, data_groups);
@@ -230,11 +230,11 @@ void node_readiness_on_foreign_note(struct node *node, const struct birth_note *
                      placement_holder(theirs, node->options.address) != NULL;
     free(theirs);
     if (!is_listed) return;
-    if (!is_claimed(node)) {
+    if (!node_is_claimed(node)) {
         node_log(node, LOG_LEVEL_ERROR, "other_cluster",
                  "member=%s reason=\"its cluster has this address as a member\"", note->address);
     }
-    node->readiness.claimed_ns = TL_MAX(node->now_ns, 1u);
+    node->readiness.claimed_until_ns = node->now_ns + CLAIM_KEPT_NS;
     memcpy(node->readiness.claimed_by, note->address, sizeof note->address);
 }
 

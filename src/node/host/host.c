@@ -205,6 +205,11 @@ bool node_group_is_leaving(const struct node_group *group)
     return listed != NULL && listed->left != 0 && listed->joined == group->replica.joined;
 }
 
+bool node_is_claimed(const struct node *node)
+{
+    return node->peers_count == 1 && node->now_ns < node->readiness.claimed_until_ns;
+}
+
 bool node_reaches_quorum(const struct node *node)
 {
     uint32_t reached_count = 0;

@@ -42,6 +42,9 @@ bool node_group_votes(const struct node_group *group);
 /* Whether this node's replica is being removed from the group. It may not have applied its own
  * addition yet. */
 bool node_group_is_leaving(const struct node_group *group);
+/* Returns whether this is a one-node cluster whose address another cluster has recently called as
+ * that of its own member. The node's disk was then probably emptied by mistake. */
+bool node_is_claimed(const struct node *node);
 /* A majority of the voters is connected, self included. */
 bool node_reaches_quorum(const struct node *node);
 /* Entries that were committed before the start are still being applied. */

@@ -611,11 +611,11 @@ struct node_membership {
 /* The progress of the node's start, and other clusters that call it (cluster/readiness.c). Times
  * are 0 until their event has happened. */
 struct node_readiness_state {
-    bool has_started;        /* this process has been ready */
-    bool is_replacing;       /* this process has seen another member with its address */
-    uint64_t waits_since_ns; /* since when only leaders of optional groups are missing */
-    uint64_t alone_since_ns; /* when this process formed a one-node cluster */
-    uint64_t claimed_ns;     /* when another cluster last called this node as its member */
+    bool has_started;          /* this process has been ready */
+    bool is_replacing;         /* this process has seen another member with its address */
+    uint64_t waits_since_ns;   /* since when only leaders of optional groups are missing */
+    uint64_t alone_since_ns;   /* when this process formed a one-node cluster */
+    uint64_t claimed_until_ns; /* see node_is_claimed() */
     char claimed_by[ADDRESS_BYTES_MAX];
 };
 

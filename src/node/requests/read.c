@@ -130,6 +130,8 @@ enum tl_err node_read(struct node *node, struct node_read *read, bool *out_is_re
     read->state = READ_IDLE;
     read->is_tentative = false;
     enum tl_err err = node_admit_request(node);
+    /* Local reads let the operator export the keys before the data directory is emptied. */
+    if (err == TL_ERR_OTHER_CLUSTER && read->consistency == NODE_LOCAL) err = TL_OK;
     if (err != TL_OK) return err;
     struct node_group *group = node_find_group(node, read->group);
     TL_ASSERT(group != NULL || read->consistency == NODE_LOCAL);

@@ -47,7 +47,8 @@ TL_MUST_CHECK bool node_group_keep_write(struct node_group *group, struct node_w
 bool node_write_is_held(const struct node *node, const struct node_write *write);
 
 /* ---- wait.c ---- */
-/* Whether the node takes requests now: TL_OK, TL_ERR_STOPPING, TL_ERR_STARTING, TL_ERR_DIVERGED. */
+/* Returns TL_OK if the node accepts requests now, and otherwise TL_ERR_STOPPING, TL_ERR_STARTING,
+ * TL_ERR_DIVERGED or TL_ERR_OTHER_CLUSTER. */
 TL_MUST_CHECK enum tl_err node_admit_request(const struct node *node);
 /* Counts a waiting request of a group, with the bytes of its entry; false: the limit is reached. */
 bool node_begin_request(struct node *node, raft_group group, size_t bytes);

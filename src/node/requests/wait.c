@@ -15,7 +15,8 @@ enum tl_err node_admit_request(const struct node *node)
 {
     if (node->is_failed || node->is_draining) return TL_ERR_STOPPING;
     if (node->groups_count == 0) return TL_ERR_STARTING;
-    return node->digests.is_diverged ? TL_ERR_DIVERGED : TL_OK;
+    if (node->digests.is_diverged) return TL_ERR_DIVERGED;
+    return node_is_claimed(node) ? TL_ERR_OTHER_CLUSTER : TL_OK;
 }
 
 bool node_begin_request(struct node *node, raft_group group, size_t bytes)

@@ -182,6 +182,7 @@ Test(node_readiness, an_emptied_founder_that_forms_a_new_cluster_is_never_ready)
     site_start(founder);
     cr_assert_not(cluster_run(cluster, 30 * CLUSTER_S, is_ready, founder));
     cr_assert_not_null(strstr(readiness_of(founder).reason, "belongs to another cluster"));
+    cr_assert_eq(node_admit_request(founder->node), TL_ERR_OTHER_CLUSTER);
     site_kill(founder); /* the remedy that the reason names */
     site_empty_disk(founder);
     site_join(founder, &cluster->sites[1]);
