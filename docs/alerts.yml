@@ -10,8 +10,8 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} does not answer"
-          description: "The last lines of the node's log say why it has ended. Exit code 4 means that its disk is to be replaced."
+          summary: "{{ $labels.instance }} does not respond"
+          description: "The last lines of the node's log say why it exited. After exit code 4, replace its disk."
 
       - alert: TrilithNotReady
         expr: trilith_ready == 0
@@ -37,7 +37,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Writes stop when one more node fails"
-          description: "A voter is down, lags, has diverged or has no room. `trilith status` names it."
+          description: "A voter is down, lags, has diverged or has no free space. `trilith status` names it."
 
       - alert: TrilithReplicaLags
         # The replica has not applied an entry that was committed two minutes ago. The rule measures the lag in time,
@@ -53,29 +53,29 @@ groups:
         expr: trilith_digest_differing_members > 0 or trilith_diverged > 0
         labels: {severity: critical}
         annotations:
-          summary: "The state of {{ $labels.instance }} in group {{ $labels.group }} is not that of other replicas"
+          summary: "The state of {{ $labels.instance }} in group {{ $labels.group }} differs from that of other replicas"
           description: "A memory error, a disk error or a bug has changed the data of a node. See `Replicas that are not alike` in docs/operations.md."
 
       - alert: TrilithLeaderChangesOften
         expr: max by (job, group) (increase(trilith_raft_leader_changes_total[15m])) > 5
         labels: {severity: warning}
         annotations:
-          summary: "Group {{ $labels.group }} changes its leader again and again"
+          summary: "Group {{ $labels.group }} changes its leader frequently"
           description: "Links, disks or CPUs are too slow for heartbeats: compare trilith_loop_lag_seconds and trilith_log_commit_seconds of the nodes."
 
       - alert: TrilithRestartsOften
         expr: resets(trilith_uptime_seconds[1h]) > 2
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has been started {{ $value }} times within an hour"
-          description: "The node's log has the reason of each end. Do not let a node with a failing disk restart in a loop."
+          summary: "{{ $labels.instance }} has restarted {{ $value }} times within an hour"
+          description: "The node's log has the reason for each exit. Do not let a node with a failing disk restart in a loop."
 
       - alert: TrilithDiskSlow
         expr: histogram_quantile(0.99, sum by (job, instance, le) (rate(trilith_log_commit_seconds_bucket[5m]))) > 0.05
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: one of a hundred log commits takes longer than 50 ms"
+          summary: "{{ $labels.instance }}: 1 % of the log commits take longer than 50 ms"
           description: "Each write waits for a log commit on a majority of the nodes. Look for other load on the disk."
 
       - alert: TrilithDiskStalls
@@ -83,7 +83,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}: a log commit has taken longer than half a second"
-          description: "A leader with such a disk gives its leadership away. A commit that takes 20 s ends the node."
+          description: "A leader with such a disk transfers its leadership. After a commit of 20 s the node exits."
 
       - alert: TrilithNoRoom
         expr: trilith_has_room == 0
@@ -100,7 +100,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The file system of {{ $labels.instance }} will be full within four hours"
-          description: "Enlarge the volume, or make room beside the data directory."
+          description: "Enlarge the volume, or delete other files on it."
 
       - alert: TrilithMapNearlyFull
         expr: trilith_map_used_bytes / on (job, instance) group_left trilith_map_limit_bytes > 0.8
@@ -108,7 +108,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}: the table of group {{ $labels.group }} has {{ $value | humanizePercentage }} of --map-size"
-          description: "Start the nodes one after the other with a larger --map-size, or delete keys."
+          description: "Restart the nodes one at a time with a larger --map-size, or delete keys."
 
       - alert: TrilithLogNearlyFull
         expr: trilith_log_used_bytes / trilith_log_limit_bytes > 0.8
@@ -126,7 +126,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} answers more than one of a hundred requests with 429 or 5xx"
+          summary: "{{ $labels.instance }} fails more than 1 % of the requests with 429 or 5xx"
           description: "`What the errors mean` in docs/operations.md explains them. The label status of trilith_http_requests_total has the number."
 
       - alert: TrilithClientsRefused
@@ -135,7 +135,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} closes connections of clients"
-          description: "There are more than it has descriptors for (ulimit -n), or slow clients have used up --client-memory."
+          description: "The node has too few file descriptors (ulimit -n), or slow clients have used up --client-memory."
 
       - alert: TrilithLoopLags
         # Heartbeats are sent between turns of the event loop, and followers wait 300 ms for a heartbeat.
@@ -143,7 +143,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: one of a thousand turns of the loop takes longer than 100 ms"
+          summary: "{{ $labels.instance }}: 0.1 % of the turns of the event loop take longer than 100 ms"
           description: "The node has too little CPU: other processes of the machine, or a limit of its container, keep it waiting."
 
       - alert: TrilithTentativeWritesWait
@@ -151,12 +151,12 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} keeps {{ $value }} writes that only it has"
+          summary: "{{ $labels.instance }} has {{ $value }} tentative writes that no other node has"
           description: "They are sent when the node has a quorum again. Do not empty its data directory."
 
       - alert: TrilithTentativeWritesDropped
         expr: increase(trilith_tentative_writes_dropped_total[15m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has dropped writes that it had taken without a quorum"
-          description: "Lines tentative_write_dropped of its log have the keys and the reasons."
+          summary: "{{ $labels.instance }} has dropped tentative writes"
+          description: "The events tentative_write_dropped in its log have the keys and the reasons."
