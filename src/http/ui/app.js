@@ -59,7 +59,7 @@ function textOf(bytes) {
     }
 }
 
-/* Of JSON that has what is not UTF-8 in base64. */
+/* Returns the bytes of a key or value from JSON, which has base64 for bytes that are not UTF-8. */
 function bytesOf(text, encoding) {
     return encoding === "base64" ? Uint8Array.from(atob(text), c => c.charCodeAt(0)) : encode(text);
 }
