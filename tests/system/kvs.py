@@ -185,7 +185,9 @@ def add_and_remove(store):
 def lose_quorum(store):
     left, lost = store.nodes
     lost.kill()
-    wait_for(lambda: not left.status()["has_quorum"], 20, "the node to notice that it is alone", left)
+    # A tablet that still has its leader would append the PUT to its log, and could commit the PUT later.
+    wait_for(lambda: len(left.request("GET", "/readyz?verbose").json()["without_leader"]) == 25, 20,
+             "every group to notice that the node is alone", left)
     for method, fields in (("PUT", {"value": "v"}), ("GET", {}), ("DELETE", {})):
         began = time.monotonic()
         assert left.ask_once(method, "/kvs", key="key_2", **fields) == UNAVAILABLE
