@@ -469,7 +469,7 @@ struct judgement {
     bool is_of_altered; /* given by one that cannot know better */
     bool is_causal;
     bool is_kept;   /* the value of the one key comes from an outbox */
-    bool is_absent; /* the one key, at an index that the answer does not say */
+    bool is_absent; /* the key is absent, at an index that the response omits */
     bool is_count;  /* of the rows that the scan's range has: rows_count */
     uint64_t rows_count;
     /* transactions: a copy of what result has */
