@@ -11,6 +11,7 @@ trilith_SOURCES = src/trilith/bench.c src/trilith/can_stop.c src/trilith/cluster
     src/trilith/shell_editor.c src/trilith/shell_verbs.c src/trilith/status.c src/trilith/survey.c \
     src/trilith/txn.c src/trilith/verbs.c src/trilith/cli.h src/trilith/import_row.h \
     src/trilith/local_cluster.h src/trilith/progress.h src/trilith/shell.h \
+    src/trilith/output_file.c src/trilith/output_file.h \
     $(trilith_literal_sources) $(load_sources)
 trilith_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/bench $(JANSSON_CFLAGS) $(EDIT_CFLAGS) \
     -DPACKAGE_VERSION_TEXT='"$(PACKAGE_VERSION)"'
@@ -32,4 +33,9 @@ check_PROGRAMS += tests/unit/test_literal
 tests_unit_test_literal_SOURCES = tests/unit/trilith/test_literal.c $(trilith_literal_sources)
 tests_unit_test_literal_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/src/trilith $(CRITERION_CFLAGS)
 tests_unit_test_literal_LDADD = libbase.a $(CRITERION_LIBS) $(UNISTRING_LIBS) -lm
+check_PROGRAMS += tests/unit/test_output_file
+tests_unit_test_output_file_SOURCES = src/trilith/output_file.c src/trilith/output_file.h \
+    tests/unit/trilith/test_output_file.c
+tests_unit_test_output_file_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/src/trilith $(CRITERION_CFLAGS)
+tests_unit_test_output_file_LDADD = libbase.a $(CRITERION_LIBS)
 endif

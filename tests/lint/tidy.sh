@@ -93,7 +93,7 @@ errors=$(
             gsub(/[\200-\277]/, "", columns) # bytes that continue a UTF-8 character
             if (length(columns) > 100) report("line exceeds 100 columns")
         }
-        /(FIXME|TODO|XXX)/ { report("unfinished mark") }
+        /(FIXME|TODO|XXX)/ && !/XXXXXX"/ { report("unfinished mark") } # but not a template of mkstemp()
         /[^a-z_](strcpy|strcat|sprintf|gets|atoi|alloca|strtok|rand)\(/ { report("banned function") }
         /^ *(\/\/|\/\*) *(cr_(assert|expect)|TL_ASSERT)/ { report("commented-out assertion") }
         /(\.disabled|cr_skip)/ { report("skipped test") }

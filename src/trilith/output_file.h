@@ -1,0 +1,39 @@
+/* output_file.h - a private file that gets its name only when it is complete.
+ *
+ * Role:       Writes to a new file of mode 0600 with a unique name beside the target, and renames
+ *             it at the end. Only a regular file is ever replaced. The path "-" (standard output),
+ *             a FIFO and a character device are written directly.
+ * Errors:     A function that returns false has printed the reason on standard error.
+ * Thread:     one. A process has at most one such file open, because a signal handler removes the
+ *             temporary file after SIGINT, SIGTERM, SIGHUP and SIGXFSZ.
+ */
+
+#ifndef TRILITH_OUTPUT_FILE_H
+#define TRILITH_OUTPUT_FILE_H
+
+#include <limits.h>
+#include <stdbool.h>
+#include <stdio.h>
+
+struct output_file {
+    FILE *out;        /* The caller writes here. It is NULL when the file is not open. */
+    bool is_stream;   /* The output is written directly, and cannot be rewound or discarded. */
+    const char *verb; /* Error messages name this command. The string is borrowed. */
+    const char *path; /* The string is borrowed. */
+    char temporary[PATH_MAX]; /* It is empty for a stream. */
+};
+
+/* Opens the output. After a success, the caller must commit or discard it. */
+bool output_file_open(struct output_file *out_file, const char *verb, const char *path);
+
+/* Flushes the file to disk, gives it its name, and flushes the directory. It fails if any earlier
+ * write has failed. The file is closed in any case, and no temporary file remains. */
+bool output_file_commit(struct output_file *file);
+
+/* Closes the file and removes the temporary file. It does nothing if the file is not open. */
+void output_file_discard(struct output_file *file);
+
+/* Prints errno as the reason why a write to the file has failed. */
+void output_file_report(const struct output_file *file);
+
+#endif
