@@ -1070,6 +1070,7 @@ paths:
                         last: {type: integer}
                         commit: {type: integer}
                         applied: {type: integer}
+                        filled: {type: boolean, description: False while this node's replica is new and lacks part of the data}
                         voters: {type: array, items: {type: string, nullable: true}}
                         learners: {type: array, items: {type: string, nullable: true}}
                         outgoing: {type: array, items: {type: string, nullable: true}}

@@ -170,6 +170,18 @@ static void name_all_stores(const struct node *node, struct raft_status *status)
     for (uint32_t i = 0; i < status->peers_count; i++) name_stores(node, &status->peers[i].id, 1);
 }
 
+/* A replica that does not vote is filled if its log has reached a configuration from after its own
+ * addition, and it has applied what it knows to be committed. That configuration need not list a
+ * replica of a tablet, because a replica is removed from it before it is destroyed. */
+static bool is_filled(const struct node_group *group, const struct raft_status *raft)
+{
+    if (raft_conf_is_voter(&raft->conf, group->replica.id)) return true;
+    bool is_tablet = group->id > 0 && node_is_sharded(group->node);
+    bool has_reached_addition = is_tablet ? raft->conf.epoch >= group->replica.joined
+                                          : raft_conf_is_member(&raft->conf, group->replica.id);
+    return has_reached_addition && group->state.group.index >= raft->commit;
+}
+
 void node_get_group_status(const struct node *node, raft_group group,
                            struct node_group_status *out_status)
 {
@@ -191,6 +203,7 @@ void node_get_group_status(const struct node *node, raft_group group,
         out_status->replay_left = found->apply.replay_target - found->state.group.index;
     }
     raft_get_status(found->raft, &out_status->raft);
+    out_status->is_filled = !found->replica.is_muted && is_filled(found, &out_status->raft);
     name_all_stores(node, &out_status->raft);
     node_group_describe_digests(found, out_status);
 }

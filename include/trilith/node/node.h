@@ -657,6 +657,9 @@ struct node_group_status {
     uint32_t generation_keys_count;
     uint64_t replay_left;   /* entries up to the commit index known at start that are not applied */
     enum tl_err space_lack; /* why this node, as the leader, refuses new data; or TL_OK */
+    /* The replica has received all of the group's data, though it may have fallen behind since. A
+     * new replica has only a part of the data, or none. */
+    bool is_filled;
 };
 
 struct node_status {

@@ -390,13 +390,17 @@ static void serve_tablets(struct exchange *exchange)
 }
 
 /* Returns whether the scan reads the replica on this node. In a sharded cluster only a local scan
- * does: it also works when this replica is the only one left. */
+ * does. It reads any filled replica, even one that a move is about to remove, because that replica
+ * may be the only one left. */
 static bool is_read_here(const struct exchange *exchange)
 {
     struct http_server *server = exchange->server;
     if (!http_is_sharded(server)) return true;
-    return exchange->group != GROUP_NONE && exchange->options.consistency == NODE_LOCAL &&
-           node_serves(server->node, exchange->group);
+    if (exchange->group == GROUP_NONE || exchange->options.consistency != NODE_LOCAL) return false;
+    if (node_views(server->node, exchange->group) == NULL) return false;
+    struct node_group_status status;
+    node_get_group_status(server->node, exchange->group, &status);
+    return status.is_filled;
 }
 
 void scan_serve(struct exchange *exchange)

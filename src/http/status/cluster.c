@@ -185,6 +185,7 @@ static void put_group(json_t *array, const struct http_server *server,
     json_put_u64(group, "last", raft->last);
     json_put_u64(group, "commit", raft->commit);
     json_put_u64(group, "applied", raft->applied);
+    json_put_bool(group, "filled", status.is_filled);
     json_put_addresses(group, "voters", server, raft->conf.voters, raft->conf.voters_count);
     json_put_addresses(group, "learners", server, raft->conf.learners, raft->conf.learners_count);
     if (raft->conf.outgoing_count > 0) {

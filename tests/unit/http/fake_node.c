@@ -75,6 +75,7 @@ void fake_reset(void)
     set_member(1, "two.test:8082");
     set_member(2, "three.test:8083");
     set_group();
+    fake.group.is_filled = true;
 }
 
 void fake_clear(void)

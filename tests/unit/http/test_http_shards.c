@@ -370,6 +370,9 @@ Test(http_shards, a_local_page_of_one_tablet_is_read_here_where_it_has_a_replica
     cr_assert_eq(fake.fetches_count, 0);
     cr_assert_eq(get("/v1/kv?group=4&consistency=local")->status, 200);
     cr_assert_eq(fake.fetches_count, 1, "it has no replica here");
+    fake.group.is_filled = false;
+    cr_assert_eq(get("/v1/kv?group=3&consistency=local")->status, 200);
+    cr_assert_eq(fake.fetches_count, 2, "a replica that is not filled would hide keys");
 }
 
 /* ---- tablets that do not answer ---- */

@@ -248,6 +248,61 @@ Test(node_shards, every_node_knows_how_many_replicas_are_still_to_be_filled)
     cluster_destroy(cluster);
 }
 
+struct fill_watch {
+    struct cluster *cluster;
+    uint32_t rows_counts[TABLETS_COUNT + 1];
+    uint32_t unfilled_count; /* The counts are sums over all steps. */
+    uint32_t leaving_count;
+};
+
+/* Checks all replicas after each step. It never ends the run. */
+static bool watch_filled(void *context)
+{
+    struct fill_watch *watch = context;
+    for (uint32_t i = 0; i < 4; i++) {
+        const struct node *node = watch->cluster->sites[i].node;
+        for (raft_group id = 1; id <= TABLETS_COUNT; id++) {
+            const struct node_group *group = node_find_group(node, id);
+            if (group == NULL || group->replica.is_muted) continue;
+            struct node_group_status status;
+            node_get_group_status(node, id, &status);
+            bool is_leaving = node_group_is_leaving(group);
+            if (status.is_filled && status.state.rows_count != watch->rows_counts[id]) {
+                cr_assert_fail("a filled replica of tablet %u lacks rows", id);
+            }
+            watch->unfilled_count += !status.is_filled;
+            watch->leaving_count += is_leaving && status.is_filled && !node_group_votes(group);
+        }
+    }
+    return false;
+}
+
+Test(node_shards, a_replica_is_filled_only_when_it_has_all_rows)
+{
+    struct cluster *cluster = form(4, 2, 0);
+    struct fill_watch watch = {.cluster = cluster};
+    put_keys(&cluster->sites[0], "1");
+    cluster_pass(cluster, CLUSTER_S);
+    for (uint32_t i = 0; i < KEYS_COUNT; i++) {
+        char key[16];
+        make_key(i, key);
+        watch.rows_counts[tablet_of_key(bytes_of(key))]++;
+    }
+    /* The first change adds replicas, and the second one removes some. */
+    for (uint32_t shards = 1; shards <= 2; shards++) {
+        struct request request;
+        const struct node_change reshard = {.kind = NODE_CHANGE_RESHARD,
+                                            .shards = shards,
+                                            .deadline_ns = cluster->now_ns + 5 * CLUSTER_S};
+        cr_assert_eq(request_change(&request, &cluster->sites[0], reshard, NULL), TL_OK);
+        (void)cluster_run(cluster, 6 * CLUSTER_S, watch_filled, &watch);
+        cr_assert_eq(request.calls_count, 1);
+    }
+    cr_assert_gt(watch.unfilled_count, 0);
+    cr_assert_gt(watch.leaving_count, 0);
+    cluster_destroy(cluster);
+}
+
 Test(node_shards, what_cannot_be_is_refused)
 {
     struct cluster *cluster = form(4, 2, 0);
