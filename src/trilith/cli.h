@@ -122,10 +122,10 @@ struct cli_bytes {
  * malformed. */
 struct cli_bytes cli_decode(const struct json_t *object, const char *name,
                             const char *encoding_name);
-/* A page of keys. NULL: it has been reported, and *out_code is the exit code. */
-struct json_t *cli_get_page(struct trilith_client *client,
-                            const struct trilith_scan_options *options, const char *verb,
-                            int *out_code);
+/* Returns the page in the response to a scan, and clears the response. It returns NULL after it has
+ * reported an error; *out_code is then the exit code. */
+struct json_t *cli_take_page(struct trilith_answer *answer, enum trilith_status status,
+                             const char *verb, int *out_code);
 
 /* ---- survey.c ---- */
 

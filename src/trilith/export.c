@@ -1,90 +1,70 @@
-/* export.c - export: all keys, their values and content types, as lines of JSON.
+/* export.c - export: writes all keys, their values and content types, as lines of JSON.
  *
- * One tablet after the other, so that a sharded cluster that has lost some still gives what the
- * others have. The last line says how many keys there are: a file without it was cut off. A file
- * gets its name when it is whole and on the disk.
+ * It reads one tablet after the other, so that a sharded cluster that has lost some tablets still
+ * yields the others. The last line has the number of keys, so a truncated file is detected.
+ *
+ * With --consistency local, a tablet that cannot be read through its leader is read from a filled
+ * replica. If that fails too, the next replica continues after the last key that was written.
  */
 
-#include <errno.h>
 #include <inttypes.h>
 #include <jansson.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
-#include <sys/stat.h>
-#include <unistd.h>
 
 #include "cli.h"
+#include "output_file.h"
 #include "progress.h"
+#include "retry.h"
 
 #include "trilith/wire/tablet.h"
 
 #define PAGE_ROWS_MAX 1000u
-#define PATH_BYTES 4096u
 
 struct export
 {
     struct cli *cli;
-    const json_t *cluster; /* as the node says that was asked first */
-    json_t *documents;     /* that of each member; NULL: only tablets with a leader are read */
-    FILE *out;
-    bool is_stdout;
-    bool has_part; /* the file is written under another name first */
-    char part[PATH_BYTES];
+    bool is_local;
+    uint32_t tablets_count;
+    uint64_t with_leader; /* Bit n is set if tablet n is believed to have a leader. */
+    json_t *documents;    /* This has /v1/cluster of each responding member, by endpoint. */
+    struct output_file file;
+    bool has_write_failed;
     uint64_t keys_count;
-    uint64_t keys_total; /* about */
-    json_t *missing;     /* tablets of which no replica answers */
+    uint64_t keys_total; /* This is an estimate. */
+    json_t *missing;     /* This lists the tablets that could not be read to their end. */
     struct progress progress;
+};
+
+/* The position in the tablet that is being read. */
+struct cursor {
+    uint32_t group;
+    struct cli_bytes after; /* Its data is NULL before the first page. */
+};
+
+/* A way to read a tablet. */
+struct source {
+    struct trilith_client *client;
+    const char *consistency;
+    uint32_t retry_ms;
+    const char *name; /* Error messages begin with it. */
+    bool is_silent;   /* The last request got no response. */
 };
 
 /* ---- the file ---- */
 
-static int fail_file(const struct export *export, const char *path)
+static int fail_file(struct export *export)
 {
-    (void)fprintf(stderr, "trilith: export: %s: %s\n", export->is_stdout ? "standard output" : path,
-                  strerror(errno));
+    output_file_report(&export->file);
+    export->has_write_failed = true;
     return TRILITH_ERROR;
-}
-
-/* A pipe or a device cannot be renamed, and is written to at once. */
-static int open_file(struct export *export, const char *path)
-{
-    struct stat status;
-    export->is_stdout = strcmp(path, "-") == 0;
-    if (export->is_stdout) {
-        export->out = stdout;
-        return TRILITH_OK;
-    }
-    export->has_part = stat(path, &status) != 0 || S_ISREG(status.st_mode);
-    int length =
-        snprintf(export->part, sizeof export->part, export->has_part ? "%s.part" : "%s", path);
-    if (length < 0 || (size_t)length >= sizeof export->part) {
-        errno = ENAMETOOLONG;
-        return fail_file(export, path);
-    }
-    export->out = fopen(export->part, "wb");
-    return export->out != NULL ? TRILITH_OK : fail_file(export, path);
-}
-
-/* What is not whole goes again. */
-static int close_file(struct export *export, const char *path, int code)
-{
-    if (export->is_stdout) return code; /* main flushes it */
-    bool is_written = fflush(export->out) == 0;
-    if (is_written && export->has_part) is_written = fsync(fileno(export->out)) == 0;
-    if (fclose(export->out) != 0) is_written = false;
-    if (code == TRILITH_OK && is_written && export->has_part) {
-        is_written = rename(export->part, path) == 0;
-    }
-    if (code == TRILITH_OK && !is_written) code = fail_file(export, path);
-    if (code != TRILITH_OK && export->has_part) (void)unlink(export->part);
-    return code;
 }
 
 static bool write_line(struct export *export, const json_t *object)
 {
-    bool is_written = json_dumpf(object, export->out, JSON_COMPACT) == 0;
-    return is_written && putc('\n', export->out) != EOF;
+    bool is_written = json_dumpf(object, export->file.out, JSON_COMPACT) == 0;
+    return is_written && putc('\n', export->file.out) != EOF;
 }
 
 /* ---- rows ---- */
@@ -111,111 +91,129 @@ static bool write_items(struct export *export, const json_t *items)
     return true;
 }
 
-static int export_group(struct export *export, struct trilith_client *client, uint32_t group,
-                        const char *consistency)
+/* Returns NULL after it has reported the error; *out_code is then the exit code. */
+static json_t *get_page(struct export *export, struct source *source, const struct cursor *cursor,
+                        int *out_code)
 {
-    struct trilith_scan_options options = {.limit = PAGE_ROWS_MAX,
-                                           .has_content_types = true,
-                                           .group = group,
-                                           .consistency = consistency};
-    struct cli_bytes next = {.data = NULL};
+    const struct trilith_scan_options options = {.after = cursor->after.data,
+                                                 .after_bytes = cursor->after.count,
+                                                 .limit = PAGE_ROWS_MAX,
+                                                 .has_content_types = true,
+                                                 .group = cursor->group,
+                                                 .consistency = source->consistency};
+    const struct retry retry = retry_begin(source->retry_ms);
+    struct trilith_answer answer;
+    enum trilith_status status;
+    do {
+        status = trilith_scan(source->client, &options, &answer);
+    } while (retry_again(&retry, status, &answer));
+    source->is_silent = answer.http_status == 0;
+    if (status != TRILITH_OK) progress_clear(&export->progress);
+    return cli_take_page(&answer, status, source->name, out_code);
+}
+
+/* Writes the rest of the tablet. After a failure, the cursor is after the last written page. */
+static int export_rest(struct export *export, struct source *source, struct cursor *cursor)
+{
     do {
         int code;
-        options.after = next.data;
-        options.after_bytes = next.count;
-        json_t *page = cli_get_page(client, &options, "export", &code);
-        free(next.data);
+        json_t *page = get_page(export, source, cursor, &code);
         if (page == NULL) return code;
-        bool is_written = write_items(export, json_object_get(page, "items"));
-        next = cli_decode(page, "next", "next_encoding");
+        if (!write_items(export, json_object_get(page, "items"))) code = fail_file(export);
+        free(cursor->after.data);
+        cursor->after = cli_decode(page, "next", "next_encoding");
         json_decref(page);
-        if (!is_written) {
-            free(next.data);
-            return fail_file(export, export->cli->args[0]);
-        }
+        if (code != TRILITH_OK) return code;
         if (export->keys_total < export->keys_count) export->keys_total = export->keys_count;
         (void)progress_draw(&export->progress, export->keys_count, export->keys_total);
-    } while (next.data != NULL);
+    } while (cursor->after.data != NULL);
     return TRILITH_OK;
 }
 
-/* ---- tablets ---- */
+/* ---- reading what is left of a cluster ---- */
 
-static bool lists(const json_t *shard, const char *name, uint32_t group)
+static uint64_t find_tablets_with_leader(const json_t *cluster)
 {
-    size_t i;
-    json_t *tablet;
-    json_array_foreach(json_object_get(shard, name), i, tablet)
-    {
-        if (json_integer_value(tablet) == (json_int_t)group) return true;
-    }
-    return false;
-}
-
-/* Of any shard. */
-static bool is_listed(const struct export *export, const char *name, uint32_t group)
-{
+    /* The only member has all keys, and may refuse other than local reads with other_cluster. */
+    if (json_array_size(json_object_get(cluster, "members")) == 1) return 0;
+    uint64_t set = 0;
     size_t i;
     json_t *shard;
-    json_array_foreach(json_object_get(export->cluster, "shards"), i, shard)
+    json_array_foreach(json_object_get(cluster, "shards"), i, shard)
     {
-        if (lists(shard, name, group)) return true;
+        set |= cli_group_set(json_object_get(shard, "tablets")) &
+               ~cli_group_set(json_object_get(shard, "without_leader"));
     }
+    return set;
+}
+
+/* This does not retry, because the replicas are an alternative. After a failure it asks again which
+ * tablets have a leader, so that it does not wait for each tablet of a lost shard. */
+static bool read_from_leader(struct export *export, struct cursor *cursor)
+{
+    if ((export->with_leader >> cursor->group & 1) == 0) return false;
+    struct source source = {.client = export->cli->client, .name = "export"};
+    if (export_rest(export, &source, cursor) == TRILITH_OK) return true;
+    if (export->has_write_failed) return false;
+    struct trilith_answer answer;
+    enum trilith_status status;
+    json_t *cluster = cli_get_json(export->cli->client, "/v1/cluster", &answer, &status);
+    export->with_leader = find_tablets_with_leader(cluster);
+    trilith_answer_clear(&answer);
+    json_decref(cluster);
     return false;
 }
 
-/* The node whose replica has most of the group's log; NULL: none answers. */
-static const char *find_replica(const struct export *export, uint32_t group)
+/* Returns the endpoint whose filled replica has applied the most entries, or NULL. A node of an
+ * earlier version does not send `filled`. */
+static const char *find_replica(json_t *documents, uint32_t group)
 {
     const char *found = NULL;
     long long most = -1;
-    const char *address;
+    const char *endpoint;
     json_t *document;
-    json_object_foreach(export->documents, address, document)
+    json_object_foreach(documents, endpoint, document)
     {
-        size_t i;
-        json_t *theirs;
-        json_array_foreach(json_object_get(document, "groups"), i, theirs)
-        {
-            long long applied = cli_json_integer(theirs, "applied");
-            if (cli_json_integer(theirs, "group") != (long long)group || applied <= most) continue;
-            most = applied;
-            found = address;
-        }
+        const json_t *replica = cli_find_group(document, group);
+        if (replica == NULL || json_is_false(json_object_get(replica, "filled"))) continue;
+        if (cli_json_integer(replica, "applied") <= most) continue;
+        most = cli_json_integer(replica, "applied");
+        found = endpoint;
     }
     return found;
 }
 
-static int export_replica(struct export *export, uint32_t group)
+/* A node that has not responded within the timeout is not asked for other tablets. */
+static bool read_from_replica(struct export *export, const char *endpoint, struct cursor *cursor)
 {
-    const char *address = find_replica(export, group);
-    if (address == NULL) {
-        (void)json_array_append_new(export->missing, json_integer((json_int_t)group));
-        return TRILITH_OK;
-    }
-    struct trilith_client *client = trilith_client_create(address, export->cli->timeout_ms);
-    int code = TRILITH_ERROR;
-    if (client != NULL) code = export_group(export, client, group, "local");
-    trilith_client_destroy(client);
-    return code;
+    char name[CLI_ENDPOINT_BYTES + 32];
+    (void)snprintf(name, sizeof name, "export: tablet %" PRIu32 " at %s", cursor->group, endpoint);
+    struct source source = {.client = trilith_client_create(endpoint, export->cli->timeout_ms),
+                            .consistency = "local",
+                            .retry_ms = export->cli->timeout_ms,
+                            .name = name};
+    bool is_read = source.client != NULL && export_rest(export, &source, cursor) == TRILITH_OK;
+    trilith_client_destroy(source.client);
+    if (source.is_silent) (void)json_object_del(export->documents, endpoint);
+    return is_read;
 }
 
-static int export_tablets(struct export *export)
+static int rescue_tablet(struct export *export, struct cursor *cursor)
 {
-    /* The only member has all keys, and may refuse other reads with other_cluster. */
-    bool is_alone = json_array_size(json_object_get(export->cluster, "members")) == 1;
-    int code = TRILITH_OK;
-    for (uint32_t group = 1; group <= TABLETS_COUNT && code == TRILITH_OK; group++) {
-        if (!is_listed(export, "tablets", group)) continue;
-        bool is_local =
-            export->documents != NULL && (is_alone || is_listed(export, "without_leader", group));
-        code = is_local ? export_replica(export, group)
-                        : export_group(export, export->cli->client, group, NULL);
+    bool is_read = read_from_leader(export, cursor);
+    json_t *untried = json_copy(export->documents);
+    while (!is_read && !export->has_write_failed) {
+        const char *endpoint = find_replica(untried, cursor->group);
+        if (endpoint == NULL) break;
+        is_read = read_from_replica(export, endpoint, cursor);
+        (void)json_object_del(untried, endpoint);
     }
-    return code;
+    json_decref(untried);
+    if (export->has_write_failed) return TRILITH_ERROR;
+    if (!is_read && json_array_append_new(export->missing, json_integer(cursor->group)) != 0)
+        abort();
+    return TRILITH_OK;
 }
-
-/* ---- the whole ---- */
 
 /* Returns the documents of the members that respond, by endpoint. A node of another cluster at a
  * member's address is left out and is no error, because this export saves what is left. */
@@ -230,6 +228,22 @@ static json_t *collect_documents(const struct cli_survey *survey)
     return documents;
 }
 
+/* ---- the command ---- */
+
+static int export_tablets(struct export *export)
+{
+    struct source source = {
+        .client = export->cli->client, .retry_ms = export->cli->timeout_ms, .name = "export"};
+    int code = TRILITH_OK;
+    for (uint32_t group = 1; group <= export->tablets_count && code == TRILITH_OK; group++) {
+        struct cursor cursor = {.group = group};
+        code = export->is_local ? rescue_tablet(export, &cursor)
+                                : export_rest(export, &source, &cursor);
+        free(cursor.after.data);
+    }
+    return code;
+}
+
 static bool write_end(struct export *export)
 {
     json_t *end = json_pack("{s:I}", "keys", (json_int_t) export->keys_count);
@@ -240,36 +254,54 @@ static bool write_end(struct export *export)
     return is_written;
 }
 
-/* On standard error where the keys are on standard output. */
-static void print_end(const struct export *export)
+static void print_summary(const struct export *export)
 {
-    FILE *out = export->is_stdout ? stderr : stdout;
-    size_t missing_count = json_array_size(export->missing);
     if (export->cli->format == CLI_FORMAT_JSON) {
-        (void)fprintf(out, "{\"keys\":%" PRIu64 ",\"missing_tablets\":%zu}\n", export->keys_count,
-                      missing_count);
+        (void)fprintf(stderr, "{\"keys\":%" PRIu64 ",\"missing_tablets\":%zu}\n",
+                      export->keys_count, json_array_size(export->missing));
     } else {
-        (void)fprintf(out, "Exported %" PRIu64 " key%s.\n", export->keys_count,
+        (void)fprintf(stderr, "Exported %" PRIu64 " key%s.\n", export->keys_count,
                       export->keys_count == 1 ? "" : "s");
     }
-    if (missing_count == 0) return;
-    (void)fprintf(stderr,
-                  "trilith: export: no replica responds for %zu of %u tablets: their keys are "
-                  "missing\n",
-                  missing_count, TABLETS_COUNT);
+}
+
+/* An existing file may be a complete export, so an incomplete one does not replace it. */
+static int finish_incomplete(struct export *export)
+{
+    const char *name;
+    if (!output_file_commit_beside(&export->file, &name)) return TRILITH_ERROR;
+    print_summary(export);
+    (void)fprintf(stderr, "trilith: export: %zu of %" PRIu32 " tablets could not be read:",
+                  json_array_size(export->missing), export->tablets_count);
+    size_t i;
+    json_t *tablet;
+    json_array_foreach(export->missing, i, tablet)
+    {
+        (void)fprintf(stderr, "%s %lld", i > 0 ? "," : "", (long long)json_integer_value(tablet));
+    }
+    (void)fprintf(stderr, "\n");
+    if (strcmp(name, export->file.path) != 0) {
+        (void)fprintf(stderr,
+                      "trilith: export: an incomplete export does not replace %s; it is in %s\n",
+                      export->file.path, name);
+    }
+    return TRILITH_ERROR;
 }
 
 static int export_all(struct export *export, const char *path)
 {
-    int code = open_file(export, path);
-    if (code != TRILITH_OK) return code;
-    code = export_tablets(export);
-    if (code == TRILITH_OK && !write_end(export)) code = fail_file(export, path);
+    if (!output_file_open(&export->file, "export", path)) return TRILITH_ERROR;
+    int code = export_tablets(export);
+    if (code == TRILITH_OK && !write_end(export)) code = fail_file(export);
     progress_clear(&export->progress);
-    code = close_file(export, path, code);
-    if (code != TRILITH_OK) return code;
-    print_end(export);
-    return json_array_size(export->missing) == 0 ? TRILITH_OK : TRILITH_ERROR;
+    if (code != TRILITH_OK) {
+        output_file_discard(&export->file);
+        return code;
+    }
+    if (json_array_size(export->missing) > 0) return finish_incomplete(export);
+    if (!output_file_commit(&export->file)) return TRILITH_ERROR;
+    print_summary(export);
+    return TRILITH_OK;
 }
 
 int cli_export(struct cli *cli)
@@ -280,16 +312,19 @@ int cli_export(struct cli *cli)
         cli_survey_end(&survey);
         return code;
     }
-    const json_t *cluster = survey.cluster;
-    struct export export = {.cli = cli, .cluster = cluster, .missing = json_array()};
-    export.progress = progress_begin(0, "export");
+    struct export export = {
+        .cli = cli,
+        .is_local = cli->consistency != NULL && strcmp(cli->consistency, "local") == 0,
+        .tablets_count = cli_is_sharded(survey.cluster) ? TABLETS_COUNT : 1,
+        .with_leader = find_tablets_with_leader(survey.cluster),
+        .documents = collect_documents(&survey),
+        .missing = json_array(),
+        .progress = progress_begin(0, "export"),
+    };
     size_t i;
     json_t *shard;
-    const json_t *shards = json_object_get(cluster, "shards");
+    const json_t *shards = json_object_get(survey.cluster, "shards");
     json_array_foreach(shards, i, shard) export.keys_total += cli_json_number(shard, "keys");
-    if (cli->consistency != NULL && strcmp(cli->consistency, "local") == 0) {
-        export.documents = collect_documents(&survey);
-    }
     if (json_array_size(shards) > 0) {
         code = export_all(&export, cli->args[0]);
     } else {

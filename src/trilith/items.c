@@ -28,21 +28,19 @@ struct cli_bytes cli_decode(const json_t *object, const char *name, const char *
     return decoded;
 }
 
-json_t *cli_get_page(struct trilith_client *client, const struct trilith_scan_options *options,
-                     const char *verb, int *out_code)
+json_t *cli_take_page(struct trilith_answer *answer, enum trilith_status status, const char *verb,
+                      int *out_code)
 {
-    struct trilith_answer answer;
-    enum trilith_status status = trilith_scan(client, options, &answer);
     json_t *page = NULL;
-    if (status == TRILITH_OK && answer.body != NULL) {
-        page = json_loadb((const char *)answer.body, answer.body_bytes, JSON_ALLOW_NUL, NULL);
+    if (status == TRILITH_OK && answer->body != NULL) {
+        page = json_loadb((const char *)answer->body, answer->body_bytes, JSON_ALLOW_NUL, NULL);
     }
     *out_code = page != NULL ? TRILITH_OK : TRILITH_ERROR;
     if (status != TRILITH_OK) {
-        *out_code = cli_report(&answer, status, verb);
+        *out_code = cli_report(answer, status, verb);
     } else if (page == NULL) {
         (void)fprintf(stderr, "trilith: %s: the response is not JSON\n", verb);
     }
-    trilith_answer_clear(&answer);
+    trilith_answer_clear(answer);
     return page;
 }

@@ -196,6 +196,24 @@ bool output_file_commit(struct output_file *file)
     return flush_directory(file);
 }
 
+/* Some file systems do not support RENAME_NOREPLACE. The file then keeps its name too. */
+bool output_file_commit_beside(struct output_file *file, const char **out_name)
+{
+    TL_ASSERT(file->out != NULL);
+    *out_name = file->path;
+    bool is_ok = flush_and_close(file);
+    if (file->is_stream) return is_ok;
+    if (!is_ok) {
+        remove_temporary(file);
+        return false;
+    }
+    if (renameat2(AT_FDCWD, file->temporary, AT_FDCWD, file->path, RENAME_NOREPLACE) != 0) {
+        *out_name = file->temporary;
+    }
+    guard_end();
+    return flush_directory(file);
+}
+
 void output_file_discard(struct output_file *file)
 {
     if (file->out == NULL) return;

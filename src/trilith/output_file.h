@@ -30,6 +30,10 @@ bool output_file_open(struct output_file *out_file, const char *verb, const char
  * write has failed. The file is closed in any case, and no temporary file remains. */
 bool output_file_commit(struct output_file *file);
 
+/* Commits the file, but never replaces anything: if the name is taken, the file keeps its temporary
+ * name. *out_name is the name that it has in the end; it is valid as long as `file` is. */
+bool output_file_commit_beside(struct output_file *file, const char **out_name);
+
 /* Closes the file and removes the temporary file. It does nothing if the file is not open. */
 void output_file_discard(struct output_file *file);
 

@@ -91,6 +91,22 @@ Test(output_file, a_discard_keeps_the_old_file)
     cr_assert_eq(count_files(), 1);
 }
 
+Test(output_file, a_commit_beside_replaces_nothing)
+{
+    struct output_file file;
+    const char *name;
+    make_file("out", "old");
+    begin(&file, "out");
+    cr_assert(output_file_commit_beside(&file, &name));
+    expect_file("out", "old");
+    expect_file(name, "new");
+    begin(&file, "other");
+    cr_assert(output_file_commit_beside(&file, &name));
+    expect_file("other", "new");
+    cr_assert_str_eq(name, "other");
+    cr_assert_eq(count_files(), 3);
+}
+
 Test(output_file, links_and_directories_are_refused)
 {
     struct output_file file;
