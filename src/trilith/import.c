@@ -1,4 +1,4 @@
-/* import.c - import: writes the keys of an export.
+/* import.c - import: writes the keys of an export of Trilith, etcd or Consul.
  *
  * The rows of one tablet are collected, and written by one transaction:
  *
@@ -11,7 +11,9 @@
  * So a repeated import needs one request for many equal rows, and changes nothing. A row that is
  * too large for a transaction is written by itself. If the server refuses a transaction, its rows
  * are divided into two transactions, and so on, until the refused row is alone: then its line is
- * reported.
+ * reported, and the import continues.
+ *
+ * All writes are conditional, so a request can be repeated even if its outcome is unknown.
  */
 
 #include <errno.h>
@@ -22,15 +24,15 @@
 #include <string.h>
 #include <sys/stat.h>
 
-#include "import_row.h"
+#include "import_input.h"
 #include "progress.h"
+#include "retry.h"
 
 #include "trilith/wire/tablet.h"
 
 #define BATCH_ROWS_MAX 128u      /* the operations that a transaction may have */
 #define BATCH_BYTES_MAX 1000000u /* of its JSON, unless it is one row: the server takes 1 MiB */
-#define LINE_BYTES_MAX (16u * 1024u * 1024u) /* the largest value, each byte as \u0000 */
-#define TRIES_MAX 100u                       /* each failure is another client's write */
+#define TRIES_MAX 100u           /* each failure is another client's write */
 
 /* Rows of one tablet that wait to be written. */
 struct batch {
@@ -41,17 +43,16 @@ struct batch {
 
 struct import {
     struct cli *cli;
-    FILE *in;
+    struct import_input input;
     const char *name; /* of the file */
     bool is_sharded;
     uint64_t file_bytes; /* 0: not known */
-    uint64_t line;       /* of the last one that was read */
     uint64_t created_count;
     uint64_t replaced_count;
     uint64_t equal_count;
     uint64_t kept_count; /* with another value */
-    struct text text;    /* of the line */
-    struct text json;    /* of the transaction */
+    uint64_t refused_count;
+    struct text body; /* This is the body of the present request. */
     struct progress progress;
     struct batch batches[TABLETS_COUNT]; /* the first one alone without shards */
 };
@@ -64,26 +65,27 @@ static uint64_t done_count(const struct import *import)
 
 /* ---- failures ---- */
 
-__attribute__((format(printf, 3, 4))) static int fail_line(const struct import *import,
-                                                           uint64_t line, const char *format, ...)
+static void refuse(struct import *import, uint64_t position, const char *reason)
 {
-    char reason[640];
-    va_list args;
-    va_start(args, format);
-    (void)vsnprintf(reason, sizeof reason, format, args);
-    va_end(args);
+    import->refused_count++;
     progress_clear(&import->progress);
-    (void)fprintf(stderr, "trilith: import: %s, line %" PRIu64 ": %s\n", import->name, line,
-                  reason);
-    return TRILITH_ERROR;
+    (void)fprintf(stderr, "trilith: import: %s, %s %" PRIu64 ": %s\n", import->name,
+                  import_input_unit(&import->input), position, reason);
+}
+
+/* Returns whether the server has refused the contents of the request. Other errors, such as a node
+ * of another cluster, would affect every row, so they end the import. */
+static bool is_refusal(enum trilith_status status, const struct trilith_answer *answer)
+{
+    return status == TRILITH_ERROR && answer->http_status >= 400 && answer->http_status < 500;
 }
 
 /* Removes the position in the transaction from the message, because the user sees only lines. */
-static int fail_row(const struct import *import, const struct import_row *row,
-                    const struct trilith_answer *answer)
+static void refuse_row(struct import *import, const struct import_row *row,
+                       const struct trilith_answer *answer)
 {
     const char *end = strstr(answer->message, "]: ");
-    return fail_line(import, row->line, "%s", end != NULL ? end + 3 : answer->message);
+    refuse(import, row->position, end != NULL ? end + 3 : answer->message);
 }
 
 static int fail_request(const struct import *import, const struct trilith_answer *answer,
@@ -121,33 +123,61 @@ static void settle_found(struct import *import, struct import_row *row, const ui
 
 /* ---- one row by itself ---- */
 
-static int write_large(struct import *import, struct import_row *row)
+static enum trilith_status put_row(struct import *import, const struct import_row *row,
+                                   struct trilith_answer *answer)
 {
     struct trilith_client *client = import->cli->client;
+    bool is_absent = row->revision == 0;
+    if (!import_row_fits_kvs(row)) {
+        const struct trilith_write_options options = {
+            .content_type = row->content_type, .if_match = row->revision, .if_absent = is_absent};
+        return trilith_put(client, row->key.data, row->key.count, row->value.data, row->value.count,
+                           &options, answer);
+    }
+    char etag[32];
+    (void)snprintf(etag, sizeof etag, "\"%" PRIu64 "\"", row->revision);
+    const struct trilith_header headers[] = {
+        {is_absent ? "If-None-Match" : "If-Match", is_absent ? "*" : etag}, {NULL, NULL}};
+    import_row_make_form(row, &import->body);
+    return trilith_request(client, "PUT", "/kvs", import->body.data, import->body.count, headers,
+                           true, answer);
+}
+
+/* Reads the key, and writes the row if that is necessary. */
+static enum trilith_status write_alone_once(struct import *import, struct import_row *row,
+                                            struct trilith_answer *answer)
+{
+    enum trilith_status status =
+        trilith_get(import->cli->client, row->key.data, row->key.count, NULL, answer);
+    row->revision = 0;
+    if (status == TRILITH_OK) {
+        settle_found(import, row, answer->body, answer->body_bytes, answer->content_type,
+                     answer->revision);
+    }
+    if (row->is_settled || (status != TRILITH_OK && status != TRILITH_NOT_FOUND)) return status;
+    trilith_answer_clear(answer);
+    status = put_row(import, row, answer);
+    if (status == TRILITH_OK) settle_written(import, row);
+    return status;
+}
+
+/* Writes a row without a transaction, and returns the exit code. */
+static int write_alone(struct import *import, struct import_row *row)
+{
     enum trilith_status status = TRILITH_CONDITION_FAILED;
     struct trilith_answer answer = {.http_status = 0};
     for (uint32_t i = 0; i < TRIES_MAX && status == TRILITH_CONDITION_FAILED; i++) {
-        status = trilith_get(client, row->key.data, row->key.count, NULL, &answer);
-        row->revision = 0;
-        if (status == TRILITH_OK) {
-            settle_found(import, row, answer.body, answer.body_bytes, answer.content_type,
-                         answer.revision);
-        }
-        if (row->is_settled || (status != TRILITH_OK && status != TRILITH_NOT_FOUND)) break;
+        const struct retry retry = retry_begin(import->cli->timeout_ms);
         trilith_answer_clear(&answer);
-        const struct trilith_write_options options = {.content_type = row->content_type,
-                                                      .if_match = row->revision,
-                                                      .if_absent = row->revision == 0};
-        status = trilith_put(client, row->key.data, row->key.count, row->value.data,
-                             row->value.count, &options, &answer);
-        if (status == TRILITH_OK) settle_written(import, row);
-        if (status == TRILITH_CONDITION_FAILED) trilith_answer_clear(&answer);
+        do {
+            status = write_alone_once(import, row, &answer);
+        } while (retry_again(&retry, status, &answer));
     }
     int code = TRILITH_OK;
     if (status == TRILITH_CONDITION_FAILED) {
-        code = fail_line(import, row->line, "other clients write this key continually");
-    } else if (status == TRILITH_ERROR) {
-        code = fail_row(import, row, &answer);
+        refuse(import, row->position, "other clients write this key continually");
+    } else if (is_refusal(status, &answer)) {
+        refuse_row(import, row, &answer);
     } else if (status != TRILITH_OK) {
         code = fail_request(import, &answer, status);
     }
@@ -196,9 +226,13 @@ static size_t count_open(const struct import_row *rows, size_t rows_count)
 static enum trilith_status write_once(struct import *import, struct import_row *rows,
                                       size_t rows_count, struct trilith_answer *answer)
 {
-    import_row_make_txn(rows, rows_count, &import->json);
-    enum trilith_status status = trilith_txn(import->cli->client, (const char *)import->json.data,
-                                             import->json.count, NULL, answer);
+    import_row_make_txn(rows, rows_count, &import->body);
+    const struct retry retry = retry_begin(import->cli->timeout_ms);
+    enum trilith_status status;
+    do {
+        status = trilith_txn(import->cli->client, (const char *)import->body.data,
+                             import->body.count, NULL, answer);
+    } while (retry_again(&retry, status, answer));
     if (status == TRILITH_CONDITION_FAILED) take_results(import, rows, rows_count, answer);
     for (size_t i = 0; i < rows_count && status == TRILITH_OK; i++) {
         if (!rows[i].is_settled) settle_written(import, &rows[i]);
@@ -218,16 +252,16 @@ static int write_rows(struct import *import, struct import_row *rows, size_t row
         status = write_once(import, rows, rows_count, &answer);
     }
     int code = TRILITH_OK;
-    if (status == TRILITH_CONDITION_FAILED) {
-        code = fail_line(import, rows[0].line,
-                         "other clients write this key, or one of the next lines, "
-                         "continually");
-    } else if (status == TRILITH_ERROR && rows_count > 1) {
+    bool is_contended = status == TRILITH_CONDITION_FAILED;
+    bool is_refused = is_refusal(status, &answer);
+    if ((is_contended || is_refused) && rows_count > 1) {
         size_t half = rows_count / 2;
         code = write_rows(import, rows, half);
         if (code == TRILITH_OK) code = write_rows(import, rows + half, rows_count - half);
-    } else if (status == TRILITH_ERROR) {
-        code = fail_row(import, &rows[0], &answer);
+    } else if (is_contended || (is_refused && import_row_fits_kvs(&rows[0]))) {
+        if (!rows[0].is_settled) code = write_alone(import, &rows[0]);
+    } else if (is_refused) {
+        refuse_row(import, &rows[0], &answer);
     } else if (status != TRILITH_OK) {
         code = fail_request(import, &answer, status);
     }
@@ -238,7 +272,7 @@ static int write_rows(struct import *import, struct import_row *rows, size_t row
 static int write_batch(struct import *import, struct batch *batch)
 {
     bool is_large = batch->json_bytes > BATCH_BYTES_MAX; /* then it is one row */
-    int code = is_large ? write_large(import, &batch->rows[0])
+    int code = is_large ? write_alone(import, &batch->rows[0])
                         : write_rows(import, batch->rows, batch->rows_count);
     for (size_t i = 0; i < batch->rows_count; i++) import_row_clear(&batch->rows[i]);
     batch->rows_count = 0;
@@ -283,87 +317,49 @@ static int add_row(struct import *import, struct import_row *row)
 
 /* ---- the file ---- */
 
-/* false: there is no further line. */
-static bool read_line(struct import *import)
-{
-    text_cut(&import->text, 0);
-    int c;
-    while (import->text.count <= LINE_BYTES_MAX && (c = getc_unlocked(import->in)) != EOF) {
-        if (c == '\n') break;
-        text_add_byte(&import->text, (uint8_t)c);
-    }
-    if (import->text.count == 0 && feof(import->in) != 0) return false;
-    import->line++;
-    return ferror(import->in) == 0;
-}
-
-static int check_end(struct import *import, const struct import_end *end)
-{
-    uint64_t rows_count = import->line - 1;
-    if (end->keys_count != rows_count) {
-        return fail_line(import, import->line,
-                         "it counts %" PRIu64 " keys, but %" PRIu64 " lines are before it",
-                         end->keys_count, rows_count);
-    }
-    if (end->missing_count > 0) {
-        progress_clear(&import->progress);
-        (void)fprintf(stderr,
-                      "trilith: import: the keys of %" PRIu32 " of %u tablets were lost before "
-                      "the export\n",
-                      end->missing_count, TABLETS_COUNT);
-    }
-    if (read_line(import)) return fail_line(import, import->line, "it follows the last line");
-    return TRILITH_OK;
-}
-
-static int import_lines(struct import *import)
+/* Returns the exit code of the requests. *out_is_complete says whether the input was intact. */
+static int import_rows(struct import *import, bool *out_is_complete)
 {
     int code = TRILITH_OK;
-    while (code == TRILITH_OK && read_line(import)) {
+    enum import_step step;
+    char reason[IMPORT_REASON_BYTES];
+    do {
         struct import_row row;
-        struct import_end end;
-        char reason[IMPORT_REASON_BYTES];
-        if (import->text.count > LINE_BYTES_MAX) {
-            return fail_line(import, import->line, "it is longer than any key with its value");
-        }
-        switch (import_row_parse((const char *)import->text.data, import->text.count, &row, &end,
-                                 reason)) {
-        case IMPORT_ROW:
-            row.line = import->line;
-            code = add_row(import, &row);
-            break;
-        case IMPORT_END:
-            return check_end(import, &end);
-        case IMPORT_DAMAGED:
-            return fail_line(import, import->line, "%s",
-                             feof(import->in) != 0 ? "it was cut off here" : reason);
-        }
-        if (import->file_bytes > 0) {
-            (void)progress_draw(&import->progress, (uint64_t)ftello(import->in),
+        step = import_input_next(&import->input, &row, reason);
+        if (step == IMPORT_STEP_ROW) code = add_row(import, &row);
+        if (step == IMPORT_STEP_REFUSED) refuse(import, import->input.position, reason);
+        if (code == TRILITH_OK && import->file_bytes > 0) {
+            (void)progress_draw(&import->progress, (uint64_t)ftello(import->input.in),
                                 import->file_bytes);
         }
-    }
-    if (code != TRILITH_OK) return code;
+    } while (code == TRILITH_OK && (step == IMPORT_STEP_ROW || step == IMPORT_STEP_REFUSED));
+    if (code == TRILITH_OK) code = write_all(import);
     progress_clear(&import->progress);
-    if (ferror(import->in) != 0) {
-        (void)fprintf(stderr, "trilith: import: %s: %s\n", import->name, strerror(errno));
-    } else {
-        (void)fprintf(stderr,
-                      "trilith: import: %s: the file ends after line %" PRIu64 ": the last line "
-                      "of an export has the number of its keys\n",
-                      import->name, import->line);
+    if (step == IMPORT_STEP_FAILED) {
+        (void)fprintf(stderr, "trilith: import: %s: %s\n", import->name, reason);
     }
-    return TRILITH_ERROR;
+    *out_is_complete = step == IMPORT_STEP_END;
+    return code;
 }
 
-static void print_end(const struct import *import)
+static void warn_of(const char *what, uint64_t count)
 {
+    if (count > 0)
+        (void)fprintf(stderr, "trilith: import: warning: %s: %" PRIu64 "\n", what, count);
+}
+
+static void print_summary(const struct import *import)
+{
+    const struct import_input *input = &import->input;
+    warn_of("tablets that are missing from the export", input->missing_count);
+    warn_of("keys that had a lease in etcd and will not expire here", input->leases_count);
+    warn_of("keys whose Consul flags are not imported", input->flags_count);
     uint64_t count = done_count(import);
     if (import->cli->format == CLI_FORMAT_JSON) {
         (void)printf("{\"keys\":%" PRIu64 ",\"created\":%" PRIu64 ",\"replaced\":%" PRIu64
-                     ",\"equal\":%" PRIu64 ",\"kept\":%" PRIu64 "}\n",
+                     ",\"equal\":%" PRIu64 ",\"kept\":%" PRIu64 ",\"refused\":%" PRIu64 "}\n",
                      count, import->created_count, import->replaced_count, import->equal_count,
-                     import->kept_count);
+                     import->kept_count, import->refused_count);
         return;
     }
     (void)printf("Imported %" PRIu64 " key%s: %" PRIu64 " created, %" PRIu64 " replaced, %" PRIu64
@@ -373,64 +369,56 @@ static void print_end(const struct import *import)
     if (import->cli->write.if_absent) {
         (void)printf(", %" PRIu64 " kept with another value", import->kept_count);
     }
+    if (import->refused_count > 0) (void)printf("; %" PRIu64 " refused", import->refused_count);
     (void)printf(".\n");
 }
 
-/* Also writes the rows that were read before a damaged line, so that the user can continue from the
- * line that the message names. */
-static int run(struct import *import)
+static int run(struct import *import, FILE *in)
 {
-    int code = import_lines(import);
-    bool is_of_file = code == TRILITH_OK || code == TRILITH_ERROR;
-    int rest = is_of_file ? write_all(import) : code;
-    progress_clear(&import->progress);
-    if (code == TRILITH_OK) code = rest;
+    struct stat status;
+    if (fstat(fileno(in), &status) == 0 && S_ISREG(status.st_mode)) {
+        import->file_bytes = (uint64_t)status.st_size;
+    }
+    import->progress = progress_begin(0, "import");
+    import_input_init(&import->input, in);
+    bool is_complete;
+    int code = import_rows(import, &is_complete);
     if (code == TRILITH_OK) {
-        print_end(import);
+        print_summary(import);
+        if (!is_complete || import->refused_count > 0) code = TRILITH_ERROR;
     } else {
         (void)fprintf(stderr,
                       "trilith: import: %" PRIu64 " keys are written; a repeat does not write them "
                       "again\n",
                       done_count(import));
     }
+    import_input_deinit(&import->input);
+    text_clear(&import->body);
     return code;
-}
-
-static bool open_file(struct import *import, const char *path)
-{
-    bool is_stdin = strcmp(path, "-") == 0;
-    struct stat status;
-    import->name = is_stdin ? "standard input" : path;
-    import->in = is_stdin ? stdin : fopen(path, "rb");
-    if (import->in == NULL) {
-        (void)fprintf(stderr, "trilith: import: %s: %s\n", path, strerror(errno));
-        return false;
-    }
-    if (fstat(fileno(import->in), &status) == 0 && S_ISREG(status.st_mode)) {
-        import->file_bytes = (uint64_t)status.st_size;
-    }
-    return true;
 }
 
 int cli_import(struct cli *cli)
 {
     if (cli_check_endpoints(cli, "import") != TRILITH_OK) return TRILITH_ERROR;
+    const char *path = cli->args[0];
+    bool is_stdin = strcmp(path, "-") == 0;
+    FILE *in = is_stdin ? stdin : fopen(path, "rb");
+    if (in == NULL) {
+        (void)fprintf(stderr, "trilith: import: %s: %s\n", path, strerror(errno));
+        return TRILITH_ERROR;
+    }
     static struct import import;
-    import = (struct import){.cli = cli};
+    import = (struct import){.cli = cli, .name = is_stdin ? "standard input" : path};
     struct trilith_answer answer;
     enum trilith_status status;
-    if (!open_file(&import, cli->args[0])) return TRILITH_ERROR;
     json_t *cluster = cli_get_json(cli->client, "/v1/cluster", &answer, &status);
     int code = cluster != NULL ? TRILITH_OK : cli_report(&answer, status, "import");
     trilith_answer_clear(&answer);
     if (cluster != NULL) {
         import.is_sharded = cli_is_sharded(cluster);
-        import.progress = progress_begin(0, "import");
-        code = run(&import);
+        code = run(&import, in);
     }
     json_decref(cluster);
-    text_clear(&import.text);
-    text_clear(&import.json);
-    if (import.in != stdin) (void)fclose(import.in); /* it was only read */
+    if (!is_stdin) (void)fclose(in); /* It was only read. */
     return code;
 }

@@ -2,15 +2,24 @@
 
 #include "import_row.h"
 
+#include <ctype.h>
 #include <inttypes.h>
 #include <jansson.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
+#include "trilith/wire/row.h"
+
 /* Each key is in one condition, and in one operation of each of the two branches. */
 #define KEY_TIMES 3u
 #define FIXED_BYTES 128u
+
+/* docs/api.md specifies these properties of /kvs. */
+#define KVS_KEY_BYTES_MAX 250u
+#define KVS_KEY_CHARACTERS "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_"
+#define KVS_VALUE_BYTES_MAX (1536u * 1024u)
+#define KVS_CONTENT_TYPE "text/plain; charset=utf-8"
 
 static const char *const names[] = {"key", "key_encoding", "value", "encoding", "content_type"};
 #define KEY_NAMES 2u /* the first ones are those of the key */
@@ -78,7 +87,7 @@ static enum import_kind parse_end(const json_t *object, struct import_end *out_e
     size_t known_count = missing != NULL ? 2 : 1;
     if (!json_is_integer(keys) || json_integer_value(keys) < 0 ||
         (missing != NULL && !json_is_array(missing)) || json_object_size(object) != known_count) {
-        return damaged(reason, "it is no last line of an export");
+        return damaged(reason, "expected {\"keys\":N}, the last line of an export");
     }
     *out_end = (struct import_end){.keys_count = (uint64_t)json_integer_value(keys),
                                    .missing_count = (uint32_t)json_array_size(missing)};
@@ -88,7 +97,9 @@ static enum import_kind parse_end(const json_t *object, struct import_end *out_e
 static enum import_kind parse_row(const json_t *object, struct import_row *row, char *reason)
 {
     if (!has_right_members(object)) {
-        return damaged(reason, "it has not the members of a key and its value");
+        return damaged(reason,
+                       "expected the strings key and value, and optionally key_encoding and "
+                       "encoding (utf-8 or base64) and a printable content_type");
     }
     const char *content_type = json_string_value(json_object_get(object, "content_type"));
     row->key = cli_decode(object, "key", "key_encoding");
@@ -100,9 +111,22 @@ static enum import_kind parse_row(const json_t *object, struct import_row *row, 
         return damaged(reason, "its key is missing, empty or malformed");
     }
     if (row->value.data == NULL) return damaged(reason, "its value is missing or malformed");
+    if (row->key.count > KEY_BYTES_MAX) return damaged(reason, "the key is longer than 480 bytes");
+    if (row->value.count > VALUE_BYTES_MAX) {
+        return damaged(reason, "the value is larger than 2 MiB");
+    }
     if (row->key_json == NULL || row->value_json == NULL) return damaged(reason, "out of memory");
     row->json_bytes = KEY_TIMES * strlen(row->key_json) + strlen(row->value_json) + FIXED_BYTES;
     return IMPORT_ROW;
+}
+
+enum import_kind import_row_of_object(const json_t *object, struct import_row *out_row,
+                                      char out_reason[IMPORT_REASON_BYTES])
+{
+    *out_row = (struct import_row){.position = 0};
+    enum import_kind kind = parse_row(object, out_row, out_reason);
+    if (kind != IMPORT_ROW) import_row_clear(out_row);
+    return kind;
 }
 
 enum import_kind import_row_parse(const char *line, size_t line_bytes, struct import_row *out_row,
@@ -111,16 +135,15 @@ enum import_kind import_row_parse(const char *line, size_t line_bytes, struct im
     json_error_t error;
     json_t *object = json_loadb(line, line_bytes, JSON_ALLOW_NUL | JSON_REJECT_DUPLICATES, &error);
     enum import_kind kind;
-    *out_row = (struct import_row){.line = 0};
+    *out_row = (struct import_row){.position = 0};
     if (!json_is_object(object)) {
         kind = damaged(out_reason, "it is not a JSON object");
     } else if (json_object_get(object, "keys") != NULL) {
         kind = parse_end(object, out_end, out_reason);
     } else {
-        kind = parse_row(object, out_row, out_reason);
+        kind = import_row_of_object(object, out_row, out_reason);
     }
     json_decref(object);
-    if (kind != IMPORT_ROW) import_row_clear(out_row);
     return kind;
 }
 
@@ -131,7 +154,7 @@ void import_row_clear(struct import_row *row)
     free(row->content_type);
     free(row->key_json);
     free(row->value_json);
-    *row = (struct import_row){.line = 0};
+    *row = (struct import_row){.position = 0};
 }
 
 bool import_row_is_equal(const struct import_row *row, const uint8_t *value, size_t value_bytes,
@@ -144,12 +167,39 @@ bool import_row_is_equal(const struct import_row *row, const uint8_t *value, siz
            (value_bytes == 0 || memcmp(row->value.data, value, value_bytes) == 0);
 }
 
-/* ---- transactions ---- */
-
 static void add(struct text *text, const char *string)
 {
     text_add(text, bytes_make(string, strlen(string)));
 }
+
+/* ---- /kvs ---- */
+
+/* The data of a key or value that was given as text is valid UTF-8 and ends with a NUL. */
+bool import_row_fits_kvs(const struct import_row *row)
+{
+    return row->key.is_text && row->key.count <= KVS_KEY_BYTES_MAX &&
+           strspn((const char *)row->key.data, KVS_KEY_CHARACTERS) == row->key.count &&
+           row->value.is_text && row->value.count <= KVS_VALUE_BYTES_MAX &&
+           row->content_type != NULL && strcmp(row->content_type, KVS_CONTENT_TYPE) == 0;
+}
+
+void import_row_make_form(const struct import_row *row, struct text *out_form)
+{
+    text_cut(out_form, 0);
+    add(out_form, "key=");
+    add(out_form, (const char *)row->key.data);
+    add(out_form, "&value=");
+    for (size_t i = 0; i < row->value.count; i++) {
+        uint8_t byte = row->value.data[i];
+        if (isalnum(byte) && byte < 0x80) {
+            text_add_byte(out_form, byte);
+        } else {
+            text_add_format(out_form, "%%%02X", byte);
+        }
+    }
+}
+
+/* ---- transactions ---- */
 
 enum list { LIST_CONDITIONS, LIST_PUTS, LIST_GETS };
 

@@ -11,10 +11,10 @@
 #include "cli.h"
 #include "text.h"
 
-#define IMPORT_REASON_BYTES 128u
+#define IMPORT_REASON_BYTES 256u
 
 struct import_row {
-    uint64_t line;
+    uint64_t position; /* This is the number of its line or entry in the input. */
     struct cli_bytes key;
     struct cli_bytes value;
     char *content_type; /* malloced; NULL: none */
@@ -36,11 +36,20 @@ enum import_kind { IMPORT_ROW, IMPORT_END, IMPORT_DAMAGED };
  * damaged line is in out_reason. */
 enum import_kind import_row_parse(const char *line, size_t line_bytes, struct import_row *out_row,
                                   struct import_end *out_end, char out_reason[IMPORT_REASON_BYTES]);
+/* Parses an object with the members of a line. Returns IMPORT_ROW or IMPORT_DAMAGED. */
+enum import_kind import_row_of_object(const struct json_t *object, struct import_row *out_row,
+                                      char out_reason[IMPORT_REASON_BYTES]);
 void import_row_clear(struct import_row *row);
 
 /* Whether the cluster has this value and content type; none is application/octet-stream. */
 bool import_row_is_equal(const struct import_row *row, const uint8_t *value, size_t value_bytes,
                          const char *content_type);
+
+/* Returns whether PUT /kvs would store exactly this row. That API accepts values that are larger
+ * than --max-value-size. */
+bool import_row_fits_kvs(const struct import_row *row);
+/* Makes the body of that request. */
+void import_row_make_form(const struct import_row *row, struct text *out_form);
 
 /* Writes those that are not settled if all of them have the revision that they are taken to have,
  * and reads them otherwise. */

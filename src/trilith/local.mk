@@ -12,7 +12,7 @@ trilith_SOURCES = src/trilith/bench.c src/trilith/can_stop.c src/trilith/cluster
     src/trilith/txn.c src/trilith/verbs.c src/trilith/cli.h src/trilith/import_row.h \
     src/trilith/local_cluster.h src/trilith/progress.h src/trilith/shell.h \
     src/trilith/output_file.c src/trilith/output_file.h \
-    src/trilith/retry.c src/trilith/retry.h \
+    src/trilith/import_input.c src/trilith/import_input.h src/trilith/retry.c src/trilith/retry.h \
     $(trilith_literal_sources) $(load_sources)
 trilith_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/bench $(JANSSON_CFLAGS) $(EDIT_CFLAGS) \
     -DPACKAGE_VERSION_TEXT='"$(PACKAGE_VERSION)"'
@@ -25,7 +25,8 @@ if HAVE_CRITERION
 check_PROGRAMS += tests/unit/test_import_row
 tests_unit_test_import_row_SOURCES = src/trilith/import_row.c src/trilith/items.c \
     src/trilith/output.c src/trilith/text.c tests/unit/trilith/test_import_row.c src/trilith/cli.h \
-    src/trilith/import_row.h src/trilith/text.h
+    src/trilith/import_row.h src/trilith/text.h src/trilith/import_input.c \
+    src/trilith/import_input.h tests/unit/trilith/test_import_input.c
 tests_unit_test_import_row_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/src/trilith $(JANSSON_CFLAGS) \
     $(CRITERION_CFLAGS)
 tests_unit_test_import_row_LDADD = libtrilith.a libbase.a $(CURL_LIBS) $(JANSSON_LIBS) \

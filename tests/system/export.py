@@ -3,27 +3,35 @@
 
 - A cluster without shards is exported into one with shards, and that one into a third without: the first and the last
   file are the same. What the families of the API and the shell have written is among it, and the largest values.
-- An import is killed and repeated; a repeat writes nothing that is equal. Damaged files name their line.
+- An import is killed and repeated; a repeat writes nothing that is equal. Each refused line is reported.
+- The output of etcdctl and of Consul is imported. The real etcdctl is used if it is installed.
+- Both commands continue after an outage. Nodes with prepared responses show that, and the choice of a replica.
 - An export while clients write has each key that is there all the time once, with a value that it had meanwhile.
-- Without their quorum, a cluster and a shard are exported from the replicas that are left.
+- Without their quorum, a cluster and a shard are exported from the replicas that are left, also during a move.
 """
 
+import base64
+import glob
 import json
 import os
 import re
+import shutil
 import signal
 import subprocess
 import threading
-from urllib.parse import quote
+import time
+from urllib.parse import parse_qs, quote, urlsplit
 
 import shards
-from cluster import Cluster, program, run_on_terminal, run_trilith, wait_for
+from cluster import Cluster, Fake, free_ports, program, run_on_terminal, run_trilith, wait_for
 
 ROWS = 6000
 ROWS_BEFORE_KILL = 4500         # more than a transaction holds, in each tablet
 MOVING = 30                     # keys that are written while an export runs
 VALUE_BYTES_MAX = 1536 * 1024   # what /kvs takes, whatever --max-value-size says
-SHARDED = ["--shards", "2", "--max-value-size", str(VALUE_BYTES_MAX)]
+KVS_LONGEST = "\0&+%é".encode() * (VALUE_BYTES_MAX // 6)
+DEEPEST = "[" * 2048 + "]" * 2048
+LONGEST_TYPE = "a/" + "b" * 253
 
 
 def trilith(nodes, *words, code=0, text=None):
@@ -51,8 +59,8 @@ def import_counts(cluster, path, *options, code=0):
     return json.loads(trilith(cluster.nodes, "-o", "json", "import", *options, path, code=code).stdout)
 
 
-def counts(keys, created=0, replaced=0, equal=0, kept=0):
-    return {"keys": keys, "created": created, "replaced": replaced, "equal": equal, "kept": kept}
+def counts(keys, created=0, replaced=0, equal=0, kept=0, refused=0):
+    return {"keys": keys, "created": created, "replaced": replaced, "equal": equal, "kept": kept, "refused": refused}
 
 
 def values():
@@ -67,6 +75,9 @@ def values():
         b"{cart}a": ("text/plain; charset=utf-8", "née\u2028\U0001f9f1".encode()),
         b"{cart}b": ("application/json", b' {"a" : [1.0, "\\u0000"]}\n'),
         b"\\\"\x7f\n": ("text/x; a=\"b\\\"\"", b"\\\"\x7f\n\r\t"),
+        b"../.": (LONGEST_TYPE, b"\xed\xa0\x80"),
+        b"\0" * 480: (LONGEST_TYPE, b"\0" * 1024 * 1024),
+        b"deepest": ("application/json", DEEPEST.encode()),
         b"large/bytes": (None, os.urandom(1024 * 1024)),
         b"large/nul": ("text/plain", b"\0" * 1024 * 1024),
         b"large/text": ("text/plain", b'"' * 600000),
@@ -87,11 +98,14 @@ def fill(node):
     assert node.request("POST", "/keys/animals", '{"type":"PUT","value":["cat"]}',
                         {"Content-Type": "application/json"}).status == 204
     assert node.request("PUT", "/key-value-store/quarry", '{"value":{"a":[1]}}').status == 201
-    assert node.request("PUT", "/kvs", b"key=longest&value=" + b"x" * VALUE_BYTES_MAX,
+    assert node.request("PUT", "/kvs", b"key=longest&value=" + quote(KVS_LONGEST).encode(),
                         {"Content-Type": "application/x-www-form-urlencoded"}).status == 201
+    assert node.request("PUT", "/kvs?key=" + "k" * 250 + "&value=").status == 201
+    assert node.request("PUT", "/key-value-store/deep", '{"value":%s}' % DEEPEST).status == 201
+    assert node.request("PUT", "/key-value-store/odd", '{"value":["\\u0000",1e999]}').status == 201
     assert node.request("POST", "/v1/kv/number?op=incr&by=-7").status == 200
     trilith([node], "shell", text=b"put {'a': 1} (1, 2)\n")
-    return len(values()) + 5
+    return len(values()) + 8
 
 
 def check_values(node):
@@ -103,7 +117,7 @@ def check_values(node):
         assert answer.headers["Content-Type"] == (content_type or "application/octet-stream"), (key, answer.headers)
     assert node.request("GET", "/keys/animals").json() == ["cat"]
     assert node.request("GET", "/key-value-store/quarry").json()["value"] == {"a": [1]}
-    assert len(node.request("GET", "/kvs?key=longest").json()["value"]) == VALUE_BYTES_MAX
+    assert node.request("GET", "/kvs?key=longest").json()["value"].encode() == KVS_LONGEST
     assert node.request("POST", "/v1/kv/number?op=incr&by=7").json()["value"] == 0
     assert node.request("POST", "/v1/kv/number?op=incr&by=-7").json()["value"] == -7
 
@@ -112,7 +126,7 @@ def there_and_back(first, sharded):
     keys_count = fill(first.nodes[0])
     path, lines = export(first, "first")
     assert json.loads(lines[-1]) == {"keys": keys_count} and len(lines) == keys_count + 1, lines[-1]
-    assert not os.path.exists(path + ".part")
+    assert glob.glob(path + "*") == [path] and os.stat(path).st_mode & 0o777 == 0o600
     # Killed when some keys are written; then all of it.
     half = b"".join(lines[:ROWS_BEFORE_KILL])
     command = [program("trilith"), "-e", sharded.nodes[0].address, "import", "-"]
@@ -150,27 +164,43 @@ def existing_keys(cluster):
     assert node.get("e/1").body == b"new"
 
 
+def refused_lines(cluster):
+    """Each refused line is reported, and the valid lines between them are imported."""
+    cases = (
+        ("}", "it is not a JSON object"),
+        ('{"key":"bad","value":"v","content_type":"none"}', "content_type must be"),
+        ('{"key":"bad","value":"{","content_type":"application/json"}', "content_type is application/json, but"),
+        ('{"key":"%s","value":"v"}' % ("k" * 481), "the key is longer than 480 bytes"),
+        ('{"key":"bad","value":"%s"}' % ("v" * (VALUE_BYTES_MAX + 1)), "the value is larger than --max-value-size"),
+        ('{"key":"bad","value":"%s"}' % ("v" * (5 << 20)), "the value is larger than 2 MiB"),
+        ("x" * (17 << 20), "it is longer than any key with its value"),
+    )
+    lines = [line for i, (bad, _) in enumerate(cases) for line in (f'{{"key":"good/{i}","value":"v"}}', bad)]
+    lines += ['{"key":"good/last","value":"v"}', f'{{"keys":{len(lines) + 1}}}']
+    done = trilith(cluster.nodes, "-o", "json", "import", "-", code=1, text="\n".join(lines).encode())
+    for i, (_, message) in enumerate(cases):
+        assert f"line {2 * i + 2}: {message}" in done.stderr.decode(), (message, done.stderr)
+    good_count = len(cases) + 1
+    assert json.loads(done.stdout) == counts(good_count, created=good_count, refused=len(cases)), done.stdout
+    assert cluster.nodes[0].request("GET", "/v1/kv?prefix=good/").json()["count"] == good_count
+
+
 def damaged_files(cluster):
-    """The error names the damaged line; the lines before it are imported."""
+    """An incomplete file is an error, but its complete lines are imported."""
     row, end = '{"key":"damaged/%d","value":"v"}\n', '{"keys":2}\n'
     cases = (
-        (row % 1 + "}\n" + end, "line 2: it is not a JSON object"),
-        (row % 1 + '{"key":"damaged/2","value":"v","content_type":"none"}\n' + end, "line 2: content_type must be"),
-        (row % 1 + '{"key":"%s","value":"v"}\n' % ("k" * 481) + end, "line 2: the key is longer than 480 bytes"),
-        (row % 1 + '{"key":"damaged/2","value":"%s"}\n' % ("v" * (VALUE_BYTES_MAX + 1)) + end, "line 2: "),
-        (row % 1 + row % 2 + row % 3 + end, "line 4: it counts 2 keys, but 3 lines are before it"),
-        (row % 1 + end, "line 2: it counts 2 keys, but 1 lines are before it"),
-        (row % 1 + row % 2 + end + row % 3, "line 4: it follows the last line"),
+        (row % 1 + end, "line 2 counts 2 keys, but 1 lines are before it"),
+        (row % 1 + row % 2 + end + row % 3, "line 3 ends the export, but more follows"),
         (row % 1 + row % 2, "the file ends after line 2"),
-        (row % 1 + (row % 2)[:-9], "line 2: it was cut off here"),
-        (row % 1 + "x" * (17 << 20), "line 2: it is longer than any key with its value"),
+        (row % 1 + (row % 2)[:-9], "the file is cut off in line 2"),
     )
     node = cluster.nodes[0]
     for text, message in cases:
         done = trilith(cluster.nodes, "import", "-", code=1, text=text.encode())
         assert message in done.stderr.decode(), (message, done.stderr)
-        assert "a repeat does not write them again" in done.stderr.decode(), done.stderr
         assert node.request("DELETE", "/v1/kv/damaged/1").status == 200, message
+    assert b"Is a directory" in trilith(cluster.nodes, "import", cluster.dir, code=1).stderr
+    assert b"it is a directory" in trilith(cluster.nodes, "export", cluster.dir, code=1).stderr
     done = trilith(cluster.nodes, "import", os.path.join(cluster.dir, "nothing"), code=1)
     assert b"No such file" in done.stderr, done.stderr
     done = trilith(cluster.nodes, "export", "/dev/full", code=1)
@@ -219,9 +249,10 @@ def under_writes(cluster, lines):
 def check_progress(cluster, path):
     for words in (("export", os.path.join(cluster.dir, "shown")), ("import", path)):
         done, shown = run_on_terminal([program("trilith"), "-e", cluster.nodes[0].address, *words])
-        assert done.returncode == 0 and b"keys" in done.stdout, done
-        assert re.match(rf"\r{words[0]} +\[#* *\] +\d+ %", shown) and shown.endswith("\r\033[K"), shown
-        assert not trilith(cluster.nodes, *words).stderr, "there is no bar without a terminal"
+        assert done.returncode == 0 and (done.stdout == b"") == (words[0] == "export"), done
+        assert re.match(rf"\r{words[0]} +\[#* *\] +\d+ %", shown), shown
+        assert re.search(r"\r\033\[K(Exported \d+ keys.\r\n)?$", shown), shown
+        assert b"\r" not in trilith(cluster.nodes, *words).stderr, "there is no bar without a terminal"
 
 
 def wait_lost(node, tablets_count):
@@ -241,7 +272,7 @@ def lost_majority():
         b.kill()
         wait_lost(c, 1)
         trilith([c], "--timeout", "2", "export", os.path.join(cluster.dir, "none"), code=5)
-        assert not os.path.exists(os.path.join(cluster.dir, "none")), "it is not whole"
+        assert not glob.glob(os.path.join(cluster.dir, "none*")), "it is not complete"
         path, lines = export(cluster, "rescued", "--consistency", "local", nodes=[c])
         assert len(lines) == 51
         with Cluster(1) as other:
@@ -259,7 +290,7 @@ def lost_shard(cluster, lines):
     for node in lost:
         node.kill()
     wait_lost(left[0], 12)
-    _, seen = export(cluster, "guests", "--consistency", "local", nodes=left)
+    complete, seen = export(cluster, "guests", "--consistency", "local", nodes=left)
     expect_lines(seen, lines)
     left[0].kill()
     wait_lost(left[1], 24)
@@ -267,28 +298,175 @@ def lost_shard(cluster, lines):
     end = json.loads(seen[-1])
     assert end["keys"] == len(seen) - 1 < len(lines) - 1 and end["missing_tablets"], end
     assert set(seen[:-1]) < set(lines)
+    done = trilith(left[1:], "export", "--consistency", "local", complete, code=1)
+    assert f"could not be read: {', '.join(map(str, end['missing_tablets']))}\n" in done.stderr.decode(), done.stderr
+    with open(complete, "rb") as file:
+        expect_lines(file.readlines(), lines)
+    with open(re.search(r"does not replace .*; it is in (.*)", done.stderr.decode())[1], "rb") as file:
+        assert file.readlines() == seen
     return path, end
 
 
+def lost_during_move():
+    """Each node gives up replicas when one shard becomes two. The slow disks keep the move going until three nodes are lost."""
+    with Cluster(4, options=["--shards", "1", "--enable-fault-injection"]) as cluster:
+        left = cluster.nodes[0]
+        rows = "".join(f'{{"key":"{key}","value":"v"}}\n' for key in shards.PROBES)
+        trilith([left], "import", "-", text=f'{rows}{{"keys":{len(shards.PROBES)}}}'.encode())
+        shards.wait_equal(cluster, 4)
+        keys = {group: {item["key"] for item in left.request("GET", f"/v1/kv?group={group}").json()["items"]}
+                for group in range(1, shards.TABLETS + 1)}
+        for node in cluster.nodes:
+            trilith([node], "fault", "slowDisk", "200")
+        reshard = subprocess.Popen([program("trilith"), "-e", left.address, "reshard", "2"], stdout=subprocess.DEVNULL,
+                                   stderr=subprocess.DEVNULL)
+        try:
+            wait_for(lambda: len(left.request("GET", "/v1/cluster").json()["shards"]) == 2, 30, "the move to begin")
+            for node in cluster.nodes[1:]:
+                node.kill()
+        finally:
+            reshard.kill()
+            reshard.wait()
+        wait_lost(left, shards.TABLETS)
+        kept = {group["group"] for group in left.request("GET", "/v1/cluster").json()["groups"]} - {0}
+        _, lines = export(cluster, "moving", "--consistency", "local", nodes=[left], code=int(len(kept) < shards.TABLETS))
+        assert {json.loads(line)["key"] for line in lines[:-1]} == set().union(*(keys[group] for group in kept)), kept
+
+
+def outage(answer):
+    """Returns a node that refuses the second request for keys twice, after the wait that makes libtrilith give up."""
+    def respond(node, method, path, body):
+        if path.startswith(("/v1/kv", "/v1/txn")):
+            node.requests_count = getattr(node, "requests_count", 0) + 1
+            if node.requests_count in (2, 3):
+                time.sleep(0.45)
+                return 503, {"error": {"code": "no_quorum", "message": "no quorum", "outcome": "not_executed"}}
+        return answer(node, method, path, body)
+    return Fake(respond)
+
+
+def page_of(path):
+    """Returns one of the three pages of a tablet."""
+    key = {None: "a", "a": "b", "b": "c"}[parse_qs(urlsplit(path).query).get("after", [None])[0]]
+    return {"items": [{"key": key, "value": "v"}], "next": None if key == "c" else key}
+
+
+def exported_keys(done):
+    return "".join(json.loads(line).get("key", "") for line in done.stdout.splitlines())
+
+
+def resumption():
+    cluster = {"mode": "unsharded", "shards": [{"tablets": [1]}]}
+    node = outage(lambda _, method, path, body: page_of(path) if path.startswith("/v1/kv") else cluster)
+    assert exported_keys(trilith([node], "export", "-")) == "abc"
+    node.close()
+    node = outage(lambda *_: cluster)
+    done = trilith([node], "import", "-", text=b'{"key":"a","value":"1"}\n{"key":"a","value":"2"}\n{"keys":2}')
+    written = [json.loads(body)["then"][0]["value"] for _, path, body in node.asked if path == "/v1/txn"]
+    assert written == ["1", "2", "2", "2"], (written, done)
+    node.close()
+
+
+def choice_of_replica():
+    """The newest replica is not filled, the next one fails after a page, and the third one has the rest."""
+    def replica(applied, is_filled, pages_count):
+        def respond(node, method, path, body):
+            if path == "/v1/status":
+                return {"store_id": node.address}
+            if path == "/v1/cluster":
+                return {"mode": "unsharded", "members": [{"address": n.address, "store_id": n.address} for n in nodes],
+                        "shards": [{"tablets": [1], "without_leader": [1]}],
+                        "groups": [{"group": 1, "applied": applied, "filled": is_filled}]}
+            return page_of(path) if count_pages(node) <= pages_count else (500, {})
+        return Fake(respond)
+
+    def count_pages(node):
+        return sum(path.startswith("/v1/kv") for _, path, _ in node.asked)
+
+    nodes = [replica(1, True, 3), replica(3, False, 3), replica(2, True, 1)]
+    assert exported_keys(trilith(nodes[:1], "export", "--consistency", "local", "-")) == "abc"
+    assert [count_pages(node) for node in nodes] == [2, 0, 2]
+    done = trilith(nodes[:1], "export", "--consistency", "local", "-", code=1)
+    assert done.stdout.splitlines()[-1] == b'{"keys":1,"missing_tablets":[1]}', done
+    for node in nodes:
+        node.close()
+
+
+def run_etcdctl(cluster, rows):
+    """Returns what etcdctl prints for a new etcd with these rows."""
+    client, peer = (f"http://127.0.0.1:{port}" for port in free_ports(2))
+    server = subprocess.Popen(["etcd", "--data-dir", os.path.join(cluster.dir, "etcd"), "--listen-client-urls", client,
+                               "--advertise-client-urls", client, "--listen-peer-urls", peer], stderr=subprocess.DEVNULL)
+
+    def etcdctl(*words, **options):
+        return subprocess.run(["etcdctl", "--endpoints", client, *words], capture_output=True, **options)
+
+    try:
+        wait_for(lambda: etcdctl("endpoint", "health").returncode == 0, 30, "etcd to be ready")
+        for key, value in rows.items():
+            etcdctl("put", key, *([] if value else [""]), input=value, check=True)
+        return etcdctl("get", "--prefix", "", "-w", "json", check=True).stdout
+    finally:
+        server.kill()
+        server.wait()
+
+
+def other_stores(cluster):
+    """The unit test of import_input.c has recorded output of etcdctl, so nothing is skipped without etcd."""
+    def encode(data):
+        return base64.b64encode(data).decode()
+
+    rows = {b"etcd/\xff": bytes(range(256)), b"etcd/empty": b"", b"etcd/large": os.urandom(1024 * 1024)}
+    if shutil.which("etcd") and shutil.which("etcdctl"):
+        text = run_etcdctl(cluster, rows)
+    else:
+        kvs = [{"key": encode(key), **({"value": encode(value)} if value else {})} for key, value in rows.items()]
+        text = json.dumps({"header": {"cluster_id": 2**64 - 1}, "kvs": kvs, "count": len(kvs)}).encode()
+    assert b"3 created" in trilith(cluster.nodes, "import", "-", text=text).stdout
+    consul = {b"consul/": b"", b"k" * 481: b"v", "consul/é".encode(): bytes(range(256))}
+    entries = [{"key": key.decode(), "flags": len(value), "value": encode(value)} for key, value in consul.items()]
+    done = trilith(cluster.nodes, "import", "-", text=json.dumps(entries, indent="\t").encode(), code=1)
+    assert b"entry 2: the key is longer" in done.stderr and b"flags are not imported: 1" in done.stderr, done
+    del consul[b"k" * 481]
+    for key, value in {**rows, **consul}.items():
+        answer = cluster.nodes[0].get(quote(key))
+        assert (answer.status, answer.body) == (200, value), key
+
+
+def small_limit():
+    """/kvs accepts values above --max-value-size, also those that are small enough for a transaction."""
+    with Cluster(1, options=["--max-value-size", "1024"]) as cluster:
+        for value, outcome in (("a" * 2000, b"1 created"), ("b" * 2000, b"1 replaced"), ("b" * 2000, b"1 unchanged")):
+            row = json.dumps({"key": "k", "value": value, "content_type": "text/plain; charset=utf-8"})
+            assert outcome in trilith(cluster.nodes, "import", "-", text=f'{row}\n{{"keys":1}}'.encode()).stdout
+            assert cluster.nodes[0].get("k").body == value.encode()
+
+
 def main():
-    with Cluster(1) as first, Cluster(4, options=SHARDED) as sharded:
+    with Cluster(1) as first, Cluster(4, options=["--shards", "2"]) as sharded:
         lines, back = there_and_back(first, sharded)
-        with Cluster(1, options=SHARDED[2:]) as last:
+        with Cluster(1) as last:
             keys_count = len(lines) - 1
             assert import_counts(last, back) == counts(keys_count, created=keys_count)
             _, last_lines = export(last, "last")
             assert last_lines == lines, "they are not the same"
             existing_keys(last)
+            refused_lines(last)
             damaged_files(last)
+            other_stores(last)
         check_progress(sharded, back)
         under_writes(sharded, lines)
         for i in range(MOVING):
             assert sharded.nodes[0].request("DELETE", f"/v1/kv/moving/{i}").status == 200
         part, end = lost_shard(sharded, lines)
-        with Cluster(1, options=SHARDED[2:]) as rescued:
+        with Cluster(1) as rescued:
             done = trilith(rescued.nodes, "import", part)
-            assert f"the keys of {len(end['missing_tablets'])} of 24 tablets were lost" in done.stderr.decode(), done
+            assert f"missing from the export: {len(end['missing_tablets'])}" in done.stderr.decode(), done
     lost_majority()
+    lost_during_move()
+    small_limit()
+    resumption()
+    choice_of_replica()
     print("export: ok")
 
 

@@ -159,3 +159,27 @@ Test(import_row, a_transaction_writes_what_is_not_settled)
     for (size_t i = 0; i < 3; i++) import_row_clear(&rows[i]);
     text_clear(&json);
 }
+
+Test(import_row, only_what_kvs_stores_is_sent_there)
+{
+#define KVS_TYPE ",\"content_type\":\"text/plain; charset=utf-8\"}"
+    static const char *const others[] = {
+        "{\"key\":\"a\",\"value\":\"b\"}",
+        "{\"key\":\"a\",\"value\":\"b\",\"content_type\":\"text/plain\"}",
+        "{\"key\":\"a/b\",\"value\":\"b\"" KVS_TYPE,
+        "{\"key\":\"a\\u0000\",\"value\":\"b\"" KVS_TYPE,
+        "{\"key\":\"a\",\"value\":\"/w==\",\"encoding\":\"base64\"" KVS_TYPE,
+    };
+    for (size_t i = 0; i < TL_COUNT_OF(others); i++) {
+        struct import_row row = row_of(others[i]);
+        cr_assert_not(import_row_fits_kvs(&row), "%s", others[i]);
+        import_row_clear(&row);
+    }
+    struct import_row row = row_of("{\"key\":\"a_1\",\"value\":\"b+&%\\u0000\\u00e9\"" KVS_TYPE);
+    struct text form = {.count = 0};
+    cr_assert(import_row_fits_kvs(&row));
+    import_row_make_form(&row, &form);
+    cr_assert_str_eq((const char *)form.data, "key=a_1&value=b%2B%26%25%00%C3%A9");
+    import_row_clear(&row);
+    text_clear(&form);
+}

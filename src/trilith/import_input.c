@@ -1,0 +1,337 @@
+/* import_input.c - see import_input.h.
+ *
+ * etcd     {"header":{...},"kvs":[{"key":BASE64,"value":BASE64,"lease":N,...},...],"count":N}
+ *          Members with a default value are omitted: an empty value, and the array if it is empty.
+ * Consul   [{"key":TEXT,"flags":N,"value":BASE64},...]
+ *
+ * Jansson parses only whole documents, so this file finds the end of each entry by counting
+ * brackets, and passes one entry at a time to Jansson.
+ */
+
+#include "import_input.h"
+
+#include <errno.h>
+#include <inttypes.h>
+#include <jansson.h>
+#include <stdarg.h>
+#include <stdlib.h>
+#include <string.h>
+
+__attribute__((format(printf, 3, 4))) static enum import_step explain(enum import_step step,
+                                                                      char *reason,
+                                                                      const char *format, ...)
+{
+    va_list args;
+    va_start(args, format);
+    (void)vsnprintf(reason, IMPORT_REASON_BYTES, format, args);
+    va_end(args);
+    return step;
+}
+
+/* ---- bytes ---- */
+
+static bool is_space(int c)
+{
+    return c == ' ' || c == '\t' || c == '\n' || c == '\r';
+}
+
+static void advance(struct import_input *input)
+{
+    bool is_in_head = input->head_at < input->head_count;
+    input->next = is_in_head ? input->head[input->head_at++] : getc_unlocked(input->in);
+}
+
+static void begin_item(struct import_input *input)
+{
+    text_cut(&input->item, 0);
+    input->is_too_long = false;
+}
+
+/* Moves the next byte to the item. */
+static void keep(struct import_input *input)
+{
+    if (input->item.count < IMPORT_ITEM_BYTES_MAX) {
+        text_add_byte(&input->item, (uint8_t)input->next);
+    } else {
+        input->is_too_long = true;
+    }
+    advance(input);
+}
+
+static enum import_step refuse_too_long(char *reason)
+{
+    return explain(IMPORT_STEP_REFUSED, reason, "it is longer than any key with its value");
+}
+
+/* ---- the lines of an export ---- */
+
+static enum import_step check_end(struct import_input *input, const struct import_end *end,
+                                  char *reason)
+{
+    uint64_t line = input->position;
+    input->missing_count = end->missing_count;
+    if (end->keys_count != line - 1) {
+        return explain(IMPORT_STEP_FAILED, reason,
+                       "line %" PRIu64 " counts %" PRIu64 " keys, but %" PRIu64
+                       " lines are before it",
+                       line, end->keys_count, line - 1);
+    }
+    while (is_space(input->next)) advance(input);
+    if (input->next == EOF) return IMPORT_STEP_END;
+    return explain(IMPORT_STEP_FAILED, reason,
+                   "line %" PRIu64 " ends the export, but more follows and is not imported", line);
+}
+
+static enum import_step next_line(struct import_input *input, struct import_row *out_row,
+                                  char *reason)
+{
+    if (input->next == EOF) {
+        return explain(IMPORT_STEP_FAILED, reason,
+                       "the file ends after line %" PRIu64 "; expected a last line {\"keys\":N}",
+                       input->position);
+    }
+    input->position++;
+    begin_item(input);
+    while (input->next != EOF && input->next != '\n') keep(input);
+    bool has_newline = input->next == '\n';
+    if (has_newline) advance(input);
+    if (input->is_too_long) return refuse_too_long(reason);
+    struct import_end end;
+    enum import_kind kind =
+        import_row_parse((const char *)input->item.data, input->item.count, out_row, &end, reason);
+    if (kind == IMPORT_ROW) return IMPORT_STEP_ROW;
+    if (kind == IMPORT_END) return check_end(input, &end, reason);
+    if (has_newline) return IMPORT_STEP_REFUSED;
+    return explain(IMPORT_STEP_FAILED, reason, "the file is cut off in line %" PRIu64,
+                   input->position);
+}
+
+/* ---- JSON tokens ---- */
+
+/* Skips white space, and then this character if it is next. */
+static bool take(struct import_input *input, int c)
+{
+    while (is_space(input->next)) advance(input);
+    if (input->next != c) return false;
+    if (c != EOF) advance(input);
+    return true;
+}
+
+static void keep_string(struct import_input *input)
+{
+    keep(input);
+    while (input->next != EOF && input->next != '"') {
+        if (input->next == '\\') keep(input);
+        if (input->next != EOF) keep(input);
+    }
+    if (input->next != EOF) keep(input);
+}
+
+/* Copies one JSON value to the item without validating it. Returns false if there is none, or if
+ * the input ends there, because another token follows every value that is read this way. */
+static bool read_value(struct import_input *input)
+{
+    uint64_t depth = 0;
+    begin_item(input);
+    while (is_space(input->next)) advance(input);
+    while (input->next != EOF) {
+        int c = input->next;
+        bool is_closing = c == '}' || c == ']';
+        if (depth == 0 && (is_closing || c == ',' || c == ':' || is_space(c))) break;
+        if (c == '{' || c == '[') depth++;
+        if (is_closing) depth--;
+        if (c == '"') {
+            keep_string(input);
+        } else {
+            keep(input);
+        }
+        if (is_closing && depth == 0) return true;
+    }
+    return input->next != EOF && input->item.count > 0;
+}
+
+static bool item_is(const struct import_input *input, const char *text)
+{
+    return input->item.count == strlen(text) && memcmp(input->item.data, text, strlen(text)) == 0;
+}
+
+static enum import_step fail_syntax(const struct import_input *input, const char *expected,
+                                    char *reason)
+{
+    return explain(IMPORT_STEP_FAILED, reason,
+                   "the output of %s %s after %" PRIu64 " entries: "
+                   "expected %s",
+                   input->format == IMPORT_ETCD ? "etcdctl" : "consul",
+                   input->next == EOF ? "is cut off" : "is malformed", input->position, expected);
+}
+
+/* ---- entries of etcd and Consul ---- */
+
+/* Returns a string that is equal for entries of one partition and namespace. */
+static char *scope_of(const json_t *entry)
+{
+    char *scope;
+    if (asprintf(&scope, "%s/%s", cli_json_text(entry, "partition"),
+                 cli_json_text(entry, "namespace")) < 0) {
+        abort();
+    }
+    return scope;
+}
+
+/* Equal keys of different namespaces would overwrite each other. */
+static bool is_in_first_scope(struct import_input *input, const json_t *entry)
+{
+    if (input->scope == NULL) input->scope = scope_of(entry);
+    char *scope = scope_of(entry);
+    bool is_same = strcmp(scope, input->scope) == 0;
+    free(scope);
+    return is_same;
+}
+
+static enum import_step convert_entry(struct import_input *input, const json_t *entry,
+                                      struct import_row *out_row, char *reason)
+{
+    bool is_etcd = input->format == IMPORT_ETCD;
+    json_t *key = json_object_get(entry, "key");
+    json_t *value = json_object_get(entry, "value");
+    if (!json_is_string(key) || !(json_is_string(value) || (is_etcd && value == NULL))) {
+        return explain(IMPORT_STEP_REFUSED, reason,
+                       "expected a JSON object with the strings key and value");
+    }
+    if (!is_etcd && !is_in_first_scope(input, entry)) {
+        return explain(IMPORT_STEP_REFUSED, reason,
+                       "its namespace or partition differs from that of the first entry; export "
+                       "one namespace at a time");
+    }
+    json_t *line = json_pack(
+        "{s:O, s:s, s:o, s:s}", "key", key, "key_encoding", is_etcd ? "base64" : "utf-8", "value",
+        value != NULL ? json_incref(value) : json_string(""), "encoding", "base64");
+    enum import_kind kind = import_row_of_object(line, out_row, reason);
+    json_decref(line);
+    if (kind != IMPORT_ROW) return IMPORT_STEP_REFUSED;
+    input->leases_count += json_number_value(json_object_get(entry, "lease")) != 0;
+    input->flags_count += json_number_value(json_object_get(entry, "flags")) != 0;
+    return IMPORT_STEP_ROW;
+}
+
+/* Integers are parsed as reals, because Jansson's integers cannot hold all 64 bits of flags. */
+static enum import_step next_entry(struct import_input *input, struct import_row *out_row,
+                                   char *reason)
+{
+    if (!input->is_first && !take(input, ',')) return fail_syntax(input, "a comma or ]", reason);
+    input->is_first = false;
+    if (!read_value(input)) return fail_syntax(input, "a complete entry", reason);
+    input->position++;
+    if (input->is_too_long) return refuse_too_long(reason);
+    json_t *entry =
+        json_loadb((const char *)input->item.data, input->item.count,
+                   JSON_ALLOW_NUL | JSON_REJECT_DUPLICATES | JSON_DECODE_INT_AS_REAL, NULL);
+    enum import_step step = convert_entry(input, entry, out_row, reason);
+    json_decref(entry);
+    return step;
+}
+
+static bool enter_array(struct import_input *input)
+{
+    input->is_first = true;
+    input->is_in_array = take(input, '[');
+    return input->is_in_array;
+}
+
+/* Reads members of etcd's object until the array of entries begins or the object ends. Returns
+ * NULL, or else what was expected. */
+static const char *read_members(struct import_input *input)
+{
+    while (!take(input, '}')) {
+        if (!take(input, input->is_in_object ? ',' : '{')) return "a comma or }";
+        input->is_in_object = true;
+        if (!read_value(input) || !take(input, ':')) return "the name of a member and a colon";
+        if (item_is(input, "\"kvs\"")) return enter_array(input) ? NULL : "the array kvs";
+        bool is_more = item_is(input, "\"more\"");
+        if (!read_value(input)) return "the value of a member";
+        if (is_more) input->has_more = item_is(input, "true");
+    }
+    return NULL;
+}
+
+static enum import_step next_of_document(struct import_input *input, struct import_row *out_row,
+                                         char *reason)
+{
+    do {
+        if (input->is_in_array && !take(input, ']')) return next_entry(input, out_row, reason);
+        input->is_in_array = false;
+        const char *expected = input->format == IMPORT_ETCD ? read_members(input) : NULL;
+        if (expected != NULL) return fail_syntax(input, expected, reason);
+    } while (input->is_in_array);
+    if (!take(input, EOF)) return fail_syntax(input, "the end of the file", reason);
+    if (!input->has_more) return IMPORT_STEP_END;
+    return explain(IMPORT_STEP_FAILED, reason,
+                   "etcd has more keys than this file contains; run etcdctl without --limit");
+}
+
+/* ---- the format ---- */
+
+/* Reads the head, and copies it without white space. */
+static void read_head(struct import_input *input, char out_tokens[sizeof input->head + 1])
+{
+    input->head_count = fread(input->head, 1, sizeof input->head, input->in);
+    size_t count = 0;
+    for (size_t i = 0; i < input->head_count; i++) {
+        if (!is_space(input->head[i])) out_tokens[count++] = (char)input->head[i];
+    }
+    out_tokens[count] = '\0';
+}
+
+/* etcdctl writes the header first, but a tool such as jq may have removed or moved it. */
+static enum import_format detect_format(const char *tokens)
+{
+    static const char *const etcd[] = {"{\"header\":", "{\"kvs\":", "{\"count\":"};
+    for (size_t i = 0; i < TL_COUNT_OF(etcd); i++) {
+        if (strncmp(tokens, etcd[i], strlen(etcd[i])) == 0) return IMPORT_ETCD;
+    }
+    if (tokens[0] == '[') return IMPORT_CONSUL;
+    return tokens[0] == '{' ? IMPORT_LINES : IMPORT_UNKNOWN;
+}
+
+void import_input_init(struct import_input *input, FILE *in)
+{
+    *input = (struct import_input){.in = in};
+    char tokens[sizeof input->head + 1];
+    read_head(input, tokens);
+    input->format = detect_format(tokens);
+    advance(input);
+    if (input->format == IMPORT_CONSUL) (void)enter_array(input); /* The bracket is there. */
+}
+
+void import_input_deinit(struct import_input *input)
+{
+    text_clear(&input->item);
+    free(input->scope);
+}
+
+enum import_step import_input_next(struct import_input *input, struct import_row *out_row,
+                                   char out_reason[IMPORT_REASON_BYTES])
+{
+    enum import_step step;
+    if (input->format == IMPORT_UNKNOWN) {
+        step = explain(IMPORT_STEP_FAILED, out_reason,
+                       "%s; expected the output of trilith export, etcdctl get -w json, or consul "
+                       "kv export",
+                       input->head_count == 0 ? "it is empty" : "the format is unknown");
+    } else if (input->format == IMPORT_LINES) {
+        step = next_line(input, out_row, out_reason);
+    } else {
+        step = next_of_document(input, out_row, out_reason);
+    }
+    if (step == IMPORT_STEP_ROW) {
+        out_row->position = input->position;
+    } else if (ferror(input->in) != 0) {
+        step = explain(IMPORT_STEP_FAILED, out_reason, "%s", strerror(errno));
+    }
+    return step;
+}
+
+const char *import_input_unit(const struct import_input *input)
+{
+    return input->format == IMPORT_LINES ? "line" : "entry";
+}

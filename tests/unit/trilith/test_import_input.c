@@ -1,0 +1,118 @@
+/* import_input: the three formats, and input that is damaged or incomplete. */
+
+#include <criterion/criterion.h>
+#include <stdlib.h>
+
+#include "import_input.h"
+
+/* etcdctl 3.4.23 has printed this. */
+static const char etcd[] =
+    "{\"header\":{\"cluster_id\":14841639068965178418,\"member_id\":10276657743932975437,"
+    "\"revision\":4,\"raft_term\":2},\"kvs\":[{\"key\":\"YQ==\",\"create_revision\":2,"
+    "\"mod_revision\":2,\"version\":1,\"value\":\"Yg==\"},{\"key\":\"ZQ==\",\"create_revision\":3,"
+    "\"mod_revision\":3,\"version\":1},{\"key\":\"bA==\",\"create_revision\":4,\"mod_revision\":4,"
+    "\"version\":1,\"value\":\"dg==\",\"lease\":7587899821980933896}],\"count\":3}\n";
+
+static const char consul[] =
+    "[\n\t{\n\t\t\"key\": \"dir/\",\n\t\t\"flags\": 0,\n\t\t\"value\": \"\"\n\t},\n"
+    "\t{\n\t\t\"key\": \"dir/]}\\\"\\u003c\\\\\",\n\t\t\"flags\": 18446744073709551615,\n"
+    "\t\t\"value\": \"dg==\"\n\t}\n]\n";
+
+static struct import_input input;
+static char reason[IMPORT_REASON_BYTES];
+
+/* Returns "KEY=VALUE " for each row, "!POSITION " for each refusal, and then "end" or "failed". */
+static const char *read_all(const char *text, size_t count)
+{
+    static char trace[1024];
+    FILE *in = fmemopen((void *)text, count, "r");
+    FILE *out = fmemopen(trace, sizeof trace, "w");
+    cr_assert(in != NULL && out != NULL);
+    import_input_init(&input, in);
+    enum import_step step;
+    struct import_row row;
+    while ((step = import_input_next(&input, &row, reason)) <= IMPORT_STEP_REFUSED) {
+        if (step == IMPORT_STEP_REFUSED) {
+            (void)fprintf(out, "!%d ", (int)input.position);
+            continue;
+        }
+        cr_assert_eq(row.position, input.position);
+        (void)fprintf(out, "%.*s=%.*s ", (int)row.key.count, row.key.data, (int)row.value.count,
+                      row.value.data);
+        import_row_clear(&row);
+    }
+    (void)fputs(step == IMPORT_STEP_END ? "end" : "failed", out);
+    cr_assert_leq(input.item.count, IMPORT_ITEM_BYTES_MAX);
+    import_input_deinit(&input);
+    cr_assert(fclose(in) == 0 && fclose(out) == 0);
+    return trace;
+}
+
+/* `message` is a part of the last reason, or NULL. */
+static void expect(const char *text, const char *trace, const char *message)
+{
+    const char *found = read_all(text, strlen(text));
+    cr_assert_str_eq(found, trace, "%.200s: %s", text, found);
+    if (message != NULL) cr_assert_not_null(strstr(reason, message), "%.200s: %s", text, reason);
+}
+
+Test(import_input, the_output_of_etcdctl_is_read)
+{
+    expect(etcd, "a=b e= l=v end", NULL);
+    cr_assert_eq(input.leases_count, 1);
+    expect("{\"header\":{\"revision\":1}}\n", "end", NULL);
+    expect("{\n \"count\": 1,\n \"kvs\": [\n {\"key\": \"/w==\"}\n ]\n}", "\xff= end", NULL);
+    expect("{\"kvs\":[{\"key\":\"YQ==\"}],\"more\":true,\"count\":3}", "a= failed", "--limit");
+}
+
+Test(import_input, the_output_of_consul_is_read)
+{
+    expect(consul, "dir/= dir/]}\"<\\=v end", NULL);
+    cr_assert_eq(input.flags_count, 1);
+    expect("[]\n", "end", NULL);
+    expect("[{\"key\":\"a\",\"value\":\"\",\"namespace\":\"x\"},"
+           "{\"key\":\"a\",\"value\":\"\",\"namespace\":\"y\"}]",
+           "a= !2 end", "one namespace at a time");
+}
+
+Test(import_input, it_continues_after_a_refusal)
+{
+    expect("{\"key\":1}\n\n{\"key\":\"a\",\"value\":\"b\"}\n{\"keys\":3}", "!1 !2 a=b end", NULL);
+    expect("[1,{\"key\":\"a\"},{\"key\":\"a\",\"value\":\"?\"},{x},{\"key\":\"b\",\"value\":\"\"}]",
+           "!1 !2 !3 !4 b= end", NULL);
+    expect("{\"kvs\":[{\"key\":\"a\"},{\"key\":\"YQ==\"}]}", "!1 a= end", "its key is");
+}
+
+Test(import_input, every_truncation_is_detected)
+{
+    const char *const texts[] = {etcd, consul, "{\"key\":\"a\",\"value\":\"b\"}\n{\"keys\":1}\n"};
+    for (size_t i = 0; i < TL_COUNT_OF(texts); i++) {
+        for (size_t count = 1; count < strlen(texts[i]) - 1; count++) {
+            const char *trace = read_all(texts[i], count);
+            cr_assert(strstr(trace, "failed") != NULL && strchr(trace, '!') == NULL, "%.*s: %s",
+                      (int)count, texts[i], trace);
+        }
+    }
+}
+
+Test(import_input, a_broken_structure_ends_the_input)
+{
+    expect("a\nb\n", "failed", "the format is unknown");
+    expect("[][]", "failed", "expected the end of the file");
+    expect("[{\"key\":\"a\",\"value\":\"\"}{}]", "a= failed", "malformed after 1 entries");
+    expect("[{\"key\":\"a\",\"value\":\"\"},]", "a= failed", "expected a complete entry");
+    expect("{\"kvs\":1}", "failed", "expected the array kvs");
+    expect("{\"header\":{} \"kvs\":[]}", "failed", "expected a comma or }");
+    expect("{\"keys\":1}\n", "failed", "line 1 counts 1 keys, but 0 lines");
+    expect("{\"keys\":0}\n{\"keys\":0}\n", "failed", "more follows");
+}
+
+Test(import_input, an_oversized_entry_is_skipped_in_bounded_memory)
+{
+    char *text;
+    cr_assert_gt(asprintf(&text, "[{\"key\":\"%*s\"},{\"key\":\"a\",\"value\":\"\"}]",
+                          (int)IMPORT_ITEM_BYTES_MAX, ""),
+                 0);
+    expect(text, "!1 a= end", "longer than any key");
+    free(text);
+}
