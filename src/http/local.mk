@@ -14,7 +14,8 @@ libhttp_a_SOURCES = include/trilith/http/http_server.h src/http/server.c \
     src/http/kv/kv.c src/http/kv/kv.h src/http/kv/merge.c src/http/kv/merge.h src/http/kv/scan.c \
     src/http/kv/txn.c src/http/kv/txn_parse.c src/http/kv/txn_parse.h \
     src/http/admin/admin.h src/http/admin/faults.c src/http/admin/leader.c src/http/admin/log.c \
-    src/http/admin/members.c src/http/admin/operation.c \
+    src/http/admin/members.c src/http/admin/operation.c src/http/admin/arguments.c \
+    src/http/admin/maintenance.c src/http/admin/restore.c src/http/admin/snapshots.c \
     src/http/compat/causal.c src/http/compat/causal.h src/http/compat/compat.h \
     src/http/compat/key_value_store.c src/http/compat/key_value_store.h \
     src/http/compat/key_value_store_shard.c src/http/compat/key_value_store_view.c \

@@ -9,6 +9,7 @@
 #define TL_KV_INTERNAL_H
 
 #include "trilith/kv/kv_state.h"
+#include "trilith/wire/formats.h"
 
 /* One entry that is being applied. `group` replaces the state's when the entry has succeeded. */
 struct kv_apply {
@@ -21,7 +22,14 @@ struct kv_apply {
     bool needs_results;       /* a request waits for them, or a record will hold them */
     uint64_t cost_bytes;      /* so far */
     const char *fault_reason; /* set with TL_ERR_CORRUPT; static */
+    bool is_entry_invalid;    /* the reason refers to the entry, not to the table */
 };
+
+/* Returns the key checksum for a new row or record: 0 until the group is marked. */
+static inline uint64_t kv_apply_key_checksum(const struct kv_apply *apply, struct bytes env_key)
+{
+    return apply->group.formats >= FORMATS_BACKUP ? env_key_checksum(env_key) : 0;
+}
 
 /* Sets the reason, and returns TL_ERR_CORRUPT. */
 enum tl_err kv_apply_corrupt(struct kv_apply *apply, const char *reason);
@@ -109,6 +117,17 @@ void kv_row_write(struct kv_apply *apply, const struct command *command, const s
 /* Deletes the row if it exists; sets status, too. */
 TL_MUST_CHECK enum tl_err kv_row_delete(struct kv_apply *apply, const struct command *command,
                                         const struct kv_row *old, struct kv_result *result);
+
+/* ---- kv_restore.c ---- */
+
+/* Stores the rows of a COMMAND_LOAD: KV_CREATED, or KV_CONDITION_FAILED if the group is sealed. */
+TL_MUST_CHECK enum tl_err kv_restore_load(struct kv_apply *apply, const struct command *command,
+                                          struct kv_result *result);
+
+/* Executes a COMMAND_SEAL: KV_CREATED, KV_REPLACED if the group was sealed before, or
+ * KV_CONDITION_FAILED if the group has other rows. */
+void kv_restore_seal(struct kv_apply *apply, const struct command *command,
+                     struct kv_result *result);
 
 /* ---- kv_txn.c ---- */
 

@@ -172,6 +172,7 @@ void kv_records_add(struct kv_apply *apply, const struct command *command,
     if (result->results.count <= RECORD_RESULTS_BYTES_MAX) record.results = result->results;
     uint8_t record_room[RECORD_KEY_BYTES];
     struct bytes env_key = record_key(command->idempotency_key, record_room);
+    record.key_checksum = kv_apply_key_checksum(apply, env_key);
     uint8_t *at = kv_table_put(apply->table, apply->index, env_key, record_bytes(&record), 0);
     record_encode(&record, at);
     digest_add(&group->records_digest,

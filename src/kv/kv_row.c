@@ -43,6 +43,7 @@ void kv_row_write(struct kv_apply *apply, const struct command *command, const s
         .create_revision = old->is_there ? old->header.create_revision : group->revision,
         .revision = group->revision,
         .version = old->is_there ? old->header.version + 1 : 1,
+        .key_checksum = kv_apply_key_checksum(apply, env_key),
         .value_bytes = (uint32_t)kv_value_bytes(value),
         .content_type_bytes = (uint16_t)value->content_type.count,
     };
@@ -139,6 +140,9 @@ enum tl_err kv_row_new_value(struct kv_apply *apply, const struct command *comma
     case COMMAND_DELETE:
     case COMMAND_TXN:
     case COMMAND_GET:
+    case COMMAND_MARK:
+    case COMMAND_LOAD:
+    case COMMAND_SEAL:
         TL_ASSERT(command->type < COMMAND_DELETE); /* these write no value */
         break;
     }

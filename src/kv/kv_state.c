@@ -5,11 +5,12 @@
  * because there is no room, is not executed. An entry never deletes and adds the same record.
  *
  * The new state is built in struct kv_apply and replaces the old one when the entry has succeeded.
- * After an error its rows stay in the table unpublished, because every error here ends the process.
+ * After an error its rows stay in the table unpublished, because the table is not used again.
  *
  * Invariants:
  *   K1  the records' queue is records_first ... records_next - 1
- *   K2  an entry raises the revision by one or leaves it, whatever the number of its writes
+ *   K2  an entry raises the revision by one or leaves it, whatever the number of its writes; only
+ *       the seal of a restore raises it by more
  *   K3  an entry adds at most one record and evicts at most RECORD_EVICT_MAX
  *   K4  every request has an outcome that a result can carry
  */
@@ -21,6 +22,12 @@ enum tl_err kv_apply_corrupt(struct kv_apply *apply, const char *reason)
     TL_ASSERT(reason != NULL);
     apply->fault_reason = reason;
     return TL_ERR_CORRUPT;
+}
+
+static enum tl_err refuse_entry(struct kv_apply *apply, const char *reason)
+{
+    apply->is_entry_invalid = true;
+    return kv_apply_corrupt(apply, reason);
 }
 
 void kv_apply_check(const struct kv_apply *apply)
@@ -164,18 +171,35 @@ static enum tl_err do_keyed_request(struct kv_apply *apply, const struct command
     return TL_OK;
 }
 
+static enum tl_err do_command(struct kv_apply *apply, const struct command *command,
+                              struct kv_result *result)
+{
+    switch (command->type) {
+    case COMMAND_MARK:
+        result->status = KV_CREATED; /* apply_entry() has raised `formats` */
+        return TL_OK;
+    case COMMAND_LOAD:
+        return kv_restore_load(apply, command, result);
+    case COMMAND_SEAL:
+        kv_restore_seal(apply, command, result);
+        return TL_OK;
+    default:
+        return command->has_idempotency_key ? do_keyed_request(apply, command, result)
+                                            : do_request(apply, command, result);
+    }
+}
+
 static enum tl_err apply_command(struct kv_apply *apply, struct bytes payload,
                                  struct kv_result *out_result)
 {
     struct command command;
     if (command_decode(payload, &command) != TL_OK) {
-        return kv_apply_corrupt(apply, "a log entry's command does not decode");
+        return refuse_entry(apply, "a log entry's command does not decode");
     }
     struct kv_result result = {.index = apply->index, .time_us = apply->group.time_us};
     apply->needs_results = out_result != NULL || command.has_idempotency_key;
     apply->cost_bytes += payload.count;
-    enum tl_err err = command.has_idempotency_key ? do_keyed_request(apply, &command, &result)
-                                                  : do_request(apply, &command, &result);
+    enum tl_err err = do_command(apply, &command, &result);
     if (err != TL_OK) {
         return err;
     }
@@ -189,10 +213,14 @@ static enum tl_err apply_command(struct kv_apply *apply, struct bytes payload,
 static enum tl_err apply_entry(struct kv_apply *apply, const struct buf *entry,
                                struct kv_result *out_result)
 {
+    apply->group.formats = TL_MAX(apply->group.formats, entry_formats(entry));
+    if (apply->group.formats > FORMATS_NEWEST) {
+        return refuse_entry(apply, "a log entry has the mark of a newer version");
+    }
     switch (entry_type_of(entry)) {
     case ENTRY_GENESIS:
         if (apply->index != 1) {
-            return kv_apply_corrupt(apply, "the log has a second genesis");
+            return refuse_entry(apply, "the log has a second genesis");
         }
         apply->group.revision = 1;
         return TL_OK;
@@ -202,7 +230,7 @@ static enum tl_err apply_entry(struct kv_apply *apply, const struct buf *entry,
     case ENTRY_COMMAND:
         return apply_command(apply, entry_payload(entry), out_result);
     }
-    return kv_apply_corrupt(apply, "a log entry is of an unknown type");
+    return refuse_entry(apply, "a log entry is of an unknown type");
 }
 
 enum tl_err kv_state_apply(struct kv_state *state, struct kv_table *table, const struct buf *entry,
@@ -227,6 +255,7 @@ enum tl_err kv_state_apply(struct kv_state *state, struct kv_table *table, const
     enum tl_err err = apply_entry(&apply, entry, out_result);
     if (err != TL_OK) {
         state->fault_reason = apply.fault_reason;
+        state->is_entry_invalid = apply.is_entry_invalid;
         return err;
     }
     kv_apply_check(&apply);

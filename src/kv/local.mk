@@ -1,6 +1,7 @@
 noinst_LIBRARIES += libkv.a
 libkv_a_SOURCES = src/kv/kv_records.c src/kv/kv_row.c src/kv/kv_state.c src/kv/kv_txn.c \
-    src/kv/kv_value.c include/trilith/kv/kv_state.h include/trilith/store/kv_table.h \
+    src/kv/kv_restore.c src/kv/kv_value.c \
+    include/trilith/kv/kv_state.h include/trilith/store/kv_table.h \
     src/kv/kv_internal.h
 
 if HAVE_CRITERION

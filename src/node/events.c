@@ -24,6 +24,10 @@ static void batch_done(struct node *node, struct node_batch *batch)
             node_outbox_written(node);
             continue;
         }
+        if (op->replica == LOG_REPLICA_NEW_TABLE) {
+            node_install_done(node_find_group(node, op->group));
+            continue;
+        }
         if (op->replica != LOG_REPLICA_STAYS) {
             node_replica_written(node, op);
             continue;
@@ -66,7 +70,7 @@ void node_on_flush_done(struct node *node, struct node_flush_job *job, enum tl_e
     struct node_group *group = TL_TAKE(&node->flush.group);
     TL_ASSERT(group != NULL);
     if (err != TL_OK) {
-        node_fail(node, fault);
+        node_group_fail(group, err, fault);
         return;
     }
     if (node->is_failed) return;
@@ -150,8 +154,12 @@ void node_on_snapshot_done(struct node *node, struct node_snapshot_job *job, enu
     TL_ASSERT(job->is_out);
     job->is_out = false;
     if (node->is_failed) return; /* node_close() releases its contents */
-    if (job->kind == SNAPSHOT_JOB_CUT || job->kind == SNAPSHOT_JOB_SPOOL ||
-        job->kind == SNAPSHOT_JOB_READ || job->kind == SNAPSHOT_JOB_RELEASE) {
+    if (job->is_for_client) {
+        node_backup_done(node, TL_CONTAINER_OF(job, struct node_backup, job), err, fault);
+    } else if (job == &node->scrub.job) {
+        node_scrub_done(node, err, fault);
+    } else if (job->kind == SNAPSHOT_JOB_CUT || job->kind == SNAPSHOT_JOB_SPOOL ||
+               job->kind == SNAPSHOT_JOB_READ || job->kind == SNAPSHOT_JOB_RELEASE) {
         node_send_done(node, TL_CONTAINER_OF(job, struct node_sending, job), err, fault);
     } else if (job == &node->turnover.job) {
         node_turnover_done(node, err, fault);
@@ -200,7 +208,8 @@ static enum tl_err step_message(struct node *node, struct node_peer *peer, uint6
         message.term >= raft_current_term(group->raft)) {
         group->leader.has_sent = true;
     }
-    if (message.type == RAFT_TIMEOUT_NOW && node->digests.is_diverged) {
+    if (message.type == RAFT_TIMEOUT_NOW &&
+        (node->digests.is_diverged || group->repair.is_damaged)) {
         raft_message_clear(&message); /* the sender does not know that this node must not lead */
         return TL_OK;
     }
@@ -213,7 +222,7 @@ static enum tl_err step_message(struct node *node, struct node_peer *peer, uint6
     /* For leadership transfers. Only a leader uses this, and it hears from each peer several times
      * a second. So a frame does not change the cores of groups that have no message in it. */
     raft_set_peer_disk_age(raft, message.from, (uint64_t)peer->log_commit_age_ms * 1000000);
-    raft_set_peer_unfit(raft, message.from, is_unfit);
+    raft_set_peer_unfit(raft, message.from, is_unfit || (peer->damaged >> group->id & 1) != 0);
     raft_message(raft, &message);
     return TL_OK;
 }
@@ -228,7 +237,8 @@ static enum tl_err on_raft(struct node *node, struct node_peer *peer, struct byt
     peer->has_clock = true;
     peer->clock_us = head.clock_us;
     peer->clock_read_ns = node->now_ns;
-    peer->space = (struct node_space){head.free_bytes, head.map_free_bytes};
+    peer->space.free_bytes = head.free_bytes;
+    peer->space.map_free_bytes = head.map_free_bytes;
     peer->log_commit_age_ms = head.log_commit_age_ms;
     bool is_unfit = node_differs(node, peer->id);
     for (uint32_t i = 0; i < head.messages_count && !node->is_failed; i++) {
@@ -284,6 +294,8 @@ static enum tl_err frame_take(struct node *node, struct node_peer *peer, enum fr
         return node_on_fetch(node, peer->id, payload);
     case FRAME_FETCH_REPLY:
         return node_on_fetch_reply(node, peer->id, payload);
+    case FRAME_REPAIR:
+        return node_on_repair(node, peer->id, payload);
     case FRAME_HELLO: /* only between transports */
     case FRAME_BIRTH:
     case FRAME_PART_FIRST:

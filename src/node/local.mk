@@ -12,6 +12,8 @@ libnode_a_SOURCES = src/node/cluster/birth.c src/node/cluster/change.c src/node/
     src/node/rules/log_time.c src/node/rules/placement_change.c src/node/rules/placement_plan.c \
     src/node/rules/send_rate.c src/node/snapshot/install.c src/node/snapshot/job.c \
     src/node/snapshot/receive.c src/node/snapshot/send.c src/node/status.c src/node/turn.c \
+    src/node/snapshot/backup.c src/node/snapshot/defrag.c src/node/snapshot/repair.c \
+    src/node/snapshot/scrub.c src/node/peers/formats.c \
     include/trilith/node/node.h include/trilith/node/placement_change.h \
     include/trilith/node/placement_plan.h src/node/cluster/cluster.h src/node/fetch/fetch.h \
     src/node/host/host.h src/node/host/state.h src/node/leadership/leadership.h \

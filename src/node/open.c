@@ -19,6 +19,8 @@ void node_options_init(struct node_options *options)
         .heartbeat_interval_ns = 50000000,
         .generation_age_ns = 5000000000,
         .digest_interval = 256,
+        .scrub_interval_ns = 24ull * 3600 * 1000000000,
+        .birth_formats = FORMATS_NEWEST,
         /* Room for the data in memory that still has to be written: three generations of 32 MiB,
          * and LMDB's copies of the pages of one flush. A write that fails for lack of space ends
          * the node. */
@@ -253,6 +255,7 @@ enum tl_err node_open(const struct node_options *options, const struct node_io *
     copy_options(node, options);
     init_random(node);
     node_enter(node);
+    node_scrub_init(node);
     node->birth.view_count = TL_MIN(options->view_count, RAFT_MEMBERS_MAX);
     for (uint32_t i = 0; i < node->birth.view_count; i++)
         node->birth.view[i].member = options->view[i];
@@ -304,7 +307,9 @@ void node_close(struct node *node)
     node_writes_close(node);
     node_forwards_close(node);
     node_fetches_close(node);
+    node_backups_close(node);
     node_reads_close(node);
+    node_snapshot_job_clear(&node->scrub.job);
     node_send_close(node);
     node_receive_close(node);
     node_install_close(node);

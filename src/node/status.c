@@ -47,6 +47,17 @@ raft_group node_group_of_key(const struct node *node, struct bytes key)
     return node_is_sharded(node) ? tablet_of_key(key) : NODE_DATA_GROUP;
 }
 
+const struct restore *node_get_restore(const struct node *node)
+{
+    return &node->membership.restore;
+}
+
+/* Entry 1 of a tablet is a configuration, which does not set the revision as a genesis does. */
+uint64_t node_unwritten_revision(const struct node *node)
+{
+    return node_is_sharded(node) ? 0 : 1;
+}
+
 static enum node_stage stage_of(const struct node *node)
 {
     if (node->is_draining) return NODE_STAGE_DRAINING;
@@ -104,6 +115,7 @@ static void describe_members(const struct node *node, const struct node_space *o
         out_status->member_map_free_bytes[i] = left->map_free_bytes;
         out_status->member_space_lack[i] = node_space_judge(node, left);
         out_status->members[i] = peer->member;
+        out_status->member_formats[i] = node_peer_formats(node, peer);
         out_status->member_roles[i] = peer->role;
         out_status->member_shards[i] = shard_of(node, peer->id);
         out_status->member_is_connected[i] = peer->id == node->self || peer->is_up[PEER_CLASS_RAFT];
@@ -128,6 +140,10 @@ void node_get_status(const struct node *node, struct node_status *out_status)
         .replayed_count = node->replayed_count,
         .tentative_count = node->outbox.entries.count,
         .tentative_bytes = node->outbox.entries.bytes,
+        .formats = node_formats(node),
+        .is_scrubbing = node->scrub.pending != 0,
+        .scrub_age_s = (node_monotonic_ns(node) - node->scrub.ended_ns) / 1000000000,
+        .defrag = node->snapshots.defrag,
     };
     struct node_space space;
     node_space_look(node, &space);
@@ -193,6 +209,9 @@ void node_get_group_status(const struct node *node, raft_group group,
         .state = found->state.group,
         .flushed = found->flush.durable_index,
         .map_used_bytes = table_data_bytes(found->storage.table),
+        .file_bytes = table_file_bytes(found->storage.table),
+        .is_damaged = found->repair.is_damaged,
+        .has_sound_peer = found->repair.is_damaged && node_group_has_sound_peer(found),
         .frozen_count = views_frozen_count(found->storage.views),
         .space_lack = node_group_refusal(found, true),
     };
@@ -203,8 +222,16 @@ void node_get_group_status(const struct node *node, raft_group group,
         out_status->replay_left = found->apply.replay_target - found->state.group.index;
     }
     raft_get_status(found->raft, &out_status->raft);
-    out_status->is_filled = !found->replica.is_muted && is_filled(found, &out_status->raft);
+    out_status->is_filled = !found->replica.is_muted && !found->repair.is_damaged &&
+                            is_filled(found, &out_status->raft);
+    out_status->raft.applied = TL_MIN(out_status->raft.applied, found->state.group.index);
     name_all_stores(node, &out_status->raft);
+    for (uint32_t i = 0; i < node->peers_count; i++) {
+        raft_id store = node->peers[i].id;
+        if (node_group_is_damaged_at(found, store)) {
+            out_status->damaged[out_status->damaged_count++] = store;
+        }
+    }
     node_group_describe_digests(found, out_status);
 }
 
@@ -267,6 +294,7 @@ uint32_t node_get_transfers(const struct node *node,
     for (uint32_t i = 0; i < SNAPSHOT_RECEIVING_MAX; i++) {
         const struct node_receiving *receiving = &node->snapshots.receivings[i];
         if (receiving->state == RECEIVING_FREE || receiving->state == RECEIVING_DROPPING) continue;
+        if (receiving->peer == node->self) continue; /* node_status.defrag describes it */
         describe_receiving(node, receiving, &out_transfers[count++]);
     }
     _Static_assert(NODE_TRANSFERS_MAX == SNAPSHOT_SENDING_MAX + SNAPSHOT_RECEIVING_MAX,

@@ -72,7 +72,9 @@ static void run_pass(struct node *node)
         struct node_group *group = node->groups[i];
         if (node_group_input(group) == NULL) return;
         node_group_begin_reads(group);
+        if (group->repair.is_damaged) node_group_hand_over(group);
         node_group_yield(group);
+        node_group_copy_mark(group);
         node_group_push_writes(group);
     }
     for (uint32_t i = node->groups_count; i < node->routes_count; i++) {
@@ -141,6 +143,7 @@ bool node_is_drained(const struct node *node)
     if (!node->flush.has_drain_index || node->flush.group != NULL) return false;
     for (uint32_t i = 0; i < node->groups_count; i++) {
         const struct node_group *group = node->groups[i];
+        if (group->repair.is_damaged) continue; /* its log has the entries */
         if (group->flush.durable_index < group->flush.drain_index) return false;
     }
     return true;
@@ -179,6 +182,9 @@ static uint64_t next_deadline(const struct node *node)
     }
     deadline_ns = TL_MIN(deadline_ns, node_send_deadline(node));
     deadline_ns = TL_MIN(deadline_ns, node_receive_deadline(node));
+    deadline_ns = TL_MIN(deadline_ns, node_repairs_deadline(node));
+    deadline_ns = TL_MIN(deadline_ns, node_backups_deadline(node));
+    deadline_ns = TL_MIN(deadline_ns, node_scrub_deadline(node));
     if (node->requests.has_new) deadline_ns = node->now_ns;
     return deadline_ns;
 }
@@ -190,6 +196,7 @@ static void turn_groups(struct node *node)
     node_send_step(node);
     node_receive_step(node);
     if (node->is_failed) return;
+    node_repairs_step(node);
     for (uint32_t i = 0; i < node->routes_count; i++) {
         node->groups[i]->apply.turn_bytes = 0;
         node->groups[i]->writes.turn_bytes = 0;
@@ -212,6 +219,8 @@ static void turn_groups(struct node *node)
         node_group_maybe_freeze(node->groups[i]);
         views_collect(node->groups[i]->storage.views);
     }
+    node_backups_step(node);
+    node_scrub_step(node);
     node_install_retire(node);
     node_replicas_step(node);
     node_maybe_flush(node);

@@ -651,6 +651,11 @@ raft_id raft_leader(const struct raft *raft)
     return raft->leader;
 }
 
+raft_index raft_applied_index(const struct raft *raft)
+{
+    return raft->applied;
+}
+
 raft_term raft_current_term(const struct raft *raft)
 {
     return raft->term;

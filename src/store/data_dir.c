@@ -28,6 +28,7 @@
 #include "lmdb_env.h"
 #include "trilith/base/hash.h"
 #include "trilith/store/table.h"
+#include "trilith/wire/formats.h"
 
 #define NAME_LOCK "lock"
 #define NAME_IDENTITY "identity"
@@ -46,6 +47,7 @@ struct data_dir {
     int lock_fd;
     bool is_new;
     uint32_t unknown_fs;
+    uint32_t formats;
     struct store_id store_id;
     char address[ADDRESS_BYTES_MAX];
     char path[PATH_MAX];
@@ -367,13 +369,13 @@ static enum tl_err lock(struct data_dir *dir, struct tl_fault *fault)
 
 /* Formats the identity file, whose spelling is unique, and returns its length. */
 static size_t identity_format(const struct store_id *store_id, const char *address,
-                              char out_text[IDENTITY_BYTES_MAX])
+                              uint32_t formats, char out_text[IDENTITY_BYTES_MAX])
 {
     char id_text[HASH_TEXT_BYTES];
     store_id_format(store_id, id_text);
     int count =
         snprintf(out_text, IDENTITY_BYTES_MAX, "trilith-identity %u\nstore_id %s\naddress %s\n",
-                 DATA_DIR_FORMAT, id_text, address);
+                 DATA_DIR_FORMAT_FIRST + formats, id_text, address);
     TL_ASSERT(count > 0);
     TL_ASSERT((size_t)count < IDENTITY_BYTES_MAX);
     uint64_t checksum = hash_checksum(bytes_make(out_text, (size_t)count));
@@ -399,15 +401,15 @@ static bool parse_store_id(const char *text, struct store_id *out_id)
 
 /* Parses `text` (NUL-terminated), formats the result again and compares all bytes, so that the
  * parser may be lenient. */
-static enum tl_err identity_parse(const char *text, size_t text_bytes, struct store_id *out_id,
-                                  char out_address[ADDRESS_BYTES_MAX])
+static enum tl_err identity_parse(const char *text, size_t text_bytes, struct data_dir *dir)
 {
     TL_ASSERT(text[text_bytes] == '\0');
     unsigned format;
-    if (sscanf(text, "trilith-identity %u", &format) != 1) {
+    if (sscanf(text, "trilith-identity %u", &format) != 1 || format < DATA_DIR_FORMAT_FIRST) {
         return TL_ERR_CORRUPT;
     }
-    if (format > DATA_DIR_FORMAT) {
+    uint32_t formats = format - DATA_DIR_FORMAT_FIRST;
+    if (formats > FORMATS_NEWEST) {
         return TL_ERR_NEWER_FORMAT;
     }
     char id_text[HASH_TEXT_BYTES];
@@ -420,13 +422,14 @@ static enum tl_err identity_parse(const char *text, size_t text_bytes, struct st
         return TL_ERR_CORRUPT;
     }
     char again[IDENTITY_BYTES_MAX];
-    size_t again_bytes = identity_format(&id, address, again);
+    size_t again_bytes = identity_format(&id, address, formats, again);
     if (!bytes_equal(bytes_make(text, text_bytes), bytes_make(again, again_bytes)) ||
         store_id_raft(&id) == RAFT_ID_NONE) {
         return TL_ERR_CORRUPT;
     }
-    *out_id = id;
-    memcpy(out_address, address, sizeof address);
+    dir->store_id = id;
+    dir->formats = formats;
+    memcpy(dir->address, address, sizeof address);
     return TL_OK;
 }
 
@@ -445,7 +448,7 @@ static enum tl_err identity_load(struct data_dir *dir, const char *path, struct 
         return fail(path, "read", error, fault);
     }
     text[count] = '\0';
-    enum tl_err err = identity_parse(text, (size_t)count, &dir->store_id, dir->address);
+    enum tl_err err = identity_parse(text, (size_t)count, dir);
     if (err == TL_ERR_NEWER_FORMAT) {
         tl_fault_set(fault, path, UINT32_MAX, 0,
                      "the directory was written by a newer version of trilithd");
@@ -501,11 +504,28 @@ static enum tl_err remove_marks(const struct data_dir *dir, struct tl_fault *fau
     return err;
 }
 
-/* Creates a durable identity: temporary file, flush, rename, flush of the directory. */
-static enum tl_err identity_create(struct data_dir *dir, const char *path, const char *address,
-                                   struct tl_fault *fault)
+/* Writes the identity durably: temporary file, flush, rename, flush of the directory. */
+static enum tl_err identity_write(const struct data_dir *dir, const char *text, size_t text_bytes,
+                                  struct tl_fault *fault)
 {
     TL_ASSERT(dir->lock_fd >= 0); /* (1) */
+    char path[PATH_MAX];
+    char tmp_path[PATH_MAX];
+    enum tl_err err = join(dir->path, NAME_IDENTITY, path, sizeof path, fault);
+    if (err == TL_OK) err = join(dir->path, NAME_IDENTITY_TMP, tmp_path, sizeof tmp_path, fault);
+    if (err == TL_OK) err = write_file(tmp_path, text, text_bytes, fault);
+    if (err != TL_OK) {
+        return err;
+    }
+    if (rename(tmp_path, path) != 0) {
+        return fail(path, "rename", errno, fault);
+    }
+    return flush_directory(dir->path, fault);
+}
+
+static enum tl_err identity_create(struct data_dir *dir, const char *address,
+                                   struct tl_fault *fault)
+{
     TL_ASSERT(strlen(address) < sizeof dir->address);
     struct store_id store_id;
     enum tl_err err = draw_store_id(&store_id, fault);
@@ -514,21 +534,12 @@ static enum tl_err identity_create(struct data_dir *dir, const char *path, const
         return err;
     }
     char text[IDENTITY_BYTES_MAX];
-    size_t text_bytes = identity_format(&store_id, address, text);
-    char tmp_path[PATH_MAX];
-    err = join(dir->path, NAME_IDENTITY_TMP, tmp_path, sizeof tmp_path, fault);
-    if (err == TL_OK) err = write_file(tmp_path, text, text_bytes, fault);
-    if (err != TL_OK) {
-        return err;
-    }
-    if (rename(tmp_path, path) != 0) {
-        return fail(path, "rename", errno, fault);
-    }
-    err = flush_directory(dir->path, fault);
+    err = identity_write(dir, text, identity_format(&store_id, address, 0, text), fault);
     if (err == TL_OK) err = flush_parent(dir->path, fault);
     if (err != TL_OK) {
         return err;
     }
+    dir->formats = 0;
     dir->store_id = store_id;
     memcpy(dir->address, address, strlen(address) + 1);
     dir->is_new = true;
@@ -561,7 +572,7 @@ static enum tl_err identity_open(struct data_dir *dir, const char *address, stru
         return err;
     }
     if (!contents.has_identity) {
-        return identity_create(dir, path, address, fault);
+        return identity_create(dir, address, fault);
     }
     err = identity_load(dir, path, fault);
     if (err != TL_OK) {
@@ -586,7 +597,7 @@ static enum tl_err identity_open(struct data_dir *dir, const char *address, stru
                      "join again as a new member");
         return TL_ERR_CORRUPT;
     }
-    return identity_create(dir, path, address, fault);
+    return identity_create(dir, address, fault);
 }
 
 static enum tl_err find_identity(const char *path, bool *out_exists, struct tl_fault *fault)
@@ -744,6 +755,24 @@ const char *data_dir_path(const struct data_dir *dir)
 const char *data_dir_address(const struct data_dir *dir)
 {
     return dir->address;
+}
+
+uint32_t data_dir_formats(const struct data_dir *dir)
+{
+    return dir->formats;
+}
+
+enum tl_err data_dir_raise_formats(struct data_dir *dir, uint32_t formats,
+                                   struct tl_fault *out_fault)
+{
+    data_dir_check(dir);
+    TL_ASSERT(formats > dir->formats);
+    TL_ASSERT(formats <= FORMATS_NEWEST);
+    char text[IDENTITY_BYTES_MAX];
+    size_t text_bytes = identity_format(&dir->store_id, dir->address, formats, text);
+    enum tl_err err = identity_write(dir, text, text_bytes, out_fault);
+    if (err == TL_OK) dir->formats = formats;
+    return err;
 }
 
 enum tl_err data_dir_sub(const struct data_dir *dir, const char *name, char *out_path,

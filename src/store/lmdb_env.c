@@ -49,6 +49,8 @@ enum tl_err lmdb_env_error(int rc)
         return TL_ERR_FULL;
     case MDB_CORRUPTED:
     case MDB_PAGE_NOTFOUND:
+    case MDB_CURSOR_FULL: /* these two are internal errors, which only wrong pages cause */
+    case MDB_PAGE_FULL:
     case MDB_INVALID:
     case MDB_INCOMPATIBLE:
         return TL_ERR_CORRUPT;

@@ -611,6 +611,43 @@ static enum tl_err recover_group(struct load *load, struct log_group_info *out_i
     return err;
 }
 
+static enum tl_err read_base_conf(const struct load *load, raft_index base, struct buf **out_conf)
+{
+    MDB_cursor *cursor = NULL;
+    MDB_val key;
+    MDB_val value;
+    int rc = mdb_cursor_open(load->txn, load->store->dbi_conf, &cursor);
+    if (rc != MDB_SUCCESS) {
+        return load_fail(load, rc, "mdb_cursor_open", 0);
+    }
+    rc = log_conf_seek(cursor, load->group->group, base, &key, &value);
+    mdb_cursor_close(cursor);
+    raft_group group;
+    raft_index index;
+    struct bytes payload;
+    if (rc != MDB_SUCCESS || !log_conf_key_decode(log_val_bytes(&key), &group, &index) ||
+        group != load->group->group ||
+        log_conf_decode(log_val_bytes(&key), log_val_bytes(&value), &payload) != TL_OK) {
+        return load_corrupt(load, base, "the configuration at the log's base is missing");
+    }
+    *out_conf = buf_copy(payload);
+    return TL_OK;
+}
+
+enum tl_err log_store_base_conf(struct log_store *store, raft_group group, raft_index base,
+                                struct buf **out_conf, struct tl_fault *out_fault)
+{
+    struct load load = {.store = store, .group = log_store_find(store, group), .fault = out_fault};
+    TL_ASSERT(load.group != NULL);
+    int rc = mdb_txn_begin(store->env, NULL, MDB_RDONLY, &load.txn);
+    if (rc != MDB_SUCCESS) {
+        return load_fail(&load, rc, "mdb_txn_begin", 0);
+    }
+    enum tl_err err = read_base_conf(&load, base, out_conf);
+    mdb_txn_abort(load.txn);
+    return err;
+}
+
 enum tl_err log_store_recover(struct log_store *store, raft_group group,
                               struct log_group_info *out_info, struct tl_fault *out_fault)
 {

@@ -64,5 +64,7 @@ static enum tl_err destroy(const struct log_commit *commit, const struct log_op 
 
 enum tl_err log_commit_replica(const struct log_commit *commit, const struct log_op *op)
 {
+    if (op->replica == LOG_REPLICA_NEW_TABLE)
+        return log_commit_put_active(commit, op->table_number);
     return op->replica == LOG_REPLICA_CREATED ? create(commit, op) : destroy(commit, op);
 }

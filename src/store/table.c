@@ -24,6 +24,7 @@
 #include <unistd.h>
 
 #include "lmdb_env.h"
+#include "table_damage.h"
 
 #define FILE_MODE 0600
 #define FILE_NEW_NAME "new.mdb"
@@ -34,13 +35,15 @@ struct table {
     char *dir;
     raft_group group;
     bool is_read_only;
-    MDB_env *env;
+    MDB_env *env; /* NULL in a stand-in */
     MDB_dbi dbi;
+    struct table_map map;
 
     /* Owned by the flusher while it runs, otherwise by the owner. */
     struct group_state state;
     uint64_t leaf_pages;
     _Atomic uint64_t data_bytes;
+    _Atomic uint64_t file_bytes;
     enum tl_err latched;
 
     /* Shared. */
@@ -49,7 +52,8 @@ struct table {
 
 struct table_reader {
     struct table *table;
-    MDB_txn *txn;
+    MDB_txn *txn;       /* NULL for a stand-in */
+    MDB_cursor *cursor; /* for lookups */
     bool is_begun;
     raft_index index; /* of the state that the transaction sees */
 };
@@ -79,6 +83,45 @@ enum tl_err table_corrupt(const struct table *table, raft_index index, const cha
     TL_ASSERT(reason != NULL);
     tl_fault_set(fault, table->dir, table->group, index, "%s", reason);
     return TL_ERR_CORRUPT;
+}
+
+/* ---- Checked lookups ----------------------------------------------------------------------- */
+
+static enum tl_err check_key(const struct table *table, const MDB_val *key, const MDB_val *value,
+                             struct tl_fault *fault)
+{
+    if (env_key_is_right(bytes_of_val(key), bytes_of_val(value))) return TL_OK;
+    return table_corrupt(table, 0, "a key fails its checksum", fault);
+}
+
+/* Moves the cursor to `env_key` and returns its value. One damaged key can lead a binary search to
+ * the wrong place, but the search then ends next to that key, or between keys that do not enclose
+ * `env_key`. So TL_ERR_NOT_FOUND is returned only after both neighbours were checked. */
+static enum tl_err seek(const struct table *table, MDB_cursor *cursor, struct bytes env_key,
+                        struct bytes *out_value, struct tl_fault *fault)
+{
+    MDB_val key = val_of(env_key);
+    MDB_val value;
+    int rc = mdb_cursor_get(cursor, &key, &value, MDB_SET_RANGE);
+    if (rc != MDB_SUCCESS && rc != MDB_NOTFOUND) return table_fail(table, rc, "a lookup", fault);
+    bool is_enclosed = true;
+    if (rc == MDB_SUCCESS) {
+        enum tl_err err = check_key(table, &key, &value, fault);
+        if (err != TL_OK) return err;
+        int order = bytes_compare(env_key, bytes_of_val(&key));
+        *out_value = bytes_of_val(&value);
+        if (order == 0) return TL_OK;
+        is_enclosed = order < 0;
+    }
+    rc = mdb_cursor_get(cursor, &key, &value, rc == MDB_SUCCESS ? MDB_PREV : MDB_LAST);
+    if (rc != MDB_SUCCESS && rc != MDB_NOTFOUND) return table_fail(table, rc, "a lookup", fault);
+    if (rc == MDB_SUCCESS) {
+        enum tl_err err = check_key(table, &key, &value, fault);
+        if (err != TL_OK) return err;
+        is_enclosed = is_enclosed && bytes_compare(bytes_of_val(&key), env_key) < 0;
+    }
+    if (is_enclosed) return TL_ERR_NOT_FOUND;
+    return table_corrupt(table, 0, "a lookup has ended between the wrong keys", fault);
 }
 
 /* ---- Opening ------------------------------------------------------------------------------- */
@@ -204,6 +247,34 @@ static uint64_t bytes_of_pages(const MDB_stat *stat)
     return (stat->ms_branch_pages + stat->ms_leaf_pages + stat->ms_overflow_pages) * stat->ms_psize;
 }
 
+static uint64_t bytes_of_file(MDB_env *env, const MDB_stat *stat)
+{
+    MDB_envinfo info;
+    int rc = mdb_env_info(env, &info);
+    TL_ASSERT(rc == MDB_SUCCESS); /* it fails only for a null pointer */
+    return ((uint64_t)info.me_last_pgno + 1) * stat->ms_psize;
+}
+
+/* LMDB does not reveal the address of its map. But the first key is in the map, and each page
+ * begins with its number. */
+static void find_map(struct table *table, MDB_txn *txn, size_t page_bytes)
+{
+    MDB_envinfo info;
+    MDB_cursor *cursor = NULL;
+    if (mdb_env_info(table->env, &info) != MDB_SUCCESS) return;
+    if (mdb_cursor_open(txn, table->dbi, &cursor) != MDB_SUCCESS) return;
+    MDB_val key;
+    MDB_val value;
+    if (mdb_cursor_get(cursor, &key, &value, MDB_FIRST) == MDB_SUCCESS) {
+        const uint8_t *page = (const uint8_t *)key.mv_data - (uintptr_t)key.mv_data % page_bytes;
+        size_t number;
+        memcpy(&number, page, sizeof number);
+        table->map.begin = (uintptr_t)page - number * page_bytes;
+        table->map.bytes = info.me_mapsize;
+    }
+    mdb_cursor_close(cursor);
+}
+
 /* Checks the content of the env and loads its state. */
 static enum tl_err table_load(struct table *table, struct tl_fault *out_fault)
 {
@@ -223,9 +294,11 @@ static enum tl_err table_load(struct table *table, struct tl_fault *out_fault)
     }
     struct bytes conf;
     if (err == TL_OK) err = read_state(table, txn, &table->state, &conf, out_fault);
+    if (err == TL_OK) find_map(table, txn, stat.ms_psize);
     mdb_txn_abort(txn); /* the unnamed database's handle stays valid */
     table->leaf_pages = stat.ms_leaf_pages;
     table->data_bytes = bytes_of_pages(&stat);
+    table->file_bytes = bytes_of_file(table->env, &stat);
     return err;
 }
 
@@ -253,22 +326,44 @@ static enum tl_err open_steps(struct table *table, const struct table_options *o
     if (rc != MDB_SUCCESS) {
         return table_fail(table, rc, "mdb_env_open", out_fault);
     }
-    return table_load(table, out_fault);
+    if (options->is_read_only) return table_load(table, out_fault);
+    rc = mdb_env_set_userctx(table->env, &table->map);
+    if (rc == MDB_SUCCESS) rc = mdb_env_set_assert(table->env, table_map_on_assertion);
+    TL_ASSERT(rc == MDB_SUCCESS);       /* both fail only for a null pointer */
+    table_map_set_written(&table->map); /* the address of the map is not known yet */
+    err = table_load(table, out_fault);
+    table_map_set_written(NULL);
+    if (err == TL_OK) table_map_watch(&table->map);
+    return err;
+}
+
+static struct table *table_allocate(const struct table_options *options)
+{
+    TL_ASSERT(options->dir != NULL);
+    struct table *table = calloc(1, sizeof *table);
+    TL_ASSERT(table != NULL);
+    table->dir = strdup(options->dir);
+    TL_ASSERT(table->dir != NULL);
+    table->map.dir = table->dir;
+    table->group = options->group;
+    table->is_read_only = options->is_read_only;
+    return table;
+}
+
+struct table *table_open_stand_in(const struct table_options *options,
+                                  const struct group_state *state)
+{
+    struct table *table = table_allocate(options);
+    table->state = *state;
+    return table;
 }
 
 enum tl_err table_open(const struct table_options *options, struct table **out_table,
                        struct tl_fault *out_fault)
 {
-    TL_ASSERT(options->dir != NULL);
     TL_ASSERT(options->map_bytes > 0);
     TL_ASSERT(options->readers_max > 0);
-    struct table *table = calloc(1, sizeof *table);
-    TL_ASSERT(table != NULL);
-    table->dir = strdup(options->dir);
-    TL_ASSERT(table->dir != NULL);
-    table->group = options->group;
-    table->is_read_only = options->is_read_only;
-
+    struct table *table = table_allocate(options);
     enum tl_err err = open_steps(table, options, out_fault);
     if (err != TL_OK) {
         table_close(table);
@@ -284,6 +379,7 @@ void table_close(struct table *table)
         return;
     }
     TL_ASSERT(atomic_load(&table->readers_count) == 0); /* (4) */
+    table_map_unwatch(&table->map);
     if (table->env != NULL) mdb_env_close(table->env);
     free(table->dir);
     free(table);
@@ -314,115 +410,146 @@ uint64_t table_data_bytes(const struct table *table)
     return table->data_bytes;
 }
 
+uint64_t table_file_bytes(const struct table *table)
+{
+    return table->file_bytes;
+}
+
 /* ---- Flushing ------------------------------------------------------------------------------ */
 
 struct flush {
+    struct table *table;
     MDB_txn *txn;
-    MDB_dbi dbi;
     MDB_cursor *cursor;
-    int rc;
+    enum tl_err err;
+    struct tl_fault *fault;
 };
 
 /* Rows are written in key order, so that the cursor mostly stays on its leaf instead of descending
- * from the root. Deletions use a cursor of LMDB, which adjusts ours. */
+ * from the root. Deletions use a cursor of LMDB, which adjusts ours.
+ *
+ * The place of each key is checked first. A key that was damaged after apply had read it would
+ * otherwise make LMDB store a row in the wrong place, where its correct checksums would hide that.
+ */
 static bool flush_row(void *context, struct bytes env_key, const struct generation_version *version)
 {
     struct flush *flush = context;
     TL_ASSERT(env_key.data[0] != ENV_KEY_META); /* put_state() writes it */
-    TL_ASSERT(flush->rc == MDB_SUCCESS);        /* the first error ends the walk */
-    MDB_val key = val_of(env_key);
-    if (version->value.data == NULL) {
-        int rc = mdb_del(flush->txn, flush->dbi, &key, NULL);
-        flush->rc = rc == MDB_NOTFOUND ? MDB_SUCCESS : rc; /* put and deleted in this generation */
-    } else {
-        MDB_val value = val_of(version->value);
-        flush->rc = mdb_cursor_put(flush->cursor, &key, &value, 0);
+    TL_ASSERT(flush->err == TL_OK);             /* the first error ends the walk */
+    struct bytes old;
+    enum tl_err err = seek(flush->table, flush->cursor, env_key, &old, flush->fault);
+    if (err != TL_OK && err != TL_ERR_NOT_FOUND) {
+        flush->err = err;
+        return false;
     }
-    return flush->rc == MDB_SUCCESS;
+    MDB_val key = val_of(env_key);
+    MDB_val value = val_of(version->value);
+    int rc = MDB_SUCCESS;
+    if (version->value.data != NULL) {
+        rc = mdb_cursor_put(flush->cursor, &key, &value, 0);
+    } else if (err == TL_OK) { /* otherwise the key was put and deleted in this generation */
+        rc = mdb_del(flush->txn, flush->table->dbi, &key, NULL);
+        if (rc == MDB_NOTFOUND) rc = MDB_CORRUPTED; /* a key of a branch page is wrong */
+    }
+    if (rc != MDB_SUCCESS) {
+        flush->err = table_fail(flush->table, rc, "writing a generation", flush->fault);
+    }
+    return flush->err == TL_OK;
 }
 
 /* Writes the rows and the state. The cursor is closed on return, as it must be before the write
  * transaction ends. */
-static int flush_rows(struct flush *flush, const struct generation *generation, MDB_stat *out_stat)
+static enum tl_err flush_rows(struct flush *flush, const struct generation *generation,
+                              MDB_stat *out_stat)
 {
+    const struct table *table = flush->table;
     const struct group_state *final = generation_final(generation);
     TL_ASSERT(final->index == generation_last(generation)); /* so all versions are written */
-    int rc = mdb_cursor_open(flush->txn, flush->dbi, &flush->cursor);
-    if (rc != MDB_SUCCESS) {
-        return rc;
-    }
-    generation_walk(generation, bytes_make(NULL, 0), final->index, flush_row, flush);
-    mdb_cursor_close(flush->cursor);
-    rc = flush->rc;
+    int rc = mdb_cursor_open(flush->txn, table->dbi, &flush->cursor);
     if (rc == MDB_SUCCESS) {
-        rc = put_state(flush->txn, flush->dbi, final, generation_conf(generation));
+        generation_walk(generation, bytes_make(NULL, 0), final->index, flush_row, flush);
+        mdb_cursor_close(flush->cursor);
+        if (flush->err != TL_OK) return flush->err;
+        rc = put_state(flush->txn, table->dbi, final, generation_conf(generation));
     }
-    if (rc == MDB_SUCCESS) rc = mdb_stat(flush->txn, flush->dbi, out_stat);
-    return rc;
+    if (rc == MDB_SUCCESS) rc = mdb_stat(flush->txn, table->dbi, out_stat);
+    return rc == MDB_SUCCESS ? TL_OK : table_fail(table, rc, "writing a generation", flush->fault);
 }
 
-static enum tl_err flush_fail(struct table *table, int rc, const char *call,
-                              struct tl_fault *out_fault)
+static enum tl_err flush_steps(struct table *table, const struct generation *generation,
+                               MDB_stat *out_stat, struct tl_fault *out_fault)
 {
-    TL_ASSERT(table->latched == TL_OK); /* (2) */
-    table->latched = table_fail(table, rc, call, out_fault);
-    TL_ASSERT(table->latched != TL_OK);
-    return table->latched;
+    struct flush flush = {.table = table, .fault = out_fault};
+    int rc = mdb_txn_begin(table->env, NULL, 0, &flush.txn);
+    if (rc != MDB_SUCCESS) {
+        return table_fail(table, rc, "mdb_txn_begin", out_fault);
+    }
+    enum tl_err err = flush_rows(&flush, generation, out_stat);
+    if (err != TL_OK) {
+        mdb_txn_abort(flush.txn);
+        return err;
+    }
+    /* The durability point. */
+    rc = mdb_txn_commit(flush.txn);
+    if (rc != MDB_SUCCESS) {
+        return table_fail(table, rc, "mdb_txn_commit", out_fault);
+    }
+    return lmdb_env_check_named(table->env, table->dir, table->group, out_fault);
 }
 
 enum tl_err table_flush(struct table *table, const struct generation *generation,
                         struct tl_fault *out_fault)
 {
+    TL_ASSERT(table->env != NULL);
     TL_ASSERT(!table->is_read_only);
     TL_ASSERT(generation_is_frozen(generation));
     TL_ASSERT(generation_first(generation) == table->state.index);
     TL_ASSERT(generation_final(generation)->index > table->state.index); /* (1) */
-    if (table->latched != TL_OK) {
+    if (table->latched != TL_OK) {                                       /* (2) */
         tl_fault_set(out_fault, table->dir, table->group, 0, "an earlier flush failed");
         return table->latched;
     }
-
-    struct flush flush = {.dbi = table->dbi};
-    int rc = mdb_txn_begin(table->env, NULL, 0, &flush.txn);
-    if (rc != MDB_SUCCESS) {
-        return flush_fail(table, rc, "mdb_txn_begin", out_fault);
-    }
     MDB_stat stat;
-    rc = flush_rows(&flush, generation, &stat);
-    if (rc != MDB_SUCCESS) {
-        mdb_txn_abort(flush.txn);
-        return flush_fail(table, rc, "writing a generation", out_fault);
-    }
-    /* The durability point. */
-    rc = mdb_txn_commit(flush.txn);
-    if (rc != MDB_SUCCESS) {
-        return flush_fail(table, rc, "mdb_txn_commit", out_fault);
-    }
-    table->latched = lmdb_env_check_named(table->env, table->dir, table->group, out_fault);
+    table_map_set_written(&table->map);
+    table->latched = flush_steps(table, generation, &stat, out_fault);
+    table_map_set_written(NULL);
     if (table->latched != TL_OK) {
         return table->latched;
     }
     table->state = *generation_final(generation);
     table->leaf_pages = stat.ms_leaf_pages;
     table->data_bytes = bytes_of_pages(&stat);
+    table->file_bytes = bytes_of_file(table->env, &stat);
     return TL_OK;
 }
 
 /* ---- Reading ------------------------------------------------------------------------------- */
 
+static int open_transaction(struct table_reader *reader)
+{
+    int rc = mdb_txn_begin(reader->table->env, NULL, MDB_RDONLY, &reader->txn);
+    if (rc != MDB_SUCCESS) {
+        return rc;
+    }
+    rc = mdb_cursor_open(reader->txn, reader->table->dbi, &reader->cursor);
+    if (rc != MDB_SUCCESS) {
+        mdb_txn_abort(reader->txn);
+        return rc;
+    }
+    mdb_txn_reset(reader->txn); /* keeps the slot, holds no pages */
+    return MDB_SUCCESS;
+}
+
 enum tl_err table_reader_create(struct table *table, struct table_reader **out_reader)
 {
-    TL_ASSERT(table->env != NULL); /* (4) */
-    MDB_txn *txn = NULL;
-    int rc = mdb_txn_begin(table->env, NULL, MDB_RDONLY, &txn);
-    if (rc != MDB_SUCCESS) {
-        return lmdb_env_error(rc);
-    }
-    mdb_txn_reset(txn); /* keeps the slot, holds no pages */
     struct table_reader *reader = calloc(1, sizeof *reader);
     TL_ASSERT(reader != NULL);
     reader->table = table;
-    reader->txn = txn;
+    int rc = table->env != NULL ? open_transaction(reader) : MDB_SUCCESS;
+    if (rc != MDB_SUCCESS) {
+        free(reader);
+        return lmdb_env_error(rc);
+    }
     atomic_fetch_add(&table->readers_count, 1);
     *out_reader = reader;
     return TL_OK;
@@ -433,7 +560,10 @@ void table_reader_destroy(struct table_reader *reader)
     if (reader == NULL) {
         return;
     }
-    mdb_txn_abort(reader->txn);
+    if (reader->txn != NULL) {
+        mdb_cursor_close(reader->cursor);
+        mdb_txn_abort(reader->txn);
+    }
     TL_ASSERT(atomic_load(&reader->table->readers_count) > 0); /* (4) */
     /* This is the last access to the table: the owner may close it when the count is 0. */
     atomic_fetch_sub(&reader->table->readers_count, 1);
@@ -453,13 +583,17 @@ uint32_t table_readers_count(const struct table *table)
 enum tl_err table_reader_begin(struct table_reader *reader, raft_index *out_index,
                                struct tl_fault *out_fault)
 {
-    TL_ASSERT(reader->table->env != NULL); /* (4) */
+    if (reader->txn == NULL) {
+        return table_corrupt(reader->table, 0, "the table is marked as damaged", out_fault);
+    }
     table_reader_end(reader);
     int rc = mdb_txn_renew(reader->txn);
     if (rc != MDB_SUCCESS) {
         return table_fail(reader->table, rc, "mdb_txn_renew", out_fault);
     }
     reader->is_begun = true;
+    rc = mdb_cursor_renew(reader->txn, reader->cursor);
+    TL_ASSERT(rc == MDB_SUCCESS); /* it fails only for a transaction that is not usable */
     /* The index cannot be cached under mdb_txn_id(). mdb_txn_renew() takes the id first and copies
      * the meta page afterwards, so a thread that is preempted in between for two commits sees the
      * later data under the earlier id. */
@@ -534,17 +668,9 @@ static enum tl_err get_checked(struct table_reader *reader, struct bytes env_key
     TL_ASSERT(reader->is_begun); /* (3) */
     TL_ASSERT(env_key.count > 0);
     TL_ASSERT(env_key.count <= ENV_KEY_BYTES_MAX);
-    MDB_val key = val_of(env_key);
-    MDB_val val;
-    int rc = mdb_get(reader->txn, reader->table->dbi, &key, &val);
-    if (rc == MDB_NOTFOUND) {
-        return TL_ERR_NOT_FOUND;
-    }
-    if (rc != MDB_SUCCESS) {
-        return table_fail(reader->table, rc, "mdb_get", out_fault);
-    }
-    struct bytes value = bytes_of_val(&val);
-    enum tl_err err = check_row(reader, env_key, value, is_whole, out_fault);
+    struct bytes value;
+    enum tl_err err = seek(reader->table, reader->cursor, env_key, &value, out_fault);
+    if (err == TL_OK) err = check_row(reader, env_key, value, is_whole, out_fault);
     if (err == TL_OK) *out_value = value;
     return err;
 }
@@ -589,7 +715,9 @@ static enum tl_err cursor_move(struct table_cursor *cursor, MDB_val key, MDB_cur
     prefetch_page(key.mv_data, cursor->env_key.data);
     cursor->env_key = bytes_of_val(&key);
     cursor->value = bytes_of_val(&value);
-    if (cursor->is_unchecked) return TL_OK;
+    if (cursor->is_unchecked && key.mv_size > 0) return TL_OK;
+    enum tl_err err = check_key(cursor->reader->table, &key, &value, out_fault);
+    if (err != TL_OK) return err;
     return check_row(cursor->reader, cursor->env_key, cursor->value, false, out_fault);
 }
 
@@ -608,6 +736,11 @@ enum tl_err table_cursor_open(struct table_cursor *cursor, struct table_reader *
 {
     TL_ASSERT(reader->is_begun);
     TL_ASSERT(!is_reverse || start.count > 0);
+    if (start.count > 0) { /* a damaged key next to `start` could make the cursor skip rows */
+        struct bytes value;
+        enum tl_err err = seek(reader->table, reader->cursor, start, &value, out_fault);
+        if (err != TL_OK && err != TL_ERR_NOT_FOUND) return err;
+    }
     *cursor = (struct table_cursor){.reader = reader, .is_reverse = is_reverse};
     int rc = mdb_cursor_open(reader->txn, reader->table->dbi, &cursor->cursor);
     if (rc != MDB_SUCCESS) {
@@ -625,6 +758,15 @@ enum tl_err table_cursor_next(struct table_cursor *cursor, struct tl_fault *out_
     TL_ASSERT(cursor->is_there);
     MDB_cursor_op op = cursor->is_reverse ? MDB_PREV : MDB_NEXT;
     return cursor_move(cursor, val_of(cursor->env_key), op, out_fault);
+}
+
+bool table_cursor_is_reachable(const struct table_cursor *cursor)
+{
+    TL_ASSERT(cursor->is_there);
+    MDB_val key = val_of(cursor->env_key);
+    MDB_val value;
+    int rc = mdb_get(cursor->reader->txn, cursor->reader->table->dbi, &key, &value);
+    return rc == MDB_SUCCESS && value.mv_data == cursor->value.data;
 }
 
 void table_cursor_close(struct table_cursor *cursor)

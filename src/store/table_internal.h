@@ -61,6 +61,9 @@ TL_MUST_CHECK enum tl_err table_cursor_open(struct table_cursor *cursor,
 /* Moves to the next key, in reverse to the one before. */
 TL_MUST_CHECK enum tl_err table_cursor_next(struct table_cursor *cursor,
                                             struct tl_fault *out_fault);
+/* Returns whether a lookup from the root finds the item at the cursor. A cursor that moves never
+ * compares the keys of branch pages, so it does not notice damage in them. */
+bool table_cursor_is_reachable(const struct table_cursor *cursor);
 void table_cursor_close(struct table_cursor *cursor);
 
 #endif

@@ -1,64 +1,95 @@
 /* table_verify.c - checks a whole table, item by item. */
 
+#include <stdlib.h>
+
 #include "table_internal.h"
 #include "table_sums.h"
 
-struct verify {
+struct table_check {
+    struct table_reader *reader; /* borrowed */
+    struct table_cursor cursor;
+    struct group_state state;
     struct table_sums sums;
     uint64_t items_done;
     uint64_t items_count;
-    bool (*on_progress)(void *context, uint64_t items_done, uint64_t items_count);
-    void *context;
 };
 
-static bool goes_on(const struct verify *verify)
-{
-    bool is_step =
-        verify->items_done % TABLE_VERIFY_STEP == 0 || verify->items_done == verify->items_count;
-    return !is_step || verify->on_progress == NULL ||
-           verify->on_progress(verify->context, verify->items_done, verify->items_count);
-}
-
 /* Names the key by its checksum, because keys are private data and faults are logged. */
-static enum tl_err fail_item(const struct table_reader *reader, enum tl_err err,
-                             struct bytes env_key, raft_index index, const char *reason,
+static enum tl_err fail_item(const struct table_check *check, enum tl_err err, const char *reason,
                              struct tl_fault *out_fault)
 {
     TL_ASSERT(err != TL_OK);
     TL_ASSERT(reason != NULL);
-    const struct table *table = table_reader_table(reader);
-    tl_fault_set(out_fault, table_dir(table), table_group(table), index,
+    const struct table *table = table_reader_table(check->reader);
+    struct bytes env_key = check->cursor.env_key;
+    tl_fault_set(out_fault, table_dir(table), table_group(table), check->state.index,
                  "%s: key of kind '%c', %zu bytes, checksum %016llx", reason, env_key.data[0],
                  env_key.count - 1, (unsigned long long)hash_checksum(env_key));
     return err;
 }
 
-static enum tl_err verify_items(struct verify *verify, struct table_reader *reader,
-                                raft_index index, struct tl_fault *out_fault)
+enum tl_err table_check_begin(struct table_reader *reader, struct table_check **out_check,
+                              struct tl_fault *out_fault)
 {
-    struct table_cursor cursor;
-    enum tl_err err = table_cursor_open(&cursor, reader, bytes_make(NULL, 0), false, out_fault);
+    struct table_check *check = calloc(1, sizeof *check);
+    TL_ASSERT(check != NULL);
+    check->reader = reader;
+    uint8_t conf[GROUP_STATE_CONF_BYTES_MAX];
+    uint32_t conf_bytes;
+    enum tl_err err = table_reader_state(reader, &check->state, conf, &conf_bytes, out_fault);
+    if (err == TL_OK) err = table_items_count(reader, &check->items_count, out_fault);
+    if (err == TL_OK) {
+        err = table_cursor_open(&check->cursor, reader, bytes_make(NULL, 0), false, out_fault);
+    }
     if (err != TL_OK) {
+        free(check);
         return err;
     }
-    while (err == TL_OK && cursor.is_there) {
-        if (cursor.env_key.data[0] != ENV_KEY_META) {
-            const char *reason = NULL;
-            err = table_sums_add(&verify->sums, cursor.env_key, cursor.value, &reason);
-            if (err != TL_OK) {
-                err = fail_item(reader, err, cursor.env_key, index, reason, out_fault);
-                break;
-            }
-            verify->items_done++;
-            if (!goes_on(verify)) {
-                err = TL_ERR_CANCELED;
-                break;
-            }
-        }
-        err = table_cursor_next(&cursor, out_fault);
+    *out_check = check;
+    return TL_OK;
+}
+
+void table_check_end(struct table_check *check)
+{
+    if (check == NULL) return;
+    table_cursor_close(&check->cursor);
+    free(check);
+}
+
+static enum tl_err check_item(struct table_check *check, struct tl_fault *out_fault)
+{
+    const struct table_cursor *cursor = &check->cursor;
+    const char *reason = NULL;
+    enum tl_err err = table_sums_add(&check->sums, cursor->env_key, cursor->value, &reason);
+    if (err != TL_OK) return fail_item(check, err, reason, out_fault);
+    if (!table_cursor_is_reachable(cursor)) {
+        return fail_item(check, TL_ERR_CORRUPT, "a lookup does not find an item", out_fault);
     }
-    table_cursor_close(&cursor);
-    return err;
+    check->items_done++;
+    return TL_OK;
+}
+
+enum tl_err table_check_step(struct table_check *check, uint64_t bytes_max, bool *out_is_done,
+                             struct tl_fault *out_fault)
+{
+    uint64_t items_before = check->items_done;
+    uint64_t bytes_before = check->sums.bytes;
+    *out_is_done = false;
+    while (check->cursor.is_there) {
+        if (check->items_done - items_before == TABLE_VERIFY_STEP) return TL_OK;
+        if (check->sums.bytes - bytes_before >= bytes_max) return TL_OK;
+        enum tl_err err = TL_OK;
+        if (check->cursor.env_key.data[0] != ENV_KEY_META) err = check_item(check, out_fault);
+        if (err == TL_OK) err = table_cursor_next(&check->cursor, out_fault);
+        if (err != TL_OK) return err;
+    }
+    const char *reason = table_sums_reason(&check->sums, &check->state);
+    if (reason != NULL) {
+        return table_corrupt(table_reader_table(check->reader), check->state.index, reason,
+                             out_fault);
+    }
+    *out_is_done = true;
+    return TL_OK;
 }
 
 enum tl_err table_verify(struct table_reader *reader,
@@ -66,25 +97,21 @@ enum tl_err table_verify(struct table_reader *reader,
                                              uint64_t items_count),
                          void *context, struct table_totals *out_totals, struct tl_fault *out_fault)
 {
-    struct verify verify = {.on_progress = on_progress, .context = context};
-    struct group_state state;
-    uint8_t conf[GROUP_STATE_CONF_BYTES_MAX];
-    uint32_t conf_bytes;
-    enum tl_err err = table_reader_state(reader, &state, conf, &conf_bytes, out_fault);
-    if (err == TL_OK) err = table_items_count(reader, &verify.items_count, out_fault);
-    if (err == TL_OK) err = verify_items(&verify, reader, state.index, out_fault);
-    if (err != TL_OK) {
-        return err;
+    struct table_check *check = NULL;
+    enum tl_err err = table_check_begin(reader, &check, out_fault);
+    for (bool is_done = false; err == TL_OK && !is_done;) {
+        err = table_check_step(check, UINT64_MAX, &is_done, out_fault);
+        if (err != TL_OK || on_progress == NULL || check->items_done == 0) continue;
+        if (!on_progress(context, check->items_done, check->items_count)) err = TL_ERR_CANCELED;
     }
-    const char *reason = table_sums_reason(&verify.sums, &state);
-    if (reason != NULL) {
-        return table_corrupt(table_reader_table(reader), state.index, reason, out_fault);
+    if (err == TL_OK) {
+        *out_totals = (struct table_totals){
+            .rows_count = check->sums.rows_count,
+            .records_count = check->sums.records_count,
+            .queue_items_count = check->sums.queue_items_count,
+            .bytes = check->sums.bytes,
+        };
     }
-    *out_totals = (struct table_totals){
-        .rows_count = verify.sums.rows_count,
-        .records_count = verify.sums.records_count,
-        .queue_items_count = verify.sums.queue_items_count,
-        .bytes = verify.sums.bytes,
-    };
-    return TL_OK;
+    table_check_end(check);
+    return err;
 }

@@ -293,7 +293,6 @@ void views_install(struct views *views, struct table *table)
 {
     raft_index index = table_state(table)->index;
     TL_ASSERT(table != views_table(views));
-    TL_ASSERT(index > views_applied(views));
     TL_ASSERT(views->applies_count == 0);
     TL_ASSERT(views->kv_tables_count == 0);
 

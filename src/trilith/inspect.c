@@ -259,7 +259,9 @@ static void print_identity(const struct inspect *inspect)
     char id[HASH_TEXT_BYTES];
     store_id_format(data_dir_store_id(inspect->dir), id);
     (void)printf("directory   %s\nformat      %u\naddress     %s\nstore id    %s\n",
-                 data_dir_path(inspect->dir), DATA_DIR_FORMAT, data_dir_address(inspect->dir), id);
+                 data_dir_path(inspect->dir),
+                 DATA_DIR_FORMAT_FIRST + data_dir_formats(inspect->dir),
+                 data_dir_address(inspect->dir), id);
     if (inspect->has_cluster_id) {
         store_id_format(&inspect->cluster_id, id);
         (void)printf("cluster id  %s\n", id);
@@ -427,7 +429,7 @@ static void print_json(const struct inspect *inspect)
 {
     json_t *root = json_object();
     cli_json_put(root, "directory", json_string(data_dir_path(inspect->dir)));
-    put_number(root, "format", DATA_DIR_FORMAT);
+    put_number(root, "format", DATA_DIR_FORMAT_FIRST + data_dir_formats(inspect->dir));
     cli_json_put(root, "address", json_string(data_dir_address(inspect->dir)));
     put_store_id(root, "store_id", data_dir_store_id(inspect->dir));
     if (inspect->has_cluster_id) put_store_id(root, "cluster_id", &inspect->cluster_id);

@@ -69,16 +69,32 @@ struct program {
 };
 
 /* SIGBUS means that a mapped page cannot be read: the disk has a bad sector, or a data file was
- * truncated. The node must not acknowledge anything afterwards, so the process ends. The handler
- * uses only async-signal-safe functions. */
-static char sigbus_line[512];
-static size_t sigbus_line_count;
+ * truncated. Damage in a table's page structure can cause SIGBUS or SIGSEGV, too. The node must not
+ * acknowledge anything afterwards, so the process ends. If a table is the cause, it is marked, and
+ * the next process repairs it. The handlers use only async-signal-safe functions. */
+struct prepared_line {
+    char text[512];
+    size_t count;
+};
+static struct prepared_line sigbus_line;
+static struct prepared_line table_line;
+static struct sigaction usual_sigsegv;
 
-static void on_sigbus(int number)
+static _Noreturn void exit_with(const struct prepared_line *line)
 {
-    (void)number;
-    (void)!write(STDERR_FILENO, sigbus_line, sigbus_line_count);
+    (void)!write(STDERR_FILENO, line->text, line->count);
     _exit(EXIT_STORAGE);
+}
+
+static void on_invalid_access(int number, siginfo_t *info, void *context)
+{
+    (void)context;
+    bool is_fault = info->si_code > 0; /* otherwise kill(2) has sent the signal */
+    if (is_fault && table_note_crash(info->si_addr)) exit_with(&table_line);
+    if (number == SIGBUS) exit_with(&sigbus_line);
+    /* A fault occurs again after the return, and then has its usual effect. */
+    (void)sigaction(SIGSEGV, &usual_sigsegv, NULL);
+    if (!is_fault) (void)raise(SIGSEGV);
 }
 
 /* Before the loop runs there is nothing to finish. Without a handler process 1 of a container would
@@ -90,15 +106,15 @@ static void on_early_signal(int number)
 }
 
 /* Addresses need no escapes in JSON. */
-static void prepare_sigbus_line(const struct options *options)
+static void prepare_line(const struct options *options, const char *reason,
+                         struct prepared_line *out_line)
 {
-    const char *reason = "a mapped page of the data directory cannot be read (SIGBUS)";
     const char *format = options->is_log_json
                              ? "{\"level\":\"error\",\"event\":\"storage_failed\",\"node\":\"%s\","
                                "\"reason\":\"%s\"}\n"
                              : "level=error event=storage_failed node=%s reason=\"%s\"\n";
-    sigbus_line_count =
-        text_format(sigbus_line, sizeof sigbus_line, format, options->address, reason);
+    out_line->count =
+        text_format(out_line->text, sizeof out_line->text, format, options->address, reason);
 }
 
 static bool is_ignored(int number)
@@ -111,14 +127,19 @@ static bool is_ignored(int number)
 
 static void handle_signals(const struct options *options)
 {
-    prepare_sigbus_line(options);
+    prepare_line(options, "a mapped page of the data directory cannot be read (SIGBUS)",
+                 &sigbus_line);
+    prepare_line(options, "a page of a table cannot be read; a restart repairs the table",
+                 &table_line);
     struct sigaction ignore = {.sa_handler = SIG_IGN};
-    struct sigaction bus = {.sa_handler = on_sigbus};
+    struct sigaction access = {.sa_sigaction = on_invalid_access, .sa_flags = SA_SIGINFO};
     int rc = sigaction(SIGPIPE, &ignore, NULL); /* a write to a closed socket returns an error */
     TL_ASSERT(rc == 0);
     rc = sigaction(SIGXFSZ, &ignore, NULL); /* a write beyond ulimit -f returns an error instead */
     TL_ASSERT(rc == 0);
-    rc = sigaction(SIGBUS, &bus, NULL);
+    rc = sigaction(SIGBUS, &access, NULL);
+    TL_ASSERT(rc == 0);
+    rc = sigaction(SIGSEGV, &access, &usual_sigsegv);
     TL_ASSERT(rc == 0);
     struct sigaction early = {.sa_handler = on_early_signal};
     for (size_t i = 0; i < TL_COUNT_OF(stop_signals); i++) {
@@ -340,6 +361,8 @@ static enum tl_err open_pump(struct program *program, struct tl_fault *out_fault
     pump_options.node.allow_any_fs = options->allow_any_fs;
     pump_options.node.idempotency_records = options->idempotency_records;
     pump_options.node.has_tentative_writes = options->has_tentative_writes;
+    pump_options.node.awaits_restore = options->awaits_restore;
+    pump_options.node.scrub_interval_ns = options->scrub_interval_ns;
     pump_options.node.log_retain_bytes = options->log_retain_bytes;
     pump_options.node.log_map_bytes = options->log_map_bytes;
     pump_options.node.table_map_bytes = options->table_map_bytes;

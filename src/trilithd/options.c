@@ -15,6 +15,7 @@
 
 #define SHARDS_COUNT_MAX (SHARDED_MEMBERS_MAX / 2) /* each of several shards has two members */
 #define STRING_LISTS_PORT 8080u /* clients of the older dialect of /key-value-store use it */
+#define DAY_NS (UINT64_C(86400) * 1000000000)
 #define LOG_RETAIN_DEFAULT (128 * MIB)
 #define IDEMPOTENCY_RECORDS_DEFAULT 262144u
 #define CLIENT_MEMORY_DEFAULT (256 * MIB)
@@ -482,6 +483,7 @@ static enum tl_err get_words(struct settings *settings, struct options *options)
             get_word(settings, SETTING_LIST_FORMAT, "array", "string", &options->has_string_lists);
     }
     if (err == TL_OK) err = get_flag(settings, SETTING_ALLOW_ANY_FS, &options->allow_any_fs);
+    if (err == TL_OK) err = get_flag(settings, SETTING_AWAIT_RESTORE, &options->awaits_restore);
     if (err == TL_OK) {
         err = get_flag(settings, SETTING_TENTATIVE_WRITES, &options->has_tentative_writes);
     }
@@ -531,6 +533,10 @@ static enum tl_err get_limits(struct settings *settings, struct options *options
     if (err == TL_OK) {
         err = get_time(settings, SETTING_START_TIMEOUT, 60000000000u, 0, 3600000000000u,
                        &options->start_timeout_ns);
+    }
+    if (err == TL_OK) {
+        err = get_time(settings, SETTING_SCRUB_INTERVAL, DAY_NS, 0, 365 * DAY_NS,
+                       &options->scrub_interval_ns);
     }
     if (err == TL_OK) {
         err = get_count(settings, SETTING_IDEMPOTENCY_RECORDS, IDEMPOTENCY_RECORDS_DEFAULT, 1,

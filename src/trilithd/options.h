@@ -44,6 +44,8 @@ struct options {
      * the defaults of the next two fields; otherwise NULL. */
     const char *defaults_variable;
     bool has_tentative_writes;
+    bool awaits_restore;
+    uint64_t scrub_interval_ns;
     bool has_string_lists;
     bool is_log_json;
     uint64_t log_retain_bytes;

@@ -54,6 +54,11 @@ static const struct {
                       "HOST:PORT[/PEERPORT]",
                       {NULL, NULL},
                       "A member of the running cluster to join; in place of --view"},
+    [SETTING_AWAIT_RESTORE] = {"await-restore",
+                               NULL,
+                               {NULL, NULL},
+                               "Serve no keys until `trilith restore` has filled the new cluster; "
+                               "no effect after that"},
     [SETTING_CONFIG] = {"config", "FILE", {NULL, NULL}, "INI file: lines of OPTION = VALUE"},
     [SETTING_LOG_RETAIN] = {"log-retain",
                             "SIZE",
@@ -63,6 +68,11 @@ static const struct {
                           "SIZE",
                           {NULL, NULL},
                           "What the table may hold, at most 16TiB (1TiB)"},
+    [SETTING_SCRUB_INTERVAL] = {"scrub-interval",
+                                "TIME",
+                                {NULL, NULL},
+                                "Time between two background checks of all stored data; 0s: only "
+                                "on request (24h)"},
     [SETTING_REQUEST_TIMEOUT] = {"request-timeout",
                                  "TIME",
                                  {NULL, NULL},

@@ -2,9 +2,13 @@
 
 #include "trilith/wire/command.h"
 
+#include "trilith/wire/formats.h"
+#include "trilith/wire/restore.h"
 #include "trilith/wire/txn.h"
 
-#define RECORDS_MAX_AT 16u /* in the payload */
+#define TYPE_AT 1u /* these are offsets in the payload */
+#define RECORDS_MAX_AT 16u
+#define BY_AT 32u
 #define COMMAND_FORMAT 1u
 #define HEAD_BYTES 56u
 #define KEYED_BYTES (2u * HASH_BYTES) /* idempotency key and fingerprint, when there is a key */
@@ -17,9 +21,19 @@ _Static_assert(HEAD_BYTES + KEYED_BYTES + KEY_BYTES_MAX + CONTENT_TYPE_BYTES_MAX
                        VALUE_BYTES_MAX <=
                    ENTRY_PAYLOAD_BYTES_MAX,
                "an entry holds any command");
+_Static_assert(HEAD_BYTES + SNAPSHOT_ITEM_BYTES_MAX <= ENTRY_PAYLOAD_BYTES_MAX, "... and any load");
+
+static bool is_for_group(const struct command *command)
+{
+    return command->type >= COMMAND_MARK && command->type <= COMMAND_SEAL;
+}
 
 static bool lengths_are_right(const struct command *command)
 {
+    if (is_for_group(command)) {
+        return command->key.count == 0 && command->content_type.count == 0 &&
+               command->value.count <= SNAPSHOT_ITEM_BYTES_MAX && !command->has_idempotency_key;
+    }
     if (command->type == COMMAND_TXN) {
         return command->key.count == 0 && command->content_type.count == 0 &&
                command->value.count <= TXN_BYTES_MAX;
@@ -31,18 +45,30 @@ static bool lengths_are_right(const struct command *command)
 
 static bool enums_are_right(const struct command *command)
 {
-    if (command->type == COMMAND_TXN) {
+    if (command->type == COMMAND_TXN || is_for_group(command)) {
         return command->condition == CONDITION_NONE;
     }
     return command->type >= COMMAND_PUT && command->type <= COMMAND_LIST_APPEND &&
            command->condition <= CONDITION_ABSENT;
 }
 
-/* Whether the body is valid: that of a transaction has to decode, so that it can be applied. */
+/* Returns whether the value is one that the state machine can apply. */
 static bool body_is_right(const struct command *command)
 {
     struct txn txn;
-    return command->type != COMMAND_TXN || txn_decode(command->value, &txn) == TL_OK;
+    struct seal seal;
+    switch (command->type) {
+    case COMMAND_TXN:
+        return txn_decode(command->value, &txn) == TL_OK;
+    case COMMAND_MARK:
+        return command->value.count == 0 && command->by >= 1 && command->by <= FORMATS_NEWEST;
+    case COMMAND_LOAD:
+        return load_check_items(command->value) == NULL;
+    case COMMAND_SEAL:
+        return seal_decode(command->value, &seal) == TL_OK;
+    default:
+        return true;
+    }
 }
 
 struct buf *command_encode(const struct command *command)
@@ -129,6 +155,16 @@ enum tl_err command_decode(struct bytes payload, struct command *out_command)
     }
     *out_command = command;
     return TL_OK;
+}
+
+/* The payload is not decoded, because the node calls this function for every entry that it stores,
+ * and because the mark of a later version does not decode. */
+uint32_t command_formats(struct bytes payload)
+{
+    if (payload.count < HEAD_BYTES) return 0;
+    uint8_t type = payload.data[TYPE_AT];
+    if (type == COMMAND_MARK) return (uint32_t)TL_MIN(get_u64(payload.data + BY_AT), FORMATS_MAX);
+    return type == COMMAND_LOAD || type == COMMAND_SEAL ? FORMATS_BACKUP : 0;
 }
 
 struct hash128 command_fingerprint(const struct command *command)

@@ -7,6 +7,7 @@
 #define CONF_FORMAT 1u
 #define CONF_KIND 1u /* a genesis payload has 0 here */
 #define CONF_HEAD_BYTES 16u
+#define CONF_AT_FORMATS 5u
 
 /* Adds the ids of a list to `seen`, unless they are there already. false: an id is 0 or is twice in
  * the list, or there are too many ids. */
@@ -72,6 +73,13 @@ struct buf *conf_entry_create(const struct raft_conf *conf)
     return entry;
 }
 
+struct buf *conf_entry_create_first(const struct raft_conf *conf, uint8_t formats)
+{
+    struct buf *entry = conf_entry_create(conf);
+    entry->data[ENTRY_HEADER_BYTES + CONF_AT_FORMATS] = formats;
+    return entry;
+}
+
 static enum tl_err decode_conf(struct bytes payload, struct raft_conf *out_conf)
 {
     struct reader reader = reader_make(payload);
@@ -79,10 +87,10 @@ static enum tl_err decode_conf(struct bytes payload, struct raft_conf *out_conf)
     struct raft_conf conf = {.voters_count = read_u8(&reader)};
     conf.outgoing_count = read_u8(&reader);
     conf.learners_count = read_u8(&reader);
-    uint8_t zero_8 = read_u8(&reader);
+    (void)read_u8(&reader); /* formats */
     uint16_t zero_16 = read_u16(&reader);
     conf.epoch = read_u64(&reader);
-    if (reader.failed || zero_8 != 0 || zero_16 != 0 || conf.voters_count > RAFT_MEMBERS_MAX ||
+    if (reader.failed || zero_16 != 0 || conf.voters_count > RAFT_MEMBERS_MAX ||
         conf.outgoing_count > RAFT_MEMBERS_MAX || conf.learners_count > RAFT_MEMBERS_MAX) {
         return TL_ERR_INVALID;
     }
@@ -112,9 +120,20 @@ static enum tl_err decode_genesis(struct bytes payload, struct raft_conf *out_co
     return TL_OK;
 }
 
+static bool is_conf(struct bytes payload)
+{
+    return payload.count >= 2 && payload.data[0] == CONF_FORMAT && payload.data[1] == CONF_KIND;
+}
+
 enum tl_err conf_payload_decode(struct bytes payload, struct raft_conf *out_conf)
 {
-    bool is_conf =
-        payload.count >= 2 && payload.data[0] == CONF_FORMAT && payload.data[1] == CONF_KIND;
-    return is_conf ? decode_conf(payload, out_conf) : decode_genesis(payload, out_conf);
+    return is_conf(payload) ? decode_conf(payload, out_conf) : decode_genesis(payload, out_conf);
+}
+
+uint32_t conf_payload_formats(struct bytes payload)
+{
+    if (is_conf(payload))
+        return payload.count > CONF_AT_FORMATS ? payload.data[CONF_AT_FORMATS] : 0;
+    struct genesis genesis;
+    return genesis_decode(payload, &genesis) == TL_OK ? genesis.formats : 0;
 }

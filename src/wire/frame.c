@@ -84,7 +84,7 @@ enum tl_err frame_header_decode(const uint8_t at[FRAME_HEADER_BYTES],
         get_u16(at + AT_ZERO_6) != 0 || get_u32(at + AT_ZERO_12) != 0) {
         return TL_ERR_INVALID;
     }
-    if (type < FRAME_HELLO || type > FRAME_RELAY || payload_bytes > payload_bytes_max(type)) {
+    if (type < FRAME_HELLO || type > FRAME_REPAIR || payload_bytes > payload_bytes_max(type)) {
         return TL_ERR_INVALID;
     }
     *out_header = (struct frame_header){
@@ -400,7 +400,7 @@ struct buf *report_encode(const struct report *report)
     TL_ASSERT(report->groups_count <= TABLETS_COUNT);
     uint32_t group_bytes = report_group_bytes(report);
     struct buf *frame = frame_begin(REPORT_HEAD_BYTES + (size_t)report->groups_count * group_bytes +
-                                    sizeof report->reached);
+                                    3 * sizeof(uint64_t));
     write_u64(frame, report->placement_epoch);
     write_u32(frame, report->groups_count);
     write_u32(frame, group_bytes);
@@ -408,7 +408,12 @@ struct buf *report_encode(const struct report *report)
     for (uint32_t i = 0; i < report->groups_count; i++) {
         write_report_group(frame, &report->groups[i], group_bytes);
     }
-    if (report->reached != 0) write_u64(frame, report->reached);
+    bool has_tables = report->damaged != 0 || report->reusing != 0;
+    if (report->reached != 0 || has_tables) write_u64(frame, report->reached);
+    if (has_tables) {
+        write_u64(frame, report->damaged);
+        write_u64(frame, report->reusing);
+    }
     frame_seal(frame, FRAME_REPORT);
     return frame;
 }
@@ -455,10 +460,44 @@ enum tl_err report_decode(struct bytes payload, struct report *out_report)
     }
     if (reader_left(&reader) > 0) {
         report.reached = read_u64(&reader);
-        if (report.reached == 0) return TL_ERR_INVALID;
+        if (report.reached == 0 && reader_left(&reader) == 0) return TL_ERR_INVALID;
+    }
+    if (reader_left(&reader) > 0) {
+        report.damaged = read_u64(&reader);
+        report.reusing = read_u64(&reader);
+        if (report.damaged == 0 && report.reusing == 0) return TL_ERR_INVALID;
     }
     if (!reader_is_done(&reader)) return TL_ERR_INVALID;
     *out_report = report;
+    return TL_OK;
+}
+
+#define REPAIR_REQUEST_BYTES 24u
+
+struct buf *repair_request_encode(const struct repair_request *request)
+{
+    struct buf *frame = frame_begin(REPAIR_REQUEST_BYTES);
+    write_u32(frame, request->group);
+    write_u32(frame, request->is_confirmation ? 1 : 0);
+    write_u64(frame, request->replica);
+    write_u64(frame, request->index_min);
+    frame_seal(frame, FRAME_REPAIR);
+    return frame;
+}
+
+enum tl_err repair_request_decode(struct bytes payload, struct repair_request *out_request)
+{
+    struct reader reader = reader_make(payload);
+    struct repair_request request = {.group = read_u32(&reader)};
+    uint32_t flags = read_u32(&reader);
+    request.is_confirmation = flags == 1;
+    request.replica = read_u64(&reader);
+    request.index_min = read_u64(&reader);
+    if (!reader_is_done(&reader) || flags > 1 || request.group == 0 ||
+        request.replica == RAFT_ID_NONE) {
+        return TL_ERR_INVALID;
+    }
+    *out_request = request;
     return TL_OK;
 }
 

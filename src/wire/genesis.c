@@ -149,7 +149,8 @@ struct buf *genesis_encode(const struct genesis *genesis)
     entry->count = ENTRY_HEADER_BYTES;
     write_u8(entry, genesis_is_sharded(genesis) ? GENESIS_FORMAT_SHARDED : GENESIS_FORMAT);
     write_u8(entry, 0);
-    write_u16(entry, 0);
+    write_u8(entry, genesis->formats);
+    write_u8(entry, 0);
     write_u32(entry, genesis->groups_count);
     write_u32(entry, genesis->members_count);
     write_u16(entry, genesis->shards_count);
@@ -182,7 +183,8 @@ enum tl_err genesis_decode(struct bytes payload, struct genesis *out_genesis)
     struct genesis genesis = {.time_us = 0};
     uint8_t format = read_u8(&reader);
     uint8_t zero_1 = read_u8(&reader);
-    uint16_t zero_2 = read_u16(&reader);
+    genesis.formats = read_u8(&reader);
+    uint8_t zero_3 = read_u8(&reader);
     genesis.groups_count = read_u32(&reader);
     genesis.members_count = read_u32(&reader);
     genesis.shards_count = read_u16(&reader);
@@ -190,7 +192,7 @@ enum tl_err genesis_decode(struct bytes payload, struct genesis *out_genesis)
     store_id_read(&reader, &genesis.cluster_id);
     genesis.time_us = read_u64(&reader);
     uint8_t expected = genesis_is_sharded(&genesis) ? GENESIS_FORMAT_SHARDED : GENESIS_FORMAT;
-    if (reader.failed || format != expected || zero_1 != 0 || zero_2 != 0) {
+    if (reader.failed || format != expected || zero_1 != 0 || zero_3 != 0) {
         return TL_ERR_INVALID;
     }
     if (genesis.members_count > RAFT_MEMBERS_MAX) {
@@ -222,7 +224,8 @@ struct buf *birth_note_encode(const struct birth_note *note)
     hash_put(view_hash, note->view_hash);
     write_u8(buf, BIRTH_FORMAT);
     write_u8(buf, (uint8_t)note->word);
-    write_u16(buf, 0);
+    write_u8(buf, note->formats);
+    write_u8(buf, 0);
     write_u32(buf, 0);
     store_id_write(buf, &note->store_id);
     store_id_write(buf, &note->cluster_id);
@@ -240,12 +243,13 @@ enum tl_err birth_note_decode(struct bytes source, struct birth_note *out_note)
     struct birth_note note = {.placement = bytes_make(NULL, 0)};
     uint8_t format = read_u8(&reader);
     note.word = (enum birth_word)read_u8(&reader);
-    uint16_t zero_2 = read_u16(&reader);
+    note.formats = read_u8(&reader);
+    uint8_t zero_3 = read_u8(&reader);
     uint32_t zero_4 = read_u32(&reader);
     store_id_read(&reader, &note.store_id);
     store_id_read(&reader, &note.cluster_id);
     struct bytes view_hash = read_bytes(&reader, HASH_BYTES);
-    if (reader.failed || format != BIRTH_FORMAT || zero_2 != 0 || zero_4 != 0 ||
+    if (reader.failed || format != BIRTH_FORMAT || zero_3 != 0 || zero_4 != 0 ||
         note.word > BIRTH_WORD_LAST) {
         return TL_ERR_INVALID;
     }

@@ -1,6 +1,8 @@
 noinst_LIBRARIES += libwire.a
 libwire_a_SOURCES = src/wire/command.c src/wire/conf_entry.c src/wire/digest_report.c \
-    src/wire/entry.c src/wire/fetch.c src/wire/frame.c src/wire/frame_parts.c src/wire/genesis.c \
+    src/wire/entry.c src/wire/fetch.c src/wire/formats.c src/wire/frame.c src/wire/frame_parts.c \
+    src/wire/genesis.c src/wire/restore.c include/trilith/wire/formats.h \
+    include/trilith/wire/restore.h \
     src/wire/placement.c src/wire/raft_message.c src/wire/row.c src/wire/snapshot_chunk.c \
     src/wire/tablet.c src/wire/txn.c include/trilith/wire/command.h \
     include/trilith/wire/conf_entry.h include/trilith/wire/digest_report.h \

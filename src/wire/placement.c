@@ -150,7 +150,7 @@ struct buf *placement_first_entry(const struct placement *placement, raft_group 
     for (uint32_t i = 0; i < tablet->replicas_count; i++) {
         conf.voters[i] = tablet->replicas[i].store; /* joined is 0 */
     }
-    struct buf *entry = conf_entry_create(&conf);
+    struct buf *entry = conf_entry_create_first(&conf, placement->genesis.formats);
     struct entry_header header = {
         .group = group, .index = 1, .term = 1, .time_us = placement->genesis.time_us};
     entry_seal(entry, (struct hash128){0, 0}, &header);

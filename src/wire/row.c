@@ -7,6 +7,13 @@
 
 #include "trilith/wire/row.h"
 
+#include "trilith/wire/formats.h"
+
+#define AT_KEY_CHECKSUM 72u /* in rows and records */
+#define AT_ZERO_80 80u
+#define RECORD_KEY_BYTES (1u + HASH_BYTES)
+#define QUEUE_KEY_BYTES (1u + 8u)
+
 #define ROW_AT_FORMAT 0u
 #define ROW_AT_FLAGS 1u
 #define ROW_AT_CONTENT_TYPE_BYTES 2u
@@ -55,7 +62,8 @@ _Static_assert(QUEUE_AT_CHECKSUM + 8 == QUEUE_ITEM_BYTES, "the layout fills the 
 #define STATE_AT_RECORDS_DIGEST 80u
 #define STATE_AT_RECORDS_FIRST 96u
 #define STATE_AT_RECORDS_NEXT 104u
-#define STATE_AT_ZERO_112 112u
+#define STATE_AT_FORMATS 112u
+#define STATE_AT_ZERO_113 113u
 #define STATE_AT_CHECKSUM 120u
 #define STATE_AT_CONF 128u
 _Static_assert(STATE_AT_CONF + GROUP_STATE_CONF_BYTES_MAX <= GROUP_STATE_BYTES_MAX,
@@ -94,6 +102,35 @@ struct bytes env_key_make(enum env_key_kind kind, struct bytes rest,
     return bytes_make(out_room, 1 + rest.count);
 }
 
+uint64_t env_key_checksum(struct bytes env_key)
+{
+    return hash_checksum(env_key) | 1u;
+}
+
+static bool matches_key_checksum(struct bytes env_key, struct bytes value)
+{
+    if (value.count < AT_ZERO_80) return false;
+    uint64_t stored = get_u64(value.data + AT_KEY_CHECKSUM);
+    return stored == 0 || stored == env_key_checksum(env_key);
+}
+
+bool env_key_is_right(struct bytes env_key, struct bytes value)
+{
+    if (env_key.count == 0 || env_key.count > ENV_KEY_BYTES_MAX) return false;
+    switch (env_key.data[0]) {
+    case ENV_KEY_META:
+        return env_key.count == 1;
+    case ENV_KEY_QUEUE:
+        return env_key.count == QUEUE_KEY_BYTES && value.count == QUEUE_ITEM_BYTES;
+    case ENV_KEY_ROW:
+        return env_key.count > 1 && matches_key_checksum(env_key, value);
+    case ENV_KEY_RECORD:
+        return env_key.count == RECORD_KEY_BYTES && matches_key_checksum(env_key, value);
+    default:
+        return false;
+    }
+}
+
 void row_encode_head(struct row_header *header, struct bytes content_type, uint8_t *at)
 {
     TL_ASSERT(content_type.count == header->content_type_bytes);
@@ -113,6 +150,7 @@ void row_encode_head(struct row_header *header, struct bytes content_type, uint8
     put_u64(at + ROW_AT_VERSION, header->version);
     put_u64(at + ROW_AT_LEASE, header->lease);
     put_u64(at + ROW_AT_VALUE_CHECKSUM, header->value_checksum);
+    put_u64(at + AT_KEY_CHECKSUM, header->key_checksum);
     header->header_checksum = checksum_of(bytes_make(at, ROW_AT_CHECKSUM), content_type);
     put_u64(at + ROW_AT_CHECKSUM, header->header_checksum);
     if (content_type.count > 0) {
@@ -140,6 +178,7 @@ enum tl_err row_decode(struct bytes row, bool is_whole, struct row_header *out_h
         .lease = get_u64(at + ROW_AT_LEASE),
         .value_bytes = get_u32(at + ROW_AT_VALUE_BYTES),
         .content_type_bytes = get_u16(at + ROW_AT_CONTENT_TYPE_BYTES),
+        .key_checksum = get_u64(at + AT_KEY_CHECKSUM),
         .value_checksum = get_u64(at + ROW_AT_VALUE_CHECKSUM),
         .header_checksum = get_u64(at + ROW_AT_CHECKSUM),
     };
@@ -153,7 +192,7 @@ enum tl_err row_decode(struct bytes row, bool is_whole, struct row_header *out_h
         checksum_of(bytes_make(at, ROW_AT_CHECKSUM), row_content_type(row, &header))) {
         return TL_ERR_CORRUPT;
     }
-    if (header.flags != 0 || !is_zero(at + ROW_AT_ZERO, ROW_AT_CHECKSUM - ROW_AT_ZERO)) {
+    if (header.flags != 0 || get_u64(at + ROW_AT_ZERO) != 0 || get_u64(at + AT_ZERO_80) != 0) {
         return TL_ERR_NEWER_FORMAT;
     }
     *out_header = header;
@@ -205,6 +244,7 @@ void record_encode(const struct record *record, uint8_t *out_bytes)
     put_u64(out_bytes + RECORD_AT_VERSION, record->version);
     put_u64(out_bytes + RECORD_AT_NUMBER, (uint64_t)record->number);
     put_u32(out_bytes + RECORD_AT_RESULTS_BYTES, (uint32_t)record->results.count);
+    put_u64(out_bytes + AT_KEY_CHECKSUM, record->key_checksum);
     put_u64(out_bytes + RECORD_AT_CHECKSUM,
             checksum_of(bytes_make(out_bytes, RECORD_AT_CHECKSUM), record->results));
     if (record->results.count > 0) {
@@ -229,11 +269,12 @@ enum tl_err record_decode(struct bytes source, struct record *out_record)
         return TL_ERR_CORRUPT;
     }
     if (!is_zero(at + RECORD_AT_ZERO_3, RECORD_AT_FINGERPRINT - RECORD_AT_ZERO_3) ||
-        !is_zero(at + RECORD_AT_ZERO_68, RECORD_AT_CHECKSUM - RECORD_AT_ZERO_68)) {
+        get_u32(at + RECORD_AT_ZERO_68) != 0 || get_u64(at + AT_ZERO_80) != 0) {
         return TL_ERR_NEWER_FORMAT;
     }
     *out_record = (struct record){
         .fingerprint = hash_get(at + RECORD_AT_FINGERPRINT),
+        .key_checksum = get_u64(at + AT_KEY_CHECKSUM),
         .sequence = get_u64(at + RECORD_AT_SEQUENCE),
         .time_us = get_u64(at + RECORD_AT_TIME),
         .status = at[RECORD_AT_STATUS],
@@ -288,6 +329,7 @@ size_t group_state_encode(const struct group_state *state, struct bytes conf,
     hash_put(out_bytes + STATE_AT_RECORDS_DIGEST, state->records_digest);
     put_u64(out_bytes + STATE_AT_RECORDS_FIRST, state->records_first);
     put_u64(out_bytes + STATE_AT_RECORDS_NEXT, state->records_next);
+    out_bytes[STATE_AT_FORMATS] = (uint8_t)state->formats;
     if (conf.count > 0) {
         memcpy(out_bytes + STATE_AT_CONF, conf.data, conf.count);
     }
@@ -314,7 +356,8 @@ enum tl_err group_state_decode(struct bytes source, struct group_state *out_stat
         return TL_ERR_CORRUPT;
     }
     if (!is_zero(at + STATE_AT_ZERO_1, STATE_AT_CONF_BYTES - STATE_AT_ZERO_1) ||
-        !is_zero(at + STATE_AT_ZERO_112, STATE_AT_CHECKSUM - STATE_AT_ZERO_112)) {
+        at[STATE_AT_FORMATS] > FORMATS_NEWEST ||
+        !is_zero(at + STATE_AT_ZERO_113, STATE_AT_CHECKSUM - STATE_AT_ZERO_113)) {
         return TL_ERR_NEWER_FORMAT;
     }
     struct group_state state = {
@@ -328,6 +371,7 @@ enum tl_err group_state_decode(struct bytes source, struct group_state *out_stat
         .records_digest = hash_get(at + STATE_AT_RECORDS_DIGEST),
         .records_first = get_u64(at + STATE_AT_RECORDS_FIRST),
         .records_next = get_u64(at + STATE_AT_RECORDS_NEXT),
+        .formats = at[STATE_AT_FORMATS],
     };
     if (state.records_first > state.records_next) {
         return TL_ERR_CORRUPT;

@@ -31,6 +31,7 @@ enum tl_err data_dir_open(const char *path, const char *address, bool allow_any_
     dir->is_new = !disk->has_identity;
     (void)snprintf(dir->path, sizeof dir->path, "%s", path);
     (void)snprintf(disk->address, sizeof disk->address, "%s", address);
+    if (dir->is_new) disk->formats = 0;
     disk->has_identity = true;
     disk->is_locked = true;
     disk->is_cut_off = false;
@@ -67,6 +68,19 @@ uint32_t data_dir_unknown_fs(const struct data_dir *dir)
 const char *data_dir_path(const struct data_dir *dir)
 {
     return dir->path;
+}
+
+uint32_t data_dir_formats(const struct data_dir *dir)
+{
+    return dir->disk->formats;
+}
+
+enum tl_err data_dir_raise_formats(struct data_dir *dir, uint32_t formats,
+                                   struct tl_fault *out_fault)
+{
+    enum tl_err err = mem_disk_may_write(dir->disk, out_fault);
+    if (err == TL_OK) dir->disk->formats = formats;
+    return err;
 }
 
 enum tl_err data_dir_sub(const struct data_dir *dir, const char *name, char *out_path,

@@ -61,11 +61,13 @@ struct mem_table_version {
 struct mem_table {
     char path[128];
     struct mem_table_version *current; /* NULL: the directory holds no complete table */
+    bool is_marked_damaged;
 };
 
 struct mem_disk {
     char path[64];
     bool has_identity;
+    uint32_t formats; /* in the identity */
     bool is_locked;
     /* All writes to the disk fail and have no effect. Set by a
      * simulator at a crash point, before it destroys the node; ends with the next open. */

@@ -206,6 +206,12 @@ static void log_destroy(struct mem_disk *disk, struct mem_log *log)
 /* The op is about the replica as a whole. */
 static void log_change_replica(struct mem_disk *disk, struct mem_log *log, const struct log_op *op)
 {
+    if (op->replica == LOG_REPLICA_NEW_TABLE) {
+        TL_ASSERT(log->exists);
+        TL_ASSERT(op->table_number > log->table_number);
+        log->table_number = op->table_number;
+        return;
+    }
     if (op->replica == LOG_REPLICA_DESTROYED) {
         TL_ASSERT(log->exists);
         TL_ASSERT(log->joined == op->joined);
@@ -383,6 +389,16 @@ enum tl_err log_store_recover(struct log_store *store, raft_group group,
     return TL_OK;
 }
 
+enum tl_err log_store_base_conf(struct log_store *store, raft_group group, raft_index base,
+                                struct buf **out_conf, struct tl_fault *out_fault)
+{
+    (void)out_fault;
+    const struct mem_log *log = &store->disk->logs[group];
+    TL_ASSERT(log->base.index == base);
+    *out_conf = buf_copy(buf_bytes(log->base_conf));
+    return TL_OK;
+}
+
 static bool op_has_conf(const struct log_op *op)
 {
     for (uint32_t i = 0; i < op->entries_count; i++) {
@@ -435,6 +451,11 @@ uint32_t log_store_groups(const struct log_store *store,
         if (store->disk->logs[g].exists) out_groups[count++] = g;
     }
     return count;
+}
+
+uint64_t log_store_file_bytes(const struct log_store *store)
+{
+    return log_store_used_bytes(store);
 }
 
 uint64_t log_store_used_bytes(const struct log_store *store)

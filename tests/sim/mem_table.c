@@ -14,6 +14,7 @@ struct table {
     raft_group group;
     struct group_state state;
     uint32_t readers_count;
+    bool is_stand_in;
 };
 
 struct table_reader {
@@ -109,6 +110,33 @@ enum tl_err table_open(const struct table_options *options, struct table **out_t
     return TL_OK;
 }
 
+struct table *table_open_stand_in(const struct table_options *options,
+                                  const struct group_state *state)
+{
+    struct table *table = calloc(1, sizeof *table);
+    TL_ASSERT(table != NULL);
+    table->disk = mem_disk_at(options->dir);
+    table->durable = mem_disk_table(table->disk, options->dir);
+    table->group = options->group;
+    table->state = *state;
+    table->is_stand_in = true;
+    return table;
+}
+
+enum tl_err table_mark_damaged(const char *dir, struct tl_fault *out_fault)
+{
+    struct mem_disk *disk = mem_disk_at(dir);
+    enum tl_err err = mem_disk_may_write(disk, out_fault);
+    if (err == TL_OK) mem_disk_table(disk, dir)->is_marked_damaged = true;
+    return err;
+}
+
+bool table_is_marked_damaged(const char *dir)
+{
+    const struct mem_table *durable = mem_disk_find_table(mem_disk_at(dir), dir);
+    return durable != NULL && durable->is_marked_damaged;
+}
+
 void table_close(struct table *table)
 {
     if (table == NULL) return;
@@ -136,7 +164,7 @@ enum tl_err table_delete(const char *dir, struct tl_fault *out_fault)
     mem_table_version_release(TL_TAKE(&durable->current));
     CRASH_POINT("delete-half");
     err = mem_disk_may_write(disk, out_fault);
-    if (err == TL_OK) durable->path[0] = '\0';
+    if (err == TL_OK) *durable = (struct mem_table){.current = NULL};
     return err;
 }
 
@@ -148,6 +176,12 @@ const struct group_state *table_state(const struct table *table)
 uint64_t table_data_bytes(const struct table *table)
 {
     return table->disk->table_map_bytes + mem_table_bytes(table->durable);
+}
+
+/* A simulated table has no free pages. */
+uint64_t table_file_bytes(const struct table *table)
+{
+    return table_data_bytes(table);
 }
 
 /* The new version while it is being merged from the old one and the generation, both in order. */
@@ -298,6 +332,7 @@ enum tl_err table_reader_begin(struct table_reader *reader, raft_index *out_inde
 {
     table_reader_end(reader);
     struct table *table = reader->table;
+    TL_ASSERT(!table->is_stand_in); /* the node does not read a table that it knows is damaged */
     const struct mem_table_item *meta = version_item(table->durable->current, meta_key());
     if (meta != NULL && meta->is_damaged) return damaged(table, "no state row", out_fault);
     reader->version = version_acquire(table->durable->current);
@@ -405,6 +440,11 @@ enum tl_err table_cursor_next(struct table_cursor *cursor, struct tl_fault *out_
     TL_ASSERT(cursor->is_there);
     size_t at = version_search(cursor->reader->version, cursor->env_key);
     return cursor_set(cursor, cursor->is_reverse ? at - 1 : at + 1, out_fault);
+}
+
+bool table_cursor_is_reachable(const struct table_cursor *cursor)
+{
+    return cursor->is_there;
 }
 
 void table_cursor_close(struct table_cursor *cursor)

@@ -177,6 +177,9 @@ static void change_make(struct change *change)
         break;
     case COMMAND_LIST_APPEND:
     case COMMAND_TXN:
+    case COMMAND_MARK:
+    case COMMAND_LOAD:
+    case COMMAND_SEAL:
     case COMMAND_GET:
         TL_ASSERT(false); /* the workload has no lists; the others do not come here */
     }

@@ -4,8 +4,8 @@
  *             src/http. Talks to the node by node_write, node_read and views.
  * Thread:     the loop thread. The program ignores SIGPIPE.
  * Errors:     http_server_open(): as listen_sockets_open(); TL_ERR_FULL also if libh2o is linked
- *             with -Bsymbolic. A read that meets damaged storage prints it and ends the process
- *             with exit code 4: nothing wrong is given out.
+ *             with -Bsymbolic. A read that finds a damaged table reports that to the node, and is
+ *             repeated on another replica.
  */
 
 #ifndef TL_HTTP_SERVER_H

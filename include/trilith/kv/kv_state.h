@@ -7,7 +7,7 @@
  * Errors:     those of kv_table.h; TL_ERR_CORRUPT also for an entry whose payload does not decode
  *             (its chain hash is correct, so the cause is a bug or a newer version), and
  *             TL_ERR_NEWER_FORMAT for a row or record that a newer version wrote. An error leaves
- *             the state unchanged but not the table, so the process must end.
+ *             the state unchanged but not the table, which must not be used any more.
  */
 
 #ifndef TL_KV_STATE_H
@@ -26,7 +26,8 @@ struct kv_state {
     struct group_state group;
     /* The reason of the last TL_ERR_CORRUPT; NULL: see kv_table_fault(). Static. */
     const char *fault_reason;
-    struct buf *results; /* results of the last transaction; owned; NULL before the first one */
+    bool is_entry_invalid; /* that error refers to the entry; otherwise the table is damaged */
+    struct buf *results;   /* results of the last transaction; owned; NULL before the first one */
     /* Cost of the last entry: bytes read and written, and KV_ROW_COST_BYTES for each row. */
     uint64_t cost_bytes;
 };
@@ -37,7 +38,7 @@ void kv_state_deinit(struct kv_state *state);
 
 /* Applies and publishes the entry state->group.index + 1, between kv_table_begin() and
  * kv_table_end(). ENTRY_GENESIS sets the revision to 1; ENTRY_NOOP and ENTRY_CONF change only
- * index, term, time and hash.
+ * index, term, time and hash. Any entry may raise `formats` (entry_formats()).
  *
  * out_result  set for ENTRY_COMMAND; its results are borrowed until kv_table_end() or the next
  * call.

@@ -8,7 +8,7 @@
  *             before they return.
  * Ownership:  per call and field.
  * Errors:     a storage error ends the process through io.fail (exit 4); nothing is acknowledged
- *             after it.
+ *             after it. Only a damaged table of a data group does not: a peer replaces it.
  * Limits:     NODE_REQUESTS_MAX, NODE_REQUEST_BYTES_MAX; beyond them TL_ERR_FULL at once.
  *
  * A turn consists of any number of node_on_* and client calls, and then one node_turn(). That makes
@@ -23,7 +23,9 @@
 #include "trilith/store/data_dir.h"
 #include "trilith/wire/digest_report.h"
 #include "trilith/wire/fetch.h"
+#include "trilith/wire/formats.h"
 #include "trilith/wire/frame.h"
+#include "trilith/wire/restore.h"
 #include "trilith/base/histogram.h"
 #include "trilith/kv/kv_state.h"
 #include "trilith/base/log.h"
@@ -182,6 +184,9 @@ struct node_options {
     uint32_t snapshot_chunk_bytes;  /* 0: SNAPSHOT_CHUNK_LIMIT_DEFAULT; smaller in the simulator */
     uint32_t idempotency_records;   /* --idempotency-records; 0: as each command says */
     bool has_tentative_writes;      /* --tentative-writes */
+    bool awaits_restore;            /* --await-restore */
+    uint64_t scrub_interval_ns;     /* --scrub-interval: 24 h; 0: only on request */
+    uint8_t birth_formats; /* the limit of a new cluster's mark: FORMATS_NEWEST; less in tests */
     /* A leader accepts writes that may need more space while it and a quorum have this much free
      * space, and other writes down to a quarter of it: 128 MiB. */
     uint64_t free_bytes_min;
@@ -302,7 +307,8 @@ struct node_write {
  *   TL_ERR_NO_SPACE (the leader, or too many voters, are below free_bytes_min),
  *   TL_ERR_MAP_FULL (the leader, or too many voters, have reached table_map_bytes or
  *   log_map_bytes), TL_ERR_STALLED (the leader cannot freeze a generation before a flush ends),
- *   TL_ERR_DIVERGED (this replica's state differs from that of the others)
+ *   TL_ERR_DIVERGED (this replica's state differs from that of the others),
+ *   TL_ERR_DAMAGED (this replica is damaged, and no other one leads)
  *                   certainly not executed
  * Returned: TL_ERR_FULL, TL_ERR_STARTING, TL_ERR_STOPPING, TL_ERR_DIVERGED; on_done is then never
  * called, and the entry stays the caller's. on_done may start and cancel requests. */
@@ -342,13 +348,18 @@ struct node_read {
 /* Starts a read. Returned errors as node_write(). If no wait is needed, for a local read or a
  * causal one whose token is already applied, *out_is_ready is true and on_ready is not called.
  * on_ready gets the errors of node_write but not TL_ERR_UNKNOWN and TL_ERR_REPLACED. TL_ERR_AHEAD:
- * a read round that began after the request has shown that no entry has the token's time. */
+ * a read round that began after the request has shown that no entry has the token's time.
+ * TL_ERR_DAMAGED, also returned: this replica is damaged; use node_fetch(). */
 TL_MUST_CHECK enum tl_err node_read(struct node *node, struct node_read *read, bool *out_is_ready);
 void node_read_cancel(struct node *node, struct node_read *read);
 /* Returns whether a read that was ready in an earlier turn may still be served: the node has the
  * same replica of the group, and that has applied at least as much as then. While a read pauses,
  * its replica may be destroyed and replaced by an empty one. */
 bool node_read_is_valid(const struct node *node, const struct node_read *read);
+/* Reports that reading a view of the group has failed with this error. If the table is damaged, the
+ * replica stops serving, and node_fetch() reads another one. Otherwise the node fails. */
+void node_report_read_error(struct node *node, raft_group group, enum tl_err err,
+                            const struct tl_fault *fault);
 /* Returns the newest tentative write on this node that replaces `row`, which has just been read
  * from a view or fetched (NULL: the key has no row). Returns NULL if there is none, or if the read
  * is not for /key-value-store or /kvs (is_causal). The entry is borrowed until the next turn. */
@@ -537,7 +548,7 @@ void node_leader_transfer_cancel(struct node *node, struct node_leader_transfer 
  * the loop. */
 struct views *node_views(struct node *node, raft_group group);
 /* Returns whether the replica on this node should serve reads of the group. If it is missing, still
- * being filled, to be removed, or cut off from a leader that other nodes reach, reads would wait
+ * being filled, damaged, to be removed, or cut off from a leader that other nodes reach, reads would wait
  * for it: use node_fetch(). */
 bool node_serves(const struct node *node, raft_group group);
 /* Returns the time of the last applied entry, which is the causal token of the present state. */
@@ -608,6 +619,70 @@ TL_MUST_CHECK enum tl_err node_log_query(struct node *node, struct node_log_quer
 void node_log_query_cancel(struct node *node, struct node_log_query *query);
 #define NODE_DAMAGE_GRACE_NS 1000000000ull
 
+/* ---- backup and restore ---- */
+
+#define NODE_BACKUPS_MAX 2u
+#define NODE_BACKUP_IDLE_NS 60000000000ull /* a backup ends after this time without a request */
+
+/* Begins to cut a snapshot of the group that contains every write acknowledged before this call.
+ * *out_id, which is never 0, names it in the following functions.
+ *
+ * TL_ERR_NOT_FOUND  this node has no replica that serves the group
+ * TL_ERR_FULL       NODE_BACKUPS_MAX snapshots are held
+ * TL_ERR_DAMAGED, and the errors that node_read() returns */
+TL_MUST_CHECK enum tl_err node_backup_begin(struct node *node, raft_group group, uint64_t *out_id);
+/* Releases the snapshot. TL_ERR_NOT_FOUND: it is unknown, or has already ended. */
+TL_MUST_CHECK enum tl_err node_backup_end(struct node *node, uint64_t id);
+
+/* A request for a chunk of such a snapshot. Lifetime and cancellation as for node_write. */
+struct node_chunk_read {
+    uint64_t id;
+    uint32_t number;
+    uint64_t deadline_ns;
+    /* The chunk is borrowed until on_done returns, and is empty unless err is TL_OK. */
+    void (*on_done)(struct node_chunk_read *read, enum tl_err err, struct bytes chunk);
+    void *context;
+};
+/* Starts the request. TL_OK: on_done is called exactly once, later. These errors are returned, or
+ * passed to on_done:
+ *   TL_ERR_BUSY       another request for the snapshot waits, or it was not cut before the deadline
+ *   TL_ERR_NOT_FOUND  there is no such snapshot or chunk
+ *   any other         the snapshot has ended because of this error: one of node_read(), TL_ERR_IO,
+ *                     TL_ERR_NO_SPACE or TL_ERR_DAMAGED */
+TL_MUST_CHECK enum tl_err node_chunk_read(struct node *node, struct node_chunk_read *read);
+void node_chunk_read_cancel(struct node *node, struct node_chunk_read *read);
+
+/* Returns the applied row RESTORE_KEY of group 0, borrowed until the next turn. */
+const struct restore *node_get_restore(const struct node *node);
+/* Returns whether clients must not use the keys, because a restore is awaited or under way. */
+bool node_is_restoring(const struct node *node);
+/* Returns the revision that a data group of this cluster has before its first write. */
+uint64_t node_unwritten_revision(const struct node *node);
+
+/* ---- maintenance ---- */
+
+/* Starts to check all tables and logs of this node. The check is complete when scrubs_count of the
+ * metrics has reached *out_number. Returned errors as node_read(). */
+TL_MUST_CHECK enum tl_err node_scrub(struct node *node, uint64_t *out_number);
+
+/* Starts to rewrite the table of a data group; node_status.defrag shows the outcome.
+ *
+ * TL_ERR_NOT_FOUND  this node has no replica of such a group
+ * TL_ERR_BUSY       another table is being rewritten, or snapshots are being received
+ * TL_ERR_NO_SPACE   a copy of the live data does not fit on the disk
+ * TL_ERR_DAMAGED, and the errors that node_read() returns */
+TL_MUST_CHECK enum tl_err node_defrag(struct node *node, raft_group group);
+
+/* The present or last rewrite of a table. */
+struct node_defrag_status {
+    uint64_t number; /* counts the rewrites that this process has begun */
+    bool is_running;
+    raft_group group;
+    uint64_t bytes_before; /* the sizes of the table's file */
+    uint64_t bytes_after;
+    char error[160]; /* why the rewrite has failed; "" otherwise */
+};
+
 /* ---- stopping ---- */
 /* Transfers the leadership of every group that this node leads, now or later. Requests are served
  * as before. node_is_handed_over() is true when the node leads no group, no other voter can lead,
@@ -648,10 +723,15 @@ struct node_group_status {
     raft_index differs_at;    /* the lowest index at which a difference was found; 0: none */
     uint32_t differing_count; /* members whose state differs from that of this replica */
     raft_id differing[RAFT_MEMBERS_MAX];
+    uint32_t damaged_count; /* members whose table of the group is damaged, this one included */
+    raft_id damaged[RAFT_MEMBERS_MAX];
+    bool is_damaged;     /* the table on this node is */
+    bool has_sound_peer; /* is_damaged: a connected member can replace the table */
     struct raft_status raft;
     struct group_state state; /* as applied; digests included */
     raft_index flushed;
     uint64_t map_used_bytes; /* size of the table at its last flush */
+    uint64_t file_bytes;     /* the same with its free pages */
     uint32_t frozen_count;
     uint64_t generation_bytes;
     uint32_t generation_keys_count;
@@ -680,6 +760,12 @@ struct node_status {
     /* Why the member has no free space for new data: then it should not lead, and does not count
      * for the quorum that can store the data. TL_OK: it has free space, as far as is known. */
     enum tl_err member_space_lack[RAFT_MEMBERS_MAX];
+    uint32_t formats; /* the number with which the cluster is marked (formats.h) */
+    /* The newest formats that the member knows; 0 also if it is not connected. */
+    uint32_t member_formats[RAFT_MEMBERS_MAX];
+    bool is_scrubbing;
+    uint64_t scrub_age_s; /* since the last scrub has ended, or since the start of the process */
+    struct node_defrag_status defrag;
     uint64_t placement_epoch;
     bool is_placement_applied; /* by every member that is up */
     uint32_t removed_count;    /* removed stores that are remembered */
@@ -750,6 +836,7 @@ struct node_readiness {
     char reason[NODE_TEXT_BYTES]; /* why the node is not ready; "" if it is */
     raft_group group;             /* the group that the reason names; UINT32_MAX: none */
     uint64_t without_leader;      /* groups of the cluster without a known leader with a quorum */
+    uint64_t damaged;             /* groups whose table on this node is damaged */
     /* Groups of which the placement wants a replica on this node: */
     uint64_t catching_up; /* the group has a leader, and the replica is missing or lags */
     uint64_t not_voting;  /* the replica is not a voter of a committed, final configuration */
@@ -806,6 +893,11 @@ struct node_metrics {
     /* Tentative writes that were committed later, including those from before a restart. */
     uint64_t tentative_committed_count;
     uint64_t tentative_dropped_count;
+    uint64_t backup_snapshots_count; /* snapshots cut for clients */
+    uint64_t backup_bytes_count;     /* bytes of their chunks that clients have read */
+    uint64_t scrubs_count;           /* complete passes over all tables and logs */
+    uint64_t tables_damaged_count;
+    uint64_t tables_repaired_count;
 };
 const struct node_metrics *node_get_metrics(const struct node *node);
 

@@ -13,7 +13,8 @@
 
 #include "trilith/wire/genesis.h"
 
-#define DATA_DIR_FORMAT 1u
+/* The format in the identity file is this number plus the `formats` that the store may contain. */
+#define DATA_DIR_FORMAT_FIRST 1u
 
 struct data_dir;
 
@@ -63,6 +64,13 @@ const struct store_id *data_dir_store_id(const struct data_dir *dir);
 uint32_t data_dir_unknown_fs(const struct data_dir *dir);
 const char *data_dir_path(const struct data_dir *dir);
 const char *data_dir_address(const struct data_dir *dir);
+
+/* Returns the newest formats that the directory may contain (formats.h). */
+uint32_t data_dir_formats(const struct data_dir *dir);
+/* Raises that number, which is at most FORMATS_NEWEST, so that older versions refuse the directory.
+ * The change is durable on return. */
+TL_MUST_CHECK enum tl_err data_dir_raise_formats(struct data_dir *dir, uint32_t formats,
+                                                 struct tl_fault *out_fault);
 
 /* Creates the subdirectory durably, if it is absent, and writes its path to out_path.
  * name: "log", "kv.<group>.<n>". */

@@ -4,7 +4,7 @@
  *             then in the frozen ones, then in the table; puts and deletes in the active one.
  * Thread:     the loop thread (apply).
  * Blocking:   a lookup may fault a page of the table in.
- * Errors:     TL_ERR_CORRUPT, TL_ERR_IO: the process must end; *fault is in kv_table_fault().
+ * Errors:     as in table.h; kv_table_fault() describes them.
  */
 
 #ifndef TL_KV_TABLE_H

@@ -55,6 +55,9 @@ enum log_replica_change {
     LOG_REPLICA_CREATED = 1,
     /* Deletes the replica's log, hard state and base. A record that it existed remains. */
     LOG_REPLICA_DESTROYED = 2,
+    /* Names another table, and changes nothing else. The table's index is between the log's base
+     * and its last entry. */
+    LOG_REPLICA_NEW_TABLE = 3,
 };
 
 /* One group's part of a commit. */
@@ -78,7 +81,7 @@ struct log_op {
     /* The epoch in which that replica was added (genesis.h); 0 for a replica that is created by its
      * first entries. */
     uint64_t joined;
-    uint64_t table_number; /* LOG_REPLICA_CREATED: above that of any earlier replica's table */
+    uint64_t table_number; /* CREATED, NEW_TABLE: above that of any earlier table of the group */
     /* If this is not NULL, the op changes only the outbox, and does not touch its group. */
     const struct outbox_op *outbox;
     /* Out: set when the commit deleted entries, or installed. */
@@ -136,6 +139,12 @@ uint32_t log_store_groups(const struct log_store *store,
 TL_MUST_CHECK enum tl_err log_store_recover(struct log_store *store, raft_group group,
                                             struct log_group_info *out_info,
                                             struct tl_fault *out_fault);
+
+/* Returns the payload of the configuration in force at the group's base, which is above 0. The
+ * caller releases it. Errors as log_store_recover(). */
+TL_MUST_CHECK enum tl_err log_store_base_conf(struct log_store *store, raft_group group,
+                                              raft_index base, struct buf **out_conf,
+                                              struct tl_fault *out_fault);
 
 /* Loads the stored outbox into an empty one, which is empty after TL_ERR_IO or TL_ERR_CORRUPT. */
 TL_MUST_CHECK enum tl_err log_store_outbox(struct log_store *store, struct outbox *out_outbox,

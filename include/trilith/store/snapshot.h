@@ -7,8 +7,8 @@
  *             group's table. src/wire/FORMAT.md 10 has the chunks, src/store/FORMAT.md 4 the steps.
  * Thread:     one at a time per object; not the loop thread.
  * Blocking:   all of it waits for the disk.
- * Errors:     TL_ERR_CORRUPT, TL_ERR_NEWER_FORMAT of a sender: its table is damaged, and the
- *             process must end. After any other error the node's own state is intact: the transfer
+ * Errors:     TL_ERR_CORRUPT, TL_ERR_NEWER_FORMAT of a sender: its table is damaged, and must
+ *             be replaced. After any other error the node's own state is intact: the transfer
  *             ends, and is begun again later.
  */
 

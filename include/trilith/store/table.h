@@ -6,9 +6,9 @@
  *             one at a time per reader.
  * Blocking:   table_flush() waits for its fsync; reads may fault pages in.
  * Ownership:  values point into the map and are borrowed inside begin/end.
- * Errors:     TL_ERR_IO, TL_ERR_FULL, TL_ERR_NO_SPACE, TL_ERR_CORRUPT of a flush latch the table:
- *             the process must end. It must also end after TL_ERR_CORRUPT of a read, which returns
- *             no damaged data.
+ * Errors:     TL_ERR_IO, TL_ERR_FULL, TL_ERR_NO_SPACE, TL_ERR_CORRUPT of a flush latch the table.
+ *             A read returns no damaged data. After TL_ERR_CORRUPT or TL_ERR_NEWER_FORMAT of a read
+ *             or a flush the table must be replaced; after the other errors the process must end.
  */
 
 #ifndef TL_TABLE_H
@@ -45,6 +45,19 @@ TL_MUST_CHECK enum tl_err table_open(const struct table_options *options, struct
                                      struct tl_fault *out_fault);
 void table_close(struct table *table); /* accepts NULL; readers are destroyed before */
 
+/* Returns a stand-in for a damaged table, without accessing its files. The stand-in has this
+ * state and no data: table_reader_begin() returns TL_ERR_CORRUPT. It must not be flushed. */
+struct table *table_open_stand_in(const struct table_options *options,
+                                  const struct group_state *state);
+
+/* Records durably that the table in `dir` is damaged. The mark is deleted with the table. */
+TL_MUST_CHECK enum tl_err table_mark_damaged(const char *dir, struct tl_fault *out_fault);
+bool table_is_marked_damaged(const char *dir);
+
+/* For the handlers of SIGSEGV and SIGBUS; async-signal-safe. If the address is in the map of a
+ * table, or this thread is flushing one, marks that table as damaged and returns true. */
+bool table_note_crash(const void *address);
+
 const char *table_dir(const struct table *table); /* any thread */
 
 /* Deletes the directory of a table, which is not open, and its files. After a crash in the middle
@@ -57,6 +70,9 @@ const struct group_state *table_state(const struct table *table);
 /* Returns the bytes of the pages that hold rows at the last flush, which is about the size of a
  * copy. Any thread. */
 uint64_t table_data_bytes(const struct table *table);
+
+/* Returns the size of the file at the last flush, which includes the free pages. Any thread. */
+uint64_t table_file_bytes(const struct table *table);
 
 /* Writes a frozen generation and its final state in one synced transaction, in key order.
  * generation->first == the table's index. TL_OK: durable. Otherwise the outcome is unknown;
@@ -75,8 +91,9 @@ TL_MUST_CHECK enum tl_err table_reader_begin(struct table_reader *reader, raft_i
 void table_reader_end(struct table_reader *reader);
 
 /* Looks up an env key (with its kind byte) inside begin/end. *out_value points into the map and is
- * borrowed until table_reader_end(). A row's header is checked (TL_ERR_CORRUPT); the caller checks
- * records and queue items when it decodes them. TL_ERR_NOT_FOUND when absent. */
+ * borrowed until table_reader_end(). The key and a row's header are checked (TL_ERR_CORRUPT); the
+ * caller checks records and queue items when it decodes them. TL_ERR_NOT_FOUND: the key is absent,
+ * and lies between two neighbouring keys that are intact. */
 TL_MUST_CHECK enum tl_err table_get(struct table_reader *reader, struct bytes env_key,
                                     struct bytes *out_value, struct tl_fault *out_fault);
 
@@ -88,8 +105,8 @@ struct table_totals {
     uint64_t bytes; /* total size of keys and values */
 };
 
-/* Checks all rows with their values, all records and queue items, that records and queue match, and
- * that counts and digests are those of the state row. Inside begin/end. on_progress (NULL allowed)
+/* Checks all rows with their values, all records and queue items, that records and queue match,
+ * that a lookup finds each item, and that counts and digests are those of the state row. Inside begin/end. on_progress (NULL allowed)
  * is called about every TABLE_VERIFY_STEP items and at the end; false ends the check.
  *
  * TL_ERR_CORRUPT, TL_ERR_NEWER_FORMAT: *out_fault says what. TL_ERR_CANCELED: by on_progress.
@@ -100,5 +117,16 @@ TL_MUST_CHECK enum tl_err table_verify(struct table_reader *reader,
                                                            uint64_t items_count),
                                        void *context, struct table_totals *out_totals,
                                        struct tl_fault *out_fault);
+
+/* These functions make the checks of table_verify() in steps, which may run on different threads.
+ * The reader is begun, and is borrowed until table_check_end(). A step ends after
+ * TABLE_VERIFY_STEP items or bytes_max bytes. After an error the check can only be ended. */
+struct table_check;
+TL_MUST_CHECK enum tl_err table_check_begin(struct table_reader *reader,
+                                            struct table_check **out_check,
+                                            struct tl_fault *out_fault);
+TL_MUST_CHECK enum tl_err table_check_step(struct table_check *check, uint64_t bytes_max,
+                                           bool *out_is_done, struct tl_fault *out_fault);
+void table_check_end(struct table_check *check); /* accepts NULL */
 
 #endif

@@ -43,7 +43,8 @@ void views_freeze(struct views *views, const struct group_state *final, struct b
 void views_flushed(struct views *views);
 
 /* Replaces the table and drops all generations. New readers see `table`, which is borrowed like
- * that of views_create(), at its index. This index is above the applied one, and becomes it. No
+ * that of views_create(), at its index. This index becomes the applied one. It may be lower
+ * than before only if no other thread reads. No
  * kv_table exists (destroyed before, created again after), and no flush runs. Reads that have begun
  * finish on the view that they have pinned. */
 void views_install(struct views *views, struct table *table);

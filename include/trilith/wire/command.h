@@ -25,6 +25,13 @@ enum command_type {
         5,           /* /keys APPEND: value is one JSON string; the key holds an array of strings */
     COMMAND_TXN = 6, /* value is a transaction (txn.h); it has no key and no condition of its own */
     COMMAND_GET = 7, /* only within a transaction */
+    /* The following commands apply to a whole group. They have no key, condition or idempotency
+     * key, and may be repeated. */
+    COMMAND_MARK = 8, /* raises the group's `formats` to `by` (formats.h) */
+    /* The value has the arguments (restore.h). condition_revision is the revision of a group that
+     * was never written; at any other revision the command changes nothing. */
+    COMMAND_LOAD = 9,
+    COMMAND_SEAL = 10,
 };
 
 enum command_condition {
@@ -42,7 +49,7 @@ struct command {
     bool has_idempotency_key;
     struct hash128 idempotency_key; /* hash of the key */
     struct hash128 fingerprint;     /* command_fingerprint(); set by encode */
-    int64_t by;                     /* INCR */
+    int64_t by;                     /* INCR, MARK */
     uint64_t origin;                /* raft_id of the node that received it */
     uint64_t token_us;              /* hybrid time the client has seen; 0 none */
     uint32_t value_bytes_max;       /* the receiving node's limit for the result of appends */
@@ -59,6 +66,9 @@ void command_set_records_max(struct buf *entry, uint32_t records_max);
 
 /* Decodes a command. Is safe for any bytes: returns TL_OK or TL_ERR_INVALID. */
 TL_MUST_CHECK enum tl_err command_decode(struct bytes payload, struct command *out_command);
+
+/* Implements entry_formats() for the payload of a command. */
+uint32_t command_formats(struct bytes payload);
 
 /* Returns the hash of what the request asks for: type, condition, key, content type, value and
  * `by`. It does not depend on the node that received the request, or on the time. */

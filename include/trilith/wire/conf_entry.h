@@ -32,9 +32,14 @@ bool raft_conf_is_right(const struct raft_conf *conf);
 
 /* Returns a new ENTRY_CONF entry, not sealed. The configuration is valid. */
 struct buf *conf_entry_create(const struct raft_conf *conf);
+/* Like conf_entry_create(), for entry 1 of a tablet, which has the `formats` of the genesis. */
+struct buf *conf_entry_create_first(const struct raft_conf *conf, uint8_t formats);
 
 /* Decodes the configuration in the payload of an ENTRY_CONF or an ENTRY_GENESIS. Returns TL_OK, or
  * TL_ERR_INVALID for any other bytes. */
 TL_MUST_CHECK enum tl_err conf_payload_decode(struct bytes payload, struct raft_conf *out_conf);
+
+/* Implements entry_formats() for the payload of a genesis or a configuration. */
+uint32_t conf_payload_formats(struct bytes payload);
 
 #endif

@@ -33,7 +33,8 @@ enum frame_type {
     FRAME_REPORT = 14,     /* struct report */
     FRAME_FETCH = 15,      /* a read that the receiver executes (fetch.h) */
     FRAME_FETCH_REPLY = 16,
-    FRAME_RELAY = 17, /* like FRAME_FORWARD, but the receiver may forward it to the leader */
+    FRAME_RELAY = 17,  /* like FRAME_FORWARD, but the receiver may forward it to the leader */
+    FRAME_REPAIR = 18, /* struct repair_request, and its confirmation */
 };
 /* Limit of a part's payload. Larger frames are sent in parts, except in PEER_CLASS_BULK. */
 #define FRAME_PART_BYTES_MAX (128u * 1024u)
@@ -67,9 +68,13 @@ enum hello_feature {
     HELLO_FEATURE_RELAY = 1 << 5,
     /* The node executes fetches of the kind FETCH_RECORD. */
     HELLO_FEATURE_RECORD = 1 << 6,
+    /* The node knows FORMATS_BACKUP, accepts FRAME_REPAIR, and reports the state of its tables. */
+    HELLO_FEATURE_BACKUP = 1 << 7,
 };
 /* The features of this version. */
-#define HELLO_FEATURES ((uint32_t)HELLO_FEATURE_RELAY | (uint32_t)HELLO_FEATURE_RECORD)
+#define HELLO_FEATURES                                                \
+    ((uint32_t)HELLO_FEATURE_RELAY | (uint32_t)HELLO_FEATURE_RECORD | \
+     (uint32_t)HELLO_FEATURE_BACKUP)
 
 struct hello {
     enum peer_class class;
@@ -179,12 +184,28 @@ struct report {
     /* With HELLO_FEATURE_RELAY: bit n is set if the sender reaches a leader of tablet n that has a
      * quorum. The field is encoded only if it is not 0. */
     uint64_t reached;
+    /* With HELLO_FEATURE_BACKUP: sets of groups, which are encoded only if one is not empty. */
+    uint64_t damaged; /* the sender's table of the group is damaged */
+    uint64_t reusing; /* the sender's disk is nearly full, but the table has enough free pages */
     /* In a sharded cluster, these are the tablets that the sender leads. */
     uint32_t groups_count;
     struct report_group groups[TABLETS_COUNT];
 };
 struct buf *report_encode(const struct report *report); /* a sealed frame */
 TL_MUST_CHECK enum tl_err report_decode(struct bytes payload, struct report *out_report);
+
+/* Asks a replica for a snapshot that replaces the sender's damaged table. The sender repeats the
+ * request until it is repaired, and the receiver confirms each one while it works on the snapshot.
+ */
+struct repair_request {
+    bool is_confirmation;
+    raft_group group;
+    raft_id replica;      /* the damaged one */
+    raft_index index_min; /* its log continues from any snapshot at this index or above */
+};
+struct buf *repair_request_encode(const struct repair_request *request); /* a sealed frame */
+TL_MUST_CHECK enum tl_err repair_request_decode(struct bytes payload,
+                                                struct repair_request *out_request);
 
 /* Results of a leadership transfer. These numbers are sent to peers. */
 enum transfer_verdict {

@@ -74,6 +74,7 @@ struct genesis {
      * members in each shard (--replicas). Both 0: the cluster is not sharded. */
     uint16_t shards_count;
     uint16_t replicas_count;
+    uint8_t formats; /* the number with which the cluster is marked at birth (formats.h) */
 };
 
 static inline bool genesis_is_sharded(const struct genesis *genesis)
@@ -124,13 +125,17 @@ enum birth_word {
     BIRTH_WORD_FULL = 8,          /* the cluster accepts no further member */
     BIRTH_WORD_OTHER_PORT = 9,    /* the address is taken with another peer address */
     BIRTH_WORD_UNREACHED = 10,    /* this store does not reply at the peer address it names */
+    BIRTH_WORD_OLD_VERSION = 11,  /* the node does not know the formats that the cluster uses */
 };
-#define BIRTH_WORD_LAST BIRTH_WORD_UNREACHED
+#define BIRTH_WORD_LAST BIRTH_WORD_OLD_VERSION
 
 /* The request of a node that looks for its cluster, and the reply. The asking node either has no
  * cluster, or is a member that has lost contact with the others. */
 struct birth_note {
     enum birth_word word; /* only in replies */
+    /* The newest formats that the node knows. Older versions refuse a note in which this field is
+     * not 0, so it is set only in the reply to a probe that asks for it. */
+    uint8_t formats;
     struct store_id store_id;
     struct store_id cluster_id; /* zero: no cluster */
     struct hash128 view_hash;   /* genesis_view_hash() */

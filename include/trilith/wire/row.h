@@ -28,6 +28,7 @@ struct row_header {
     uint64_t lease;    /* 0: none */
     uint32_t value_bytes;
     uint16_t content_type_bytes;
+    uint64_t key_checksum;    /* env_key_checksum(); 0 in a row from before FORMATS_BACKUP */
     uint64_t value_checksum;  /* hash_checksum of the value */
     uint64_t header_checksum; /* covers the fields above and the content type; set by encode */
 };
@@ -73,12 +74,20 @@ enum env_key_kind {
 struct bytes env_key_make(enum env_key_kind kind, struct bytes rest,
                           uint8_t out_room[ENV_KEY_BYTES_MAX]);
 
+/* Returns the checksum of an env key that its row or record contains. The result is never 0. */
+uint64_t env_key_checksum(struct bytes env_key);
+
+/* Returns whether `env_key` can be the key of `value`: its kind and length are possible, and it
+ * matches the key checksum if the value has one. Is safe for any bytes. */
+bool env_key_is_right(struct bytes env_key, struct bytes value);
+
 /* An idempotency record: the stored result of a request with an Idempotency-Key. */
 #define RECORD_FORMAT 1u
 #define RECORD_BYTES 96u /* without the results, which follow */
 #define RECORD_RESULTS_BYTES_MAX 1024u
 struct record {
     struct hash128 fingerprint; /* the request's hash; another request with this key is refused */
+    uint64_t key_checksum;      /* as in a row */
     uint64_t sequence;          /* its place in the queue */
     uint64_t time_us;           /* entry time */
     uint8_t status;             /* enum kv_status */
@@ -118,12 +127,13 @@ struct group_state {
     raft_term term;
     uint64_t time_us;
     struct hash128 chain_hash;
-    uint64_t revision; /* 1 after genesis; the first write gets 2 */
+    uint64_t revision; /* before the first write 1, in a tablet 0 */
     uint64_t rows_count;
     struct hash128 rows_digest;
     struct hash128 records_digest;
     uint64_t records_first; /* sequence of the oldest record */
     uint64_t records_next;  /* sequence of the next record; equal to records_first: none exist */
+    uint32_t formats;       /* the newest formats that the group may use (formats.h) */
 };
 /* Encodes state and configuration (opaque bytes, may be empty) with a checksum over both. */
 size_t group_state_encode(const struct group_state *state, struct bytes conf,

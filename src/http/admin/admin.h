@@ -1,6 +1,7 @@
 /* admin.h - the requests of operators.
  *
- * Role:       Serves changes of members, shards and leaders, the log, and fault injection.
+ * Role:       Serves changes of members, shards and leaders, backup and restore, maintenance, the
+ *             log, and fault injection.
  * Thread:     the loop thread.
  */
 
@@ -11,6 +12,18 @@
 
 #define FAULTS_PREFIX "/v1/faults/"
 #define DEBUG_PREFIX "/v1/debug/"
+#define SNAPSHOTS_PREFIX "/v1/snapshots/"
+
+/* ---- arguments.c: a function that takes the exchange responds to an invalid request itself ---- */
+
+/* Parses an integer from 0 to `max`, which is below 2^53. `json` may be NULL. */
+bool admin_take_number(const struct json_t *json, uint64_t max, uint64_t *out_number);
+/* Accepts a POST without a query. */
+bool admin_take_post(struct exchange *exchange);
+/* Accepts such a POST with the body {"group": N}. */
+bool admin_take_group(struct exchange *exchange, raft_group *out_group);
+/* Accepts a request without a body, or with the body {}. */
+bool admin_take_empty_body(struct exchange *exchange);
 
 /* ---- members.c: changes for handlers that respond when the change is complete ----
  *
@@ -39,6 +52,15 @@ void members_serve(struct exchange *exchange);
 void member_serve(struct exchange *exchange);
 void reshard_serve(struct exchange *exchange);
 void leader_serve(struct exchange *exchange);
+void upgrade_serve(struct exchange *exchange);
+void scrub_serve(struct exchange *exchange);
+void defrag_serve(struct exchange *exchange);
+void snapshots_serve(struct exchange *exchange);
+void snapshot_serve(struct exchange *exchange);
+void restore_begin_serve(struct exchange *exchange);
+void restore_rows_serve(struct exchange *exchange);
+void restore_seal_serve(struct exchange *exchange);
+void restore_end_serve(struct exchange *exchange);
 void log_serve(struct exchange *exchange);
 void log_verify_serve(struct exchange *exchange);
 void faults_serve(struct exchange *exchange);

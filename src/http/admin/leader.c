@@ -42,17 +42,6 @@ static void on_transferred(struct exchange *exchange, enum tl_err err)
     }
 }
 
-/* Parses the optional group number. json_parse() returns every number as a double. */
-static bool take_group(const json_t *group, raft_group *out_group)
-{
-    *out_group = NODE_DATA_GROUP;
-    if (group == NULL) return true;
-    double number = json_number_value(group);
-    if (!json_is_number(group) || number < 0 || number > UINT32_MAX) return false;
-    *out_group = (raft_group)number;
-    return (double)*out_group >= number;
-}
-
 /* Parses the body {"group": 1, "address": "HOST:PORT"}; both fields are optional. */
 static bool take_body(const json_t *root, struct node_leader_transfer *out_transfer,
                       enum refusal *out_refusal)
@@ -62,7 +51,9 @@ static bool take_body(const json_t *root, struct node_leader_transfer *out_trans
     size_t known_count = (group != NULL ? 1u : 0u) + (address != NULL ? 1u : 0u);
     *out_refusal = REFUSAL_LEADER;
     if (!json_is_object(root) || json_object_size(root) != known_count) return false;
-    if (!take_group(group, &out_transfer->group)) return false;
+    uint64_t number = NODE_DATA_GROUP;
+    if (group != NULL && !admin_take_number(group, UINT32_MAX, &number)) return false;
+    out_transfer->group = (raft_group)number;
     if (address == NULL) return true;
     if (!json_is_string(address)) return false;
     char peer_address[ADDRESS_BYTES_MAX];

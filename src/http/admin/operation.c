@@ -116,6 +116,10 @@ static void add_command(struct text *text, struct bytes payload)
     text_printf(text, "{\"op\":\"%s\"", describe_op(command.type));
     if (command.type == COMMAND_TXN) {
         add_txn(text, command.value);
+    } else if (command.type == COMMAND_MARK) {
+        item_add_number(text, ",\"formats\":", (uint64_t)command.by);
+    } else if (command.type == COMMAND_LOAD || command.type == COMMAND_SEAL) {
+        item_add_number(text, ",\"value_bytes\":", command.value.count);
     } else {
         text_add_string(text, ",");
         item_add_key(text, command.key);

@@ -1,4 +1,4 @@
-/* control.c - starts changes of the cluster and queries of the log for an exchange. */
+/* control.c - starts changes of the cluster, and reads of the log and of snapshots, for an exchange. */
 
 #include "exchange.h"
 
@@ -48,6 +48,32 @@ void exchange_transfer(struct exchange *exchange, struct node_leader_transfer *t
         return;
     }
     exchange_wait_begin(exchange, EXCHANGE_TRANSFERRING);
+}
+
+static void on_chunk_done(struct node_chunk_read *read, enum tl_err err, struct bytes chunk)
+{
+    struct exchange *exchange = TL_CAST(exchange, read->context, EXCHANGE_MAGIC);
+    exchange_wait_end(exchange);
+    exchange->on_chunk(exchange, err, chunk);
+}
+
+void exchange_read_chunk(struct exchange *exchange, uint64_t id, uint32_t number,
+                         exchange_on_chunk on_chunk)
+{
+    exchange->on_chunk = on_chunk;
+    exchange->chunk = (struct node_chunk_read){
+        .id = id,
+        .number = number,
+        .deadline_ns = exchange_deadline(exchange),
+        .on_done = on_chunk_done,
+        .context = exchange,
+    };
+    enum tl_err err = node_chunk_read(exchange->server->node, &exchange->chunk);
+    if (err != TL_OK) {
+        on_chunk(exchange, err, bytes_make(NULL, 0));
+        return;
+    }
+    exchange_wait_begin(exchange, EXCHANGE_CHUNK);
 }
 
 static void on_log_done(struct node_log_query *query, enum tl_err err)

@@ -54,6 +54,9 @@ static void stop_waiting(struct exchange *exchange)
     case EXCHANGE_LOG:
         node_log_query_cancel(node, exchange->log);
         return;
+    case EXCHANGE_CHUNK:
+        node_chunk_read_cancel(node, &exchange->chunk);
+        return;
     case EXCHANGE_AWAITING_CLUSTER:
     case EXCHANGE_PAUSED:
         h2o_linklist_unlink(&exchange->paused);

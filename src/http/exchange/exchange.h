@@ -52,6 +52,8 @@ enum http_family {
     FAMILY_KVS,
     FAMILY_STATUS,
     FAMILY_CLUSTER,
+    FAMILY_BACKUP,
+    FAMILY_RESTORE,
     FAMILY_LOG,
     FAMILY_FAULTS,
     FAMILY_METRICS,
@@ -205,6 +207,9 @@ typedef void (*exchange_on_changed)(struct exchange *exchange, enum tl_err err);
 typedef void (*exchange_on_log)(struct exchange *exchange, enum tl_err err,
                                 const struct node_log_query *query);
 
+/* The chunk is borrowed until on_chunk returns. */
+typedef void (*exchange_on_chunk)(struct exchange *exchange, enum tl_err err, struct bytes chunk);
+
 /* The concurrent fetches of an exchange. */
 struct fetching {
     uint32_t count;
@@ -221,6 +226,7 @@ enum exchange_waiting {
     EXCHANGE_CHANGING,
     EXCHANGE_TRANSFERRING,
     EXCHANGE_LOG,
+    EXCHANGE_CHUNK,
     EXCHANGE_AWAITING_CLUSTER,
     EXCHANGE_PAUSED
 };
@@ -270,6 +276,7 @@ struct exchange {
     struct txn_response *txn_response;
     struct scan *scan;
     struct kvs_value *kvs_value;
+    struct restore_step *restore_step;
     uint64_t deadline_ns;         /* shared by all operations; 0: none was started */
     uint64_t fetched_count;       /* the keys in the tablets that have been counted so far */
     exchange_on_resume on_resume; /* set while the exchange is paused or awaits the cluster */
@@ -279,6 +286,7 @@ struct exchange {
     union {
         struct node_write write;
         struct node_read read;
+        struct node_chunk_read chunk;
         /* These operations are too large to be a part of every exchange. */
         struct node_change *change;
         struct node_leader_transfer *transfer;
@@ -290,6 +298,7 @@ struct exchange {
     exchange_on_row on_row;
     exchange_on_changed on_changed; /* for a change of the members or a transfer */
     exchange_on_log on_log;
+    exchange_on_chunk on_chunk;
     exchange_on_fetched on_fetched;
     exchange_on_counted on_counted;
 };
@@ -305,8 +314,6 @@ void http_server_forget_readers(struct http_server *server);
 bool http_has_cluster(struct http_server *server);
 /* Returns whether the keys are in tablets. Returns false before the node has a cluster. */
 bool http_is_sharded(struct http_server *server);
-/* Logs that a read has found damaged storage, and ends the process with exit code 4. */
-_Noreturn void http_storage_failed(const struct tl_fault *fault);
 /* Makes the loop turn again at once, even if no input arrives. */
 void http_server_stay_awake(struct http_server *server);
 
@@ -444,6 +451,16 @@ void exchange_forget_token(struct exchange *exchange);
 void exchange_write(struct exchange *exchange, struct command *command,
                     exchange_on_written on_written);
 
+/* Starts an operator's write, which has no effect when it is repeated, in any group. */
+void exchange_write_group(struct exchange *exchange, raft_group group, struct command *command,
+                          exchange_on_written on_written);
+
+/* Reports that the view of exchange->group could not be read, and returns TL_ERR_DAMAGED. */
+enum tl_err exchange_view_failed(struct exchange *exchange, enum tl_err err,
+                                 const struct tl_fault *fault);
+/* Returns whether exchange->group has to be read with exchange_fetch(), because this node has no
+ * replica that serves it. */
+bool exchange_is_elsewhere(const struct exchange *exchange);
 /* Reads the exchange's key with its consistency, from another node if the group has no replica on
  * this node. */
 void exchange_read(struct exchange *exchange, exchange_on_row on_row);
@@ -453,7 +470,7 @@ void exchange_view(struct exchange *exchange, exchange_on_view on_view);
 /* Can be called in on_view, which is then called again in a later turn with a new view that is not
  * older. */
 void exchange_pause_view(struct exchange *exchange);
-/* Starts 1 to TABLETS_COUNT fetches from groups of a sharded cluster. on_fetched is called for each
+/* Starts 1 to TABLETS_COUNT fetches from data groups. on_fetched is called for each
  * of them. The keys are borrowed until then. */
 void exchange_fetch(struct exchange *exchange, const struct fetch *fetches, uint32_t fetches_count,
                     exchange_on_fetched on_fetched);
@@ -471,6 +488,9 @@ void exchange_change(struct exchange *exchange, struct node_change *change,
 /* Starts a transfer of leadership. The transfer is in the pool. */
 void exchange_transfer(struct exchange *exchange, struct node_leader_transfer *transfer,
                        exchange_on_changed on_changed);
+/* Reads a chunk of a snapshot that node_backup_begin() has started. */
+void exchange_read_chunk(struct exchange *exchange, uint64_t id, uint32_t number,
+                         exchange_on_chunk on_chunk);
 /* Starts a query of the log. */
 void exchange_query_log(struct exchange *exchange, const struct node_log_query *query,
                         exchange_on_log on_log);

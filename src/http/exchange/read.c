@@ -22,6 +22,13 @@ static enum tl_err show_kept(struct exchange *exchange, const struct outbox_entr
     return kept->command.type == COMMAND_DELETE ? TL_ERR_NOT_FOUND : TL_OK;
 }
 
+enum tl_err exchange_view_failed(struct exchange *exchange, enum tl_err err,
+                                 const struct tl_fault *fault)
+{
+    node_report_read_error(exchange->server->node, exchange->group, err, fault);
+    return TL_ERR_DAMAGED;
+}
+
 /* Reads the key from the view and passes the row on while the view is pinned. */
 static enum tl_err read_row(struct exchange *exchange, struct view_reader *reader,
                             struct row_view *out_row)
@@ -32,7 +39,7 @@ static enum tl_err read_row(struct exchange *exchange, struct view_reader *reade
     enum tl_err err =
         view_get(reader, env_key_make(ENV_KEY_ROW, exchange->key, key_buffer), &row, &fault);
     if (err == TL_OK) err = row_decode(row, true, &out_row->header);
-    if (err != TL_OK && err != TL_ERR_NOT_FOUND) http_storage_failed(&fault);
+    if (err != TL_OK && err != TL_ERR_NOT_FOUND) return exchange_view_failed(exchange, err, &fault);
     const struct outbox_entry *kept = find_kept(exchange, err == TL_OK ? &out_row->header : NULL);
     if (kept != NULL) return show_kept(exchange, kept, out_row);
     if (err != TL_OK) return err;
@@ -43,10 +50,10 @@ static enum tl_err read_row(struct exchange *exchange, struct view_reader *reade
 
 static void fetch_row(struct exchange *exchange);
 
-static bool is_elsewhere(const struct exchange *exchange)
+bool exchange_is_elsewhere(const struct exchange *exchange)
 {
     struct http_server *server = exchange->server;
-    return http_is_sharded(server) && !node_serves(server->node, exchange->group);
+    return http_has_cluster(server) && !node_serves(server->node, exchange->group);
 }
 
 /* When memory is short, the row's header is read first to learn the size of the value. A refusal
@@ -71,13 +78,17 @@ static void on_view_of_row(struct exchange *exchange, enum tl_err err, struct vi
 {
     /* The replica has stopped serving meanwhile. It may also lack a tentative write that was sent
      * since then. */
-    if ((err != TL_OK || exchange->is_causal) && is_elsewhere(exchange)) {
+    if ((err != TL_OK || exchange->is_causal) && exchange_is_elsewhere(exchange)) {
         fetch_row(exchange);
         return;
     }
     struct row_view row;
     if (err == TL_OK && !reserve_for_row(exchange, reader)) err = TL_ERR_FULL;
     if (err == TL_OK) err = read_row(exchange, reader, &row);
+    if (err == TL_ERR_DAMAGED) {
+        fetch_row(exchange);
+        return;
+    }
     if (err == TL_OK) exchange_use_turn(exchange, row.value.count); /* all of it was checked */
     exchange->on_row(exchange, err, err == TL_OK ? &row : NULL);
 }
@@ -97,7 +108,11 @@ static void view_now(struct exchange *exchange)
     }
     raft_index applied;
     struct tl_fault fault;
-    if (view_begin(reader, &applied, &fault) != TL_OK) http_storage_failed(&fault);
+    enum tl_err err = view_begin(reader, &applied, &fault);
+    if (err != TL_OK) {
+        exchange->on_view(exchange, exchange_view_failed(exchange, err, &fault), NULL);
+        return;
+    }
     exchange->has_position = true;
     exchange->revision = node_applied_revision(server->node, exchange->group);
     exchange->token_us = node_applied_time_us(server->node, exchange->group);
@@ -336,6 +351,7 @@ static void on_header_fetched(struct exchange *exchange, enum tl_err err, uint32
 
 static void fetch_row(struct exchange *exchange)
 {
+    exchange->is_without_quorum = false;
     if (has_memory_for_any_row(exchange->server)) {
         fetch_whole_row(exchange);
         return;
@@ -355,7 +371,7 @@ void exchange_read(struct exchange *exchange, exchange_on_row on_row)
     exchange->on_row = on_row;
     exchange->group = node_group_of_key(exchange->server->node, exchange->key);
     exchange_forget_token(exchange);
-    if (is_elsewhere(exchange)) {
+    if (exchange_is_elsewhere(exchange)) {
         fetch_row(exchange);
     } else {
         exchange_view(exchange, on_view_of_row);

@@ -2,12 +2,7 @@
 
 #include "exchange.h"
 
-#include <stdlib.h>
 #include <time.h>
-
-#include "trilith/base/log.h"
-
-#define EXIT_STORAGE_FAILED 4
 
 uint64_t http_now_ns(void)
 {
@@ -15,13 +10,6 @@ uint64_t http_now_ns(void)
     int err = clock_gettime(CLOCK_BOOTTIME, &now);
     TL_ASSERT(err == 0);
     return (uint64_t)now.tv_sec * 1000000000u + (uint64_t)now.tv_nsec;
-}
-
-void http_storage_failed(const struct tl_fault *fault)
-{
-    log_fault("storage_failed", fault);
-    log_flush();
-    _Exit(EXIT_STORAGE_FAILED);
 }
 
 struct view_reader *http_server_reader(struct http_server *server, raft_group group)

@@ -27,6 +27,32 @@ static bool may_be_tentative(const struct exchange *exchange)
            !options->has_idempotency_key;
 }
 
+static void start_write(struct exchange *exchange, const struct command *command,
+                        bool may_be_repeated, exchange_on_written on_written)
+{
+    exchange->on_written = on_written;
+    exchange->write = (struct node_write){
+        .group = exchange->group,
+        .entry = command_encode(command),
+        .deadline_ns = exchange_deadline(exchange),
+        .token_us = command->token_us,
+        .is_keyed = may_be_repeated,
+        .is_patient = exchange->is_patient,
+        .may_be_tentative = may_be_tentative(exchange),
+        .seen_us = exchange->seen_time_us,
+        .on_done = on_write_done,
+        .context = exchange,
+    };
+    enum tl_err err = node_write(exchange->server->node, &exchange->write);
+    if (err != TL_OK) {
+        buf_release(TL_TAKE(&exchange->write.entry));
+        respond_write_headers(exchange, NULL);
+        on_written(exchange, err, NULL);
+        return;
+    }
+    exchange_wait_begin(exchange, EXCHANGE_WRITING);
+}
+
 void exchange_write(struct exchange *exchange, struct command *command,
                     exchange_on_written on_written)
 {
@@ -44,26 +70,13 @@ void exchange_write(struct exchange *exchange, struct command *command,
     command->value_bytes_max = server->options.value_bytes_max;
     command->records_max = server->options.idempotency_records;
     command->key = exchange->key;
+    start_write(exchange, command, options->has_idempotency_key, on_written);
+}
 
-    exchange->on_written = on_written;
-    exchange->write = (struct node_write){
-        .group = exchange->group,
-        .entry = command_encode(command),
-        .deadline_ns = exchange_deadline(exchange),
-        .token_us = options->token_us,
-        .is_keyed = options->has_idempotency_key,
-        .is_patient = exchange->is_patient,
-        .may_be_tentative = may_be_tentative(exchange),
-        .seen_us = exchange->seen_time_us,
-        .on_done = on_write_done,
-        .context = exchange,
-    };
-    enum tl_err err = node_write(server->node, &exchange->write);
-    if (err != TL_OK) {
-        buf_release(TL_TAKE(&exchange->write.entry));
-        respond_write_headers(exchange, NULL);
-        on_written(exchange, err, NULL);
-        return;
-    }
-    exchange_wait_begin(exchange, EXCHANGE_WRITING);
+void exchange_write_group(struct exchange *exchange, raft_group group, struct command *command,
+                          exchange_on_written on_written)
+{
+    exchange->group = group;
+    command->origin = node_self(exchange->server->node);
+    start_write(exchange, command, true, on_written);
 }

@@ -17,6 +17,7 @@
 #define PAGE_TIME_NS 10000000ull /* the longest time for which a page pins its view */
 #define COUNT_TIME_NS 1000000ull /* per turn */
 #define ANSWER_BYTES 16384u
+#define RESPONSE_HEAD "{\"items\":["
 #define ROUNDS_MAX 2u /* rounds of fetches from the tablets for one page */
 #define TABLETS_ALL ((1u << (TABLETS_COUNT + 1)) - 2u)
 
@@ -201,22 +202,37 @@ static void respond_scan(struct exchange *exchange, uint64_t rows_count)
 
 /* ---- pages ---- */
 
-static void run(struct scan *scan, struct view_reader *reader, uint64_t time_ns)
+static enum tl_err run(struct exchange *exchange, struct view_reader *reader, uint64_t time_ns)
 {
+    struct scan *scan = exchange->scan;
     struct tl_fault fault;
     scan->limit_ns = http_now_ns() + time_ns;
-    if (scan_run(reader, &scan->page, &fault) != TL_OK) http_storage_failed(&fault);
+    enum tl_err err = scan_run(reader, &scan->page, &fault);
+    return err == TL_OK ? TL_OK : exchange_view_failed(exchange, err, &fault);
+}
+
+static void serve_tablets(struct exchange *exchange);
+
+/* If the replica on this node has stopped serving, another one executes the rest of the scan. */
+static void fail_here(struct exchange *exchange, enum tl_err err)
+{
+    if (err == TL_ERR_FULL || !exchange_is_elsewhere(exchange)) {
+        respond_failure(exchange, failure_of_err(err));
+        return;
+    }
+    exchange->scan->text.count = strlen(RESPONSE_HEAD);
+    serve_tablets(exchange);
 }
 
 static void on_page_view(struct exchange *exchange, enum tl_err err, struct view_reader *reader)
 {
     struct scan *scan = exchange->scan;
     if (err == TL_OK) {
-        run(scan, reader, PAGE_TIME_NS);
+        err = run(exchange, reader, PAGE_TIME_NS);
         if (scan->text.is_refused) err = TL_ERR_FULL;
     }
     if (err != TL_OK) {
-        respond_failure(exchange, failure_of_err(err));
+        fail_here(exchange, err);
         return;
     }
     struct http_counters *counters = &exchange->server->counters;
@@ -240,15 +256,15 @@ static void on_count_view(struct exchange *exchange, enum tl_err err, struct vie
 {
     struct scan *scan = exchange->scan;
     struct scan_page *page = &scan->page;
-    if (err != TL_OK) {
-        respond_failure(exchange, failure_of_err(err));
-        return;
-    }
-    if (scan_range_is_all(&page->range)) {
+    if (err == TL_OK && scan_range_is_all(&page->range)) {
         respond_count_of_all(exchange);
         return;
     }
-    run(scan, reader, COUNT_TIME_NS);
+    if (err == TL_OK) err = run(exchange, reader, COUNT_TIME_NS);
+    if (err != TL_OK) {
+        fail_here(exchange, err);
+        return;
+    }
     exchange_use_turn(exchange, HTTP_TURN_BYTES);
     scan->rows_count += page->rows_count;
     if (page->is_last || http_now_ns() >= exchange->read.deadline_ns) {
@@ -270,7 +286,8 @@ static void on_all_counted(struct exchange *exchange, enum tl_err err, uint64_t 
         return;
     }
     exchange->scan->page.is_last = true;
-    respond_scan(exchange, count);
+    /* The replica on this node may have counted the first part of the range. */
+    respond_scan(exchange, exchange->scan->rows_count + count);
 }
 
 static void respond_merged(struct exchange *exchange)
@@ -415,7 +432,7 @@ void scan_serve(struct exchange *exchange)
     exchange->scan = scan;
     scan->page.context = scan;
     scan->text = respond_make_text(exchange, ANSWER_BYTES);
-    text_add_string(&scan->text, "{\"items\":[");
+    text_add_string(&scan->text, RESPONSE_HEAD);
     if (!is_read_here(exchange)) {
         serve_tablets(exchange);
     } else if (scan->is_count) {

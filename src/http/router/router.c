@@ -50,6 +50,15 @@ static const struct route routes[] = {
     {"/v1/cluster/members", false, FAMILY_CLUSTER, members_serve},
     {"/v1/cluster/members/", true, FAMILY_CLUSTER, member_serve},
     {"/v1/cluster/reshard", false, FAMILY_CLUSTER, reshard_serve},
+    {"/v1/cluster/upgrade", false, FAMILY_CLUSTER, upgrade_serve},
+    {"/v1/scrub", false, FAMILY_CLUSTER, scrub_serve},
+    {"/v1/defrag", false, FAMILY_CLUSTER, defrag_serve},
+    {"/v1/snapshots", false, FAMILY_BACKUP, snapshots_serve},
+    {SNAPSHOTS_PREFIX, true, FAMILY_BACKUP, snapshot_serve},
+    {"/v1/restore/begin", false, FAMILY_RESTORE, restore_begin_serve},
+    {"/v1/restore/rows", false, FAMILY_RESTORE, restore_rows_serve},
+    {"/v1/restore/seal", false, FAMILY_RESTORE, restore_seal_serve},
+    {"/v1/restore/end", false, FAMILY_RESTORE, restore_end_serve},
     {"/v1/log", false, FAMILY_LOG, log_serve},
     {"/v1/log/verify", false, FAMILY_LOG, log_verify_serve},
     {FAULTS_PREFIX, true, FAMILY_FAULTS, faults_serve},
@@ -83,9 +92,17 @@ static size_t body_bytes_max(const struct http_server *server, enum http_family 
         return server->body_bytes_max;
     case FAMILY_KVS:
         return KVS_BODY_BYTES_MAX;
+    case FAMILY_RESTORE:
+        return SNAPSHOT_ITEM_BYTES_MAX;
     default:
         return HTTP_BODY_OVERHEAD_BYTES;
     }
+}
+
+static bool uses_keys(enum http_family family)
+{
+    return family == FAMILY_KV || family == FAMILY_SCAN || family == FAMILY_TXN ||
+           family == FAMILY_KEYS || family == FAMILY_KEY_VALUE_STORE || family == FAMILY_KVS;
 }
 
 size_t router_body_bytes_max(const struct http_server *server, struct bytes target)
@@ -107,6 +124,8 @@ void router_serve(struct exchange *exchange)
         respond_refusal(exchange, REFUSAL_ROUTE);
     } else if (exchange->request.body.count > body_bytes_max(server, route->family)) {
         respond_refusal(exchange, REFUSAL_BODY_LARGE);
+    } else if (uses_keys(route->family) && node_is_restoring(server->node)) {
+        respond_refusal(exchange, REFUSAL_RESTORING);
     } else if (route->family == FAMILY_KEY_VALUE_STORE || route->family == FAMILY_KVS) {
         /* Scripts for these families start the nodes and send requests without a probe. */
         exchange_await_cluster(exchange, route->serve);

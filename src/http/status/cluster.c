@@ -66,10 +66,19 @@ static bool lacks_room(const struct node_status *node, raft_id id)
     return false;
 }
 
+static bool is_damaged(const struct knowledge *knowledge, raft_id id)
+{
+    for (uint32_t i = 0; i < knowledge->group->damaged_count; i++) {
+        if (shard_is_of_store(knowledge->node, id, knowledge->group->damaged[i])) return true;
+    }
+    return false;
+}
+
 static bool is_able(const struct knowledge *knowledge, raft_id id)
 {
     const struct raft_status *raft = knowledge->raft;
-    if (has_diverged(knowledge, id) || lacks_room(knowledge->node, id)) return false;
+    if (has_diverged(knowledge, id) || is_damaged(knowledge, id) || lacks_room(knowledge->node, id))
+        return false;
     if (shard_is_of_store(knowledge->node, id, knowledge->self)) {
         return !raft->is_installing && raft->last + CAUGHT_UP_ENTRIES_MAX >= raft->leader_commit;
     }
@@ -145,6 +154,8 @@ static void put_members(json_t *root, const struct node_status *node)
         json_put_string(member, "role", describe_member_role(node->member_roles[i]));
         json_put_shard(member, node->groups_count > 0 ? node->member_shards[i] : SHARD_NONE);
         json_put_bool(member, "live", node->member_is_connected[i]);
+        json_put_known(member, "formats",
+                       node->member_is_connected[i] ? node->member_formats[i] : UINT64_MAX);
         json_put_string(member, "room", describe_room(node->member_space_lack[i]));
         json_put_known(member, "free_bytes", node->member_free_bytes[i]);
         json_put_known(member, "map_free_bytes", node->member_map_free_bytes[i]);
@@ -197,6 +208,7 @@ static void put_group(json_t *array, const struct http_server *server,
         json_put_string(group, "room", describe_room(status.space_lack));
     }
     json_put_digests(group, server, &status);
+    json_put_addresses(group, "damaged", server, status.damaged, status.damaged_count);
     json_put_i64(group, "can_lose", cluster_group_can_lose(server, node, &status));
 }
 
@@ -267,6 +279,7 @@ void cluster_serve(struct exchange *exchange)
     json_put_bool(root, "placement_applied", node.is_placement_applied);
     json_put_u64(root, "removed", node.removed_count);
     json_put_string(root, "mode", node.groups_count > 0 ? mode_of(&node) : NULL);
+    json_put_u64(root, "formats", node.formats);
     put_members(root, &node);
     put_shards(root, server, &node);
     json_put_tentative(root, server, &node);

@@ -94,6 +94,12 @@ const char *describe_op(enum command_type type)
         return "txn";
     case COMMAND_GET:
         return "get";
+    case COMMAND_MARK:
+        return "mark";
+    case COMMAND_LOAD:
+        return "load";
+    case COMMAND_SEAL:
+        return "seal";
     }
     return "unknown";
 }

@@ -69,6 +69,7 @@ static void respond_verbose(struct exchange *exchange, const struct health *heal
     json_put_groups(root, "without_leader", readiness->without_leader);
     json_put_groups(root, "catching_up", readiness->catching_up);
     json_put_groups(root, "not_voting", readiness->not_voting);
+    json_put_groups(root, "damaged", readiness->damaged);
     put_group(root, exchange->server, health);
     json_put_string(root, "room", describe_room(health->node.space_lack));
     json_put_string(root, "warning", find_warning(&health->node));
@@ -107,6 +108,7 @@ void readyz_serve(struct exchange *exchange)
         text_add_string(&text, "ready\n");
         if (warning != NULL) text_printf(&text, "%s\n", warning);
         add_groups(&text, "groups without a leader:", readiness->without_leader);
+        add_groups(&text, "groups whose table here is damaged:", readiness->damaged);
         add_groups(&text, "groups whose replica here lags or does not vote:",
                    readiness->catching_up | readiness->not_voting);
     } else {

@@ -485,6 +485,7 @@ static void add_requests(struct text *text, const struct http_counters *counters
         [FAMILY_LOG] = "log",         [FAMILY_FAULTS] = "faults",
         [FAMILY_OTHER] = "other",     [FAMILY_KEY_VALUE_STORE] = "key_value_store",
         [FAMILY_KVS] = "kvs",         [FAMILY_UI] = "ui",
+        [FAMILY_BACKUP] = "backup",   [FAMILY_RESTORE] = "restore",
     };
     static const char *const methods[] = {
         [METHOD_GET] = "GET",   [METHOD_HEAD] = "HEAD",     [METHOD_PUT] = "PUT",
@@ -578,6 +579,32 @@ static void add_tentative(struct text *text, const struct node_metrics *metrics,
                 metrics->reads_tentative_count);
 }
 
+static void add_maintenance(struct text *text, const struct http_server *server,
+                            const struct node_status *node)
+{
+    const struct node_metrics *metrics = node_get_metrics(server->node);
+    struct node_readiness readiness;
+    node_get_readiness(server->node, &readiness);
+    add_gauge(text, "damaged_tables", "Tables of this node that are damaged and not yet repaired.",
+              (uint64_t)__builtin_popcountll(readiness.damaged));
+    add_counter(text, "tables_damaged_total", "Tables of this node that were found to be damaged.",
+                metrics->tables_damaged_count);
+    add_counter(text, "tables_repaired_total",
+                "Damaged tables that a peer's snapshot has replaced.",
+                metrics->tables_repaired_count);
+    add_counter(text, "scrubs_total", "Complete checks of all tables and logs of this node.",
+                metrics->scrubs_count);
+    add_gauge(text, "scrub_age_seconds",
+              "Time since the last complete scrub, or since the start of the process.",
+              node->scrub_age_s);
+    add_counter(text, "backup_snapshots_total", "Snapshots that this node has cut for backups.",
+                metrics->backup_snapshots_count);
+    add_counter(text, "backup_bytes_total", "Bytes of these snapshots that clients have read.",
+                metrics->backup_bytes_count);
+    add_gauge(text, "formats", "The number with which the cluster's formats are marked.",
+              node->formats);
+}
+
 void metrics_serve(struct exchange *exchange)
 {
     if (!exchange_take_get(exchange, NULL, 0)) return;
@@ -593,6 +620,7 @@ void metrics_serve(struct exchange *exchange)
     add_space(&text, metrics, &node);
     add_node(&text, server, metrics, &node);
     add_snapshots(&text, server, metrics);
+    add_maintenance(&text, server, &node);
     add_shards(&text, server, &node);
     add_groups(&text, server, &node);
     add_transport(&text, pump_get_metrics(server->pump));

@@ -112,6 +112,10 @@ void shard_count_keys(struct exchange *exchange, uint32_t shard, exchange_on_cou
 {
     static const struct scan_range all;
     struct http_server *server = exchange->server;
+    if (!http_is_sharded(server) && exchange_is_elsewhere(exchange)) {
+        exchange_count(exchange, 1u << NODE_DATA_GROUP, &all, on_counted);
+        return;
+    }
     if (!http_is_sharded(server)) {
         exchange->on_counted = on_counted;
         exchange_view(exchange, on_view_of_count);

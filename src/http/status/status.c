@@ -56,6 +56,32 @@ static void put_disk(json_t *root, const struct http_server *server, const struc
     json_put_string(disk, "room", describe_room(node->space_lack));
 }
 
+static void put_maintenance(json_t *root, const struct http_server *server,
+                            const struct node_status *node)
+{
+    const struct node_metrics *metrics = node_get_metrics(server->node);
+    json_t *scrub = json_put_object(root, "scrub");
+    json_put_bool(scrub, "running", node->is_scrubbing);
+    json_put_u64(scrub, "completed", metrics->scrubs_count);
+    json_put_u64(scrub, "age_s", node->scrub_age_s);
+    json_put_u64(root, "tables_damaged", metrics->tables_damaged_count);
+    json_put_u64(root, "tables_repaired", metrics->tables_repaired_count);
+    if (node->defrag.number == 0) return;
+    json_t *defrag = json_put_object(root, "defrag");
+    json_put_u64(defrag, "number", node->defrag.number);
+    json_put_u64(defrag, "group", node->defrag.group);
+    json_put_bool(defrag, "running", node->defrag.is_running);
+    json_put_u64(defrag, "bytes_before", node->defrag.bytes_before);
+    json_put_u64(defrag, "bytes_after", node->defrag.bytes_after);
+    json_put_string(defrag, "error", node->defrag.error[0] != '\0' ? node->defrag.error : NULL);
+}
+
+static const char *describe_table(const struct node_group_status *status)
+{
+    if (!status->is_damaged) return "ok";
+    return status->has_sound_peer ? "repairing" : "damaged";
+}
+
 static void put_group(json_t *array, const struct http_server *server,
                       const struct node_group_status *status)
 {
@@ -87,6 +113,9 @@ static void put_group(json_t *array, const struct http_server *server,
     json_put_u64(group, "generation_keys", status->generation_keys_count);
     json_put_u64(group, "generations_frozen", status->frozen_count);
     json_put_u64(group, "map_used_bytes", status->map_used_bytes);
+    json_put_u64(group, "file_bytes", status->file_bytes);
+    json_put_string(group, "table", describe_table(status));
+    json_put_u64(group, "formats", status->state.formats);
     json_put_u64(group, "replay_left", status->replay_left);
 }
 
@@ -123,6 +152,7 @@ void status_serve(struct exchange *exchange)
     json_put_u64(root, "age_ms", node_age_ms(server->node, describe_data_group(&node)));
     describe_queues(server, &node, root, "queues");
     put_disk(root, server, &node);
+    put_maintenance(root, server, &node);
     if (server->options.has_fault_injection) put_faults(root, server);
     json_put_tentative(root, server, &node);
     describe_transfers(server, root);

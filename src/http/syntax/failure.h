@@ -75,6 +75,26 @@ struct failure {
       "If-Match and If-None-Match do not apply to a transaction; put conditions in its body")      \
     X(REFUSAL_CROSS_SHARD, 409, "cross_shard",                                                     \
       "the keys of the transaction are in several tablets; give them the same {tag}")              \
+    X(REFUSAL_GROUP_BODY, 400, "bad_request",                                                      \
+      "the body must be a JSON object with one field, group")                                      \
+    X(REFUSAL_EMPTY_BODY, 400, "bad_request", "the body must be empty, or an empty JSON object")   \
+    X(REFUSAL_SNAPSHOT, 404, "no_snapshot", "this node has no such snapshot or chunk")             \
+    X(REFUSAL_NOT_ENABLED, 503, "not_enabled",                                                     \
+      "this request needs the new formats; upgrade all members, and run `trilith upgrade finish`") \
+    X(REFUSAL_RESTORING, 503, "restoring",                                                         \
+      "the cluster waits for a backup to be restored; see `trilith restore`")                      \
+    X(REFUSAL_RESTORE_BEGIN, 400, "bad_request",                                                   \
+      "the body must be a JSON object with one field, backup (64 hex digits)")                     \
+    X(REFUSAL_RESTORE_SEAL, 400, "bad_request",                                                    \
+      "the body must be a JSON object with the fields rows, digest (32 hex digits) and revision "  \
+      "(below 2^53)")                                                                              \
+    X(REFUSAL_NOT_EMPTY, 409, "not_empty",                                                         \
+      "the cluster has been written to; a backup can only be restored into a new cluster")         \
+    X(REFUSAL_OTHER_RESTORE, 409, "not_empty",                                                     \
+      "the restore of another backup has begun; complete it, or start a new cluster")              \
+    X(REFUSAL_NO_RESTORE, 409, "no_restore", "no restore is under way")                            \
+    X(REFUSAL_MISMATCH, 409, "mismatch", "the rows of the group are not those of the backup")      \
+    X(REFUSAL_NOT_SEALED, 409, "not_sealed", "every data group must be sealed first")              \
     X(REFUSAL_FAULTS_OFF, 403, "fault_injection_off",                                              \
       "this node was started without --enable-fault-injection")                                    \
     X(REFUSAL_FAULT, 404, "not_found", "Does not exist")                                           \

@@ -148,6 +148,19 @@ bool parse_u64(struct bytes text, uint64_t *out_value)
     return true;
 }
 
+bool parse_hex_u64(struct bytes text, uint64_t *out_value)
+{
+    if (text.count == 0 || text.count > 2 * sizeof *out_value) return false;
+    uint64_t value = 0;
+    for (size_t i = 0; i < text.count; i++) {
+        int digit = hex_digit(text.data[i]);
+        if (digit < 0) return false;
+        value = value << 4 | (uint64_t)digit;
+    }
+    *out_value = value;
+    return true;
+}
+
 bool parse_i64(struct bytes text, int64_t *out_value)
 {
     bool is_negative = text.count > 0 && text.data[0] == '-';

@@ -54,6 +54,9 @@ bool form_decode(struct form_value *value, size_t bytes_max);
 bool parse_u64(struct bytes text, uint64_t *out_value);
 bool parse_i64(struct bytes text, int64_t *out_value);
 
+/* Parses 1 to 16 hex digits. */
+bool parse_hex_u64(struct bytes text, uint64_t *out_value);
+
 /* Parses "<revision>" in double quotes, also in the forms that a compressing proxy gives it:
  * W/"7" and "7-gzip". Lists are invalid. */
 bool parse_etag(struct bytes text, uint64_t *out_revision);

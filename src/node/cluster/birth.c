@@ -112,6 +112,7 @@ static void write_genesis(struct node *node, const struct genesis *genesis)
     TL_ASSERT(genesis->groups_count <= NODE_GROUPS_MAX);
     TL_ASSERT(node->groups_count == 0);
     TL_ASSERT(!node->birth.is_writing);
+    if (!node_require_formats(node, genesis->formats)) return;
     node->birth.genesis = *genesis;
     struct placement *first = malloc(sizeof *first);
     TL_ASSERT(first != NULL);
@@ -188,6 +189,10 @@ static void maybe_form(struct node *node)
         if (!node->birth.view[i].is_self && node->birth.view[i].answer != BIRTH_NO_CLUSTER) return;
     }
     struct genesis genesis = genesis_of_options(node);
+    genesis.formats = node->options.birth_formats;
+    for (uint32_t i = 1; i < node->options.view_count; i++) {
+        genesis.formats = TL_MIN(genesis.formats, node->birth.view[i].formats);
+    }
     /* A wrong time is corrected slowly by the leaders (log_time.h). */
     genesis.time_us = TL_MIN(node->io.clock_us(node->io.context), GENESIS_TIME_MAX_US);
     draw_id(node, &genesis.cluster_id);
@@ -381,7 +386,7 @@ struct buf *node_on_birth(struct node *node, struct bytes payload)
     } else if (note.placement.count > 0 && !take_placement(node, &note)) {
         maybe_join_through(node, &note); /* the answer contains this store's id */
     }
-    return node_birth_make_note(node, word, word == BIRTH_WORD_MEMBER);
+    return node_birth_make_reply(node, &note, word);
 }
 
 static void judge_note(struct node *node, struct birth_address *address,
@@ -391,6 +396,7 @@ static void judge_note(struct node *node, struct birth_address *address,
     TL_ASSERT(!address->is_self);
     address->member.store_id = note->store_id;
     address->has_answered = true;
+    address->formats = note->formats;
     address->cluster_id = note->cluster_id;
     bool has_cluster = !store_id_is_zero(&note->cluster_id);
     if (has_cluster && address->is_probe) {

@@ -517,8 +517,7 @@ static void begin_asking(struct node_change *change)
     TL_ASSERT(change->kind == NODE_CHANGE_ADD);
     struct node *node = change->node;
     change->state = CHANGE_ASKING;
-    node->io.ask(node->io.context, change->peer_address,
-                 node_birth_make_note(node, BIRTH_WORD_NONE, false));
+    node->io.ask(node->io.context, change->peer_address, node_birth_make_probe(node));
 }
 
 /* Also counts a store that is about to replace another one. */
@@ -634,6 +633,8 @@ static void on_answer(struct node_change *change, const struct birth_note *note)
         refuse(change, "own_address", "the address leads to this node");
     } else if (!store_id_is_zero(&note->cluster_id)) {
         judge_belonging(change, note);
+    } else if (note->formats < node_formats(node)) {
+        refuse(change, "old_version", "the node's version is too old for this cluster's formats");
     }
     if (change->report.refusal != NULL) {
         finish(change, TL_OK);

@@ -81,8 +81,10 @@ void node_newcomer_answered(struct node *node, const char *peer_address,
 /* ---- note.c ---- */
 /* A birth note that describes this node and its cluster. */
 struct buf *node_birth_make_note(const struct node *node, enum birth_word word, bool has_placement);
+struct buf *node_birth_make_reply(const struct node *node, const struct birth_note *request,
+                                  enum birth_word word);
 const char *node_birth_word_text(enum birth_word word);
-/* A birth note that asks only for the receiver's cluster. */
+/* A birth note that asks only for the receiver's cluster and formats. */
 struct buf *node_birth_make_probe(const struct node *node);
 
 /* ---- readiness.c ---- */

@@ -49,7 +49,7 @@ static void refresh_peers(struct node *node)
         raft_id id = store_id_raft(&member->member.store_id);
         const struct node_peer *known = node_find_peer(node, id);
         peers[i] = (struct node_peer){
-            .id = id, .heard_ns = node->now_ns, .space = {UINT64_MAX, UINT64_MAX}};
+            .id = id, .heard_ns = node->now_ns, .space = {UINT64_MAX, UINT64_MAX, 0}};
         if (known != NULL) peers[i] = *known;
         peers[i].member = member->member;
         peers[i].role = member->role;
@@ -106,34 +106,53 @@ static enum tl_err load_failed(const struct node_group *group, const char *reaso
     return TL_ERR_CORRUPT;
 }
 
-/* Reads the placement's row, inside kv_table_begin/end. */
-static enum tl_err load_row(struct node_group *group, struct tl_fault *out_fault)
+/* Reads and checks a row of group 0, inside kv_table_begin/end. */
+static enum tl_err read_row(struct node_group *group, const char *key, uint64_t *out_revision,
+                            struct bytes *out_value, struct tl_fault *out_fault)
 {
-    struct node *node = group->node;
-    uint8_t room[ENV_KEY_BYTES_MAX];
+    uint8_t key_buffer[ENV_KEY_BYTES_MAX];
     struct bytes row;
-    enum tl_err err = kv_table_get(group->storage.kv,
-                                   env_key_make(ENV_KEY_ROW, bytes_of(PLACEMENT_KEY), room), &row);
+    enum tl_err err =
+        kv_table_get(group->storage.kv, env_key_make(ENV_KEY_ROW, bytes_of(key), key_buffer), &row);
     if (err == TL_ERR_NOT_FOUND) return err;
     if (err != TL_OK) {
         *out_fault = *kv_table_fault(group->storage.kv);
         return err;
     }
     struct row_header header;
-    err = row_decode(row, true, &header);
-    if (err != TL_OK) return load_failed(group, "the placement's row does not decode", out_fault);
-    if (node->placement != NULL && header.revision == node->membership.placement_revision)
-        return TL_OK;
-    if (!row_value_is_right(row, &header)) {
-        return load_failed(group, "the placement's row failed its check", out_fault);
+    if (row_decode(row, true, &header) != TL_OK || !row_value_is_right(row, &header)) {
+        return load_failed(group, "a row of group 0 failed its check", out_fault);
     }
+    *out_revision = header.revision;
+    *out_value = row_value(row, &header);
+    return TL_OK;
+}
+
+static enum tl_err load_restore(struct node_group *group, struct tl_fault *out_fault)
+{
+    uint64_t revision;
+    struct bytes value;
+    enum tl_err err = read_row(group, RESTORE_KEY, &revision, &value, out_fault);
+    if (err != TL_OK) return err == TL_ERR_NOT_FOUND ? TL_OK : err;
+    if (restore_decode(value, &group->node->membership.restore) == TL_OK) return TL_OK;
+    return load_failed(group, "the row of the restore does not decode", out_fault);
+}
+
+static enum tl_err load_placement(struct node_group *group, struct tl_fault *out_fault)
+{
+    struct node *node = group->node;
+    uint64_t revision;
+    struct bytes value;
+    enum tl_err err = read_row(group, PLACEMENT_KEY, &revision, &value, out_fault);
+    if (err != TL_OK) return err;
+    if (node->placement != NULL && revision == node->membership.placement_revision) return TL_OK;
     struct placement *placement = placement_new();
-    if (placement_decode(row_value(row, &header), placement) != TL_OK ||
+    if (placement_decode(value, placement) != TL_OK ||
         placement->genesis.groups_count > NODE_GROUPS_MAX) {
         free(placement);
         return load_failed(group, "the placement does not decode", out_fault);
     }
-    set_placement(node, placement, header.revision);
+    set_placement(node, placement, revision);
     CRASH_POINT("placement-applied");
     return TL_OK;
 }
@@ -149,7 +168,8 @@ enum tl_err node_member_load(struct node *node, struct tl_fault *out_fault)
         return err;
     }
     node->membership.placement_index = group->state.group.index;
-    err = load_row(group, out_fault);
+    err = load_restore(group, out_fault);
+    if (err == TL_OK) err = load_placement(group, out_fault);
     kv_table_end(group->storage.kv);
     return err;
 }

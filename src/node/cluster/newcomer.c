@@ -48,7 +48,8 @@ static struct node_newcomer *take_place(struct node *node, const struct member *
 }
 
 /* Whether the store answers at its peer address. BIRTH_WORD_NONE: it does; _WAIT: it is being
- * called; _UNREACHED: nothing answers there, or another store. */
+ * called; _UNREACHED: nothing answers there, or another store; _OLD_VERSION: the store does not
+ * know the cluster's formats. */
 static enum birth_word call_back(struct node *node, const struct member *member)
 {
     TL_ASSERT(!store_id_is_zero(&member->store_id)); /* birth_note_decode() takes no such note */
@@ -63,7 +64,8 @@ static enum birth_word call_back(struct node *node, const struct member *member)
         node->io.ask(node->io.context, newcomer->peer_address, node_birth_make_probe(node));
     }
     if (!newcomer->has_answer) return BIRTH_WORD_WAIT;
-    return newcomer->is_reached ? BIRTH_WORD_NONE : BIRTH_WORD_UNREACHED;
+    if (!newcomer->is_reached) return BIRTH_WORD_UNREACHED;
+    return newcomer->formats < node_formats(node) ? BIRTH_WORD_OLD_VERSION : BIRTH_WORD_NONE;
 }
 
 void node_newcomer_answered(struct node *node, const char *peer_address,
@@ -76,6 +78,12 @@ void node_newcomer_answered(struct node *node, const char *peer_address,
         newcomer->is_called = false;
         newcomer->has_answer = true;
         newcomer->is_reached = note != NULL && store_id_equal(&note->store_id, &newcomer->store_id);
+        if (!newcomer->is_reached) continue;
+        newcomer->formats = note->formats;
+        if (note->formats >= node_formats(node)) continue;
+        node_log(node, LOG_LEVEL_WARN, "member_refused",
+                 "address=%s reason=\"its version is too old for the formats of this cluster\"",
+                 note->address);
     }
 }
 

@@ -2,9 +2,10 @@
 
 #include "cluster.h"
 
-/* All bits set: no cluster has it. */
+/* No cluster has this id. It also asks for the receiver's formats. Older versions, which would
+ * refuse a reply that has them, send their probes with 0xff in the last byte. */
 static const struct store_id probe_id = {.bytes = {0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff,
-                                                   0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff}};
+                                                   0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xfe}};
 
 static void begin_note(const struct node *node, struct birth_note *out_note)
 {
@@ -24,12 +25,14 @@ static struct buf *note_frame(const struct birth_note *note)
     return frame;
 }
 
-struct buf *node_birth_make_note(const struct node *node, enum birth_word word, bool has_placement)
+static struct buf *make_note(const struct node *node, enum birth_word word, bool has_placement,
+                             uint8_t formats)
 {
     TL_ASSERT(word == BIRTH_WORD_NONE || node->groups_count > 0); /* only a member has one */
     struct birth_note note;
     begin_note(node, &note);
     note.word = word;
+    note.formats = formats;
     struct buf *placement = NULL;
     if (node->groups_count > 0) {
         note.cluster_id = node->placement->genesis.cluster_id;
@@ -41,6 +44,18 @@ struct buf *node_birth_make_note(const struct node *node, enum birth_word word, 
     struct buf *frame = note_frame(&note);
     buf_release(placement);
     return frame;
+}
+
+struct buf *node_birth_make_reply(const struct node *node, const struct birth_note *request,
+                                  enum birth_word word)
+{
+    bool is_probe = store_id_equal(&request->cluster_id, &probe_id);
+    return make_note(node, word, word == BIRTH_WORD_MEMBER, is_probe ? FORMATS_NEWEST : 0);
+}
+
+struct buf *node_birth_make_note(const struct node *node, enum birth_word word, bool has_placement)
+{
+    return make_note(node, word, has_placement, 0);
 }
 
 struct buf *node_birth_make_probe(const struct node *node)
@@ -75,6 +90,8 @@ const char *node_birth_word_text(enum birth_word word)
                "replace it";
     case BIRTH_WORD_FULL:
         return "its cluster has the largest number of members";
+    case BIRTH_WORD_OLD_VERSION:
+        return "its cluster uses the formats of a newer version; upgrade trilithd";
     case BIRTH_WORD_OTHER_PORT:
         return "its cluster knows this address, or this peer address, together with another";
     }

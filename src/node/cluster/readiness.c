@@ -10,7 +10,7 @@
  *   Serving    From then on the node is ready while it knows a leader with a quorum in at least one
  *              data group. New replicas and lost quorums are reported, but the node stays ready.
  *
- * A node that is stopping, has diverged, or appears to belong to another cluster is never ready.
+ * A node that is stopping, has diverged, waits for a restore, or appears to belong to another cluster is never ready.
  */
 
 #include "cluster.h"
@@ -55,6 +55,10 @@ static void survey_group(const struct node_group *group, const struct placement_
     const struct node *node = group->node;
     uint64_t bit = bit_of(group->id);
     bool has_leader = node_group_reaches_leader(group);
+    if (group->repair.is_damaged) {
+        readiness->damaged |= bit;
+        has_leader = has_leader && group->leader.id != node->self;
+    }
     if (!has_leader) readiness->without_leader |= bit;
     if (self == NULL || self->role == MEMBER_LEAVING) return;
     bool is_here = group->raft != NULL;
@@ -98,6 +102,12 @@ static bool has_predecessor(const struct node *node)
 
 /* ---- the decision ---- */
 
+bool node_is_restoring(const struct node *node)
+{
+    enum restore_stage stage = node->membership.restore.stage;
+    return stage == RESTORE_RUNNING || (stage == RESTORE_NONE && node->options.awaits_restore);
+}
+
 static const char *find_process_obstacle(const struct node *node)
 {
     if (node->is_failed || node->is_draining || node->leadership.is_leaving) return "stopping";
@@ -106,7 +116,11 @@ static const char *find_process_obstacle(const struct node *node)
         return "diverged: this node's state differs from that of most replicas; empty its data "
                "directory";
     }
-    return node_is_replaying(node) ? "replaying the log" : NULL;
+    if (node_is_replaying(node)) return "replaying the log";
+    if (!node_is_restoring(node)) return NULL;
+    return node->membership.restore.stage == RESTORE_NONE
+               ? "restoring: waiting for `trilith restore` (--await-restore)"
+               : "restoring: a restore has begun and is not complete";
 }
 
 static const char *find_member_obstacle(const struct node *node,
@@ -136,9 +150,11 @@ static void set_group_reason(struct node_readiness *readiness, uint64_t groups)
     TL_ASSERT(groups != 0);
     readiness->group = (raft_group)__builtin_ctzll(groups);
     uint64_t bit = bit_of(readiness->group);
-    const char *lack = (readiness->without_leader & bit) != 0 ? "no leader is known"
-                       : (readiness->catching_up & bit) != 0  ? "catching up with the leader"
-                                                              : "this replica does not vote yet";
+    const char *lack = (readiness->damaged & bit) != 0
+                           ? "the table is damaged, and no other replica has replaced it yet"
+                       : (readiness->without_leader & bit) != 0 ? "no leader is known"
+                       : (readiness->catching_up & bit) != 0    ? "catching up with the leader"
+                                                                : "this replica does not vote yet";
     (void)text_format(readiness->reason, sizeof readiness->reason, "group %u: %s", readiness->group,
                       lack);
 }

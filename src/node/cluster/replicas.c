@@ -180,6 +180,7 @@ static bool is_in_use(struct node_group *group)
     TL_ASSERT(group->replica.is_muted);
     struct node *node = group->node;
     if (is_receiving(node, group->id) || node_send_is_using(group)) return true;
+    if (node_backup_is_using(group) || node_scrub_is_using(group)) return true;
     if (raft_role_of(group->raft) == RAFT_LEADER || has_job_out(node, group->id)) return true;
     if (group->writes.proposed.first != NULL || has_log_query(node, group->id)) return true;
     /* Replaced tables are deleted one after the other; after the last one no deletion is under way.

@@ -196,6 +196,7 @@ void node_fetch_cancel(struct node *node, struct node_fetch *fetch)
 static bool is_fresh(const struct node_group *group)
 {
     TL_ASSERT(group->raft != NULL);
+    if (group->repair.is_damaged) return false;
     if (raft_role_of(group->raft) == RAFT_LEADER) return true;
     return group->leader.id != RAFT_ID_NONE && group->leader.caught_up_ns != 0 &&
            group->node->now_ns < group->leader.caught_up_ns + FRESH_NS;
@@ -248,6 +249,9 @@ static bool may_ask(struct node *node, const struct node_fetch *fetch, raft_id s
 {
     const struct node_peer *peer = node_find_peer(node, store);
     if (peer == NULL || store == node->self || !is_heard(node, store)) return false;
+    if (fetch->fetch.group < NODE_GROUPS_MAX && (peer->damaged >> fetch->fetch.group & 1) != 0) {
+        return false;
+    }
     if (fetch->fetch.kind != FETCH_RECORD) return peer->is_up[PEER_CLASS_FORWARD];
     return (peer->features[PEER_CLASS_FORWARD] & HELLO_FEATURE_RECORD) != 0;
 }
@@ -375,6 +379,8 @@ void node_fetches_seek(struct node *node)
             read_here(node, fetch);
         } else if (fetch->is_inbound) {
             finish_later(node, fetch, group == NULL ? TL_ERR_FOREIGN : TL_ERR_NO_LEADER);
+        } else if (group != NULL && group->repair.is_damaged && !node_group_has_sound_peer(group)) {
+            finish_later(node, fetch, TL_ERR_DAMAGED);
         } else if (is_given_up(node, fetch)) { /* also checked between two attempts */
             finish_later(node, fetch, TL_ERR_NO_QUORUM);
         } else {
@@ -417,6 +423,10 @@ static void answer_one(struct node *node, struct node_fetch *fetch, uint64_t lim
     bool is_done = false;
     enum tl_err err = node_group_fetch(group, fetch, limit_ns, &result, &is_done);
     if (node->is_failed) return;
+    if (err == TL_ERR_DAMAGED && !fetch->is_inbound) {
+        try_again(node, fetch);
+        return;
+    }
     if (err != TL_OK || is_done) {
         take_result(node, fetch, err, &result);
         return;

@@ -162,7 +162,10 @@ enum tl_err node_group_fetch(struct node_group *group, struct node_fetch *fetch,
     } else {
         err = read_view(group, fetch, &slice, out_is_done, &fault);
     }
-    if (err != TL_OK && err != TL_ERR_NOT_FOUND && err != TL_ERR_FULL) node_fail(node, &fault);
+    if (err != TL_OK && err != TL_ERR_NOT_FOUND && err != TL_ERR_FULL) {
+        node_group_fail(group, err, &fault);
+        return TL_ERR_DAMAGED;
+    }
     *out_result = (struct fetch_result){
         .applied = state->index,
         .revision = state->revision,

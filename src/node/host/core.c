@@ -33,7 +33,7 @@ static void add_op(struct node_group *group, struct node_batch *batch)
         group->log.install->keeps_suffix = op->install->keeps_suffix;
         batch->log.ops[i].install = group->log.install;
     } else {
-        batch->log.ops[i].deletable = group->flush.durable_index;
+        batch->log.ops[i].deletable = group->log.is_held ? 0 : group->flush.durable_index;
         batch->log.ops[i].keep_from = group->log.keep_from;
     }
     batch->sequences[i] = op->sequence;
@@ -42,6 +42,8 @@ static void add_op(struct node_group *group, struct node_batch *batch)
     metrics->entries_appended_count += op->entries_count;
     for (uint32_t k = 0; k < op->entries_count; k++) {
         metrics->bytes_appended_count += op->entries[k]->count;
+        /* After a failure the batch is not issued. */
+        if (!node_require_formats(group->node, entry_formats(op->entries[k]))) return;
     }
 }
 
@@ -100,13 +102,12 @@ static void tell_backlogs(struct node_group *group)
     }
 }
 
-/* A diverged node stores its logs and votes, but does not lead, because it would refuse all
- * requests. So this removes the messages of leaders and candidates from the output. Not during a
+/* A diverged or damaged replica stores its log and votes, but does not lead, because it would
+ * refuse all requests. So this removes the messages of leaders and candidates from the output. Not during a
  * leadership transfer, and not if there is no other voter that could lead instead. */
 static void mute(struct node_group *group)
 {
     TL_ASSERT(group->core.output != NULL);
-    TL_ASSERT(group->replica.is_muted || group->node->digests.is_diverged);
     if (group->replica.is_muted) {
         for (uint32_t i = 0; i < group->core.output->messages_count; i++) {
             raft_message_clear(&group->core.output->messages[i]);
@@ -164,7 +165,9 @@ static void take_output(struct node_group *group, struct node_batch **batch)
                      "a majority of the replicas has other bytes in its log");
         node_fail(node, &fault);
     }
-    if (node->digests.is_diverged || group->replica.is_muted) mute(group);
+    if (node->digests.is_diverged || group->repair.is_damaged || group->replica.is_muted) {
+        mute(group);
+    }
 }
 
 /* ---- frames ---- */

@@ -118,6 +118,63 @@ void node_fail(struct node *node, const struct tl_fault *fault)
     node->io.fail(node->io.context, 4, fault);
 }
 
+void node_group_fail(struct node_group *group, enum tl_err err, const struct tl_fault *fault)
+{
+    struct node *node = group->node;
+    /* The identity file has shown that no newer version has written to the directory. */
+    bool is_damage = err == TL_ERR_CORRUPT || err == TL_ERR_NEWER_FORMAT;
+    if (!is_damage || group->id == 0) {
+        node_fail(node, fault);
+        return;
+    }
+    if (group->repair.is_damaged) return;
+    group->repair = (struct group_repair){.is_damaged = true};
+    group->log.is_held = true;
+    group->apply.replay_target = 0;
+    group->apply.is_stalled = false;
+    group->transfer.retry_ns = 0;
+    node->metrics.tables_damaged_count++;
+    node->reports.sent_ns = 0;
+    node->requests.has_new = true;
+    node_log(node, LOG_LEVEL_ERROR, "table_damaged", "group=%u dir=\"%s\" reason=\"%s\"", group->id,
+             group->storage.table_dir, fault->reason);
+    struct tl_fault mark_fault;
+    if (table_mark_damaged(group->storage.table_dir, &mark_fault) != TL_OK) {
+        /* A process that starts without the mark finds the damage again. */
+        node_log(node, LOG_LEVEL_WARN, "table_not_marked", "group=%u reason=\"%s\"", group->id,
+                 mark_fault.reason);
+    }
+}
+
+void node_report_read_error(struct node *node, raft_group group, enum tl_err err,
+                            const struct tl_fault *fault)
+{
+    node_enter(node);
+    node_group_fail(node_find_group(node, group), err, fault);
+}
+
+bool node_group_is_rewound(const struct node_group *group)
+{
+    return group->state.group.index < raft_applied_index(group->raft);
+}
+
+bool node_require_formats(struct node *node, uint32_t formats)
+{
+    if (formats <= data_dir_formats(node->store.data_dir) || node->is_failed) {
+        return !node->is_failed;
+    }
+    struct tl_fault fault;
+    if (formats > FORMATS_NEWEST) {
+        tl_fault_set(&fault, data_dir_path(node->store.data_dir), UINT32_MAX, 0,
+                     "the cluster uses the formats of a newer version; upgrade trilithd");
+        node->is_failed = true;
+        node->io.fail(node->io.context, 3, &fault);
+    } else if (data_dir_raise_formats(node->store.data_dir, formats, &fault) != TL_OK) {
+        node_fail(node, &fault);
+    }
+    return !node->is_failed;
+}
+
 /* If a node has replicas of all groups, the place of each group is its number. */
 static struct node_group *find(const struct node *node, uint32_t count, raft_group id)
 {
@@ -289,7 +346,9 @@ void node_free_job(struct node *node, struct node_job *job)
 
 /* ---- room on the disk ---- */
 
-#define LOW_FACTOR 2u /* below this multiple of free_bytes_min generations are small */
+#define LOW_FACTOR 2u         /* below this multiple of free_bytes_min generations are small */
+#define LAST_RESERVE_SHARE 4u /* of free_bytes_min */
+#define LOG_SLACK_SHARE 8u    /* the log's file may exceed the retention by this share of it */
 
 static uint64_t left_of(uint64_t limit_bytes, uint64_t used_bytes)
 {
@@ -312,6 +371,30 @@ bool node_is_disk_full(const struct node *node)
     return node->store.is_disk_full;
 }
 
+uint64_t node_last_reserve_bytes(const struct node *node)
+{
+    return node->options.free_bytes_min / LAST_RESERVE_SHARE;
+}
+
+/* Finds the groups that may take new data although the file system is nearly full. LMDB reuses the
+ * free pages of a table before it extends the file, but they are of no use to the log. */
+static uint64_t find_reusing(const struct node *node, uint64_t free_bytes)
+{
+    const struct node_options *options = &node->options;
+    uint64_t log_bytes = options->log_retain_bytes + options->log_retain_bytes / LOG_SLACK_SHARE;
+    uint64_t log_growth = left_of(log_bytes, log_store_file_bytes(node->store.log));
+    if (free_bytes >= options->free_bytes_min) return 0;
+    if (free_bytes < node_last_reserve_bytes(node) + log_growth) return 0;
+    uint64_t groups = 0;
+    for (uint32_t i = 0; i < node->groups_count; i++) {
+        const struct table *table = node->groups[i]->storage.table;
+        uint64_t free_pages_bytes = left_of(table_file_bytes(table), table_data_bytes(table));
+        if (free_bytes + free_pages_bytes < options->free_bytes_min) continue;
+        groups |= UINT64_C(1) << node->groups[i]->id;
+    }
+    return groups;
+}
+
 void node_space_look(const struct node *node, struct node_space *out_space)
 {
     const struct node_options *options = &node->options;
@@ -323,6 +406,7 @@ void node_space_look(const struct node *node, struct node_space *out_space)
         left = TL_MIN(left, left_of(options->table_map_bytes, used_bytes));
     }
     out_space->map_free_bytes = left;
+    out_space->reusing = find_reusing(node, out_space->free_bytes);
 }
 
 const struct node_space *node_space_now(struct node *node)

@@ -24,6 +24,14 @@ void node_enter(struct node *node);
 uint64_t node_monotonic_ns(const struct node *node);
 /* Reports a storage error once. From then on the node sends and answers nothing. */
 void node_fail(struct node *node, const struct tl_fault *fault);
+/* Handles an error of the group's table. A damaged table of a data group is marked, and the replica
+ * waits for its repair; any other error ends the node. */
+void node_group_fail(struct node_group *group, enum tl_err err, const struct tl_fault *fault);
+/* Returns whether the table was replaced by an older one, and has not caught up with it yet. */
+bool node_group_is_rewound(const struct node_group *group);
+/* Makes the data directory require these formats, before data that has them is stored. Returns
+ * false if the node has failed, for example because this version does not know them. */
+TL_MUST_CHECK bool node_require_formats(struct node *node, uint32_t formats);
 __attribute__((format(printf, 4, 5))) void node_log(struct node *node, enum log_level level,
                                                     const char *event, const char *format, ...);
 /* The group, if it has a replica here; else NULL. */
@@ -57,6 +65,8 @@ void node_member_wake_in(struct node *node, uint64_t delay_ns);
 void node_changes_wake(struct node *node);
 /* Of the data directory's file system. */
 uint64_t node_free_bytes(const struct node *node);
+/* The free space below which even deletions are refused. */
+uint64_t node_last_reserve_bytes(const struct node *node);
 void node_space_look(const struct node *node, struct node_space *out_space);
 const struct node_space *node_space_now(struct node *node); /* borrowed */
 /* Whether generations should be small, so that their flushes replace few pages. */

@@ -149,10 +149,11 @@ struct node_promises {
     raft_index index[NODE_GROUPS_MAX];
 };
 
-/* The space left; UINT64_MAX: not known. */
+/* The space left; UINT64_MAX bytes: not known. */
 struct node_space {
     uint64_t free_bytes;     /* of the data directory's file system */
     uint64_t map_free_bytes; /* left until a table or the log reaches its limit */
+    uint64_t reusing;        /* groups whose tables have free pages in place of free_bytes */
 };
 
 enum snapshot_job_kind {
@@ -165,6 +166,8 @@ enum snapshot_job_kind {
     SNAPSHOT_JOB_FINISH,  /* stage -> table, open */
     SNAPSHOT_JOB_ABORT,   /* stage or table -> */
     SNAPSHOT_JOB_OPEN,    /* dir -> table, new and open */
+    SNAPSHOT_JOB_COPY,    /* reader -> table, a copy that is open; info */
+    SNAPSHOT_JOB_CHECK,   /* reader, check -> the same after a slice; neither after the last one */
 };
 
 /* While is_out, the snapshot thread owns the contents; otherwise the owner of the job does. */
@@ -179,6 +182,11 @@ struct node_snapshot_job {
     struct table *table;
     struct snapshot *snapshot;
     struct snapshot_stage *stage;
+    struct table_check *check;  /* CHECK */
+    uint64_t slice_bytes;       /* CHECK */
+    struct snapshot_info *info; /* COPY: receives the description of the copy; borrowed */
+    bool is_for_client;         /* READ: the chunk is not wrapped in a frame */
+    bool lacks_space;           /* CUT: that is the stop_reason */
     uint32_t number;
     uint32_t chunk_limit; /* CUT */
     bool is_spooled;      /* CUT */
@@ -218,6 +226,7 @@ struct node_sending {
     enum sending_state state;
     raft_group group;
     raft_id peer;
+    bool is_repair; /* the peer has asked for the snapshot (repair.c) */
     struct node_snapshot_job job;
     struct snapshot *snapshot; /* NULL while the job has it */
     struct snapshot_info info; /* from OFFERING on */
@@ -236,6 +245,7 @@ struct node_sending {
 
 enum receiving_state {
     RECEIVING_FREE = 0,
+    RECEIVING_COPYING, /* from this node's own table (defrag.c) */
     RECEIVING_STAGING,
     RECEIVING_FINISHING,
     RECEIVING_READY,
@@ -259,7 +269,49 @@ struct node_receiving {
     uint32_t stored;
     uint64_t began_ns;
     uint64_t heard_ns;
-    struct log_install install; /* INSTALLING: what the log writer sees */
+    struct snapshot_info copied; /* COPYING: the job's info */
+    struct log_install install;  /* INSTALLING: what the log writer sees */
+};
+
+enum backup_state {
+    BACKUP_FREE = 0,
+    BACKUP_READING,
+    BACKUP_FLUSHING,
+    BACKUP_CUTTING,
+    BACKUP_READY,
+    BACKUP_RELEASING,
+};
+
+/* A snapshot that a client reads (snapshot/backup.c). */
+struct node_backup {
+    enum backup_state state;
+    uint64_t id;
+    enum tl_err error; /* why it has ended */
+    raft_group group;
+    struct node_read read;
+    struct node_snapshot_job job;
+    struct snapshot *snapshot;
+    uint32_t chunks_count;
+    uint64_t table_file_bytes; /* when the cut began */
+    uint64_t used_ns;
+    struct node_chunk_read *waiter;
+};
+
+enum scrub_stage { SCRUB_IDLE = 0, SCRUB_TABLE, SCRUB_LOG };
+
+/* The background check of all tables and logs (snapshot/scrub.c). */
+struct node_scrub {
+    uint64_t pending; /* the groups that this pass has not completed; 0: there is no pass */
+    enum scrub_stage stage;
+    struct node_snapshot_job job; /* names the present group, and keeps the reader between slices */
+    uint64_t table_number;        /* these two describe the table when its check began */
+    uint64_t table_file_bytes;
+    bool is_requested; /* another pass begins as soon as possible */
+    bool is_urgent;    /* there are no pauses between the slices */
+    uint64_t next_ns;  /* the pass continues at this time */
+    uint64_t due_ns;   /* the next pass begins at this time */
+    uint64_t began_ns;
+    uint64_t ended_ns;
 };
 
 enum turnover_state {
@@ -298,6 +350,7 @@ struct node_peer {
     uint64_t placement_epoch;   /* of the placement that it has applied, as last reported */
     uint64_t tentative_count; /* writes that it has still to send, as last reported; not of self */
     uint64_t reached;         /* the tablets whose leader it reaches, as last reported */
+    uint64_t damaged;         /* the groups whose table is damaged there, as last reported */
     uint64_t digests_ns;      /* when digests were last sent to it */
     struct snapshot_attempts snapshots[NODE_GROUPS_MAX];
     struct node_promises promises[NODE_LIVES_MAX]; /* per process, the newest last */
@@ -388,7 +441,16 @@ struct group_flush {
     uint32_t generation_permille; /* this generation is frozen at this share of the limits */
     uint64_t generation_began_ns; /* when its first entry was applied; 0: it is empty */
     uint64_t frozen_order[VIEW_FROZEN_MAX]; /* the oldest first; the smallest is flushed next */
-    raft_index drain_index; /* to be flushed before a node that is being stopped ends */
+    raft_index drain_index;  /* to be flushed before a node that is being stopped ends */
+    raft_index wanted_index; /* the entries up to here are flushed as soon as they are applied */
+};
+
+/* The state of a damaged table (host/host.c, snapshot/repair.c). */
+struct group_repair {
+    bool is_damaged;
+    raft_id source;        /* the store that is asked for a snapshot */
+    uint64_t confirmed_ns; /* when the source was chosen, or has last confirmed a request */
+    uint64_t ask_ns;       /* the time of the next request */
 };
 
 /* Snapshots of this group (snapshot/). */
@@ -397,6 +459,8 @@ struct group_snapshot {
     bool is_wanted;                    /* a peer needs one from this leader */
     uint64_t look_ns;                  /* no search for such a peer before this time */
     struct snapshot_trail trail;
+    struct repair_request repair; /* the last request of a damaged peer that was accepted */
+    uint64_t repair_until_ns;     /* the request is valid until this time */
 };
 
 /* When a leader may next try to transfer its leadership (leadership/leader.c). */
@@ -409,13 +473,14 @@ struct group_transfer {
 struct group_log {
     raft_index base_index;
     raft_index keep_from; /* a snapshot in progress needs the entries from this index on; 0: none */
+    bool is_held; /* no entry is deleted, because the table will be replaced by an older one */
     bool is_verifying;
     struct log_install *install; /* of the op that switches to a snapshot; otherwise NULL */
     struct log_time time;        /* of the entries proposed here */
     /* As found at start. */
     raft_index start_last_index;
     raft_term start_term;
-    struct node_log_query start_check; /* of the whole log, once after the replay */
+    struct node_log_query start_check; /* of the whole log: after the replay, and by the scrub */
 };
 
 /* Writes that wait (requests/write.c). */
@@ -423,8 +488,10 @@ struct group_writes {
     struct write_list queued;
     struct write_list proposed; /* as proposed: by term, then index */
     struct write_list forwarded;
-    uint64_t turn_bytes; /* proposed or sent to the leader in this turn */
-    bool has_more;       /* the limit of this turn is reached, and more writes are queued */
+    uint64_t turn_bytes;   /* proposed or sent to the leader in this turn */
+    bool has_more;         /* the limit of this turn is reached, and more writes are queued */
+    raft_term marked_term; /* this leader has proposed a mark in this term (peers/formats.c) */
+    uint32_t marked_formats;
 };
 
 /* Reads that wait (requests/read.c). */
@@ -447,6 +514,7 @@ struct node_group {
     struct group_leader leader;
     struct group_apply apply;
     struct group_flush flush;
+    struct group_repair repair;
     struct group_snapshot snapshot;
     struct group_transfer transfer;
     struct group_log log;
@@ -476,6 +544,7 @@ struct birth_address {
     bool is_asked; /* the answer is outstanding */
     bool is_probe; /* ... to a note that asks only for the cluster's id */
     bool has_answered;
+    uint8_t formats;            /* the newest ones that it knows */
     struct store_id cluster_id; /* of its last answer; zero: none */
 };
 
@@ -488,6 +557,7 @@ struct node_newcomer {
     bool is_called; /* the answer is outstanding */
     bool has_answer;
     bool is_reached; /* as last answered */
+    uint8_t formats; /* the newest ones that it knows */
     uint64_t called_ns;
 };
 
@@ -598,6 +668,7 @@ struct node_store {
 struct node_membership {
     uint64_t placement_revision; /* of the row; 0: there is none */
     raft_index placement_index;  /* group 0's applied index when the row was last read */
+    struct restore restore;      /* the applied row RESTORE_KEY */
     struct placement *hint; /* a newer one from another member, not yet applied; otherwise NULL */
     bool is_writing;
     struct node_write write; /* for a change that the node itself has decided */
@@ -645,6 +716,8 @@ struct node_snapshots {
     uint64_t send_ns;        /* no chunk is sent before this time */
     uint32_t outdated_count; /* successive snapshots that took longer than the log is kept */
     struct node_receiving receivings[SNAPSHOT_RECEIVING_MAX];
+    struct node_backup backups[NODE_BACKUPS_MAX];
+    struct node_defrag_status defrag;
     struct node_snapshot_job retiring; /* of a replaced table */
     uint64_t refused_ns;               /* when one without room may be logged again */
 };
@@ -706,6 +779,7 @@ struct node {
     struct node_jobs jobs;
     struct node_flush flush;
     struct node_snapshots snapshots;
+    struct node_scrub scrub;
 
     struct node_requests requests;
     struct node_forwards forwards;

@@ -1,7 +1,7 @@
 /* leader.c - decides when a leader transfers leadership, and to which voter.
  *
- * A node that is being stopped, or has diverged, transfers the leadership of its groups. It repeats
- * this with a pause after each attempt. A node that is being stopped waits at most
+ * A node that is being stopped, or has diverged, transfers the leadership of its groups, and so does
+ * a damaged replica, which behaves like a diverged node here. The node repeats this with a pause after each attempt. A node that is being stopped waits at most
  * NODE_HAND_OVER_MAX_NS. A diverged node sends nothing as a leader during the pauses, so that the
  * others elect a leader if the attempt has failed. A leader that is being removed transfers
  * leadership before its configuration changes.
@@ -95,7 +95,8 @@ raft_id node_group_successor(struct node_group *group, const struct raft_status 
     for (uint32_t i = 0; i < status->peers_count; i++) {
         const struct raft_peer_status *peer = &status->peers[i];
         if (peer->id == group->replica.id || !stays(group, peer->id)) continue;
-        if (node_differs(node, node_store_of(node, peer->id))) continue; /* it may not lead */
+        raft_id store = node_store_of(node, peer->id);
+        if (node_differs(node, store) || node_group_is_damaged_at(group, store)) continue;
         if (node_judge_successor(status, peer->id) != TRANSFER_DONE) continue;
         if (best == NULL || is_better(node, peer, best)) best = peer;
     }
@@ -121,16 +122,17 @@ static bool has_other_voter(const struct node_group *group, const struct raft_st
  * once. A diverged node does not know which others have diverged, and could always choose such a
  * successor. So it is silent (core.c, mute()) for longer than the two election timeouts that a
  * follower waits at most. */
-static uint64_t handover_interval_ns(const struct node *node)
+static uint64_t handover_interval_ns(const struct node_group *group)
 {
-    uint64_t timeouts_count = node->digests.is_diverged ? 4 : 1;
+    const struct node *node = group->node;
+    uint64_t timeouts_count = node->digests.is_diverged || group->repair.is_damaged ? 4 : 1;
     return timeouts_count * node->options.election_timeout_ns + node->options.heartbeat_interval_ns;
 }
 
 void node_group_hand_over(struct node_group *group)
 {
     struct node *node = group->node;
-    TL_ASSERT(node->leadership.is_leaving || node->digests.is_diverged);
+    TL_ASSERT(node->leadership.is_leaving || node->digests.is_diverged || group->repair.is_damaged);
     if (raft_role_of(group->raft) != RAFT_LEADER || node->now_ns < group->transfer.retry_ns) return;
     struct raft_status status;
     raft_get_status(group->raft, &status);
@@ -138,7 +140,7 @@ void node_group_hand_over(struct node_group *group)
     raft_id successor = node_group_successor(group, &status);
     if (successor == RAFT_ID_NONE) return;
     TL_ASSERT(successor != group->replica.id);
-    group->transfer.retry_ns = node->now_ns + handover_interval_ns(node);
+    group->transfer.retry_ns = node->now_ns + handover_interval_ns(group);
     enum tl_err err = raft_transfer(group->raft, successor);
     TL_ASSERT(err == TL_OK); /* it leads, and the successor is a voter that stays */
     const struct member *member = node_member(node, node_store_of(node, successor));
@@ -240,7 +242,7 @@ void node_group_yield(struct node_group *group)
     TL_ASSERT(!node->is_failed);
     if (raft_role_of(group->raft) != RAFT_LEADER || node->now_ns < group->transfer.space_retry_ns)
         return;
-    if (node_space_judge(node, node_space_now(node)) == TL_OK) return;
+    if (node_group_space_lack(group, node->self) == TL_OK) return;
     if (node_group_quorum_space(group, true) != TL_OK) return; /* others would refuse it too */
     struct raft_status status;
     raft_get_status(group->raft, &status);
@@ -287,6 +289,7 @@ static bool hand_to_preferred(struct node_group *group)
     if (preferred == NULL || preferred->store == node->self) return false;
     if (node_send_is_using(group)) return false; /* the next leader would cut a snapshot again */
     raft_id replica = raft_id_of_replica(preferred->store, preferred->joined);
+    if (node_group_is_damaged_at(group, preferred->store)) return false;
     if (!is_preferable(node, &status, replica)) return false;
     return raft_transfer(group->raft, replica) == TL_OK;
 }

@@ -86,11 +86,28 @@ bool node_peer_is_up(const struct node *node, const struct node_peer *peer);
  * epoch or a later one. */
 bool node_has_applied(const struct node *node, uint64_t epoch);
 
+/* Returns whether the store has reported that its table of the group is damaged. */
+bool node_group_is_damaged_at(const struct node_group *group, raft_id store);
+/* Returns whether the peer is connected and has a replica of the group that is not known to be
+ * damaged or different. The group has a replica on this node. */
+bool node_group_is_sound_at(const struct node_group *group, const struct node_peer *peer);
+bool node_group_has_sound_peer(const struct node_group *group);
+
+/* ---- formats.c ---- */
+/* Returns the number with which the cluster is marked; 0 without a cluster. */
+uint32_t node_formats(const struct node *node);
+/* Returns the newest formats that the member knows; 0 also if it is not connected. */
+uint32_t node_peer_formats(const struct node *node, const struct node_peer *peer);
+/* As the leader, proposes the cluster's mark if the group lacks it. */
+void node_group_copy_mark(struct node_group *group);
+
 /* ---- space.c ---- */
 /* Whether a leader with this space accepts new data: TL_OK, TL_ERR_NO_SPACE or TL_ERR_MAP_FULL. */
 enum tl_err node_space_judge(const struct node *node, const struct node_space *space);
 /* The same for a member; TL_OK also if its space is not known. */
 enum tl_err node_space_lack(struct node *node, raft_id id);
+/* The same for one group, for which the free pages of its table count, too. */
+enum tl_err node_group_space_lack(const struct node_group *group, raft_id id);
 /* Whether the leader accepts a write: TL_OK, TL_ERR_NO_SPACE or TL_ERR_MAP_FULL. */
 enum tl_err node_group_space(const struct node_group *group, bool may_grow);
 /* Predicts the result of node_group_space() on any replica, from the space that it knows. */

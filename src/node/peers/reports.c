@@ -34,20 +34,60 @@ static bool is_replica_heard(struct node *node, const struct raft_peer_status *r
            node->now_ns < peer->heard_ns + node->options.election_timeout_ns;
 }
 
-/* The number of voters that may fail while the group keeps its quorum; negative: it has lost it. */
+/* ---- damaged tables ---- */
+
+bool node_group_is_damaged_at(const struct node_group *group, raft_id store)
+{
+    if (store == group->node->self) return group->repair.is_damaged;
+    const struct node_peer *peer = node_find_peer(group->node, store);
+    return peer != NULL && (peer->damaged >> group->id & 1) != 0;
+}
+
+bool node_group_is_sound_at(const struct node_group *group, const struct node_peer *peer)
+{
+    return peer->is_up[PEER_CLASS_RAFT] && !node_group_is_damaged_at(group, peer->id) &&
+           !node_differs(group->node, peer->id) &&
+           raft_conf_is_member(raft_newest_conf(group->raft), node_group_replica(group, peer->id));
+}
+
+bool node_group_has_sound_peer(const struct node_group *group)
+{
+    for (uint32_t i = 0; i < group->node->peers_count; i++) {
+        if (node_group_is_sound_at(group, &group->node->peers[i])) return true;
+    }
+    return false;
+}
+
+static uint64_t find_damaged(const struct node *node)
+{
+    uint64_t damaged = 0;
+    for (uint32_t i = 0; i < node->groups_count; i++) {
+        if (node->groups[i]->repair.is_damaged) damaged |= UINT64_C(1) << node->groups[i]->id;
+    }
+    return damaged;
+}
+
+/* ---- the report of a tablet ---- */
+
+/* The number of voters that may fail while the group keeps its quorum; negative: it has lost it. A
+ * damaged replica is not a spare one, but it still counts for the quorum. */
 static int32_t count_spare(const struct node_group *group, const struct raft_status *status)
 {
     TL_ASSERT(status->role == RAFT_LEADER); /* only a leader knows its peers */
     int32_t heard_count = 0;
+    int32_t damaged_count = 0;
     for (uint32_t i = 0; i < status->conf.voters_count; i++) {
         bool is_heard = status->conf.voters[i] == group->replica.id;
         for (uint32_t k = 0; k < status->peers_count && !is_heard; k++) {
             const struct raft_peer_status *peer = &status->peers[k];
             is_heard = peer->id == status->conf.voters[i] && is_replica_heard(group->node, peer);
         }
+        raft_id store = node_store_of(group->node, status->conf.voters[i]);
         heard_count += is_heard ? 1 : 0;
+        damaged_count += is_heard && node_group_is_damaged_at(group, store) ? 1 : 0;
     }
-    return heard_count - (int32_t)(status->conf.voters_count / 2 + 1);
+    int32_t spare_count = heard_count - (int32_t)(status->conf.voters_count / 2 + 1);
+    return spare_count < 0 ? spare_count : TL_MAX(spare_count - damaged_count, 0);
 }
 
 static void name_replicas(const struct raft_conf *conf, struct report_group *report)
@@ -142,6 +182,7 @@ bool node_group_serves(const struct node_group *group)
 {
     const struct node *node = group->node;
     if (group->raft == NULL || group->replica.is_muted) return false;
+    if (group->repair.is_damaged || node_group_is_rewound(group)) return false;
     if (group->id == 0 || !node_is_sharded(node)) return true;
     const struct tablet_replica *listed = placement_replica(node->placement, group->id, node->self);
     bool is_to_go = listed != NULL && listed->joined == group->replica.joined && listed->left != 0;
@@ -260,6 +301,7 @@ void node_reports_step(struct node *node)
                             .tentative_count = node->outbox.entries.count};
     report_tablets(node, &report);
     uint64_t reached = find_reached(node);
+    uint64_t damaged = find_damaged(node);
     node->reports.sent_ns = node->now_ns;
     node->reports.deadline_ns = NODE_NEVER;
     for (uint32_t i = 0; i < node->peers_count; i++) {
@@ -268,6 +310,9 @@ void node_reports_step(struct node *node)
         node->metrics.frames_sent_count++;
         node->reports.deadline_ns = node->now_ns + REPORT_LATE_NS;
         report.reached = (peer->features[PEER_CLASS_RAFT] & HELLO_FEATURE_RELAY) != 0 ? reached : 0;
+        bool has_tables = (peer->features[PEER_CLASS_RAFT] & HELLO_FEATURE_BACKUP) != 0;
+        report.damaged = has_tables ? damaged : 0;
+        report.reusing = has_tables ? node_space_now(node)->reusing : 0;
         /* A lost report is not sent again, because the next one replaces it. */
         (void)node->io.send_urgent(node->io.context, peer->id, report_encode(&report));
     }
@@ -283,6 +328,8 @@ enum tl_err node_on_report(struct node *node, struct node_peer *peer, struct byt
     peer->placement_epoch = report.placement_epoch;
     peer->tentative_count = report.tentative_count;
     peer->reached = report.reached;
+    peer->damaged = report.damaged;
+    peer->space.reusing = report.reusing;
     for (uint32_t i = 0; i < report.groups_count; i++) {
         hear_tablet(node, peer->id, &report.groups[i]);
     }

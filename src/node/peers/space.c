@@ -7,6 +7,7 @@
  *   reached its limit; - others, such as deletions: only below a last reserve, because they are the
  *   way to free space; - both also if no quorum has the space, because too few voters would be left
  *   when those without it fail.
+ * The free pages of a table count as free space for that table, within limits (host/host.c).
  * A silent voter counts as one without free space. host/host.c measures the space of this node. A
  * leader without free space transfers leadership to a voter that has some (leadership/leader.c).
  */
@@ -15,21 +16,19 @@
 
 #include "trilith/wire/txn.h"
 
-#define LAST_RESERVE_SHARE 4u /* of free_bytes_min */
-
 /* ---- decisions ---- */
 
 static enum tl_err lack_of(const struct node *node, const struct node_space *space, bool may_grow)
 {
     uint64_t free_bytes_min = node->options.free_bytes_min;
-    if (!may_grow) free_bytes_min /= LAST_RESERVE_SHARE;
+    if (!may_grow) free_bytes_min = node_last_reserve_bytes(node);
     if (space->free_bytes < free_bytes_min) return TL_ERR_NO_SPACE;
     return may_grow && space->map_free_bytes == 0 ? TL_ERR_MAP_FULL : TL_OK;
 }
 
 const struct node_space *node_space_of(struct node *node, raft_id id)
 {
-    static const struct node_space unknown = {UINT64_MAX, UINT64_MAX};
+    static const struct node_space unknown = {UINT64_MAX, UINT64_MAX, 0};
     if (id == node->self) return node_space_now(node);
     const struct node_peer *peer = node_find_peer(node, id);
     return peer != NULL ? &peer->space : &unknown;
@@ -43,6 +42,22 @@ enum tl_err node_space_judge(const struct node *node, const struct node_space *s
 enum tl_err node_space_lack(struct node *node, raft_id id)
 {
     return lack_of(node, node_space_of(node, id), true);
+}
+
+static enum tl_err lack_in_group(const struct node_group *group, raft_id id, bool may_grow)
+{
+    struct node *node = group->node;
+    struct node_space space = *node_space_of(node, id);
+    if ((space.reusing >> group->id & 1) != 0 &&
+        space.free_bytes >= node_last_reserve_bytes(node)) {
+        space.free_bytes = TL_MAX(space.free_bytes, node->options.free_bytes_min);
+    }
+    return lack_of(node, &space, may_grow);
+}
+
+enum tl_err node_group_space_lack(const struct node_group *group, raft_id id)
+{
+    return lack_in_group(group, id, true);
 }
 
 /* A new leader has not had the time to receive a report from every member. */
@@ -65,7 +80,7 @@ static enum tl_err lack_of_voters(const struct node_group *group, const raft_id 
     uint32_t able_count = 0;
     for (uint32_t i = 0; i < voters_count; i++) {
         raft_id store = node_store_of(node, voters[i]);
-        enum tl_err err = lack_of(node, node_space_of(node, store), may_grow);
+        enum tl_err err = lack_in_group(group, store, may_grow);
         if (err != TL_OK) {
             lack = err;
         } else if (!is_silent(group, store)) {
@@ -87,8 +102,7 @@ enum tl_err node_group_quorum_space(const struct node_group *group, bool may_gro
 enum tl_err node_group_space(const struct node_group *group, bool may_grow)
 {
     TL_ASSERT(raft_role_of(group->raft) == RAFT_LEADER);
-    struct node *node = group->node;
-    enum tl_err err = lack_of(node, node_space_now(node), may_grow);
+    enum tl_err err = lack_in_group(group, group->node->self, may_grow);
     return err != TL_OK ? err : node_group_quorum_space(group, may_grow);
 }
 
@@ -96,7 +110,7 @@ enum tl_err node_group_predict_space(const struct node_group *group, bool may_gr
 {
     struct node *node = group->node;
     raft_id leader = node_store_of(node, raft_leader(group->raft));
-    enum tl_err err = lack_of(node, node_space_of(node, leader), may_grow);
+    enum tl_err err = lack_in_group(group, leader, may_grow);
     return err != TL_OK ? err : node_group_quorum_space(group, may_grow);
 }
 
@@ -113,6 +127,7 @@ static bool ops_may_grow(const struct txn_op *ops, uint32_t ops_count)
 bool node_command_may_grow(raft_group group, const struct command *command)
 {
     if (group == 0 || command->type == COMMAND_DELETE) return false;
+    if (command->type == COMMAND_MARK || command->type == COMMAND_SEAL) return false;
     if (command->type != COMMAND_TXN) return true;
     struct txn txn;
     if (txn_decode(command->value, &txn) != TL_OK) return true;

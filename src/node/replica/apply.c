@@ -93,7 +93,7 @@ static const struct buf *find_entry(struct node_group *group, raft_index index)
 
 /* ---- applying ---- */
 
-static void apply_failed(struct node_group *group, raft_index index)
+static void apply_failed(struct node_group *group, raft_index index, enum tl_err err)
 {
     const struct tl_fault *fault = kv_table_fault(group->storage.kv);
     struct tl_fault undecodable;
@@ -102,7 +102,11 @@ static void apply_failed(struct node_group *group, raft_index index)
                      group->state.fault_reason);
         fault = &undecodable;
     }
-    node_fail(group->node, fault);
+    if (group->state.is_entry_invalid) {
+        node_fail(group->node, fault); /* no other table would help */
+    } else {
+        node_group_fail(group, err, fault);
+    }
 }
 
 void node_refuse_requests(struct node *node)
@@ -127,7 +131,7 @@ static bool apply_next(struct node_group *group)
     enum tl_err err =
         kv_state_apply(&group->state, group->storage.kv, entry, is_awaited ? &result : NULL);
     if (err != TL_OK) {
-        apply_failed(group, index);
+        apply_failed(group, index, err);
         return false;
     }
     TL_ASSERT(group->state.group.index == index);
@@ -159,7 +163,8 @@ static void apply_batch(struct node_group *group)
     TL_ASSERT(group->snapshot.installing == NULL);
     for (uint32_t i = 0; i < NODE_APPLY_TURN_MAX && group->apply.turn_bytes < NODE_APPLY_TURN_BYTES;
          i++) {
-        if (group->state.group.index == group->core.applicable) return;
+        /* The client of an applied write may have read a damaged row. */
+        if (group->state.group.index == group->core.applicable || group->repair.is_damaged) return;
         node_group_maybe_freeze(group);
         group->apply.is_stalled = node_group_is_generation_full(group);
         if (group->apply.is_stalled || !apply_next(group)) return;
@@ -187,16 +192,17 @@ void node_group_apply(struct node_group *group)
     node_group_check(group);
     raft_index applied = group->state.group.index;
     group->apply.has_more = false;
-    if (applied == group->core.applicable || group->snapshot.installing != NULL) return;
-    if (kv_table_begin(group->storage.kv) != TL_OK) {
-        node_fail(group->node, kv_table_fault(group->storage.kv));
+    if (applied == group->core.applicable || !node_group_is_table_usable(group)) return;
+    enum tl_err err = kv_table_begin(group->storage.kv);
+    if (err != TL_OK) {
+        node_group_fail(group, err, kv_table_fault(group->storage.kv));
         return;
     }
     apply_batch(group);
     kv_table_end(group->storage.kv);
     if (group->node->is_failed) return;
     if (group->state.group.index == applied) return;
-    raft_applied(group->raft, group->state.group.index);
+    if (!node_group_is_rewound(group)) raft_applied(group->raft, group->state.group.index);
     drop_replay(group);
 }
 
@@ -238,6 +244,7 @@ void node_group_note_caught_up(struct node_group *group)
 uint64_t node_group_age_ms(const struct node_group *group)
 {
     TL_ASSERT(group->raft != NULL);
+    if (group->repair.is_damaged) return UINT64_MAX;
     if (raft_role_of(group->raft) == RAFT_LEADER) {
         struct raft_status status;
         raft_get_status(group->raft, &status);

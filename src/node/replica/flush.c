@@ -60,7 +60,7 @@ static uint64_t aged_ns(const struct node_group *group)
 
 uint64_t node_group_freeze_deadline(const struct node_group *group)
 {
-    if (group->flush.generation_began_ns == 0 || group->snapshot.installing != NULL)
+    if (group->flush.generation_began_ns == 0 || !node_group_is_table_usable(group))
         return NODE_NEVER;
     if (!has_room(group)) return NODE_NEVER; /* tried again after the flush */
     return aged_ns(group);
@@ -99,7 +99,12 @@ bool node_group_is_generation_full(const struct node_group *group)
 static bool freeze_is_due(const struct node_group *group)
 {
     const struct node *node = group->node;
-    if (group->snapshot.installing != NULL || !has_generation(group)) return false;
+    if (!node_group_is_table_usable(group) || !has_generation(group)) return false;
+    raft_index wanted = group->flush.wanted_index;
+    if (wanted > generation_first(views_active(group->storage.views)) &&
+        wanted <= group->state.group.index) {
+        return true;
+    }
     if (node_group_is_generation_full(group) || node->now_ns >= aged_ns(group)) return true;
     return node->is_draining && group->flush.durable_index < group->flush.drain_index;
 }
@@ -126,13 +131,18 @@ void node_group_maybe_freeze(struct node_group *group)
     if (freeze_is_due(group) && has_room(group)) freeze(group);
 }
 
+void node_group_want_flush(struct node_group *group, raft_index index)
+{
+    group->flush.wanted_index = TL_MAX(group->flush.wanted_index, index);
+}
+
 void node_maybe_flush(struct node *node)
 {
     if (node->flush.group != NULL) return;
     struct node_group *oldest = NULL;
     for (uint32_t i = 0; i < node->groups_count; i++) {
         struct node_group *group = node->groups[i];
-        if (views_frozen_count(group->storage.views) == 0 || group->snapshot.installing != NULL)
+        if (views_frozen_count(group->storage.views) == 0 || !node_group_is_table_usable(group))
             continue;
         if (oldest == NULL || group->flush.frozen_order[0] < oldest->flush.frozen_order[0])
             oldest = group;

@@ -34,7 +34,7 @@ static enum tl_err check_same_entry(const struct node_group *group,
                                     struct tl_fault *out_fault)
 {
     const struct group_state *state = table_state(group->storage.table);
-    TL_ASSERT(state->index >= info->base.index); /* checked by check_relations() */
+    TL_ASSERT(state->index >= info->base.index); /* checked by open_sound_table() */
     raft_term term = info->base.term;
     struct hash128 hash = info->base.hash;
     if (state->index > info->base.index) {
@@ -57,7 +57,6 @@ static enum tl_err check_relations(const struct node_group *group,
 {
     raft_index index = table_state(group->storage.table)->index;
     const char *reason = NULL;
-    if (index < info->base.index) reason = "the table ends before the log begins";
     if (index > info->last_index) reason = "the table is ahead of the log";
     if (info->hard_state.commit > info->last_index) reason = "the commit index is ahead of the log";
     if (reason == NULL) return check_same_entry(group, info, reader, out_fault);
@@ -213,7 +212,26 @@ static enum tl_err open_core(struct node_group *group, const struct log_group_in
     return err;
 }
 
-static enum tl_err open_table(struct node_group *group, struct tl_fault *out_fault)
+static enum tl_err open_sound_table(struct node_group *group, const struct table_options *options,
+                                    struct tl_fault *out_fault)
+{
+    /* Group 0 is never repaired by a peer, and its mark may come from a crash with another cause. */
+    if (group->id > 0 && table_is_marked_damaged(options->dir)) {
+        tl_fault_set(out_fault, options->dir, group->id, 0, "an earlier process has marked it");
+        return TL_ERR_CORRUPT;
+    }
+    enum tl_err err = table_open(options, &group->storage.table, out_fault);
+    if (err != TL_OK) return err;
+    raft_index index = table_state(group->storage.table)->index;
+    if (index >= group->log.base_index) return TL_OK;
+    table_close(TL_TAKE(&group->storage.table));
+    tl_fault_set(out_fault, options->dir, group->id, index, "the table ends before the log begins");
+    return TL_ERR_CORRUPT;
+}
+
+/* A damaged table of a data group is not used. Its stand-in ends where the log begins. */
+static enum tl_err open_table(struct node_group *group, const struct log_group_info *info,
+                              struct tl_fault *out_fault)
 {
     TL_ASSERT(group->storage.table == NULL);
     struct node *node = group->node;
@@ -228,7 +246,17 @@ static enum tl_err open_table(struct node_group *group, struct tl_fault *out_fau
         .map_headroom_bytes = node->options.map_headroom_bytes,
         .readers_max = NODE_TABLE_READERS_MAX,
     };
-    return table_open(&options, &group->storage.table, out_fault);
+    err = open_sound_table(group, &options, out_fault);
+    if (group->id == 0 || (err != TL_ERR_CORRUPT && err != TL_ERR_NEWER_FORMAT)) return err;
+    node_group_fail(group, err, out_fault);
+    const struct group_state state = {
+        .index = info->base.index,
+        .term = info->base.term,
+        .time_us = info->base.time_us,
+        .chain_hash = info->base.hash,
+    };
+    group->storage.table = table_open_stand_in(&options, &state);
+    return TL_OK;
 }
 
 /* Creates the views and the state machine, after the table was compared with the log. */
@@ -253,10 +281,15 @@ static enum tl_err open_state(struct node_group *group, struct tl_fault *out_fau
     return TL_OK;
 }
 
-/* Reads the configuration that was flushed with the table's rows. */
+/* Reads the configuration at the table's index. */
 static enum tl_err load_conf(struct node_group *group, struct tl_fault *out_fault)
 {
     TL_ASSERT(group->apply.conf == NULL);
+    if (group->repair.is_damaged) {
+        if (group->log.base_index == 0) return TL_OK;
+        return log_store_base_conf(group->node->store.log, group->id, group->log.base_index,
+                                   &group->apply.conf, out_fault);
+    }
     static const uint8_t meta_key[] = {ENV_KEY_META};
     enum tl_err err = kv_table_begin(group->storage.kv);
     struct bytes row = bytes_make(NULL, 0);
@@ -332,7 +365,7 @@ enum tl_err node_group_open(struct node *node, raft_group id, const struct log_g
     struct log_reader *reader = NULL;
     enum tl_err err = log_reader_create(node->store.log, &reader);
     if (err != TL_OK) tl_fault_set(out_fault, "log", id, 0, "no reader: %s", tl_err_text(err));
-    if (err == TL_OK) err = open_table(group, out_fault);
+    if (err == TL_OK) err = open_table(group, info, out_fault);
     if (err == TL_OK) err = check_relations(group, info, reader, out_fault);
     if (err == TL_OK) err = open_state(group, out_fault);
     if (err == TL_OK) err = load_conf(group, out_fault);

@@ -7,6 +7,13 @@
 
 #define NODE_TABLE_READERS_MAX 64u
 
+/* Returns whether entries may be applied and flushed: the table is neither damaged nor being
+ * replaced. */
+static inline bool node_group_is_table_usable(const struct node_group *group)
+{
+    return !group->repair.is_damaged && group->snapshot.installing == NULL;
+}
+
 /* ---- apply.c ---- */
 void node_group_apply(struct node_group *group);
 /* Refuses the requests that wait, because this node has diverged. */
@@ -21,6 +28,8 @@ uint64_t node_group_age_ms(const struct node_group *group);
 
 /* ---- flush.c ---- */
 void node_group_maybe_freeze(struct node_group *group);
+/* Makes the entries up to `index` durable in the table without waiting for a full generation. */
+void node_group_want_flush(struct node_group *group, raft_index index);
 void node_maybe_flush(struct node *node);
 /* Once a turn: divides the memory that one generation may take among the groups that have work. */
 void node_share_generations(struct node *node);

@@ -113,6 +113,7 @@ static enum reply_meaning judge_reply(enum tl_err err)
     case TL_ERR_STARTING:
     case TL_ERR_STOPPING:
     case TL_ERR_DIVERGED:
+    case TL_ERR_DAMAGED:
         return REPLY_TRY_AGAIN;
     case TL_ERR_FULL:
     case TL_ERR_INVALID:

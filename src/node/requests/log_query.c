@@ -430,6 +430,12 @@ void node_group_check_log(struct node_group *group)
     query->on_done = on_start_checked;
     query->context = group;
     query->deadline_ns = NODE_NEVER;
+    query->next_index = 0;
     query->state = LOG_QUERY_QUEUED;
     enqueue(group->node, query);
+}
+
+bool node_group_is_checking_log(const struct node_group *group)
+{
+    return group->log.start_check.state != LOG_QUERY_IDLE;
 }

@@ -114,7 +114,7 @@ static void bind_to_replica(struct node_read *read, const struct node_group *gro
 bool node_read_is_valid(const struct node *node, const struct node_read *read)
 {
     const struct node_group *group = node_find_group(node, read->group);
-    return group != NULL && group->replica.id == read->replica &&
+    return group != NULL && group->replica.id == read->replica && !group->repair.is_damaged &&
            group->state.group.index >= read->read_index;
 }
 
@@ -135,6 +135,10 @@ enum tl_err node_read(struct node *node, struct node_read *read, bool *out_is_re
     if (err != TL_OK) return err;
     struct node_group *group = node_find_group(node, read->group);
     TL_ASSERT(group != NULL || read->consistency == NODE_LOCAL);
+    if (group != NULL && group->repair.is_damaged) return TL_ERR_DAMAGED;
+    if (group != NULL && read->consistency == NODE_LOCAL && node_group_is_rewound(group)) {
+        return TL_ERR_STARTING; /* the replica has served newer rows */
+    }
     if (is_covered(group, read)) {
         count_read(node, read->consistency);
         histogram_add(&node->metrics.read_us, 0);

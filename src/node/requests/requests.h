@@ -15,8 +15,9 @@ TL_MUST_CHECK enum tl_err node_on_forward_reply(struct node *node, raft_id peer,
 void node_forwards_close(struct node *node);
 
 /* ---- log_query.c ---- */
-/* Starts the check of a recovered group's log. */
+/* Starts the check of a group's whole log. No other such check is under way. */
 void node_group_check_log(struct node_group *group);
+bool node_group_is_checking_log(const struct node_group *group);
 void node_log_queries_step(struct node *node);
 uint64_t node_log_queries_deadline(const struct node *node);
 void node_log_query_come(struct node *node, struct node_job *job, enum tl_err err,

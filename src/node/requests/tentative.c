@@ -62,6 +62,7 @@ uint64_t node_group_alone_ns(const struct node_group *group)
     const struct node *node = group->node;
     if (!node->options.has_tentative_writes || group->raft == NULL) return NODE_NEVER;
     if (group->replica.is_muted || !is_own(group) || !node_group_votes(group)) return NODE_NEVER;
+    if (group->repair.is_damaged || node_group_is_rewound(group)) return NODE_NEVER;
     /* The replica lacks a write that has left the outbox through a relay. */
     if (group->state.group.index < node->outbox.executed[group->id]) return NODE_NEVER;
     const struct raft_conf *conf = raft_newest_conf(group->raft);
@@ -121,7 +122,7 @@ const struct outbox_entry *node_tentative(const struct node *node, bool is_causa
     return is_causal ? newest_over(node, key, row, node->outbox.durable) : NULL;
 }
 
-/* The key's row as it is applied here. false: there is none, or the node has failed. */
+/* The key's row as it is applied here. false: there is none, or it cannot be read. */
 static bool find_row(struct node_group *group, struct bytes key, struct row_header *out_row)
 {
     uint8_t room[ENV_KEY_BYTES_MAX];
@@ -132,8 +133,9 @@ static bool find_row(struct node_group *group, struct bytes key, struct row_head
         if (err == TL_OK) err = row_decode(row, true, out_row);
         kv_table_end(group->storage.kv);
     }
-    if (err != TL_OK && err != TL_ERR_NOT_FOUND)
-        node_fail(group->node, kv_table_fault(group->storage.kv));
+    if (err != TL_OK && err != TL_ERR_NOT_FOUND) {
+        node_group_fail(group, err, kv_table_fault(group->storage.kv));
+    }
     return err == TL_OK;
 }
 
@@ -155,7 +157,7 @@ bool node_group_keep_write(struct node_group *group, struct node_write *write)
     TL_ASSERT(command.type == COMMAND_PUT || command.type == COMMAND_DELETE);
     struct row_header row;
     bool is_there = find_row(group, command.key, &row);
-    if (node->is_failed) return false;
+    if (node->is_failed || group->repair.is_damaged) return false;
     const struct outbox_entry *newest =
         newest_over(node, command.key, is_there ? &row : NULL, UINT64_MAX);
     if (newest != NULL) is_there = newest->command.type == COMMAND_PUT;

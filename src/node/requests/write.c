@@ -363,7 +363,8 @@ static void propose_one(struct node_group *group, struct node_write *write,
  * beginning is applied. */
 static bool is_token_known(struct node_group *group, struct node_write *write)
 {
-    if (group->raft == NULL || !node_group_token_is_ahead(group, write->token_us)) return true;
+    if (group->raft == NULL || group->repair.is_damaged) return true; /* the leader decides */
+    if (!node_group_token_is_ahead(group, write->token_us)) return true;
     TL_ASSERT(write->state == WRITE_QUEUED);
     if (write->token_round == 0) write->token_round = raft_read(group->raft);
     bool is_over = group->core.reads_ready_round >= write->token_round &&
@@ -435,6 +436,7 @@ void node_group_push_writes(struct node_group *group)
     bool is_leader = group->raft != NULL && raft_role_of(group->raft) == RAFT_LEADER;
     /* During a leadership transfer the writes wait for the next leader. */
     if (is_leader && raft_transfer_target(group->raft) != RAFT_ID_NONE) return;
+    if (is_leader && group->repair.is_damaged) return; /* a transfer begins if one is possible */
     struct proposing proposing = {.time_us = 0};
     if (is_leader) {
         proposing.time_us = node_clock_us(node);
@@ -554,9 +556,10 @@ void node_writes_link_lost(struct node *node, raft_id peer)
     }
 }
 
-static enum tl_err no_leader(const struct node *node)
+static enum tl_err no_leader(const struct node_group *group)
 {
-    return node_reaches_quorum(node) ? TL_ERR_NO_LEADER : TL_ERR_NO_QUORUM;
+    if (group->repair.is_damaged && !node_group_has_sound_peer(group)) return TL_ERR_DAMAGED;
+    return node_reaches_quorum(group->node) ? TL_ERR_NO_LEADER : TL_ERR_NO_QUORUM;
 }
 
 /* Whether the node goes on with it without a quorum. */
@@ -602,7 +605,7 @@ static void expire_queued(struct node_group *group, uint64_t *check_ns)
             keep(group, write);
             if (node->is_failed) return;
         } else if (node->now_ns >= give_up_ns) {
-            node_write_finish_later(node, write, no_leader(node));
+            node_write_finish_later(node, write, no_leader(group));
         } else {
             *check_ns = TL_MIN(*check_ns, TL_MIN(write->deadline_ns, give_up_ns));
             if (write->retry_ns > node->now_ns) *check_ns = TL_MIN(*check_ns, write->retry_ns);

@@ -7,6 +7,10 @@
  *   done         raft_append_done(); readers get the new view, apply continues after the base
  *   retiring     after its last reader has ended, the old table is closed and deleted
  *
+ * The snapshot for a repair or a rewrite may be at or below the commit index. The log and the core
+ * then stay as they are: the switch only names the new table, and the entries after its index are
+ * applied, possibly for the second time.
+ *
  * A crash leaves the directory of one table that the log does not name: before the switch the new
  * one, afterwards the old one. The next start deletes it.
  */
@@ -16,6 +20,44 @@
 #include "trilith/base/crash_point.h"
 
 /* ---- before the switch ---- */
+
+/* Returns whether a batch that the log writer still has may delete entries of the group. */
+static bool may_lose_entries(const struct node_group *group)
+{
+    for (const struct node_batch *batch = group->node->commits.oldest; batch != NULL;
+         batch = batch->next) {
+        for (uint32_t i = 0; i < batch->log.ops_count; i++) {
+            const struct log_op *op = &batch->log.ops[i];
+            if (op->group == group->id && op->deletable > 0) return true;
+        }
+    }
+    return false;
+}
+
+/* Switches to a table whose index is committed, and keeps the log. */
+static void begin_table_switch(struct node_group *group, struct node_receiving *receiving)
+{
+    struct node *node = group->node;
+    raft_index index = receiving->info.state.index;
+    TL_ASSERT(group->log.is_held);
+    if (index < group->log.base_index) {
+        group->snapshot.installing = NULL;
+        node_receive_answer(node, receiving, SNAPSHOT_ANSWER_BROKEN, 0);
+        node_receive_end(node, receiving, "the log after it is deleted");
+        return;
+    }
+    /* The end of each log commit is followed by a turn, which tries again. */
+    if (index > group->core.applicable || may_lose_entries(group)) return;
+    receiving->state = RECEIVING_INSTALLING;
+    struct node_batch *batch = node_take_batch(node);
+    batch->log.ops[batch->log.ops_count++] = (struct log_op){
+        .group = group->id,
+        .replica = LOG_REPLICA_NEW_TABLE,
+        .table_number = receiving->table_number,
+    };
+    CRASH_POINT("install-begun");
+    node_issue_batch(node, batch);
+}
 
 static void begin_install(struct node *node, struct node_receiving *receiving)
 {
@@ -28,6 +70,10 @@ static void begin_install(struct node *node, struct node_receiving *receiving)
     if (node->flush.group == group) return;
     struct raft *raft = node_group_input(group);
     if (raft == NULL) return;
+    if (group->log.is_held && receiving->info.state.index <= group->core.commit) {
+        begin_table_switch(group, receiving);
+        return;
+    }
     const struct snapshot_info *info = &receiving->info;
     const struct raft_base base = {
         .index = info->state.index,
@@ -51,7 +97,7 @@ static void begin_install(struct node *node, struct node_receiving *receiving)
     }
     group->snapshot.installing = NULL;
     /* The next turn tries again; every received frame is followed by one. */
-    if (err == TL_ERR_NO_LEADER) return;
+    if (err == TL_ERR_NO_LEADER || (err == TL_ERR_STALE && group->log.is_held)) return;
     TL_ASSERT(err != TL_ERR_BUSY); /* a group installs only one snapshot at a time */
     bool is_stale = err == TL_ERR_STALE;
     node_receive_answer(node, receiving, is_stale ? SNAPSHOT_ANSWER_STALE : SNAPSHOT_ANSWER_BROKEN,
@@ -65,14 +111,13 @@ static void begin_install(struct node *node, struct node_receiving *receiving)
 
 static enum tl_err replace_table(struct node_group *group, struct table *table)
 {
-    TL_ASSERT(table_state(table)->index > group->state.group.index);
     kv_table_destroy(TL_TAKE(&group->storage.kv));
     views_install(group->storage.views, table);
     group->storage.table = table;
     const struct group_state *state = table_state(table);
     kv_state_deinit(&group->state);
     kv_state_init(&group->state, state);
-    group->flush.durable_index = group->log.base_index = state->index;
+    group->flush.durable_index = state->index;
     group->core.applicable = TL_MAX(group->core.applicable, state->index);
     group->core.commit = TL_MAX(group->core.commit, state->index);
     group->flush.generation_began_ns = 0;
@@ -82,15 +127,41 @@ static enum tl_err replace_table(struct node_group *group, struct table *table)
     return kv_table_create(group->storage.views, &group->storage.kv);
 }
 
+static void report_installed(struct node_group *group, const struct node_receiving *receiving,
+                             raft_index before, bool keeps_suffix)
+{
+    struct node *node = group->node;
+    const struct group_state *state = &receiving->info.state;
+    node->metrics.snapshots_installed_count++;
+    node_log(node, LOG_LEVEL_INFO, "snapshot_installed",
+             "group=%u index=%llu rows=%llu before=%llu keeps_suffix=%d ms=%llu", group->id,
+             (unsigned long long)state->index, (unsigned long long)state->rows_count,
+             (unsigned long long)before, keeps_suffix ? 1 : 0,
+             (unsigned long long)((node->now_ns - receiving->began_ns) / 1000000));
+}
+
+/* Any snapshot repairs the replica, also one that the leader has sent for another reason. */
+static void end_repair(struct node_group *group)
+{
+    struct node *node = group->node;
+    group->log.is_held = false;
+    if (!group->repair.is_damaged) return;
+    group->repair.is_damaged = false;
+    node->metrics.tables_repaired_count++;
+    node_reports_wake(node);
+    node_log(node, LOG_LEVEL_INFO, "table_repaired", "group=%u index=%llu", group->id,
+             (unsigned long long)group->state.group.index);
+}
+
 void node_install_done(struct node_group *group)
 {
     struct node *node = group->node;
     struct node_receiving *receiving = TL_TAKE(&group->snapshot.installing);
     TL_ASSERT(receiving != NULL);
     TL_ASSERT(receiving->state == RECEIVING_INSTALLING);
-    TL_ASSERT(group->log.install == &receiving->install);
-    group->log.install = NULL;
     const struct snapshot_info *info = &receiving->info;
+    bool keeps_log = TL_TAKE(&group->log.install) == NULL;
+    if (!keeps_log) group->log.base_index = info->state.index;
     raft_index before = group->state.group.index;
     node_group_drop_replay(group); /* the new table contains these entries */
     memcpy(group->storage.table_dir, receiving->job.dir, sizeof group->storage.table_dir);
@@ -105,15 +176,17 @@ void node_install_done(struct node_group *group)
     }
     buf_release(group->apply.conf);
     group->apply.conf = buf_copy(bytes_make(info->conf, info->conf_bytes));
+    if (keeps_log) {
+        if (!node_group_is_rewound(group)) raft_applied(group->raft, info->state.index);
+        group->leader.caught_up_ns = 0;
+    }
     CRASH_POINT("install-published");
     node_member_wake(node);
     node_group_writes_installed(group);
-    node->metrics.snapshots_installed_count++;
-    node_log(node, LOG_LEVEL_INFO, "snapshot_installed",
-             "group=%u index=%llu rows=%llu before=%llu keeps_suffix=%d ms=%llu", group->id,
-             (unsigned long long)info->state.index, (unsigned long long)info->state.rows_count,
-             (unsigned long long)before, receiving->install.keeps_suffix ? 1 : 0,
-             (unsigned long long)((node->now_ns - receiving->began_ns) / 1000000));
+    if (receiving->peer != node->self) {
+        report_installed(group, receiving, before, keeps_log || receiving->install.keeps_suffix);
+    }
+    end_repair(group);
     node_receive_answer(node, receiving, SNAPSHOT_ANSWER_INSTALLED, 0);
     node_receive_end(node, receiving, NULL);
 }
@@ -126,8 +199,10 @@ static void step(struct node *node, struct node_receiving *receiving)
     TL_ASSERT(group != NULL); /* a replica that receives a snapshot is not destroyed */
     if (receiving->state == RECEIVING_READY) {
         begin_install(node, receiving);
+    } else if (receiving->state == RECEIVING_COPYING) {
+        node_defrag_step(node, receiving);
     } else if (receiving->state == RECEIVING_STAGING &&
-               !raft_snapshot_is_wanted(group->raft, receiving->info.state.index)) {
+               !node_receive_is_wanted(group, receiving->info.state.index)) {
         node_receive_answer(node, receiving, SNAPSHOT_ANSWER_STALE, 0);
         node_receive_end(node, receiving, "the log has what is in it");
     }
@@ -164,6 +239,7 @@ void node_install_retire(struct node *node)
 void node_install_retired(struct node *node, enum tl_err err, const struct tl_fault *fault)
 {
     TL_ASSERT(node->snapshots.retiring.table == NULL);
+    node->store.space_read_ns = 0;
     if (err == TL_OK) return;
     /* The group does not use this table any more; the next start tries again to delete it. */
     node_log(node, LOG_LEVEL_WARN, "table_not_deleted", "dir=\"%s\" reason=\"%s\"",

@@ -12,6 +12,8 @@ static void job_check(const struct node_snapshot_job *job)
 {
     switch (job->kind) {
     case SNAPSHOT_JOB_CUT:
+    case SNAPSHOT_JOB_COPY:
+    case SNAPSHOT_JOB_CHECK:
         TL_ASSERT(job->reader != NULL);
         TL_ASSERT(job->snapshot == NULL);
         break;
@@ -59,6 +61,7 @@ void node_snapshot_give(struct node *node, struct node_snapshot_job *job,
 
 void node_snapshot_job_clear(struct node_snapshot_job *job)
 {
+    table_check_end(TL_TAKE(&job->check));
     table_reader_destroy(TL_TAKE(&job->reader));
     snapshot_destroy(TL_TAKE(&job->snapshot));
     snapshot_stage_abort(TL_TAKE(&job->stage));
@@ -72,9 +75,25 @@ const char *node_snapshot_reason(enum tl_err err, const struct tl_fault *fault)
     return has_reason ? fault->reason : tl_err_text(err);
 }
 
-uint64_t node_snapshot_cut_ns_max(uint64_t table_bytes)
+bool node_snapshot_has_spool_space(const struct node_group *group)
 {
-    return SNAPSHOT_CUT_NS + table_bytes / SEND_RATE_MIN * 1000000000;
+    const struct node *node = group->node;
+    uint64_t needed = table_data_bytes(group->storage.table) + 2 * node->options.free_bytes_min;
+    return node_free_bytes(node) > needed;
+}
+
+bool node_snapshot_prepare_cut(const struct node_group *group, struct node_snapshot_job *job)
+{
+    const struct node *node = group->node;
+    if (table_reader_create(group->storage.table, &job->reader) != TL_OK) return false;
+    uint64_t table_bytes = table_data_bytes(group->storage.table);
+    job->group = group->id;
+    job->data_dir = node->store.data_dir;
+    job->free_bytes_min = 2 * node->options.free_bytes_min;
+    job->cut_ns_max = SNAPSHOT_CUT_NS + table_bytes / SEND_RATE_MIN * 1000000000;
+    job->chunk_limit = node->options.snapshot_chunk_bytes;
+    text_format(job->dir, sizeof job->dir, "%s", data_dir_path(node->store.data_dir));
+    return true;
 }
 
 static bool cut_is_stopped(void *context)
@@ -85,6 +104,7 @@ static bool cut_is_stopped(void *context)
         job->stop_reason = "not wanted any more";
     } else if (data_dir_free_bytes(job->data_dir) < job->free_bytes_min) {
         job->stop_reason = "too little space is left";
+        job->lacks_space = true;
     } else if (now_ns > job->began_ns + job->cut_ns_max) {
         job->stop_reason = "the cut took too long";
     }
@@ -96,6 +116,7 @@ static enum tl_err cut(struct node_snapshot_job *job, struct tl_fault *out_fault
     TL_ASSERT(job->cut_ns_max >= SNAPSHOT_CUT_NS);
     job->began_ns = job->io->now_ns(job->io->context); /* excludes the wait for the thread */
     job->stop_reason = NULL;
+    job->lacks_space = false;
     const struct snapshot_cut_options options = {
         .dir = job->dir,
         .group = job->group,
@@ -118,6 +139,9 @@ static enum tl_err cut(struct node_snapshot_job *job, struct tl_fault *out_fault
  */
 static enum tl_err read_chunk(struct node_snapshot_job *job, struct tl_fault *out_fault)
 {
+    if (job->is_for_client) {
+        return snapshot_read(job->snapshot, job->number, 0, &job->chunk, out_fault);
+    }
     enum tl_err err =
         snapshot_read(job->snapshot, job->number, FRAME_HEADER_BYTES, &job->chunk, out_fault);
     if (err == TL_OK) frame_seal(job->chunk, FRAME_SNAPSHOT_CHUNK);
@@ -182,6 +206,48 @@ static enum tl_err abandon(struct node_snapshot_job *job, struct tl_fault *out_f
     return table_delete(job->dir, out_fault);
 }
 
+static enum tl_err copy_chunk(struct node_snapshot_job *job, uint32_t number,
+                              struct tl_fault *out_fault)
+{
+    if (cut_is_stopped(job)) {
+        tl_fault_set(out_fault, job->dir, job->group, 0, "%s", job->stop_reason);
+        return TL_ERR_CANCELED;
+    }
+    enum tl_err err = snapshot_read(job->snapshot, number, 0, &job->chunk, out_fault);
+    if (err != TL_OK) return err;
+    err = number == 0 ? stage(job, out_fault)
+                      : snapshot_stage_write(job->stage, buf_bytes(job->chunk), out_fault);
+    buf_release(TL_TAKE(&job->chunk));
+    return err;
+}
+
+/* After an error the job may return a stage, which the caller aborts. */
+static enum tl_err copy(struct node_snapshot_job *job, struct tl_fault *out_fault)
+{
+    enum tl_err err = cut(job, out_fault);
+    if (err != TL_OK) return err;
+    *job->info = *snapshot_get_info(job->snapshot);
+    for (uint32_t i = 0; i < job->info->chunks_count && err == TL_OK; i++) {
+        err = copy_chunk(job, i, out_fault);
+    }
+    snapshot_destroy(TL_TAKE(&job->snapshot));
+    return err == TL_OK ? finish(job, out_fault) : err;
+}
+
+static enum tl_err check_slice(struct node_snapshot_job *job, struct tl_fault *out_fault)
+{
+    enum tl_err err = TL_OK;
+    if (job->check == NULL) {
+        raft_index index;
+        err = table_reader_begin(job->reader, &index, out_fault);
+        if (err == TL_OK) err = table_check_begin(job->reader, &job->check, out_fault);
+    }
+    bool is_done = false;
+    if (err == TL_OK) err = table_check_step(job->check, job->slice_bytes, &is_done, out_fault);
+    if (err != TL_OK || is_done) node_snapshot_job_clear(job);
+    return err;
+}
+
 bool node_snapshot_job_is_short(const struct node_snapshot_job *job)
 {
     return job->kind == SNAPSHOT_JOB_READ;
@@ -208,6 +274,10 @@ enum tl_err node_snapshot_job_run(struct node_snapshot_job *job, struct tl_fault
         return abandon(job, out_fault);
     case SNAPSHOT_JOB_OPEN:
         return open_new(job, out_fault);
+    case SNAPSHOT_JOB_COPY:
+        return copy(job, out_fault);
+    case SNAPSHOT_JOB_CHECK:
+        return check_slice(job, out_fault);
     }
     TL_ASSERT(false);
     return TL_ERR_INVALID;

@@ -17,7 +17,7 @@ static const char *address_of(const struct node *node, raft_id id)
     return member != NULL ? member->address : "unknown";
 }
 
-static struct node_receiving *find(struct node *node, raft_group group)
+struct node_receiving *node_receive_find(struct node *node, raft_group group)
 {
     for (uint32_t i = 0; i < SNAPSHOT_RECEIVING_MAX; i++) {
         struct node_receiving *receiving = &node->snapshots.receivings[i];
@@ -59,6 +59,7 @@ void node_receive_answer(struct node *node, const struct node_receiving *receivi
                          enum snapshot_answer what, uint32_t next)
 {
     TL_ASSERT(receiving->state != RECEIVING_FREE);
+    if (receiving->peer == node->self) return;
     const struct snapshot_ack ack = {
         .group = receiving->group, .answer = what, .next = next, .id = receiving->info.id};
     answer(node, receiving->peer, &ack);
@@ -107,8 +108,13 @@ void node_receive_end(struct node *node, struct node_receiving *receiving, const
 {
     receiving_check(receiving);
     chunks_clear(receiving);
+    bool was_dropping = receiving->state == RECEIVING_DROPPING;
     receiving->state = RECEIVING_DROPPING;
-    if (reason != NULL) {
+    if (receiving->peer == node->self && !was_dropping) {
+        struct node_group *group = node_find_group(node, receiving->group);
+        group->log.is_held = group->repair.is_damaged;
+        node_defrag_end(node, reason);
+    } else if (reason != NULL) {
         node->metrics.snapshots_failed_count++;
         node_log(node, LOG_LEVEL_WARN, "snapshot_receive_end",
                  "group=%u from=%s index=%llu outcome=dropped reason=\"%s\" chunks=%u of=%u",
@@ -148,6 +154,9 @@ static void failed(struct node *node, struct node_receiving *receiving, enum tl_
                    const struct tl_fault *fault)
 {
     TL_ASSERT(err != TL_OK);
+    if (receiving->state == RECEIVING_COPYING && err == TL_ERR_CORRUPT) {
+        node_group_fail(node_find_group(node, receiving->group), err, fault);
+    }
     node_receive_answer(node, receiving, SNAPSHOT_ANSWER_BROKEN, 0);
     node_receive_end(node, receiving, node_snapshot_reason(err, fault));
 }
@@ -165,7 +174,9 @@ void node_receive_done(struct node *node, struct node_receiving *receiving, enum
         node_receive_end(node, receiving, NULL);
     } else if (err != TL_OK) {
         failed(node, receiving, err, fault);
-    } else if (job->kind == SNAPSHOT_JOB_FINISH) {
+    } else if (job->kind == SNAPSHOT_JOB_FINISH || job->kind == SNAPSHOT_JOB_COPY) {
+        if (job->kind == SNAPSHOT_JOB_COPY) receiving->info = receiving->copied;
+        receiving->heard_ns = node->now_ns;
         receiving->state = RECEIVING_READY;
     } else {
         stored(node, receiving);
@@ -190,28 +201,24 @@ static bool has_space(struct node *node, raft_id peer, const struct snapshot_inf
     return false;
 }
 
-static enum tl_err begin(struct node_group *group, raft_id peer, const struct snapshot_info *info,
-                         struct bytes chunk)
+bool node_receive_is_wanted(const struct node_group *group, raft_index index)
+{
+    /* The log continues from any index at or above its base. */
+    if (group->repair.is_damaged) return index >= group->log.base_index;
+    return raft_snapshot_is_wanted(group->raft, index);
+}
+
+struct node_receiving *node_receive_take(const struct node_group *group, raft_id peer)
 {
     struct node *node = group->node;
-    struct snapshot_ack ack = {.group = group->id, .answer = SNAPSHOT_ANSWER_BUSY, .id = info->id};
     struct node_receiving *receiving = find_free(node);
-    if (!raft_snapshot_is_wanted(group->raft, info->state.index)) {
-        ack.answer = SNAPSHOT_ANSWER_STALE;
-    }
-    bool is_free = receiving != NULL && !node->is_draining;
-    if (ack.answer == SNAPSHOT_ANSWER_STALE || !is_free || !has_space(node, peer, info)) {
-        answer(node, peer, &ack);
-        return TL_OK;
-    }
+    if (receiving == NULL) return NULL;
     TL_ASSERT(receiving->chunks_count == 0);
     TL_ASSERT(receiving->stage == NULL);
     TL_ASSERT(receiving->table == NULL);
     TL_ASSERT(!receiving->job.is_out);
-    receiving->state = RECEIVING_STAGING;
     receiving->group = group->id;
     receiving->peer = peer;
-    receiving->info = *info;
     receiving->table_number = group->storage.table_number + 1;
     receiving->chunks_first = 0;
     receiving->arrived = receiving->stored = 0;
@@ -222,6 +229,24 @@ static enum tl_err begin(struct node_group *group, raft_id peer, const struct sn
     receiving->job.data_dir = node->store.data_dir;
     receiving->job.table_name =
         (struct data_dir_table){.group = group->id, .number = receiving->table_number};
+    return receiving;
+}
+
+static enum tl_err begin(struct node_group *group, raft_id peer, const struct snapshot_info *info,
+                         struct bytes chunk)
+{
+    struct node *node = group->node;
+    struct snapshot_ack ack = {.group = group->id, .answer = SNAPSHOT_ANSWER_BUSY, .id = info->id};
+    if (!node_receive_is_wanted(group, info->state.index)) ack.answer = SNAPSHOT_ANSWER_STALE;
+    bool is_free = find_free(node) != NULL && !node->is_draining;
+    if (ack.answer == SNAPSHOT_ANSWER_STALE || !is_free || !has_space(node, peer, info)) {
+        answer(node, peer, &ack);
+        return TL_OK;
+    }
+    if (!node_require_formats(node, info->state.formats)) return TL_OK;
+    struct node_receiving *receiving = node_receive_take(group, peer);
+    receiving->state = RECEIVING_STAGING;
+    receiving->info = *info;
     node_log(node, LOG_LEVEL_INFO, "snapshot_receive_begin",
              "group=%u from=%s index=%llu rows=%llu bytes=%llu chunks=%u", group->id,
              address_of(node, peer), (unsigned long long)info->state.index,
@@ -267,10 +292,11 @@ static enum tl_err on_offer(struct node *node, raft_id peer, struct bytes chunk)
     if (conf_payload_decode(bytes_make(info.conf, info.conf_bytes), &conf) != TL_OK) {
         return TL_ERR_INVALID;
     }
-    struct node_receiving *receiving = find(node, info.group);
+    struct node_receiving *receiving = node_receive_find(node, info.group);
     if (receiving != NULL) TL_ASSERT(group != NULL); /* a replica that receives is not destroyed */
-    if (group == NULL || group->replica.is_muted) {
-        answer(node, peer, &busy); /* the replica will be created, or is being destroyed */
+    if (group == NULL || group->replica.is_muted ||
+        (receiving != NULL && receiving->peer == node->self)) {
+        answer(node, peer, &busy); /* the replica is being created, destroyed or rewritten */
     } else if (receiving == NULL) {
         return begin(group, peer, &info, chunk);
     } else if (hash_equal(receiving->info.id, info.id) && receiving->state != RECEIVING_DROPPING) {
@@ -292,9 +318,9 @@ enum tl_err node_receive_on_chunk(struct node *node, raft_id peer, struct bytes 
     if (err != TL_OK) return TL_ERR_INVALID;
     node->metrics.snapshot_bytes_received_count += payload.count;
     if (chunk.number == 0) return on_offer(node, peer, payload);
-    struct node_receiving *receiving = find(node, chunk.group);
-    if (receiving == NULL || !hash_equal(receiving->info.id, chunk.id) ||
-        receiving->state == RECEIVING_DROPPING) {
+    struct node_receiving *receiving = node_receive_find(node, chunk.group);
+    if (receiving == NULL || receiving->peer == node->self ||
+        !hash_equal(receiving->info.id, chunk.id) || receiving->state == RECEIVING_DROPPING) {
         /* The chunk was requested by an earlier process, or for an earlier stage. */
         const struct snapshot_ack unknown = {
             .group = chunk.group, .answer = SNAPSHOT_ANSWER_NEXT, .next = 0, .id = chunk.id};

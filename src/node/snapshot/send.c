@@ -155,6 +155,7 @@ static void end(struct node *node, struct node_sending *sending, enum send_outco
     group->snapshot.look_ns = node->now_ns;
     group->snapshot.is_wanted = true; /* checked again, because other peers may need one */
     raft_id peer = sending->peer;
+    if (group->snapshot.repair.replica == peer) group->snapshot.repair_until_ns = 0;
     if (outcome == SEND_DONE) {
         node->metrics.snapshots_sent_count++;
         node->snapshots.outdated_count = 0;
@@ -177,13 +178,25 @@ static void end(struct node *node, struct node_sending *sending, enum send_outco
 
 /* ---- begin of a transfer ---- */
 
-/* Whether a spool fits without making this node refuse writes for lack of space. */
-static bool has_space(const struct node_group *group)
+static bool has_repair_request(const struct node_group *group)
 {
-    TL_ASSERT(group->storage.table != NULL);
-    const struct node *node = group->node;
-    uint64_t needed = table_data_bytes(group->storage.table) + 2 * node->options.free_bytes_min;
-    return node_free_bytes(node) > needed;
+    return group->node->now_ns < group->snapshot.repair_until_ns;
+}
+
+bool node_send_accept_repair(struct node_group *group, const struct repair_request *request)
+{
+    struct node *node = group->node;
+    if (node->is_draining || node->digests.is_diverged || group->replica.is_muted) return false;
+    if (group->repair.is_damaged || group->state.group.index < request->index_min) return false;
+    if (has_repair_request(group) && group->snapshot.repair.replica != request->replica) {
+        return false; /* one replica is repaired after the other */
+    }
+    if (node->now_ns < peer_of(node, request->replica)->snapshots[group->id].retry_ns) return false;
+    group->snapshot.repair = *request;
+    group->snapshot.repair_until_ns = node->now_ns + SNAPSHOT_REPAIR_NS;
+    group->snapshot.is_wanted = true;
+    node_group_want_flush(group, request->index_min);
+    return true;
 }
 
 static void begin(struct node_sending *sending, struct node_group *group, raft_id peer)
@@ -191,7 +204,7 @@ static void begin(struct node_sending *sending, struct node_group *group, raft_i
     struct node *node = group->node;
     TL_ASSERT(sending->state == SENDING_IDLE);
     TL_ASSERT(peer != group->replica.id);
-    if (!has_space(group)) {
+    if (!node_snapshot_has_spool_space(group)) {
         node->metrics.snapshots_failed_count++;
         node_log(node, LOG_LEVEL_WARN, "snapshot_not_cut",
                  "group=%u to=%s bytes=%llu reason=\"no space left for it\"", group->id,
@@ -200,14 +213,14 @@ static void begin(struct node_sending *sending, struct node_group *group, raft_i
         put_off(node, group->id, peer, 0);
         return;
     }
-    struct table_reader *reader = NULL;
-    if (table_reader_create(group->storage.table, &reader) != TL_OK) {
+    if (!node_snapshot_prepare_cut(group, &sending->job)) {
         group->snapshot.look_ns = node->now_ns + SNAPSHOT_RETRY_NS; /* no reader slot is free */
         return;
     }
     sending->state = SENDING_CUTTING;
     sending->group = group->id;
     sending->peer = peer;
+    sending->is_repair = has_repair_request(group) && group->snapshot.repair.replica == peer;
     sending->info = (struct snapshot_info){.group = group->id};
     sending->keep_from =
         group->flush.durable_index + 1; /* the snapshot contains this flush, or a later one */
@@ -216,16 +229,8 @@ static void begin(struct node_sending *sending, struct node_group *group, raft_i
     sending->reached_ns = node->now_ns;
     sending->cut_ns = 0;
     sending->offer_ns = 0;
-    sending->job.group = group->id;
-    sending->job.reader = reader;
-    sending->job.data_dir = node->store.data_dir;
-    sending->job.free_bytes_min = 2 * node->options.free_bytes_min;
-    uint64_t table_bytes = table_data_bytes(group->storage.table);
-    sending->job.cut_ns_max = node_snapshot_cut_ns_max(table_bytes);
-    sending->job.is_spooled = table_bytes > node_limit(node, SNAPSHOT_UNSPOOLED_BYTES_MAX);
-    sending->job.chunk_limit = node->options.snapshot_chunk_bytes;
-    text_format(sending->job.dir, sizeof sending->job.dir, "%s",
-                data_dir_path(node->store.data_dir));
+    sending->job.is_spooled =
+        table_data_bytes(group->storage.table) > node_limit(node, SNAPSHOT_UNSPOOLED_BYTES_MAX);
     node_snapshot_give(node, &sending->job, SNAPSHOT_JOB_CUT);
 }
 
@@ -234,15 +239,27 @@ struct choice {
     bool is_any;  /* a peer needs a snapshot */
 };
 
-/* Chooses the peers in turn, starting after the transfer's last one, so that a peer that fails does
+static bool may_begin(const struct node_group *group, raft_id replica)
+{
+    struct node *node = group->node;
+    return is_reached(node, replica) &&
+           node->now_ns >= peer_of(node, replica)->snapshots[group->id].retry_ns;
+}
+
+/* A repair goes first. Chooses the other peers in turn, starting after the transfer's last one, so that a peer that fails does
  * not delay the others. */
 static struct choice choose(const struct node_sending *sending, const struct node_group *group)
 {
     TL_ASSERT(group->raft != NULL);
-    struct node *node = group->node;
+    const struct repair_request *repair = &group->snapshot.repair;
+    struct choice choice = {.peer = RAFT_ID_NONE, .is_any = has_repair_request(group)};
+    if (choice.is_any && group->flush.durable_index >= repair->index_min &&
+        may_begin(group, repair->replica)) {
+        choice.peer = repair->replica;
+        return choice;
+    }
     struct raft_status status;
     raft_get_status(group->raft, &status);
-    struct choice choice = {.peer = RAFT_ID_NONE};
     uint32_t first = 0;
     for (uint32_t i = 0; i < status.peers_count; i++) {
         if (status.peers[i].id == sending->peer) first = i + 1;
@@ -251,8 +268,7 @@ static struct choice choose(const struct node_sending *sending, const struct nod
         const struct raft_peer_status *peer = &status.peers[(first + k) % status.peers_count];
         if (peer->state != RAFT_NEEDS_SNAPSHOT || peer->id == group->replica.id) continue;
         choice.is_any = true;
-        if (!peer->is_recently_active || !is_reached(node, peer->id)) continue;
-        if (node->now_ns < peer_of(node, peer->id)->snapshots[group->id].retry_ns) continue;
+        if (!peer->is_recently_active || !may_begin(group, peer->id)) continue;
         choice.peer = peer->id;
         break;
     }
@@ -262,7 +278,8 @@ static struct choice choose(const struct node_sending *sending, const struct nod
 /* Whether a peer may need a snapshot of the group, and no transfer of it is under way. */
 static bool is_wanted(const struct node_group *group)
 {
-    return group->snapshot.is_wanted && find(group->node, group->id) == NULL;
+    return group->snapshot.is_wanted && !group->repair.is_damaged &&
+           find(group->node, group->id) == NULL;
 }
 
 static void look(struct node *node, struct node_sending *sending)
@@ -356,11 +373,11 @@ void node_send_done(struct node *node, struct node_sending *sending, enum tl_err
     table_reader_destroy(TL_TAKE(&job->reader)); /* the cut was not made */
     bool is_cut = job->kind == SNAPSHOT_JOB_CUT;
     if (err == TL_ERR_CORRUPT || err == TL_ERR_NEWER_FORMAT) {
-        buf_release(chunk);
-        node_fail(node, fault); /* the group's table is damaged */
-        return;
+        node_group_fail(node_find_group(node, sending->group), err, fault);
     }
-    if (sending->state == SENDING_RELEASING) {
+    if (node->is_failed) {
+        buf_release(chunk);
+    } else if (sending->state == SENDING_RELEASING) {
         buf_release(chunk);
         release(node, sending);
     } else if (err != TL_OK) {
@@ -492,9 +509,13 @@ static bool is_in_the_way(struct node *node, const struct node_sending *sending)
  * continues even if it is not the leader any more: a snapshot contains only committed entries, and
  * the next leader's snapshot would start again from chunk 0. The peer answers SNAPSHOT_ANSWER_STALE
  * if it does not need the snapshot any more. */
-static const char *find_needless(const struct node_sending *sending,
+static const char *find_needless(const struct node_group *group, const struct node_sending *sending,
                                  const struct raft_status *status)
 {
+    if (sending->is_repair) {
+        bool is_needed = sending->acked > 0 || has_repair_request(group);
+        return is_needed ? NULL : "the peer does not ask for it any more";
+    }
     if (status->role != RAFT_LEADER) {
         return sending->acked > 0 ? NULL : "this node does not lead any more";
     }
@@ -513,14 +534,14 @@ static bool end_if_over(struct node *node, struct node_sending *sending)
     raft_get_status(group->raft, &status);
     bool is_cut = sending->state != SENDING_CUTTING;
     bool is_all = is_cut && sending->acked == sending->info.chunks_count;
-    const char *needless = find_needless(sending, &status);
+    const char *needless = find_needless(group, sending, &status);
     if (peer_of(node, sending->peer) == NULL) needless = "the peer is no member any more";
-    bool is_ending =
-        node->is_draining || node->digests.is_diverged; /* a wrong state must not be copied */
-    if (is_ending) needless = node->is_draining ? "this node stops" : "this node has diverged";
+    /* A wrong state must not be copied. */
+    bool is_ending = node->is_draining || node->digests.is_diverged || group->repair.is_damaged;
+    if (is_ending) needless = node->is_draining ? "this node stops" : "this replica is not sound";
     if (needless != NULL) {
         end(node, sending, is_all && !is_ending ? SEND_DONE : SEND_USELESS, needless);
-    } else if (is_cut && status.role == RAFT_LEADER &&
+    } else if (is_cut && status.role == RAFT_LEADER && !sending->is_repair &&
                group->log.base_index > sending->info.state.index) {
         node->snapshots.outdated_count =
             TL_MIN(node->snapshots.outdated_count + 1, OUTDATED_COUNT_MAX);

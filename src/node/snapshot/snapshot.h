@@ -4,6 +4,10 @@
  *   send.c      the sender: chooses the peer and the next chunk, continues or ends the transfer
  *   receive.c   the receiver: offers, chunks in order, the finished table
  *   install.c   the switch to the received table, and the deletion of the replaced one
+ *   repair.c    a replica with a damaged table asks for a snapshot
+ *   defrag.c    a replica replaces its table by a compact copy
+ *   backup.c    snapshots that clients read
+ *   scrub.c     the background check of tables and logs
  *   ../rules/send_rate.c   the send rate
  *
  *   sender                                              receiver
@@ -56,6 +60,34 @@
  * transactions anyway; from the second flush on, a reader makes the file grow with each. */
 #define SNAPSHOT_UNSPOOLED_FLUSHES_MAX 2u
 
+#define SNAPSHOT_REPAIR_NS 3000000000ull /* a request for a repair is valid for this time */
+
+/* ---- backup.c ---- */
+void node_backups_step(struct node *node);
+uint64_t node_backups_deadline(const struct node *node);
+void node_backup_done(struct node *node, struct node_backup *backup, enum tl_err err,
+                      const struct tl_fault *fault);
+bool node_backup_is_using(const struct node_group *group);
+void node_backups_close(struct node *node);
+
+/* ---- defrag.c ---- */
+/* Advances a transfer in the state RECEIVING_COPYING. */
+void node_defrag_step(struct node *node, struct node_receiving *receiving);
+/* Records the outcome. `reason` says why the rewrite has failed; NULL: it has succeeded. */
+void node_defrag_end(struct node *node, const char *reason);
+
+/* ---- repair.c ---- */
+void node_repairs_step(struct node *node);
+uint64_t node_repairs_deadline(const struct node *node);
+TL_MUST_CHECK enum tl_err node_on_repair(struct node *node, raft_id peer, struct bytes payload);
+
+/* ---- scrub.c ---- */
+void node_scrub_init(struct node *node);
+void node_scrub_step(struct node *node);
+uint64_t node_scrub_deadline(const struct node *node);
+void node_scrub_done(struct node *node, enum tl_err err, const struct tl_fault *fault);
+bool node_scrub_is_using(const struct node_group *group);
+
 /* ---- install.c ---- */
 void node_receive_step(struct node *node);
 /* Called when the switch is durable and the core was notified. */
@@ -70,8 +102,12 @@ void node_install_close(struct node *node);
 /* Passes the job to the snapshot thread, which then owns its contents. */
 void node_snapshot_give(struct node *node, struct node_snapshot_job *job,
                         enum snapshot_job_kind kind);
-/* The time limit for a cut of this size. */
-uint64_t node_snapshot_cut_ns_max(uint64_t table_bytes);
+/* Sets the fields of a CUT or COPY of the group's table, except is_spooled. Returns false if the
+ * table has no free slot for a reader. */
+TL_MUST_CHECK bool node_snapshot_prepare_cut(const struct node_group *group,
+                                             struct node_snapshot_job *job);
+/* Returns whether a spool fits without making this node refuse writes for lack of space. */
+bool node_snapshot_has_spool_space(const struct node_group *group);
 /* A text with the reason why a job has failed. */
 const char *node_snapshot_reason(enum tl_err err, const struct tl_fault *fault);
 /* Frees the contents of a job that will not be carried out. */
@@ -80,6 +116,12 @@ void node_snapshot_job_clear(struct node_snapshot_job *job);
 /* ---- receive.c ---- */
 TL_MUST_CHECK enum tl_err node_receive_on_chunk(struct node *node, raft_id peer,
                                                 struct bytes payload);
+/* Returns the transfer that replaces the group's table, or NULL. */
+struct node_receiving *node_receive_find(struct node *node, raft_group group);
+/* Prepares a free transfer for the group; the caller sets its state and info. NULL: none is free. */
+struct node_receiving *node_receive_take(const struct node_group *group, raft_id peer);
+/* Returns whether a snapshot at this index could replace the group's table. */
+bool node_receive_is_wanted(const struct node_group *group, raft_index index);
 uint64_t node_receive_deadline(const struct node *node);
 void node_receive_done(struct node *node, struct node_receiving *receiving, enum tl_err err,
                        const struct tl_fault *fault);
@@ -100,6 +142,8 @@ void node_send_done(struct node *node, struct node_sending *sending, enum tl_err
                     const struct tl_fault *fault);
 TL_MUST_CHECK enum tl_err node_send_on_answer(struct node *node, raft_id peer,
                                               struct bytes payload);
+/* Returns whether this replica will send the snapshot that a damaged one has asked for. */
+bool node_send_accept_repair(struct node_group *group, const struct repair_request *request);
 void node_send_link_lost(struct node *node, raft_id peer);
 /* Called when the peer is connected; it may be a new process. */
 void node_send_link_up(struct node_peer *peer);

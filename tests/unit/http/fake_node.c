@@ -232,6 +232,10 @@ void fake_turn(void)
         transfer->report = fake.leader_transfer_report;
         transfer->on_done(transfer, fake.leader_transfer_err);
     }
+    if (fake.chunk_read != NULL && !fake.is_held) {
+        struct node_chunk_read *read = TL_TAKE(&fake.chunk_read);
+        read->on_done(read, fake.maintenance_err, bytes_of(FAKE_CHUNK));
+    }
     if (fake.log_query == NULL || fake.is_held) return;
     struct node_log_query *query = TL_TAKE(&fake.log_query);
     query->first = fake.log.first;
@@ -522,7 +526,77 @@ uint32_t node_get_tablets(const struct node *node,
 
 bool node_serves(const struct node *node, raft_group group)
 {
-    return node_views((struct node *)node, group) != NULL;
+    return node_views((struct node *)node, group) != NULL && !fake.is_damaged;
+}
+
+void node_report_read_error(struct node *node, raft_group group, enum tl_err err,
+                            const struct tl_fault *fault)
+{
+    (void)node;
+    (void)group;
+    (void)fault;
+    fake.is_damaged = err == TL_ERR_CORRUPT;
+}
+
+enum tl_err node_backup_begin(struct node *node, raft_group group, uint64_t *out_id)
+{
+    (void)node;
+    (void)group;
+    *out_id = FAKE_SNAPSHOT_ID;
+    return fake.maintenance_err;
+}
+
+enum tl_err node_backup_end(struct node *node, uint64_t id)
+{
+    (void)node;
+    return id == FAKE_SNAPSHOT_ID ? TL_OK : TL_ERR_NOT_FOUND;
+}
+
+enum tl_err node_chunk_read(struct node *node, struct node_chunk_read *read)
+{
+    (void)node;
+    if (read->id != FAKE_SNAPSHOT_ID) return TL_ERR_NOT_FOUND;
+    fake.chunk_read = read;
+    return TL_OK;
+}
+
+void node_chunk_read_cancel(struct node *node, struct node_chunk_read *read)
+{
+    (void)node;
+    TL_ASSERT(read == fake.chunk_read);
+    fake.chunk_read = NULL;
+}
+
+const struct restore *node_get_restore(const struct node *node)
+{
+    (void)node;
+    return &fake.restore;
+}
+
+bool node_is_restoring(const struct node *node)
+{
+    (void)node;
+    return fake.restore.stage == RESTORE_RUNNING;
+}
+
+uint64_t node_unwritten_revision(const struct node *node)
+{
+    (void)node;
+    return fake.status.is_sharded ? 0 : 1;
+}
+
+enum tl_err node_scrub(struct node *node, uint64_t *out_number)
+{
+    (void)node;
+    *out_number = 1;
+    return fake.maintenance_err;
+}
+
+enum tl_err node_defrag(struct node *node, raft_group group)
+{
+    (void)node;
+    (void)group;
+    return fake.maintenance_err;
 }
 
 struct views *node_views(struct node *node, raft_group group)
@@ -662,6 +736,7 @@ enum tl_err view_get(struct view_reader *reader, struct bytes env_key, struct by
 {
     (void)reader;
     (void)out_fault;
+    if (fake.view_err != TL_OK) return fake.view_err;
     const struct buf *row = find_row(env_key);
     if (row == NULL) return TL_ERR_NOT_FOUND;
     fake.lent = buf_copy(buf_bytes(row));

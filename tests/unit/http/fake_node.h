@@ -17,6 +17,8 @@
 #define FAKE_ID 0x1111111111111111u
 #define FAKE_ROW_TIME_US 1500u
 #define FAKE_DEATH 77 /* the exit code in place of SIGKILL */
+#define FAKE_SNAPSHOT_ID 0xabcu
+#define FAKE_CHUNK "chunk"
 #define FAKE_ROWS_MAX 4096u
 
 /* A row of a sharded cluster, in the tablet of its key. */
@@ -45,6 +47,10 @@ struct fake_node {
     bool is_held;        /* fake_turn() answers nothing */
     bool has_no_group;   /* birth */
     bool is_replica_new; /* reads that were ready are not valid any more */
+    struct restore restore;
+    enum tl_err maintenance_err; /* of a backup, a scrub or a rewrite */
+    enum tl_err view_err;        /* of view_get() */
+    bool is_damaged;             /* set when a read error is reported */
     struct node_readiness readiness;
     uint64_t age_ms;
     uint64_t applied_revision;
@@ -121,6 +127,7 @@ struct fake_node {
     struct node_change *changes;
     struct node_log_query *log_query; /* one is enough */
     struct node_leader_transfer *leader_transfers;
+    struct node_chunk_read *chunk_read;
 };
 extern struct fake_node fake;
 

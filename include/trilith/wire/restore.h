@@ -1,0 +1,54 @@
+/* restore.h - the arguments of the commands load and seal, and the progress of a restore.
+ *
+ * Role:       Encodings for the restore of a backup into a new cluster (src/wire/FORMAT.md 12).
+ * Thread:     pure.
+ */
+
+#ifndef TL_RESTORE_H
+#define TL_RESTORE_H
+
+#include "trilith/wire/snapshot_chunk.h"
+
+/* The items of a load have at most this size together, unless there is only one item. The limit
+ * keeps the turn that applies them short. */
+#define LOAD_BYTES_MAX (256u * 1024u)
+
+/* Checks the value of a load command: a sequence of at least one snapshot item, each of which is a
+ * row with correct checksums. Returns NULL, or a static sentence that says what is wrong. */
+const char *load_check_items(struct bytes items);
+
+/* Every revision is below this limit, so that a JSON parser that uses doubles reads it exactly. */
+#define SEAL_REVISION_LIMIT (UINT64_C(1) << 53)
+
+/* The value of a seal command: what the group must contain after all loads. */
+#define SEAL_BYTES 32u
+struct seal {
+    uint64_t rows_count;
+    struct hash128 rows_digest;
+    uint64_t revision; /* the highest revision of the backup; below SEAL_REVISION_LIMIT */
+};
+void seal_encode(const struct seal *seal, uint8_t out_bytes[SEAL_BYTES]);
+/* Returns TL_OK or TL_ERR_INVALID. */
+TL_MUST_CHECK enum tl_err seal_decode(struct bytes source, struct seal *out_seal);
+
+/* The row RESTORE_KEY of group 0 exists from the beginning of a restore on. */
+#define RESTORE_KEY "restore"
+#define RESTORE_NAME_BYTES 64u /* hex digits of the hash that identifies the backup */
+#define RESTORE_BYTES (1u + RESTORE_NAME_BYTES)
+
+/* These numbers are stored, and must not change. */
+enum restore_stage {
+    RESTORE_NONE = 0, /* there is no row */
+    RESTORE_RUNNING = 1,
+    RESTORE_DONE = 2,
+};
+
+struct restore {
+    enum restore_stage stage;
+    uint8_t name[RESTORE_NAME_BYTES];
+};
+void restore_encode(const struct restore *restore, uint8_t out_bytes[RESTORE_BYTES]);
+/* Returns TL_OK or TL_ERR_INVALID. */
+TL_MUST_CHECK enum tl_err restore_decode(struct bytes source, struct restore *out_restore);
+
+#endif

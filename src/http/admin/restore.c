@@ -1,0 +1,353 @@
+/* restore.c - POST /v1/restore/: fills a new cluster with the rows of a backup.
+ *
+ *   begin   checks that the cluster was never written, and closes it to clients
+ *   rows    stores rows in one group; repeated until all rows are sent
+ *   seal    checks the rows of one group, and raises its revision
+ *   end     checks that all groups are sealed, and opens the cluster
+ *
+ * Each step first makes a linearizable read of group 0, after which the node has the present state
+ * of the restore. Every step may be repeated, on any node.
+ */
+
+#include "admin.h"
+
+#include <jansson.h>
+
+#include "trilith/wire/tablet.h"
+
+/* A request, parsed. */
+struct restore_step {
+    void (*run)(struct exchange *exchange); /* called when the state of the restore is known */
+    struct restore restore;                 /* the row that `begin` or `end` writes */
+    raft_group group;
+    struct seal seal;
+    uint32_t written_count; /* data groups whose revision is not that of a new group */
+};
+
+static uint32_t data_groups_count(struct exchange *exchange)
+{
+    return http_is_sharded(exchange->server) ? TABLETS_COUNT : 1;
+}
+
+static void on_state_read(struct exchange *exchange, enum tl_err err, struct view_reader *reader)
+{
+    (void)reader; /* the node keeps a decoded copy of the row */
+    exchange->has_position = false;
+    if (err != TL_OK) {
+        respond_failure(exchange, failure_of_err(err));
+    } else {
+        exchange->restore_step->run(exchange);
+    }
+}
+
+/* Accepts a POST, which names a group in its query if has_group is set. Otherwise responds and
+ * returns NULL. */
+static struct restore_step *take_step(struct exchange *exchange, bool has_group)
+{
+    struct query_param group = {.name = "group"};
+    if (exchange->method != METHOD_POST) {
+        respond_method(exchange, "POST");
+        return NULL;
+    }
+    if (!exchange_take_query(exchange, &group, has_group ? 1 : 0)) return NULL;
+    if (!http_has_cluster(exchange->server)) {
+        respond_failure(exchange, failure_of_err(TL_ERR_STARTING));
+        return NULL;
+    }
+    uint64_t number = 0;
+    if (has_group &&
+        (!parse_u64(group.value, &number) || number < 1 || number > data_groups_count(exchange))) {
+        respond_failure(exchange, exchange_wrong_param(exchange, "group", "a data group"));
+        return NULL;
+    }
+    exchange->restore_step = exchange_alloc(exchange, sizeof *exchange->restore_step);
+    *exchange->restore_step = (struct restore_step){.group = (raft_group)number};
+    return exchange->restore_step;
+}
+
+static void start_step(struct exchange *exchange, void (*run)(struct exchange *exchange))
+{
+    exchange->restore_step->run = run;
+    exchange->group = 0;
+    exchange->options.consistency = NODE_LINEARIZABLE;
+    exchange_view(exchange, on_state_read);
+}
+
+/* Responds with an error and returns false unless a restore is under way. */
+static bool require_running(struct exchange *exchange)
+{
+    if (node_get_restore(exchange->server->node)->stage == RESTORE_RUNNING) return true;
+    respond_refusal(exchange, REFUSAL_NO_RESTORE);
+    return false;
+}
+
+/* ---- the row of group 0 ---- */
+
+static void write_row(struct exchange *exchange, enum command_condition condition,
+                      exchange_on_written on_written)
+{
+    uint8_t value[RESTORE_BYTES];
+    restore_encode(&exchange->restore_step->restore, value);
+    struct command command = {
+        .type = COMMAND_PUT,
+        .condition = condition,
+        .key = bytes_of(RESTORE_KEY),
+        .value = bytes_make(value, sizeof value),
+    };
+    exchange_write_group(exchange, 0, &command, on_written);
+}
+
+static void on_revision(struct exchange *exchange, enum tl_err err, uint32_t at,
+                        const struct fetch_result *result)
+{
+    (void)at;
+    struct restore_step *step = exchange->restore_step;
+    if (err != TL_OK) {
+        respond_failure(exchange, failure_of_err(err));
+        return;
+    }
+    step->written_count += result->revision != node_unwritten_revision(exchange->server->node);
+    if (exchange->waiting == EXCHANGE_IDLE) step->run(exchange);
+}
+
+/* Sets written_count, and then calls `run`. */
+static void count_written_groups(struct exchange *exchange, void (*run)(struct exchange *exchange))
+{
+    struct fetch fetches[TABLETS_COUNT];
+    uint32_t count = data_groups_count(exchange);
+    for (uint32_t i = 0; i < count; i++) {
+        fetches[i] = (struct fetch){.kind = FETCH_COUNT, .group = i + 1};
+    }
+    exchange->restore_step->run = run;
+    exchange_fetch(exchange, fetches, count, on_revision);
+}
+
+/* ---- begin ---- */
+
+static void respond_begun(struct exchange *exchange)
+{
+    json_t *root = json_object();
+    json_put_u64(root, "groups", data_groups_count(exchange));
+    json_put_bool(root, "sharded", http_is_sharded(exchange->server));
+    respond_document(exchange, 200, root);
+}
+
+static void run_begin(struct exchange *exchange);
+
+static void on_begin_written(struct exchange *exchange, enum tl_err err,
+                             const struct kv_result *result)
+{
+    if (err != TL_OK) {
+        respond_failure(exchange, failure_of_err(err));
+    } else if (result->status == KV_CONDITION_FAILED) {
+        start_step(exchange, run_begin); /* another request, or a copy of this one, came first */
+    } else {
+        respond_begun(exchange);
+    }
+}
+
+static void begin_if_empty(struct exchange *exchange)
+{
+    if (exchange->restore_step->written_count > 0) {
+        respond_refusal(exchange, REFUSAL_NOT_EMPTY);
+    } else {
+        write_row(exchange, CONDITION_ABSENT, on_begin_written);
+    }
+}
+
+static void run_begin(struct exchange *exchange)
+{
+    const struct restore *present = node_get_restore(exchange->server->node);
+    const struct restore *wanted = &exchange->restore_step->restore;
+    struct node_status status;
+    node_get_status(exchange->server->node, &status);
+    if (status.formats < FORMATS_BACKUP) {
+        respond_refusal(exchange, REFUSAL_NOT_ENABLED);
+    } else if (present->stage == RESTORE_NONE) {
+        count_written_groups(exchange, begin_if_empty);
+    } else if (present->stage == RESTORE_DONE) {
+        respond_refusal(exchange, REFUSAL_NOT_EMPTY);
+    } else if (memcmp(present->name, wanted->name, RESTORE_NAME_BYTES) != 0) {
+        respond_refusal(exchange, REFUSAL_OTHER_RESTORE);
+    } else {
+        respond_begun(exchange);
+    }
+}
+
+static bool take_name(const json_t *name, struct restore *out_restore)
+{
+    if (!json_is_string(name) || json_string_length(name) != RESTORE_NAME_BYTES) return false;
+    memcpy(out_restore->name, json_string_value(name), RESTORE_NAME_BYTES);
+    for (uint32_t i = 0; i < RESTORE_NAME_BYTES; i++) {
+        if (hex_digit(out_restore->name[i]) < 0) return false;
+    }
+    return true;
+}
+
+void restore_begin_serve(struct exchange *exchange)
+{
+    struct restore_step *step = take_step(exchange, false);
+    if (step == NULL) return;
+    step->restore.stage = RESTORE_RUNNING;
+    json_t *root = json_parse(exchange->request.body);
+    bool is_right =
+        json_object_size(root) == 1 && take_name(json_object_get(root, "backup"), &step->restore);
+    json_decref(root);
+    if (is_right) {
+        start_step(exchange, run_begin);
+    } else {
+        respond_refusal(exchange, REFUSAL_RESTORE_BEGIN);
+    }
+}
+
+/* ---- rows ---- */
+
+static void on_loaded(struct exchange *exchange, enum tl_err err, const struct kv_result *result)
+{
+    if (err != TL_OK) {
+        respond_failure(exchange, failure_of_err(err));
+        return;
+    }
+    json_t *root = json_object();
+    json_put_bool(root, "loaded", result->status == KV_CREATED);
+    respond_document(exchange, 200, root);
+}
+
+static void run_rows(struct exchange *exchange)
+{
+    if (!require_running(exchange)) return;
+    struct command command = {
+        .type = COMMAND_LOAD,
+        .condition_revision = node_unwritten_revision(exchange->server->node),
+        .value = exchange->request.body,
+    };
+    exchange_write_group(exchange, exchange->restore_step->group, &command, on_loaded);
+}
+
+/* Returns what is wrong with the items in the body, or NULL. */
+static const char *check_rows(const struct exchange *exchange, raft_group group)
+{
+    const char *reason = load_check_items(exchange->request.body);
+    struct reader reader = reader_make(exchange->request.body);
+    struct bytes env_key;
+    struct bytes row;
+    while (reason == NULL && snapshot_item_read(&reader, &env_key, &row)) {
+        if (node_group_of_key(exchange->server->node, bytes_skip(env_key, 1)) != group) {
+            reason = "a row belongs to another group";
+        }
+    }
+    return reason;
+}
+
+void restore_rows_serve(struct exchange *exchange)
+{
+    const struct restore_step *step = take_step(exchange, true);
+    if (step == NULL) return;
+    const struct failure failure = {
+        .status = 400, .code = "bad_request", .message = check_rows(exchange, step->group)};
+    exchange_use_turn(exchange, exchange->request.body.count);
+    if (failure.message == NULL) {
+        start_step(exchange, run_rows);
+    } else {
+        respond_failure(exchange, &failure);
+    }
+}
+
+/* ---- seal ---- */
+
+static void on_sealed(struct exchange *exchange, enum tl_err err, const struct kv_result *result)
+{
+    if (err != TL_OK) {
+        respond_failure(exchange, failure_of_err(err));
+    } else if (result->status == KV_CONDITION_FAILED) {
+        respond_refusal(exchange, REFUSAL_MISMATCH);
+    } else {
+        json_t *root = json_object();
+        json_put_u64(root, "revision", result->group_revision);
+        respond_document(exchange, 200, root);
+    }
+}
+
+static void run_seal(struct exchange *exchange)
+{
+    if (!require_running(exchange)) return;
+    uint8_t value[SEAL_BYTES];
+    seal_encode(&exchange->restore_step->seal, value);
+    struct command command = {
+        .type = COMMAND_SEAL,
+        .condition_revision = node_unwritten_revision(exchange->server->node),
+        .value = bytes_make(value, sizeof value),
+    };
+    exchange_write_group(exchange, exchange->restore_step->group, &command, on_sealed);
+}
+
+/* Parses the text of hash_format(). */
+static bool take_digest(const json_t *digest, struct hash128 *out_digest)
+{
+    const size_t half = (HASH_TEXT_BYTES - 1) / 2;
+    if (!json_is_string(digest) || json_string_length(digest) != 2 * half) return false;
+    const char *text = json_string_value(digest);
+    return parse_hex_u64(bytes_make(text, half), &out_digest->high) &&
+           parse_hex_u64(bytes_make(text + half, half), &out_digest->low);
+}
+
+void restore_seal_serve(struct exchange *exchange)
+{
+    struct restore_step *step = take_step(exchange, true);
+    if (step == NULL) return;
+    struct seal *seal = &step->seal;
+    json_t *root = json_parse(exchange->request.body);
+    bool is_right = json_object_size(root) == 3 &&
+                    admin_take_number(json_object_get(root, "rows"), SEAL_REVISION_LIMIT - 1,
+                                      &seal->rows_count) &&
+                    take_digest(json_object_get(root, "digest"), &seal->rows_digest) &&
+                    admin_take_number(json_object_get(root, "revision"), SEAL_REVISION_LIMIT - 1,
+                                      &seal->revision);
+    json_decref(root);
+    if (is_right) {
+        start_step(exchange, run_seal);
+    } else {
+        respond_refusal(exchange, REFUSAL_RESTORE_SEAL);
+    }
+}
+
+/* ---- end ---- */
+
+static void on_end_written(struct exchange *exchange, enum tl_err err,
+                           const struct kv_result *result)
+{
+    (void)result; /* the write has no condition */
+    if (err != TL_OK) {
+        respond_failure(exchange, failure_of_err(err));
+    } else {
+        respond_document(exchange, 200, json_object());
+    }
+}
+
+static void end_if_sealed(struct exchange *exchange)
+{
+    if (exchange->restore_step->written_count < data_groups_count(exchange)) {
+        respond_refusal(exchange, REFUSAL_NOT_SEALED);
+    } else {
+        write_row(exchange, CONDITION_NONE, on_end_written);
+    }
+}
+
+static void run_end(struct exchange *exchange)
+{
+    struct restore *restore = &exchange->restore_step->restore;
+    *restore = *node_get_restore(exchange->server->node);
+    if (restore->stage == RESTORE_DONE) {
+        respond_document(exchange, 200, json_object());
+    } else if (require_running(exchange)) {
+        restore->stage = RESTORE_DONE;
+        count_written_groups(exchange, end_if_sealed);
+    }
+}
+
+void restore_end_serve(struct exchange *exchange)
+{
+    if (take_step(exchange, false) != NULL && admin_take_empty_body(exchange)) {
+        start_step(exchange, run_end);
+    }
+}

@@ -1,0 +1,72 @@
+/* kv_restore.c - the commands that fill a new group from a backup.
+ *
+ * Both commands take effect only while the group has the revision that it had before its first
+ * write. A load leaves that revision unchanged, and the seal raises it. So each command may be
+ * repeated, and a late copy cannot overwrite the write of a client.
+ */
+
+#include "kv_internal.h"
+
+#include "trilith/wire/restore.h"
+
+static enum tl_err load_row(struct kv_apply *apply, struct bytes env_key, struct bytes row)
+{
+    struct group_state *group = &apply->group;
+    struct bytes key = bytes_skip(env_key, 1);
+    struct kv_row old;
+    enum tl_err err = kv_row_read(apply, key, &old);
+    if (err != TL_OK) return err;
+    if (old.is_there) {
+        digest_remove(&group->rows_digest, row_element(key, old.row));
+    } else {
+        group->rows_count++;
+    }
+    memcpy(kv_table_put(apply->table, apply->index, env_key, row.count, old.row.count), row.data,
+           row.count);
+    digest_add(&group->rows_digest, row_element(key, row));
+    return TL_OK;
+}
+
+enum tl_err kv_restore_load(struct kv_apply *apply, const struct command *command,
+                            struct kv_result *result)
+{
+    TL_ASSERT(command->type == COMMAND_LOAD);
+    if (apply->group.revision != command->condition_revision) {
+        result->status = KV_CONDITION_FAILED;
+        return TL_OK;
+    }
+    result->status = KV_CREATED;
+    struct reader reader = reader_make(command->value);
+    enum tl_err err = TL_OK;
+    while (err == TL_OK && reader_left(&reader) > 0) {
+        struct bytes env_key;
+        struct bytes row;
+        bool is_item = snapshot_item_read(&reader, &env_key, &row);
+        TL_ASSERT(is_item); /* command_decode() has checked the items */
+        err = load_row(apply, env_key, row);
+    }
+    return err;
+}
+
+/* An entry raises a revision by at most one, and log time by at least a microsecond. So the time
+ * in microseconds is above every revision that the old cluster has given out, even after the
+ * backup, unless clocks were set back. */
+void kv_restore_seal(struct kv_apply *apply, const struct command *command,
+                     struct kv_result *result)
+{
+    struct group_state *group = &apply->group;
+    struct seal seal;
+    enum tl_err err = seal_decode(command->value, &seal);
+    TL_ASSERT(err == TL_OK); /* command_decode() has checked the value */
+    result->status = KV_CONDITION_FAILED;
+    if (group->rows_count != seal.rows_count || !hash_equal(group->rows_digest, seal.rows_digest)) {
+        return;
+    }
+    if (group->revision == command->condition_revision) {
+        apply->revision = TL_MAX(apply->time_us, TL_MAX(seal.revision, group->revision) + 1);
+        group->revision = apply->revision;
+        result->status = KV_CREATED;
+    } else if (group->revision > seal.revision) {
+        result->status = KV_REPLACED;
+    }
+}

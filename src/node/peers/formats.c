@@ -1,0 +1,39 @@
+/* formats.c - the formats that the cluster uses, and those that its members know (formats.h).
+ *
+ * The mark in group 0 decides for the whole cluster. The leader of each data group copies it into
+ * its own log, so no step depends on the node that received the operator's request.
+ */
+
+#include "peers.h"
+
+uint32_t node_formats(const struct node *node)
+{
+    if (node->groups_count == 0) return 0;
+    return TL_MAX(node->groups[0]->state.group.formats, node->placement->genesis.formats);
+}
+
+uint32_t node_peer_formats(const struct node *node, const struct node_peer *peer)
+{
+    if (peer->id == node->self) return FORMATS_NEWEST;
+    return (peer->features[PEER_CLASS_RAFT] & HELLO_FEATURE_BACKUP) != 0 ? FORMATS_BACKUP : 0;
+}
+
+void node_group_copy_mark(struct node_group *group)
+{
+    struct node *node = group->node;
+    uint32_t formats = node_formats(node);
+    if (group->state.group.formats >= formats || raft_role_of(group->raft) != RAFT_LEADER) return;
+    raft_term term = raft_current_term(group->raft);
+    /* Until an entry of this term is applied, an earlier mark may still be in the log. */
+    if (group->state.group.term != term) return;
+    if (group->writes.marked_term == term && group->writes.marked_formats == formats) return;
+    struct buf *entry = command_encode(&(struct command){.type = COMMAND_MARK, .by = formats});
+    uint64_t time_us = node_group_time_us(group, node_clock_us(node));
+    raft_index index;
+    if (raft_propose(group->raft, entry, time_us, &index, &term) != TL_OK) {
+        buf_release(entry); /* a later pass tries again */
+        return;
+    }
+    group->writes.marked_term = term;
+    group->writes.marked_formats = formats;
+}

@@ -1,0 +1,115 @@
+/* repair.c - asks other replicas for a snapshot that replaces a damaged table.
+ *
+ *   damaged replica                                 sound replica, leader or follower
+ *   FRAME_REPAIR, repeated  --------------------->  flushes if its table is too old, and cuts
+ *                           <----- confirmation
+ *   receive.c, install.c    <-------- chunk 0 ...   send.c
+ *
+ * The log and the vote of the replica are intact, so it still stores entries and votes. It neither
+ * applies entries, campaigns, serves reads nor sends snapshots, and its log deletes nothing. No data
+ * is discarded before a sound copy is durable (Alagappan et al., "Protocol-Aware Recovery for
+ * Consensus-Based Storage", FAST '18).
+ *
+ * The repair needs no leader. Otherwise a group would stall when its leader fails while only the
+ * damaged replica has the last entry: the other replica cannot be elected, and this one must not be.
+ */
+
+#include "snapshot.h"
+
+#define REPAIR_ASK_NS 250000000ull      /* between two requests */
+#define REPAIR_CONFIRM_NS 1000000000ull /* without a confirmation, the next replica is asked */
+
+static void send(struct node *node, raft_id peer, const struct repair_request *request)
+{
+    node->metrics.frames_sent_count++;
+    /* A lost frame does no harm, because the request is repeated. */
+    (void)node->io.send_urgent(node->io.context, peer, repair_request_encode(request));
+}
+
+/* ---- the damaged replica ---- */
+
+static bool may_ask(const struct node_group *group, const struct node_peer *peer)
+{
+    return node_group_is_sound_at(group, peer) &&
+           (peer->features[PEER_CLASS_RAFT] & HELLO_FEATURE_BACKUP) != 0;
+}
+
+/* Returns the next peer after the present source that may have a sound replica, or NULL. */
+static const struct node_peer *choose_source(const struct node_group *group)
+{
+    const struct node *node = group->node;
+    uint32_t first = 0;
+    for (uint32_t i = 0; i < node->peers_count; i++) {
+        if (node->peers[i].id == group->repair.source) first = i + 1;
+    }
+    for (uint32_t i = 0; i < node->peers_count; i++) {
+        const struct node_peer *peer = &node->peers[(first + i) % node->peers_count];
+        if (may_ask(group, peer)) return peer;
+    }
+    return NULL;
+}
+
+static void ask(struct node_group *group)
+{
+    struct node *node = group->node;
+    struct group_repair *repair = &group->repair;
+    const struct node_peer *source = node_find_peer(node, repair->source);
+    if (source == NULL || !may_ask(group, source) ||
+        node->now_ns >= repair->confirmed_ns + REPAIR_CONFIRM_NS) {
+        source = choose_source(group);
+        if (source == NULL) return;
+        repair->source = source->id;
+        repair->confirmed_ns = node->now_ns;
+    }
+    const struct repair_request request = {
+        .group = group->id,
+        .replica = group->replica.id,
+        .index_min = TL_MAX(group->log.base_index, 1u),
+    };
+    send(node, source->id, &request);
+}
+
+void node_repairs_step(struct node *node)
+{
+    for (uint32_t i = 0; i < node->groups_count; i++) {
+        struct node_group *group = node->groups[i];
+        if (!group->repair.is_damaged) continue;
+        node_group_refuse_reads(group, TL_ERR_DAMAGED);
+        node_group_lose_writes(group);
+        if (node->now_ns < group->repair.ask_ns) continue;
+        group->repair.ask_ns = node->now_ns + REPAIR_ASK_NS;
+        bool is_wanted = !node->is_draining && !group->replica.is_muted;
+        if (is_wanted && node_receive_find(node, group->id) == NULL) ask(group);
+    }
+}
+
+uint64_t node_repairs_deadline(const struct node *node)
+{
+    uint64_t deadline_ns = NODE_NEVER;
+    for (uint32_t i = 0; i < node->groups_count; i++) {
+        const struct group_repair *repair = &node->groups[i]->repair;
+        if (repair->is_damaged) deadline_ns = TL_MIN(deadline_ns, repair->ask_ns);
+    }
+    return deadline_ns;
+}
+
+/* ---- frames ---- */
+
+enum tl_err node_on_repair(struct node *node, raft_id peer, struct bytes payload)
+{
+    struct repair_request request;
+    enum tl_err err = repair_request_decode(payload, &request);
+    if (err != TL_OK) return err;
+    struct node_group *group = node_find_group(node, request.group);
+    if (group == NULL) return TL_OK;
+    if (request.is_confirmation) {
+        if (peer == group->repair.source) group->repair.confirmed_ns = node->now_ns;
+        return TL_OK;
+    }
+    if (node_store_of(node, request.replica) != peer) return TL_ERR_INVALID;
+    if (node_send_accept_repair(group, &request)) {
+        request.is_confirmation = true;
+        send(node, peer, &request);
+    }
+    return TL_OK;
+}

@@ -1,0 +1,184 @@
+/* scrub.c - reads all tables and logs of the node in the background, to find damage early.
+ *
+ * Without a scrub, damage in rows that no client reads stays hidden until another replica needs a
+ * snapshot, which is the worst moment. A pass takes one group after the other:
+ *
+ *   TABLE  the snapshot thread checks the table in slices of one read transaction
+ *   LOG    the hash chain of the log is checked (requests/log_query.c)
+ *
+ * LMDB reuses no pages while the transaction is open. If that makes the file grow too much, the
+ * group is checked again later, without pauses between the slices.
+ */
+
+#include "snapshot.h"
+
+#define SCRUB_SLICE_BYTES (1024u * 1024u)
+#define SCRUB_PAUSE_NS 100000000ull  /* between two slices of a pass that nobody waits for */
+#define SCRUB_RETRY_NS 5000000000ull /* after a table has grown too much */
+#define SCRUB_GROWTH_SHARE 10u       /* a table may grow by this share of its file, ... */
+#define SCRUB_GROWTH_BYTES (128u * 1024u * 1024u) /* ... or by the pages of two full flushes */
+/* A process begins its first pass within this share of the interval, at a random time. So a node
+ * that is restarted every day is still scrubbed, and the nodes do not all scrub at once. */
+#define SCRUB_FIRST_SHARE 8u
+
+void node_scrub_init(struct node *node)
+{
+    uint64_t span_ns = node->options.scrub_interval_ns / SCRUB_FIRST_SHARE;
+    node->scrub.ended_ns = node->now_ns;
+    node->scrub.due_ns = NODE_NEVER;
+    if (span_ns > 0) node->scrub.due_ns = node->now_ns + span_ns - node->life % (span_ns / 2 + 1);
+}
+
+enum tl_err node_scrub(struct node *node, uint64_t *out_number)
+{
+    node_enter(node);
+    enum tl_err err = node_admit_request(node);
+    if (err != TL_OK) return err;
+    struct node_scrub *scrub = &node->scrub;
+    /* A pass that has already begun may have missed new damage, so another one follows it. */
+    *out_number = node->metrics.scrubs_count + (scrub->pending != 0 ? 2 : 1);
+    scrub->is_requested = true;
+    scrub->is_urgent = true;
+    return TL_OK;
+}
+
+/* ---- one group ---- */
+
+static void end_group(struct node *node)
+{
+    struct node_scrub *scrub = &node->scrub;
+    scrub->stage = SCRUB_IDLE;
+    scrub->pending &= ~(UINT64_C(1) << scrub->job.group);
+    if (scrub->pending != 0) return;
+    node->metrics.scrubs_count++;
+    scrub->ended_ns = node->now_ns;
+    scrub->is_urgent = scrub->is_requested;
+    node_log(node, LOG_LEVEL_INFO, "scrubbed", "ms=%llu",
+             (unsigned long long)((node->now_ns - scrub->began_ns) / 1000000));
+}
+
+static void retry_later(struct node *node, const char *reason)
+{
+    struct node_scrub *scrub = &node->scrub;
+    node_log(node, LOG_LEVEL_WARN, "scrub_delayed", "group=%u reason=\"%s\"", scrub->job.group,
+             reason);
+    scrub->stage = SCRUB_IDLE;
+    scrub->is_urgent = true;
+    scrub->next_ns = node->now_ns + SCRUB_RETRY_NS;
+}
+
+static bool can_be_checked(const struct node_group *group)
+{
+    return group != NULL && !group->replica.is_muted && !group->repair.is_damaged;
+}
+
+/* Begins with the next pending group after the last one, so that a delayed group does not keep the
+ * others waiting. */
+static void begin_group(struct node *node)
+{
+    struct node_scrub *scrub = &node->scrub;
+    struct node_snapshot_job *job = &scrub->job;
+    do {
+        job->group = (job->group + 1) % NODE_GROUPS_MAX;
+    } while ((scrub->pending >> job->group & 1) == 0);
+    const struct node_group *group = node_find_group(node, job->group);
+    if (!can_be_checked(group)) {
+        end_group(node);
+    } else if (table_reader_create(group->storage.table, &job->reader) != TL_OK) {
+        retry_later(node, "the table has too many readers");
+    } else {
+        scrub->stage = SCRUB_TABLE;
+        scrub->table_number = group->storage.table_number;
+        scrub->table_file_bytes = table_file_bytes(group->storage.table);
+        job->slice_bytes = node_limit(node, SCRUB_SLICE_BYTES);
+        node_snapshot_give(node, job, SNAPSHOT_JOB_CHECK);
+    }
+}
+
+static bool has_grown(const struct node_group *group)
+{
+    struct node *node = group->node;
+    uint64_t before = node->scrub.table_file_bytes;
+    uint64_t allowed = TL_MAX(before / SCRUB_GROWTH_SHARE, node_limit(node, SCRUB_GROWTH_BYTES));
+    if (node_is_low_on_space(node)) allowed = 0;
+    return table_file_bytes(group->storage.table) > before + allowed;
+}
+
+static void step_table(struct node *node)
+{
+    struct node_scrub *scrub = &node->scrub;
+    const struct node_group *group = node_find_group(node, scrub->job.group);
+    /* A table that has replaced the one being read was checked when it was built. */
+    if (!can_be_checked(group) || group->storage.table_number != scrub->table_number) {
+        node_snapshot_job_clear(&scrub->job);
+        end_group(node);
+    } else if (has_grown(group)) {
+        node_snapshot_job_clear(&scrub->job);
+        retry_later(node, "the table has grown too much while it was read");
+    } else {
+        node_snapshot_give(node, &scrub->job, SNAPSHOT_JOB_CHECK);
+    }
+}
+
+void node_scrub_done(struct node *node, enum tl_err err, const struct tl_fault *fault)
+{
+    struct node_scrub *scrub = &node->scrub;
+    struct node_group *group = node_find_group(node, scrub->job.group);
+    TL_ASSERT(scrub->stage == SCRUB_TABLE);
+    TL_ASSERT(group != NULL); /* a replica is not destroyed while its table is being checked */
+    scrub->next_ns = node->now_ns + (scrub->is_urgent ? 0 : SCRUB_PAUSE_NS);
+    if (scrub->job.reader != NULL) return; /* more slices follow */
+    if (err != TL_OK && group->storage.table_number == scrub->table_number) {
+        node_group_fail(group, err, fault);
+    }
+    scrub->stage = SCRUB_LOG;
+    if (!node_group_is_checking_log(group)) node_group_check_log(group);
+}
+
+/* ---- each turn ---- */
+
+static void begin_pass(struct node *node)
+{
+    struct node_scrub *scrub = &node->scrub;
+    for (uint32_t i = 0; i < node->groups_count; i++) {
+        scrub->pending |= UINT64_C(1) << node->groups[i]->id;
+    }
+    scrub->is_requested = false;
+    scrub->began_ns = node->now_ns;
+    uint64_t interval_ns = node->options.scrub_interval_ns;
+    scrub->due_ns = interval_ns > 0 ? node->now_ns + interval_ns : NODE_NEVER;
+}
+
+uint64_t node_scrub_deadline(const struct node *node)
+{
+    const struct node_scrub *scrub = &node->scrub;
+    if (node->is_draining || node->groups_count == 0 || scrub->job.is_out) return NODE_NEVER;
+    if (scrub->pending == 0) return scrub->is_requested ? node->now_ns : scrub->due_ns;
+    const struct node_group *group = node_find_group(node, scrub->job.group);
+    bool waits = scrub->stage == SCRUB_LOG && group != NULL && node_group_is_checking_log(group);
+    return waits ? NODE_NEVER : TL_MAX(scrub->next_ns, node->now_ns);
+}
+
+void node_scrub_step(struct node *node)
+{
+    struct node_scrub *scrub = &node->scrub;
+    if (node->now_ns < node_scrub_deadline(node)) return;
+    if (scrub->pending == 0) begin_pass(node);
+    switch (scrub->stage) {
+    case SCRUB_IDLE:
+        begin_group(node);
+        break;
+    case SCRUB_TABLE:
+        step_table(node);
+        break;
+    case SCRUB_LOG:
+        end_group(node);
+        break;
+    }
+}
+
+bool node_scrub_is_using(const struct node_group *group)
+{
+    const struct node_scrub *scrub = &group->node->scrub;
+    return scrub->stage == SCRUB_TABLE && scrub->job.group == group->id;
+}

@@ -1,0 +1,64 @@
+/* restore.c - encodings for a restore: src/wire/FORMAT.md 12. */
+
+#include "trilith/wire/restore.h"
+
+static const char *check_item(struct bytes env_key, struct bytes row)
+{
+    struct row_header header;
+    if (env_key.data[0] != ENV_KEY_ROW) return "an item is not a row";
+    if (row_decode(row, true, &header) != TL_OK) return "the header of a row is invalid";
+    if (!env_key_is_right(env_key, row)) return "the key of a row fails its checksum";
+    return row_value_is_right(row, &header) ? NULL : "the value of a row fails its checksum";
+}
+
+const char *load_check_items(struct bytes items)
+{
+    struct reader reader = reader_make(items);
+    uint32_t items_count = 0;
+    do {
+        struct bytes env_key;
+        struct bytes row;
+        if (!snapshot_item_read(&reader, &env_key, &row)) return "an item is incomplete";
+        if (++items_count > 1 && items.count > LOAD_BYTES_MAX) {
+            return "several items must not exceed 256 KiB together";
+        }
+        const char *reason = check_item(env_key, row);
+        if (reason != NULL) return reason;
+    } while (reader_left(&reader) > 0);
+    return NULL;
+}
+
+void seal_encode(const struct seal *seal, uint8_t out_bytes[SEAL_BYTES])
+{
+    TL_ASSERT(seal->revision < SEAL_REVISION_LIMIT);
+    put_u64(out_bytes, seal->rows_count);
+    hash_put(out_bytes + 8, seal->rows_digest);
+    put_u64(out_bytes + 8 + HASH_BYTES, seal->revision);
+}
+
+enum tl_err seal_decode(struct bytes source, struct seal *out_seal)
+{
+    if (source.count != SEAL_BYTES) return TL_ERR_INVALID;
+    *out_seal = (struct seal){
+        .rows_count = get_u64(source.data),
+        .rows_digest = hash_get(source.data + 8),
+        .revision = get_u64(source.data + 8 + HASH_BYTES),
+    };
+    return out_seal->revision < SEAL_REVISION_LIMIT ? TL_OK : TL_ERR_INVALID;
+}
+
+void restore_encode(const struct restore *restore, uint8_t out_bytes[RESTORE_BYTES])
+{
+    TL_ASSERT(restore->stage != RESTORE_NONE);
+    out_bytes[0] = (uint8_t)restore->stage;
+    memcpy(out_bytes + 1, restore->name, RESTORE_NAME_BYTES);
+}
+
+enum tl_err restore_decode(struct bytes source, struct restore *out_restore)
+{
+    if (source.count != RESTORE_BYTES) return TL_ERR_INVALID;
+    if (source.data[0] != RESTORE_RUNNING && source.data[0] != RESTORE_DONE) return TL_ERR_INVALID;
+    out_restore->stage = (enum restore_stage)source.data[0];
+    memcpy(out_restore->name, source.data + 1, RESTORE_NAME_BYTES);
+    return TL_OK;
+}
