@@ -5,7 +5,7 @@ libstore_a_SOURCES += src/store/arena.c src/store/generation.c src/store/kv_tabl
     include/trilith/store/generation.h include/trilith/store/kv_table.h \
     include/trilith/store/scan.h include/trilith/store/table.h include/trilith/store/view.h \
     src/store/arena.h src/store/generation_internal.h src/store/table_internal.h \
-    src/store/table_sums.h src/store/view_internal.h src/store/table_damage.c \
+    include/trilith/store/table_sums.h src/store/view_internal.h src/store/table_damage.c \
     src/store/table_damage.h
 
 check_PROGRAMS += tests/unit/test_view_threads

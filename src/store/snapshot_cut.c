@@ -20,7 +20,7 @@
 
 #include "spool.h"
 #include "table_internal.h"
-#include "table_sums.h"
+#include "trilith/store/table_sums.h"
 
 /* The place of a chunk in the table and in the spool. */
 struct extent {

@@ -14,7 +14,7 @@
 #include <stdlib.h>
 
 #include "table_builder.h"
-#include "table_sums.h"
+#include "trilith/store/table_sums.h"
 #include "trilith/base/crash_point.h"
 
 struct snapshot_stage {

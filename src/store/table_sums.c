@@ -5,7 +5,7 @@
  * (2) the sequences of the queue items added begin at queue_first, and have no hole
  */
 
-#include "table_sums.h"
+#include "trilith/store/table_sums.h"
 
 #define RECORD_KEY_BYTES (1u + HASH_BYTES)
 #define QUEUE_KEY_BYTES (1u + 8u)

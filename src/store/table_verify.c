@@ -3,7 +3,7 @@
 #include <stdlib.h>
 
 #include "table_internal.h"
-#include "table_sums.h"
+#include "trilith/store/table_sums.h"
 
 struct table_check {
     struct table_reader *reader; /* borrowed */

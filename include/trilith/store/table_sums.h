@@ -6,8 +6,8 @@
  * Thread:     pure.
  */
 
-#ifndef TL_STORE_TABLE_SUMS_H
-#define TL_STORE_TABLE_SUMS_H
+#ifndef TL_TABLE_SUMS_H
+#define TL_TABLE_SUMS_H
 
 #include "trilith/wire/row.h"
 
