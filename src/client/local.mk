@@ -1,6 +1,6 @@
 lib_LIBRARIES += libtrilith.a
 libtrilith_a_SOURCES = src/client/client.c src/client/client_names.c src/client/client_ops.c \
-    src/client/client_internal.h
+    src/client/client_pool.c src/client/client_internal.h include/trilith/client_pool.h
 libtrilith_a_CPPFLAGS = $(AM_CPPFLAGS) $(CURL_CFLAGS) $(JANSSON_CFLAGS)
 pkginclude_HEADERS += include/trilith/client.h
 
