@@ -8,7 +8,12 @@
 #include <time.h>
 #include <unistd.h>
 
-#define BAR_CELLS 40u
+#define WHAT_COLUMNS 20
+#define BAR_CELLS 40
+/* A bar with bytes is shorter, so that its line fits into 80 columns. */
+#define BYTES_WHAT_COLUMNS 8
+#define BYTES_BAR_CELLS 20
+#define TIME_LEFT_BYTES 48u
 #define INTERVAL_MS 100u
 #define ESTIMATE_MS 1000u /* a shorter time says little about the rest */
 
@@ -30,38 +35,62 @@ struct progress progress_begin(uint64_t first, const char *format, ...)
     return progress;
 }
 
-/* As if the rest went as fast as what is done. */
-static void print_time_left(uint64_t spent_ms, uint64_t part, uint64_t all)
+/* The estimate assumes that the rest goes as fast as the part that is done. */
+static void format_time_left(uint64_t spent_ms, uint64_t part, uint64_t all,
+                             char out_text[TIME_LEFT_BYTES])
 {
+    out_text[0] = '\0';
     if (part == 0 || part >= all || spent_ms < ESTIMATE_MS) return;
     double left_s = (double)spent_ms / 1000 * (double)(all - part) / (double)part;
     if (left_s < 100) {
-        (void)fprintf(stderr, "  %.0f s left", left_s);
+        (void)snprintf(out_text, TIME_LEFT_BYTES, "  %.0f s left", left_s);
     } else {
-        (void)fprintf(stderr, "  %.0f min left", left_s / 60);
+        (void)snprintf(out_text, TIME_LEFT_BYTES, "  %.0f min left", left_s / 60);
     }
+}
+
+/* Returns whether the bar must be drawn now, and notes the time if so. */
+static bool take_turn(struct progress *progress, bool is_last)
+{
+    if (!progress->is_terminal) return false;
+    uint64_t now_ms = clock_ms();
+    if (!is_last && now_ms - progress->drawn_ms < INTERVAL_MS) return false;
+    progress->drawn_ms = now_ms;
+    return true;
+}
+
+/* The line is one write, because both commands of a pipeline may draw on the same terminal. */
+static void draw(const struct progress *progress, uint64_t part, uint64_t all, int what_columns,
+                 int cells_count)
+{
+    if (part > all) part = all;
+    double share = all > 0 ? (double)part / (double)all : 1;
+    int cells = (int)(share * cells_count);
+    char left[TIME_LEFT_BYTES];
+    format_time_left(progress->drawn_ms - progress->begun_ms, part, all, left);
+    (void)fprintf(stderr, "\r%-*s [%.*s%*s] %3d %%%s%s%s\033[K", what_columns, progress->what,
+                  cells, "########################################", cells_count - cells, "",
+                  (int)(share * 100), progress->note[0] != '\0' ? "  " : "", progress->note, left);
+    (void)fflush(stderr); /* A failure affects only the display. */
 }
 
 bool progress_draw(void *context, uint64_t done, uint64_t end)
 {
     struct progress *progress = context;
-    if (!progress->is_terminal) return true;
-    uint64_t now_ms = clock_ms();
-    if (done < end && now_ms - progress->drawn_ms < INTERVAL_MS) return true;
-    progress->drawn_ms = now_ms;
+    if (!take_turn(progress, done >= end)) return true;
     uint64_t all = end > progress->first ? end - progress->first : 0;
     uint64_t part = done > progress->first ? done - progress->first : 0;
-    if (part > all) part = all;
-    double share = all > 0 ? (double)part / (double)all : 1;
-    int cells = (int)(share * BAR_CELLS);
-    (void)fprintf(stderr, "\r%-20s [%.*s%*s] %3d %%", progress->what, cells,
-                  "########################################", (int)BAR_CELLS - cells, "",
-                  (int)(share * 100));
-    if (progress->note[0] != '\0') (void)fprintf(stderr, "  %s", progress->note);
-    print_time_left(now_ms - progress->begun_ms, part, all);
-    (void)fprintf(stderr, "\033[K");
-    (void)fflush(stderr); /* only looks */
+    draw(progress, part, all, WHAT_COLUMNS, BAR_CELLS);
     return true;
+}
+
+void progress_draw_bytes(struct progress *progress, uint64_t done, uint64_t end)
+{
+    if (!take_turn(progress, false)) return;
+    uint64_t spent_ms = progress->drawn_ms - progress->begun_ms;
+    (void)snprintf(progress->note, sizeof progress->note, "%.1f MB, %.1f MB/s", (double)done / 1e6,
+                   spent_ms > 0 ? (double)done / 1e3 / (double)spent_ms : 0);
+    draw(progress, end > 0 ? done : 0, end > 0 ? end : 1, BYTES_WHAT_COLUMNS, BYTES_BAR_CELLS);
 }
 
 void progress_clear(const struct progress *progress)

@@ -24,6 +24,8 @@ __attribute__((format(printf, 2, 3))) struct progress progress_begin(uint64_t fi
                                                                      const char *format, ...);
 /* `context` is the progress. Always true: the work goes on. */
 bool progress_draw(void *context, uint64_t done, uint64_t end);
+/* Draws a bar with the megabytes done and their rate. An `end` of 0 is not known yet. */
+void progress_draw_bytes(struct progress *progress, uint64_t done, uint64_t end);
 void progress_clear(const struct progress *progress); /* takes the bar away */
 
 #endif
