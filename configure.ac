@@ -17,6 +17,7 @@ PKG_CHECK_MODULES([UV], [libuv >= 1.44])
 PKG_CHECK_MODULES([JANSSON], [jansson >= 2.13])
 PKG_CHECK_MODULES([XXHASH], [libxxhash >= 0.8])
 PKG_CHECK_MODULES([CURL], [libcurl >= 7.80])
+PKG_CHECK_MODULES([CRYPTO], [libcrypto >= 1.1.1])
 PKG_CHECK_MODULES([INIH], [inih])
 PKG_CHECK_MODULES([EDIT], [libedit])
 AC_CHECK_LIB([unistring], [uc_is_general_category_withtable], [AC_SUBST([UNISTRING_LIBS], [-lunistring])],

@@ -8,7 +8,7 @@
 /* The last format is used by the shell, and only for scan. */
 enum cli_format { CLI_FORMAT_TABLE, CLI_FORMAT_JSON, CLI_FORMAT_RAW, CLI_FORMAT_LITERAL };
 
-#define CLI_ARGS_MAX 8u
+#define CLI_ARGS_MAX 32u  /* A restore takes one file from each surviving node. */
 #define CLI_NODES_MAX 15u /* of a demo, as of a cluster with shards */
 
 #define CLI_ENDPOINT_BYTES 280u
@@ -38,6 +38,8 @@ struct cli {
     struct trilith_scan_options scan; /* without after, limit and consistency */
     uint64_t limit;                   /* 0: not given */
     bool count;
+    const char *dir; /* NULL means that a backup reads from the cluster. */
+    bool allows_missing;
     uint32_t nodes_count;             /* 0: not given */
     uint32_t shards_count;            /* 0: not given */
     const struct load_settings *load; /* without targets and family */
@@ -62,6 +64,9 @@ int cli_shards(struct cli *cli);
 int cli_reshard(struct cli *cli);
 int cli_export(struct cli *cli);
 int cli_import(struct cli *cli);
+int cli_backup(struct cli *cli);
+int cli_verify(struct cli *cli);
+int cli_restore(struct cli *cli);
 int cli_log(struct cli *cli);
 int cli_log_show(struct cli *cli);
 int cli_inspect(struct cli *cli);

@@ -1,6 +1,10 @@
 trilith_literal_sources = src/trilith/literal.c src/trilith/literal_number.c \
     src/trilith/literal_store.c src/trilith/literal_string.c \
     src/trilith/text.c src/trilith/literal.h src/trilith/literal_internal.h src/trilith/text.h
+trilith_backup_sources = src/trilith/backup.c src/trilith/backup_cluster.c src/trilith/backup_dir.c \
+    src/trilith/backup_file.c src/trilith/replay.c src/trilith/restore.c src/trilith/verify.c \
+    src/trilith/backup.h src/trilith/backup_file.h src/trilith/replay.h
+EXTRA_DIST += src/trilith/FORMAT.md
 bin_PROGRAMS += trilith
 trilith_SOURCES = src/trilith/bench.c src/trilith/can_stop.c src/trilith/cluster.c \
     src/trilith/demo.c src/trilith/export.c src/trilith/fault.c src/trilith/import.c \
@@ -13,15 +17,22 @@ trilith_SOURCES = src/trilith/bench.c src/trilith/can_stop.c src/trilith/cluster
     src/trilith/local_cluster.h src/trilith/progress.h src/trilith/shell.h \
     src/trilith/output_file.c src/trilith/output_file.h \
     src/trilith/import_input.c src/trilith/import_input.h src/trilith/retry.c src/trilith/retry.h \
-    $(trilith_literal_sources) $(load_sources)
+    $(trilith_backup_sources) $(trilith_literal_sources) $(load_sources)
 trilith_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/bench $(JANSSON_CFLAGS) $(EDIT_CFLAGS) \
-    -DPACKAGE_VERSION_TEXT='"$(PACKAGE_VERSION)"'
-trilith_LDADD = libtrilith.a libstore.a libwire.a libbase.a $(CURL_LIBS) $(JANSSON_LIBS) \
-    $(LMDB_LIBS) $(XXHASH_LIBS) $(EDIT_LIBS) $(UNISTRING_LIBS) -lm
+    $(CRYPTO_CFLAGS) -DPACKAGE_VERSION_TEXT='"$(PACKAGE_VERSION)"'
+trilith_LDADD = libtrilith.a libkv.a libstore.a libwire.a libbase.a $(CURL_LIBS) $(JANSSON_LIBS) \
+    $(LMDB_LIBS) $(XXHASH_LIBS) $(EDIT_LIBS) $(UNISTRING_LIBS) $(CRYPTO_LIBS) -lm
 dist_man_MANS += docs/trilith.1
 dist_bashcompletion_DATA += scripts/completions/trilith
 
 if HAVE_CRITERION
+check_PROGRAMS += tests/unit/test_backup_file
+tests_unit_test_backup_file_SOURCES = src/trilith/backup_file.c src/trilith/backup_file.h \
+    tests/lib/rows.c tests/lib/rows.h tests/unit/trilith/test_backup_file.c
+tests_unit_test_backup_file_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/src/trilith \
+    -I$(top_srcdir)/tests/lib $(CRYPTO_CFLAGS) $(CRITERION_CFLAGS)
+tests_unit_test_backup_file_LDADD = libstore.a libwire.a libbase.a $(XXHASH_LIBS) $(CRYPTO_LIBS) \
+    $(CRITERION_LIBS)
 check_PROGRAMS += tests/unit/test_import_row
 tests_unit_test_import_row_SOURCES = src/trilith/import_row.c src/trilith/items.c \
     src/trilith/output.c src/trilith/text.c tests/unit/trilith/test_import_row.c src/trilith/cli.h \

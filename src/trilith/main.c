@@ -33,6 +33,10 @@ static const char doc[] =
     "  txn [JSON|FILE|-]     execute a transaction (standard input without one)\n"
     "  shell                 verbs line by line; keys and values in Python's syntax\n"
     "  demo                  start nodes here, and a shell; both end together\n"
+    "  backup FILE|-         save all keys of the cluster, or with --dir of a\n"
+    "                        stopped node\n"
+    "  verify FILE|-         check a backup; needs no cluster\n"
+    "  restore FILE...|-     load backups into a new cluster\n"
     "  export FILE|-         write all keys to a file, as lines of JSON\n"
     "  import FILE|-         write the keys of such a file into the cluster; also\n"
     "                        reads etcdctl get -w json and consul kv export\n"
@@ -80,6 +84,8 @@ enum {
     OPTION_END,
     OPTION_REVERSE,
     OPTION_KEYS_ONLY,
+    OPTION_DIR,
+    OPTION_ALLOW_MISSING,
     OPTION_NODES,
     OPTION_SHARDS,
     OPTION_MODE,
@@ -94,7 +100,9 @@ static const struct argp_option options[] = {
     {"endpoints", 'e', "HOST:PORT,...", 0, "nodes to ask (127.0.0.1:8081)", 0},
     {"output", 'o', "FORMAT", 0, "table, json or raw (table on a terminal, raw in a pipe)", 0},
     {"timeout", OPTION_TIMEOUT, "SECONDS", 0,
-     "for the request and its retries (10; shell, export, import: 30; log verify: 120)", 0},
+     "for the request and its retries (10; shell, backup, restore, export, import: 30; "
+     "log verify: 120)",
+     0},
     {"consistency", OPTION_CONSISTENCY, "LEVEL", 0,
      "get, scan, export: linearizable, causal or local", 0},
     {"type", OPTION_TYPE, "MEDIA-TYPE", 0, "put, append: content type of the value", 0},
@@ -117,6 +125,9 @@ static const struct argp_option options[] = {
     {"reverse", OPTION_REVERSE, NULL, 0, "scan: from the last key to the first", 0},
     {"keys-only", OPTION_KEYS_ONLY, NULL, 0, "scan: no values", 0},
     {"count", OPTION_COUNT, NULL, 0, "scan: only the number of keys", 0},
+    {"dir", OPTION_DIR, "DIR", 0, "backup: read the data directory of a stopped node", 0},
+    {"allow-missing", OPTION_ALLOW_MISSING, NULL, 0,
+     "restore: accept that some groups are in none of the backups", 0},
     {"nodes", OPTION_NODES, "N", 0, "demo: how many to start (3 for each shard)", 0},
     {"shards", OPTION_SHARDS, "N", 0, "demo: form a cluster with N shards (default: none)", 0},
     {"mode", OPTION_MODE, "MODE", 0, "bench: put, get or mixed (put)", 0},
@@ -173,6 +184,9 @@ static const struct verb verbs[] = {
     {"status", NULL, cli_status, 0, 0, BIT(OPTION_GROUP)},
     {"shards", NULL, cli_shards, 0, 0, 0},
     {"reshard", NULL, cli_reshard, 1, 1, BIT(OPTION_DRY_RUN)},
+    {"backup", NULL, cli_backup, 1, 1, BIT(OPTION_DIR)},
+    {"verify", NULL, cli_verify, 1, 1, 0},
+    {"restore", NULL, cli_restore, 1, CLI_ARGS_MAX, BIT(OPTION_ALLOW_MISSING)},
     {"export", NULL, cli_export, 1, 1, BIT(OPTION_CONSISTENCY)},
     {"import", NULL, cli_import, 1, 1, BIT(OPTION_IF_ABSENT)},
     {"log", NULL, cli_log, 1, 1, 0},
@@ -420,6 +434,13 @@ static error_t parse_option(int key, char *text, struct argp_state *state)
     case OPTION_IDEMPOTENCY_KEY:
         cli->write.idempotency_key = text;
         break;
+    case OPTION_DIR:
+        if (text[0] == '\0') argp_error(state, "--dir is empty; expected a data directory");
+        cli->dir = text;
+        break;
+    case OPTION_ALLOW_MISSING:
+        cli->allows_missing = true;
+        break;
     case ARGP_KEY_ARG:
         parse_argument(state, parse, text);
         break;
@@ -536,10 +557,12 @@ int main(int argc, char **argv)
     (void)argp_parse(&argp, argc, argv, 0, NULL, &parse); /* exits with 2 on any error */
 
     int (*run)(struct cli *) = parse.verb->run;
-    bool is_long = run == cli_export || run == cli_import; /* it is to survive an election */
+    /* These verbs must survive an election. */
+    bool is_long =
+        run == cli_export || run == cli_import || run == cli_backup || run == cli_restore;
     if (is_long && !cli.has_timeout) cli.timeout_ms = LONG_TIMEOUT_MS;
-    bool is_offline =
-        run == cli_inspect || run == cli_demo || run == run_help || run == run_version;
+    bool is_offline = run == cli_inspect || run == cli_verify || cli.dir != NULL ||
+                      run == cli_demo || run == run_help || run == run_version;
     if (!is_offline) cli.client = trilith_client_create(cli.endpoints, cli.timeout_ms);
     if (!is_offline && cli.client == NULL) {
         (void)fprintf(stderr, "trilith: endpoints are HOST:PORT,HOST:PORT,..., not \"%s\"\n",

@@ -1,0 +1,170 @@
+/* backup.c - the verb backup: its output, its summary, and its end after a signal. */
+
+#include "backup.h"
+
+#include <inttypes.h>
+#include <jansson.h>
+#include <signal.h>
+#include <time.h>
+#include <unistd.h>
+
+#define PAUSE_NS 50000000L
+
+static const int signals[] = {SIGINT, SIGTERM, SIGHUP};
+static struct sigaction previous_actions[TL_COUNT_OF(signals)];
+static volatile sig_atomic_t caught_signal;
+
+/* ---- signals ---- */
+
+/* The first signal only sets a flag, because the backup has to delete its snapshots on the nodes or
+ * its temporary tables. A second one reaches the previous handler and ends the process at once. */
+static void on_signal(int number)
+{
+    caught_signal = number;
+    for (size_t i = 0; i < TL_COUNT_OF(signals); i++) {
+        (void)sigaction(signals[i], &previous_actions[i], NULL);
+    }
+}
+
+/* Without SA_RESTART, a signal also ends a write that waits for the reader of a pipe. */
+static void catch_signals(void)
+{
+    const struct sigaction action = {.sa_handler = on_signal};
+    for (size_t i = 0; i < TL_COUNT_OF(signals); i++) {
+        (void)sigaction(signals[i], NULL, &previous_actions[i]);
+    }
+    for (size_t i = 0; i < TL_COUNT_OF(signals); i++) {
+        if (previous_actions[i].sa_handler != SIG_IGN) (void)sigaction(signals[i], &action, NULL);
+    }
+}
+
+bool backup_is_interrupted(void)
+{
+    return caught_signal != 0;
+}
+
+/* ---- helpers ---- */
+
+static uint64_t clock_us(clockid_t clock)
+{
+    struct timespec now;
+    (void)clock_gettime(clock, &now); /* It cannot fail with a valid clock and pointer. */
+    return (uint64_t)now.tv_sec * 1000000u + (uint64_t)now.tv_nsec / 1000u;
+}
+
+uint64_t backup_clock_ms(void)
+{
+    return clock_us(CLOCK_MONOTONIC) / 1000u;
+}
+
+void backup_pause(void)
+{
+    const struct timespec time = {.tv_nsec = PAUSE_NS};
+    (void)nanosleep(&time, NULL); /* Waking early is harmless. */
+}
+
+void backup_format_groups(uint32_t groups, char out_text[BACKUP_GROUPS_TEXT_BYTES])
+{
+    TL_ASSERT(groups != 0 && groups >> BACKUP_GROUPS_MAX == 0);
+    const char *separator = (groups & (groups - 1)) == 0 ? "group " : "groups ";
+    size_t count = 0;
+    for (raft_group first = 0; first < BACKUP_GROUPS_MAX; first++) {
+        if ((groups >> first & 1) == 0) continue;
+        raft_group last = first;
+        while ((groups >> (last + 1) & 1) != 0) last++;
+        char *at = out_text + count;
+        size_t left = BACKUP_GROUPS_TEXT_BYTES - count;
+        count += (size_t)(last == first ? snprintf(at, left, "%s%u", separator, first)
+                                        : snprintf(at, left, "%s%u-%u", separator, first, last));
+        TL_ASSERT(count < BACKUP_GROUPS_TEXT_BYTES);
+        separator = ", ";
+        first = last;
+    }
+}
+
+json_t *backup_groups_json(uint32_t groups)
+{
+    json_t *array = json_array();
+    for (raft_group group = 0; group < BACKUP_GROUPS_MAX; group++) {
+        if ((groups >> group & 1) != 0) (void)json_array_append_new(array, json_integer(group));
+    }
+    return array;
+}
+
+/* ---- the output ---- */
+
+void backup_output_begin(struct backup_output *output, struct backup_head head)
+{
+    TL_ASSERT(output->writer == NULL);
+    head.time_us = clock_us(CLOCK_REALTIME);
+    output->writer = backup_writer_create(output->file.out, &head);
+    output->progress = progress_begin(0, "backup");
+}
+
+enum tl_err backup_output_add(struct backup_output *output, struct bytes chunk)
+{
+    enum tl_err err = backup_writer_add(output->writer, chunk);
+    if (err == TL_ERR_IO && !backup_is_interrupted()) {
+        progress_clear(&output->progress);
+        output_file_report(&output->file);
+    } else if (err == TL_OK) {
+        const struct backup_summary *summary = backup_writer_summary(output->writer);
+        progress_draw_bytes(&output->progress, summary->bytes, backup_estimate_bytes(summary));
+    }
+    return err;
+}
+
+static bool commit(struct backup_output *output)
+{
+    progress_clear(&output->progress);
+    if (backup_writer_finish(output->writer) == TL_OK) return output_file_commit(&output->file);
+    output_file_report(&output->file);
+    return false;
+}
+
+/* The summary goes to standard error, because standard output may be the backup. */
+static void print_summary(const struct cli *cli, const struct backup_output *output)
+{
+    const struct backup_summary *summary = backup_writer_summary(output->writer);
+    uint64_t keys_count = backup_keys_count(summary);
+    char groups[BACKUP_GROUPS_TEXT_BYTES] = "";
+    bool is_whole = summary->head.groups == backup_all_groups(&summary->head);
+    if (!is_whole) backup_format_groups(summary->head.groups, groups);
+    progress_clear(&output->progress); /* A restore in the same pipeline draws on this line, too. */
+    if (cli->format == CLI_FORMAT_JSON) {
+        (void)fprintf(stderr, "{\"keys\":%" PRIu64 ",\"bytes\":%" PRIu64 "}\n", keys_count,
+                      summary->bytes);
+    } else {
+        (void)fprintf(stderr, "Saved %" PRIu64 " key%s%s%s (%.1f MB).\n", keys_count,
+                      keys_count == 1 ? "" : "s", is_whole ? "" : " of ", groups,
+                      (double)summary->bytes / 1e6);
+    }
+}
+
+int cli_backup(struct cli *cli)
+{
+    const char *path = cli->args[0];
+    if (strcmp(path, "-") == 0 && isatty(STDOUT_FILENO) != 0) {
+        (void)fprintf(stderr, "trilith: backup: standard output is a terminal; expected a file "
+                              "or a pipe\n");
+        return TRILITH_USAGE;
+    }
+    /* A closed pipe and a limit of the file size then cause errors that can be reported. */
+    (void)signal(SIGPIPE, SIG_IGN);
+    (void)signal(SIGXFSZ, SIG_IGN);
+    struct backup_output output = {.writer = NULL};
+    if (!output_file_open(&output.file, "backup", path)) return TRILITH_ERROR;
+    catch_signals();
+    bool is_partial = false;
+    int code = cli->dir != NULL ? backup_from_dir(cli->dir, &output, &is_partial)
+                                : backup_from_cluster(cli, &output);
+    if (code == TRILITH_OK && (backup_is_interrupted() || !commit(&output))) code = TRILITH_ERROR;
+    if (code == TRILITH_OK) print_summary(cli, &output);
+    output_file_discard(&output.file);
+    backup_writer_destroy(output.writer);
+    if (backup_is_interrupted()) {
+        progress_clear(&output.progress);
+        (void)raise(caught_signal);
+    }
+    return code == TRILITH_OK && is_partial ? TRILITH_ERROR : code;
+}

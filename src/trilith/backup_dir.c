@@ -1,0 +1,254 @@
+/* backup_dir.c - the backup of a stopped node's data directory.
+ *
+ * The head of a backup lists its groups, so all groups are replayed into temporary tables before
+ * the first byte is written. Each group has a child process, so that damage which crashes LMDB
+ * costs only that group. This process opens only the tables that the children have built.
+ */
+
+#include <errno.h>
+#include <inttypes.h>
+#include <signal.h>
+#include <stdlib.h>
+#include <sys/mman.h>
+#include <sys/prctl.h>
+#include <sys/stat.h>
+#include <sys/wait.h>
+#include <unistd.h>
+
+#include "backup.h"
+#include "replay.h"
+
+#define EXIT_NOT_OURS 3      /* The same code is used by inspect and trilithd. */
+#define TEMPORARY_BYTES 200u /* The name must fit into the file name of a fault. */
+#define COPY_DIR_BYTES (TEMPORARY_BYTES + 16u)
+
+/* A child writes this into memory that it shares with its parent. */
+struct report {
+    struct replay_result result;
+    bool is_finished;
+    enum tl_err err;
+};
+
+struct rescue {
+    struct data_dir *dir;
+    char temporary[TEMPORARY_BYTES];
+    struct report *report;
+    struct backup_head head;
+    bool has_genesis;
+    uint32_t damaged; /* Bit n is set if group n was left out. */
+};
+
+static bool fail_errno(const char *what)
+{
+    (void)fprintf(stderr, "trilith: backup: %s: %s\n", what, strerror(errno));
+    return false;
+}
+
+static bool fail_fault(const struct tl_fault *fault)
+{
+    (void)fprintf(stderr, "trilith: backup: %s: %s\n", fault->file, fault->reason);
+    return false;
+}
+
+/* ---- temporary tables ---- */
+
+static bool make_temporary(struct rescue *rescue)
+{
+    const char *base = getenv("TMPDIR");
+    if (base == NULL || base[0] == '\0') base = "/tmp";
+    int length =
+        snprintf(rescue->temporary, sizeof rescue->temporary, "%s/trilith-backup-XXXXXX", base);
+    errno = ENAMETOOLONG;
+    if (length > 0 && (size_t)length < sizeof rescue->temporary &&
+        mkdtemp(rescue->temporary) != NULL) {
+        return true;
+    }
+    (void)fprintf(stderr,
+                  "trilith: backup: %s: %s; TMPDIR must name a directory for temporary tables\n",
+                  base, strerror(errno));
+    return false;
+}
+
+static void copy_dir_of(const struct rescue *rescue, raft_group group,
+                        char out_path[COPY_DIR_BYTES])
+{
+    (void)snprintf(out_path, COPY_DIR_BYTES, "%s/%" PRIu32, rescue->temporary, group);
+}
+
+static void remove_copy(const struct rescue *rescue, raft_group group)
+{
+    char path[COPY_DIR_BYTES];
+    copy_dir_of(rescue, group, path);
+    struct tl_fault fault;
+    if (table_delete(path, &fault) != TL_OK) (void)fail_fault(&fault);
+}
+
+static void remove_temporary(const struct rescue *rescue)
+{
+    for (raft_group group = 0; group < BACKUP_GROUPS_MAX; group++) remove_copy(rescue, group);
+    if (rmdir(rescue->temporary) != 0) (void)fail_errno(rescue->temporary);
+}
+
+/* ---- replaying ---- */
+
+/* Returns the wait status of the child, or -1 after an error that it has reported. */
+static int run_child(const struct rescue *rescue, raft_group group, const char *copy_dir)
+{
+    struct report *report = rescue->report;
+    *report = (struct report){.is_finished = false};
+    pid_t child = fork();
+    if (child == 0) {
+        (void)prctl(PR_SET_PDEATHSIG, SIGKILL); /* The child holds the directory's lock, too. */
+        report->err = replay_group(rescue->dir, group, copy_dir, &report->result);
+        report->is_finished = true;
+        _exit(0);
+    }
+    int status = -1;
+    while (child > 0) {
+        if (backup_is_interrupted()) (void)kill(child, SIGKILL);
+        if (waitpid(child, &status, 0) == child) return status;
+        if (errno != EINTR) break;
+    }
+    (void)fail_errno("a child process");
+    return -1;
+}
+
+/* Returns false if the backup must fail. Otherwise only the group is left out. */
+static bool take_failure(struct rescue *rescue, raft_group group, int status)
+{
+    const struct report *report = rescue->report;
+    struct tl_fault fault = report->result.fault;
+    if (!report->is_finished) {
+        tl_fault_set(&fault, data_dir_path(rescue->dir), group, 0,
+                     "the process that read the data has crashed (%s)",
+                     WIFSIGNALED(status) ? strsignal(WTERMSIG(status)) : "exit");
+    }
+    if (!report->result.is_log_open) return fail_fault(&fault);
+    if (strncmp(fault.file, rescue->temporary, strlen(rescue->temporary)) == 0) {
+        (void)fprintf(stderr,
+                      "trilith: backup: %s: %s; TMPDIR needs free space for a copy of the data\n",
+                      fault.file, fault.reason);
+        return false;
+    }
+    (void)fprintf(stderr, "trilith: backup: group %" PRIu32 " is left out: %s: %s\n", group,
+                  fault.file, fault.reason);
+    rescue->damaged |= 1u << group;
+    remove_copy(rescue, group);
+    return true;
+}
+
+static bool replay_one(struct rescue *rescue, raft_group group)
+{
+    char copy_dir[COPY_DIR_BYTES];
+    copy_dir_of(rescue, group, copy_dir);
+    if (mkdir(copy_dir, 0700) != 0) return fail_errno(copy_dir);
+    int status = run_child(rescue, group, copy_dir);
+    if (status == -1 || backup_is_interrupted()) return false;
+    const struct report *report = rescue->report;
+    const struct replay_result *result = &report->result;
+    if (result->has_genesis && !rescue->has_genesis) {
+        rescue->has_genesis = true;
+        rescue->head.cluster_id = result->cluster_id;
+        if (result->is_sharded) rescue->head.data_groups_count = TABLETS_COUNT;
+    }
+    if (result->has_replica && group > 1) rescue->head.data_groups_count = TABLETS_COUNT;
+    if (!report->is_finished || report->err != TL_OK) return take_failure(rescue, group, status);
+    if (result->has_replica) rescue->head.groups |= 1u << group;
+    return true;
+}
+
+static bool replay_all(struct rescue *rescue)
+{
+    rescue->report = mmap(NULL, sizeof *rescue->report, PROT_READ | PROT_WRITE,
+                          MAP_SHARED | MAP_ANONYMOUS, -1, 0);
+    if (rescue->report == MAP_FAILED) return fail_errno("shared memory");
+    (void)signal(SIGCHLD, SIG_DFL); /* If it were ignored, waitpid() would get no status. */
+    bool is_ok = true;
+    for (raft_group group = 0; group < BACKUP_GROUPS_MAX && is_ok; group++) {
+        is_ok = replay_one(rescue, group);
+    }
+    (void)munmap(rescue->report, sizeof *rescue->report);
+    if (!is_ok || rescue->head.groups != 0) return is_ok;
+    (void)fprintf(stderr, "trilith: backup: %s: the directory has no group that can be saved\n",
+                  data_dir_path(rescue->dir));
+    return false;
+}
+
+/* ---- writing ---- */
+
+static bool write_snapshot(struct snapshot *snapshot, struct backup_output *output)
+{
+    for (uint32_t number = 0; number < snapshot_get_info(snapshot)->chunks_count; number++) {
+        struct buf *chunk = NULL;
+        struct tl_fault fault;
+        if (snapshot_read(snapshot, number, 0, &chunk, &fault) != TL_OK) {
+            progress_clear(&output->progress);
+            return fail_fault(&fault);
+        }
+        enum tl_err err = backup_output_add(output, buf_bytes(chunk));
+        buf_release(chunk);
+        if (err != TL_OK && err != TL_ERR_IO) {
+            progress_clear(&output->progress);
+            (void)fprintf(stderr, "trilith: backup: %s\n",
+                          backup_writer_summary(output->writer)->reason);
+        }
+        if (err != TL_OK || backup_is_interrupted()) return false;
+    }
+    return true;
+}
+
+static bool write_group(const struct rescue *rescue, raft_group group, struct backup_output *output)
+{
+    char path[COPY_DIR_BYTES];
+    copy_dir_of(rescue, group, path);
+    struct table *table = NULL;
+    struct snapshot *snapshot = NULL;
+    struct tl_fault fault;
+    enum tl_err err = replay_open_table(path, group, true, &table, &fault);
+    if (err == TL_OK) err = replay_cut(table, group, &snapshot, &fault);
+    if (err != TL_OK) progress_clear(&output->progress);
+    bool is_ok = err == TL_OK ? write_snapshot(snapshot, output) : fail_fault(&fault);
+    snapshot_destroy(snapshot);
+    table_close(table);
+    remove_copy(rescue, group); /* The output may need the space. */
+    return is_ok;
+}
+
+static bool write_all(const struct rescue *rescue, struct backup_output *output)
+{
+    const struct output_file *file = &output->file;
+    if (rescue->damaged != 0 && !file->is_stream && access(file->path, F_OK) == 0) {
+        (void)fprintf(stderr,
+                      "trilith: backup: %s: a backup that leaves out damaged groups does not "
+                      "replace a file; expected a new name\n",
+                      file->path);
+        return false;
+    }
+    backup_output_begin(output, rescue->head);
+    for (raft_group group = 0; group < BACKUP_GROUPS_MAX; group++) {
+        if ((rescue->head.groups >> group & 1) == 0) continue;
+        if (!write_group(rescue, group, output)) return false;
+    }
+    return true;
+}
+
+int backup_from_dir(const char *path, struct backup_output *output, bool *out_is_partial)
+{
+    struct rescue rescue = {.head.data_groups_count = 1};
+    struct tl_fault fault;
+    enum tl_err err = data_dir_open_to_inspect(path, &rescue.dir, &fault);
+    if (err != TL_OK) {
+        (void)fail_fault(&fault);
+        bool is_not_ours = err == TL_ERR_IN_USE || err == TL_ERR_FOREIGN ||
+                           err == TL_ERR_NOT_FOUND || err == TL_ERR_NEWER_FORMAT;
+        return is_not_ours ? EXIT_NOT_OURS : TRILITH_ERROR;
+    }
+    bool is_ok = make_temporary(&rescue);
+    if (is_ok) {
+        is_ok = replay_all(&rescue) && write_all(&rescue, output);
+        remove_temporary(&rescue);
+    }
+    data_dir_close(rescue.dir);
+    *out_is_partial = rescue.damaged != 0;
+    return is_ok ? TRILITH_OK : TRILITH_ERROR;
+}

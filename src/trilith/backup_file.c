@@ -1,0 +1,426 @@
+/* backup_file.c - see backup_file.h. */
+
+#include "backup_file.h"
+
+#include <errno.h>
+#include <inttypes.h>
+#include <openssl/evp.h>
+#include <stdarg.h>
+#include <stdlib.h>
+#include <unistd.h>
+
+#include "trilith/store/table_sums.h"
+
+#define MAGIC "TRILITHB"
+#define MAGIC_BYTES 8u
+#define AT_FORMAT 8u
+#define AT_DATA_GROUPS_COUNT 12u
+#define AT_CLUSTER_ID 16u
+#define AT_TIME 32u
+#define AT_GROUPS 40u
+#define AT_CHECKSUM 48u
+_Static_assert(AT_CHECKSUM + HASH_BYTES == BACKUP_HEAD_BYTES, "the layout fills the head");
+#define LENGTH_BYTES 4u
+
+/* This is the state of the checks between two chunks. */
+struct position {
+    raft_group group; /* It is BACKUP_GROUPS_MAX after the last group. */
+    uint32_t next;    /* The next chunk must have this number. */
+    uint64_t bytes;   /* This counts the group's chunks after chunk 0. */
+    uint64_t items_count;
+    struct table_sums sums;
+    struct snapshot_info info; /* It is valid if next > 0. */
+};
+
+/* The writer and the reader have this part in common. */
+struct stream {
+    FILE *file;
+    EVP_MD_CTX *hash;
+    struct position position;
+    struct backup_summary summary;
+};
+
+struct backup_writer {
+    struct stream stream;
+    EVP_MD_CTX *mark_hash; /* The hash had this state before the present group. */
+    uint64_t mark_bytes;
+};
+
+struct backup_reader {
+    struct stream stream;
+    struct buf *chunk;
+};
+
+/* ---- SHA-256 ---- */
+
+/* The functions of libcrypto that are used here fail only if memory is exhausted. */
+static EVP_MD_CTX *sha_create(void)
+{
+    EVP_MD_CTX *hash = EVP_MD_CTX_new();
+    if (hash == NULL || EVP_DigestInit_ex(hash, EVP_sha256(), NULL) != 1) abort();
+    return hash;
+}
+
+static void sha_add(EVP_MD_CTX *hash, struct bytes bytes)
+{
+    if (EVP_DigestUpdate(hash, bytes.data, bytes.count) != 1) abort();
+}
+
+static void sha_copy(EVP_MD_CTX *to, const EVP_MD_CTX *from)
+{
+    if (EVP_MD_CTX_copy_ex(to, from) != 1) abort();
+}
+
+static void sha_end(EVP_MD_CTX *hash, uint8_t out_bytes[BACKUP_HASH_BYTES])
+{
+    if (EVP_DigestFinal_ex(hash, out_bytes, NULL) != 1) abort();
+}
+
+/* ---- the head and the summary ---- */
+
+uint32_t backup_all_groups(const struct backup_head *head)
+{
+    TL_ASSERT(head->data_groups_count <= TABLETS_COUNT);
+    return (2u << head->data_groups_count) - 1;
+}
+
+static bool head_is_valid(const struct backup_head *head)
+{
+    return (head->data_groups_count == 1 || head->data_groups_count == TABLETS_COUNT) &&
+           head->groups != 0 && (head->groups & ~backup_all_groups(head)) == 0;
+}
+
+static void head_encode(const struct backup_head *head, uint8_t at[BACKUP_HEAD_BYTES])
+{
+    memcpy(at, MAGIC, MAGIC_BYTES);
+    put_u32(at + AT_FORMAT, BACKUP_FORMAT);
+    put_u32(at + AT_DATA_GROUPS_COUNT, head->data_groups_count);
+    memcpy(at + AT_CLUSTER_ID, head->cluster_id.bytes, sizeof head->cluster_id.bytes);
+    put_u64(at + AT_TIME, head->time_us);
+    put_u64(at + AT_GROUPS, head->groups);
+    hash_put(at + AT_CHECKSUM, hash_bytes(bytes_make(at, AT_CHECKSUM)));
+}
+
+static int compare_heads(const void *one, const void *other)
+{
+    return memcmp(one, other, BACKUP_HEAD_BYTES);
+}
+
+void backup_hash_heads(const struct backup_head *heads, uint32_t heads_count,
+                       char out_text[BACKUP_HASH_TEXT_BYTES])
+{
+    struct buf *all = buf_create((size_t)heads_count * BACKUP_HEAD_BYTES);
+    for (uint32_t i = 0; i < heads_count; i++, all->count += BACKUP_HEAD_BYTES) {
+        head_encode(&heads[i], all->data + all->count);
+    }
+    qsort(all->data, heads_count, BACKUP_HEAD_BYTES, compare_heads);
+    uint8_t sum[BACKUP_HASH_BYTES];
+    EVP_MD_CTX *hash = sha_create();
+    sha_add(hash, buf_bytes(all));
+    sha_end(hash, sum);
+    EVP_MD_CTX_free(hash);
+    buf_release(all);
+    for (size_t i = 0; i < sizeof sum; i++) (void)snprintf(out_text + 2 * i, 3, "%02x", sum[i]);
+}
+
+uint64_t backup_keys_count(const struct backup_summary *summary)
+{
+    uint64_t count = 0;
+    for (raft_group group = 1; group < BACKUP_GROUPS_MAX; group++) {
+        count += summary->states[group].rows_count;
+    }
+    return count;
+}
+
+uint64_t backup_estimate_bytes(const struct backup_summary *summary)
+{
+    uint64_t bytes = 0;
+    uint32_t begun_count = 0, all_count = 0;
+    for (raft_group group = 1; group < BACKUP_GROUPS_MAX; group++) {
+        bytes += summary->group_bytes[group];
+        begun_count += summary->states[group].index > 0;
+        all_count += summary->head.groups >> group & 1;
+    }
+    return begun_count == 0 ? 0 : TL_MAX(bytes / begun_count * all_count, summary->bytes);
+}
+
+/* ---- checks ---- */
+
+__attribute__((format(printf, 3, 4))) static enum tl_err fail(struct stream *stream,
+                                                              enum tl_err err, const char *format,
+                                                              ...)
+{
+    va_list args;
+    va_start(args, format);
+    (void)vsnprintf(stream->summary.reason, sizeof stream->summary.reason, format, args);
+    va_end(args);
+    return err;
+}
+
+static enum tl_err fail_chunk(struct stream *stream, enum tl_err err, const char *reason)
+{
+    bool is_newer = err == TL_ERR_NEWER_FORMAT;
+    return fail(stream, is_newer ? err : TL_ERR_INVALID,
+                "chunk %" PRIu32 " of group %" PRIu32 " is damaged%s: %s", stream->position.next,
+                stream->position.group, is_newer ? " or was written by a newer version" : "",
+                reason);
+}
+
+/* Moves to the first group of the file that is not below `group`. */
+static void begin_group(struct stream *stream, raft_group group)
+{
+    while (group < BACKUP_GROUPS_MAX && (stream->summary.head.groups >> group & 1) == 0) group++;
+    stream->position = (struct position){.group = group};
+}
+
+static enum tl_err check_items(struct position *position, const struct snapshot_chunk *chunk,
+                               const char **out_reason)
+{
+    if (!hash_equal(chunk->id, position->info.id) || chunk->offset != position->bytes) {
+        *out_reason = "it belongs to another snapshot";
+        return TL_ERR_INVALID;
+    }
+    struct reader reader = reader_make(chunk->payload);
+    struct bytes env_key, value;
+    for (uint32_t i = 0; i < chunk->items_count; i++) {
+        if (!snapshot_item_read(&reader, &env_key, &value)) break;
+        enum tl_err err = table_sums_add(&position->sums, env_key, value, out_reason);
+        if (err != TL_OK) return err;
+    }
+    if (!reader_is_done(&reader)) {
+        *out_reason = "its items do not fill it exactly";
+        return TL_ERR_INVALID;
+    }
+    position->bytes += SNAPSHOT_CHUNK_HEADER_BYTES + chunk->payload.count;
+    position->items_count += chunk->items_count;
+    return TL_OK;
+}
+
+/* Returns how the group differs from its chunk 0, or NULL if it does not. */
+static const char *check_group(const struct position *position)
+{
+    const struct snapshot_info *info = &position->info;
+    if (position->bytes != info->bytes || position->items_count != info->items_count) {
+        return "the group does not have the size that chunk 0 has announced";
+    }
+    return table_sums_reason(&position->sums, &info->state);
+}
+
+/* Checks the next chunk and moves past it. An error leaves the position unchanged. */
+static enum tl_err take_chunk(struct stream *stream, struct bytes source,
+                              struct snapshot_chunk *out_chunk)
+{
+    struct position position = stream->position;
+    TL_ASSERT(position.group < BACKUP_GROUPS_MAX);
+    enum tl_err err = snapshot_chunk_decode(source, out_chunk);
+    if (err != TL_OK) return fail_chunk(stream, err, "its header or checksum is wrong");
+    if (out_chunk->group != position.group || out_chunk->number != position.next) {
+        return fail_chunk(stream, TL_ERR_INVALID, "another chunk is in its place");
+    }
+    const char *reason = "it does not describe a snapshot";
+    err = position.next == 0 ? snapshot_info_decode(source, &position.info)
+                             : check_items(&position, out_chunk, &reason);
+    if (err != TL_OK) return fail_chunk(stream, err, reason);
+    bool is_last = ++position.next == position.info.chunks_count;
+    reason = is_last ? check_group(&position) : NULL;
+    if (reason != NULL) return fail_chunk(stream, TL_ERR_INVALID, reason);
+    stream->summary.states[position.group] = position.info.state;
+    stream->summary.group_bytes[position.group] = position.info.bytes;
+    stream->position = position;
+    if (is_last) begin_group(stream, position.group + 1);
+    return TL_OK;
+}
+
+/* ---- writing ---- */
+
+struct backup_writer *backup_writer_create(FILE *out, const struct backup_head *head)
+{
+    TL_ASSERT(head_is_valid(head));
+    struct backup_writer *writer = calloc(1, sizeof *writer);
+    TL_ASSERT(writer != NULL);
+    writer->stream.file = out;
+    writer->stream.hash = sha_create();
+    writer->stream.summary.head = *head;
+    writer->mark_hash = sha_create();
+    begin_group(&writer->stream, 0);
+    return writer;
+}
+
+void backup_writer_destroy(struct backup_writer *writer)
+{
+    if (writer == NULL) return;
+    EVP_MD_CTX_free(writer->stream.hash);
+    EVP_MD_CTX_free(writer->mark_hash);
+    free(writer);
+}
+
+const struct backup_summary *backup_writer_summary(const struct backup_writer *writer)
+{
+    return &writer->stream.summary;
+}
+
+static bool write_hashed(struct stream *stream, struct bytes bytes)
+{
+    sha_add(stream->hash, bytes);
+    stream->summary.bytes += bytes.count;
+    return fwrite(bytes.data, 1, bytes.count, stream->file) == bytes.count;
+}
+
+/* The head is written with the first chunk, so that a backup that cannot begin sends nothing into a
+ * pipe, and the restore at its other end does not begin either. */
+enum tl_err backup_writer_add(struct backup_writer *writer, struct bytes chunk)
+{
+    struct stream *stream = &writer->stream;
+    struct snapshot_chunk decoded;
+    enum tl_err err = take_chunk(stream, chunk, &decoded);
+    if (err != TL_OK) return err;
+    if (stream->summary.bytes == 0) {
+        uint8_t head[BACKUP_HEAD_BYTES];
+        head_encode(&stream->summary.head, head);
+        if (!write_hashed(stream, bytes_make(head, sizeof head))) return TL_ERR_IO;
+    }
+    if (decoded.number == 0) {
+        sha_copy(writer->mark_hash, stream->hash);
+        writer->mark_bytes = stream->summary.bytes;
+    }
+    uint8_t length[LENGTH_BYTES];
+    put_u32(length, (uint32_t)chunk.count);
+    if (!write_hashed(stream, bytes_make(length, sizeof length))) return TL_ERR_IO;
+    return write_hashed(stream, chunk) ? TL_OK : TL_ERR_IO;
+}
+
+enum tl_err backup_writer_rewind(struct backup_writer *writer)
+{
+    struct stream *stream = &writer->stream;
+    TL_ASSERT(stream->position.next > 0);
+    off_t offset = (off_t)writer->mark_bytes;
+    if (fseeko(stream->file, offset, SEEK_SET) != 0) return TL_ERR_IO;
+    if (ftruncate(fileno(stream->file), offset) != 0) return TL_ERR_IO;
+    sha_copy(stream->hash, writer->mark_hash);
+    stream->summary.bytes = writer->mark_bytes;
+    begin_group(stream, stream->position.group);
+    return TL_OK;
+}
+
+enum tl_err backup_writer_finish(struct backup_writer *writer)
+{
+    struct stream *stream = &writer->stream;
+    TL_ASSERT(stream->position.group == BACKUP_GROUPS_MAX);
+    uint8_t sum[BACKUP_HASH_BYTES];
+    sha_end(stream->hash, sum);
+    stream->summary.bytes += sizeof sum;
+    return fwrite(sum, 1, sizeof sum, stream->file) == sizeof sum ? TL_OK : TL_ERR_IO;
+}
+
+/* ---- reading ---- */
+
+struct backup_reader *backup_reader_create(FILE *in)
+{
+    struct backup_reader *reader = calloc(1, sizeof *reader);
+    TL_ASSERT(reader != NULL);
+    reader->stream.file = in;
+    reader->stream.hash = sha_create();
+    reader->chunk = buf_create(SNAPSHOT_CHUNK_BYTES_MAX);
+    return reader;
+}
+
+void backup_reader_destroy(struct backup_reader *reader)
+{
+    if (reader == NULL) return;
+    EVP_MD_CTX_free(reader->stream.hash);
+    buf_release(reader->chunk);
+    free(reader);
+}
+
+const struct backup_summary *backup_reader_summary(const struct backup_reader *reader)
+{
+    return &reader->stream.summary;
+}
+
+static enum tl_err read_plain(struct stream *stream, uint8_t *at, size_t count)
+{
+    size_t read_count = fread(at, 1, count, stream->file);
+    stream->summary.bytes += read_count;
+    if (read_count == count) return TL_OK;
+    if (ferror(stream->file) != 0) return fail(stream, TL_ERR_IO, "%s", strerror(errno));
+    return fail(stream, TL_ERR_INVALID,
+                "the backup is truncated or damaged: it ends after %" PRIu64
+                " bytes, before its final checksum",
+                stream->summary.bytes);
+}
+
+static enum tl_err read_hashed(struct stream *stream, uint8_t *at, size_t count)
+{
+    enum tl_err err = read_plain(stream, at, count);
+    if (err == TL_OK) sha_add(stream->hash, bytes_make(at, count));
+    return err;
+}
+
+enum tl_err backup_reader_begin(struct backup_reader *reader)
+{
+    struct stream *stream = &reader->stream;
+    TL_ASSERT(stream->summary.bytes == 0);
+    uint8_t at[BACKUP_HEAD_BYTES] = {0};
+    enum tl_err err = read_hashed(stream, at, sizeof at);
+    if (err != TL_ERR_IO && memcmp(at, MAGIC, MAGIC_BYTES) != 0) {
+        return fail(stream, TL_ERR_FOREIGN, "%s; expected the output of trilith backup",
+                    stream->summary.bytes == 0 ? "the input is empty" : "this is not a backup");
+    }
+    if (err != TL_OK) return err;
+    if (!hash_equal(hash_get(at + AT_CHECKSUM), hash_bytes(bytes_make(at, AT_CHECKSUM)))) {
+        return fail(stream, TL_ERR_INVALID, "the head is damaged: its checksum is wrong");
+    }
+    uint32_t format = get_u32(at + AT_FORMAT);
+    if (format > BACKUP_FORMAT) {
+        return fail(stream, TL_ERR_NEWER_FORMAT,
+                    "a newer version has written this backup in format %" PRIu32
+                    "; this version reads format %u",
+                    format, BACKUP_FORMAT);
+    }
+    struct backup_head head = {.time_us = get_u64(at + AT_TIME),
+                               .data_groups_count = get_u32(at + AT_DATA_GROUPS_COUNT),
+                               .groups = get_u32(at + AT_GROUPS)};
+    memcpy(head.cluster_id.bytes, at + AT_CLUSTER_ID, sizeof head.cluster_id.bytes);
+    if (format == 0 || get_u64(at + AT_GROUPS) != head.groups || !head_is_valid(&head)) {
+        return fail(stream, TL_ERR_INVALID, "the head is damaged: its format or groups are wrong");
+    }
+    stream->summary.head = head;
+    begin_group(stream, 0);
+    return TL_OK;
+}
+
+static enum tl_err read_end(struct stream *stream)
+{
+    uint8_t stored[BACKUP_HASH_BYTES], computed[BACKUP_HASH_BYTES];
+    enum tl_err err = read_plain(stream, stored, sizeof stored);
+    if (err != TL_OK) return err;
+    sha_end(stream->hash, computed);
+    if (memcmp(stored, computed, sizeof stored) != 0) {
+        return fail(stream, TL_ERR_INVALID, "the backup is damaged: its SHA-256 hash is wrong");
+    }
+    if (getc(stream->file) != EOF) {
+        return fail(stream, TL_ERR_INVALID,
+                    "the backup should end after %" PRIu64 " bytes, but more data follows",
+                    stream->summary.bytes);
+    }
+    return ferror(stream->file) != 0 ? fail(stream, TL_ERR_IO, "%s", strerror(errno)) : TL_OK;
+}
+
+enum tl_err backup_reader_next(struct backup_reader *reader, struct snapshot_chunk *out_chunk,
+                               bool *out_is_end)
+{
+    struct stream *stream = &reader->stream;
+    TL_ASSERT(stream->summary.head.groups != 0);
+    *out_is_end = stream->position.group == BACKUP_GROUPS_MAX;
+    if (*out_is_end) return read_end(stream);
+    uint8_t length[LENGTH_BYTES];
+    enum tl_err err = read_hashed(stream, length, sizeof length);
+    if (err != TL_OK) return err;
+    uint32_t count = get_u32(length);
+    if (count > reader->chunk->capacity) {
+        return fail_chunk(stream, TL_ERR_INVALID, "its length exceeds the limit");
+    }
+    err = read_hashed(stream, reader->chunk->data, count);
+    if (err != TL_OK) return err;
+    return take_chunk(stream, bytes_make(reader->chunk->data, count), out_chunk);
+}

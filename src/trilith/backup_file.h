@@ -1,0 +1,100 @@
+/* backup_file.h - writes and reads the file of a backup (FORMAT.md).
+ *
+ * Role:       A backup is a head, the chunks of one snapshot for each group, and a SHA-256 hash.
+ *             The writer and the reader make the same checks, so a file that could be written can
+ *             be read. Both need constant memory and work on pipes.
+ * Errors:     After an error, the field `reason` of the summary describes it.
+ * Thread:     one at a time per object.
+ */
+
+#ifndef TRILITH_BACKUP_FILE_H
+#define TRILITH_BACKUP_FILE_H
+
+#include <stdio.h>
+
+#include "trilith/wire/genesis.h"
+#include "trilith/wire/snapshot_chunk.h"
+#include "trilith/wire/tablet.h"
+
+#define BACKUP_FORMAT 1u
+#define BACKUP_HEAD_BYTES 64u
+#define BACKUP_HASH_BYTES 32u
+#define BACKUP_HASH_TEXT_BYTES (2u * BACKUP_HASH_BYTES + 1u)
+#define BACKUP_GROUPS_MAX (1u + TABLETS_COUNT)
+
+struct backup_head {
+    struct store_id cluster_id; /* It is zero if damage has made the id unreadable. */
+    uint64_t time_us;           /* The backup began at this Unix time. */
+    uint32_t data_groups_count; /* The cluster has 1 or TABLETS_COUNT data groups. */
+    uint32_t groups;            /* Bit n is set if the file contains group n. */
+};
+
+/* Returns the set of all groups that the cluster has, including group 0. */
+uint32_t backup_all_groups(const struct backup_head *head);
+
+/* Writes the hash that identifies a set of backups. Their order does not matter. */
+void backup_hash_heads(const struct backup_head *heads, uint32_t heads_count,
+                       char out_text[BACKUP_HASH_TEXT_BYTES]);
+
+/* This describes the part of a file that has been written or read so far. */
+struct backup_summary {
+    struct backup_head head;
+    struct group_state states[BACKUP_GROUPS_MAX]; /* A state is zero until its group begins. */
+    uint64_t group_bytes[BACKUP_GROUPS_MAX];      /* Chunk 0 announces this size. */
+    uint64_t bytes;
+    char reason[256];
+};
+
+/* Returns the number of keys, which are the rows of the data groups. */
+uint64_t backup_keys_count(const struct backup_summary *summary);
+
+/* Estimates the size of the whole file, on the assumption that tablets have equal sizes. Returns 0
+ * before the first data group. */
+uint64_t backup_estimate_bytes(const struct backup_summary *summary);
+
+/* ---- writing ---- */
+
+struct backup_writer;
+
+/* Creates a writer at the beginning of `out`, which is borrowed. The head lists at least one
+ * group. */
+struct backup_writer *backup_writer_create(FILE *out, const struct backup_head *head);
+void backup_writer_destroy(struct backup_writer *writer); /* It accepts NULL. */
+const struct backup_summary *backup_writer_summary(const struct backup_writer *writer);
+
+/* Checks and writes the next chunk. The groups of the head follow each other in ascending order.
+ *
+ * TL_ERR_INVALID, TL_ERR_NEWER_FORMAT  The chunk is refused, and the writer can continue.
+ * TL_ERR_IO                            A write has failed, and errno has the reason. */
+TL_MUST_CHECK enum tl_err backup_writer_add(struct backup_writer *writer, struct bytes chunk);
+
+/* Removes the chunks of an incomplete group, so that another snapshot can replace them. The output
+ * must be a regular file. After TL_ERR_IO, errno has the reason. */
+TL_MUST_CHECK enum tl_err backup_writer_rewind(struct backup_writer *writer);
+
+/* Writes the hash after the last group. After TL_ERR_IO, errno has the reason. */
+TL_MUST_CHECK enum tl_err backup_writer_finish(struct backup_writer *writer);
+
+/* ---- reading ---- */
+
+struct backup_reader;
+
+/* Creates a reader at the present position of `in`, which is borrowed. */
+struct backup_reader *backup_reader_create(FILE *in);
+void backup_reader_destroy(struct backup_reader *reader); /* It accepts NULL. */
+const struct backup_summary *backup_reader_summary(const struct backup_reader *reader);
+
+/* Reads and checks the head. After an error of this function or the next one, the reader can only
+ * be destroyed.
+ *
+ * TL_ERR_FOREIGN       The input is not a backup.
+ * TL_ERR_INVALID       The backup is damaged, truncated or extended.
+ * TL_ERR_NEWER_FORMAT, TL_ERR_IO */
+TL_MUST_CHECK enum tl_err backup_reader_begin(struct backup_reader *reader);
+
+/* Reads and checks the next chunk, which is borrowed until the next call. Chunk 0 has no items.
+ * At the end it sets *out_is_end instead; only then is the whole file known to be intact. */
+TL_MUST_CHECK enum tl_err backup_reader_next(struct backup_reader *reader,
+                                             struct snapshot_chunk *out_chunk, bool *out_is_end);
+
+#endif

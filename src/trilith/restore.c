@@ -1,0 +1,419 @@
+/* restore.c - the verb restore: chooses the snapshots, and sends their rows to a new cluster.
+ *
+ *   verify the files -> begin -> rows, in parallel -> seal each data group -> end
+ *
+ * A pipe is verified while its rows are sent. In both cases no group is sealed before the last byte
+ * of the input has been checked, so clients never see the data of a damaged backup. Every request
+ * is idempotent, and is repeated on any endpoint until the timeout.
+ */
+
+#include <inttypes.h>
+#include <jansson.h>
+#include <stdatomic.h>
+#include <stdlib.h>
+
+#include "backup.h"
+#include "trilith/client_pool.h"
+
+#define BATCH_BYTES_MAX (256u * 1024u) /* Only a single item may be larger. */
+#define REQUESTS_MAX 8u
+#define READY_REQUEST_MS 1000u
+#define PATH_BYTES 64u
+
+/* This is the body of one request for rows. */
+struct batch {
+    raft_group group;
+    size_t count;
+    uint8_t data[];
+};
+
+/* This is a data group of the new cluster. */
+struct target {
+    struct batch *batch; /* It is being filled, or is NULL. */
+    uint64_t rows_count;
+    struct hash128 digest;
+};
+
+struct restore {
+    struct cli *cli;
+    uint32_t inputs_count;
+    struct backup_input inputs[CLI_ARGS_MAX];
+    struct backup_head heads[CLI_ARGS_MAX];
+    uint32_t chosen[CLI_ARGS_MAX]; /* Bit n is set if the input provides group n. */
+    uint32_t missing;              /* No input has these groups. */
+    uint32_t present;              /* This is the index of the input that is being sent. */
+    uint64_t revision;             /* No data group of any input has a higher one. */
+    uint32_t targets_count;
+    struct target targets[TABLETS_COUNT]; /* Group n has the element n - 1. */
+    struct client_pool *pool;
+    /* The first request that fails for good sets the flag and then the text. */
+    atomic_bool is_failed;
+    char error[768];
+};
+
+/* ---- choosing ---- */
+
+/* A cluster id of zeros is unknown, and matches any other. */
+static bool is_same_cluster(const struct backup_head *one, const struct backup_head *other)
+{
+    return one->data_groups_count == other->data_groups_count &&
+           (store_id_equal(&one->cluster_id, &other->cluster_id) ||
+            store_id_is_zero(&one->cluster_id) || store_id_is_zero(&other->cluster_id));
+}
+
+static bool open_input(struct restore *restore, const char *path)
+{
+    uint32_t index = restore->inputs_count++;
+    struct backup_input *input = &restore->inputs[index];
+    if (!backup_input_open(input, "restore", path)) return false;
+    if (!input->is_file && restore->cli->args_count > 1) {
+        (void)fprintf(stderr,
+                      "trilith: restore: %s can be read only once; several backups must be "
+                      "regular files\n",
+                      input->name);
+        return false;
+    }
+    restore->heads[index] = backup_reader_summary(input->reader)->head;
+    for (uint32_t i = 0; i < index; i++) {
+        if (is_same_cluster(&restore->heads[i], &restore->heads[index])) continue;
+        (void)fprintf(stderr,
+                      "trilith: restore: %s and %s are backups of different clusters; expected "
+                      "backups of one cluster\n",
+                      restore->inputs[i].name, input->name);
+        return false;
+    }
+    return true;
+}
+
+static bool check_complete(struct restore *restore)
+{
+    restore->missing = backup_all_groups(&restore->heads[0]);
+    for (uint32_t i = 0; i < restore->inputs_count; i++) {
+        restore->missing &= ~restore->heads[i].groups;
+    }
+    if (restore->missing == 0 || restore->cli->allows_missing) return true;
+    char groups[BACKUP_GROUPS_TEXT_BYTES];
+    backup_format_groups(restore->missing, groups);
+    (void)fprintf(stderr,
+                  "trilith: restore: no backup contains %s; add the backups of other nodes, or "
+                  "use --allow-missing\n",
+                  groups);
+    return false;
+}
+
+static const struct group_state *state_of(const struct restore *restore, uint32_t input,
+                                          raft_group group)
+{
+    return &backup_reader_summary(restore->inputs[input].reader)->states[group];
+}
+
+/* Raft compares logs in the same way: the one with the higher term, then the higher index, has
+ * every committed entry that the other one has. */
+static bool is_newer(const struct group_state *one, const struct group_state *other)
+{
+    return one->term != other->term ? one->term > other->term : one->index > other->index;
+}
+
+static void note_revisions(struct restore *restore, uint32_t input)
+{
+    for (raft_group group = 1; group < BACKUP_GROUPS_MAX; group++) {
+        restore->revision = TL_MAX(restore->revision, state_of(restore, input, group)->revision);
+    }
+}
+
+/* The state of a group that an input lacks is zero, so any other one is newer. */
+static bool verify_and_choose(struct restore *restore)
+{
+    if (!restore->inputs[0].is_file) {
+        restore->chosen[0] = restore->heads[0].groups & ~1u;
+        return true;
+    }
+    for (uint32_t i = 0; i < restore->inputs_count; i++) {
+        if (!backup_input_read(&restore->inputs[i], "verify", NULL, NULL)) return false;
+        note_revisions(restore, i);
+    }
+    for (raft_group group = 1; group < BACKUP_GROUPS_MAX; group++) {
+        uint32_t best = 0;
+        for (uint32_t i = 1; i < restore->inputs_count; i++) {
+            if (is_newer(state_of(restore, i, group), state_of(restore, best, group))) best = i;
+        }
+        restore->chosen[best] |= restore->heads[best].groups & 1u << group;
+    }
+    return true;
+}
+
+/* ---- requests ---- */
+
+/* The client makes one attempt for each call, each on the next endpoint after a failure. */
+static struct trilith_client *create_client(const struct cli *cli)
+{
+    struct trilith_client *client = trilith_client_create(cli->endpoints, cli->timeout_ms);
+    TL_ASSERT(client != NULL); /* main() has accepted the same endpoints. */
+    trilith_client_set_single_attempt(client);
+    trilith_client_set_cluster(client, cli->identity.cluster_id);
+    return client;
+}
+
+static void note_failure(struct restore *restore, const struct trilith_answer *answer)
+{
+    if (atomic_exchange(&restore->is_failed, true)) return;
+    if (answer->code[0] == '\0') {
+        (void)snprintf(restore->error, sizeof restore->error, "%s", answer->message);
+    } else {
+        (void)snprintf(restore->error, sizeof restore->error, "%s (%s, HTTP %d)", answer->message,
+                       answer->code, answer->http_status);
+    }
+}
+
+/* Returns the JSON of the response, or NULL after a failure. Any thread may call it. */
+static json_t *post(struct restore *restore, struct trilith_client *client, const char *path,
+                    const char *content_type, struct bytes body)
+{
+    const struct trilith_header headers[] = {{"Content-Type", content_type}, {0}};
+    uint64_t deadline_ms = backup_clock_ms() + restore->cli->timeout_ms;
+    struct trilith_answer answer;
+    enum trilith_status status;
+    for (;;) {
+        status =
+            trilith_request(client, "POST", path, body.data, body.count, headers, false, &answer);
+        if (status != TRILITH_UNAVAILABLE || strcmp(answer.code, "not_enabled") == 0 ||
+            atomic_load(&restore->is_failed) || backup_clock_ms() >= deadline_ms) {
+            break;
+        }
+        trilith_answer_clear(&answer);
+        backup_pause();
+    }
+    json_t *root = NULL;
+    if (status == TRILITH_OK) {
+        root = json_loadb((const char *)answer.body, answer.body_bytes, 0, NULL);
+        (void)snprintf(answer.message, sizeof answer.message, "the response is not JSON");
+    }
+    if (root == NULL) note_failure(restore, &answer);
+    trilith_answer_clear(&answer);
+    return root;
+}
+
+/* Sends JSON and reports a failure. The caller owns the result. */
+static json_t *post_json(struct restore *restore, struct trilith_client *client, const char *path,
+                         const char *json)
+{
+    json_t *root = post(restore, client, path, "application/json", bytes_of(json));
+    if (root == NULL) (void)fprintf(stderr, "trilith: restore: %s\n", restore->error);
+    return root;
+}
+
+static bool begin(struct restore *restore, struct trilith_client *client)
+{
+    char hash[BACKUP_HASH_TEXT_BYTES];
+    backup_hash_heads(restore->heads, restore->inputs_count, hash);
+    char body[128];
+    (void)snprintf(body, sizeof body, "{\"backup\":\"%s\"}", hash);
+    json_t *root = post_json(restore, client, "/v1/restore/begin", body);
+    if (root == NULL) return false;
+    unsigned long long count = cli_json_number(root, "groups");
+    json_decref(root);
+    if (count != 1 && count != TABLETS_COUNT) {
+        (void)fprintf(stderr,
+                      "trilith: restore: the cluster has %llu data groups; expected 1 or %u\n",
+                      count, TABLETS_COUNT);
+        return false;
+    }
+    restore->targets_count = (uint32_t)count;
+    return true;
+}
+
+static bool seal_and_end(struct restore *restore, struct trilith_client *client)
+{
+    for (raft_group group = 1; group <= restore->targets_count; group++) {
+        const struct target *target = &restore->targets[group - 1];
+        char path[PATH_BYTES], digest[HASH_TEXT_BYTES], body[160];
+        hash_format(target->digest, digest);
+        (void)snprintf(path, sizeof path, "/v1/restore/seal?group=%" PRIu32, group);
+        (void)snprintf(body, sizeof body,
+                       "{\"rows\":%" PRIu64 ",\"digest\":\"%s\",\"revision\":%" PRIu64 "}",
+                       target->rows_count, digest, restore->revision);
+        json_t *sealed = post_json(restore, client, path, body);
+        if (sealed == NULL) return false;
+        json_decref(sealed);
+    }
+    json_t *ended = post_json(restore, client, "/v1/restore/end", "{}");
+    bool is_ended = ended != NULL;
+    json_decref(ended);
+    return is_ended;
+}
+
+/* ---- rows ---- */
+
+/* A thread of the pool runs this function. */
+static void send_batch(void *context, struct trilith_client *client, void *job)
+{
+    struct restore *restore = context;
+    struct batch *batch = job;
+    char path[PATH_BYTES];
+    (void)snprintf(path, sizeof path, "/v1/restore/rows?group=%" PRIu32, batch->group);
+    if (!atomic_load(&restore->is_failed)) {
+        json_decref(post(restore, client, path, "application/octet-stream",
+                         bytes_make(batch->data, batch->count)));
+    }
+    free(batch);
+}
+
+static void add_row(struct restore *restore, struct bytes env_key, struct bytes row)
+{
+    struct bytes key = bytes_skip(env_key, 1);
+    raft_group group = restore->targets_count > 1 ? tablet_of_key(key) : 1;
+    struct target *target = &restore->targets[group - 1];
+    size_t bytes = snapshot_item_bytes(env_key, row);
+    if (target->batch != NULL && target->batch->count + bytes > BATCH_BYTES_MAX) {
+        client_pool_submit(restore->pool, TL_TAKE(&target->batch));
+    }
+    if (target->batch == NULL) {
+        target->batch = malloc(sizeof *target->batch + TL_MAX(bytes, BATCH_BYTES_MAX));
+        TL_ASSERT(target->batch != NULL);
+        *target->batch = (struct batch){.group = group};
+    }
+    snapshot_item_write(target->batch->data + target->batch->count, env_key, row);
+    target->batch->count += bytes;
+    target->rows_count++;
+    digest_add(&target->digest, row_element(key, row));
+    if (bytes > BATCH_BYTES_MAX) client_pool_submit(restore->pool, TL_TAKE(&target->batch));
+}
+
+static bool add_chunk(void *context, const struct snapshot_chunk *chunk)
+{
+    struct restore *restore = context;
+    if ((restore->chosen[restore->present] >> chunk->group & 1) == 0) return true;
+    struct reader reader = reader_make(chunk->payload);
+    for (uint32_t i = 0; i < chunk->items_count; i++) {
+        struct bytes env_key, value;
+        bool is_item = snapshot_item_read(&reader, &env_key, &value);
+        TL_ASSERT(is_item); /* The reader of the backup has checked the chunk. */
+        if (env_key.data[0] == ENV_KEY_ROW) add_row(restore, env_key, value);
+    }
+    return !atomic_load(&restore->is_failed);
+}
+
+/* A file is checked again, because it may have been overwritten since it was verified. */
+static bool send_input(struct restore *restore, uint32_t index)
+{
+    struct backup_input *input = &restore->inputs[index];
+    if (input->is_file && restore->chosen[index] == 0) return true;
+    if (input->is_file && !backup_input_rewind(input)) return false;
+    const struct backup_head *head = &backup_reader_summary(input->reader)->head;
+    if (memcmp(head, &restore->heads[index], sizeof *head) != 0) {
+        (void)fprintf(stderr, "trilith: restore: %s: the file has changed since it was verified\n",
+                      input->name);
+        return false;
+    }
+    restore->present = index;
+    if (!backup_input_read(input, "restore", add_chunk, restore)) return false;
+    note_revisions(restore, index);
+    return true;
+}
+
+static bool send_rows(struct restore *restore)
+{
+    struct trilith_client *clients[REQUESTS_MAX];
+    for (uint32_t i = 0; i < REQUESTS_MAX; i++) clients[i] = create_client(restore->cli);
+    restore->pool = client_pool_create(clients, REQUESTS_MAX, send_batch, restore);
+    bool is_ok = restore->pool != NULL;
+    if (!is_ok) (void)fprintf(stderr, "trilith: restore: threads cannot be created\n");
+    for (uint32_t i = 0; i < restore->inputs_count && is_ok; i++) is_ok = send_input(restore, i);
+    for (uint32_t i = 0; i < restore->targets_count; i++) {
+        struct batch *batch = TL_TAKE(&restore->targets[i].batch);
+        if (batch != NULL && is_ok) client_pool_submit(restore->pool, TL_TAKE(&batch));
+        free(batch);
+    }
+    client_pool_destroy(TL_TAKE(&restore->pool));
+    for (uint32_t i = 0; i < REQUESTS_MAX; i++) trilith_client_destroy(clients[i]);
+    if (!atomic_load(&restore->is_failed)) return is_ok;
+    (void)fprintf(stderr, "trilith: restore: %s\n", restore->error);
+    return false;
+}
+
+/* ---- the verb ---- */
+
+static bool is_restoring(struct trilith_client *client)
+{
+    struct trilith_answer answer;
+    (void)trilith_request(client, "GET", "/readyz", NULL, 0, NULL, false, &answer);
+    bool is_closed = answer.http_status == 503 && answer.body != NULL &&
+                     strstr((const char *)answer.body, "restor") != NULL;
+    trilith_answer_clear(&answer);
+    return is_closed;
+}
+
+/* Each node learns of the end from group 0, so a client could otherwise still be refused. */
+static void await_endpoints(const struct cli *cli)
+{
+    uint64_t deadline_ms = backup_clock_ms() + cli->timeout_ms;
+    for (const char *at = cli->endpoints; *at != '\0'; at += *at == ',') {
+        char endpoint[CLI_ENDPOINT_BYTES];
+        size_t count = strcspn(at, ",");
+        (void)snprintf(endpoint, sizeof endpoint, "%.*s", (int)count, at);
+        at += count;
+        struct trilith_client *client = trilith_client_create(endpoint, READY_REQUEST_MS);
+        TL_ASSERT(client != NULL); /* main() has accepted the same endpoint. */
+        trilith_client_set_single_attempt(client);
+        bool is_closed;
+        while ((is_closed = is_restoring(client)) && backup_clock_ms() < deadline_ms) {
+            backup_pause();
+        }
+        if (is_closed) {
+            (void)fprintf(stderr,
+                          "trilith: restore: the restore is complete, but %s does not serve "
+                          "clients yet\n",
+                          endpoint);
+        }
+        trilith_client_destroy(client);
+    }
+}
+
+static void print_summary(const struct restore *restore)
+{
+    uint64_t keys_count = 0;
+    for (uint32_t i = 0; i < restore->targets_count; i++) {
+        keys_count += restore->targets[i].rows_count;
+    }
+    if (restore->cli->format == CLI_FORMAT_JSON) {
+        json_t *root = json_pack("{s:I,s:o}", "keys", (json_int_t)keys_count, "missing_groups",
+                                 backup_groups_json(restore->missing));
+        TL_ASSERT(root != NULL);
+        cli_print_json(root);
+        json_decref(root);
+        return;
+    }
+    char groups[BACKUP_GROUPS_TEXT_BYTES] = "";
+    if (restore->missing != 0) backup_format_groups(restore->missing, groups);
+    (void)printf("Restored %" PRIu64 " key%s%s%s.\n", keys_count, keys_count == 1 ? "" : "s",
+                 restore->missing != 0 ? ", without " : "", groups);
+}
+
+static bool restore_cluster(struct restore *restore)
+{
+    if (cli_check_endpoints(restore->cli, "restore") != TRILITH_OK) return false;
+    struct trilith_client *client = create_client(restore->cli);
+    bool is_begun = begin(restore, client);
+    bool is_done = is_begun && send_rows(restore) && seal_and_end(restore, client);
+    trilith_client_destroy(client);
+    if (is_begun && !is_done) {
+        (void)fprintf(stderr, "trilith: restore: the restore is incomplete; repeat it with the "
+                              "same backup, or empty the new cluster to restore another one\n");
+    }
+    return is_done;
+}
+
+int cli_restore(struct cli *cli)
+{
+    struct restore restore = {.cli = cli};
+    bool is_ok = true;
+    for (int i = 0; i < cli->args_count && is_ok; i++) is_ok = open_input(&restore, cli->args[i]);
+    is_ok = is_ok && check_complete(&restore) && verify_and_choose(&restore) &&
+            restore_cluster(&restore);
+    if (is_ok) {
+        await_endpoints(cli);
+        print_summary(&restore);
+    }
+    for (uint32_t i = 0; i < restore.inputs_count; i++) backup_input_close(&restore.inputs[i]);
+    return is_ok ? TRILITH_OK : TRILITH_ERROR;
+}

@@ -1,0 +1,133 @@
+/* verify.c - the input of verify and restore, and the verb verify. */
+
+#include <errno.h>
+#include <inttypes.h>
+#include <jansson.h>
+#include <sys/stat.h>
+#include <time.h>
+
+#include "backup.h"
+
+/* ---- the input ---- */
+
+static bool fail(const struct backup_input *input, const char *reason)
+{
+    (void)fprintf(stderr, "trilith: %s: %s: %s\n", input->verb, input->name, reason);
+    return false;
+}
+
+static bool read_head(struct backup_input *input)
+{
+    backup_reader_destroy(input->reader);
+    input->reader = backup_reader_create(input->in);
+    if (backup_reader_begin(input->reader) == TL_OK) return true;
+    return fail(input, backup_reader_summary(input->reader)->reason);
+}
+
+bool backup_input_open(struct backup_input *out_input, const char *verb, const char *path)
+{
+    bool is_stdin = strcmp(path, "-") == 0;
+    *out_input = (struct backup_input){.verb = verb,
+                                       .name = is_stdin ? "standard input" : path,
+                                       .in = is_stdin ? stdin : fopen(path, "rbe")};
+    struct stat status;
+    if (out_input->in == NULL || fstat(fileno(out_input->in), &status) != 0) {
+        return fail(out_input, strerror(errno));
+    }
+    out_input->start = ftello(out_input->in);
+    out_input->is_file = S_ISREG(status.st_mode) && out_input->start >= 0;
+    if (out_input->is_file && status.st_size > out_input->start) {
+        out_input->bytes = (uint64_t)(status.st_size - out_input->start);
+    }
+    return read_head(out_input);
+}
+
+void backup_input_close(struct backup_input *input)
+{
+    backup_reader_destroy(input->reader);
+    if (input->in != NULL && input->in != stdin) (void)fclose(input->in);
+    *input = (struct backup_input){.in = NULL};
+}
+
+bool backup_input_rewind(struct backup_input *input)
+{
+    TL_ASSERT(input->is_file);
+    if (fseeko(input->in, input->start, SEEK_SET) != 0) return fail(input, strerror(errno));
+    return read_head(input);
+}
+
+bool backup_input_read(struct backup_input *input, const char *what,
+                       bool (*on_chunk)(void *context, const struct snapshot_chunk *chunk),
+                       void *context)
+{
+    const struct backup_summary *summary = backup_reader_summary(input->reader);
+    struct progress progress = progress_begin(0, "%s", what);
+    struct snapshot_chunk chunk;
+    bool is_end = false;
+    enum tl_err err;
+    while ((err = backup_reader_next(input->reader, &chunk, &is_end)) == TL_OK && !is_end) {
+        if (on_chunk != NULL && !on_chunk(context, &chunk)) break;
+        progress_draw_bytes(&progress, summary->bytes,
+                            input->is_file ? input->bytes : backup_estimate_bytes(summary));
+    }
+    progress_clear(&progress);
+    return err == TL_OK ? is_end : fail(input, summary->reason);
+}
+
+/* ---- the verb ---- */
+
+static void print_json(const struct backup_summary *summary)
+{
+    const struct backup_head *head = &summary->head;
+    char id[HASH_TEXT_BYTES];
+    store_id_format(&head->cluster_id, id);
+    json_t *groups = json_array();
+    for (raft_group group = 0; group < BACKUP_GROUPS_MAX; group++) {
+        if ((head->groups >> group & 1) == 0) continue;
+        const struct group_state *state = &summary->states[group];
+        json_t *item =
+            json_pack("{s:I,s:I,s:I,s:I,s:I}", "group", (json_int_t)group, "term",
+                      (json_int_t)state->term, "index", (json_int_t)state->index, "revision",
+                      (json_int_t)state->revision, "rows", (json_int_t)state->rows_count);
+        (void)json_array_append_new(groups, item);
+    }
+    json_t *root = json_pack(
+        "{s:I,s:I,s:s,s:I,s:b,s:o,s:o}", "keys", (json_int_t)backup_keys_count(summary), "bytes",
+        (json_int_t)summary->bytes, "cluster_id", id, "time_us", (json_int_t)head->time_us,
+        "sharded", head->data_groups_count > 1, "groups", groups, "missing_groups",
+        backup_groups_json(backup_all_groups(head) & ~head->groups));
+    TL_ASSERT(root != NULL);
+    cli_print_json(root);
+    json_decref(root);
+}
+
+static void print_text(const struct backup_summary *summary)
+{
+    const struct backup_head *head = &summary->head;
+    char date[64] = "an unknown time";
+    time_t seconds = (time_t)(head->time_us / 1000000u);
+    struct tm parts;
+    if (gmtime_r(&seconds, &parts) != NULL) (void)strftime(date, sizeof date, "%F %T UTC", &parts);
+    uint64_t keys_count = backup_keys_count(summary);
+    (void)printf("The backup of %s is intact and has %" PRIu64 " key%s.\n", date, keys_count,
+                 keys_count == 1 ? "" : "s");
+    uint32_t missing = backup_all_groups(head) & ~head->groups;
+    if (missing == 0) return;
+    char groups[BACKUP_GROUPS_TEXT_BYTES];
+    backup_format_groups(missing, groups);
+    (void)printf("It does not contain %s.\n", groups);
+}
+
+int cli_verify(struct cli *cli)
+{
+    struct backup_input input;
+    bool is_intact = backup_input_open(&input, "verify", cli->args[0]) &&
+                     backup_input_read(&input, "verify", NULL, NULL);
+    if (is_intact && cli->format == CLI_FORMAT_JSON) {
+        print_json(backup_reader_summary(input.reader));
+    } else if (is_intact) {
+        print_text(backup_reader_summary(input.reader));
+    }
+    backup_input_close(&input);
+    return is_intact ? TRILITH_OK : TRILITH_ERROR;
+}
