@@ -21,7 +21,7 @@ release_system_tests = tests/system/api_description.py tests/system/chain.py tes
     tests/system/linear.py tests/system/manual.sh tests/system/one_key_space.py
 TESTS += $(sanitized_system_tests) $(release_system_tests)
 dist_check_SCRIPTS += tests/system/admin_commands.py \
-    tests/system/alerts.py tests/system/api_description.py tests/system/basic.py \
+    tests/system/alerts.py tests/system/api_description.py tests/system/backup.py tests/system/basic.py \
     tests/system/causal.py tests/system/chain.py tests/system/clocks.py tests/system/completion.sh \
     tests/system/containers.py tests/system/crash.py tests/system/crash_points.py \
     tests/system/dashboard.py tests/system/demo.py tests/system/documents.py \
@@ -46,12 +46,12 @@ system-test-needs: $(system_test_needs)
 
 # What CI runs beyond `make check`, each test with the length that it has by itself. Each is a target of its own, so
 # that `make -j` runs tests that wait beside tests that compute. The longest ones begin.
-SYSTEM_TESTS = resharding readiness members admin_commands alerts causal clocks crash demo documents experiments export failover \
+SYSTEM_TESTS = resharding readiness members admin_commands alerts backup causal clocks crash demo documents experiments export failover \
     families growth handover hostile image kvs lab names power_cut quickstart rows shards shards_shown slow_flush \
     snapshot space synced tentative turns upgrade
 # These are not about disks. With the variable MEMORY_DIR, a directory of a tmpfs, they have their data there: their many nodes
 # would keep a disk busy, and a disk that hangs for all nodes at once causes elections and timeouts at any step.
-MEMORY_TESTS = admin_commands alerts causal documents experiments export failover families growth hostile kvs members names \
+MEMORY_TESTS = admin_commands alerts backup causal documents experiments export failover families growth hostile kvs members names \
     readiness resharding shards shards_shown tentative
 $(MEMORY_TESTS:%=system-%): data_place = $${MEMORY_DIR:+TRILITH_TEST_DIR=$$MEMORY_DIR TRILITH_ALLOW_ANY_FS=yes}
 run_test = env $(data_place) $(system_test_environment) $(srcdir)/tests/run
@@ -69,6 +69,9 @@ system-power-cut-planted: $(system_test_needs)
 check-timing: $(system_test_needs)
 	$(system_test_environment) $(srcdir)/tests/system/limits.py
 
+# It prints the rates of backup and restore, and needs 8 GB of disk.
+check-backup: $(system_test_needs)
+	$(system_test_environment) $(srcdir)/tests/system/backup.py --rows 1000000 --only shapes
 check-clocks: $(system_test_needs)
 	$(system_test_environment) $(srcdir)/tests/system/clocks.py --seeds 50
 check-crash: $(system_test_needs)
@@ -123,7 +126,7 @@ check-soak: $(system_test_needs)
 	$(system_test_environment) $(srcdir)/tests/system/soak.py --minutes 10
 check-chain: $(system_test_needs)
 	$(system_test_environment) $(srcdir)/tests/system/chain.py --entries 1000000 --log-retain 1GiB
-.PHONY: system-test-needs check-system check-chain check-clocks check-containers check-crash check-crash-points \
+.PHONY: system-test-needs check-system check-backup check-chain check-clocks check-containers check-crash check-crash-points \
     check-dashboard check-failover check-handover check-hostile check-links check-members check-power-cut \
     check-resharding check-rows check-slow-flush check-snapshot check-soak check-space \
     check-tentative check-timing check-turns check-upgrade soak-power-cut \

@@ -1,0 +1,555 @@
+#!/usr/bin/env python3
+"""Tests trilith backup, verify and restore with real clusters. documents.py runs the procedures of docs/operations.md.
+
+With `--rows 1000000 --only shapes` it is a benchmark: it prints the rates of both directions, the peak memory of the
+command line, and the rate of transactions before and during the backup.
+"""
+
+import argparse
+import base64
+import contextlib
+import glob
+import hashlib
+import http.client
+import http.server
+import json
+import os
+import re
+import resource
+import signal
+import struct
+import subprocess
+import threading
+import time
+
+from urllib.parse import quote
+
+from cluster import Cluster, Fake, program, run_on_terminal, wait_for
+from load import Caller, Load
+
+ACCOUNTS = 48
+RSS_BYTES_MAX = 100 << 20
+VALUE_BYTES_MAX = 2 << 20
+LARGE_VALUES = ["--max-value-size", "2MiB"]
+CHUNK = r"/v1/snapshots/\w+/"
+UNTYPED = "application/octet-stream"
+
+
+# ---- running the command line ----
+
+def command(nodes, *words):
+    return [program("trilith"), "-e", ",".join(n.address for n in nodes) or "127.0.0.1:1", *words]
+
+
+def expect(code, text, nodes, *words, **options):
+    """Runs the command line, and checks its exit code and that one of its outputs contains the text."""
+    done = subprocess.run(command(nodes, *words), capture_output=True, timeout=300, **options)
+    assert done.returncode == code and text.encode() in done.stdout + done.stderr, (
+        words, done.returncode, done.stdout[:300], done.stderr)
+    return done
+
+
+def measure(what, path, nodes, *words):
+    """Runs a command that must succeed, prints its rate, and checks its peak memory."""
+    began, peak = time.monotonic(), 0
+    with subprocess.Popen(command(nodes, *words), stdout=subprocess.DEVNULL, stderr=subprocess.PIPE) as process:
+        while process.poll() is None:
+            with contextlib.suppress(OSError, TypeError), open(f"/proc/{process.pid}/status") as status:
+                peak = int(re.search(r"VmHWM:\s*(\d+)", status.read())[1]) * 1024
+            time.sleep(0.01)
+        assert process.returncode == 0, process.stderr.read()
+    seconds, megabytes = time.monotonic() - began, os.path.getsize(path) / 1e6
+    print(f"{what}: {megabytes:.0f} MB in {seconds:.2f} s, {megabytes / seconds:.0f} MB/s, peak RSS {peak >> 20} MiB", flush=True)
+    with open(program("trilith"), "rb") as file:
+        assert peak < RSS_BYTES_MAX or b"san_init" in file.read(), peak      # Sanitizers need more memory.
+
+
+def verify(path):
+    return json.loads(expect(0, "keys", [], "-o", "json", "verify", path).stdout)
+
+
+def read(path):
+    with open(path, "rb") as file:
+        return file.read()
+
+
+# ---- clusters ----
+
+@contextlib.contextmanager
+def new_cluster(count, *options):
+    """Yields a cluster that waits for a restore."""
+    with Cluster(count, ["--await-restore", *options], start=False) as cluster:
+        for node in cluster.nodes:
+            node.patience = 30
+            node.start()
+        for node in cluster.nodes:
+            wait_for(lambda node=node: is_closed(node), 30, "a node that waits for a restore", node)
+        yield cluster
+
+
+def is_closed(node):
+    try:
+        response = node.request_once("GET", "/v1/kv/any", None, None, 10)
+    except OSError:
+        return False
+    return response.status == 503 and response.json()["error"]["code"] == "restoring" and not node.ready()
+
+
+@contextlib.contextmanager
+def filled_cluster(count, rows, *options):
+    with Cluster(count, options) as cluster:
+        for node in cluster.nodes:
+            node.patience = 30
+        subprocess.run([program("trilith-bench"), "-t", cluster.view, "--fill", "--keys", str(rows)], check=True,
+                       stdout=subprocess.DEVNULL)
+        yield cluster
+
+
+def kill_all(cluster):
+    for node in cluster.nodes:
+        node.process.kill()
+    for node in cluster.nodes:
+        node.wait()
+
+
+class Proxy:
+    """This is an endpoint before a node. Before it forwards the first request whose path matches, it calls `action`. If that
+    returns "drop", the response is lost; if it returns "flip", a bit of the response is changed."""
+
+    def __init__(self, node, pattern, action):
+        proxy, lock = self, threading.Lock()
+        self.has_acted = False
+
+        class Handler(http.server.BaseHTTPRequestHandler):
+            def serve(self):
+                body = self.rfile.read(int(self.headers.get("Content-Length") or 0))
+                effect = None
+                with lock:
+                    if not proxy.has_acted and re.fullmatch(pattern, self.path):
+                        proxy.has_acted = True
+                        effect = action()
+                with contextlib.suppress(OSError, http.client.HTTPException):
+                    response = node.request_once(self.command, self.path, body or None,
+                                                 {"Content-Type": self.headers["Content-Type"]}, 30)
+                    if effect != "drop":
+                        self.send_response(response.status)
+                        self.send_header("Content-Length", str(len(response.body)))
+                        self.end_headers()
+                        self.wfile.write(flip(response.body, len(response.body) // 2) if effect == "flip" else response.body)
+
+            do_GET = do_POST = do_DELETE = serve
+
+            def log_message(self, *_):
+                pass
+
+        class Server(http.server.ThreadingHTTPServer):
+            request_queue_size = 64
+
+        self.server = Server(("127.0.0.1", 0), Handler)
+        self.address = f"127.0.0.1:{self.server.server_port}"
+
+    def __enter__(self):
+        threading.Thread(target=self.server.serve_forever, args=(0.02,), daemon=True).start()
+        return self
+
+    def __exit__(self, kind, *_):
+        self.server.shutdown()
+        self.server.server_close()
+        assert kind is not None or self.has_acted, "no request has matched"
+
+
+# ---- rows ----
+
+def flip(data, at):
+    return data[:at] + bytes([data[at] ^ 4]) + data[at + 1:]
+
+
+def rows_of_file(path, groups=range(1, 25)):
+    """Yields (key, value, content type, revision, version). It follows src/trilith/FORMAT.md, and not the C code."""
+    with open(path, "rb") as file:
+        digest, end = hashlib.sha256(file.read(64)), os.path.getsize(path) - 32
+        while file.tell() < end:
+            length = file.read(4)
+            chunk = file.read(*struct.unpack("<I", length))
+            digest.update(length + chunk)
+            group, items_count = struct.unpack_from("<4xI20xI", chunk)
+            at = 64
+            for _ in range(items_count if group in groups else 0):
+                key_bytes, row_bytes = struct.unpack_from("<HI", chunk, at)
+                key, row = chunk[at + 6:at + 6 + key_bytes], chunk[at + 6 + key_bytes:at + 6 + key_bytes + row_bytes]
+                at += 6 + key_bytes + row_bytes
+                if key[:1] == b"r":
+                    type_bytes, revision, version = struct.unpack_from("<2xH28xQQ", row)
+                    content_type = row[96:96 + type_bytes].decode() or UNTYPED
+                    yield key[1:], row[96 + type_bytes:], content_type, revision, version
+        assert file.read() == digest.digest()
+
+
+def decode(item, name, encoding):
+    return base64.b64decode(item[name]) if item.get(encoding) == "base64" else item[name].encode()
+
+
+def rows_of_node(node, query=""):
+    after = ""
+    while after is not None:
+        page = node.request("GET", f"/v1/kv?limit=1000&content_types=1{query}{after}").json()
+        for item in page["items"]:
+            yield (decode(item, "key", "key_encoding"), decode(item, "value", "encoding"), item.get("content_type") or UNTYPED,
+                   item["revision"], item["version"])
+        after = page["next"] and "&after=" + quote(decode(page, "next", "next_encoding"), safe="")
+
+
+def summary(rows):
+    """Returns the number of rows and a hash that does not depend on their order."""
+    count = total = 0
+    for row in rows:
+        count, total = count + 1, total + hash(row)
+    return count, total
+
+
+class Teller(Caller):
+    """This client moves amounts between the two keys of an account in transactions, so the sum of each account is 0."""
+
+    def __init__(self, cluster, number):
+        super().__init__(cluster, number, seed=1)
+        self.revision = 0
+
+    def run(self):
+        while not self.stop_now.is_set():
+            account, amount = self.random.randrange(ACCOUNTS), self.random.randrange(1, 1000)
+            # The two keys are at opposite ends of the table, and thus in different chunks.
+            steps = [{"op": "incr", "key": f"{side}{{{account}}}", "by": by} for side, by in (("a", amount), ("z", -amount))]
+            response = self.request("POST", "/v1/txn", json.dumps({"then": steps}), {"Content-Type": "application/json"})
+            if response.status == 200:
+                self.operations += 1
+                self.revision = max(self.revision, response.json()["revision"])
+
+
+@contextlib.contextmanager
+def transfers(cluster):
+    """Yields the clients, and a function that waits for further transactions and returns how many there have been."""
+    tellers = [Teller(cluster, i) for i in range(4)]
+
+    def done(more=0):
+        wanted = sum(t.operations for t in tellers) + more
+        wait_for(lambda: sum(t.operations for t in tellers) >= wanted, 30, "transactions")
+        return sum(t.operations for t in tellers)
+
+    for teller in tellers:
+        teller.start()
+    try:
+        yield tellers, done
+    finally:
+        for teller in tellers:
+            teller.stop_now.set()
+        for teller in tellers:
+            teller.join(30)
+
+
+def check_sums(path):
+    balances = {key: int(value) for key, value, *_ in rows_of_file(path) if re.fullmatch(rb"[az]\{\d+\}", key)}
+    assert balances and all(balances[b"a" + key[1:]] + balances[b"z" + key[1:]] == 0 for key in balances), balances
+
+
+def check_restored(cluster, wanted, highest_revision):
+    """Checks the rows, old ETags and new revisions. It leaves the rows as they were."""
+    assert not any(is_closed(node) for node in cluster.nodes)
+    node = cluster.nodes[-1]
+    assert summary(rows_of_node(node)) == wanted
+    for account in range(ACCOUNTS):
+        response = node.put(f"new%7B{account}%7D", "1")
+        assert response.status == 201 and response.revision > highest_revision, (response, highest_revision)
+        assert node.request("DELETE", f"/v1/kv/new%7B{account}%7D").status in (200, 204)
+
+
+# ---- tests ----
+
+def back_up_under_load(cluster, path, rows):
+    """Returns the highest revision that the cluster has given out, also after the backup."""
+    node = cluster.nodes[0]
+    with transfers(cluster) as (tellers, done):
+        began, first = time.monotonic(), done()
+        second = done(max(300, rows // 100))
+        before = (second - first) / (time.monotonic() - began)
+        last = node.put("last", str(second)).revision
+        began, first = time.monotonic(), done()
+        measure("backup", path, cluster.nodes, "backup", path)
+        print(f"transactions per second: {before:.0f} before, {(done() - first) / (time.monotonic() - began):.0f} during the backup")
+        done(50)
+    assert (b"last", last) in ((key, revision) for key, _, _, revision, _ in rows_of_file(path))
+    check_sums(path)
+    return max(t.revision for t in tellers)
+
+
+def test_shapes(rows):
+    """The rows go from three nodes to a sharded cluster, from there to three nodes, and through a pipe to one node."""
+    with filled_cluster(3, rows, *LARGE_VALUES) as old:
+        node, path = old.nodes[0], os.path.join(old.dir, "backup")
+        for key, value, headers in ((b"\x00\xff\r\n", b"\xfe\x00", {}), (b"k" * 480, os.urandom(VALUE_BYTES_MAX), {}),
+                                    (b"empty", b"", {"Content-Type": "text/plain", "Idempotency-Key": "record"}),
+                                    (b"large", b"x" * 300000, {"Content-Type": "text/" + "x" * 250})):
+            assert node.put(quote(key, safe=""), value, headers).status == 201
+        stale, fresh = (node.put("etag", value).headers["ETag"] for value in "12")
+        highest = back_up_under_load(old, path, rows)
+        kill_all(old)
+        wanted = summary(rows_of_file(path))
+        assert verify(path)["keys"] == wanted[0] > rows and os.stat(path).st_mode & 0o777 == 0o600
+        with new_cluster(4, "--shards", "2") as sharded:
+            measure("restore into 4 nodes with 2 shards", path, sharded.nodes, "restore", path)
+            check_restored(sharded, wanted, highest)
+            assert sharded.nodes[0].put("etag", "3", {"If-Match": stale}).status == 412
+            assert sharded.nodes[0].put("etag", "3", {"If-Match": fresh}).status == 200
+            highest = back_up_under_load(sharded, path, rows)
+        wanted = summary(rows_of_file(path))
+        with new_cluster(3) as three:
+            measure("restore into 3 nodes", path, three.nodes, "restore", path)
+            check_restored(three, wanted, highest)
+            with new_cluster(1) as single:
+                with subprocess.Popen(command(three.nodes, "backup", "-"), stdout=subprocess.PIPE) as backup:
+                    expect(0, f"Restored {wanted[0]} keys.", single.nodes, "restore", "-", stdin=backup.stdout)
+                assert backup.returncode == 0
+                check_restored(single, wanted, highest)
+
+
+def check_bad_files(good, path, new):
+    """A bad file causes no request, and a bad pipe leaves the cluster closed."""
+    cases = [(b"", "empty"), (b'{"keys":0}\n' * 9, "not a backup"), (flip(good, 33), "damaged"), (good[:-1], "truncated"),
+             (good[:len(good) // 2], "truncated"), (flip(good, len(good) // 2), "damaged"),
+             (flip(good, len(good) - 1), "SHA-256"), (good + b"\n", "more data follows")]
+    fake = Fake(lambda *_: None)
+    for data, reason in cases:
+        with open(path, "wb") as file:
+            file.write(data)
+        expect(1, reason, [], "verify", path)
+        expect(1, reason, [fake], "restore", path)
+    fake.close()
+    assert not fake.asked
+    for data, reason in cases:
+        expect(1, reason, [], "verify", "-", input=data)
+        expect(1, reason, new.nodes, "restore", "-", input=data)
+        assert is_closed(new.nodes[0])
+
+
+def check_bad_output(old, path):
+    """A failed backup keeps the old file and frees its snapshots, of which a node holds only two."""
+    good = read(path)
+    expect(1, "No space left", old.nodes, "backup", "/dev/full")
+    expect(1, "File too large", old.nodes, "backup", path,
+           preexec_fn=lambda: resource.setrlimit(resource.RLIMIT_FSIZE, (len(good) // 2,) * 2))
+    expect(1, "No such file", old.nodes, "backup", path + ".d/backup")
+    for _ in range(2):
+        with subprocess.Popen(command(old.nodes, "backup", "-"), stdout=subprocess.PIPE, stderr=subprocess.PIPE) as backup:
+            backup.stdout.read(100000)
+            backup.stdout.close()
+            assert b"Broken pipe" in backup.stderr.read() and backup.wait() == 1
+        started = threading.Event()
+        with Proxy(old.nodes[0], CHUNK + "2", lambda: started.wait() and backup.terminate()) as proxy:
+            backup = subprocess.Popen(command([proxy], "backup", path))
+            started.set()
+            assert backup.wait(60) == -signal.SIGTERM
+    assert read(path) == good and not glob.glob(path + ".part*")
+    done, shown = run_on_terminal(command(old.nodes, "--timeout", "5", "backup", "/dev/null"))
+    assert done.returncode == 0 and re.search(r"\rbackup +\[.*\] +\d+ % +[\d.]+ MB, [\d.]+ MB/s", shown), shown
+
+
+def test_bad_input(_):
+    with filled_cluster(1, 8000) as old, new_cluster(1) as new:
+        path, other = os.path.join(old.dir, "backup"), os.path.join(old.dir, "other")
+        expect(0, "Saved 8000 keys", old.nodes, "backup", path)
+        wanted = summary(rows_of_node(old.nodes[0]))
+        check_bad_output(old, path)
+        check_bad_files(read(path), other, new)
+        expect(1, "not_empty", old.nodes, "restore", path)
+        assert summary(rows_of_node(old.nodes[0])) == wanted
+        expect(0, "Saved", old.nodes, "backup", other)
+        expect(1, "not_empty", new.nodes, "restore", other)     # The damaged pipes have begun to restore the first backup.
+        expect(1, "only once", new.nodes, "restore", path, "-", input=read(other))
+        expect(0, "Restored 8000 keys.", new.nodes, "restore", path)
+        check_restored(new, wanted, 8000)
+        expect(1, "not_empty", new.nodes, "restore", path)
+        expect(0, "Saved", new.nodes, "backup", other)
+        expect(1, "different clusters", new.nodes, "restore", path, other)
+        good = read(path)
+        with Proxy(old.nodes[0], CHUNK + "2", old.nodes[0].kill) as proxy:
+            expect(5, "group 1 made no progress", [proxy], "--timeout", "1", "backup", path)
+        assert read(path) == good and not glob.glob(path + ".part*")
+
+
+def test_failed_source(_):
+    with filled_cluster(3, 8000) as old:
+        path = os.path.join(old.dir, "backup")
+        node, other = old.followers()
+
+        def fail():
+            node.kill()
+            assert other.put("changed", "1").status in (200, 201)
+
+        for effect in ("drop", "flip"):
+            with Proxy(node, CHUNK + "2", lambda effect=effect: effect) as proxy:
+                data = expect(0, "Saved 8000 keys", [proxy], "backup", "-").stdout
+            expect(0, "8000 keys", [], "verify", "-", input=data)
+        with Proxy(node, CHUNK + "2", fail) as proxy:
+            expect(0, "Saved 8001 keys", [proxy], "backup", path)
+        assert summary(rows_of_file(path)) == summary(rows_of_node(other)) and verify(path)["keys"] == 8001
+        old.wait_ready([node.start()])
+        with Proxy(node, CHUNK + "2", fail) as proxy:
+            data = expect(5, "a pipe cannot be rewound", [proxy], "backup", "-").stdout
+        expect(1, "truncated", [], "verify", "-", input=data)
+
+
+def test_failed_target(_):
+    with filled_cluster(1, 8000) as old, new_cluster(3) as new:
+        path = os.path.join(old.dir, "backup")
+        expect(0, "Saved", old.nodes, "backup", path)
+        kill_all(old)
+        with subprocess.Popen(command(new.nodes, "restore", "-"), stdin=subprocess.PIPE) as restore:
+            restore.stdin.write(read(path)[:-100])
+            wait_for(lambda: new.data_group(new.nodes[0])["rows"] > 0, 30, "the first rows")
+            restore.kill()
+            with contextlib.suppress(BrokenPipeError):
+                restore.stdin.close()
+        with Proxy(new.nodes[0], "/v1/restore/seal.*", lambda: kill_all(new)) as proxy:
+            expect(1, "the restore is incomplete", [proxy], "--timeout", "2", "restore", path)
+        for node in new.nodes:
+            node.start()
+        wait_for(lambda: all(map(is_closed, new.nodes)), 30, "a closed cluster")
+        leader = new.leader()
+        with Proxy(leader, "/v1/restore/rows.*", leader.kill) as proxy:
+            expect(0, "Restored 8000 keys.", [proxy, *new.nodes], "restore", path)
+        new.wait_ready([leader.start()])
+        check_restored(new, summary(rows_of_file(path)), 8000)
+
+
+def files_of(directory):
+    """Returns the hashes of all files except the lock, into which every user writes its process id."""
+    return {path: os.path.isfile(path) and hashlib.sha256(read(path)).digest()
+            for path in glob.glob(directory + "/**", recursive=True) if path != directory + "/lock"}
+
+
+def back_up_directory(node, code=0, text="Saved", suffix=".backup"):
+    """Returns the path of the backup."""
+    temporary, files = node.dir + ".tmp", files_of(node.dir)
+    os.makedirs(temporary, exist_ok=True)
+    expect(code, text, [], "backup", "--dir", node.dir, node.dir + suffix, env={**os.environ, "TMPDIR": temporary})
+    assert files_of(node.dir) == files and not os.listdir(temporary)
+    return node.dir + suffix
+
+
+def log_ends(node):
+    groups = json.loads(expect(0, "groups", [], "-o", "json", "inspect", node.dir).stdout)["groups"]
+    return {g["group"]: (g["last_term"], g["last"]) for g in groups}
+
+
+def test_lost_majority(_):
+    with filled_cluster(3, 2000) as old:
+        earlier = os.path.join(old.dir, "earlier")
+        expect(3, "in use", [], "backup", "--dir", old.nodes[0].dir, earlier)
+        expect(3, "", [], "backup", "--dir", old.dir, earlier)
+        assert not glob.glob(earlier + "*")
+        with Load(old) as load:
+            expect(0, "Saved", old.nodes, "backup", earlier)
+            acked = load.acked
+            wait_for(lambda: load.acked > acked + 500, 30, "writes")
+            kill_all(old)
+        # The longest log has every acknowledged write, so the clients know what must be restored.
+        survivor = max(old.nodes, key=lambda node: log_ends(node)[1])
+        for node in old.nodes:
+            if node is not survivor:
+                node.empty()
+        path = back_up_directory(survivor)
+        assert {g["group"]: (g["term"], g["index"]) for g in verify(path)["groups"]} == log_ends(survivor)
+        expect(1, "TMPDIR", [], "backup", "--dir", survivor.dir, path, env={**os.environ, "TMPDIR": old.dir + "/none"})
+        expect(1, "TMPDIR", [], "backup", "--dir", survivor.dir, path, env={**os.environ, "TMPDIR": old.dir},
+               preexec_fn=lambda: resource.setrlimit(resource.RLIMIT_FSIZE, (200000,) * 2))
+        with new_cluster(1) as new:
+            expect(0, "Restored", new.nodes, "restore", earlier, path, earlier)
+            load.check(new.nodes[0])
+            assert summary(rows_of_node(new.nodes[0])) == summary(rows_of_file(path))
+
+
+def damage_table(node, group, change):
+    (path,) = glob.glob(f"{node.dir}/kv.{group}.*/data.mdb")
+    data = read(path)
+    with open(path, "wb") as file:
+        file.write(change(data))
+
+
+def check_stuck_reader(node, group):
+    """Opening a FIFO in place of a table blocks, so the test can crash the process that reads it, or interrupt the command."""
+    (table,), path = glob.glob(f"{node.dir}/kv.{group}.*/data.mdb"), node.dir + ".crashed"
+    os.unlink(table)
+    os.mkfifo(table)
+
+    def stuck_child():
+        with contextlib.suppress(OSError, ValueError):
+            if glob.glob(f"{node.dir}.tmp/*/{group}"):
+                child = int(read(f"/proc/{backup.pid}/task/{backup.pid}/children"))
+                return b"log/data.mdb" in read(f"/proc/{child}/maps") and b") S " in read(f"/proc/{child}/stat") and child
+        return None
+
+    for is_crash in (False, True):
+        with subprocess.Popen(command([], "backup", "--dir", node.dir, path), stderr=subprocess.PIPE,
+                              env={**os.environ, "TMPDIR": node.dir + ".tmp"},
+                              preexec_fn=lambda: resource.setrlimit(resource.RLIMIT_CORE, (0, 0))) as backup:
+            try:
+                wait_for(stuck_child, 30, "the reader of the table")
+                if is_crash:
+                    os.kill(stuck_child(), signal.SIGSEGV)
+                else:
+                    backup.terminate()
+                error = backup.communicate(timeout=60)[1]
+            finally:
+                backup.kill()
+        assert backup.returncode == (1 if is_crash else -signal.SIGTERM) and (b"has crashed" in error) == is_crash, error
+        assert glob.glob(path + "*") == [path] * is_crash and not os.listdir(node.dir + ".tmp")
+    assert group in verify(path)["missing_groups"]
+
+
+def test_lost_shard(_):
+    with filled_cluster(6, 2000, "--shards", "2") as old:
+        shards = old.nodes[0].request("GET", "/v1/cluster").json()["shards"]
+        first, second = ([n for n in old.nodes if n.address in shard["members"]] for shard in shards)
+        # Two of three replicas have every acknowledged write between them.
+        survivors, tablets = first[:2] + second[:2], shards[0]["tablets"]
+        assert first[0].put("changed", "1").status == 201
+        whole = os.path.join(old.dir, "whole")
+        expect(0, "Saved 2001 keys", survivors[:1], "backup", whole)     # It also flushes the tables of this node.
+        kill_all(old)
+        paths = [back_up_directory(node) for node in survivors]
+        assert verify(paths[0])["missing_groups"] == shards[1]["tablets"]
+        with new_cluster(1) as new:
+            expect(1, "no backup contains groups 13-24", new.nodes, "restore", *paths[:2])
+            expect(0, "Restored 2001 keys.", new.nodes, "restore", *paths)
+            check_restored(new, summary(rows_of_file(whole)), 2000)
+            kill_all(new)                                               # Its log now has the entries of a restore.
+            assert summary(rows_of_file(back_up_directory(new.nodes[0]))) == summary(rows_of_file(whole))
+
+        check_stuck_reader(second[0], shards[1]["tablets"][0])
+        damage_table(first[0], tablets[0], lambda data: data.replace(b"bench/", b"bemch/"))
+        damage_table(first[0], tablets[1], lambda data: data[:8192] + b"\x02\x7f" * (len(data) // 2 - 4096))
+        good = read(paths[0])
+        back_up_directory(first[0], 1, "does not replace")
+        assert read(paths[0]) == good
+        partial = back_up_directory(first[0], 1, f"group {tablets[0]} is left out", ".partial")
+        assert verify(partial)["missing_groups"] == tablets[:2] + shards[1]["tablets"]
+        with new_cluster(1, "--shards", "1") as new:
+            expect(0, "keys, without groups 13-24.", new.nodes, "restore", "--allow-missing", partial,
+                   back_up_directory(first[2]), paths[1])
+            check_restored(new, summary(rows_of_file(whole, tablets)), 2000)
+
+
+def main():
+    tests = {name.removeprefix("test_"): test for name, test in globals().items() if name.startswith("test_")}
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--rows", type=int, default=10000, help="the number of rows of 256 bytes in the test `shapes`")
+    parser.add_argument("--only", choices=tests, help="run only this test")
+    arguments = parser.parse_args()
+    for name, test in tests.items():
+        if arguments.only in (None, name):
+            began = time.monotonic()
+            test(arguments.rows)
+            print(f"backup: {name}: ok in {time.monotonic() - began:.1f} s", flush=True)
+
+
+if __name__ == "__main__":
+    main()
