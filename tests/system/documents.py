@@ -6,7 +6,7 @@ A page says in comments what its commands need, <!-- test: DIRECTIVE ARGUMENT...
 Setting. A command that nothing is said about fails the test. Each command line of `trilithd` is run, too: its nodes have to
 form a cluster.
 
-Numbers may differ, and which node has a role. Those of exports, imports and requests with an Idempotency-Key may not.
+Numbers may differ, and which node has a role. Those of exports, imports, restores and requests with an Idempotency-Key may not.
 """
 
 import argparse
@@ -17,6 +17,7 @@ import json
 import os
 import re
 import shlex
+import shutil
 import subprocess
 import sys
 import tempfile
@@ -27,7 +28,7 @@ from namespaces import enter, run
 
 DATA = "/var/lib"                     # below it the pages have their directories
 DIRECTIVE = re.compile(r"<!-- test: (.*) -->")
-EXACT = re.compile(r"trilith .*\b(export|import)\b|^tail |Idempotency-Key")
+EXACT = re.compile(r"trilith .*\b(export|import|restore)\b|^tail |Idempotency-Key")
 # Commands without a prompt, and the JSON of the answer, where the next fence has it.
 FENCE = re.compile(r"^```(\w*)\n(.*?)^```\n(?:(?=```json\n(.*?)^```))?", re.DOTALL | re.MULTILINE)
 
@@ -48,7 +49,7 @@ class Nodes:
         self.directory = tempfile.mkdtemp(prefix="nodes-", dir=DATA)
 
     def start(self, which):
-        """Returns when they are ready."""
+        """Returns when they are ready, or wait for a restore."""
         for i in which:
             with open(f"{self.directory}/{i + 1}.log", "ab") as log:
                 self.processes[i] = subprocess.Popen(
@@ -69,7 +70,8 @@ class Nodes:
         try:
             connection = http.client.HTTPConnection(self.addresses[i], timeout=10)
             connection.request("GET", "/readyz")
-            return connection.getresponse().status == 200
+            response = connection.getresponse()
+            return response.status == 200 or ("--await-restore" in self.options and b"restor" in response.read())
         except OSError:
             return False
 
@@ -110,6 +112,18 @@ class Setting:
 
     def start(self, *numbers):
         self.clusters[0].start([int(number) - 1 for number in numbers])
+
+    def directory(self, number, path):
+        """Gives the data directory of a node of the first cluster the name that the page uses."""
+        if os.path.islink(path):
+            os.unlink(path)
+        os.symlink(f"{self.clusters[0].directory}/{number}", path)
+
+    def lose(self, *numbers):
+        """Kills nodes of the first cluster, and deletes their data directories."""
+        self.kill(*numbers)
+        for number in numbers:
+            shutil.rmtree(f"{self.clusters[0].directory}/{number}")
 
     def put(self, *pairs):
         """Each key is followed by its value."""

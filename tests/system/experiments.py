@@ -27,7 +27,7 @@ PATIENCE_S = 30
 PR_SET_CHILD_SUBREAPER = 36
 CODES = re.compile(r"\x1b\[[0-9;]*[mK]")       # colours, and the end of a line deleted
 CHANGES = re.compile(r"-X|-d |scripts/lab (?!exec)|docker (?!exec)|partition\.sh|reconnect\.sh| put | fault (?!print)"
-                     "|leader transfer|members (add|remove)|import|sleep")
+                     "|leader transfer|members (add|remove)|import|backup |restore|sleep")
 SHOWS_STATE = re.compile(r"trilith status|/admin/status|/v1/log|/v1/cluster")
 NODES = [f"node{i}:8080" for i in range(1, 6)]
 
