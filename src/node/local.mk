@@ -23,7 +23,8 @@ libnode_a_SOURCES = src/node/cluster/birth.c src/node/cluster/change.c src/node/
 
 if HAVE_CRITERION
 check_PROGRAMS += tests/unit/test_node
-tests_unit_test_node_SOURCES = tests/lib/lmdb_fault.c tests/lib/tmpdir.c \
+tests_unit_test_node_SOURCES = tests/unit/node/test_node_repair.c \
+    tests/lib/lmdb_fault.c tests/lib/tmpdir.c \
     tests/unit/node/node_cluster.c tests/unit/node/test_log_time.c \
     tests/unit/node/test_node_admin.c tests/unit/node/test_node_birth.c \
     tests/unit/node/test_node_digest.c tests/unit/node/test_node_fetch.c \

@@ -91,7 +91,7 @@ static enum tl_err check_key(const struct table *table, const MDB_val *key, cons
                              struct tl_fault *fault)
 {
     if (env_key_is_right(bytes_of_val(key), bytes_of_val(value))) return TL_OK;
-    return table_corrupt(table, 0, "a key fails its checksum", fault);
+    return table_corrupt(table, 0, "a key fails its checksum, or is of no known kind", fault);
 }
 
 /* Moves the cursor to `env_key` and returns its value. One damaged key can lead a binary search to
@@ -247,32 +247,38 @@ static uint64_t bytes_of_pages(const MDB_stat *stat)
     return (stat->ms_branch_pages + stat->ms_leaf_pages + stat->ms_overflow_pages) * stat->ms_psize;
 }
 
-static uint64_t bytes_of_file(MDB_env *env, const MDB_stat *stat)
+/* Records the sizes of the table after a commit, or at open. */
+static int note_sizes(struct table *table, const MDB_stat *stat)
 {
     MDB_envinfo info;
-    int rc = mdb_env_info(env, &info);
-    TL_ASSERT(rc == MDB_SUCCESS); /* it fails only for a null pointer */
-    return ((uint64_t)info.me_last_pgno + 1) * stat->ms_psize;
+    int rc = mdb_env_info(table->env, &info);
+    if (rc != MDB_SUCCESS) return rc;
+    table->leaf_pages = stat->ms_leaf_pages;
+    table->data_bytes = bytes_of_pages(stat);
+    table->file_bytes = ((uint64_t)info.me_last_pgno + 1) * stat->ms_psize;
+    return MDB_SUCCESS;
 }
 
 /* LMDB does not reveal the address of its map. But the first key is in the map, and each page
  * begins with its number. */
-static void find_map(struct table *table, MDB_txn *txn, size_t page_bytes)
+static int find_map(struct table *table, MDB_txn *txn, size_t page_bytes)
 {
     MDB_envinfo info;
     MDB_cursor *cursor = NULL;
-    if (mdb_env_info(table->env, &info) != MDB_SUCCESS) return;
-    if (mdb_cursor_open(txn, table->dbi, &cursor) != MDB_SUCCESS) return;
+    int rc = mdb_env_info(table->env, &info);
+    if (rc == MDB_SUCCESS) rc = mdb_cursor_open(txn, table->dbi, &cursor);
+    if (rc != MDB_SUCCESS) return rc;
     MDB_val key;
     MDB_val value;
-    if (mdb_cursor_get(cursor, &key, &value, MDB_FIRST) == MDB_SUCCESS) {
-        const uint8_t *page = (const uint8_t *)key.mv_data - (uintptr_t)key.mv_data % page_bytes;
-        size_t number;
-        memcpy(&number, page, sizeof number);
-        table->map.begin = (uintptr_t)page - number * page_bytes;
-        table->map.bytes = info.me_mapsize;
-    }
+    rc = mdb_cursor_get(cursor, &key, &value, MDB_FIRST);
     mdb_cursor_close(cursor);
+    if (rc != MDB_SUCCESS) return rc;
+    const uint8_t *page = (const uint8_t *)key.mv_data - (uintptr_t)key.mv_data % page_bytes;
+    size_t number;
+    memcpy(&number, page, sizeof number);
+    table->map.begin = (uintptr_t)page - number * page_bytes;
+    table->map.bytes = info.me_mapsize;
+    return MDB_SUCCESS;
 }
 
 /* Checks the content of the env and loads its state. */
@@ -294,11 +300,12 @@ static enum tl_err table_load(struct table *table, struct tl_fault *out_fault)
     }
     struct bytes conf;
     if (err == TL_OK) err = read_state(table, txn, &table->state, &conf, out_fault);
-    if (err == TL_OK) find_map(table, txn, stat.ms_psize);
+    if (err == TL_OK) {
+        rc = find_map(table, txn, stat.ms_psize);
+        if (rc == MDB_SUCCESS) rc = note_sizes(table, &stat);
+        if (rc != MDB_SUCCESS) err = table_fail(table, rc, "measuring the table", out_fault);
+    }
     mdb_txn_abort(txn); /* the unnamed database's handle stays valid */
-    table->leaf_pages = stat.ms_leaf_pages;
-    table->data_bytes = bytes_of_pages(&stat);
-    table->file_bytes = bytes_of_file(table->env, &stat);
     return err;
 }
 
@@ -477,14 +484,15 @@ static enum tl_err flush_rows(struct flush *flush, const struct generation *gene
 }
 
 static enum tl_err flush_steps(struct table *table, const struct generation *generation,
-                               MDB_stat *out_stat, struct tl_fault *out_fault)
+                               struct tl_fault *out_fault)
 {
     struct flush flush = {.table = table, .fault = out_fault};
     int rc = mdb_txn_begin(table->env, NULL, 0, &flush.txn);
     if (rc != MDB_SUCCESS) {
         return table_fail(table, rc, "mdb_txn_begin", out_fault);
     }
-    enum tl_err err = flush_rows(&flush, generation, out_stat);
+    MDB_stat stat;
+    enum tl_err err = flush_rows(&flush, generation, &stat);
     if (err != TL_OK) {
         mdb_txn_abort(flush.txn);
         return err;
@@ -493,6 +501,10 @@ static enum tl_err flush_steps(struct table *table, const struct generation *gen
     rc = mdb_txn_commit(flush.txn);
     if (rc != MDB_SUCCESS) {
         return table_fail(table, rc, "mdb_txn_commit", out_fault);
+    }
+    rc = note_sizes(table, &stat);
+    if (rc != MDB_SUCCESS) {
+        return table_fail(table, rc, "measuring the table", out_fault);
     }
     return lmdb_env_check_named(table->env, table->dir, table->group, out_fault);
 }
@@ -509,17 +521,13 @@ enum tl_err table_flush(struct table *table, const struct generation *generation
         tl_fault_set(out_fault, table->dir, table->group, 0, "an earlier flush failed");
         return table->latched;
     }
-    MDB_stat stat;
     table_map_set_written(&table->map);
-    table->latched = flush_steps(table, generation, &stat, out_fault);
+    table->latched = flush_steps(table, generation, out_fault);
     table_map_set_written(NULL);
     if (table->latched != TL_OK) {
         return table->latched;
     }
     table->state = *generation_final(generation);
-    table->leaf_pages = stat.ms_leaf_pages;
-    table->data_bytes = bytes_of_pages(&stat);
-    table->file_bytes = bytes_of_file(table->env, &stat);
     return TL_OK;
 }
 
@@ -593,7 +601,10 @@ enum tl_err table_reader_begin(struct table_reader *reader, raft_index *out_inde
     }
     reader->is_begun = true;
     rc = mdb_cursor_renew(reader->txn, reader->cursor);
-    TL_ASSERT(rc == MDB_SUCCESS); /* it fails only for a transaction that is not usable */
+    if (rc != MDB_SUCCESS) {
+        table_reader_end(reader);
+        return table_fail(reader->table, rc, "mdb_cursor_renew", out_fault);
+    }
     /* The index cannot be cached under mdb_txn_id(). mdb_txn_renew() takes the id first and copies
      * the meta page afterwards, so a thread that is preempted in between for two commits sees the
      * later data under the earlier id. */
@@ -760,13 +771,18 @@ enum tl_err table_cursor_next(struct table_cursor *cursor, struct tl_fault *out_
     return cursor_move(cursor, val_of(cursor->env_key), op, out_fault);
 }
 
-bool table_cursor_is_reachable(const struct table_cursor *cursor)
+enum tl_err table_cursor_check_lookup(const struct table_cursor *cursor, struct tl_fault *out_fault)
 {
     TL_ASSERT(cursor->is_there);
     MDB_val key = val_of(cursor->env_key);
     MDB_val value;
     int rc = mdb_get(cursor->reader->txn, cursor->reader->table->dbi, &key, &value);
-    return rc == MDB_SUCCESS && value.mv_data == cursor->value.data;
+    const struct table_reader *reader = cursor->reader;
+    if (rc == MDB_SUCCESS && value.mv_data == cursor->value.data) return TL_OK;
+    if (rc != MDB_SUCCESS && rc != MDB_NOTFOUND) {
+        return table_fail(reader->table, rc, "mdb_get", out_fault);
+    }
+    return table_corrupt(reader->table, reader->index, "a lookup does not find an item", out_fault);
 }
 
 void table_cursor_close(struct table_cursor *cursor)

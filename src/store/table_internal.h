@@ -61,9 +61,10 @@ TL_MUST_CHECK enum tl_err table_cursor_open(struct table_cursor *cursor,
 /* Moves to the next key, in reverse to the one before. */
 TL_MUST_CHECK enum tl_err table_cursor_next(struct table_cursor *cursor,
                                             struct tl_fault *out_fault);
-/* Returns whether a lookup from the root finds the item at the cursor. A cursor that moves never
+/* Checks that a lookup from the root finds the item at the cursor. A cursor that moves never
  * compares the keys of branch pages, so it does not notice damage in them. */
-bool table_cursor_is_reachable(const struct table_cursor *cursor);
+TL_MUST_CHECK enum tl_err table_cursor_check_lookup(const struct table_cursor *cursor,
+                                                    struct tl_fault *out_fault);
 void table_cursor_close(struct table_cursor *cursor);
 
 #endif

@@ -62,11 +62,8 @@ static enum tl_err check_item(struct table_check *check, struct tl_fault *out_fa
     const char *reason = NULL;
     enum tl_err err = table_sums_add(&check->sums, cursor->env_key, cursor->value, &reason);
     if (err != TL_OK) return fail_item(check, err, reason, out_fault);
-    if (!table_cursor_is_reachable(cursor)) {
-        return fail_item(check, TL_ERR_CORRUPT, "a lookup does not find an item", out_fault);
-    }
     check->items_done++;
-    return TL_OK;
+    return table_cursor_check_lookup(cursor, out_fault);
 }
 
 enum tl_err table_check_step(struct table_check *check, uint64_t bytes_max, bool *out_is_done,

@@ -192,7 +192,8 @@ static void try_conf(struct bytes source)
     }
     TL_ASSERT(raft_conf_is_right(&conf));
     if (source.data[1] != 0) { /* no genesis */
-        expect_payload(source, conf_entry_create(&conf));
+        expect_payload(source,
+                       conf_entry_create_first(&conf, (uint8_t)conf_payload_formats(source)));
     }
 }
 

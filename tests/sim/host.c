@@ -557,7 +557,6 @@ void host_start(struct sim *sim, struct sim_node *node)
     node->knows_count = 0;
     node->timers_past = 0;
     node->has_failed = false;
-    node->has_met_damage = false;
     node->hangs_until_ns = 0;
     memset(node->groups, 0, sizeof node->groups);
     memset(node->promises, 0, sizeof node->promises);

@@ -145,13 +145,13 @@ enum tl_err mem_disk_damaged(struct mem_disk *disk, raft_group group, raft_index
     return TL_ERR_CORRUPT;
 }
 
-static bool table_has_damage(const struct mem_table *table)
+bool mem_table_has_damage(const struct mem_table *table)
 {
     const struct mem_table_version *version = table->current;
     for (size_t i = 0; version != NULL && i < version->items_count; i++) {
         if (version->items[i].is_damaged) return true;
     }
-    return false;
+    return table->is_marked_damaged;
 }
 
 bool mem_disk_has_damage(const struct mem_disk *disk)
@@ -160,7 +160,7 @@ bool mem_disk_has_damage(const struct mem_disk *disk)
         if (disk->logs[g].damaged != NULL || disk->logs[g].is_head_damaged) return true;
     }
     for (uint32_t i = 0; i < disk->tables_count; i++) {
-        if (table_has_damage(&disk->tables[i])) return true;
+        if (mem_table_has_damage(&disk->tables[i])) return true;
     }
     return disk->is_altered || disk->is_damage_found;
 }

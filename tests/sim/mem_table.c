@@ -78,6 +78,15 @@ static const struct buf *version_find(const struct mem_table_version *version, s
     return item == NULL ? NULL : item->value;
 }
 
+/* Only damage in group 0 may end the process. */
+static enum tl_err damaged(const struct table *table, const char *reason,
+                           struct tl_fault *out_fault)
+{
+    if (table->group == 0) return mem_disk_damaged(table->disk, 0, 0, reason, out_fault);
+    tl_fault_set(out_fault, table->durable->path, table->group, 0, "%s", reason);
+    return TL_ERR_CORRUPT;
+}
+
 enum tl_err table_open(const struct table_options *options, struct table **out_table,
                        struct tl_fault *out_fault)
 {
@@ -96,7 +105,7 @@ enum tl_err table_open(const struct table_options *options, struct table **out_t
         struct bytes conf;
         enum tl_err err = group_state_decode(buf_bytes(meta), &table->state, &conf);
         if (err != TL_OK) {
-            err = mem_disk_damaged(table->disk, table->group, 0, "no state row", out_fault);
+            err = damaged(table, "no state row", out_fault);
             free(table);
             return err;
         }
@@ -306,18 +315,12 @@ void table_reader_destroy(struct table_reader *reader)
     free(reader);
 }
 
-static enum tl_err damaged(const struct table *table, const char *reason,
-                           struct tl_fault *out_fault)
-{
-    return mem_disk_damaged(table->disk, table->group, 0, reason, out_fault);
-}
-
 /* Checks only rows. Other items are checked by the code that decodes them. */
 static enum tl_err check_item(const struct table *table, const struct mem_table_item *item,
                               bool is_whole, struct tl_fault *out_fault)
 {
     if (!item->is_damaged) return TL_OK;
-    table->disk->is_damage_given = true;
+    if (table->group == 0) table->disk->is_damage_given = true;
     if (item->key->data[0] != ENV_KEY_ROW) return TL_OK;
     struct row_header header;
     struct bytes row = buf_bytes(item->value);
@@ -442,9 +445,12 @@ enum tl_err table_cursor_next(struct table_cursor *cursor, struct tl_fault *out_
     return cursor_set(cursor, cursor->is_reverse ? at - 1 : at + 1, out_fault);
 }
 
-bool table_cursor_is_reachable(const struct table_cursor *cursor)
+/* A simulated table has no branch pages. */
+enum tl_err table_cursor_check_lookup(const struct table_cursor *cursor, struct tl_fault *out_fault)
 {
-    return cursor->is_there;
+    (void)out_fault;
+    TL_ASSERT(cursor->is_there);
+    return TL_OK;
 }
 
 void table_cursor_close(struct table_cursor *cursor)

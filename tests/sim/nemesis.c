@@ -4,7 +4,7 @@
 #include "sim_internal.h"
 
 #define PAUSE_AFTER_STORM_NS (3 * SIM_S) /* so far may one reach beyond it */
-#define PAUSE_AGAIN_NS (150 * SIM_US)      /* so soon after it went on */
+#define PAUSE_AGAIN_NS (150 * SIM_US)    /* so soon after it went on */
 #define PAUSE_AGAIN_MEAN_NS (3 * SIM_S)
 #define ISOLATED_APART_NS (2 * SIM_S)
 #define HUNG_NS (5 * SIM_S) /* the log commits of a leader */
@@ -49,7 +49,7 @@ void nemesis_on_end(struct sim *sim, struct sim_node *node)
         rollback_on_refused(sim, node);
         return;
     }
-    if ((node->has_failed || node->has_met_damage) && !node->is_off && rot_explains(node)) {
+    if (node->has_failed && !node->is_off && rot_explains(node)) {
         rot_on_ended(sim, node);
         return;
     }

@@ -477,6 +477,12 @@ static void check_order(struct sim *sim, struct sim_node *node, raft_group group
 {
     const struct raft_status *raft = &status->raft;
     struct sim_node_group *seen = &node->groups[group];
+    /* A repair or a rewrite may set the applied index back, once for each new table. */
+    uint64_t table_number = node->disk->logs[group].table_number;
+    if (raft->applied < seen->applied && table_number != seen->rewound_table) {
+        seen->rewound_table = table_number;
+        seen->applied = raft->applied;
+    }
     bool is_right = raft->commit >= seen->commit && raft->applied >= seen->applied &&
                     raft->term >= seen->term && raft->commit <= raft->last &&
                     raft->applied <= raft->commit && raft->applied <= raft->durable &&

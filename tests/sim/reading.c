@@ -120,8 +120,9 @@ bool reading_read(struct sim *sim, struct sim_node *node, struct judgement *judg
         TL_ASSERT(err == TL_OK);
     }
     enum tl_err err = read_keys(sim, node, judgement);
-    if (err != TL_OK && rot_explains(node)) {
-        rot_on_read_failed(sim, node);
+    if (err != TL_OK && mem_disk_has_damage(node->disk)) {
+        const struct tl_fault fault = {.group = group, .reason = "a client's read has failed"};
+        node_report_read_error(node->node, group, err, &fault);
         return false;
     }
     if (err != TL_OK) {

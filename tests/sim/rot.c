@@ -6,7 +6,8 @@
  *               an error of the memory while it was encoded: only the other replicas can tell
  *
  * Only one disk is damaged at a time, and only while the others have all acknowledged data. A
- * process that reads the damaged bytes must end (exit 4), without serving, applying, sending,
+ * replica whose table is damaged must be repaired by a peer, at the latest after a scrub. A process
+ * that reads damaged bytes of a log or of group 0 must end (exit 4), without serving, applying, sending,
  * truncating or repairing them. When it is started again, it ends again. After its disk was
  * emptied, the node replaces its old store. Damage that is never read is not found. So at the end
  * all nodes are restarted and check their logs, and the operator empties the remaining damaged
@@ -108,9 +109,21 @@ static void check_log(struct sim *sim, const struct sim_node *node)
     sim->is_log_checked = node_log_query(node->node, &sim->log_check) == TL_OK;
 }
 
+/* An operator starts a scrub, or the rewrite of a table. */
+static void maintain(struct sim *sim, struct sim_node *node)
+{
+    if (!host_is_born(node)) return;
+    uint64_t number;
+    bool is_scrub = prng_chance(&sim->more_random, 500000);
+    enum tl_err err =
+        is_scrub ? node_scrub(node->node, &number) : node_defrag(node->node, NODE_DATA_GROUP);
+    sim_trace(sim, "n%u: %s: %s", node->number, is_scrub ? "scrub" : "defrag", tl_err_name(err));
+}
+
 void rot_inject(struct sim *sim, struct sim_node *node)
 {
     struct sim_node *rotten = find_rotten(sim);
+    if (prng_chance(&sim->more_random, 300000)) maintain(sim, rotten != NULL ? rotten : node);
     if (rotten != NULL) {
         check_log(sim, rotten);
         return;
@@ -212,14 +225,6 @@ void rot_on_event(struct sim *sim, const struct event *event)
     sim_fail(sim, "[45] node %u goes on after it has found damage", node->number);
 }
 
-void rot_on_read_failed(struct sim *sim, struct sim_node *node)
-{
-    struct event event = {
-        .kind = EVENT_CRASH, .node = node->number, .incarnation = node->incarnation};
-    node->has_met_damage = true;
-    sim_push(sim, sim->now_ns, &event);
-}
-
 /* It may be started again as it is: it has to end again. */
 void rot_on_ended(struct sim *sim, struct sim_node *node)
 {
@@ -277,12 +282,19 @@ static bool has_log_damage(const struct mem_disk *disk)
     return false;
 }
 
+static bool needs_operator(struct mem_disk *disk)
+{
+    const struct mem_table *table = find_table(disk, 0);
+    return has_log_damage(disk) || disk->is_damage_found ||
+           (table != NULL && mem_table_has_damage(table));
+}
+
 void rot_calm(struct sim *sim)
 {
     for (uint32_t i = 0; i < sim->swarm.nodes_count; i++) {
         struct sim_node *node = &sim->nodes[i];
         if (!node->is_wanted || !mem_disk_has_damage(node->disk)) continue;
-        if (node->disk->is_altered) continue;
+        if (node->disk->is_altered || !needs_operator(node->disk)) continue;
         host_crash(sim, node);
         if (!has_log_damage(node->disk)) members_empty_disk(sim, node);
     }
@@ -298,7 +310,12 @@ const char *rot_find_left(struct sim *sim, struct sim_node *node)
         members_empty_disk(sim, node);
         return "has an empty disk";
     }
-    if (!disk->is_altered) return mem_disk_has_damage(disk) ? "has not found damage" : NULL;
+    if (!disk->is_altered && !mem_disk_has_damage(disk)) return NULL;
+    if (!disk->is_altered) {
+        uint64_t number;
+        bool is_scrubbed = host_is_born(node) && node_scrub(node->node, &number) == TL_OK;
+        return is_scrubbed ? "has not repaired its damage" : "has not found damage";
+    }
     uint64_t since_ns = sim->now_ns - sim->liveness_stage_ns;
     if (since_ns < ALTERED_NS) return "has an entry that is not the others'";
     if (sim->ghosts[NODE_DATA_GROUP].count > disk->altered_index) {

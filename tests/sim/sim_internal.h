@@ -218,6 +218,7 @@ struct sim_look {
 };
 
 struct sim_node_group {
+    uint64_t rewound_table; /* the last table that has set the applied index back */
     struct sim_look look;
     raft_id replica;   /* that all this is about: a store may have another one later */
     raft_index commit; /* highest seen since this start */
@@ -263,7 +264,6 @@ struct sim_node {
     bool is_founder;      /* started with the view, not through a member */
     bool is_off;          /* not to be started: its store was removed, or it waits for its part */
     bool has_failed;      /* its process has said that it must end */
-    bool has_met_damage;  /* a read has: its process ends now */
     raft_term wrong_term; /* that it leads with a log that is not the others' */
     uint64_t wrong_since_ns;
     uint32_t stores_count;             /* disks it has had */
@@ -694,8 +694,7 @@ void rot_inject(struct sim *sim, struct sim_node *node); /* if it can be borne *
 /* The process has ended: what it wrote last may not be what it was to write. */
 void rot_alter(struct sim *sim, struct sim_node *node);
 void rot_on_found(struct sim *sim, struct sim_node *node);
-void rot_on_read_failed(struct sim *sim, struct sim_node *node); /* of a client */
-void rot_on_ended(struct sim *sim, struct sim_node *node);       /* the process, because of it */
+void rot_on_ended(struct sim *sim, struct sim_node *node); /* the process, because of it */
 void rot_on_event(struct sim *sim, const struct event *event);
 /* Of a node whose last entry was written wrongly. */
 void rot_observe(struct sim *sim, struct sim_node *node, raft_group group,

@@ -133,7 +133,7 @@ struct group_state {
     struct hash128 records_digest;
     uint64_t records_first; /* sequence of the oldest record */
     uint64_t records_next;  /* sequence of the next record; equal to records_first: none exist */
-    uint32_t formats;       /* the newest formats that the group may use (formats.h) */
+    uint64_t formats;       /* the newest formats that the group may use (formats.h) */
 };
 /* Encodes state and configuration (opaque bytes, may be empty) with a checksum over both. */
 size_t group_state_encode(const struct group_state *state, struct bytes conf,

@@ -9,7 +9,7 @@
 uint32_t node_formats(const struct node *node)
 {
     if (node->groups_count == 0) return 0;
-    return TL_MAX(node->groups[0]->state.group.formats, node->placement->genesis.formats);
+    return (uint32_t)TL_MAX(node->groups[0]->state.group.formats, node->placement->genesis.formats);
 }
 
 uint32_t node_peer_formats(const struct node *node, const struct node_peer *peer)

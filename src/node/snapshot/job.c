@@ -75,6 +75,11 @@ const char *node_snapshot_reason(enum tl_err err, const struct tl_fault *fault)
     return has_reason ? fault->reason : tl_err_text(err);
 }
 
+uint64_t node_snapshot_cut_ns_max(uint64_t table_bytes)
+{
+    return SNAPSHOT_CUT_NS + table_bytes / SEND_RATE_MIN * 1000000000;
+}
+
 bool node_snapshot_has_spool_space(const struct node_group *group)
 {
     const struct node *node = group->node;
@@ -90,7 +95,7 @@ bool node_snapshot_prepare_cut(const struct node_group *group, struct node_snaps
     job->group = group->id;
     job->data_dir = node->store.data_dir;
     job->free_bytes_min = 2 * node->options.free_bytes_min;
-    job->cut_ns_max = SNAPSHOT_CUT_NS + table_bytes / SEND_RATE_MIN * 1000000000;
+    job->cut_ns_max = node_snapshot_cut_ns_max(table_bytes);
     job->chunk_limit = node->options.snapshot_chunk_bytes;
     text_format(job->dir, sizeof job->dir, "%s", data_dir_path(node->store.data_dir));
     return true;

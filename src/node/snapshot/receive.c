@@ -243,7 +243,7 @@ static enum tl_err begin(struct node_group *group, raft_id peer, const struct sn
         answer(node, peer, &ack);
         return TL_OK;
     }
-    if (!node_require_formats(node, info->state.formats)) return TL_OK;
+    if (!node_require_formats(node, (uint32_t)info->state.formats)) return TL_OK;
     struct node_receiving *receiving = node_receive_take(group, peer);
     receiving->state = RECEIVING_STAGING;
     receiving->info = *info;

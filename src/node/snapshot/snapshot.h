@@ -102,6 +102,8 @@ void node_install_close(struct node *node);
 /* Passes the job to the snapshot thread, which then owns its contents. */
 void node_snapshot_give(struct node *node, struct node_snapshot_job *job,
                         enum snapshot_job_kind kind);
+/* The time limit for a cut of this size. */
+uint64_t node_snapshot_cut_ns_max(uint64_t table_bytes);
 /* Sets the fields of a CUT or COPY of the group's table, except is_spooled. Returns false if the
  * table has no free slot for a reader. */
 TL_MUST_CHECK bool node_snapshot_prepare_cut(const struct node_group *group,

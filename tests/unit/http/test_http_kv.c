@@ -349,7 +349,33 @@ Test(http_kv, local_read_before_the_group_exists_is_503)
 {
     fake.read_is_ready = true;
     fake.has_no_group = true;
+    fake.status.groups_count = 0;
     assert_failure(request("GET", "/v1/kv/k?consistency=local", "", NULL), 503, "starting",
+                   "not_executed");
+}
+
+Test(http_kv, a_read_that_finds_damage_is_reported_and_repeated_on_another_replica)
+{
+    fake.view_err = TL_ERR_CORRUPT;
+    fake.fetch_errs[NODE_DATA_GROUP] = TL_ERR_DAMAGED;
+    assert_failure(request("GET", "/v1/kv/k", "", NULL), 503, "damaged", "not_executed");
+    cr_assert(fake.is_damaged);
+    cr_assert_eq(fake.fetches_count, 1);
+}
+
+Test(http_kv, keys_are_not_served_during_a_restore)
+{
+    fake.restore.stage = RESTORE_RUNNING;
+    assert_failure(request("GET", "/v1/kv/k", "", NULL), 503, "restoring", "not_executed");
+    assert_failure(request("PUT", "/v1/kv/k", "", "v"), 503, "restoring", "not_executed");
+}
+
+Test(http_kv, a_snapshot_is_named_by_the_id_that_its_creation_returns)
+{
+    assert_failure(request("GET", "/v1/snapshots/0000000000000abd/0", "", NULL), 404, "no_snapshot",
+                   "not_executed");
+    fake.maintenance_err = TL_ERR_BUSY;
+    assert_failure(request("GET", "/v1/snapshots/0000000000000abc/0", "", NULL), 503, "busy",
                    "not_executed");
 }
 

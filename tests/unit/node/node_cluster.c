@@ -203,7 +203,8 @@ static bool io_send_urgent(void *context, raft_id peer, struct buf *frame)
     if (header.type == FRAME_RAFT) {
         cr_assert(!is_of_appends(frame), "an append would overtake its predecessor");
     } else {
-        cr_assert(header.type == FRAME_POSITION || header.type == FRAME_REPORT);
+        cr_assert(header.type == FRAME_POSITION || header.type == FRAME_REPORT ||
+                  header.type == FRAME_REPAIR);
         site->reports_count += header.type == FRAME_REPORT;
     }
     site->urgent_count++;

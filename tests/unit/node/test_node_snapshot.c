@@ -658,14 +658,14 @@ Test(node_snapshot, a_receiver_that_is_gone_does_not_keep_another_one_waiting)
     cluster_destroy(scene.cluster);
 }
 
-Test(node_snapshot, a_table_in_use_that_does_not_check_ends_its_node)
+Test(node_snapshot, a_table_that_fails_the_check_of_a_cut_is_reported_as_damaged)
 {
     struct scene scene = isolate_and_compact();
     scene.cluster->sites[scene.leader].snapshot_err = TL_ERR_CORRUPT;
     cluster_heal(scene.cluster);
     cluster_pass(scene.cluster, 2 * CLUSTER_S);
-    cr_assert_eq(scene.cluster->sites[scene.leader].failures_count, 1);
-    cr_assert_eq(scene.cluster->sites[scene.leader].exit_code, 4);
+    cr_assert_eq(scene.cluster->sites[scene.leader].failures_count, 0);
+    cr_assert_geq(metrics_of(&scene, scene.leader)->tables_damaged_count, 1);
     cluster_destroy(scene.cluster);
 }
 

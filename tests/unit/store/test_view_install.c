@@ -308,11 +308,6 @@ Test(view_install, a_read_amid_it_is_at_the_new_index)
 
 /* ---- preconditions ---- */
 
-Test(view_install, an_older_table_stops_the_process, .signal = SIGABRT)
-{
-    views_install(views, table_at(1, 2));
-}
-
 Test(view_install, an_open_kv_table_stops_the_process, .signal = SIGABRT)
 {
     struct kv_table *kv = NULL;

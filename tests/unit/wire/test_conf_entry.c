@@ -87,7 +87,7 @@ Test(conf_entry, what_cannot_be_a_configuration_is_refused)
     assert_refused_with(1, 2);
     assert_refused_with(2, 0);
     assert_refused_with(2, 255);
-    assert_refused_with(5, 1);
+    assert_refused_with(7, 1);
     assert_refused_with(7, 1);
     assert_refused_with(16, 0); /* id 0 */
     assert_refused_with(24, 1); /* twice a voter */

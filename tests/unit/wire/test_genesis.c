@@ -100,7 +100,7 @@ Test(genesis, values_that_mean_nothing_are_refused)
 {
     assert_refused_with(0, 2);
     assert_refused_with(1, 1);
-    assert_refused_with(2, 1);
+    assert_refused_with(3, 1);
     assert_refused_with(12, 1);
     assert_refused_with(4, 1);                      /* no data group */
     assert_refused_with(4, GENESIS_GROUPS_MAX + 1); /* more than a node can hold */
@@ -318,7 +318,7 @@ Test(birth_note, values_that_mean_nothing_are_refused)
     const struct {
         size_t at;
         uint8_t value;
-    } bad[] = {{0, 2}, {1, BIRTH_WORD_LAST + 1}, {2, 1}, {4, 1}, {8, 0}, {60, 0}, {60, 0x7f},
+    } bad[] = {{0, 2}, {1, BIRTH_WORD_LAST + 1}, {3, 1}, {4, 1}, {8, 0}, {60, 0}, {60, 0x7f},
                {70, 0}};
     struct buf *buf = sample_birth_note();
     for (size_t i = 0; i < TL_COUNT_OF(bad); i++) {

@@ -1,0 +1,280 @@
+/* test_node_repair.c - the format mark, restore, snapshots for backups, repair and rewrite. */
+
+#include <criterion/criterion.h>
+
+#include "node_cluster.h"
+
+static struct node_group_status status_of(struct site *site)
+{
+    struct node_group_status status;
+    site_status(site, &status);
+    return status;
+}
+
+static void damage(struct site *site)
+{
+    const struct tl_fault fault = {.reason = "a test says so"};
+    node_report_read_error(site->node, NODE_DATA_GROUP, TL_ERR_CORRUPT, &fault);
+}
+
+static struct kv_result execute(struct site *site, const struct command *command)
+{
+    struct effort effort;
+    cr_assert_eq(effort_start(&effort, site, command_encode(command), 5 * CLUSTER_S), TL_OK);
+    cr_assert(cluster_run(site->cluster, 5 * CLUSTER_S, effort_is_over, &effort));
+    cr_assert_eq(effort.err, TL_OK);
+    return effort.result;
+}
+
+static void put(struct site *site, const char *key, const char *value)
+{
+    struct kv_result result;
+    cr_assert_eq(site_put(site, key, value, &result), TL_OK);
+}
+
+static bool is_serving(void *context)
+{
+    const struct site *site = context;
+    return node_serves(site->node, NODE_DATA_GROUP);
+}
+
+/* ---- the mark ---- */
+
+Test(node_formats, a_new_cluster_is_marked_at_birth)
+{
+    struct cluster *cluster = cluster_create(3);
+    (void)cluster_form(cluster);
+    for (uint32_t i = 0; i < 3; i++) {
+        cr_assert_eq(status_of(&cluster->sites[i]).state.formats, FORMATS_NEWEST);
+    }
+    cluster_destroy(cluster);
+}
+
+Test(node_formats, data_groups_copy_the_mark_of_group_0)
+{
+    struct cluster *cluster = cluster_create(3);
+    cluster->sites[0].options.birth_formats = 0;
+    struct site *leader = &cluster->sites[cluster_form(cluster)];
+    put(leader, "old", "1");
+    cr_assert_eq(status_of(leader).state.formats, 0);
+    const struct command mark = {.type = COMMAND_MARK, .by = FORMATS_BACKUP};
+    struct effort effort;
+    cr_assert_eq(effort_start(&effort, leader, command_encode(&mark), CLUSTER_S), TL_OK);
+    node_write_cancel(leader->node, &effort.write);
+    effort.write.group = 0;
+    effort.write.entry = command_encode(&mark);
+    cr_assert_eq(node_write(leader->node, &effort.write), TL_OK);
+    cluster_pass(cluster, CLUSTER_S);
+    for (uint32_t i = 0; i < 3; i++) {
+        cr_assert_eq(status_of(&cluster->sites[i]).state.formats, FORMATS_BACKUP);
+        cr_assert_str_eq(site_get(&cluster->sites[i], "old"), "1");
+    }
+    cluster_destroy(cluster);
+}
+
+/* ---- restore ---- */
+
+#define ROW_BYTES (ROW_HEADER_BYTES + 1u)
+#define ITEM_BYTES (SNAPSHOT_ITEM_HEAD_BYTES + 2u + ROW_BYTES)
+
+/* Writes the item of the row k = v with revision 7, and returns its element of the digest. */
+static struct hash128 make_item(uint8_t out_item[ITEM_BYTES])
+{
+    uint8_t row[ROW_BYTES];
+    struct row_header header = {
+        .revision = 7,
+        .version = 1,
+        .value_bytes = 1,
+        .key_checksum = env_key_checksum(bytes_of("rk")),
+        .value_checksum = hash_checksum(bytes_of("v")),
+    };
+    row_encode_head(&header, bytes_make(NULL, 0), row);
+    row[ROW_HEADER_BYTES] = 'v';
+    snapshot_item_write(out_item, bytes_of("rk"), bytes_make(row, sizeof row));
+    return row_element(bytes_of("k"), bytes_make(row, sizeof row));
+}
+
+static struct kv_result execute_seal(struct site *site, struct seal seal)
+{
+    uint8_t value[SEAL_BYTES];
+    seal_encode(&seal, value);
+    return execute(site, &(struct command){.type = COMMAND_SEAL,
+                                           .condition_revision = 1,
+                                           .value = bytes_make(value, sizeof value)});
+}
+
+Test(node_restore, a_load_may_be_repeated_and_has_no_effect_after_the_seal)
+{
+    struct cluster *cluster = cluster_create(1);
+    struct site *site = &cluster->sites[cluster_form(cluster)];
+    uint8_t item[ITEM_BYTES];
+    const struct seal seal = {.rows_count = 1, .rows_digest = make_item(item), .revision = 7};
+    const struct command load = {
+        .type = COMMAND_LOAD, .condition_revision = 1, .value = bytes_make(item, sizeof item)};
+    cr_assert_eq(execute_seal(site, seal).status, KV_CONDITION_FAILED);
+    cr_assert_eq(execute(site, &load).status, KV_CREATED);
+    cr_assert_eq(execute(site, &load).group_revision, 1);
+    struct kv_result sealed = execute_seal(site, seal);
+    cr_assert_eq(sealed.status, KV_CREATED);
+    cr_assert_eq(sealed.group_revision, sealed.time_us);
+    cr_assert_eq(execute_seal(site, seal).group_revision, sealed.group_revision);
+    put(site, "k", "new");
+    cr_assert_eq(execute(site, &load).status, KV_CONDITION_FAILED);
+    cr_assert_str_eq(site_get(site, "k"), "new");
+    cluster_destroy(cluster);
+}
+
+Test(node_restore, every_changed_bit_of_an_item_is_refused)
+{
+    uint8_t item[ITEM_BYTES];
+    (void)make_item(item);
+    cr_assert_null(load_check_items(bytes_make(item, sizeof item)));
+    for (size_t bit = 0; bit < 8 * sizeof item; bit++) {
+        item[bit / 8] ^= (uint8_t)(1u << bit % 8);
+        cr_assert_not_null(load_check_items(bytes_make(item, sizeof item)), "bit %zu", bit);
+        item[bit / 8] ^= (uint8_t)(1u << bit % 8);
+    }
+}
+
+/* ---- snapshots for backups ---- */
+
+static void on_first_chunk(struct node_chunk_read *read, enum tl_err err, struct bytes chunk)
+{
+    cr_assert_eq(err, TL_OK);
+    cr_assert_eq(snapshot_info_decode(chunk, read->context), TL_OK);
+}
+
+Test(node_backup, a_follower_cuts_all_acknowledged_writes_and_forgets_an_unused_snapshot)
+{
+    struct cluster *cluster = cluster_create(3);
+    uint32_t leader = cluster_form(cluster);
+    struct node *follower = cluster->sites[(leader + 1) % 3].node;
+    put(&cluster->sites[leader], "k", "v");
+    static struct snapshot_info info;
+    struct node_chunk_read read = {
+        .deadline_ns = UINT64_MAX, .on_done = on_first_chunk, .context = &info};
+    uint64_t other;
+    cr_assert_eq(node_backup_begin(follower, NODE_DATA_GROUP, &read.id), TL_OK);
+    cr_assert_eq(node_backup_begin(follower, 0, &other), TL_OK);
+    cr_assert_eq(node_backup_begin(follower, 0, &other), TL_ERR_FULL);
+    cr_assert_eq(node_chunk_read(follower, &read), TL_OK);
+    cluster_pass(cluster, CLUSTER_S);
+    cr_assert_eq(info.state.rows_count, 1);
+    cluster_pass(cluster, NODE_BACKUP_IDLE_NS);
+    cr_assert_eq(node_chunk_read(follower, &read), TL_ERR_NOT_FOUND);
+    cr_assert_eq(node_backup_begin(follower, 0, &other), TL_OK);
+    cluster_destroy(cluster);
+}
+
+/* ---- repair ---- */
+
+Test(node_repair, a_damaged_leader_hands_over_and_is_repaired)
+{
+    struct cluster *cluster = cluster_create(3);
+    struct site *site = &cluster->sites[cluster_form(cluster)];
+    put(site, "k", "v");
+    damage(site);
+    struct glance glance;
+    cr_assert_eq(glance_start(&glance, site, NODE_LOCAL, 0, CLUSTER_S), TL_ERR_DAMAGED);
+    cr_assert(cluster_run(cluster, 5 * CLUSTER_S, is_serving, site));
+    cr_assert_str_eq(site_get(site, "k"), "v");
+    cr_assert_eq(node_get_metrics(site->node)->tables_repaired_count, 1);
+    cr_assert_eq(site->failures_count, 0);
+    cluster_destroy(cluster);
+}
+
+Test(node_repair, the_only_survivor_with_the_last_entry_is_repaired_without_a_leader)
+{
+    struct cluster *cluster = cluster_create(3);
+    uint32_t leader = cluster_form(cluster);
+    struct site *damaged = &cluster->sites[(leader + 1) % 3];
+    cluster_isolate(cluster, (leader + 2) % 3);
+    put(&cluster->sites[leader], "last", "v");
+    cluster_pass(cluster, 200 * CLUSTER_MS);
+    cr_assert_str_eq(site_get(damaged, "last"), "v");
+    site_kill(&cluster->sites[leader]);
+    damage(damaged);
+    cluster_heal(cluster);
+    cr_assert(cluster_run(cluster, 10 * CLUSTER_S, is_serving, damaged));
+    cr_assert_eq(&cluster->sites[cluster_await_leader(cluster)], damaged);
+    put(damaged, "next", "w");
+    cluster_pass(cluster, CLUSTER_S);
+    cr_assert_str_eq(site_get(&cluster->sites[(leader + 2) % 3], "last"), "v");
+    cluster_destroy(cluster);
+}
+
+Test(node_repair, the_damage_is_remembered_until_a_peer_returns)
+{
+    struct cluster *cluster = cluster_create(3);
+    cluster_compact_early(cluster);
+    uint32_t leader = cluster_form(cluster);
+    uint32_t number = (leader + 1) % 3;
+    struct site *site = &cluster->sites[number];
+    for (uint32_t i = 0; i < 200; i++) put(&cluster->sites[leader], "k", "v");
+    cluster_isolate(cluster, number);
+    damage(site);
+    site_kill(site);
+    site_start(site);
+    cluster_pass(cluster, 2 * CLUSTER_S);
+    cr_assert(status_of(site).is_damaged);
+    cr_assert_not(status_of(site).has_sound_peer);
+    cr_assert_not(node_is_ready(site->node));
+    cluster_heal(cluster);
+    cr_assert(cluster_run(cluster, 10 * CLUSTER_S, cluster_is_ready, cluster));
+    cr_assert_str_eq(site_get(site, "k"), "v");
+    site_kill(site);
+    site_start(site);
+    cr_assert_not(status_of(site).is_damaged);
+    cluster_destroy(cluster);
+}
+
+Test(node_repair, a_single_replica_refuses_writes_and_keeps_running)
+{
+    struct cluster *cluster = cluster_create(1);
+    struct site *site = &cluster->sites[cluster_form(cluster)];
+    damage(site);
+    struct kv_result result;
+    cr_assert_eq(site_put(site, "k", "v", &result), TL_ERR_DAMAGED);
+    cr_assert_not(node_is_ready(site->node));
+    cr_assert_eq(site->failures_count, 0);
+    cluster_destroy(cluster);
+}
+
+/* ---- rewrite and scrub ---- */
+
+Test(node_defrag, a_rewritten_table_is_smaller_and_survives_a_restart)
+{
+    static char large[100000];
+    memset(large, 'x', sizeof large - 1);
+    struct cluster *cluster = cluster_create(1);
+    struct site *site = &cluster->sites[cluster_form(cluster)];
+    put(site, "k", large);
+    cluster_pass(cluster, 6 * CLUSTER_S);
+    put(site, "k", "v");
+    cr_assert_eq(node_defrag(site->node, NODE_DATA_GROUP), TL_OK);
+    cr_assert_eq(node_defrag(site->node, NODE_DATA_GROUP), TL_ERR_BUSY);
+    put(site, "during", "w");
+    cluster_pass(cluster, CLUSTER_S);
+    cr_assert_lt(status_of(site).file_bytes, sizeof large);
+    site_kill(site);
+    site_start(site);
+    cr_assert(cluster_run(cluster, 10 * CLUSTER_S, cluster_is_ready, cluster));
+    cr_assert_str_eq(site_get(site, "k"), "v");
+    cr_assert_str_eq(site_get(site, "during"), "w");
+    cluster_destroy(cluster);
+}
+
+Test(node_scrub, passes_run_by_themselves_and_on_request)
+{
+    struct cluster *cluster = cluster_create(1);
+    cluster->sites[0].options.scrub_interval_ns = 80 * CLUSTER_S;
+    struct site *site = &cluster->sites[cluster_form(cluster)];
+    cluster_pass(cluster, 15 * CLUSTER_S);
+    cr_assert_eq(node_get_metrics(site->node)->scrubs_count, 1);
+    uint64_t number;
+    cr_assert_eq(node_scrub(site->node, &number), TL_OK);
+    cluster_pass(cluster, CLUSTER_S);
+    cr_assert_eq(number, 2);
+    cr_assert_eq(node_get_metrics(site->node)->scrubs_count, 2);
+    cluster_destroy(cluster);
+}
