@@ -56,6 +56,13 @@ groups:
           summary: "The state of {{ $labels.instance }} in group {{ $labels.group }} differs from that of other replicas"
           description: "A memory error, a disk error or a bug has changed the data of a node. See `Replicas that are not alike` in docs/operations.md."
 
+      - alert: TrilithStoreSetAside
+        expr: trilith_set_aside > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has replaced a damaged store"
+          description: "Check its disk, then delete the folder set-aside in its data directory. Until then it does not replace a store again. See `A damaged log` in docs/operations.md."
+
       - alert: TrilithLeaderChangesOften
         expr: max by (job, group) (increase(trilith_raft_leader_changes_total[15m])) > 5
         labels: {severity: warning}

@@ -54,7 +54,7 @@ void node_on_log_done(struct node *node, struct node_log_batch *log, enum tl_err
     TL_ASSERT(batch == node->commits.oldest); /* batches end in their order, each once */
     node->commits.oldest = batch->next;
     if (node->commits.oldest == NULL) node->commits.newest = NULL;
-    if (err != TL_OK) node_fail(node, fault);
+    if (err != TL_OK) node_store_fail(node, err, fault);
     if (!node->is_failed) batch_done(node, batch);
     bool is_genesis = batch->is_genesis;
     batch->next = node->commits.free;
@@ -128,7 +128,7 @@ void node_on_log_read_done(struct node *node, struct node_log_read *read, enum t
     }
     struct node_group *group = node_find_group(node, read->group);
     /* For apply, a deleted entry is a missing one: the job returns no entries. */
-    if (err != TL_OK && err != TL_ERR_COMPACTED) node_fail(node, fault);
+    if (err != TL_OK && err != TL_ERR_COMPACTED) node_store_fail(node, err, fault);
     if (node->is_failed) return;
     TL_ASSERT(group != NULL); /* ... nor before its reads are done */
     switch (read->purpose) {

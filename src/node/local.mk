@@ -1,7 +1,8 @@
 noinst_LIBRARIES += libnode.a
 libnode_a_SOURCES = src/node/cluster/birth.c src/node/cluster/change.c src/node/cluster/follow.c \
     src/node/cluster/members.c src/node/cluster/newcomer.c src/node/cluster/note.c \
-    src/node/cluster/readiness.c src/node/cluster/replicas.c src/node/events.c \
+    src/node/cluster/readiness.c src/node/cluster/replicas.c src/node/cluster/spare.c \
+    src/node/events.c \
     src/node/fetch/fetch.c src/node/fetch/view.c src/node/host/core.c src/node/host/host.c \
     src/node/host/log_batch.c src/node/leadership/leader.c src/node/leadership/transfer.c \
     src/node/open.c src/node/peers/clocks.c src/node/peers/digests.c src/node/peers/position.c \

@@ -238,6 +238,14 @@ static void init_random(struct node *node)
     node->forwards.slots_free_count = NODE_SLOTS_MAX;
 }
 
+/* Keeps an earlier mark, because a failed recovery may know only the first members, or none. */
+static void mark_at_open(struct node *node)
+{
+    struct data_dir_members marked;
+    if (node->store.data_dir == NULL || data_dir_damaged(node->store.data_dir, &marked)) return;
+    node_mark_damaged(node);
+}
+
 enum tl_err node_open(const struct node_options *options, const struct node_io *io,
                       struct node **out_node, struct tl_fault *out_fault)
 {
@@ -269,6 +277,7 @@ enum tl_err node_open(const struct node_options *options, const struct node_io *
     if (err == TL_OK && node->groups_count == 0) {
         err = node_birth_init(node, options->birth_refusal, out_fault);
     }
+    if (err == TL_ERR_CORRUPT) mark_at_open(node);
     if (err != TL_OK) {
         node_abandon(node);
         return err;

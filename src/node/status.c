@@ -144,6 +144,7 @@ void node_get_status(const struct node *node, struct node_status *out_status)
         .is_scrubbing = node->scrub.pending != 0,
         .scrub_age_s = (node_monotonic_ns(node) - node->scrub.ended_ns) / 1000000000,
         .defrag = node->snapshots.defrag,
+        .has_set_aside = data_dir_has_set_aside(node->store.data_dir),
     };
     struct node_space space;
     node_space_look(node, &space);
@@ -156,7 +157,12 @@ void node_get_status(const struct node *node, struct node_status *out_status)
     }
     node_birth_waits_for(node, out_status->waits_for, sizeof out_status->waits_for);
     if (node->placement == NULL) return;
-    node_describe_strangers(node, out_status->view_warning, sizeof out_status->view_warning);
+    node_describe_strangers(node, out_status->warning, sizeof out_status->warning);
+    if (out_status->has_set_aside && out_status->warning[0] == '\0') {
+        (void)text_format(out_status->warning, sizeof out_status->warning,
+                          "the folder set-aside in the data directory holds a damaged store; check "
+                          "the disk, then delete the folder");
+    }
     out_status->cluster_id = node->placement->genesis.cluster_id;
     out_status->placement_epoch = node_member_newest(node)->epoch;
     out_status->is_placement_applied = node_has_applied(node, out_status->placement_epoch);

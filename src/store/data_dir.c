@@ -25,17 +25,16 @@
 #include <sys/statvfs.h>
 #include <unistd.h>
 
+#include "data_dir_aside.h"
 #include "lmdb_env.h"
 #include "trilith/base/hash.h"
 #include "trilith/store/table.h"
 #include "trilith/wire/formats.h"
 
-#define NAME_LOCK "lock"
 #define NAME_IDENTITY "identity"
 #define NAME_IDENTITY_TMP "identity.tmp"
 #define NAME_LOG_DATA "log/data.mdb"
 #define NAME_KV_PREFIX "kv."
-#define NAME_LOST_FOUND "lost+found" /* in the root of a mounted file system */
 #define DIRECTORY_MODE 0700
 #define FILE_MODE 0600
 #define IDENTITY_BYTES_MAX 512u
@@ -253,15 +252,14 @@ static enum tl_err check_fs(struct data_dir *dir, struct tl_fault *fault)
 struct contents {
     bool has_identity;
     bool has_kv;
+    bool is_moving;                  /* a move into the folder set-aside was interrupted */
     char foreign_name[NAME_MAX + 1]; /* an entry that a new data directory does not have; or "" */
 };
 
 static void note_name(struct contents *contents, const char *name)
 {
-    if (strcmp(name, ".") == 0 || strcmp(name, "..") == 0 || strcmp(name, NAME_LOCK) == 0 ||
-        strcmp(name, NAME_IDENTITY_TMP) == 0 || strcmp(name, NAME_LOST_FOUND) == 0) {
-        return;
-    }
+    if (strcmp(name, NAME_ASIDE_PART) == 0) contents->is_moving = true;
+    if (!data_dir_is_store_file(name) || strcmp(name, NAME_IDENTITY_TMP) == 0) return;
     if (strcmp(name, NAME_IDENTITY) == 0) {
         contents->has_identity = true;
         return;
@@ -297,7 +295,7 @@ static enum tl_err check_ours(const char *path, struct tl_fault *fault)
     if (err != TL_OK) {
         return err;
     }
-    if (!contents.has_identity && contents.foreign_name[0] != '\0') {
+    if (!contents.has_identity && !contents.is_moving && contents.foreign_name[0] != '\0') {
         tl_fault_set(fault, path, UINT32_MAX, 0,
                      "the directory is not empty (\"%.64s\") and not a data directory of trilithd",
                      contents.foreign_name);
@@ -492,7 +490,7 @@ static enum tl_err draw_store_id(struct store_id *out_id, struct tl_fault *fault
 static enum tl_err remove_marks(const struct data_dir *dir, struct tl_fault *fault)
 {
     TL_ASSERT(dir->lock_fd >= 0); /* (1) */
-    static const char *const names[] = {"diverged", "refused"};
+    static const char *const names[] = {"diverged", "refused", NAME_DAMAGED};
     enum tl_err err = TL_OK;
     for (size_t i = 0; i < TL_COUNT_OF(names) && err == TL_OK; i++) {
         char path[PATH_MAX];
@@ -629,6 +627,7 @@ static enum tl_err open_locked(struct data_dir *dir, const char *address, bool a
     if (err == TL_OK && !allow_any_fs) err = check_fs(dir, fault);
     if (err == TL_OK) err = check_ours(dir->path, fault);
     if (err == TL_OK) err = lock(dir, fault);
+    if (err == TL_OK) err = data_dir_finish_move(dir, fault);
     if (err == TL_OK) err = identity_open(dir, address, fault);
     return err;
 }

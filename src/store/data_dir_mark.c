@@ -1,6 +1,7 @@
-/* data_dir_mark.c - marks a directory whose state differs from that of the other replicas, or which
- * the cluster has refused: FORMAT.md 1. A mark is a file of its own, so no other file has to be
- * rewritten. Marks are deleted only when a new identity is created (data_dir.c). */
+/* data_dir_mark.c - marks a directory whose state differs from that of the other replicas, which
+ * the cluster has refused, or which is damaged: FORMAT.md 1. A mark is a file of its own, so no
+ * other file has to be rewritten. Marks are deleted only when a new identity is created
+ * (data_dir.c). */
 
 #include <errno.h>
 #include <fcntl.h>
@@ -10,17 +11,19 @@
 #include <string.h>
 #include <unistd.h>
 
+#include "data_dir_aside.h"
 #include "lmdb_env.h"
+#include "trilith/base/address.h"
 #include "trilith/store/data_dir.h"
 
 #define NAME_DIVERGED "diverged"
 #define NAME_REFUSED "refused"
 #define MARK_BYTES_MAX 64u
+#define MEMBER_LINE_BYTES_MAX (2u * ADDRESS_BYTES_MAX + 1u)
 #define FILE_MODE 0600
 
 static enum tl_err mark_path(const struct data_dir *dir, const char *name, char out_path[PATH_MAX])
 {
-    TL_ASSERT(strcmp(name, NAME_DIVERGED) == 0 || strcmp(name, NAME_REFUSED) == 0);
     int count = snprintf(out_path, PATH_MAX, "%s/%s", data_dir_path(dir), name);
     return count > 0 && count < PATH_MAX ? TL_OK : TL_ERR_IO;
 }
@@ -58,7 +61,6 @@ static int write_file(const char *path, const char *text)
 /* 0 or an errno. */
 static int add_mark(const struct data_dir *dir, const char *name, const char *text)
 {
-    TL_ASSERT(strlen(text) < MARK_BYTES_MAX);
     char path[PATH_MAX];
     if (mark_path(dir, name, path) != TL_OK) {
         return ENAMETOOLONG;
@@ -132,4 +134,66 @@ enum tl_err data_dir_diverged(const struct data_dir *dir, raft_group *out_group,
     *out_group = group;
     *out_index = index;
     return TL_OK;
+}
+
+enum tl_err data_dir_mark_damaged(const struct data_dir *dir,
+                                  const struct data_dir_members *members,
+                                  struct tl_fault *out_fault)
+{
+    TL_ASSERT(members->count <= RAFT_MEMBERS_MAX);
+    char text[RAFT_MEMBERS_MAX * MEMBER_LINE_BYTES_MAX] = "";
+    size_t at = 0;
+    for (uint32_t i = 0; i < members->count; i++) {
+        const struct member *member = &members->members[i];
+        at += (size_t)snprintf(text + at, sizeof text - at, "%s %s\n", member->address,
+                               member->peer_address);
+        TL_ASSERT(at < sizeof text);
+    }
+    int error = add_mark(dir, NAME_DAMAGED, text);
+    if (error == 0) return TL_OK;
+    return lmdb_env_fail(error, "marking the directory", data_dir_path(dir), UINT32_MAX, out_fault);
+}
+
+/* A line without its end is left from a crash, and may have only a part of the port. */
+static bool parse_member(const char *line, struct member *out_member)
+{
+    _Static_assert(ADDRESS_BYTES_MAX == 280, "the widths below depend on it");
+    *out_member = (struct member){.address = ""};
+    struct address parsed;
+    return strchr(line, '\n') != NULL &&
+           sscanf(line, "%279s %279s", out_member->address, out_member->peer_address) == 2 &&
+           address_parse(bytes_of(out_member->address), &parsed) == TL_OK &&
+           address_parse(bytes_of(out_member->peer_address), &parsed) == TL_OK;
+}
+
+static bool read_members(const struct data_dir *dir, const char *name,
+                         struct data_dir_members *out_members)
+{
+    out_members->count = 0;
+    char path[PATH_MAX];
+    FILE *file = mark_path(dir, name, path) == TL_OK ? fopen(path, "re") : NULL;
+    if (file == NULL) return false;
+    char line[MEMBER_LINE_BYTES_MAX];
+    for (uint32_t i = 0; i < RAFT_MEMBERS_MAX && fgets(line, sizeof line, file) != NULL; i++) {
+        if (parse_member(line, &out_members->members[out_members->count])) out_members->count++;
+    }
+    (void)fclose(file); /* it was only read */
+    return true;
+}
+
+bool data_dir_damaged(const struct data_dir *dir, struct data_dir_members *out_members)
+{
+    return read_members(dir, NAME_DAMAGED, out_members);
+}
+
+void data_dir_former_members(const struct data_dir *dir, struct data_dir_members *out_members)
+{
+    (void)read_members(dir, NAME_ASIDE "/" NAME_DAMAGED, out_members); /* the count is then 0 */
+}
+
+bool data_dir_has_set_aside(const struct data_dir *dir)
+{
+    char path[PATH_MAX];
+    return find_mark(dir, NAME_ASIDE, path, NULL) != TL_ERR_NOT_FOUND ||
+           find_mark(dir, NAME_ASIDE_PART, path, NULL) != TL_ERR_NOT_FOUND;
 }

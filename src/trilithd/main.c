@@ -20,6 +20,7 @@
 #include <uv.h>
 
 #include "options.h"
+#include "set_aside.h"
 #include "terminal.h"
 
 #include "trilith/base/crash_point.h"
@@ -61,6 +62,7 @@ struct program {
     uv_signal_t signals[TL_COUNT_OF(stop_signals)];
     uv_timer_t http_guard; /* ends the wait for open HTTP connections */
     uv_check_t ready_watch;
+    bool is_damage_handled; /* this start has found the mark `damaged`, and acted on it */
     bool is_stopping;
     bool is_pump_stopping;
     bool is_pump_stopped;
@@ -491,10 +493,25 @@ static enum tl_err try_ports(const struct options *options, struct tl_fault *out
     return err == TL_ERR_IN_USE ? TL_ERR_NOT_FOUND : err;
 }
 
+/* Sets a damaged store aside first, if that is possible. An open that finds damage leaves the mark,
+ * so it is followed by a second attempt. */
+static enum tl_err open_sound_pump(struct program *program, struct tl_fault *out_fault)
+{
+    if (program->is_damage_handled) return open_pump(program, out_fault);
+    const struct options *options = &program->options;
+    enum tl_err err = set_aside_if_damaged(options, &program->is_damage_handled, out_fault);
+    if (err == TL_OK) err = open_pump(program, out_fault);
+    if (err != TL_ERR_CORRUPT || program->is_damage_handled) return err;
+    log_event(LOG_LEVEL_ERROR, "store_damaged", "file=\"%s\" reason=\"%s\"", out_fault->file,
+              out_fault->reason);
+    err = set_aside_if_damaged(options, &program->is_damage_handled, out_fault);
+    return err == TL_OK ? open_pump(program, out_fault) : err;
+}
+
 /* Both, or neither: then the data directory is as it was before. */
 static enum tl_err open_both(struct program *program, struct tl_fault *out_fault)
 {
-    enum tl_err err = open_pump(program, out_fault);
+    enum tl_err err = open_sound_pump(program, out_fault);
     if (err != TL_OK) return err;
     err = open_http(program, out_fault);
     if (err == TL_OK) return TL_OK;

@@ -213,6 +213,9 @@ enum tl_err genesis_decode(struct bytes payload, struct genesis *out_genesis)
     return TL_OK;
 }
 
+const struct store_id birth_spare_id = {.bytes = {0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff,
+                                                  0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xfd}};
+
 struct buf *birth_note_encode(const struct birth_note *note)
 {
     TL_ASSERT(note->placement.count <= ENTRY_PAYLOAD_BYTES_MAX);

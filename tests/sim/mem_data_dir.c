@@ -127,6 +127,37 @@ enum tl_err data_dir_refused(const struct data_dir *dir, struct tl_fault *out_fa
     return dir->disk->is_refused ? TL_OK : TL_ERR_NOT_FOUND;
 }
 
+/* Only trilithd sets a store aside. The simulated operator empties a damaged disk instead, so a
+ * simulated disk keeps neither the mark nor the folder. */
+enum tl_err data_dir_mark_damaged(const struct data_dir *dir,
+                                  const struct data_dir_members *members,
+                                  struct tl_fault *out_fault)
+{
+    (void)dir;
+    (void)out_fault;
+    TL_ASSERT(members->count <= RAFT_MEMBERS_MAX);
+    return TL_OK;
+}
+
+bool data_dir_damaged(const struct data_dir *dir, struct data_dir_members *out_members)
+{
+    (void)dir;
+    out_members->count = 0;
+    return false;
+}
+
+bool data_dir_has_set_aside(const struct data_dir *dir)
+{
+    (void)dir;
+    return false;
+}
+
+void data_dir_former_members(const struct data_dir *dir, struct data_dir_members *out_members)
+{
+    (void)dir;
+    out_members->count = 0;
+}
+
 const char *data_dir_address(const struct data_dir *dir)
 {
     return dir->disk->address;

@@ -40,6 +40,7 @@ CAUSES = {
     "TrilithCannotLoseNode": {r"^trilith_can_lose\{": ZERO},
     "TrilithReplicaLags": {r"_applied_index\{.*group=\"1\"": ZERO},
     "TrilithReplicasDiffer": {r"_digest_differing_members\{": ONE},
+    "TrilithStoreSetAside": {r"^trilith_set_aside\{": ONE},
     "TrilithLeaderChangesOften": {r"_leader_changes_total\{": RISES},
     "TrilithRestartsOften": {r"_uptime_seconds\{": "0 120 240 " * (STEPS // 3)},
     "TrilithDiskSlow": {r"_log_commit_seconds_bucket\{.*le=\"\+Inf\"": RISES},

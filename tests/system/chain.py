@@ -166,6 +166,7 @@ def a_flipped_byte_is_named(cluster):
     damage = json.loads(trilith("-o", "json", "inspect", victim.dir)[1])["damage"]
     assert [(d["group"], d["index"]) for d in damage] == [(1, index)], damage
 
+    os.mkdir(os.path.join(victim.dir, "set-aside"))     # This folder keeps the node from replacing its store.
     logged = len(victim.log_text())
     victim.start()
     assert victim.wait() == 4

@@ -18,7 +18,7 @@ tests_system_client_load_LDADD = libtrilith.a libbase.a $(CURL_LIBS) $(JANSSON_L
 # CI runs the first ones with sanitizers, and the others in `make distcheck`.
 sanitized_system_tests = tests/system/basic.py tests/system/faults.py tests/system/shell.py
 release_system_tests = tests/system/api_description.py tests/system/chain.py tests/system/completion.sh \
-    tests/system/linear.py tests/system/manual.sh tests/system/one_key_space.py
+    tests/system/linear.py tests/system/manual.sh tests/system/one_key_space.py tests/system/set_aside.py
 TESTS += $(sanitized_system_tests) $(release_system_tests)
 dist_check_SCRIPTS += tests/system/admin_commands.py \
     tests/system/alerts.py tests/system/api_description.py tests/system/backup.py tests/system/basic.py \
@@ -27,7 +27,7 @@ dist_check_SCRIPTS += tests/system/admin_commands.py \
     tests/system/dashboard.py tests/system/demo.py tests/system/documents.py \
     tests/system/experiments.py tests/system/export.py \
     tests/system/failover.py tests/system/families.py tests/system/faults.py \
-    tests/system/growth.py tests/system/image.py \
+    tests/system/growth.py tests/system/image.py tests/system/set_aside.py \
     tests/system/handover.py tests/system/hostile.py tests/system/kvs.py tests/system/lab.py \
     tests/system/limits.py tests/system/linear.py tests/system/links.py tests/system/manual.sh \
     tests/system/members.py tests/system/names.py tests/system/one_key_space.py \

@@ -790,8 +790,10 @@ struct node_status {
     bool is_log_commit_slow; /* older than NODE_LOG_COMMIT_SLOW_NS */
     /* Before the node has a cluster: a sentence that says what it waits for; otherwise "". */
     char waits_for[NODE_TEXT_BYTES];
-    /* A sentence that names the addresses of --view that are not members; "" if all are. */
-    char view_warning[NODE_TEXT_BYTES];
+    /* This sentence names the addresses of --view that are not members, or else the folder
+     * set-aside. It is "" if there is neither. */
+    char warning[NODE_TEXT_BYTES];
+    bool has_set_aside; /* the data directory contains the files of a damaged store */
 };
 void node_get_status(const struct node *node, struct node_status *out_status);
 void node_get_group_status(const struct node *node, raft_group group,

@@ -1,8 +1,8 @@
 /* data_dir.h - the data directory of a node: lock, format mark, identity.
  *
  * Role:       DIR/lock (flock), DIR/identity (format, store id, address, checksum), DIR/log (log
- *             env), DIR/kv.<group>.<n> (tables), DIR/diverged and DIR/refused (marks).
- *             src/store/FORMAT.md 1.
+ *             env), DIR/kv.<group>.<n> (tables), DIR/diverged, DIR/refused and DIR/damaged
+ *             (marks), DIR/set-aside (a damaged store). src/store/FORMAT.md 1.
  * Thread:     the owner, before anything else runs.
  * Blocking:   creation waits for fsync of file and directory: an identity is durable before it is
  *             used.
@@ -93,6 +93,27 @@ TL_MUST_CHECK enum tl_err data_dir_mark_refused(const struct data_dir *dir,
 /* Returns TL_OK if the directory is marked as refused, and TL_ERR_NOT_FOUND if it is not. After any
  * other error that is unknown. */
 TL_MUST_CHECK enum tl_err data_dir_refused(const struct data_dir *dir, struct tl_fault *out_fault);
+
+/* The mark of a damaged store lists the addresses of its cluster's members, without store ids. */
+struct data_dir_members {
+    uint32_t count;
+    struct member members[RAFT_MEMBERS_MAX];
+};
+
+/* Records that the log or the table of group 0 is damaged. The mark is durable on return. */
+TL_MUST_CHECK enum tl_err data_dir_mark_damaged(const struct data_dir *dir,
+                                                const struct data_dir_members *members,
+                                                struct tl_fault *out_fault);
+/* Reads that mark, and skips its invalid lines. Returns false if it is absent or unreadable. */
+bool data_dir_damaged(const struct data_dir *dir, struct data_dir_members *out_members);
+/* Moves all files except the lock into DIR/set-aside, which does not exist yet. The caller then
+ * closes the directory. After a crash or an error, data_dir_open() finishes the move. */
+TL_MUST_CHECK enum tl_err data_dir_set_aside(const struct data_dir *dir,
+                                             struct tl_fault *out_fault);
+/* Returns true if DIR/set-aside exists, is being filled, or if that is unknown. */
+bool data_dir_has_set_aside(const struct data_dir *dir);
+/* Reads the mark in DIR/set-aside. Without a mark there are no members. */
+void data_dir_former_members(const struct data_dir *dir, struct data_dir_members *out_members);
 
 /* A table's directory, kv.<group>.<number>. log_group_info.table_number is the number in use. */
 struct data_dir_table {

@@ -126,8 +126,13 @@ enum birth_word {
     BIRTH_WORD_OTHER_PORT = 9,    /* the address is taken with another peer address */
     BIRTH_WORD_UNREACHED = 10,    /* this store does not reply at the peer address it names */
     BIRTH_WORD_OLD_VERSION = 11,  /* the node does not know the formats that the cluster uses */
+    BIRTH_WORD_SPARE = 12,        /* every group has a leader and a quorum without the store */
 };
-#define BIRTH_WORD_LAST BIRTH_WORD_OLD_VERSION
+#define BIRTH_WORD_LAST BIRTH_WORD_SPARE
+
+/* A damaged store sends this cluster id to ask whether its cluster can do without it. No cluster
+ * has the id. The reply has BIRTH_WORD_SPARE or BIRTH_WORD_NONE. */
+extern const struct store_id birth_spare_id;
 
 /* The request of a node that looks for its cluster, and the reply. The asking node either has no
  * cluster, or is a member that has lost contact with the others. */

@@ -39,7 +39,7 @@ static const char *find_warning(const struct node_status *node)
     if (node->groups_count > 0 && node->space_lack != TL_OK) {
         return "no free space for new data: the file system is nearly full";
     }
-    return node->view_warning[0] != '\0' ? node->view_warning : NULL;
+    return node->warning[0] != '\0' ? node->warning : NULL;
 }
 
 /* Adds the state of the group that the reason names, or else of the first data group. */

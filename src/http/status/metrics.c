@@ -246,6 +246,8 @@ static void add_node(struct text *text, const struct http_server *server,
         text_add_i64(text, can_lose);
         text_add_string(text, "\n");
     }
+    add_gauge(text, "set_aside", "1: the folder set-aside holds the files of a damaged store.",
+              node->has_set_aside ? 1 : 0);
     add_gauge(text, "requests_waiting", "Requests in progress.", node->requests_waiting_count);
     add_gauge(text, "request_bytes_waiting", "Bytes of the requests in progress.",
               node->request_bytes_waiting);

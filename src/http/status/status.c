@@ -142,7 +142,7 @@ void status_serve(struct exchange *exchange)
     json_put_bool(root, "ready", readiness.is_ready);
     if (!readiness.is_ready) json_put_string(root, "reason", readiness.reason);
     json_put_groups(root, "without_leader", readiness.without_leader);
-    if (node.view_warning[0] != '\0') json_put_string(root, "warning", node.view_warning);
+    if (node.warning[0] != '\0') json_put_string(root, "warning", node.warning);
     if (node.waits_for[0] != '\0') json_put_string(root, "waits_for", node.waits_for);
     json_put_store_id(root, "store_id", &node.store_id);
     json_put_store_id(root, "cluster_id", &node.cluster_id);

@@ -88,6 +88,30 @@ static const char *judge_view(struct node *node)
     return NULL;
 }
 
+static bool is_in_view(const struct node *node, const struct member *member)
+{
+    for (uint32_t i = 0; i < node->birth.view_count; i++) {
+        if (strcmp(node->birth.view[i].member.address, member->address) == 0) return true;
+    }
+    return false;
+}
+
+/* A node that has set a store aside only joins, also through the members that this store knew.
+ * Otherwise damage on all nodes would end in a new, empty cluster. Its notes have no view hash, so
+ * no other node forms a cluster with it either. */
+static void begin_rejoining(struct node *node)
+{
+    struct data_dir_members former;
+    data_dir_former_members(node->store.data_dir, &former);
+    for (uint32_t i = 0; i < former.count; i++) {
+        if (is_in_view(node, &former.members[i])) continue;
+        TL_ASSERT(node->birth.view_count < TL_COUNT_OF(node->birth.view));
+        node->birth.view[node->birth.view_count++].member = former.members[i];
+        node->options.waits_to_be_added = false;
+    }
+    node->birth.is_joining = true;
+}
+
 enum tl_err node_birth_init(struct node *node, const char *refusal, struct tl_fault *out_fault)
 {
     TL_ASSERT(node->groups_count == 0);
@@ -95,6 +119,10 @@ enum tl_err node_birth_init(struct node *node, const char *refusal, struct tl_fa
     if (reason != NULL) {
         tl_fault_set(out_fault, data_dir_path(node->store.data_dir), UINT32_MAX, 0, "%s", reason);
         return TL_ERR_INVALID;
+    }
+    if (data_dir_has_set_aside(node->store.data_dir)) {
+        begin_rejoining(node);
+        return TL_OK;
     }
     const struct genesis genesis = genesis_of_options(node);
     node->birth.view_hash = genesis_view_hash(&genesis);
@@ -376,7 +404,9 @@ struct buf *node_on_birth(struct node *node, struct bytes payload)
     struct birth_note note;
     if (node->is_failed || birth_note_decode(payload, &note) != TL_OK) return NULL;
     enum birth_word word = BIRTH_WORD_NONE;
-    if (node->groups_count > 0) {
+    if (store_id_equal(&note.cluster_id, &birth_spare_id)) {
+        if (node_can_spare(node, &note.store_id)) word = BIRTH_WORD_SPARE;
+    } else if (node->groups_count > 0) {
         if (is_of_this_cluster(node, &note)) {
             (void)node_member_hear(node, note.placement);
         } else {

@@ -78,6 +78,10 @@ enum birth_word node_newcomer_admit(struct node *node, const struct member *memb
 void node_newcomer_answered(struct node *node, const char *peer_address,
                             const struct birth_note *note);
 
+/* ---- spare.c ---- */
+/* Returns whether the store is a member, and every group has a leader and a quorum without it. */
+bool node_can_spare(struct node *node, const struct store_id *store_id);
+
 /* ---- note.c ---- */
 /* A birth note that describes this node and its cluster. */
 struct buf *node_birth_make_note(const struct node *node, enum birth_word word, bool has_placement);

@@ -135,6 +135,7 @@ static enum tl_err load_restore(struct node_group *group, struct tl_fault *out_f
     enum tl_err err = read_row(group, RESTORE_KEY, &revision, &value, out_fault);
     if (err != TL_OK) return err == TL_ERR_NOT_FOUND ? TL_OK : err;
     if (restore_decode(value, &group->node->membership.restore) == TL_OK) return TL_OK;
+    group->node->membership.is_row_invalid = true;
     return load_failed(group, "the row of the restore does not decode", out_fault);
 }
 
@@ -150,6 +151,7 @@ static enum tl_err load_placement(struct node_group *group, struct tl_fault *out
     if (placement_decode(value, placement) != TL_OK ||
         placement->genesis.groups_count > NODE_GROUPS_MAX) {
         free(placement);
+        node->membership.is_row_invalid = true;
         return load_failed(group, "the placement does not decode", out_fault);
     }
     set_placement(node, placement, revision);
@@ -180,7 +182,7 @@ void node_member_refresh(struct node *node)
     if (node->groups[0]->state.group.index == node->membership.placement_index) return;
     struct tl_fault fault;
     enum tl_err err = node_member_load(node, &fault);
-    if (err != TL_OK && err != TL_ERR_NOT_FOUND) node_fail(node, &fault);
+    if (err != TL_OK && err != TL_ERR_NOT_FOUND) node_store_fail(node, err, &fault);
 }
 
 bool node_member_hear(struct node *node, struct bytes encoded)

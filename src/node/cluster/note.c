@@ -71,6 +71,7 @@ const char *node_birth_word_text(enum birth_word word)
     switch (word) {
     case BIRTH_WORD_NONE:
     case BIRTH_WORD_MEMBER:
+    case BIRTH_WORD_SPARE:
         break;
     case BIRTH_WORD_WAIT:
         return "is adding this store";

@@ -118,13 +118,29 @@ void node_fail(struct node *node, const struct tl_fault *fault)
     node->io.fail(node->io.context, 4, fault);
 }
 
+void node_mark_damaged(struct node *node)
+{
+    if (node->membership.is_row_invalid) return; /* a new store would get the same row */
+    struct data_dir_members known = {.count = node->peers_count};
+    for (uint32_t i = 0; i < node->peers_count; i++) known.members[i] = node->peers[i].member;
+    struct tl_fault fault;
+    if (data_dir_mark_damaged(node->store.data_dir, &known, &fault) == TL_OK) return;
+    node_log(node, LOG_LEVEL_WARN, "store_not_marked", "reason=\"%s\"", fault.reason);
+}
+
+void node_store_fail(struct node *node, enum tl_err err, const struct tl_fault *fault)
+{
+    if (err == TL_ERR_CORRUPT && !node->is_failed) node_mark_damaged(node);
+    node_fail(node, fault);
+}
+
 void node_group_fail(struct node_group *group, enum tl_err err, const struct tl_fault *fault)
 {
     struct node *node = group->node;
     /* The identity file has shown that no newer version has written to the directory. */
     bool is_damage = err == TL_ERR_CORRUPT || err == TL_ERR_NEWER_FORMAT;
     if (!is_damage || group->id == 0) {
-        node_fail(node, fault);
+        node_store_fail(node, err, fault);
         return;
     }
     if (group->repair.is_damaged) return;

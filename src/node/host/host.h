@@ -24,6 +24,10 @@ void node_enter(struct node *node);
 uint64_t node_monotonic_ns(const struct node *node);
 /* Reports a storage error once. From then on the node sends and answers nothing. */
 void node_fail(struct node *node, const struct tl_fault *fault);
+/* Marks the store as damaged, so that the next start may replace it. */
+void node_mark_damaged(struct node *node);
+/* Ends the node after an error of the log or of group 0's table. TL_ERR_CORRUPT leaves the mark. */
+void node_store_fail(struct node *node, enum tl_err err, const struct tl_fault *fault);
 /* Handles an error of the group's table. A damaged table of a data group is marked, and the replica
  * waits for its repair; any other error ends the node. */
 void node_group_fail(struct node_group *group, enum tl_err err, const struct tl_fault *fault);

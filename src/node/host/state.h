@@ -577,9 +577,10 @@ struct node_commits {
  * member without a leader asks its addresses. */
 struct node_birth {
     struct hash128 view_hash;
-    /* The view, followed by the node to join through, if there is one. */
+    /* The view, followed by the node to join through, if there is one, and by the members that a
+     * set-aside store knew. */
     uint32_t view_count;
-    struct birth_address view[RAFT_MEMBERS_MAX + 1];
+    struct birth_address view[2 * RAFT_MEMBERS_MAX + 1];
     bool is_joining;  /* joins a running cluster, and so forms none */
     uint64_t ask_ns;  /* when to ask again */
     uint64_t wait_ns; /* until then the node waits for all answers before it joins */
@@ -667,8 +668,9 @@ struct node_store {
  * (cluster/follow.c). */
 struct node_membership {
     uint64_t placement_revision; /* of the row; 0: there is none */
-    raft_index placement_index;  /* group 0's applied index when the row was last read */
-    struct restore restore;      /* the applied row RESTORE_KEY */
+    bool is_row_invalid; /* an intact row does not decode, and so it fails on every replica */
+    raft_index placement_index; /* group 0's applied index when the row was last read */
+    struct restore restore;     /* the applied row RESTORE_KEY */
     struct placement *hint; /* a newer one from another member, not yet applied; otherwise NULL */
     bool is_writing;
     struct node_write write; /* for a change that the node itself has decided */

@@ -58,7 +58,7 @@ void node_group_replay_come(struct node_group *group, struct node_job *job)
     }
     struct tl_fault fault;
     tl_fault_set(&fault, "log", group->id, job->read.first, "a committed entry is missing");
-    node_fail(group->node, &fault);
+    node_store_fail(group->node, TL_ERR_CORRUPT, &fault);
 }
 
 /* Returns the entry, borrowed until the next call; NULL: it is being read. */

@@ -173,7 +173,7 @@ static void report_damage(struct node *node, const struct tl_fault *fault)
 void node_check_damage(struct node *node)
 {
     if (node->log_queries.damage_ns != 0 && node->now_ns >= node->log_queries.damage_ns)
-        node_fail(node, &node->log_queries.damage);
+        node_store_fail(node, TL_ERR_CORRUPT, &node->log_queries.damage);
 }
 
 /* ---- completed reads ---- */
@@ -413,7 +413,7 @@ void node_log_queries_close(struct node *node)
 static void on_start_checked(struct node_log_query *query, enum tl_err err)
 {
     struct node_group *group = query->context;
-    if (err == TL_ERR_CORRUPT) node_fail(group->node, &query->fault);
+    if (err == TL_ERR_CORRUPT) node_store_fail(group->node, err, &query->fault);
     if (err != TL_OK) return;
     char hash[HASH_TEXT_BYTES];
     hash_format(query->last_hash, hash);

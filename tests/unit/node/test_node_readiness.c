@@ -204,7 +204,7 @@ Test(node_readiness, a_view_that_names_strangers_causes_a_warning)
     await_ready(site);
     struct node_status status;
     node_get_status(site->node, &status);
-    cr_assert_not_null(strstr(status.view_warning, ": 127.0.0.1:8082, 127.0.0.1:8083"));
-    cr_assert_not_null(strstr(site->warning, status.view_warning));
+    cr_assert_not_null(strstr(status.warning, ": 127.0.0.1:8082, 127.0.0.1:8083"));
+    cr_assert_not_null(strstr(site->warning, status.warning));
     cluster_destroy(cluster);
 }

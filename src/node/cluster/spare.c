@@ -1,0 +1,55 @@
+/* spare.c - decides whether the cluster can do without a store whose log is damaged.
+ *
+ * A leader on another store has every committed entry, and a quorum without the store can replace
+ * it. The store's node asks before it sets its files aside (trilithd/set_aside.c).
+ */
+
+#include "cluster.h"
+
+static bool is_sound(const struct node_group *group, raft_id store)
+{
+    struct node *node = group->node;
+    if (node_group_is_damaged_at(group, store)) return false;
+    if (store == node->self) return true;
+    const struct node_peer *peer = node_find_peer(node, store);
+    return peer != NULL && peer->is_up[PEER_CLASS_RAFT] && !node_differs(node, store) &&
+           node->now_ns < peer->heard_ns + node->options.election_timeout_ns;
+}
+
+static bool has_quorum_without(const struct node_group *group, const raft_id *voters,
+                               uint32_t voters_count, raft_id damaged)
+{
+    uint32_t sound_count = 0;
+    for (uint32_t i = 0; i < voters_count; i++) {
+        raft_id store = node_store_of(group->node, voters[i]);
+        if (store != damaged && is_sound(group, store)) sound_count++;
+    }
+    return sound_count > voters_count / 2;
+}
+
+static bool can_group_spare(const struct node_group *group, raft_id damaged)
+{
+    if (group->leader.id == damaged || !node_group_reaches_leader(group)) return false;
+    if (group->id > 0 && node_is_sharded(group->node)) {
+        struct report_group report;
+        return node_tablet_report(group->node, group->id, &report) && !report.is_joint &&
+               has_quorum_without(group, report.replicas, report.voters_count, damaged);
+    }
+    const struct raft_conf *conf = raft_newest_conf(group->raft);
+    return has_quorum_without(group, conf->voters, conf->voters_count, damaged) &&
+           (conf->outgoing_count == 0 ||
+            has_quorum_without(group, conf->outgoing, conf->outgoing_count, damaged));
+}
+
+bool node_can_spare(struct node *node, const struct store_id *store_id)
+{
+    if (node->groups_count == 0 || node->is_draining || node->digests.is_diverged) return false;
+    if (node_is_replaying(node) || node->log_queries.damage_ns != 0) return false;
+    raft_id id = store_id_raft(store_id);
+    const struct placement_member *found = placement_find(node_member_newest(node), id);
+    if (found == NULL || !store_id_equal(&found->member.store_id, store_id)) return false;
+    for (uint32_t i = 0; i < node->routes_count; i++) {
+        if (!can_group_spare(node->groups[i], id)) return false;
+    }
+    return true;
+}

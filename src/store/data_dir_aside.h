@@ -1,0 +1,19 @@
+/* data_dir_aside.h - declares what the files of the data directory share about a damaged store. */
+
+#ifndef TL_DATA_DIR_ASIDE_H
+#define TL_DATA_DIR_ASIDE_H
+
+#include "trilith/store/data_dir.h"
+
+#define NAME_LOCK "lock"
+#define NAME_DAMAGED "damaged"
+#define NAME_ASIDE "set-aside"
+#define NAME_ASIDE_PART "set-aside.part" /* the folder has this name until the move is complete */
+
+/* Returns false for the entries of a data directory that stay when its store is set aside. */
+bool data_dir_is_store_file(const char *name);
+/* Finishes an interrupted data_dir_set_aside(), if there is one. The caller holds the lock. */
+TL_MUST_CHECK enum tl_err data_dir_finish_move(const struct data_dir *dir,
+                                               struct tl_fault *out_fault);
+
+#endif

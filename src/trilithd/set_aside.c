@@ -1,0 +1,219 @@
+/* set_aside.c - asks the members whether they can do without a damaged store, and moves its files.
+ *
+ * The node is not open yet and has nothing else to do, so the question uses blocking sockets. The
+ * directory stays locked meanwhile. node/cluster/spare.c makes the member's decision.
+ */
+
+#include "set_aside.h"
+
+#include <limits.h>
+#include <netdb.h>
+#include <poll.h>
+#include <stdio.h>
+#include <sys/socket.h>
+#include <unistd.h>
+#include <uv.h>
+
+#include "trilith/base/log.h"
+#include "trilith/store/data_dir.h"
+#include "trilith/store/log_store.h"
+#include "trilith/wire/frame.h"
+
+#define ASK_TIMEOUT_NS 5000000000ull
+#define REPLY_TIMEOUT_NS 1000000000ull
+/* A member must confirm for this long. Another damaged node looks sound for a moment after its
+ * start, until the check of its log reaches the damage. */
+#define CONFIRM_NS 1000000000ull
+#define ASK_PAUSE_US 100000u
+#define REPLY_BYTES_MAX 1024u /* a reply to this question has no placement */
+
+/* ---- one question ---- */
+
+static bool wait_for(int fd, short events, uint64_t deadline_ns)
+{
+    uint64_t now_ns = uv_hrtime();
+    struct pollfd watched = {.fd = fd, .events = events};
+    return now_ns < deadline_ns && poll(&watched, 1, (int)((deadline_ns - now_ns) / 1000000)) == 1;
+}
+
+static bool receive(int fd, uint8_t *at, size_t bytes, uint64_t deadline_ns)
+{
+    for (size_t done = 0; done < bytes;) {
+        ssize_t count =
+            wait_for(fd, POLLIN, deadline_ns) ? recv(fd, at + done, bytes - done, 0) : 0;
+        if (count <= 0) return false;
+        done += (size_t)count;
+    }
+    return true;
+}
+
+static bool receives_yes(int fd, uint64_t deadline_ns)
+{
+    uint8_t reply[REPLY_BYTES_MAX];
+    struct frame_header header;
+    if (!receive(fd, reply, FRAME_HEADER_BYTES, deadline_ns) ||
+        frame_header_decode(reply, &header) != TL_OK || header.type != FRAME_BIRTH ||
+        header.payload_bytes > sizeof reply ||
+        !receive(fd, reply, header.payload_bytes, deadline_ns)) {
+        return false;
+    }
+    struct bytes payload = bytes_make(reply, header.payload_bytes);
+    struct birth_note note;
+    return frame_payload_is_right(&header, payload) && birth_note_decode(payload, &note) == TL_OK &&
+           note.word == BIRTH_WORD_SPARE;
+}
+
+static bool ask_at(const struct addrinfo *place, struct bytes question)
+{
+    uint64_t deadline_ns = uv_hrtime() + REPLY_TIMEOUT_NS;
+    int fd = socket(place->ai_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
+    if (fd < 0) return false;
+    (void)connect(fd, place->ai_addr, place->ai_addrlen); /* send() reports a failure */
+    bool is_yes =
+        wait_for(fd, POLLOUT, deadline_ns) &&
+        send(fd, question.data, question.count, MSG_NOSIGNAL) == (ssize_t)question.count &&
+        receives_yes(fd, deadline_ns);
+    (void)close(fd); /* the exchange has ended */
+    return is_yes;
+}
+
+static bool confirms(const struct addrinfo *place, struct bytes question)
+{
+    if (!ask_at(place, question)) return false;
+    for (uint64_t end_ns = uv_hrtime() + CONFIRM_NS; uv_hrtime() < end_ns;) {
+        (void)usleep(ASK_PAUSE_US); /* waking early is harmless */
+        if (!ask_at(place, question)) return false;
+    }
+    return true;
+}
+
+static bool ask_member(const struct member *member, struct bytes question, uint64_t deadline_ns)
+{
+    struct address address;
+    if (address_parse(bytes_of(member->peer_address), &address) != TL_OK) return false;
+    char port[8];
+    (void)snprintf(port, sizeof port, "%u", (unsigned)address.port);
+    const struct addrinfo hints = {.ai_socktype = SOCK_STREAM, .ai_flags = AI_NUMERICSERV};
+    struct addrinfo *places;
+    if (getaddrinfo(address.host, port, &hints, &places) != 0) return false;
+    bool is_yes = false;
+    for (const struct addrinfo *place = places; place != NULL && !is_yes; place = place->ai_next) {
+        is_yes = uv_hrtime() < deadline_ns && confirms(place, question);
+    }
+    freeaddrinfo(places);
+    return is_yes;
+}
+
+/* ---- all members ---- */
+
+struct candidates {
+    uint32_t count;
+    const struct member *members[2 * RAFT_MEMBERS_MAX + 1];
+};
+
+static void add_candidates(struct candidates *candidates, const struct options *options,
+                           const struct member *members, uint32_t count)
+{
+    for (uint32_t i = 0; i < count; i++) {
+        bool is_new = strcmp(members[i].address, options->address) != 0;
+        for (uint32_t k = 0; k < candidates->count && is_new; k++) {
+            is_new = strcmp(members[i].peer_address, candidates->members[k]->peer_address) != 0;
+        }
+        if (is_new) candidates->members[candidates->count++] = &members[i];
+    }
+}
+
+static struct buf *make_question(const struct options *options, const struct data_dir *dir)
+{
+    struct birth_note note = {.store_id = *data_dir_store_id(dir), .cluster_id = birth_spare_id};
+    memcpy(note.address, options->address, sizeof note.address);
+    memcpy(note.peer_address, options->peer_address, sizeof note.peer_address);
+    struct buf *payload = birth_note_encode(&note);
+    struct buf *frame = frame_create(FRAME_BIRTH, buf_bytes(payload));
+    buf_release(payload);
+    return frame;
+}
+
+/* Returns the member that has confirmed, or NULL. */
+static const struct member *ask_all(const struct options *options, const struct data_dir *dir,
+                                    const struct data_dir_members *marked)
+{
+    struct candidates candidates = {.count = 0};
+    add_candidates(&candidates, options, marked->members, marked->count);
+    add_candidates(&candidates, options, options->view, options->view_count);
+    add_candidates(&candidates, options, &options->join, options->has_join ? 1 : 0);
+    if (candidates.count == 0) return NULL;
+    struct buf *question = make_question(options, dir);
+    const struct member *found = NULL;
+    uint64_t deadline_ns = uv_hrtime() + ASK_TIMEOUT_NS;
+    for (uint32_t i = 0; found == NULL && uv_hrtime() < deadline_ns; i++) {
+        if (i >= candidates.count) (void)usleep(ASK_PAUSE_US); /* waking early is harmless */
+        const struct member *member = candidates.members[i % candidates.count];
+        if (ask_member(member, buf_bytes(question), deadline_ns)) found = member;
+    }
+    buf_release(question);
+    return found;
+}
+
+/* ---- the decision ---- */
+
+/* Writes the number of tentative writes in the log, or "unknown" if they cannot be read. */
+static void count_tentative(const struct options *options, char *out_text, size_t text_bytes)
+{
+    char path[PATH_MAX];
+    (void)snprintf(path, sizeof path, "%s/log", options->data_dir);
+    const struct log_store_options log_options = {
+        .dir = path, .map_bytes = options->log_map_bytes, .is_read_only = true};
+    struct log_store *log = NULL;
+    struct outbox outbox = {.count = 0};
+    struct tl_fault fault;
+    (void)snprintf(out_text, text_bytes, "unknown");
+    if (log_store_open(&log_options, &log, &fault) != TL_OK) return;
+    if (log_store_outbox(log, &outbox, &fault) == TL_OK) {
+        (void)snprintf(out_text, text_bytes, "%u", outbox.count);
+    }
+    outbox_clear(&outbox);
+    log_store_close(log);
+}
+
+static enum tl_err keep_store(const char *reason)
+{
+    log_event(LOG_LEVEL_WARN, "damaged_store_kept", "reason=\"%s\"", reason);
+    return TL_OK;
+}
+
+static enum tl_err set_aside(const struct options *options, const struct data_dir *dir,
+                             const struct data_dir_members *marked, struct tl_fault *out_fault)
+{
+    if (data_dir_has_set_aside(dir)) return keep_store("the folder set-aside exists already");
+    if (options->birth_refusal[0] != '\0') {
+        return keep_store("a node without data cannot start with this --view or --join");
+    }
+    const struct member *member = ask_all(options, dir, marked);
+    if (member == NULL) {
+        return keep_store("no member confirms that every group has a quorum without this store");
+    }
+    char count[16];
+    count_tentative(options, count, sizeof count);
+    /* The line comes first, because a start that finishes the move cannot count the writes. */
+    log_event(LOG_LEVEL_WARN, "set_aside", "confirmed_by=%s tentative_writes_lost=%s",
+              member->address, count);
+    log_flush();
+    return data_dir_set_aside(dir, out_fault);
+}
+
+enum tl_err set_aside_if_damaged(const struct options *options, bool *out_is_marked,
+                                 struct tl_fault *out_fault)
+{
+    *out_is_marked = false;
+    struct data_dir *dir;
+    struct tl_fault fault;
+    /* If this fails, the directory is new, or opening the node reports the same problem. */
+    if (data_dir_open_to_inspect(options->data_dir, &dir, &fault) != TL_OK) return TL_OK;
+    struct data_dir_members marked;
+    *out_is_marked =
+        strcmp(data_dir_address(dir), options->address) == 0 && data_dir_damaged(dir, &marked);
+    enum tl_err err = *out_is_marked ? set_aside(options, dir, &marked, out_fault) : TL_OK;
+    data_dir_close(dir);
+    return err;
+}
