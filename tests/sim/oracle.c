@@ -131,6 +131,7 @@ static void on_log_op(void *context, struct mem_disk *disk, const struct log_op 
     sim_trace(sim, "n%u log g%" PRIu32 " cut %" PRIu64 " +%" PRIu32 " term %" PRIu64, node,
               op->group, op->truncate_from, op->entries_count,
               op->hard_state == NULL ? 0 : op->hard_state->term);
+    if (op->replica == LOG_REPLICA_NEW_TABLE) return;
     if (op->replica != LOG_REPLICA_STAYS) {
         tablets_on_log_op(sim, node, op);
         return;

@@ -67,9 +67,10 @@ static void retry_later(struct node *node, const char *reason)
     scrub->next_ns = node->now_ns + SCRUB_RETRY_NS;
 }
 
-static bool can_be_checked(const struct node_group *group)
+static void begin_log(struct node_group *group)
 {
-    return group != NULL && !group->replica.is_muted && !group->repair.is_damaged;
+    group->node->scrub.stage = SCRUB_LOG;
+    if (!node_group_is_checking_log(group)) node_group_check_log(group);
 }
 
 /* Begins with the next pending group after the last one, so that a delayed group does not keep the
@@ -81,9 +82,11 @@ static void begin_group(struct node *node)
     do {
         job->group = (job->group + 1) % NODE_GROUPS_MAX;
     } while ((scrub->pending >> job->group & 1) == 0);
-    const struct node_group *group = node_find_group(node, job->group);
-    if (!can_be_checked(group)) {
+    struct node_group *group = node_find_group(node, job->group);
+    if (group == NULL || group->replica.is_muted) {
         end_group(node);
+    } else if (group->repair.is_damaged) {
+        begin_log(group);
     } else if (table_reader_create(group->storage.table, &job->reader) != TL_OK) {
         retry_later(node, "the table has too many readers");
     } else {
@@ -107,11 +110,12 @@ static bool has_grown(const struct node_group *group)
 static void step_table(struct node *node)
 {
     struct node_scrub *scrub = &node->scrub;
-    const struct node_group *group = node_find_group(node, scrub->job.group);
+    struct node_group *group = node_find_group(node, scrub->job.group);
     /* A table that has replaced the one being read was checked when it was built. */
-    if (!can_be_checked(group) || group->storage.table_number != scrub->table_number) {
+    bool is_replaced = group->storage.table_number != scrub->table_number;
+    if (group->replica.is_muted || group->repair.is_damaged || is_replaced) {
         node_snapshot_job_clear(&scrub->job);
-        end_group(node);
+        begin_log(group);
     } else if (has_grown(group)) {
         node_snapshot_job_clear(&scrub->job);
         retry_later(node, "the table has grown too much while it was read");
@@ -131,8 +135,7 @@ void node_scrub_done(struct node *node, enum tl_err err, const struct tl_fault *
     if (err != TL_OK && group->storage.table_number == scrub->table_number) {
         node_group_fail(group, err, fault);
     }
-    scrub->stage = SCRUB_LOG;
-    if (!node_group_is_checking_log(group)) node_group_check_log(group);
+    begin_log(group);
 }
 
 /* ---- each turn ---- */

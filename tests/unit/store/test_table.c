@@ -559,10 +559,10 @@ static uint32_t sweep_flush(enum lmdb_fault_when when, int rc, enum tl_err expec
 Test(table, a_failed_flush_leaves_the_old_state_and_latches)
 {
     uint32_t faults_count;
-    /* The one: asking for the file's descriptor, after the commit. */
-    cr_assert_eq(sweep_flush(LMDB_FAULT_WITHOUT_EFFECT, EIO, TL_ERR_IO, &faults_count), 1);
-    /* begin, cursor open, put, delete, put, state, stat, commit, descriptor */
-    cr_assert_eq(faults_count, 9);
+    /* Two calls follow the commit: they ask for the file's size and for its descriptor. */
+    cr_assert_eq(sweep_flush(LMDB_FAULT_WITHOUT_EFFECT, EIO, TL_ERR_IO, &faults_count), 2);
+    /* begin, cursor open, 5 moves, put, delete, put, state, stat, commit, size, descriptor */
+    cr_assert_eq(faults_count, 15);
 }
 
 /* LMDB makes an EIO of a write that was cut short, as a full file system does. */
@@ -570,7 +570,7 @@ Test(table, an_error_without_a_free_block_is_one_of_space)
 {
     lmdb_fault_fill_file_systems(true);
     uint32_t faults_count;
-    cr_assert_eq(sweep_flush(LMDB_FAULT_WITHOUT_EFFECT, EIO, TL_ERR_NO_SPACE, &faults_count), 1);
+    cr_assert_eq(sweep_flush(LMDB_FAULT_WITHOUT_EFFECT, EIO, TL_ERR_NO_SPACE, &faults_count), 2);
     teardown();
     setup();
     struct generation *generation = generation_start();
@@ -611,8 +611,8 @@ Test(table, a_commit_that_fails_may_have_written_all_of_it)
 {
     uint32_t faults_count;
     cr_assert_eq(
-        sweep_flush(LMDB_FAULT_COMMIT_TAKES_EFFECT, ENOSPC, TL_ERR_NO_SPACE, &faults_count), 2);
-    cr_assert_eq(faults_count, 9);
+        sweep_flush(LMDB_FAULT_COMMIT_TAKES_EFFECT, ENOSPC, TL_ERR_NO_SPACE, &faults_count), 3);
+    cr_assert_eq(faults_count, 15);
 }
 
 /* Opens where the n-th call fails, until none does; after each failure again without. Returns how
