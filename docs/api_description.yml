@@ -14,6 +14,7 @@ tags:
   - name: key-value-store
   - name: kvs
   - name: node
+  - name: backup
   - name: faults
 
 paths:
@@ -916,6 +917,24 @@ paths:
                       map_limit_bytes: {type: integer, format: int64}
                       free_bytes: {type: integer, format: int64}
                       room: {$ref: '#/components/schemas/Room'}
+                  scrub:
+                    type: object
+                    properties:
+                      running: {type: boolean}
+                      completed: {type: integer, description: Complete scrubs since the node started}
+                      age_s: {type: integer, description: 'Seconds since the last complete scrub, or since the node started'}
+                  tables_damaged: {type: integer, description: Tables found to be damaged since the node started}
+                  tables_repaired: {type: integer, description: Tables repaired since the node started}
+                  defrag:
+                    type: object
+                    description: The latest rewrite of a table; absent if there was none since the node started
+                    properties:
+                      number: {type: integer}
+                      group: {type: integer}
+                      running: {type: boolean}
+                      bytes_before: {type: integer, format: int64}
+                      bytes_after: {type: integer, format: int64, description: 0 while the rewrite is running}
+                      error: {type: string, nullable: true}
                   faults:
                     type: object
                     description: Present only with --enable-fault-injection
@@ -1003,6 +1022,7 @@ paths:
                     enum: [unsharded, shards, replicas, null]
                     nullable: true
                     description: How the cluster was formed; null until it has formed
+                  formats: {type: integer, description: The number of the newest stored formats that are enabled}
                   removed: {type: integer, description: The number of removed stores that the cluster remembers}
                   members:
                     type: array
@@ -1015,6 +1035,7 @@ paths:
                         role: {type: string, enum: [learner, voter, leaving]}
                         shard: {$ref: '#/components/schemas/ShardOfNode'}
                         live: {type: boolean}
+                        formats: {type: integer, nullable: true, description: The newest formats that the member knows; null if it is not connected}
                         room: {$ref: '#/components/schemas/Room'}
                         free_bytes: {type: integer, format: int64, nullable: true}
                         map_free_bytes: {type: integer, format: int64, nullable: true}
@@ -1079,6 +1100,10 @@ paths:
                         differing:
                           type: array
                           description: Members whose state differs from this node's; absent if the digests agree
+                          items: {type: string, nullable: true}
+                        damaged:
+                          type: array
+                          description: Members whose table of this group is damaged
                           items: {type: string, nullable: true}
                         peers:
                           type: array
@@ -1212,6 +1237,240 @@ paths:
         '429': {$ref: '#/components/responses/Retry'}
         '503': {$ref: '#/components/responses/Retry'}
         '504': {$ref: '#/components/responses/Error'}
+  /v1/cluster/upgrade:
+    post:
+      tags: [node]
+      summary: Enables the stored formats of this version; older versions cannot be used afterwards
+      responses:
+        '200':
+          description: The formats are enabled
+          headers:
+            Server-Timing: {$ref: '#/components/headers/ServerTiming'}
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [formats, changed]
+                properties:
+                  formats: {type: integer}
+                  changed: {type: boolean, description: False if they were already enabled}
+        '400': {$ref: '#/components/responses/Error'}
+        '409': {$ref: '#/components/responses/Error'}
+        '429': {$ref: '#/components/responses/Retry'}
+        '503': {$ref: '#/components/responses/Retry'}
+        '504': {$ref: '#/components/responses/Unknown'}
+        '507': {$ref: '#/components/responses/Error'}
+  /v1/scrub:
+    post:
+      tags: [node]
+      summary: Starts a check of all tables and logs of this node
+      responses:
+        '202':
+          description: The check runs in the background
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [number]
+                properties:
+                  number: {type: integer, description: The check is complete when scrub.completed in /v1/status has reached this number}
+        '400': {$ref: '#/components/responses/Error'}
+        '503': {$ref: '#/components/responses/Retry'}
+  /v1/defrag:
+    post:
+      tags: [node]
+      summary: Starts to rewrite a table of this node, which returns its free pages to the file system
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              required: [group]
+              additionalProperties: false
+              properties:
+                group: {type: integer, minimum: 1}
+      responses:
+        '202':
+          description: The rewrite runs in the background
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [number]
+                properties:
+                  number: {type: integer, description: Identifies the rewrite in the defrag field of /v1/status}
+        '400': {$ref: '#/components/responses/Error'}
+        '404': {$ref: '#/components/responses/Error'}
+        '503': {$ref: '#/components/responses/Retry'}
+        '507': {$ref: '#/components/responses/Error'}
+  /v1/snapshots:
+    post:
+      tags: [backup]
+      summary: Creates a snapshot of a group that contains all acknowledged writes
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              required: [group]
+              additionalProperties: false
+              properties:
+                group: {type: integer, minimum: 0}
+      responses:
+        '201':
+          description: The snapshot is being prepared; it expires after 60 s without a request
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [id]
+                properties:
+                  id: {type: string, pattern: '^[0-9a-f]{16}$'}
+        '400': {$ref: '#/components/responses/Error'}
+        '404': {$ref: '#/components/responses/Error'}
+        '429': {$ref: '#/components/responses/Retry'}
+        '503': {$ref: '#/components/responses/Retry'}
+  /v1/snapshots/{id}/{number}:
+    parameters:
+      - $ref: '#/components/parameters/SnapshotId'
+      - {name: number, in: path, required: true, schema: {type: integer, minimum: 0}}
+    get:
+      tags: [backup]
+      summary: Returns a chunk of a snapshot; chunk 0 contains the number of chunks
+      responses:
+        '200':
+          description: The chunk, in the format of src/wire/FORMAT.md, section 10
+          content:
+            application/octet-stream:
+              schema: {type: string, format: binary}
+        '400': {$ref: '#/components/responses/Error'}
+        '404': {$ref: '#/components/responses/Error'}
+        '429': {$ref: '#/components/responses/Retry'}
+        '503': {$ref: '#/components/responses/Retry'}
+        '507': {$ref: '#/components/responses/Error'}
+  /v1/snapshots/{id}:
+    parameters:
+      - $ref: '#/components/parameters/SnapshotId'
+    delete:
+      tags: [backup]
+      summary: Releases a snapshot
+      responses:
+        '200': {$ref: '#/components/responses/Empty'}
+        '400': {$ref: '#/components/responses/Error'}
+        '404': {$ref: '#/components/responses/Error'}
+  /v1/restore/begin:
+    post:
+      tags: [backup]
+      summary: Begins or continues a restore into a new cluster, and closes the cluster to clients
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              required: [backup]
+              additionalProperties: false
+              properties:
+                backup: {type: string, pattern: '^[0-9a-fA-F]{64}$', description: Identifies the backup}
+      responses:
+        '200':
+          description: The restore is in progress
+          headers:
+            Server-Timing: {$ref: '#/components/headers/ServerTiming'}
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [groups, sharded]
+                properties:
+                  groups: {type: integer, description: The number of data groups}
+                  sharded: {type: boolean}
+        '400': {$ref: '#/components/responses/Error'}
+        '409': {$ref: '#/components/responses/Error'}
+        '429': {$ref: '#/components/responses/Retry'}
+        '503': {$ref: '#/components/responses/Retry'}
+        '504': {$ref: '#/components/responses/Unknown'}
+        '507': {$ref: '#/components/responses/Error'}
+  /v1/restore/rows:
+    post:
+      tags: [backup]
+      summary: Stores rows of a backup in a group
+      parameters:
+        - $ref: '#/components/parameters/RestoreGroup'
+      requestBody:
+        required: true
+        description: Snapshot items (src/wire/FORMAT.md, section 12); several items must not exceed 256 KiB together
+        content:
+          application/octet-stream:
+            schema: {type: string, format: binary}
+      responses:
+        '200':
+          description: The request was executed
+          headers:
+            Server-Timing: {$ref: '#/components/headers/ServerTiming'}
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [loaded]
+                properties:
+                  loaded: {type: boolean, description: False if nothing was stored because the group is already sealed}
+        '400': {$ref: '#/components/responses/Error'}
+        '409': {$ref: '#/components/responses/Error'}
+        '429': {$ref: '#/components/responses/Retry'}
+        '503': {$ref: '#/components/responses/Retry'}
+        '504': {$ref: '#/components/responses/Unknown'}
+        '507': {$ref: '#/components/responses/Error'}
+  /v1/restore/seal:
+    post:
+      tags: [backup]
+      summary: Checks the rows of a group, and raises its revision
+      parameters:
+        - $ref: '#/components/parameters/RestoreGroup'
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              required: [rows, digest, revision]
+              additionalProperties: false
+              properties:
+                rows: {type: integer, format: int64, minimum: 0}
+                digest: {type: string, pattern: '^[0-9a-fA-F]{32}$', description: The expected rows_digest of the group}
+                revision: {type: integer, format: int64, minimum: 0, description: The highest revision of the backup; below 2^53}
+      responses:
+        '200':
+          description: The group is sealed
+          headers:
+            Server-Timing: {$ref: '#/components/headers/ServerTiming'}
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [revision]
+                properties:
+                  revision: {type: integer, format: int64, description: The new revision of the group}
+        '400': {$ref: '#/components/responses/Error'}
+        '409': {$ref: '#/components/responses/Error'}
+        '429': {$ref: '#/components/responses/Retry'}
+        '503': {$ref: '#/components/responses/Retry'}
+        '504': {$ref: '#/components/responses/Unknown'}
+        '507': {$ref: '#/components/responses/Error'}
+  /v1/restore/end:
+    post:
+      tags: [backup]
+      summary: Completes the restore, and opens the cluster to clients
+      responses:
+        '200': {$ref: '#/components/responses/Empty'}
+        '400': {$ref: '#/components/responses/Error'}
+        '409': {$ref: '#/components/responses/Error'}
+        '429': {$ref: '#/components/responses/Retry'}
+        '503': {$ref: '#/components/responses/Retry'}
+        '504': {$ref: '#/components/responses/Unknown'}
+        '507': {$ref: '#/components/responses/Error'}
   /v1/faults/fail-link:
     post:
       tags: [faults]
@@ -1443,6 +1702,17 @@ components:
       description: The payload from an earlier response; dots are ignored
       allowEmptyValue: true
       schema: {type: string, pattern: '^[0-9.]*$'}
+    SnapshotId:
+      name: id
+      in: path
+      required: true
+      schema: {type: string, pattern: '^[0-9a-f]{16}$'}
+    RestoreGroup:
+      name: group
+      in: query
+      required: true
+      description: A data group of the new cluster
+      schema: {type: integer, minimum: 1, maximum: 24}
     DryRun:
       name: dry_run
       in: query
@@ -1505,6 +1775,13 @@ components:
       description: 'With --tentative-writes: the write is stored only on this node until there is a quorum'
       schema: {type: string, enum: [tentative]}
   responses:
+    Empty:
+      description: An empty JSON object
+      headers:
+        Server-Timing: {$ref: '#/components/headers/ServerTiming'}
+      content:
+        application/json:
+          schema: {type: object, additionalProperties: false}
     ShardRetry:
       description: There is no quorum, or the change is still in progress
       headers:
@@ -1745,6 +2022,7 @@ components:
                 items: {type: integer}
                 description: Groups whose replica on this node is missing or lags
               not_voting: {type: array, items: {type: integer}, description: Groups whose replica on this node does not vote yet}
+              damaged: {type: array, items: {type: integer}, description: Groups whose table on this node is damaged}
               group: {type: integer, description: 'The group that is not ready, or the data group'}
               leader: {type: string, nullable: true}
               has_quorum: {type: boolean}
@@ -1882,7 +2160,7 @@ components:
       properties:
         op:
           type: string
-          enum: [put, delete, append, list_append, incr, txn, genesis, configuration]
+          enum: [put, delete, append, list_append, incr, txn, mark, load, seal, genesis, configuration]
         key: {type: string}
         key_encoding: {type: string, enum: [base64]}
         if_match:
@@ -1892,6 +2170,7 @@ components:
             - {type: string, enum: ['*']}
         if_none_match: {type: string, enum: ['*']}
         by: {type: integer, format: int64, description: Only for incr}
+        formats: {type: integer, description: Only for mark}
         value_bytes: {type: integer}
         content_type: {type: string}
         value: {type: string, description: Absent if the value is longer than 256 bytes}
@@ -2096,4 +2375,10 @@ components:
         generation_keys: {type: integer}
         generations_frozen: {type: integer}
         map_used_bytes: {type: integer, format: int64}
+        file_bytes: {type: integer, format: int64, description: 'The size of the table, including its free pages'}
+        table:
+          type: string
+          enum: [ok, repairing, damaged]
+          description: A damaged table is repairing if a peer with an intact replica is connected
+        formats: {type: integer, description: The number of the newest stored formats that the group may use}
         replay_left: {type: integer}

@@ -31,6 +31,7 @@ HTTP_HEADERS = {"content-type", "content-length", "connection", "date", "server"
 
 FORM = "application/x-www-form-urlencoded"
 VALUE_BYTES_MAX = 65536
+RESTORE_STEPS = "post /v1/restore/begin, post /v1/restore/rows, post /v1/restore/seal, post /v1/restore/end"
 # (status, reason, operations)
 STATUSES_NOT_TRIED = (
     ("404", "the node would have to be a member of a sharded cluster, and of no shard", "get /kvs/get_partition_id"),
@@ -40,7 +41,7 @@ STATUSES_NOT_TRIED = (
      "put /key-value-store-view, delete /key-value-store-view, "
      "put /key-value-store-shard/reshard, get /v1/log, get /v1/log/verify, get /v1/debug/{name}, "
      "post /v1/cluster/leader, post /v1/cluster/members, delete /v1/cluster/members/{address}, "
-     "post /v1/cluster/reshard"),
+     "post /v1/cluster/reshard, post /v1/cluster/upgrade, get /v1/snapshots/{id}/{number}, " + RESTORE_STEPS),
     ("202", "tablets would have to move between several nodes", "post /v1/cluster/reshard"),
     ("500", "the log on the disk would have to be damaged", "get /v1/log, get /v1/debug/{name}"),
     ("503", "the node would have to lose its quorum, for which this request waits up to its deadline",
@@ -48,7 +49,11 @@ STATUSES_NOT_TRIED = (
     ("200", "a sharded cluster would need a node to spare", "put /key-value-store-shard/add-member/{id}"),
     ("504", "the leader would have to be lost between two steps of the request",
      "post /v1/cluster/leader, post /v1/cluster/members, delete /v1/cluster/members/{address}, "
-     "post /v1/cluster/reshard"),
+     "post /v1/cluster/reshard, post /v1/cluster/upgrade, " + RESTORE_STEPS),
+    ("409", "a member would have to run an older version", "post /v1/cluster/upgrade"),
+    ("507", "an older version would have to form the cluster", "post /v1/cluster/upgrade"),
+    ("503", "the cut would have to take longer than the request timeout", "get /v1/snapshots/{id}/{number}"),
+    ("507", "the table would have to grow on a full disk", "get /v1/snapshots/{id}/{number}"),
     ("507", "the cluster would have to lose its room after a second member has come",
      "delete /v1/cluster/members/{address}, delete /key-value-store-view"),
 )
@@ -61,6 +66,8 @@ FIELDS_NOT_SEEN = {
     "*: header Trilith-Age": "of a node that has lost its quorum",
     "*: header Trilith-Durability": "likewise",
     "RequestQueue.writes.*": "a write waits for some milliseconds",
+    "LogOperation.formats": "only a cluster that an older version has formed gets a mark",
+    "post /v1/cluster/upgrade 200: header Server-Timing": "likewise",
     "Error.error.index": "of a damaged log",
     "get /v1/log/verify 200.broken_at": "of a damaged log",
     "get /v1/log/verify 200.file": "of a damaged log",
@@ -78,8 +85,9 @@ def ask(status, path, body=None, at=None, **headers):
 
 
 def operations(cluster):
-    """Operation -> its requests, which are sent in this order; a function among them is called."""
-    one, joining, newborn, small, full, slow, sharded, _ = cluster.nodes
+    """Operation -> its requests, which are sent in this order; a function among them is called, and may
+    return a request."""
+    one, joining, newborn, small, full, slow, empty, sharded, _ = cluster.nodes
     js = "application/json"
     long_key, large = "k" * 481, "x" * (VALUE_BYTES_MAX + 1)
 
@@ -172,13 +180,16 @@ def operations(cluster):
                         ask(503, "/readyz?verbose=", at=newborn)],
         "get /metrics": [ask(200, "/metrics"), ask(200, "/metrics", at=newborn)],
         **kvs(unable, joining, newborn, small, full),  # adds the node
+        **maintenance(newborn, full),
+        **snapshots(one, newborn),
+        **restore(empty, newborn),
         "get /v1/cluster": [ask(200, "/v1/cluster", at=node) for node in cluster.nodes],
         "get /v1/status": [ask(200, "/v1/status", at=node) for node in cluster.nodes],
         "get /admin/status": [ask(200, "/admin/status", at=node) for node in cluster.nodes],
         "get /v1/log": [
             ask(200, "/v1/log"), ask(200, "/v1/log?group=0&from=1&limit=1000"), ask(400, "/v1/log?limit=0"),
             ask(404, "/v1/log?group=9"), lambda: compact(small), ask(410, "/v1/log?from=1", at=small),
-            ask(503, "/v1/log", at=newborn)],
+            ask(200, "/v1/log", at=empty), ask(503, "/v1/log", at=newborn)],
         "get /v1/log/verify": [
             ask(200, "/v1/log/verify?group=1"), ask(400, "/v1/log/verify?group=x"), ask(404, "/v1/log/verify?group=9"),
             ask(503, "/v1/log/verify", at=newborn)],
@@ -301,6 +312,67 @@ def kvs(unable, joining, newborn, small, full):
             ask(503, change, "type=add&ip_port=" + joining.address, newborn),
             ask(507, change, "type=add&ip_port=" + joining.address, full),
             ask(200, change, "type=add&ip_port=" + joining.address)],
+    }
+
+
+def maintenance(newborn, full):
+    upgrade, scrub, defrag = "/v1/cluster/upgrade", "/v1/scrub", "/v1/defrag"
+    return {
+        "post " + upgrade: [ask(200, upgrade), ask(400, upgrade, []), ask(503, upgrade, at=newborn)],
+        "post " + scrub: [ask(202, scrub), ask(400, scrub, []), ask(503, scrub, at=newborn)],
+        "post " + defrag: [ask(202, defrag, {"group": 1}), ask(400, defrag, {}), ask(404, defrag, {"group": 0}),
+                           ask(503, defrag, {"group": 1}, newborn), ask(507, defrag, {"group": 1}, full)],
+    }
+
+
+def snapshots(one, newborn):
+    """A node holds at most two snapshots. The test keeps the id of the second one."""
+    path, unknown, held = "/v1/snapshots", "/v1/snapshots/" + 16 * "0", []
+
+    def create():
+        response = send(one, "post", ask(201, path, {"group": 1}))
+        held.append(f"{path}/{response.json()['id']}")
+
+    return {
+        "post /v1/snapshots": [
+            ask(201, path, {"group": 0}), create, ask(429, path, {"group": 1}), ask(400, path, {}),
+            ask(404, path, {"group": 9}), ask(503, path, {"group": 1}, newborn)],
+        "get /v1/snapshots/{id}/{number}": [
+            lambda: ask(200, held[0] + "/0"), ask(400, unknown + "/0?limit=1"), ask(404, unknown + "/0")],
+        "delete /v1/snapshots/{id}": [lambda: ask(200, held[0]), ask(400, unknown + "?limit=1"), ask(404, unknown)],
+    }
+
+
+def restore(empty, newborn):
+    """Restores one row into `empty`, which has never been written to."""
+    begin, end = "/v1/restore/begin", "/v1/restore/end"
+    rows, seal = "/v1/restore/rows?group=1", "/v1/restore/seal?group=1"
+    backup, wrong_sums = {"backup": 64 * "0"}, {"rows": 2, "digest": 32 * "0", "revision": 42}
+    # The item of the example snapshot_chunk in src/wire/FORMAT.md.
+    item = bytes.fromhex(
+        "02006d000000726b 01000a000300000000401e18240a0600 01020304050607080200000000000000"
+        "2a000000000000000300000000000000 0000000000000000ee541c118a8a5442 00000000000000000000000000000000"
+        "00000000000000007aeba6cfb4dbadc7") + b"text/plaincat"
+
+    def set_full(is_full):
+        assert empty.request("POST", "/v1/faults/full-disk", json.dumps({"on": is_full})).status == 200
+
+    def unable(path, body=None):
+        return [ask(503, path, body, newborn),
+                lambda: set_full(True), ask(507, path, body, empty), lambda: set_full(False)]
+
+    def right_seal():
+        group = empty.request("GET", "/v1/status").json()["groups"][1]
+        return ask(200, seal, {"rows": 1, "digest": group["rows_digest"], "revision": 42}, empty)
+
+    return {
+        "post /v1/restore/begin": [
+            ask(400, begin, {}), ask(409, begin, backup), *unable(begin, backup), ask(200, begin, backup, empty)],
+        "post /v1/restore/rows": [
+            ask(400, rows, item[:-1]), ask(409, rows, item), *unable(rows, item), ask(200, rows, item, empty)],
+        "post /v1/restore/seal": [
+            ask(400, seal, {}), ask(409, seal, wrong_sums, empty), *unable(seal, wrong_sums), right_seal],
+        "post /v1/restore/end": [ask(400, end, []), ask(409, end), *unable(end), ask(200, end, at=empty)],
     }
 
 
@@ -577,8 +649,8 @@ def check_operations(description, table, node):
             continue
         for request in requests:
             if callable(request):
-                request()
-            else:
+                request = request()
+            if isinstance(request, Request):
                 tried.add((name, try_operation(description, name, request, request.node or node)))
     documented = {(name, status) for name, operation in description.operations.items()
                   for status in operation["responses"]}
@@ -630,12 +702,12 @@ class OwnNode(Node):
 
 
 class Nodes(Cluster):
-    """Eight nodes, because some answers need a node in a special state. The last two are a sharded cluster."""
+    """Nine nodes, because some answers need a node in a special state. The last two are a sharded cluster."""
 
     def make_nodes(self, count):
         *ports, absent = free_ports(count + 1)
         nodes = [OwnNode(self, port) for port in ports]
-        _, joining, newborn, small, full, slow, *sharded = nodes
+        _, joining, newborn, small, full, slow, empty, *sharded = nodes
         for node in sharded:
             node.view = ",".join(n.address for n in sharded)
             node.env = {"TRILITH_REPLICAS": "1"}
@@ -644,15 +716,15 @@ class Nodes(Cluster):
         small.env = {"TRILITH_IDEMPOTENCY_RECORDS": "1", "TRILITH_LOG_RETAIN": "0", "TRILITH_LIST_FORMAT": "string"}
         slow.env = {"TRILITH_REQUEST_TIMEOUT": "200ms"}
         newborn.env = {"TRILITH_REQUEST_TIMEOUT": "100ms"}      # some requests wait this long for a cluster
-        for node in (newborn, small, full, slow):
+        for node in (newborn, small, full, slow, empty):
             node.env["TRILITH_ENABLE_FAULT_INJECTION"] = "yes"
         return nodes
 
     def __enter__(self):
-        one, joining, newborn, small, full, slow, *sharded = self.nodes
+        one, joining, newborn, small, full, slow, empty, *sharded = self.nodes
         for node in self.nodes:
             node.start()
-        self.wait_ready([one, small, full, slow, *sharded])
+        self.wait_ready([one, small, full, slow, empty, *sharded])
         wait_serving(joining)
         wait_serving(newborn)
         assert full.request("POST", "/v1/faults/full-disk", '{"on":true}').status == 200
@@ -691,7 +763,7 @@ def main():
     began = time.monotonic()
     description = Description(os.path.join(ROOT, "docs", "api_description.yml"))
     if not description.problems:
-        with Nodes(8, options=["--max-value-size", str(VALUE_BYTES_MAX)], start=False) as cluster:
+        with Nodes(9, options=["--max-value-size", str(VALUE_BYTES_MAX)], start=False) as cluster:
             table = operations(cluster)
             check_methods(description, table, cluster.nodes[2])
             check_operations(description, table, cluster.nodes[0])
