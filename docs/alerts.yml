@@ -37,7 +37,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Writes stop when one more node fails"
-          description: "A voter is down, lags, has diverged or has no free space. `trilith status` names it."
+          description: "A voter is down, lags, has diverged, has a damaged table or has no free space. `trilith status` names it."
 
       - alert: TrilithReplicaLags
         # The replica has not applied an entry that was committed two minutes ago. The rule measures the lag in time,
@@ -62,6 +62,33 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has replaced a damaged store"
           description: "Check its disk, then delete the folder set-aside in its data directory. Until then it does not replace a store again. See `A damaged log` in docs/operations.md."
+
+      - alert: TrilithTableDamaged
+        # A repair can be faster than the scrape interval, so the rule uses the counter. The second term covers damage
+        # that the node finds at startup, when the counter begins above 0.
+        expr: >
+          increase(trilith_tables_damaged_total[1h]) > 0
+          or (trilith_tables_damaged_total > 0 and trilith_uptime_seconds < 3600)
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has found a damaged table"
+          description: "The node repairs the table from another replica. Check its disk and memory; the event table_damaged in its log has the reason."
+
+      - alert: TrilithTableNotRepaired
+        expr: trilith_damaged_tables > 0
+        for: 15m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has {{ $value }} damaged tables that are not repaired"
+          description: "No intact replica is connected, free space is low, or the snapshot is still being sent. See `A damaged table` in docs/operations.md."
+
+      - alert: TrilithScrubTooOld
+        # Three times the default of --scrub-interval. Adjust the limit if you change that option.
+        expr: trilith_scrub_age_seconds > 3 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has not completed a scrub for {{ $value | humanizeDuration }}"
+          description: "Damage in data that no client reads stays hidden. Look for scrub_delayed in the node's log, and run `trilith scrub`."
 
       - alert: TrilithLeaderChangesOften
         expr: max by (job, group) (increase(trilith_raft_leader_changes_total[15m])) > 5
