@@ -141,7 +141,7 @@ void node_get_status(const struct node *node, struct node_status *out_status)
         .tentative_count = node->outbox.entries.count,
         .tentative_bytes = node->outbox.entries.bytes,
         .formats = node_formats(node),
-        .is_scrubbing = node->scrub.pending != 0,
+        .is_scrubbing = node->scrub.pending != 0 || node->scrub.is_requested,
         .scrub_age_s = (node_monotonic_ns(node) - node->scrub.ended_ns) / 1000000000,
         .defrag = node->snapshots.defrag,
         .has_set_aside = data_dir_has_set_aside(node->store.data_dir),
