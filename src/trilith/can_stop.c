@@ -2,7 +2,7 @@
  *
  * Only a group's leader knows which replicas are complete. A replica counts if the leader
  * replicates to it, it has the committed entries, and its node responds here with the expected
- * store and is ready.
+ * store, is ready, and has a sound table.
  *
  * The check runs twice, and the second result decides. The pause lets the leaders notice a failure
  * that has just happened. It also lets followers, which always lag a little under load, reach the
@@ -75,6 +75,7 @@ static const char *find_defect(const struct check *check, const struct cli_membe
     if (strcmp(cli_json_text(entry, "store_id"), cli_json_text(member->entry, "store_id")) != 0) {
         return "its store is being replaced";
     }
+    if ((cli_damaged_groups(member->status) >> id & 1) != 0) return "its table is damaged";
     if (!json_is_true(json_object_get(member->status, "ready"))) return "it is not ready";
     if (cli_find_group(member->cluster, id) == NULL) return "it has no replica";
     const json_t *group = cli_find_group(leader->cluster, id);
@@ -220,11 +221,7 @@ static void print_json(const struct check *check)
     json_t *root = json_pack("{s:s, s:b}", "address", check->address, "can_stop",
                              code_of(check) == TRILITH_OK);
     for (int obstacle = LOSES_QUORUM; obstacle < OBSTACLES_COUNT; obstacle++) {
-        json_t *groups = json_array();
-        for (uint64_t set = check->groups[obstacle]; set != 0; set &= set - 1) {
-            (void)json_array_append_new(groups, json_integer(__builtin_ctzll(set)));
-        }
-        cli_json_put(root, outputs[obstacle].name, groups);
+        cli_json_put(root, outputs[obstacle].name, cli_group_array(check->groups[obstacle]));
     }
     cli_json_put(root, "not_counted", json_incref(check->uncounted));
     cli_print_json(root);

@@ -67,6 +67,9 @@ int cli_import(struct cli *cli);
 int cli_backup(struct cli *cli);
 int cli_verify(struct cli *cli);
 int cli_restore(struct cli *cli);
+int cli_upgrade(struct cli *cli);
+int cli_scrub(struct cli *cli);
+int cli_defrag(struct cli *cli);
 int cli_log(struct cli *cli);
 int cli_log_show(struct cli *cli);
 int cli_inspect(struct cli *cli);
@@ -171,6 +174,12 @@ const struct cli_member *cli_survey_leader(const struct cli_survey *survey, long
 struct json_t *cli_find_group(const struct json_t *document, long long group);
 /* Returns the numbers below 64 in a JSON array as a set of bits. */
 uint64_t cli_group_set(const struct json_t *array);
+/* Returns a new JSON array with the numbers of the set. */
+struct json_t *cli_group_array(uint64_t set);
+/* Returns the set of groups in a /v1/status whose `table` has this state. */
+uint64_t cli_groups_with_table(const struct json_t *status, const char *state);
+/* Returns the set of groups in a /v1/status whose table is damaged, with or without a sound peer. */
+uint64_t cli_damaged_groups(const struct json_t *status);
 
 /* ---- cluster.c ---- */
 

@@ -140,6 +140,8 @@ static void correct_member(const struct cli_survey *survey, const struct cli_mem
         json_t *value = json_object_get(member->status, names[i]);
         if (value != NULL) cli_json_put(member->entry, names[i], json_incref(value));
     }
+    uint64_t damaged = cli_damaged_groups(member->status);
+    if (damaged != 0) cli_json_put(member->entry, "damaged", cli_group_array(damaged));
 }
 
 static bool is_up(const struct cli_member *member)

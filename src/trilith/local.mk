@@ -15,7 +15,7 @@ trilith_SOURCES = src/trilith/bench.c src/trilith/can_stop.c src/trilith/cluster
     src/trilith/shell_editor.c src/trilith/shell_verbs.c src/trilith/status.c src/trilith/survey.c \
     src/trilith/txn.c src/trilith/verbs.c src/trilith/cli.h src/trilith/import_row.h \
     src/trilith/local_cluster.h src/trilith/progress.h src/trilith/shell.h \
-    src/trilith/output_file.c src/trilith/output_file.h \
+    src/trilith/maintenance.c src/trilith/output_file.c src/trilith/output_file.h \
     src/trilith/import_input.c src/trilith/import_input.h src/trilith/retry.c src/trilith/retry.h \
     $(trilith_backup_sources) $(trilith_literal_sources) $(load_sources)
 trilith_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/bench $(JANSSON_CFLAGS) $(EDIT_CFLAGS) \

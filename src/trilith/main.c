@@ -52,6 +52,11 @@ static const char doc[] =
     "                        exit with 0 if no group needs this node for its quorum\n"
     "  leader transfer [ADDRESS]\n"
     "                        transfer leadership to this node, or to the best one\n"
+    "  upgrade finish        enable the new formats after all members were\n"
+    "                        upgraded; older versions cannot be started after it\n"
+    "  scrub                 check all stored data of all members now\n"
+    "  defrag                rewrite the tables, one replica at a time, to return\n"
+    "                        their free space to the file system\n"
     "  log show              the newest entries of the log, or from an index on\n"
     "  log verify            check the hash chain of a log; with --cluster, of all\n"
     "  inspect DIR           check the data directory of a stopped node\n"
@@ -116,7 +121,7 @@ static const struct argp_option options[] = {
     {"idempotency-key", OPTION_IDEMPOTENCY_KEY, "KEY", 0,
      "writes: this key instead of a random one", 0},
     {"group", OPTION_GROUP, "N", 0,
-     "log: the Raft group (1); leader transfer, status: only this group", 0},
+     "log: the Raft group (1); leader transfer, status, defrag: only this group", 0},
     {"from", OPTION_FROM, "INDEX", 0, "log show: the index of the first entry", 0},
     {"cluster", OPTION_CLUSTER, NULL, 0, "log verify: check every member and compare the logs", 0},
     {"start", OPTION_START, "KEY", 0, "scan: from this key on", 0},
@@ -198,6 +203,9 @@ static const struct verb verbs[] = {
     {"members", "remove", cli_members, 2, 2, BIT(OPTION_DRY_RUN)},
     {"members", "can-stop", cli_can_stop, 2, 2, 0},
     {"leader", NULL, cli_leader, 1, 2, BIT(OPTION_DRY_RUN) | BIT(OPTION_GROUP)},
+    {"upgrade", NULL, cli_upgrade, 1, 1, 0},
+    {"scrub", NULL, cli_scrub, 0, 0, 0},
+    {"defrag", NULL, cli_defrag, 0, 0, BIT(OPTION_GROUP)},
     {"fault", NULL, cli_fault, 1, 2, 0},
     {"shell", NULL, cli_shell, 0, 0, 0},
     {"demo", NULL, cli_demo, 0, 0, BIT(OPTION_NODES) | BIT(OPTION_SHARDS)},

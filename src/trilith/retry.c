@@ -18,13 +18,18 @@ struct retry retry_begin(uint32_t timeout_ms)
     return (struct retry){.deadline_ms = clock_ms() + timeout_ms};
 }
 
+bool retry_pause(const struct retry *retry)
+{
+    const struct timespec pause = {.tv_nsec = PAUSE_NS};
+    (void)nanosleep(&pause, NULL); /* Waking early is harmless. */
+    return clock_ms() < retry->deadline_ms;
+}
+
 bool retry_again(const struct retry *retry, enum trilith_status status,
                  struct trilith_answer *answer)
 {
     if (status != TRILITH_UNAVAILABLE && status != TRILITH_UNKNOWN) return false;
-    const struct timespec pause = {.tv_nsec = PAUSE_NS};
-    (void)nanosleep(&pause, NULL); /* Waking early is harmless. */
-    if (clock_ms() >= retry->deadline_ms) return false;
+    if (!retry_pause(retry)) return false;
     trilith_answer_clear(answer);
     return true;
 }

@@ -16,6 +16,8 @@ struct retry {
 };
 
 struct retry retry_begin(uint32_t timeout_ms);
+/* Pauses, and returns whether time is left. */
+bool retry_pause(const struct retry *retry);
 /* Returns whether the caller should send the request again, because the cluster was unavailable and
  * time is left. In that case it has paused and has cleared the response. */
 bool retry_again(const struct retry *retry, enum trilith_status status,

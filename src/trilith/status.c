@@ -33,13 +33,19 @@ static bool is_diverged(const json_t *group)
     return strcmp(cli_json_text(group, "digests"), "diverged") == 0;
 }
 
+static bool is_damaged(const json_t *group)
+{
+    const char *state = json_string_value(json_object_get(group, "table"));
+    return state != NULL && strcmp(state, "ok") != 0; /* Older versions do not send the field. */
+}
+
 static void add_row(struct cli_table *table, const char *address, const json_t *group)
 {
     uint32_t row = table->rows_count;
     cli_table_set(table, row, 0, "%s", address);
     cli_table_set(table, row, 1, "%llu", cli_json_number(group, "group"));
-    cli_table_set(table, row, 2, "%s",
-                  is_diverged(group) ? "diverged" : cli_json_text(group, "role"));
+    const char *role = is_damaged(group) ? "damaged" : cli_json_text(group, "role");
+    cli_table_set(table, row, 2, "%s", is_diverged(group) ? "diverged" : role);
     cli_table_set(table, row, 3, "%llu", cli_json_number(group, "term"));
     cli_table_set(table, row, 4, "%llu", cli_json_number(group, "commit"));
     cli_table_set(table, row, 5, "%llu", cli_json_number(group, "applied"));
@@ -66,6 +72,16 @@ static void note_digests(struct notes *notes, const char *address, const json_t 
              json_is_string(other) ? json_string_value(other) : "a stranger",
              cli_json_number(group, "differs_at"));
     }
+}
+
+static void note_damage(struct notes *notes, const char *address, const json_t *group)
+{
+    if (!is_damaged(group)) return;
+    bool has_peer = strcmp(cli_json_text(group, "table"), "repairing") == 0;
+    note(notes, "The table of group %llu on %s is damaged; %s.\n", cli_json_number(group, "group"),
+         address,
+         has_peer ? "it is being repaired from a peer"
+                  : "the replica waits, because no peer with a sound copy is connected");
 }
 
 static void note_room(struct notes *notes, const char *address, const json_t *root)
@@ -145,6 +161,7 @@ static void add_groups(struct cli_table *table, struct notes *notes, const json_
     {
         if (only_group >= 0 && cli_json_integer(group, "group") != only_group) continue;
         add_row(table, address, group);
+        note_damage(notes, address, group);
         note_digests(notes, address, group);
     }
     if (json_array_size(groups) > 0) {
@@ -191,6 +208,7 @@ static void add_summary(struct cli_table *table, struct notes *notes, const json
         json_array_foreach(groups, i, group)
         {
             sum_up(&summary, group);
+            note_damage(notes, address, group);
             note_digests(notes, address, group);
         }
         note_room(notes, address, root);
@@ -198,6 +216,8 @@ static void add_summary(struct cli_table *table, struct notes *notes, const json
         const char *state = cli_json_text(root, "stage");
         if (summary.is_diverged) {
             state = "diverged";
+        } else if (cli_damaged_groups(root) != 0) {
+            state = "damaged";
         } else if (strcmp(state, "running") == 0) {
             state = json_is_true(json_object_get(root, "ready")) ? "ready" : "not ready";
         }
@@ -230,6 +250,18 @@ static void print_broken_links(const json_t *cluster)
                      json_string_value(json_array_get(link, 0)),
                      json_string_value(json_array_get(link, 1)));
     }
+}
+
+static void print_unfinished_upgrade(const struct cli_survey *survey)
+{
+    const json_t *formats = json_object_get(survey->cluster, "formats");
+    if (formats == NULL || survey->members_count == 0) return;
+    for (size_t i = 0; i < survey->members_count; i++) {
+        if (cli_json_integer(survey->members[i].entry, "formats") <= json_integer_value(formats))
+            return;
+    }
+    (void)printf("The upgrade is not finished: all members know newer formats than the cluster "
+                 "uses. Run `trilith upgrade finish`.\n");
 }
 
 static bool has_diverged(const json_t *status)
@@ -286,6 +318,7 @@ static void print_problems(const struct cli_survey *survey)
 {
     const json_t *cluster = survey->cluster;
     const json_t *shard = json_array_get(json_object_get(cluster, "shards"), 0);
+    print_unfinished_upgrade(survey);
     print_broken_links(cluster);
     if (cli_is_sharded(cluster)) {
         cli_print_shard_problems(cluster);

@@ -265,3 +265,30 @@ uint64_t cli_group_set(const json_t *array)
     }
     return set;
 }
+
+json_t *cli_group_array(uint64_t set)
+{
+    json_t *array = json_array();
+    for (; set != 0; set &= set - 1) {
+        (void)json_array_append_new(array, json_integer(__builtin_ctzll(set)));
+    }
+    return array;
+}
+
+uint64_t cli_groups_with_table(const json_t *status, const char *state)
+{
+    uint64_t set = 0;
+    size_t i;
+    json_t *group;
+    json_array_foreach(json_object_get(status, "groups"), i, group)
+    {
+        unsigned long long id = cli_json_number(group, "group");
+        if (id < 64 && strcmp(cli_json_text(group, "table"), state) == 0) set |= UINT64_C(1) << id;
+    }
+    return set;
+}
+
+uint64_t cli_damaged_groups(const json_t *status)
+{
+    return cli_groups_with_table(status, "repairing") | cli_groups_with_table(status, "damaged");
+}

@@ -41,6 +41,7 @@ expect 'trilith members a' 'add'
 expect 'trilith members c' 'can-stop'
 expect 'trilith members add ' ''
 expect 'trilith leader ' 'transfer'
+expect 'trilith upgrade ' 'finish'
 expect 'trilith fault fi' 'fixLink'
 expect 'trilith fault print s' 'serverList'
 expect 'trilith fault fullDisk ' 'on off'
@@ -68,7 +69,7 @@ own_options=$("$build_dir/trilith" --help | grep -o -e '^ *--[a-z-]*=\?' | grep 
 for words in 'get k' 'put k v' 'append k v' 'incr k' 'delete k' 'del k' 'scan p' 'ls p' help version 'txn {}' status shards 'reshard 2' 'export f' 'import f' \
     'log show' 'log verify' 'backup /nowhere/f' 'verify /nowhere' 'restore /nowhere' \
     'inspect /nowhere' shell demo bench members 'members list' 'members add a' 'members remove a' \
-    'members can-stop a' 'leader transfer' 'fault print'; do
+    'members can-stop a' 'leader transfer' 'fault print' 'upgrade finish' scrub defrag; do
     taken=
     for option in $own_options; do
         takes "$option" $words && taken+="${option%=} "
