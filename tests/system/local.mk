@@ -32,7 +32,7 @@ dist_check_SCRIPTS += tests/system/admin_commands.py \
     tests/system/limits.py tests/system/linear.py tests/system/links.py tests/system/manual.sh \
     tests/system/members.py tests/system/names.py tests/system/one_key_space.py \
     tests/system/power_cut.py tests/system/quickstart.py tests/system/readiness.py \
-    tests/system/resharding.py \
+    tests/system/repair.py tests/system/resharding.py \
     tests/system/rows.py tests/system/shards.py tests/system/shards_shown.py tests/system/shell.py \
     tests/system/slow_flush.py tests/system/snapshot.py tests/system/soak.py tests/system/space.py \
     tests/system/synced.py tests/system/tentative.py tests/system/turns.py tests/system/upgrade.py
@@ -47,12 +47,12 @@ system-test-needs: $(system_test_needs)
 # What CI runs beyond `make check`, each test with the length that it has by itself. Each is a target of its own, so
 # that `make -j` runs tests that wait beside tests that compute. The longest ones begin.
 SYSTEM_TESTS = resharding readiness members admin_commands alerts backup causal clocks crash demo documents experiments export failover \
-    families growth handover hostile image kvs lab names power_cut quickstart rows shards shards_shown slow_flush \
+    families growth handover hostile image kvs lab names power_cut quickstart repair rows shards shards_shown slow_flush \
     snapshot space synced tentative turns upgrade
 # These are not about disks. With the variable MEMORY_DIR, a directory of a tmpfs, they have their data there: their many nodes
 # would keep a disk busy, and a disk that hangs for all nodes at once causes elections and timeouts at any step.
 MEMORY_TESTS = admin_commands alerts backup causal documents experiments export failover families growth hostile kvs members names \
-    readiness resharding shards shards_shown tentative
+    readiness repair resharding shards shards_shown tentative
 $(MEMORY_TESTS:%=system-%): data_place = $${MEMORY_DIR:+TRILITH_TEST_DIR=$$MEMORY_DIR TRILITH_ALLOW_ANY_FS=yes}
 run_test = env $(data_place) $(system_test_environment) $(srcdir)/tests/run
 check-system: $(SYSTEM_TESTS:%=system-%) system-power-cut-planted
@@ -107,6 +107,8 @@ check-power-cut: $(system_test_needs) system-power-cut-planted
 	$(system_test_environment) $(srcdir)/tests/system/power_cut.py --cuts 300
 soak-power-cut: $(system_test_needs)
 	$(system_test_environment) $(srcdir)/tests/system/power_cut.py --cuts 1000
+check-repair: $(system_test_needs)
+	$(system_test_environment) $(srcdir)/tests/system/repair.py --flips 200
 # 6 GB of disk.
 check-resharding: $(system_test_needs)
 	$(system_test_environment) $(srcdir)/tests/system/resharding.py --rows 1000000
@@ -128,6 +130,6 @@ check-chain: $(system_test_needs)
 	$(system_test_environment) $(srcdir)/tests/system/chain.py --entries 1000000 --log-retain 1GiB
 .PHONY: system-test-needs check-system check-backup check-chain check-clocks check-containers check-crash check-crash-points \
     check-dashboard check-failover check-handover check-hostile check-links check-members check-power-cut \
-    check-resharding check-rows check-slow-flush check-snapshot check-soak check-space \
+    check-repair check-resharding check-rows check-slow-flush check-snapshot check-soak check-space \
     check-tentative check-timing check-turns check-upgrade soak-power-cut \
     $(SYSTEM_TESTS:%=system-%) system-power-cut-planted

@@ -1,0 +1,425 @@
+#!/usr/bin/env python3
+"""Flips bits in the table files of running nodes, and checks that no response is wrong and that the tables are repaired.
+
+repair.py [--flips N] [--seed N] [--only PART]
+
+rows       flips bits in keys, values and row headers, one node at a time, under load
+structure  flips bits in LMDB's branch keys and node headers; a process that ends is restarted
+two        damages different tablets on different nodes at the same time
+stalled    checks status and can-stop while a repair waits for free space
+leader     kills the leader while only the damaged replica has the last entry
+alone      damages the table of a cluster with one node
+defrag     rewrites the tables under load
+"""
+
+import argparse
+import collections
+import concurrent.futures
+import contextlib
+import glob
+import http.client
+import json
+import os
+import random
+import signal
+import struct
+
+from cluster import Cluster, run_trilith, wait_for
+from load import Caller, Load
+
+ROW_HEADER_BYTES = 96
+NODE_HEADER_BYTES = 8
+PAGE_HEADER_BYTES = 16
+SCAN_ROWS = 20
+TEXT = {"Content-Type": "text/plain"}
+UNAVAILABLE = (None, 429, 503, 504)
+NO_RESPONSE = (OSError, http.client.HTTPException)
+
+
+# ---- table files ----
+
+Item = collections.namedtuple("Item", "at key data_at data_bytes")
+
+
+def read_tree(data):
+    """Returns the items of the live leaf pages and of the live branch pages of an LMDB 0.9 file."""
+    page_bytes, = struct.unpack_from("<I", data, 40)
+    _, root = max((struct.unpack_from("<Q", data, meta + 144), struct.unpack_from("<Q", data, meta + 128))
+                  for meta in (0, page_bytes))
+    leaves, branches, pages = [], [], list(root)
+    while pages:
+        page = pages.pop() * page_bytes
+        page_flags, lower = struct.unpack_from("<HH", data, page + 10)
+        for offset, in struct.iter_unpack("<H", data[page + PAGE_HEADER_BYTES:page + lower]):
+            at = page + offset
+            number, flags, key_bytes = struct.unpack_from("<IHH", data, at)
+            data_at = at + NODE_HEADER_BYTES + key_bytes
+            key = data[at + NODE_HEADER_BYTES:data_at]
+            if page_flags & 1:                      # P_BRANCH
+                pages.append(number | flags << 32)
+                branches.append(Item(at, key, None, 0))
+                continue
+            if flags & 1:                           # F_BIGDATA: the row is in overflow pages.
+                data_at = struct.unpack_from("<Q", data, data_at)[0] * page_bytes + PAGE_HEADER_BYTES
+            leaves.append(Item(at, key, data_at, number))
+    return leaves, branches
+
+
+def span_of(item, part):
+    """Returns the offsets of a part of the item in its file."""
+    key_at = item.at + NODE_HEADER_BYTES
+    if part.endswith("node header"):
+        return range(item.at, key_at)
+    if part.endswith("key"):
+        return range(key_at, key_at + len(item.key))
+    if part == "header":
+        return range(item.data_at, item.data_at + ROW_HEADER_BYTES)
+    return range(item.data_at + ROW_HEADER_BYTES, item.data_at + item.data_bytes)
+
+
+def table_dirs(node, group):
+    return glob.glob(os.path.join(node.dir, f"kv.{group}.*"))
+
+
+def flip(node, group, part, chance, keys):
+    """Flips a random bit in this part of a live item with one of the keys. Returns the key and a description."""
+    wait_for(lambda: len(table_dirs(node, group)) == 1, 10, "the deletion of a replaced table", node)
+    wanted = {b"r" + key.encode() for key in keys}
+    with open(os.path.join(table_dirs(node, group)[0], "data.mdb"), "r+b", buffering=0) as file:
+        node.pause()                                # Otherwise a flush could reuse pages while they are read.
+        try:
+            os.waitid(os.P_PID, node.process.pid, os.WSTOPPED)
+            data = file.read()
+            leaves, branches = read_tree(data)
+            item = chance.choice([i for i in (branches if part.startswith("branch") else leaves) if i.key in wanted])
+            span, bit = span_of(item, part), chance.randrange(8)
+            at = chance.choice(span)
+            os.pwrite(file.fileno(), bytes([data[at] ^ 1 << bit]), at)
+        finally:
+            node.resume()
+    key = item.key[1:].decode()
+    return key, f"{node.address}, group {group}, {part} of {key}, byte {at - span[0]}, bit {bit}"
+
+
+# ---- clusters ----
+
+def status_of(node):
+    return node.request("GET", "/v1/status").json()
+
+
+def data_groups(node):
+    return {g["group"]: g for g in status_of(node)["groups"] if g["group"] > 0}
+
+
+def trilith(code, nodes, *words):
+    done = run_trilith(nodes, *words, text=True)
+    assert done.returncode == code, (words, done.returncode, done.stdout, done.stderr)
+    return done.stdout
+
+
+def put_all(cluster, rows):
+    def put(key):
+        response = cluster.nodes[0].put(key, rows[key], TEXT)
+        assert response.status in (200, 201), response
+
+    with concurrent.futures.ThreadPoolExecutor(8) as pool:
+        list(pool.map(put, rows))
+
+
+def await_equal(cluster):
+    def are_equal():
+        states = {tuple((g["applied"], g["commit"], g["rows_digest"], g["records_digest"], g["table"])
+                        for g in data_groups(node).values()) for node in cluster.nodes if node.running}
+        return len(states) == 1 and all(s[0] == s[1] and s[-1] == "ok" for s in states.pop())
+
+    wait_for(are_equal, 30, "sound tables with equal digests")
+
+
+@contextlib.contextmanager
+def filled_cluster(count, chance, rows_count, *options):
+    """Yields a cluster and its rows, which are in the table files. Each twentieth row needs overflow pages."""
+    rows = {f"cold/{n:05}/{chance.getrandbits(32):08x}": chance.randbytes(3000 if n % 20 == 0 else 60).hex()
+            for n in range(rows_count)}
+    with Cluster(count, options) as cluster:
+        for node in cluster.nodes:
+            node.patience = 30
+        put_all(cluster, rows)
+        await_equal(cluster)
+        if "--shards" in options:
+            wait_for(lambda: all(g["flushed"] == g["applied"] for n in cluster.nodes for g in data_groups(n).values()),
+                     30, "the flushes")
+        else:
+            trilith(0, cluster.nodes, "defrag")     # It flushes at once.
+        yield cluster, rows
+
+
+def check_rows(node, rows):
+    found = {item["key"]: item["value"] for item in node.rows("cold/")}
+    assert found == rows, (node.address, sorted(set(found.items()) ^ set(rows.items()))[:3])
+
+
+def scrub_node(node):
+    number = node.request("POST", "/v1/scrub").json()["number"]
+    wait_for(lambda: status_of(node)["scrub"]["completed"] >= number, 30, "the scrub", node)
+
+
+# ---- requests for rows that never change ----
+
+class Prober(Caller):
+    """Sends requests whose correct response is known, and collects the wrong responses."""
+
+    def __init__(self, cluster, rows, number, seed):
+        super().__init__(cluster, number, seed)
+        self.rows, self.keys, self.wrong = rows, sorted(rows), []
+        self.probes = (self.get, self.get_absent, self.scan, self.create)
+
+    def expect(self, method, path, is_right, body=None, headers=None):
+        response = self.request(method, path, body, headers or {})
+        self.operations += 1
+        if response.status not in UNAVAILABLE and not is_right(response):
+            self.wrong.append(f"{method} {path}: {response}")
+
+    def level(self):
+        return self.random.choice(("local", "linearizable"))
+
+    def get(self, key):
+        self.expect("GET", f"/v1/kv/{key}?consistency={self.level()}",
+                    lambda r: r.status == 200 and r.body == self.rows[key].encode())
+
+    def get_absent(self, key):
+        self.expect("GET", f"/v1/kv/{key}0?consistency={self.level()}", lambda r: r.status == 404)
+
+    def scan(self, key):
+        at, step = self.keys.index(key), self.random.choice((1, -1))
+        keys = self.keys[max(0, at - self.random.randrange(SCAN_ROWS // 2)):][:SCAN_ROWS]
+        wanted = [(k, self.rows[k]) for k in keys[::step]]
+        path = f"/v1/kv?start={keys[0]}&end={keys[-1]}0&consistency={self.level()}{'&reverse=true' * (step < 0)}"
+        self.expect("GET", path, lambda r: r.status == 200 and [(i["key"], i["value"]) for i in r.json()["items"]] == wanted)
+
+    def create(self, key):
+        self.expect("PUT", f"/v1/kv/{key}", lambda r: r.status == 412, "wrong", {"If-None-Match": "*"})
+
+    def probe_node(self, node, key):
+        """Sends some requests for the key to this node, in random order. Without any, only the scrub finds the damage."""
+        for probe in self.random.sample(self.probes, self.random.randrange(len(self.probes) + 1)):
+            self.hang_up()
+            self.connection = http.client.HTTPConnection(node.host, node.port, timeout=8)
+            probe(key)
+        self.hang_up()
+
+    def run(self):
+        while not self.stop_now.wait(0.005):
+            if self.random.randrange(10) == 0:
+                self.hang_up()                      # The next request goes to a random node.
+            self.random.choice(self.probes)(self.random.choice(self.keys))
+
+
+@contextlib.contextmanager
+def verified_load(cluster, rows, seed):
+    """Runs readers and writers, and yields a prober for the caller. At the end it checks all responses and all rows."""
+    reader, own = (Prober(cluster, rows, number, seed) for number in (100, 101))
+    with Load(cluster, 2, seed) as load:
+        reader.start()
+        try:
+            yield own
+        finally:
+            reader.stop_now.set()
+            reader.join()
+    assert not reader.wrong + own.wrong, (reader.wrong + own.wrong)[:10]
+    await_equal(cluster)
+    load.check()
+    for node in cluster.nodes:
+        check_rows(node, rows)
+    trilith(0, cluster.nodes, "scrub")
+    assert load.acked > 0
+    print(f"repair:   {load.acked} acknowledged writes, {reader.operations + own.operations} checked requests, none wrong")
+
+
+def await_repairs(cluster):
+    wait_for(lambda: all(g["table"] == "ok" for n in cluster.nodes for g in data_groups(n).values()), 30, "the repair")
+    cluster.wait_ready()
+
+
+# ---- parts ----
+
+def flip_rows(args, chance):
+    with filled_cluster(3, chance, 600) as (cluster, rows), verified_load(cluster, rows, args.seed) as prober:
+        keys = sorted(rows)[40:-40]                 # The load does not rewrite the pages of these rows.
+        leaders_count = 0
+        for number in range(args.flips):
+            leader = cluster.leader()
+            node = leader if number % 4 == 0 else chance.choice(cluster.nodes)
+            leaders_count += node is leader
+            before = status_of(node)
+            key, what = flip(node, 1, ("key", "value", "header")[number % 3], chance, keys)
+            prober.probe_node(node, key)
+            done = run_trilith(cluster.nodes, "-o", "json", "scrub")
+            unsound = [m for m in json.loads(done.stdout) if not m["ok"]]
+            assert done.returncode == len(unsound), (what, done)
+            assert all(m["address"] == node.address and m["error"] is None for m in unsound), (what, done)
+            assert status_of(node)["tables_damaged"] == before["tables_damaged"] + 1, what
+            await_repairs(cluster)
+            assert status_of(node)["tables_repaired"] == before["tables_repaired"] + 1, what
+            assert not prober.wrong, (what, prober.wrong)
+        print(f"repair: {args.flips} flips in rows, {leaders_count} of them on the leader, were found and repaired")
+
+
+def restart_until_sound(cluster, node, what):
+    """Scrubs until all tables are sound, and returns whether the node had to be restarted. One restart must suffice."""
+    restarts = []
+
+    def is_sound():
+        if not node.running:
+            assert not restarts, f"{what}: the node has ended again, with {node.process.returncode}"
+            restarts.append(node.process.returncode)
+            node.start()
+        return run_trilith(cluster.nodes, "--timeout", "1", "scrub").returncode == 0
+
+    wait_for(is_sound, 30, f"sound tables after {what}")
+    cluster.wait_ready()
+    return bool(restarts)
+
+
+def flip_structure(args, chance):
+    """A flip may be harmless: a changed branch key may still separate its pages."""
+    parts = ("branch key", "leaf node header", "branch node header")
+    count, restarts_count, repairs_count = max(args.flips // 3, len(parts)), 0, 0
+    with filled_cluster(3, chance, 600) as (cluster, rows), verified_load(cluster, rows, args.seed) as prober:
+        for number in range(count):
+            node = chance.choice(cluster.nodes)
+            wait_for(lambda: len(table_dirs(node, 1)) == 1, 10, "the deletion of a replaced table", node)
+            before = table_dirs(node, 1)
+            key, what = flip(node, 1, parts[number % len(parts)], chance, rows)
+            prober.probe_node(node, key)
+            restarts_count += restart_until_sound(cluster, node, what)
+            repairs_count += table_dirs(node, 1) != before
+            check_rows(node, rows)
+            assert not prober.wrong, (what, prober.wrong)
+        print(f"repair: {count} flips in LMDB's structure: {repairs_count} repaired, {restarts_count} after a restart; "
+              "the others were harmless")
+
+
+def two_flips(args, chance):
+    with filled_cluster(3, chance, 300, "--shards", "1") as (cluster, rows):
+        groups = chance.sample([g["group"] for g in data_groups(cluster.nodes[0]).values() if g["rows"] > 0], 2)
+        for node, group in zip(cluster.nodes, groups):
+            flip(node, group, "value", chance, rows)
+        lines = trilith(1, cluster.nodes, "scrub")
+        assert lines.count("1 damaged table found") == 2 and f"{cluster.nodes[2].address}: no damage" in lines, lines
+        await_equal(cluster)
+        cluster.nodes[2].kill()                     # The two repaired nodes must have everything.
+        for node in cluster.nodes[:2]:
+            check_rows(node, rows)
+        assert "not checked: the node does not respond" in trilith(1, cluster.nodes, "scrub")
+    print("repair: two flips in different tablets on different nodes lose nothing")
+
+
+def stalled_repair(args, chance):
+    with filled_cluster(3, chance, 50, "--enable-fault-injection") as (cluster, rows):
+        damaged, sound = cluster.followers()
+        trilith(0, [damaged], "fault", "fullDisk", "on")
+        flip(damaged, 1, "key", chance, rows)
+        scrub_node(damaged)
+        text = run_trilith(cluster.nodes, "status", text=True).stdout
+        assert f"The table of group 1 on {damaged.address} is damaged; it is being repaired" in text, text
+        assert "Can lose" not in text, text
+        text = trilith(4, cluster.nodes, "members", "can-stop", sound.address)
+        assert f"{damaged.address} does not count: its table is damaged" in text, text
+        trilith(0, [damaged], "fault", "fullDisk", "off")
+        await_equal(cluster)
+        assert "damaged" not in trilith(0, cluster.nodes, "status")
+    print("repair: status and can-stop report a replica that is being repaired")
+
+
+def leader_killed(args, chance):
+    with filled_cluster(3, chance, 50) as (cluster, rows):
+        leader = cluster.leader()
+        damaged, behind = cluster.followers()
+        behind.kill()
+        assert leader.put("last", "entry").status == 201
+        leader.kill()
+        flip(damaged, 1, "value", chance, rows)
+        scrub_node(damaged)
+        wait_for(lambda: data_groups(damaged)[1]["table"] == "damaged", 10, "a replica without a sound peer")
+        behind.start()
+        cluster.wait_ready([damaged, behind])
+        for node in (damaged, behind):
+            assert node.get("last").body == b"entry"
+            check_rows(node, rows)
+        leader.start()
+        cluster.wait_ready()
+        await_equal(cluster)
+    print("repair: a follower repairs the only replica that has the last entry, without a leader")
+
+
+def alone(args, chance):
+    with filled_cluster(1, chance, 50) as (cluster, rows):
+        node = cluster.nodes[0]
+        node.patience = 0
+        key, _ = flip(node, 1, "key", chance, rows)
+        assert "1 damaged table found" in trilith(1, [node], "scrub")
+        directory, = table_dirs(node, 1)
+
+        def is_damaged():
+            with contextlib.suppress(*NO_RESPONSE):
+                return data_groups(node).get(1, {}).get("table") == "damaged"
+
+        for is_restarted in (False, True):
+            if is_restarted:
+                assert node.kill(signal.SIGTERM) == 0
+                node.start()
+            wait_for(is_damaged, 10, "a damaged table", node)
+            wait_for(lambda: os.path.exists(os.path.join(directory, "damaged")), 10, "the mark", node)
+            assert node.get(f"{key}?consistency=local").status == 503
+            health = node.request("GET", "/readyz?verbose").json()
+            assert health["damaged"] == [1] and not health["ready"], health
+            assert "is damaged; the replica waits" in trilith(5, [node], "status")
+            assert "1 waiting without a sound peer" in trilith(1, [node], "scrub")
+            assert table_dirs(node, 1) == [directory] and os.path.exists(os.path.join(directory, "data.mdb"))
+    print("repair: a single node reports its damaged table and keeps its files, also after a restart")
+
+
+def defrag(args, chance):
+    with filled_cluster(3, chance, 200) as (cluster, rows):
+        large = {f"large/{n}": bytes(512 << 10) for n in range(24)}
+        put_all(cluster, large)
+        trilith(0, cluster.nodes, "defrag")         # It flushes the large values.
+        for key in large:
+            assert cluster.nodes[0].request("DELETE", f"/v1/kv/{key}").status == 200
+        await_equal(cluster)
+        with verified_load(cluster, rows, args.seed):
+            results = json.loads(trilith(0, cluster.nodes, "-o", "json", "defrag", "--group", "1"))
+            assert sorted(r["address"] for r in results) == sorted(n.address for n in cluster.nodes), results
+            assert all(r["bytes_before"] > 12 << 20 and r["bytes_after"] < 2 << 20 for r in results), results
+            for _ in range(3):
+                assert trilith(0, cluster.nodes, "defrag").count("MiB after") == 3
+            print(f"repair: defrag under load shrinks a table from {results[0]['bytes_before']} to "
+                  f"{results[0]['bytes_after']} bytes")
+        for node in cluster.nodes:
+            wait_for(lambda: len(table_dirs(node, 1)) == 1, 10, "the deletion of a replaced table", node)
+            assert os.path.getsize(os.path.join(table_dirs(node, 1)[0], "data.mdb")) < 2 << 20
+        trilith(2, cluster.nodes, "defrag", "--group", "0")
+        trilith(3, cluster.nodes, "defrag", "--group", "2")
+        cluster.nodes[0].kill()
+        lines = trilith(1, cluster.nodes, "defrag")
+        assert lines.count("MiB after") == 2 and "failed: the node does not respond" in lines, lines
+
+
+PARTS = {"rows": flip_rows, "structure": flip_structure, "two": two_flips, "stalled": stalled_repair,
+         "leader": leader_killed, "alone": alone, "defrag": defrag}
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--flips", type=int, default=20, help="in rows; a third as many go into the structure")
+    parser.add_argument("--seed", type=int, default=random.randrange(1 << 31))
+    parser.add_argument("--only", choices=PARTS)
+    args = parser.parse_args()
+    print(f"repair: --seed {args.seed}", flush=True)
+    for name, part in PARTS.items():
+        if args.only in (None, name):
+            part(args, random.Random(args.seed))
+
+
+if __name__ == "__main__":
+    main()
