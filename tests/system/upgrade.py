@@ -7,6 +7,9 @@ Three nodes of the old version; each in turn is stopped and started as one of th
 in turn as one of the old again, while clients write small values and values of 1 MiB. Whichever versions
 are mixed: what was acknowledged is there at the end, and no client waits long for a write.
 
+Then the upgrade is finished. `trilith upgrade finish` is refused while a member is old or down, and a restore is refused
+before it. After it, the old version refuses the data directories, and an old node is not admitted.
+
 --old names the directory of the old trilithd. Without it, it is built from a revision of this repository
 (as the new one is configured, in a directory of its own that is kept for the next time); without git, or
 without that revision, the test is skipped.
@@ -21,7 +24,7 @@ import threading
 import time
 
 import cluster
-from cluster import Cluster
+from cluster import Cluster, run_trilith, wait_for
 from limits import at_most
 from needs import need_programs, skip, succeeds
 
@@ -109,6 +112,70 @@ def refused_count(node):
     return sum("peer_connection_refused" in line for line in node.log_text().splitlines())
 
 
+def expect(code, text, nodes, *words):
+    done = run_trilith(nodes, *words, text=True)
+    assert done.returncode == code and text in done.stdout + done.stderr, (words, done)
+    return done.stdout
+
+
+def formats_of(node):
+    """Returns the format marks of the node's groups."""
+    return {g["formats"] for g in node.request("GET", "/v1/status").json()["groups"]}
+
+
+def check_unfinished(c, versions):
+    """All nodes run the new version before and after this check, and the upgrade remains unfinished."""
+    first, last = c.nodes[0], c.nodes[-1]
+    wait_for(lambda: "The upgrade is not finished" in run_trilith(c.nodes, "status", text=True).stdout, 10,
+             "status to report the unfinished upgrade")
+    response = first.request("POST", "/v1/restore/begin", '{"backup":"%s"}' % ("ab" * 32))
+    assert response.status == 503 and response.json()["error"]["code"] == "not_enabled", response
+    assert last.kill(signal.SIGTERM) == 0
+    wait_for(lambda: not all(m["live"] for m in first.request("GET", "/v1/cluster").json()["members"]), 10,
+             "the loss of the connection")
+    expect(1, f"{last.address} is not connected (member_down", [first], "upgrade", "finish")
+    last.program = versions["old"]          # The refused command has not prevented a rollback.
+    last.start()
+    c.wait_ready()
+    wait_for(lambda: all(m["live"] for m in first.request("GET", "/v1/cluster").json()["members"]), 10, "the connection")
+    expect(1, f"{last.address} runs an older one (old_version", [first], "upgrade", "finish")
+    expect(1, f"{last.address} runs an older one", [last], "upgrade", "finish")
+    expect(1, f"{last.address}: not checked: the node runs an older version", c.nodes, "scrub")
+    assert "upgrade" not in run_trilith(c.nodes, "status", text=True).stdout
+    replace(c, last, versions["new"])
+    assert all(formats_of(node) == {0} for node in c.nodes)
+
+
+def check_finished(c, versions):
+    wait_for(lambda: "The upgrade is not finished" in run_trilith(c.nodes, "status", text=True).stdout, 10,
+             "the connections of all members")
+    expect(0, "The upgrade is finished", c.nodes, "upgrade", "finish")
+    expect(0, '"changed": false', c.nodes[1:], "-o", "json", "upgrade", "finish")
+    wait_for(lambda: all(0 not in formats_of(node) for node in c.nodes), 10, "the mark in every group")
+    assert "upgrade" not in run_trilith(c.nodes, "status", text=True).stdout
+    assert c.nodes[0].put("after", "the mark").status == 201
+    for node, how in zip(c.nodes, (signal.SIGTERM, signal.SIGKILL)):
+        node.kill(how)
+        node.program = versions["old"]
+        assert node.start().wait() == 3, node.log_text()[-1000:]
+        node.program = versions["new"]
+        node.start()
+        c.wait_ready()
+    newcomer = c.add(c.nodes[0])
+    newcomer.program = versions["old"]
+    c.drop(newcomer.start())
+
+    def is_refused():
+        done = run_trilith(c.nodes, "members", "add", newcomer.address, text=True)
+        assert done.returncode != 0, done
+        return "old_version" in done.stderr
+
+    wait_for(is_refused, 10, "the refusal of an old node")
+    c.wait_members(c.nodes)
+    expect(0, "no damage", c.nodes, "scrub")       # The tables have rows with both kinds of checksum.
+    print("upgrade: finish is refused until all members are new; after it the old version neither starts nor joins")
+
+
 def upgrade(old, rounds):
     versions = {"old": os.path.join(old, "trilithd"), "new": cluster.program("trilithd")}
     with Cluster(3, start=False) as c:
@@ -142,6 +209,13 @@ def upgrade(old, rounds):
               f"{[refused_count(n) for n in c.nodes]}")
         at_most("rolling upgrade: slowest write", slowest, OUTAGE_S, " s")
         assert all(w.count > 0 for w in writers)
+        for node in c.nodes:
+            node.patience = 30
+        check_unfinished(c, versions)
+        check_finished(c, versions)
+        c.wait_equal()
+        for writer in writers:
+            writer.check(c.nodes[0])
 
 
 def main():
