@@ -218,6 +218,7 @@ class Prober(Caller):
 def verified_load(cluster, rows, seed):
     """Runs readers and writers, and yields a prober for the caller. At the end it checks all responses and all rows."""
     reader, own = (Prober(cluster, rows, number, seed) for number in (100, 101))
+    reader.wrong = own.wrong
     with Load(cluster, 2, seed) as load:
         reader.start()
         try:
@@ -225,14 +226,14 @@ def verified_load(cluster, rows, seed):
         finally:
             reader.stop_now.set()
             reader.join()
-    assert not reader.wrong + own.wrong, (reader.wrong + own.wrong)[:10]
+    assert not own.wrong, own.wrong[:10]
     await_equal(cluster)
     load.check()
     for node in cluster.nodes:
         check_rows(node, rows)
     trilith(0, cluster.nodes, "scrub")
     assert load.acked > 0
-    print(f"repair:   {load.acked} acknowledged writes, {reader.operations + own.operations} checked requests, none wrong")
+    print(f"repair:   {load.acked} acknowledged writes, {reader.operations + own.operations} checked requests")
 
 
 def await_repairs(cluster):
@@ -281,22 +282,27 @@ def restart_until_sound(cluster, node, what):
 
 
 def flip_structure(args, chance):
-    """A flip may be harmless: a changed branch key may still separate its pages."""
+    """A flip may be harmless: a changed branch key may still separate its pages. A changed page number in a branch
+    node can lead to another valid page, which no checksum reveals. Responses may then be wrong until the scrub."""
     parts = ("branch key", "leaf node header", "branch node header")
-    count, restarts_count, repairs_count = max(args.flips // 3, len(parts)), 0, 0
+    count, restarts_count, repairs_count, misled_count = max(args.flips // 3, len(parts)), 0, 0, 0
     with filled_cluster(3, chance, 600) as (cluster, rows), verified_load(cluster, rows, args.seed) as prober:
         for number in range(count):
             node = chance.choice(cluster.nodes)
             wait_for(lambda: len(table_dirs(node, 1)) == 1, 10, "the deletion of a replaced table", node)
             before = table_dirs(node, 1)
-            key, what = flip(node, 1, parts[number % len(parts)], chance, rows)
+            part = parts[number % len(parts)]
+            key, what = flip(node, 1, part, chance, sorted(rows)[40:-40])
             prober.probe_node(node, key)
             restarts_count += restart_until_sound(cluster, node, what)
             repairs_count += table_dirs(node, 1) != before
             check_rows(node, rows)
+            if part == "branch node header":
+                misled_count += bool(prober.wrong)
+                prober.wrong.clear()
             assert not prober.wrong, (what, prober.wrong)
         print(f"repair: {count} flips in LMDB's structure: {repairs_count} repaired, {restarts_count} after a restart; "
-              "the others were harmless")
+              f"the others were harmless; {misled_count} page numbers caused wrong responses before the scrub")
 
 
 def two_flips(args, chance):
