@@ -6,11 +6,14 @@ space.py [--only PART]
 map    three nodes are filled to --map-size: 507 map_full, reads and deletions go on, also after all were killed
        and started again, and deletions make room
 disk   (root or sudo, loop devices) file systems of one node each are filled: the leader hands over and no write fails; when
-       all are nearly full, 507 disk_full, reads and deletions; then room again, and a node that is really full
+       all are nearly full, 507 disk_full, reads and deletions; then room again, and a node that is really full.
+       When the tables fill the disks and nearly all keys are deleted, writes are accepted again. A defrag is
+       refused while the live data does not fit, and returns the space afterwards
 options  ranges: what cannot work is refused with 2
 """
 
 import argparse
+import contextlib
 import os
 import resource
 import subprocess
@@ -225,27 +228,69 @@ def really_full(cluster, images):
     print(f"space: a follower without a free block ends after {number} values, says so, and comes back")
 
 
-def disks():
-    disk.need_loop_devices(["--only", "disk"])
-    disk.enter()
-    with Cluster(3, start=False) as cluster:
+@contextlib.contextmanager
+def cluster_on_images(size, *options):
+    """Yields three running nodes, and the file system of each."""
+    with Cluster(3, options, start=False) as cluster:
         images = []
         try:
             for number, node in enumerate(cluster.nodes):
-                images.append(Image(cluster.dir, number, 900 * MIB))
+                images.append(Image(cluster.dir, number, size))
                 node.dir = os.path.join(images[-1].dir, "data")
             for node in cluster.nodes:
                 node.start()
             cluster.wait_ready()
-            assert cluster.leader().put("big0", VALUE).status == 201
-            leader_full(cluster, images)
-            all_full(cluster, images)
-            really_full(cluster, images)
+            yield cluster, images
         finally:
             for node in cluster.nodes:
                 node.kill()
             for image in images:
                 image.close()
+
+
+def disks():
+    with cluster_on_images(900 * MIB) as (cluster, images):
+        assert cluster.leader().put("big0", VALUE).status == 201
+        leader_full(cluster, images)
+        all_full(cluster, images)
+        really_full(cluster, images)
+
+
+def await_flushes(cluster):
+    cluster.wait_equal()
+    wait_for(lambda: all((g := cluster.data_group(n))["flushed"] == g["applied"] for n in cluster.nodes), 30, "the flushes")
+
+
+def reuse():
+    with cluster_on_images(400 * MIB, "--log-retain", "16MiB") as (cluster, images):
+        for node in cluster.nodes:
+            node.patience = 30                # Leadership moves while the disks become full.
+        count, _ = fill(cluster, "disk_full", 800)
+        await_flushes(cluster)
+        for image in images:                  # The disks become equally full, whichever node has refused first.
+            if image.free() > 100 * MIB:
+                image.leave(100 * MIB)
+        wait_for(lambda: set(rooms_by(cluster.leader()).values()) == {"disk_full"}, 10, "the leader to know of all")
+        expect_refused(cluster, "disk_full")
+        done = run_trilith(cluster.nodes, "defrag", text=True)
+        assert done.returncode == 1 and done.stdout.count("does not fit on this node's disk (disk_full)") == 3, done
+        for number in range(4, count):
+            assert cluster.nodes[number % 3].request("DELETE", f"/v1/kv/big{number}").status == 200
+        await_writes(cluster)
+        await_flushes(cluster)
+        for number in range(40):
+            response = cluster.nodes[number % 3].put(f"new{number}", VALUE)
+            assert response.status == 201, response
+        before = [image.free() for image in images]
+        assert max(before) < 128 * MIB, before        # Only the free pages of the tables have allowed these writes.
+        done = run_trilith(cluster.nodes, "defrag", text=True)
+        assert done.returncode == 0, done
+        wait_for(lambda: all(i.free() > b + 50 * MIB for i, b in zip(images, before)), 10, "the space to be returned")
+        wait_for(lambda: all(room_of(n) == "ok" for n in cluster.nodes), 10, "the nodes to notice the free space")
+        cluster.wait_equal()
+        assert all(n.get(key).body == VALUE for n in cluster.nodes for key in ("big0", "big3", "new39"))
+        print(f"space: {count} values fill the disks; after deletions writes are accepted again, and defrag raises the "
+              f"free space from {before[0] // MIB} to {images[0].free() // MIB} MiB")
 
 
 def options():
@@ -277,6 +322,9 @@ def main():
     if args.only in (None, "map"):
         map_limit()
     if args.only in (None, "disk"):
+        disk.need_loop_devices(["--only", "disk"])
+        disk.enter()
+        reuse()
         disks()
 
 
