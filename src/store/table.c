@@ -94,6 +94,18 @@ static enum tl_err check_key(const struct table *table, const MDB_val *key, cons
     return table_corrupt(table, 0, "a key fails its checksum, or is of no known kind", fault);
 }
 
+/* A damaged key length shifts the row, so that its key checksum may read as 0, which means "none".
+ * The header checksum reveals that. */
+static enum tl_err check_neighbour(const struct table *table, const MDB_val *key,
+                                   const MDB_val *value, struct tl_fault *fault)
+{
+    enum tl_err err = check_key(table, key, value, fault);
+    if (err != TL_OK || bytes_of_val(key).data[0] != ENV_KEY_ROW) return err;
+    struct row_header header;
+    if (row_decode(bytes_of_val(value), true, &header) == TL_OK) return TL_OK;
+    return table_corrupt(table, 0, "the row next to an absent key has a damaged header", fault);
+}
+
 /* Moves the cursor to `env_key` and returns its value. One damaged key can lead a binary search to
  * the wrong place, but the search then ends next to that key, or between keys that do not enclose
  * `env_key`. So TL_ERR_NOT_FOUND is returned only after both neighbours were checked. */
@@ -106,17 +118,17 @@ static enum tl_err seek(const struct table *table, MDB_cursor *cursor, struct by
     if (rc != MDB_SUCCESS && rc != MDB_NOTFOUND) return table_fail(table, rc, "a lookup", fault);
     bool is_enclosed = true;
     if (rc == MDB_SUCCESS) {
-        enum tl_err err = check_key(table, &key, &value, fault);
-        if (err != TL_OK) return err;
         int order = bytes_compare(env_key, bytes_of_val(&key));
         *out_value = bytes_of_val(&value);
-        if (order == 0) return TL_OK;
+        if (order == 0) return check_key(table, &key, &value, fault);
+        enum tl_err err = check_neighbour(table, &key, &value, fault);
+        if (err != TL_OK) return err;
         is_enclosed = order < 0;
     }
     rc = mdb_cursor_get(cursor, &key, &value, rc == MDB_SUCCESS ? MDB_PREV : MDB_LAST);
     if (rc != MDB_SUCCESS && rc != MDB_NOTFOUND) return table_fail(table, rc, "a lookup", fault);
     if (rc == MDB_SUCCESS) {
-        enum tl_err err = check_key(table, &key, &value, fault);
+        enum tl_err err = check_neighbour(table, &key, &value, fault);
         if (err != TL_OK) return err;
         is_enclosed = is_enclosed && bytes_compare(bytes_of_val(&key), env_key) < 0;
     }

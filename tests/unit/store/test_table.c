@@ -405,6 +405,23 @@ Test(table, a_row_whose_header_is_damaged_is_not_given_out)
     table_reader_destroy(reader);
 }
 
+Test(table, a_damaged_key_length_does_not_hide_a_row)
+{
+    flush_one(1, "ra", "a1");
+    uint8_t row[ROW_HEADER_BYTES + 2];
+    rows_fill(row, 1, bytes_of("b1"));
+    damage("rb12345678", bytes_make(row + 8, sizeof row - 8));
+    open_table();
+    struct table_reader *reader;
+    raft_index index;
+    struct bytes value;
+    cr_assert_eq(table_reader_create(table, &reader), TL_OK);
+    cr_assert_eq(table_reader_begin(reader, &index, &fault), TL_OK);
+    cr_assert_eq(table_get(reader, bytes_of("rb"), &value, &fault), TL_ERR_CORRUPT);
+    cr_assert_eq(table_get(reader, bytes_of("rc"), &value, &fault), TL_ERR_CORRUPT);
+    table_reader_destroy(reader);
+}
+
 Test(table, a_missing_or_damaged_state_row_is_refused)
 {
     flush_one(1, "ra", "a1");
