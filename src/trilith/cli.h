@@ -178,7 +178,8 @@ uint64_t cli_group_set(const struct json_t *array);
 struct json_t *cli_group_array(uint64_t set);
 /* Returns the set of groups in a /v1/status whose `table` has this state. */
 uint64_t cli_groups_with_table(const struct json_t *status, const char *state);
-/* Returns the set of groups in a /v1/status whose table is damaged, with or without a sound peer. */
+/* Returns the set of groups in a /v1/status whose table is damaged, with or without a sound
+ * peer. */
 uint64_t cli_damaged_groups(const struct json_t *status);
 
 /* ---- cluster.c ---- */

@@ -356,6 +356,7 @@ void host_get_status(const struct sim_node *node, raft_group group,
         .state = found->state.group,
         .flushed = found->flush.durable_index,
         .frozen_count = views_frozen_count(found->storage.views),
+        .is_damaged = found->repair.is_damaged,
     };
     if (found->state.group.index < found->apply.replay_target) {
         out_status->replay_left = found->apply.replay_target - found->state.group.index;

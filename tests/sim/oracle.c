@@ -586,9 +586,9 @@ void oracle_on_start(struct sim *sim, struct sim_node *node)
         host_get_status(node, g, &status);
         node->replayed_count += status.replay_left;
         sim->result->counters.replayed_at_start += status.replay_left;
-        /* Invariant 24: recovery starts at what was flushed. */
+        /* Invariant 24: recovery starts at what was flushed, unless the table cannot be used. */
         raft_index flushed = table_index(node->disk, g);
-        if (status.state.index >= flushed) continue;
+        if (status.state.index >= flushed || status.is_damaged) continue;
         sim_fail(sim,
                  "[24] group %" PRIu32 ": node %u recovers at %" PRIu64 ", flushed was %" PRIu64, g,
                  node->number, status.state.index, flushed);

@@ -7,10 +7,10 @@
  *
  * Only one disk is damaged at a time, and only while the others have all acknowledged data. A
  * replica whose table is damaged must be repaired by a peer, at the latest after a scrub. A process
- * that reads damaged bytes of a log or of group 0 must end (exit 4), without serving, applying, sending,
- * truncating or repairing them. When it is started again, it ends again. After its disk was
- * emptied, the node replaces its old store. Damage that is never read is not found. So at the end
- * all nodes are restarted and check their logs, and the operator empties the remaining damaged
+ * that reads damaged bytes of a log or of group 0 must end (exit 4), without serving, applying,
+ * sending, truncating or repairing them. When it is started again, it ends again. After its disk
+ * was emptied, the node replaces its old store. Damage that is never read is not found. So at the
+ * end all nodes are restarted and check their logs, and the operator empties the remaining damaged
  * disks.
  */
 

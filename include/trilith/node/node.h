@@ -548,8 +548,8 @@ void node_leader_transfer_cancel(struct node *node, struct node_leader_transfer 
  * the loop. */
 struct views *node_views(struct node *node, raft_group group);
 /* Returns whether the replica on this node should serve reads of the group. If it is missing, still
- * being filled, damaged, to be removed, or cut off from a leader that other nodes reach, reads would wait
- * for it: use node_fetch(). */
+ * being filled, damaged, to be removed, or cut off from a leader that other nodes reach, reads
+ * would wait for it: use node_fetch(). */
 bool node_serves(const struct node *node, raft_group group);
 /* Returns the time of the last applied entry, which is the causal token of the present state. */
 uint64_t node_applied_time_us(const struct node *node, raft_group group);

@@ -106,8 +106,9 @@ struct table_totals {
 };
 
 /* Checks all rows with their values, all records and queue items, that records and queue match,
- * that a lookup finds each item, and that counts and digests are those of the state row. Inside begin/end. on_progress (NULL allowed)
- * is called about every TABLE_VERIFY_STEP items and at the end; false ends the check.
+ * that a lookup finds each item, and that counts and digests are those of the state row. Inside
+ * begin/end. on_progress (NULL allowed) is called about every TABLE_VERIFY_STEP items and at the
+ * end; false ends the check.
  *
  * TL_ERR_CORRUPT, TL_ERR_NEWER_FORMAT: *out_fault says what. TL_ERR_CANCELED: by on_progress.
  */

@@ -14,7 +14,7 @@
 #define DEBUG_PREFIX "/v1/debug/"
 #define SNAPSHOTS_PREFIX "/v1/snapshots/"
 
-/* ---- arguments.c: a function that takes the exchange responds to an invalid request itself ---- */
+/* ---- arguments.c: functions with an exchange respond to an invalid request themselves ---- */
 
 /* Parses an integer from 0 to `max`, which is below 2^53. `json` may be NULL. */
 bool admin_take_number(const struct json_t *json, uint64_t max, uint64_t *out_number);

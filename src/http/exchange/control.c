@@ -1,4 +1,5 @@
-/* control.c - starts changes of the cluster, and reads of the log and of snapshots, for an exchange. */
+/* control.c - starts changes of the cluster, and reads of the log and of snapshots, for an
+ * exchange. */
 
 #include "exchange.h"
 

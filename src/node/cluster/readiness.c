@@ -10,7 +10,8 @@
  *   Serving    From then on the node is ready while it knows a leader with a quorum in at least one
  *              data group. New replicas and lost quorums are reported, but the node stays ready.
  *
- * A node that is stopping, has diverged, waits for a restore, or appears to belong to another cluster is never ready.
+ * A node that is stopping, has diverged, waits for a restore, or appears to belong to another
+ * cluster is never ready.
  */
 
 #include "cluster.h"

@@ -103,8 +103,8 @@ static void tell_backlogs(struct node_group *group)
 }
 
 /* A diverged or damaged replica stores its log and votes, but does not lead, because it would
- * refuse all requests. So this removes the messages of leaders and candidates from the output. Not during a
- * leadership transfer, and not if there is no other voter that could lead instead. */
+ * refuse all requests. So this removes the messages of leaders and candidates from the output. Not
+ * during a leadership transfer, and not if there is no other voter that could lead instead. */
 static void mute(struct node_group *group)
 {
     TL_ASSERT(group->core.output != NULL);

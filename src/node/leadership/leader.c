@@ -1,10 +1,11 @@
 /* leader.c - decides when a leader transfers leadership, and to which voter.
  *
- * A node that is being stopped, or has diverged, transfers the leadership of its groups, and so does
- * a damaged replica, which behaves like a diverged node here. The node repeats this with a pause after each attempt. A node that is being stopped waits at most
- * NODE_HAND_OVER_MAX_NS. A diverged node sends nothing as a leader during the pauses, so that the
- * others elect a leader if the attempt has failed. A leader that is being removed transfers
- * leadership before its configuration changes.
+ * A node that is being stopped, or has diverged, transfers the leadership of its groups, and so
+ * does a damaged replica, which behaves like a diverged node here. The node repeats this with a
+ * pause after each attempt. A node that is being stopped waits at most NODE_HAND_OVER_MAX_NS. A
+ * diverged node sends nothing as a leader during the pauses, so that the others elect a leader if
+ * the attempt has failed. A leader that is being removed transfers leadership before its
+ * configuration changes.
  *
  * In a sharded cluster each tablet has a preferred leader, so that the leaders are spread evenly.
  * Another leader transfers leadership to it when it has been connected for a while. Only one tablet

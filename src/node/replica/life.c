@@ -215,7 +215,8 @@ static enum tl_err open_core(struct node_group *group, const struct log_group_in
 static enum tl_err open_sound_table(struct node_group *group, const struct table_options *options,
                                     struct tl_fault *out_fault)
 {
-    /* Group 0 is never repaired by a peer, and its mark may come from a crash with another cause. */
+    /* Group 0 is never repaired by a peer, and its mark may come from a crash with another
+     * cause. */
     if (group->id > 0 && table_is_marked_damaged(options->dir)) {
         tl_fault_set(out_fault, options->dir, group->id, 0, "an earlier process has marked it");
         return TL_ERR_CORRUPT;

@@ -12,7 +12,7 @@
  *
  * Invariants:
  *   1. the snapshot belongs to the job while the job is out, and to the backup otherwise.
- *   2. a free slot remembers the id and the error of its last backup, for the client's next request.
+ *   2. a free slot remembers the id and the error of its last backup, for the next request.
  */
 
 #include "snapshot.h"

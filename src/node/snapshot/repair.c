@@ -6,12 +6,13 @@
  *   receive.c, install.c    <-------- chunk 0 ...   send.c
  *
  * The log and the vote of the replica are intact, so it still stores entries and votes. It neither
- * applies entries, campaigns, serves reads nor sends snapshots, and its log deletes nothing. No data
- * is discarded before a sound copy is durable (Alagappan et al., "Protocol-Aware Recovery for
+ * applies entries, campaigns, serves reads nor sends snapshots, and its log deletes nothing. No
+ * data is discarded before a sound copy is durable (Alagappan et al., "Protocol-Aware Recovery for
  * Consensus-Based Storage", FAST '18).
  *
  * The repair needs no leader. Otherwise a group would stall when its leader fails while only the
- * damaged replica has the last entry: the other replica cannot be elected, and this one must not be.
+ * damaged replica has the last entry: the other replica cannot be elected, and this one must not
+ * be.
  */
 
 #include "snapshot.h"

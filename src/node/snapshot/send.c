@@ -246,8 +246,8 @@ static bool may_begin(const struct node_group *group, raft_id replica)
            node->now_ns >= peer_of(node, replica)->snapshots[group->id].retry_ns;
 }
 
-/* A repair goes first. Chooses the other peers in turn, starting after the transfer's last one, so that a peer that fails does
- * not delay the others. */
+/* A repair goes first. Chooses the other peers in turn, starting after the transfer's last one, so
+ * that a peer that fails does not delay the others. */
 static struct choice choose(const struct node_sending *sending, const struct node_group *group)
 {
     TL_ASSERT(group->raft != NULL);

@@ -120,7 +120,8 @@ TL_MUST_CHECK enum tl_err node_receive_on_chunk(struct node *node, raft_id peer,
                                                 struct bytes payload);
 /* Returns the transfer that replaces the group's table, or NULL. */
 struct node_receiving *node_receive_find(struct node *node, raft_group group);
-/* Prepares a free transfer for the group; the caller sets its state and info. NULL: none is free. */
+/* Prepares a free transfer for the group; the caller sets its state and info. NULL: none is
+ * free. */
 struct node_receiving *node_receive_take(const struct node_group *group, raft_id peer);
 /* Returns whether a snapshot at this index could replace the group's table. */
 bool node_receive_is_wanted(const struct node_group *group, raft_index index);
