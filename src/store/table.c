@@ -87,6 +87,25 @@ enum tl_err table_corrupt(const struct table *table, raft_index index, const cha
 
 /* ---- Checked lookups ----------------------------------------------------------------------- */
 
+/* Damaged flags of a node make LMDB follow a null pointer, so the address of that crash does not
+ * identify the table. All reads of pages therefore use these two functions. */
+static int cursor_get(const struct table *table, MDB_cursor *cursor, MDB_val *key, MDB_val *value,
+                      MDB_cursor_op op)
+{
+    const struct table_map *outer = table_map_set_current(&table->map);
+    int rc = mdb_cursor_get(cursor, key, value, op);
+    (void)table_map_set_current(outer);
+    return rc;
+}
+
+static int get(const struct table *table, MDB_txn *txn, MDB_val *key, MDB_val *value)
+{
+    const struct table_map *outer = table_map_set_current(&table->map);
+    int rc = mdb_get(txn, table->dbi, key, value);
+    (void)table_map_set_current(outer);
+    return rc;
+}
+
 static enum tl_err check_key(const struct table *table, const MDB_val *key, const MDB_val *value,
                              struct tl_fault *fault)
 {
@@ -114,7 +133,7 @@ static enum tl_err seek(const struct table *table, MDB_cursor *cursor, struct by
 {
     MDB_val key = val_of(env_key);
     MDB_val value;
-    int rc = mdb_cursor_get(cursor, &key, &value, MDB_SET_RANGE);
+    int rc = cursor_get(table, cursor, &key, &value, MDB_SET_RANGE);
     if (rc != MDB_SUCCESS && rc != MDB_NOTFOUND) return table_fail(table, rc, "a lookup", fault);
     bool is_enclosed = true;
     if (rc == MDB_SUCCESS) {
@@ -125,7 +144,7 @@ static enum tl_err seek(const struct table *table, MDB_cursor *cursor, struct by
         if (err != TL_OK) return err;
         is_enclosed = order < 0;
     }
-    rc = mdb_cursor_get(cursor, &key, &value, rc == MDB_SUCCESS ? MDB_PREV : MDB_LAST);
+    rc = cursor_get(table, cursor, &key, &value, rc == MDB_SUCCESS ? MDB_PREV : MDB_LAST);
     if (rc != MDB_SUCCESS && rc != MDB_NOTFOUND) return table_fail(table, rc, "a lookup", fault);
     if (rc == MDB_SUCCESS) {
         enum tl_err err = check_neighbour(table, &key, &value, fault);
@@ -240,7 +259,7 @@ static enum tl_err read_state(const struct table *table, MDB_txn *txn,
 {
     MDB_val key = val_of(bytes_make(meta_key, sizeof meta_key));
     MDB_val value;
-    int rc = mdb_get(txn, table->dbi, &key, &value);
+    int rc = get(table, txn, &key, &value);
     if (rc == MDB_NOTFOUND) {
         return table_corrupt(table, 0, "the state row is missing", out_fault);
     }
@@ -348,10 +367,10 @@ static enum tl_err open_steps(struct table *table, const struct table_options *o
     if (options->is_read_only) return table_load(table, out_fault);
     rc = mdb_env_set_userctx(table->env, &table->map);
     if (rc == MDB_SUCCESS) rc = mdb_env_set_assert(table->env, table_map_on_assertion);
-    TL_ASSERT(rc == MDB_SUCCESS);       /* both fail only for a null pointer */
-    table_map_set_written(&table->map); /* the address of the map is not known yet */
+    TL_ASSERT(rc == MDB_SUCCESS);             /* both fail only for a null pointer */
+    (void)table_map_set_current(&table->map); /* the address of the map is not known yet */
     err = table_load(table, out_fault);
-    table_map_set_written(NULL);
+    (void)table_map_set_current(NULL);
     if (err == TL_OK) table_map_watch(&table->map);
     return err;
 }
@@ -533,9 +552,9 @@ enum tl_err table_flush(struct table *table, const struct generation *generation
         tl_fault_set(out_fault, table->dir, table->group, 0, "an earlier flush failed");
         return table->latched;
     }
-    table_map_set_written(&table->map);
+    (void)table_map_set_current(&table->map);
     table->latched = flush_steps(table, generation, out_fault);
-    table_map_set_written(NULL);
+    (void)table_map_set_current(NULL);
     if (table->latched != TL_OK) {
         return table->latched;
     }
@@ -727,7 +746,7 @@ static enum tl_err cursor_move(struct table_cursor *cursor, MDB_val key, MDB_cur
     TL_ASSERT(cursor->cursor != NULL);
     TL_ASSERT(cursor->reader->is_begun); /* (3) */
     MDB_val value;
-    int rc = mdb_cursor_get(cursor->cursor, &key, &value, op);
+    int rc = cursor_get(cursor->reader->table, cursor->cursor, &key, &value, op);
     cursor->is_there = rc == MDB_SUCCESS;
     if (rc == MDB_NOTFOUND) {
         return TL_OK;
@@ -750,7 +769,7 @@ static MDB_cursor_op op_before(struct table_cursor *cursor, struct bytes start)
     TL_ASSERT(start.count > 0); /* LMDB has no empty key */
     MDB_val key = val_of(start);
     MDB_val value;
-    int rc = mdb_cursor_get(cursor->cursor, &key, &value, MDB_SET_RANGE);
+    int rc = cursor_get(cursor->reader->table, cursor->cursor, &key, &value, MDB_SET_RANGE);
     return rc == MDB_NOTFOUND ? MDB_LAST : MDB_PREV; /* the next call reports any other error */
 }
 
@@ -788,7 +807,7 @@ enum tl_err table_cursor_check_lookup(const struct table_cursor *cursor, struct 
     TL_ASSERT(cursor->is_there);
     MDB_val key = val_of(cursor->env_key);
     MDB_val value;
-    int rc = mdb_get(cursor->reader->txn, cursor->reader->table->dbi, &key, &value);
+    int rc = get(cursor->reader->table, cursor->reader->txn, &key, &value);
     const struct table_reader *reader = cursor->reader;
     if (rc == MDB_SUCCESS && value.mv_data == cursor->value.data) return TL_OK;
     if (rc != MDB_SUCCESS && rc != MDB_NOTFOUND) {

@@ -20,7 +20,7 @@
 #define WATCHED_MAX 256u /* more than the tables that a node has open at the same time */
 
 static _Atomic(const struct table_map *) watched[WATCHED_MAX];
-static _Thread_local const struct table_map *written; /* the table that this thread flushes */
+static _Thread_local const struct table_map *current; /* this thread is inside its LMDB env */
 
 static bool make_path(const char *dir, char out_path[PATH_MAX])
 {
@@ -70,9 +70,11 @@ void table_map_unwatch(const struct table_map *map)
     }
 }
 
-void table_map_set_written(const struct table_map *map)
+const struct table_map *table_map_set_current(const struct table_map *map)
 {
-    written = map;
+    const struct table_map *previous = current;
+    current = map;
+    return previous;
 }
 
 void table_map_on_assertion(MDB_env *env, const char *message)
@@ -84,7 +86,7 @@ void table_map_on_assertion(MDB_env *env, const char *message)
 
 bool table_note_crash(const void *address)
 {
-    const struct table_map *found = written;
+    const struct table_map *found = current;
     for (uint32_t i = 0; i < WATCHED_MAX; i++) {
         const struct table_map *map = atomic_load(&watched[i]);
         if (map != NULL && (uintptr_t)address - map->begin < map->bytes) found = map;

@@ -21,9 +21,9 @@ struct table_map {
 void table_map_watch(const struct table_map *map);
 void table_map_unwatch(const struct table_map *map);
 
-/* Attributes any crash of this thread to the table; NULL ends that. A write transaction works on
- * copies of the pages, which are outside the map. */
-void table_map_set_written(const struct table_map *map);
+/* Attributes any crash of this thread to the table; NULL ends that. Returns the previous value. A
+ * write transaction, for example, works on copies of the pages, which are outside the map. */
+const struct table_map *table_map_set_current(const struct table_map *map);
 
 /* The callback for mdb_env_set_assert(). The user context of the env is its table_map. */
 void table_map_on_assertion(MDB_env *env, const char *message);

@@ -81,8 +81,9 @@ def table_dirs(node, group):
     return glob.glob(os.path.join(node.dir, f"kv.{group}.*"))
 
 
-def flip(node, group, part, chance, keys):
-    """Flips a random bit in this part of a live item with one of the keys. Returns the key and a description."""
+def flip(node, group, part, chance, keys, place=None):
+    """Flips a bit in this part of a live item with one of the keys: a random bit, or the byte and bit of `place`. Returns
+    the key and a description."""
     wait_for(lambda: len(table_dirs(node, group)) == 1, 10, "the deletion of a replaced table", node)
     wanted = {b"r" + key.encode() for key in keys}
     with open(os.path.join(table_dirs(node, group)[0], "data.mdb"), "r+b", buffering=0) as file:
@@ -92,13 +93,14 @@ def flip(node, group, part, chance, keys):
             data = file.read()
             leaves, branches = read_tree(data)
             item = chance.choice([i for i in (branches if part.startswith("branch") else leaves) if i.key in wanted])
-            span, bit = span_of(item, part), chance.randrange(8)
-            at = chance.choice(span)
+            span = span_of(item, part)
+            byte, bit = place or (chance.randrange(len(span)), chance.randrange(8))
+            at = span[byte]
             os.pwrite(file.fileno(), bytes([data[at] ^ 1 << bit]), at)
         finally:
             node.resume()
     key = item.key[1:].decode()
-    return key, f"{node.address}, group {group}, {part} of {key}, byte {at - span[0]}, bit {bit}"
+    return key, f"{node.address}, group {group}, {part} of {key}, byte {byte}, bit {bit}"
 
 
 # ---- clusters ----
@@ -285,14 +287,15 @@ def flip_structure(args, chance):
     """A flip may be harmless: a changed branch key may still separate its pages. A changed page number in a branch
     node can lead to another valid page, which no checksum reveals. Responses may then be wrong until the scrub."""
     parts = ("branch key", "leaf node header", "branch node header")
-    count, restarts_count, repairs_count, misled_count = max(args.flips // 3, len(parts)), 0, 0, 0
+    flips = [(parts[n % len(parts)], None) for n in range(max(args.flips // 3, len(parts)))]
+    flips.append(("leaf node header", (4, 2)))      # F_DUPDATA makes LMDB follow a null pointer.
+    restarts_count, repairs_count, misled_count = 0, 0, 0
     with filled_cluster(3, chance, 600) as (cluster, rows), verified_load(cluster, rows, args.seed) as prober:
-        for number in range(count):
+        for part, place in flips:
             node = chance.choice(cluster.nodes)
             wait_for(lambda: len(table_dirs(node, 1)) == 1, 10, "the deletion of a replaced table", node)
             before = table_dirs(node, 1)
-            part = parts[number % len(parts)]
-            key, what = flip(node, 1, part, chance, sorted(rows)[40:-40])
+            key, what = flip(node, 1, part, chance, sorted(rows)[40:-40], place)
             prober.probe_node(node, key)
             restarts_count += restart_until_sound(cluster, node, what)
             repairs_count += table_dirs(node, 1) != before
@@ -301,7 +304,7 @@ def flip_structure(args, chance):
                 misled_count += bool(prober.wrong)
                 prober.wrong.clear()
             assert not prober.wrong, (what, prober.wrong)
-        print(f"repair: {count} flips in LMDB's structure: {repairs_count} repaired, {restarts_count} after a restart; "
+        print(f"repair: {len(flips)} flips in LMDB's structure: {repairs_count} repaired, {restarts_count} after a restart; "
               f"the others were harmless; {misled_count} page numbers caused wrong responses before the scrub")
 
 
