@@ -10,6 +10,9 @@ enum tl_err thread_start(pthread_t *out_thread, const char *name, void *(*run)(v
     sigset_t all;
     sigset_t present;
     (void)sigfillset(&all);
+    /* A fault whose signal is blocked ends the process without calling the handler. */
+    (void)sigdelset(&all, SIGSEGV);
+    (void)sigdelset(&all, SIGBUS);
     int rc = pthread_sigmask(SIG_SETMASK, &all, &present); /* the new thread inherits it */
     TL_ASSERT(rc == 0);
     int created = pthread_create(out_thread, NULL, run, context);

@@ -296,7 +296,8 @@ def flip_structure(args, chance):
             wait_for(lambda: len(table_dirs(node, 1)) == 1, 10, "the deletion of a replaced table", node)
             before = table_dirs(node, 1)
             key, what = flip(node, 1, part, chance, sorted(rows)[40:-40], place)
-            prober.probe_node(node, key)
+            if place is None:                       # Otherwise the thread of the scrub is to cause the crash.
+                prober.probe_node(node, key)
             restarts_count += restart_until_sound(cluster, node, what)
             repairs_count += table_dirs(node, 1) != before
             check_rows(node, rows)
