@@ -196,7 +196,16 @@ class Prober(Caller):
         keys = self.keys[max(0, at - self.random.randrange(SCAN_ROWS // 2)):][:SCAN_ROWS]
         wanted = [(k, self.rows[k]) for k in keys[::step]]
         path = f"/v1/kv?start={keys[0]}&end={keys[-1]}0&consistency={self.level()}{'&reverse=true' * (step < 0)}"
-        self.expect("GET", path, lambda r: r.status == 200 and [(i["key"], i["value"]) for i in r.json()["items"]] == wanted)
+
+        def is_right(response):
+            """A page may end early when its time is up; `next` is then its last key."""
+            page = response.json()
+            found = [(i["key"], i["value"]) for i in page["items"]]
+            if page["next"] is None:
+                return found == wanted
+            return found and found == wanted[:len(found)] and page["next"] == found[-1][0]
+
+        self.expect("GET", path, lambda r: r.status == 200 and is_right(r))
 
     def create(self, key):
         self.expect("PUT", f"/v1/kv/{key}", lambda r: r.status == 412, "wrong", {"If-None-Match": "*"})
