@@ -39,8 +39,9 @@
 
 /* ---- threads ---- */
 
-/* Starts a thread that receives no signals: they are for the loop thread, whose system calls they
- * interrupt. `name` has at most 15 bytes. TL_ERR_FULL: the system has no room for a thread. */
+/* Starts a thread that receives only the signals of its own faults. The others are for the loop
+ * thread, whose system calls they interrupt. `name` has at most 15 bytes. TL_ERR_FULL: the system
+ * cannot create another thread. */
 TL_MUST_CHECK enum tl_err thread_start(pthread_t *out_thread, const char *name,
                                        void *(*run)(void *context), void *context);
 
