@@ -55,7 +55,7 @@ TL_MUST_CHECK enum tl_err table_mark_damaged(const char *dir, struct tl_fault *o
 bool table_is_marked_damaged(const char *dir);
 
 /* For the handlers of SIGSEGV and SIGBUS; async-signal-safe. If the address is in the map of a
- * table, or this thread is reading or flushing one, marks that table as damaged and returns true. */
+ * table, or this thread reads or flushes one, marks that table as damaged and returns true. */
 bool table_note_crash(const void *address);
 
 const char *table_dir(const struct table *table); /* any thread */
