@@ -624,7 +624,7 @@ void oracle_observe(struct sim *sim, struct sim_node *node)
         }
         check_prefix(sim, node, g, &status.raft);
         check_memory(sim, node, g, &status.raft);
-        check_state(sim, node, g, &status.state);
+        if (!status.is_damaged) check_state(sim, node, g, &status.state); /* it has no state */
     }
     for (size_t i = 0; i < sim->judgements_count; i++) {
         struct judgement *judgement = &sim->judgements[i];
