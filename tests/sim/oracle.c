@@ -478,17 +478,18 @@ static void check_order(struct sim *sim, struct sim_node *node, raft_group group
 {
     const struct raft_status *raft = &status->raft;
     struct sim_node_group *seen = &node->groups[group];
-    /* A repair or a rewrite may set the applied index back, once for each new table. */
+    /* A repair or a rewrite may set the state back, once for each new table. The core's applied
+     * index then waits until the state has caught up. */
     uint64_t table_number = node->disk->logs[group].table_number;
-    if (raft->applied < seen->applied && table_number != seen->rewound_table) {
+    if (status->state.index < raft->applied && table_number != seen->rewound_table) {
         seen->rewound_table = table_number;
-        seen->applied = raft->applied;
+        seen->rewound_from = raft->applied;
     }
     bool is_right = raft->commit >= seen->commit && raft->applied >= seen->applied &&
                     raft->term >= seen->term && raft->commit <= raft->last &&
                     raft->applied <= raft->commit && raft->applied <= raft->durable &&
                     status->flushed <= raft->applied && raft->first <= status->flushed + 1 &&
-                    raft->applied == status->state.index;
+                    raft->applied == TL_MAX(status->state.index, seen->rewound_from);
     if (!is_right) {
         sim_fail(sim,
                  "[10] group %" PRIu32 " of node %u: term %" PRIu64 " first %" PRIu64

@@ -218,7 +218,8 @@ struct sim_look {
 };
 
 struct sim_node_group {
-    uint64_t rewound_table; /* the last table that has set the applied index back */
+    uint64_t rewound_table;  /* the last table that has set the applied index back */
+    raft_index rewound_from; /* the core's applied index at that time */
     struct sim_look look;
     raft_id replica;   /* that all this is about: a store may have another one later */
     raft_index commit; /* highest seen since this start */
