@@ -214,6 +214,7 @@ static enum tl_err load_range(const struct load *load, uint64_t entries_count,
 static enum tl_err load_last(const struct load *load, struct log_state *state)
 {
     TL_ASSERT(state->last_index > state->base.index);
+    if (load->store->is_salvaging) return TL_OK;
     struct hash128 previous_hash;
     enum tl_err err = log_entry_previous_hash(load->store, load->txn, load->group, &state->base,
                                               state->last_index, &previous_hash, load->fault);
@@ -338,7 +339,9 @@ static enum tl_err load_group(const struct load *load, struct log_state *out_sta
         if (err == TL_OK) err = load_last(load, &state);
     }
     if (err == TL_OK) err = load_confs(load, &state, out_conf);
-    if (err == TL_OK && state.confs_count > 0) err = load_conf_entry(load, &state, *out_conf);
+    if (err == TL_OK && state.confs_count > 0 && !load->store->is_salvaging) {
+        err = load_conf_entry(load, &state, *out_conf);
+    }
     if (err != TL_OK) {
         return err;
     }
@@ -392,7 +395,8 @@ static enum tl_err open_group(struct log_store *store, MDB_txn *txn, raft_group 
     struct load load = {.store = store, .txn = txn, .group = slot, .fault = fault};
     struct bytes conf;
     enum tl_err err = load_group(&load, &slot->durable, &conf);
-    if (err != TL_OK) {
+    /* In a salvage the state stays empty, and log_store_recover() finds the damage again. */
+    if (err != TL_OK && !(err == TL_ERR_CORRUPT && store->is_salvaging)) {
         return err;
     }
     store->pages_count += slot->durable.pages_count;
@@ -558,12 +562,14 @@ enum tl_err log_store_open(const struct log_store_options *options, struct log_s
     TL_ASSERT(options != NULL);
     TL_ASSERT(options->dir != NULL);
     TL_ASSERT(options->map_bytes >= options->prefill_bytes);
+    TL_ASSERT(options->is_read_only || !options->is_salvaging);
     TL_ASSERT(out_store != NULL);
 
     struct log_store *store = calloc(1, sizeof *store);
     TL_ASSERT(store != NULL);
     store->retain_bytes = options->retain_bytes;
     store->is_read_only = options->is_read_only;
+    store->is_salvaging = options->is_salvaging;
     enum tl_err err = log_store_file_path(options->dir, "data.mdb", store->path, out_fault);
     if (err == TL_OK) err = open_env(store, options, out_fault);
     if (err != TL_OK) {

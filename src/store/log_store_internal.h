@@ -79,6 +79,7 @@ struct log_store {
     uint64_t retain_bytes;
     uint64_t file_bytes_at_open;
     bool is_read_only;
+    bool is_salvaging;
     char path[PATH_MAX]; /* of the data file */
 
     /* Owned by the log writer thread. */

@@ -4,7 +4,10 @@
 
 #include <inttypes.h>
 #include <jansson.h>
+#include <libgen.h>
+#include <limits.h>
 #include <signal.h>
+#include <stdlib.h>
 #include <time.h>
 #include <unistd.h>
 
@@ -141,12 +144,29 @@ static void print_summary(const struct cli *cli, const struct backup_output *out
     }
 }
 
+/* Returns whether the file would be in the directory, or below it. */
+static bool is_inside(const char *path, const char *directory)
+{
+    char copy[PATH_MAX];
+    char parent[PATH_MAX];
+    char base[PATH_MAX];
+    (void)snprintf(copy, sizeof copy, "%s", path); /* A longer path cannot be opened. */
+    if (realpath(dirname(copy), parent) == NULL || realpath(directory, base) == NULL) return false;
+    size_t count = strlen(base);
+    return strncmp(parent, base, count) == 0 && (parent[count] == '/' || parent[count] == '\0');
+}
+
 int cli_backup(struct cli *cli)
 {
     const char *path = cli->args[0];
     if (strcmp(path, "-") == 0 && isatty(STDOUT_FILENO) != 0) {
         (void)fprintf(stderr, "trilith: backup: standard output is a terminal; expected a file "
                               "or a pipe\n");
+        return TRILITH_USAGE;
+    }
+    if (cli->dir != NULL && strcmp(path, "-") != 0 && is_inside(path, cli->dir)) {
+        (void)fprintf(stderr, "trilith: backup: %s: the file must be outside the data directory\n",
+                      path);
         return TRILITH_USAGE;
     }
     /* A closed pipe and a limit of the file size then cause errors that can be reported. */

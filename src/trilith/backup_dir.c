@@ -35,7 +35,7 @@ struct rescue {
     struct report *report;
     struct backup_head head;
     bool has_genesis;
-    uint32_t damaged; /* Bit n is set if group n was left out. */
+    bool is_partial; /* The backup lacks data that the cluster had, or was to get. */
 };
 
 static bool fail_errno(const char *what)
@@ -132,9 +132,25 @@ static bool take_failure(struct rescue *rescue, raft_group group, int status)
     }
     (void)fprintf(stderr, "trilith: backup: group %" PRIu32 " is left out: %s: %s\n", group,
                   fault.file, fault.reason);
-    rescue->damaged |= 1u << group;
+    rescue->is_partial = true;
     remove_copy(rescue, group);
     return true;
+}
+
+static void report_gaps(struct rescue *rescue, raft_group group)
+{
+    const struct replay_result *result = &rescue->report->result;
+    if (result->cut_index != 0) {
+        (void)fprintf(stderr,
+                      "trilith: backup: group %" PRIu32 " is saved only up to index %" PRIu64
+                      ", and later writes are missing: %s: %s\n",
+                      group, result->cut_index, result->fault.file, result->fault.reason);
+    }
+    if (result->is_restoring) {
+        (void)fprintf(stderr, "trilith: backup: a restore into this cluster is not complete, so "
+                              "keys may be missing\n");
+    }
+    rescue->is_partial |= result->cut_index != 0 || result->is_restoring;
 }
 
 static bool replay_one(struct rescue *rescue, raft_group group)
@@ -154,6 +170,7 @@ static bool replay_one(struct rescue *rescue, raft_group group)
     if (result->has_replica && group > 1) rescue->head.data_groups_count = TABLETS_COUNT;
     if (!report->is_finished || report->err != TL_OK) return take_failure(rescue, group, status);
     if (result->has_replica) rescue->head.groups |= 1u << group;
+    report_gaps(rescue, group);
     return true;
 }
 
@@ -217,10 +234,10 @@ static bool write_group(const struct rescue *rescue, raft_group group, struct ba
 static bool write_all(const struct rescue *rescue, struct backup_output *output)
 {
     const struct output_file *file = &output->file;
-    if (rescue->damaged != 0 && !file->is_stream && access(file->path, F_OK) == 0) {
+    if (rescue->is_partial && !file->is_stream && access(file->path, F_OK) == 0) {
         (void)fprintf(stderr,
-                      "trilith: backup: %s: a backup that leaves out damaged groups does not "
-                      "replace a file; expected a new name\n",
+                      "trilith: backup: %s: an incomplete backup does not replace a file; expected "
+                      "a new name\n",
                       file->path);
         return false;
     }
@@ -249,6 +266,6 @@ int backup_from_dir(const char *path, struct backup_output *output, bool *out_is
         remove_temporary(&rescue);
     }
     data_dir_close(rescue.dir);
-    *out_is_partial = rescue.damaged != 0;
+    *out_is_partial = rescue.is_partial;
     return is_ok ? TRILITH_OK : TRILITH_ERROR;
 }

@@ -133,7 +133,7 @@ static bool job_poll(struct job *job)
     json_t *root = cli_get_json(job->client, "/v1/status", &answer, &status);
     trilith_answer_clear(&answer);
     if (root == NULL) {
-        fail(job, "the node has stopped responding");
+        fail(job, "the node has stopped responding; its log says whether it has found damage");
         return false;
     }
     if (cli_json_number(root, "uptime_s") < cli_json_number(job->status, "uptime_s"))

@@ -15,6 +15,7 @@
 #include "trilith/kv/kv_state.h"
 #include "trilith/store/log_store.h"
 #include "trilith/wire/placement.h"
+#include "trilith/wire/restore.h"
 
 #define READ_MAP_BYTES ((size_t)1 << 30)  /* LMDB enlarges the map to the size of the file. */
 #define WRITE_MAP_BYTES ((size_t)1 << 40) /* The map costs only address space. */
@@ -36,6 +37,7 @@ struct replay {
     struct views *views;
     struct kv_table *rows;
     struct kv_state state;
+    uint32_t batch_max; /* This many entries are read at a time. */
 };
 
 static enum tl_err fail(const struct replay *replay, const char *file, raft_index index,
@@ -105,21 +107,33 @@ static void find_genesis(const struct replay *replay)
     }
 }
 
-/* After the first change of the members, the placement in group 0 contains the genesis. */
-static void find_placement(const struct replay *replay)
+/* Returns the value of a key, or an empty one if the key cannot be read. */
+static struct bytes read_value(const struct replay *replay, const char *key)
 {
-    if (kv_table_begin(replay->rows) != TL_OK) return;
     uint8_t key_bytes[ENV_KEY_BYTES_MAX];
-    struct bytes key = env_key_make(ENV_KEY_ROW, bytes_of(PLACEMENT_KEY), key_bytes);
     struct bytes row;
     struct row_header header;
+    bool is_read = kv_table_get(replay->rows, env_key_make(ENV_KEY_ROW, bytes_of(key), key_bytes),
+                                &row) == TL_OK &&
+                   row_decode(row, true, &header) == TL_OK;
+    return is_read ? row_value(row, &header) : bytes_make(NULL, 0);
+}
+
+/* After the first change of the members, the placement in group 0 contains the genesis. */
+static void read_group_0(const struct replay *replay)
+{
+    if (kv_table_begin(replay->rows) != TL_OK) return;
     struct placement *placement = malloc(sizeof *placement);
     TL_ASSERT(placement != NULL);
-    if (kv_table_get(replay->rows, key, &row) == TL_OK && row_decode(row, true, &header) == TL_OK &&
-        placement_decode(row_value(row, &header), placement) == TL_OK) {
+    if (!replay->result->has_genesis &&
+        placement_decode(read_value(replay, PLACEMENT_KEY), placement) == TL_OK) {
         note_genesis(replay->result, &placement->genesis);
     }
     free(placement);
+    struct restore restore;
+    replay->result->is_restoring =
+        restore_decode(read_value(replay, RESTORE_KEY), &restore) == TL_OK &&
+        restore.stage == RESTORE_RUNNING;
     kv_table_end(replay->rows);
 }
 
@@ -213,7 +227,15 @@ static enum tl_err apply_batch(struct replay *replay)
     const struct group_state *state = &replay->state.group;
     enum tl_err err =
         log_reader_read(replay->reader, replay->group, state->index + 1, replay->info.last_index,
-                        READ_ENTRIES_MAX, READ_BYTES_MAX, entries, &count, replay->fault);
+                        replay->batch_max, READ_BYTES_MAX, entries, &count, replay->fault);
+    if (err == TL_ERR_CORRUPT && replay->batch_max > 1) {
+        replay->batch_max = 1; /* A failed read returns none of the entries before the damage. */
+        return TL_OK;
+    }
+    if (err == TL_ERR_CORRUPT && state->index > 0) {
+        replay->result->cut_index = state->index;
+        return TL_OK;
+    }
     if (err != TL_OK) return err;
     if (count == 0) return fail(replay, replay->log_dir, state->index + 1, "an entry is missing");
     if (state->index > 0 &&
@@ -240,7 +262,8 @@ static enum tl_err apply_log(struct replay *replay)
     }
     struct progress progress = progress_begin(state->index, "log %" PRIu32, replay->group);
     enum tl_err err = TL_OK;
-    while (err == TL_OK && state->index < replay->info.last_index) {
+    while (err == TL_OK && state->index < replay->info.last_index &&
+           replay->result->cut_index == 0) {
         err = apply_batch(replay);
         (void)progress_draw(&progress, state->index, replay->info.last_index);
     }
@@ -258,7 +281,7 @@ static enum tl_err update_copy(struct replay *replay, const char *copy_dir)
     if (err != TL_OK) return fail_reader(copy_dir, replay->group, err, replay->fault);
     kv_state_init(&replay->state, table_state(replay->copy));
     err = apply_log(replay);
-    if (replay->group == 0 && !replay->result->has_genesis) find_placement(replay);
+    if (replay->group == 0) read_group_0(replay);
     kv_state_deinit(&replay->state);
     return err;
 }
@@ -281,8 +304,10 @@ static enum tl_err replay_steps(struct replay *replay, const struct data_dir *di
                                 const char *copy_dir)
 {
     (void)snprintf(replay->log_dir, sizeof replay->log_dir, "%s/log", data_dir_path(dir));
-    const struct log_store_options options = {
-        .dir = replay->log_dir, .map_bytes = READ_MAP_BYTES, .is_read_only = true};
+    const struct log_store_options options = {.dir = replay->log_dir,
+                                              .map_bytes = READ_MAP_BYTES,
+                                              .is_read_only = true,
+                                              .is_salvaging = true};
     enum tl_err err = log_store_open(&options, &replay->log, replay->fault);
     if (err != TL_OK) return err;
     err = log_reader_create(replay->log, &replay->reader);
@@ -300,7 +325,8 @@ static enum tl_err replay_steps(struct replay *replay, const struct data_dir *di
 enum tl_err replay_group(const struct data_dir *dir, raft_group group, const char *copy_dir,
                          struct replay_result *result)
 {
-    struct replay replay = {.group = group, .result = result, .fault = &result->fault};
+    struct replay replay = {
+        .group = group, .result = result, .fault = &result->fault, .batch_max = READ_ENTRIES_MAX};
     enum tl_err err = replay_steps(&replay, dir, copy_dir);
     kv_table_destroy(replay.rows);
     views_destroy(replay.views);

@@ -20,6 +20,8 @@ struct replay_result {
     bool has_genesis; /* The next two fields are valid. */
     struct store_id cluster_id;
     bool is_sharded;
+    bool is_restoring;    /* Group 0 says that a restore has begun and is not complete. */
+    raft_index cut_index; /* The log is damaged after this entry, as `fault` says; 0: it is not. */
     struct tl_fault fault;
 };
 

@@ -289,12 +289,23 @@ static bool is_cut_off(const struct cli_survey *survey, long long group)
     return has_endpoint;
 }
 
+static bool is_restoring(const struct cli_survey *survey)
+{
+    static const char reason[] = "restoring:";
+    for (size_t i = 0; i < survey->members_count; i++) {
+        const char *text = cli_json_text(survey->members[i].status, "reason");
+        if (strncmp(text, reason, strlen(reason)) == 0) return true;
+    }
+    return false;
+}
+
 enum refusal { WRITES_ACCEPTED, WRITES_REFUSED, WRITES_REFUSED_BY_ENDPOINTS };
 
 static enum refusal find_refusal(const struct cli_survey *survey)
 {
     const json_t *cluster = survey->cluster;
-    if (json_array_size(json_object_get(cluster, "groups")) == 0 || cli_is_full(cluster)) {
+    if (json_array_size(json_object_get(cluster, "groups")) == 0 || cli_is_full(cluster) ||
+        is_restoring(survey)) {
         return WRITES_REFUSED;
     }
     uint64_t tablets = 0;

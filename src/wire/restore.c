@@ -7,6 +7,9 @@ static const char *check_item(struct bytes env_key, struct bytes row)
     struct row_header header;
     if (env_key.data[0] != ENV_KEY_ROW) return "an item is not a row";
     if (row_decode(row, true, &header) != TL_OK) return "the header of a row is invalid";
+    if (header.revision >= SEAL_REVISION_LIMIT || header.version >= SEAL_REVISION_LIMIT) {
+        return "the revision and the version of a row must be below 2^53";
+    }
     if (!env_key_is_right(env_key, row)) return "the key of a row fails its checksum";
     return row_value_is_right(row, &header) ? NULL : "the value of a row fails its checksum";
 }

@@ -16,6 +16,7 @@ import json
 import os
 import re
 import resource
+import shutil
 import signal
 import struct
 import subprocess
@@ -410,9 +411,12 @@ def test_failed_target(_):
                 restore.stdin.close()
         with Proxy(new.nodes[0], "/v1/restore/seal.*", lambda: kill_all(new)) as proxy:
             expect(1, "the restore is incomplete", [proxy], "--timeout", "2", "restore", path)
+        back_up_directory(max(new.nodes, key=lambda node: log_ends(node)[0]), 1, "a restore into this cluster is not complete")
         for node in new.nodes:
             node.start()
         wait_for(lambda: all(map(is_closed, new.nodes)), 30, "a closed cluster")
+        expect(5, "restoring", new.nodes, "--timeout", "1", "backup", path)
+        expect(5, "restoring", new.nodes, "status")
         leader = new.leader()
         with Proxy(leader, "/v1/restore/rows.*", leader.kill) as proxy:
             expect(0, "Restored 8000 keys.", [proxy, *new.nodes], "restore", path)
@@ -444,7 +448,7 @@ def test_lost_majority(_):
     with filled_cluster(3, 2000) as old:
         earlier = os.path.join(old.dir, "earlier")
         expect(3, "in use", [], "backup", "--dir", old.nodes[0].dir, earlier)
-        expect(3, "", [], "backup", "--dir", old.dir, earlier)
+        expect(3, "", [], "backup", "--dir", old.dir + "/none", earlier)
         assert not glob.glob(earlier + "*")
         with Load(old) as load:
             expect(0, "Saved", old.nodes, "backup", earlier)
@@ -472,6 +476,27 @@ def damage_table(node, group, change):
     data = read(path)
     with open(path, "wb") as file:
         file.write(change(data))
+
+
+def test_damaged_log(_):
+    """The only survivor has a damaged entry at the end of one tablet's log, and in the middle of another's."""
+    with Cluster(1, ["--shards", "1"]) as old:
+        node = old.nodes[0]
+        keys = [f"{{{tag}}}{i}" for tag in "abc" for i in range(3)]
+        for key in keys:
+            assert node.put(key, "value of " + key).status == 201
+        kill_all(old)
+        expect(2, "outside the data directory", [], "backup", "--dir", node.dir, node.dir + "/identity")
+        for table in glob.glob(node.dir + "/kv.*"):     # A flush may have stored the entries there, too.
+            shutil.rmtree(table)
+        data = read(node.dir + "/log/data.mdb")
+        with open(node.dir + "/log/data.mdb", "wb") as file:
+            file.write(data.replace(b"value of {a}2", b"walue of {a}2").replace(b"value of {b}1", b"walue of {b}1"))
+        path = back_up_directory(node, 1, "is saved only up to index")
+        with new_cluster(1) as new:
+            expect(0, "Restored 6 keys.", new.nodes, "restore", path)
+            new.wait_ready()
+            assert [key for key in keys if new.nodes[0].get(key).status == 404] == ["{a}2", "{b}1", "{b}2"]
 
 
 def check_stuck_reader(node, group):

@@ -36,6 +36,9 @@ struct log_store_options {
     /* For inspection: the log is not created, not written, and has no lock file. Only while the
      * data directory's lock is held; log_store_commit() is not called. */
     bool is_read_only;
+    /* With is_read_only: damage in one group does not fail the open, and a group's records are
+     * checked only when they are read. So the data before the damage can be saved. */
+    bool is_salvaging;
 };
 
 /* The switch to an installed snapshot: the new base of the log, and the new table. */

@@ -10,6 +10,10 @@ void snapshots_serve(struct exchange *exchange)
 {
     raft_group group;
     if (!admin_take_group(exchange, &group)) return;
+    if (node_is_restoring(exchange->server->node)) { /* a backup would look complete, but is not */
+        respond_refusal(exchange, REFUSAL_RESTORING);
+        return;
+    }
     uint64_t id;
     enum tl_err err = node_backup_begin(exchange->server->node, group, &id);
     if (err != TL_OK) {

@@ -93,7 +93,9 @@ struct failure {
     X(REFUSAL_OTHER_RESTORE, 409, "not_empty",                                                     \
       "the restore of another backup has begun; complete it, or start a new cluster")              \
     X(REFUSAL_NO_RESTORE, 409, "no_restore", "no restore is under way")                            \
-    X(REFUSAL_MISMATCH, 409, "mismatch", "the rows of the group are not those of the backup")      \
+    X(REFUSAL_MISMATCH, 409, "mismatch",                                                           \
+      "the rows of the group are not those of the backup; if a client has written while the "      \
+      "restore began, see `Restoring a backup` in operations.md")                                  \
     X(REFUSAL_NOT_SEALED, 409, "not_sealed", "every data group must be sealed first")              \
     X(REFUSAL_FAULTS_OFF, 403, "fault_injection_off",                                              \
       "this node was started without --enable-fault-injection")                                    \
