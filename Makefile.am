@@ -36,6 +36,7 @@ EXTRA_DIST += docs/dashboard.png docs/examples.md
 
 # One library per layer, lowest first: a layer that reaches upwards does not link.
 include src/base/local.mk
+include src/security/local.mk
 include src/wire/local.mk
 include src/raft/local.mk
 include src/store/local.mk

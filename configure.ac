@@ -17,7 +17,7 @@ PKG_CHECK_MODULES([UV], [libuv >= 1.44])
 PKG_CHECK_MODULES([JANSSON], [jansson >= 2.13])
 PKG_CHECK_MODULES([XXHASH], [libxxhash >= 0.8])
 PKG_CHECK_MODULES([CURL], [libcurl >= 7.80])
-PKG_CHECK_MODULES([CRYPTO], [libcrypto >= 1.1.1])
+PKG_CHECK_MODULES([OPENSSL], [libssl >= 3.0 libcrypto >= 3.0])
 PKG_CHECK_MODULES([INIH], [inih])
 PKG_CHECK_MODULES([EDIT], [libedit])
 AC_CHECK_LIB([unistring], [uc_is_general_category_withtable], [AC_SUBST([UNISTRING_LIBS], [-lunistring])],
@@ -43,12 +43,16 @@ dnl A function without a prototype is an error everywhere: that is how a call in
 dnl a higher room of src/node, shows.
 TL_CFLAGS="-std=c11 -Wall -Wextra -Wpedantic -Wshadow -Wconversion -Wstrict-prototypes \
 -Wmissing-prototypes -Werror=implicit-function-declaration -Wvla -Wimplicit-fallthrough \
--fno-common -pthread"
+-fno-common -pthread -fstack-protector-strong"
+LDFLAGS="$LDFLAGS -Wl,-z,relro,-z,now"
 AS_IF([test "x$enable_verify" = xyes], [TL_CFLAGS="$TL_CFLAGS -DTL_VERIFY"])
 AS_IF([test "x$enable_sanitize" != x && test "x$enable_sanitize" != xno],
     [TL_CFLAGS="$TL_CFLAGS -fsanitize=$enable_sanitize -fno-sanitize-recover=all -fno-omit-frame-pointer -DTL_SMALL_MAPS"
      LDFLAGS="$LDFLAGS -fsanitize=$enable_sanitize"],
-    [dnl See src/base/hash.c. A sanitizer would not check what the shared library reads.
+    [dnl The checks of _FORTIFY_SOURCE would hide those of a sanitizer. A distribution may set a level.
+     AS_CASE(["$CPPFLAGS $CFLAGS"], [*_FORTIFY_SOURCE*], [],
+        [TL_CFLAGS="$TL_CFLAGS -U_FORTIFY_SOURCE -D_FORTIFY_SOURCE=2"])
+     dnl See src/base/hash.c. A sanitizer would not check what the shared library reads.
      AC_CHECK_HEADER([xxh_x86dispatch.h],
         [AC_SEARCH_LIBS([XXH3_128bits_dispatch], [xxhash], [TL_CFLAGS="$TL_CFLAGS -DTL_XXH_DISPATCH"])])])
 AC_SUBST([TL_CFLAGS])

@@ -6,7 +6,8 @@ libhttp_a_SOURCES = include/trilith/http/http_server.h src/http/server.c \
     src/http/syntax/syntax.h src/http/syntax/text.c src/http/syntax/text.h \
     src/http/exchange/control.c src/http/exchange/exchange.c src/http/exchange/exchange.h \
     src/http/exchange/read.c src/http/exchange/request.c src/http/exchange/respond.c \
-    src/http/exchange/shared.c src/http/exchange/write.c \
+    src/http/exchange/shared.c src/http/exchange/write.c src/http/exchange/access.c \
+    src/http/exchange/token_cache.c \
     src/http/status/cluster.c src/http/status/describe.c src/http/status/health.c \
     src/http/status/metrics.c src/http/status/shard_status.c src/http/status/shard_status.h \
     src/http/status/shards.c src/http/status/shards.h src/http/status/status.c \
@@ -16,14 +17,15 @@ libhttp_a_SOURCES = include/trilith/http/http_server.h src/http/server.c \
     src/http/admin/admin.h src/http/admin/faults.c src/http/admin/leader.c src/http/admin/log.c \
     src/http/admin/members.c src/http/admin/operation.c src/http/admin/arguments.c \
     src/http/admin/maintenance.c src/http/admin/restore.c src/http/admin/snapshots.c \
+    src/http/admin/tokens.c \
     src/http/compat/causal.c src/http/compat/causal.h src/http/compat/compat.h \
     src/http/compat/key_value_store.c src/http/compat/key_value_store.h \
     src/http/compat/key_value_store_shard.c src/http/compat/key_value_store_view.c \
     src/http/compat/keys.c src/http/compat/kvs.c \
-    src/http/router/router.c src/http/router/router.h \
+    src/http/router/browser.c src/http/router/router.c src/http/router/router.h \
     src/http/protocol/chunks.c src/http/protocol/chunks.h src/http/protocol/connection.c \
     src/http/protocol/head.c src/http/protocol/head.h src/http/protocol/http1.c \
-    src/http/protocol/protocol.h src/http/protocol/socket.c
+    src/http/protocol/protocol.h src/http/protocol/socket.c src/http/protocol/tls.c
 libhttp_a_CPPFLAGS = $(AM_CPPFLAGS) $(H2O_CFLAGS) $(UV_CFLAGS) $(JANSSON_CFLAGS)
 EXTRA_DIST += docs/api.md docs/api_description.yml $(ui_files)
 
@@ -57,7 +59,7 @@ tests_unit_test_http_SOURCES = tests/fuzz/fuzz_http.c tests/unit/http/fake_node.
     tests/unit/http/fake_node.h tests/unit/http/http_client.h
 tests_unit_test_http_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir) $(H2O_CFLAGS) $(UV_CFLAGS) \
     $(JANSSON_CFLAGS) $(CRITERION_CFLAGS)
-tests_unit_test_http_LDADD = libhttp.a libnet.a libwire.a libbase.a $(H2O_LIBS) $(UV_LIBS) \
+tests_unit_test_http_LDADD = libhttp.a libnet.a libwire.a libsecurity.a libbase.a $(H2O_LIBS) $(UV_LIBS) \
     $(JANSSON_LIBS) $(XXHASH_LIBS) $(CRITERION_LIBS)
 endif
 

@@ -36,7 +36,7 @@ static void on_turn(uv_prepare_t *watch)
     struct http_server *server = TL_CAST(http_server, watch->data, HTTP_SERVER_MAGIC);
     http1_on_turn(server); /* the next pieces of large responses belong to the last turn */
     bool has_paused = exchanges_resume(server);
-    if (has_paused || !h2o_linklist_is_empty(&server->http1->written)) return;
+    if (has_paused || http1_has_work(server)) return;
     int err = uv_idle_stop(&server->busy);
     TL_ASSERT(err == 0);
 }
@@ -136,6 +136,7 @@ enum tl_err http_server_open(const struct http_server_options *options, struct u
     h2o_linklist_init_anchor(&server->paused_small);
     h2o_linklist_init_anchor(&server->paused_large);
     h2o_linklist_init_anchor(&server->awaiting);
+    h2o_linklist_init_anchor(&server->sleeping);
     enum tl_err result = http_socket_try(server, out_fault);
     if (result == TL_OK) result = listen_at(server, out_fault);
     if (result != TL_OK) {
@@ -150,6 +151,11 @@ enum tl_err http_server_open(const struct http_server_options *options, struct u
     err = uv_timer_init(loop, &server->awaiting_timer);
     TL_ASSERT(err == 0);
     server->awaiting_timer.data = server;
+    err = uv_timer_init(loop, &server->sleep_timer);
+    TL_ASSERT(err == 0);
+    server->sleep_timer.data = server;
+    token_cache_init(server);
+    exchanges_wake_later(server);
     err = uv_idle_init(loop, &server->busy);
     TL_ASSERT(err == 0);
     server->busy.data = server;
@@ -210,9 +216,8 @@ static void maybe_closed(struct http_server *server)
     if (server->listeners_count > 0 || server->connections_count > 0) return;
     if (uv_is_closing((const uv_handle_t *)&server->close_timer)) return;
     uv_handle_t *const handles[] = {
-        (uv_handle_t *)&server->close_timer,
-        (uv_handle_t *)&server->awaiting_timer,
-        (uv_handle_t *)&server->busy,
+        (uv_handle_t *)&server->close_timer, (uv_handle_t *)&server->awaiting_timer,
+        (uv_handle_t *)&server->sleep_timer, (uv_handle_t *)&server->busy,
         (uv_handle_t *)&server->turn_watch,
     };
     server->closing_count = TL_COUNT_OF(handles);
@@ -234,6 +239,7 @@ void http_server_close(struct http_server *server, void (*on_closed)(void *conte
     server->on_closed = on_closed;
     server->on_closed_context = context;
     close_listeners(server, on_listener_closed);
+    token_cache_cancel(server);
     h2o_context_request_shutdown(&server->http1->context);
     int err = uv_timer_start(&server->close_timer, on_farewell_over, HTTP_FAREWELL_MS, 0);
     TL_ASSERT(err == 0);
@@ -245,6 +251,7 @@ void http_server_destroy(struct http_server *server)
     check(server);
     TL_ASSERT(server->state == SERVER_CLOSED);
     http1_destroy(server);
+    token_cache_deinit(&server->tokens);
     server->magic = 0;
     free(server);
 }

@@ -37,7 +37,7 @@ void connection_check(const struct connection *connection)
         TL_ASSERT(connection->lanes[piece->lane].count > 0);
         TL_ASSERT(piece->sent < piece->head_bytes + piece->bytes);
     }
-    if (connection->is_writing) TL_ASSERT(piece->bytes > 0);
+    if (connection->is_writing) TL_ASSERT(piece->bytes > 0 || connection->records != NULL);
     if (connection->state == CONNECTION_UP) {
         TL_ASSERT(connection->has_tcp);
         TL_ASSERT(connection->link != NULL);
@@ -92,6 +92,7 @@ static void connection_unuse(struct connection *connection)
         free(connection->received);
         reassembly_clear(&connection->reassembly);
         buf_release(connection->greeting);
+        tls_destroy(connection->tls);
         connection->magic = 0;
         free(connection);
         pump_let_go(pump);
@@ -138,10 +139,7 @@ void connection_close(struct connection *connection)
         return;
     }
     connection_check(connection);
-    if (connection_is_stranger(connection)) {
-        TL_ASSERT(connection->transport->strangers_count > 0);
-        connection->transport->strangers_count--;
-    }
+    admission_remove(&connection->transport->strangers, &connection->stranger);
     if (connection->endpoint != NULL) {
         endpoint_release(TL_TAKE(&connection->endpoint));
     }
@@ -211,7 +209,7 @@ static void on_deadline(uv_timer_t *timer)
     }
 }
 
-static void deadline_set(struct connection *connection, uint64_t timeout_ms)
+void connection_set_deadline(struct connection *connection, uint64_t timeout_ms)
 {
     uv_update_time(connection->transport->loop); /* otherwise a long turn shortens the timeout */
     int rc = uv_timer_start(&connection->deadline, on_deadline, timeout_ms, 0);
@@ -225,7 +223,7 @@ void connection_silence(struct connection *connection)
         return;
     }
     connection->is_silenced = true;
-    deadline_set(connection, PUMP_USER_TIMEOUT_MS);
+    connection_set_deadline(connection, PUMP_USER_TIMEOUT_MS);
 }
 
 /* ---- receiving ---- */
@@ -234,17 +232,22 @@ void connection_silence(struct connection *connection)
  * megabytes does not delay the others. */
 #define READ_BYTES_MAX (128u * 1024u)
 
+void connection_reserve(struct connection *connection, size_t capacity)
+{
+    if (connection->received_capacity >= capacity) return;
+    connection->received = realloc(connection->received, capacity);
+    TL_ASSERT(connection->received != NULL);
+    connection->received_capacity = capacity;
+}
+
 static void on_alloc(uv_handle_t *handle, size_t suggested_bytes, uv_buf_t *out_buffer)
 {
     (void)suggested_bytes;
     struct connection *connection = TL_CAST(connection, handle->data, CONNECTION_MAGIC);
     size_t wanted = TL_MAX((size_t)CONNECTION_RECEIVE_BYTES, connection->received_needed);
-    if (connection->received_capacity < wanted) {
-        connection->received = realloc(connection->received, wanted);
-        TL_ASSERT(connection->received != NULL);
-        connection->received_capacity = wanted;
-    }
+    connection_reserve(connection, wanted);
     size_t room = connection->received_capacity - connection->received_count;
+    if (connection->tls != NULL) room = TL_MIN(room, (size_t)READ_BYTES_MAX); /* they are copied */
     TL_ASSERT(room > 0);
     *out_buffer =
         uv_buf_init((char *)connection->received + connection->received_count, (unsigned)room);
@@ -268,14 +271,21 @@ static enum tl_err on_part(struct connection *connection, enum frame_type type, 
 static void on_frame(struct connection *connection, enum frame_type type, struct bytes payload)
 {
     struct transport *transport = connection->transport;
+    if (connection->state != CONNECTION_UP &&
+        connection_line(connection) == CREDENTIALS_LINE_NONE) {
+        connection_reject_secret(connection); /* the secret file has changed during the handshake */
+        return;
+    }
     if (connection->state != CONNECTION_UP) {
         handshake_on_frame(connection, type, payload);
         return;
     }
     enum tl_err err = TL_ERR_INVALID;
-    if (type == FRAME_PART_FIRST || type == FRAME_PART_NEXT) {
+    if (type == FRAME_HELLO) {
+        if (link_on_peer_finished(connection->link, connection)) err = TL_OK;
+    } else if (type == FRAME_PART_FIRST || type == FRAME_PART_NEXT) {
         err = on_part(connection, type, payload);
-    } else if (type != FRAME_HELLO && type != FRAME_BIRTH) {
+    } else if (type != FRAME_BIRTH) {
         err = node_on_frame(transport->node, connection->link->peer->id, type, payload);
         pump_wake(transport->pump);
     }
@@ -337,6 +347,7 @@ static void frames_handle(struct connection *connection)
 {
     size_t begin = 0;
     while (connection->state != CONNECTION_CLOSING && !connection->is_silenced) {
+        if (link_holds_back(connection)) break;
         struct bytes left =
             bytes_make(connection->received + begin, connection->received_count - begin);
         struct frame_header header;
@@ -382,6 +393,13 @@ static void note_partial(struct connection *connection, size_t count)
     }
 }
 
+void connection_hold_reads(struct connection *connection)
+{
+    int rc = uv_read_stop((uv_stream_t *)&connection->tcp);
+    TL_ASSERT(rc == 0);
+    connection->is_read_held = true;
+}
+
 static void take_read_share(struct connection *connection, size_t bytes)
 {
     struct transport *transport = connection->transport;
@@ -389,9 +407,7 @@ static void take_read_share(struct connection *connection, size_t bytes)
     connection->read_turn = transport->turn;
     connection->read_bytes += bytes;
     if (connection->read_bytes < READ_BYTES_MAX) return;
-    int rc = uv_read_stop((uv_stream_t *)&connection->tcp);
-    TL_ASSERT(rc == 0);
-    connection->is_read_held = true;
+    connection_hold_reads(connection);
     transport->has_held_reads = true; /* transport_work() reads on, before the next poll */
 }
 
@@ -403,22 +419,37 @@ static void on_read(uv_stream_t *stream, ssize_t count, const uv_buf_t *buffer)
         connection_end(connection, END_LOST);
         return;
     }
-    if (connection->is_silenced) return;
+    if (connection->is_silenced || count == 0) return;
     connection_check(connection);
-    connection->received_count += (size_t)count;
     connection->transport->pump->metrics.bytes_received_count += (uint64_t)count;
+    connection_take_bytes(connection, (size_t)count);
     frames_handle(connection);
     if (connection->state == CONNECTION_UP) note_partial(connection, (size_t)count);
     if (connection->state == CONNECTION_UP) take_read_share(connection, (size_t)count);
     connection_check(connection);
 }
 
+static bool start_reading(struct connection *connection)
+{
+    int rc = uv_read_start((uv_stream_t *)&connection->tcp, on_alloc, on_read);
+    if (rc != 0) connection_end(connection, END_LOST);
+    return rc == 0;
+}
+
 void connection_read_on(struct connection *connection)
 {
     if (!connection->is_read_held || connection->state != CONNECTION_UP) return;
+    if (link_holds_back(connection)) return;
     connection->is_read_held = false;
-    int rc = uv_read_start((uv_stream_t *)&connection->tcp, on_alloc, on_read);
-    if (rc != 0) connection_end(connection, END_LOST);
+    /* Frames of a successor may have arrived with its hello. */
+    if (start_reading(connection) && connection->received_count > 0) frames_handle(connection);
+}
+
+void connection_resume_handshake(struct connection *connection)
+{
+    if (!start_reading(connection)) return;
+    connection_tls_continue(connection);
+    if (connection->received_count > 0) frames_handle(connection);
 }
 
 /* ---- connecting and accepting ---- */
@@ -447,14 +478,13 @@ static void tcp_set_options(struct connection *connection)
 static void begin(struct connection *connection)
 {
     connection->state = CONNECTION_GREETING;
-    int rc = uv_read_start((uv_stream_t *)&connection->tcp, on_alloc, on_read);
-    if (rc != 0) {
-        connection_end(connection, END_LOST);
-        return;
-    }
-    deadline_set(connection, connection->purpose == CONNECTION_ASK ? PUMP_ASK_TIMEOUT_MS
-                                                                   : PUMP_HELLO_TIMEOUT_MS);
-    handshake_begin(connection);
+    if (!start_reading(connection)) return;
+    connection_set_deadline(connection, connection->purpose == CONNECTION_ASK
+                                            ? PUMP_ASK_TIMEOUT_MS
+                                            : PUMP_HELLO_TIMEOUT_MS);
+    if (connection->purpose == CONNECTION_ACCEPTED) return;
+    connection_tls_begin(connection);
+    if (connection->state != CONNECTION_CLOSING) handshake_begin(connection);
 }
 
 /* A port of the ephemeral range at which nothing listens yet can be given to the very socket that
@@ -526,7 +556,7 @@ static void connect_next(struct connection *connection)
     if (rc != 0) {
         connect_failed(connection, rc);
     } else {
-        deadline_set(connection, PUMP_CONNECT_TIMEOUT_MS);
+        connection_set_deadline(connection, PUMP_CONNECT_TIMEOUT_MS);
     }
 }
 
@@ -581,7 +611,8 @@ void connection_start(struct connection *connection)
 {
     TL_ASSERT(connection->state == CONNECTION_RESOLVING);
     if (link_is_broken(connection->transport, connection->address)) {
-        deadline_set(connection, PUMP_CONNECT_TIMEOUT_MS); /* as if no packet was answered */
+        connection_set_deadline(connection,
+                                PUMP_CONNECT_TIMEOUT_MS); /* as if no packet was answered */
         return;
     }
     connection->endpoint = endpoint_acquire(&connection->transport->resolver, connection->address);
@@ -590,7 +621,7 @@ void connection_start(struct connection *connection)
     } else if (connection->endpoint->list.count > 0 || !connection->endpoint->is_looking_up) {
         connection_on_looked_up(connection);
     } else {
-        deadline_set(connection, PUMP_LOOKUP_TIMEOUT_MS);
+        connection_set_deadline(connection, PUMP_LOOKUP_TIMEOUT_MS);
     }
 }
 
@@ -620,12 +651,11 @@ void connection_accept(struct transport *transport, uv_stream_t *listener)
     }
     name_stranger(connection);
     transport->pump->metrics.connections_accepted_count++;
-    transport->strangers_count++;
-    connection->state = CONNECTION_GREETING;
-    if (transport->strangers_count > PUMP_STRANGERS_MAX) {
-        connection_reject(connection, NULL, "too_many");
-        return;
+    if (transport->strangers.count == PUMP_STRANGERS_MAX) {
+        struct admission_entry *victim = admission_choose_victim(&transport->strangers);
+        connection_reject(TL_CONTAINER_OF(victim, struct connection, stranger), NULL, "too_many");
     }
+    admission_add(&transport->strangers, &connection->stranger, &connection->tcp);
     tcp_set_options(connection);
     begin(connection);
 }

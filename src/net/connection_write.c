@@ -12,6 +12,10 @@
  * answers EAGAIN (tcp_stream_memory_free()), and the socket becomes writable again when half of the
  * bytes are sent; libuv polls for that, as for a full buffer. Urgent frames are small, and do not
  * depend on the frames that they overtake.
+ *
+ * With TLS, frames leave their lanes when they are encrypted. At most RECORDS_BYTES_MAX are
+ * encrypted at a time, and the next ones only when the socket has accepted those. So an urgent
+ * frame does not wait longer than without TLS.
  */
 
 #include "net_internal.h"
@@ -20,6 +24,7 @@
  * heartbeat may have to wait. */
 #define PART_BYTES (64u * 1024u)
 _Static_assert(PART_BYTES <= FRAME_PART_BYTES_MAX, "the peer takes it");
+#define RECORDS_BYTES_MAX (PART_BYTES + FRAME_HEADER_BYTES)
 #define GATHER_PIECES_MAX 32u
 /* A flush begins no further piece after this many bytes, and the next turn continues: a fast socket
  * accepts megabytes at once, which take milliseconds to copy. */
@@ -52,6 +57,7 @@ void connection_queue_clear(struct connection *connection)
 {
     connection->is_writing = false;
     connection->piece.bytes = 0;
+    buf_release(TL_TAKE(&connection->records));
     for (uint32_t i = 0; i < CONNECTION_LANES_COUNT; i++) {
         while (connection->lanes[i].count > 0) lane_drop_first(&connection->lanes[i]);
     }
@@ -66,6 +72,11 @@ size_t connection_backlog(const struct connection *connection)
 static bool is_queue_empty(const struct connection *connection)
 {
     return connection->lanes[LANE_URGENT].count == 0 && connection->lanes[LANE_IN_ORDER].count == 0;
+}
+
+bool connection_is_flushed(const struct connection *connection)
+{
+    return is_queue_empty(connection) && !connection->is_writing;
 }
 
 bool connection_queue(struct connection *connection, enum connection_lane name, struct buf *frame)
@@ -208,7 +219,6 @@ static void piece_end(struct connection *connection, const struct piece *piece)
 static uint32_t pieces_consume(struct connection *connection, const struct piece *pieces,
                                uint32_t count, size_t sent)
 {
-    connection->transport->pump->metrics.bytes_sent_count += sent;
     for (uint32_t i = 0; i < count; i++) {
         size_t left = piece_left(&pieces[i]);
         if (sent < left) {
@@ -237,18 +247,19 @@ static void on_written(uv_write_t *request, int status)
     connection_check(connection);
     TL_ASSERT(connection->is_writing);
     connection->is_writing = false;
-    connection->transport->pump->metrics.bytes_sent_count += piece_left(&connection->piece);
-    const struct piece piece = connection->piece;
-    piece_end(connection, &piece);
+    if (connection->records != NULL) {
+        buf_release(TL_TAKE(&connection->records));
+    } else {
+        connection->transport->pump->metrics.bytes_sent_count += piece_left(&connection->piece);
+        const struct piece piece = connection->piece;
+        piece_end(connection, &piece);
+    }
     connection_flush(connection);
 }
 
-/* Lets libuv send the rest of a piece that was begun, when the socket accepts bytes again. */
-static void write_rest(struct connection *connection)
+/* Lets libuv send the bytes when the socket accepts them. */
+static void write_later(struct connection *connection, const uv_buf_t *ranges, uint32_t count)
 {
-    uv_buf_t ranges[2];
-    size_t bytes;
-    uint32_t count = pieces_ranges(&connection->piece, 1, ranges, &bytes);
     connection->write_request.data = connection;
     int rc = uv_write(&connection->write_request, (uv_stream_t *)&connection->tcp, ranges, count,
                       on_written);
@@ -259,33 +270,98 @@ static void write_rest(struct connection *connection)
     connection->is_writing = true;
 }
 
+/* Sets *out_sent to the number of bytes that the socket accepts at once. Returns false if the
+ * connection has ended. */
+static bool write_now(struct connection *connection, const uv_buf_t *ranges, uint32_t count,
+                      size_t *out_sent)
+{
+    int sent = uv_try_write((uv_stream_t *)&connection->tcp, ranges, count);
+    *out_sent = sent > 0 ? (size_t)sent : 0;
+    if (sent >= 0 || sent == UV_EAGAIN) return true;
+    connection_end(connection, END_LOST);
+    return false;
+}
+
+/* Sends frames of about bytes_max bytes without TLS, and returns the number of their bytes. */
+static size_t send_plain(struct connection *connection, size_t bytes_max)
+{
+    struct piece pieces[GATHER_PIECES_MAX];
+    uv_buf_t ranges[2 * GATHER_PIECES_MAX];
+    size_t bytes;
+    size_t sent;
+    uint32_t count = pieces_gather(connection, bytes_max, pieces);
+    if (!write_now(connection, ranges, pieces_ranges(pieces, count, ranges, &bytes), &sent))
+        return 0;
+    connection->transport->pump->metrics.bytes_sent_count += sent;
+    if (pieces_consume(connection, pieces, count, sent) < count) {
+        write_later(connection, ranges, pieces_ranges(&connection->piece, 1, ranges, &sent));
+    }
+    return bytes;
+}
+
+/* Sends the output of the TLS session, if there is any. */
+static void send_records(struct connection *connection)
+{
+    struct buf *records = tls_take_output(connection->tls);
+    if (records == NULL) return;
+    connection->transport->pump->metrics.bytes_sent_count += records->count;
+    uv_buf_t range = uv_buf_init((char *)records->data, records->count);
+    size_t sent;
+    if (!write_now(connection, &range, 1, &sent) || sent == records->count) {
+        buf_release(records);
+        return;
+    }
+    connection->records = records;
+    range = uv_buf_init(range.base + sent, (unsigned)(range.len - sent));
+    write_later(connection, &range, 1);
+}
+
+/* Encrypts and sends the next frames, and returns the number of their bytes. */
+static size_t send_encrypted(struct connection *connection)
+{
+    struct piece pieces[GATHER_PIECES_MAX];
+    uv_buf_t ranges[2 * GATHER_PIECES_MAX];
+    struct bytes parts[2 * GATHER_PIECES_MAX];
+    size_t bytes;
+    uint32_t count = pieces_gather(connection, RECORDS_BYTES_MAX, pieces);
+    uint32_t parts_count = pieces_ranges(pieces, count, ranges, &bytes);
+    bytes = 0;
+    for (uint32_t i = 0; i < parts_count; i++) {
+        parts[i] = bytes_make(ranges[i].base, TL_MIN(ranges[i].len, RECORDS_BYTES_MAX - bytes));
+        bytes += parts[i].count;
+    }
+    if (!tls_write(connection->tls, parts, parts_count)) {
+        connection_end(connection, END_LOST);
+        return 0;
+    }
+    (void)pieces_consume(connection, pieces, count, bytes); /* it notes where to continue */
+    send_records(connection);
+    return bytes;
+}
+
+static bool can_send(const struct connection *connection)
+{
+    return connection->state != CONNECTION_CLOSING && !connection->is_writing;
+}
+
 void connection_flush(struct connection *connection)
 {
     connection_check(connection);
     if (connection->is_silenced) return;
-    size_t flushed_bytes = 0;
-    while (!is_queue_empty(connection) && !connection->is_writing) {
+    struct tls *tls = connection->tls;
+    if (tls != NULL && can_send(connection)) send_records(connection); /* those of the handshake */
+    if (tls != NULL && (tls_state(tls) == TLS_HANDSHAKING || tls_state(tls) == TLS_FAILED)) return;
+    for (size_t flushed_bytes = 0; can_send(connection) && !is_queue_empty(connection);) {
         if (flushed_bytes >= FLUSH_BYTES_MAX) {
             transport_flush_later(connection->transport, connection);
             return;
         }
-        struct piece pieces[GATHER_PIECES_MAX];
-        uv_buf_t ranges[2 * GATHER_PIECES_MAX];
-        size_t bytes;
-        uint32_t count = pieces_gather(connection, FLUSH_BYTES_MAX - flushed_bytes, pieces);
-        uint32_t ranges_count = pieces_ranges(pieces, count, ranges, &bytes);
-        int sent = uv_try_write((uv_stream_t *)&connection->tcp, ranges, ranges_count);
-        if (sent < 0 && sent != UV_EAGAIN) {
-            connection_end(connection, END_LOST);
-            return;
-        }
-        if (pieces_consume(connection, pieces, count, sent > 0 ? (size_t)sent : 0) < count) {
-            write_rest(connection);
-            return;
-        }
-        flushed_bytes += bytes;
+        flushed_bytes += tls != NULL ? send_encrypted(connection)
+                                     : send_plain(connection, FLUSH_BYTES_MAX - flushed_bytes);
     }
-    if (connection->state == CONNECTION_DRAINING && is_queue_empty(connection)) {
+    if (connection->state == CONNECTION_DRAINING && connection_is_flushed(connection)) {
         connection_end(connection, END_DONE);
+    } else if (connection->state == CONNECTION_UP) {
+        link_maybe_retire(connection->link);
     }
 }

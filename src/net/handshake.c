@@ -9,25 +9,36 @@
 
 #include "net_internal.h"
 
-static void say_hello(struct connection *connection, enum peer_class class,
-                      const struct store_id *to)
+static struct buf *make_hello(const struct transport *transport, const struct link *link,
+                              bool is_successor)
 {
-    const struct transport *transport = connection->transport;
-    const struct hello hello = {.class = class,
+    const struct hello hello = {.class = link->class,
+                                .is_successor = is_successor,
                                 .features = HELLO_FEATURES,
                                 .cluster_id = transport->cluster_id,
                                 .from = transport->self,
-                                .to = *to};
+                                .to = link->peer->member.store_id};
+    return hello_encode(&hello);
+}
+
+static void say_hello(struct connection *connection, const struct link *link, bool is_successor)
+{
+    struct buf *hello = make_hello(connection->transport, link, is_successor);
     /* The hello uses the urgent lane, so that no other frame is sent before it. */
-    bool is_queued = connection_queue(connection, LANE_URGENT, hello_encode(&hello));
+    bool is_queued = connection_queue(connection, LANE_URGENT, hello);
     TL_ASSERT(is_queued); /* the first frame of a connection */
+}
+
+bool handshake_finish(struct connection *connection)
+{
+    return connection_queue(connection, LANE_IN_ORDER,
+                            make_hello(connection->transport, connection->link, false));
 }
 
 void handshake_begin(struct connection *connection)
 {
     if (connection->purpose == CONNECTION_LINK) {
-        const struct link *link = connection->link;
-        say_hello(connection, link->class, &link->peer->member.store_id);
+        say_hello(connection, connection->link, connection->is_successor);
         connection_flush(connection);
     } else if (connection->purpose == CONNECTION_ASK) {
         bool is_queued = connection_queue(connection, LANE_URGENT, TL_TAKE(&connection->greeting));
@@ -97,15 +108,15 @@ static void on_hello(struct connection *connection, const struct hello *hello)
     int rc = uv_timer_stop(&connection->deadline);
     TL_ASSERT(rc == 0);
     struct link *link = &peer->links[hello->class];
+    bool is_successor = hello->is_successor && link_accepts_successor(link);
     if (connection->purpose == CONNECTION_ACCEPTED) {
-        TL_ASSERT(transport->strangers_count > 0);
-        transport->strangers_count--;
-        say_hello(connection, hello->class, &hello->from);
+        admission_remove(&transport->strangers, &connection->stranger);
+        say_hello(connection, link, is_successor);
     }
     connection->features = hello->features & HELLO_FEATURES;
     connection->state = CONNECTION_UP;
     connection_worked(connection);
-    link_on_up(link, connection);
+    link_on_up(link, connection, is_successor);
 }
 
 static bool is_of_broken_link(struct transport *transport, struct bytes birth)

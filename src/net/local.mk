@@ -1,5 +1,6 @@
 noinst_LIBRARIES += libnet.a
-libnet_a_SOURCES = src/net/address_list.c src/net/background.c src/net/connection.c \
+libnet_a_SOURCES = src/net/address_list.c src/net/admission.c include/trilith/net/admission.h \
+    src/net/connection_tls.c src/net/background.c src/net/connection.c \
     src/net/connection_write.c src/net/faults.c src/net/flusher.c src/net/handshake.c \
     src/net/listener.c src/net/log_relay.c src/net/log_writer.c src/net/peer.c src/net/pump.c \
     src/net/pump_io.c src/net/resolver.c src/net/snapshots.c src/net/thread.c src/net/transport.c \
@@ -14,6 +15,6 @@ tests_unit_test_net_SOURCES = tests/lib/net_names.c tests/unit/net/net_world.c \
     tests/unit/net/test_net_thread.c tests/unit/net/test_net_transport.c \
     tests/unit/net/test_net_turn.c tests/lib/net_names.h tests/unit/net/net_world.h
 tests_unit_test_net_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir) $(UV_CFLAGS) $(CRITERION_CFLAGS)
-tests_unit_test_net_LDADD = libnet.a libwire.a libbase.a $(UV_LIBS) $(XXHASH_LIBS) \
+tests_unit_test_net_LDADD = libnet.a libwire.a libsecurity.a libbase.a $(OPENSSL_LIBS) $(UV_LIBS) $(XXHASH_LIBS) \
     $(CRITERION_LIBS) -lpthread
 endif

@@ -8,7 +8,8 @@
  *             log_writer.c, flusher.c, background.c, snapshots.c   the work of each thread
  *             transport.c the list of peers, the listening sockets, sending
  *             peer.c      three connections to a peer
- *             connection.c, connection_write.c, handshake.c   one TCP connection
+ *             connection.c, connection_write.c, connection_tls.c, handshake.c   one TCP connection
+ *             admission.c limits for connections before their handshake (admission.h)
  *             resolver.c, address_list.c   the addresses of the peers' names
  *             listener.c  sockets at every address of a host
  *             faults.c    injected faults (faults.h)
@@ -28,6 +29,7 @@
 
 #include "trilith/base/address.h"
 #include "trilith/wire/frame_parts.h"
+#include "trilith/net/admission.h"
 #include "trilith/net/listener.h"
 #include "trilith/net/pump.h"
 
@@ -275,7 +277,11 @@ struct connection {
     struct buf *greeting; /* ASK: the question, owned until it is queued */
     uint32_t features;    /* UP: of both sides */
     uint64_t up_since_ns;
-    bool is_silenced; /* its link is broken (faults.c): all frames are dropped */
+    bool is_silenced;                /* its link is broken (faults.c): all frames are dropped */
+    struct admission_entry stranger; /* ACCEPTED, until it is UP: in transport->strangers */
+    struct tls *tls;                 /* owned; NULL: plaintext */
+    bool is_successor;               /* LINK: it is to take over from the link's connection */
+    bool has_peer_finished;          /* UP: the peer sends further frames on a successor */
 
     /* Connections that this node opens. */
     struct endpoint *endpoint; /* the resolver's, until CLOSING; NULL: ACCEPTED */
@@ -295,6 +301,7 @@ struct connection {
     uv_write_t write_request;
 
     /* Receiving: bytes [0, received_count) of the buffer are not yet handled. */
+    bool has_received;
     uint8_t *received;
     size_t received_capacity;
     size_t received_count;
@@ -308,9 +315,10 @@ struct connection {
 
     /* Sending. */
     struct lane lanes[CONNECTION_LANES_COUNT];
-    struct piece piece; /* begun and not completely sent */
-    bool is_writing;    /* libuv is sending the rest of it */
-    bool is_dirty;      /* in transport->dirty */
+    struct piece piece;  /* begun and not completely sent */
+    bool is_writing;     /* libuv is sending the rest of it, or of `records` */
+    struct buf *records; /* the output of TLS that libuv is sending; otherwise NULL */
+    bool is_dirty;       /* in transport->dirty */
     struct connection *next_dirty;
 };
 
@@ -339,6 +347,14 @@ void connection_check(const struct connection *connection);
 
 /* Continues to read if is_read_held. May end the connection. */
 void connection_read_on(struct connection *connection);
+/* Continues a handshake that has waited in transport->strangers. May end the connection. */
+void connection_resume_handshake(struct connection *connection);
+/* Stops reading until connection_read_on(). */
+void connection_hold_reads(struct connection *connection);
+/* Grows the buffer of received bytes to at least this capacity. */
+void connection_reserve(struct connection *connection, size_t capacity);
+/* Ends the connection like a lost one after this time, unless it has ended before. */
+void connection_set_deadline(struct connection *connection, uint64_t timeout_ms);
 /* Queues a sealed frame for the next connection_flush(). Takes it in any case; false: no room, and
  * the frame is dropped. */
 bool connection_queue(struct connection *connection, enum connection_lane lane, struct buf *frame);
@@ -347,11 +363,26 @@ size_t connection_backlog(const struct connection *connection);
 /* Sends queued frames. May end the connection. */
 void connection_flush(struct connection *connection);
 void connection_queue_clear(struct connection *connection);
+/* Returns whether the kernel has accepted all frames that were queued. */
+bool connection_is_flushed(const struct connection *connection);
+
+/* The next three functions may end the connection. This one starts TLS on a connection that this
+ * node has opened, if the node has a secret. */
+void connection_tls_begin(struct connection *connection);
+/* Adds the plaintext of the `count` bytes that have arrived after the received ones. */
+void connection_take_bytes(struct connection *connection, size_t count);
+/* Continues the handshake, and adds the plaintext of the bytes that the session was fed. */
+void connection_tls_continue(struct connection *connection);
+/* Returns the line of the secret file that the connection depends on. Its handshake is complete. */
+enum credentials_line connection_line(const struct connection *connection);
+void connection_reject_secret(struct connection *connection);
 
 /* Starts the handshake on a new TCP connection: sends the hello or the birth note. */
 void handshake_begin(struct connection *connection);
 /* Handles a complete frame, which has passed its checksum, before the connection is up. */
 void handshake_on_frame(struct connection *connection, enum frame_type type, struct bytes payload);
+/* Queues the hello that is the last frame of a connection with a successor. false: no room. */
+bool handshake_finish(struct connection *connection);
 
 /* ---- peers (peer.c) ---- */
 
@@ -363,8 +394,9 @@ struct link {
     uint32_t magic;
     enum peer_class class;
     struct peer *peer;
-    struct connection *connection; /* UP, or NULL */
-    struct connection *attempt;    /* opened by this node and not up yet, or NULL */
+    struct connection *connection;  /* UP, or NULL */
+    struct connection *attempt;     /* opened by this node and not up yet, or NULL */
+    struct connection *predecessor; /* UP and replaced by `connection`, or NULL; see peer.c */
     uv_timer_t backoff;
     uint32_t backoff_ms; /* before the next attempt */
     bool is_refusal_reported;
@@ -385,7 +417,18 @@ struct peer *peer_create(struct transport *transport, const struct member *membe
 /* Closes the peer's connections, notifies the node of those that were up, and frees the peer later.
  */
 void peer_destroy(struct peer *peer);
-void link_on_up(struct link *link, struct connection *connection);
+/* is_successor: both sides let the connection take over from the link's present one. */
+void link_on_up(struct link *link, struct connection *connection, bool is_successor);
+/* Returns whether a successor of the link's connection may come up now. */
+bool link_accepts_successor(const struct link *link);
+/* Opens a successor if this node has opened the link's connection with an outdated line. */
+void link_maybe_renew(struct link *link);
+/* Returns whether the frames of a connection have to wait for those of its predecessor. */
+bool link_holds_back(const struct connection *connection);
+/* The peer has sent its last frame on the connection. false: no successor is expected. */
+bool link_on_peer_finished(struct link *link, struct connection *connection);
+/* Closes the predecessor if both sides have sent their last frames. */
+void link_maybe_retire(struct link *link);
 /* The link's connection or attempt has ended. */
 void link_on_end(struct link *link, struct connection *connection, enum connection_end how);
 void peer_on_probe_end(struct peer *peer, enum connection_end how);
@@ -401,7 +444,8 @@ struct transport {
     uint32_t magic;
     struct pump *pump;
     uv_loop_t *loop;
-    struct node *node; /* NULL until node_open() has returned */
+    struct node *node;                     /* NULL until node_open() has returned */
+    const struct credentials *credentials; /* NULL: the node has no secret file */
     struct resolver resolver;
     uint32_t listeners_count;
     uv_tcp_t listeners[LISTEN_SOCKETS_MAX];
@@ -422,7 +466,7 @@ struct transport {
     bool has_held_reads;            /* is_read_held may be set in a connection */
     struct connection *dirty;       /* connections with frames to send */
     struct connection *dirty_later; /* ... that have reached their limit of this turn */
-    uint32_t strangers_count;
+    struct admission strangers;
     struct connection *asks; /* ASK connections to be started; linked by next_dirty */
 
     uint64_t refusal_logged_ns;
@@ -440,6 +484,9 @@ TL_MUST_CHECK enum tl_err transport_start(struct transport *transport,
 void transport_close(struct transport *transport);
 /* Called after each turn of the node: connects to new peers, sends birth notes and frames. */
 void transport_work(struct transport *transport);
+/* Called once in each turn of the loop: continues the handshakes that have waited. */
+void transport_resume_handshakes(struct transport *transport);
+void transport_apply_secrets(struct transport *transport); /* see pump_apply_secrets() */
 struct peer *transport_find(struct transport *transport, raft_id id);
 void transport_mark_dirty(struct transport *transport, struct connection *connection);
 /* Marks a connection whose flush has reached its limit: it continues in the next turn. */

@@ -4,11 +4,12 @@
  * other at the same time. It tries the raft class alone until that is up, so that an unreachable
  * peer costs one attempt for each back-off, not three.
  *
- * A peer that knows only the first format of the hello closes a connection that begins with another
- * format. So after a connection was closed without an answer, the next attempt is made at once and
- * in the first format, and the one after that in the newest format again, because the peer may have
- * been upgraded. A newer peer that refuses a connection answers, and is not mistaken for an old
- * one.
+ * When the first line of the secret file changes, the connecting side opens a successor of each
+ * connection. Closing a connection instead would leave the writes that were forwarded on it with an
+ * unknown outcome. After the successor's hello each side queues its frames there, and ends the
+ * frames of the predecessor with another hello. It reads from the successor only after the peer's
+ * last frame, so no frame is lost or overtaken, and the node is not notified. If either connection
+ * fails meanwhile, the link is lost as usual.
  *
  * A lost connection has many possible causes: a cable, a pause, a crash. But when a new connection
  * is refused, the peer's machine is up and its process has ended. The node learns that hundreds of
@@ -33,6 +34,10 @@ static void peer_check(const struct peer *peer)
             TL_ASSERT(link->connection->link == link);
             TL_ASSERT(link->connection->state == CONNECTION_UP);
         }
+        if (link->predecessor != NULL) {
+            TL_ASSERT(link->connection != NULL);
+            TL_ASSERT(link->predecessor->link == link);
+        }
         if (link->attempt != NULL) {
             TL_ASSERT(peer->is_connector);
             TL_ASSERT(link->attempt->link == link);
@@ -54,17 +59,29 @@ static bool link_is_wanted(const struct link *link)
     return link->class == PEER_CLASS_RAFT || peer->links[PEER_CLASS_RAFT].connection != NULL;
 }
 
-static void link_try(struct link *link)
+static void link_connect(struct link *link)
 {
-    if (!link_is_wanted(link)) {
-        return;
-    }
     int rc = uv_timer_stop(&link->backoff);
     TL_ASSERT(rc == 0);
     const struct peer *peer = link->peer;
     link->attempt = connection_create(peer->transport, CONNECTION_LINK, peer->member.peer_address);
     link->attempt->link = link;
+    link->attempt->is_successor = link->connection != NULL;
     connection_start(link->attempt);
+}
+
+static void link_try(struct link *link)
+{
+    if (link_is_wanted(link)) link_connect(link);
+}
+
+/* Closes the connections of the link, and a successor that is being opened. */
+static void link_close(struct link *link)
+{
+    struct connection **const all[] = {&link->attempt, &link->predecessor, &link->connection};
+    for (size_t i = 0; i < TL_COUNT_OF(all); i++) {
+        if (*all[i] != NULL) connection_close(TL_TAKE(all[i]));
+    }
 }
 
 static void on_backoff(uv_timer_t *timer)
@@ -133,33 +150,86 @@ void peer_destroy(struct peer *peer)
     }
     for (uint32_t i = 0; i < PEER_CLASSES_COUNT; i++) {
         struct link *link = &peer->links[i];
-        if (link->attempt != NULL) {
-            connection_close(TL_TAKE(&link->attempt));
-        }
-        if (link->connection != NULL) {
-            connection_close(TL_TAKE(&link->connection));
-            if (!transport->is_closing) {
-                node_on_peer_down(transport->node, peer->id, link->class, false);
-                pump_wake(transport->pump);
-            }
+        bool was_up = link->connection != NULL;
+        link_close(link);
+        if (was_up && !transport->is_closing) {
+            node_on_peer_down(transport->node, peer->id, link->class, false);
+            pump_wake(transport->pump);
         }
         uv_close((uv_handle_t *)&link->backoff, on_backoff_closed);
     }
     peer_check(peer);
 }
 
-void link_on_up(struct link *link, struct connection *connection)
+/* ---- successors ---- */
+
+bool link_accepts_successor(const struct link *link)
+{
+    return link->connection != NULL && link->predecessor == NULL;
+}
+
+void link_maybe_renew(struct link *link)
+{
+    if (!link->peer->is_connector || !link_accepts_successor(link) || link->attempt != NULL) return;
+    bool is_supported = (link->connection->features & HELLO_FEATURE_SECURITY) != 0;
+    if (is_supported && connection_line(link->connection) != CREDENTIALS_LINE_FIRST) {
+        link_connect(link);
+    }
+}
+
+static void link_hand_over(struct link *link, struct connection *successor)
+{
+    struct connection *old = link->connection;
+    link->predecessor = old;
+    link->connection = successor;
+    successor->link = link;
+    successor->up_since_ns = old->up_since_ns;
+    if (link_holds_back(successor)) connection_hold_reads(successor);
+    connection_set_deadline(old, PUMP_SUCCESSION_TIMEOUT_MS);
+    if (!handshake_finish(old)) connection_end(old, END_LOST);
+}
+
+bool link_holds_back(const struct connection *connection)
+{
+    const struct link *link = connection->link;
+    return link != NULL && link->connection == connection && link->predecessor != NULL &&
+           !link->predecessor->has_peer_finished;
+}
+
+/* The peer's last frame may arrive before its hello on the successor. */
+bool link_on_peer_finished(struct link *link, struct connection *connection)
+{
+    if (link->predecessor != connection && link->attempt == NULL) return false;
+    connection->has_peer_finished = true;
+    connection->transport->has_held_reads = true;
+    link_maybe_retire(link);
+    return true;
+}
+
+void link_maybe_retire(struct link *link)
+{
+    const struct connection *old = link->predecessor;
+    if (old == NULL || !old->has_peer_finished || !connection_is_flushed(old)) return;
+    connection_close(TL_TAKE(&link->predecessor));
+}
+
+/* ---- connections that come up and end ---- */
+
+void link_on_up(struct link *link, struct connection *connection, bool is_successor)
 {
     struct peer *peer = link->peer;
     peer_check(peer);
     if (link->attempt == connection) {
         link->attempt = NULL;
     }
-    struct connection *old = link->connection;
-    if (old != NULL) {
+    if (is_successor) {
+        link_hand_over(link, connection);
+        peer_check(peer);
+        return;
+    }
+    if (link->connection != NULL) {
         /* The peer would not connect again if the old connection still worked. */
-        link->connection = NULL;
-        connection_close(old);
+        link_close(link);
         node_on_peer_down(peer->transport->node, peer->id, link->class, false);
     }
     link->connection = connection;
@@ -206,7 +276,7 @@ static void peer_on_refused(struct peer *peer)
 static void link_on_lost(struct link *link, const struct connection *connection)
 {
     struct peer *peer = link->peer;
-    link->connection = NULL;
+    link_close(link);
     node_on_peer_down(peer->transport->node, peer->id, link->class, false);
     pump_wake(peer->transport->pump);
     if (!peer->is_connector) {
@@ -224,10 +294,12 @@ static void link_on_lost(struct link *link, const struct connection *connection)
 void link_on_end(struct link *link, struct connection *connection, enum connection_end how)
 {
     struct peer *peer = link->peer;
-    if (link->connection == connection) {
+    if (link->attempt != connection) {
+        TL_ASSERT(link->connection == connection || link->predecessor == connection);
         link_on_lost(link, connection);
+    } else if (link->connection != NULL && link->connection->has_peer_finished) {
+        link_on_lost(link, link->connection);
     } else {
-        TL_ASSERT(link->attempt == connection);
         link->attempt = NULL;
         if (how == END_REFUSED) {
             peer_on_refused(peer);

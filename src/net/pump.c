@@ -216,6 +216,7 @@ enum tl_err pump_open(const struct pump_options *options, struct uv_loop_s *loop
         return err;
     }
     pump->transport.node = pump->node;
+    pump->transport.credentials = options->credentials;
     note_view(&pump->transport, &options->node);
     struct listen_sockets sockets = {.count = 0};
     err = bind_peers(options, node_peer_address(pump->node), &sockets, out_fault);
@@ -246,6 +247,21 @@ const char *pump_listening(const struct pump *pump)
 const struct pump_metrics *pump_get_metrics(const struct pump *pump)
 {
     return &pump->metrics;
+}
+
+void pump_apply_secrets(struct pump *pump)
+{
+    pump_check(pump);
+    if (pump->stage < PUMP_ENDING_WORKERS) transport_apply_secrets(&pump->transport);
+}
+
+uint32_t pump_count_outdated(const struct pump *pump)
+{
+    uint32_t count = 0;
+    for (struct connection *each = pump->transport.connections; each != NULL; each = each->next) {
+        count += each->state == CONNECTION_UP && connection_line(each) != CREDENTIALS_LINE_FIRST;
+    }
+    return count;
 }
 
 void pump_on_drained(struct pump *pump)

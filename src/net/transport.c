@@ -66,7 +66,7 @@ void transport_close(struct transport *transport)
     }
     TL_ASSERT(transport->dirty == NULL);
     TL_ASSERT(transport->dirty_later == NULL);
-    TL_ASSERT(transport->strangers_count == 0);
+    TL_ASSERT(transport->strangers.count == 0);
     resolver_close(transport);
 }
 
@@ -259,6 +259,33 @@ static void peers_renew(struct transport *transport)
         bool is_self = store_id_equal(&member->store_id, &transport->self);
         if (!is_self && transport_find(transport, store_id_raft(&member->store_id)) == NULL) {
             transport->peers[transport->peers_count++] = peer_create(transport, member);
+        }
+    }
+}
+
+void transport_resume_handshakes(struct transport *transport)
+{
+    admission_begin_turn(&transport->strangers);
+    for (struct admission_entry *entry;
+         (entry = admission_dequeue(&transport->strangers)) != NULL;) {
+        connection_resume_handshake(TL_CONTAINER_OF(entry, struct connection, stranger));
+    }
+}
+
+/* A connection that is not up yet is checked when its first frame arrives. */
+void transport_apply_secrets(struct transport *transport)
+{
+    for (uint32_t i = 0; i < transport->peers_count; i++) {
+        for (uint32_t k = 0; k < PEER_CLASSES_COUNT; k++) {
+            struct link *link = &transport->peers[i]->links[k];
+            struct connection *const used[] = {link->predecessor, link->connection};
+            for (size_t n = 0; n < TL_COUNT_OF(used); n++) {
+                if (used[n] == NULL || used[n]->state != CONNECTION_UP) continue;
+                if (connection_line(used[n]) == CREDENTIALS_LINE_NONE) {
+                    connection_reject_secret(used[n]);
+                }
+            }
+            link_maybe_renew(link);
         }
     }
 }

@@ -123,11 +123,14 @@ static void on_prepare(uv_prepare_t *handle)
     struct pump *pump = TL_CAST(pump, handle->data, PUMP_MAGIC);
     if (pump->pause_ms > 0) take_pause(pump);
     if (pump->stage < PUMP_ENDING_WORKERS) {
+        transport_resume_handshakes(&pump->transport);
         transport_work(&pump->transport);
     }
     notice_deadline(pump);
     int rc = 0;
-    bool has_work = pump->is_turn_due || pump->transport.dirty_later != NULL;
+    bool has_work = pump->is_turn_due || pump->transport.dirty_later != NULL ||
+                    pump->transport.has_held_reads ||
+                    admission_has_queued(&pump->transport.strangers);
     if (has_work && pump->stage < PUMP_ENDING_WORKERS) {
         rc = uv_idle_start(&pump->idle, on_idle);
     } else {

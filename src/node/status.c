@@ -116,6 +116,8 @@ static void describe_members(const struct node *node, const struct node_space *o
         out_status->member_space_lack[i] = node_space_judge(node, left);
         out_status->members[i] = peer->member;
         out_status->member_formats[i] = node_peer_formats(node, peer);
+        out_status->member_group_0_revisions[i] =
+            peer->id == node->self ? node_applied_revision(node, 0) : peer->group_0_revision;
         out_status->member_roles[i] = peer->role;
         out_status->member_shards[i] = shard_of(node, peer->id);
         out_status->member_is_connected[i] = peer->id == node->self || peer->is_up[PEER_CLASS_RAFT];

@@ -8,6 +8,7 @@
 #define NAME_LOCK "lock"
 #define NAME_DAMAGED "damaged"
 #define NAME_ASIDE "set-aside"
+#define NAME_SECURED "secured"
 #define NAME_ASIDE_PART "set-aside.part" /* the folder has this name until the move is complete */
 
 /* Returns false for the entries of a data directory that stay when its store is set aside. */

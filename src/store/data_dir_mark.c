@@ -197,3 +197,24 @@ bool data_dir_has_set_aside(const struct data_dir *dir)
     return find_mark(dir, NAME_ASIDE, path, NULL) != TL_ERR_NOT_FOUND ||
            find_mark(dir, NAME_ASIDE_PART, path, NULL) != TL_ERR_NOT_FOUND;
 }
+
+/* ---- secured ---- */
+
+bool data_dir_is_secured(const char *path)
+{
+    char mark[PATH_MAX];
+    (void)snprintf(mark, sizeof mark, "%s/" NAME_SECURED, path); /* a cut path cannot be opened */
+    return access(mark, F_OK) == 0;
+}
+
+enum tl_err data_dir_mark_secured(const char *path, struct tl_fault *out_fault)
+{
+    if (data_dir_is_secured(path)) return TL_OK;
+    char mark[PATH_MAX];
+    (void)snprintf(mark, sizeof mark, "%s/" NAME_SECURED, path);
+    int error = write_file(mark, "This node needs --secret-file.\n");
+    if (error == 0) error = flush_directory(path);
+    if (error == 0) return TL_OK;
+    tl_fault_set(out_fault, path, UINT32_MAX, 0, "marking the directory: %s", strerror(error));
+    return lmdb_env_error(error);
+}

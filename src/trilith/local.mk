@@ -19,9 +19,9 @@ trilith_SOURCES = src/trilith/bench.c src/trilith/can_stop.c src/trilith/cluster
     src/trilith/import_input.c src/trilith/import_input.h src/trilith/retry.c src/trilith/retry.h \
     $(trilith_backup_sources) $(trilith_literal_sources) $(load_sources)
 trilith_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/bench $(JANSSON_CFLAGS) $(EDIT_CFLAGS) \
-    $(CRYPTO_CFLAGS) -DPACKAGE_VERSION_TEXT='"$(PACKAGE_VERSION)"'
+    $(OPENSSL_CFLAGS) -DPACKAGE_VERSION_TEXT='"$(PACKAGE_VERSION)"'
 trilith_LDADD = libtrilith.a libkv.a libstore.a libwire.a libbase.a $(CURL_LIBS) $(JANSSON_LIBS) \
-    $(LMDB_LIBS) $(XXHASH_LIBS) $(EDIT_LIBS) $(UNISTRING_LIBS) $(CRYPTO_LIBS) -lm
+    $(LMDB_LIBS) $(XXHASH_LIBS) $(EDIT_LIBS) $(UNISTRING_LIBS) $(OPENSSL_LIBS) -lm
 dist_man_MANS += docs/trilith.1
 dist_bashcompletion_DATA += scripts/completions/trilith
 
@@ -30,8 +30,8 @@ check_PROGRAMS += tests/unit/test_backup_file
 tests_unit_test_backup_file_SOURCES = src/trilith/backup_file.c src/trilith/backup_file.h \
     tests/lib/rows.c tests/lib/rows.h tests/unit/trilith/test_backup_file.c
 tests_unit_test_backup_file_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/src/trilith \
-    -I$(top_srcdir)/tests/lib $(CRYPTO_CFLAGS) $(CRITERION_CFLAGS)
-tests_unit_test_backup_file_LDADD = libstore.a libwire.a libbase.a $(XXHASH_LIBS) $(CRYPTO_LIBS) \
+    -I$(top_srcdir)/tests/lib $(OPENSSL_CFLAGS) $(CRITERION_CFLAGS)
+tests_unit_test_backup_file_LDADD = libstore.a libwire.a libbase.a $(XXHASH_LIBS) $(OPENSSL_LIBS) \
     $(CRITERION_LIBS)
 check_PROGRAMS += tests/unit/test_import_row
 tests_unit_test_import_row_SOURCES = src/trilith/import_row.c src/trilith/items.c \

@@ -3,9 +3,11 @@ dist_man_MANS += docs/trilithd.8
 dist_bashcompletion_DATA += scripts/completions/trilithd
 trilithd_SOURCES = src/trilithd/main.c src/trilithd/options.c src/trilithd/settings.c \
     src/trilithd/terminal.c src/trilithd/options.h src/trilithd/options_internal.h \
-    src/trilithd/terminal.h src/trilithd/set_aside.c src/trilithd/set_aside.h
+    src/trilithd/terminal.h src/trilithd/set_aside.c src/trilithd/set_aside.h \
+    src/trilithd/dial.c src/trilithd/dial.h src/trilithd/security.c src/trilithd/security.h
 trilithd_CPPFLAGS = $(AM_CPPFLAGS) $(UV_CFLAGS) $(INIH_CFLAGS)
-trilithd_LDADD = libhttp.a libnet.a libnode.a libkv.a libstore.a libraft.a libwire.a libbase.a \
+trilithd_LDADD = libhttp.a libnet.a libnode.a libkv.a libstore.a libraft.a libwire.a \
+    libsecurity.a libbase.a $(OPENSSL_LIBS) \
     $(H2O_LIBS) $(UV_LIBS) $(LMDB_LIBS) $(JANSSON_LIBS) $(XXHASH_LIBS) $(INIH_LIBS) -lpthread -lm
 
 if HAVE_CRITERION

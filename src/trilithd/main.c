@@ -20,6 +20,7 @@
 #include <uv.h>
 
 #include "options.h"
+#include "security.h"
 #include "set_aside.h"
 #include "terminal.h"
 
@@ -56,6 +57,7 @@ static const int stop_signals[] = {SIGTERM, SIGINT, SIGHUP};
 struct program {
     uint32_t magic;
     struct options options;
+    struct security security;
     uv_loop_t loop;
     struct pump *pump;
     struct http_server *http;
@@ -342,7 +344,8 @@ static void watch_ready(struct program *program)
 static enum tl_err open_pump(struct program *program, struct tl_fault *out_fault)
 {
     const struct options *options = &program->options;
-    struct pump_options pump_options = {.peer_listen_port = options->peer_listen.port};
+    struct pump_options pump_options = {.peer_listen_port = options->peer_listen.port,
+                                        .credentials = program->security.credentials};
     if (options->peer_listen.host[0] != '\0') {
         pump_options.peer_listen_host = options->peer_listen.host;
     }
@@ -384,7 +387,12 @@ static enum tl_err open_http(struct program *program, struct tl_fault *out_fault
                                                .connections_max = files_max() - FILES_RESERVED,
                                                .held_bytes_max = options->client_memory_bytes,
                                                .has_fault_injection = options->has_fault_injection,
-                                               .has_string_lists = options->has_string_lists};
+                                               .has_string_lists = options->has_string_lists,
+                                               .credentials = program->security.credentials,
+                                               .allows_plain_http = options->allows_plain_http,
+                                               .aliases = program->security.aliases,
+                                               .aliases_count = options->aliases_count,
+                                               .accepts_any_host = options->accepts_any_host};
     return http_server_open(&http_options, &program->loop, program->pump, &program->http,
                             out_fault);
 }
@@ -446,11 +454,12 @@ static void log_client_defaults(const struct options *options)
 static void offer_faults(const struct program *program)
 {
     if (!program->options.has_fault_injection) return;
-    log_event(LOG_LEVEL_WARN, "fault_injection_enabled",
-              "reason=\"anyone who reaches the HTTP port can break this node\"");
+    log_event(
+        LOG_LEVEL_WARN, "fault_injection_enabled", "reason=\"anyone who %s can break this node\"",
+        program->security.credentials != NULL ? "has an admin token" : "reaches the HTTP port");
     const char *host = program->options.listen.host;
     if (strcmp(host, LISTEN_EVERYWHERE) == 0) host = "localhost";
-    if (isatty(STDIN_FILENO) == 1) terminal_open(host, program->http);
+    if (isatty(STDIN_FILENO) == 1) terminal_open(host, program->http, &program->security.files);
 }
 
 /* Where the options do not say where to listen, and the host of --address would keep the other
@@ -499,12 +508,14 @@ static enum tl_err open_sound_pump(struct program *program, struct tl_fault *out
 {
     if (program->is_damage_handled) return open_pump(program, out_fault);
     const struct options *options = &program->options;
-    enum tl_err err = set_aside_if_damaged(options, &program->is_damage_handled, out_fault);
+    enum tl_err err = set_aside_if_damaged(options, program->security.credentials,
+                                           &program->is_damage_handled, out_fault);
     if (err == TL_OK) err = open_pump(program, out_fault);
     if (err != TL_ERR_CORRUPT || program->is_damage_handled) return err;
     log_event(LOG_LEVEL_ERROR, "store_damaged", "file=\"%s\" reason=\"%s\"", out_fault->file,
               out_fault->reason);
-    err = set_aside_if_damaged(options, &program->is_damage_handled, out_fault);
+    err = set_aside_if_damaged(options, program->security.credentials, &program->is_damage_handled,
+                               out_fault);
     return err == TL_OK ? open_pump(program, out_fault) : err;
 }
 
@@ -566,6 +577,8 @@ static int run(struct program *program)
         return EXIT_FAILED;
     }
     enum tl_err err = open_in_time(program, &fault);
+    if (err == TL_OK)
+        err = security_start(&program->security, &program->loop, program->pump, &fault);
     if (err != TL_OK) {
         log_start_failed(err, &fault);
         return exit_code_of(err);
@@ -578,6 +591,7 @@ static int run(struct program *program)
     if (program->is_http_closed) {                /* otherwise HTTP still reads the node's views */
         http_server_destroy(TL_TAKE(&program->http));
         pump_destroy(TL_TAKE(&program->pump));
+        security_close(&program->security);
     }
     log_event(LOG_LEVEL_INFO, "stopped", NULL);
     return EXIT_STOPPED;
@@ -601,7 +615,8 @@ int main(int argc, char **argv)
     char message[OPTIONS_MESSAGE_BYTES];
     if (std_streams_hold() != TL_OK) return EXIT_FAILED;
     if (options_parse(argc, argv, environ, &program.options, message) != TL_OK ||
-        !may_open(&program.options, message) || !has_address_space(&program.options, message)) {
+        !may_open(&program.options, message) || !has_address_space(&program.options, message) ||
+        !security_open(&program.security, &program.options, message)) {
         (void)fprintf(stderr, "trilithd: %s\nTry `trilithd --help' for more information.\n",
                       message);
         return EXIT_USAGE;

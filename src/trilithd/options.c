@@ -491,6 +491,78 @@ static enum tl_err get_words(struct settings *settings, struct options *options)
     return get_flag(settings, SETTING_FAULT_INJECTION, &options->has_fault_injection);
 }
 
+/* ---- security ---- */
+
+/* Accepts an IP address, or a name of letters, digits, dots, hyphens and underscores. */
+static bool parse_alias(struct bytes text, char out_host[ADDRESS_HOST_BYTES_MAX])
+{
+    static const char name_characters[] =
+        "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789.-_";
+    if (text.count > 2 && text.data[0] == '[' && text.data[text.count - 1] == ']') {
+        text = bytes_make(text.data + 1, text.count - 2);
+    }
+    if (text.count == 0 || text.count >= ADDRESS_HOST_BYTES_MAX) return false;
+    (void)text_format(out_host, ADDRESS_HOST_BYTES_MAX, "%.*s", (int)text.count,
+                      (const char *)text.data);
+    struct in6_addr ip;
+    return strspn(out_host, name_characters) == text.count ||
+           inet_pton(AF_INET6, out_host, &ip) == 1;
+}
+
+static enum tl_err get_aliases(struct settings *settings, struct options *options)
+{
+    const struct setting *alias = &settings->all[SETTING_ALIAS];
+    for (const char *at = alias->text; at != NULL;) {
+        at += strspn(at, " ");
+        struct bytes text = bytes_make(at, strcspn(at, ","));
+        at = at[text.count] == ',' ? at + text.count + 1 : NULL;
+        if (bytes_equal(text, bytes_of("*"))) {
+            options->accepts_any_host = true;
+        } else if (options->aliases_count == OPTIONS_ALIASES_MAX) {
+            return settings_refuse(settings, "%s: more than %u hosts", alias->source,
+                                   OPTIONS_ALIASES_MAX);
+        } else if (!parse_alias(text, options->aliases[options->aliases_count++])) {
+            return settings_refuse(settings, "%s: \"%.*s\" is not a host name or an IP address",
+                                   alias->source, (int)text.count, (const char *)text.data);
+        }
+    }
+    return TL_OK;
+}
+
+static enum tl_err get_security(struct settings *settings, struct options *options)
+{
+    const struct {
+        enum setting_id id;
+        char *out_path;
+    } files[] = {
+        {SETTING_SECRET_FILE, options->secret_file},
+        {SETTING_TLS_CERT, options->certificate_file},
+        {SETTING_TLS_KEY, options->key_file},
+        {SETTING_TLS_CLIENT_CA, options->client_ca_file},
+    };
+    bool has_secret = settings->all[SETTING_SECRET_FILE].text != NULL;
+    for (size_t i = 0; i < TL_COUNT_OF(files); i++) {
+        const struct setting *file = &settings->all[files[i].id];
+        if (file->text == NULL) continue;
+        if (!has_secret) return settings_refuse(settings, "%s: needs --secret-file", file->source);
+        if (file->text[0] == '\0' || strlen(file->text) >= OPTIONS_PATH_BYTES) {
+            return settings_refuse(settings, "%s: empty or too long", file->source);
+        }
+        (void)text_format(files[i].out_path, OPTIONS_PATH_BYTES, "%s", file->text);
+    }
+    if ((options->certificate_file[0] == '\0') != (options->key_file[0] == '\0')) {
+        return settings_refuse(settings, "--tls-cert and --tls-key must be given together");
+    }
+    enum tl_err err = get_flag(settings, SETTING_ALLOW_PLAIN_HTTP, &options->allows_plain_http);
+    if (err == TL_OK && options->allows_plain_http && !has_secret) {
+        err = settings_refuse(settings, "%s: needs --secret-file",
+                              settings->all[SETTING_ALLOW_PLAIN_HTTP].source);
+    }
+    return err == TL_OK ? get_aliases(settings, options) : err;
+}
+
+/* ---- defaults and limits ---- */
+
 /* Only scripts for /key-value-store and /kvs set the address by SOCKET_ADDRESS or ip_port. These
  * scripts cannot pass options, so the defaults are the ones that their clients expect. */
 static void set_client_defaults(const struct settings *settings, struct options *options)
@@ -570,6 +642,9 @@ enum tl_err options_parse(int argc, char **argv, char *const *environment,
     }
     if (err == TL_OK) {
         err = get_words(&settings, &options);
+    }
+    if (err == TL_OK) {
+        err = get_security(&settings, &options);
     }
     if (err == TL_OK) {
         set_client_defaults(&settings, &options);

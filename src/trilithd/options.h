@@ -15,6 +15,7 @@
 #define OPTIONS_MESSAGE_BYTES 512u
 #define OPTIONS_PATH_BYTES 1024u
 #define OPTIONS_VALUE_BYTES_MAX (2u * 1024u * 1024u)
+#define OPTIONS_ALIASES_MAX 16u
 /* Tables that may be mapped at once: those of the groups, two that are being received, and two that
  * were replaced and still have readers. */
 #define OPTIONS_TABLE_MAPS_MAX 6u
@@ -38,6 +39,15 @@ struct options {
     uint32_t replicas_count;
     bool waits_to_be_added; /* --replicas without a view and without a node to join through */
     char data_dir[OPTIONS_PATH_BYTES];
+    /* These paths are "" if their option is not set. */
+    char secret_file[OPTIONS_PATH_BYTES];
+    char certificate_file[OPTIONS_PATH_BYTES];
+    char key_file[OPTIONS_PATH_BYTES];
+    char client_ca_file[OPTIONS_PATH_BYTES];
+    bool allows_plain_http;
+    uint32_t aliases_count;
+    char aliases[OPTIONS_ALIASES_MAX][ADDRESS_HOST_BYTES_MAX]; /* IPv6 without brackets */
+    bool accepts_any_host;                                     /* an alias is "*" */
     bool allow_any_fs;
     bool has_fault_injection;
     /* "SOCKET_ADDRESS" or "ip_port" (static) if the address comes from that variable, which changes

@@ -8,12 +8,12 @@
 
 #include <limits.h>
 #include <netdb.h>
-#include <poll.h>
 #include <stdio.h>
 #include <sys/socket.h>
 #include <unistd.h>
 #include <uv.h>
 
+#include "dial.h"
 #include "trilith/base/log.h"
 #include "trilith/store/data_dir.h"
 #include "trilith/store/log_store.h"
@@ -29,32 +29,27 @@
 
 /* ---- one question ---- */
 
-static bool wait_for(int fd, short events, uint64_t deadline_ns)
-{
-    uint64_t now_ns = uv_hrtime();
-    struct pollfd watched = {.fd = fd, .events = events};
-    return now_ns < deadline_ns && poll(&watched, 1, (int)((deadline_ns - now_ns) / 1000000)) == 1;
-}
+struct question {
+    struct bytes frame;
+    const struct credentials *credentials; /* NULL: the node is open */
+};
 
-static bool receive(int fd, uint8_t *at, size_t bytes, uint64_t deadline_ns)
+static bool receive(struct dial *dial, uint8_t *at, size_t bytes)
 {
-    for (size_t done = 0; done < bytes;) {
-        ssize_t count =
-            wait_for(fd, POLLIN, deadline_ns) ? recv(fd, at + done, bytes - done, 0) : 0;
-        if (count <= 0) return false;
-        done += (size_t)count;
+    for (size_t done = 0, count; done < bytes; done += count) {
+        count = dial_receive(dial, at + done, bytes - done);
+        if (count == 0) return false;
     }
     return true;
 }
 
-static bool receives_yes(int fd, uint64_t deadline_ns)
+static bool receives_yes(struct dial *dial)
 {
     uint8_t reply[REPLY_BYTES_MAX];
     struct frame_header header;
-    if (!receive(fd, reply, FRAME_HEADER_BYTES, deadline_ns) ||
-        frame_header_decode(reply, &header) != TL_OK || header.type != FRAME_BIRTH ||
-        header.payload_bytes > sizeof reply ||
-        !receive(fd, reply, header.payload_bytes, deadline_ns)) {
+    if (!receive(dial, reply, FRAME_HEADER_BYTES) || frame_header_decode(reply, &header) != TL_OK ||
+        header.type != FRAME_BIRTH || header.payload_bytes > sizeof reply ||
+        !receive(dial, reply, header.payload_bytes)) {
         return false;
     }
     struct bytes payload = bytes_make(reply, header.payload_bytes);
@@ -63,21 +58,18 @@ static bool receives_yes(int fd, uint64_t deadline_ns)
            note.word == BIRTH_WORD_SPARE;
 }
 
-static bool ask_at(const struct addrinfo *place, struct bytes question)
+static bool ask_at(const struct addrinfo *place, const struct question *question)
 {
-    uint64_t deadline_ns = uv_hrtime() + REPLY_TIMEOUT_NS;
-    int fd = socket(place->ai_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
-    if (fd < 0) return false;
-    (void)connect(fd, place->ai_addr, place->ai_addrlen); /* send() reports a failure */
-    bool is_yes =
-        wait_for(fd, POLLOUT, deadline_ns) &&
-        send(fd, question.data, question.count, MSG_NOSIGNAL) == (ssize_t)question.count &&
-        receives_yes(fd, deadline_ns);
-    (void)close(fd); /* the exchange has ended */
+    const struct credentials *credentials = question->credentials;
+    struct tls *tls = credentials != NULL ? credentials_connect_peer(credentials) : NULL;
+    struct dial dial;
+    bool is_yes = dial_open(&dial, place, tls, REPLY_TIMEOUT_NS) &&
+                  dial_send(&dial, question->frame) && receives_yes(&dial);
+    dial_close(&dial);
     return is_yes;
 }
 
-static bool confirms(const struct addrinfo *place, struct bytes question)
+static bool confirms(const struct addrinfo *place, const struct question *question)
 {
     if (!ask_at(place, question)) return false;
     for (uint64_t end_ns = uv_hrtime() + CONFIRM_NS; uv_hrtime() < end_ns;) {
@@ -87,7 +79,8 @@ static bool confirms(const struct addrinfo *place, struct bytes question)
     return true;
 }
 
-static bool ask_member(const struct member *member, struct bytes question, uint64_t deadline_ns)
+static bool ask_member(const struct member *member, const struct question *question,
+                       uint64_t deadline_ns)
 {
     struct address address;
     if (address_parse(bytes_of(member->peer_address), &address) != TL_OK) return false;
@@ -136,22 +129,24 @@ static struct buf *make_question(const struct options *options, const struct dat
 
 /* Returns the member that has confirmed, or NULL. */
 static const struct member *ask_all(const struct options *options, const struct data_dir *dir,
-                                    const struct data_dir_members *marked)
+                                    const struct data_dir_members *marked,
+                                    const struct credentials *credentials)
 {
     struct candidates candidates = {.count = 0};
     add_candidates(&candidates, options, marked->members, marked->count);
     add_candidates(&candidates, options, options->view, options->view_count);
     add_candidates(&candidates, options, &options->join, options->has_join ? 1 : 0);
     if (candidates.count == 0) return NULL;
-    struct buf *question = make_question(options, dir);
+    struct buf *frame = make_question(options, dir);
+    const struct question question = {.frame = buf_bytes(frame), .credentials = credentials};
     const struct member *found = NULL;
     uint64_t deadline_ns = uv_hrtime() + ASK_TIMEOUT_NS;
     for (uint32_t i = 0; found == NULL && uv_hrtime() < deadline_ns; i++) {
         if (i >= candidates.count) (void)usleep(ASK_PAUSE_US); /* waking early is harmless */
         const struct member *member = candidates.members[i % candidates.count];
-        if (ask_member(member, buf_bytes(question), deadline_ns)) found = member;
+        if (ask_member(member, &question, deadline_ns)) found = member;
     }
-    buf_release(question);
+    buf_release(frame);
     return found;
 }
 
@@ -183,13 +178,14 @@ static enum tl_err keep_store(const char *reason)
 }
 
 static enum tl_err set_aside(const struct options *options, const struct data_dir *dir,
-                             const struct data_dir_members *marked, struct tl_fault *out_fault)
+                             const struct data_dir_members *marked,
+                             const struct credentials *credentials, struct tl_fault *out_fault)
 {
     if (data_dir_has_set_aside(dir)) return keep_store("the folder set-aside exists already");
     if (options->birth_refusal[0] != '\0') {
         return keep_store("a node without data cannot start with this --view or --join");
     }
-    const struct member *member = ask_all(options, dir, marked);
+    const struct member *member = ask_all(options, dir, marked, credentials);
     if (member == NULL) {
         return keep_store("no member confirms that every group has a quorum without this store");
     }
@@ -202,7 +198,8 @@ static enum tl_err set_aside(const struct options *options, const struct data_di
     return data_dir_set_aside(dir, out_fault);
 }
 
-enum tl_err set_aside_if_damaged(const struct options *options, bool *out_is_marked,
+enum tl_err set_aside_if_damaged(const struct options *options,
+                                 const struct credentials *credentials, bool *out_is_marked,
                                  struct tl_fault *out_fault)
 {
     *out_is_marked = false;
@@ -213,7 +210,8 @@ enum tl_err set_aside_if_damaged(const struct options *options, bool *out_is_mar
     struct data_dir_members marked;
     *out_is_marked =
         strcmp(data_dir_address(dir), options->address) == 0 && data_dir_damaged(dir, &marked);
-    enum tl_err err = *out_is_marked ? set_aside(options, dir, &marked, out_fault) : TL_OK;
+    enum tl_err err =
+        *out_is_marked ? set_aside(options, dir, &marked, credentials, out_fault) : TL_OK;
     data_dir_close(dir);
     return err;
 }

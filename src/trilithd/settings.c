@@ -59,6 +59,32 @@ static const struct {
                                {NULL, NULL},
                                "Serve no keys until `trilith restore` has filled the new cluster; "
                                "no effect after that"},
+    [SETTING_SECRET_FILE] = {"secret-file",
+                             "FILE",
+                             {NULL, NULL},
+                             "The secret of the cluster, from `trilith init`: both ports use TLS, "
+                             "and clients need tokens. Without it the node is open to everyone"},
+    [SETTING_ALIAS] = {"alias",
+                       "HOST,...",
+                       {NULL, NULL},
+                       "Further names or IP addresses by which clients reach this node; * lets an "
+                       "open node accept any Host header"},
+    [SETTING_TLS_CERT] =
+        {"tls-cert",
+         "FILE",
+         {NULL, NULL},
+         "PEM certificate chain for clients (default: a certificate that the secret signs)"},
+    [SETTING_TLS_KEY] = {"tls-key", "FILE", {NULL, NULL}, "PEM key of --tls-cert"},
+    [SETTING_TLS_CLIENT_CA] =
+        {"tls-client-ca",
+         "FILE",
+         {NULL, NULL},
+         "PEM certificates of the CAs whose client certificates may stand for tokens"},
+    [SETTING_ALLOW_PLAIN_HTTP] =
+        {"allow-plain-http",
+         NULL,
+         {NULL, NULL},
+         "Accept clients without TLS, such as a proxy; they still need tokens"},
     [SETTING_CONFIG] = {"config", "FILE", {NULL, NULL}, "INI file: lines of OPTION = VALUE"},
     [SETTING_LOG_RETAIN] = {"log-retain",
                             "SIZE",

@@ -15,6 +15,7 @@
 #include <unistd.h>
 #include <uv.h>
 
+#include "dial.h"
 #include "trilith/base/address.h"
 #include "trilith/base/fault_command.h"
 #include "trilith/base/log.h"
@@ -22,43 +23,79 @@
 #define LINE_BYTES 1024u
 #define WORDS_MAX 8
 #define ERROR_BYTES 1024u
+#define TIMEOUT_NS 120000000000ull /* a fault may pause the server for a minute */
 
 static struct {
     char host[ADDRESS_HOST_BYTES_MAX];
     char port[8];
+    const struct credentials_options *files; /* constant */
 } server;
 
-static int connect_to_server(void)
+/* The thread reads the files itself for each command, so it follows a change of the secret. Returns
+ * false if a file cannot be used. *out_trust stays NULL if the node needs no TLS and no token. */
+static bool load_credentials(struct tls_trust **out_trust, char out_header[LINE_BYTES])
+{
+    struct credentials *credentials;
+    struct tl_fault fault;
+    if (server.files->secret_file == NULL) return true;
+    if (credentials_open(server.files, &credentials, &fault) != TL_OK) {
+        (void)printf("%s: %s\n", fault.file, fault.reason);
+        return false;
+    }
+    const struct secrets *secrets = &credentials_status(credentials)->secrets;
+    if (!secrets->has_open) *out_trust = credentials_trust_self(credentials);
+    if (*out_trust != NULL) {
+        (void)text_format(out_header, LINE_BYTES, "Authorization: Bearer %s\r\n",
+                          secrets->all[0].root_token);
+    }
+    credentials_close(credentials);
+    return true;
+}
+
+static bool connect_to_server(struct dial *dial, struct tls_trust *trust)
 {
     struct addrinfo *addresses = NULL;
     const struct addrinfo hints = {.ai_socktype = SOCK_STREAM};
-    if (getaddrinfo(server.host, server.port, &hints, &addresses) != 0) return -1;
-    int fd = -1;
-    for (const struct addrinfo *each = addresses; each != NULL && fd < 0; each = each->ai_next) {
-        fd = socket(each->ai_family, SOCK_STREAM | SOCK_CLOEXEC, 0);
-        if (fd >= 0 && connect(fd, each->ai_addr, each->ai_addrlen) != 0) {
-            (void)close(fd); /* was not connected */
-            fd = -1;
-        }
+    if (getaddrinfo(server.host, server.port, &hints, &addresses) != 0) return false;
+    bool is_open = false;
+    for (const struct addrinfo *each = addresses; each != NULL && !is_open; each = each->ai_next) {
+        is_open =
+            dial_open(dial, each, trust != NULL ? tls_connect(trust, NULL) : NULL, TIMEOUT_NS);
+        if (!is_open) dial_close(dial);
     }
     freeaddrinfo(addresses);
-    return fd;
+    return is_open;
 }
 
-/* HTTP/1.0: the body ends with the connection. */
-static FILE *ask(const struct fault_command *command)
+static ssize_t read_response(void *context, char *out_bytes, size_t capacity)
 {
-    int fd = connect_to_server();
-    FILE *stream = fd >= 0 ? fdopen(fd, "r+") : NULL;
-    if (stream == NULL) {
-        if (fd >= 0) (void)close(fd); /* nothing was written */
-        return NULL;
-    }
-    (void)fprintf(stream,
-                  "%s %s HTTP/1.0\r\nHost: localhost\r\nContent-Type: application/json\r\n"
-                  "Content-Length: %zu\r\n\r\n%s",
-                  command->method, command->path, strlen(command->body), command->body);
-    (void)fflush(stream); /* a lost connection shows when the answer is read */
+    return (ssize_t)dial_receive(context, (uint8_t *)out_bytes, capacity);
+}
+
+static int close_response(void *context)
+{
+    dial_close(context);
+    return 0;
+}
+
+/* Returns a stream with the response, which closes `dial`, or NULL. The request is HTTP/1.0, so the
+ * body ends with the connection. */
+static FILE *ask(const struct fault_command *command, struct dial *dial)
+{
+    struct tls_trust *trust = NULL;
+    char authorization[LINE_BYTES] = "";
+    bool is_open = load_credentials(&trust, authorization) && connect_to_server(dial, trust);
+    tls_trust_destroy(trust);
+    if (!is_open) return NULL;
+    char request[2 * LINE_BYTES + sizeof *command];
+    (void)text_format(request, sizeof request,
+                      "%s %s HTTP/1.0\r\nHost: localhost\r\n%sContent-Type: application/json\r\n"
+                      "Content-Length: %zu\r\n\r\n%s",
+                      command->method, command->path, authorization, strlen(command->body),
+                      command->body);
+    const cookie_io_functions_t functions = {.read = read_response, .close = close_response};
+    FILE *stream = dial_send(dial, bytes_of(request)) ? fopencookie(dial, "r", functions) : NULL;
+    if (stream == NULL) dial_close(dial);
     return stream;
 }
 
@@ -113,7 +150,8 @@ static void carry_out(char *line)
         (void)printf("No such command. There are\n%s", fault_command_usage);
         return;
     }
-    FILE *stream = ask(&command);
+    struct dial dial;
+    FILE *stream = ask(&command, &dial);
     int status = stream != NULL ? read_head(stream) : 0;
     if (status == 0) {
         (void)printf("The server does not respond\n");
@@ -137,8 +175,10 @@ static void read_commands(void *context)
               ferror(stdin) != 0 ? strerror(errno) : "end of input");
 }
 
-void terminal_open(const char *host, const struct http_server *http)
+void terminal_open(const char *host, const struct http_server *http,
+                   const struct credentials_options *files)
 {
+    server.files = files;
     (void)text_format(server.host, sizeof server.host, "%s", host);
     (void)text_format(server.port, sizeof server.port, "%u", (unsigned)http_server_port(http));
     /* A process in the background cannot read the terminal. With this signal ignored, the read

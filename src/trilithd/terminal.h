@@ -11,6 +11,7 @@
 /* Starts to read commands from standard input, line by line until its end or an error, and prints
  * the answers to standard output. Each command is a request to this server, which listens at
  * `host`. */
-void terminal_open(const char *host, const struct http_server *http);
+void terminal_open(const char *host, const struct http_server *http,
+                   const struct credentials_options *files);
 
 #endif

@@ -106,7 +106,7 @@ struct buf *hello_encode(const struct hello *hello)
     write_u8(frame, HELLO_FORMAT);
     write_u8(frame, (uint8_t)hello->class);
     write_u8(frame, hello->is_refused ? 1 : 0);
-    write_u8(frame, 0);
+    write_u8(frame, hello->is_successor ? 1 : 0);
     write_u32(frame, hello->features | (hello->is_refused ? 0 : HELLO_REQUIRED));
     store_id_write(frame, &hello->cluster_id);
     store_id_write(frame, &hello->from);
@@ -121,7 +121,7 @@ enum tl_err hello_decode(struct bytes payload, struct hello *out_hello)
     uint8_t format = read_u8(&reader);
     uint8_t class = read_u8(&reader);
     uint8_t is_refused = read_u8(&reader);
-    uint8_t zero_3 = read_u8(&reader);
+    uint8_t is_successor = read_u8(&reader);
     uint32_t features = read_u32(&reader);
     uint32_t required = is_refused == 0 ? HELLO_REQUIRED : 0;
     struct hello hello = {.features = features & ~required};
@@ -129,12 +129,13 @@ enum tl_err hello_decode(struct bytes payload, struct hello *out_hello)
     store_id_read(&reader, &hello.from);
     store_id_read(&reader, &hello.to);
     if (!reader_is_done(&reader) || format != HELLO_FORMAT || class >= PEER_CLASSES_COUNT ||
-        is_refused > 1 || zero_3 != 0) {
+        is_refused > 1 || is_successor > 1) {
         return TL_ERR_INVALID;
     }
     if ((features & required) != required) return TL_ERR_INVALID;
     hello.class = (enum peer_class) class;
     hello.is_refused = is_refused == 1;
+    hello.is_successor = is_successor == 1;
     *out_hello = hello;
     return TL_OK;
 }
@@ -400,7 +401,7 @@ struct buf *report_encode(const struct report *report)
     TL_ASSERT(report->groups_count <= TABLETS_COUNT);
     uint32_t group_bytes = report_group_bytes(report);
     struct buf *frame = frame_begin(REPORT_HEAD_BYTES + (size_t)report->groups_count * group_bytes +
-                                    3 * sizeof(uint64_t));
+                                    4 * sizeof(uint64_t));
     write_u64(frame, report->placement_epoch);
     write_u32(frame, report->groups_count);
     write_u32(frame, group_bytes);
@@ -408,12 +409,13 @@ struct buf *report_encode(const struct report *report)
     for (uint32_t i = 0; i < report->groups_count; i++) {
         write_report_group(frame, &report->groups[i], group_bytes);
     }
-    bool has_tables = report->damaged != 0 || report->reusing != 0;
+    bool has_tables = report->damaged != 0 || report->reusing != 0 || report->group_0_revision != 0;
     if (report->reached != 0 || has_tables) write_u64(frame, report->reached);
     if (has_tables) {
         write_u64(frame, report->damaged);
         write_u64(frame, report->reusing);
     }
+    if (report->group_0_revision != 0) write_u64(frame, report->group_0_revision);
     frame_seal(frame, FRAME_REPORT);
     return frame;
 }
@@ -465,7 +467,12 @@ enum tl_err report_decode(struct bytes payload, struct report *out_report)
     if (reader_left(&reader) > 0) {
         report.damaged = read_u64(&reader);
         report.reusing = read_u64(&reader);
-        if (report.damaged == 0 && report.reusing == 0) return TL_ERR_INVALID;
+        bool is_last = reader_left(&reader) == 0;
+        if (report.damaged == 0 && report.reusing == 0 && is_last) return TL_ERR_INVALID;
+    }
+    if (reader_left(&reader) > 0) {
+        report.group_0_revision = read_u64(&reader);
+        if (report.group_0_revision == 0) return TL_ERR_INVALID;
     }
     if (!reader_is_done(&reader)) return TL_ERR_INVALID;
     *out_report = report;

@@ -50,7 +50,7 @@ errors=$(
     # the modules that own them.
     awk '
         BEGIN {
-            n = split("base wire raft store kv node net http trilithd", order, " ")
+            n = split("base security wire raft store kv node net http trilithd", order, " ")
             for (i = 1; i <= n; i++) rank[order[i]] = i
             confined["lmdb.h"] = "store"
             confined["uv.h"] = "net http trilithd bench"

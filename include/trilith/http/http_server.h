@@ -28,6 +28,11 @@ struct http_server_options {
     size_t held_bytes_max;        /* --client-memory, 256 MiB: for waiting bodies and responses */
     bool has_fault_injection;     /* --enable-fault-injection: serves /v1/faults and /v1/debug */
     bool has_string_lists; /* --list-format string: lists and shard ids of /key-value-store */
+    const struct credentials *credentials; /* borrowed until destroy; NULL: the node is open */
+    bool allows_plain_http;                /* --allow-plain-http */
+    const char *const *aliases;            /* the hosts of --alias; borrowed until destroy */
+    uint32_t aliases_count;
+    bool accepts_any_host; /* --alias '*' */
 };
 
 /* Opens the server, after pump_open(). After an error the caller still runs the loop once, which

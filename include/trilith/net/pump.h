@@ -16,6 +16,7 @@
 #define TL_PUMP_H
 
 #include "trilith/node/node.h"
+#include "trilith/security/credentials.h"
 
 struct pump;
 struct uv_loop_s;
@@ -30,17 +31,20 @@ struct uv_loop_s;
 #define PUMP_BACKOFF_MAX_MS 250u
 #define PUMP_USER_TIMEOUT_MS 2000u /* sent bytes not acknowledged by the other kernel */
 #define PUMP_HELLO_TIMEOUT_MS 1000u
-#define PUMP_ASK_TIMEOUT_MS 1000u /* for the reply to a birth note, after connecting */
+#define PUMP_ASK_TIMEOUT_MS 1000u         /* for the reply to a birth note, after connecting */
+#define PUMP_SUCCESSION_TIMEOUT_MS 10000u /* for the last frames of a replaced connection */
 /* Limits of the frames that wait to be sent on one connection. */
 #define PUMP_QUEUE_BYTES_MAX (32u * 1024u * 1024u)
 #define PUMP_QUEUE_FRAMES_MAX 4096u
-/* Limit of accepted connections without a hello; further ones are closed at once. */
+/* Limit of accepted connections without a hello. For a further one, the oldest connection of the
+ * address that has the most is closed. */
 #define PUMP_STRANGERS_MAX 128u
 
 struct pump_options {
     struct node_options node;
     const char *peer_listen_host; /* as listen_sockets_open(); NULL: host of the peer address */
     uint16_t peer_listen_port;    /* 0: port of the peer address */
+    const struct credentials *credentials; /* borrowed until pump_destroy(); NULL: no TLS */
 };
 
 /* Counters of the transport, for /metrics. */
@@ -51,6 +55,7 @@ struct pump_metrics {
     uint64_t connections_refused_count;
     uint64_t garbage_count;         /* connections refused for an invalid frame */
     uint64_t foreign_cluster_count; /* connections refused as coming from another cluster */
+    uint64_t secret_count;          /* connections refused because the secrets differ */
     uint64_t connects_count;
     uint64_t connect_failures_count;
     uint64_t frames_dropped_count; /* the peer's queue was full, or there was no connection */
@@ -73,6 +78,12 @@ struct node *pump_node(struct pump *pump);
 /* Returns the addresses at which the node listens for peers, as listen_sockets_describe() does. */
 const char *pump_listening(const struct pump *pump);
 const struct pump_metrics *pump_get_metrics(const struct pump *pump);
+
+/* Closes the connections that depend on a line that the secret file no longer has, and replaces
+ * those that do not use its first line. The caller calls this after each credentials_reload(). */
+void pump_apply_secrets(struct pump *pump);
+/* Returns the number of connections to peers that do not use the first line of the secret file. */
+uint32_t pump_count_outdated(const struct pump *pump);
 
 /* Requests a turn of the node before the loop sleeps. The HTTP front end calls this after a call of
  * the node. Cheap, idempotent. */

@@ -763,6 +763,8 @@ struct node_status {
     uint32_t formats; /* the number with which the cluster is marked (formats.h) */
     /* The newest formats that the member knows; 0 also if it is not connected. */
     uint32_t member_formats[RAFT_MEMBERS_MAX];
+    /* The revision of group 0 that the member has applied, as last reported; 0: unknown. */
+    uint64_t member_group_0_revisions[RAFT_MEMBERS_MAX];
     bool is_scrubbing;
     uint64_t scrub_age_s; /* since the last scrub has ended, or since the start of the process */
     struct node_defrag_status defrag;

@@ -94,6 +94,12 @@ TL_MUST_CHECK enum tl_err data_dir_mark_refused(const struct data_dir *dir,
  * other error that is unknown. */
 TL_MUST_CHECK enum tl_err data_dir_refused(const struct data_dir *dir, struct tl_fault *out_fault);
 
+/* The mark `secured` says that the directory was used with a secret. The mark belongs to the
+ * directory, so it stays when the store is set aside. The caller of data_dir_mark_secured() has the
+ * directory open. Errors are those of data_dir_mark_diverged(). */
+bool data_dir_is_secured(const char *path);
+TL_MUST_CHECK enum tl_err data_dir_mark_secured(const char *path, struct tl_fault *out_fault);
+
 /* The mark of a damaged store lists the addresses of its cluster's members, without store ids. */
 struct data_dir_members {
     uint32_t count;

@@ -70,15 +70,18 @@ enum hello_feature {
     HELLO_FEATURE_RECORD = 1 << 6,
     /* The node knows FORMATS_BACKUP, accepts FRAME_REPAIR, and reports the state of its tables. */
     HELLO_FEATURE_BACKUP = 1 << 7,
+    /* The node reports its revision of group 0, and accepts a successor of a connection. */
+    HELLO_FEATURE_SECURITY = 1 << 8,
 };
 /* The features of this version. */
 #define HELLO_FEATURES                                                \
     ((uint32_t)HELLO_FEATURE_RELAY | (uint32_t)HELLO_FEATURE_RECORD | \
-     (uint32_t)HELLO_FEATURE_BACKUP)
+     (uint32_t)HELLO_FEATURE_BACKUP | (uint32_t)HELLO_FEATURE_SECURITY)
 
 struct hello {
     enum peer_class class;
     bool is_refused;   /* set in a reply: the sender closes the connection */
+    bool is_successor; /* the connection takes over from one that is up, and no frame is lost */
     uint32_t features; /* the sender's enum hello_feature bits */
     struct store_id cluster_id;
     struct store_id from;
@@ -187,6 +190,9 @@ struct report {
     /* With HELLO_FEATURE_BACKUP: sets of groups, which are encoded only if one is not empty. */
     uint64_t damaged; /* the sender's table of the group is damaged */
     uint64_t reusing; /* the sender's disk is nearly full, but the table has enough free pages */
+    /* With HELLO_FEATURE_SECURITY: the revision of group 0 that the sender has applied. The field
+     * is encoded only if it is not 0. */
+    uint64_t group_0_revision;
     /* In a sharded cluster, these are the tablets that the sender leads. */
     uint32_t groups_count;
     struct report_group groups[TABLETS_COUNT];

@@ -1,7 +1,7 @@
 /* admin.h - the requests of operators.
  *
- * Role:       Serves changes of members, shards and leaders, backup and restore, maintenance, the
- *             log, and fault injection.
+ * Role:       Serves changes of members, shards and leaders, backup and restore, maintenance,
+ *             tokens, the log, and fault injection.
  * Thread:     the loop thread.
  */
 
@@ -13,6 +13,7 @@
 #define FAULTS_PREFIX "/v1/faults/"
 #define DEBUG_PREFIX "/v1/debug/"
 #define SNAPSHOTS_PREFIX "/v1/snapshots/"
+#define TOKENS_PREFIX "/v1/tokens/"
 
 /* ---- arguments.c: functions with an exchange respond to an invalid request themselves ---- */
 
@@ -60,7 +61,10 @@ void snapshot_serve(struct exchange *exchange);
 void restore_begin_serve(struct exchange *exchange);
 void restore_rows_serve(struct exchange *exchange);
 void restore_seal_serve(struct exchange *exchange);
+void restore_token_serve(struct exchange *exchange);
 void restore_end_serve(struct exchange *exchange);
+void tokens_serve(struct exchange *exchange);
+void token_serve(struct exchange *exchange);
 void log_serve(struct exchange *exchange);
 void log_verify_serve(struct exchange *exchange);
 void faults_serve(struct exchange *exchange);

@@ -3,6 +3,7 @@
  *   begin   checks that the cluster was never written, and closes it to clients
  *   rows    stores rows in one group; repeated until all rows are sent
  *   seal    checks the rows of one group, and raises its revision
+ *   token   stores one token of the backup (tokens.c)
  *   end     checks that all groups are sealed, and opens the cluster
  *
  * Each step first makes a linearizable read of group 0, after which the node has the present state

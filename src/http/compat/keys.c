@@ -57,6 +57,7 @@ static void on_row(struct exchange *exchange, enum tl_err err, const struct row_
         return;
     }
     respond_etag(exchange, row->header.revision);
+    respond_sandbox(exchange);
     respond(exchange, 200, bytes_of(CONTENT_TYPE), respond_copy(exchange, row->value));
 }
 

@@ -2,6 +2,8 @@
 
 #include "exchange.h"
 
+#define SLEEP_MS 10u
+
 static void check(const struct exchange *exchange)
 {
     TL_ASSERT(exchange->magic == EXCHANGE_MAGIC);
@@ -58,6 +60,7 @@ static void stop_waiting(struct exchange *exchange)
         node_chunk_read_cancel(node, &exchange->chunk);
         return;
     case EXCHANGE_AWAITING_CLUSTER:
+    case EXCHANGE_SLEEPING:
     case EXCHANGE_PAUSED:
         h2o_linklist_unlink(&exchange->paused);
         return;
@@ -88,6 +91,7 @@ void exchange_init(struct exchange *exchange, struct http_server *server,
     exchange->protocol = protocol;
     exchange->pool = pool;
     exchange->request = *request;
+    exchange->is_position_hidden = !http_is_open(server); /* until the caller is admitted */
     exchange->group = http_is_sharded(server) ? GROUP_NONE : NODE_DATA_GROUP;
     check(exchange);
 }
@@ -101,6 +105,8 @@ void exchange_deinit(struct exchange *exchange)
         server->exchanges_waiting_count--;
         server->counters.abandoned_count++;
     }
+    exchange_audit(exchange, 0);
+    stored_token_release(TL_TAKE(&exchange->caller));
     buf_release(TL_TAKE(&exchange->kept));
     exchange->magic = 0;
 }
@@ -224,6 +230,38 @@ static void resume_awaiting(struct http_server *server)
         exchange_use_turn(exchange, HTTP_AHEAD_BYTES + exchange->request.body.count);
         exchange->on_resume(exchange); /* may free the exchange */
     }
+}
+
+/* ---- sleeping ---- */
+
+static void on_sleep_timer(uv_timer_t *timer)
+{
+    struct http_server *server = TL_CAST(http_server, timer->data, HTTP_SERVER_MAGIC);
+    if (token_cache_confirm(server)) exchanges_wake_later(server);
+    h2o_linklist_t sleeping;
+    h2o_linklist_init_anchor(&sleeping);
+    h2o_linklist_insert_list(&sleeping, &server->sleeping);
+    while (!h2o_linklist_is_empty(&sleeping)) {
+        struct exchange *exchange = TL_CONTAINER_OF(sleeping.next, struct exchange, paused);
+        h2o_linklist_unlink(&exchange->paused);
+        exchange_wait_end(exchange);
+        exchange->on_resume(exchange); /* may free the exchange */
+    }
+}
+
+void exchanges_wake_later(struct http_server *server)
+{
+    if (uv_is_active((const uv_handle_t *)&server->sleep_timer)) return;
+    int err = uv_timer_start(&server->sleep_timer, on_sleep_timer, SLEEP_MS, 0);
+    TL_ASSERT(err == 0);
+}
+
+void exchange_sleep(struct exchange *exchange, exchange_on_resume on_resume)
+{
+    exchange->on_resume = on_resume;
+    h2o_linklist_insert(&exchange->server->sleeping, &exchange->paused);
+    exchange_wait_begin(exchange, EXCHANGE_SLEEPING);
+    exchanges_wake_later(exchange->server);
 }
 
 /* ---- work in slices ---- */

@@ -20,6 +20,7 @@
 #include "trilith/http/http_server.h"
 #include "trilith/net/listener.h"
 #include "trilith/store/scan.h"
+#include "trilith/wire/token.h"
 #include "trilith/wire/txn.h"
 #include "trilith/store/view.h"
 
@@ -54,6 +55,7 @@ enum http_family {
     FAMILY_CLUSTER,
     FAMILY_BACKUP,
     FAMILY_RESTORE,
+    FAMILY_TOKENS,
     FAMILY_LOG,
     FAMILY_FAULTS,
     FAMILY_METRICS,
@@ -76,6 +78,14 @@ enum http_method {
 #define STATUS_MIN 200
 #define STATUSES_COUNT 400u /* 200 ... 599 */
 
+enum handshake_result {
+    HANDSHAKE_COMPLETED,
+    HANDSHAKE_FAILED,
+    HANDSHAKE_TIMEOUT,
+    HANDSHAKE_EVICTED, /* closed because too many handshakes were under way */
+    HANDSHAKE_RESULTS_COUNT
+};
+
 struct http_counters {
     uint64_t requests[FAMILIES_COUNT][METHODS_COUNT][STATUSES_COUNT]; /* that got a response */
     uint64_t connections_accepted_count;
@@ -89,6 +99,44 @@ struct http_counters {
     uint64_t scan_rows_count;           /* rows in responses */
     uint64_t scan_pages_cut_count;      /* pages that ended early because their time was up */
     uint64_t scan_slices_count;         /* turns of counts that were not the last one */
+    uint64_t denials[REFUSALS_COUNT];   /* see respond_denial() */
+    uint64_t handshakes[HANDSHAKE_RESULTS_COUNT];
+    uint64_t bad_records_count; /* TLS connections that failed after their handshake */
+    uint64_t anonymous_count;   /* requests that need a token, and were admitted without one */
+    uint64_t plain_count;       /* requests that need a token, and were admitted without TLS */
+};
+
+/* A token with its name. The cache and the exchanges of its caller hold references. */
+struct stored_token {
+    uint32_t refs_count;
+    char name[TOKEN_NAME_BYTES_MAX + 1];
+    struct token token; /* borrows from `value` */
+    size_t value_bytes;
+    uint8_t value[];
+};
+
+struct token_slot {
+    uint64_t tag; /* the beginning of the token's digest */
+    struct stored_token *stored;
+};
+
+#define TOKENS_UNCONFIRMED_TEXT \
+    "group 0 has not been read since the start, so removed tokens may still be accepted"
+
+struct token_cache {
+    enum {
+        TOKENS_WAITING,     /* only root is accepted */
+        TOKENS_UNCONFIRMED, /* the wait is over, but the tokens may be out of date */
+        TOKENS_CONFIRMED    /* a linearizable read has succeeded since the start */
+    } state;
+    struct stored_token *root;
+    uint64_t revision; /* of group 0 when the slots were loaded; 0: they were not */
+    uint32_t count;
+    uint32_t capacity;
+    struct token_slot *slots; /* in the order of the names */
+    uint64_t give_up_ns;      /* the end of TOKENS_WAITING; 0: the node has no cluster yet */
+    bool is_reading;
+    struct node_read read;
 };
 
 struct http_server {
@@ -120,7 +168,10 @@ struct http_server {
     h2o_linklist_t paused_large; /* the other paused exchanges */
     h2o_linklist_t awaiting;     /* exchanges that wait for the cluster to form, oldest first */
     uv_timer_t awaiting_timer;   /* wakes the loop at the deadline of the oldest of these */
-    uint32_t closing_count;      /* the timers and watchers that libuv has not closed yet */
+    h2o_linklist_t sleeping;     /* see exchange_sleep() */
+    uv_timer_t sleep_timer;      /* wakes these exchanges, and token_cache_confirm() */
+    struct token_cache tokens;
+    uint32_t closing_count; /* the timers and watchers that libuv has not closed yet */
     struct http_counters counters;
     enum { SERVER_OPEN, SERVER_CLOSING, SERVER_CLOSED } state;
     void (*on_closed)(void *context);
@@ -140,7 +191,9 @@ struct http_field {
 struct http_request {
     struct bytes method;
     struct bytes target;
+    struct bytes host; /* HOST[:PORT] */
     struct bytes body;
+    struct tls *tls;                 /* NULL: the connection is plain */
     const struct http_field *fields; /* the names are in lower case */
     size_t fields_count;
 };
@@ -228,6 +281,7 @@ enum exchange_waiting {
     EXCHANGE_LOG,
     EXCHANGE_CHUNK,
     EXCHANGE_AWAITING_CLUSTER,
+    EXCHANGE_SLEEPING,
     EXCHANGE_PAUSED
 };
 
@@ -248,6 +302,13 @@ struct exchange {
     raft_group group;      /* the group of the key; GROUP_NONE: no group, or several */
     struct request_options options;
 
+    /* The caller, and the checks of access that the request has passed. */
+    struct stored_token *caller; /* a reference; NULL: the request has no valid token */
+    bool is_admitted;            /* the caller has a token, or the node is open */
+    bool is_authorized;          /* the caller has all rights that the request needs */
+    bool is_audited;             /* the outcome is still to be logged */
+    const char *audited_name;    /* the token that the request changes; NULL: none */
+
     /* A handler sets these fields before it parses the options or starts an operation. */
     bool ignores_content_headers; /* Content-Type and Content-Encoding have no effect */
     bool is_patient;              /* the request waits for a quorum until its deadline */
@@ -258,6 +319,7 @@ struct exchange {
 
     /* The response. */
     bool has_responded;
+    bool is_position_hidden;            /* the response has no Trilith- headers */
     struct http_field *response_fields; /* the names are spelled as in the documentation */
     uint32_t response_fields_count;
     struct bytes unsent; /* the rest of the body; in the pool or static */
@@ -277,12 +339,14 @@ struct exchange {
     struct scan *scan;
     struct kvs_value *kvs_value;
     struct restore_step *restore_step;
-    uint64_t deadline_ns;         /* shared by all operations; 0: none was started */
-    uint64_t fetched_count;       /* the keys in the tablets that have been counted so far */
-    exchange_on_resume on_resume; /* set while the exchange is paused or awaits the cluster */
-    h2o_linklist_t paused;        /* linked in these two states */
-    struct buf *kept;             /* owned; see exchange_keep() */
-    size_t used_bytes;            /* the budget that the exchange has used, in all turns */
+    struct token_change *token_change;
+    uint64_t deadline_ns;   /* shared by all operations; 0: none was started */
+    uint64_t fetched_count; /* the keys in the tablets that have been counted so far */
+    exchange_on_resume
+        on_resume;         /* set while the exchange is paused, sleeps or awaits the cluster */
+    h2o_linklist_t paused; /* linked in these states */
+    struct buf *kept;      /* owned; see exchange_keep() */
+    size_t used_bytes;     /* the budget that the exchange has used, in all turns */
     union {
         struct node_write write;
         struct node_read read;
@@ -316,6 +380,49 @@ bool http_has_cluster(struct http_server *server);
 bool http_is_sharded(struct http_server *server);
 /* Makes the loop turn again at once, even if no input arrives. */
 void http_server_stay_awake(struct http_server *server);
+
+/* ---- token_cache.c: this node's copy of the stored tokens ---- */
+
+void token_cache_init(struct http_server *server);
+/* Continues the read that confirms the tokens. Returns whether the function has to be called again
+ * after a while. */
+bool token_cache_confirm(struct http_server *server);
+/* Cancels that read. The server is no longer open. */
+void token_cache_cancel(struct http_server *server);
+void token_cache_deinit(struct token_cache *cache);
+/* Brings the cache up to the applied state. Returns false if group 0 cannot be read. */
+bool token_cache_refresh(struct http_server *server);
+/* The result is borrowed until the next refresh. NULL: there is no such token. */
+struct stored_token *token_cache_find_text(const struct token_cache *cache, struct bytes text);
+struct stored_token *token_cache_find_name(const struct token_cache *cache, struct bytes name);
+void stored_token_release(struct stored_token *stored); /* accepts NULL */
+
+/* ---- access.c: callers and their rights ---- */
+
+/* What a request says about its caller. */
+struct claim {
+    struct tls *tls; /* NULL: the connection is plain */
+    uint32_t authorizations_count;
+    struct bytes authorization; /* the value of one Authorization header */
+};
+
+/* Returns whether the node admits requests without a token. */
+bool http_is_open(const struct http_server *server);
+/* Returns why the caller is not admitted, or REFUSAL_NONE. Then *out_token is borrowed until the
+ * next call, and is NULL for a caller without a token on an open node. */
+enum refusal access_identify(struct http_server *server, const struct claim *claim,
+                             struct stored_token **out_token);
+/* Counts a refusal of access, and responds in the form of /v1 with nothing about the node. */
+void respond_denial(struct exchange *exchange, enum refusal refusal);
+/* These functions return whether the caller has the rights. Otherwise they respond with 403. The
+ * operations of the node assert that the request was authorized. */
+bool exchange_authorize_key(struct exchange *exchange, enum right right); /* for exchange->key */
+bool exchange_authorize_range(struct exchange *exchange, const struct scan_range *range);
+bool exchange_authorize_txn(struct exchange *exchange, const struct txn *txn);
+/* Returns the hash of an Idempotency-Key, which is different for each token. */
+struct hash128 exchange_hash_idempotency_key(const struct exchange *exchange, struct bytes key);
+/* Logs the request if is_audited is set. The status is 0 if the client has disconnected. */
+void exchange_audit(struct exchange *exchange, int status);
 
 /* ---- exchange.c: lifetime, memory, waits and pauses ---- */
 
@@ -354,6 +461,10 @@ void exchange_pause(struct exchange *exchange, exchange_on_resume on_resume);
 /* Calls on_resume once, now or later: when the node has a cluster, when the request's deadline has
  * passed, or when the server closes. */
 void exchange_await_cluster(struct exchange *exchange, exchange_on_resume on_resume);
+/* Calls on_resume after a few milliseconds, for a handler that polls the node's status. */
+void exchange_sleep(struct exchange *exchange, exchange_on_resume on_resume);
+/* Starts the timer for sleeping exchanges and token_cache_confirm(), unless it is running. */
+void exchanges_wake_later(struct http_server *server);
 /* Begins a turn with a new budget, and continues waiting exchanges. Returns whether paused
  * exchanges are left for the next turn. */
 bool exchanges_resume(struct http_server *server);
@@ -378,7 +489,8 @@ void respond_outcome(struct exchange *exchange, const struct failure *failure);
 /* Adds the header Allow to a 405 of such a family. */
 void respond_allow(struct exchange *exchange, const char *methods);
 /* Makes a browser sandbox a response that contains bytes of a client. Otherwise a stored script
- * could act with the rights of the dashboard, which has the same origin. */
+ * could act with the rights of the dashboard, which has the same origin. Pages of other origins
+ * cannot embed the response either. */
 void respond_sandbox(struct exchange *exchange);
 
 /* Returns a text for a response that may be large. The text reserves memory before it grows beyond
@@ -445,7 +557,9 @@ void exchange_forget_token(struct exchange *exchange);
 
 /* ---- write.c, read.c, control.c: operations of the node ----
  *
- * Each function calls its callback exactly once, before it returns or in a later turn. */
+ * Each function calls its callback exactly once, before it returns or in a later turn.
+ * exchange_write() and exchange_read() first check the caller's right to the key; if that is
+ * missing, they respond with 403 and do not call the callback. */
 
 /* Starts a write. Fills in the command's key, condition, idempotency key, token and limits. */
 void exchange_write(struct exchange *exchange, struct command *command,
@@ -454,6 +568,9 @@ void exchange_write(struct exchange *exchange, struct command *command,
 /* Starts an operator's write, which has no effect when it is repeated, in any group. */
 void exchange_write_group(struct exchange *exchange, raft_group group, struct command *command,
                           exchange_on_written on_written);
+/* Like exchange_write_group(), for a write that the node must not repeat. */
+void exchange_write_group_once(struct exchange *exchange, raft_group group, struct command *command,
+                               exchange_on_written on_written);
 
 /* Reports that the view of exchange->group could not be read, and returns TL_ERR_DAMAGED. */
 enum tl_err exchange_view_failed(struct exchange *exchange, enum tl_err err,

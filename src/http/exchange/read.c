@@ -135,6 +135,7 @@ static void on_read_ready(struct node_read *read, enum tl_err err)
 
 void exchange_view(struct exchange *exchange, exchange_on_view on_view)
 {
+    TL_ASSERT(exchange->is_authorized);
     struct http_server *server = exchange->server;
     exchange->on_view = on_view;
     exchange->read = (struct node_read){
@@ -184,6 +185,7 @@ static void on_fetch_done(struct node_fetch *fetch, enum tl_err err,
 void exchange_fetch(struct exchange *exchange, const struct fetch *fetches, uint32_t fetches_count,
                     exchange_on_fetched on_fetched)
 {
+    TL_ASSERT(exchange->is_authorized);
     TL_ASSERT(fetches_count >= 1);
     TL_ASSERT(fetches_count <= TABLETS_COUNT);
     struct http_server *server = exchange->server;
@@ -368,6 +370,7 @@ static void fetch_row(struct exchange *exchange)
 
 void exchange_read(struct exchange *exchange, exchange_on_row on_row)
 {
+    if (!exchange_authorize_key(exchange, RIGHT_READ)) return;
     exchange->on_row = on_row;
     exchange->group = node_group_of_key(exchange->server->node, exchange->key);
     exchange_forget_token(exchange);

@@ -138,15 +138,15 @@ static const struct failure *take_if_none_match(struct request_options *options,
     return NULL;
 }
 
-static const struct failure *take_idempotency_key(struct request_options *options,
-                                                  struct bytes value)
+static const struct failure *take_idempotency_key(struct exchange *exchange, struct bytes value)
 {
+    struct request_options *options = &exchange->options;
     if (options->has_idempotency_key || value.count == 0 ||
         value.count > IDEMPOTENCY_KEY_BYTES_MAX) {
         return failure_of_refusal(REFUSAL_IDEMPOTENCY_KEY);
     }
     options->has_idempotency_key = true;
-    options->idempotency_key = hash_bytes(value);
+    options->idempotency_key = exchange_hash_idempotency_key(exchange, value);
     return NULL;
 }
 
@@ -178,7 +178,7 @@ static const struct failure *take_field(struct exchange *exchange, const struct 
     struct bytes value = text_trim(field->value);
     if (text_is(name, "trilith-consistency")) return take_consistency(options, value);
     if (text_is(name, "trilith-token")) return take_token(options, value);
-    if (text_is(name, "idempotency-key")) return take_idempotency_key(options, value);
+    if (text_is(name, "idempotency-key")) return take_idempotency_key(exchange, value);
     if (!exchange->ignores_content_headers) {
         if (text_is(name, "content-type")) return take_content_type(options, value);
         if (text_is(name, "content-encoding") && !text_is_nocase(value, "identity")) {

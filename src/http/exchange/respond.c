@@ -87,9 +87,6 @@ static void add_position(struct exchange *exchange)
         exchange->revision = node_applied_revision(server->node, group);
         exchange->token_us = node_applied_time_us(server->node, group);
     }
-    respond_header(exchange, "Server", bytes_of("trilith"));
-    /* Without this header a cache might serve a key that has been deleted. */
-    respond_header(exchange, "Cache-Control", bytes_of("no-store"));
     add_number(exchange, "Trilith-Revision", exchange->revision);
     add_number(exchange, "Trilith-Token", exchange->token_us);
     respond_header(exchange, "Trilith-Node", bytes_of(server->options.address));
@@ -138,7 +135,11 @@ static void send_response(struct exchange *exchange, int status, size_t content_
     TL_ASSERT(exchange->waiting == EXCHANGE_IDLE);
     exchange->has_responded = true;
     count_response(exchange, status);
-    add_position(exchange);
+    exchange_audit(exchange, status);
+    respond_header(exchange, "Server", bytes_of("trilith"));
+    /* Without this header a cache might serve a key that has been deleted. */
+    respond_header(exchange, "Cache-Control", bytes_of("no-store"));
+    if (!exchange->is_position_hidden) add_position(exchange);
     if (exchange->method != METHOD_HEAD) exchange->unsent = body;
     if (exchange->protocol->has_next(exchange)) exchange_use_turn(exchange, HTTP_AHEAD_BYTES);
     exchange->response_bytes = TL_MAX(exchange->response_bytes, exchange->unsent.count);
@@ -282,8 +283,9 @@ void respond_allow(struct exchange *exchange, const char *methods)
 
 void respond_sandbox(struct exchange *exchange)
 {
-    if (!exchange_is_from_browser(exchange)) return;
     respond_header(exchange, "Content-Security-Policy", bytes_of("sandbox"));
+    respond_header(exchange, "X-Content-Type-Options", bytes_of("nosniff"));
+    respond_header(exchange, "Cross-Origin-Resource-Policy", bytes_of("same-origin"));
 }
 
 void respond_method(struct exchange *exchange, const char *allow)

@@ -30,6 +30,7 @@ static bool may_be_tentative(const struct exchange *exchange)
 static void start_write(struct exchange *exchange, const struct command *command,
                         bool may_be_repeated, exchange_on_written on_written)
 {
+    TL_ASSERT(exchange->is_authorized);
     exchange->on_written = on_written;
     exchange->write = (struct node_write){
         .group = exchange->group,
@@ -58,8 +59,10 @@ void exchange_write(struct exchange *exchange, struct command *command,
 {
     const struct request_options *options = &exchange->options;
     struct http_server *server = exchange->server;
-    if (command->type != COMMAND_TXN)
+    if (command->type != COMMAND_TXN) {
+        if (!exchange_authorize_key(exchange, RIGHT_WRITE)) return;
         exchange->group = node_group_of_key(exchange->server->node, exchange->key);
+    }
     exchange_forget_token(exchange);
     command->condition = options->condition;
     command->condition_revision = options->condition_revision;
@@ -79,4 +82,12 @@ void exchange_write_group(struct exchange *exchange, raft_group group, struct co
     exchange->group = group;
     command->origin = node_self(exchange->server->node);
     start_write(exchange, command, true, on_written);
+}
+
+void exchange_write_group_once(struct exchange *exchange, raft_group group, struct command *command,
+                               exchange_on_written on_written)
+{
+    exchange->group = group;
+    command->origin = node_self(exchange->server->node);
+    start_write(exchange, command, false, on_written);
 }

@@ -429,6 +429,7 @@ void scan_serve(struct exchange *exchange)
     struct scan *scan = exchange_alloc(exchange, sizeof *scan);
     *scan = (struct scan){.page = {.bytes_max = PAGE_BYTES_MAX, .is_time_up = is_time_up}};
     if (!take_request(exchange, scan)) return;
+    if (!exchange_authorize_range(exchange, &scan->page.range)) return;
     exchange->scan = scan;
     scan->page.context = scan;
     scan->text = respond_make_text(exchange, ANSWER_BYTES);

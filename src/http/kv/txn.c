@@ -295,5 +295,5 @@ void txn_serve(struct exchange *exchange)
         respond_failure(exchange, &refused);
         return;
     }
-    start_write(exchange);
+    if (exchange_authorize_txn(exchange, exchange->txn)) start_write(exchange);
 }

@@ -57,6 +57,7 @@ static size_t held_bytes_of(const struct connection *connection)
     const struct exchange *exchange = connection->exchange;
     size_t bytes = input->bytes != NULL ? input->capacity : 0;
     if (exchange != NULL) bytes += exchange_held_bytes(exchange);
+    if (connection->records != NULL) bytes += connection->records->capacity;
     return bytes > HTTP_SMALL_BYTES ? bytes : 0;
 }
 
@@ -129,6 +130,7 @@ static void on_connection_closed(uv_handle_t *handle)
     h2o_linklist_unlink(&connection->link);
     TL_ASSERT(!h2o_linklist_is_linked(&connection->holding));
     server->connections_count--;
+    buf_release(connection->records);
     connection->magic = 0;
     free(connection);
     server->http1->on_connection_closed(server);
@@ -203,12 +205,19 @@ static void send_refusal(struct connection *connection, const struct failure *fa
     struct text text = text_make(&pool, REFUSAL_BYTES_MAX);
     text_printf(&text,
                 "HTTP/1.1 %d %s\r\nDate: %s\r\nConnection: close\r\nContent-Length: %zu\r\n"
-                "Content-Type: application/json\r\nCache-Control: no-store\r\n%s\r\n",
+                "Content-Type: application/json\r\nCache-Control: no-store\r\n%s%s\r\n",
                 failure->status, status_reason(failure->status), now.str->rfc1123, body.count,
-                failure->status == 429 ? "Retry-After: 1\r\n" : "");
+                failure->status == 429 || failure->status == 503 ? "Retry-After: 1\r\n" : "",
+                failure->status == 401 ? "WWW-Authenticate: Bearer\r\n" : "");
     text_add(&text, text_bytes(&body));
+    const struct bytes plaintext = text_bytes(&text);
     const uv_buf_t buffer = uv_buf_init(text.data, (unsigned)text.count);
-    (void)uv_try_write((uv_stream_t *)&connection->tcp, &buffer, 1); /* the client may have gone */
+    if (connection->tls == NULL) {
+        (void)uv_try_write((uv_stream_t *)&connection->tcp, &buffer,
+                           1); /* the client may be gone */
+    } else if (tls_write(connection->tls, &plaintext, 1)) {
+        http_tls_end(connection);
+    }
     h2o_mem_clear_pool(&pool);
 }
 
@@ -231,6 +240,14 @@ void http_connection_give_up(struct connection *connection, const struct failure
     socket->_cb.read(socket, h2o_socket_error_closed); /* h2o closes the connection */
 }
 
+void http_connection_drop(struct connection *connection)
+{
+    h2o_socket_t *socket = connection->socket;
+    TL_ASSERT(h2o_socket_is_reading(socket));
+    connection->is_given_up = true;
+    socket->_cb.read(socket, h2o_socket_error_closed); /* h2o closes the connection */
+}
+
 /* h2o neither counts nor logs the input that its HTTP/1 parser refuses. Its response to such input
  * is recognized by the number of bytes that were sent after the last response to a request. */
 static void on_socket_closed(void *memory)
@@ -238,6 +255,7 @@ static void on_socket_closed(void *memory)
     struct connection *connection = TL_CAST(connection, memory, CONNECTION_MAGIC);
     size_t sent_bytes = TL_TAKE(&connection->socket)->bytes_written;
     unlink_if_linked(&connection->written);
+    http_tls_on_closed(connection);
     struct http_counters *counters = &connection->server->counters;
     if (sent_bytes - connection->answered_bytes == UNREADABLE_ANSWER_BYTES) {
         connection->server->http1->unparsed_count++;
@@ -316,9 +334,32 @@ static void judge_body(struct connection *connection)
     http_connection_give_up(connection, failure_of_err(TL_ERR_FULL));
 }
 
+/* Only a caller who is admitted can make the node hold a large body. The router judges the caller
+ * again when the request is complete. */
+static void judge_caller(struct connection *connection)
+{
+    const struct head *head = &connection->head;
+    const struct claim claim = {
+        .tls = connection->tls,
+        .authorizations_count = head->authorizations_count,
+        .authorization = bytes_make(connection->socket->input->bytes + head->authorization_at,
+                                    head->authorization_bytes),
+    };
+    struct stored_token *caller;
+    enum refusal refusal = access_identify(connection->server, &claim, &caller);
+    connection->is_caller_judged = true;
+    if (refusal == REFUSAL_NONE) return;
+    connection->server->counters.denials[refusal]++;
+    connection->failure = failure_of_refusal(refusal);
+}
+
 void http_connection_judge_input(struct connection *connection)
 {
     TL_ASSERT(h2o_socket_is_reading(connection->socket));
+    if (connection->failure == NULL && connection->head.has_large_body &&
+        !connection->is_caller_judged) {
+        judge_caller(connection);
+    }
     if (connection->failure != NULL) {
         http_connection_give_up(connection, connection->failure);
     } else if (connection->held_bytes > 0) {
@@ -353,9 +394,11 @@ void http_connection_on_request_over(h2o_logger_t *logger, h2o_req_t *req)
     if (req->http1_is_persistent) {
         connection->head = (struct head){0};
         connection->chunks = (struct chunks){0};
-    } else if (req->res.status >= 400) {
-        keep_for_refusal(connection);
+        connection->is_caller_judged = false;
+        return;
     }
+    http_tls_end(connection);
+    if (req->res.status >= 400) keep_for_refusal(connection);
 }
 
 /* ---- accepting ---- */

@@ -4,12 +4,16 @@
 
 #include "../syntax/parse.h"
 
-/* Counts the header fields that determine where the request ends and which host it is for. */
+/* Counts the header fields that determine where the request ends, which host it is for, and who
+ * sends it. */
 struct head_fields {
     uint32_t lengths_count; /* Content-Length and Transfer-Encoding */
     bool is_chunked;
     uint32_t hosts_count;
     bool has_trailing_blanks;
+    bool has_large_length;
+    uint32_t authorizations_count;
+    struct bytes authorization;
 };
 
 static bool is_blank(uint8_t byte)
@@ -24,15 +28,27 @@ static bool is_field(struct bytes line, const char *name)
            text_is_nocase(bytes_make(line.data, count), name);
 }
 
+static struct bytes value_of(struct bytes line, const char *name)
+{
+    return bytes_skip(line, strlen(name) + 1);
+}
+
 static void count_field(struct bytes line, struct head_fields *fields)
 {
     if (is_field(line, "content-length")) {
+        uint64_t length;
+        fields->has_large_length =
+            !parse_u64(text_trim(value_of(line, "content-length")), &length) ||
+            length > HEAD_SMALL_BODY_BYTES;
         fields->lengths_count++;
     } else if (is_field(line, "transfer-encoding")) {
         fields->lengths_count++;
         fields->is_chunked = true;
     } else if (is_field(line, "host")) {
         fields->hosts_count++;
+    } else if (is_field(line, "authorization")) {
+        fields->authorizations_count++;
+        fields->authorization = value_of(line, "authorization");
     }
 }
 
@@ -66,7 +82,7 @@ const struct failure *head_check(struct bytes received, struct head *out_head)
     struct bytes rest = bytes_make(received.data, TL_MIN(received.count, HEAD_BYTES_MAX));
     struct bytes request_line;
     struct bytes line;
-    struct head_fields fields = {0};
+    struct head_fields fields = {.authorization = bytes_make(received.data, 0)};
     if (!take_line(&rest, &request_line)) return refuse_line(received, rest);
     /* An empty line may precede the request (RFC 9112 2.2). */
     if (request_line.count == 0 && !take_line(&rest, &request_line))
@@ -79,9 +95,14 @@ const struct failure *head_check(struct bytes received, struct head *out_head)
         count_field(line, &fields);
         fields.has_trailing_blanks |= is_blank(line.data[line.count - 1]);
     }
-    *out_head = (struct head){.bytes = (size_t)(rest.data - received.data),
-                              .is_chunked = fields.is_chunked,
-                              .has_trailing_blanks = fields.has_trailing_blanks};
+    *out_head =
+        (struct head){.bytes = (size_t)(rest.data - received.data),
+                      .is_chunked = fields.is_chunked,
+                      .has_trailing_blanks = fields.has_trailing_blanks,
+                      .has_large_body = fields.is_chunked || fields.has_large_length,
+                      .authorizations_count = fields.authorizations_count,
+                      .authorization_at = (size_t)(fields.authorization.data - received.data),
+                      .authorization_bytes = fields.authorization.count};
     if (fields.lengths_count > 1) return failure_of_refusal(REFUSAL_HEAD_LENGTH);
     bool has_host =
         fields.hosts_count == 1 || (fields.hosts_count == 0 && is_http_1_0(request_line));

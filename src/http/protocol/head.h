@@ -13,11 +13,16 @@
 #include "trilith/base/buf.h"
 
 #define HEAD_BYTES_MAX (64u * 1024u)
+#define HEAD_SMALL_BODY_BYTES (16u * 1024u)
 
 struct head {
     size_t bytes;             /* length up to the body; 0: the head is incomplete */
     bool is_chunked;          /* the body has a Transfer-Encoding */
     bool has_trailing_blanks; /* a header line ends with a space or a tab */
+    bool has_large_body;      /* the body is chunked, or longer than HEAD_SMALL_BODY_BYTES */
+    uint32_t authorizations_count;
+    size_t authorization_at; /* the value of the last Authorization header, as a position */
+    size_t authorization_bytes;
 };
 
 /* Checks the head of a request. `received` is what has arrived of a request, from its first byte

@@ -124,6 +124,8 @@ static struct exchange *create_exchange(struct connection *connection, h2o_req_t
     const struct http_request request = {
         .method = bytes_of_iovec(req->method),
         .target = bytes_of_iovec(req->path), /* not normalized */
+        .host = bytes_of_iovec(req->input.authority),
+        .tls = connection->tls,
         .body = bytes_of_iovec(req->entity),
         .fields = fields,
         .fields_count = headers->size,
@@ -188,6 +190,7 @@ void http1_create(struct http_server *server,
     h2o_create_logger(&host->fallback_path, sizeof(h2o_logger_t))->log_access =
         http_connection_on_request_over;
     h2o_context_init(&http1->context, server->loop, config);
+    h2o_timeout_init(server->loop, &http1->handshake_timeout, HTTP_HANDSHAKE_TIMEOUT_MS);
     http1->accept.ctx = &http1->context;
     http1->accept.hosts = config->hosts;
 }
@@ -196,6 +199,7 @@ void http1_destroy(struct http_server *server)
 {
     struct http1 *http1 = TL_TAKE(&server->http1);
     TL_ASSERT(h2o_linklist_is_empty(&http1->connections));
+    h2o_timeout_dispose(server->loop, &http1->handshake_timeout);
     h2o_context_dispose(&http1->context);
     h2o_config_dispose(&http1->config);
     free(http1);
@@ -204,8 +208,15 @@ void http1_destroy(struct http_server *server)
 void http1_on_turn(struct http_server *server)
 {
     http_socket_end_writes(server);
+    http_socket_resume_handshakes(server);
     const uint64_t *errors = server->http1->context.emitted_error_status;
     server->counters.unreadable_count =
         server->http1->unparsed_count + errors[H2O_STATUS_ERROR_400] + errors[H2O_STATUS_ERROR_417];
     server->counters.bodies_too_large_count = errors[H2O_STATUS_ERROR_413];
+}
+
+bool http1_has_work(const struct http_server *server)
+{
+    struct http1 *http1 = server->http1;
+    return !h2o_linklist_is_empty(&http1->written) || admission_has_queued(&http1->handshakes);
 }

@@ -12,6 +12,7 @@
 #include "../router/router.h"
 #include "chunks.h"
 #include "head.h"
+#include "trilith/net/admission.h"
 
 #define CONNECTION_MAGIC 0x6e6e6f63u
 
@@ -21,6 +22,8 @@
  * memory or connections are short. */
 #define HTTP_PATIENCE_MS 2000u
 #define HTTP_UNSENT_BYTES (2u * HTTP_PIECE_BYTES) /* the kernel buffers this many unsent bytes */
+#define HTTP_HANDSHAKE_TIMEOUT_MS 10000u
+#define HTTP_HANDSHAKES_MAX 1024u
 
 /* The state of a server that belongs to this protocol. */
 struct http1 {
@@ -31,6 +34,8 @@ struct http1 {
     h2o_linklist_t holding;     /* connections that hold memory, the longest waiting first */
     h2o_linklist_t written;     /* connections whose completed write h2o does not know yet */
     uint64_t unparsed_count;    /* inputs that h2o has refused without counting them */
+    struct admission handshakes;
+    h2o_timeout_t handshake_timeout;
     void (*on_connection_closed)(struct http_server *server);
 };
 
@@ -49,7 +54,13 @@ struct connection {
     uv_write_t rest;            /* writes the bytes that the kernel did not accept at once */
     h2o_linklist_t written;     /* in http1->written */
     const char *write_error;    /* the error of the last write; NULL: none */
+    bool has_received;          /* the first byte has arrived */
+    struct tls *tls;            /* owned; NULL: the connection is plain */
+    struct buf *records;        /* the output of TLS that `rest` is writing; otherwise NULL */
+    struct admission_entry handshake;      /* in http1->handshakes during the handshake */
+    h2o_timeout_entry_t handshake_timeout; /* linked during the handshake */
     /* These fields describe the present request. */
+    bool is_caller_judged; /* before the body has arrived */
     struct head head;
     struct chunks chunks;
     const struct failure *failure; /* why the request is refused; NULL: nothing is wrong yet */
@@ -67,8 +78,11 @@ void http1_create(struct http_server *server,
                   void (*on_connection_closed)(struct http_server *server));
 /* Frees server->http1. All connections are closed. */
 void http1_destroy(struct http_server *server);
-/* Completes the writes of the last turn, and copies h2o's counters to the server. */
+/* Completes the writes of the last turn, continues handshakes, and copies h2o's counters to the
+ * server. */
 void http1_on_turn(struct http_server *server);
+/* Returns whether the next turn has such work, even if no input arrives. */
+bool http1_has_work(const struct http_server *server);
 
 /* ---- connection.c ---- */
 
@@ -94,9 +108,26 @@ const struct failure *http_connection_check(const struct connection *connection)
 bool http_connection_is_lost(struct connection *connection);
 /* Closes the connection. A request that has not arrived completely gets `failure` as response. */
 void http_connection_give_up(struct connection *connection, const struct failure *failure);
+/* Closes a connection from which h2o is reading, without a response. */
+void http_connection_drop(struct connection *connection);
 /* Returns whether server->held_bytes can grow by `bytes` without exceeding bytes_max. Disconnects
  * slow clients if that is necessary. */
 bool http_reserve_memory(struct http_server *server, size_t bytes, size_t bytes_max);
+
+/* ---- tls.c ---- */
+
+/* Starts TLS on a connection whose first byte asks for it. Returns false if the node has no TLS. */
+bool http_tls_begin(struct connection *connection);
+/* Appends the plaintext of bytes from the socket to h2o's buffer, and returns its size. Returns 0
+ * during the handshake, and if the connection was closed. */
+size_t http_tls_receive(struct connection *connection, struct bytes arrived);
+/* Like http_tls_receive(), for a connection whose handshake has waited for this turn. */
+size_t http_tls_continue(struct connection *connection);
+/* Sends the output of the session, and returns whether the kernel has accepted all of it. */
+bool http_tls_send_now(struct connection *connection);
+/* Tells the client that nothing follows, if the connection has TLS and no write is under way. */
+void http_tls_end(struct connection *connection);
+void http_tls_on_closed(struct connection *connection);
 
 /* ---- socket.c ---- */
 
@@ -104,5 +135,7 @@ bool http_reserve_memory(struct http_server *server, size_t bytes, size_t bytes_
 enum tl_err http_socket_try(struct http_server *server, struct tl_fault *out_fault);
 /* Calls h2o for each socket to which everything was written since the last call. */
 void http_socket_end_writes(struct http_server *server);
+/* Continues the TLS handshakes that have waited, as far as the time of a turn allows. */
+void http_socket_resume_handshakes(struct http_server *server);
 
 #endif

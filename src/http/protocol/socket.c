@@ -41,11 +41,31 @@ static void judge_input(struct connection *connection)
     if (h2o_socket_is_reading(connection->socket)) http_connection_judge_input(connection);
 }
 
+/* Passes on the last new_bytes of h2o's buffer, or the end of the input. */
+static void pass_input(struct connection *connection, size_t new_bytes, bool has_ended)
+{
+    h2o_socket_t *socket = connection->socket;
+    connection->has_read = true;
+    socket->bytes_read = new_bytes;
+    http_connection_take_input(connection, new_bytes);
+    socket->_cb.read(socket, has_ended ? h2o_socket_error_closed : NULL);
+    http_connection_count(connection);
+    judge_input(connection);
+}
+
+static void pass_plaintext(struct connection *connection, size_t new_bytes)
+{
+    if (new_bytes > 0) {
+        pass_input(connection, new_bytes, false);
+    } else if (connection->socket != NULL && tls_state(connection->tls) == TLS_ENDED) {
+        pass_input(connection, 0, true);
+    }
+}
+
 /* Reading stops only when bytes arrive before the response is sent. These stay in the socket: the
  * request points into h2o's buffer, which may move when it grows. */
 static void on_input(uv_stream_t *stream, ssize_t count, const uv_buf_t *buffer)
 {
-    (void)buffer;
     struct connection *connection = http_connection_of_tcp(stream);
     h2o_socket_t *socket = connection->socket;
     if (!h2o_socket_is_reading(socket)) {
@@ -53,14 +73,35 @@ static void on_input(uv_stream_t *stream, ssize_t count, const uv_buf_t *buffer)
         return;
     }
     /* Bytes that arrived before a connection was shut down can still be read. */
-    bool has_ended = count < 0 || connection->is_given_up;
-    connection->has_read = true;
-    socket->bytes_read = has_ended ? 0 : (size_t)count;
-    socket->input->size += socket->bytes_read;
-    http_connection_take_input(connection, socket->bytes_read);
-    socket->_cb.read(socket, has_ended ? h2o_socket_error_closed : NULL);
-    http_connection_count(connection);
-    judge_input(connection);
+    if (count < 0 || connection->is_given_up) {
+        pass_input(connection, 0, true);
+        return;
+    }
+    if (count == 0) return;
+    struct bytes arrived = bytes_make(buffer->base, (size_t)count);
+    if (!connection->has_received && arrived.data[0] == TLS_FIRST_BYTE &&
+        !http_tls_begin(connection)) {
+        connection->failure = failure_of_refusal(REFUSAL_NO_TLS);
+    }
+    connection->has_received = true;
+    if (connection->tls != NULL) {
+        pass_plaintext(connection, http_tls_receive(connection, arrived));
+    } else {
+        socket->input->size += arrived.count;
+        pass_input(connection, arrived.count, false);
+    }
+}
+
+void http_socket_resume_handshakes(struct http_server *server)
+{
+    struct admission *handshakes = &server->http1->handshakes;
+    admission_begin_turn(handshakes);
+    for (struct admission_entry *entry; (entry = admission_dequeue(handshakes)) != NULL;) {
+        struct connection *connection = TL_CONTAINER_OF(entry, struct connection, handshake);
+        /* If this fails, the timeout of the handshake closes the connection. */
+        (void)uv_read_start((uv_stream_t *)&connection->tcp, allocate_input, on_input);
+        pass_plaintext(connection, http_tls_continue(connection));
+    }
 }
 
 void h2o_socket_read_start(h2o_socket_t *socket, h2o_socket_cb on_read)
@@ -77,7 +118,7 @@ void h2o_socket_read_start(h2o_socket_t *socket, h2o_socket_cb on_read)
 
 void h2o_socket_read_stop(h2o_socket_t *socket)
 {
-    TL_ASSERT(socket->ssl == NULL); /* TLS has input of its own */
+    TL_ASSERT(socket->ssl == NULL); /* h2o's own TLS is not used; see tls.c */
     socket->_cb.read = NULL;
 }
 
@@ -98,6 +139,7 @@ static void on_rest_written(uv_write_t *request, int status)
     struct connection *connection = http_connection_of_tcp(request->handle);
     if (connection->socket == NULL) return; /* h2o has closed it */
     if (status != 0) connection->write_error = h2o_socket_error_io;
+    buf_release(TL_TAKE(&connection->records));
     end_write(connection);
 }
 
@@ -154,6 +196,25 @@ static int write_parts(struct connection *connection, const h2o_iovec_t *parts, 
     return err == 0 ? 1 : err;
 }
 
+/* Works like write_parts(), and encrypts the parts. They have at most one piece of a body. */
+static int write_encrypted(struct connection *connection, const h2o_iovec_t *parts, size_t count)
+{
+    struct bytes plaintext[PARTS_MAX];
+    for (size_t i = 0; i < count; i++) plaintext[i] = bytes_make(parts[i].base, parts[i].len);
+    if (!tls_write(connection->tls, plaintext, count)) return UV_EPROTO;
+    struct buf *records = tls_take_output(connection->tls);
+    if (records == NULL) return 0;
+    const h2o_iovec_t part = h2o_iovec_init(records->data, records->count);
+    int result = write_parts(connection, &part, 1, part.len);
+    if (result <= 0) {
+        buf_release(records);
+        return result;
+    }
+    connection->records = records;
+    http_connection_count(connection);
+    return result;
+}
+
 /* Sends what the kernel accepts at once, which usually is everything. on_written is never called
  * from here, because it may free the request whose handler is still running. */
 void h2o_socket_write(h2o_socket_t *socket, h2o_iovec_t *parts, size_t count,
@@ -167,7 +228,8 @@ void h2o_socket_write(h2o_socket_t *socket, h2o_iovec_t *parts, size_t count,
     size_t bytes = 0;
     for (size_t i = 0; i < count; i++) bytes += parts[i].len;
     socket->bytes_written += bytes;
-    int result = write_parts(connection, parts, count, bytes);
+    int result = connection->tls != NULL ? write_encrypted(connection, parts, count)
+                                         : write_parts(connection, parts, count, bytes);
     if (result > 0) return;
     if (result < 0) connection->write_error = h2o_socket_error_io;
     h2o_linklist_insert(&connection->server->http1->written, &connection->written);

@@ -27,49 +27,64 @@ static void split_target(struct bytes target, struct bytes *out_path, struct byt
     *out_query = bytes_skip(target, out_path->count + 1);
 }
 
+/* What a caller needs for a route. NEED_TOKEN and NEED_NONE apply only to GET and HEAD; other
+ * methods, and paths without a route, need the right admin. */
+enum need {
+    NEED_ADMIN,
+    NEED_KEYS, /* any token; the rights to the keys are checked when they have been decoded */
+    NEED_TOKEN,
+    NEED_NONE,
+};
+
 struct route {
     const char *path;
     bool is_prefix; /* anything may follow the path, such as a key */
     enum http_family family;
+    enum need need;
     void (*serve)(struct exchange *exchange);
 };
 
 static const struct route routes[] = {
-    {"/v1/kv", false, FAMILY_SCAN, scan_serve},
-    {"/v1/kv/", true, FAMILY_KV, kv_serve},
-    {"/v1/txn", false, FAMILY_TXN, txn_serve},
-    {"/keys/", true, FAMILY_KEYS, keys_serve},
-    {"/key-value-store-shard/", true, FAMILY_KEY_VALUE_STORE, key_value_store_shard_serve},
-    {"/key-value-store-view", false, FAMILY_KEY_VALUE_STORE, key_value_store_view_serve},
-    {"/key-value-store", true, FAMILY_KEY_VALUE_STORE, key_value_store_serve},
-    {"/kvs", false, FAMILY_KVS, kvs_serve},
-    {"/kvs/", true, FAMILY_KVS, kvs_partition_serve},
-    {"/v1/status", false, FAMILY_STATUS, status_serve},
-    {"/v1/cluster", false, FAMILY_CLUSTER, cluster_serve},
-    {"/v1/cluster/leader", false, FAMILY_CLUSTER, leader_serve},
-    {"/v1/cluster/members", false, FAMILY_CLUSTER, members_serve},
-    {"/v1/cluster/members/", true, FAMILY_CLUSTER, member_serve},
-    {"/v1/cluster/reshard", false, FAMILY_CLUSTER, reshard_serve},
-    {"/v1/cluster/upgrade", false, FAMILY_CLUSTER, upgrade_serve},
-    {"/v1/scrub", false, FAMILY_CLUSTER, scrub_serve},
-    {"/v1/defrag", false, FAMILY_CLUSTER, defrag_serve},
-    {"/v1/snapshots", false, FAMILY_BACKUP, snapshots_serve},
-    {SNAPSHOTS_PREFIX, true, FAMILY_BACKUP, snapshot_serve},
-    {"/v1/restore/begin", false, FAMILY_RESTORE, restore_begin_serve},
-    {"/v1/restore/rows", false, FAMILY_RESTORE, restore_rows_serve},
-    {"/v1/restore/seal", false, FAMILY_RESTORE, restore_seal_serve},
-    {"/v1/restore/end", false, FAMILY_RESTORE, restore_end_serve},
-    {"/v1/log", false, FAMILY_LOG, log_serve},
-    {"/v1/log/verify", false, FAMILY_LOG, log_verify_serve},
-    {FAULTS_PREFIX, true, FAMILY_FAULTS, faults_serve},
-    {DEBUG_PREFIX, true, FAMILY_FAULTS, debug_serve},
-    {"/admin/status", false, FAMILY_STATUS, admin_serve},
-    {"/metrics", false, FAMILY_METRICS, metrics_serve},
-    {"/livez", false, FAMILY_HEALTH, livez_serve},
-    {"/readyz", false, FAMILY_HEALTH, readyz_serve},
-    {UI_PREFIX, true, FAMILY_UI, ui_serve},
-    {"/ui", false, FAMILY_UI, ui_enter},
-    {"/", false, FAMILY_OTHER, root_serve},
+    {"/v1/kv", false, FAMILY_SCAN, NEED_KEYS, scan_serve},
+    {"/v1/kv/", true, FAMILY_KV, NEED_KEYS, kv_serve},
+    {"/v1/txn", false, FAMILY_TXN, NEED_KEYS, txn_serve},
+    {"/keys/", true, FAMILY_KEYS, NEED_KEYS, keys_serve},
+    {"/key-value-store-shard/", true, FAMILY_KEY_VALUE_STORE, NEED_TOKEN,
+     key_value_store_shard_serve},
+    {"/key-value-store-view", false, FAMILY_KEY_VALUE_STORE, NEED_TOKEN,
+     key_value_store_view_serve},
+    {"/key-value-store", true, FAMILY_KEY_VALUE_STORE, NEED_KEYS, key_value_store_serve},
+    {"/kvs", false, FAMILY_KVS, NEED_KEYS, kvs_serve},
+    {"/kvs/", true, FAMILY_KVS, NEED_TOKEN, kvs_partition_serve},
+    {"/v1/status", false, FAMILY_STATUS, NEED_TOKEN, status_serve},
+    {"/v1/cluster", false, FAMILY_CLUSTER, NEED_TOKEN, cluster_serve},
+    {"/v1/cluster/leader", false, FAMILY_CLUSTER, NEED_ADMIN, leader_serve},
+    {"/v1/cluster/members", false, FAMILY_CLUSTER, NEED_ADMIN, members_serve},
+    {"/v1/cluster/members/", true, FAMILY_CLUSTER, NEED_ADMIN, member_serve},
+    {"/v1/cluster/reshard", false, FAMILY_CLUSTER, NEED_ADMIN, reshard_serve},
+    {"/v1/cluster/upgrade", false, FAMILY_CLUSTER, NEED_ADMIN, upgrade_serve},
+    {"/v1/scrub", false, FAMILY_CLUSTER, NEED_ADMIN, scrub_serve},
+    {"/v1/defrag", false, FAMILY_CLUSTER, NEED_ADMIN, defrag_serve},
+    {"/v1/snapshots", false, FAMILY_BACKUP, NEED_ADMIN, snapshots_serve},
+    {SNAPSHOTS_PREFIX, true, FAMILY_BACKUP, NEED_ADMIN, snapshot_serve},
+    {"/v1/restore/begin", false, FAMILY_RESTORE, NEED_ADMIN, restore_begin_serve},
+    {"/v1/restore/rows", false, FAMILY_RESTORE, NEED_ADMIN, restore_rows_serve},
+    {"/v1/restore/seal", false, FAMILY_RESTORE, NEED_ADMIN, restore_seal_serve},
+    {"/v1/restore/token", false, FAMILY_RESTORE, NEED_ADMIN, restore_token_serve},
+    {"/v1/restore/end", false, FAMILY_RESTORE, NEED_ADMIN, restore_end_serve},
+    {"/v1/tokens", false, FAMILY_TOKENS, NEED_ADMIN, tokens_serve},
+    {TOKENS_PREFIX, true, FAMILY_TOKENS, NEED_ADMIN, token_serve},
+    {"/v1/log", false, FAMILY_LOG, NEED_ADMIN, log_serve},
+    {"/v1/log/verify", false, FAMILY_LOG, NEED_ADMIN, log_verify_serve},
+    {FAULTS_PREFIX, true, FAMILY_FAULTS, NEED_ADMIN, faults_serve},
+    {DEBUG_PREFIX, true, FAMILY_FAULTS, NEED_ADMIN, debug_serve},
+    {"/admin/status", false, FAMILY_STATUS, NEED_TOKEN, admin_serve},
+    {"/metrics", false, FAMILY_METRICS, NEED_TOKEN, metrics_serve},
+    {"/livez", false, FAMILY_HEALTH, NEED_NONE, livez_serve},
+    {"/readyz", false, FAMILY_HEALTH, NEED_NONE, readyz_serve},
+    {UI_PREFIX, true, FAMILY_UI, NEED_NONE, ui_serve},
+    {"/ui", false, FAMILY_UI, NEED_NONE, ui_enter},
+    {"/", false, FAMILY_OTHER, NEED_NONE, root_serve},
 };
 
 static const struct route *route_of(struct bytes path)
@@ -114,13 +129,90 @@ size_t router_body_bytes_max(const struct http_server *server, struct bytes targ
     return body_bytes_max(server, route != NULL ? route->family : FAMILY_OTHER);
 }
 
+const char *router_path_at(size_t index)
+{
+    return index < TL_COUNT_OF(routes) ? routes[index].path : NULL;
+}
+
+/* ---- access ---- */
+
+static bool is_reading(const struct exchange *exchange)
+{
+    return exchange->method == METHOD_GET || exchange->method == METHOD_HEAD;
+}
+
+static enum need need_of(const struct exchange *exchange, const struct route *route)
+{
+    if (route == NULL) return NEED_ADMIN;
+    if (route->need == NEED_KEYS) return NEED_KEYS;
+    if (!is_reading(exchange)) return NEED_ADMIN;
+    return route->serve == readyz_serve && exchange->query.count > 0 ? NEED_TOKEN : route->need;
+}
+
+/* Sets the caller, or returns why the caller is not admitted. */
+static enum refusal admit(struct exchange *exchange)
+{
+    const struct http_request *request = &exchange->request;
+    struct claim claim = {.tls = request->tls};
+    for (size_t i = 0; i < request->fields_count; i++) {
+        if (!text_is(request->fields[i].name, "authorization")) continue;
+        claim.authorizations_count++;
+        claim.authorization = request->fields[i].value;
+    }
+    enum refusal refusal = access_identify(exchange->server, &claim, &exchange->caller);
+    if (exchange->caller != NULL) exchange->caller->refs_count++;
+    exchange->is_admitted = refusal == REFUSAL_NONE;
+    exchange->is_position_hidden = !exchange->is_admitted;
+    return refusal;
+}
+
+/* Judges a request without a token on an open node. Probes and scrapers may use any name. */
+static enum refusal judge_anonymous(const struct exchange *exchange)
+{
+    enum http_family family = exchange->family;
+    if (family == FAMILY_TOKENS) {
+        return exchange->server->options.credentials != NULL ? REFUSAL_NO_TOKEN : REFUSAL_NO_SECRET;
+    }
+    bool is_probe = family == FAMILY_HEALTH || family == FAMILY_METRICS;
+    return is_probe || browser_knows_host(exchange) ? REFUSAL_NONE : REFUSAL_UNKNOWN_HOST;
+}
+
+/* Returns why the request is denied, or REFUSAL_NONE. */
+static enum refusal judge_access(struct exchange *exchange, enum need need)
+{
+    struct http_server *server = exchange->server;
+    enum refusal refusal = admit(exchange);
+    if (need == NEED_NONE) {
+        /* A browser must not send a token from a page that it got without TLS. */
+        bool needs_tls = refusal == REFUSAL_TLS_REQUIRED && exchange->family != FAMILY_HEALTH;
+        return needs_tls ? refusal : REFUSAL_NONE;
+    }
+    if (refusal != REFUSAL_NONE) return refusal;
+    if (!is_reading(exchange) && browser_is_foreign(exchange)) return REFUSAL_FOREIGN_ORIGIN;
+    if (exchange->caller == NULL) {
+        refusal = judge_anonymous(exchange);
+    } else if (need == NEED_ADMIN && !exchange->caller->token.is_admin) {
+        refusal = REFUSAL_ADMIN_RIGHT;
+    }
+    if (refusal != REFUSAL_NONE) return refusal;
+    server->counters.anonymous_count += exchange->caller == NULL;
+    server->counters.plain_count += exchange->request.tls == NULL;
+    exchange->is_authorized = need != NEED_KEYS;
+    exchange->is_audited =
+        need == NEED_ADMIN && !is_reading(exchange) && server->options.credentials != NULL;
+    return REFUSAL_NONE;
+}
+
 void router_serve(struct exchange *exchange)
 {
     const struct http_server *server = exchange->server;
     split_target(exchange->request.target, &exchange->path, &exchange->query);
     const struct route *route = route_of(exchange->path);
     if (route != NULL) exchange->family = route->family;
-    if (route == NULL) {
+    enum refusal denial = judge_access(exchange, need_of(exchange, route));
+    if (denial != REFUSAL_NONE) {
+        respond_denial(exchange, denial);
+    } else if (route == NULL) {
         respond_refusal(exchange, REFUSAL_ROUTE);
     } else if (exchange->request.body.count > body_bytes_max(server, route->family)) {
         respond_refusal(exchange, REFUSAL_BODY_LARGE);

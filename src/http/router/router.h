@@ -1,6 +1,7 @@
 /* router.h - passes each request to its handler.
  *
- * Role:       This is the entry point for every protocol.
+ * Role:       This is the entry point for every protocol. It also denies requests whose caller
+ *             lacks what the route needs (docs/security.md).
  * Thread:     the loop thread.
  */
 
@@ -13,5 +14,14 @@
 void router_serve(struct exchange *exchange);
 /* Returns the largest body that the resource with this request target accepts. */
 size_t router_body_bytes_max(const struct http_server *server, struct bytes target);
+/* Returns the path of each route in turn, and NULL after the last one. Tests use the list. */
+const char *router_path_at(size_t index);
+
+/* ---- browser.c ---- */
+
+/* Returns whether a browser has sent the request for a page of another origin. */
+bool browser_is_foreign(const struct exchange *exchange);
+/* Returns whether the Host header is a name that an attacker cannot point at this node. */
+bool browser_knows_host(const struct exchange *exchange);
 
 #endif

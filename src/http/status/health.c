@@ -24,6 +24,9 @@ static void get_health(const struct http_server *server, struct health *out_heal
     node_get_status(server->node, &out_health->node);
     node_get_readiness(server->node, readiness);
     const char *reason = server->state != SERVER_OPEN ? "stopping" : out_health->node.waits_for;
+    if (reason[0] == '\0' && readiness->is_ready && server->tokens.state == TOKENS_WAITING) {
+        reason = "reading the tokens";
+    }
     if (reason[0] == '\0') return;
     readiness->is_ready = false;
     (void)text_format(readiness->reason, sizeof readiness->reason, "%s", reason);
@@ -73,6 +76,9 @@ static void respond_verbose(struct exchange *exchange, const struct health *heal
     put_group(root, exchange->server, health);
     json_put_string(root, "room", describe_room(health->node.space_lack));
     json_put_string(root, "warning", find_warning(&health->node));
+    if (exchange->server->tokens.state == TOKENS_UNCONFIRMED) {
+        json_put_string(root, "tokens", TOKENS_UNCONFIRMED_TEXT);
+    }
     int64_t can_lose;
     if (cluster_can_lose(exchange->server, &health->node, &can_lose)) {
         json_put_i64(root, "can_lose", can_lose);

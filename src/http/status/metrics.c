@@ -441,11 +441,13 @@ static void add_transport(struct text *text, const struct pump_metrics *metrics)
     add_counter(text, "peer_connections_accepted_total", "Connections of peers.",
                 metrics->connections_accepted_count);
     add_head(text, "peer_connections_refused_total", "counter", "Connections refused, by reason.");
-    uint64_t named_count = metrics->garbage_count + metrics->foreign_cluster_count;
+    uint64_t named_count =
+        metrics->garbage_count + metrics->foreign_cluster_count + metrics->secret_count;
     uint64_t refused_count = metrics->connections_refused_count;
     add_line(text, "peer_connections_refused_total", "reason=\"garbage\"", metrics->garbage_count);
     add_line(text, "peer_connections_refused_total", "reason=\"foreign_cluster\"",
              metrics->foreign_cluster_count);
+    add_line(text, "peer_connections_refused_total", "reason=\"secret\"", metrics->secret_count);
     add_line(text, "peer_connections_refused_total", "reason=\"other\"",
              refused_count > named_count ? refused_count - named_count : 0);
     add_counter(text, "peer_connects_total", "Connections to peers.", metrics->connects_count);
@@ -488,6 +490,7 @@ static void add_requests(struct text *text, const struct http_counters *counters
         [FAMILY_OTHER] = "other",     [FAMILY_KEY_VALUE_STORE] = "key_value_store",
         [FAMILY_KVS] = "kvs",         [FAMILY_UI] = "ui",
         [FAMILY_BACKUP] = "backup",   [FAMILY_RESTORE] = "restore",
+        [FAMILY_TOKENS] = "tokens",
     };
     static const char *const methods[] = {
         [METHOD_GET] = "GET",   [METHOD_HEAD] = "HEAD",     [METHOD_PUT] = "PUT",
@@ -509,6 +512,54 @@ static void add_requests(struct text *text, const struct http_counters *counters
             }
         }
     }
+}
+
+static void add_denials(struct text *text, const struct http_counters *counters)
+{
+    static const char *const codes[] = {"unauthenticated", "forbidden", "tls_required",
+                                        "foreign_origin", "unknown_host"};
+    add_head(text, "http_denied_total", "counter", "Requests that were denied access, by code.");
+    for (size_t i = 0; i < TL_COUNT_OF(codes); i++) {
+        uint64_t count = 0;
+        for (enum refusal each = REFUSAL_NONE + 1; each < REFUSALS_COUNT; each++) {
+            if (strcmp(failure_of_refusal(each)->code, codes[i]) == 0)
+                count += counters->denials[each];
+        }
+        char labels[LABELS_BYTES_MAX];
+        (void)text_format(labels, sizeof labels, "code=\"%s\"", codes[i]);
+        add_line(text, "http_denied_total", labels, count);
+    }
+}
+
+static void add_security(struct text *text, const struct http_server *server)
+{
+    static const char *const results[HANDSHAKE_RESULTS_COUNT] = {
+        [HANDSHAKE_COMPLETED] = "result=\"completed\"",
+        [HANDSHAKE_FAILED] = "result=\"failed\"",
+        [HANDSHAKE_TIMEOUT] = "result=\"timeout\"",
+        [HANDSHAKE_EVICTED] = "result=\"evicted\"",
+    };
+    const struct http_counters *counters = &server->counters;
+    add_gauge(text, "open", "Whether the node admits requests without a token.",
+              http_is_open(server) ? 1 : 0);
+    add_counter(text, "anonymous_requests_total", "Requests that were admitted without a token.",
+                counters->anonymous_count);
+    add_counter(text, "plain_requests_total", "Requests that were admitted without TLS.",
+                counters->plain_count);
+    add_denials(text, counters);
+    add_head(text, "tls_handshakes_total", "counter", "TLS handshakes of clients, by result.");
+    for (size_t i = 0; i < HANDSHAKE_RESULTS_COUNT; i++) {
+        add_line(text, "tls_handshakes_total", results[i], counters->handshakes[i]);
+    }
+    add_counter(text, "tls_bad_records_total",
+                "Connections of clients closed for a bad TLS record.", counters->bad_records_count);
+    if (server->options.credentials == NULL) return;
+    const struct credentials_status *status = credentials_status(server->options.credentials);
+    add_gauge(text, "reload_failed", "Whether the secret file or a TLS file cannot be used.",
+              status->is_reload_failing ? 1 : 0);
+    if (status->expiry_s == 0) return;
+    add_gauge(text, "certificate_expiry_timestamp_seconds", "When the chain of --tls-cert expires.",
+              (uint64_t)status->expiry_s);
 }
 
 static void add_http(struct text *text, const struct http_server *server)
@@ -628,6 +679,7 @@ void metrics_serve(struct exchange *exchange)
     add_transport(&text, pump_get_metrics(server->pump));
     add_faults(&text, server);
     add_http(&text, server);
+    add_security(&text, server);
     add_scans(&text, &server->counters);
     add_process(&text, server);
     respond_built(exchange, 200, "text/plain; version=0.0.4; charset=utf-8", &text);

@@ -127,6 +127,23 @@ static void put_faults(json_t *root, const struct http_server *server)
     json_put_bool(faults, "full_disk", node_is_disk_full(server->node));
 }
 
+static void put_security(json_t *root, const struct http_server *server)
+{
+    json_t *security = json_put_object(root, "security");
+    json_put_bool(security, "open", http_is_open(server));
+    json_t *ids = json_put_array(security, "secrets");
+    if (server->options.credentials == NULL) return;
+    const struct credentials_status *status = credentials_status(server->options.credentials);
+    const struct secrets *secrets = &status->secrets;
+    for (uint32_t i = 0; i < secrets->count; i++) {
+        int rc = json_array_append_new(ids, json_string(secrets->all[i].id));
+        TL_ASSERT(rc == 0);
+    }
+    json_put_string(security, "uses", secrets->is_open_first ? "open" : secrets->all[0].id);
+    json_put_u64(security, "outdated_connections", pump_count_outdated(server->pump));
+    json_put_bool(security, "reload_failed", status->is_reload_failing);
+}
+
 void status_serve(struct exchange *exchange)
 {
     if (!exchange_take_get(exchange, NULL, 0)) return;
@@ -153,6 +170,7 @@ void status_serve(struct exchange *exchange)
     describe_queues(server, &node, root, "queues");
     put_disk(root, server, &node);
     put_maintenance(root, server, &node);
+    put_security(root, server);
     if (server->options.has_fault_injection) put_faults(root, server);
     json_put_tentative(root, server, &node);
     describe_transfers(server, root);

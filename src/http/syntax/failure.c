@@ -12,7 +12,7 @@ const struct failure *failure_of_refusal(enum refusal refusal)
         REFUSAL_LIST(REFUSAL_ROW)
 #undef REFUSAL_ROW
     };
-    TL_ASSERT(refusal < REFUSALS_COUNT);
+    TL_ASSERT(refusal > REFUSAL_NONE && refusal < REFUSALS_COUNT);
     return &table[refusal];
 }
 
@@ -134,6 +134,8 @@ const char *status_reason(int status)
         return "URI Too Long";
     case 415:
         return "Unsupported Media Type";
+    case 421:
+        return "Misdirected Request";
     case 429:
         return "Too Many Requests";
     case 500:

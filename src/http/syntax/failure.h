@@ -20,6 +20,41 @@ struct failure {
 /* Requests that the HTTP layer refuses without the node. X(name, status, code, message) */
 #define REFUSAL_LIST(X)                                                                            \
     X(REFUSAL_ROUTE, 404, "no_route", "no resource has this path")                                 \
+    X(REFUSAL_NO_TLS, 400, "bad_request", "this node has no TLS; use http://")                     \
+    X(REFUSAL_TLS_REQUIRED, 403, "tls_required",                                                   \
+      "this node accepts requests only over TLS; use https://")                                    \
+    X(REFUSAL_NO_TOKEN, 401, "unauthenticated",                                                    \
+      "the request needs the header `Authorization: Bearer TOKEN`")                                \
+    X(REFUSAL_CREDENTIAL, 401, "unauthenticated",                                                  \
+      "a request must have one Authorization header, with the scheme Bearer")                      \
+    X(REFUSAL_UNKNOWN_TOKEN, 401, "unauthenticated", "the token is unknown, or has been removed")  \
+    X(REFUSAL_UNKNOWN_CERTIFICATE, 401, "unauthenticated",                                         \
+      "no certificate token has the name in the client's certificate")                             \
+    X(REFUSAL_TOKENS_STARTING, 503, "starting",                                                    \
+      "this node is starting, and does not know the present tokens yet")                           \
+    X(REFUSAL_ADMIN_RIGHT, 403, "forbidden", "this request needs a token with the right admin")    \
+    X(REFUSAL_READ_RIGHT, 403, "forbidden", "the token may not read this key")                     \
+    X(REFUSAL_WRITE_RIGHT, 403, "forbidden", "the token may not write this key")                   \
+    X(REFUSAL_RANGE_RIGHT, 403, "forbidden",                                                       \
+      "the range must lie within one prefix that the token may read")                              \
+    X(REFUSAL_TXN_RIGHT, 403, "forbidden",                                                         \
+      "the token needs rights for the conditions and both branches of the transaction")            \
+    X(REFUSAL_NO_SECRET, 403, "forbidden",                                                         \
+      "this node has no --secret-file, so it does not manage tokens")                              \
+    X(REFUSAL_FOREIGN_ORIGIN, 403, "foreign_origin",                                               \
+      "a web page of another origin may not send this request")                                    \
+    X(REFUSAL_UNKNOWN_HOST, 421, "unknown_host",                                                   \
+      "the Host header is not a name of this node; add the name to --alias")                       \
+    X(REFUSAL_TOKEN_NAME, 400, "bad_request",                                                      \
+      "a token name must have 1 to 64 of the characters A-Za-z0-9._:@- and not be root")           \
+    X(REFUSAL_TOKEN_BODY, 400, "bad_request",                                                      \
+      "the body must be a JSON object with name, and optionally read and write (together at "      \
+      "most 32 prefixes of at most 480 bytes), admin and certificate (true or false)")             \
+    X(REFUSAL_TOKEN_EXISTS, 409, "token_exists", "a token with this name exists")                  \
+    X(REFUSAL_TOKENS_FULL, 409, "too_many_tokens",                                                 \
+      "the cluster has 1,000 tokens; remove one first")                                            \
+    X(REFUSAL_NO_SUCH_TOKEN, 404, "not_found", "no token has this name")                           \
+    X(REFUSAL_RESTORE_TOKEN, 400, "bad_request", "the body must be the value of a token's row")    \
     X(REFUSAL_HEAD_LINE, 400, "bad_request",                                                       \
       "each header line must end with CR LF, and must not continue the previous line")             \
     X(REFUSAL_HEAD_LENGTH, 400, "bad_request",                                                     \
@@ -114,6 +149,7 @@ struct failure {
     X(REFUSAL_LINKS, 409, "too_many_links", "too many links are broken: fix one first")
 
 enum refusal {
+    REFUSAL_NONE, /* the request is not refused; this value has no failure */
 #define REFUSAL_ENUM(name, status, code, message) name,
     REFUSAL_LIST(REFUSAL_ENUM)
 #undef REFUSAL_ENUM

@@ -348,6 +348,7 @@ struct node_peer {
     bool is_refusing;           /* it has refused connections since: its process has ended */
     bool is_gone;               /* as last logged */
     uint64_t placement_epoch;   /* of the placement that it has applied, as last reported */
+    uint64_t group_0_revision;  /* that it has applied, as last reported; not of self */
     uint64_t tentative_count; /* writes that it has still to send, as last reported; not of self */
     uint64_t reached;         /* the tablets whose leader it reaches, as last reported */
     uint64_t damaged;         /* the groups whose table is damaged there, as last reported */

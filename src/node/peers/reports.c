@@ -313,6 +313,8 @@ void node_reports_step(struct node *node)
         bool has_tables = (peer->features[PEER_CLASS_RAFT] & HELLO_FEATURE_BACKUP) != 0;
         report.damaged = has_tables ? damaged : 0;
         report.reusing = has_tables ? node_space_now(node)->reusing : 0;
+        bool has_tokens = (peer->features[PEER_CLASS_RAFT] & HELLO_FEATURE_SECURITY) != 0;
+        report.group_0_revision = has_tokens ? node->groups[0]->state.group.revision : 0;
         /* A lost report is not sent again, because the next one replaces it. */
         (void)node->io.send_urgent(node->io.context, peer->id, report_encode(&report));
     }
@@ -327,6 +329,7 @@ enum tl_err node_on_report(struct node *node, struct node_peer *peer, struct byt
     if (report.placement_epoch != peer->placement_epoch) node_changes_wake(node);
     peer->placement_epoch = report.placement_epoch;
     peer->tentative_count = report.tentative_count;
+    peer->group_0_revision = report.group_0_revision;
     peer->reached = report.reached;
     peer->damaged = report.damaged;
     peer->space.reusing = report.reusing;

@@ -323,6 +323,12 @@ void pump_wake(struct pump *pump)
     fake.wakes_count++;
 }
 
+uint32_t pump_count_outdated(const struct pump *pump)
+{
+    (void)pump;
+    return 0;
+}
+
 const struct pump_metrics *pump_get_metrics(const struct pump *pump)
 {
     (void)pump;

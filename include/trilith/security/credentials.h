@@ -1,0 +1,87 @@
+/* credentials.h - the secrets and certificates of a node.
+ *
+ * Role:       Reads the files of --secret-file and --tls-*, and creates the node's TLS sessions.
+ *             Peers use TLS 1.3 with a pre-shared key and a key exchange (RFC 8446 2.2). Clients
+ *             get a certificate that the first secret has signed, or the one of --tls-cert.
+ * Thread:     one thread for each object.
+ * Blocking:   credentials_open() and credentials_reload() read small files.
+ * Errors:     TL_ERR_INVALID, with the file and the reason in *out_fault.
+ */
+
+#ifndef TL_CREDENTIALS_H
+#define TL_CREDENTIALS_H
+
+#include "trilith/base/error.h"
+#include "trilith/security/secret.h"
+#include "trilith/security/tls.h"
+
+#define CREDENTIALS_NAME_BYTES 65u /* the common name of a client certificate, and a NUL */
+#define CREDENTIALS_HOSTS_MAX 32u
+#define CREDENTIALS_PEM_BYTES_MAX (512u * 1024u)
+#define SHA256_BYTES 32u
+
+struct credentials;
+
+/* All texts are borrowed until credentials_close(). */
+struct credentials_options {
+    const char *secret_file;
+    const char *certificate_file; /* NULL: the node signs its own certificate */
+    const char *key_file;         /* NULL unless there is a certificate_file */
+    const char *client_ca_file;   /* NULL: clients are not asked for certificates */
+    /* The names and IP addresses in the node's own certificate, besides those of loopback. */
+    const char *hosts[CREDENTIALS_HOSTS_MAX];
+    uint32_t hosts_count;
+};
+
+TL_MUST_CHECK enum tl_err credentials_open(const struct credentials_options *options,
+                                           struct credentials **out_credentials,
+                                           struct tl_fault *out_fault);
+/* Accepts NULL. All sessions between peers have been destroyed before. */
+void credentials_close(struct credentials *credentials);
+/* Reads the files again. New sessions use the new content. After an error nothing has changed. */
+TL_MUST_CHECK enum tl_err credentials_reload(struct credentials *credentials,
+                                             struct tl_fault *out_fault);
+
+struct credentials_status {
+    struct secrets secrets;
+    uint64_t generation;    /* rises by one with each change of the files' content; at least 1 */
+    bool is_reload_failing; /* the last credentials_reload() has failed */
+    int64_t expiry_s;       /* the Unix time at which the chain of --tls-cert expires; 0: none */
+};
+/* The result is borrowed, and changes in credentials_reload(). */
+const struct credentials_status *credentials_status(const struct credentials *credentials);
+
+/* ---- peers ---- */
+
+/* Returns a session with the first secret, or NULL if the first line is `open`. */
+struct tls *credentials_connect_peer(const struct credentials *credentials);
+/* Returns a session that accepts every secret. */
+struct tls *credentials_accept_peer(const struct credentials *credentials);
+
+enum credentials_line { CREDENTIALS_LINE_FIRST, CREDENTIALS_LINE_LATER, CREDENTIALS_LINE_NONE };
+/* Returns where the secret file now has the line on which a connection between peers depends. `tls`
+ * is an established session, or NULL for a plain connection, which depends on the line `open`. */
+enum credentials_line credentials_line_of(const struct credentials *credentials,
+                                          const struct tls *tls);
+
+/* ---- clients ---- */
+
+/* Returns a session, or NULL if the node has neither a secret nor a certificate. */
+struct tls *credentials_accept_client(const struct credentials *credentials);
+/* Returns the only common name of the client's certificate, if the certificate verifies against the
+ * present client CAs; otherwise "". The text is borrowed from the session. */
+const char *credentials_client_name(const struct credentials *credentials, struct tls *tls);
+/* Returns the trust of a client that accepts the node's present certificate, or NULL if the node
+ * has none. */
+struct tls_trust *credentials_trust_self(const struct credentials *credentials);
+
+/* ---- tokens ---- */
+
+/* Returns whether the text is the root token of any secret, in constant time. */
+bool credentials_is_root(const struct credentials *credentials, struct bytes token);
+/* Computes the SHA-256 of the concatenated parts. */
+void sha256(const struct bytes *parts, size_t parts_count, uint8_t out_digest[SHA256_BYTES]);
+/* Compares two digests in constant time. */
+bool sha256_equal(const uint8_t a[SHA256_BYTES], const uint8_t b[SHA256_BYTES]);
+
+#endif

@@ -1,0 +1,69 @@
+/* tls.h - TLS sessions that turn bytes into bytes.
+ *
+ * Role:       A session does no I/O. Its owner feeds it the bytes from a socket, and sends the
+ *             bytes that the session has produced. So TLS lies below every protocol, and works with
+ *             any event loop. credentials.h creates the sessions of a node.
+ * Thread:     any, but one thread for each session.
+ * Errors:     a failure is final: tls_state() stays TLS_FAILED, and the output may have an alert.
+ *
+ *   socket --> tls_feed() --> tls_handshake(), then tls_read() --> plaintext
+ *   socket <-- tls_take_output() <-- tls_handshake(), then tls_write() <-- plaintext
+ */
+
+#ifndef TL_TLS_H
+#define TL_TLS_H
+
+#include "trilith/base/buf.h"
+
+#define TLS_FIRST_BYTE 0x16u           /* a handshake record begins with it (RFC 8446 5.1) */
+#define TLS_RECORD_BYTES (16u * 1024u) /* the most plaintext in a record */
+
+struct tls;
+
+enum tls_state {
+    TLS_HANDSHAKING,
+    TLS_ESTABLISHED,
+    TLS_ENDED, /* the other side has sent close_notify; this side may still write */
+    TLS_FAILED,
+};
+
+void tls_destroy(struct tls *tls); /* accepts NULL */
+enum tls_state tls_state(const struct tls *tls);
+/* Returns a short static text that says why the session has failed. */
+const char *tls_failure(const struct tls *tls);
+
+/* Copies received bytes into the session. */
+void tls_feed(struct tls *tls, struct bytes received);
+/* Continues the handshake with the bytes that were fed. The connecting side also calls this
+ * function once at the beginning. A step may take several hundred microseconds. */
+enum tls_state tls_handshake(struct tls *tls);
+
+/* Returns whether tls_read() may return more bytes. Such bytes wake no poll, so the owner reads
+ * until this function returns false. */
+bool tls_has_input(const struct tls *tls);
+/* Decrypts at most `capacity` bytes, which is not 0, and returns their number. The bytes that were
+ * fed yield at most TLS_RECORD_BYTES more than their own number. */
+size_t tls_read(struct tls *tls, uint8_t *out_bytes, size_t capacity);
+
+/* Encrypts all parts, after the handshake. Small parts share a record. Returns false if the session
+ * has failed. */
+bool tls_write(struct tls *tls, const struct bytes *parts, size_t parts_count);
+/* Adds close_notify to the output, after the handshake. Nothing may be written afterwards. */
+void tls_end(struct tls *tls);
+/* Returns the bytes to be sent, which the caller releases, or NULL if there are none. */
+struct buf *tls_take_output(struct tls *tls);
+
+/* ---- the client of an HTTP port ---- */
+
+/* The certificates that a client trusts. */
+struct tls_trust;
+
+/* `pem` has certificates of CAs, or the server's own certificate; NULL stands for the CAs of the
+ * system. Returns NULL if the text has no certificate. */
+struct tls_trust *tls_trust_create(const char *pem);
+void tls_trust_destroy(struct tls_trust *trust); /* accepts NULL; sessions may live longer */
+/* Returns a session that verifies the server's certificate, and that the certificate is for `host`,
+ * a name or an IP address. With a NULL host any name is accepted. */
+struct tls *tls_connect(struct tls_trust *trust, const char *host);
+
+#endif

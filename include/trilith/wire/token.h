@@ -1,0 +1,54 @@
+/* token.h - stored tokens, and the rights that they grant.
+ *
+ * Role:       Encodes the rows token/NAME of group 0 (src/wire/FORMAT.md 13), and decides
+ *             whether a token may use a key or a range. A row has only the SHA-256 of the token's
+ *             text, which is random and therefore needs no slow hash.
+ * Thread:     pure.
+ * Ownership:  a decoded token borrows from its row.
+ */
+
+#ifndef TL_TOKEN_H
+#define TL_TOKEN_H
+
+#include "trilith/wire/txn.h"
+
+#define TOKEN_KEY_PREFIX "token/"
+#define TOKEN_NAME_BYTES_MAX 64u
+#define TOKEN_DIGEST_BYTES 32u
+#define TOKEN_GRANTS_MAX 32u
+#define TOKENS_MAX 1000u
+
+/* These numbers are stored, and must not change. RIGHT_WRITE includes RIGHT_READ, because the
+ * result of a write reveals the value. */
+enum right { RIGHT_READ = 1, RIGHT_WRITE = 2 };
+
+struct grant {
+    enum right right;
+    struct bytes prefix; /* at most KEY_BYTES_MAX bytes; empty: all keys */
+};
+
+struct token {
+    bool is_admin;       /* the token has every right */
+    bool is_certificate; /* the token has no text, and belongs to a client certificate */
+    uint8_t digest[TOKEN_DIGEST_BYTES]; /* zeros if is_certificate */
+    uint32_t grants_count;
+    struct grant grants[TOKEN_GRANTS_MAX];
+};
+
+/* Returns whether the name has 1 to TOKEN_NAME_BYTES_MAX of the characters A-Za-z0-9._:@- */
+bool token_name_is_valid(struct bytes name);
+
+/* Returns the value of the token's row in a new buf. */
+struct buf *token_encode(const struct token *token);
+/* Decodes a value. Is safe for any bytes: returns TL_OK or TL_ERR_INVALID. */
+TL_MUST_CHECK enum tl_err token_decode(struct bytes value, struct token *out_token);
+
+bool token_allows_key(const struct token *token, enum right right, struct bytes key);
+/* Returns whether the token may read the keys of all conditions, and execute both branches. */
+bool token_allows_txn(const struct token *token, const struct txn *txn);
+/* Returns whether one grant covers all keys that have the prefix and lie in [start, end). An empty
+ * `end` is no bound. The result depends only on the bounds, never on the keys that exist. */
+bool token_allows_range(const struct token *token, enum right right, struct bytes prefix,
+                        struct bytes start, struct bytes end);
+
+#endif

@@ -1,0 +1,313 @@
+/* tokens.c - /v1/tokens: creates, lists and removes tokens, and restores those of a backup.
+ *
+ * A change is a write of group 0. Each member acts on the change when it has applied it, so the
+ * response waits for the reports of all members, and names those that are late.
+ */
+
+#include "admin.h"
+
+#include <jansson.h>
+
+#define MEMBERS_WAIT_NS 2000000000ull
+
+struct token_change {
+    char key[sizeof TOKEN_KEY_PREFIX + TOKEN_NAME_BYTES_MAX];
+    const char *name;            /* the end of `key` */
+    char text[TOKEN_TEXT_BYTES]; /* the new token; otherwise "" */
+    struct bytes value;          /* the row of a token that is created or restored */
+    uint64_t revision;           /* of group 0 after the change */
+    uint64_t deadline_ns;        /* of the wait for the members */
+};
+
+/* Responds with an error and returns false if the name is invalid. */
+static bool begin_change(struct exchange *exchange, struct bytes name)
+{
+    if (!token_name_is_valid(name) || text_is(name, TOKEN_ROOT_NAME)) {
+        respond_refusal(exchange, REFUSAL_TOKEN_NAME);
+        return false;
+    }
+    struct token_change *change = exchange_alloc(exchange, sizeof *change);
+    *change = (struct token_change){.name = change->key + strlen(TOKEN_KEY_PREFIX)};
+    (void)text_format(change->key, sizeof change->key, TOKEN_KEY_PREFIX "%.*s", (int)name.count,
+                      (const char *)name.data);
+    exchange->token_change = change;
+    exchange->audited_name = change->name;
+    return true;
+}
+
+/* The write is never repeated, because a late copy could undo a later change of the same name. */
+static void write_row(struct exchange *exchange, enum command_type type,
+                      exchange_on_written on_written)
+{
+    struct command command = {
+        .type = type,
+        .condition = type == COMMAND_PUT ? CONDITION_ABSENT : CONDITION_NONE,
+        .key = bytes_of(exchange->token_change->key),
+        .value = exchange->token_change->value,
+    };
+    exchange_write_group_once(exchange, 0, &command, on_written);
+}
+
+/* ---- waiting for the members ---- */
+
+static void await_members(struct exchange *exchange)
+{
+    const struct token_change *change = exchange->token_change;
+    struct node_status status;
+    node_get_status(exchange->server->node, &status);
+    json_t *root = json_object();
+    json_put_string(root, "name", change->name);
+    if (change->text[0] != '\0') json_put_string(root, "token", change->text);
+    json_t *lagging = json_put_array(root, "lagging");
+    for (uint32_t i = 0; i < status.members_count; i++) {
+        if (status.member_group_0_revisions[i] >= change->revision) continue;
+        int rc = json_array_append_new(lagging, json_string(status.members[i].address));
+        TL_ASSERT(rc == 0);
+    }
+    if (json_array_size(lagging) > 0 && http_now_ns() < change->deadline_ns &&
+        exchange->server->state == SERVER_OPEN) {
+        json_decref(root);
+        exchange_sleep(exchange, await_members);
+        return;
+    }
+    respond_document(exchange, exchange->method == METHOD_POST ? 201 : 200, root);
+}
+
+static void on_changed(struct exchange *exchange, enum tl_err err, const struct kv_result *result)
+{
+    if (err != TL_OK) {
+        respond_failure(exchange, failure_of_err(err));
+    } else if (result->status == KV_CONDITION_FAILED) {
+        respond_refusal(exchange, REFUSAL_TOKEN_EXISTS);
+    } else if (result->status == KV_NOT_FOUND) {
+        respond_refusal(exchange, REFUSAL_NO_SUCH_TOKEN);
+    } else {
+        exchange->token_change->revision = result->group_revision;
+        exchange->token_change->deadline_ns = http_now_ns() + MEMBERS_WAIT_NS;
+        await_members(exchange);
+    }
+}
+
+/* Returns true after a successful read of group 0. Otherwise responds with an error. */
+static bool has_tokens(struct exchange *exchange, enum tl_err err)
+{
+    exchange->has_position = false;
+    if (err == TL_OK && !token_cache_refresh(exchange->server)) err = TL_ERR_STARTING;
+    if (err != TL_OK) respond_failure(exchange, failure_of_err(err));
+    return err == TL_OK;
+}
+
+static void read_tokens(struct exchange *exchange, exchange_on_view on_view)
+{
+    exchange->group = 0;
+    exchange->options.consistency = NODE_LINEARIZABLE;
+    exchange_view(exchange, on_view);
+}
+
+/* ---- POST /v1/tokens ---- */
+
+static struct bytes bytes_of_json(const json_t *string)
+{
+    return bytes_make(json_string_value(string), json_string_length(string));
+}
+
+static bool take_grants(const json_t *prefixes, enum right right, struct token *token)
+{
+    for (size_t i = 0; i < json_array_size(prefixes); i++) {
+        const json_t *prefix = json_array_get(prefixes, i);
+        if (!json_is_string(prefix) || json_string_length(prefix) > KEY_BYTES_MAX ||
+            token->grants_count == TOKEN_GRANTS_MAX) {
+            return false;
+        }
+        token->grants[token->grants_count++] = (struct grant){right, bytes_of_json(prefix)};
+    }
+    return prefixes == NULL || json_is_array(prefixes);
+}
+
+static bool take_flag(const json_t *flag, bool *out_is_set)
+{
+    *out_is_set = json_is_true(flag);
+    return flag == NULL || json_is_boolean(flag);
+}
+
+/* The token borrows from `root`. */
+static bool parse_token(const json_t *root, struct token *out_token)
+{
+    enum { NAME, READ, WRITE, ADMIN, CERTIFICATE, FIELDS_COUNT };
+    static const char *const names[FIELDS_COUNT] = {"name", "read", "write", "admin",
+                                                    "certificate"};
+    const json_t *fields[FIELDS_COUNT];
+    size_t known_count = 0;
+    for (size_t i = 0; i < FIELDS_COUNT; i++) {
+        fields[i] = json_object_get(root, names[i]);
+        known_count += fields[i] != NULL;
+    }
+    *out_token = (struct token){.grants_count = 0};
+    return known_count == json_object_size(root) && json_is_string(fields[NAME]) &&
+           take_grants(fields[READ], RIGHT_READ, out_token) &&
+           take_grants(fields[WRITE], RIGHT_WRITE, out_token) &&
+           take_flag(fields[ADMIN], &out_token->is_admin) &&
+           take_flag(fields[CERTIFICATE], &out_token->is_certificate);
+}
+
+/* Concurrent requests may together exceed TOKENS_MAX, which does no harm. */
+static void on_read_for_create(struct exchange *exchange, enum tl_err err,
+                               struct view_reader *reader)
+{
+    (void)reader;
+    if (!has_tokens(exchange, err)) return;
+    if (exchange->server->tokens.count >= TOKENS_MAX) {
+        respond_refusal(exchange, REFUSAL_TOKENS_FULL);
+    } else {
+        write_row(exchange, COMMAND_PUT, on_changed);
+    }
+}
+
+static void create(struct exchange *exchange, struct token *token)
+{
+    struct token_change *change = exchange->token_change;
+    if (!token->is_certificate) {
+        bool is_generated = secret_generate_token(change->text);
+        TL_ASSERT(is_generated); /* TLS needs the same random numbers */
+        const struct bytes text = bytes_of(change->text);
+        sha256(&text, 1, token->digest);
+    }
+    struct buf *value = token_encode(token);
+    change->value = respond_copy(exchange, buf_bytes(value));
+    buf_release(value);
+    read_tokens(exchange, on_read_for_create);
+}
+
+static void serve_create(struct exchange *exchange)
+{
+    if (!exchange_take_query(exchange, NULL, 0)) return;
+    json_t *root = json_parse(exchange->request.body);
+    struct token token;
+    if (!parse_token(root, &token)) {
+        respond_refusal(exchange, REFUSAL_TOKEN_BODY);
+    } else if (begin_change(exchange, bytes_of_json(json_object_get(root, "name")))) {
+        create(exchange, &token);
+    }
+    json_decref(root);
+}
+
+/* ---- GET /v1/tokens ---- */
+
+static void add_prefixes(struct text *text, const struct token *token, enum right right)
+{
+    const char *separator = "\"";
+    for (uint32_t i = 0; i < token->grants_count; i++) {
+        if (token->grants[i].right != right) continue;
+        text_add_string(text, separator);
+        text_add_json(text, token->grants[i].prefix);
+        text_add_string(text, "\"");
+        separator = ",\"";
+    }
+}
+
+static void serve_list(struct exchange *exchange)
+{
+    if (!exchange_take_query(exchange, NULL, 0) || !has_tokens(exchange, TL_OK)) return;
+    const struct token_cache *cache = &exchange->server->tokens;
+    struct text text = respond_make_text(exchange, HTTP_SMALL_BYTES);
+    text_add_string(&text, "{\"tokens\":[");
+    for (uint32_t i = 0; i < cache->count; i++) {
+        const struct stored_token *stored = cache->slots[i].stored;
+        text_printf(&text, "%s{\"name\":\"%s\",\"read\":[", i > 0 ? "," : "", stored->name);
+        add_prefixes(&text, &stored->token, RIGHT_READ);
+        text_add_string(&text, "],\"write\":[");
+        add_prefixes(&text, &stored->token, RIGHT_WRITE);
+        text_printf(&text, "],\"admin\":%s,\"certificate\":%s}",
+                    stored->token.is_admin ? "true" : "false",
+                    stored->token.is_certificate ? "true" : "false");
+    }
+    text_add_string(&text, "]}");
+    respond_json(exchange, 200, &text);
+}
+
+void tokens_serve(struct exchange *exchange)
+{
+    if (exchange->method == METHOD_POST) {
+        serve_create(exchange);
+    } else if (exchange->method == METHOD_GET || exchange->method == METHOD_HEAD) {
+        serve_list(exchange);
+    } else {
+        respond_method(exchange, "GET, HEAD, POST");
+    }
+}
+
+/* ---- DELETE /v1/tokens/NAME ---- */
+
+void token_serve(struct exchange *exchange)
+{
+    if (exchange->method != METHOD_DELETE) {
+        respond_method(exchange, "DELETE");
+        return;
+    }
+    if (!exchange_take_query(exchange, NULL, 0)) return;
+    (void)exchange_take_key(exchange, TOKENS_PREFIX); /* after an error the name is empty */
+    if (begin_change(exchange, exchange->key)) write_row(exchange, COMMAND_DELETE, on_changed);
+}
+
+/* ---- POST /v1/restore/token ---- */
+
+static void respond_restored(struct exchange *exchange, bool is_stored)
+{
+    json_t *root = json_object();
+    json_put_bool(root, "stored", is_stored);
+    respond_document(exchange, 200, root);
+}
+
+static void on_restored(struct exchange *exchange, enum tl_err err, const struct kv_result *result)
+{
+    if (err != TL_OK) {
+        respond_failure(exchange, failure_of_err(err));
+    } else {
+        respond_restored(exchange, result->status == KV_CREATED);
+    }
+}
+
+/* A token of the new cluster stays, because the restore itself may be using it. */
+static void on_read_for_restore(struct exchange *exchange, enum tl_err err,
+                                struct view_reader *reader)
+{
+    (void)reader;
+    if (!has_tokens(exchange, err)) return;
+    const struct token_change *change = exchange->token_change;
+    const struct stored_token *present =
+        token_cache_find_name(&exchange->server->tokens, bytes_of(change->name));
+    if (node_get_restore(exchange->server->node)->stage != RESTORE_RUNNING) {
+        respond_refusal(exchange, REFUSAL_NO_RESTORE);
+    } else if (present != NULL) {
+        respond_restored(
+            exchange, bytes_equal(change->value, bytes_make(present->value, present->value_bytes)));
+    } else {
+        write_row(exchange, COMMAND_PUT, on_restored);
+    }
+}
+
+static bool is_restorable(struct bytes value)
+{
+    struct token token;
+    if (token_decode(value, &token) != TL_OK) return false;
+    for (uint32_t i = 0; i < token.grants_count; i++) {
+        if (!utf8_is_valid(token.grants[i].prefix)) return false; /* it could not be listed */
+    }
+    return true;
+}
+
+void restore_token_serve(struct exchange *exchange)
+{
+    struct query_param name = {.name = "name"};
+    if (exchange->method != METHOD_POST) {
+        respond_method(exchange, "POST");
+        return;
+    }
+    if (!exchange_take_query(exchange, &name, 1) || !begin_change(exchange, name.value)) return;
+    if (!is_restorable(exchange->request.body)) {
+        respond_refusal(exchange, REFUSAL_RESTORE_TOKEN);
+        return;
+    }
+    exchange->token_change->value = exchange->request.body;
+    read_tokens(exchange, on_read_for_restore);
+}

@@ -1,0 +1,160 @@
+/* access.c - identifies the caller of a request, and checks the caller's rights to keys. */
+
+#include "exchange.h"
+
+#define SCHEME "Bearer "
+#define AUDIT_PATH_BYTES 200u
+
+bool http_is_open(const struct http_server *server)
+{
+    const struct credentials *credentials = server->options.credentials;
+    return credentials == NULL || credentials_status(credentials)->secrets.has_open;
+}
+
+/* ---- authentication ---- */
+
+static bool has_stored_tokens(struct http_server *server)
+{
+    return server->tokens.state != TOKENS_WAITING && token_cache_refresh(server);
+}
+
+static enum refusal identify_bearer(struct http_server *server, struct bytes authorization,
+                                    struct stored_token **out_token)
+{
+    struct bytes value = text_trim(authorization);
+    size_t scheme_bytes = TL_MIN(value.count, strlen(SCHEME));
+    if (!text_is_nocase(bytes_make(value.data, scheme_bytes), SCHEME)) return REFUSAL_CREDENTIAL;
+    struct bytes text = text_trim(bytes_skip(value, scheme_bytes));
+    if (text.count != TOKEN_TEXT_BYTES - 1) return REFUSAL_UNKNOWN_TOKEN;
+    if (credentials_is_root(server->options.credentials, text)) {
+        *out_token = server->tokens.root;
+        return REFUSAL_NONE;
+    }
+    if (!has_stored_tokens(server)) return REFUSAL_TOKENS_STARTING;
+    *out_token = token_cache_find_text(&server->tokens, text);
+    return *out_token != NULL ? REFUSAL_NONE : REFUSAL_UNKNOWN_TOKEN;
+}
+
+/* A certificate stands only for a token that was created for one. */
+static enum refusal identify_certificate(struct http_server *server, struct tls *tls,
+                                         struct stored_token **out_token)
+{
+    const char *name = credentials_client_name(server->options.credentials, tls);
+    if (name[0] == '\0') return REFUSAL_NO_TOKEN;
+    if (!has_stored_tokens(server)) return REFUSAL_TOKENS_STARTING;
+    struct stored_token *stored = token_cache_find_name(&server->tokens, bytes_of(name));
+    if (stored == NULL || !stored->token.is_certificate) return REFUSAL_UNKNOWN_CERTIFICATE;
+    *out_token = stored;
+    return REFUSAL_NONE;
+}
+
+enum refusal access_identify(struct http_server *server, const struct claim *claim,
+                             struct stored_token **out_token)
+{
+    *out_token = NULL;
+    if (server->options.credentials == NULL) return REFUSAL_NONE;
+    bool is_open = http_is_open(server);
+    if (claim->tls == NULL && !is_open && !server->options.allows_plain_http) {
+        return REFUSAL_TLS_REQUIRED;
+    }
+    if (claim->authorizations_count > 1) return REFUSAL_CREDENTIAL;
+    if (claim->authorizations_count == 1) {
+        return identify_bearer(server, claim->authorization, out_token);
+    }
+    enum refusal refusal =
+        claim->tls != NULL ? identify_certificate(server, claim->tls, out_token) : REFUSAL_NO_TOKEN;
+    return is_open && refusal == REFUSAL_NO_TOKEN ? REFUSAL_NONE : refusal;
+}
+
+/* ---- refusals ---- */
+
+void respond_denial(struct exchange *exchange, enum refusal refusal)
+{
+    const struct failure *failure = failure_of_refusal(refusal);
+    exchange->server->counters.denials[refusal]++;
+    exchange->is_position_hidden = true;
+    if (failure->status == 401) respond_header(exchange, "WWW-Authenticate", bytes_of("Bearer"));
+    respond_failure(exchange, failure);
+}
+
+/* ---- rights ---- */
+
+/* Returns the rights of the caller. A caller without a token has come to an open node. */
+static const struct token *rights_of(const struct exchange *exchange)
+{
+    TL_ASSERT(exchange->is_admitted);
+    const struct stored_token *caller = exchange->caller;
+    return caller != NULL ? &caller->token : &exchange->server->tokens.root->token;
+}
+
+static bool conclude(struct exchange *exchange, bool is_allowed, enum refusal refusal)
+{
+    exchange->is_authorized = is_allowed;
+    if (!is_allowed) respond_denial(exchange, refusal);
+    return is_allowed;
+}
+
+bool exchange_authorize_key(struct exchange *exchange, enum right right)
+{
+    return conclude(exchange, token_allows_key(rights_of(exchange), right, exchange->key),
+                    right == RIGHT_READ ? REFUSAL_READ_RIGHT : REFUSAL_WRITE_RIGHT);
+}
+
+bool exchange_authorize_range(struct exchange *exchange, const struct scan_range *range)
+{
+    bool is_allowed = token_allows_range(rights_of(exchange), RIGHT_READ, range->prefix,
+                                         range->start, range->end);
+    return conclude(exchange, is_allowed, REFUSAL_RANGE_RIGHT);
+}
+
+bool exchange_authorize_txn(struct exchange *exchange, const struct txn *txn)
+{
+    return conclude(exchange, token_allows_txn(rights_of(exchange), txn), REFUSAL_TXN_RIGHT);
+}
+
+/* The hash is a cryptographic one, so that a client cannot construct a collision with the key of
+ * another token. */
+struct hash128 exchange_hash_idempotency_key(const struct exchange *exchange, struct bytes key)
+{
+    if (exchange->caller == NULL) return hash_bytes(key);
+    const char *name = exchange->caller->name;
+    const struct bytes parts[] = {bytes_make(name, strlen(name) + 1), key};
+    uint8_t digest[SHA256_BYTES];
+    sha256(parts, TL_COUNT_OF(parts), digest);
+    return (struct hash128){.low = get_u64(digest), .high = get_u64(digest + sizeof(uint64_t))};
+}
+
+/* ---- the audit log ---- */
+
+/* Copies the beginning of a client's text, without characters that could forge a log line. The
+ * copy ends where a token begins, which a user may have sent in place of its name. */
+static void copy_for_log(struct bytes text, char out_text[AUDIT_PATH_BYTES])
+{
+    size_t count = TL_MIN(text.count, AUDIT_PATH_BYTES - 1);
+    for (size_t i = 0; i < count; i++) {
+        uint8_t byte = text.data[i];
+        out_text[i] = (char)(byte > ' ' && byte < 0x7f && byte != '"' ? byte : '?');
+    }
+    out_text[count] = '\0';
+    char *token = strstr(out_text, TOKEN_TEXT_PREFIX);
+    if (token != NULL) token[strlen(TOKEN_TEXT_PREFIX)] = '\0';
+}
+
+void exchange_audit(struct exchange *exchange, int status)
+{
+    if (!exchange->is_audited) return;
+    exchange->is_audited = false;
+    char method[AUDIT_PATH_BYTES];
+    char path[AUDIT_PATH_BYTES];
+    char target[AUDIT_PATH_BYTES + 8] = "";
+    copy_for_log(exchange->request.method, method);
+    copy_for_log(exchange->path, path);
+    if (exchange->audited_name != NULL) {
+        char name[AUDIT_PATH_BYTES];
+        copy_for_log(bytes_of(exchange->audited_name), name);
+        (void)text_format(target, sizeof target, " target=%s", name);
+    }
+    log_event(LOG_LEVEL_INFO, "audit", "name=%s method=%s path=%s status=%d%s",
+              exchange->caller != NULL ? exchange->caller->name : "(anonymous)", method, path,
+              status, target);
+}

@@ -1,0 +1,120 @@
+/* tls.c - TLS below the HTTP parser: handshakes, and the decryption of input.
+ *
+ * The first byte of a connection decides whether it uses TLS. Bytes from the socket arrive in the
+ * free space of h2o's buffer, as they do without TLS. The session copies them, and its plaintext
+ * takes their place. h2o sees nothing of a connection until its handshake is complete.
+ */
+
+#include "protocol.h"
+
+static void end_handshake(struct connection *connection)
+{
+    admission_remove(&connection->server->http1->handshakes, &connection->handshake);
+    h2o_timeout_unlink(&connection->handshake_timeout);
+}
+
+static void fail_handshake(struct connection *connection, enum handshake_result result)
+{
+    connection->server->counters.handshakes[result]++;
+    end_handshake(connection);
+    http_connection_drop(connection);
+}
+
+static void on_handshake_timeout(h2o_timeout_entry_t *entry)
+{
+    fail_handshake(TL_CONTAINER_OF(entry, struct connection, handshake_timeout), HANDSHAKE_TIMEOUT);
+}
+
+bool http_tls_begin(struct connection *connection)
+{
+    struct http_server *server = connection->server;
+    struct http1 *http1 = server->http1;
+    const struct credentials *credentials = server->options.credentials;
+    connection->tls = credentials != NULL ? credentials_accept_client(credentials) : NULL;
+    if (connection->tls == NULL) {
+        server->counters.handshakes[HANDSHAKE_FAILED]++;
+        return false;
+    }
+    if (http1->handshakes.count == HTTP_HANDSHAKES_MAX) {
+        struct admission_entry *victim = admission_choose_victim(&http1->handshakes);
+        fail_handshake(TL_CONTAINER_OF(victim, struct connection, handshake), HANDSHAKE_EVICTED);
+    }
+    admission_add(&http1->handshakes, &connection->handshake, &connection->tcp);
+    connection->handshake_timeout = (h2o_timeout_entry_t){.cb = on_handshake_timeout};
+    h2o_timeout_link(server->loop, &http1->handshake_timeout, &connection->handshake_timeout);
+    return true;
+}
+
+/* Returns whether the handshake is complete. May close the connection. */
+static bool continue_handshake(struct connection *connection)
+{
+    struct http_server *server = connection->server;
+    enum tls_state state = admission_handshake(&server->http1->handshakes, connection->tls);
+    /* The kernel's buffer takes every flight of a handshake, unless the client misbehaves. */
+    if (!http_tls_send_now(connection) || state == TLS_FAILED) {
+        fail_handshake(connection, HANDSHAKE_FAILED);
+        return false;
+    }
+    if (state == TLS_HANDSHAKING) return false;
+    server->counters.handshakes[HANDSHAKE_COMPLETED]++;
+    end_handshake(connection);
+    return true;
+}
+
+size_t http_tls_continue(struct connection *connection)
+{
+    struct tls *tls = connection->tls;
+    if (tls_state(tls) == TLS_HANDSHAKING && !continue_handshake(connection)) return 0;
+    h2o_buffer_t **input = &connection->socket->input;
+    size_t bytes = 0;
+    while (tls_has_input(tls)) {
+        h2o_iovec_t room = h2o_buffer_reserve(input, H2O_SOCKET_INITIAL_INPUT_BUFFER_SIZE);
+        size_t count = room.base != NULL ? tls_read(tls, (uint8_t *)room.base, room.len) : 0;
+        (*input)->size += count;
+        bytes += count;
+        if (room.base == NULL) break; /* the next read of the socket fails in the same way */
+    }
+    if (tls_state(tls) != TLS_FAILED) return bytes;
+    connection->server->counters.bad_records_count++;
+    http_connection_drop(connection);
+    return 0;
+}
+
+size_t http_tls_receive(struct connection *connection, struct bytes arrived)
+{
+    struct http_server *server = connection->server;
+    tls_feed(connection->tls, arrived);
+    if (tls_state(connection->tls) != TLS_HANDSHAKING ||
+        admission_may_continue(&server->http1->handshakes, &connection->handshake)) {
+        return http_tls_continue(connection);
+    }
+    (void)uv_read_stop((uv_stream_t *)&connection->tcp); /* always succeeds */
+    http_server_stay_awake(server);
+    return 0;
+}
+
+bool http_tls_send_now(struct connection *connection)
+{
+    struct buf *records = tls_take_output(connection->tls);
+    if (records == NULL) return true;
+    const uv_buf_t buffer = uv_buf_init((char *)records->data, records->count);
+    bool is_sent = uv_try_write((uv_stream_t *)&connection->tcp, &buffer, 1) == (int)records->count;
+    buf_release(records);
+    return is_sent;
+}
+
+void http_tls_end(struct connection *connection)
+{
+    if (connection->tls == NULL || connection->records != NULL) return;
+    tls_end(connection->tls);
+    (void)http_tls_send_now(connection); /* the client may have gone */
+}
+
+void http_tls_on_closed(struct connection *connection)
+{
+    if (connection->handshake.listed.is_linked) {
+        connection->server->counters.handshakes[HANDSHAKE_FAILED]++;
+        end_handshake(connection);
+    }
+    tls_destroy(TL_TAKE(&connection->tls));
+}

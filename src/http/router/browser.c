@@ -1,0 +1,105 @@
+/* browser.c - refuses the requests that a hostile web page can make a browser send.
+ *
+ * A page of any origin can send a request to any address, also to loopback. It cannot read the
+ * response, unless it makes its own DNS name resolve to the node (DNS rebinding). Other clients
+ * send neither Sec-Fetch-Site nor Origin.
+ */
+
+#include "router.h"
+
+static bool equal_nocase(struct bytes a, struct bytes b)
+{
+    return a.count == b.count &&
+           (a.count == 0 || strncasecmp((const char *)a.data, (const char *)b.data, a.count) == 0);
+}
+
+/* Returns the host of HOST[:PORT], without the brackets of an IPv6 address. */
+static struct bytes host_of(struct bytes authority)
+{
+    bool has_brackets = authority.count > 0 && authority.data[0] == '[';
+    struct bytes host = bytes_skip(authority, has_brackets ? 1 : 0);
+    const uint8_t *end =
+        host.count > 0 ? memchr(host.data, has_brackets ? ']' : ':', host.count) : NULL;
+    if (end != NULL) host.count = (size_t)(end - host.data);
+    return host;
+}
+
+static bool is_alias(const struct http_server *server, struct bytes host)
+{
+    for (uint32_t i = 0; i < server->options.aliases_count; i++) {
+        if (text_is_nocase(host, server->options.aliases[i])) return true;
+    }
+    return false;
+}
+
+/* ---- other origins ---- */
+
+/* An origin is SCHEME://HOST[:PORT], or "null". */
+static bool is_own_origin(const struct exchange *exchange, struct bytes origin)
+{
+    const uint8_t *scheme_end =
+        origin.count > 0 ? memmem(origin.data, origin.count, "://", 3) : NULL;
+    if (scheme_end == NULL) return false;
+    struct bytes authority = bytes_skip(origin, (size_t)(scheme_end - origin.data) + 3);
+    return equal_nocase(authority, exchange->request.host) ||
+           is_alias(exchange->server, host_of(authority));
+}
+
+bool browser_is_foreign(const struct exchange *exchange)
+{
+    bool has_site = false;
+    bool has_foreign_origin = false;
+    for (size_t i = 0; i < exchange->request.fields_count; i++) {
+        const struct http_field *field = &exchange->request.fields[i];
+        if (text_is(field->name, "sec-fetch-site")) {
+            struct bytes site = text_trim(field->value);
+            if (!text_is(site, "same-origin") && !text_is(site, "none")) return true;
+            has_site = true;
+        } else if (text_is(field->name, "origin")) {
+            has_foreign_origin |= !is_own_origin(exchange, text_trim(field->value));
+        }
+    }
+    return !has_site && has_foreign_origin;
+}
+
+/* ---- DNS rebinding ---- */
+
+/* Returns whether the host cannot be a name in the public DNS. */
+static bool is_private(struct bytes host)
+{
+    static const char *const suffixes[] = {".localhost", ".local", ".internal", ".svc"};
+    bool has_dot = false;
+    bool is_ipv4 = true;
+    for (size_t i = 0; i < host.count; i++) {
+        uint8_t byte = host.data[i];
+        if (byte == ':') return true; /* IPv6 */
+        has_dot |= byte == '.';
+        is_ipv4 &= byte == '.' || (byte >= '0' && byte <= '9');
+    }
+    if (!has_dot || is_ipv4) return true;
+    for (size_t i = 0; i < TL_COUNT_OF(suffixes); i++) {
+        size_t count = TL_MIN(strlen(suffixes[i]), host.count);
+        if (text_is_nocase(bytes_skip(host, host.count - count), suffixes[i])) return true;
+    }
+    return false;
+}
+
+static bool is_member(const struct http_server *server, struct bytes host)
+{
+    struct node_status status;
+    node_get_status(server->node, &status);
+    for (uint32_t i = 0; i < status.members_count; i++) {
+        if (equal_nocase(host, host_of(bytes_of(status.members[i].address)))) return true;
+    }
+    return false;
+}
+
+bool browser_knows_host(const struct exchange *exchange)
+{
+    const struct http_server *server = exchange->server;
+    struct bytes host = host_of(exchange->request.host);
+    if (host.count > 0 && host.data[host.count - 1] == '.') host.count--; /* the root of the DNS */
+    return server->options.accepts_any_host || is_private(host) || is_alias(server, host) ||
+           equal_nocase(host, host_of(bytes_of(server->options.address))) ||
+           is_member(server, host);
+}

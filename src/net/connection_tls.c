@@ -1,0 +1,94 @@
+/* connection_tls.c - TLS below the frames of a connection.
+ *
+ * The connecting side uses the first line of the secret file: TLS with that secret, or plaintext
+ * for `open`. On the accepting side the first byte decides. No failure leads to plaintext. Frames
+ * wait in their lanes until the handshake is complete.
+ */
+
+#include "net_internal.h"
+
+void connection_reject_secret(struct connection *connection)
+{
+    connection_reject(connection, &connection->transport->pump->metrics.secret_count, "secret");
+}
+
+enum credentials_line connection_line(const struct connection *connection)
+{
+    const struct credentials *credentials = connection->transport->credentials;
+    if (credentials == NULL) return CREDENTIALS_LINE_FIRST;
+    return credentials_line_of(credentials, connection->tls);
+}
+
+/* Takes a step of the handshake, and sends its output. May end the connection. */
+static void handshake(struct connection *connection)
+{
+    enum tls_state state = admission_handshake(&connection->transport->strangers, connection->tls);
+    connection_flush(connection); /* also sends the alert after a failure */
+    if (state == TLS_FAILED && connection->state != CONNECTION_CLOSING) {
+        connection_reject_secret(connection);
+    }
+}
+
+void connection_tls_begin(struct connection *connection)
+{
+    const struct credentials *credentials = connection->transport->credentials;
+    if (credentials != NULL) connection->tls = credentials_connect_peer(credentials);
+    if (connection->tls != NULL) handshake(connection);
+}
+
+/* Appends all plaintext of the session to the received bytes. */
+static void decrypt(struct connection *connection)
+{
+    struct tls *tls = connection->tls;
+    while (tls_has_input(tls)) {
+        connection_reserve(connection, connection->received_count + TLS_RECORD_BYTES);
+        connection->received_count +=
+            tls_read(tls, connection->received + connection->received_count, TLS_RECORD_BYTES);
+    }
+    if (tls_state(tls) == TLS_FAILED) {
+        connection_reject(connection, &connection->transport->pump->metrics.garbage_count,
+                          "invalid_record");
+    }
+}
+
+void connection_tls_continue(struct connection *connection)
+{
+    if (tls_state(connection->tls) == TLS_HANDSHAKING) handshake(connection);
+    if (connection->state != CONNECTION_CLOSING) decrypt(connection);
+}
+
+/* Returns false if the connection was rejected. */
+static bool take_first_byte(struct connection *connection, uint8_t byte)
+{
+    const struct credentials *credentials = connection->transport->credentials;
+    bool is_accepted = byte == TLS_FIRST_BYTE
+                           ? credentials != NULL
+                           : connection_line(connection) != CREDENTIALS_LINE_NONE;
+    if (!is_accepted) {
+        connection_reject_secret(connection);
+    } else if (byte == TLS_FIRST_BYTE) {
+        connection->tls = credentials_accept_peer(credentials);
+    }
+    return is_accepted;
+}
+
+void connection_take_bytes(struct connection *connection, size_t count)
+{
+    struct bytes arrived = bytes_make(connection->received + connection->received_count, count);
+    bool is_accepted = connection->purpose == CONNECTION_ACCEPTED;
+    bool is_first = !connection->has_received;
+    connection->has_received = true;
+    if (is_first && is_accepted && !take_first_byte(connection, arrived.data[0])) return;
+    if (connection->tls == NULL) {
+        connection->received_count += count;
+        return;
+    }
+    tls_feed(connection->tls, arrived);
+    if (is_accepted && tls_state(connection->tls) == TLS_HANDSHAKING &&
+        !admission_may_continue(&connection->transport->strangers, &connection->stranger)) {
+        int rc = uv_read_stop((uv_stream_t *)&connection->tcp);
+        TL_ASSERT(rc == 0);
+        return;
+    }
+    connection_tls_continue(connection);
+}

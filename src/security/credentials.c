@@ -1,0 +1,453 @@
+/* credentials.c - loads the files of a node, and configures OpenSSL for its peers and clients. */
+
+#include "tls_internal.h"
+
+#include <openssl/err.h>
+#include <openssl/pem.h>
+#include <openssl/x509v3.h>
+#include <stdlib.h>
+#include <time.h>
+
+#include "authority.h"
+
+#define PEER_CIPHER "TLS_AES_128_GCM_SHA256"
+
+enum file_kind { FILE_SECRET, FILE_CERTIFICATE, FILE_KEY, FILE_CLIENT_CA, FILES_COUNT };
+
+struct file {
+    const char *path; /* NULL: the option is not set */
+    char *text;       /* owned */
+    size_t bytes;
+};
+
+struct credentials {
+    struct credentials_options options;
+    struct credentials_status status;
+    uint8_t digest[SHA256_BYTES]; /* of the files' content that is in use */
+    SSL_CTX *peers;               /* the callbacks look up the present secrets */
+    SSL_CTX *clients;             /* NULL: the node has no certificate */
+};
+
+/* ---- digests ---- */
+
+static EVP_MD *sha256_method; /* lives as long as the process */
+
+static void fetch_sha256(void)
+{
+    sha256_method = EVP_MD_fetch(NULL, "SHA256", NULL);
+}
+
+/* The method is fetched once, because a look-up takes longer than the hash of a token. */
+void sha256(const struct bytes *parts, size_t parts_count, uint8_t out_digest[SHA256_BYTES])
+{
+    static CRYPTO_ONCE once = CRYPTO_ONCE_STATIC_INIT;
+    EVP_MD_CTX *context = EVP_MD_CTX_new();
+    bool is_hashed = context != NULL && CRYPTO_THREAD_run_once(&once, fetch_sha256) == 1 &&
+                     EVP_DigestInit_ex(context, sha256_method, NULL) == 1;
+    for (size_t i = 0; i < parts_count && is_hashed; i++) {
+        is_hashed = EVP_DigestUpdate(context, parts[i].data, parts[i].count) == 1;
+    }
+    is_hashed = is_hashed && EVP_DigestFinal_ex(context, out_digest, NULL) == 1;
+    TL_ASSERT(is_hashed);
+    EVP_MD_CTX_free(context);
+}
+
+bool sha256_equal(const uint8_t a[SHA256_BYTES], const uint8_t b[SHA256_BYTES])
+{
+    return CRYPTO_memcmp(a, b, SHA256_BYTES) == 0;
+}
+
+bool credentials_is_root(const struct credentials *credentials, struct bytes token)
+{
+    const struct secrets *secrets = &credentials->status.secrets;
+    bool is_root = false;
+    for (uint32_t i = 0; i < secrets->count && token.count == TOKEN_TEXT_BYTES - 1; i++) {
+        is_root |= CRYPTO_memcmp(secrets->all[i].root_token, token.data, token.count) == 0;
+    }
+    return is_root;
+}
+
+/* ---- peers ---- */
+
+static SSL_SESSION *make_peer_session(SSL *ssl, const struct secret *secret)
+{
+    static const uint8_t cipher_id[] = {0x13, 0x01}; /* PEER_CIPHER (RFC 8446 B.4) */
+    struct tls *tls = SSL_get_app_data(ssl);
+    SSL_SESSION *session = SSL_SESSION_new();
+    bool is_made = session != NULL &&
+                   SSL_SESSION_set1_master_key(session, secret->peer_key, SECRET_KEY_BYTES) == 1 &&
+                   SSL_SESSION_set_cipher(session, SSL_CIPHER_find(ssl, cipher_id)) == 1 &&
+                   SSL_SESSION_set_protocol_version(session, TLS1_3_VERSION) == 1;
+    TL_ASSERT(is_made);
+    memcpy(tls->secret_id, secret->id, SECRET_ID_BYTES);
+    return session;
+}
+
+static const struct secret *find_secret(const struct credentials *credentials, struct bytes id)
+{
+    const struct secrets *secrets = &credentials->status.secrets;
+    for (uint32_t i = 0; i < secrets->count; i++) {
+        if (bytes_equal(id, bytes_of(secrets->all[i].id))) return &secrets->all[i];
+    }
+    return NULL;
+}
+
+/* OpenSSL calls this function on the connecting side, also after a HelloRetryRequest. */
+static int use_peer_session(SSL *ssl, const EVP_MD *digest, const uint8_t **out_id,
+                            size_t *out_id_bytes, SSL_SESSION **out_session)
+{
+    (void)digest; /* there is only one cipher */
+    const struct tls *tls = SSL_get_app_data(ssl);
+    const struct secret *secret = find_secret(tls->credentials, bytes_of(tls->secret_id));
+    if (secret == NULL) return 0;
+    *out_session = make_peer_session(ssl, secret);
+    *out_id = (const uint8_t *)tls->secret_id;
+    *out_id_bytes = strlen(tls->secret_id);
+    return 1;
+}
+
+/* OpenSSL calls this function on the accepting side. An unknown id ends the handshake. */
+static int find_peer_session(SSL *ssl, const uint8_t *id, size_t id_bytes,
+                             SSL_SESSION **out_session)
+{
+    const struct tls *tls = SSL_get_app_data(ssl);
+    const struct secret *secret = find_secret(tls->credentials, bytes_make(id, id_bytes));
+    *out_session = secret != NULL ? make_peer_session(ssl, secret) : NULL;
+    return secret != NULL;
+}
+
+static SSL_CTX *create_peer_context(void)
+{
+    SSL_CTX *context = tls_context_create(TLS1_3_VERSION);
+    int rc = SSL_CTX_set_ciphersuites(context, PEER_CIPHER);
+    TL_ASSERT(rc == 1);
+    /* A configuration file of OpenSSL must not turn off the key exchange. */
+    (void)SSL_CTX_clear_options(context, SSL_OP_ALLOW_NO_DHE_KEX);
+    SSL_CTX_set_psk_use_session_callback(context, use_peer_session);
+    SSL_CTX_set_psk_find_session_callback(context, find_peer_session);
+    return context;
+}
+
+struct tls *credentials_connect_peer(const struct credentials *credentials)
+{
+    const struct secrets *secrets = &credentials->status.secrets;
+    if (secrets->is_open_first) return NULL;
+    struct tls *tls = tls_create(credentials->peers, false);
+    tls->credentials = credentials;
+    memcpy(tls->secret_id, secrets->all[0].id, SECRET_ID_BYTES);
+    /* A server may ignore the pre-shared key and send a certificate instead. No CA is trusted, so
+     * every certificate fails. tls_handshake() also checks that the key was used. */
+    SSL_set_verify(tls->ssl, SSL_VERIFY_PEER, NULL);
+    return tls;
+}
+
+struct tls *credentials_accept_peer(const struct credentials *credentials)
+{
+    struct tls *tls = tls_create(credentials->peers, true);
+    tls->credentials = credentials;
+    return tls;
+}
+
+enum credentials_line credentials_line_of(const struct credentials *credentials,
+                                          const struct tls *tls)
+{
+    const struct secrets *secrets = &credentials->status.secrets;
+    if (tls == NULL && secrets->is_open_first) return CREDENTIALS_LINE_FIRST;
+    if (tls == NULL) return secrets->has_open ? CREDENTIALS_LINE_LATER : CREDENTIALS_LINE_NONE;
+    const struct secret *secret = find_secret(credentials, bytes_of(tls->secret_id));
+    if (secret == NULL) return CREDENTIALS_LINE_NONE;
+    bool is_first = secret == &secrets->all[0] && !secrets->is_open_first;
+    return is_first ? CREDENTIALS_LINE_FIRST : CREDENTIALS_LINE_LATER;
+}
+
+/* ---- clients ---- */
+
+struct tls *credentials_accept_client(const struct credentials *credentials)
+{
+    return credentials->clients != NULL ? tls_create(credentials->clients, true) : NULL;
+}
+
+static bool verify_client(const struct credentials *credentials, const SSL *ssl, X509 *certificate)
+{
+    X509_STORE_CTX *check = X509_STORE_CTX_new();
+    bool is_verified = check != NULL &&
+                       X509_STORE_CTX_init(check, SSL_CTX_get_cert_store(credentials->clients),
+                                           certificate, SSL_get_peer_cert_chain(ssl)) == 1 &&
+                       X509_STORE_CTX_set_default(check, "ssl_client") == 1;
+    if (is_verified) {
+        X509_VERIFY_PARAM_set_auth_level(X509_STORE_CTX_get0_param(check), 2); /* 112 bits */
+        is_verified = X509_verify_cert(check) == 1;
+    }
+    X509_STORE_CTX_free(check);
+    return is_verified;
+}
+
+/* Leaves out_name unchanged unless the certificate has exactly one common name without a NUL. */
+static void copy_common_name(const X509 *certificate, char out_name[CREDENTIALS_NAME_BYTES])
+{
+    const X509_NAME *subject = X509_get_subject_name(certificate);
+    int at = X509_NAME_get_index_by_NID(subject, NID_commonName, -1);
+    if (at < 0 || X509_NAME_get_index_by_NID(subject, NID_commonName, at) >= 0) return;
+    uint8_t *text = NULL;
+    int count =
+        ASN1_STRING_to_UTF8(&text, X509_NAME_ENTRY_get_data(X509_NAME_get_entry(subject, at)));
+    if (count > 0 && (size_t)count < CREDENTIALS_NAME_BYTES &&
+        memchr(text, '\0', (size_t)count) == NULL) {
+        memcpy(out_name, text, (size_t)count);
+        out_name[count] = '\0';
+    }
+    OPENSSL_free(text);
+}
+
+/* The handshake has shown that the client owns the certificate's key. The chain is verified here,
+ * and again after each reload, so that the removal of a CA also affects open connections. */
+const char *credentials_client_name(const struct credentials *credentials, struct tls *tls)
+{
+    if (tls->verified_generation == credentials->status.generation) return tls->client_name;
+    tls->verified_generation = credentials->status.generation;
+    tls->client_name[0] = '\0';
+    X509 *certificate = SSL_get0_peer_certificate(tls->ssl);
+    if (certificate != NULL && credentials->clients != NULL &&
+        verify_client(credentials, tls->ssl, certificate)) {
+        copy_common_name(certificate, tls->client_name);
+    }
+    ERR_clear_error();
+    return tls->client_name;
+}
+
+struct tls_trust *credentials_trust_self(const struct credentials *credentials)
+{
+    if (credentials->options.certificate_file == NULL) {
+        char *pem = secrets_authorities_pem(&credentials->status.secrets);
+        struct tls_trust *trust = pem != NULL ? tls_trust_create(pem) : NULL;
+        free(pem);
+        return trust;
+    }
+    BIO *text = BIO_new(BIO_s_mem());
+    char *pem = NULL;
+    bool is_written =
+        text != NULL &&
+        PEM_write_bio_X509(text, SSL_CTX_get0_certificate(credentials->clients)) == 1 &&
+        BIO_write(text, "", 1) == 1 && BIO_get_mem_data(text, &pem) > 0;
+    struct tls_trust *trust = is_written ? tls_trust_create(pem) : NULL;
+    BIO_free(text);
+    return trust;
+}
+
+static int accept_any_chain(X509_STORE_CTX *check, void *context)
+{
+    (void)check;
+    (void)context;
+    return 1; /* see credentials_client_name() */
+}
+
+static int choose_protocol(SSL *ssl, const uint8_t **out_name, uint8_t *out_name_bytes,
+                           const uint8_t *offered, unsigned offered_bytes, void *context)
+{
+    static const char name[] = "http/1.1";
+    (void)ssl;
+    (void)context;
+    for (unsigned at = 0; at < offered_bytes; at += 1u + offered[at]) {
+        if (offered[at] > offered_bytes - at - 1) break;
+        if (!bytes_equal(bytes_make(offered + at + 1, offered[at]), bytes_of(name))) continue;
+        *out_name = (const uint8_t *)name;
+        *out_name_bytes = sizeof name - 1;
+        return SSL_TLSEXT_ERR_OK;
+    }
+    return SSL_TLSEXT_ERR_NOACK;
+}
+
+/* ---- loading ---- */
+
+static enum tl_err refuse(const struct file *file, const char *reason, struct tl_fault *out_fault)
+{
+    tl_fault_set(out_fault, file->path, UINT32_MAX, 0, "%s", reason);
+    ERR_clear_error();
+    return TL_ERR_INVALID;
+}
+
+static bool issue_certificate(SSL_CTX *context, const struct credentials_options *options,
+                              const struct secret *secret)
+{
+    const char *hosts[CREDENTIALS_HOSTS_MAX + 3] = {"localhost", "127.0.0.1", "::1"};
+    memcpy(hosts + 3, options->hosts, options->hosts_count * sizeof hosts[0]);
+    EVP_PKEY *key;
+    X509 *certificate;
+    if (!authority_issue(secret, hosts, options->hosts_count + 3, &key, &certificate)) return false;
+    bool is_used = SSL_CTX_use_cert_and_key(context, certificate, key, NULL, 1) == 1;
+    X509_free(certificate);
+    EVP_PKEY_free(key);
+    return is_used;
+}
+
+/* Returns NULL, or why a certificate of the chain is not valid now. */
+static const char *check_dates(const STACK_OF(X509) * chain, int64_t *out_expiry_s)
+{
+    *out_expiry_s = INT64_MAX;
+    for (int i = 0; i < sk_X509_num(chain); i++) {
+        const X509 *certificate = sk_X509_value(chain, i);
+        struct tm end;
+        if (X509_cmp_current_time(X509_get0_notBefore(certificate)) >= 0) {
+            return "a certificate is not valid yet";
+        }
+        if (X509_cmp_current_time(X509_get0_notAfter(certificate)) <= 0 ||
+            ASN1_TIME_to_tm(X509_get0_notAfter(certificate), &end) != 1) {
+            return "a certificate has expired";
+        }
+        *out_expiry_s = TL_MIN(*out_expiry_s, (int64_t)timegm(&end));
+    }
+    return NULL;
+}
+
+static EVP_PKEY *parse_key(const char *pem)
+{
+    static char no_passphrase[] = ""; /* otherwise OpenSSL would ask on the terminal */
+    BIO *text = BIO_new_mem_buf(pem, -1);
+    TL_ASSERT(text != NULL);
+    EVP_PKEY *key = PEM_read_bio_PrivateKey(text, NULL, NULL, no_passphrase);
+    BIO_free(text);
+    return key;
+}
+
+static enum tl_err use_certificate(SSL_CTX *context, const struct file *files,
+                                   int64_t *out_expiry_s, struct tl_fault *out_fault)
+{
+    const struct file *chain_file = &files[FILE_CERTIFICATE];
+    STACK_OF(X509) *chain = tls_parse_certificates(chain_file->text);
+    if (chain == NULL) return refuse(chain_file, "the file must have PEM certificates", out_fault);
+    const char *wrong_date = check_dates(chain, out_expiry_s);
+    X509 *leaf = sk_X509_shift(chain);
+    EVP_PKEY *key = parse_key(files[FILE_KEY].text);
+    enum tl_err err = TL_OK;
+    if (wrong_date != NULL) {
+        err = refuse(chain_file, wrong_date, out_fault);
+    } else if (key == NULL) {
+        err = refuse(&files[FILE_KEY], "the file must have an unencrypted PEM key", out_fault);
+    } else if (X509_check_private_key(leaf, key) != 1) {
+        err = refuse(&files[FILE_KEY], "the key does not match the first certificate", out_fault);
+    } else if (SSL_CTX_use_cert_and_key(context, leaf, key, chain, 1) != 1) {
+        err = refuse(chain_file, "a key or a signature is too weak, or not supported", out_fault);
+    }
+    EVP_PKEY_free(key);
+    X509_free(leaf);
+    sk_X509_pop_free(chain, X509_free);
+    return err;
+}
+
+static enum tl_err configure_clients(SSL_CTX *context, const struct credentials_options *options,
+                                     const struct file *files, struct credentials_status *status,
+                                     struct tl_fault *out_fault)
+{
+    /* An idle connection keeps no buffers, and the node sends only its own chain. */
+    (void)SSL_CTX_set_mode(context, SSL_MODE_RELEASE_BUFFERS | SSL_MODE_NO_AUTO_CHAIN);
+    SSL_CTX_set_alpn_select_cb(context, choose_protocol, NULL);
+    const struct file *client_ca = &files[FILE_CLIENT_CA];
+    if (client_ca->path != NULL) {
+        if (!tls_store_add(SSL_CTX_get_cert_store(context), client_ca->text)) {
+            return refuse(client_ca, "the file must have PEM certificates", out_fault);
+        }
+        SSL_CTX_set_verify(context, SSL_VERIFY_PEER, NULL);
+        SSL_CTX_set_cert_verify_callback(context, accept_any_chain, NULL);
+    }
+    if (options->certificate_file != NULL) {
+        return use_certificate(context, files, &status->expiry_s, out_fault);
+    }
+    if (issue_certificate(context, options, &status->secrets.all[0])) return TL_OK;
+    return refuse(&files[FILE_SECRET], "OpenSSL cannot sign a certificate", out_fault);
+}
+
+static enum tl_err use_files(struct credentials *credentials, const struct file *files,
+                             struct tl_fault *out_fault)
+{
+    const struct credentials_options *options = &credentials->options;
+    const struct file *secret = &files[FILE_SECRET];
+    struct credentials_status status = {.generation = credentials->status.generation + 1};
+    char message[SECRET_MESSAGE_BYTES];
+    SSL_CTX *clients = NULL;
+    enum tl_err err = TL_OK;
+    if (!secrets_parse(secret->text, secret->bytes, &status.secrets, message)) {
+        err = refuse(secret, message, out_fault);
+    } else if (status.secrets.count > 0 || options->certificate_file != NULL) {
+        clients = tls_context_create(TLS1_2_VERSION);
+        err = configure_clients(clients, options, files, &status, out_fault);
+    }
+    if (err == TL_OK) {
+        SSL_CTX_free(credentials->clients); /* sessions have their own references */
+        credentials->clients = TL_TAKE(&clients);
+        credentials->status = status;
+    }
+    SSL_CTX_free(clients);
+    OPENSSL_cleanse(&status, sizeof status);
+    return err;
+}
+
+static enum tl_err read_files(struct file *files, uint8_t out_digest[SHA256_BYTES],
+                              struct tl_fault *out_fault)
+{
+    struct bytes parts[2 * FILES_COUNT];
+    for (size_t i = 0; i < FILES_COUNT; i++) {
+        struct file *file = &files[i];
+        char message[SECRET_MESSAGE_BYTES];
+        size_t bytes_max = i == FILE_SECRET ? SECRET_FILE_BYTES_MAX : CREDENTIALS_PEM_BYTES_MAX;
+        if (file->path != NULL) {
+            file->text = secret_text_read(file->path, bytes_max, &file->bytes, message);
+            if (file->text == NULL) return refuse(file, message, out_fault);
+        }
+        parts[2 * i] = bytes_make(&file->bytes, sizeof file->bytes);
+        parts[2 * i + 1] = bytes_make(file->text, file->bytes);
+    }
+    sha256(parts, TL_COUNT_OF(parts), out_digest);
+    return TL_OK;
+}
+
+enum tl_err credentials_reload(struct credentials *credentials, struct tl_fault *out_fault)
+{
+    const struct credentials_options *options = &credentials->options;
+    struct file files[FILES_COUNT] = {
+        [FILE_SECRET] = {.path = options->secret_file},
+        [FILE_CERTIFICATE] = {.path = options->certificate_file},
+        [FILE_KEY] = {.path = options->key_file},
+        [FILE_CLIENT_CA] = {.path = options->client_ca_file},
+    };
+    uint8_t digest[SHA256_BYTES];
+    enum tl_err err = read_files(files, digest, out_fault);
+    if (err == TL_OK && !sha256_equal(digest, credentials->digest)) {
+        err = use_files(credentials, files, out_fault);
+    }
+    if (err == TL_OK) memcpy(credentials->digest, digest, sizeof digest);
+    for (size_t i = 0; i < FILES_COUNT; i++) secret_text_free(files[i].text, files[i].bytes);
+    credentials->status.is_reload_failing = err != TL_OK;
+    return err;
+}
+
+/* ---- life cycle ---- */
+
+enum tl_err credentials_open(const struct credentials_options *options,
+                             struct credentials **out_credentials, struct tl_fault *out_fault)
+{
+    TL_ASSERT(options->secret_file != NULL);
+    TL_ASSERT((options->certificate_file == NULL) == (options->key_file == NULL));
+    TL_ASSERT(options->hosts_count <= CREDENTIALS_HOSTS_MAX);
+    struct credentials *credentials = calloc(1, sizeof *credentials);
+    TL_ASSERT(credentials != NULL);
+    credentials->options = *options;
+    credentials->peers = create_peer_context();
+    enum tl_err err = credentials_reload(credentials, out_fault);
+    if (err == TL_OK) *out_credentials = TL_TAKE(&credentials);
+    credentials_close(credentials);
+    return err;
+}
+
+void credentials_close(struct credentials *credentials)
+{
+    if (credentials == NULL) return;
+    SSL_CTX_free(credentials->peers);
+    SSL_CTX_free(credentials->clients);
+    OPENSSL_cleanse(credentials, sizeof *credentials);
+    free(credentials);
+}
+
+const struct credentials_status *credentials_status(const struct credentials *credentials)
+{
+    return &credentials->status;
+}

@@ -1,0 +1,41 @@
+/* tls_internal.h - the parts of a TLS session that credentials.c uses.
+ *
+ * Thread:     as tls.h.
+ */
+
+#ifndef TL_SECURITY_TLS_INTERNAL_H
+#define TL_SECURITY_TLS_INTERNAL_H
+
+#include <openssl/ssl.h>
+
+#include "trilith/security/credentials.h"
+
+struct tls {
+    SSL *ssl; /* its application data is this struct */
+    enum tls_state state;
+    const char *failure;
+    struct buf *input; /* bytes that OpenSSL has not read yet, from input_at on; may be NULL */
+    size_t input_at;
+    struct buf *output;     /* may be NULL */
+    uint64_t read_bytes;    /* plaintext */
+    uint64_t control_count; /* records without plaintext after the handshake */
+
+    /* These fields are used by sessions between peers. */
+    const struct credentials *credentials; /* outlives the session; NULL: not such a session */
+    char secret_id[SECRET_ID_BYTES];
+
+    /* These fields are used by the server's side of a client's session. */
+    uint64_t verified_generation; /* the credentials that client_name was verified with; 0: none */
+    char client_name[CREDENTIALS_NAME_BYTES];
+};
+
+/* Returns a context with the settings of all sessions. */
+SSL_CTX *tls_context_create(int version_min);
+struct tls *tls_create(SSL_CTX *context, bool is_server);
+/* Adds all certificates of the text to the store, and returns false if there are none or one is
+ * malformed. */
+bool tls_store_add(X509_STORE *store, const char *pem);
+/* Returns all certificates of the text, or NULL if there are none or one is malformed. */
+STACK_OF(X509) * tls_parse_certificates(const char *pem);
+
+#endif

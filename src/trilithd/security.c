@@ -1,0 +1,113 @@
+/* security.c - loads the secret file and the TLS files, and reloads them every second. */
+
+#include "security.h"
+
+#include "trilith/base/log.h"
+#include "trilith/store/data_dir.h"
+
+#define RELOAD_INTERVAL_MS 1000u
+
+_Static_assert(OPTIONS_ALIASES_MAX < CREDENTIALS_HOSTS_MAX, "the certificate has all names");
+
+static const char *path_or_null(const char *path)
+{
+    return path[0] != '\0' ? path : NULL;
+}
+
+static void describe_files(struct security *security)
+{
+    const struct options *options = security->options;
+    enum tl_err err = address_parse(bytes_of(options->address), &security->self);
+    TL_ASSERT(err == TL_OK); /* the options were checked */
+    struct credentials_options *files = &security->files;
+    *files = (struct credentials_options){
+        .secret_file = path_or_null(options->secret_file),
+        .certificate_file = path_or_null(options->certificate_file),
+        .key_file = path_or_null(options->key_file),
+        .client_ca_file = path_or_null(options->client_ca_file),
+        .hosts = {security->self.host},
+        .hosts_count = 1,
+    };
+    for (uint32_t i = 0; i < options->aliases_count; i++) {
+        security->aliases[i] = options->aliases[i];
+        files->hosts[files->hosts_count++] = options->aliases[i];
+    }
+}
+
+bool security_open(struct security *security, const struct options *options,
+                   char out_message[OPTIONS_MESSAGE_BYTES])
+{
+    security->options = options;
+    describe_files(security);
+    if (security->files.secret_file == NULL) {
+        if (!data_dir_is_secured(options->data_dir)) return true;
+        (void)text_format(out_message, OPTIONS_MESSAGE_BYTES,
+                          "--secret-file is missing, but the data directory %s was used with one",
+                          options->data_dir);
+        return false;
+    }
+    struct tl_fault fault;
+    if (credentials_open(&security->files, &security->credentials, &fault) == TL_OK) return true;
+    (void)text_format(out_message, OPTIONS_MESSAGE_BYTES, "%s: %s", fault.file, fault.reason);
+    return false;
+}
+
+static void log_open(const char *cause)
+{
+    log_event(LOG_LEVEL_WARN, "open",
+              "reason=\"%s, so anyone who reaches a port can read and change all data\"", cause);
+}
+
+static void log_credentials(const struct credentials *credentials)
+{
+    const struct secrets *secrets = &credentials_status(credentials)->secrets;
+    char ids[SECRET_LINES_MAX * SECRET_ID_BYTES] = "none";
+    size_t at = 0;
+    for (uint32_t i = 0; i < secrets->count; i++) {
+        at += text_format(ids + at, sizeof ids - at, "%s%s", i > 0 ? "," : "", secrets->all[i].id);
+    }
+    log_event(LOG_LEVEL_INFO, "credentials_loaded", "secrets=%s", ids);
+    if (secrets->has_open) log_open("the secret file has the line `open`");
+}
+
+/* A failure is logged once, and again only when its reason changes. */
+static void on_timer(uv_timer_t *timer)
+{
+    struct security *security = timer->data;
+    struct tl_fault *logged = &security->logged_fault;
+    struct tl_fault fault = {.reason = ""};
+    uint64_t generation = credentials_status(security->credentials)->generation;
+    if (credentials_reload(security->credentials, &fault) == TL_OK) {
+        bool is_changed = credentials_status(security->credentials)->generation != generation;
+        if (is_changed || logged->reason[0] != '\0') log_credentials(security->credentials);
+    } else if (strcmp(fault.reason, logged->reason) != 0 || strcmp(fault.file, logged->file) != 0) {
+        log_event(LOG_LEVEL_ERROR, "reload_failed", "file=\"%s\" reason=\"%s\"", fault.file,
+                  fault.reason);
+    }
+    *logged = fault;
+    pump_apply_secrets(security->pump);
+}
+
+enum tl_err security_start(struct security *security, uv_loop_t *loop, struct pump *pump,
+                           struct tl_fault *out_fault)
+{
+    if (security->credentials == NULL) {
+        log_open("the node has no --secret-file");
+        return TL_OK;
+    }
+    enum tl_err err = data_dir_mark_secured(security->options->data_dir, out_fault);
+    if (err != TL_OK) return err;
+    log_credentials(security->credentials);
+    security->pump = pump;
+    int rc = uv_timer_init(loop, &security->timer);
+    TL_ASSERT(rc == 0);
+    security->timer.data = security;
+    rc = uv_timer_start(&security->timer, on_timer, RELOAD_INTERVAL_MS, RELOAD_INTERVAL_MS);
+    TL_ASSERT(rc == 0);
+    return TL_OK;
+}
+
+void security_close(struct security *security)
+{
+    credentials_close(TL_TAKE(&security->credentials));
+}

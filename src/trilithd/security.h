@@ -1,0 +1,36 @@
+/* security.h - loads the secret file and the TLS files, and reloads them every second.
+ *
+ * Thread:     the main thread.
+ */
+
+#ifndef TL_TRILITHD_SECURITY_H
+#define TL_TRILITHD_SECURITY_H
+
+#include <uv.h>
+
+#include "options.h"
+#include "trilith/net/pump.h"
+
+struct security {
+    const struct options *options;
+    struct address self;
+    const char *aliases[OPTIONS_ALIASES_MAX];
+    struct credentials_options files; /* without a secret_file if the node has none */
+    struct credentials *credentials;  /* NULL: the node has no --secret-file */
+    struct pump *pump;
+    uv_timer_t timer;
+    struct tl_fault logged_fault; /* why the last reload has failed; zeros after a success */
+};
+
+/* Loads the files. Returns false if one is wrong, or if the data directory needs a secret and the
+ * options have none. The options are borrowed until security_close(). */
+bool security_open(struct security *security, const struct options *options,
+                   char out_message[OPTIONS_MESSAGE_BYTES]);
+/* Marks the data directory, logs the state and starts to reload. The pump is open, and the loop has
+ * not run yet. Errors are those of data_dir_mark_secured(). */
+TL_MUST_CHECK enum tl_err security_start(struct security *security, uv_loop_t *loop,
+                                         struct pump *pump, struct tl_fault *out_fault);
+/* The loop has stopped, and the pump is destroyed. */
+void security_close(struct security *security);
+
+#endif

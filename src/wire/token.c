@@ -1,0 +1,130 @@
+/* token.c - the encoding of stored tokens, and their rights. */
+
+#include "trilith/wire/token.h"
+
+#include "trilith/base/codec.h"
+
+#define TOKEN_FORMAT 1u
+#define FLAG_ADMIN 1u
+#define FLAG_CERTIFICATE 2u
+#define HEAD_BYTES (3u + TOKEN_DIGEST_BYTES)
+#define GRANT_HEAD_BYTES 3u
+
+bool token_name_is_valid(struct bytes name)
+{
+    for (size_t i = 0; i < name.count; i++) {
+        uint8_t byte = name.data[i];
+        bool is_letter = (byte >= 'A' && byte <= 'Z') || (byte >= 'a' && byte <= 'z');
+        bool is_digit = byte >= '0' && byte <= '9';
+        if (!is_letter && !is_digit && (byte == '\0' || strchr("._:@-", byte) == NULL))
+            return false;
+    }
+    return name.count >= 1 && name.count <= TOKEN_NAME_BYTES_MAX;
+}
+
+/* ---- encoding ---- */
+
+struct buf *token_encode(const struct token *token)
+{
+    TL_ASSERT(token->grants_count <= TOKEN_GRANTS_MAX);
+    size_t bytes = HEAD_BYTES;
+    for (uint32_t i = 0; i < token->grants_count; i++) {
+        TL_ASSERT(token->grants[i].prefix.count <= KEY_BYTES_MAX);
+        bytes += GRANT_HEAD_BYTES + token->grants[i].prefix.count;
+    }
+    struct buf *value = buf_create(bytes);
+    write_u8(value, TOKEN_FORMAT);
+    write_u8(value, (uint8_t)((token->is_admin ? FLAG_ADMIN : 0) |
+                              (token->is_certificate ? FLAG_CERTIFICATE : 0)));
+    write_u8(value, (uint8_t)token->grants_count);
+    write_bytes(value, bytes_make(token->digest, TOKEN_DIGEST_BYTES));
+    for (uint32_t i = 0; i < token->grants_count; i++) {
+        const struct grant *grant = &token->grants[i];
+        write_u8(value, (uint8_t)grant->right);
+        write_u16(value, (uint16_t)grant->prefix.count);
+        write_bytes(value, grant->prefix);
+    }
+    return value;
+}
+
+/* An unknown flag or right may be a restriction, so such a token is invalid as a whole. */
+enum tl_err token_decode(struct bytes value, struct token *out_token)
+{
+    struct reader reader = reader_make(value);
+    uint8_t format = read_u8(&reader);
+    uint8_t flags = read_u8(&reader);
+    struct token token = {
+        .is_admin = (flags & FLAG_ADMIN) != 0,
+        .is_certificate = (flags & FLAG_CERTIFICATE) != 0,
+        .grants_count = read_u8(&reader),
+    };
+    struct bytes digest = read_bytes(&reader, TOKEN_DIGEST_BYTES);
+    if (reader.failed || format != TOKEN_FORMAT || flags > (FLAG_ADMIN | FLAG_CERTIFICATE) ||
+        token.grants_count > TOKEN_GRANTS_MAX) {
+        return TL_ERR_INVALID;
+    }
+    memcpy(token.digest, digest.data, TOKEN_DIGEST_BYTES);
+    for (uint32_t i = 0; i < token.grants_count; i++) {
+        uint8_t right = read_u8(&reader);
+        struct bytes prefix = read_bytes(&reader, read_u16(&reader));
+        if ((right != RIGHT_READ && right != RIGHT_WRITE) || prefix.count > KEY_BYTES_MAX) {
+            return TL_ERR_INVALID;
+        }
+        token.grants[i] = (struct grant){.right = (enum right)right, .prefix = prefix};
+    }
+    if (!reader_is_done(&reader)) return TL_ERR_INVALID;
+    *out_token = token;
+    return TL_OK;
+}
+
+/* ---- rights ---- */
+
+static bool has_prefix(struct bytes key, struct bytes prefix)
+{
+    return key.count >= prefix.count && bytes_equal(bytes_make(key.data, prefix.count), prefix);
+}
+
+bool token_allows_key(const struct token *token, enum right right, struct bytes key)
+{
+    return token_allows_range(token, right, key, bytes_make(NULL, 0), bytes_make(NULL, 0));
+}
+
+bool token_allows_txn(const struct token *token, const struct txn *txn)
+{
+    for (uint32_t i = 0; i < txn->conditions_count; i++) {
+        if (!token_allows_key(token, RIGHT_READ, txn->conditions[i].key)) return false;
+    }
+    for (uint32_t branch = 0; branch < TXN_BRANCHES_COUNT; branch++) {
+        for (uint32_t i = 0; i < txn->ops_count[branch]; i++) {
+            const struct txn_op *op = &txn->ops[branch][i];
+            enum right right = op->type == COMMAND_GET ? RIGHT_READ : RIGHT_WRITE;
+            if (!token_allows_key(token, right, op->key)) return false;
+        }
+    }
+    /* A transaction without keys still is a write of the log. */
+    return token->is_admin || token->grants_count > 0;
+}
+
+/* Returns whether no key below `end` lies above all keys with the prefix. */
+static bool ends_within(struct bytes end, struct bytes prefix)
+{
+    while (prefix.count > 0 && prefix.data[prefix.count - 1] == UINT8_MAX) prefix.count--;
+    if (prefix.count == 0) return true;
+    uint8_t successor[KEY_BYTES_MAX];
+    memcpy(successor, prefix.data, prefix.count);
+    successor[prefix.count - 1]++;
+    return end.count > 0 && bytes_compare(end, bytes_make(successor, prefix.count)) <= 0;
+}
+
+bool token_allows_range(const struct token *token, enum right right, struct bytes prefix,
+                        struct bytes start, struct bytes end)
+{
+    if (token->is_admin) return true;
+    for (uint32_t i = 0; i < token->grants_count; i++) {
+        const struct grant *grant = &token->grants[i];
+        if (grant->right < right) continue;
+        if (has_prefix(prefix, grant->prefix)) return true;
+        if (has_prefix(start, grant->prefix) && ends_within(end, grant->prefix)) return true;
+    }
+    return false;
+}
