@@ -42,7 +42,8 @@ CLEANFILES += src/http/ui_files.inc
 
 if HAVE_CRITERION
 check_PROGRAMS += tests/unit/test_http
-tests_unit_test_http_SOURCES = tests/fuzz/fuzz_http.c tests/unit/http/fake_node.c \
+tests_unit_test_http_SOURCES = $(key_files_sources) tests/unit/http/test_http_access.c \
+    tests/fuzz/fuzz_http.c tests/unit/http/fake_node.c \
     tests/unit/http/http_client.c tests/unit/http/test_http_causal.c \
     tests/unit/http/test_http_connection.c tests/unit/http/test_http_failure.c \
     tests/unit/http/test_http_faults.c tests/unit/http/test_http_head.c \
@@ -58,7 +59,7 @@ tests_unit_test_http_SOURCES = tests/fuzz/fuzz_http.c tests/unit/http/fake_node.
     tests/unit/http/test_http_txn.c tests/unit/http/test_http_ui.c tests/fuzz/fuzz_http.h \
     tests/unit/http/fake_node.h tests/unit/http/http_client.h
 tests_unit_test_http_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir) $(H2O_CFLAGS) $(UV_CFLAGS) \
-    $(JANSSON_CFLAGS) $(CRITERION_CFLAGS)
+    $(JANSSON_CFLAGS) $(CRITERION_CFLAGS) -DTL_SRCDIR='"$(abs_top_srcdir)"'
 tests_unit_test_http_LDADD = libhttp.a libnet.a libwire.a libsecurity.a libbase.a $(H2O_LIBS) $(UV_LIBS) \
     $(JANSSON_LIBS) $(XXHASH_LIBS) $(CRITERION_LIBS)
 endif

@@ -6,3 +6,21 @@ libsecurity_a_SOURCES = $(secret_sources) src/security/credentials.c src/securit
     src/security/tls_internal.h include/trilith/security/credentials.h \
     include/trilith/security/tls.h
 libsecurity_a_CPPFLAGS = $(AM_CPPFLAGS) $(OPENSSL_CFLAGS)
+
+key_files_sources = tests/lib/key_files.c tests/lib/key_files.h tests/lib/tmpdir.c tests/lib/tmpdir.h
+
+if HAVE_CRITERION
+check_PROGRAMS += tests/unit/test_security
+tests_unit_test_security_SOURCES = $(key_files_sources) tests/fuzz/fuzz_security.c \
+    tests/fuzz/fuzz_security.h tests/unit/security/test_secret.c tests/unit/security/test_tls.c
+tests_unit_test_security_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir) $(OPENSSL_CFLAGS) $(CRITERION_CFLAGS)
+tests_unit_test_security_LDADD = libsecurity.a libbase.a $(OPENSSL_LIBS) $(XXHASH_LIBS) $(CRITERION_LIBS)
+endif
+
+# As fuzz_wire: make fuzz && ./fuzz_security -max_total_time=60.
+fuzz: fuzz_security
+fuzz_security: $(libsecurity_a_SOURCES) $(libbase_a_SOURCES) $(key_files_sources) \
+    tests/fuzz/fuzz_security.c tests/fuzz/fuzz_security.h
+	$(FUZZ_CC) -std=c11 -g -O1 -fsanitize=fuzzer,address,undefined $(DEFS) $(AM_CPPFLAGS) -I$(top_srcdir) \
+	    -o $@ $(filter %.c,$^) $(OPENSSL_LIBS)
+CLEANFILES += fuzz_security

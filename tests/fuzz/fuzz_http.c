@@ -13,6 +13,7 @@ static void try_head(struct bytes whole, struct bytes beginning)
     const struct failure *failure = head_check(whole, &head);
     const struct failure *first_failure = head_check(beginning, &first);
     TL_ASSERT(head.bytes <= whole.count);
+    TL_ASSERT(head.authorization_at + head.authorization_bytes <= head.bytes);
     if (first.bytes > 0) TL_ASSERT(first.bytes == head.bytes);
     if (first.bytes > 0 || first_failure != NULL) TL_ASSERT(first_failure == failure);
 }

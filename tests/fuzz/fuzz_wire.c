@@ -17,6 +17,7 @@
 #include "trilith/wire/placement.h"
 #include "trilith/wire/raft_message.h"
 #include "trilith/wire/snapshot_chunk.h"
+#include "trilith/wire/token.h"
 #include "trilith/wire/txn.h"
 
 uint64_t fuzz_wire_accepted_count;
@@ -355,6 +356,20 @@ static void fix_checksum(struct buf *buf, size_t at, size_t tail, size_t end)
     put_u64(buf->data + at, hash_parts(parts, TL_COUNT_OF(parts)).low);
 }
 
+static void try_token(struct bytes source)
+{
+    struct token token;
+    if (token_decode(source, &token) != TL_OK) return;
+    struct buf *value = token_encode(&token);
+    expect_same(source, buf_bytes(value));
+    buf_release(value);
+    for (uint32_t i = 0; i < token.grants_count; i++) {
+        struct bytes prefix = token.grants[i].prefix;
+        TL_ASSERT(token_allows_key(&token, RIGHT_READ, prefix));
+        (void)token_allows_range(&token, RIGHT_READ, bytes_make(NULL, 0), prefix, source);
+    }
+}
+
 /* Each kind of stored record with its checksum made right. */
 static void try_with_checksums(struct bytes source)
 {
@@ -386,6 +401,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     try_raft_message(source);
     try_command(source);
     try_txn(source);
+    try_token(source);
     try_kv_result(source);
     try_row(source);
     try_record(source);

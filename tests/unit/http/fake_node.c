@@ -84,6 +84,7 @@ void fake_clear(void)
     buf_release(TL_TAKE(&fake.entry));
     for (uint32_t i = 0; i < fake.rows_count; i++) buf_release(TL_TAKE(&fake.rows[i].row));
     fake.rows_count = 0;
+    while (fake.tokens_count > 0) buf_release(fake.tokens[--fake.tokens_count].value);
 }
 
 static struct buf *make_row(const char *content_type, struct bytes value, uint64_t revision)
@@ -781,6 +782,13 @@ enum tl_err scan_run(struct view_reader *reader, struct scan_page *page, struct 
 {
     (void)reader;
     (void)out_fault;
+    if (bytes_equal(page->range.prefix, bytes_of("token/"))) {
+        for (const struct fake_token *row = fake.tokens; row < fake.tokens + fake.tokens_count;
+             row++) {
+            page->on_row(page->context, bytes_of(row->key), NULL, buf_bytes(row->value));
+        }
+        return TL_OK;
+    }
     fake.scans_count++;
     page->rows_count = 0;
     page->is_cut = false;

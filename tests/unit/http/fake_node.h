@@ -27,6 +27,12 @@ struct fake_row {
     struct buf *row;
 };
 
+/* A row of group 0. */
+struct fake_token {
+    const char *key;
+    struct buf *value; /* owned */
+};
+
 struct fake_node {
     /* Script: set by the test. */
     enum tl_err write_refusal; /* returned at once when not TL_OK */
@@ -66,6 +72,8 @@ struct fake_node {
     uint32_t scan_keys_count;
     uint32_t scan_rows_per_view; /* then the time is up; 0: never */
     bool scan_is_endless;        /* the last key is repeated for ever */
+    uint32_t tokens_count;
+    struct fake_token tokens[8]; /* in the order of their keys */
     struct node_status status;
     struct node_group_status group; /* of every group */
     /* After fake_shard(), by group. */

@@ -21,7 +21,8 @@ struct http_server *server;
 static uv_loop_t loop;
 static bool is_closed;
 
-static void begin(bool has_fault_injection, bool has_string_lists)
+static void begin(bool has_fault_injection, bool has_string_lists,
+                  const struct credentials *credentials)
 {
     (void)signal(SIGPIPE, SIG_IGN);
     fake_reset();
@@ -36,6 +37,8 @@ static void begin(bool has_fault_injection, bool has_string_lists)
         .held_bytes_max = TEST_HELD_BYTES_MAX,
         .has_fault_injection = has_fault_injection,
         .has_string_lists = has_string_lists,
+        .credentials = credentials,
+        .allows_plain_http = credentials != NULL,
     };
     struct tl_fault fault;
     enum tl_err err = http_server_open(&options, &loop, fake_pump(), &server, &fault);
@@ -44,17 +47,22 @@ static void begin(bool has_fault_injection, bool has_string_lists)
 
 void server_begin(void)
 {
-    begin(false, false);
+    begin(false, false, NULL);
 }
 
 void server_begin_with_faults(void)
 {
-    begin(true, false);
+    begin(true, false, NULL);
 }
 
 void server_begin_with_string_lists(void)
 {
-    begin(false, true);
+    begin(false, true, NULL);
+}
+
+void server_begin_secured(const struct credentials *credentials)
+{
+    begin(false, false, credentials);
 }
 
 void server_turn(void)

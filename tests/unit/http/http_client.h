@@ -32,6 +32,7 @@ extern struct http_server *server;
 void server_begin(void);
 void server_begin_with_faults(void);       /* as with --enable-fault-injection */
 void server_begin_with_string_lists(void); /* as with --list-format string */
+void server_begin_secured(const struct credentials *credentials); /* with --allow-plain-http */
 void server_end(void);
 /* Turns loop and node a little. */
 void server_turn(void);

@@ -53,7 +53,7 @@ Test(http_failure, outcomes_have_their_status_and_successes_none)
 
 Test(http_failure, codes_and_messages_stand_in_json_as_they_are)
 {
-    for (int refusal = 0; refusal < REFUSALS_COUNT; refusal++) {
+    for (int refusal = REFUSAL_NONE + 1; refusal < REFUSALS_COUNT; refusal++) {
         const struct failure *failure = failure_of_refusal((enum refusal)refusal);
         cr_assert_null(strpbrk(failure->message, "\"\\\n"), "%s", failure->message);
         cr_assert_null(strpbrk(failure->code, " \"\\"), "%s", failure->code);

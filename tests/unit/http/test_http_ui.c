@@ -126,5 +126,7 @@ Test(http_ui, a_stored_page_has_no_rights_in_a_browser)
     cr_assert_str_eq(header(answer, "Content-Security-Policy"), "sandbox");
     answer = request("GET", "/v1/kv/page", "Accept: */*\r\n", NULL);
     cr_assert_str_eq(body_of(answer), "<script>");
-    cr_assert_null(header(answer, "Content-Security-Policy"));
+    cr_assert_str_eq(header(answer, "Content-Security-Policy"), "sandbox");
+    cr_assert_str_eq(header(answer, "X-Content-Type-Options"), "nosniff");
+    cr_assert_str_eq(header(answer, "Cross-Origin-Resource-Policy"), "same-origin");
 }

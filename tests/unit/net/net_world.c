@@ -391,6 +391,8 @@ struct store_id world_id(uint8_t number)
     return id;
 }
 
+const struct credentials *world_credentials;
+
 struct pump *world_open_at(uint8_t number, const char *listen_host, uint16_t *port)
 {
     if (*port == 0) {
@@ -402,6 +404,7 @@ struct pump *world_open_at(uint8_t number, const char *listen_host, uint16_t *po
     const struct pump_options options = {
         .node = {.peer_address = address},
         .peer_listen_host = listen_host,
+        .credentials = world_credentials,
     };
     struct pump *pump = NULL;
     struct tl_fault fault = {.group = 0};

@@ -73,6 +73,7 @@ void world_wait_commits(uint32_t count); /* begun; without running the loop */
 uint32_t world_commit_ops(uint32_t i);   /* ops of commit i */
 
 extern uv_loop_t world_loop;
+extern const struct credentials *world_credentials; /* of the pumps that are opened next */
 void world_init(void);
 void world_fini(void); /* every pump was closed; no handle is left */
 

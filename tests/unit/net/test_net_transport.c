@@ -246,7 +246,7 @@ Test(net_transport, frame_with_a_wrong_checksum_is_not_handed_on)
 
 Test(net_transport, garbage_closes_the_connection_and_is_counted)
 {
-    static const char *const texts[] = {"GET / HTTP/1.0\r\n\r\n", "\x16\x03\x01\x02", "AAAAAAAA",
+    static const char *const texts[] = {"GET / HTTP/1.0\r\n\r\n", "\x17\x03\x01\x02", "AAAAAAAA",
                                         "TRL1\x63________________________"};
     for (uint32_t i = 0; i < TL_COUNT_OF(texts); i++) {
         int fd = world_connect(ports[0]);

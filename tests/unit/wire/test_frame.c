@@ -168,7 +168,7 @@ static void assert_refuses_bytes(struct buf *frame, const struct bad_byte *bad, 
 Test(hello, prefixes_and_values_that_mean_nothing_are_refused)
 {
     static const struct bad_byte bad[] = {
-        {0, 1}, {0, 3}, {1, PEER_CLASSES_COUNT}, {2, 2}, {3, 1}, {4, 0x0f}, {4, 0x1e}};
+        {0, 1}, {0, 3}, {1, PEER_CLASSES_COUNT}, {2, 2}, {3, 2}, {4, 0x0f}, {4, 0x1e}};
     assert_refuses_bytes(sample_hello(), bad, TL_COUNT_OF(bad));
 }
 

@@ -1,0 +1,297 @@
+/* access: what each route needs, the stored tokens, and requests of browsers. */
+
+#include <criterion/criterion.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <unistd.h>
+
+#include "http_client.h"
+#include "src/http/router/router.h"
+#include "tests/lib/key_files.h"
+
+#define DIGITS "00000000000000000000000000000000000000000000000000000000000000"
+
+/* Each caller has the rights of those before it, and more. */
+enum caller { NOBODY, ANY_TOKEN, READER, WRITER, ADMIN, CALLERS_COUNT };
+static const char *const needs[] = {"nothing", "any token", "`read`", "`write`", "`admin`"};
+static const char *const texts[] = {"", "trl_" DIGITS "01", "trl_" DIGITS "02", "trl_" DIGITS "03",
+                                    "trl_" DIGITS "04"};
+static const char *const keys[] = {"", "token/a", "token/b", "token/c", "token/d"};
+
+static struct key_files files;
+
+static void begin_waiting(void)
+{
+    key_files_open(&files, SECRET_A);
+    server_begin_secured(files.credentials);
+    for (enum caller caller = ANY_TOKEN; caller < CALLERS_COUNT; caller++) {
+        struct token token = {
+            .is_admin = caller == ADMIN,
+            .grants_count = caller == READER || caller == WRITER,
+            .grants = {{caller == READER ? RIGHT_READ : RIGHT_WRITE, bytes_of("k")}},
+        };
+        const struct bytes text = bytes_of(texts[caller]);
+        sha256(&text, 1, token.digest);
+        fake.tokens[fake.tokens_count++] = (struct fake_token){keys[caller], token_encode(&token)};
+    }
+}
+
+static void await_tokens(void)
+{
+    while (server->tokens.state != TOKENS_CONFIRMED) server_turn();
+    fake.reads_count = 0;
+}
+
+static void begin_secured(void)
+{
+    begin_waiting();
+    await_tokens();
+}
+
+static void end_secured(void)
+{
+    server_end();
+    key_files_close(&files);
+}
+
+TestSuite(http_access, .init = begin_secured, .fini = end_secured, .timeout = 600);
+TestSuite(http_access_start, .init = begin_waiting, .fini = end_secured, .timeout = 600);
+TestSuite(http_browser, .init = server_begin, .fini = server_end, .timeout = 600);
+
+static struct answer *request_as(const char *token, const char *method, const char *target,
+                                 const char *headers, const char *body)
+{
+    char all[512];
+    (void)snprintf(all, sizeof all, token[0] != '\0' ? "%sAuthorization: Bearer %s\r\n" : "%s%s",
+                   headers, token);
+    return request(method, target, all, body);
+}
+
+/* ---- the table of routes ---- */
+
+/* A valid read and a valid write of the key `k`, for the routes that have keys. */
+static const struct sample {
+    const char *path;
+    const char *read_target;
+    const char *method;
+    const char *headers;
+    const char *body;
+} samples[] = {
+    {"/v1/kv", "/v1/kv?prefix=k", "POST", "", "{}"},
+    {"/v1/kv/", "/v1/kv/k", "PUT", "", "v"},
+    {"/v1/txn", "/v1/txn", "POST", "", "{\"then\":[{\"op\":\"delete\",\"key\":\"k\"}]}"},
+    {"/keys/", "/keys/k", "POST", "Content-Type: application/json\r\n",
+     "{\"type\":\"PUT\",\"value\":[\"v\"]}"},
+    {"/key-value-store", "/key-value-store/k", "PUT", "", "{\"value\":1}"},
+    {"/kvs", "/kvs?key=k", "PUT", "", "value=v"},
+};
+
+static bool is_denial(const struct answer *answer)
+{
+    if (strstr(body_of(answer), "\"code\":\"unauthenticated\"") != NULL) {
+        cr_assert_eq(answer->status, 401);
+        cr_assert_str_eq(header(answer, "WWW-Authenticate"), "Bearer");
+    } else if (strstr(body_of(answer), "\"code\":\"forbidden\"") != NULL) {
+        cr_assert_eq(answer->status, 403);
+    } else {
+        return false;
+    }
+    cr_assert_null(strstr(answer->text, "Trilith-"));
+    return true;
+}
+
+/* Returns what the request needs, or "405" if the route does not have the method. */
+static const char *probe(const char *method, const char *target, const char *headers,
+                         const char *body)
+{
+    const char *need = NULL;
+    for (enum caller caller = NOBODY; caller < CALLERS_COUNT; caller++) {
+        uint32_t operations_count = fake.writes_count + fake.reads_count + fake.changes_count;
+        const struct answer *answer = request_as(texts[caller], method, target, headers, body);
+        if (is_denial(answer)) {
+            cr_assert_null(need, "%s %s: more rights are denied", method, target);
+            cr_assert_eq(fake.writes_count + fake.reads_count + fake.changes_count,
+                         operations_count);
+        } else if (need == NULL) {
+            cr_assert(caller > NOBODY || strstr(answer->text, "Trilith-") == NULL);
+            need = answer->status == 405 && caller == ANY_TOKEN ? "any token (405)" : needs[caller];
+        }
+    }
+    cr_assert_not_null(need, "%s %s: an admin is denied", method, target);
+    bool is_public = need == needs[NOBODY];
+    cr_assert_neq(is_denial(request_as("trl_" DIGITS "ff", method, target, headers, body)),
+                  is_public);
+    return need;
+}
+
+static void describe_route(const char *path, char *out_row, size_t row_bytes)
+{
+    struct sample sample = {path, path, "POST", "", "{}"};
+    for (size_t i = 0; i < TL_COUNT_OF(samples); i++) {
+        if (strcmp(samples[i].path, path) == 0) sample = samples[i];
+    }
+    const char *read = probe("GET", sample.read_target, "", NULL);
+    const char *write = probe(sample.method, sample.read_target, sample.headers, sample.body);
+    (void)snprintf(out_row, row_bytes, "| `%s` | %s | %s |\n", path, read, write);
+}
+
+Test(http_access, every_route_needs_what_the_document_says)
+{
+    static char document[64 * 1024];
+    FILE *file = fopen(TL_SRCDIR "/docs/security.md", "r");
+    cr_assert_not_null(file);
+    cr_assert_lt(fread(document, 1, sizeof document, file), sizeof document);
+    cr_assert_eq(fclose(file), 0);
+    fake.write_err = TL_ERR_NO_QUORUM; /* one result does not fit all kinds of writes */
+    const char *path;
+    for (size_t i = 0; (path = router_path_at(i)) != NULL; i++) {
+        char row[256];
+        describe_route(path, row, sizeof row);
+        cr_expect_not_null(strstr(document, row), "docs/security.md lacks the row %s", row);
+    }
+    cr_assert_str_eq(probe("GET", "/readyz?verbose", "", NULL), "any token");
+    cr_assert_str_eq(probe("GET", "/no/such/route", "", NULL), "`admin`");
+}
+
+/* ---- tokens ---- */
+
+Test(http_access, a_credential_must_be_one_bearer_token)
+{
+    static const char *const wrong[] = {
+        "Authorization: " SECRET_A_ROOT "\r\n",
+        "Authorization: Basic " SECRET_A_ROOT "\r\n",
+        "Authorization: Bearer " SECRET_A_ROOT "0\r\n",
+        "Authorization: Bearer\r\n",
+        "Authorization:\r\n",
+        "Authorization: Bearer " SECRET_A_ROOT "\r\nAuthorization: Bearer " SECRET_A_ROOT "\r\n",
+    };
+    for (size_t i = 0; i < TL_COUNT_OF(wrong); i++) {
+        expect_failure(request("GET", "/v1/status", wrong[i], NULL), 401, "unauthenticated");
+    }
+    const char *right = "authorization: bEARER  " SECRET_A_ROOT " \r\n";
+    cr_assert_eq(request("GET", "/v1/status", right, NULL)->status, 200);
+}
+
+Test(http_access, a_removed_token_is_refused_once_the_removal_is_applied)
+{
+    cr_assert_eq(request_as(texts[ADMIN], "GET", "/v1/status", "", NULL)->status, 200);
+    buf_release(fake.tokens[--fake.tokens_count].value);
+    fake.applied_revision++;
+    cr_assert_eq(request_as(texts[ADMIN], "GET", "/v1/status", "", NULL)->status, 401);
+}
+
+Test(http_access, tokens_do_not_share_idempotency_keys)
+{
+    struct hash128 hashes[3];
+    for (size_t i = 0; i < TL_COUNT_OF(hashes); i++) {
+        const char *token = texts[i < 2 ? WRITER : ADMIN];
+        cr_assert_eq(request_as(token, "PUT", "/v1/kv/k", "Idempotency-Key: 1\r\n", "v")->status,
+                     201);
+        hashes[i] = fake.command.idempotency_key;
+    }
+    cr_assert(hash_equal(hashes[0], hashes[1]));
+    cr_assert_not(hash_equal(hashes[0], hashes[2]));
+}
+
+Test(http_access, a_stranger_is_refused_before_a_large_body)
+{
+    static const char head[] = "PUT /v1/kv/k HTTP/1.1\r\nHost: a\r\nContent-Length: 16385\r\n\r\n";
+    int fd = client_connect();
+    client_send(fd, head, strlen(head));
+    cr_assert(is_denial(client_receive(fd, true)));
+    cr_assert(client_sees_end(fd));
+    cr_assert_eq(close(fd), 0);
+}
+
+Test(http_access, a_new_token_is_stored_as_a_digest_and_is_never_written_twice)
+{
+    for (uint32_t i = 0; i < 3; i++) fake.status.member_group_0_revisions[i] = i == 1 ? 11 : 12;
+    const char *body = "{\"name\":\"new\",\"read\":[\"r\"]}";
+    json_t *json = json_of(request_as(SECRET_A_ROOT, "POST", "/v1/tokens", "", body), 201);
+    const json_t *lagging = json_object_get(json, "lagging");
+    cr_assert_eq(json_array_size(lagging), 1);
+    cr_assert_str_eq(json_string_value(json_array_get(lagging, 0)), "two.test:8082");
+    cr_assert(fake.write_group == 0 && !fake.write_was_keyed);
+    cr_assert(bytes_equal(fake.command.key, bytes_of("token/new")));
+    struct token token;
+    uint8_t digest[SHA256_BYTES];
+    const struct bytes text = bytes_of(json_string_value(json_object_get(json, "token")));
+    sha256(&text, 1, digest);
+    cr_assert_eq(token_decode(fake.command.value, &token), TL_OK);
+    cr_assert_arr_eq(token.digest, digest, sizeof digest);
+    cr_assert(!token.is_admin && token.grants_count == 1 && token.grants[0].right == RIGHT_READ);
+    json_decref(json);
+}
+
+Test(http_access_start, only_root_is_accepted_until_group_0_was_read)
+{
+    fake.read_err = TL_ERR_NO_QUORUM;
+    expect_failure(request_as(texts[ADMIN], "GET", "/v1/status", "", NULL), 503, "starting");
+    cr_assert_eq(request("GET", "/readyz", "", NULL)->status, 503);
+    cr_assert_eq(request_as(SECRET_A_ROOT, "GET", "/v1/status", "", NULL)->status, 200);
+    server->tokens.give_up_ns = 1;
+    while (server->tokens.state == TOKENS_WAITING) server_turn();
+    const struct answer *answer = request_as(texts[ANY_TOKEN], "GET", "/readyz?verbose", "", NULL);
+    cr_assert(answer->status == 200 && strstr(body_of(answer), "removed tokens") != NULL);
+    fake.read_err = TL_OK;
+    await_tokens();
+    answer = request_as(texts[ANY_TOKEN], "GET", "/readyz?verbose", "", NULL);
+    cr_assert_null(strstr(body_of(answer), "removed tokens"));
+}
+
+/* ---- browsers ---- */
+
+Test(http_browser, a_page_of_another_origin_cannot_write)
+{
+    static const struct {
+        const char *headers;
+        int status;
+    } cases[] = {
+        {"Sec-Fetch-Site: cross-site\r\n", 403},
+        {"Sec-Fetch-Site: same-site\r\nOrigin: http://test\r\n", 403},
+        {"Origin: http://test:81\r\n", 403},
+        {"Origin: http://test.evil.example\r\n", 403},
+        {"Origin: null\r\n", 403},
+        {"Origin:\r\n", 403},
+        {"Origin: https://TEST\r\n", 201},
+        {"Sec-Fetch-Site: same-origin\r\nOrigin: https://proxy.example\r\n", 201},
+        {"Sec-Fetch-Site: none\r\n", 201},
+    };
+    for (size_t i = 0; i < TL_COUNT_OF(cases); i++) {
+        const struct answer *answer = request("POST", "/v1/kv/k?op=append", cases[i].headers, "v");
+        cr_assert_eq(answer->status, cases[i].status, "%s", cases[i].headers);
+    }
+    cr_assert_eq(fake.writes_count, 3);
+    cr_assert_eq(request("GET", "/v1/status", cases[0].headers, NULL)->status, 200);
+}
+
+static int status_for_host(const char *path, const char *host)
+{
+    char head[256];
+    int count = snprintf(head, sizeof head, "GET %s HTTP/1.1\r\nHost: %s\r\n\r\n", path, host);
+    int fd = client_connect();
+    client_send(fd, head, (size_t)count);
+    int status = client_receive(fd, true)->status;
+    cr_assert_eq(close(fd), 0);
+    return status;
+}
+
+Test(http_browser, an_open_node_refuses_a_public_name_that_it_does_not_know)
+{
+    static const char *const known[] = {"10.1.2.3:80", "[::1]:80", "node",       "a.localhost", "",
+                                        "a.b.svc:1",   "a.local.", "ONE.test:9", "two.test"};
+    static const char *const unknown[] = {"evil.example", "1.2.3.4.example:80", "local.example",
+                                          "one.test.evil.example", "a.xlocal"};
+    for (size_t i = 0; i < TL_COUNT_OF(known); i++) {
+        cr_assert_eq(status_for_host("/v1/status", known[i]), 200, "%s", known[i]);
+    }
+    for (size_t i = 0; i < TL_COUNT_OF(unknown); i++) {
+        cr_assert_eq(status_for_host("/v1/status", unknown[i]), 421, "%s", unknown[i]);
+    }
+    cr_assert_eq(status_for_host("/metrics", unknown[0]), 200);
+    server->options.aliases = unknown;
+    server->options.aliases_count = 1;
+    cr_assert_eq(status_for_host("/v1/status", "evil.example:8081"), 200);
+    server->options.accepts_any_host = true;
+    cr_assert_eq(status_for_host("/v1/status", unknown[1]), 200);
+}

@@ -1,0 +1,91 @@
+/* secret: the syntax of the secret file, the derived keys, and reloading. */
+
+#include <criterion/criterion.h>
+#include <stdio.h>
+
+#include "tests/lib/key_files.h"
+
+static struct secrets secrets;
+static char message[SECRET_MESSAGE_BYTES];
+
+static bool parse(const char *text)
+{
+    return secrets_parse(text, strlen(text), &secrets, message);
+}
+
+Test(secret, keys_are_those_of_the_documented_derivation)
+{
+    static const uint8_t peer_key[] = {0x49, 0x35, 0x39, 0xb6, 0x3c, 0x9e, 0xe1, 0xaf};
+    cr_assert(parse(SECRET_A "\n"));
+    cr_assert_str_eq(secrets.all[0].id, SECRET_A_ID);
+    cr_assert_str_eq(secrets.all[0].root_token, SECRET_A_ROOT);
+    cr_assert_arr_eq(secrets.all[0].peer_key, peer_key, sizeof peer_key);
+}
+
+Test(secret, lines_keep_their_order_and_may_have_blanks)
+{
+    cr_assert(parse("\n " SECRET_B "\r\n\topen \n" SECRET_A));
+    cr_assert_eq(secrets.count, 2);
+    cr_assert_str_eq(secrets.all[1].id, SECRET_A_ID);
+    cr_assert(secrets.has_open && !secrets.is_open_first);
+    cr_assert(parse("open\n" SECRET_A) && secrets.is_open_first);
+    cr_assert(parse("open") && secrets.count == 0);
+}
+
+Test(secret, a_wrong_file_is_refused_without_quoting_it)
+{
+    static const char *const cases[][2] = {
+        {"", "empty"},
+        {" \n\n", "empty"},
+        {SECRET_A "0", "line 1 must be"},
+        {&SECRET_A[1], "line 1 must be"},
+        {"\n" SECRET_B " " SECRET_A, "line 2 must be"},
+        {"g00102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f", "line 1 must be"},
+        {"OPEN", "line 1 must be"},
+        {SECRET_A "\n" SECRET_A, "line 2 repeats"},
+        {"open\nopen", "line 2 repeats"},
+        {"open\n" SECRET_A "\n" SECRET_B "\nopen", "at most three"},
+    };
+    for (size_t i = 0; i < TL_COUNT_OF(cases); i++) {
+        cr_assert_not(parse(cases[i][0]), "case %zu", i);
+        cr_assert_not_null(strstr(message, cases[i][1]), "case %zu: %s", i, message);
+        cr_assert_null(strstr(message, "0405"));
+    }
+}
+
+Test(secret, generated_secrets_and_tokens_are_well_formed_and_differ)
+{
+    char first[SECRET_TEXT_BYTES];
+    char token[TOKEN_TEXT_BYTES];
+    cr_assert(secret_generate(first) && parse(first));
+    cr_assert(secret_generate_token(token));
+    cr_assert_eq(strncmp(token, "trl_", 4), 0);
+    cr_assert(parse(token + 4));
+    cr_assert_str_neq(first, token + 4);
+}
+
+Test(secret, only_a_small_regular_file_is_read)
+{
+    cr_assert_not(secrets_read("/dev/zero", &secrets, message));
+    cr_assert_str_eq(message, "the path is not a regular file");
+    cr_assert_not(secrets_read("/proc/self/exe", &secrets, message));
+    cr_assert_str_eq(message, "the file is larger than 4096 bytes");
+}
+
+Test(secret, a_failed_reload_changes_nothing)
+{
+    struct key_files files;
+    key_files_open(&files, SECRET_A);
+    const struct credentials_status *status = credentials_status(files.credentials);
+    cr_assert_eq(key_files_change(&files, SECRET_B "x"), TL_ERR_INVALID);
+    cr_assert(status->is_reload_failing);
+    cr_assert(credentials_is_root(files.credentials, bytes_of(SECRET_A_ROOT)));
+    cr_assert_eq(key_files_change(&files, SECRET_A), TL_OK);
+    cr_assert(!status->is_reload_failing && status->generation == 1);
+    cr_assert_eq(key_files_change(&files, SECRET_B "\n" SECRET_A), TL_OK);
+    cr_assert(credentials_is_root(files.credentials, bytes_of(SECRET_A_ROOT)));
+    cr_assert_eq(key_files_change(&files, SECRET_B), TL_OK);
+    cr_assert_eq(status->generation, 3);
+    cr_assert_not(credentials_is_root(files.credentials, bytes_of(SECRET_A_ROOT)));
+    key_files_close(&files);
+}

@@ -1,0 +1,130 @@
+/* token: the encoding of stored tokens, and their rights against a model. */
+
+#include <criterion/criterion.h>
+
+#include "trilith/wire/token.h"
+
+static struct token token_of(enum right right, struct bytes prefix)
+{
+    return (struct token){.grants_count = 1, .grants = {{right, prefix}}};
+}
+
+Test(token, the_encoding_is_that_of_the_format)
+{
+    struct token token = token_of(RIGHT_WRITE, bytes_of("a/"));
+    token.is_certificate = true;
+    token.digest[0] = 7;
+    const uint8_t expected[40] = {1, 2, 1, 7, [35] = 2, 2, 0, 'a', '/'};
+    struct buf *value = token_encode(&token);
+    cr_assert(bytes_equal(buf_bytes(value), bytes_make(expected, sizeof expected)));
+    struct token decoded;
+    cr_assert_eq(token_decode(buf_bytes(value), &decoded), TL_OK);
+    cr_assert(decoded.is_certificate && !decoded.is_admin && decoded.digest[0] == 7);
+    cr_assert(token_allows_key(&decoded, RIGHT_WRITE, bytes_of("a/b")));
+    for (size_t count = 0; count < value->count; count++) {
+        cr_assert_eq(token_decode(bytes_make(value->data, count), &decoded), TL_ERR_INVALID);
+    }
+    static const size_t places[] = {0, 1, 2, 35, 36, 37}; /* unknown numbers, and wrong lengths */
+    for (size_t i = 0; i < TL_COUNT_OF(places); i++) {
+        value->data[places[i]] ^= 4;
+        cr_assert_eq(token_decode(buf_bytes(value), &decoded), TL_ERR_INVALID, "%zu", places[i]);
+        value->data[places[i]] ^= 4;
+    }
+    buf_release(value);
+}
+
+Test(token, names)
+{
+    char name[TOKEN_NAME_BYTES_MAX + 1];
+    memset(name, 'n', sizeof name);
+    cr_assert(token_name_is_valid(bytes_of("system:node-1@a.b_Z9")));
+    cr_assert(token_name_is_valid(bytes_make(name, TOKEN_NAME_BYTES_MAX)));
+    cr_assert_not(token_name_is_valid(bytes_make(name, sizeof name)));
+    cr_assert_not(token_name_is_valid(bytes_of("")));
+    cr_assert_not(token_name_is_valid(bytes_of("a b")));
+    cr_assert_not(token_name_is_valid(bytes_of("a/b")));
+    cr_assert_not(token_name_is_valid(bytes_make("a\0b", 3)));
+}
+
+Test(token, write_includes_read_and_admin_everything)
+{
+    struct token token = token_of(RIGHT_READ, bytes_of("a/"));
+    cr_assert(token_allows_key(&token, RIGHT_READ, bytes_of("a/")));
+    cr_assert_not(token_allows_key(&token, RIGHT_WRITE, bytes_of("a/b")));
+    cr_assert_not(token_allows_key(&token, RIGHT_READ, bytes_of("a")));
+    token.grants[token.grants_count++] = (struct grant){RIGHT_WRITE, bytes_of("b")};
+    cr_assert(token_allows_key(&token, RIGHT_READ, bytes_of("bb")));
+    token.is_admin = true;
+    cr_assert(token_allows_key(&token, RIGHT_WRITE, bytes_of("c")));
+}
+
+Test(token, a_transaction_needs_rights_for_its_conditions_and_both_branches)
+{
+    struct token token = token_of(RIGHT_READ, bytes_of("r"));
+    token.grants[token.grants_count++] = (struct grant){RIGHT_WRITE, bytes_of("w")};
+    static struct txn txn = {.conditions_count = 1, .ops_count = {1, 1}};
+    txn.conditions[0].key = bytes_of("r");
+    txn.ops[TXN_THEN][0] = (struct txn_op){.type = COMMAND_GET, .key = bytes_of("r")};
+    txn.ops[TXN_ELSE][0] = (struct txn_op){.type = COMMAND_DELETE, .key = bytes_of("w")};
+    cr_assert(token_allows_txn(&token, &txn));
+    struct bytes *keys[] = {&txn.conditions[0].key, &txn.ops[0][0].key, &txn.ops[1][0].key};
+    for (size_t i = 0; i < TL_COUNT_OF(keys); i++) {
+        struct bytes allowed = *keys[i];
+        *keys[i] = bytes_of(i < 2 ? "x" : "r");
+        cr_assert_not(token_allows_txn(&token, &txn));
+        *keys[i] = allowed;
+    }
+    cr_assert_not(token_allows_txn(&(struct token){0}, &(struct txn){0}));
+}
+
+/* The words of at most three letters of this alphabet, shortest first. */
+static const uint8_t letters[] = {0x00, 0xfd, 0xfe, 0xff};
+#define SHORT_WORDS_COUNT 21u /* those of at most two letters */
+#define WORDS_COUNT 85u
+static uint8_t spellings[WORDS_COUNT][3];
+static struct bytes words[WORDS_COUNT];
+
+static bool begins_with(struct bytes key, struct bytes prefix)
+{
+    return key.count >= prefix.count && bytes_equal(bytes_make(key.data, prefix.count), prefix);
+}
+
+/* Checks a range against all keys, and returns whether the range is allowed. */
+static bool check_range(struct bytes granted, struct bytes prefix, struct bytes start,
+                        struct bytes end)
+{
+    const struct token token = token_of(RIGHT_READ, granted);
+    bool is_allowed = token_allows_range(&token, RIGHT_READ, prefix, start, end);
+    uint32_t inside_count = 0;
+    uint32_t foreign_count = 0;
+    for (size_t i = 1; i < WORDS_COUNT; i++) {
+        if (!begins_with(words[i], prefix) || bytes_compare(words[i], start) < 0) continue;
+        if (end.count > 0 && bytes_compare(words[i], end) >= 0) continue;
+        inside_count++;
+        foreign_count += !begins_with(words[i], granted);
+    }
+    if (is_allowed && foreign_count > 0) cr_assert_fail("a range with a foreign key is allowed");
+    bool is_plain = prefix.count == 0 && begins_with(start, granted) && begins_with(end, granted);
+    if (is_plain && end.count > 0 && inside_count > 0 && !is_allowed) cr_assert_fail("refused");
+    return is_allowed;
+}
+
+Test(token, no_allowed_range_has_a_key_outside_the_prefix)
+{
+    for (size_t i = 1; i < WORDS_COUNT; i++) {
+        struct bytes stem = words[(i - 1) / sizeof letters];
+        if (stem.count > 0) memcpy(spellings[i], stem.data, stem.count);
+        spellings[i][stem.count] = letters[(i - 1) % sizeof letters];
+        words[i] = bytes_make(spellings[i], stem.count + 1);
+    }
+    const size_t n = SHORT_WORDS_COUNT;
+    for (size_t i = 0; i < n * n * n * n; i++) {
+        (void)check_range(words[i % n], words[i / n % n], words[i / n / n % n],
+                          words[i / n / n / n]);
+    }
+    const struct token token = token_of(RIGHT_READ, bytes_of("a/"));
+    const struct bytes none = bytes_of("");
+    cr_assert(token_allows_range(&token, RIGHT_READ, none, bytes_of("a/"), bytes_of("a0")));
+    cr_assert_not(token_allows_range(&token, RIGHT_READ, none, bytes_of("a/"), bytes_of("a00")));
+    cr_assert_not(token_allows_range(&token, RIGHT_READ, none, bytes_of("a/"), none));
+}
