@@ -78,6 +78,7 @@ int cli_fault(struct cli *cli); /* at the first endpoint */
 int cli_shell(struct cli *cli);
 int cli_demo(struct cli *cli); /* uses no client, and leaves the endpoints of the nodes */
 int cli_bench(struct cli *cli);
+int cli_init(struct cli *cli);
 
 /* ---- output ---- */
 

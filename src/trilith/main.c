@@ -33,6 +33,8 @@ static const char doc[] =
     "  txn [JSON|FILE|-]     execute a transaction (standard input without one)\n"
     "  shell                 verbs line by line; keys and values in Python's syntax\n"
     "  demo                  start nodes here, and a shell; both end together\n"
+    "  init DIR              write a secret for the nodes, unless DIR has one, and\n"
+    "                        its ca.pem and root.token for clients\n"
     "  backup FILE|-         save all keys of the cluster, or with --dir of a\n"
     "                        stopped node\n"
     "  verify FILE|-         check a backup; needs no cluster\n"
@@ -209,6 +211,7 @@ static const struct verb verbs[] = {
     {"fault", NULL, cli_fault, 1, 2, 0},
     {"shell", NULL, cli_shell, 0, 0, 0},
     {"demo", NULL, cli_demo, 0, 0, BIT(OPTION_NODES) | BIT(OPTION_SHARDS)},
+    {"init", NULL, cli_init, 1, 1, 0},
     {"bench", NULL, cli_bench, 0, 0, OPTIONS_BENCH},
 };
 #define VERBS_COUNT (sizeof verbs / sizeof verbs[0])
@@ -570,7 +573,7 @@ int main(int argc, char **argv)
         run == cli_export || run == cli_import || run == cli_backup || run == cli_restore;
     if (is_long && !cli.has_timeout) cli.timeout_ms = LONG_TIMEOUT_MS;
     bool is_offline = run == cli_inspect || run == cli_verify || cli.dir != NULL ||
-                      run == cli_demo || run == run_help || run == run_version;
+                      run == cli_demo || run == cli_init || run == run_help || run == run_version;
     if (!is_offline) cli.client = trilith_client_create(cli.endpoints, cli.timeout_ms);
     if (!is_offline && cli.client == NULL) {
         (void)fprintf(stderr, "trilith: endpoints are HOST:PORT,HOST:PORT,..., not \"%s\"\n",

@@ -13,7 +13,7 @@ tests_system_clock_shim_so_LDFLAGS = -shared
 tests_system_clock_shim_so_LDADD = -ldl
 noinst_PROGRAMS += tests/system/client_load
 tests_system_client_load_SOURCES = tests/system/client_load.c
-tests_system_client_load_LDADD = libtrilith.a libbase.a $(CURL_LIBS) $(JANSSON_LIBS)
+tests_system_client_load_LDADD = libtrilith.a libbase.a $(CURL_LIBS) $(JANSSON_LIBS) $(OPENSSL_LIBS)
 
 # CI runs the first ones with sanitizers, and the others in `make distcheck`.
 sanitized_system_tests = tests/system/basic.py tests/system/faults.py tests/system/shell.py
