@@ -4,6 +4,9 @@
  *             retries requests that were certainly not executed. The client adds an Idempotency-Key
  *             to writes: so it can repeat one whose response was lost, and the write still takes
  *             effect once.
+ * Security:   trilith_client_set_credentials() gives a client TLS and a token. A client uses no
+ *             proxy, follows no redirect, and puts no token into a message.
+ * Linking:    cc program.c -ltrilith -lcurl -ljansson -lcrypto -lpthread
  * Thread:     one thread per trilith_client; any number of clients.
  * Blocking:   every request, up to the timeout.
  * Ownership:  the caller owns what it passes in; responses are freed with trilith_answer_clear().
@@ -20,7 +23,14 @@
 extern "C" {
 #endif
 
+#define TRILITH_MESSAGE_BYTES 512
+
+/* The `code` of a response with TRILITH_UNAVAILABLE if no endpoint can be used, because each has a
+ * certificate that fails the check, or has no TLS. It is useless to repeat such a request. */
+#define TRILITH_CODE_TLS_FAILED "tls_failed"
+
 struct trilith_client;
+struct trilith_credentials;
 
 enum trilith_status {
     TRILITH_OK = 0,
@@ -44,17 +54,49 @@ struct trilith_answer {
     char content_type[256];
     uint64_t revision; /* the revision in the ETag; 0: none */
     bool replayed;
-    char node[280];    /* Trilith-Node */
-    char token[64];    /* Trilith-Token */
-    char code[64];     /* the error code, if any */
-    char message[512]; /* unless TRILITH_OK: the error message, or why no response arrived */
+    char node[280]; /* Trilith-Node */
+    char token[64]; /* Trilith-Token */
+    char code[64];  /* the error code, if any */
+    /* Unless TRILITH_OK: the error message, or why no response arrived. */
+    char message[TRILITH_MESSAGE_BYTES];
     uint32_t attempts_count;
 };
 
-/* Creates a client. `endpoints` is "HOST:PORT,HOST:PORT". Returns NULL if no endpoint is usable or
- * memory is exhausted. */
+/* Creates a client. `endpoints` is "HOST:PORT,HOST:PORT". An endpoint that begins with https://
+ * gets TLS, one with http:// does not, and any other gets TLS if the client has credentials.
+ * Returns NULL if an endpoint is malformed or memory is exhausted. */
 struct trilith_client *trilith_client_create(const char *endpoints, uint32_t timeout_ms);
 void trilith_client_destroy(struct trilith_client *client); /* accepts NULL */
+
+/* Where a token and the trusted CAs come from. Each field may be NULL. Messages call the last three
+ * by their options on the command line: --token-file, --ca and --secret-file. */
+struct trilith_credentials_options {
+    const char *token;      /* the text of a token; it takes precedence over the files */
+    const char *token_file; /* a regular file with one line, the token */
+    const char *ca_file;    /* PEM; only these CAs are trusted, and not those of the system */
+    /* The nodes' secret file. It provides what the other fields do not: the root token of the first
+     * secret, and the CAs of all secrets. */
+    const char *secret_file;
+};
+/* Fills the fields that are NULL from TRILITH_TOKEN_FILE, TRILITH_CA and TRILITH_SECRET_FILE,
+ * unless secret_file is set. Empty variables are ignored. Returns whether any field is set
+ * afterwards. No other function reads these variables. */
+bool trilith_credentials_complete(struct trilith_credentials_options *options);
+/* Reads the files, once. Without a ca_file and a secret_file, the CAs of the system are trusted.
+ * After an error it returns NULL; the message then quotes nothing of a token or a secret. */
+struct trilith_credentials *trilith_credentials_create(
+    const struct trilith_credentials_options *options, char out_message[TRILITH_MESSAGE_BYTES]);
+void trilith_credentials_destroy(struct trilith_credentials *credentials); /* accepts NULL */
+
+/* From now on the client sends the token, and uses TLS for all endpoints that do not begin with
+ * http://. The certificate must be for the host in the endpoint. A request that a node refuses with
+ * 401 or 403 is not retried, and ends with TRILITH_ERROR, or with TRILITH_UNKNOWN if an earlier
+ * attempt may have been executed.
+ *
+ * The client keeps a copy of the credentials. Call the function again after the files have changed,
+ * or with NULL to use none. Returns false, and changes nothing, if memory is exhausted. */
+bool trilith_client_set_credentials(struct trilith_client *client,
+                                    const struct trilith_credentials *credentials);
 
 /* Returns the endpoint that gets the next request first: the one that responded last. Valid until
  * the next request. */
@@ -95,6 +137,12 @@ enum trilith_status trilith_request(struct trilith_client *client, const char *m
                                     const char *path, const void *body, size_t body_bytes,
                                     const struct trilith_header *headers, bool is_write,
                                     struct trilith_answer *out_answer);
+/* Sends a write that accepts no Idempotency-Key. It is retried only while it was certainly not
+ * executed, and ends with TRILITH_UNKNOWN after the first attempt that may have been. */
+enum trilith_status trilith_request_once(struct trilith_client *client, const char *method,
+                                         const char *path, const void *body, size_t body_bytes,
+                                         const struct trilith_header *headers,
+                                         struct trilith_answer *out_answer);
 void trilith_answer_clear(struct trilith_answer *answer);
 
 enum trilith_status trilith_get(struct trilith_client *client, const void *key, size_t key_bytes,

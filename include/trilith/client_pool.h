@@ -3,6 +3,7 @@
  * Role:       The command line uses it for a restore. The header is not installed.
  * Thread:     One thread calls these functions. The callback runs on the threads of the pool.
  * Ownership:  The pool borrows the clients until it is destroyed, and passes jobs on unchanged.
+ *             The caller gives each client its credentials.
  */
 
 #ifndef TRILITH_CLIENT_POOL_H

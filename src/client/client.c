@@ -1,6 +1,6 @@
 /* client.c - requests with retries.
  *
- * An attempt ends in one of three verdicts (enum client_verdict). What certainly did not happen is
+ * Each attempt ends in a verdict (enum client_verdict). What certainly did not happen is
  * tried on the next endpoint; what may have happened is tried again too, because every write
  * carries an Idempotency-Key, which makes the repeat harmless for as long as the cluster is sure to
  * remember the key. A node from which nothing is heard for its share of the time is left for the
@@ -9,6 +9,9 @@
  *
  * A node that refuses with 503 only after some time has waited itself, for a leader or a quorum.
  * Its answer is the last one when there is no time to wait as long again.
+ *
+ * A certificate that fails the check, or a port without TLS, is an error of the configuration. The
+ * next endpoint is tried, but the client does not wait when all endpoints have such an error.
  */
 
 #include <curl/curl.h>
@@ -20,10 +23,12 @@
 #include <time.h>
 
 #include "client_internal.h"
+#include "trilith/client_credentials.h"
 
 #define ENDPOINTS_MAX CLIENT_ENDPOINTS_MAX
 #define ENDPOINT_BYTES_MAX CLIENT_ENDPOINT_BYTES_MAX
 #define CONNECT_TIMEOUT_MS 500L
+#define CONNECT_TLS_TIMEOUT_MS 1500L /* a handshake adds up to two round trips */
 #define PAUSE_MS_MIN 20u
 #define PAUSE_MS_MAX 200u
 #define WAITED_MS_MIN 400u       /* a refusal that comes sooner is of the node, not the cluster */
@@ -39,14 +44,20 @@ struct trilith_client {
     uint32_t endpoints_count;
     uint32_t endpoint; /* the one that answered last */
     char endpoints[ENDPOINTS_MAX][ENDPOINT_BYTES_MAX];
-    struct client_names *names; /* owned; of the endpoints */
+    char addresses[ENDPOINTS_MAX][ENDPOINT_BYTES_MAX]; /* the endpoints without their schemes */
+    struct client_names *names;                        /* owned; of the addresses */
+    struct trilith_credentials *credentials;           /* owned; may be NULL */
     bool is_single_attempt;
     bool is_single_round;
     uint32_t lookup_s; /* for the first look-up, beside the request's time */
     bool checks_cluster;
     char cluster_id[CLUSTER_ID_BYTES]; /* "": it is not known yet */
-    uint32_t trusted; /* the endpoint that needs no check of its cluster; ENDPOINTS_MAX: none */
-    uint32_t silent;  /* bit n is set if the last request to endpoint n got no response */
+    uint32_t trusted;    /* the endpoint that needs no check of its cluster; ENDPOINTS_MAX: none */
+    uint32_t silent;     /* bit n is set if the last request to endpoint n got no response */
+    uint32_t tls_failed; /* bit n is set if the last attempt at endpoint n had CLIENT_TLS_FAILED */
+    /* The remaining fields describe the present transfer. */
+    bool is_connected; /* libcurl has had a connection, so it may have sent the request */
+    char error[CURL_ERROR_SIZE];
 };
 
 /* One request as trilith_request() got it. */
@@ -57,6 +68,7 @@ struct request {
     size_t body_bytes;
     struct curl_slist *headers;
     bool is_write;
+    bool is_once;           /* the write has no Idempotency-Key, so it must not arrive twice */
     uint32_t silence_s_min; /* how long a healthy node may need before it answers */
     uint64_t begin_ms;
     uint64_t deadline_ms;
@@ -77,14 +89,17 @@ static void pause_ms(uint32_t ms)
 
 static bool add_endpoint(struct trilith_client *client, const char *text, size_t count)
 {
-    if (count == 0 || count >= ENDPOINT_BYTES_MAX || client->endpoints_count == ENDPOINTS_MAX ||
-        memchr(text, ':', count) == NULL) {
+    if (count == 0 || count >= ENDPOINT_BYTES_MAX || client->endpoints_count == ENDPOINTS_MAX) {
         return false;
     }
-    char *endpoint = client->endpoints[client->endpoints_count++];
+    char *endpoint = client->endpoints[client->endpoints_count];
+    char *address = client->addresses[client->endpoints_count++];
     memcpy(endpoint, text, count);
     endpoint[count] = '\0';
-    return true;
+    size_t scheme_bytes = strlen(client_scheme_of(endpoint));
+    memcpy(address, endpoint + scheme_bytes, count - scheme_bytes + 1);
+    /* With one of these characters, the URL would have another host or path than it seems to. */
+    return strchr(address, ':') != NULL && strpbrk(address, "/@?#") == NULL;
 }
 
 static bool parse_endpoints(struct trilith_client *client, const char *endpoints)
@@ -112,7 +127,7 @@ struct trilith_client *trilith_client_create(const char *endpoints, uint32_t tim
         trilith_client_destroy(client);
         return NULL;
     }
-    client->names = client_names_create(client->endpoints, client->endpoints_count);
+    client->names = client_names_create(client->addresses, client->endpoints_count);
     if (client->names == NULL) {
         trilith_client_destroy(client);
         return NULL;
@@ -127,7 +142,19 @@ void trilith_client_destroy(struct trilith_client *client)
     }
     curl_easy_cleanup(client->curl);
     client_names_destroy(client->names);
+    trilith_credentials_destroy(client->credentials);
     free(client);
+}
+
+bool trilith_client_set_credentials(struct trilith_client *client,
+                                    const struct trilith_credentials *credentials)
+{
+    struct trilith_credentials *copy = NULL;
+    if (credentials != NULL && (copy = client_credentials_copy(credentials)) == NULL) return false;
+    trilith_credentials_destroy(client->credentials);
+    client->credentials = copy;
+    client->tls_failed = 0;
+    return true;
 }
 
 const char *trilith_client_endpoint(const struct trilith_client *client)
@@ -261,16 +288,59 @@ enum client_verdict client_judge(int http_status, const char *outcome)
     }
 }
 
-/* The verdict of a transport error: only after a failure to connect the request was certainly not
- * delivered. */
-static enum client_verdict judge_transport(CURLcode code)
+/* Describes a handshake that a repeat would not complete either. Returns false for other errors,
+ * such as a node that ends during the handshake. libcurl tells these apart only in its text. */
+static bool describe_tls_failure(const struct trilith_client *client, const char *endpoint,
+                                 CURLcode code, struct trilith_answer *answer)
 {
-    switch (code) {
-    case CURLE_COULDNT_CONNECT:
-    case CURLE_COULDNT_RESOLVE_HOST:
-        return CLIENT_NOT_EXECUTED;
-    default:
-        return CLIENT_MAYBE_EXECUTED;
+    const char *error = client->error;
+    if (code == CURLE_PEER_FAILED_VERIFICATION || code == CURLE_SSL_CACERT_BADFILE) {
+        (void)snprintf(answer->message, sizeof answer->message,
+                       "%.150s: the certificate is not accepted (%.200s); %s", endpoint, error,
+                       strstr(error, "subject name") != NULL ? CLIENT_ADVICE_NAME
+                                                             : CLIENT_ADVICE_CA);
+        return true;
+    }
+    /* OpenSSL says this, depending on its version, when it reads HTTP in place of a record. */
+    bool is_plain = strstr(error, "wrong version number") != NULL ||
+                    strstr(error, "packet length too long") != NULL ||
+                    strstr(error, "record layer failure") != NULL;
+    if (code != CURLE_SSL_CONNECT_ERROR || !is_plain) return false;
+    (void)snprintf(answer->message, sizeof answer->message,
+                   "%s: the node has no TLS; " CLIENT_ADVICE_PLAIN, endpoint);
+    return true;
+}
+
+/* The error code alone does not show that the request was not delivered: if a reused connection
+ * breaks after the request, libcurl connects again, and returns the error of that attempt. */
+static enum client_verdict judge_transport(const struct trilith_client *client,
+                                           const char *endpoint, CURLcode code,
+                                           struct trilith_answer *answer)
+{
+    bool is_tls_failure = describe_tls_failure(client, endpoint, code, answer);
+    if (!is_tls_failure) {
+        (void)snprintf(answer->message, sizeof answer->message, "%s: %s", endpoint,
+                       curl_easy_strerror(code));
+    }
+    if (client->is_connected) return CLIENT_MAYBE_EXECUTED;
+    return is_tls_failure ? CLIENT_TLS_FAILED : CLIENT_NOT_EXECUTED;
+}
+
+static bool has_token(const struct trilith_client *client)
+{
+    return client->credentials != NULL && client->credentials->token[0] != '\0';
+}
+
+/* The node's own message is written for users of curl. */
+static void advise(const struct trilith_client *client, const char *endpoint,
+                   struct trilith_answer *answer)
+{
+    if (strcmp(answer->code, "tls_required") == 0) {
+        (void)snprintf(answer->message, sizeof answer->message,
+                       "%s accepts requests only over TLS; " CLIENT_ADVICE_TLS, endpoint);
+    } else if (strcmp(answer->code, "unauthenticated") == 0 && !has_token(client)) {
+        size_t at = strlen(answer->message);
+        (void)snprintf(answer->message + at, sizeof answer->message - at, "; " CLIENT_ADVICE_TOKEN);
     }
 }
 
@@ -290,6 +360,32 @@ static uint32_t silence_s_of(const struct trilith_client *client, const struct r
     return share_s > request->silence_s_min ? share_s : request->silence_s_min;
 }
 
+static int on_connected(void *context, char *remote_ip, char *local_ip, int remote_port,
+                        int local_port)
+{
+    (void)remote_ip;
+    (void)local_ip;
+    (void)remote_port;
+    (void)local_port;
+    ((struct trilith_client *)context)->is_connected = true;
+    return CURL_PREREQFUNC_OK;
+}
+
+/* An error must end the transfer, because libcurl would otherwise trust the CAs of the system. */
+static CURLcode set_tls(struct trilith_client *client)
+{
+    CURL *curl = client->curl;
+    (void)curl_easy_setopt(curl, CURLOPT_CONNECTTIMEOUT_MS, CONNECT_TLS_TIMEOUT_MS);
+    (void)curl_easy_setopt(curl, CURLOPT_HTTP_VERSION, (long)CURL_HTTP_VERSION_1_1);
+    (void)curl_easy_setopt(curl, CURLOPT_SSLVERSION, (long)CURL_SSLVERSION_TLSv1_2);
+    if (client->credentials == NULL || client->credentials->authorities[0] == '\0') return CURLE_OK;
+    char *pem = client->credentials->authorities;
+    struct curl_blob blob = {.data = pem, .len = strlen(pem), .flags = CURL_BLOB_COPY};
+    /* The blob replaces the system's file of CAs, but not its directory. */
+    (void)curl_easy_setopt(curl, CURLOPT_CAPATH, NULL);
+    return curl_easy_setopt(curl, CURLOPT_CAINFO_BLOB, &blob);
+}
+
 static void set_request(struct trilith_client *client, const struct request *request,
                         struct trilith_answer *answer, const char *url)
 {
@@ -302,10 +398,22 @@ static void set_request(struct trilith_client *client, const struct request *req
     (void)curl_easy_setopt(curl, CURLOPT_PATH_AS_IS, 1L);
     (void)curl_easy_setopt(curl, CURLOPT_NOSIGNAL, 1L);
     (void)curl_easy_setopt(curl, CURLOPT_PROXY, "");
-    (void)curl_easy_setopt(curl, CURLOPT_PROTOCOLS_STR, "http");
+    (void)curl_easy_setopt(curl, CURLOPT_PROTOCOLS_STR, "http,https");
+    (void)curl_easy_setopt(curl, CURLOPT_ERRORBUFFER, client->error);
+    (void)curl_easy_setopt(curl, CURLOPT_PREREQFUNCTION, on_connected);
+    (void)curl_easy_setopt(curl, CURLOPT_PREREQDATA, client);
+    client->error[0] = '\0';
+    client->is_connected = false;
+    if (has_token(client)) {
+        (void)curl_easy_setopt(curl, CURLOPT_HTTPAUTH, CURLAUTH_BEARER);
+        (void)curl_easy_setopt(curl, CURLOPT_XOAUTH2_BEARER, client->credentials->token);
+    }
     (void)curl_easy_setopt(curl, CURLOPT_CONNECTTIMEOUT_MS, CONNECT_TIMEOUT_MS);
     (void)curl_easy_setopt(curl, CURLOPT_TIMEOUT_MS, (long)left_ms);
-    if (client->endpoints_count > 1) {
+    if (request->is_once) {
+        /* libcurl repeats a request by itself if a reused connection breaks. */
+        (void)curl_easy_setopt(curl, CURLOPT_FRESH_CONNECT, 1L);
+    } else if (client->endpoints_count > 1) {
         (void)curl_easy_setopt(curl, CURLOPT_LOW_SPEED_LIMIT, 1L);
         (void)curl_easy_setopt(curl, CURLOPT_LOW_SPEED_TIME,
                                (long)silence_s_of(client, request, left_ms));
@@ -330,27 +438,28 @@ static void set_request(struct trilith_client *client, const struct request *req
 static enum client_verdict send_to(struct trilith_client *client, uint32_t index, const char *hint,
                                    const struct request *request, struct trilith_answer *answer)
 {
-    size_t url_bytes = strlen(request->path) + ENDPOINT_BYTES_MAX + sizeof "http://";
+    size_t url_bytes = strlen(request->path) + ENDPOINT_BYTES_MAX + sizeof CLIENT_SCHEME_TLS;
     char *url = malloc(url_bytes);
     if (url == NULL) {
         (void)snprintf(answer->message, sizeof answer->message, "out of memory");
         return CLIENT_NOT_EXECUTED;
     }
     const char *endpoint = client->endpoints[index];
-    (void)snprintf(url, url_bytes, "http://%s%s", endpoint, request->path);
+    bool uses_tls = client_uses_tls(endpoint, client->credentials);
+    (void)snprintf(url, url_bytes, "%s%s%s", uses_tls ? CLIENT_SCHEME_TLS : CLIENT_SCHEME_PLAIN,
+                   client->addresses[index], request->path);
     set_request(client, request, answer, url);
     struct curl_slist *hints = hint[0] != '\0' ? curl_slist_append(NULL, hint) : NULL;
     (void)curl_easy_setopt(client->curl, CURLOPT_RESOLVE, hints);
-    CURLcode code = curl_easy_perform(client->curl);
+    CURLcode code = uses_tls ? set_tls(client) : CURLE_OK;
+    if (code == CURLE_OK) code = curl_easy_perform(client->curl);
     (void)curl_easy_setopt(client->curl, CURLOPT_RESOLVE, NULL);
     curl_slist_free_all(hints);
     free(url);
     _Static_assert(ENDPOINTS_MAX <= 32, "a set of endpoints has 32 bits");
     if (code != CURLE_OK) {
         client->silent |= 1u << index;
-        (void)snprintf(answer->message, sizeof answer->message, "%s: %s", endpoint,
-                       curl_easy_strerror(code));
-        return judge_transport(code);
+        return judge_transport(client, endpoint, code, answer);
     }
     client->silent &= ~(1u << index);
     long status = 0;
@@ -358,29 +467,31 @@ static enum client_verdict send_to(struct trilith_client *client, uint32_t index
     answer->http_status = (int)status;
     char outcome[32];
     parse_error(answer, outcome, sizeof outcome);
+    advise(client, endpoint, answer);
     return client_judge(answer->http_status, outcome);
 }
 
-/* Reads the id of the endpoint's cluster, which is "" if the node has no cluster yet. Returns false
- * if the node does not respond; the message of *answer then has the reason. */
-static bool read_cluster_id(struct trilith_client *client, uint32_t index, const char *hint,
-                            uint64_t deadline_ms, char out_id[CLUSTER_ID_BYTES],
-                            struct trilith_answer *answer)
+/* Reads the id of the endpoint's cluster, which is "" if the node has no cluster yet. Unless the
+ * verdict is CLIENT_FINAL, the node does not respond, and the message of *answer has the reason. */
+static enum client_verdict read_cluster_id(struct trilith_client *client, uint32_t index,
+                                           const char *hint, uint64_t deadline_ms,
+                                           char out_id[CLUSTER_ID_BYTES],
+                                           struct trilith_answer *answer)
 {
     const struct request request = {.method = "GET",
                                     .path = "/v1/status",
                                     .silence_s_min = CLIENT_SILENCE_S_MIN,
                                     .deadline_ms = deadline_ms};
     struct trilith_answer status = {.attempts_count = 0};
-    bool has_response = send_to(client, index, hint, &request, &status) == CLIENT_FINAL;
-    if (!has_response) memcpy(answer->message, status.message, sizeof answer->message);
+    enum client_verdict verdict = send_to(client, index, hint, &request, &status);
+    if (verdict != CLIENT_FINAL) memcpy(answer->message, status.message, sizeof answer->message);
     json_t *root = json_loadb((const char *)status.body, status.body_bytes, 0, NULL);
     const char *id = json_string_value(json_object_get(root, "cluster_id"));
     bool has_id = id != NULL && id[strspn(id, "0")] != '\0';
     (void)snprintf(out_id, CLUSTER_ID_BYTES, "%s", has_id ? id : "");
     json_decref(root);
     trilith_answer_clear(&status);
-    return has_response;
+    return verdict;
 }
 
 /* Returns whether all other endpoints that respond are in the cluster `id`. They get at most half
@@ -416,9 +527,12 @@ static enum client_verdict check_cluster(struct trilith_client *client, const ch
                                          uint64_t deadline_ms, struct trilith_answer *answer)
 {
     char id[CLUSTER_ID_BYTES];
-    if (!read_cluster_id(client, client->endpoint, hint, deadline_ms, id, answer)) {
-        return CLIENT_NOT_EXECUTED;
+    enum client_verdict verdict =
+        read_cluster_id(client, client->endpoint, hint, deadline_ms, id, answer);
+    if (verdict != CLIENT_FINAL) {
+        return verdict == CLIENT_TLS_FAILED ? verdict : CLIENT_NOT_EXECUTED;
     }
+    /* A node that refuses the token names no cluster, and refuses the request as well. */
     if (id[0] == '\0') return CLIENT_FINAL; /* a node without a cluster serves no keys */
     if (client->cluster_id[0] == '\0') {
         if (!are_others_in(client, id, deadline_ms, answer)) return CLIENT_OTHER_CLUSTER;
@@ -501,6 +615,16 @@ static bool is_last_word(const struct trilith_client *client, const struct reque
            (client->is_single_round && is_round_over);
 }
 
+/* Notes the verdict for the present endpoint, and returns whether TLS has failed at all of them. */
+static bool note_tls(struct trilith_client *client, enum client_verdict verdict)
+{
+    client->tls_failed &= ~(1u << client->endpoint);
+    if (verdict == CLIENT_TLS_FAILED) client->tls_failed |= 1u << client->endpoint;
+    if ((uint32_t)__builtin_popcount(client->tls_failed) < client->endpoints_count) return false;
+    client->tls_failed = 0;
+    return true;
+}
+
 /* Attempts until an answer is final, repeating is not allowed, or the time is over. */
 static enum trilith_status run(struct trilith_client *client, const struct request *request,
                                struct trilith_answer *answer)
@@ -508,11 +632,20 @@ static enum trilith_status run(struct trilith_client *client, const struct reque
     struct refusal refusal = {.waited_ms = 0};
     bool is_unknown = false;
     uint32_t pause = PAUSE_MS_MIN;
+    char tls_failure[TRILITH_MESSAGE_BYTES] = "";
+    if (!client->is_single_attempt) client->tls_failed = 0;
     for (uint32_t tried = 1;; tried++) {
         uint64_t asked_ms = clock_ms();
         enum client_verdict verdict = attempt(client, request, answer);
+        if (note_tls(client, verdict)) {
+            (void)snprintf(answer->code, sizeof answer->code, TRILITH_CODE_TLS_FAILED);
+            return is_unknown ? TRILITH_UNKNOWN : TRILITH_UNAVAILABLE;
+        }
+        if (verdict == CLIENT_TLS_FAILED) memcpy(tls_failure, answer->message, sizeof tls_failure);
         if (verdict == CLIENT_FINAL) {
-            return status_of_answer(answer);
+            /* A node checks the token before it looks for the result of an earlier attempt. */
+            bool is_denied = answer->http_status == 401 || answer->http_status == 403;
+            return is_unknown && is_denied ? TRILITH_UNKNOWN : status_of_answer(answer);
         }
         if (verdict == CLIENT_OTHER_CLUSTER) {
             /* The next request of a long-lived client starts at the next endpoint. */
@@ -530,8 +663,12 @@ static enum trilith_status run(struct trilith_client *client, const struct reque
             return TRILITH_UNAVAILABLE;
         }
         uint64_t elapsed_ms = clock_ms() - request->begin_ms + (is_round_over ? pause : 0);
-        if (client->is_single_attempt ||
+        if (client->is_single_attempt || (request->is_once && is_unknown) ||
             client_is_over(elapsed_ms, client->timeout_ms, is_unknown)) {
+            /* This explains more than that the last endpoint is down. */
+            if (!is_unknown && answer->http_status == 0 && tls_failure[0] != '\0') {
+                memcpy(answer->message, tls_failure, sizeof tls_failure);
+            }
             return is_unknown ? TRILITH_UNKNOWN : TRILITH_UNAVAILABLE;
         }
         if (is_round_over) {
@@ -579,7 +716,7 @@ static bool append_idempotency_key(struct curl_slist **list)
     return append_header(list, "Idempotency-Key", text);
 }
 
-static bool make_headers(const struct trilith_header *headers, bool is_write,
+static bool make_headers(const struct trilith_header *headers, bool needs_key,
                          struct curl_slist **out_list)
 {
     /* Without this header curl waits for "100 Continue" before it sends a large body. */
@@ -591,19 +728,19 @@ static bool make_headers(const struct trilith_header *headers, bool is_write,
     if (is_ok && !has_header(headers, "Content-Type")) {
         is_ok = append_header(out_list, "Content-Type", "application/octet-stream");
     }
-    if (is_ok && is_write && !has_header(headers, "Idempotency-Key")) {
+    if (is_ok && needs_key && !has_header(headers, "Idempotency-Key")) {
         is_ok = append_idempotency_key(out_list);
     }
     return is_ok;
 }
 
-enum trilith_status client_request(struct trilith_client *client, const char *method,
-                                   const char *path, const void *body, size_t body_bytes,
-                                   const struct trilith_header *headers, bool is_write,
-                                   uint32_t silence_s_min, struct trilith_answer *out_answer)
+/* Sets the headers and the times of the request, and sends it. */
+static enum trilith_status submit(struct trilith_client *client, struct request *request,
+                                  const struct trilith_header *headers,
+                                  struct trilith_answer *out_answer)
 {
     *out_answer = (struct trilith_answer){.attempts_count = 0};
-    if (path == NULL || path[0] != '/') {
+    if (request->path == NULL || request->path[0] != '/') {
         (void)snprintf(out_answer->message, sizeof out_answer->message, "a path begins with /");
         return TRILITH_USAGE;
     }
@@ -612,23 +749,44 @@ enum trilith_status client_request(struct trilith_client *client, const char *me
         uint64_t until_ms = clock_ms() + (uint64_t)client->lookup_s * 1000u;
         (void)client_names_await(client->names, &client->endpoint, until_ms, hint);
     }
-    /* Repeating is always allowed: a write carries an Idempotency-Key by make_headers(). */
+    request->begin_ms = clock_ms();
+    request->deadline_ms = request->begin_ms + client->timeout_ms;
+    enum trilith_status status = TRILITH_USAGE;
+    if (make_headers(headers, request->is_write && !request->is_once, &request->headers)) {
+        status = run(client, request, out_answer);
+    } else {
+        (void)snprintf(out_answer->message, sizeof out_answer->message, "a header is not valid");
+    }
+    curl_slist_free_all(request->headers);
+    return status;
+}
+
+enum trilith_status client_request(struct trilith_client *client, const char *method,
+                                   const char *path, const void *body, size_t body_bytes,
+                                   const struct trilith_header *headers, bool is_write,
+                                   uint32_t silence_s_min, struct trilith_answer *out_answer)
+{
     struct request request = {.method = method,
                               .path = path,
                               .body = body,
                               .body_bytes = body_bytes,
                               .is_write = is_write,
-                              .silence_s_min = silence_s_min,
-                              .begin_ms = clock_ms()};
-    request.deadline_ms = request.begin_ms + client->timeout_ms;
-    enum trilith_status status = TRILITH_USAGE;
-    if (make_headers(headers, is_write, &request.headers)) {
-        status = run(client, &request, out_answer);
-    } else {
-        (void)snprintf(out_answer->message, sizeof out_answer->message, "a header is not valid");
-    }
-    curl_slist_free_all(request.headers);
-    return status;
+                              .silence_s_min = silence_s_min};
+    return submit(client, &request, headers, out_answer);
+}
+
+enum trilith_status trilith_request_once(struct trilith_client *client, const char *method,
+                                         const char *path, const void *body, size_t body_bytes,
+                                         const struct trilith_header *headers,
+                                         struct trilith_answer *out_answer)
+{
+    struct request request = {.method = method,
+                              .path = path,
+                              .body = body,
+                              .body_bytes = body_bytes,
+                              .is_write = true,
+                              .is_once = true};
+    return submit(client, &request, headers, out_answer);
 }
 
 enum trilith_status trilith_request(struct trilith_client *client, const char *method,

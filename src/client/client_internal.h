@@ -29,7 +29,7 @@ enum trilith_status client_request(struct trilith_client *client, const char *me
 #define CLIENT_ENDPOINT_BYTES_MAX 280u
 #define CLIENT_HINT_BYTES 1024u
 struct client_names;
-/* Each endpoint contains a colon. NULL when out of memory. */
+/* Each endpoint is HOST:PORT, without a scheme. NULL when out of memory. */
 struct client_names *client_names_create(char endpoints[][CLIENT_ENDPOINT_BYTES_MAX],
                                          uint32_t count);
 void client_names_destroy(struct client_names *names); /* accepts NULL */
@@ -47,6 +47,7 @@ bool client_names_await(struct client_names *names, uint32_t *endpoint, uint64_t
 enum client_verdict {
     CLIENT_FINAL,         /* the caller gets the answer */
     CLIENT_OTHER_CLUSTER, /* nothing was sent, because the endpoints are in different clusters */
+    CLIENT_TLS_FAILED,    /* nothing was sent, and a repeat at this endpoint would fail as well */
     CLIENT_NOT_EXECUTED,  /* certainly not executed: another endpoint may be tried */
     CLIENT_MAYBE_EXECUTED /* may have been executed: unknown unless a repeat has an answer */
 };

@@ -6,6 +6,8 @@
  * names up, each in a thread of its own, and gives the addresses to libcurl, which tries them in
  * turn. A look-up cannot be cancelled: its thread shares only struct client_names with the client,
  * and that is freed by its last user.
+ *
+ * The URL keeps the name, so libcurl checks the certificate against it and not against an address.
  */
 
 #include <arpa/inet.h>

@@ -1,14 +1,14 @@
 lib_LIBRARIES += libtrilith.a
 libtrilith_a_SOURCES = src/client/client.c src/client/client_names.c src/client/client_ops.c \
     src/client/client_pool.c src/client/client_internal.h include/trilith/client_pool.h \
-    $(secret_sources)
+    src/client/client_credentials.c include/trilith/client_credentials.h $(secret_sources)
 libtrilith_a_CPPFLAGS = $(AM_CPPFLAGS) $(CURL_CFLAGS) $(JANSSON_CFLAGS) $(OPENSSL_CFLAGS)
 pkginclude_HEADERS += include/trilith/client.h
 
 if HAVE_CRITERION
 check_PROGRAMS += tests/unit/test_client
 tests_unit_test_client_SOURCES = tests/lib/net_names.c tests/unit/client/test_client.c \
-    tests/lib/net_names.h
+    tests/unit/client/test_credentials.c tests/lib/net_names.h
 tests_unit_test_client_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir) -I$(top_srcdir)/src/client \
     $(CRITERION_CFLAGS)
 tests_unit_test_client_LDADD = libtrilith.a libbase.a $(CURL_LIBS) $(JANSSON_LIBS) \

@@ -151,6 +151,116 @@ Test(client, lost_write_is_not_repeated_in_another_cluster, .timeout = 600)
     trilith_client_destroy(client);
 }
 
+Test(client, endpoints_with_another_scheme_or_a_hidden_host_are_refused)
+{
+    cr_assert_null(trilith_client_create("ftp://a:1", 100));
+    cr_assert_null(trilith_client_create("https://a", 100));
+    cr_assert_null(trilith_client_create("a:1@b:1", 100));
+    struct trilith_client *client = trilith_client_create("https://a:1,http://b:1", 100);
+    cr_assert_str_eq(trilith_client_endpoint(client), "https://a:1");
+    trilith_client_destroy(client);
+}
+
+#define TOKEN "trl_0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef"
+
+static struct trilith_client *create_with_token(const char *scheme, const struct server *server)
+{
+    char endpoint[80], message[TRILITH_MESSAGE_BYTES];
+    snprintf(endpoint, sizeof endpoint, "%s%s", scheme, server->endpoint);
+    struct trilith_client *client = trilith_client_create(endpoint, 30000);
+    struct trilith_credentials *credentials =
+        trilith_credentials_create(&(struct trilith_credentials_options){.token = TOKEN}, message);
+    cr_assert_not_null(credentials, "%s", message);
+    cr_assert(trilith_client_set_credentials(client, credentials));
+    trilith_credentials_destroy(credentials);
+    return client;
+}
+
+Test(client, a_plain_port_gets_no_token_and_no_second_attempt, .timeout = 600)
+{
+    static struct server server = {.answers = {ok_answer}, .answers_count = 1};
+    pthread_t thread;
+    server_start(&server, &thread);
+    struct trilith_client *client = create_with_token("", &server);
+    struct trilith_answer answer;
+    cr_assert_eq(trilith_put(client, "k", 1, "v", 1, NULL, &answer), TRILITH_UNAVAILABLE);
+    server_stop(&server, thread);
+    cr_assert_str_eq(answer.code, TRILITH_CODE_TLS_FAILED, "%s", answer.message);
+    cr_assert_eq(answer.attempts_count, 1);
+    cr_assert_eq(server.requests[0][0], 0x16);
+    cr_assert_null(memmem(server.requests[0], sizeof server.requests[0], "trl_", 4));
+    trilith_answer_clear(&answer);
+    trilith_client_destroy(client);
+}
+
+Test(client, a_refused_token_does_not_hide_an_earlier_unknown_outcome, .timeout = 600)
+{
+    static struct server server = {
+        .answers = {NULL, "HTTP/1.1 401 Unauthorized\r\nContent-Length: 0\r\n\r\n"},
+        .answers_count = 2};
+    pthread_t thread;
+    server_start(&server, &thread);
+    struct trilith_client *client = create_with_token("http://", &server);
+    struct trilith_answer answer;
+    cr_assert_eq(trilith_put(client, "k", 1, "v", 1, NULL, &answer), TRILITH_UNKNOWN);
+    server_stop(&server, thread);
+    cr_assert_eq(answer.attempts_count, 2);
+    cr_assert_not_null(strstr(server.requests[1], "\r\nAuthorization: Bearer " TOKEN "\r\n"));
+    trilith_answer_clear(&answer);
+    trilith_client_destroy(client);
+}
+
+Test(client, a_write_without_a_key_is_repeated_only_while_it_was_not_executed, .timeout = 600)
+{
+    static struct server server = {
+        .answers = {"HTTP/1.1 503 Unavailable\r\nContent-Length: 0\r\n\r\n", NULL},
+        .answers_count = 2};
+    pthread_t thread;
+    server_start(&server, &thread);
+    struct trilith_client *client = trilith_client_create(server.endpoint, 30000);
+    struct trilith_answer answer;
+    cr_assert_eq(trilith_request_once(client, "POST", "/v1/tokens", "{}", 2, NULL, &answer),
+                 TRILITH_UNKNOWN);
+    server_stop(&server, thread);
+    cr_assert_eq(answer.attempts_count, 2);
+    cr_assert_null(strstr(server.requests[1], "Idempotency-Key"));
+    trilith_answer_clear(&answer);
+    trilith_client_destroy(client);
+}
+
+/* Answers one request, and ends like a killed process when the next one has arrived. */
+static void *serve_and_die(void *context)
+{
+    struct server *server = context;
+    int connection = accept(server->listener, NULL, NULL);
+    close(server->listener);
+    cr_assert_gt(read(connection, server->requests[0], sizeof server->requests[0] - 1), 0);
+    cr_assert_eq(write(connection, ok_answer, strlen(ok_answer)), (ssize_t)strlen(ok_answer));
+    cr_assert_gt(read(connection, server->requests[1], sizeof server->requests[1] - 1), 0);
+    close(connection);
+    return NULL;
+}
+
+Test(client, a_write_that_is_lost_on_a_reused_connection_is_unknown, .timeout = 600)
+{
+    static struct server server = {.answers_count = 0};
+    pthread_t thread;
+    server_start(&server, &thread);
+    cr_assert_eq(pthread_join(thread, NULL), 0);
+    cr_assert_eq(pthread_create(&thread, NULL, serve_and_die, &server), 0);
+    struct trilith_client *client = trilith_client_create(server.endpoint, 30000);
+    trilith_client_set_single_attempt(client);
+    struct trilith_answer answer;
+    cr_assert_eq(trilith_get(client, "k", 1, NULL, &answer), TRILITH_OK);
+    trilith_answer_clear(&answer);
+    cr_assert_eq(trilith_delete(client, "k", 1, NULL, &answer), TRILITH_UNKNOWN, "%s",
+                 answer.message);
+    cr_assert_eq(pthread_join(thread, NULL), 0);
+    cr_assert_not_null(strstr(server.requests[1], "DELETE /v1/kv/k"));
+    trilith_answer_clear(&answer);
+    trilith_client_destroy(client);
+}
+
 Test(client, lost_answer_is_asked_for_again_under_the_same_key, .timeout = 600)
 {
     static struct server server = {.answers = {NULL, ok_answer}, .answers_count = 2};

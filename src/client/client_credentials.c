@@ -1,0 +1,206 @@
+/* client_credentials.c - reads the token and the CAs of a client. */
+
+#include "trilith/client_credentials.h"
+
+#include <openssl/err.h>
+#include <openssl/pem.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#define TOKEN_FILE_BYTES_MAX 4096u
+#define CA_FILE_BYTES_MAX (1024u * 1024u) /* the bundle of a system has about 200 KiB */
+#define HEX_DIGITS "0123456789abcdef"
+#define BLANKS " \t\r\n"
+#define TOKEN_FORM TOKEN_TEXT_PREFIX " and 64 hex digits"
+
+/* ---- endpoints ---- */
+
+const char *client_scheme_of(const char *endpoint)
+{
+    static const char *const schemes[] = {CLIENT_SCHEME_PLAIN, CLIENT_SCHEME_TLS};
+    for (size_t i = 0; i < sizeof schemes / sizeof schemes[0]; i++) {
+        if (strncmp(endpoint, schemes[i], strlen(schemes[i])) == 0) return schemes[i];
+    }
+    return "";
+}
+
+bool client_uses_tls(const char *endpoint, const struct trilith_credentials *credentials)
+{
+    const char *scheme = client_scheme_of(endpoint);
+    return scheme[0] != '\0' ? strcmp(scheme, CLIENT_SCHEME_TLS) == 0 : credentials != NULL;
+}
+
+/* ---- the environment ---- */
+
+static const char *get_variable(const char *name)
+{
+    const char *value = getenv(name);
+    return value != NULL && value[0] != '\0' ? value : NULL;
+}
+
+bool trilith_credentials_complete(struct trilith_credentials_options *options)
+{
+    if (options->secret_file != NULL) return true; /* it stands for the other two as well */
+    options->secret_file = get_variable("TRILITH_SECRET_FILE");
+    if (options->ca_file == NULL) options->ca_file = get_variable("TRILITH_CA");
+    if (options->token == NULL && options->token_file == NULL) {
+        options->token_file = get_variable("TRILITH_TOKEN_FILE");
+    }
+    return options->secret_file != NULL || options->ca_file != NULL || options->token != NULL ||
+           options->token_file != NULL;
+}
+
+/* ---- files ---- */
+
+/* The message omits a path that may be a token or a secret, given in place of its file. */
+static bool refuse(char out_message[TRILITH_MESSAGE_BYTES], const char *what, const char *path,
+                   const char *reason)
+{
+    const char *token = strstr(path, TOKEN_TEXT_PREFIX);
+    const char *digits = token != NULL ? token + strlen(TOKEN_TEXT_PREFIX) : path;
+    if (strspn(digits, HEX_DIGITS "ABCDEF") >= SECRET_KEY_BYTES) {
+        (void)snprintf(out_message, TRILITH_MESSAGE_BYTES,
+                       "the %s: %s; expected the name of a file, not its content", what, reason);
+    } else {
+        (void)snprintf(out_message, TRILITH_MESSAGE_BYTES, "the %s %.300s: %s", what, path, reason);
+    }
+    return false;
+}
+
+/* `text` is followed by a NUL. Blanks and empty lines may surround the token. */
+static bool parse_token(const char *text, size_t bytes, char out_token[TOKEN_TEXT_BYTES])
+{
+    const char *token = text + strspn(text, BLANKS);
+    size_t prefix_bytes = strlen(TOKEN_TEXT_PREFIX);
+    if (strncmp(token, TOKEN_TEXT_PREFIX, prefix_bytes) != 0) return false;
+    size_t count = prefix_bytes + strspn(token + prefix_bytes, HEX_DIGITS);
+    const char *end = token + count + strspn(token + count, BLANKS);
+    if (count != TOKEN_TEXT_BYTES - 1 || end != text + bytes) return false;
+    memcpy(out_token, token, count);
+    out_token[count] = '\0';
+    return true;
+}
+
+static bool read_token(const char *path, char out_token[TOKEN_TEXT_BYTES],
+                       char out_message[TRILITH_MESSAGE_BYTES])
+{
+    char reason[SECRET_MESSAGE_BYTES] = "the file must have one line, with " TOKEN_FORM;
+    size_t bytes;
+    char *text = secret_text_read(path, TOKEN_FILE_BYTES_MAX, &bytes, reason);
+    bool is_token = text != NULL && parse_token(text, bytes, out_token);
+    secret_text_free(text, bytes);
+    return is_token || refuse(out_message, "token file", path, reason);
+}
+
+/* Returns whether the text has at least one certificate, and no damaged one. */
+static bool has_certificates(const char *pem)
+{
+    static char no_passphrase[] = ""; /* otherwise OpenSSL would ask on the terminal */
+    BIO *text = BIO_new_mem_buf(pem, -1);
+    if (text == NULL) return false;
+    bool has_one = false;
+    for (X509 *each; (each = PEM_read_bio_X509(text, NULL, NULL, no_passphrase)) != NULL;) {
+        has_one = true;
+        X509_free(each);
+    }
+    bool is_at_end = ERR_GET_REASON(ERR_peek_last_error()) == PEM_R_NO_START_LINE;
+    ERR_clear_error();
+    BIO_free(text);
+    return has_one && is_at_end;
+}
+
+/* ---- life cycle ---- */
+
+/* The parts of the credentials while they are being read. */
+struct parts {
+    char token[TOKEN_TEXT_BYTES];
+    char *authorities; /* owned; NULL: the CAs of the system */
+};
+
+static bool read_authorities(const char *path, struct parts *parts,
+                             char out_message[TRILITH_MESSAGE_BYTES])
+{
+    char reason[SECRET_MESSAGE_BYTES] =
+        "the file must have PEM certificates, like the ca.pem that `trilith init` writes";
+    size_t bytes;
+    char *text = secret_text_read(path, CA_FILE_BYTES_MAX, &bytes, reason);
+    if (text == NULL || !has_certificates(text)) {
+        secret_text_free(text, bytes);
+        return refuse(out_message, "CA file", path, reason);
+    }
+    free(parts->authorities);
+    parts->authorities = text;
+    return true;
+}
+
+static bool read_secrets(const char *path, struct parts *parts,
+                         char out_message[TRILITH_MESSAGE_BYTES])
+{
+    char reason[SECRET_MESSAGE_BYTES];
+    struct secrets secrets;
+    if (secrets_read(path, &secrets, reason)) {
+        memcpy(parts->token, secrets.all[0].root_token, sizeof parts->token);
+        parts->authorities = secrets_authorities_pem(&secrets);
+        (void)snprintf(reason, sizeof reason, "%s",
+                       secrets.count == 0 ? "the file has only the line `open`; expected a secret"
+                                          : "OpenSSL cannot make the certificate of the CA");
+    }
+    OPENSSL_cleanse(&secrets, sizeof secrets);
+    return parts->authorities != NULL || refuse(out_message, "secret file", path, reason);
+}
+
+static bool read_parts(const struct trilith_credentials_options *options, struct parts *parts,
+                       char out_message[TRILITH_MESSAGE_BYTES])
+{
+    if (options->secret_file != NULL && !read_secrets(options->secret_file, parts, out_message)) {
+        return false;
+    }
+    if (options->ca_file != NULL && !read_authorities(options->ca_file, parts, out_message)) {
+        return false;
+    }
+    if (options->token == NULL) {
+        return options->token_file == NULL ||
+               read_token(options->token_file, parts->token, out_message);
+    }
+    if (parse_token(options->token, strlen(options->token), parts->token)) return true;
+    (void)snprintf(out_message, TRILITH_MESSAGE_BYTES, "a token must be " TOKEN_FORM);
+    return false;
+}
+
+static struct trilith_credentials *allocate(const char token[TOKEN_TEXT_BYTES],
+                                            const char *authorities)
+{
+    size_t bytes = strlen(authorities) + 1;
+    struct trilith_credentials *credentials = malloc(sizeof *credentials + bytes);
+    if (credentials == NULL) return NULL;
+    memcpy(credentials->token, token, TOKEN_TEXT_BYTES);
+    memcpy(credentials->authorities, authorities, bytes);
+    return credentials;
+}
+
+struct trilith_credentials *trilith_credentials_create(
+    const struct trilith_credentials_options *options, char out_message[TRILITH_MESSAGE_BYTES])
+{
+    struct parts parts = {.authorities = NULL};
+    struct trilith_credentials *credentials = NULL;
+    if (read_parts(options, &parts, out_message)) {
+        credentials = allocate(parts.token, parts.authorities != NULL ? parts.authorities : "");
+        if (credentials == NULL)
+            (void)snprintf(out_message, TRILITH_MESSAGE_BYTES, "out of memory");
+    }
+    free(parts.authorities);
+    OPENSSL_cleanse(parts.token, sizeof parts.token);
+    return credentials;
+}
+
+struct trilith_credentials *client_credentials_copy(const struct trilith_credentials *credentials)
+{
+    return allocate(credentials->token, credentials->authorities);
+}
+
+void trilith_credentials_destroy(struct trilith_credentials *credentials)
+{
+    if (credentials != NULL) OPENSSL_cleanse(credentials->token, sizeof credentials->token);
+    free(credentials);
+}
