@@ -24,6 +24,8 @@
 #include "protocol.h"
 #include "trilith/base/assert.h"
 #include "trilith/base/prng.h"
+#include "trilith/client_credentials.h"
+#include "trilith/security/tls.h"
 
 #define TARGETS_MAX 16u
 #define SECOND_NS 1000000000ull
@@ -42,6 +44,14 @@ const struct load_family load_families[] = {
     {.name = NULL},
 };
 
+struct target {
+    struct sockaddr_storage address;
+    socklen_t address_bytes;
+    bool uses_tls;
+    char host[256]; /* the certificate must be for this name or address */
+    char name[288]; /* as the user wrote it */
+};
+
 struct connection {
     int fd;
     uint32_t target;
@@ -53,6 +63,9 @@ struct connection {
     enum load_mode mode; /* of the present request; never mixed */
     uint64_t key;
     char *request;
+    struct tls *tls;     /* NULL: the connection is plain */
+    struct buf *records; /* being sent, or NULL */
+    size_t records_sent;
     struct answer answer;
 };
 
@@ -60,8 +73,9 @@ static struct {
     const struct load_settings *settings;
     int epoll;
     struct prng prng;
-    struct sockaddr_storage addresses[TARGETS_MAX];
-    socklen_t address_bytes[TARGETS_MAX];
+    struct target targets[TARGETS_MAX];
+    struct tls_trust *trust;                   /* NULL: no target uses TLS */
+    char authorization[TOKEN_TEXT_BYTES + 32]; /* a line of the head, or "" */
     uint32_t targets_count;
     struct connection connections[LOAD_CONNECTIONS_MAX];
     char *body; /* of each put */
@@ -70,7 +84,7 @@ static struct {
     uint64_t end_ns;
     uint64_t answered_ns; /* the last time, on any connection */
     uint64_t checked_ns;
-    uint32_t next_key; /* of those that are asked once */
+    uint32_t next_key;                  /* of those that are asked once */
     uint64_t failed_keys[FAILURES_MAX]; /* of those; they are asked again after all others */
     uint32_t failed_keys_count;
     uint32_t busy_count;
@@ -98,21 +112,46 @@ static void resolve_targets(void)
 {
     char *list = strdup(bench.settings->targets);
     char *rest = list;
-    for (char *target; (target = strsep(&rest, ",")) != NULL;) {
-        char *colon = strrchr(target, ':');
+    for (char *name; (name = strsep(&rest, ",")) != NULL;) {
+        char *host = name + strlen(client_scheme_of(name));
+        char *colon = strrchr(host, ':');
         if (colon == NULL || bench.targets_count == TARGETS_MAX) {
             errx(2, "a load needs 1 to %u nodes, HOST:PORT,HOST:PORT,...", TARGETS_MAX);
         }
+        struct target *target = &bench.targets[bench.targets_count++];
+        target->uses_tls = client_uses_tls(name, bench.settings->credentials);
+        (void)snprintf(target->name, sizeof target->name, "%s", name);
         *colon = '\0';
+        if (host[0] == '[' && colon[-1] == ']') { /* an IPv6 address */
+            host++;
+            colon[-1] = '\0';
+        }
+        (void)snprintf(target->host, sizeof target->host, "%s", host);
         const struct addrinfo hints = {.ai_family = AF_UNSPEC, .ai_socktype = SOCK_STREAM};
         struct addrinfo *found = NULL;
-        int rc = getaddrinfo(target, colon + 1, &hints, &found);
-        if (rc != 0) errx(1, "%s: %s", target, gai_strerror(rc));
-        memcpy(&bench.addresses[bench.targets_count], found->ai_addr, found->ai_addrlen);
-        bench.address_bytes[bench.targets_count++] = found->ai_addrlen;
+        int rc = getaddrinfo(host, colon + 1, &hints, &found);
+        if (rc != 0) errx(1, "%s: %s", host, gai_strerror(rc));
+        memcpy(&target->address, found->ai_addr, found->ai_addrlen);
+        target->address_bytes = found->ai_addrlen;
         freeaddrinfo(found);
     }
     free(list);
+}
+
+static void use_credentials(void)
+{
+    const struct trilith_credentials *credentials = bench.settings->credentials;
+    bench.authorization[0] = '\0';
+    if (credentials != NULL && credentials->token[0] != '\0') {
+        (void)snprintf(bench.authorization, sizeof bench.authorization,
+                       "Authorization: Bearer %s\r\n", credentials->token);
+    }
+    bool has_authorities = credentials != NULL && credentials->authorities[0] != '\0';
+    for (uint32_t i = 0; i < bench.targets_count && bench.trust == NULL; i++) {
+        if (!bench.targets[i].uses_tls) continue;
+        bench.trust = tls_trust_create(has_authorities ? credentials->authorities : NULL);
+        if (bench.trust == NULL) errx(1, "the certificates of the CAs cannot be loaded");
+    }
 }
 
 static void write_http(struct connection *c)
@@ -120,9 +159,9 @@ static void write_http(struct connection *c)
     static const char *const methods[] = {
         [LOAD_PUT] = "PUT", [LOAD_GET] = "GET", [LOAD_DELETE] = "DELETE"};
     size_t room = bench.settings->value_bytes + REQUEST_HEAD_BYTES_MAX;
-    int head =
-        snprintf(c->request, room, "%s %s%010" PRIu64 "%s HTTP/1.1\r\nHost: bench\r\n",
-                 methods[c->mode], bench.settings->family->path, c->key, bench.settings->query);
+    int head = snprintf(c->request, room, "%s %s%010" PRIu64 "%s HTTP/1.1\r\nHost: bench\r\n%s",
+                        methods[c->mode], bench.settings->family->path, c->key,
+                        bench.settings->query, bench.authorization);
     c->answer.head_bytes = 0;
     c->answer.is_head_done = false;
     if (c->mode != LOAD_PUT) {
@@ -193,8 +232,47 @@ static void watch(struct connection *c, uint32_t events, int operation)
 
 static void connect_again(struct connection *c);
 
+/* Ends the load. Another attempt would fail in the same way, and would be measured as work. */
+static void deny(const struct connection *c, const char *what, const char *reason,
+                 const char *advice)
+{
+    (void)snprintf(bench.result.denial, sizeof bench.result.denial, "%s: %s (%s); %s",
+                   bench.targets[c->target].name, what, reason, advice);
+}
+
+/* Sends what the session has produced, and the request as soon as the handshake is complete. */
+static void send_records(struct connection *c)
+{
+    if (tls_state(c->tls) == TLS_ESTABLISHED && c->request_sent == 0) {
+        const struct bytes request = bytes_make(c->request, c->request_bytes);
+        c->request_sent = c->request_bytes;
+        if (!tls_write(c->tls, &request, 1)) {
+            connect_again(c);
+            return;
+        }
+    }
+    while (c->records != NULL || (c->records = tls_take_output(c->tls)) != NULL) {
+        ssize_t count = send(c->fd, c->records->data + c->records_sent,
+                             c->records->count - c->records_sent, MSG_NOSIGNAL);
+        if (count < 0 && errno == EAGAIN) break;
+        if (count < 0) {
+            connect_again(c);
+            return;
+        }
+        c->records_sent += (size_t)count;
+        if (c->records_sent < c->records->count) continue;
+        buf_release(TL_TAKE(&c->records));
+        c->records_sent = 0;
+    }
+    watch(c, c->records != NULL ? EPOLLIN | EPOLLOUT : EPOLLIN, EPOLL_CTL_MOD);
+}
+
 static void send_request(struct connection *c)
 {
+    if (c->tls != NULL) {
+        send_records(c);
+        return;
+    }
     while (c->request_sent < c->request_bytes) {
         ssize_t count = send(c->fd, c->request + c->request_sent,
                              c->request_bytes - c->request_sent, MSG_NOSIGNAL);
@@ -213,11 +291,19 @@ static void send_request(struct connection *c)
     }
 }
 
+static void disconnect(struct connection *c)
+{
+    (void)close(c->fd);
+    tls_destroy(TL_TAKE(&c->tls));
+    buf_release(TL_TAKE(&c->records));
+    c->records_sent = 0;
+}
+
 static void end_connection(struct connection *c)
 {
     c->is_busy = false;
     bench.busy_count--;
-    (void)close(c->fd);
+    disconnect(c);
 }
 
 static void next_request(struct connection *c)
@@ -232,15 +318,20 @@ static void next_request(struct connection *c)
 
 static void connect_start(struct connection *c)
 {
-    const struct sockaddr_storage *address = &bench.addresses[c->target];
-    c->fd = socket(address->ss_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
+    const struct target *target = &bench.targets[c->target];
+    c->fd = socket(target->address.ss_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
     if (c->fd < 0) {
         err(1, "socket");
     }
     int on = 1;
     (void)setsockopt(c->fd, IPPROTO_TCP, TCP_NODELAY, &on, sizeof on); /* slower without */
     /* epoll reports an error, and the request counts as failed then. */
-    (void)connect(c->fd, (const struct sockaddr *)address, bench.address_bytes[c->target]);
+    (void)connect(c->fd, (const struct sockaddr *)&target->address, target->address_bytes);
+    if (target->uses_tls) {
+        c->tls = tls_connect(bench.trust, target->host);
+        if (tls_handshake(c->tls) == TLS_FAILED)
+            errx(2, "%s: %s", target->name, tls_failure(c->tls));
+    }
     watch(c, EPOLLIN | EPOLLOUT, EPOLL_CTL_ADD);
 }
 
@@ -252,11 +343,22 @@ static void connect_again(struct connection *c)
         end_connection(c);
         return;
     }
-    (void)close(c->fd);
+    disconnect(c);
     c->target = (c->target + 1) % bench.targets_count;
     connect_start(c);
     memset(&c->answer, 0, sizeof c->answer);
     write_request(c); /* sent when the socket is writable */
+}
+
+static void note_denial(const struct connection *c)
+{
+    if (c->answer.status == 401) {
+        deny(c, "the token is missing or unknown", "HTTP 401", CLIENT_ADVICE_TOKEN);
+    } else if (strstr(c->answer.head, "tls_required") != NULL) {
+        deny(c, "the node accepts requests only over TLS", "HTTP 403", CLIENT_ADVICE_TLS);
+    } else {
+        deny(c, "the request is forbidden", "HTTP 403", "use a token with the right to these keys");
+    }
 }
 
 static void count_answer(struct connection *c)
@@ -274,6 +376,9 @@ static void count_answer(struct connection *c)
         }
     } else if (status == 404) {
         bench.result.not_found_count++;
+    } else if (status == 401 || status == 403) {
+        bench.result.failed_count++;
+        note_denial(c);
     } else {
         bench.result.failed_count++;
         bool is_kept = bench.settings->is_once && bench.failed_keys_count < FAILURES_MAX;
@@ -314,6 +419,47 @@ static bool take_http(struct answer *answer, const char *data, size_t count)
     return answer->body_left == 0;
 }
 
+/* Returns whether the answer is complete. */
+static bool take(struct connection *c, const char *data, size_t count)
+{
+    const struct protocol *protocol = bench.settings->family->protocol;
+    return protocol == NULL ? take_http(&c->answer, data, count)
+                            : protocol->take(&c->answer, data, count);
+}
+
+static void continue_handshake(struct connection *c, struct bytes received)
+{
+    if (tls_handshake(c->tls) != TLS_FAILED) {
+        send_records(c);
+        return;
+    }
+    const char *reason = tls_failure(c->tls);
+    if (received.count >= 5 && memcmp(received.data, "HTTP/", 5) == 0) {
+        deny(c, "the node has no TLS", reason, CLIENT_ADVICE_PLAIN);
+    } else {
+        deny(c, "the TLS handshake has failed", reason,
+             strstr(reason, "mismatch") != NULL ? CLIENT_ADVICE_NAME : CLIENT_ADVICE_CA);
+    }
+}
+
+/* Returns whether the answer is complete. */
+static bool take_records(struct connection *c, struct bytes received)
+{
+    tls_feed(c->tls, received);
+    if (tls_state(c->tls) == TLS_HANDSHAKING) {
+        continue_handshake(c, received);
+        return false;
+    }
+    static uint8_t plaintext[TLS_RECORD_BYTES];
+    bool is_complete = false;
+    while (!is_complete && tls_has_input(c->tls)) {
+        size_t count = tls_read(c->tls, plaintext, sizeof plaintext);
+        is_complete = count > 0 && take(c, (const char *)plaintext, count);
+    }
+    if (!is_complete && tls_state(c->tls) != TLS_ESTABLISHED) connect_again(c);
+    return is_complete;
+}
+
 static void on_readable(struct connection *c)
 {
     static char data[65536];
@@ -325,9 +471,8 @@ static void on_readable(struct connection *c)
         connect_again(c);
         return;
     }
-    const struct protocol *protocol = bench.settings->family->protocol;
-    bool is_complete = protocol == NULL ? take_http(&c->answer, data, (size_t)count)
-                                        : protocol->take(&c->answer, data, (size_t)count);
+    bool is_complete = c->tls == NULL ? take(c, data, (size_t)count)
+                                      : take_records(c, bytes_make(data, (size_t)count));
     if (is_complete) {
         count_answer(c);
         next_request(c);
@@ -360,7 +505,7 @@ static void begin_connections(void)
     }
 }
 
-/* false: there are too many failures, or no answers. */
+/* false: there are too many failures, no answers, or a denial. */
 static bool run(void)
 {
     bench.start_ns = bench.answered_ns = bench.checked_ns = clock_ns();
@@ -379,7 +524,8 @@ static bool run(void)
         }
         uint64_t now = clock_ns();
         drop_silent(now);
-        if (bench.result.failed_count > FAILURES_MAX) return false;
+        if (bench.result.failed_count > FAILURES_MAX || bench.result.denial[0] != '\0')
+            return false;
         if (now > bench.answered_ns + GIVE_UP_NS) return false;
     }
     return true;
@@ -451,6 +597,7 @@ static void free_all(void)
         free(c->request);
     }
     (void)close(bench.epoll);
+    tls_trust_destroy(TL_TAKE(&bench.trust));
     free(bench.body);
     free(bench.latencies_us);
     TL_ASSERT(bench.busy_count == 0);
@@ -476,6 +623,7 @@ bool load_run(const struct load_settings *settings, struct load_result *out_resu
         err(1, "malloc");
     }
     resolve_targets();
+    use_credentials();
     bool is_complete = run();
     sum_up(out_result);
     free_all();

@@ -13,9 +13,12 @@
 #include <stdbool.h>
 #include <stdint.h>
 
+#include "trilith/client.h"
+
 #define LOAD_CONNECTIONS_MAX 1000u /* the usual limit of a process is 1,024 files */
 #define LOAD_SECONDS_MAX 86400u
 #define LOAD_KEYS_MAX 1000000000u
+#define LOAD_QUERY_BYTES_MAX 512u
 #define LOAD_VALUE_BYTES_MAX (1024u * 1024u)
 
 enum load_mode { LOAD_PUT, LOAD_GET, LOAD_MIXED, LOAD_DELETE };
@@ -32,6 +35,8 @@ extern const struct load_family load_families[]; /* ends with a name that is NUL
 
 struct load_settings {
     const char *targets; /* HOST:PORT,...: connections are spread over them */
+    /* NULL, or the token and the CAs. Targets get TLS by the rules of trilith_client_create(). */
+    const struct trilith_credentials *credentials;
     uint32_t connections_count;
     uint32_t seconds; /* measured, after one second of warm-up */
     uint32_t keys_count;
@@ -59,10 +64,11 @@ struct load_result {
     uint32_t p50_us;
     uint32_t p99_us;
     uint32_t max_us;
+    char denial[TRILITH_MESSAGE_BYTES]; /* why the credentials have ended the load; otherwise "" */
 };
 
 /* Ends the program where it has no memory or sockets, or a target cannot be resolved. false: so
- * many connections failed that the load was given up. */
+ * many connections failed that the load was given up, or the result has a denial. */
 bool load_run(const struct load_settings *settings, struct load_result *out_result);
 void load_print_json(const struct load_result *result); /* one line */
 

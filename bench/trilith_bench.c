@@ -11,6 +11,14 @@
 
 const char *argp_program_version = "trilith-bench " PACKAGE_VERSION_TEXT;
 
+enum { OPTION_TOKEN_FILE = 256, OPTION_CA, OPTION_SECRET_FILE };
+
+struct arguments {
+    struct load_settings settings;
+    struct trilith_credentials_options credentials;
+    bool has_credentials; /* on the command line */
+};
+
 static const struct argp_option options[] = {
     {"targets", 't', "HOST:PORT,...", 0, "nodes; connections are spread over them", 0},
     {"connections", 'c', "N", 0, "keep-alive connections, one request each (64)", 0},
@@ -23,6 +31,10 @@ static const struct argp_option options[] = {
     {"fill", 'f', NULL, 0, "put every key once, in order, then end", 0},
     {"query", 'q', "QUERY", 0, "appended to each path, e.g. ?consistency=local", 0},
     {"seed", 'r', "N", 0, "of the key sequence (1)", 0},
+    {"token-file", OPTION_TOKEN_FILE, "FILE", 0, "send the token in this file", 0},
+    {"ca", OPTION_CA, "FILE", 0, "trust only the CAs in this file (those of the system)", 0},
+    {"secret-file", OPTION_SECRET_FILE, "FILE", 0,
+     "derive the root token and the CAs from the nodes' secret file", 0},
     {0},
 };
 
@@ -56,8 +68,19 @@ static enum load_mode parse_mode(struct argp_state *state, const char *text)
 
 static error_t parse_option(int key, char *text, struct argp_state *state)
 {
-    struct load_settings *settings = state->input;
+    struct arguments *arguments = state->input;
+    struct load_settings *settings = &arguments->settings;
+    arguments->has_credentials |= key >= OPTION_TOKEN_FILE && key <= OPTION_SECRET_FILE;
     switch (key) {
+    case OPTION_TOKEN_FILE:
+        arguments->credentials.token_file = text;
+        break;
+    case OPTION_CA:
+        arguments->credentials.ca_file = text;
+        break;
+    case OPTION_SECRET_FILE:
+        arguments->credentials.secret_file = text;
+        break;
     case 't':
         settings->targets = text;
         break;
@@ -80,6 +103,9 @@ static error_t parse_option(int key, char *text, struct argp_state *state)
         settings->is_once = true;
         break;
     case 'q':
+        if (strlen(text) > LOAD_QUERY_BYTES_MAX) {
+            argp_error(state, "--query has at most %u bytes", LOAD_QUERY_BYTES_MAX);
+        }
         settings->query = text;
         break;
     case 'r':
@@ -99,18 +125,37 @@ int main(int argc, char **argv)
     const struct argp argp = {
         options, parse_option, NULL, "Puts load on a Trilith cluster and prints one line of JSON.",
         NULL,    NULL,         NULL};
-    struct load_settings settings = LOAD_SETTINGS_DEFAULT;
+    struct arguments arguments = {.settings = LOAD_SETTINGS_DEFAULT};
     argp_err_exit_status = 2;
-    (void)argp_parse(&argp, argc, argv, 0, NULL, &settings); /* exits with 2 on any error */
+    (void)argp_parse(&argp, argc, argv, 0, NULL, &arguments); /* exits with 2 on any error */
+    struct load_settings settings = arguments.settings;
     const struct protocol *protocol = settings.family->protocol;
     if (protocol != NULL && settings.value_bytes > protocol->value_bytes_max) {
         (void)fprintf(stderr, "trilith-bench: values for %s have at most %zu bytes\n",
                       settings.family->name, protocol->value_bytes_max);
         return 2;
     }
+    if (protocol != NULL && arguments.has_credentials) {
+        (void)fprintf(stderr, "trilith-bench: --family %s takes no credentials\n",
+                      settings.family->name);
+        return 2;
+    }
+    struct trilith_credentials *credentials = NULL;
+    if (protocol == NULL && trilith_credentials_complete(&arguments.credentials)) {
+        char message[TRILITH_MESSAGE_BYTES];
+        credentials = trilith_credentials_create(&arguments.credentials, message);
+        if (credentials == NULL) {
+            (void)fprintf(stderr, "trilith-bench: %s\n", message);
+            return 2;
+        }
+    }
+    settings.credentials = credentials;
     struct load_result result;
-    if (!load_run(&settings, &result)) {
-        (void)fprintf(stderr, "trilith-bench: too many failures\n");
+    bool is_complete = load_run(&settings, &result);
+    trilith_credentials_destroy(credentials);
+    if (!is_complete) {
+        (void)fprintf(stderr, "trilith-bench: %s\n",
+                      result.denial[0] != '\0' ? result.denial : "too many failures");
         return 1;
     }
     load_print_json(&result);
