@@ -44,6 +44,7 @@ struct fetch {
     struct hash128 written_id; /* The output has chunks of this snapshot. */
     uint32_t written_count;
     uint64_t progress_ms; /* The present attempt has last advanced at this time, or 0. */
+    bool is_denied;       /* A node has refused the token. */
     char error[1024];
 };
 
@@ -66,6 +67,7 @@ static void note_failure(struct fetch *fetch, const struct source *source,
                          const struct trilith_answer *answer)
 {
     if (strcmp(answer->code, "no_group") == 0 && fetch->error[0] != '\0') return;
+    fetch->is_denied |= answer->http_status == 401 || answer->http_status == 403;
     if (answer->http_status == 0) {
         (void)snprintf(fetch->error, sizeof fetch->error, "%s", answer->message);
     } else if (answer->code[0] == '\0') {
@@ -111,7 +113,7 @@ static bool connect_source(struct fetch *fetch, struct source *source)
     if (source->client == NULL) {
         uint32_t timeout_ms =
             TL_MAX(fetch->cli->timeout_ms / REQUEST_TIMEOUT_SHARE, REQUEST_TIMEOUT_MS_MIN);
-        source->client = trilith_client_create(source->member->endpoint, timeout_ms);
+        source->client = cli_connect(fetch->cli, source->member->endpoint, timeout_ms);
         if (source->client == NULL) {
             set_error(fetch, source, "the address is not of the form HOST:PORT");
             return false;
@@ -336,6 +338,11 @@ static int fetch_group(struct fetch *fetch, raft_group group)
         enum outcome outcome = attempt(fetch, &held);
         if (outcome == OUTCOME_DONE) return TRILITH_OK;
         if (outcome == OUTCOME_FATAL) return TRILITH_ERROR;
+        if (fetch->is_denied) {
+            progress_clear(&fetch->output->progress);
+            (void)fprintf(stderr, "trilith: backup: %s\n", fetch->error);
+            return TRILITH_ERROR;
+        }
         if (fetch->progress_ms != 0 && renewals_count++ < RENEWALS_MAX) {
             deadline_ms = fetch->progress_ms + fetch->cli->timeout_ms;
         }

@@ -29,6 +29,14 @@ static void catch_signals(void)
     }
 }
 
+/* Returns whether the credentials have ended the load, and prints why. */
+static bool report_denial(const struct load_result *result)
+{
+    if (result->denial[0] == '\0') return false;
+    (void)fprintf(stderr, "trilith: bench: %s\n", result->denial);
+    return true;
+}
+
 /* Sends one request for each key. Returns how many were carried out. */
 static uint64_t ask_each_key(const struct load_settings *load, enum load_mode mode)
 {
@@ -38,6 +46,7 @@ static uint64_t ask_each_key(const struct load_settings *load, enum load_mode mo
     if (mode == LOAD_DELETE) each.is_stopped = NULL;
     struct load_result result;
     (void)load_run(&each, &result);
+    (void)report_denial(&result);
     return result.ok_count + (mode == LOAD_DELETE ? result.not_found_count : 0);
 }
 
@@ -71,9 +80,24 @@ static int measure(const struct cli *cli, const struct load_settings *load)
     }
     struct load_result result;
     bool is_complete = load_run(load, &result);
-    if (!is_complete) (void)fprintf(stderr, "trilith: bench: the nodes no longer respond\n");
+    if (!is_complete && !report_denial(&result)) {
+        (void)fprintf(stderr, "trilith: bench: the nodes no longer respond\n");
+    }
     print_result(cli, &result);
     return is_complete && result.ok_count > 0 ? TRILITH_OK : TRILITH_ERROR;
+}
+
+/* Returns whether the token may write the keys. It deletes a key that does not exist, so that a
+ * refusal leaves nothing to clean up. */
+static bool check_rights(const struct cli *cli, const char *prefix)
+{
+    if (cli->credentials == NULL) return true;
+    struct trilith_answer answer;
+    enum trilith_status status = trilith_delete(cli->client, prefix, strlen(prefix), NULL, &answer);
+    bool is_denied = cli_is_denied(&answer);
+    if (is_denied) (void)cli_report(&answer, status, "bench: keys below trilith-bench/");
+    trilith_answer_clear(&answer);
+    return !is_denied;
 }
 
 int cli_bench(struct cli *cli)
@@ -87,9 +111,11 @@ int cli_bench(struct cli *cli)
     char path[64];
     const char *prefix = path + strlen("/v1/kv/");
     (void)snprintf(path, sizeof path, "/v1/kv/trilith-bench/%016" PRIx64 "/", id);
+    if (!check_rights(cli, prefix)) return TRILITH_ERROR;
     const struct load_family family = {"kv", path, "", "", NULL};
     struct load_settings load = *cli->load;
     load.targets = cli->endpoints;
+    load.credentials = cli->credentials;
     load.family = &family;
     load.is_stopped = &is_stopped;
     (void)fprintf(stderr, "Writes %u keys below %s, measures for %u s, and deletes the keys.\n",

@@ -14,7 +14,26 @@ enum cli_format { CLI_FORMAT_TABLE, CLI_FORMAT_JSON, CLI_FORMAT_RAW, CLI_FORMAT_
 #define CLI_ENDPOINT_BYTES 280u
 #define CLI_ID_BYTES 40u
 
+#define CLI_GRANTS_MAX 32u
+#define CLI_TOKEN_USAGE                                                                        \
+    "token add NAME [--read PREFIX]... [--write PREFIX]... [--admin] [--certificate] | token " \
+    "list | token remove NAME"
+
 struct load_settings;
+
+struct cli_grant {
+    bool is_write;
+    const char *prefix; /* borrowed */
+    size_t prefix_bytes;
+};
+
+/* The options of token add. */
+struct cli_rights {
+    bool is_admin;
+    bool is_certificate;
+    uint32_t grants_count;
+    struct cli_grant grants[CLI_GRANTS_MAX];
+};
 
 /* The cluster that the command works on. The first node that names a cluster defines it. */
 struct cli_identity {
@@ -25,6 +44,7 @@ struct cli_identity {
 /* The parsed command line. All strings are borrowed from argv or the environment. */
 struct cli {
     const char *endpoints;
+    struct trilith_credentials *credentials; /* NULL: there are none; main() destroys them */
     enum cli_format format;
     uint32_t timeout_ms;
     struct trilith_write_options write;
@@ -40,6 +60,8 @@ struct cli {
     bool count;
     const char *dir; /* NULL means that a backup reads from the cluster. */
     bool allows_missing;
+    bool is_secure; /* of a demo */
+    struct cli_rights rights;
     uint32_t nodes_count;             /* 0: not given */
     uint32_t shards_count;            /* 0: not given */
     const struct load_settings *load; /* without targets and family */
@@ -79,11 +101,29 @@ int cli_shell(struct cli *cli);
 int cli_demo(struct cli *cli); /* uses no client, and leaves the endpoints of the nodes */
 int cli_bench(struct cli *cli);
 int cli_init(struct cli *cli);
+int cli_token(struct cli *cli);
+
+/* Returns false if the rights have CLI_GRANTS_MAX prefixes already. */
+bool cli_rights_add(struct cli_rights *rights, bool is_write, const char *prefix, size_t bytes);
+
+/* ---- connect.c ---- */
+
+/* Sets cli->credentials. Returns false after it has printed an error. */
+bool cli_load_credentials(struct cli *cli, const struct trilith_credentials_options *options);
+/* Creates a client with the command's credentials. Returns NULL as trilith_client_create() does. */
+struct trilith_client *cli_connect(const struct cli *cli, const char *endpoints,
+                                   uint32_t timeout_ms);
+/* Makes an endpoint of an address that the cluster has named. It inherits the endpoints' scheme. */
+void cli_member_endpoint(const struct cli *cli, const char *address,
+                         char out_endpoint[CLI_ENDPOINT_BYTES]);
 
 /* ---- output ---- */
 
 /* Prints why a request failed, one line on stderr, and returns its exit code. */
 int cli_report(const struct trilith_answer *answer, enum trilith_status status, const char *what);
+
+/* Returns whether a request has failed because of the credentials, so that a repeat is useless. */
+bool cli_is_denied(const struct trilith_answer *answer);
 
 /* A table with a head. The columns are as wide as their widest cell. */
 #define CLI_TABLE_COLUMNS_MAX 12u
@@ -147,6 +187,7 @@ struct cli_member {
     struct json_t *status;             /* its /v1/status; NULL: the store does not respond */
     struct json_t *cluster;            /* its /v1/cluster; NULL likewise */
     struct json_t *other;              /* the /v1/status of another store at its address, or NULL */
+    struct json_t *denial; /* a string that says why the credentials fail there, or NULL */
 };
 
 struct cli_survey {
@@ -199,6 +240,8 @@ bool cli_is_full(const struct json_t *cluster);
 bool cli_is_sharded(const struct json_t *cluster);
 /* Prints a sentence for each shard without a quorum or a leader. */
 void cli_print_shard_problems(const struct json_t *cluster);
+/* Prints which nodes are open, and which secrets the nodes have. */
+void cli_print_security(const struct cli_survey *survey);
 /* How many nodes may still fail, as a sentence. */
 void cli_print_can_lose(const struct json_t *cluster);
 /* The number in the member's `shard`, or "none". */

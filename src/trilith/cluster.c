@@ -135,7 +135,7 @@ static void correct_member(const struct cli_survey *survey, const struct cli_mem
         if (viewer == member || !json_is_true(live_for(viewer, member))) continue;
         cli_json_put(member->entry, "live", json_true());
     }
-    static const char *const names[] = {"reason", "warning"};
+    static const char *const names[] = {"reason", "warning", "security"};
     for (size_t i = 0; i < sizeof names / sizeof names[0]; i++) {
         json_t *value = json_object_get(member->status, names[i]);
         if (value != NULL) cli_json_put(member->entry, names[i], json_incref(value));

@@ -30,6 +30,7 @@ struct export
     uint64_t with_leader; /* Bit n is set if tablet n is believed to have a leader. */
     json_t *documents;    /* This has /v1/cluster of each responding member, by endpoint. */
     struct output_file file;
+    bool is_denied; /* A node has refused the token, and the others would do the same. */
     bool has_write_failed;
     uint64_t keys_count;
     uint64_t keys_total; /* This is an estimate. */
@@ -108,6 +109,7 @@ static json_t *get_page(struct export *export, struct source *source, const stru
         status = trilith_scan(source->client, &options, &answer);
     } while (retry_again(&retry, status, &answer));
     source->is_silent = answer.http_status == 0;
+    export->is_denied |= answer.http_status == 401 || answer.http_status == 403;
     if (status != TRILITH_OK) progress_clear(&export->progress);
     return cli_take_page(&answer, status, source->name, out_code);
 }
@@ -132,6 +134,12 @@ static int export_rest(struct export *export, struct source *source, struct curs
 
 /* ---- reading what is left of a cluster ---- */
 
+/* Returns whether another replica would not help. */
+static bool must_end(const struct export *export)
+{
+    return export->has_write_failed || export->is_denied;
+}
+
 static uint64_t find_tablets_with_leader(const json_t *cluster)
 {
     /* The only member has all keys, and may refuse other than local reads with other_cluster. */
@@ -154,7 +162,7 @@ static bool read_from_leader(struct export *export, struct cursor *cursor)
     if ((export->with_leader >> cursor->group & 1) == 0) return false;
     struct source source = {.client = export->cli->client, .name = "export"};
     if (export_rest(export, &source, cursor) == TRILITH_OK) return true;
-    if (export->has_write_failed) return false;
+    if (must_end(export)) return false;
     struct trilith_answer answer;
     enum trilith_status status;
     json_t *cluster = cli_get_json(export->cli->client, "/v1/cluster", &answer, &status);
@@ -188,7 +196,7 @@ static bool read_from_replica(struct export *export, const char *endpoint, struc
 {
     char name[CLI_ENDPOINT_BYTES + 32];
     (void)snprintf(name, sizeof name, "export: tablet %" PRIu32 " at %s", cursor->group, endpoint);
-    struct source source = {.client = trilith_client_create(endpoint, export->cli->timeout_ms),
+    struct source source = {.client = cli_connect(export->cli, endpoint, export->cli->timeout_ms),
                             .consistency = "local",
                             .retry_ms = export->cli->timeout_ms,
                             .name = name};
@@ -202,14 +210,14 @@ static int rescue_tablet(struct export *export, struct cursor *cursor)
 {
     bool is_read = read_from_leader(export, cursor);
     json_t *untried = json_copy(export->documents);
-    while (!is_read && !export->has_write_failed) {
+    while (!is_read && !must_end(export)) {
         const char *endpoint = find_replica(untried, cursor->group);
         if (endpoint == NULL) break;
         is_read = read_from_replica(export, endpoint, cursor);
         (void)json_object_del(untried, endpoint);
     }
     json_decref(untried);
-    if (export->has_write_failed) return TRILITH_ERROR;
+    if (must_end(export)) return TRILITH_ERROR;
     if (!is_read && json_array_append_new(export->missing, json_integer(cursor->group)) != 0)
         abort();
     return TRILITH_OK;

@@ -22,7 +22,7 @@ static struct trilith_client *connect_first(const struct cli *cli)
 {
     char *endpoint = strndup(cli->endpoints, strcspn(cli->endpoints, ","));
     if (endpoint == NULL) return NULL;
-    struct trilith_client *client = trilith_client_create(endpoint, cli->timeout_ms);
+    struct trilith_client *client = cli_connect(cli, endpoint, cli->timeout_ms);
     if (client == NULL) {
         (void)fprintf(stderr, "trilith: \"%s\" is not a HOST:PORT\n", endpoint);
     } else {

@@ -74,10 +74,11 @@ static void refuse(struct import *import, uint64_t position, const char *reason)
 }
 
 /* Returns whether the server has refused the contents of the request. Other errors, such as a node
- * of another cluster, would affect every row, so they end the import. */
+ * of another cluster or a missing right, may affect every row, so they end the import. */
 static bool is_refusal(enum trilith_status status, const struct trilith_answer *answer)
 {
-    return status == TRILITH_ERROR && answer->http_status >= 400 && answer->http_status < 500;
+    return status == TRILITH_ERROR && answer->http_status >= 400 && answer->http_status < 500 &&
+           !cli_is_denied(answer);
 }
 
 /* Removes the position in the transaction from the message, because the user sees only lines. */

@@ -143,7 +143,7 @@ static int connect_successor(struct cli *cli, const char *address,
     int code = cli_survey_begin(cli, "leader", &survey);
     const struct cli_member *member = cli_survey_find(&survey, address);
     if (cli_is_sharded(survey.cluster) && member != NULL && member->status != NULL) {
-        *out_client = trilith_client_create(member->endpoint, cli->timeout_ms);
+        *out_client = cli_connect(cli, member->endpoint, cli->timeout_ms);
     }
     cli_survey_end(&survey);
     return code;

@@ -17,12 +17,13 @@ trilith_SOURCES = src/trilith/bench.c src/trilith/can_stop.c src/trilith/cluster
     src/trilith/local_cluster.h src/trilith/progress.h src/trilith/shell.h \
     src/trilith/maintenance.c src/trilith/output_file.c src/trilith/output_file.h \
     src/trilith/import_input.c src/trilith/import_input.h src/trilith/retry.c src/trilith/retry.h \
-    src/trilith/init.c src/trilith/init.h \
+    src/trilith/init.c src/trilith/init.h src/trilith/connect.c src/trilith/token.c \
+    src/trilith/shell_token.c src/trilith/status_security.c \
     $(trilith_backup_sources) $(trilith_literal_sources) $(load_sources)
 trilith_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/bench $(JANSSON_CFLAGS) $(EDIT_CFLAGS) \
     $(OPENSSL_CFLAGS) -DPACKAGE_VERSION_TEXT='"$(PACKAGE_VERSION)"'
-trilith_LDADD = libtrilith.a libkv.a libstore.a libwire.a libbase.a $(CURL_LIBS) $(JANSSON_LIBS) \
-    $(LMDB_LIBS) $(XXHASH_LIBS) $(EDIT_LIBS) $(UNISTRING_LIBS) $(OPENSSL_LIBS) -lm
+trilith_LDADD = libtrilith.a libkv.a libstore.a libwire.a libsecurity.a libbase.a $(CURL_LIBS) \
+    $(JANSSON_LIBS) $(LMDB_LIBS) $(XXHASH_LIBS) $(EDIT_LIBS) $(UNISTRING_LIBS) $(OPENSSL_LIBS) -lm
 dist_man_MANS += docs/trilith.1
 dist_bashcompletion_DATA += scripts/completions/trilith
 

@@ -16,6 +16,8 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
+#include "init.h"
+#include "output_file.h"
 #include "trilith/base/assert.h"
 
 #define PORT_FIRST 8081u
@@ -104,10 +106,15 @@ _Noreturn static void run_node(const struct keeper *keeper, uint32_t i, pid_t ke
     for (size_t k = 0; k < TL_COUNT_OF(signals); k++) (void)signal(signals[k], SIG_DFL);
     int fd = open(log, O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC, 0600);
     if (fd >= 0) (void)dup2(fd, STDERR_FILENO);
+    const char *optional[2] = {NULL, NULL}; /* the first NULL ends the arguments */
+    size_t count = 0;
+    if (cluster->shards_count > 0) optional[count++] = shards;
+    if (cluster->is_secure)
+        optional[count++] = "--secret-file=" LOCAL_CLUSTER_KEYS "/" KEY_FILE_SECRET;
     (void)execlp(keeper->program, "trilithd", "--address", address, "--view", cluster->endpoints,
                  "--data-dir", name, "--enable-fault-injection", "--allow-any-fs",
-                 "--start-timeout", "0s", "--log-format", "text",
-                 cluster->shards_count > 0 ? shards : NULL, (char *)NULL);
+                 "--start-timeout", "0s", "--log-format", "text", optional[0], optional[1],
+                 (char *)NULL);
     (void)fprintf(stderr, "%s: %s\n", keeper->program, strerror(errno));
     _exit(1);
 }
@@ -212,6 +219,22 @@ static bool make_directory(char *out_path)
     return false;
 }
 
+static bool make_keys(void)
+{
+    static struct key_files files;
+    if (!key_files_write(LOCAL_CLUSTER_KEYS, &files)) return false;
+    char message[SECRET_MESSAGE_BYTES];
+    size_t bytes;
+    char *line = secret_text_read(files.token, TOKEN_TEXT_BYTES, &bytes, message);
+    if (line == NULL) (void)fprintf(stderr, "trilith: demo: %s: %s\n", files.token, message);
+    struct output_file file;
+    bool is_open = line != NULL &&
+                   output_file_open(&file, "demo", LOCAL_CLUSTER_KEYS "/" LOCAL_CLUSTER_HEADER);
+    if (is_open) (void)fprintf(file.out, "Authorization: Bearer %s", line);
+    secret_text_free(line, bytes);
+    return is_open && output_file_commit(&file);
+}
+
 /* In a session of its own: keys on the terminal are for the user's process alone. */
 _Noreturn static void run_keeper(struct keeper *keeper)
 {
@@ -222,7 +245,7 @@ _Noreturn static void run_keeper(struct keeper *keeper)
     if (null < 0 || dup2(null, STDIN_FILENO) < 0 || dup2(null, STDOUT_FILENO) < 0) _exit(1);
     find_program(keeper->program);
     if (!choose_ports(cluster) || !make_directory(cluster->directory)) _exit(1);
-    if (start_nodes(keeper) &&
+    if ((!cluster->is_secure || make_keys()) && start_nodes(keeper) &&
         send(keeper->user, cluster, sizeof *cluster, MSG_NOSIGNAL) == sizeof *cluster) {
         keep_nodes(keeper);
     }
@@ -252,7 +275,7 @@ static void on_signal(int number)
     (void)raise(number);
 }
 
-bool local_cluster_start(uint32_t nodes_count, uint32_t shards_count,
+bool local_cluster_start(uint32_t nodes_count, uint32_t shards_count, bool is_secure,
                          struct local_cluster *out_cluster)
 {
     TL_ASSERT(nodes_count >= 1);
@@ -269,6 +292,7 @@ bool local_cluster_start(uint32_t nodes_count, uint32_t shards_count,
         static struct keeper keeper;
         keeper.cluster.nodes_count = nodes_count;
         keeper.cluster.shards_count = shards_count;
+        keeper.cluster.is_secure = is_secure;
         keeper.user = sockets[1];
         run_keeper(&keeper);
     }

@@ -104,7 +104,7 @@ static json_t *verify_some_node(const struct cli *cli, struct trilith_client *cl
 
 static int verify_one(struct cli *cli)
 {
-    struct trilith_client *client = trilith_client_create(cli->endpoints, verify_timeout_ms(cli));
+    struct trilith_client *client = cli_connect(cli, cli->endpoints, verify_timeout_ms(cli));
     if (client == NULL) {
         (void)fprintf(stderr, "trilith: out of memory\n");
         return TRILITH_ERROR;
@@ -140,7 +140,7 @@ static void check_node(const struct cli *cli, struct checked *node, const struct
     *node = (struct checked){.status = TRILITH_UNAVAILABLE, .message = "no answer"};
     (void)snprintf(node->address, sizeof node->address, "%s", address);
     if (member->status == NULL) return;
-    node->client = trilith_client_create(member->endpoint, verify_timeout_ms(cli));
+    node->client = cli_connect(cli, member->endpoint, verify_timeout_ms(cli));
     if (node->client == NULL) return;
     char path[PATH_BYTES];
     verify_path(cli, path);

@@ -54,6 +54,9 @@ static const char doc[] =
     "                        exit with 0 if no group needs this node for its quorum\n"
     "  leader transfer [ADDRESS]\n"
     "                        transfer leadership to this node, or to the best one\n"
+    "  token add NAME        create a token with the given rights, and print it\n"
+    "  token list            the names and rights of all tokens\n"
+    "  token remove NAME     revoke a token; exits with 5 if a member is lagging\n"
     "  upgrade finish        enable the new formats after all members were\n"
     "                        upgraded; older versions cannot be started after it\n"
     "  scrub                 check all stored data of all members now\n"
@@ -72,10 +75,16 @@ static const char doc[] =
     "Exit codes: 0 ok, 1 error, 2 usage, 3 not found, 4 condition failed,\n"
     "5 unavailable, 6 outcome unknown. status exits with 5 when writes are refused,\n"
     "and --dry-run fails when the action would be refused. Endpoints also come\n"
-    "from TRILITH_ENDPOINTS.";
+    "from TRILITH_ENDPOINTS, and credentials from TRILITH_TOKEN_FILE, TRILITH_CA and\n"
+    "TRILITH_SECRET_FILE. With credentials, every endpoint gets TLS unless it begins\n"
+    "with http://.";
 
+/* Every verb takes the options up to OPTION_TIMEOUT. */
 enum {
-    OPTION_TIMEOUT = 256,
+    OPTION_TOKEN_FILE = 256,
+    OPTION_CA,
+    OPTION_SECRET_FILE,
+    OPTION_TIMEOUT,
     OPTION_BY,
     OPTION_IF_MATCH,
     OPTION_IF_ABSENT,
@@ -100,12 +109,22 @@ enum {
     OPTION_SECONDS,
     OPTION_KEYS,
     OPTION_VALUE_BYTES,
+    OPTION_SECURE,
+    OPTION_READ,
+    OPTION_WRITE,
+    OPTION_ADMIN,
+    OPTION_CERTIFICATE,
     OPTION_COUNT
 };
+_Static_assert(OPTION_COUNT - OPTION_TIMEOUT < 32, "a set of options has 32 bits");
 
 static const struct argp_option options[] = {
     {"endpoints", 'e', "HOST:PORT,...", 0, "nodes to ask (127.0.0.1:8081)", 0},
     {"output", 'o', "FORMAT", 0, "table, json or raw (table on a terminal, raw in a pipe)", 0},
+    {"token-file", OPTION_TOKEN_FILE, "FILE", 0, "send the token in this file", 0},
+    {"ca", OPTION_CA, "FILE", 0, "trust only the CAs in this file (those of the system)", 0},
+    {"secret-file", OPTION_SECRET_FILE, "FILE", 0,
+     "derive the root token and the CAs from the nodes' secret file", 0},
     {"timeout", OPTION_TIMEOUT, "SECONDS", 0,
      "for the request and its retries (10; shell, backup, restore, export, import: 30; "
      "log verify: 120)",
@@ -137,6 +156,12 @@ static const struct argp_option options[] = {
      "restore: accept that some groups are in none of the backups", 0},
     {"nodes", OPTION_NODES, "N", 0, "demo: how many to start (3 for each shard)", 0},
     {"shards", OPTION_SHARDS, "N", 0, "demo: form a cluster with N shards (default: none)", 0},
+    {"secure", OPTION_SECURE, NULL, 0, "demo: make a secret, and require TLS and tokens", 0},
+    {"read", OPTION_READ, "PREFIX", 0, "token add: may read these keys; repeatable", 0},
+    {"write", OPTION_WRITE, "PREFIX", 0, "token add: may read and write these keys; repeatable", 0},
+    {"admin", OPTION_ADMIN, NULL, 0, "token add: may do everything", 0},
+    {"certificate", OPTION_CERTIFICATE, NULL, 0,
+     "token add: for client certificates with NAME as their common name", 0},
     {"mode", OPTION_MODE, "MODE", 0, "bench: put, get or mixed (put)", 0},
     {"connections", OPTION_CONNECTIONS, "N", 0, "bench: one request at a time on each (64)", 0},
     {"seconds", OPTION_SECONDS, "N", 0, "bench: measured time, after one second of warm-up (10)",
@@ -155,6 +180,8 @@ static const struct argp_option options[] = {
 #define OPTIONS_BENCH                                                                      \
     (BIT(OPTION_MODE) | BIT(OPTION_CONNECTIONS) | BIT(OPTION_SECONDS) | BIT(OPTION_KEYS) | \
      BIT(OPTION_VALUE_BYTES))
+#define OPTIONS_TOKEN_ADD \
+    (BIT(OPTION_READ) | BIT(OPTION_WRITE) | BIT(OPTION_ADMIN) | BIT(OPTION_CERTIFICATE))
 #define OPTIONS_LOG_SHOW (BIT(OPTION_GROUP) | BIT(OPTION_FROM) | BIT(OPTION_LIMIT))
 
 static int run_help(struct cli *cli);
@@ -172,7 +199,7 @@ struct verb {
     int (*run)(struct cli *cli);
     int args_min;
     int args_max;
-    uint32_t options; /* the options of the verb, beside -e, -o and --timeout; others are refused */
+    uint32_t options; /* the options of the verb, beside those of every verb; others are refused */
 };
 
 /* Of one name the one without an action is the first. */
@@ -205,12 +232,14 @@ static const struct verb verbs[] = {
     {"members", "remove", cli_members, 2, 2, BIT(OPTION_DRY_RUN)},
     {"members", "can-stop", cli_can_stop, 2, 2, 0},
     {"leader", NULL, cli_leader, 1, 2, BIT(OPTION_DRY_RUN) | BIT(OPTION_GROUP)},
+    {"token", NULL, cli_token, 1, 2, 0},
+    {"token", "add", cli_token, 2, 2, OPTIONS_TOKEN_ADD},
     {"upgrade", NULL, cli_upgrade, 1, 1, 0},
     {"scrub", NULL, cli_scrub, 0, 0, 0},
     {"defrag", NULL, cli_defrag, 0, 0, BIT(OPTION_GROUP)},
     {"fault", NULL, cli_fault, 1, 2, 0},
     {"shell", NULL, cli_shell, 0, 0, 0},
-    {"demo", NULL, cli_demo, 0, 0, BIT(OPTION_NODES) | BIT(OPTION_SHARDS)},
+    {"demo", NULL, cli_demo, 0, 0, BIT(OPTION_NODES) | BIT(OPTION_SHARDS) | BIT(OPTION_SECURE)},
     {"init", NULL, cli_init, 1, 1, 0},
     {"bench", NULL, cli_bench, 0, 0, OPTIONS_BENCH},
 };
@@ -220,6 +249,7 @@ static const struct verb verbs[] = {
 struct parse {
     struct cli *cli;
     struct load_settings load;
+    struct trilith_credentials_options credentials;
     const struct verb *verb;
     uint32_t given; /* of the options of some verbs only */
 };
@@ -408,6 +438,48 @@ static bool parse_size_option(struct argp_state *state, struct parse *parse, int
     return true;
 }
 
+static const char *parse_file(struct argp_state *state, const char *option, const char *text)
+{
+    if (text[0] == '\0') argp_error(state, "--%s is empty; expected the name of a file", option);
+    return text;
+}
+
+/* Credentials, and the rights of a new token. false: it is another option. */
+static bool parse_security_option(struct argp_state *state, struct parse *parse, int key,
+                                  char *text)
+{
+    struct cli_rights *rights = &parse->cli->rights;
+    switch (key) {
+    case OPTION_TOKEN_FILE:
+        parse->credentials.token_file = parse_file(state, "token-file", text);
+        break;
+    case OPTION_CA:
+        parse->credentials.ca_file = parse_file(state, "ca", text);
+        break;
+    case OPTION_SECRET_FILE:
+        parse->credentials.secret_file = parse_file(state, "secret-file", text);
+        break;
+    case OPTION_SECURE:
+        parse->cli->is_secure = true;
+        break;
+    case OPTION_READ:
+    case OPTION_WRITE:
+        if (!cli_rights_add(rights, key == OPTION_WRITE, text, strlen(text))) {
+            argp_error(state, "a token has at most %u prefixes", CLI_GRANTS_MAX);
+        }
+        break;
+    case OPTION_ADMIN:
+        rights->is_admin = true;
+        break;
+    case OPTION_CERTIFICATE:
+        rights->is_certificate = true;
+        break;
+    default:
+        return false;
+    }
+    return true;
+}
+
 static error_t parse_option(int key, char *text, struct argp_state *state)
 {
     struct parse *parse = state->input;
@@ -460,6 +532,7 @@ static error_t parse_option(int key, char *text, struct argp_state *state)
         break;
     default:
         if (parse_list_option(state, cli, key, text)) return 0;
+        if (parse_security_option(state, parse, key, text)) return 0;
         return parse_size_option(state, parse, key, text) ? 0 : ARGP_ERR_UNKNOWN;
     }
     return 0;
@@ -545,6 +618,26 @@ static int run_help(struct cli *cli)
     return TRILITH_OK;
 }
 
+/* Creates cli->client. Returns false after it has printed an error. */
+static bool connect_endpoints(struct cli *cli, struct parse *parse)
+{
+    if (trilith_credentials_complete(&parse->credentials) &&
+        !cli_load_credentials(cli, &parse->credentials)) {
+        return false;
+    }
+    cli->client = cli_connect(cli, cli->endpoints, cli->timeout_ms);
+    if (cli->client == NULL) {
+        (void)fprintf(stderr,
+                      "trilith: endpoints are HOST:PORT,HOST:PORT,..., not \"%s\"; each may begin "
+                      "with http:// or https://\n",
+                      cli->endpoints);
+        return false;
+    }
+    if (parse->verb->run != cli_shell) trilith_client_set_single_round(cli->client);
+    trilith_client_set_cluster(cli->client, "");
+    return true;
+}
+
 int main(int argc, char **argv)
 {
     if (std_streams_hold() != TL_OK) return TRILITH_ERROR;
@@ -574,16 +667,9 @@ int main(int argc, char **argv)
     if (is_long && !cli.has_timeout) cli.timeout_ms = LONG_TIMEOUT_MS;
     bool is_offline = run == cli_inspect || run == cli_verify || cli.dir != NULL ||
                       run == cli_demo || run == cli_init || run == run_help || run == run_version;
-    if (!is_offline) cli.client = trilith_client_create(cli.endpoints, cli.timeout_ms);
-    if (!is_offline && cli.client == NULL) {
-        (void)fprintf(stderr, "trilith: endpoints are HOST:PORT,HOST:PORT,..., not \"%s\"\n",
-                      cli.endpoints);
-        return TRILITH_USAGE;
-    }
-    if (!is_offline && run != cli_shell) trilith_client_set_single_round(cli.client);
-    if (!is_offline) trilith_client_set_cluster(cli.client, "");
-    int code = run(&cli);
+    int code = is_offline || connect_endpoints(&cli, &parse) ? run(&cli) : TRILITH_USAGE;
     trilith_client_destroy(cli.client);
+    trilith_credentials_destroy(cli.credentials);
     if (fflush(stdout) != 0) {
         (void)fprintf(stderr, "trilith: standard output: %s\n", strerror(errno));
         return TRILITH_ERROR;

@@ -101,9 +101,10 @@ static void job_begin(const struct cli *cli, const struct cli_member *member, co
 {
     *out_job = (struct job){.member = member, .status = json_incref(member->status)};
     if (member->status != NULL)
-        out_job->client = trilith_client_create(member->endpoint, cli->timeout_ms);
+        out_job->client = cli_connect(cli, member->endpoint, cli->timeout_ms);
     if (out_job->client == NULL) {
-        fail(out_job, "the node does not respond");
+        const char *denial = json_string_value(member->denial);
+        fail(out_job, denial != NULL ? denial : "the node does not respond");
         return;
     }
     if (json_object_get(member->status, "scrub") == NULL) {
@@ -131,11 +132,10 @@ static bool job_poll(struct job *job)
     struct trilith_answer answer;
     enum trilith_status status;
     json_t *root = cli_get_json(job->client, "/v1/status", &answer, &status);
+    const char *stopped = "the node has stopped responding; its log says whether it found damage";
+    if (root == NULL) fail(job, cli_is_denied(&answer) ? answer.message : stopped);
     trilith_answer_clear(&answer);
-    if (root == NULL) {
-        fail(job, "the node has stopped responding; its log says whether it has found damage");
-        return false;
-    }
+    if (root == NULL) return false;
     if (cli_json_number(root, "uptime_s") < cli_json_number(job->status, "uptime_s"))
         fail(job, "the node has restarted");
     json_decref(job->status);

@@ -16,7 +16,7 @@
 int cli_report(const struct trilith_answer *answer, enum trilith_status status, const char *what)
 {
     (void)fprintf(stderr, "trilith: %s: %s", what, answer->message);
-    if (answer->code[0] != '\0') {
+    if (answer->code[0] != '\0' && answer->http_status != 0) {
         (void)fprintf(stderr, " (%s, HTTP %d)", answer->code, answer->http_status);
     }
     if (status == TRILITH_UNKNOWN) {
@@ -26,6 +26,12 @@ int cli_report(const struct trilith_answer *answer, enum trilith_status status, 
     }
     (void)fprintf(stderr, "\n");
     return (int)status;
+}
+
+bool cli_is_denied(const struct trilith_answer *answer)
+{
+    return answer->http_status == 401 || answer->http_status == 403 ||
+           strcmp(answer->code, TRILITH_CODE_TLS_FAILED) == 0;
 }
 
 void cli_table_set(struct cli_table *table, uint32_t row, uint32_t column, const char *format, ...)

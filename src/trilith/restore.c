@@ -1,6 +1,6 @@
 /* restore.c - the verb restore: chooses the snapshots, and sends their rows to a new cluster.
  *
- *   verify the files -> begin -> rows, in parallel -> seal each data group -> end
+ *   verify the files -> begin -> rows, in parallel -> seal each data group -> tokens -> end
  *
  * A pipe is verified while its rows are sent. In both cases no group is sealed before the last byte
  * of the input has been checked, so clients never see the data of a damaged backup. Every request
@@ -13,7 +13,9 @@
 #include <stdlib.h>
 
 #include "backup.h"
+#include "text.h"
 #include "trilith/client_pool.h"
+#include "trilith/wire/token.h"
 
 #define BATCH_BYTES_MAX (256u * 1024u) /* Only a single item may be larger. */
 #define REQUESTS_MAX 8u
@@ -34,6 +36,12 @@ struct target {
     struct hash128 digest;
 };
 
+struct saved_token {
+    char name[TOKEN_NAME_BYTES_MAX + 1];
+    struct text value;
+    bool is_stored; /* Otherwise the new cluster has another token of this name, which stays. */
+};
+
 struct restore {
     struct cli *cli;
     uint32_t inputs_count;
@@ -45,6 +53,10 @@ struct restore {
     uint64_t revision;             /* No data group of any input has a higher one. */
     uint32_t targets_count;
     struct target targets[TABLETS_COUNT]; /* Group n has the element n - 1. */
+    /* Group 0 comes first in a backup, but its tokens are sent last, when all input is verified. A
+     * cluster has about TOKENS_MAX at most. */
+    struct saved_token *tokens;
+    size_t tokens_count;
     struct client_pool *pool;
     /* The first request that fails for good sets the flag and then the text. */
     atomic_bool is_failed;
@@ -125,14 +137,14 @@ static void note_revisions(struct restore *restore, uint32_t input)
 static bool verify_and_choose(struct restore *restore)
 {
     if (!restore->inputs[0].is_file) {
-        restore->chosen[0] = restore->heads[0].groups & ~1u;
+        restore->chosen[0] = restore->heads[0].groups;
         return true;
     }
     for (uint32_t i = 0; i < restore->inputs_count; i++) {
         if (!backup_input_read(&restore->inputs[i], "verify", NULL, NULL)) return false;
         note_revisions(restore, i);
     }
-    for (raft_group group = 1; group < BACKUP_GROUPS_MAX; group++) {
+    for (raft_group group = 0; group < BACKUP_GROUPS_MAX; group++) {
         uint32_t best = 0;
         for (uint32_t i = 1; i < restore->inputs_count; i++) {
             if (is_newer(state_of(restore, i, group), state_of(restore, best, group))) best = i;
@@ -147,7 +159,7 @@ static bool verify_and_choose(struct restore *restore)
 /* The client makes one attempt for each call, each on the next endpoint after a failure. */
 static struct trilith_client *create_client(const struct cli *cli)
 {
-    struct trilith_client *client = trilith_client_create(cli->endpoints, cli->timeout_ms);
+    struct trilith_client *client = cli_connect(cli, cli->endpoints, cli->timeout_ms);
     TL_ASSERT(client != NULL); /* main() has accepted the same endpoints. */
     trilith_client_set_single_attempt(client);
     trilith_client_set_cluster(client, cli->identity.cluster_id);
@@ -157,7 +169,7 @@ static struct trilith_client *create_client(const struct cli *cli)
 static void note_failure(struct restore *restore, const struct trilith_answer *answer)
 {
     if (atomic_exchange(&restore->is_failed, true)) return;
-    if (answer->code[0] == '\0') {
+    if (answer->code[0] == '\0' || answer->http_status == 0) {
         (void)snprintf(restore->error, sizeof restore->error, "%s", answer->message);
     } else {
         (void)snprintf(restore->error, sizeof restore->error, "%s (%s, HTTP %d)", answer->message,
@@ -177,7 +189,8 @@ static json_t *post(struct restore *restore, struct trilith_client *client, cons
         status =
             trilith_request(client, "POST", path, body.data, body.count, headers, false, &answer);
         if (status != TRILITH_UNAVAILABLE || strcmp(answer.code, "not_enabled") == 0 ||
-            atomic_load(&restore->is_failed) || backup_clock_ms() >= deadline_ms) {
+            cli_is_denied(&answer) || atomic_load(&restore->is_failed) ||
+            backup_clock_ms() >= deadline_ms) {
             break;
         }
         trilith_answer_clear(&answer);
@@ -222,6 +235,24 @@ static bool begin(struct restore *restore, struct trilith_client *client)
     return true;
 }
 
+static bool send_tokens(struct restore *restore, struct trilith_client *client)
+{
+    for (size_t i = 0; i < restore->tokens_count; i++) {
+        struct saved_token *token = &restore->tokens[i];
+        char path[PATH_BYTES + TOKEN_NAME_BYTES_MAX]; /* A valid name needs no escapes. */
+        (void)snprintf(path, sizeof path, "/v1/restore/token?name=%s", token->name);
+        json_t *root =
+            post(restore, client, path, "application/octet-stream", text_bytes(&token->value));
+        if (root == NULL) {
+            (void)fprintf(stderr, "trilith: restore: token %s: %s\n", token->name, restore->error);
+            return false;
+        }
+        token->is_stored = json_is_true(json_object_get(root, "stored"));
+        json_decref(root);
+    }
+    return true;
+}
+
 static bool seal_and_end(struct restore *restore, struct trilith_client *client)
 {
     for (raft_group group = 1; group <= restore->targets_count; group++) {
@@ -236,6 +267,7 @@ static bool seal_and_end(struct restore *restore, struct trilith_client *client)
         if (sealed == NULL) return false;
         json_decref(sealed);
     }
+    if (!send_tokens(restore, client)) return false;
     json_t *ended = post_json(restore, client, "/v1/restore/end", "{}");
     bool is_ended = ended != NULL;
     json_decref(ended);
@@ -279,6 +311,29 @@ static void add_row(struct restore *restore, struct bytes env_key, struct bytes 
     if (bytes > BATCH_BYTES_MAX) client_pool_submit(restore->pool, TL_TAKE(&target->batch));
 }
 
+/* The other rows of group 0 describe the old cluster, and are not restored. */
+static bool maybe_save_token(struct restore *restore, struct bytes key, struct bytes row)
+{
+    size_t prefix_bytes = strlen(TOKEN_KEY_PREFIX);
+    if (key.count < prefix_bytes || memcmp(key.data, TOKEN_KEY_PREFIX, prefix_bytes) != 0)
+        return true;
+    struct bytes name = bytes_skip(key, prefix_bytes);
+    struct row_header header;
+    if (!token_name_is_valid(name) || row_decode(row, true, &header) != TL_OK) {
+        (void)fprintf(stderr, "trilith: restore: %s: group 0 has a malformed token\n",
+                      restore->inputs[restore->present].name);
+        return false;
+    }
+    restore->tokens =
+        reallocarray(restore->tokens, restore->tokens_count + 1, sizeof *restore->tokens);
+    TL_ASSERT(restore->tokens != NULL);
+    struct saved_token *token = &restore->tokens[restore->tokens_count++];
+    *token = (struct saved_token){.is_stored = false};
+    memcpy(token->name, name.data, name.count);
+    text_add(&token->value, row_value(row, &header));
+    return true;
+}
+
 static bool add_chunk(void *context, const struct snapshot_chunk *chunk)
 {
     struct restore *restore = context;
@@ -288,7 +343,12 @@ static bool add_chunk(void *context, const struct snapshot_chunk *chunk)
         struct bytes env_key, value;
         bool is_item = snapshot_item_read(&reader, &env_key, &value);
         TL_ASSERT(is_item); /* The reader of the backup has checked the chunk. */
-        if (env_key.data[0] == ENV_KEY_ROW) add_row(restore, env_key, value);
+        if (env_key.data[0] != ENV_KEY_ROW) continue;
+        if (chunk->group != 0) {
+            add_row(restore, env_key, value);
+        } else if (!maybe_save_token(restore, bytes_skip(env_key, 1), value)) {
+            return false;
+        }
     }
     return !atomic_load(&restore->is_failed);
 }
@@ -352,7 +412,7 @@ static void await_endpoints(const struct cli *cli)
         size_t count = strcspn(at, ",");
         (void)snprintf(endpoint, sizeof endpoint, "%.*s", (int)count, at);
         at += count;
-        struct trilith_client *client = trilith_client_create(endpoint, READY_REQUEST_MS);
+        struct trilith_client *client = cli_connect(cli, endpoint, READY_REQUEST_MS);
         TL_ASSERT(client != NULL); /* main() has accepted the same endpoint. */
         trilith_client_set_single_attempt(client);
         bool is_closed;
@@ -369,6 +429,28 @@ static void await_endpoints(const struct cli *cli)
     }
 }
 
+/* Returns a new JSON array with the names of the tokens that were stored, or of the others. */
+static json_t *list_tokens(const struct restore *restore, bool is_stored)
+{
+    json_t *names = json_array();
+    for (size_t i = 0; i < restore->tokens_count; i++) {
+        if (restore->tokens[i].is_stored != is_stored) continue;
+        (void)json_array_append_new(names, json_string(restore->tokens[i].name));
+    }
+    return names;
+}
+
+static void print_tokens(const struct restore *restore, bool is_stored, const char *sentence)
+{
+    bool has_any = false;
+    for (size_t i = 0; i < restore->tokens_count; i++) {
+        if (restore->tokens[i].is_stored != is_stored) continue;
+        (void)printf("%s %s", has_any ? "" : sentence, restore->tokens[i].name);
+        has_any = true;
+    }
+    if (has_any) (void)putchar('\n');
+}
+
 static void print_summary(const struct restore *restore)
 {
     uint64_t keys_count = 0;
@@ -376,8 +458,10 @@ static void print_summary(const struct restore *restore)
         keys_count += restore->targets[i].rows_count;
     }
     if (restore->cli->format == CLI_FORMAT_JSON) {
-        json_t *root = json_pack("{s:I,s:o}", "keys", (json_int_t)keys_count, "missing_groups",
-                                 backup_groups_json(restore->missing));
+        json_t *root =
+            json_pack("{s:I,s:o,s:o,s:o}", "keys", (json_int_t)keys_count, "missing_groups",
+                      backup_groups_json(restore->missing), "tokens_restored",
+                      list_tokens(restore, true), "tokens_kept", list_tokens(restore, false));
         TL_ASSERT(root != NULL);
         cli_print_json(root);
         json_decref(root);
@@ -387,6 +471,12 @@ static void print_summary(const struct restore *restore)
     if (restore->missing != 0) backup_format_groups(restore->missing, groups);
     (void)printf("Restored %" PRIu64 " key%s%s%s.\n", keys_count, keys_count == 1 ? "" : "s",
                  restore->missing != 0 ? ", without " : "", groups);
+    print_tokens(restore, true,
+                 "Restored these tokens, which may have been removed since the backup:");
+    print_tokens(restore, false, "Kept the new cluster's own tokens of these names:");
+    if ((restore->missing & 1) != 0) {
+        (void)puts("No tokens were restored, because no backup contains group 0.");
+    }
 }
 
 static bool restore_cluster(struct restore *restore)
@@ -415,5 +505,7 @@ int cli_restore(struct cli *cli)
         print_summary(&restore);
     }
     for (uint32_t i = 0; i < restore.inputs_count; i++) backup_input_close(&restore.inputs[i]);
+    for (size_t i = 0; i < restore.tokens_count; i++) text_clear(&restore.tokens[i].value);
+    free(restore.tokens);
     return is_ok ? TRILITH_OK : TRILITH_ERROR;
 }

@@ -4,6 +4,8 @@
 
 #include <time.h>
 
+#include "cli.h"
+
 #define PAUSE_NS 100000000L
 
 static uint64_t clock_ms(void)
@@ -29,7 +31,7 @@ bool retry_again(const struct retry *retry, enum trilith_status status,
                  struct trilith_answer *answer)
 {
     if (status != TRILITH_UNAVAILABLE && status != TRILITH_UNKNOWN) return false;
-    if (!retry_pause(retry)) return false;
+    if (cli_is_denied(answer) || !retry_pause(retry)) return false;
     trilith_answer_clear(answer);
     return true;
 }

@@ -61,6 +61,8 @@ const struct shell_verb shell_verbs[] = {
     {"txn", "JSON", "execute a transaction", SHELL_LINE, 1, 1, run_txn},
     {"status", "", "the nodes, and how many more may fail", SHELL_WORDS, 0, 0, cli_status},
     {"shards", "", "members, leaders, keys and bytes of each shard", SHELL_WORDS, 0, 0, cli_shards},
+    {"token", "add|list|remove", "manage tokens, with the arguments of `trilith token`", SHELL_LINE,
+     1, 1, shell_token},
     {"failProcess", "", "kill this node, as by SIGKILL", SHELL_WORDS, 0, 0, run_fault},
     {"failLink", "ADDRESS|PORT", "drop all traffic with a node", SHELL_WORDS, 1, 1, run_fault},
     {"fixLink", "ADDRESS|PORT", "restore the traffic with it", SHELL_WORDS, 1, 1, run_fault},
@@ -225,7 +227,10 @@ static struct trilith_client *connect_members(const struct shell *shell, const c
     json_array_foreach(members, i, member)
     {
         const char *address = json_string_value(json_object_get(member, "address"));
-        if (address != NULL) add_endpoint(&list, address, strlen(address));
+        if (address == NULL) continue;
+        char found[CLI_ENDPOINT_BYTES];
+        cli_member_endpoint(&shell->cli, address, found);
+        add_endpoint(&list, found, strlen(found));
     }
     for (const char *at = shell->cli.endpoints; *at != '\0'; at += *at == ',') {
         size_t count = strcspn(at, ",");
@@ -233,7 +238,7 @@ static struct trilith_client *connect_members(const struct shell *shell, const c
         at += count;
     }
     struct trilith_client *client =
-        trilith_client_create((const char *)list.data + 1, shell->cli.timeout_ms);
+        cli_connect(&shell->cli, (const char *)list.data + 1, shell->cli.timeout_ms);
     text_clear(&list);
     return client;
 }
@@ -241,7 +246,7 @@ static struct trilith_client *connect_members(const struct shell *shell, const c
 /* So that one endpoint is enough to begin with. Without an answer the present ones are kept. */
 static void find_members(struct shell *shell, const char *endpoints)
 {
-    struct trilith_client *asked = trilith_client_create(endpoints, MEMBERS_TIMEOUT_MS);
+    struct trilith_client *asked = cli_connect(&shell->cli, endpoints, MEMBERS_TIMEOUT_MS);
     if (asked == NULL) return;
     trilith_client_set_cluster(asked, shell->cli.identity.cluster_id);
     struct trilith_answer answer;
@@ -311,7 +316,7 @@ int cli_shell(struct cli *cli)
 {
     struct shell shell = {.cli = *cli};
     if (!cli->has_timeout) shell.cli.timeout_ms = TIMEOUT_MS;
-    shell.cli.client = trilith_client_create(cli->endpoints, shell.cli.timeout_ms);
+    shell.cli.client = cli_connect(cli, cli->endpoints, shell.cli.timeout_ms);
     if (shell.cli.client == NULL) return TRILITH_ERROR;
     trilith_client_set_cluster(shell.cli.client, "");
     if (cli_check_endpoints(&shell.cli, "shell") != TRILITH_OK) {

@@ -56,6 +56,10 @@ int shell_incr(struct cli *cli);
 int shell_delete(struct cli *cli);
 int shell_scan(struct cli *cli);
 
+/* ---- shell_token.c ---- */
+
+int shell_token(struct cli *cli);
+
 /* ---- shell_editor.c: lines from a terminal, with history and completion ---- */
 
 struct shell_editor;

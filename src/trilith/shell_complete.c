@@ -73,7 +73,7 @@ static void find_keys(const struct shell *shell, struct bytes word,
 {
     struct text prefix = {.count = 0};
     struct trilith_client *client =
-        trilith_client_create(trilith_client_endpoint(shell->cli.client), TIMEOUT_MS);
+        cli_connect(&shell->cli, trilith_client_endpoint(shell->cli.client), TIMEOUT_MS);
     if (client != NULL && find_prefix(word, &prefix)) {
         const struct trilith_scan_options options = {.prefix = prefix.data,
                                                      .prefix_bytes = prefix.count,

@@ -329,6 +329,7 @@ static void print_problems(const struct cli_survey *survey)
 {
     const json_t *cluster = survey->cluster;
     const json_t *shard = json_array_get(json_object_get(cluster, "shards"), 0);
+    cli_print_security(survey);
     print_unfinished_upgrade(survey);
     print_broken_links(cluster);
     if (cli_is_sharded(cluster)) {
@@ -368,6 +369,10 @@ static int print_table(const struct cli *cli, const struct cli_survey *survey)
         }
         note_readiness(&notes, member->address, member->status);
         note_other_store(&notes, survey, member);
+        if (member->denial != NULL) {
+            note(&notes, "The credentials fail at %s: %s.\n", member->address,
+                 json_string_value(member->denial));
+        }
     }
     if (survey->members_count == 0) { /* it has no cluster yet, and so no members */
         struct trilith_answer answer;

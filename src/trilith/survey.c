@@ -15,28 +15,31 @@
 #define NODE_TIMEOUT_MS 1000u
 #define NODE_LOOKUP_S 10u /* enough for a slow name server */
 
-static json_t *get_document(struct trilith_client *client, const char *path)
+/* Adds the document to `node` under `name`, or else the node's `denial`, if there is one. */
+static bool add_document(struct trilith_client *client, const char *path, json_t *node,
+                         const char *name)
 {
     struct trilith_answer answer;
     enum trilith_status status;
     json_t *root = cli_get_json(client, path, &answer, &status);
+    if (root != NULL) cli_json_put(node, name, root);
+    if (cli_is_denied(&answer)) cli_json_put(node, "denial", json_string(answer.message));
     trilith_answer_clear(&answer);
-    return root;
+    return root != NULL;
 }
 
 /* Returns an object with the node's `status` and `cluster`, as far as the node responds. Both
  * requests use one client, so that the name is looked up only once. */
-static json_t *ask_node(const char *endpoint)
+static json_t *ask_node(const struct cli *cli, const char *endpoint)
 {
     json_t *node = json_object();
-    struct trilith_client *client = trilith_client_create(endpoint, NODE_TIMEOUT_MS);
+    struct trilith_client *client = cli_connect(cli, endpoint, NODE_TIMEOUT_MS);
     if (client == NULL) return node;
     trilith_client_set_lookup(client, NODE_LOOKUP_S);
     trilith_client_set_single_attempt(client);
-    json_t *status = get_document(client, "/v1/status");
-    json_t *cluster = status != NULL ? get_document(client, "/v1/cluster") : NULL;
-    if (status != NULL) cli_json_put(node, "status", status);
-    if (cluster != NULL) cli_json_put(node, "cluster", cluster);
+    if (add_document(client, "/v1/status", node, "status")) {
+        (void)add_document(client, "/v1/cluster", node, "cluster");
+    }
     trilith_client_destroy(client);
     return node;
 }
@@ -82,7 +85,7 @@ static int ask_endpoints(struct cli *cli, const char *verb, json_t *nodes)
         size_t count = strcspn(at, ",");
         (void)snprintf(endpoint, sizeof endpoint, "%.*s", (int)count, at);
         at += count;
-        json_t *node = ask_node(endpoint);
+        json_t *node = ask_node(cli, endpoint);
         const json_t *status = json_object_get(node, "status");
         if (cli_check_cluster(cli, verb, endpoint, status) != TRILITH_OK) code = TRILITH_ERROR;
         cli_json_put(nodes, endpoint, node);
@@ -125,10 +128,10 @@ static int ask_cluster(struct cli *cli, const char *verb, json_t *nodes, json_t 
 }
 
 /* Returns the endpoint that has the member's store; otherwise one that has its address with another
- * store; otherwise the member's address. */
+ * store; otherwise NULL. */
 static const char *find_endpoint(json_t *nodes, const struct cli_member *member)
 {
-    const char *found = member->address;
+    const char *found = NULL;
     const char *endpoint;
     json_t *node;
     json_object_foreach(nodes, endpoint, node)
@@ -141,15 +144,22 @@ static const char *find_endpoint(json_t *nodes, const struct cli_member *member)
     return found;
 }
 
-static void ask_member(json_t *nodes, json_t *entry, struct cli_member *out_member)
+static void ask_member(const struct cli *cli, json_t *nodes, json_t *entry,
+                       struct cli_member *out_member)
 {
     *out_member = (struct cli_member){.entry = entry, .address = cli_json_text(entry, "address")};
     const char *endpoint = find_endpoint(nodes, out_member);
-    (void)snprintf(out_member->endpoint, sizeof out_member->endpoint, "%s", endpoint);
+    if (endpoint != NULL) {
+        (void)snprintf(out_member->endpoint, sizeof out_member->endpoint, "%s", endpoint);
+    } else {
+        cli_member_endpoint(cli, out_member->address, out_member->endpoint);
+        endpoint = out_member->endpoint;
+    }
     json_t *known = json_object_get(nodes, endpoint);
     out_member->is_endpoint = known != NULL;
-    json_t *node = known != NULL ? json_incref(known) : ask_node(endpoint);
+    json_t *node = known != NULL ? json_incref(known) : ask_node(cli, endpoint);
     json_t *status = json_incref(json_object_get(node, "status"));
+    out_member->denial = json_incref(json_object_get(node, "denial"));
     if (have_same(status, entry, "store_id")) {
         out_member->status = status;
         out_member->cluster = json_incref(json_object_get(node, "cluster"));
@@ -172,7 +182,7 @@ int cli_survey_begin(struct cli *cli, const char *verb, struct cli_survey *out_s
         if (out_survey->members == NULL) abort();
     }
     for (size_t i = 0; i < out_survey->members_count; i++) {
-        ask_member(nodes, json_array_get(entries, i), &out_survey->members[i]);
+        ask_member(cli, nodes, json_array_get(entries, i), &out_survey->members[i]);
     }
     json_decref(nodes);
     return code;
@@ -184,6 +194,7 @@ void cli_survey_end(struct cli_survey *survey)
         json_decref(survey->members[i].status);
         json_decref(survey->members[i].cluster);
         json_decref(survey->members[i].other);
+        json_decref(survey->members[i].denial);
     }
     free(survey->members);
     json_decref(survey->cluster);

@@ -40,6 +40,10 @@ expect 'trilith log s' 'show'
 expect 'trilith members a' 'add'
 expect 'trilith members c' 'can-stop'
 expect 'trilith members add ' ''
+expect 'trilith token ' 'add list remove'
+expect 'trilith token add a --write ' ''
+expect 'trilith get k --sec' '--secret-file'
+expect 'trilith --ca ' ''
 expect 'trilith leader ' 'transfer'
 expect 'trilith upgrade ' 'finish'
 expect 'trilith fault fi' 'fixLink'
@@ -64,12 +68,13 @@ takes()
     ! TMPDIR=/nowhere "$build_dir/trilith" -e nowhere "$@" "$option" 2>&1 | grep -q 'does not take'
 }
 own_options=$("$build_dir/trilith" --help | grep -o -e '^ *--[a-z-]*=\?' | grep -o -e '--.*' |
-    grep -vx -e '--timeout=' -e '--usage')
-[[ $(wc -w <<<"$own_options") == 25 ]] || { echo "options: $own_options"; failures=1; }
+    grep -vx -e '--timeout=' -e '--usage' -e '--token-file=' -e '--ca=' -e '--secret-file=')
+[[ $(wc -w <<<"$own_options") == 30 ]] || { echo "options: $own_options"; failures=1; }
 for words in 'get k' 'put k v' 'append k v' 'incr k' 'delete k' 'del k' 'scan p' 'ls p' help version 'txn {}' status shards 'reshard 2' 'export f' 'import f' \
     'log show' 'log verify' 'backup /nowhere/f' 'verify /nowhere' 'restore /nowhere' \
     'inspect /nowhere' shell demo bench members 'members list' 'members add a' 'members remove a' \
-    'members can-stop a' 'leader transfer' 'fault print' 'upgrade finish' scrub defrag; do
+    'members can-stop a' 'leader transfer' 'fault print' 'upgrade finish' scrub defrag 'init /nowhere/d' 'token add a' 'token list' \
+    'token remove a'; do
     taken=
     for option in $own_options; do
         takes "$option" $words && taken+="${option%=} "

@@ -1,0 +1,434 @@
+#!/usr/bin/env python3
+"""The command line and the load generator against secured clusters: keys, credentials, tokens, and the messages of failures.
+
+It runs in a network namespace of its own, where the ports of the demo are free.
+"""
+
+import argparse
+import glob
+import hashlib
+import hmac
+import json
+import os
+import re
+import shutil
+import signal
+import stat
+import subprocess
+import tempfile
+import time
+
+from concurrent.futures import ThreadPoolExecutor
+
+from cluster import Cluster, Fake, base_directory, free_ports, program, wait_for
+from namespaces import enter
+from needs import need_programs, skip
+
+TOKEN = re.compile(r"trl_[0-9a-f]{64}")
+# With this timeout, a command that retries until its time is over fails the test.
+NO_RETRY = ("--timeout", "1000")
+PATIENCE_S = 90
+skipped = []
+
+
+def read(path):
+    with open(path) as file:
+        return file.read()
+
+
+def write(path, text):
+    """Replaces the file atomically, because nodes may be reading it."""
+    with open(path + ".new", "w") as file:
+        file.write(text)
+    os.replace(path + ".new", path)
+    return path
+
+
+def run(*words, env=None, name="trilith", wrapper=(), **options):
+    done = subprocess.run([*wrapper, program(name), *words], capture_output=True, text=True, timeout=PATIENCE_S,
+                          env={**os.environ, **(env or {})}, **options)
+    assert not re.search(r"[0-9a-f]{64}", done.stderr), done.stderr
+    return done
+
+
+def expect(code, text, *words, **options):
+    """Returns the standard output."""
+    done = run(*words, **options)
+    assert done.returncode == code and text in done.stdout + done.stderr, (words, done.returncode, done.stdout, done.stderr)
+    return done.stdout
+
+
+def at(*nodes, scheme=""):
+    return "-e", ",".join(scheme + node.address for node in nodes)
+
+
+class Keys:
+    def __init__(self, scratch):
+        self.dir = os.path.join(tempfile.mkdtemp(dir=scratch), "keys")
+        self.id, = json.loads(expect(0, "", "-o", "json", "init", self.dir))["secrets"]
+        self.secret, self.ca, self.token = (os.path.join(self.dir, name) for name in ("secret", "ca.pem", "root.token"))
+        self.line = read(self.secret)
+        self.root = ("--secret-file", self.secret)
+
+    def add(self, node, name, *rights):
+        """Creates a token, and returns the options of its user."""
+        text = expect(0, "", *at(node), *self.root, "token", "add", name, *rights)
+        assert re.fullmatch(TOKEN.pattern + "\n", text), text
+        return "--ca", self.ca, "--token-file", write(os.path.join(self.dir, name + ".token"), text)
+
+
+def mode(path):
+    return stat.S_IMODE(os.stat(path).st_mode)
+
+
+def test_init(scratch):
+    def derive(line, label):
+        return hmac.new(bytes.fromhex(line), label, hashlib.sha256).hexdigest()
+
+    keys, other = Keys(scratch), Keys(scratch)
+    assert re.fullmatch(r"[0-9a-f]{64}\n", keys.line) and keys.line != other.line
+    assert [mode(path) for path in (keys.dir, keys.secret, keys.token, keys.ca)] == [0o700, 0o600, 0o600, 0o644]
+    assert read(keys.token) == f"trl_{derive(keys.line, b'trilith root')}\n"
+    assert keys.id == derive(keys.line, b"trilith peer id")[:32]
+    content = f"open\n{other.line}{keys.line}"
+    write(keys.secret, content)
+    output = expect(0, f"Kept {keys.secret}", "init", keys.dir)
+    assert keys.id in output and other.id in output and "`open`" in output and not re.search("[0-9a-f]{64}", output), output
+    assert read(keys.secret) == content and read(keys.token) == read(other.token) and mode(keys.token) == 0o600
+    assert read(keys.ca).count("BEGIN CERTIFICATE") == 2
+    for content, message in (("open\n", "only the line `open`"), (keys.line[1:], "line 1 must be"), ("", "empty")):
+        write(keys.secret, content)
+        expect(1, message, "init", keys.dir)
+        assert read(keys.secret) == content and read(keys.token) == read(other.token)
+    assert sorted(os.listdir(keys.dir)) == ["ca.pem", "root.token", "secret"]
+    expect(1, "Not a directory", "init", keys.ca)
+
+
+def check_ways_in(cluster, keys, other):
+    a = cluster.nodes[0]
+    expect(0, "", *at(a), *keys.root, "put", "stone", "granite")
+    get = ("get", "stone")
+    files = ("--ca", keys.ca, "--token-file", keys.token)
+    expect(0, "granite", *at(a, scheme="https://"), *files, *get)
+    expect(0, "granite", "-e", f"localhost:{a.port}", *files, *get)
+    expect(0, "granite", *at(a), *get, env={"TRILITH_SECRET_FILE": keys.secret})
+    expect(0, "granite", *at(a), *get, env={"TRILITH_CA": keys.ca, "TRILITH_TOKEN_FILE": keys.token})
+    expect(0, "granite", *at(a), *keys.root, *get, env={"TRILITH_CA": other.ca, "TRILITH_TOKEN_FILE": other.token})
+    expect(0, "granite", *at(a), *other.root, *files, *get)
+    proxy = Fake(lambda *_: {})
+    variables = {name: f"http://{proxy.address}" for name in ("https_proxy", "http_proxy", "ALL_PROXY")}
+    expect(0, "granite", *at(a), *keys.root, *get, env={**variables, "no_proxy": "", "NO_PROXY": ""})
+    assert not proxy.asked
+    proxy.close()
+
+
+def check_failures(cluster, keys, other, scratch):
+    a = cluster.nodes[0]
+    rows = write(os.path.join(scratch, "rows"), '{"key":"a","value":"1"}\n{"key":"b","value":"2"}\n{"keys":2}\n')
+    backup, unused = os.path.join(scratch, "backup"), os.path.join(scratch, "unused")
+    expect(0, "Saved", *at(a), *keys.root, "backup", backup)
+    verbs = (["put", "k", "v"], ["status"], ["import", rows], ["export", unused], ["backup", unused], ["bench"], ["token", "add", "x"])
+    with Cluster(1) as plain:
+        for where, code, message in (
+                ((*at(*cluster.nodes), *other.root), 5, "name the cluster's CA with --ca or --secret-file; not executed"),
+                ((*at(*plain.nodes), *keys.root), 5, "the node has no TLS; begin the endpoint with http://"),
+                (at(a), 1, "only over TLS; use --secret-file"),
+                ((*at(a), "--ca", keys.ca), 1, "name a token with --token-file"),
+                ((*at(*cluster.nodes), "--ca", keys.ca, "--token-file", other.token), 1, "the token is unknown")):
+            for verb in verbs:
+                expect(code, message, *where, *NO_RETRY, *verb)
+            expect(1, message.removesuffix("; not executed"), *where, *NO_RETRY, "restore", backup)
+        expect(0, "granite", *at(*plain.nodes, a), *keys.root, "get", "stone")      # The next endpoint serves.
+        expect(0, "The cluster is open", *at(*plain.nodes, scheme="http://"), *keys.root, "status")
+        expect(1, "does not manage tokens", *at(*plain.nodes), "token", "list")
+        expect(1, "the node has no TLS", "-t", plain.nodes[0].address, *keys.root, name="trilith-bench")
+    expect(5, "certificate is not accepted", *at(a), "--token-file", keys.token, *NO_RETRY, "get", "k")
+    expect(5, "certificate is not accepted", "-e", f"{a.address},127.0.0.1:{free_ports(1)[0]}", *other.root, "--timeout", "1", "get", "k")
+    expect(3, "", *at(a), *keys.root, "get", "k")
+    for option, path, message in (("--token-file", keys.secret, "must have one line"), ("--ca", keys.token, "must have PEM"),
+                                  ("--secret-file", keys.token, "line 1 must be"), ("--token-file", unused, "No such file"),
+                                  ("--token-file", read(keys.token).strip(), "not its content"), ("--ca", "", "is empty")):
+        expect(2, message, *at(a), option, path, "get", "k")
+
+    reader = keys.add(a, "reader", "--read", "only/")
+    for verb in (["import", rows], ["export", unused], ["export", "--consistency", "local", unused], ["backup", unused],
+                 ["restore", backup], ["bench"], ["token", "list"]):
+        done = run(*at(a), *reader, *NO_RETRY, *verb)
+        assert done.returncode == 1 and done.stderr.count("(forbidden, HTTP 403)") == 1, (verb, done)
+    assert not os.path.exists(unused)
+
+
+def check_system_cas(node, keys, other, scratch):
+    """The cluster's CA becomes a CA of the system, in a mount namespace."""
+    openssl, = need_programs("openssl")
+    if not os.path.isdir("/etc/ssl/certs"):
+        skipped.append("the CAs of this system are not in /etc/ssl/certs")
+        return
+    certs = tempfile.mkdtemp(dir=scratch)
+    hashed = subprocess.check_output([openssl, "x509", "-hash", "-noout", "-in", keys.ca], text=True).strip()
+    for name in ("ca-certificates.crt", hashed + ".0"):
+        shutil.copy(keys.ca, os.path.join(certs, name))
+    wrapper = ("unshare", "--mount", "sh", "-c", 'mount --bind "$0" /etc/ssl/certs && exec "$@"', certs)
+    words = (*at(node), "--token-file", keys.token, "get", "stone")
+    expect(0, "granite", *words, wrapper=wrapper)
+    expect(5, "certificate is not accepted", "--ca", other.ca, *words, wrapper=wrapper)
+
+
+def check_verbs(cluster, keys, scratch):
+    """With one endpoint, these verbs have to connect to members that the cluster names."""
+    a, b, _ = cluster.nodes
+    root = (*at(a), *keys.root)
+    export = os.path.join(scratch, "export")
+    short = keys.id[:8]
+    output = expect(0, f"Secrets of every node: uses {short}, accepts {short}, 0 outdated connections.", *root, "status")
+    assert "open" not in output and "unreachable" not in output, output
+    members = json.loads(expect(0, "", *root, "-o", "json", "status"))["members"]
+    assert [member["security"]["uses"] for member in members] == [keys.id] * 3, members
+    wait_for(lambda: run(*root, "members", "can-stop", b.address).returncode == 0, 20, "a node that can stop")
+    for verb in (["log", "verify"], ["log", "verify", "--cluster"], ["log", "show"], ["scrub"], ["defrag"], ["shards"],
+                 ["export", "--consistency", "local", export], ["import", export], ["fault", "print", "sl"]):
+        expect(0, "", *root, *verb)
+    assert "granite" in read(export)
+
+
+def check_tokens(cluster, keys):
+    a, b, _ = cluster.nodes
+    root = (*at(a), *keys.root)
+    shop = keys.add(a, "shop", "--write", "shop/", "--read", "st", "--read", "a b\x1b")
+    expect(0, "", *at(b), *shop, "put", "shop/a", "1")
+    expect(0, "granite", *at(b), *shop, "get", "stone")
+    expect(1, "may not write", *at(b), *shop, *NO_RETRY, "put", "stone", "1")
+    expect(1, "token_exists", *root, "token", "add", "shop")
+    assert expect(0, "common name", *root, "token", "add", "api@k8s:1", "--certificate", "--admin") == ""
+    added = json.loads(expect(0, "", *root, "-o", "json", "token", "add", ".."))
+    assert TOKEN.fullmatch(added["token"]) and added["lagging"] == [], added
+    listed = {token.pop("name"): token for token in json.loads(expect(0, "", *root, "-o", "json", "token", "list"))["tokens"]}
+    assert listed["shop"] == {"read": ["st", "a b\x1b"], "write": ["shop/"], "admin": False, "certificate": False}, listed
+    table = expect(0, 'bearer       read "st", read "a b\\u001B", write "shop/"\n', *root, "-o", "table", "token", "list")
+    assert re.search(r"^api@k8s:1 +certificate +admin$", table, re.MULTILINE), table
+    for name in ("shop", "..", "api@k8s:1"):
+        expect(0, f"Removed {name}.", *root, "token", "remove", name)
+    expect(1, "has been removed", *at(b), *shop, *NO_RETRY, "get", "stone")
+    expect(3, "no token has this name", *root, "token", "remove", "shop")
+    prefixes = [f"--read={i}" for i in range(33)]
+    keys.add(a, "many", *prefixes[:32])
+    for words, message in ((["add", "root"], "a name must"), (["remove", added["token"]], "a name must"), (["remove"], "usage"),
+                           (["add", "x", *prefixes], "at most 32"), (["add", "x", "--read", b"\xff"], "UTF-8"),
+                           (["list", "--admin"], "does not take")):
+        expect(2, message, *root, "token", *words)
+    lines = ("token add all --read '' --write 'a b' --admin\ntoken list\ntoken remove all --admin\ntoken remove all\nget 'stone'\n"
+             f"token add x{' --read p' * 33}\ntoken add x{' --admin' * 70}\ntoken add x --read\n")
+    done = run(*root, "shell", input=lines)
+    assert done.returncode == 2 and done.stderr.count("usage: token add") == 4 and TOKEN.match(done.stdout), done
+    assert 'admin, read "", write "a b"\n' in done.stdout and done.stdout.endswith("Removed all.\n'granite'\n"), done
+
+
+def check_bench(cluster, keys, other):
+    a = cluster.nodes[0]
+    user = keys.add(a, "bench", "--write", "trilith-bench/", "--write", "bench/")
+    result = json.loads(expect(0, "", *at(*cluster.nodes), *user, "-o", "json", "bench", "--mode", "mixed", "--seconds", "1",
+                               "--keys", "50", "--connections", "4"))
+    assert result["ok"] > 0 and result["failed"] == result["not_found"] == 0, result
+    assert expect(0, "", *at(a), *user, "scan", "trilith-bench/") == ""
+    fill = ("--fill", "--keys", "6", "--connections", "2", "--value-bytes", "1000000")
+    for mode_name, options, env in (("put", ("-t", f"https://localhost:{a.port}", *user), {}),
+                                    ("get", ("-t", a.address), {"TRILITH_SECRET_FILE": keys.secret})):
+        result = json.loads(expect(0, "", *options, *fill, "--mode", mode_name, name="trilith-bench", env=env))
+        assert (result["ok"], result["failed"]) == (6, 0), result
+    for code, message, *options in ((1, "name the cluster's CA", *other.root), (1, "HTTP 403"), (1, "HTTP 401", "--ca", keys.ca),
+                                    (1, "right to these keys", *user, "--family", "kvs"), (2, "one line", "--token-file", keys.ca),
+                                    (2, "no credentials", *user, "--family", "redis"), (2, "at most", "--query", "x" * 513)):
+        expect(code, message, "-t", a.address, "--seconds", "1000", *options, name="trilith-bench")
+
+
+def check_lagging(cluster, keys):
+    """The shell's node ends. The shell continues with a member that it has discovered, and the dead one lags."""
+    victim, b, _ = cluster.nodes
+    with subprocess.Popen([program("trilith"), *at(victim), *keys.root, "shell"], stdin=subprocess.PIPE, stdout=subprocess.PIPE,
+                          stderr=subprocess.PIPE, text=True) as shell:
+        try:
+            print("get 'stone'", file=shell.stdin, flush=True)
+            assert shell.stdout.readline() == "'granite'\n"
+            victim.kill()
+            output, errors = shell.communicate("get 'stone'\n", timeout=PATIENCE_S)
+        finally:
+            shell.kill()
+    assert output == "'granite'\n" and "from now on" in errors, (output, errors)
+    root = (*at(victim, b), *keys.root)
+    # This is a write of group 0, so that group has a leader afterwards.
+    wait_for(lambda: run(*root, "token", "remove", "absent").returncode == 3, 30, "a leader of group 0")
+    assert TOKEN.fullmatch(expect(0, f"until they catch up: {victim.address}\n", *root, "token", "add", "late").strip())
+    expect(5, f"may accept the token until they catch up: {victim.address}\n", *root, "token", "remove", "late")
+    assert "every node" not in expect(0, f"Secrets of {victim.address}: unknown.", *root, "status")
+
+
+def test_cluster(scratch):
+    keys, other = Keys(scratch), Keys(scratch)
+    with Cluster(3, [*keys.root, "--enable-fault-injection"]) as cluster:
+        check_ways_in(cluster, keys, other)
+        check_failures(cluster, keys, other, scratch)
+        check_system_cas(cluster.nodes[0], keys, other, scratch)
+        check_verbs(cluster, keys, scratch)
+        check_tokens(cluster, keys)
+        check_bench(cluster, keys, other)
+        check_lagging(cluster, keys)
+
+
+def test_names(scratch):
+    """The certificate has 127.0.0.1 but not the name, so a client that checked the resolved address would accept it."""
+    openssl, = need_programs("openssl")
+    keys = Keys(scratch)
+    certificate, key = os.path.join(keys.dir, "own.pem"), os.path.join(keys.dir, "own.key")
+    subprocess.run([openssl, "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-subj", "/CN=own",
+                    "-addext", "subjectAltName=IP:127.0.0.1", "-keyout", key, "-out", certificate], check=True, capture_output=True)
+    with Cluster(1, [*keys.root, "--tls-cert", certificate, "--tls-key", key]) as cluster:
+        node, = cluster.nodes
+        options = (*keys.root, "--ca", certificate)
+        expect(0, "", *at(node), *options, "put", "k", "v")
+        expect(5, "add this one to --alias", "-e", f"localhost:{node.port}", *options, *NO_RETRY, "get", "k")
+        expect(1, "add this one to --alias", "-t", f"localhost:{node.port}", *options, name="trilith-bench")
+
+
+def test_plain_members(scratch):
+    keys = Keys(scratch)
+    with Cluster(2, [*keys.root, "--allow-plain-http"]) as cluster:
+        a, b = cluster.nodes
+        # Any TLS fails with the CA of another secret, so both nodes have got plain HTTP and the token.
+        options = ("--token-file", keys.token, "--ca", Keys(scratch).ca)
+        expect(0, "Secrets of every node", *at(a, scheme="http://"), *options, "status")
+        expect(0, f"The credentials fail at {b.address}", "-e", f"http://{a.address},{a.address}", *options, "status")
+        expect(0, "Secrets of every node", *at(a, scheme="https://"), *keys.root, "status")
+
+
+def test_unknown_outcome(_):
+    for words, advice in ((["add", "x"], "remove it and add it again"), (["remove", "x"], "repeat the command")):
+        nodes = [Fake(lambda _, method, *__: {} if method == "GET" else None) for _ in range(2)]
+        expect(6, advice, *at(*nodes), *NO_RETRY, "token", *words)
+        assert sum(method != "GET" for node in nodes for method, *_ in node.asked) == 1
+        for node in nodes:
+            node.close()
+
+
+def test_status(scratch):
+    old, new = Keys(scratch), Keys(scratch)
+    o, n = old.id[:8], new.id[:8]
+    with Cluster(2, start=False) as cluster:
+        a, b = cluster.nodes
+        files = [write(os.path.join(scratch, f"secret-{node.port}"), "open\n" + old.line) for node in cluster.nodes]
+        for node, path in zip(cluster.nodes, files):
+            node.start(["--secret-file", path])
+        cluster.wait_ready()
+
+        def step(contents, *texts):
+            for path, content in zip(files, contents):
+                write(path, content)
+            wait_for(lambda: all(text in run(*at(a), *old.root, "status").stdout for text in texts), 10, texts)
+
+        step([], f"every node: uses open, accepts {o} open, 0 outdated", "The cluster is open")
+        step([old.line + "open\n"] * 2, f"every node: uses {o}, accepts {o} open, 0 outdated")
+        step([old.line + new.line], f"{a.address}: uses {o}, accepts {o} {n}, 0 outdated", "differ in their secrets", f"{b.address} is open")
+        step([old.line + new.line, "wrong\n"], f"{b.address} cannot reload")
+        step([old.line + new.line] * 2, f"every node: uses {o}, accepts {o} {n}, 0 outdated")
+
+
+def test_outdated_connections(_):
+    """Real nodes replace such connections too quickly to be seen."""
+    def answer(node, _, path, __):
+        member = {"address": node.address, "store_id": "1"}
+        security = {"open": False, "secrets": ["a" * 32], "uses": "a" * 32, "outdated_connections": 2}
+        return {"members": [member], "groups": []} if path == "/v1/cluster" else {**member, "security": security}
+
+    node = Fake(answer)
+    expect(5, f"Secrets of {node.address}: uses aaaaaaaa, accepts aaaaaaaa, 2 outdated connections.", *at(node), "status")
+    node.close()
+
+
+def test_restore(scratch):
+    old, new = Keys(scratch), Keys(scratch)
+    early, late = os.path.join(scratch, "early"), os.path.join(scratch, "late")
+    with Cluster(1, old.root) as cluster:
+        node, = cluster.nodes
+        old.add(node, "gone", "--admin")
+        shop = old.add(node, "shop", "--write", "shop/")
+        expect(0, "", *at(node), *shop, "put", "shop/a", "granite")
+        expect(0, "Saved 1 key", *at(node), *old.root, "backup", early)
+        expect(0, "", *at(node), *old.root, "token", "remove", "gone")
+        clash = old.add(node, "ops@a:1", "--admin")
+        node.kill()
+        expect(0, "Saved 1 key", "backup", "--dir", node.dir, late)
+    with Cluster(1, new.root) as cluster:
+        node, = cluster.nodes
+        own = new.add(node, "ops@a:1", "--admin")
+        output = expect(0, "since the backup: shop\n", *at(node), *own, "restore", early, late)
+        assert "own tokens of these names: ops@a:1\n" in output, output
+        expect(0, "granite", *at(node), *shop, "--ca", new.ca, "get", "shop/a")
+        expect(1, "may not write", *at(node), *shop, "--ca", new.ca, "put", "other", "1")
+        expect(1, "the token is unknown", *at(node), *clash, "--ca", new.ca, "get", "shop/a")
+    for options in (new.root, ()):
+        with Cluster(1, options) as cluster, subprocess.Popen(["cat", early], stdout=subprocess.PIPE) as pipe:
+            summary = json.loads(expect(0, "", *at(*cluster.nodes), *options, "-o", "json", "restore", "-", stdin=pipe.stdout))
+            assert (summary["tokens_restored"], summary["tokens_kept"]) == (["gone", "shop"], []), summary
+
+
+def test_restore_without_group_0(scratch):
+    partial = os.path.join(scratch, "partial")
+    with Cluster(1) as cluster:
+        node, = cluster.nodes
+        assert node.put("k", "v").status == 201
+        node.kill(signal.SIGTERM)
+        table, = glob.glob(os.path.join(glob.escape(node.dir), "kv.0.*", "data.mdb"))
+        write(table, "damaged" * 10000)
+        expect(1, "group 0 is left out", "backup", "--dir", node.dir, partial)
+    with Cluster(1) as cluster:
+        expect(0, "No tokens were restored, because no backup contains group 0.", *at(*cluster.nodes), "restore", "--allow-missing", partial)
+
+
+def test_demo(scratch):
+    need_programs("curl")
+    parent = os.path.join(scratch, "it's a $place")
+    os.mkdir(parent)
+    environment = {**os.environ, "TMPDIR": parent, "TRILITH_TOKEN_FILE": "/nowhere"}
+    with subprocess.Popen([program("trilith"), "demo", "--secure", "--nodes", "2"], stdin=subprocess.PIPE, stdout=subprocess.PIPE,
+                          stderr=subprocess.PIPE, text=True, env=environment) as demo:
+        try:
+            greeting = ""
+            while "For this one" not in greeting:
+                line = demo.stderr.readline()
+                assert line, greeting
+                greeting += line
+            assert not re.search("[0-9a-f]{64}", greeting) and "Dashboard: https://" in greeting, greeting
+            commands = greeting.split("For another terminal:")[1].split("For this one")[0]
+            output = subprocess.run(["sh", "-ec", commands], capture_output=True, text=True, timeout=PATIENCE_S)
+            assert output.returncode == 0 and "granite" in output.stdout and "Secrets of" in output.stdout, output
+            expect(1, "only over TLS", "-e", re.search(r"https://(\S+)", greeting)[1], "get", "stone")
+            output, errors = demo.communicate("get 'stone'\ntoken add shop --write shop/\n", timeout=PATIENCE_S)
+        finally:
+            demo.kill()
+    assert demo.returncode == 0 and "granite" in output and TOKEN.search(output), (output, errors)
+    assert os.listdir(parent) == []
+
+
+def main():
+    tests = {name.removeprefix("test_"): test for name, test in globals().items() if name.startswith("test_")}
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--only", choices=tests, help="run only this test")
+    only = parser.parse_args().only
+    enter()
+    subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
+    for name in ("TRILITH_TOKEN_FILE", "TRILITH_CA", "TRILITH_SECRET_FILE"):
+        os.environ.pop(name, None)
+
+    def run_test(name):
+        begin = time.monotonic()
+        with tempfile.TemporaryDirectory(prefix="trilith-system-", dir=base_directory()) as scratch:
+            tests[name](scratch)
+        print(f"{name}: ok in {time.monotonic() - begin:.1f} s", flush=True)
+
+    with ThreadPoolExecutor(2) as pool:         # The tests mostly wait for nodes.
+        list(pool.map(run_test, [only] if only else tests))
+    if skipped:
+        skip("; ".join(skipped))
+
+
+if __name__ == "__main__":
+    main()
