@@ -74,7 +74,8 @@ size_t http_tls_continue(struct connection *connection)
         bytes += count;
         if (room.base == NULL) break; /* the next read of the socket fails in the same way */
     }
-    if (tls_state(tls) != TLS_FAILED) return bytes;
+    /* Reading may produce an alert. No write is under way while h2o reads. */
+    if (http_tls_send_now(connection) && tls_state(tls) != TLS_FAILED) return bytes;
     connection->server->counters.bad_records_count++;
     http_connection_drop(connection);
     return 0;
