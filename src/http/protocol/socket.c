@@ -58,6 +58,7 @@ static void pass_plaintext(struct connection *connection, size_t new_bytes)
     if (new_bytes > 0) {
         pass_input(connection, new_bytes, false);
     } else if (connection->socket != NULL && tls_state(connection->tls) == TLS_ENDED) {
+        http_tls_end(connection);
         pass_input(connection, 0, true);
     }
 }
