@@ -336,9 +336,12 @@ static void judge_body(struct connection *connection)
 
 /* Only a caller who is admitted can make the node hold a large body. The router judges the caller
  * again when the request is complete. */
-static void judge_caller(struct connection *connection)
+static void maybe_judge_caller(struct connection *connection)
 {
     const struct head *head = &connection->head;
+    if (connection->failure != NULL || !head->has_large_body || connection->is_caller_judged) {
+        return;
+    }
     const struct claim claim = {
         .tls = connection->tls,
         .authorizations_count = head->authorizations_count,
@@ -353,13 +356,20 @@ static void judge_caller(struct connection *connection)
     connection->failure = failure_of_refusal(refusal);
 }
 
+bool http_connection_judge_head(struct connection *connection)
+{
+    bool is_head_alone = connection->socket->input->size == connection->head.bytes;
+    if (connection->failure != NULL || !is_head_alone) return true;
+    maybe_judge_caller(connection);
+    if (connection->failure == NULL) return true;
+    http_connection_give_up(connection, connection->failure);
+    return false;
+}
+
 void http_connection_judge_input(struct connection *connection)
 {
     TL_ASSERT(h2o_socket_is_reading(connection->socket));
-    if (connection->failure == NULL && connection->head.has_large_body &&
-        !connection->is_caller_judged) {
-        judge_caller(connection);
-    }
+    maybe_judge_caller(connection);
     if (connection->failure != NULL) {
         http_connection_give_up(connection, connection->failure);
     } else if (connection->held_bytes > 0) {

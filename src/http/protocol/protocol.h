@@ -96,6 +96,9 @@ void http_connection_on_request_over(h2o_logger_t *logger, h2o_req_t *req);
 /* Checks the last `new_bytes` in the socket's buffer, which holds the request as far as it has
  * arrived. The check comes before h2o sees the bytes, because h2o decodes chunks in place. */
 void http_connection_take_input(struct connection *connection, size_t new_bytes);
+/* Refuses the caller of a large body before h2o sees the head, to which it might respond with 100
+ * Continue. Returns false if the connection was given up. */
+bool http_connection_judge_head(struct connection *connection);
 /* Gives up a connection whose request is invalid or too large, while h2o waits for more input. */
 void http_connection_judge_input(struct connection *connection);
 /* Updates held_bytes after the connection's input buffer or exchange has changed. */

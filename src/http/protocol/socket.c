@@ -48,6 +48,7 @@ static void pass_input(struct connection *connection, size_t new_bytes, bool has
     connection->has_read = true;
     socket->bytes_read = new_bytes;
     http_connection_take_input(connection, new_bytes);
+    if (new_bytes > 0 && !http_connection_judge_head(connection)) return;
     socket->_cb.read(socket, has_ended ? h2o_socket_error_closed : NULL);
     http_connection_count(connection);
     judge_input(connection);
