@@ -181,7 +181,7 @@ static void create(struct exchange *exchange, struct token *token)
 static void serve_create(struct exchange *exchange)
 {
     if (!exchange_take_query(exchange, NULL, 0)) return;
-    json_t *root = json_parse(exchange->request.body);
+    json_t *root = json_parse_unique(exchange->request.body);
     struct token token;
     if (!parse_token(root, &token)) {
         respond_refusal(exchange, REFUSAL_TOKEN_BODY);

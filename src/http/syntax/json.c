@@ -221,10 +221,20 @@ bool json_is_string_list(struct bytes json)
     }
 }
 
-struct json_t *json_parse(struct bytes text)
+static json_t *load(struct bytes text, size_t further_flags)
 {
     /* Integers beyond 64 bits are JSON too. A NUL byte is not, but jansson takes it for the end. */
     const size_t flags = JSON_DECODE_ANY | JSON_ALLOW_NUL | JSON_DECODE_INT_AS_REAL;
     if (text.count == 0 || memchr(text.data, 0, text.count) != NULL) return NULL;
-    return json_loadb((const char *)text.data, text.count, flags, NULL);
+    return json_loadb((const char *)text.data, text.count, flags | further_flags, NULL);
+}
+
+struct json_t *json_parse(struct bytes text)
+{
+    return load(text, 0);
+}
+
+struct json_t *json_parse_unique(struct bytes text)
+{
+    return load(text, JSON_REJECT_DUPLICATES);
 }

@@ -29,5 +29,7 @@ bool json_is_string_list(struct bytes json);
 /* Loads a JSON text of any kind; NULL: it is invalid. The caller releases the reference. */
 struct json_t;
 struct json_t *json_parse(struct bytes text);
+/* Like json_parse(), but an object that repeats a name is invalid. */
+struct json_t *json_parse_unique(struct bytes text);
 
 #endif
