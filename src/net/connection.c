@@ -475,13 +475,19 @@ static void tcp_set_options(struct connection *connection)
     (void)setsockopt(fd, IPPROTO_TCP, TCP_NOTSENT_LOWAT, &unsent_bytes, sizeof unsent_bytes);
 }
 
+/* The peer may have handed over to a successor before its hello arrives here. The link is lost if
+ * the successor is closed then, whereas waiting costs nothing while the predecessor works. */
+static uint64_t greeting_timeout_ms(const struct connection *connection)
+{
+    if (connection->is_successor) return PUMP_SUCCESSION_TIMEOUT_MS;
+    return connection->purpose == CONNECTION_ASK ? PUMP_ASK_TIMEOUT_MS : PUMP_HELLO_TIMEOUT_MS;
+}
+
 static void begin(struct connection *connection)
 {
     connection->state = CONNECTION_GREETING;
     if (!start_reading(connection)) return;
-    connection_set_deadline(connection, connection->purpose == CONNECTION_ASK
-                                            ? PUMP_ASK_TIMEOUT_MS
-                                            : PUMP_HELLO_TIMEOUT_MS);
+    connection_set_deadline(connection, greeting_timeout_ms(connection));
     if (connection->purpose == CONNECTION_ACCEPTED) return;
     connection_tls_begin(connection);
     if (connection->state != CONNECTION_CLOSING) handshake_begin(connection);
