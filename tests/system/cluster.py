@@ -4,6 +4,7 @@ Everything it starts it ends, by pid; ports are free ones of 127.0.0.1; data liv
 its own that is removed unless TRILITH_KEEP is set.
 """
 
+import hmac
 import http.client
 import http.server
 import json
@@ -13,6 +14,7 @@ import re
 import shutil
 import signal
 import socket
+import ssl
 import subprocess
 import sys
 import tempfile
@@ -120,6 +122,28 @@ def free_ports(count):
     raise AssertionError(f"there are no {count} free ports")
 
 
+class Keys:
+    """A directory that `trilith init` has written. The id and the root token are derived here, as the server must."""
+
+    def __init__(self, path):
+        subprocess.run([program("trilith"), "init", path], check=True, capture_output=True, timeout=120)
+        self.secret_file, self.ca_file = os.path.join(path, "secret"), os.path.join(path, "ca.pem")
+        with open(self.secret_file) as file:
+            self.secret = file.read().strip()
+        self.id, self.root = self.derive("peer id")[:32], "trl_" + self.derive("root")
+
+    def derive(self, label):
+        return hmac.digest(bytes.fromhex(self.secret), f"trilith {label}".encode(), "sha256").hex()
+
+
+def trusting(*ca_files):
+    """Returns the TLS context of a client that verifies certificates and names against only these CAs."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    for path in ca_files:
+        context.load_verify_locations(path)
+    return context
+
+
 class Answer:
     def __init__(self, status, headers, body):
         self.status, self.headers, self.body = status, headers, body
@@ -187,10 +211,15 @@ class Node:
                 return answer
             time.sleep(0.05)
 
+    def connection(self, timeout):
+        if self.cluster.tls:
+            return http.client.HTTPSConnection(self.host, self.port, timeout=timeout, context=self.cluster.tls)
+        return http.client.HTTPConnection(self.host, self.port, timeout=timeout)
+
     def request_once(self, method, path, body, headers, timeout):
-        connection = http.client.HTTPConnection(self.host, self.port, timeout=timeout)
+        connection = self.connection(timeout)
         try:
-            connection.request(method, path, body=body, headers=headers or {})
+            connection.request(method, path, body=body, headers={**self.cluster.headers, **(headers or {})})
             r = connection.getresponse()
             return Answer(r.status, r.headers, r.read())
         finally:
@@ -287,11 +316,17 @@ class Fake:
 
 
 class Cluster:
-    """with Cluster(3) as c: ... ; started and ready inside."""
+    """with Cluster(3) as c: ... ; started and ready inside. If it is secured, requests use TLS and the root token."""
 
-    def __init__(self, count=3, options=(), env=None, start=True):
+    keys, tls, headers = None, None, {}   # `tls` and `headers` are the TLS context and the headers of every request.
+
+    def __init__(self, count=3, options=(), env=None, start=True, secured=False):
         self.dir = tempfile.mkdtemp(prefix="trilith-system-", dir=base_directory())
         self.options, self.env, self.to_start = list(options), env or {}, start
+        if secured:
+            self.keys = Keys(os.path.join(self.dir, "keys"))
+            self.env = {"TRILITH_SECRET_FILE": self.keys.secret_file, **self.env}
+            self.tls, self.headers = trusting(self.keys.ca_file), {"Authorization": f"Bearer {self.keys.root}"}
         self.nodes = self.make_nodes(count)
         self.view = ",".join(n.address for n in self.nodes)
         self.removed = []

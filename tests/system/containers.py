@@ -42,7 +42,7 @@ def script(name, *args):
 
 def published(count):
     """Returns nodes that are reached through the published ports."""
-    return [Node(types.SimpleNamespace(dir=""), 8080 + i) for i in range(count)]
+    return [Node(types.SimpleNamespace(dir="", tls=None, headers={}), 8080 + i) for i in range(count)]
 
 
 def wait_ready(nodes):

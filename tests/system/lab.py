@@ -30,7 +30,7 @@ class Lab(Cluster):
         self.env = {**os.environ, "TRILITH_BUILD": os.path.abspath(cluster.BUILD), "TRILITH_LAB": self.directory}
         self.nodes, self.removed, self.mode = [], [], mode
         for i, name in enumerate(NAMES):
-            node = Node(types.SimpleNamespace(dir=self.directory), 8080 + i)
+            node = Node(types.SimpleNamespace(dir=self.directory, tls=None, headers={}), 8080 + i)
             node.name, node.address = name, f"{name}:8080" if not mode else node.address
             node.process = types.SimpleNamespace(poll=lambda: None)
             self.nodes.append(node)

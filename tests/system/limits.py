@@ -25,6 +25,7 @@ MEASURING = (
     ("failover", "--tries", "20"),
     ("handover", "--tries", "20"),
     ("hostile", "--seconds", "10"),
+    ("security_hostile", "floods"),
     ("turns", "--seconds", "20"),
     ("rows", "--rows", "1000000"),
     ("snapshot", "--rows", "400000", "--kills", "0"),

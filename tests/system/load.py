@@ -33,13 +33,13 @@ class Caller(threading.Thread):
         try:
             if self.connection is None:
                 node = self.random.choice(list(self.cluster.nodes))
-                self.connection = http.client.HTTPConnection("127.0.0.1", node.port, timeout=8)
+                self.connection = node.connection(timeout=8)
                 self.connection.connect()
         except OSError:
             self.fail()
             return NOT_SENT
         try:
-            self.connection.request(method, path, body=body, headers=headers)
+            self.connection.request(method, path, body=body, headers={**self.cluster.headers, **headers})
             r = self.connection.getresponse()
             answer = Answer(r.status, r.headers, r.read())
             if r.status >= 500 or r.status == 429:

@@ -16,7 +16,8 @@ tests_system_client_load_SOURCES = tests/system/client_load.c
 tests_system_client_load_LDADD = libtrilith.a libbase.a $(CURL_LIBS) $(JANSSON_LIBS) $(OPENSSL_LIBS)
 
 # CI runs the first ones with sanitizers, and the others in `make distcheck`.
-sanitized_system_tests = tests/system/basic.py tests/system/faults.py tests/system/shell.py
+sanitized_system_tests = tests/system/basic.py tests/system/faults.py tests/system/security_hostile.py \
+    tests/system/shell.py
 release_system_tests = tests/system/api_description.py tests/system/chain.py tests/system/completion.sh \
     tests/system/linear.py tests/system/manual.sh tests/system/one_key_space.py tests/system/set_aside.py
 TESTS += $(sanitized_system_tests) $(release_system_tests)
@@ -33,11 +34,12 @@ dist_check_SCRIPTS += tests/system/admin_commands.py \
     tests/system/members.py tests/system/names.py tests/system/one_key_space.py \
     tests/system/power_cut.py tests/system/quickstart.py tests/system/readiness.py \
     tests/system/repair.py tests/system/resharding.py tests/system/secure_clients.py \
+    tests/system/security.py tests/system/security_hostile.py \
     tests/system/rows.py tests/system/shards.py tests/system/shards_shown.py tests/system/shell.py \
     tests/system/slow_flush.py tests/system/snapshot.py tests/system/soak.py tests/system/space.py \
     tests/system/synced.py tests/system/tentative.py tests/system/turns.py tests/system/upgrade.py
 EXTRA_DIST += tests/run tests/system/cluster.py tests/system/disk.py tests/system/load.py \
-    tests/system/namespaces.py tests/system/needs.py tests/system/shim.py
+    tests/system/namespaces.py tests/system/needs.py tests/system/secured.py tests/system/shim.py
 
 system_test_environment = builddir='$(abs_builddir)' PYTHONDONTWRITEBYTECODE=1
 system_test_needs = trilithd trilith trilith-bench tests/system/sync_shim.so \
@@ -47,12 +49,12 @@ system-test-needs: $(system_test_needs)
 # What CI runs beyond `make check`, each test with the length that it has by itself. Each is a target of its own, so
 # that `make -j` runs tests that wait beside tests that compute. The longest ones begin.
 SYSTEM_TESTS = resharding readiness members admin_commands alerts backup causal clocks crash demo documents experiments export failover \
-    families growth handover hostile image kvs lab names power_cut quickstart repair rows secure_clients shards shards_shown slow_flush \
-    snapshot space synced tentative turns upgrade
+    families growth handover hostile image kvs lab names power_cut quickstart repair rows secure_clients security security_hostile \
+    shards shards_shown slow_flush snapshot space synced tentative turns upgrade
 # These are not about disks. With the variable MEMORY_DIR, a directory of a tmpfs, they have their data there: their many nodes
 # would keep a disk busy, and a disk that hangs for all nodes at once causes elections and timeouts at any step.
 MEMORY_TESTS = admin_commands alerts backup causal documents experiments export failover families growth hostile kvs members names \
-    readiness repair resharding secure_clients shards shards_shown tentative
+    readiness repair resharding secure_clients security security_hostile shards shards_shown tentative
 $(MEMORY_TESTS:%=system-%): data_place = $${MEMORY_DIR:+TRILITH_TEST_DIR=$$MEMORY_DIR TRILITH_ALLOW_ANY_FS=yes}
 run_test = env $(data_place) $(system_test_environment) $(srcdir)/tests/run
 check-system: $(SYSTEM_TESTS:%=system-%) system-power-cut-planted

@@ -1,0 +1,215 @@
+"""What security.py and security_hostile.py share: clients with chosen credentials, certificates, and the runner."""
+
+import argparse
+import concurrent.futures
+import http.client
+import json
+import os
+import re
+import signal
+import socket
+import subprocess
+import time
+
+from cluster import Answer, wait_for
+
+TIMEOUT = 60                            # Seconds after which a missing response counts as a hang.
+PATIENCE = 30                           # Seconds for which a request is repeated during an election.
+MIB = 1 << 20
+SECRET_REFUSALS = 'trilith_peer_connections_refused_total{reason="secret"}'
+
+
+def bearer(token):
+    return {"Authorization": f"Bearer {token}"}
+
+
+def denied(code):
+    return f'trilith_http_denied_total{{code="{code}"}}'
+
+
+def handshakes(result):
+    return f'trilith_tls_handshakes_total{{result="{result}"}}'
+
+
+def read(path):
+    with open(path) as file:
+        return file.read()
+
+
+def replace(path, *lines):
+    """Replaces a file in one step, so that a node never reads half of it."""
+    with open(path + ".new", "w") as file:
+        file.write("".join(line + "\n" for line in lines))
+    os.replace(path + ".new", path)
+
+
+# ---- clients ----
+
+def connect(node, tls=None, name=None, port=None, source="127.0.0.1"):
+    """Returns a socket, after the handshake if there is a TLS context. An end without close_notify raises an error."""
+    sock = socket.create_connection((node.host, port or node.port), TIMEOUT, (source, 0))
+    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    return tls.wrap_socket(sock, server_hostname=name or node.host, suppress_ragged_eofs=False) if tls else sock
+
+
+def head(method, path, *lines):
+    """Returns the bytes of a request's head."""
+    host = () if any(line.startswith("Host:") for line in lines) else ("Host: localhost",)
+    return "\r\n".join((f"{method} {path} HTTP/1.1", *host, *lines, "", "")).encode()
+
+
+def read_answer(stream):
+    """Reads one response, which may be an interim one, from the file of a socket."""
+    line = stream.readline()
+    assert line.startswith(b"HTTP/1."), line
+    headers = http.client.parse_headers(stream)
+    return Answer(int(line.split()[1]), headers, stream.read(int(headers.get("Content-Length", 0))))
+
+
+def read_to_end(sock):
+    """Returns all bytes until the other side closes or resets the connection."""
+    received = b""
+    try:
+        while data := sock.recv(65536):
+            received += data
+    except ConnectionResetError:
+        pass
+    return received
+
+
+class Session:
+    """One connection, whose requests have only the headers that are given."""
+
+    def __init__(self, node, tls, headers=None):
+        self.sock, self.headers = connect(node, tls), headers or {}
+        self.stream = self.sock.makefile("rb")
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *_):
+        self.stream.close()
+        self.sock.close()
+
+    def request(self, method, path, body=b"", headers=None):
+        """Sends a body that is not bytes as JSON. Repeats a request that met an election and was not executed."""
+        body = body if isinstance(body, bytes) else json.dumps(body).encode()
+        lines = [f"{name}: {value}" for name, value in {**self.headers, **(headers or {})}.items()]
+        end = time.monotonic() + PATIENCE
+        while True:
+            self.sock.sendall(head(method, path, *lines, f"Content-Length: {len(body)}") + body)
+            answer = read_answer(self.stream)
+            is_early = answer.status == 503 and b'"outcome":"not_executed"' in answer.body and b"starting" not in answer.body
+            if not is_early or time.monotonic() > end:
+                return answer
+            time.sleep(0.05)
+
+
+def ask(node, headers, method, path, body=b"", tls=True):
+    """Sends one request with only these headers. `tls` is a context, True for that of the cluster, or None."""
+    with Session(node, node.cluster.tls if tls is True else tls, headers) as session:
+        return session.request(method, path, body)
+
+
+def expect(answer, status, code=None):
+    assert answer.status == status and (code is None or f'"{code}"'.encode() in answer.body), (answer, status, code)
+    return answer
+
+
+def expect_denial(answer, status, code):
+    """A caller who is refused learns nothing about the cluster."""
+    assert expect(answer, status).json()["error"]["code"] == code, answer
+    assert not [name for name in answer.headers if name.lower().startswith("trilith-")], answer.headers.items()
+    assert answer.headers.get("WWW-Authenticate") == ("Bearer" if status == 401 else None), answer.headers.items()
+
+
+def add_token(node, name, **fields):
+    """Returns the text of a new token, once every running node has it."""
+    made = expect(ask(node, node.cluster.headers, "POST", "/v1/tokens", {"name": name, **fields}), 201).json()
+    for late in node.cluster.nodes:
+        if late.address in made["lagging"] and late.running:
+            wait_for(lambda: name in token_names(late), 20, f"the token {name}", late)
+    return made.get("token")
+
+
+def token_names(node):
+    return [token["name"] for token in node.request("GET", "/v1/tokens").json().get("tokens", [])]
+
+
+# ---- nodes ----
+
+def wait_live(node):
+    def is_live():
+        try:
+            return ask(node, {}, "GET", "/livez", tls=None).status == 200
+        except OSError:
+            return False
+
+    wait_for(is_live, 30, f"{node.address} to listen", node)
+
+
+def wait_logged(node, pattern, since=0):
+    wait_for(lambda: re.search(pattern, node.log_text()[since:]), 20, f"`{pattern}` in the log of {node.address}", node)
+
+
+def wait_metric(node, name, least):
+    wait_for(lambda: node.metrics()[name] >= least, 20, f"{name} to reach {least}", node)
+
+
+def security_of(node):
+    return expect(node.request("GET", "/v1/status"), 200).json()["security"]
+
+
+def elections_of(nodes):
+    return sum(value for node in nodes for name, value in node.metrics().items()
+               if name.startswith("trilith_raft_elections_started_total"))
+
+
+def stop(*nodes):
+    """A node that is built with a sanitizer reports its leaks by its exit code."""
+    for node in nodes:
+        node.process.send_signal(signal.SIGTERM)
+    for node in nodes:
+        assert node.wait(TIMEOUT) == 0, node.log_text()[-3000:]
+
+
+# ---- certificates ----
+
+def openssl(*words):
+    done = subprocess.run(["openssl", *words], stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=TIMEOUT)
+    assert done.returncode == 0, done
+
+
+class Certificate:
+    """A key and its certificate in files. Without an issuer it is a CA. With negative days it has expired."""
+
+    def __init__(self, directory, name, issuer=None, subject=None, days=30, usage="serverAuth,clientAuth"):
+        self.file, self.key_file = (os.path.join(directory, name + ending) for ending in (".pem", ".key"))
+        request = ["req", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-keyout", self.key_file,
+                   "-subj", subject or f"/CN={name}", "-out", self.file]
+        if issuer is None:
+            openssl(*request, "-x509", "-days", str(days))
+            return
+        openssl(*request, "-addext", "subjectAltName=IP:127.0.0.1", "-addext", f"extendedKeyUsage={usage}")
+        openssl("x509", "-req", "-in", self.file, "-CA", issuer.file, "-CAkey", issuer.key_file, "-days", str(days),
+                "-copy_extensions", "copy", "-out", self.file)
+
+
+# ---- the runner ----
+
+def run(name, description, *rounds):
+    """Runs the rounds one after the other. The cases of a round run at the same time, because they mostly wait."""
+    parser = argparse.ArgumentParser(description=description, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("cases", nargs="*", choices=[[], *(case.__name__ for cases in rounds for case in cases)])
+    chosen = parser.parse_args().cases
+
+    def run_case(case):
+        began = time.monotonic()
+        case()
+        print(f"passed in {time.monotonic() - began:.0f} s: {case.__name__}", flush=True)
+
+    for cases in rounds:
+        with concurrent.futures.ThreadPoolExecutor(4) as pool:
+            for result in [pool.submit(run_case, case) for case in cases if not chosen or case.__name__ in chosen]:
+                result.result()
+    print(f"{name}: ok")

@@ -1,0 +1,507 @@
+#!/usr/bin/env python3
+"""Attacks on a cluster with a secret: strangers and impostors at the peer port, and abuse of TLS at both ports.
+
+security_hostile.py [CASE...]
+"""
+
+import contextlib
+import ctypes
+import os
+import random
+import re
+import resource
+import select
+import socket
+import ssl
+import struct
+import subprocess
+
+from cluster import ROOT, Cluster, Keys, Node, free_ports, trusting, wait_for
+from limits import at_most
+from load import Load
+from needs import need_programs
+from secured import (MIB, PATIENCE, SECRET_REFUSALS, TIMEOUT, Certificate, Session, connect, denied, elections_of, expect,
+                     expect_denial, handshakes, head, read, read_answer, read_to_end, run, stop, wait_live, wait_logged,
+                     wait_metric)
+
+PEER_PORT_OFFSET = 10000
+FRAME_MAGIC = b"TRL1"
+ATTACKER = "127.0.0.2"
+HANDSHAKES_MAX = 1024
+STRANGERS_MAX = 128
+BAD_RECORDS = "trilith_tls_bad_records_total"
+OTHER_REFUSALS = 'trilith_peer_connections_refused_total{reason="other"}'
+REFUSED_FOR_SECRET = "event=peer_connection_refused .*reason=secret"
+
+
+def example_frames():
+    """Returns the frames of the format's description by name. Their checksums are right."""
+    frames = {}
+    for name, lines in re.findall(r"^example: (\w+)\n(.*?)^```", read(os.path.join(ROOT, "src/wire/FORMAT.md")), re.M | re.S):
+        data = bytes.fromhex(re.sub("#.*", "", lines))
+        if data.startswith(FRAME_MAGIC):
+            frames[name] = data
+    return frames
+
+
+def client_hello():
+    outgoing = ssl.MemoryBIO()
+    with contextlib.suppress(ssl.SSLWantReadError):
+        trusting().wrap_bio(ssl.MemoryBIO(), outgoing, server_hostname="localhost").do_handshake()
+    return outgoing.read()
+
+
+def reply_to(node, data, port=None):
+    """Sends the bytes without TLS, and returns all that arrives until the node closes the connection."""
+    with connect(node, port=port) as sock:
+        with contextlib.suppress(ConnectionError):
+            sock.sendall(data)
+        return read_to_end(sock)
+
+
+def reply_with_key(node, identity, key, data):
+    """Sends the bytes to the peer port over TLS with this pre-shared key, and returns the plaintext of the reply."""
+    return subprocess.run(["openssl", "s_client", "-quiet", "-connect", f"{node.host}:{node.port + PEER_PORT_OFFSET}", "-tls1_3",
+                           "-psk_identity", identity, "-psk", key], input=data, capture_output=True, timeout=TIMEOUT).stdout
+
+
+# ---- strangers ----
+
+def check_hand_made(node, other):
+    """The node answers no frame without the secret. The last step shows that it would answer the same frame with it."""
+    keys, frames, port = node.cluster.keys, example_frames(), node.port + PEER_PORT_OFFSET
+    hello = frames["hello"]
+    assert len(frames) > 5
+
+    def is_counted(attack):
+        """A node gives a stranger one second, which a client on a busy machine may miss. That has another reason."""
+        before = node.metrics()[SECRET_REFUSALS]
+        assert FRAME_MAGIC not in attack()
+        return node.metrics()[SECRET_REFUSALS] > before
+
+    attacks = [lambda frame=frame: reply_to(node, frame, port) for frame in (hello, b"".join(frames.values()), head("GET", "/"))]
+    attacks += [lambda: reply_to(node, client_hello() + hello, port),
+                lambda: reply_with_key(node, keys.id, other.derive("peer key"), hello),
+                lambda: reply_with_key(node, other.id, other.derive("peer key"), hello),
+                lambda: reply_with_key(node, keys.id, keys.secret, hello)]
+    for number, attack in enumerate(attacks):
+        wait_for(lambda: is_counted(attack), 20, f"attack {number} to be counted", node)
+    wait_for(lambda: reply_with_key(node, keys.id, keys.derive("peer key"), hello).startswith(FRAME_MAGIC), 20,
+             "a reply with the right key", node)
+
+
+def make_stranger(node, keys):
+    """Makes the node an open one, or one with these keys."""
+    node.env = {"TRILITH_SECRET_FILE": keys.secret_file} if keys else {}
+    node.wrapper = [] if keys else ["env", "-u", "TRILITH_SECRET_FILE"]
+    return node
+
+
+def wait_refusals(node):
+    """Returns when the node has refused several more connections for their secret."""
+    since = len(node.log_text())
+    wait_metric(node, SECRET_REFUSALS, node.metrics()[SECRET_REFUSALS] + 3)
+    wait_logged(node, REFUSED_FOR_SECRET, since)
+
+
+def end_stranger(node):
+    stop(node)
+    assert "event=cluster_joined" not in node.log_text(), node.log_text()
+    node.empty()
+    os.remove(node.log)
+    node.env, node.wrapper = {}, []
+
+
+def strangers_at_formation():
+    """A stranger has the address of a node of the view, first that of the second node and then that of the first."""
+    with Cluster(2, secured=True, start=False) as cluster:
+        other = Keys(os.path.join(cluster.dir, "other"))
+        for node, stranger in (cluster.nodes, cluster.nodes[::-1]):
+            wait_live(node.start())
+            check_hand_made(node, other)
+            for keys in (None, other):
+                wait_live(make_stranger(stranger, keys).start())
+                wait_logged(stranger, REFUSED_FOR_SECRET)
+                wait_refusals(node)
+                end_stranger(stranger)
+            end_stranger(node)
+        cluster.wait_ready([node.start() for node in cluster.nodes])
+        stop(*cluster.nodes)
+
+
+def strangers_at_a_running_cluster():
+    """Strangers try to join, and one takes the place of a member, even with its data directory."""
+    with Cluster(3, secured=True) as cluster:
+        other = Keys(os.path.join(cluster.dir, "other"))
+        first, _, third = cluster.nodes
+        members = first.members()
+        check_hand_made(first, other)
+        for keys in (None, other):
+            stranger = cluster.add(first)
+            cluster.drop(stranger)
+            make_stranger(stranger, keys).start()
+            wait_refusals(first)
+            end_stranger(stranger)
+
+        def refusals():
+            """The store ids decide which side connects, and so which side refuses."""
+            return sum(len(re.findall(REFUSED_FOR_SECRET, node.log_text())) for node in cluster.nodes)
+
+        stop(third)
+        os.remove(os.path.join(third.dir, "secured"))
+        first.patience = PATIENCE
+        wait_for(lambda: first.put("later", b"not for strangers").status in (200, 201), 30, "a write", first)
+        for keys in (None, other):
+            before = refusals()
+            wait_live(make_stranger(third, keys).start())
+            wait_for(lambda: refusals() >= before + 3, 20, "refusals", third)
+            stop(third)
+            with open(os.path.join(third.dir, "log", "data.mdb"), "rb") as file:
+                assert b"not for strangers" not in file.read(64 * MIB)
+        third.env = {}
+        cluster.wait_ready([third.start()])
+        cluster.wait_equal()
+        with open(os.path.join(third.dir, "log", "data.mdb"), "rb") as file:
+            assert b"not for strangers" in file.read(64 * MIB)
+        assert first.members() == members
+        stop(*cluster.nodes)
+
+
+# ---- impostors ----
+
+def issue_as_cluster(cluster):
+    """Returns a certificate for 127.0.0.1 that the cluster's own CA has signed, like that of a node's HTTP port."""
+    order = 0xffffffff00000000ffffffffffffffffbce6faada7179e84f3b9cac2fc632551        # This is the order of P-256.
+    scalar = (int(cluster.keys.derive("ca"), 16) % order).to_bytes(32, "big")
+    key = bytes.fromhex("30310201010420") + scalar + bytes.fromhex("a00a06082a8648ce3d030107")   # RFC 5915
+    ca = Certificate(cluster.dir, "own-ca")
+    ca.file = cluster.keys.ca_file
+    with open(ca.key_file, "w") as file:
+        file.write(ssl.DER_cert_to_PEM_cert(key).replace("CERTIFICATE", "EC PRIVATE KEY"))
+    return Certificate(cluster.dir, "own", ca)
+
+
+def receive_as_impostor(listener, context):
+    """Accepts a connection, and returns all plaintext that it brings."""
+    sock, _ = listener.accept()
+    sock.settimeout(TIMEOUT)
+    with sock, contextlib.suppress(ssl.SSLError, ConnectionError):
+        if context is None:
+            sock.sendall(example_frames()["hello"])
+            return read_to_end(sock)
+        with context.wrap_socket(sock, server_side=True) as tls:
+            return b"the handshake was completed" + tls.recv(65536)
+    return b""
+
+
+def impostors():
+    """A node asks an impostor for its view, and then to be added. Even SSL_CERT_FILE must not make it trust one."""
+    with Cluster(2, secured=True, start=False) as cluster:
+        node, absent = cluster.nodes
+        cluster.env["SSL_CERT_FILE"] = cluster.keys.ca_file
+        contexts = [None]
+        own = issue_as_cluster(cluster)
+        for certificate, version in ((Certificate(cluster.dir, "any"), ssl.TLSVersion.TLSv1_3), (own, ssl.TLSVersion.TLSv1_3),
+                                     (own, ssl.TLSVersion.TLSv1_2)):
+            contexts.append(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER))
+            contexts[-1].load_cert_chain(certificate.file, certificate.key_file)
+            contexts[-1].maximum_version = version
+        for node.join in (None, absent):
+            with socket.create_server((absent.host, absent.port + PEER_PORT_OFFSET)) as listener:
+                listener.settimeout(TIMEOUT)
+                wait_live(node.start())
+                for context in contexts:
+                    def is_refused():
+                        received = receive_as_impostor(listener, context)
+                        assert FRAME_MAGIC not in received and (context is None or not received), received
+                        return node.metrics()[SECRET_REFUSALS] > before
+
+                    before = node.metrics()[SECRET_REFUSALS]
+                    wait_for(is_refused, 20, "the impostor to be refused", node)
+            wait_logged(node, REFUSED_FOR_SECRET)
+            end_stranger(node)
+
+
+def http_port_as_impostor():
+    """The peer address leads to the HTTP port of a node with the same secret."""
+    with Cluster(1, secured=True) as cluster:
+        server = cluster.nodes[0]
+        node = cluster.add(server)
+        node.join = Node(cluster, free_ports(1)[0])
+        node.join.address += f"/{server.port}"
+        wait_live(node.start())
+        wait_refusals(node)
+        wait_metric(server, handshakes("failed"), 3)
+        assert server.metrics()[denied("tls_required")] == 0
+        end_stranger(node)
+
+
+# ---- handshakes ----
+
+def closed_ones(sockets):
+    """Returns the sockets that the other side has closed or reset."""
+    poll = select.poll()
+    for sock in sockets:
+        poll.register(sock, select.POLLRDHUP)
+    closed = {fd for fd, _ in poll.poll(0)}
+    return [sock for sock in sockets if sock.fileno() in closed]
+
+
+def stalls():
+    """A handshake ends after its time also if bytes keep arriving. A connection whose handshake is complete stays."""
+    with Cluster(1, secured=True) as cluster, contextlib.ExitStack() as stack:
+        node, hello = cluster.nodes[0], client_hello()
+        idle = stack.enter_context(Session(node, cluster.tls, cluster.headers))
+        sockets = []
+        for port in (node.port, node.port + PEER_PORT_OFFSET):
+            for data in (hello[:1], hello[:-1], hello if port == node.port else b"", b"\x16\x03\x01\x3f\xff\x01\x00\x3f\xfb"):
+                sockets.append(stack.enter_context(connect(node, port=port)))
+                sockets[-1].sendall(data)
+
+        def are_closed():
+            for dripping in sockets[3::4]:
+                with contextlib.suppress(ConnectionError):
+                    dripping.send(b"\0")
+            return len(closed_ones(sockets)) == len(sockets)
+
+        wait_for(are_closed, 20, "the stalled handshakes to be closed", node)
+        metrics = node.metrics()
+        assert (metrics[handshakes("timeout")], metrics[OTHER_REFUSALS]) == (4, 4), metrics
+        expect(idle.request("GET", "/v1/status"), 200)
+        stop(node)
+
+
+def flood(node, port, data, count, is_enough):
+    """Opens connections from the attacker's address until is_enough(), and keeps the newest `count` open."""
+    sockets = []
+    try:
+        def open_more():
+            for _ in range(count // 8):
+                sockets.append(connect(node, port=port, source=ATTACKER))
+                with contextlib.suppress(ConnectionError):
+                    sockets[-1].sendall(data)
+            while len(sockets) > count:
+                sockets.pop(0).close()
+            return is_enough()
+
+        wait_for(open_more, 30, "the flood to reach the limit", node)
+    finally:
+        for sock in sockets:
+            sock.close()
+
+
+def floods():
+    """The connections of the attacker are closed to make room, and not an older handshake of another address."""
+    with Cluster(3, secured=True) as cluster:
+        node, hello = cluster.leader(), client_hello()
+        elections = elections_of(cluster.nodes)
+        with Load(cluster, clients=1) as load:
+            def outlasts_flood():
+                """Returns False if the machine is so busy that the older handshake has run out of time."""
+                before = node.metrics()
+                with connect(node) as older:
+                    older.sendall(hello[:1])
+                    flood(node, node.port, hello, HANDSHAKES_MAX + 256,
+                          lambda: node.metrics()[handshakes("evicted")] >= before[handshakes("evicted")] + 100)
+                    is_open = not closed_ones([older])
+                assert is_open or node.metrics()[handshakes("timeout")] > before[handshakes("timeout")]
+                return is_open
+
+            wait_for(outlasts_flood, 30, "a handshake to outlast a flood", node)
+            for data in (hello[:-1], hello):
+                metric = SECRET_REFUSALS if data == hello else OTHER_REFUSALS
+                flood(node, node.port + PEER_PORT_OFFSET, data, 3 * STRANGERS_MAX,
+                      lambda: node.metrics()[metric] >= 4 * STRANGERS_MAX)
+            at_most("elections during floods of handshakes", elections_of(cluster.nodes) - elections, 0)
+
+            # A member connects again while strangers have all places.
+            member = cluster.followers()[0]
+            stop(member)
+            member.start()
+            since = len(node.log_text())
+            flood(node, node.port + PEER_PORT_OFFSET, hello[:-1], 3 * STRANGERS_MAX,
+                  lambda: member.ready() and re.search(f"from={ATTACKER} reason=too_many", node.log_text()[since:]))
+        load.check()
+        assert load.acked > 0
+        stop(*cluster.nodes)
+
+
+def garbage():
+    with Cluster(1, secured=True) as cluster:
+        node, hello, chance = cluster.nodes[0], client_hello(), random.Random(1)
+        wrong = [b"\x16" + chance.randbytes(200), b"\x16\x03\x01\xff\xff" + bytes(200), b"\x16" + head("GET", "/livez"),
+                 b"\x16\x03\x01\x00\x04\x01\xff\xff\xff", hello + hello, hello + b"\x17\x03\x03\x00\x20" + bytes(32),
+                 hello + head("GET", "/livez"), b"\x16\x03\x01\x00\x00" * 1000, hello + b"\x14\x03\x03\x00\x01\x01" * 1000]
+        for data in wrong:
+            assert b"HTTP/1" not in reply_to(node, data)
+            assert FRAME_MAGIC not in reply_to(node, data, node.port + PEER_PORT_OFFSET)
+        assert node.metrics()[handshakes("failed")] == len(wrong)
+        for _ in range(200):
+            changed = bytearray(hello[:chance.randint(2, 2 * len(hello))])
+            changed[chance.randrange(1, len(changed))] ^= 1 << chance.randrange(8)
+            for port in (node.port, node.port + PEER_PORT_OFFSET):
+                with connect(node, port=port) as sock:
+                    sock.sendall(changed)
+        wait_metric(node, handshakes("failed"), len(wrong) + 200)
+
+        # These bytes bypass TLS after the handshake. Some of them interrupt a request.
+        begun = head("PUT", "/v1/kv/cut", f"Authorization: Bearer {cluster.keys.root}", "Content-Length: 100000") + bytes(50000)
+        after = (head("GET", "/livez"), b"\x17\x03\x03\x00\x20" + bytes(32), b"\x17\x03\x03\xff\xff" + bytes(9), hello)
+        for data in after:
+            for plaintext in (head("GET", "/livez")[:9], begun):
+                with connect(node, cluster.tls) as tls, socket.socket(fileno=os.dup(tls.fileno())) as raw:
+                    raw.settimeout(TIMEOUT)
+                    tls.sendall(plaintext)
+                    raw.sendall(data)
+                    assert b"HTTP/1" not in read_to_end(raw)
+        assert node.metrics()[BAD_RECORDS] == 2 * len(after)
+        with Session(node, cluster.tls) as session:
+            session.sock.sendall(b"\0garbage\r\n\r\n")
+            expect(read_answer(session.stream), 400)
+        node.patience = PATIENCE
+        expect(node.get("cut"), 404)
+        stop(node)
+
+
+def tls_to_an_open_node():
+    with Cluster(1) as cluster:
+        node = cluster.nodes[0]
+        assert reply_to(node, client_hello()).startswith(b"HTTP/1.1 400")
+        assert node.metrics()[handshakes("failed")] == 1
+        wait_for(lambda: not reply_to(node, client_hello(), node.port + PEER_PORT_OFFSET) and node.metrics()[SECRET_REFUSALS], 20,
+                 "a refusal", node)
+        stop(node)
+
+
+# ---- records without data ----
+
+class RawTls:
+    """A client on libssl itself, because Python's module can neither update keys nor renegotiate."""
+
+    SET_MAX_PROTO_VERSION = 124
+    ERROR_SSL = 1
+
+    def __init__(self, node, version):
+        self.library = ctypes.CDLL("libssl.so.3")
+        for name in ("TLS_client_method", "SSL_CTX_new", "SSL_new"):
+            getattr(self.library, name).restype = ctypes.c_void_p
+        self.sock = connect(node)
+        self.sock.settimeout(None)
+        for option in (socket.SO_RCVTIMEO, socket.SO_SNDTIMEO):
+            self.sock.setsockopt(socket.SOL_SOCKET, option, struct.pack("ll", TIMEOUT // 2, 0))
+        context = ctypes.c_void_p(self.library.SSL_CTX_new(ctypes.c_void_p(self.library.TLS_client_method())))
+        self.ssl = ctypes.c_void_p(self.library.SSL_new(context))
+        self.library.SSL_CTX_free(context)
+        assert self.call("ctrl", self.SET_MAX_PROTO_VERSION, ctypes.c_long(version), None) == 1
+        assert self.call("set_fd", self.sock.fileno()) == 1 and self.call("connect") == 1
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *_):
+        self.call("free")
+        self.library.ERR_clear_error()
+        self.sock.close()
+
+    def call(self, name, *arguments):
+        return getattr(self.library, "SSL_" + name)(self.ssl, *arguments)
+
+    def update_keys(self, count):
+        """Sends the updates together, and asks the server to update its own key for each."""
+        self.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, 1)
+        for _ in range(count):
+            self.call("key_update", 1)
+            self.call("do_handshake")
+        self.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, 0)
+
+    def is_served(self):
+        request, response = head("GET", "/livez"), ctypes.create_string_buffer(4096)
+        self.call("write", request, len(request))
+        return self.call("read", response, len(response)) > 0 and response.raw.startswith(b"HTTP/1.1 200")
+
+
+def records_without_data():
+    with Cluster(1, secured=True) as cluster:
+        node = cluster.nodes[0]
+        with RawTls(node, ssl.TLSVersion.TLSv1_3) as client:
+            client.update_keys(3)
+            assert client.is_served()
+            client.update_keys(1000)
+            assert not client.is_served()
+        assert node.metrics()[BAD_RECORDS] == 1
+        with RawTls(node, ssl.TLSVersion.TLSv1_2) as client:
+            assert client.is_served() and client.call("renegotiate") == 1
+            result = client.call("do_handshake")
+            assert client.call("get_error", result) == client.ERROR_SSL, "the renegotiation was not refused by an alert"
+        stop(node)
+
+
+# ---- large bodies ----
+
+def large_bodies():
+    """A caller who is not admitted gets the refusal although the body never arrives."""
+    with Cluster(1, secured=True) as cluster:
+        node = cluster.nodes[0]
+        unknown, root = "Authorization: Bearer trl_" + "0" * 64, f"Authorization: Bearer {cluster.keys.root}"
+        count = 0
+        for length in ("Content-Length: 16385", f"Content-Length: {MIB}", "Transfer-Encoding: chunked"):
+            for lines in ([], [unknown], [root, root], ["Expect: 100-continue"]):
+                for earlier in (b"", head("GET", "/v1/status", root)):
+                    with Session(node, cluster.tls) as session:
+                        session.sock.sendall(earlier + head("PUT", "/v1/kv/a", length, *lines))
+                        if earlier:
+                            expect(read_answer(session.stream), 200)
+                        answer = read_answer(session.stream)
+                        if earlier and answer.status == 100:  # h2o reads a pipelined head before the node can judge it.
+                            answer = read_answer(session.stream)
+                        expect_denial(answer, 401, "unauthenticated")
+                        assert session.stream.read() == b""
+                    count += 1
+            with Session(node, None) as session:
+                session.sock.sendall(head("PUT", "/v1/kv/a", length, root))
+                expect_denial(read_answer(session.stream), 403, "tls_required")
+        assert node.metrics()[denied("unauthenticated")] == count
+
+        # An admitted request does not vouch for the next one, and a small body does not cost the connection.
+        with Session(node, cluster.tls) as session:
+            expect_denial(session.request("PUT", "/v1/kv/a", bytes(16384)), 401, "unauthenticated")
+            expect(session.request("PUT", "/v1/kv/a", bytes(MIB), cluster.headers), 201)
+            session.sock.sendall(head("PUT", "/v1/kv/a", f"Content-Length: {MIB}") + bytes(1000))
+            expect_denial(read_answer(session.stream), 401, "unauthenticated")
+        stop(node)
+
+
+def vanishing_clients():
+    """Clients reset their connections in every phase, also while the node holds encrypted bytes for them."""
+    with Cluster(1, secured=True) as cluster:
+        node, root = cluster.nodes[0], f"Authorization: Bearer {cluster.keys.root}"
+        node.patience = PATIENCE
+        expect(node.put("large", bytes(MIB)), 201)
+        held = node.metrics()["trilith_http_held_bytes"]      # This is the response with the metrics.
+        requests = (b"", head("GET", "/v1/kv/large", root) * 4, head("PUT", "/v1/kv/a", root, "Content-Length: 99999") + bytes(20000),
+                    head("POST", "/v1/tokens", root, "Content-Length: 12") + b'{"name":"a"}', head("DELETE", "/v1/tokens/a", root))
+        for number in range(60):
+            with connect(node, cluster.tls) as sock:
+                sock.sendall(requests[number % len(requests)])
+                if number % 2 == 0:
+                    assert node.request("GET", "/livez").status == 200
+                sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", number % 3 == 0, 0))
+        wait_for(lambda: node.metrics()["trilith_http_held_bytes"] < held + 16384, 20, "the memory to be released", node)
+        with connect(node, cluster.tls) as sock:
+            sock.sendall(requests[1])
+            sock.recv(1)
+            stop(node)
+
+
+def main():
+    need_programs("openssl")
+    hard = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+    resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
+    run("security_hostile", __doc__,
+        (strangers_at_formation, strangers_at_a_running_cluster, stalls, impostors, http_port_as_impostor, garbage,
+         tls_to_an_open_node, records_without_data, large_bodies, vanishing_clients),
+        (floods,))
+
+
+if __name__ == "__main__":
+    main()
