@@ -10,6 +10,7 @@ const BLOCKS_MAX = 12;
 const KEYS_MAX = 25;
 const BINARY_BYTES_SHOWN = 256;
 const DATA_GROUP = 1;
+const TOKEN_ITEM = "trilith-token"; // in sessionStorage, which no other origin can read
 
 const $ = id => document.getElementById(id);
 
@@ -19,6 +20,7 @@ class Refusal extends Error {
     constructor(status, error) {
         super(error.message);
         this.status = status;
+        this.code = error.code; // undefined if a proxy has responded
         // A proxy's 502 and 504 have no outcome, and the node may have received the request.
         this.isUnknown = error.outcome === "unknown"
             || (error.outcome === undefined && (status === 502 || status === 504));
@@ -26,12 +28,22 @@ class Refusal extends Error {
 }
 
 /* The paths are relative, so that a proxy may serve the node below a path of its own. */
-async function ask(path, options = {}) {
+async function askWith(token, path, options = {}) {
+    const headers = {...options.headers, ...(token && {Authorization: `Bearer ${token}`})};
     const answer = await fetch(`../v1/${path}`,
-        {signal: AbortSignal.timeout(ANSWER_MS_MAX), ...options});
+        {signal: AbortSignal.timeout(ANSWER_MS_MAX), ...options, headers});
     if (answer.ok) return answer;
     const body = await answer.json().catch(() => ({}));
     throw new Refusal(answer.status, body.error ?? {message: `HTTP status ${answer.status}`});
+}
+
+async function ask(path, options) {
+    try {
+        return await askWith(storedToken(), path, options);
+    } catch (error) {
+        if (error.code === "unauthenticated") showLogin();
+        throw error;
+    }
 }
 
 async function askJson(path, options) {
@@ -111,10 +123,67 @@ function confirmed(question, verb) {
     });
 }
 
+// ---- signing in ----
+
+/* A browser that blocks the data of sites throws here, and can still show an open node. */
+function storedToken() {
+    try {
+        return sessionStorage.getItem(TOKEN_ITEM);
+    } catch {
+        return null;
+    }
+}
+
+function showLogin() {
+    if (!$("login").hidden) return;
+    $("login").hidden = false;
+    $("sign-out").hidden = true;
+    $("token").focus();
+    if (storedToken() === null) return;
+    sessionStorage.removeItem(TOKEN_ITEM);
+    say($("refused"), "bad", "The node no longer accepts the token with which you signed in.");
+}
+
+/* Stores the token if the node accepts it. Returns why it was not stored, or "". */
+async function storeToken(token) {
+    if (!/^trl_[0-9a-f]{64}$/.test(token)) return "A token is trl_ followed by 64 hex digits.";
+    try {
+        await askWith(token, "status");
+    } catch (error) {
+        return error.code ? `Refused: ${error.message}.` : "This node does not answer.";
+    }
+    try {
+        sessionStorage.setItem(TOKEN_ITEM, token);
+    } catch {
+        return "The browser does not let this page store the token. Allow data for this site.";
+    }
+    return "";
+}
+
+/* The page is reloaded, here and at signing out, so that it shows nothing of an earlier token. */
+async function signIn(event) {
+    event.preventDefault();
+    say($("refused"), "bad", ""); // a repeated message is announced again
+    const reason = await storeToken($("token").value.trim());
+    $("token").value = "";
+    if (reason === "") {
+        location.reload();
+    } else {
+        say($("refused"), "bad", reason);
+        $("token").focus();
+    }
+}
+
+function signOut() {
+    sessionStorage.removeItem(TOKEN_ITEM);
+    location.reload();
+}
+
 // ---- the cluster ----
 
 let shownGroup = null; // its number; null: none was chosen yet
 let logSeen = "";      // which state of the log is shown
+let isAdmin = true;    // until the node has refused to show its log
 
 /* Returns a sentence about the members that lack free space, or "". */
 function describeFull(members) {
@@ -184,7 +253,7 @@ function showNode(element, member, {group, status, isSharded}) {
     element.querySelector("a").href = `${location.protocol}//${member.address}/ui/`;
     const button = element.querySelector("button");
     button.value = member.address;
-    button.hidden = role !== "follower" || !group?.leader;
+    button.hidden = role !== "follower" || !group?.leader || !isAdmin;
 }
 
 function judgeShard(shard, members) {
@@ -228,6 +297,7 @@ function showCluster(cluster, status) {
     const isSharded = cluster.mode !== null && cluster.mode !== "unsharded";
     setText($("self"), `${status.address} · version ${status.version}`);
     say($("health"), ...judge(cluster, status));
+    $("open").hidden = !status.security.open;
     showGroups(cluster);
     const group = cluster.groups.find(({group: id}) => id === shownGroup);
     fill($("nodes"), "node", cluster.members,
@@ -245,17 +315,18 @@ async function refresh() {
     let answers = null;
     try {
         answers = await Promise.all([askJson("cluster", options), askJson("status", options)]);
-    } catch {
-        say($("health"), "bad", "This node does not answer. Below is what it last said.");
+    } catch (error) {
+        say($("health"), "bad", error.code ? `Refused: ${error.message}.`
+            : "This node does not answer. Below is what it last said.");
     }
     document.body.classList.toggle("stale", answers === null);
     if (answers === null) return;
     const group = showCluster(...answers);
-    if (group !== undefined) await showLog(group);
+    if (group !== undefined && isAdmin) await showLog(group);
 }
 
 async function keepFresh() {
-    if (!document.hidden) await refresh().catch(console.error);
+    if (!document.hidden && $("login").hidden) await refresh().catch(console.error);
     setTimeout(keepFresh, REFRESH_MS);
 }
 
@@ -317,9 +388,16 @@ function showBlock(element, block) {
 async function showLog({group, last, commit, term}) {
     const state = [group, last, commit, term].join();
     if (state === logSeen) return;
-    const {blocks} = await askJson(`log?group=${group}&limit=${BLOCKS_MAX}`);
-    fill($("log"), "block", blocks.reverse(), showBlock);
-    logSeen = state;
+    try {
+        const {blocks} = await askJson(`log?group=${group}&limit=${BLOCKS_MAX}`);
+        fill($("log"), "block", blocks.reverse(), showBlock);
+        logSeen = state;
+    } catch (error) {
+        if (error.code !== "forbidden") throw error;
+        isAdmin = false;
+        $("log").hidden = true;
+        $("log-forbidden").hidden = false;
+    }
 }
 
 // ---- keys in pages ----
@@ -353,7 +431,13 @@ async function showKeys() {
         say($("found"), "note", keys.length === 0 ? "No keys here." : `Page ${begins.length}`);
     } catch (error) {
         nextBegin = null;
-        say($("found"), "bad", reasonOf(error));
+        if (error.code === "forbidden") {
+            $("keys").replaceChildren();
+            say($("found"), "note",
+                "This token may not list these keys. Enter a prefix that it may read.");
+        } else {
+            say($("found"), "bad", reasonOf(error));
+        }
     }
     $("previous").disabled = begins.length === 1;
     $("next").disabled = nextBegin === null;
@@ -505,6 +589,9 @@ async function submitKey(event) {
 
 // ---- events ----
 
+$("sign-in").onsubmit = signIn;
+$("sign-out").onclick = signOut;
+$("sign-out").hidden = storedToken() === null;
 $("group").onchange = event => {
     shownGroup = Number(event.target.value);
     refresh();
