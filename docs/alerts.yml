@@ -194,3 +194,35 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has dropped tentative writes"
           description: "The events tentative_write_dropped in its log have the keys and the reasons."
+
+      - alert: TrilithNodeOpen
+        expr: trilith_open > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} admits requests without a token"
+          description: "Anyone who reaches a port can read and change all data. See `Closing an open cluster` in docs/security.md."
+
+      - alert: TrilithReloadFails
+        # The delay covers the renewal of a certificate, during which the two files briefly do not match.
+        expr: trilith_reload_failed > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot use its secret file or a TLS file"
+          description: "The node uses the earlier content, but would not start again. The event reload_failed in its log has the file and the reason."
+
+      - alert: TrilithCertificateExpires
+        expr: trilith_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "The chain in --tls-cert of {{ $labels.instance }} expires within 14 days, or has expired"
+          description: "Renew it: see `Your own certificates` in docs/security.md."
+
+      - alert: TrilithPeersRefused
+        expr: increase(trilith_peer_connections_refused_total{reason="secret"}[5m]) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} keeps refusing peers that lack its secret"
+          description: "A node has a different secret file, or a stranger reaches the peer port. Compare security.secrets in /v1/status of the nodes."

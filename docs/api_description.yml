@@ -6,8 +6,17 @@ info:
     A durable, replicated key/value database. docs/api.md is the reference manual for this API. Every
     response has the headers Trilith-Revision, Trilith-Token, Trilith-Node and Cache-Control: no-store.
     Every resource that supports GET also supports HEAD, except /v1/kv.
+
+    A node with --secret-file needs TLS and an access token; docs/security.md lists the right that each
+    path needs. A response that denies access has no Trilith- headers, and neither has such a node's
+    response to a request without a valid token. For some seconds after its start, the node responds to
+    all tokens except root with 503 and the code starting.
 servers:
-  - url: http://127.0.0.1:8081
+  - {url: 'http://127.0.0.1:8081', description: An open node}
+  - {url: 'https://127.0.0.1:8081', description: A node with --secret-file}
+security:
+  - AccessToken: []
+  - {}
 tags:
   - name: values
   - name: lists
@@ -15,6 +24,7 @@ tags:
   - name: kvs
   - name: node
   - name: backup
+  - name: tokens
   - name: faults
 
 paths:
@@ -31,9 +41,12 @@ paths:
       responses:
         '200': {$ref: '#/components/responses/Value'}
         '400': {$ref: '#/components/responses/Error'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
         '404': {$ref: '#/components/responses/Error'}
         '414': {$ref: '#/components/responses/Error'}
         '415': {$ref: '#/components/responses/Error'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
         '429': {$ref: '#/components/responses/Retry'}
         '503': {$ref: '#/components/responses/Retry'}
     head:
@@ -46,9 +59,15 @@ paths:
       responses:
         '200': {$ref: '#/components/responses/ValueHeaders'}
         '400': {description: Bad request}
+        '401':
+          description: The token is missing or unknown
+          headers:
+            WWW-Authenticate: {$ref: '#/components/headers/Authenticate'}
+        '403': {description: 'The token may not read the key, or the request came without TLS'}
         '404': {description: The key does not exist}
         '414': {description: The key is too long}
         '415': {description: Bad Content-Type or Content-Encoding}
+        '421': {description: The Host header is not a name of the node}
         '429': {$ref: '#/components/responses/RetryHeaders'}
         '503': {$ref: '#/components/responses/RetryHeaders'}
     put:
@@ -67,11 +86,14 @@ paths:
         '200': {$ref: '#/components/responses/Written'}
         '201': {$ref: '#/components/responses/Written'}
         '400': {$ref: '#/components/responses/Error'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
         '409': {$ref: '#/components/responses/Error'}
         '412': {$ref: '#/components/responses/ConditionFailed'}
         '413': {$ref: '#/components/responses/Error'}
         '414': {$ref: '#/components/responses/Error'}
         '415': {$ref: '#/components/responses/Error'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
         '429': {$ref: '#/components/responses/Retry'}
         '503': {$ref: '#/components/responses/Retry'}
         '504': {$ref: '#/components/responses/Unknown'}
@@ -102,11 +124,14 @@ paths:
                   revision: {type: integer, format: int64}
                   deleted: {type: boolean, enum: [true]}
         '400': {$ref: '#/components/responses/Error'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
         '404': {$ref: '#/components/responses/Error'}
         '409': {$ref: '#/components/responses/Error'}
         '412': {$ref: '#/components/responses/ConditionFailed'}
         '414': {$ref: '#/components/responses/Error'}
         '415': {$ref: '#/components/responses/Error'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
         '429': {$ref: '#/components/responses/Retry'}
         '503': {$ref: '#/components/responses/Retry'}
         '504': {$ref: '#/components/responses/Unknown'}
@@ -136,11 +161,14 @@ paths:
         '200': {$ref: '#/components/responses/Written'}
         '201': {$ref: '#/components/responses/Written'}
         '400': {$ref: '#/components/responses/Error'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
         '409': {$ref: '#/components/responses/Error'}
         '412': {$ref: '#/components/responses/ConditionFailed'}
         '413': {$ref: '#/components/responses/Error'}
         '414': {$ref: '#/components/responses/Error'}
         '415': {$ref: '#/components/responses/Error'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
         '429': {$ref: '#/components/responses/Retry'}
         '503': {$ref: '#/components/responses/Retry'}
         '504': {$ref: '#/components/responses/Unknown'}
@@ -184,9 +212,12 @@ paths:
             application/json:
               schema: {$ref: '#/components/schemas/Page'}
         '400': {$ref: '#/components/responses/Error'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
         '404': {$ref: '#/components/responses/Error'}
         '414': {$ref: '#/components/responses/Error'}
         '415': {$ref: '#/components/responses/Error'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
         '429': {$ref: '#/components/responses/Retry'}
         '503': {$ref: '#/components/responses/Retry'}
 
@@ -242,9 +273,12 @@ paths:
                     nullable: true
                     items: {$ref: '#/components/schemas/OperationResult'}
         '400': {$ref: '#/components/responses/Error'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
         '409': {$ref: '#/components/responses/Error'}
         '413': {$ref: '#/components/responses/Error'}
         '415': {$ref: '#/components/responses/Error'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
         '429': {$ref: '#/components/responses/Retry'}
         '503': {$ref: '#/components/responses/Retry'}
         '504': {$ref: '#/components/responses/Unknown'}
@@ -267,14 +301,20 @@ paths:
             ETag: {$ref: '#/components/headers/ETag'}
             Trilith-Applied: {$ref: '#/components/headers/Applied'}
             Trilith-Age-Ms: {$ref: '#/components/headers/AgeMs'}
+            Content-Security-Policy: {$ref: '#/components/headers/ValuePolicy'}
+            X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
+            Cross-Origin-Resource-Policy: {$ref: '#/components/headers/SameOrigin'}
           content:
             application/json:
               schema:
                 type: array
                 items: {type: string}
         '400': {description: 'The value is not a list of strings, or the request is invalid; no body'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
         '404': {description: The key does not exist; no body}
         '414': {$ref: '#/components/responses/Error'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
         '429': {$ref: '#/components/responses/Retry'}
         '503': {$ref: '#/components/responses/Retry'}
     post:
@@ -320,10 +360,13 @@ paths:
                   - The request is not valid
                   - The request type is not correct
                   - The request value is not valid
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
         '409': {$ref: '#/components/responses/Error'}
         '412': {$ref: '#/components/responses/ConditionFailed'}
         '414': {$ref: '#/components/responses/Error'}
         '413': {$ref: '#/components/responses/Error'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
         '429': {$ref: '#/components/responses/Retry'}
         '503': {$ref: '#/components/responses/Retry'}
         '504': {$ref: '#/components/responses/Unknown'}
@@ -361,9 +404,12 @@ paths:
                   causal-metadata: {$ref: '#/components/schemas/LogTime'}
                   shard-id: {$ref: '#/components/schemas/ShardId'}
         '400': {$ref: '#/components/responses/StoreError'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
         '404': {$ref: '#/components/responses/StoreAbsent'}
         '409': {$ref: '#/components/responses/StoreError'}
         '413': {$ref: '#/components/responses/StoreError'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
         '429': {$ref: '#/components/responses/StoreRetry'}
         '503': {$ref: '#/components/responses/StoreRetry'}
     put:
@@ -388,9 +434,12 @@ paths:
         '200': {$ref: '#/components/responses/StoreWritten'}
         '201': {$ref: '#/components/responses/StoreWritten'}
         '400': {$ref: '#/components/responses/StoreError'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
         '409': {$ref: '#/components/responses/StoreError'}
         '412': {$ref: '#/components/responses/StoreConditionFailed'}
         '413': {$ref: '#/components/responses/StoreError'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
         '429': {$ref: '#/components/responses/StoreRetry'}
         '503': {$ref: '#/components/responses/StoreRetry'}
         '507': {$ref: '#/components/responses/StoreError'}
@@ -423,10 +472,13 @@ paths:
                   causal-metadata: {$ref: '#/components/schemas/LogTime'}
                   shard-id: {$ref: '#/components/schemas/ShardId'}
         '400': {$ref: '#/components/responses/StoreError'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
         '404': {$ref: '#/components/responses/StoreAbsent'}
         '409': {$ref: '#/components/responses/StoreError'}
         '412': {$ref: '#/components/responses/StoreConditionFailed'}
         '413': {$ref: '#/components/responses/StoreError'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
         '429': {$ref: '#/components/responses/StoreRetry'}
         '503': {$ref: '#/components/responses/StoreRetry'}
         '507': {$ref: '#/components/responses/StoreError'}
@@ -448,6 +500,9 @@ paths:
                     oneOf:
                       - {type: array, items: {type: integer}}
                       - {type: string}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
         '503': {$ref: '#/components/responses/StoreRetry'}
   /key-value-store-shard/node-shard-id:
     get:
@@ -464,6 +519,9 @@ paths:
                 properties:
                   message: {type: string, enum: [Shard ID of the node retrieved successfully]}
                   shard-id: {$ref: '#/components/schemas/ShardId'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
         '503': {$ref: '#/components/responses/StoreRetry'}
   /key-value-store-shard/shard-id-members/{id}:
     parameters:
@@ -485,7 +543,10 @@ paths:
                     oneOf:
                       - {type: array, items: {type: string}}
                       - {type: string}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
         '404': {$ref: '#/components/responses/ShardMessage'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
         '503': {$ref: '#/components/responses/StoreRetry'}
   /key-value-store-shard/shard-id-key-count/{id}:
     parameters:
@@ -504,7 +565,10 @@ paths:
                 properties:
                   message: {type: string, enum: [Key count of shard ID retrieved successfully]}
                   shard-id-key-count: {type: integer, format: int64}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
         '404': {$ref: '#/components/responses/ShardMessage'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
         '429': {$ref: '#/components/responses/StoreRetry'}
         '503': {$ref: '#/components/responses/StoreRetry'}
   /key-value-store-shard/add-member/{id}:
@@ -525,7 +589,17 @@ paths:
       responses:
         '200': {$ref: '#/components/responses/ShardMessage'}
         '400': {$ref: '#/components/responses/StoreError'}
-        '401': {$ref: '#/components/responses/ShardMessage'}
+        '401':
+          description: There is no such shard (message), or the token is missing or unknown (error)
+          headers:
+            WWW-Authenticate: {schema: {type: string, enum: [Bearer]}}
+          content:
+            application/json:
+              schema:
+                oneOf:
+                  - {type: object, required: [message], properties: {message: {type: string}}}
+                  - $ref: '#/components/schemas/Error'
+        '403': {$ref: '#/components/responses/Forbidden'}
         '404':
           description: The node is already in the shard, no address was sent, or no member has the address
           content:
@@ -537,6 +611,7 @@ paths:
                   error: {type: string}
                   message: {type: string}
         '413': {$ref: '#/components/responses/StoreError'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
         '503': {$ref: '#/components/responses/ShardRetry'}
   /key-value-store-shard/reshard:
     put:
@@ -563,7 +638,10 @@ paths:
                 properties:
                   error: {type: string}
                   message: {type: string}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
         '413': {$ref: '#/components/responses/StoreError'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
         '429': {$ref: '#/components/responses/StoreRetry'}
         '503': {$ref: '#/components/responses/ShardRetry'}
 
@@ -582,6 +660,9 @@ paths:
                 properties:
                   message: {type: string, enum: [View retrieved successfully]}
                   view: {type: string}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
         '503': {$ref: '#/components/responses/StoreRetry'}
     put:
       tags: [key-value-store]
@@ -607,9 +688,12 @@ paths:
                 properties:
                   message: {type: string, enum: [Replica added successfully to the view]}
         '400': {$ref: '#/components/responses/StoreError'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
         '404': {$ref: '#/components/responses/StoreError'}
         '409': {$ref: '#/components/responses/StoreError'}
         '413': {$ref: '#/components/responses/StoreError'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
         '429': {$ref: '#/components/responses/StoreRetry'}
         '503': {$ref: '#/components/responses/StoreRetry'}
         '507': {$ref: '#/components/responses/StoreError'}
@@ -629,9 +713,12 @@ paths:
                 properties:
                   message: {type: string, enum: [Replica deleted successfully from the view]}
         '400': {$ref: '#/components/responses/StoreError'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
         '404': {$ref: '#/components/responses/StoreError'}
         '409': {$ref: '#/components/responses/StoreError'}
         '413': {$ref: '#/components/responses/StoreError'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
         '429': {$ref: '#/components/responses/StoreRetry'}
         '503': {$ref: '#/components/responses/StoreRetry'}
         '507': {$ref: '#/components/responses/StoreError'}
@@ -665,8 +752,11 @@ paths:
                   causal_payload: {type: string, pattern: '^[0-9]+$'}
                   timestamp: {type: string, pattern: '^[0-9]+$'}
         '400': {$ref: '#/components/responses/KvsError'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
         '404': {$ref: '#/components/responses/KvsError'}
         '409': {$ref: '#/components/responses/KvsError'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
         '429': {$ref: '#/components/responses/KvsRetry'}
         '503': {$ref: '#/components/responses/KvsRetry'}
     put:
@@ -691,8 +781,11 @@ paths:
         '200': {$ref: '#/components/responses/KvsWritten'}
         '201': {$ref: '#/components/responses/KvsWritten'}
         '400': {$ref: '#/components/responses/KvsError'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
         '409': {$ref: '#/components/responses/KvsError'}
         '412': {$ref: '#/components/responses/KvsConditionFailed'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
         '429': {$ref: '#/components/responses/KvsRetry'}
         '503': {$ref: '#/components/responses/KvsRetry'}
         '507': {$ref: '#/components/responses/KvsError'}
@@ -721,9 +814,12 @@ paths:
                 properties:
                   msg: {type: string, enum: [success]}
         '400': {$ref: '#/components/responses/KvsError'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
         '404': {$ref: '#/components/responses/KvsError'}
         '409': {$ref: '#/components/responses/KvsError'}
         '412': {$ref: '#/components/responses/KvsConditionFailed'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
         '429': {$ref: '#/components/responses/KvsRetry'}
         '503': {$ref: '#/components/responses/KvsRetry'}
         '507': {$ref: '#/components/responses/KvsError'}
@@ -743,7 +839,10 @@ paths:
                 properties:
                   msg: {type: string, enum: [success]}
                   partition_id: {type: integer, minimum: 0}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
         '404': {$ref: '#/components/responses/KvsError'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
         '503': {$ref: '#/components/responses/KvsRetry'}
 
   /kvs/get_all_partition_ids:
@@ -763,6 +862,9 @@ paths:
                   partition_id_list:
                     type: array
                     items: {type: integer, minimum: 0}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
         '503': {$ref: '#/components/responses/KvsRetry'}
 
   /kvs/get_partition_members:
@@ -788,7 +890,10 @@ paths:
                     type: array
                     items: {type: string}
         '400': {$ref: '#/components/responses/KvsError'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
         '404': {$ref: '#/components/responses/KvsError'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
         '503': {$ref: '#/components/responses/KvsRetry'}
 
   /kvs/get_number_of_keys:
@@ -805,6 +910,9 @@ paths:
                 required: [count]
                 properties:
                   count: {type: integer, format: int64}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
         '429': {$ref: '#/components/responses/KvsRetry'}
         '503': {$ref: '#/components/responses/KvsRetry'}
 
@@ -835,8 +943,11 @@ paths:
                   partition_id: {type: integer, minimum: 0}
                   number_of_partitions: {type: integer, minimum: 1}
         '400': {$ref: '#/components/responses/KvsError'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
         '404': {$ref: '#/components/responses/KvsError'}
         '409': {$ref: '#/components/responses/KvsError'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
         '429': {$ref: '#/components/responses/KvsRetry'}
         '503': {$ref: '#/components/responses/KvsRetry'}
         '507': {$ref: '#/components/responses/KvsError'}
@@ -845,6 +956,7 @@ paths:
     get:
       tags: [node]
       summary: Reports whether the process serves requests; never depends on a quorum
+      security: []
       responses:
         '200': {$ref: '#/components/responses/Text'}
   /readyz:
@@ -855,10 +967,12 @@ paths:
         - name: verbose
           in: query
           allowEmptyValue: true
-          description: Returns JSON instead of text
+          description: Returns JSON instead of text. Only then does the request need TLS and a token
           schema: {type: string}
       responses:
         '200': {$ref: '#/components/responses/Readiness'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
         '503': {$ref: '#/components/responses/Readiness'}
   /metrics:
     get:
@@ -866,6 +980,8 @@ paths:
       summary: Returns metrics in the Prometheus text format
       responses:
         '200': {$ref: '#/components/responses/Text'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
   /v1/status:
     get:
       tags: [node]
@@ -935,6 +1051,16 @@ paths:
                       bytes_before: {type: integer, format: int64}
                       bytes_after: {type: integer, format: int64, description: 0 while the rewrite is running}
                       error: {type: string, nullable: true}
+                  security:
+                    type: object
+                    required: [open, secrets]
+                    description: The fields that are not required are present only with --secret-file
+                    properties:
+                      open: {type: boolean, description: The node admits requests without a token}
+                      secrets: {type: array, items: {type: string}, description: The public ids of the accepted secrets}
+                      uses: {type: string, description: 'The id of the first line of the secret file, or open'}
+                      outdated_connections: {type: integer, description: Connections to peers that do not use the first line}
+                      reload_failed: {type: boolean, description: 'A file is wrong, so the node uses its earlier content'}
                   faults:
                     type: object
                     description: Present only with --enable-fault-injection
@@ -949,6 +1075,9 @@ paths:
                   groups:
                     type: array
                     items: {$ref: '#/components/schemas/GroupStatus'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
   /v1/log:
     get:
       tags: [node]
@@ -967,8 +1096,11 @@ paths:
             application/json:
               schema: {$ref: '#/components/schemas/Log'}
         '400': {$ref: '#/components/responses/Error'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
         '404': {$ref: '#/components/responses/Error'}
         '410': {$ref: '#/components/responses/Error'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
         '429': {$ref: '#/components/responses/Retry'}
         '500': {$ref: '#/components/responses/Error'}
         '503': {$ref: '#/components/responses/Retry'}
@@ -998,7 +1130,10 @@ paths:
                   file: {type: string}
                   reason: {type: string}
         '400': {$ref: '#/components/responses/Error'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
         '404': {$ref: '#/components/responses/Error'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
         '429': {$ref: '#/components/responses/Retry'}
         '503': {$ref: '#/components/responses/Retry'}
   /v1/cluster:
@@ -1125,6 +1260,9 @@ paths:
                     type: integer
                     nullable: true
                     description: How many more voters may fail; negative if voters are missing; null until the cluster has formed
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
   /v1/cluster/leader:
     post:
       tags: [node]
@@ -1157,8 +1295,11 @@ paths:
                   refused: {type: string, nullable: true}
                   reason: {type: string, nullable: true}
         '400': {$ref: '#/components/responses/Error'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
         '404': {$ref: '#/components/responses/Error'}
         '409': {$ref: '#/components/responses/Error'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
         '429': {$ref: '#/components/responses/Retry'}
         '503': {$ref: '#/components/responses/Retry'}
         '504': {$ref: '#/components/responses/Unknown'}
@@ -1182,7 +1323,10 @@ paths:
         '200': {$ref: '#/components/responses/MemberChange'}
         '202': {$ref: '#/components/responses/MemberChange'}
         '400': {$ref: '#/components/responses/Error'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
         '409': {$ref: '#/components/responses/Error'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
         '429': {$ref: '#/components/responses/Retry'}
         '503': {$ref: '#/components/responses/Retry'}
         '504': {$ref: '#/components/responses/Error'}
@@ -1202,9 +1346,12 @@ paths:
         '200': {$ref: '#/components/responses/MemberChange'}
         '202': {$ref: '#/components/responses/MemberChange'}
         '400': {$ref: '#/components/responses/Error'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
         '404': {$ref: '#/components/responses/Error'}
         '409': {$ref: '#/components/responses/Error'}
         '414': {$ref: '#/components/responses/Error'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
         '429': {$ref: '#/components/responses/Retry'}
         '503': {$ref: '#/components/responses/Retry'}
         '504': {$ref: '#/components/responses/Error'}
@@ -1233,7 +1380,10 @@ paths:
         '200': {$ref: '#/components/responses/MemberChange'}
         '202': {$ref: '#/components/responses/MemberChange'}
         '400': {$ref: '#/components/responses/Error'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
         '409': {$ref: '#/components/responses/Error'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
         '429': {$ref: '#/components/responses/Retry'}
         '503': {$ref: '#/components/responses/Retry'}
         '504': {$ref: '#/components/responses/Error'}
@@ -1255,7 +1405,10 @@ paths:
                   formats: {type: integer}
                   changed: {type: boolean, description: False if they were already enabled}
         '400': {$ref: '#/components/responses/Error'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
         '409': {$ref: '#/components/responses/Error'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
         '429': {$ref: '#/components/responses/Retry'}
         '503': {$ref: '#/components/responses/Retry'}
         '504': {$ref: '#/components/responses/Unknown'}
@@ -1275,6 +1428,9 @@ paths:
                 properties:
                   number: {type: integer, description: The check is complete when scrub.completed in /v1/status has reached this number}
         '400': {$ref: '#/components/responses/Error'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
         '503': {$ref: '#/components/responses/Retry'}
   /v1/defrag:
     post:
@@ -1301,7 +1457,10 @@ paths:
                 properties:
                   number: {type: integer, description: Identifies the rewrite in the defrag field of /v1/status}
         '400': {$ref: '#/components/responses/Error'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
         '404': {$ref: '#/components/responses/Error'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
         '503': {$ref: '#/components/responses/Retry'}
         '507': {$ref: '#/components/responses/Error'}
   /v1/snapshots:
@@ -1329,7 +1488,10 @@ paths:
                 properties:
                   id: {type: string, pattern: '^[0-9a-f]{16}$'}
         '400': {$ref: '#/components/responses/Error'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
         '404': {$ref: '#/components/responses/Error'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
         '429': {$ref: '#/components/responses/Retry'}
         '503': {$ref: '#/components/responses/Retry'}
   /v1/snapshots/{id}/{number}:
@@ -1346,7 +1508,10 @@ paths:
             application/octet-stream:
               schema: {type: string, format: binary}
         '400': {$ref: '#/components/responses/Error'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
         '404': {$ref: '#/components/responses/Error'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
         '429': {$ref: '#/components/responses/Retry'}
         '503': {$ref: '#/components/responses/Retry'}
         '507': {$ref: '#/components/responses/Error'}
@@ -1359,7 +1524,10 @@ paths:
       responses:
         '200': {$ref: '#/components/responses/Empty'}
         '400': {$ref: '#/components/responses/Error'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
         '404': {$ref: '#/components/responses/Error'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
   /v1/restore/begin:
     post:
       tags: [backup]
@@ -1388,7 +1556,10 @@ paths:
                   groups: {type: integer, description: The number of data groups}
                   sharded: {type: boolean}
         '400': {$ref: '#/components/responses/Error'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
         '409': {$ref: '#/components/responses/Error'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
         '429': {$ref: '#/components/responses/Retry'}
         '503': {$ref: '#/components/responses/Retry'}
         '504': {$ref: '#/components/responses/Unknown'}
@@ -1418,7 +1589,10 @@ paths:
                 properties:
                   loaded: {type: boolean, description: False if nothing was stored because the group is already sealed}
         '400': {$ref: '#/components/responses/Error'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
         '409': {$ref: '#/components/responses/Error'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
         '429': {$ref: '#/components/responses/Retry'}
         '503': {$ref: '#/components/responses/Retry'}
         '504': {$ref: '#/components/responses/Unknown'}
@@ -1454,7 +1628,43 @@ paths:
                 properties:
                   revision: {type: integer, format: int64, description: The new revision of the group}
         '400': {$ref: '#/components/responses/Error'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
         '409': {$ref: '#/components/responses/Error'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
+        '429': {$ref: '#/components/responses/Retry'}
+        '503': {$ref: '#/components/responses/Retry'}
+        '504': {$ref: '#/components/responses/Unknown'}
+        '507': {$ref: '#/components/responses/Error'}
+  /v1/restore/token:
+    post:
+      tags: [backup]
+      summary: Stores an access token of the backup
+      parameters:
+        - {name: name, in: query, required: true, schema: {$ref: '#/components/schemas/TokenName'}}
+      requestBody:
+        required: true
+        description: The value of the token's row in group 0 (src/wire/FORMAT.md)
+        content:
+          application/octet-stream:
+            schema: {type: string, format: binary}
+      responses:
+        '200':
+          description: The cluster has a token with this name
+          headers:
+            Server-Timing: {$ref: '#/components/headers/ServerTiming'}
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [stored]
+                properties:
+                  stored: {type: boolean, description: False if the cluster keeps a different token with this name}
+        '400': {$ref: '#/components/responses/Error'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '409': {$ref: '#/components/responses/Error'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
         '429': {$ref: '#/components/responses/Retry'}
         '503': {$ref: '#/components/responses/Retry'}
         '504': {$ref: '#/components/responses/Unknown'}
@@ -1466,11 +1676,94 @@ paths:
       responses:
         '200': {$ref: '#/components/responses/Empty'}
         '400': {$ref: '#/components/responses/Error'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '409': {$ref: '#/components/responses/Error'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
+        '429': {$ref: '#/components/responses/Retry'}
+        '503': {$ref: '#/components/responses/Retry'}
+        '504': {$ref: '#/components/responses/Unknown'}
+        '507': {$ref: '#/components/responses/Error'}
+  /v1/tokens:
+    get:
+      tags: [tokens]
+      summary: Lists the access tokens that this node has, in the order of their names
+      security: [{AccessToken: []}]
+      responses:
+        '200':
+          description: The tokens, without root
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [tokens]
+                properties:
+                  tokens: {type: array, items: {$ref: '#/components/schemas/TokenRights'}}
+        '400': {$ref: '#/components/responses/Error'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '503': {$ref: '#/components/responses/Retry'}
+    post:
+      tags: [tokens]
+      summary: Creates an access token
+      security: [{AccessToken: []}]
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: '#/components/schemas/TokenRights'}
+      responses:
+        '201':
+          description: The token was created
+          headers:
+            Server-Timing: {$ref: '#/components/headers/ServerTiming'}
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [name, lagging]
+                properties:
+                  name: {$ref: '#/components/schemas/TokenName'}
+                  token:
+                    type: string
+                    pattern: '^trl_[0-9a-f]{64}$'
+                    description: It cannot be shown again; absent for a client certificate
+                  lagging: {$ref: '#/components/schemas/Lagging'}
+        '400': {$ref: '#/components/responses/Error'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
         '409': {$ref: '#/components/responses/Error'}
         '429': {$ref: '#/components/responses/Retry'}
         '503': {$ref: '#/components/responses/Retry'}
         '504': {$ref: '#/components/responses/Unknown'}
         '507': {$ref: '#/components/responses/Error'}
+  /v1/tokens/{name}:
+    delete:
+      tags: [tokens]
+      summary: Removes an access token
+      security: [{AccessToken: []}]
+      parameters:
+        - {name: name, in: path, required: true, schema: {$ref: '#/components/schemas/TokenName'}}
+      responses:
+        '200':
+          description: The token was removed
+          headers:
+            Server-Timing: {$ref: '#/components/headers/ServerTiming'}
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [name, lagging]
+                properties:
+                  name: {$ref: '#/components/schemas/TokenName'}
+                  lagging: {$ref: '#/components/schemas/Lagging'}
+        '400': {$ref: '#/components/responses/Error'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '404': {$ref: '#/components/responses/Error'}
+        '429': {$ref: '#/components/responses/Retry'}
+        '503': {$ref: '#/components/responses/Retry'}
+        '504': {$ref: '#/components/responses/Unknown'}
   /v1/faults/fail-link:
     post:
       tags: [faults]
@@ -1490,9 +1783,11 @@ paths:
       responses:
         '200': {$ref: '#/components/responses/Text'}
         '400': {$ref: '#/components/responses/Error'}
-        '403': {$ref: '#/components/responses/Error'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
         '404': {$ref: '#/components/responses/Error'}
         '409': {$ref: '#/components/responses/Error'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
   /v1/faults/fix-link:
     post:
       tags: [faults]
@@ -1512,9 +1807,11 @@ paths:
       responses:
         '200': {$ref: '#/components/responses/Text'}
         '400': {$ref: '#/components/responses/Error'}
-        '403': {$ref: '#/components/responses/Error'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
         '404': {$ref: '#/components/responses/Error'}
         '409': {$ref: '#/components/responses/Error'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
   /v1/faults/pause:
     post:
       tags: [faults]
@@ -1532,7 +1829,9 @@ paths:
       responses:
         '200': {$ref: '#/components/responses/Text'}
         '400': {$ref: '#/components/responses/Error'}
-        '403': {$ref: '#/components/responses/Error'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
   /v1/faults/slow-disk:
     post:
       tags: [faults]
@@ -1550,7 +1849,9 @@ paths:
       responses:
         '200': {$ref: '#/components/responses/Text'}
         '400': {$ref: '#/components/responses/Error'}
-        '403': {$ref: '#/components/responses/Error'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
   /v1/faults/full-disk:
     post:
       tags: [faults]
@@ -1568,14 +1869,18 @@ paths:
       responses:
         '200': {$ref: '#/components/responses/Text'}
         '400': {$ref: '#/components/responses/Error'}
-        '403': {$ref: '#/components/responses/Error'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
   /v1/faults/fail-process:
     post:
       tags: [faults]
       summary: Ends the process immediately, like SIGKILL, without a response
       responses:
         '400': {$ref: '#/components/responses/Error'}
-        '403': {$ref: '#/components/responses/Error'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
   /v1/debug/{name}:
     get:
       tags: [faults]
@@ -1605,11 +1910,13 @@ paths:
                   - {$ref: '#/components/schemas/ServerList'}
                   - {$ref: '#/components/schemas/BrokenLinks'}
         '400': {$ref: '#/components/responses/Error'}
-        '403': {$ref: '#/components/responses/Error'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
         '404': {$ref: '#/components/responses/Error'}
         '410': {$ref: '#/components/responses/Error'}
         '414': {$ref: '#/components/responses/Error'}
         '415': {$ref: '#/components/responses/Error'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
         '429': {$ref: '#/components/responses/Retry'}
         '500': {$ref: '#/components/responses/Error'}
         '503': {$ref: '#/components/responses/Retry'}
@@ -1654,36 +1961,55 @@ paths:
                   description: |
                     partner_node_status_server_<address>, and on the leader
                     next_node_idx_server_<address> and match_idx_server_<address>
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
   /:
     get:
       tags: [node]
       summary: Returns a line of text, or redirects a browser to the dashboard
+      security: []
       responses:
         '200': {$ref: '#/components/responses/Text'}
         '302': {$ref: '#/components/responses/ToDashboard'}
+        '403': {$ref: '#/components/responses/Forbidden'}
   /ui:
     get:
       tags: [node]
       summary: Redirects to the dashboard
+      security: []
       responses:
         '302': {$ref: '#/components/responses/ToDashboard'}
+        '403': {$ref: '#/components/responses/Forbidden'}
   /ui/:
     get:
       tags: [node]
       summary: Returns the dashboard, a web page
+      security: []
       responses:
         '200': {$ref: '#/components/responses/DashboardFile'}
+        '403': {$ref: '#/components/responses/Forbidden'}
   /ui/{file}:
     get:
       tags: [node]
       summary: Returns a file that the dashboard uses
       parameters:
         - {name: file, in: path, required: true, schema: {type: string, enum: [style.css, app.js, icon.svg]}}
+      security: []
       responses:
         '200': {$ref: '#/components/responses/DashboardFile'}
+        '403': {$ref: '#/components/responses/Forbidden'}
         '404': {$ref: '#/components/responses/Error'}
 
 components:
+  securitySchemes:
+    AccessToken:
+      type: http
+      scheme: bearer
+      bearerFormat: trl_ and 64 hex digits
+      description: |
+        A node without --secret-file ignores the token. With --tls-client-ca, a client certificate can
+        stand for a token.
   parameters:
     ShardId:
       name: id
@@ -1765,6 +2091,10 @@ components:
     Outcome:
       description: Whether the request may have been executed
       schema: {type: string, enum: [not_executed, unknown]}
+    Authenticate: {description: The scheme of tokens, required: true, schema: {type: string, enum: [Bearer]}}
+    ValuePolicy: {description: Keeps a browser from running the value, required: true, schema: {type: string, enum: [sandbox]}}
+    NoSniff: {description: Makes a browser obey Content-Type, required: true, schema: {type: string, enum: [nosniff]}}
+    SameOrigin: {description: Keeps other pages from embedding the value, required: true, schema: {type: string, enum: [same-origin]}}
     RetryAfter: {description: Seconds to wait before a retry, required: true, schema: {type: integer}}
     Applied: {description: The applied index of the replica that served a local read, schema: {type: integer, format: int64}}
     AgeMs: {description: Milliseconds since that replica was last up to date, schema: {type: integer, format: int64}}
@@ -1821,6 +2151,9 @@ components:
         Trilith-Node: {$ref: '#/components/headers/Node'}
         Trilith-Applied: {$ref: '#/components/headers/Applied'}
         Trilith-Age-Ms: {$ref: '#/components/headers/AgeMs'}
+        Content-Security-Policy: {$ref: '#/components/headers/ValuePolicy'}
+        X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
+        Cross-Origin-Resource-Policy: {$ref: '#/components/headers/SameOrigin'}
       content:
         '*/*':
           schema: {type: string, format: binary}
@@ -1833,6 +2166,9 @@ components:
         Trilith-Node: {$ref: '#/components/headers/Node'}
         Trilith-Applied: {$ref: '#/components/headers/Applied'}
         Trilith-Age-Ms: {$ref: '#/components/headers/AgeMs'}
+        Content-Security-Policy: {$ref: '#/components/headers/ValuePolicy'}
+        X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
+        Cross-Origin-Resource-Policy: {$ref: '#/components/headers/SameOrigin'}
     RetryHeaders:
       description: The request was not executed, and can be retried
       headers:
@@ -1864,6 +2200,25 @@ components:
       headers:
         Server-Timing: {$ref: '#/components/headers/ServerTiming'}
         Trilith-Replayed: {$ref: '#/components/headers/Replayed'}
+      content:
+        application/json:
+          schema: {$ref: '#/components/schemas/Error'}
+    Unauthenticated:
+      description: The token is missing or unknown (code unauthenticated)
+      headers:
+        WWW-Authenticate: {$ref: '#/components/headers/Authenticate'}
+      content:
+        application/json:
+          schema: {$ref: '#/components/schemas/Error'}
+    Forbidden:
+      description: |
+        The token lacks a right or the node does not allow the request (code forbidden), the request came
+        without TLS (tls_required), or a web page of another origin sent it (foreign_origin)
+      content:
+        application/json:
+          schema: {$ref: '#/components/schemas/Error'}
+    UnknownHost:
+      description: The request has no token, and its Host header is not a name of the node (code unknown_host)
       content:
         application/json:
           schema: {$ref: '#/components/schemas/Error'}
@@ -2033,6 +2388,7 @@ components:
               digests: {type: string, enum: [agree, differ, diverged]}
               room: {$ref: '#/components/schemas/Room'}
               warning: {type: string, nullable: true, description: Low free space or a --view that differs from the members or a store that was set aside}
+              tokens: {type: string, description: A warning that the node may still accept removed tokens}
               can_lose: {type: integer, description: Absent until the cluster has formed}
     ToDashboard:
       description: The dashboard's address, for requests that accept text/html
@@ -2310,6 +2666,22 @@ components:
             index: {type: integer, format: int64, description: Only with the code log_damaged}
             branch: {type: string, enum: [then, else], description: The branch in which a transaction failed}
             operation: {type: integer, description: The position of the failed operation in that branch}
+    TokenName: {type: string, pattern: '^[A-Za-z0-9._:@-]{1,64}$', description: Any name except root}
+    TokenRights:
+      type: object
+      required: [name]
+      additionalProperties: false
+      description: read and write together have at most 32 prefixes, each of at most 480 bytes
+      properties:
+        name: {$ref: '#/components/schemas/TokenName'}
+        read: {type: array, items: {type: string}, description: Prefixes of the keys that the token may read}
+        write: {type: array, items: {type: string}, description: Prefixes of the keys that the token may read and write}
+        admin: {type: boolean, default: false}
+        certificate: {type: boolean, default: false, description: The token belongs to a client certificate with this name}
+    Lagging:
+      type: array
+      items: {type: string}
+      description: The addresses of the members that have not confirmed the change within two seconds
     ShardOfNode: {type: integer, nullable: true, description: Null if the node belongs to no shard}
     Stage: {type: string, enum: [birth, replay, running, draining]}
     Latency:

@@ -20,8 +20,9 @@ import tempfile
 
 import yaml
 
-from cluster import BUILD, ROOT, Cluster, wait_for
+from cluster import BUILD, ROOT, Cluster, trusting, wait_for
 from needs import need_programs
+from secured import Certificate
 
 RULES = os.path.join(ROOT, "docs", "alerts.yml")
 PAGE = os.path.join(ROOT, "docs", "operations.md")
@@ -57,6 +58,10 @@ CAUSES = {
     "TrilithLoopLags": {r"_loop_lag_seconds_bucket\{.*le=\"\+Inf\"": RISES},
     "TrilithTentativeWritesWait": {r"^trilith_tentative_writes\{": f"3x{STEPS}"},
     "TrilithTentativeWritesDropped": {r"_tentative_writes_dropped_total\{": RISES},
+    "TrilithNodeOpen": {r"^trilith_open\{": ONE},
+    "TrilithReloadFails": {r"^trilith_reload_failed\{": ONE},
+    "TrilithCertificateExpires": {r"_certificate_expiry_timestamp_seconds\{": f"{13 * 86400}x{STEPS}"},  # time begins at 0
+    "TrilithPeersRefused": {r"_peer_connections_refused_total\{reason=\"secret\"": RISES},
 }
 
 
@@ -97,9 +102,14 @@ def has_noticed(node):
         and found["trilith_can_lose"] < 0
 
 
-def measure():
-    """The series of a healthy cluster, and of the same one while it has lost its majority."""
-    with Cluster(3, ["--enable-fault-injection"]) as cluster:
+def measure(directory):
+    """The series of a healthy cluster, and of the same one while it has lost its majority. The cluster is secured and has
+    a certificate of its own, so that it has all metrics."""
+    authority = Certificate(directory, "trilith-ca")
+    own = Certificate(directory, "node", authority)
+    cluster = Cluster(3, ["--enable-fault-injection", "--tls-cert", own.file, "--tls-key", own.key_file], secured=True)
+    cluster.tls = trusting(authority.file)
+    with cluster:
         left, *others = cluster.nodes
         assert left.put("stone", "granite").status == 201
         for node in others:
@@ -177,6 +187,8 @@ def test_configuration(promtool, directory):
     with open(path, "w") as file:
         file.write(fences("yaml"))
     shutil.copy(RULES, directory)
+    with open(os.path.join(directory, "trilith.token"), "w"):        # promtool checks that the files exist
+        pass
     run(promtool, "check", "config", path)
 
 
@@ -190,11 +202,12 @@ def test_names(series):
 
 
 def main():
-    healthy, lost = measure()
-    test_names(healthy)
-    promtool, = need_programs("promtool")
+    need_programs("openssl")
     with tempfile.TemporaryDirectory(prefix="trilith-alerts-", dir=BUILD) as directory:
         directory = os.path.abspath(directory)
+        healthy, lost = measure(directory)
+        test_names(healthy)
+        promtool, = need_programs("promtool")
         test_configuration(promtool, directory)
         queries = test_queries(promtool, directory, healthy)
         alerts = test_alerts(promtool, directory, healthy, lost)

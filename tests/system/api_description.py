@@ -4,11 +4,13 @@
 Each operation of the file is asked for each of its statuses, by the table in operations() below. The status, the media
 type, the headers and all fields of every answer have to be in the file; every field, header and parameter of the file
 has to be seen at least once; every route of the server has to be in the file. STATUSES_NOT_TRIED and FIELDS_NOT_SEEN
-list what the test cannot cause, with the reason.
+list what the test cannot cause, with the reason. Each operation is also sent without a token, without TLS, and with a
+foreign Host; the file has to have exactly the denials that it gets.
 """
 # Debian's python3 and not the first one in PATH, which may lack these modules: scripts/install-packages has them.
 
 import collections
+import copy
 import fnmatch
 import json
 import os
@@ -16,6 +18,7 @@ import re
 import signal
 import sys
 import time
+import types
 import urllib.parse
 
 import jsonschema
@@ -26,12 +29,14 @@ from cluster import ROOT, Cluster, Node, free_ports, wait_for
 OPENAPI_SCHEMA = "/usr/share/openapi-specification/schemas/v3.0/schema.json"
 METHODS = ("get", "head", "put", "post", "delete")
 # Of every answer; the description says so once, for all. The others are those of HTTP.
-COMMON_HEADERS = {"cache-control", "trilith-revision", "trilith-token", "trilith-node"}
+POSITION_HEADERS = {"trilith-revision", "trilith-token", "trilith-node"}        # a denial has none of these
+COMMON_HEADERS = {"cache-control", *POSITION_HEADERS}
 HTTP_HEADERS = {"content-type", "content-length", "connection", "date", "server"}
 
 FORM = "application/x-www-form-urlencoded"
 VALUE_BYTES_MAX = 65536
-RESTORE_STEPS = "post /v1/restore/begin, post /v1/restore/rows, post /v1/restore/seal, post /v1/restore/end"
+RESTORE_STEPS = ", ".join(f"post /v1/restore/{step}" for step in ("begin", "rows", "seal", "token", "end"))
+TOKEN_CHANGES = "post /v1/tokens, delete /v1/tokens/{name}"
 # (status, reason, operations)
 STATUSES_NOT_TRIED = (
     ("404", "the node would have to be a member of a sharded cluster, and of no shard", "get /kvs/get_partition_id"),
@@ -41,7 +46,8 @@ STATUSES_NOT_TRIED = (
      "put /key-value-store-view, delete /key-value-store-view, "
      "put /key-value-store-shard/reshard, get /v1/log, get /v1/log/verify, get /v1/debug/{name}, "
      "post /v1/cluster/leader, post /v1/cluster/members, delete /v1/cluster/members/{address}, "
-     "post /v1/cluster/reshard, post /v1/cluster/upgrade, get /v1/snapshots/{id}/{number}, " + RESTORE_STEPS),
+     "post /v1/cluster/reshard, post /v1/cluster/upgrade, get /v1/snapshots/{id}/{number}, "
+     f"{RESTORE_STEPS}, {TOKEN_CHANGES}"),
     ("202", "tablets would have to move between several nodes", "post /v1/cluster/reshard"),
     ("500", "the log on the disk would have to be damaged", "get /v1/log, get /v1/debug/{name}"),
     ("503", "the node would have to lose its quorum, for which this request waits up to its deadline",
@@ -49,7 +55,8 @@ STATUSES_NOT_TRIED = (
     ("200", "a sharded cluster would need a node to spare", "put /key-value-store-shard/add-member/{id}"),
     ("504", "the leader would have to be lost between two steps of the request",
      "post /v1/cluster/leader, post /v1/cluster/members, delete /v1/cluster/members/{address}, "
-     "post /v1/cluster/reshard, post /v1/cluster/upgrade, " + RESTORE_STEPS),
+     f"post /v1/cluster/reshard, post /v1/cluster/upgrade, {RESTORE_STEPS}, {TOKEN_CHANGES}"),
+    ("503", "the request would have to arrive while the node reads the tokens after a start", "get /v1/tokens"),
     ("409", "a member would have to run an older version", "post /v1/cluster/upgrade"),
     ("507", "an older version would have to form the cluster", "post /v1/cluster/upgrade"),
     ("503", "the cut would have to take longer than the request timeout", "get /v1/snapshots/{id}/{number}"),
@@ -84,7 +91,7 @@ def ask(status, path, body=None, at=None, **headers):
     return Request(str(status), path, body, {name.replace("_", "-"): value for name, value in headers.items()}, at)
 
 
-def operations(cluster):
+def operations(cluster, secured, isolated):
     """Operation -> its requests, which are sent in this order; a function among them is called, and may
     return a request."""
     one, joining, newborn, small, full, slow, empty, sharded, _ = cluster.nodes
@@ -177,14 +184,16 @@ def operations(cluster):
         **key_value_store(unable, one, newborn, small),
         "get /livez": [ask(200, "/livez"), ask(200, "/livez", at=newborn)],
         "get /readyz": [ask(200, "/readyz"), ask(200, "/readyz?verbose="), ask(503, "/readyz", at=newborn),
-                        ask(503, "/readyz?verbose=", at=newborn)],
+                        ask(503, "/readyz?verbose=", at=newborn), lambda: wait_unconfirmed(isolated),
+                        ask(503, "/readyz?verbose=", at=isolated)],
         "get /metrics": [ask(200, "/metrics"), ask(200, "/metrics", at=newborn)],
         **kvs(unable, joining, newborn, small, full),  # adds the node
         **maintenance(newborn, full),
         **snapshots(one, newborn),
         **restore(empty, newborn),
+        **tokens(secured, isolated),
         "get /v1/cluster": [ask(200, "/v1/cluster", at=node) for node in cluster.nodes],
-        "get /v1/status": [ask(200, "/v1/status", at=node) for node in cluster.nodes],
+        "get /v1/status": [ask(200, "/v1/status", at=node) for node in (*cluster.nodes, secured)],
         "get /admin/status": [ask(200, "/admin/status", at=node) for node in cluster.nodes],
         "get /v1/log": [
             ask(200, "/v1/log"), ask(200, "/v1/log?group=0&from=1&limit=1000"), ask(400, "/v1/log?limit=0"),
@@ -354,12 +363,10 @@ def restore(empty, newborn):
         "2a000000000000000300000000000000 0000000000000000ee541c118a8a5442 00000000000000000000000000000000"
         "00000000000000007aeba6cfb4dbadc7") + b"text/plaincat"
 
-    def set_full(is_full):
-        assert empty.request("POST", "/v1/faults/full-disk", json.dumps({"on": is_full})).status == 200
+    token, token_row = "/v1/restore/token?name=shop", bytes([1, 0, 0, *range(32)])       # without rights
 
     def unable(path, body=None):
-        return [ask(503, path, body, newborn),
-                lambda: set_full(True), ask(507, path, body, empty), lambda: set_full(False)]
+        return [ask(503, path, body, newborn), *on_full_disk(ask(507, path, body, empty))]
 
     def right_seal():
         group = empty.request("GET", "/v1/status").json()["groups"][1]
@@ -372,7 +379,32 @@ def restore(empty, newborn):
             ask(400, rows, item[:-1]), ask(409, rows, item), *unable(rows, item), ask(200, rows, item, empty)],
         "post /v1/restore/seal": [
             ask(400, seal, {}), ask(409, seal, wrong_sums, empty), *unable(seal, wrong_sums), right_seal],
+        "post /v1/restore/token": [
+            ask(400, token, token_row[:-1]), ask(409, token, token_row), *unable(token, token_row),
+            ask(200, token, token_row, empty)],
         "post /v1/restore/end": [ask(400, end, []), ask(409, end), *unable(end), ask(200, end, at=empty)],
+    }
+
+
+def on_full_disk(request):
+    def set_full(is_full):
+        assert request.node.request("POST", "/v1/faults/full-disk", json.dumps({"on": is_full})).status == 200
+
+    return [lambda: set_full(True), request, lambda: set_full(False)]
+
+
+def tokens(secured, isolated):
+    path = "/v1/tokens"
+    shop = {"name": "shop", "read": ["prices/"], "write": ["shop/"], "admin": False, "certificate": False}
+    return {
+        "post /v1/tokens": [
+            ask(201, path, shop, secured), ask(201, path, {"name": "billing", "certificate": True}, secured),
+            ask(400, path, {"name": "root"}, secured), ask(409, path, shop, secured), ask(503, path, shop, isolated),
+            *on_full_disk(ask(507, path, {"name": "late"}, secured))],
+        "get /v1/tokens": [ask(200, path, at=secured), ask(400, path + "?limit=1", at=secured), ask(403, path)],
+        "delete /v1/tokens/{name}": [
+            ask(200, path + "/shop", at=secured), ask(400, path + "/root", at=secured),
+            ask(404, path + "/shop", at=secured), ask(503, path + "/shop", at=isolated)],
     }
 
 
@@ -576,7 +608,9 @@ class Description:
 
     def check_answer(self, response, answer):
         headers = {name.lower(): header for name, header in response.get("headers", {}).items()}
-        required = COMMON_HEADERS | {name for name, header in headers.items() if header.get("required")}
+        is_hidden = answer.status in (401, 403, 421) and "Trilith-Node" not in answer.headers
+        required = COMMON_HEADERS - POSITION_HEADERS if is_hidden else set(COMMON_HEADERS)
+        required |= {name for name, header in headers.items() if header.get("required")}
         for name in required - {name.lower() for name in answer.headers}:
             yield f"the answer has no header {name}"
         for name, value in answer.headers.items():
@@ -640,6 +674,34 @@ def try_operation(description, name, request, node):
     return status
 
 
+def first_request(requests):
+    return next(request for request in requests if not callable(request))
+
+
+def as_client(node, tls):
+    """Returns the node as a client without a token reaches it."""
+    client = copy.copy(node)
+    client.cluster = types.SimpleNamespace(tls=tls, headers={})
+    return client
+
+
+def add_denials(description, table, open_node, secured):
+    """Adds the requests that have to be denied. An operation that the file declares free of tokens has to work without."""
+    anonymous, plain = as_client(secured, secured.cluster.tls), as_client(secured, None)
+    for name, requests in table.items():
+        method, template = name.split()
+        path = "/readyz?verbose=" if template == "/readyz" else first_request(requests).path
+        is_free = description.operations.get(name, {}).get("security") == []
+        if is_free and anonymous.request(method.upper(), path).status >= 400:
+            description.problems.append(f"{name}: it needs a token, but the file says that it does not")
+        denials = [] if is_free else [ask(401, path, at=anonymous)]
+        if template != "/livez":
+            denials.append(ask(403, path, at=plain))
+        if not is_free and not template.startswith(("/readyz", "/metrics", "/v1/tokens")):
+            denials.append(ask(421, path, at=open_node, Host="hostile.example"))
+        table[name] = [*requests, *denials]
+
+
 def check_operations(description, table, node):
     """Sends all requests, and finds operations and statuses without any."""
     tried = set()
@@ -663,7 +725,7 @@ def check_operations(description, table, node):
 
 def check_methods(description, table, node):
     """Each path has the methods that the server allows. HEAD may be left out: the description has it once for all."""
-    paths = {name.split()[1]: next(r.path for r in requests if not callable(r)) for name, requests in table.items()}
+    paths = {name.split()[1]: first_request(requests).path for name, requests in table.items()}
     for template, path in paths.items():
         methods = {name.split()[0] for name in description.operations if name.split()[1] == template}
         answer = node.request("PATCH", path)
@@ -743,6 +805,17 @@ def wait_serving(node):
     wait_for(is_serving, 20, f"{node.address} to answer", node)
 
 
+def isolate(cluster):
+    """Restarts the first node without the others, so that it cannot confirm its tokens."""
+    for node in cluster.nodes:
+        node.kill()
+    return cluster.nodes[0].start(["--request-timeout", "200ms"])
+
+
+def wait_unconfirmed(node):
+    wait_for(lambda: "tokens_unconfirmed" in node.log_text(), 20, "the node to use the tokens that it has", node)
+
+
 def start_anew(node):
     node.kill()
     node.empty()
@@ -763,9 +836,12 @@ def main():
     began = time.monotonic()
     description = Description(os.path.join(ROOT, "docs", "api_description.yml"))
     if not description.problems:
-        with Nodes(9, options=["--max-value-size", str(VALUE_BYTES_MAX)], start=False) as cluster:
-            table = operations(cluster)
-            check_methods(description, table, cluster.nodes[2])
+        with Cluster(2, secured=True) as pair, Cluster(1, ["--enable-fault-injection"], secured=True) as single, \
+                Nodes(9, options=["--max-value-size", str(VALUE_BYTES_MAX)], start=False) as cluster:
+            [secured] = single.nodes
+            table = operations(cluster, secured, isolate(pair))
+            add_denials(description, table, cluster.nodes[0], secured)
+            check_methods(description, table, secured)
             check_operations(description, table, cluster.nodes[0])
         check_routes(description)
         check_parts(description)

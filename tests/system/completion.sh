@@ -55,6 +55,17 @@ expect 'trilithd --allow-any-fs --peer' '--peer-listen'
 expect 'trilithd --log-format ' 'text json'
 expect 'trilithd --list-format ' 'array string'
 expect 'trilithd --log-format = j' 'json'
+expect 'trilithd --tls-c' '--tls-cert --tls-client-ca'
+expect 'trilithd --allow-plain-http --sec' '--secret-file'
+expect 'trilithd --alias ' ''
+
+# Bash suggests the names of files for each option that takes one.
+for option in $("$build_dir/trilithd" --help | sed -n 's/^ *\(--[a-z-]*\)=\(FILE\|DIR\).*/\1/p'); do
+    if [[ $(compopt() { echo "$*"; }; expect "trilithd $option " '') != '-o default' ]]; then
+        echo "trilithd $option: no names of files"
+        failures=$((failures + 1))
+    fi
+done
 
 # Options are suggested with the verbs that take them, and with no others.
 takes()
