@@ -20,6 +20,7 @@ EXTRA_DIST = README.md LICENSE docs/guarantees.md docs/operations.md docs/correc
     scripts/quickstart scripts/test .dockerignore compose.yml Dockerfile docker/shards/compose.yml \
     docker/partition/compose.yml docker/partition/groups.sh docker/partition/lab.sh \
     docker/partition/partition.sh docker/partition/reconnect.sh docker/partition/start-node
+EXTRA_DIST += docker/secure/compose.yml
 EXTRA_DIST += docs/README.md scripts/check-fresh tests/planted tests/unit/no_criterion.sh
 CLEANFILES =
 

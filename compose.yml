@@ -1,4 +1,7 @@
-# Three nodes, at http://127.0.0.1:8080, :8081 and :8082: docker compose up --build -d
+# Three open nodes for trying things, at http://127.0.0.1:8080, :8081 and :8082:
+# docker compose up --build -d
+#
+# For real data, use docker/secure/compose.yml.
 
 x-node: &node
   image: trilith
@@ -14,21 +17,21 @@ services:
     container_name: node1
     hostname: node1
     environment: {<<: *environment, TRILITH_ADDRESS: "node1:8080"}
-    ports: ["8080:8080"]
+    ports: ["127.0.0.1:8080:8080"]
     volumes: ["node1:/var/lib/trilith"]
   node2:
     <<: *node
     container_name: node2
     hostname: node2
     environment: {<<: *environment, TRILITH_ADDRESS: "node2:8080"}
-    ports: ["8081:8080"]
+    ports: ["127.0.0.1:8081:8080"]
     volumes: ["node2:/var/lib/trilith"]
   node3:
     <<: *node
     container_name: node3
     hostname: node3
     environment: {<<: *environment, TRILITH_ADDRESS: "node3:8080"}
-    ports: ["8082:8080"]
+    ports: ["127.0.0.1:8082:8080"]
     volumes: ["node3:/var/lib/trilith"]
 
 volumes:

@@ -17,7 +17,7 @@ services:
     container_name: node1
     hostname: node1
     environment: {<<: *environment, TRILITH_ADDRESS: "node1:8080"}
-    ports: ["8080:8080"]
+    ports: ["127.0.0.1:8080:8080"]
     volumes: ["node1:/var/lib/trilith"]
     networks: {lab: {ipv4_address: "${LAB_NETWORK:-172.30.84}.11"}}
   node2:
@@ -25,7 +25,7 @@ services:
     container_name: node2
     hostname: node2
     environment: {<<: *environment, TRILITH_ADDRESS: "node2:8080"}
-    ports: ["8081:8080"]
+    ports: ["127.0.0.1:8081:8080"]
     volumes: ["node2:/var/lib/trilith"]
     networks: {lab: {ipv4_address: "${LAB_NETWORK:-172.30.84}.12"}}
   node3:
@@ -33,7 +33,7 @@ services:
     container_name: node3
     hostname: node3
     environment: {<<: *environment, TRILITH_ADDRESS: "node3:8080"}
-    ports: ["8082:8080"]
+    ports: ["127.0.0.1:8082:8080"]
     volumes: ["node3:/var/lib/trilith"]
     networks: {lab: {ipv4_address: "${LAB_NETWORK:-172.30.84}.13"}}
   node4:
@@ -41,7 +41,7 @@ services:
     container_name: node4
     hostname: node4
     environment: {<<: *environment, TRILITH_ADDRESS: "node4:8080"}
-    ports: ["8083:8080"]
+    ports: ["127.0.0.1:8083:8080"]
     volumes: ["node4:/var/lib/trilith"]
     networks: {lab: {ipv4_address: "${LAB_NETWORK:-172.30.84}.14"}}
   node5:
@@ -49,7 +49,7 @@ services:
     container_name: node5
     hostname: node5
     environment: {<<: *environment, TRILITH_ADDRESS: "node5:8080"}
-    ports: ["8084:8080"]
+    ports: ["127.0.0.1:8084:8080"]
     volumes: ["node5:/var/lib/trilith"]
     networks: {lab: {ipv4_address: "${LAB_NETWORK:-172.30.84}.15"}}
 

@@ -11,10 +11,14 @@ import contextlib
 import http.client
 import json
 import os
+import re
+import secrets
+import shutil
 import subprocess
+import tempfile
 import types
 
-from cluster import Node, wait_for
+from cluster import Node, base_directory, trusting, wait_for
 from needs import skip
 
 ROOT = os.path.abspath(os.environ.get("srcdir", "."))
@@ -40,9 +44,9 @@ def script(name, *args):
     return r.stdout.splitlines()
 
 
-def published(count):
+def published(count, tls=None, headers=None):
     """Returns nodes that are reached through the published ports."""
-    return [Node(types.SimpleNamespace(dir="", tls=None, headers={}), 8080 + i) for i in range(count)]
+    return [Node(types.SimpleNamespace(dir="", tls=tls, headers=headers or {}), 8080 + i) for i in range(count)]
 
 
 def wait_ready(nodes):
@@ -52,6 +56,11 @@ def wait_ready(nodes):
 
 def wait_healthy(name):
     wait_for(lambda: docker("inspect", "-f", "{{.State.Health.Status}}", name).strip() == "healthy", 60, "the health check")
+
+
+def assert_names_are_free():
+    taken = [n for n in docker("ps", "-a", "--format", "{{.Names}}").split() if n.startswith("node")]
+    assert not taken, f"containers of another cluster: {taken}"
 
 
 class Containers:
@@ -71,8 +80,7 @@ class Containers:
         wait_ready(self.nodes)
 
     def __enter__(self):
-        taken = [n for n in docker("ps", "-a", "--format", "{{.Names}}").split() if n.startswith("node")]
-        assert not taken, f"containers of another cluster: {taken}"
+        assert_names_are_free()
         try:
             self.up()
         except BaseException:
@@ -110,6 +118,7 @@ def three_nodes(build):
         a, b, _ = c.nodes
         assert [n.status()["self"] for n in c.nodes] == ["node1:8080", "node2:8080", "node3:8080"]
         assert a.put("stone", "granite").status == 201
+        assert docker("port", "node1").split() == ["8080/tcp", "->", "127.0.0.1:8080"]
         c.run("stop", "node2")
         assert docker("inspect", "-f", "{{.State.ExitCode}}", "node2").strip() == "0", "SIGTERM"
         wait_status(a, "node2 to be missed", **{"partner_node_status_server_node2:8080": 0})
@@ -122,6 +131,52 @@ def three_nodes(build):
         c.run("down")
         c.up()
         assert b.get("stone").body == b"slate", "the volumes stay"
+
+
+def replace_secret(keys, nodes):
+    """The running nodes notice a file that is renamed into place."""
+    with open(os.path.join(keys, "secret")) as old, open(os.path.join(keys, "secret.new"), "w") as new:
+        new.write(f"{old.read()}{secrets.token_hex(32)}\n")
+    os.chmod(new.name, 0o644)
+    os.rename(new.name, old.name)
+    for node in nodes:
+        wait_for(lambda node=node: len(node.request("GET", "/v1/status").json()["security"]["secrets"]) == 2, 20,
+                 "the second secret")
+
+
+def check_secured(private):
+    assert os.stat(private).st_mode & 0o077 == 0, "other users of the host can read the secret"
+    assert docker("exec", "node1", "id", "-u").strip() == "999"
+    with open(os.path.join(private, "shop.header")) as file:
+        name, value = file.read().strip().split(": ")
+    tls = trusting(os.path.join(private, "keys", "ca.pem"))
+    nodes = published(3, tls, {name: value})
+    for i, node in enumerate(nodes):
+        wait_healthy(f"node{i + 1}")
+        assert node.get("shop/stone").body == b"granite"
+    assert published(1, tls)[0].get("shop/stone").status == 401
+    assert published(1)[0].get("shop/stone").json()["error"]["code"] == "tls_required"
+    replace_secret(os.path.join(private, "keys"), nodes)
+    assert "node3:8080" in docker("exec", "node1", "trilith", "status")
+
+
+def secured(_):
+    """Runs the commands of docs/operations.md beside a copy of the compose file, so that a user's secret is not touched."""
+    with open(os.path.join(ROOT, "docs", "operations.md")) as file:
+        section = re.search(r"^## Containers\n(.*?)^#", file.read(), re.DOTALL | re.MULTILINE)[1]
+    commands = "".join(re.findall(r"^```sh\n(.*?)^```", section, re.DOTALL | re.MULTILINE))
+    assert_names_are_free()
+    with tempfile.TemporaryDirectory(prefix="trilith-system-", dir=base_directory()) as directory:
+        place = os.path.join(directory, "docker", "secure")
+        os.makedirs(place)
+        compose = ["compose", "-f", shutil.copy(os.path.join(ROOT, "docker", "secure", "compose.yml"), place), "-p", PROJECT]
+        try:
+            done = subprocess.run(["bash", "-ec", commands], cwd=directory, capture_output=True, text=True, timeout=600,
+                                  env={**os.environ, "COMPOSE_PROJECT_NAME": PROJECT})
+            assert done.returncode == 0, (done.stdout, done.stderr, run("docker", *compose, "logs", "--tail", "20").stdout)
+            check_secured(os.path.join(place, "private"))
+        finally:
+            docker(*compose, "down", "-v")
 
 
 def partitions(build):
@@ -177,8 +232,8 @@ def scripted(count, port, *variables):
     try:
         for i, address in enumerate(addresses):
             settings = [f"SOCKET_ADDRESS={address}", f"VIEW={','.join(addresses)}", *variables]
-            names.append(docker("run", "-d", "-p", f"{8080 + i}:{port}", "--net", PROJECT, "--ip", address.split(":")[0],
-                                *(f"--env={setting}" for setting in settings), "trilith").strip())
+            names.append(docker("run", "-d", "-p", f"127.0.0.1:{8080 + i}:{port}", "--net", PROJECT,
+                                "--ip", address.split(":")[0], *(f"--env={setting}" for setting in settings), "trilith").strip())
         nodes = published(count)
         for node in nodes:
             wait_for(lambda node=node: status(node), 60, f"port {node.port} to respond")
@@ -232,7 +287,7 @@ def main():
         has_engine = False
     if not has_engine:
         skip("there is no Docker engine with Compose")
-    for part in (scripts_with_shards, scripts_with_a_disconnected_node, three_nodes, shards, partitions):
+    for part in (scripts_with_shards, scripts_with_a_disconnected_node, three_nodes, secured, shards, partitions):
         part(build)
         print(f"ok {part.__name__}", flush=True)
 

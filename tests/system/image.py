@@ -2,10 +2,11 @@
 """Checks without a Docker engine that the image can be built.
 
 The test copies the files that .dockerignore admits to an empty directory, checks the sources of each COPY instruction, and
-runs the Dockerfile's build command there. It also runs the health check against a node, with proxy variables set.
-containers.py tests the image itself.
+runs the Dockerfile's build command there. It also runs the health check against a secured node, with proxy
+variables set, and checks the ports and mounts of the compose files. containers.py tests the image itself.
 """
 
+import glob
 import os
 import re
 import shutil
@@ -16,7 +17,7 @@ import yaml
 
 from cluster import ROOT, Cluster, base_directory
 
-COMPOSE_FILES = ("compose.yml", "docker/partition/compose.yml", "docker/shards/compose.yml")
+COMPOSE_FILES = ("compose.yml", "docker/partition/compose.yml", "docker/secure/compose.yml", "docker/shards/compose.yml")
 
 
 def read(name):
@@ -75,7 +76,7 @@ def the_health_check_ignores_proxies():
         return subprocess.run(["sh", "-c", command], env={**proxies, variable: f"name:{node.port}"},
                               capture_output=True).returncode
 
-    with Cluster(1) as cluster:
+    with Cluster(1, secured=True) as cluster:
         [node] = cluster.nodes
         for variable in ("TRILITH_ADDRESS", "SOCKET_ADDRESS", "ip_port"):
             assert check(variable, node) == 0, variable
@@ -93,12 +94,32 @@ def the_compose_files_name_the_image():
             assert "TRILITH_ADDRESS" in service["environment"], (name, service)
 
 
+def ports_are_published_on_loopback():
+    assert set(glob.glob("docker/*/compose.yml", root_dir=ROOT)) < set(COMPOSE_FILES)
+    ports = [port for name in COMPOSE_FILES for service in yaml.safe_load(read(name))["services"].values()
+             for port in service["ports"]]
+    for page in ("README.md", *glob.glob("docs/*.md", root_dir=ROOT)):
+        for command in re.findall(r"docker run .*", read(page).replace("\\\n", " ")):
+            ports += re.findall(r" (?:-p|--publish)[ =](\S+)", command)
+    assert all(port.startswith("127.0.0.1:") for port in ports), ports
+
+
+def the_directory_of_the_secret_is_mounted():
+    """A mounted file would keep its old content after a rename."""
+    for service in yaml.safe_load(read("docker/secure/compose.yml"))["services"].values():
+        [mount] = [volume for volume in service["volumes"] if isinstance(volume, dict)]
+        assert mount["target"] == os.path.dirname(service["environment"]["TRILITH_SECRET_FILE"]), service
+        assert mount["read_only"], service
+
+
 def main():
     with tempfile.TemporaryDirectory(prefix="trilith-system-", dir=base_directory()) as directory:
         the_context_builds(directory)
     assert re.fullmatch(r"\d+:\d+", instructions("USER")[-1]) and instructions("EXPOSE")
     the_health_check_ignores_proxies()
     the_compose_files_name_the_image()
+    ports_are_published_on_loopback()
+    the_directory_of_the_secret_is_mounted()
     print("image: the files that .dockerignore admits build, and the health check works")
 
 
