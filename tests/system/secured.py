@@ -183,14 +183,16 @@ def openssl(*words):
 class Certificate:
     """A key and its certificate in files. Without an issuer it is a CA. With negative days it has expired."""
 
-    def __init__(self, directory, name, issuer=None, subject=None, days=30, usage="serverAuth,clientAuth"):
+    def __init__(self, directory, name, issuer=None, subject=None, days=30, usage="serverAuth,clientAuth",
+                 hosts=("127.0.0.1",)):
         self.file, self.key_file = (os.path.join(directory, name + ending) for ending in (".pem", ".key"))
         request = ["req", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-keyout", self.key_file,
                    "-subj", subject or f"/CN={name}", "-out", self.file]
         if issuer is None:
             openssl(*request, "-x509", "-days", str(days))
             return
-        openssl(*request, "-addext", "subjectAltName=IP:127.0.0.1", "-addext", f"extendedKeyUsage={usage}")
+        names = ",".join(f"IP:{host}" for host in hosts)
+        openssl(*request, "-addext", f"subjectAltName={names}", "-addext", f"extendedKeyUsage={usage}")
         openssl("x509", "-req", "-in", self.file, "-CA", issuer.file, "-CAkey", issuer.key_file, "-days", str(days),
                 "-copy_extensions", "copy", "-out", self.file)
 
