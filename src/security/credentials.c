@@ -283,20 +283,18 @@ static bool issue_certificate(SSL_CTX *context, const struct credentials_options
 /* Returns NULL, or why a certificate of the chain is not valid now. */
 static const char *check_dates(const STACK_OF(X509) * chain, int64_t *out_expiry_s)
 {
+    const char *reason = NULL;
     *out_expiry_s = INT64_MAX;
     for (int i = 0; i < sk_X509_num(chain); i++) {
         const X509 *certificate = sk_X509_value(chain, i);
-        struct tm end;
-        if (X509_cmp_current_time(X509_get0_notBefore(certificate)) >= 0) {
-            return "a certificate is not valid yet";
-        }
-        if (X509_cmp_current_time(X509_get0_notAfter(certificate)) <= 0 ||
-            ASN1_TIME_to_tm(X509_get0_notAfter(certificate), &end) != 1) {
-            return "a certificate has expired";
-        }
+        struct tm end = {.tm_year = 70, .tm_mday = 1}; /* an unreadable date counts as past */
+        (void)ASN1_TIME_to_tm(X509_get0_notAfter(certificate), &end);
         *out_expiry_s = TL_MIN(*out_expiry_s, (int64_t)timegm(&end));
+        if (X509_cmp_current_time(X509_get0_notBefore(certificate)) >= 0) {
+            reason = "a certificate is not valid yet";
+        }
     }
-    return NULL;
+    return *out_expiry_s <= time(NULL) ? "a certificate has expired" : reason;
 }
 
 static EVP_PKEY *parse_key(const char *pem)
@@ -309,8 +307,11 @@ static EVP_PKEY *parse_key(const char *pem)
     return key;
 }
 
-static enum tl_err use_certificate(SSL_CTX *context, const struct file *files,
-                                   int64_t *out_expiry_s, struct tl_fault *out_fault)
+/* A certificate that is in use is accepted again even if it has expired meanwhile. Otherwise it
+ * would block every other change, such as the removal of a stolen secret. */
+static enum tl_err use_certificate(SSL_CTX *context, const SSL_CTX *present,
+                                   const struct file *files, int64_t *out_expiry_s,
+                                   struct tl_fault *out_fault)
 {
     const struct file *chain_file = &files[FILE_CERTIFICATE];
     STACK_OF(X509) *chain = tls_parse_certificates(chain_file->text);
@@ -319,7 +320,8 @@ static enum tl_err use_certificate(SSL_CTX *context, const struct file *files,
     X509 *leaf = sk_X509_shift(chain);
     EVP_PKEY *key = parse_key(files[FILE_KEY].text);
     enum tl_err err = TL_OK;
-    if (wrong_date != NULL) {
+    bool is_in_use = present != NULL && X509_cmp(leaf, SSL_CTX_get0_certificate(present)) == 0;
+    if (wrong_date != NULL && !is_in_use) {
         err = refuse(chain_file, wrong_date, out_fault);
     } else if (key == NULL) {
         err = refuse(&files[FILE_KEY], "the file must have an unencrypted PEM key", out_fault);
@@ -334,10 +336,11 @@ static enum tl_err use_certificate(SSL_CTX *context, const struct file *files,
     return err;
 }
 
-static enum tl_err configure_clients(SSL_CTX *context, const struct credentials_options *options,
+static enum tl_err configure_clients(SSL_CTX *context, const struct credentials *credentials,
                                      const struct file *files, struct credentials_status *status,
                                      struct tl_fault *out_fault)
 {
+    const struct credentials_options *options = &credentials->options;
     /* An idle connection keeps no buffers, and the node sends only its own chain. */
     (void)SSL_CTX_set_mode(context, SSL_MODE_RELEASE_BUFFERS | SSL_MODE_NO_AUTO_CHAIN);
     SSL_CTX_set_alpn_select_cb(context, choose_protocol, NULL);
@@ -350,7 +353,7 @@ static enum tl_err configure_clients(SSL_CTX *context, const struct credentials_
         SSL_CTX_set_cert_verify_callback(context, accept_any_chain, NULL);
     }
     if (options->certificate_file != NULL) {
-        return use_certificate(context, files, &status->expiry_s, out_fault);
+        return use_certificate(context, credentials->clients, files, &status->expiry_s, out_fault);
     }
     if (issue_certificate(context, options, &status->secrets.all[0])) return TL_OK;
     return refuse(&files[FILE_SECRET], "OpenSSL cannot sign a certificate", out_fault);
@@ -369,7 +372,7 @@ static enum tl_err use_files(struct credentials *credentials, const struct file 
         err = refuse(secret, message, out_fault);
     } else if (status.secrets.count > 0 || options->certificate_file != NULL) {
         clients = tls_context_create(TLS1_2_VERSION);
-        err = configure_clients(clients, options, files, &status, out_fault);
+        err = configure_clients(clients, credentials, files, &status, out_fault);
     }
     if (err == TL_OK) {
         SSL_CTX_free(credentials->clients); /* sessions have their own references */

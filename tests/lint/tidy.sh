@@ -65,8 +65,8 @@ errors=$(
             name = $2; gsub(/[<>"]/, "", name); where = FILENAME ":" FNR ": "
             if (name in confined && !listed(confined[name], module))
                 print where name " is confined to: " confined[name]
-            if (name ~ /^openssl\// && !listed("security trilith", module))
-                print where "OpenSSL is confined to: security trilith"
+            if (name ~ /^openssl\// && !listed("security client trilith", module))
+                print where "OpenSSL is confined to: security client trilith"
             if (name == "h2o.h" && FILENAME !~ /^src\/http\/(protocol\/|server\.c)/)
                 print where "h2o.h is confined to src/http/protocol and src/http/server.c"
             if (path[1] == "src" && index(impure, " " name " ") && index(pure, " " module " "))

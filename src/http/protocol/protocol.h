@@ -119,8 +119,9 @@ bool http_reserve_memory(struct http_server *server, size_t bytes, size_t bytes_
 
 /* ---- tls.c ---- */
 
-/* Starts TLS on a connection whose first byte asks for it. Returns false if the node has no TLS. */
-bool http_tls_begin(struct connection *connection);
+/* Starts TLS on a connection whose first byte asks for it. If the node has no TLS, the connection
+ * stays plain, and h2o responds with 400. */
+void http_tls_begin(struct connection *connection);
 /* Appends the plaintext of bytes from the socket to h2o's buffer, and returns its size. Returns 0
  * during the handshake, and if the connection was closed. */
 size_t http_tls_receive(struct connection *connection, struct bytes arrived);

@@ -81,10 +81,7 @@ static void on_input(uv_stream_t *stream, ssize_t count, const uv_buf_t *buffer)
     }
     if (count == 0) return;
     struct bytes arrived = bytes_make(buffer->base, (size_t)count);
-    if (!connection->has_received && arrived.data[0] == TLS_FIRST_BYTE &&
-        !http_tls_begin(connection)) {
-        connection->failure = failure_of_refusal(REFUSAL_NO_TLS);
-    }
+    if (!connection->has_received && arrived.data[0] == TLS_FIRST_BYTE) http_tls_begin(connection);
     connection->has_received = true;
     if (connection->tls != NULL) {
         pass_plaintext(connection, http_tls_receive(connection, arrived));

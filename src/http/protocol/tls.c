@@ -25,7 +25,7 @@ static void on_handshake_timeout(h2o_timeout_entry_t *entry)
     fail_handshake(TL_CONTAINER_OF(entry, struct connection, handshake_timeout), HANDSHAKE_TIMEOUT);
 }
 
-bool http_tls_begin(struct connection *connection)
+void http_tls_begin(struct connection *connection)
 {
     struct http_server *server = connection->server;
     struct http1 *http1 = server->http1;
@@ -33,7 +33,7 @@ bool http_tls_begin(struct connection *connection)
     connection->tls = credentials != NULL ? credentials_accept_client(credentials) : NULL;
     if (connection->tls == NULL) {
         server->counters.handshakes[HANDSHAKE_FAILED]++;
-        return false;
+        return;
     }
     if (http1->handshakes.count == HTTP_HANDSHAKES_MAX) {
         struct admission_entry *victim = admission_choose_victim(&http1->handshakes);
@@ -42,7 +42,6 @@ bool http_tls_begin(struct connection *connection)
     admission_add(&http1->handshakes, &connection->handshake, &connection->tcp);
     connection->handshake_timeout = (h2o_timeout_entry_t){.cb = on_handshake_timeout};
     h2o_timeout_link(server->loop, &http1->handshake_timeout, &connection->handshake_timeout);
-    return true;
 }
 
 /* Returns whether the handshake is complete. May close the connection. */

@@ -20,7 +20,6 @@ struct failure {
 /* Requests that the HTTP layer refuses without the node. X(name, status, code, message) */
 #define REFUSAL_LIST(X)                                                                            \
     X(REFUSAL_ROUTE, 404, "no_route", "no resource has this path")                                 \
-    X(REFUSAL_NO_TLS, 400, "bad_request", "this node has no TLS; use http://")                     \
     X(REFUSAL_TLS_REQUIRED, 403, "tls_required",                                                   \
       "this node accepts requests only over TLS; use https://")                                    \
     X(REFUSAL_NO_TOKEN, 401, "unauthenticated",                                                    \

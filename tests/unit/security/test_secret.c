@@ -1,8 +1,11 @@
 /* secret: the syntax of the secret file, the derived keys, and reloading. */
 
 #include <criterion/criterion.h>
+#include <openssl/pem.h>
 #include <stdio.h>
+#include <time.h>
 
+#include "src/security/authority.h"
 #include "tests/lib/key_files.h"
 
 static struct secrets secrets;
@@ -87,5 +90,48 @@ Test(secret, a_failed_reload_changes_nothing)
     cr_assert_eq(key_files_change(&files, SECRET_B), TL_OK);
     cr_assert_eq(status->generation, 3);
     cr_assert_not(credentials_is_root(files.credentials, bytes_of(SECRET_A_ROOT)));
+    key_files_close(&files);
+}
+
+/* This definition replaces that of the C library, so that a test can let certificates expire. */
+static time_t time_offset_s;
+time_t time(time_t *out_now)
+{
+    struct timespec now;
+    (void)clock_gettime(CLOCK_REALTIME, &now);
+    if (out_now != NULL) *out_now = now.tv_sec + time_offset_s;
+    return now.tv_sec + time_offset_s;
+}
+
+/* Writes a new certificate and its key into one file. */
+static void write_certificate(const char *path)
+{
+    const char *host = KEY_FILES_HOST;
+    EVP_PKEY *key;
+    X509 *certificate;
+    cr_assert(parse(SECRET_B) && authority_issue(&secrets.all[0], &host, 1, &key, &certificate));
+    FILE *file = fopen(path, "w");
+    cr_assert(file != NULL && PEM_write_X509(file, certificate) == 1);
+    cr_assert(PEM_write_PrivateKey(file, key, NULL, NULL, 0, NULL, NULL) == 1 && fclose(file) == 0);
+    X509_free(certificate);
+    EVP_PKEY_free(key);
+}
+
+Test(secret, an_expired_certificate_does_not_block_a_new_secret)
+{
+    struct key_files files;
+    char path[sizeof files.path];
+    key_files_open(&files, SECRET_A);
+    (void)snprintf(path, sizeof path, "%s/tls", files.dir);
+    write_certificate(path);
+    credentials_close(files.credentials);
+    const struct credentials_options options = {
+        .secret_file = files.path, .certificate_file = path, .key_file = path};
+    cr_assert_eq(credentials_open(&options, &files.credentials, NULL), TL_OK);
+    time_offset_s = (time_t)9000 * 365 * 86400;
+    cr_assert_eq(key_files_change(&files, SECRET_B), TL_OK);
+    cr_assert_not(credentials_is_root(files.credentials, bytes_of(SECRET_A_ROOT)));
+    write_certificate(path);
+    cr_assert_eq(credentials_reload(files.credentials, NULL), TL_ERR_INVALID);
     key_files_close(&files);
 }
