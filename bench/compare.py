@@ -6,6 +6,7 @@ compare.py [--rounds N] [--seconds S] [--loads LOAD,...] [--keys N] [--fills N] 
 A side is KIND[@PATH][,OPTION...]; the options are those of its program. Ratios are to the first side.
   trilith[@BUILD]   three nodes; BUILD is the build directory of another version (this one)
   single[@BUILD]    one node: HTTP and log without replication
+  secured[@BUILD]   three nodes with a secret: TLS on both ports, and a stored token
   etcd[@PROGRAM]    three nodes, asked by gRPC
   redis[@PROGRAM]   one server that flushes each write before it answers (appendfsync always)
 Without sides: trilith, single, and etcd and redis if they are in the PATH.
@@ -51,8 +52,10 @@ def installed(name, path):
 class Trilith:
     family = "kv"
 
-    def __init__(self, build, options, count=3):
-        self.cluster = Cluster(count, options, start=False)
+    credentials = ()      # options of the generator
+
+    def __init__(self, build, options, count=3, secured=False):
+        self.cluster = Cluster(count, options, start=False, secured=secured)
         for node in self.cluster.nodes:
             node.program = os.path.join(build, "trilithd") if build else node.program
             if not os.path.exists(node.program):
@@ -62,6 +65,12 @@ class Trilith:
         for node in self.cluster.nodes:
             node.start()
         self.cluster.wait_ready()
+        if self.cluster.keys:
+            token_file = os.path.join(self.cluster.dir, "bench.token")
+            with open(token_file, "w") as file:
+                body = json.dumps({"name": "bench", "write": ["bench/"]})
+                file.write(self.cluster.leader().request("POST", "/v1/tokens", body).json()["token"])
+            self.credentials = ("--token-file", token_file, "--ca", self.cluster.keys.ca_file)
 
     def leader(self):
         return self.cluster.leader().address
@@ -83,6 +92,8 @@ class Trilith:
 
 class Other:
     """Servers that are no nodes of Trilith; each has a directory of its own, and they end together."""
+
+    credentials = ()
 
     def __init__(self):
         base = os.environ.get("TRILITH_TEST_DIR", os.environ.get("builddir", "."))
@@ -158,7 +169,8 @@ class Redis(Other):
         return f"127.0.0.1:{self.port}"
 
 
-KINDS = {"trilith": Trilith, "single": lambda path, options: Trilith(path, options, 1), "etcd": Etcd, "redis": Redis}
+KINDS = {"trilith": Trilith, "single": lambda path, options: Trilith(path, options, 1),
+         "secured": lambda path, options: Trilith(path, options, secured=True), "etcd": Etcd, "redis": Redis}
 
 
 def make_side(text):
@@ -189,7 +201,8 @@ def alternate(generators):
 def ask(sides, *arguments):
     """One run of a generator for each side, in slices if there are several. Returns for each side what its generator
     prints, and its CPU time for one answer, deferred work included."""
-    commands = [[program("trilith-bench"), "--targets", s.leader(), "--family", s.family, *arguments] for s in sides]
+    commands = [[program("trilith-bench"), "--targets", s.leader(), "--family", s.family, *s.credentials, *arguments]
+                for s in sides]
     before = [cpu_us(side.pids()) for side in sides]
     generators = [subprocess.Popen(command, stdout=subprocess.PIPE) for command in commands]
     if len(sides) > 1:
