@@ -2733,9 +2733,9 @@ components:
         disk_stalls: {type: integer}
         revision: {type: integer}
         rows: {type: integer}
-        chain_hash: {type: string}
-        rows_digest: {type: string}
-        records_digest: {type: string}
+        chain_hash: {type: string, description: Only for a caller with the right admin}
+        rows_digest: {type: string, description: Only for a caller with the right admin}
+        records_digest: {type: string, description: Only for a caller with the right admin}
         digests: {type: string, enum: [agree, differ, diverged]}
         differs_at: {type: integer, description: The first index that differs; absent if the digests agree}
         differing:

@@ -198,6 +198,7 @@ def check_tokens(cluster, keys):
     expect(0, "", *at(b), *shop, "put", "shop/a", "1")
     expect(0, "granite", *at(b), *shop, "get", "stone")
     expect(1, "may not write", *at(b), *shop, *NO_RETRY, "put", "stone", "1")
+    expect(0, "Secrets of every node", *at(b), *shop, "status")
     expect(1, "token_exists", *root, "token", "add", "shop")
     assert expect(0, "common name", *root, "token", "add", "api@k8s:1", "--certificate", "--admin") == ""
     added = json.loads(expect(0, "", *root, "-o", "json", "token", "add", ".."))

@@ -87,6 +87,11 @@ static const struct token *rights_of(const struct exchange *exchange)
     return caller != NULL ? &caller->token : &exchange->server->tokens.root->token;
 }
 
+bool exchange_is_admin(const struct exchange *exchange)
+{
+    return rights_of(exchange)->is_admin;
+}
+
 static bool conclude(struct exchange *exchange, bool is_allowed, enum refusal refusal)
 {
     exchange->is_authorized = is_allowed;

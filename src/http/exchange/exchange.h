@@ -414,6 +414,8 @@ enum refusal access_identify(struct http_server *server, const struct claim *cla
                              struct stored_token **out_token);
 /* Counts a refusal of access, and responds in the form of /v1 with nothing about the node. */
 void respond_denial(struct exchange *exchange, enum refusal refusal);
+/* Returns whether the admitted caller has the right admin, as one without a token has. */
+bool exchange_is_admin(const struct exchange *exchange);
 /* These functions return whether the caller has the rights. Otherwise they respond with 403. The
  * operations of the node assert that the request was authorized. */
 bool exchange_authorize_key(struct exchange *exchange, enum right right); /* for exchange->key */

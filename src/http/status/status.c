@@ -82,9 +82,19 @@ static const char *describe_table(const struct node_group_status *status)
     return status->has_sound_peer ? "repairing" : "damaged";
 }
 
-static void put_group(json_t *array, const struct http_server *server,
+/* These hashes have no key. The difference of two digests is the hash of the rows that were written
+ * in between, so it lets the caller test guesses of keys and values offline. */
+static void put_hashes(json_t *group, const struct node_group_status *status)
+{
+    json_put_hash(group, "chain_hash", status->state.chain_hash);
+    json_put_hash(group, "rows_digest", status->state.rows_digest);
+    json_put_hash(group, "records_digest", status->state.records_digest);
+}
+
+static void put_group(json_t *array, const struct exchange *exchange,
                       const struct node_group_status *status)
 {
+    const struct http_server *server = exchange->server;
     json_t *group = json_add_object(array);
     json_put_u64(group, "group", status->group);
     json_put_string(group, "role", describe_role(status->raft.role));
@@ -103,9 +113,7 @@ static void put_group(json_t *array, const struct http_server *server,
     json_put_u64(group, "disk_stalls", status->raft.disk_stalls_count);
     json_put_u64(group, "revision", status->state.revision);
     json_put_u64(group, "rows", status->state.rows_count);
-    json_put_hash(group, "chain_hash", status->state.chain_hash);
-    json_put_hash(group, "rows_digest", status->state.rows_digest);
-    json_put_hash(group, "records_digest", status->state.records_digest);
+    if (exchange_is_admin(exchange)) put_hashes(group, status);
     json_put_digests(group, server, status);
     json_put_u64(group, "idempotency_records",
                  status->state.records_next - status->state.records_first);
@@ -178,7 +186,7 @@ void status_serve(struct exchange *exchange)
     for (uint32_t i = 0; i < node.groups_count; i++) {
         struct node_group_status status;
         (void)describe_group(server, &node, node.groups[i], &status); /* the replica exists */
-        put_group(groups, server, &status);
+        put_group(groups, exchange, &status);
     }
     respond_document(exchange, 200, root);
 }

@@ -193,6 +193,24 @@ Test(http_access, tokens_do_not_share_idempotency_keys)
     cr_assert_not(hash_equal(hashes[0], hashes[2]));
 }
 
+static bool has_hashes(const struct answer *answer)
+{
+    return strstr(body_of(answer), "_hash\"") != NULL ||
+           strstr(body_of(answer), "_digest\"") != NULL;
+}
+
+Test(http_access, only_an_admin_sees_hashes_of_the_data)
+{
+    const char *path;
+    for (size_t i = 0; (path = router_path_at(i)) != NULL; i++) {
+        cr_assert_not(has_hashes(request_as(texts[WRITER], "GET", path, "", NULL)), "%s", path);
+    }
+    cr_assert_not(has_hashes(request_as(texts[WRITER], "GET", "/readyz?verbose", "", NULL)));
+    cr_assert(has_hashes(request_as(texts[ADMIN], "GET", "/v1/status", "", NULL)));
+    cr_assert_eq(key_files_change(&files, SECRET_A "\nopen"), TL_OK);
+    cr_assert(has_hashes(request("GET", "/v1/status", "", NULL)));
+}
+
 Test(http_access, a_stranger_is_refused_before_a_large_body)
 {
     static const char head[] = "PUT /v1/kv/k HTTP/1.1\r\nHost: a\r\nContent-Length: 16385\r\n\r\n";
