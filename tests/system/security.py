@@ -627,14 +627,14 @@ def check_origins(node, headers, tls):
         for fields in foreign:
             for request in (("PUT", "/v1/kv/page"), ("POST", "/v1/kv/page?op=incr"), ("POST", "/v1/cluster/reshard")):
                 expect_denial(session.request(*request, b"", fields), 403, "foreign_origin")
-            expect(session.request("GET", "/v1/kv/page", b"", fields), 404)
+            expect_denial(session.request("GET", "/v1/kv/page", b"", fields), 403, "foreign_origin")
         for fields in ({}, {"Sec-Fetch-Site": "none"}, {"Sec-Fetch-Site": "same-origin", "Origin": "https://proxy.example"},
                        {"Origin": own}, {"Origin": "https://DB.example.com"}):
             assert session.request("PUT", "/v1/kv/page", b"<script>", {**fields, "Content-Type": "text/html"}).status < 300
         page = session.request("GET", "/v1/kv/page").headers
         assert (page["Content-Security-Policy"], page["X-Content-Type-Options"], page["Cross-Origin-Resource-Policy"]) == (
             "sandbox", "nosniff", "same-origin")
-    assert node.metrics()[denied("foreign_origin")] == 3 * len(foreign)
+    assert node.metrics()[denied("foreign_origin")] == 4 * len(foreign)
 
 
 def open_node():

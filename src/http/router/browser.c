@@ -2,7 +2,8 @@
  *
  * A page of any origin can send a request to any address, also to loopback. It cannot read the
  * response, unless it makes its own DNS name resolve to the node (DNS rebinding). Other clients
- * send neither Sec-Fetch-Site nor Origin.
+ * send neither Sec-Fetch-Site nor Origin. Browsers send Sec-Fetch-Site only to https:// and to
+ * loopback, and no Origin with most GET requests; docs/security.md says what follows from that.
  */
 
 #include "router.h"
@@ -63,6 +64,26 @@ bool browser_is_foreign(const struct exchange *exchange)
 }
 
 /* ---- DNS rebinding ---- */
+
+/* The GET of a page that rebinds its name has neither Sec-Fetch-Site nor Origin. Some browsers let
+ * the page replace User-Agent, so Accept-Language counts too, whatever its value is. */
+bool browser_is_evident(const struct exchange *exchange)
+{
+    static const char agent[] = "Mozilla/";
+    for (size_t i = 0; i < exchange->request.fields_count; i++) {
+        const struct http_field *field = &exchange->request.fields[i];
+        if (text_is(field->name, "user-agent")) {
+            struct bytes value = text_trim(field->value);
+            if (text_is(bytes_make(value.data, TL_MIN(value.count, strlen(agent))), agent)) {
+                return true;
+            }
+        } else if (text_is(field->name, "accept-language") || text_is(field->name, "origin") ||
+                   text_is(field->name, "sec-fetch-site")) {
+            return true;
+        }
+    }
+    return false;
+}
 
 /* Returns whether the host cannot be a name in the public DNS. */
 static bool is_private(struct bytes host)

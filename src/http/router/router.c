@@ -173,7 +173,8 @@ static enum refusal judge_anonymous(const struct exchange *exchange)
     if (family == FAMILY_TOKENS) {
         return exchange->server->options.credentials != NULL ? REFUSAL_NO_TOKEN : REFUSAL_NO_SECRET;
     }
-    bool is_probe = family == FAMILY_HEALTH || family == FAMILY_METRICS;
+    bool is_probe =
+        (family == FAMILY_HEALTH || family == FAMILY_METRICS) && !browser_is_evident(exchange);
     return is_probe || browser_knows_host(exchange) ? REFUSAL_NONE : REFUSAL_UNKNOWN_HOST;
 }
 
@@ -188,7 +189,8 @@ static enum refusal judge_access(struct exchange *exchange, enum need need)
         return needs_tls ? refusal : REFUSAL_NONE;
     }
     if (refusal != REFUSAL_NONE) return refusal;
-    if (!is_reading(exchange) && browser_is_foreign(exchange)) return REFUSAL_FOREIGN_ORIGIN;
+    /* A page cannot read the response to its GET, but it can tell 200 from 404. */
+    if (need != NEED_TOKEN && browser_is_foreign(exchange)) return REFUSAL_FOREIGN_ORIGIN;
     if (exchange->caller == NULL) {
         refusal = judge_anonymous(exchange);
     } else if (need == NEED_ADMIN && !exchange->caller->token.is_admin) {

@@ -21,6 +21,8 @@ const char *router_path_at(size_t index);
 
 /* Returns whether a browser has sent the request for a page of another origin. */
 bool browser_is_foreign(const struct exchange *exchange);
+/* Returns whether the request has a header that browsers send, and probes and scrapers do not. */
+bool browser_is_evident(const struct exchange *exchange);
 /* Returns whether the Host header is a name that an attacker cannot point at this node. */
 bool browser_knows_host(const struct exchange *exchange);
 

@@ -283,6 +283,28 @@ Test(http_browser, a_page_of_another_origin_cannot_write)
     cr_assert_eq(request("GET", "/v1/status", cases[0].headers, NULL)->status, 200);
 }
 
+Test(http_browser, a_page_of_another_origin_cannot_tell_whether_a_key_exists)
+{
+    static const char *const foreign[] = {"Sec-Fetch-Site: cross-site\r\n",
+                                          "Sec-Fetch-Site: same-site\r\n",
+                                          "Origin: http://evil.example\r\n"};
+    static const char *const own[] = {"", "Sec-Fetch-Site: none\r\n",
+                                      "Sec-Fetch-Site: same-origin\r\n"};
+    for (size_t i = 0; i < TL_COUNT_OF(samples); i++) {
+        const char *target = samples[i].read_target;
+        for (size_t j = 0; j < TL_COUNT_OF(foreign); j++) {
+            fake.reads_count = 0;
+            expect_failure(request("GET", target, foreign[j], NULL), 403, "foreign_origin");
+            cr_assert_eq(request("HEAD", target, foreign[j], NULL)->status, 403);
+            cr_assert_eq(fake.reads_count, 0);
+            cr_assert_neq(request("GET", target, own[j], NULL)->status, 403, "%s", target);
+        }
+    }
+    expect_failure(request("GET", "/v1/log", foreign[0], NULL), 403, "foreign_origin");
+    cr_assert_eq(request("GET", "/ui/", foreign[0], NULL)->status, 200);
+}
+
+/* Further headers may follow the host. */
 static int status_for_host(const char *path, const char *host)
 {
     char head[256];
@@ -312,4 +334,15 @@ Test(http_browser, an_open_node_refuses_a_public_name_that_it_does_not_know)
     cr_assert_eq(status_for_host("/v1/status", "evil.example:8081"), 200);
     server->options.accepts_any_host = true;
     cr_assert_eq(status_for_host("/v1/status", unknown[1]), 200);
+}
+
+Test(http_browser, only_scrapers_may_use_an_unknown_name)
+{
+    static const char *const paths[] = {"/metrics", "/readyz?verbose"};
+    for (size_t i = 0; i < TL_COUNT_OF(paths); i++) {
+        cr_assert_eq(status_for_host(paths[i], "a.example\r\nUser-Agent: Prometheus/3"), 200);
+        cr_assert_eq(status_for_host(paths[i], "a.example\r\nUser-Agent: Mozilla/5.0"), 421);
+        cr_assert_eq(status_for_host(paths[i], "a.example\r\nAccept-Language:"), 421);
+        cr_assert_eq(status_for_host(paths[i], "localhost\r\nUser-Agent: Mozilla/5.0"), 200);
+    }
 }
