@@ -1061,6 +1061,10 @@ paths:
                       uses: {type: string, description: 'The id of the first line of the secret file, or open'}
                       outdated_connections: {type: integer, description: Connections to peers that do not use the first line}
                       reload_failed: {type: boolean, description: 'A file is wrong, so the node uses its earlier content'}
+                      not_reloaded:
+                        type: array
+                        description: The options whose files are wrong; only if reload_failed is true
+                        items: {type: string, enum: [--secret-file, --tls-cert, --tls-client-ca]}
                   faults:
                     type: object
                     description: Present only with --enable-fault-injection

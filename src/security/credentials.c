@@ -14,6 +14,10 @@
 
 enum file_kind { FILE_SECRET, FILE_CERTIFICATE, FILE_KEY, FILE_CLIENT_CA, FILES_COUNT };
 
+/* The files of a part are those from its first one to the first one of the next part. */
+static const enum file_kind first_files[CREDENTIALS_PARTS_COUNT + 1] = {
+    FILE_SECRET, FILE_CERTIFICATE, FILE_CLIENT_CA, FILES_COUNT};
+
 struct file {
     const char *path; /* NULL: the option is not set */
     char *text;       /* owned */
@@ -23,9 +27,10 @@ struct file {
 struct credentials {
     struct credentials_options options;
     struct credentials_status status;
-    uint8_t digest[SHA256_BYTES]; /* of the files' content that is in use */
-    SSL_CTX *peers;               /* the callbacks look up the present secrets */
-    SSL_CTX *clients;             /* NULL: the node has no certificate */
+    struct file files[FILES_COUNT];                  /* the content that is in use */
+    struct tl_fault faults[CREDENTIALS_PARTS_COUNT]; /* of the last reload; zeros: none */
+    SSL_CTX *peers;                                  /* the callbacks look up the present secrets */
+    SSL_CTX *clients;                                /* NULL: the node has no certificate */
 };
 
 /* ---- digests ---- */
@@ -384,43 +389,63 @@ static enum tl_err use_files(struct credentials *credentials, const struct file 
     return err;
 }
 
-static enum tl_err read_files(struct file *files, uint8_t out_digest[SHA256_BYTES],
-                              struct tl_fault *out_fault)
+static enum tl_err read_file(struct file *file, enum file_kind kind, struct tl_fault *out_fault)
 {
-    struct bytes parts[2 * FILES_COUNT];
-    for (size_t i = 0; i < FILES_COUNT; i++) {
-        struct file *file = &files[i];
-        char message[SECRET_MESSAGE_BYTES];
-        size_t bytes_max = i == FILE_SECRET ? SECRET_FILE_BYTES_MAX : CREDENTIALS_PEM_BYTES_MAX;
-        if (file->path != NULL) {
-            file->text = secret_text_read(file->path, bytes_max, &file->bytes, message);
-            if (file->text == NULL) return refuse(file, message, out_fault);
-        }
-        parts[2 * i] = bytes_make(&file->bytes, sizeof file->bytes);
-        parts[2 * i + 1] = bytes_make(file->text, file->bytes);
-    }
-    sha256(parts, TL_COUNT_OF(parts), out_digest);
-    return TL_OK;
+    if (file->path == NULL) return TL_OK;
+    char message[SECRET_MESSAGE_BYTES];
+    size_t bytes_max = kind == FILE_SECRET ? SECRET_FILE_BYTES_MAX : CREDENTIALS_PEM_BYTES_MAX;
+    file->text = secret_text_read(file->path, bytes_max, &file->bytes, message);
+    return file->text != NULL ? TL_OK : refuse(file, message, out_fault);
 }
 
+/* Reads the files from `begin` to before `end`, and uses them with the present content of the
+ * others. After an error nothing has changed. */
+static enum tl_err load_files(struct credentials *credentials, enum file_kind begin,
+                              enum file_kind end, struct tl_fault *out_fault)
+{
+    struct file *present = credentials->files;
+    struct file files[FILES_COUNT];
+    memcpy(files, present, sizeof files);
+    enum tl_err err = TL_OK;
+    bool is_changed = false;
+    for (enum file_kind i = begin; i < end; i++) {
+        files[i] = (struct file){.path = present[i].path};
+        if (err == TL_OK) err = read_file(&files[i], i, out_fault);
+        if (files[i].text == NULL) continue;
+        is_changed |=
+            present[i].text == NULL || !bytes_equal(bytes_make(files[i].text, files[i].bytes),
+                                                    bytes_make(present[i].text, present[i].bytes));
+    }
+    if (err == TL_OK && is_changed) err = use_files(credentials, files, out_fault);
+    for (enum file_kind i = begin; i < end; i++) {
+        const struct file *unused = err == TL_OK ? &present[i] : &files[i];
+        secret_text_free(unused->text, unused->bytes);
+        if (err == TL_OK) present[i] = files[i];
+    }
+    return err;
+}
+
+/* Each part is loaded by itself, so that a wrong file cannot keep a revoked secret or CA valid. */
 enum tl_err credentials_reload(struct credentials *credentials, struct tl_fault *out_fault)
 {
-    const struct credentials_options *options = &credentials->options;
-    struct file files[FILES_COUNT] = {
-        [FILE_SECRET] = {.path = options->secret_file},
-        [FILE_CERTIFICATE] = {.path = options->certificate_file},
-        [FILE_KEY] = {.path = options->key_file},
-        [FILE_CLIENT_CA] = {.path = options->client_ca_file},
-    };
-    uint8_t digest[SHA256_BYTES];
-    enum tl_err err = read_files(files, digest, out_fault);
-    if (err == TL_OK && !sha256_equal(digest, credentials->digest)) {
-        err = use_files(credentials, files, out_fault);
+    enum tl_err first_err = TL_OK;
+    for (enum credentials_part part = 0; part < CREDENTIALS_PARTS_COUNT; part++) {
+        struct tl_fault *fault = &credentials->faults[part];
+        *fault = (struct tl_fault){.reason = ""};
+        enum tl_err err = load_files(credentials, first_files[part], first_files[part + 1], fault);
+        if (err == TL_OK || first_err != TL_OK) continue;
+        first_err = err;
+        if (out_fault != NULL) *out_fault = *fault;
     }
-    if (err == TL_OK) memcpy(credentials->digest, digest, sizeof digest);
-    for (size_t i = 0; i < FILES_COUNT; i++) secret_text_free(files[i].text, files[i].bytes);
-    credentials->status.is_reload_failing = err != TL_OK;
-    return err;
+    credentials->status.is_reload_failing = first_err != TL_OK;
+    return first_err;
+}
+
+const struct tl_fault *credentials_fault(const struct credentials *credentials,
+                                         enum credentials_part part)
+{
+    const struct tl_fault *fault = &credentials->faults[part];
+    return fault->reason[0] != '\0' ? fault : NULL;
 }
 
 /* ---- life cycle ---- */
@@ -435,7 +460,11 @@ enum tl_err credentials_open(const struct credentials_options *options,
     TL_ASSERT(credentials != NULL);
     credentials->options = *options;
     credentials->peers = create_peer_context();
-    enum tl_err err = credentials_reload(credentials, out_fault);
+    credentials->files[FILE_SECRET].path = options->secret_file;
+    credentials->files[FILE_CERTIFICATE].path = options->certificate_file;
+    credentials->files[FILE_KEY].path = options->key_file;
+    credentials->files[FILE_CLIENT_CA].path = options->client_ca_file;
+    enum tl_err err = load_files(credentials, FILE_SECRET, FILES_COUNT, out_fault);
     if (err == TL_OK) *out_credentials = TL_TAKE(&credentials);
     credentials_close(credentials);
     return err;
@@ -446,6 +475,9 @@ void credentials_close(struct credentials *credentials)
     if (credentials == NULL) return;
     SSL_CTX_free(credentials->peers);
     SSL_CTX_free(credentials->clients);
+    for (size_t i = 0; i < FILES_COUNT; i++) {
+        secret_text_free(credentials->files[i].text, credentials->files[i].bytes);
+    }
     OPENSSL_cleanse(credentials, sizeof *credentials);
     free(credentials);
 }

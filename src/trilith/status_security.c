@@ -70,6 +70,26 @@ static void print_secrets(const char *who, const json_t *security)
                  count == 1 ? "" : "s");
 }
 
+/* The secret file is the first in the list. A wrong TLS file does not hold back a rotation. */
+static bool has_wrong_secret_file(const json_t *security)
+{
+    const json_t *first = json_array_get(json_object_get(security, "not_reloaded"), 0);
+    return json_is_string(first) && strcmp(json_string_value(first), "--secret-file") == 0;
+}
+
+static void print_reload_failures(const struct cli_member *member)
+{
+    size_t i;
+    json_t *option;
+    json_array_foreach(json_object_get(security_of(member), "not_reloaded"), i, option)
+    {
+        if (!json_is_string(option)) continue;
+        (void)printf("%s cannot reload %s, and keeps the previous content; see reload_failed in "
+                     "its log.\n",
+                     member->address, json_string_value(option));
+    }
+}
+
 /* There is one line for all nodes only when a step of a rotation is complete. */
 static void print_all_secrets(const struct cli_survey *survey)
 {
@@ -78,7 +98,7 @@ static void print_all_secrets(const struct cli_survey *survey)
     for (size_t i = 0; i < survey->members_count; i++) {
         const json_t *security = security_of(&survey->members[i]);
         if (security == NULL || cli_json_number(security, "outdated_connections") > 0 ||
-            json_is_true(json_object_get(security, "reload_failed"))) {
+            has_wrong_secret_file(security)) {
             is_settled = false;
         }
         if (security == NULL) continue;
@@ -108,11 +128,7 @@ void cli_print_security(const struct cli_survey *survey)
     print_all_secrets(survey);
     for (size_t i = 0; i < survey->members_count; i++) {
         const struct cli_member *member = &survey->members[i];
-        if (json_is_true(json_object_get(security_of(member), "reload_failed"))) {
-            (void)printf("%s cannot reload its secret file or its TLS files, and keeps their "
-                         "previous content; see reload_failed in its log.\n",
-                         member->address);
-        }
+        print_reload_failures(member);
         if (is_open(security_of(member)) && open_count < known_count) {
             (void)printf("%s is open: " OPEN_MEANS ".\n", member->address);
         }

@@ -70,21 +70,35 @@ static void log_credentials(const struct credentials *credentials)
     if (secrets->has_open) log_open("the secret file has the line `open`");
 }
 
-/* A failure is logged once, and again only when its reason changes. */
+/* Logs a failure once, and again only when its reason changes. Returns whether one has ended. */
+static bool log_failure(struct security *security, enum credentials_part part)
+{
+    struct tl_fault *logged = &security->logged_faults[part];
+    const struct tl_fault *fault = credentials_fault(security->credentials, part);
+    if (fault == NULL) {
+        bool has_ended = logged->reason[0] != '\0';
+        *logged = (struct tl_fault){.reason = ""};
+        return has_ended;
+    }
+    if (strcmp(fault->reason, logged->reason) != 0 || strcmp(fault->file, logged->file) != 0) {
+        log_event(LOG_LEVEL_ERROR, "reload_failed", "file=\"%s\" reason=\"%s\"", fault->file,
+                  fault->reason);
+    }
+    *logged = *fault;
+    return false;
+}
+
 static void on_timer(uv_timer_t *timer)
 {
     struct security *security = timer->data;
-    struct tl_fault *logged = &security->logged_fault;
-    struct tl_fault fault = {.reason = ""};
     uint64_t generation = credentials_status(security->credentials)->generation;
-    if (credentials_reload(security->credentials, &fault) == TL_OK) {
-        bool is_changed = credentials_status(security->credentials)->generation != generation;
-        if (is_changed || logged->reason[0] != '\0') log_credentials(security->credentials);
-    } else if (strcmp(fault.reason, logged->reason) != 0 || strcmp(fault.file, logged->file) != 0) {
-        log_event(LOG_LEVEL_ERROR, "reload_failed", "file=\"%s\" reason=\"%s\"", fault.file,
-                  fault.reason);
+    enum tl_err err = credentials_reload(security->credentials, NULL);
+    (void)err; /* the failure of each part is logged below */
+    bool is_changed = credentials_status(security->credentials)->generation != generation;
+    for (enum credentials_part part = 0; part < CREDENTIALS_PARTS_COUNT; part++) {
+        is_changed |= log_failure(security, part);
     }
-    *logged = fault;
+    if (is_changed) log_credentials(security->credentials);
     pump_apply_secrets(security->pump);
 }
 

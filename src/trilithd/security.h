@@ -19,7 +19,8 @@ struct security {
     struct credentials *credentials;  /* NULL: the node has no --secret-file */
     struct pump *pump;
     uv_timer_t timer;
-    struct tl_fault logged_fault; /* why the last reload has failed; zeros after a success */
+    /* Why the last reload of each part has failed; zeros after a success. */
+    struct tl_fault logged_faults[CREDENTIALS_PARTS_COUNT];
 };
 
 /* Loads the files. Returns false if one is wrong, or if the data directory needs a secret and the

@@ -552,6 +552,15 @@ def own_certificate():
             expect(session.request("GET", "/v1/status"), 200)
         cluster.tls = trusting(next_ca.file)
         assert node.metrics()["trilith_certificate_expiry_timestamp_seconds"] > expiry
+        keys, since = Keys(os.path.join(cluster.dir, "next")), len(node.log_text())
+        replace(own.file, read(expired.file))
+        wait_logged(node, "event=reload_failed .*has expired", since)
+        replace(cluster.keys.secret_file, keys.secret)
+        wait_logged(node, f"event=credentials_loaded .*secrets={keys.id}", since)
+        assert status_with(node, cluster.keys.root) == 401
+        cluster.headers = bearer(keys.root)
+        assert security_of(node)["not_reloaded"] == ["--tls-cert"]
+        assert node.log_text()[since:].count("event=reload_failed") == 1
         stop(node)
 
 

@@ -38,14 +38,26 @@ TL_MUST_CHECK enum tl_err credentials_open(const struct credentials_options *opt
                                            struct tl_fault *out_fault);
 /* Accepts NULL. All sessions between peers have been destroyed before. */
 void credentials_close(struct credentials *credentials);
-/* Reads the files again. New sessions use the new content. After an error nothing has changed. */
+/* Reads the files again. New sessions use the new content. A part that is wrong keeps its earlier
+ * content, and does not hold back the others. The error is that of the first such part. */
 TL_MUST_CHECK enum tl_err credentials_reload(struct credentials *credentials,
                                              struct tl_fault *out_fault);
 
+enum credentials_part {
+    CREDENTIALS_PART_SECRET,
+    CREDENTIALS_PART_CERTIFICATE, /* with its key */
+    CREDENTIALS_PART_CLIENT_CA,
+    CREDENTIALS_PARTS_COUNT
+};
+/* Returns why the last reload of the part has failed, or NULL. The result is borrowed, and changes
+ * in credentials_reload(). */
+const struct tl_fault *credentials_fault(const struct credentials *credentials,
+                                         enum credentials_part part);
+
 struct credentials_status {
     struct secrets secrets;
-    uint64_t generation;    /* rises by one with each change of the files' content; at least 1 */
-    bool is_reload_failing; /* the last credentials_reload() has failed */
+    uint64_t generation;    /* rises with each change of the content in use; at least 1 */
+    bool is_reload_failing; /* the last credentials_reload() has failed for some part */
     int64_t expiry_s;       /* the Unix time at which the chain of --tls-cert expires; 0: none */
 };
 /* The result is borrowed, and changes in credentials_reload(). */

@@ -150,6 +150,15 @@ static void put_security(json_t *root, const struct http_server *server)
     json_put_string(security, "uses", secrets->is_open_first ? "open" : secrets->all[0].id);
     json_put_u64(security, "outdated_connections", pump_count_outdated(server->pump));
     json_put_bool(security, "reload_failed", status->is_reload_failing);
+    if (!status->is_reload_failing) return;
+    static const char *const options[CREDENTIALS_PARTS_COUNT] = {"--secret-file", "--tls-cert",
+                                                                 "--tls-client-ca"};
+    json_t *failed = json_put_array(security, "not_reloaded");
+    for (enum credentials_part part = 0; part < CREDENTIALS_PARTS_COUNT; part++) {
+        if (credentials_fault(server->options.credentials, part) == NULL) continue;
+        int rc = json_array_append_new(failed, json_string(options[part]));
+        TL_ASSERT(rc == 0);
+    }
 }
 
 void status_serve(struct exchange *exchange)

@@ -135,3 +135,39 @@ Test(secret, an_expired_certificate_does_not_block_a_new_secret)
     cr_assert_eq(credentials_reload(files.credentials, NULL), TL_ERR_INVALID);
     key_files_close(&files);
 }
+
+Test(secret, a_wrong_file_does_not_hold_back_the_others)
+{
+    struct key_files files;
+    char path[sizeof files.path];
+    char ca_path[sizeof files.path];
+    key_files_open(&files, SECRET_A);
+    (void)snprintf(path, sizeof path, "%s/tls", files.dir);
+    (void)snprintf(ca_path, sizeof ca_path, "%s/ca", files.dir);
+    write_certificate(path);
+    write_certificate(ca_path);
+    credentials_close(files.credentials);
+    const struct credentials_options options = {.secret_file = files.path,
+                                                .certificate_file = path,
+                                                .key_file = path,
+                                                .client_ca_file = ca_path};
+    cr_assert_eq(credentials_open(&options, &files.credentials, NULL), TL_OK);
+    const struct credentials_status *status = credentials_status(files.credentials);
+
+    cr_assert_eq(remove(path), 0);
+    cr_assert_eq(key_files_change(&files, SECRET_B), TL_ERR_INVALID);
+    cr_assert_not(credentials_is_root(files.credentials, bytes_of(SECRET_A_ROOT)));
+    cr_assert(status->is_reload_failing && status->generation == 2);
+    cr_assert_null(credentials_fault(files.credentials, CREDENTIALS_PART_SECRET));
+    cr_assert_not_null(credentials_fault(files.credentials, CREDENTIALS_PART_CERTIFICATE));
+
+    write_certificate(ca_path);
+    cr_assert_eq(key_files_change(&files, "wrong"), TL_ERR_INVALID);
+    cr_assert_eq(status->generation, 3);
+    write_certificate(path);
+    cr_assert_eq(credentials_reload(files.credentials, NULL), TL_ERR_INVALID);
+    cr_assert(status->is_reload_failing && status->generation == 4);
+    cr_assert_not_null(credentials_fault(files.credentials, CREDENTIALS_PART_SECRET));
+    cr_assert_null(credentials_fault(files.credentials, CREDENTIALS_PART_CERTIFICATE));
+    key_files_close(&files);
+}
