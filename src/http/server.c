@@ -35,6 +35,7 @@ static void on_turn(uv_prepare_t *watch)
 {
     struct http_server *server = TL_CAST(http_server, watch->data, HTTP_SERVER_MAGIC);
     http1_on_turn(server); /* the next pieces of large responses belong to the last turn */
+    audit_maybe_end_interval(server);
     bool has_paused = exchanges_resume(server);
     if (has_paused || http1_has_work(server)) return;
     int err = uv_idle_stop(&server->busy);
@@ -251,6 +252,7 @@ void http_server_destroy(struct http_server *server)
     check(server);
     TL_ASSERT(server->state == SERVER_CLOSED);
     http1_destroy(server);
+    audit_maybe_end_interval(server);
     token_cache_deinit(&server->tokens);
     server->magic = 0;
     free(server);

@@ -202,6 +202,20 @@ def check_audit(node, admin):
         "name=root method=DELETE path=/v1/tokens/audited status=200 target=audited"], node.log_text()[since:]
 
 
+def check_audit_of_refusals(node, writer, admin):
+    since = len(node.log_text())
+    expect(ask(node, bearer(UNKNOWN_TOKEN), "POST", "/v1/scrub"), 401)
+    with Session(node, node.cluster.tls, bearer(writer)) as session:
+        for _ in range(25):
+            expect(session.request("DELETE", "/v1/tokens/operator"), 403)
+    expect(ask(node, bearer(admin), "DELETE", "/v1/tokens/absent"), 404)
+    wait_logged(node, "event=audit_suppressed .*count=15", since)
+    expect(ask(node, bearer(writer), "POST", "/v1/scrub"), 403)
+    wait_logged(node, "event=audit .*name=writer method=POST path=/v1/scrub status=403", since)
+    assert re.findall(r"event=audit .*?name=(\S+) .*status=(\d+)", node.log_text()[since:]) == [
+        *[("writer", "403")] * 10, ("operator", "404"), ("writer", "403")], node.log_text()[since:]
+
+
 def check_nothing_leaks(node, tokens):
     keys = node.cluster.keys
     texts = [node.log_text(), read(f"/proc/{node.process.pid}/cmdline"), read(f"/proc/{node.process.pid}/environ")]
@@ -228,6 +242,7 @@ def tokens():
             check_credentials(node, texts[0])
             check_idempotency_keys(node, texts)
             check_audit(node, texts[1])
+            check_audit_of_refusals(node, *texts[:2])
             check_nothing_leaks(node, texts)
             assert node.metrics()["trilith_open"] == 0 and "event=open" not in node.log_text()
         stop(node)

@@ -163,3 +163,22 @@ void exchange_audit(struct exchange *exchange, int status)
               exchange->caller != NULL ? exchange->caller->name : "(anonymous)", method, path,
               status, target);
 }
+
+void audit_maybe_end_interval(struct http_server *server)
+{
+    struct audit_limit *limit = &server->audit;
+    if (limit->refusals_count == 0) return;
+    if (server->state == SERVER_OPEN && http_now_ns() < limit->end_ns) return;
+    if (limit->refusals_count > AUDIT_REFUSALS_MAX) {
+        log_event(LOG_LEVEL_WARN, "audit_suppressed", "count=%llu",
+                  (unsigned long long)(limit->refusals_count - AUDIT_REFUSALS_MAX));
+    }
+    limit->refusals_count = 0;
+}
+
+bool audit_take_refusal(struct http_server *server)
+{
+    struct audit_limit *limit = &server->audit;
+    if (limit->refusals_count == 0) limit->end_ns = http_now_ns() + AUDIT_INTERVAL_NS;
+    return ++limit->refusals_count <= AUDIT_REFUSALS_MAX;
+}

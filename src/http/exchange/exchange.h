@@ -139,6 +139,15 @@ struct token_cache {
     struct node_read read;
 };
 
+/* At most this many refused requests are audited in an interval. The others are only counted. */
+#define AUDIT_REFUSALS_MAX 10u
+#define AUDIT_INTERVAL_NS UINT64_C(10000000000)
+
+struct audit_limit {
+    uint64_t end_ns;         /* of the interval */
+    uint64_t refusals_count; /* in the interval, logged or not; 0: no interval has begun */
+};
+
 struct http_server {
     uint32_t magic;
     /* These fields are constant after http_server_open(). */
@@ -171,6 +180,7 @@ struct http_server {
     h2o_linklist_t sleeping;     /* see exchange_sleep() */
     uv_timer_t sleep_timer;      /* wakes these exchanges, and token_cache_confirm() */
     struct token_cache tokens;
+    struct audit_limit audit;
     uint32_t closing_count; /* the timers and watchers that libuv has not closed yet */
     struct http_counters counters;
     enum { SERVER_OPEN, SERVER_CLOSING, SERVER_CLOSED } state;
@@ -425,6 +435,11 @@ bool exchange_authorize_txn(struct exchange *exchange, const struct txn *txn);
 struct hash128 exchange_hash_idempotency_key(const struct exchange *exchange, struct bytes key);
 /* Logs the request if is_audited is set. The status is 0 if the client has disconnected. */
 void exchange_audit(struct exchange *exchange, int status);
+/* Counts a refused request, and returns whether it may be audited. */
+bool audit_take_refusal(struct http_server *server);
+/* Ends the interval if it is over or the server is closing, and logs how many requests it has
+ * suppressed. */
+void audit_maybe_end_interval(struct http_server *server);
 
 /* ---- exchange.c: lifetime, memory, waits and pauses ---- */
 

@@ -200,9 +200,16 @@ static enum refusal judge_access(struct exchange *exchange, enum need need)
     server->counters.anonymous_count += exchange->caller == NULL;
     server->counters.plain_count += exchange->request.tls == NULL;
     exchange->is_authorized = need != NEED_KEYS;
-    exchange->is_audited =
-        need == NEED_ADMIN && !is_reading(exchange) && server->options.credentials != NULL;
     return REFUSAL_NONE;
+}
+
+/* A refusal is audited only if the caller has a token, because otherwise it names nobody. */
+static void choose_audit(struct exchange *exchange, enum need need, enum refusal denial)
+{
+    struct http_server *server = exchange->server;
+    if (need != NEED_ADMIN || is_reading(exchange) || server->options.credentials == NULL) return;
+    exchange->is_audited =
+        denial == REFUSAL_NONE || (exchange->caller != NULL && audit_take_refusal(server));
 }
 
 void router_serve(struct exchange *exchange)
@@ -211,7 +218,9 @@ void router_serve(struct exchange *exchange)
     split_target(exchange->request.target, &exchange->path, &exchange->query);
     const struct route *route = route_of(exchange->path);
     if (route != NULL) exchange->family = route->family;
-    enum refusal denial = judge_access(exchange, need_of(exchange, route));
+    enum need need = need_of(exchange, route);
+    enum refusal denial = judge_access(exchange, need);
+    choose_audit(exchange, need, denial);
     if (denial != REFUSAL_NONE) {
         respond_denial(exchange, denial);
     } else if (route == NULL) {
