@@ -208,12 +208,12 @@ static void copy_common_name(const X509 *certificate, char out_name[CREDENTIALS_
  * and again after each reload, so that the removal of a CA also affects open connections. */
 const char *credentials_client_name(const struct credentials *credentials, struct tls *tls)
 {
+    X509 *certificate = SSL_get0_peer_certificate(tls->ssl);
+    if (certificate == NULL) return NULL;
     if (tls->verified_generation == credentials->status.generation) return tls->client_name;
     tls->verified_generation = credentials->status.generation;
     tls->client_name[0] = '\0';
-    X509 *certificate = SSL_get0_peer_certificate(tls->ssl);
-    if (certificate != NULL && credentials->clients != NULL &&
-        verify_client(credentials, tls->ssl, certificate)) {
+    if (credentials->clients != NULL && verify_client(credentials, tls->ssl, certificate)) {
         copy_common_name(certificate, tls->client_name);
     }
     ERR_clear_error();

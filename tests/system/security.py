@@ -593,10 +593,12 @@ def client_certificates():
             context.load_cert_chain(certificate.file, certificate.key_file)
             return context
 
-        for context in (cluster.tls, client("/CN=app", forged), client("/CN=app", None), client("/CN=app", days=-1),
-                        client("/CN=app", usage="serverAuth"), client("/CN=app/CN=app"), client("/O=app"), client("/CN=App"),
-                        client("/CN=text"), client("/CN=root")):
-            expect_denial(ask(node, {}, "GET", "/v1/status", tls=context), 401, "unauthenticated")
+        rejected = (client("/CN=app", forged), client("/CN=app", None), client("/CN=app", days=-1),
+                    client("/CN=app", usage="serverAuth"), client("/CN=app/CN=app"), client("/O=app"))
+        for context in (cluster.tls, *rejected, client("/CN=App"), client("/CN=text"), client("/CN=root")):
+            answer = ask(node, {}, "GET", "/v1/status", tls=context)
+            expect_denial(answer, 401, "unauthenticated")
+            assert (b"certificate is not accepted" in answer.body) == (context in rejected), answer
             expect(ask(node, bearer(bearer_token), "GET", "/v1/tokens", tls=context), 200)
         right = client("/O=shop/CN=app")
         expect(ask(node, {}, "PUT", "/v1/kv/app/large", bytes(MIB), tls=right), 201)

@@ -81,7 +81,8 @@ enum credentials_line credentials_line_of(const struct credentials *credentials,
 /* Returns a session, or NULL if the node has neither a secret nor a certificate. */
 struct tls *credentials_accept_client(const struct credentials *credentials);
 /* Returns the only common name of the client's certificate, if the certificate verifies against the
- * present client CAs; otherwise "". The text is borrowed from the session. */
+ * present client CAs; otherwise "", or NULL if the client has sent no certificate. The text is
+ * borrowed from the session. */
 const char *credentials_client_name(const struct credentials *credentials, struct tls *tls);
 /* Returns the trust of a client that accepts the node's present certificate, or NULL if the node
  * has none. */

@@ -40,7 +40,8 @@ static enum refusal identify_certificate(struct http_server *server, struct tls 
                                          struct stored_token **out_token)
 {
     const char *name = credentials_client_name(server->options.credentials, tls);
-    if (name[0] == '\0') return REFUSAL_NO_TOKEN;
+    if (name == NULL) return REFUSAL_NO_TOKEN;
+    if (name[0] == '\0') return REFUSAL_BAD_CERTIFICATE;
     if (!has_stored_tokens(server)) return REFUSAL_TOKENS_STARTING;
     struct stored_token *stored = token_cache_find_name(&server->tokens, bytes_of(name));
     if (stored == NULL || !stored->token.is_certificate) return REFUSAL_UNKNOWN_CERTIFICATE;
@@ -63,7 +64,8 @@ enum refusal access_identify(struct http_server *server, const struct claim *cla
     }
     enum refusal refusal =
         claim->tls != NULL ? identify_certificate(server, claim->tls, out_token) : REFUSAL_NO_TOKEN;
-    return is_open && refusal == REFUSAL_NO_TOKEN ? REFUSAL_NONE : refusal;
+    bool is_anonymous = refusal == REFUSAL_NO_TOKEN || refusal == REFUSAL_BAD_CERTIFICATE;
+    return is_open && is_anonymous ? REFUSAL_NONE : refusal;
 }
 
 /* ---- refusals ---- */

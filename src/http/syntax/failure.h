@@ -27,6 +27,9 @@ struct failure {
     X(REFUSAL_CREDENTIAL, 401, "unauthenticated",                                                  \
       "a request must have one Authorization header, with the scheme Bearer")                      \
     X(REFUSAL_UNKNOWN_TOKEN, 401, "unauthenticated", "the token is unknown, or has been removed")  \
+    X(REFUSAL_BAD_CERTIFICATE, 401, "unauthenticated",                                             \
+      "the client certificate is not accepted; it must be from a CA of --tls-client-ca, be valid " \
+      "now and for client authentication, and have exactly one common name")                       \
     X(REFUSAL_UNKNOWN_CERTIFICATE, 401, "unauthenticated",                                         \
       "no certificate token has the name in the client's certificate")                             \
     X(REFUSAL_TOKENS_STARTING, 503, "starting",                                                    \
