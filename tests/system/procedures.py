@@ -98,6 +98,13 @@ class Operator:
             writer.wait_for_writes()
         return output
 
+    def add_token(self, step):
+        """Follows the step twice. The second run fails, and must leave the token in its file."""
+        self.follow(step)
+        token = self.read("shop.token")
+        self.execute(f"if (\n{FENCE.search(step)[1]}\n) 2>/dev/null; then false; fi")
+        assert token and self.read("shop.token") == token
+
     def start_nodes(self, step):
         """Starts or restarts the nodes with the further options of the step, by the procedure of docs/operations.md."""
         self.options += re.search(r"`(--[^`]*/etc/trilith[^`]*)`", step)[1].split()
@@ -203,7 +210,7 @@ def new_cluster(operator):
     create, start, add_token, use = operator.page.steps("A new cluster")
     operator.follow(create)
     operator.start_nodes(start)
-    operator.follow(add_token)
+    operator.add_token(add_token)
     assert operator.follow(use).endswith("granite")
     assert_closed(operator)
     for name in ("shop.token", "shop.header", f"{HOSTS[0]}/secret"):
@@ -219,7 +226,7 @@ def closing(operator):
     operator.follow(distribute)
     operator.start_nodes(restart)
     operator.follow(swap)
-    operator.follow(add_tokens)
+    operator.add_token(add_tokens)
     assert operator.follow(count) != operator.follow(count), "the counters show the client that is left behind"
     writer.move(operator.client("keys/ca.pem", "shop.token"))
     counters = operator.follow(count)

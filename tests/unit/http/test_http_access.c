@@ -132,7 +132,14 @@ static void describe_route(const char *path, char *out_row, size_t row_bytes)
     }
     const char *read = probe("GET", sample.read_target, "", NULL);
     const char *write = probe(sample.method, sample.read_target, sample.headers, sample.body);
-    (void)snprintf(out_row, row_bytes, "| `%s` | %s | %s |\n", path, read, write);
+    char reading[64] = "";
+    if (strcmp(path, "/v1/txn") == 0) {
+        const char *body = "{\"if\":[{\"key\":\"k\",\"exists\":true}],"
+                           "\"then\":[{\"op\":\"get\",\"key\":\"k\"}]}";
+        (void)snprintf(reading, sizeof reading, "%s for conditions and `get`, otherwise ",
+                       probe("POST", path, "", body));
+    }
+    (void)snprintf(out_row, row_bytes, "| `%s` | %s | %s%s |\n", path, read, reading, write);
 }
 
 Test(http_access, every_route_needs_what_the_document_says)
