@@ -132,6 +132,7 @@ struct tls *tls_create(SSL_CTX *context, bool is_server)
     TL_ASSERT(rc == 1);
     if (is_server) {
         SSL_set_accept_state(tls->ssl);
+        tls->hellos_left = 2; /* the second one follows a HelloRetryRequest */
     } else {
         SSL_set_connect_state(tls->ssl);
     }
@@ -173,13 +174,54 @@ static void fail(struct tls *tls, const char *reason)
 
 /* ---- receiving ---- */
 
+/* Takes a byte of a header that ends with a length. Returns whether the header is complete. */
+static bool take_header_byte(struct tls_framing *framing, uint8_t byte, uint32_t header_bytes,
+                             uint32_t length_bytes)
+{
+    framing->header[framing->header_bytes++] = byte;
+    if (framing->header_bytes < header_bytes) return false;
+    framing->header_bytes = 0;
+    for (uint32_t i = header_bytes - length_bytes; i < header_bytes; i++) {
+        framing->left_bytes = framing->left_bytes << 8 | framing->header[i];
+    }
+    return true;
+}
+
+/* OpenSSL allocates and clears up to 128 KiB as soon as the header of a ClientHello announces that
+ * length, and has no option for a lower limit. So a limit on the received bytes would not suffice.
+ * Without resumption, the first two messages in handshake records are never encrypted. */
+static void check_hellos(struct tls *tls, struct bytes received)
+{
+    struct tls_framing *records = &tls->records;
+    struct tls_framing *messages = &tls->messages;
+    for (size_t i = 0; i < received.count && tls->hellos_left > 0; i++) {
+        if (records->left_bytes == 0) {
+            (void)take_header_byte(records, received.data[i], TLS_RECORD_HEADER_BYTES, 2);
+            continue;
+        }
+        records->left_bytes--;
+        if (records->header[0] != SSL3_RT_HANDSHAKE) continue;
+        if (messages->left_bytes > 0) {
+            messages->left_bytes--;
+        } else if (take_header_byte(messages, received.data[i], TLS_MESSAGE_HEADER_BYTES, 3)) {
+            tls->hellos_left--;
+            tls->is_hello_too_large |= messages->header[0] == SSL3_MT_CLIENT_HELLO &&
+                                       messages->left_bytes > TLS_HELLO_BYTES_MAX;
+        }
+    }
+}
+
 void tls_feed(struct tls *tls, struct bytes received)
 {
-    if (tls->state <= TLS_ESTABLISHED) append(&tls->input, received);
+    if (tls->state == TLS_HANDSHAKING) check_hellos(tls, received);
+    if (tls->state <= TLS_ESTABLISHED && !tls->is_hello_too_large) append(&tls->input, received);
 }
 
 enum tls_state tls_handshake(struct tls *tls)
 {
+    if (tls->state == TLS_HANDSHAKING && tls->is_hello_too_large) {
+        fail(tls, "the ClientHello is too large");
+    }
     if (tls->state != TLS_HANDSHAKING) return tls->state;
     reserve(&tls->output, HANDSHAKE_OUTPUT_BYTES);
     ERR_clear_error();

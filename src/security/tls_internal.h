@@ -10,6 +10,16 @@
 
 #include "trilith/security/credentials.h"
 
+#define TLS_RECORD_HEADER_BYTES 5u
+#define TLS_MESSAGE_HEADER_BYTES 4u
+
+/* A sequence of items that each have a header with their length: records or handshake messages. */
+struct tls_framing {
+    uint8_t header[TLS_RECORD_HEADER_BYTES];
+    uint32_t header_bytes; /* that have arrived of the next header */
+    uint32_t left_bytes;   /* of the present item's body */
+};
+
 struct tls {
     SSL *ssl; /* its application data is this struct */
     enum tls_state state;
@@ -19,6 +29,12 @@ struct tls {
     struct buf *output;     /* may be NULL */
     uint64_t read_bytes;    /* plaintext */
     uint64_t control_count; /* records without plaintext after the handshake */
+
+    /* These fields are used by the accepting side, to find the lengths of the hellos. */
+    struct tls_framing records;
+    struct tls_framing messages;
+    uint32_t hellos_left; /* the handshake messages that may still be a ClientHello */
+    bool is_hello_too_large;
 
     /* These fields are used by sessions between peers. */
     const struct credentials *credentials; /* outlives the session; NULL: not such a session */

@@ -15,8 +15,9 @@
 
 #include "trilith/base/buf.h"
 
-#define TLS_FIRST_BYTE 0x16u           /* a handshake record begins with it (RFC 8446 5.1) */
-#define TLS_RECORD_BYTES (16u * 1024u) /* the most plaintext in a record */
+#define TLS_FIRST_BYTE 0x16u              /* a handshake record begins with it (RFC 8446 5.1) */
+#define TLS_RECORD_BYTES (16u * 1024u)    /* the most plaintext in a record */
+#define TLS_HELLO_BYTES_MAX (16u * 1024u) /* a larger ClientHello fails the handshake */
 
 struct tls;
 

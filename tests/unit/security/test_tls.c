@@ -209,6 +209,40 @@ Test(tls, a_flood_of_key_updates_fails_the_session)
     cr_assert_str_eq(tls_failure(far), "too many records without data");
 }
 
+/* Sends only the header of a ClientHello to `far`, with each byte in a record of its own. */
+static enum tls_state announce_hello(uint32_t bytes)
+{
+    const uint8_t header[] = {1, (uint8_t)(bytes >> 16), (uint8_t)(bytes >> 8), (uint8_t)bytes};
+    for (size_t i = 0; i < sizeof header; i++) {
+        const uint8_t record[] = {TLS_FIRST_BYTE, 3, 3, 0, 1, header[i]};
+        for (size_t j = 0; j < sizeof record; j++) tls_feed(far, bytes_make(record + j, 1));
+    }
+    return tls_handshake(far);
+}
+
+Test(tls, a_large_hello_is_refused_at_its_header)
+{
+    key_files_open(&far_files, SECRET_A);
+    struct tls_trust *trust = credentials_trust_self(far_files.credentials);
+    for (int is_retry = 0; is_retry <= 1; is_retry++) {
+        for (uint32_t excess = 0; excess <= 1; excess++) {
+            end_sessions();
+            far = credentials_accept_client(far_files.credentials);
+            if (is_retry) { /* the server does not accept the group of the first key share */
+                near = tls_connect(trust, NULL);
+                cr_assert_eq(SSL_set1_groups_list(near->ssl, "P-384:X25519"), 1);
+                cr_assert_eq(tls_handshake(near), TLS_HANDSHAKING);
+                deliver(near, far);
+                cr_assert_eq(tls_handshake(far), TLS_HANDSHAKING);
+            }
+            cr_assert_eq(announce_hello(TLS_HELLO_BYTES_MAX + excess),
+                         excess > 0 ? TLS_FAILED : TLS_HANDSHAKING);
+        }
+        cr_assert_str_eq(tls_failure(far), "the ClientHello is too large");
+    }
+    tls_trust_destroy(trust);
+}
+
 Test(tls, a_recorded_or_damaged_hello_is_never_accepted)
 {
     key_files_open(&near_files, SECRET_A);
