@@ -437,8 +437,7 @@ static void continue_handshake(struct connection *c, struct bytes received)
     if (received.count >= 5 && memcmp(received.data, "HTTP/", 5) == 0) {
         deny(c, "the node has no TLS", reason, CLIENT_ADVICE_PLAIN);
     } else {
-        deny(c, "the TLS handshake has failed", reason,
-             strstr(reason, "mismatch") != NULL ? CLIENT_ADVICE_NAME : CLIENT_ADVICE_CA);
+        deny(c, "the TLS handshake has failed", reason, client_certificate_advice(reason));
     }
 }
 

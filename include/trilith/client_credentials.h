@@ -31,9 +31,13 @@ bool client_uses_tls(const char *endpoint, const struct trilith_credentials *cre
 /* These sentences end the messages about a node that needs other credentials. */
 #define CLIENT_ADVICE_CA "name the cluster's CA with --ca or --secret-file"
 #define CLIENT_ADVICE_NAME "use a name that the certificate has, or add this one to --alias there"
+#define CLIENT_ADVICE_DATES "renew the certificate of the node, or check the clock of this machine"
 #define CLIENT_ADVICE_PLAIN \
     "begin the endpoint with http://, or omit --token-file, --ca and --secret-file"
 #define CLIENT_ADVICE_TLS "use --secret-file, or --ca and --token-file, and no http://"
 #define CLIENT_ADVICE_TOKEN "name a token with --token-file or --secret-file"
+
+/* Returns the advice for a certificate that OpenSSL or libcurl has refused for this reason. */
+const char *client_certificate_advice(const char *reason);
 
 #endif

@@ -297,8 +297,7 @@ static bool describe_tls_failure(const struct trilith_client *client, const char
     if (code == CURLE_PEER_FAILED_VERIFICATION || code == CURLE_SSL_CACERT_BADFILE) {
         (void)snprintf(answer->message, sizeof answer->message,
                        "%.150s: the certificate is not accepted (%.200s); %s", endpoint, error,
-                       strstr(error, "subject name") != NULL ? CLIENT_ADVICE_NAME
-                                                             : CLIENT_ADVICE_CA);
+                       client_certificate_advice(error));
         return true;
     }
     /* OpenSSL says this, depending on its version, when it reads HTTP in place of a record. */

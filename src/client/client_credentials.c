@@ -204,3 +204,14 @@ void trilith_credentials_destroy(struct trilith_credentials *credentials)
     if (credentials != NULL) OPENSSL_cleanse(credentials->token, sizeof credentials->token);
     free(credentials);
 }
+
+const char *client_certificate_advice(const char *reason)
+{
+    if (strstr(reason, "subject name") != NULL || strstr(reason, "mismatch") != NULL) {
+        return CLIENT_ADVICE_NAME;
+    }
+    if (strstr(reason, "has expired") != NULL || strstr(reason, "not yet valid") != NULL) {
+        return CLIENT_ADVICE_DATES;
+    }
+    return CLIENT_ADVICE_CA;
+}

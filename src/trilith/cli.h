@@ -188,6 +188,7 @@ struct cli_member {
     struct json_t *cluster;            /* its /v1/cluster; NULL likewise */
     struct json_t *other;              /* the /v1/status of another store at its address, or NULL */
     struct json_t *denial; /* a string that says why the credentials fail there, or NULL */
+    bool is_open_alone;    /* it serves without TLS and tokens, although other members have TLS */
 };
 
 struct cli_survey {
@@ -242,6 +243,8 @@ bool cli_is_sharded(const struct json_t *cluster);
 void cli_print_shard_problems(const struct json_t *cluster);
 /* Prints which nodes are open, and which secrets the nodes have. */
 void cli_print_security(const struct cli_survey *survey);
+/* Returns whether the client's node responds, and says that it admits requests without a token. */
+bool cli_is_open(struct trilith_client *client);
 /* How many nodes may still fail, as a sentence. */
 void cli_print_can_lose(const struct json_t *cluster);
 /* The number in the member's `shard`, or "none". */

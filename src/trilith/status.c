@@ -367,6 +367,7 @@ static int print_table(const struct cli *cli, const struct cli_survey *survey)
         } else {
             add_groups(&table, &notes, member->entry, member->status, cli->group);
         }
+        if (member->is_open_alone) cli_table_set(&table, table.rows_count - 1, 2, "open");
         note_readiness(&notes, member->address, member->status);
         note_other_store(&notes, survey, member);
         if (member->denial != NULL) {

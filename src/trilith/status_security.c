@@ -20,6 +20,17 @@ static bool is_open(const json_t *security)
     return json_is_true(json_object_get(security, "open"));
 }
 
+bool cli_is_open(struct trilith_client *client)
+{
+    struct trilith_answer answer;
+    enum trilith_status status;
+    json_t *root = cli_get_json(client, "/v1/status", &answer, &status);
+    bool is_node_open = is_open(json_object_get(root, "security"));
+    json_decref(root);
+    trilith_answer_clear(&answer);
+    return is_node_open;
+}
+
 static bool has_secret_file(const json_t *security)
 {
     return json_object_get(security, "uses") != NULL;
@@ -129,7 +140,7 @@ void cli_print_security(const struct cli_survey *survey)
     for (size_t i = 0; i < survey->members_count; i++) {
         const struct cli_member *member = &survey->members[i];
         print_reload_failures(member);
-        if (is_open(security_of(member)) && open_count < known_count) {
+        if (member->is_open_alone || (is_open(security_of(member)) && open_count < known_count)) {
             (void)printf("%s is open: " OPEN_MEANS ".\n", member->address);
         }
     }

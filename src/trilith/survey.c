@@ -11,6 +11,7 @@
 #include <string.h>
 
 #include "cli.h"
+#include "trilith/client_credentials.h"
 
 #define NODE_TIMEOUT_MS 1000u
 #define NODE_LOOKUP_S 10u /* enough for a slow name server */
@@ -169,6 +170,52 @@ static void ask_member(const struct cli *cli, json_t *nodes, json_t *entry,
     json_decref(node);
 }
 
+/* Asks without TLS, and therefore without the token. The response is trusted only for a warning. */
+static bool serves_openly(const char *endpoint)
+{
+    struct trilith_client *client =
+        trilith_client_create(endpoint + strlen(client_scheme_of(endpoint)), NODE_TIMEOUT_MS);
+    if (client == NULL) return false;
+    trilith_client_set_single_attempt(client);
+    bool is_open = cli_is_open(client);
+    trilith_client_destroy(client);
+    return is_open;
+}
+
+/* Returns false if the member's denial does not have the old advice. */
+static bool replace_advice(struct cli_member *member, const char *old, const char *advice)
+{
+    const char *text = json_string_value(member->denial);
+    const char *found = text != NULL ? strstr(text, old) : NULL;
+    if (found == NULL) return false;
+    json_t *denial = json_sprintf("%.*s%s", (int)(found - text), text, advice);
+    json_decref(member->denial);
+    member->denial = denial;
+    return true;
+}
+
+/* A client knows only one node, and so advises other options. If these options work with another
+ * member, the fault lies with the node. */
+static void correct_advice(const struct cli *cli, struct cli_survey *survey)
+{
+    bool has_verified = false;
+    for (size_t i = 0; i < survey->members_count; i++) {
+        const struct cli_member *member = &survey->members[i];
+        has_verified |=
+            member->status != NULL && client_uses_tls(member->endpoint, cli->credentials);
+    }
+    for (size_t i = 0; i < survey->members_count && has_verified; i++) {
+        struct cli_member *member = &survey->members[i];
+        (void)replace_advice(member, CLIENT_ADVICE_CA,
+                             "the certificates of other members are accepted, so compare this "
+                             "node's --secret-file and --tls-cert with theirs");
+        if (replace_advice(member, CLIENT_ADVICE_PLAIN,
+                           "other members have TLS, so start it with their --secret-file")) {
+            member->is_open_alone = serves_openly(member->endpoint);
+        }
+    }
+}
+
 int cli_survey_begin(struct cli *cli, const char *verb, struct cli_survey *out_survey)
 {
     *out_survey = (struct cli_survey){.cluster = NULL};
@@ -184,6 +231,7 @@ int cli_survey_begin(struct cli *cli, const char *verb, struct cli_survey *out_s
     for (size_t i = 0; i < out_survey->members_count; i++) {
         ask_member(cli, nodes, json_array_get(entries, i), &out_survey->members[i]);
     }
+    correct_advice(cli, out_survey);
     json_decref(nodes);
     return code;
 }

@@ -13,6 +13,7 @@ import os
 import re
 import shutil
 import signal
+import ssl
 import stat
 import subprocess
 import tempfile
@@ -23,6 +24,7 @@ from concurrent.futures import ThreadPoolExecutor
 from cluster import Cluster, Fake, base_directory, free_ports, program, wait_for
 from namespaces import enter
 from needs import need_programs, skip
+from secured import Certificate
 
 TOKEN = re.compile(r"trl_[0-9a-f]{64}")
 # With this timeout, a command that retries until its time is over fails the test.
@@ -330,6 +332,39 @@ def test_status(scratch):
         step([old.line + new.line], f"{a.address}: uses {o}, accepts {o} {n}, 0 outdated", "differ in their secrets", f"{b.address} is open")
         step([old.line + new.line, "wrong\n"], f"{b.address} cannot reload --secret-file")
         step([old.line + new.line] * 2, f"every node: uses {o}, accepts {o} {n}, 0 outdated")
+
+
+def test_wrong_member(scratch):
+    """The options are right, so the advice is about the node."""
+    keys, other = Keys(scratch), Keys(scratch)
+    with Cluster(3, start=False) as cluster:
+        a, _, c = cluster.nodes
+        cluster.wait_ready([node.start(keys.root) for node in cluster.nodes])
+
+        def status(*texts):
+            wait_for(lambda: all(text in run(*at(a), *keys.root, "status").stdout for text in texts), 20, texts)
+            return run(*at(a), *keys.root, "status").stdout
+
+        c.kill()
+        c.start(other.root)
+        assert "name the cluster's CA" not in status("compare this node's --secret-file")
+        c.kill()
+        c.empty()
+        c.start([])
+        output = status(f"{c.address} is open: anyone", "start it with their --secret-file")
+        assert "http://" not in output and re.search(rf"^{c.address} .*\bopen *$", output, re.MULTILINE), output
+
+
+def test_expired_certificate(scratch):
+    need_programs("openssl")
+    keys, authority = Keys(scratch), Certificate(scratch, "ca")
+    expired = Certificate(scratch, "expired", authority, days=-1)
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(expired.file, expired.key_file)
+    node = Fake(lambda *_: {})
+    node.server.socket = context.wrap_socket(node.server.socket, server_side=True)
+    expect(5, "renew the certificate of the node", *at(node), *keys.root, "--ca", authority.file, *NO_RETRY, "status")
+    node.close()
 
 
 def test_outdated_connections(_):
