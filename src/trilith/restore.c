@@ -503,6 +503,10 @@ int cli_restore(struct cli *cli)
     if (is_ok) {
         await_endpoints(cli);
         print_summary(&restore);
+        if (restore.tokens_count > 0 && cli_is_open(cli->client)) {
+            (void)fprintf(stderr, "trilith: restore: the cluster is open, so the tokens are not "
+                                  "enforced: anyone can read and change all data\n");
+        }
     }
     for (uint32_t i = 0; i < restore.inputs_count; i++) backup_input_close(&restore.inputs[i]);
     for (size_t i = 0; i < restore.tokens_count; i++) text_clear(&restore.tokens[i].value);

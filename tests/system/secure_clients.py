@@ -402,7 +402,9 @@ def test_restore(scratch):
         expect(1, "the token is unknown", *at(node), *clash, "--ca", new.ca, "get", "shop/a")
     for options in (new.root, ()):
         with Cluster(1, options) as cluster, subprocess.Popen(["cat", early], stdout=subprocess.PIPE) as pipe:
-            summary = json.loads(expect(0, "", *at(*cluster.nodes), *options, "-o", "json", "restore", "-", stdin=pipe.stdout))
+            done = run(*at(*cluster.nodes), *options, "-o", "json", "restore", "-", stdin=pipe.stdout)
+            assert done.returncode == 0 and ("tokens are not enforced" in done.stderr) == (not options), done
+            summary = json.loads(done.stdout)
             assert (summary["tokens_restored"], summary["tokens_kept"]) == (["gone", "shop"], []), summary
 
 
