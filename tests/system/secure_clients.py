@@ -353,6 +353,7 @@ def test_wrong_member(scratch):
         c.start([])
         output = status(f"{c.address} is open: anyone", "start it with their --secret-file")
         assert "http://" not in output and re.search(rf"^{c.address} .*\bopen *$", output, re.MULTILINE), output
+        wait_for(lambda: b"the same --secret-file" in c.request("GET", "/readyz").body, 20, "the cause in /readyz", c)
 
 
 def test_expired_certificate(scratch):

@@ -137,6 +137,16 @@ const char *describe_stage(enum node_stage stage)
     return "unknown";
 }
 
+const char *describe_secret_warning(const struct http_server *server,
+                                    const struct node_status *node)
+{
+    if (node->stage != NODE_STAGE_BIRTH || pump_get_metrics(server->pump)->secret_count == 0) {
+        return NULL;
+    }
+    return "connections with peers have failed because of the secret; all nodes need the same "
+           "--secret-file";
+}
+
 /* Takes ownership of `value`. Names are literals, and values are built from numbers and checked
  * text, so jansson can only fail because of a bug or a lack of memory. Both end the process. */
 static void put(json_t *object, const char *name, json_t *value)

@@ -34,7 +34,7 @@ static void get_health(const struct http_server *server, struct health *out_heal
 
 /* Returns a sentence about a condition that needs an operator but does not affect readiness, or
  * NULL. */
-static const char *find_warning(const struct node_status *node)
+static const char *find_warning(const struct http_server *server, const struct node_status *node)
 {
     if (node->groups_count > 0 && node->space_lack == TL_ERR_MAP_FULL) {
         return "no free space for new data: --map-size is reached";
@@ -42,7 +42,7 @@ static const char *find_warning(const struct node_status *node)
     if (node->groups_count > 0 && node->space_lack != TL_OK) {
         return "no free space for new data: the file system is nearly full";
     }
-    return node->warning[0] != '\0' ? node->warning : NULL;
+    return node->warning[0] != '\0' ? node->warning : describe_secret_warning(server, node);
 }
 
 /* Adds the state of the group that the reason names, or else of the first data group. */
@@ -75,7 +75,7 @@ static void respond_verbose(struct exchange *exchange, const struct health *heal
     json_put_groups(root, "damaged", readiness->damaged);
     put_group(root, exchange->server, health);
     json_put_string(root, "room", describe_room(health->node.space_lack));
-    json_put_string(root, "warning", find_warning(&health->node));
+    json_put_string(root, "warning", find_warning(exchange->server, &health->node));
     if (exchange->server->tokens.state == TOKENS_UNCONFIRMED) {
         json_put_string(root, "tokens", TOKENS_UNCONFIRMED_TEXT);
     }
@@ -110,7 +110,7 @@ void readyz_serve(struct exchange *exchange)
     const struct node_readiness *readiness = &health.readiness;
     struct text text = text_make(exchange->pool, NODE_TEXT_BYTES);
     if (readiness->is_ready) {
-        const char *warning = find_warning(&health.node);
+        const char *warning = find_warning(exchange->server, &health.node);
         text_add_string(&text, "ready\n");
         if (warning != NULL) text_printf(&text, "%s\n", warning);
         add_groups(&text, "groups without a leader:", readiness->without_leader);
@@ -118,7 +118,9 @@ void readyz_serve(struct exchange *exchange)
         add_groups(&text, "groups whose replica here lags or does not vote:",
                    readiness->catching_up | readiness->not_voting);
     } else {
+        const char *warning = describe_secret_warning(exchange->server, &health.node);
         text_printf(&text, "not ready: %s\n", readiness->reason);
+        if (warning != NULL) text_printf(&text, "%s\n", warning);
     }
     respond(exchange, readiness->is_ready ? 200 : 503, bytes_of("text/plain; charset=utf-8"),
             text_bytes(&text));

@@ -176,7 +176,9 @@ void status_serve(struct exchange *exchange)
     json_put_bool(root, "ready", readiness.is_ready);
     if (!readiness.is_ready) json_put_string(root, "reason", readiness.reason);
     json_put_groups(root, "without_leader", readiness.without_leader);
-    if (node.warning[0] != '\0') json_put_string(root, "warning", node.warning);
+    const char *warning =
+        node.warning[0] != '\0' ? node.warning : describe_secret_warning(server, &node);
+    if (warning != NULL) json_put_string(root, "warning", warning);
     if (node.waits_for[0] != '\0') json_put_string(root, "waits_for", node.waits_for);
     json_put_store_id(root, "store_id", &node.store_id);
     json_put_store_id(root, "cluster_id", &node.cluster_id);
