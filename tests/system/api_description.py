@@ -193,7 +193,8 @@ def operations(cluster, secured, isolated):
         **restore(empty, newborn),
         **tokens(secured, isolated),
         "get /v1/cluster": [ask(200, "/v1/cluster", at=node) for node in cluster.nodes],
-        "get /v1/status": [ask(200, "/v1/status", at=node) for node in (*cluster.nodes, secured)],
+        "get /v1/status": [ask(200, "/v1/status", at=node) for node in (*cluster.nodes, secured)] + [
+            lambda: status_without_secret_file(isolated)],
         "get /admin/status": [ask(200, "/admin/status", at=node) for node in cluster.nodes],
         "get /v1/log": [
             ask(200, "/v1/log"), ask(200, "/v1/log?group=0&from=1&limit=1000"), ask(400, "/v1/log?limit=0"),
@@ -810,6 +811,13 @@ def isolate(cluster):
     for node in cluster.nodes:
         node.kill()
     return cluster.nodes[0].start(["--request-timeout", "200ms"])
+
+
+def status_without_secret_file(node):
+    """The node keeps the secret that it has."""
+    os.remove(node.cluster.keys.secret_file)
+    wait_for(lambda: node.request("GET", "/v1/status").json()["security"]["reload_failed"], 20, "a failed reload", node)
+    return ask(200, "/v1/status", at=node)
 
 
 def wait_unconfirmed(node):
