@@ -12,7 +12,9 @@ libhttp_a_SOURCES = include/trilith/http/http_server.h src/http/server.c \
     src/http/status/metrics.c src/http/status/shard_status.c src/http/status/shard_status.h \
     src/http/status/shards.c src/http/status/shards.h src/http/status/status.c \
     src/http/status/status.h src/http/status/ui.c \
-    src/http/kv/kv.c src/http/kv/kv.h src/http/kv/merge.c src/http/kv/merge.h src/http/kv/scan.c \
+    src/http/kv/delete_range.c src/http/kv/leases.c src/http/kv/params.c \
+    src/http/kv/watch.c src/http/kv/watch_lines.c src/http/kv/watch_lines.h \
+    src/http/exchange/stream.c src/http/kv/kv.c src/http/kv/kv.h src/http/kv/merge.c src/http/kv/merge.h src/http/kv/scan.c \
     src/http/kv/txn.c src/http/kv/txn_parse.c src/http/kv/txn_parse.h \
     src/http/admin/admin.h src/http/admin/faults.c src/http/admin/leader.c src/http/admin/log.c \
     src/http/admin/members.c src/http/admin/operation.c src/http/admin/arguments.c \
@@ -57,7 +59,7 @@ tests_unit_test_http_SOURCES = $(key_files_sources) tests/unit/http/test_http_ac
     tests/unit/http/test_http_server.c tests/unit/http/test_http_shard_status.c \
     tests/unit/http/test_http_shards.c tests/unit/http/test_http_text.c \
     tests/unit/http/test_http_txn.c tests/unit/http/test_http_ui.c tests/fuzz/fuzz_http.h \
-    tests/unit/http/fake_node.h tests/unit/http/http_client.h
+    tests/unit/http/test_http_watch.c tests/unit/http/fake_node.h tests/unit/http/http_client.h
 tests_unit_test_http_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir) $(H2O_CFLAGS) $(UV_CFLAGS) \
     $(JANSSON_CFLAGS) $(CRITERION_CFLAGS) -DTL_SRCDIR='"$(abs_top_srcdir)"'
 tests_unit_test_http_LDADD = libhttp.a libnet.a libwire.a libsecurity.a libbase.a $(H2O_LIBS) $(UV_LIBS) \

@@ -138,6 +138,7 @@ enum tl_err http_server_open(const struct http_server_options *options, struct u
     h2o_linklist_init_anchor(&server->paused_large);
     h2o_linklist_init_anchor(&server->awaiting);
     h2o_linklist_init_anchor(&server->sleeping);
+    h2o_linklist_init_anchor(&server->streams);
     enum tl_err result = http_socket_try(server, out_fault);
     if (result == TL_OK) result = listen_at(server, out_fault);
     if (result != TL_OK) {
@@ -146,18 +147,16 @@ enum tl_err http_server_open(const struct http_server_options *options, struct u
         return result;
     }
     http1_create(server, maybe_closed);
-    int err = uv_timer_init(loop, &server->close_timer);
-    TL_ASSERT(err == 0);
-    server->close_timer.data = server;
-    err = uv_timer_init(loop, &server->awaiting_timer);
-    TL_ASSERT(err == 0);
-    server->awaiting_timer.data = server;
-    err = uv_timer_init(loop, &server->sleep_timer);
-    TL_ASSERT(err == 0);
-    server->sleep_timer.data = server;
+    uv_timer_t *const timers[] = {&server->close_timer, &server->awaiting_timer,
+                                  &server->sleep_timer, &server->stream_timer};
+    for (size_t i = 0; i < TL_COUNT_OF(timers); i++) {
+        int err = uv_timer_init(loop, timers[i]);
+        TL_ASSERT(err == 0);
+        timers[i]->data = server;
+    }
     token_cache_init(server);
     exchanges_wake_later(server);
-    err = uv_idle_init(loop, &server->busy);
+    int err = uv_idle_init(loop, &server->busy);
     TL_ASSERT(err == 0);
     server->busy.data = server;
     err = uv_prepare_init(loop, &server->turn_watch);
@@ -219,7 +218,7 @@ static void maybe_closed(struct http_server *server)
     uv_handle_t *const handles[] = {
         (uv_handle_t *)&server->close_timer, (uv_handle_t *)&server->awaiting_timer,
         (uv_handle_t *)&server->sleep_timer, (uv_handle_t *)&server->busy,
-        (uv_handle_t *)&server->turn_watch,
+        (uv_handle_t *)&server->turn_watch,  (uv_handle_t *)&server->stream_timer,
     };
     server->closing_count = TL_COUNT_OF(handles);
     for (size_t i = 0; i < TL_COUNT_OF(handles); i++) uv_close(handles[i], on_handle_closed);

@@ -1,7 +1,8 @@
 /* kv_internal.h - shared by the files of the state machine.
  *
  * Role:       One entry being applied; rows (kv_row.c); transactions (kv_txn.c); idempotency
- *             records (kv_records.c); new values (kv_value.c).
+ *             records (kv_records.c); new values (kv_value.c); deadlines and leases (kv_lease.c);
+ *             deletions of many keys (kv_deletion.c).
  * Thread:     as kv_state.h.
  */
 
@@ -17,10 +18,16 @@ struct kv_apply {
     struct group_state group;
     raft_index index;
     uint64_t time_us;
-    uint64_t revision;        /* of everything this entry changes */
-    struct buf **results;     /* the state's, for those of a transaction */
-    bool needs_results;       /* a request waits for them, or a record will hold them */
-    uint64_t cost_bytes;      /* so far */
+    uint64_t revision;       /* of everything this entry changes */
+    struct buf **results;    /* the state's, for those of a transaction */
+    bool needs_results;      /* a request waits for them, or a record will hold them */
+    uint64_t cost_bytes;     /* so far */
+    struct history *history; /* the state's; may be NULL */
+    size_t previous_bytes;   /* the previous rows in the events of this entry so far */
+    bool has_begun_history;  /* the entry has raised `formats` to FORMATS_WATCH or above */
+    bool is_stamped;         /* these three become the state's */
+    uint32_t expired_count;
+    uint64_t first_deadline_us;
     const char *fault_reason; /* set with TL_ERR_CORRUPT; static */
     bool is_entry_invalid;    /* the reason refers to the entry, not to the table */
 };
@@ -66,7 +73,8 @@ struct kv_value {
     struct bytes parts[KV_VALUE_PARTS_MAX];
     uint32_t parts_count;
     char number_text[KV_INTEGER_TEXT_BYTES_MAX];
-    int64_t number; /* for struct kv_result */
+    int64_t number;       /* for struct kv_result */
+    struct expiry expiry; /* set by kv_row_new_value() */
 };
 
 size_t kv_value_bytes(const struct kv_value *value);
@@ -118,14 +126,88 @@ void kv_row_write(struct kv_apply *apply, const struct command *command, const s
 TL_MUST_CHECK enum tl_err kv_row_delete(struct kv_apply *apply, const struct command *command,
                                         const struct kv_row *old, struct kv_result *result);
 
+/* Deletes a row that exists. */
+TL_MUST_CHECK enum tl_err kv_row_remove(struct kv_apply *apply, struct bytes key,
+                                        const struct kv_row *old, bool is_expired);
+
+/* Executes a COMMAND_TOUCH whose condition holds. */
+TL_MUST_CHECK enum tl_err kv_row_touch(struct kv_apply *apply, const struct command *command,
+                                       const struct kv_row *old, struct kv_result *result);
+
+/* ---- kv_deletion.c ---- */
+
+/* The rows that an entry is going to delete. */
+struct kv_deletion {
+    uint32_t count;
+    size_t bytes; /* of their values */
+    struct kv_deleted {
+        struct bytes key; /* borrowed until kv_table_end() */
+        struct kv_row old;
+        bool is_expired;
+    } rows[KV_DELETION_KEYS_MAX];
+};
+struct kv_deletion *kv_deletion_create(void); /* the caller calls free() */
+
+/* Adds the row of a key that exists, unless the deletion would exceed its limits. */
+TL_MUST_CHECK enum tl_err kv_deletion_add(struct kv_apply *apply, struct kv_deletion *deletion,
+                                          struct bytes key, bool is_expired, bool *out_is_added);
+
+/* The keys in [start, end) for which an item has the env key `prefix` and the key. */
+struct kv_range {
+    struct bytes prefix;
+    struct bytes start;
+    struct bytes end; /* empty: no bound */
+    bool is_expired;
+};
+/* Adds the rows of the range. *out_next is the first key that has not fitted, or is empty. */
+TL_MUST_CHECK enum tl_err kv_deletion_add_range(struct kv_apply *apply,
+                                                struct kv_deletion *deletion,
+                                                const struct kv_range *range,
+                                                struct bytes *out_next);
+TL_MUST_CHECK enum tl_err kv_deletion_execute(struct kv_apply *apply,
+                                              const struct kv_deletion *deletion);
+
+/* Executes a COMMAND_DELETE_RANGE. */
+TL_MUST_CHECK enum tl_err kv_delete_range(struct kv_apply *apply, const struct command *command,
+                                          struct kv_result *result);
+
+/* ---- kv_lease.c ---- */
+
+/* Chooses the expiry of the row that the command writes or touches. Changes *out_status only to
+ * KV_NO_LEASE or KV_NOT_OWNER. */
+TL_MUST_CHECK enum tl_err kv_expiry_choose(struct kv_apply *apply, const struct command *command,
+                                           const struct kv_row *old, struct expiry *out_expiry,
+                                           enum kv_status *out_status);
+/* Updates the index items of a row. An absent row has no expiry. */
+void kv_expiry_change(struct kv_apply *apply, struct bytes key, struct expiry old,
+                      struct expiry new);
+
+/* A lease as it is before the request. */
+struct kv_lease {
+    bool is_there;
+    struct bytes value; /* borrowed until kv_table_end() */
+    struct lease lease; /* has the id in any case */
+};
+TL_MUST_CHECK enum tl_err kv_lease_read(struct kv_apply *apply, uint64_t id,
+                                        struct kv_lease *out_old);
+/* Replaces `old` by `lease`, or deletes it if `lease` is NULL. Does not change its keys. */
+void kv_lease_write(struct kv_apply *apply, const struct kv_lease *old, const struct lease *lease);
+
+/* Executes a COMMAND_GRANT, COMMAND_RENEW or COMMAND_REVOKE. */
+TL_MUST_CHECK enum tl_err kv_lease_do(struct kv_apply *apply, const struct command *command,
+                                      struct kv_result *result);
+/* Executes a COMMAND_TICK. */
+TL_MUST_CHECK enum tl_err kv_lease_tick(struct kv_apply *apply, struct kv_result *result);
+
 /* ---- kv_restore.c ---- */
 
-/* Stores the rows of a COMMAND_LOAD: KV_CREATED, or KV_CONDITION_FAILED if the group is sealed. */
+/* Stores the rows and leases of a COMMAND_LOAD: KV_CREATED, or KV_CONDITION_FAILED if the group is
+ * sealed. */
 TL_MUST_CHECK enum tl_err kv_restore_load(struct kv_apply *apply, const struct command *command,
                                           struct kv_result *result);
 
 /* Executes a COMMAND_SEAL: KV_CREATED, KV_REPLACED if the group was sealed before, or
- * KV_CONDITION_FAILED if the group has other rows. */
+ * KV_CONDITION_FAILED if the group has other rows, or if its lease clock has run. */
 void kv_restore_seal(struct kv_apply *apply, const struct command *command,
                      struct kv_result *result);
 

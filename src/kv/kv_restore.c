@@ -16,6 +16,10 @@ static enum tl_err load_row(struct kv_apply *apply, struct bytes env_key, struct
     struct kv_row old;
     enum tl_err err = kv_row_read(apply, key, &old);
     if (err != TL_OK) return err;
+    struct row_header header;
+    err = row_decode(row, true, &header);
+    TL_ASSERT(err == TL_OK); /* command_decode() has checked the items */
+    kv_expiry_change(apply, key, old.header.expiry, header.expiry);
     if (old.is_there) {
         digest_remove(&group->rows_digest, row_element(key, old.row));
     } else {
@@ -25,6 +29,17 @@ static enum tl_err load_row(struct kv_apply *apply, struct bytes env_key, struct
            row.count);
     digest_add(&group->rows_digest, row_element(key, row));
     return TL_OK;
+}
+
+static enum tl_err load_lease(struct kv_apply *apply, struct bytes env_key, struct bytes value)
+{
+    struct lease lease;
+    struct kv_lease old;
+    enum tl_err err = lease_decode(env_key, value, &lease);
+    TL_ASSERT(err == TL_OK); /* command_decode() has checked the items */
+    err = kv_lease_read(apply, lease.id, &old);
+    if (err == TL_OK) kv_lease_write(apply, &old, &lease);
+    return err;
 }
 
 enum tl_err kv_restore_load(struct kv_apply *apply, const struct command *command,
@@ -43,7 +58,8 @@ enum tl_err kv_restore_load(struct kv_apply *apply, const struct command *comman
         struct bytes row;
         bool is_item = snapshot_item_read(&reader, &env_key, &row);
         TL_ASSERT(is_item); /* command_decode() has checked the items */
-        err = load_row(apply, env_key, row);
+        err = env_key.data[0] == ENV_KEY_ROW ? load_row(apply, env_key, row)
+                                             : load_lease(apply, env_key, row);
     }
     return err;
 }
@@ -63,8 +79,12 @@ void kv_restore_seal(struct kv_apply *apply, const struct command *command,
         return;
     }
     if (group->revision == command->condition_revision) {
+        /* The loaded deadlines count from 0, so they would expire early. */
+        if (group->lease_time_us > 0 && group->deadlines_count > 0) return;
         apply->revision = TL_MAX(apply->time_us, TL_MAX(seal.revision, group->revision) + 1);
         group->revision = apply->revision;
+        /* The loaded rows have no events, so no watch can continue across the seal. */
+        if (apply->history != NULL) history_skip(apply->history, group->revision - 1);
         result->status = KV_CREATED;
     } else if (group->revision > seal.revision) {
         result->status = KV_REPLACED;

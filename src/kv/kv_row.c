@@ -25,6 +25,23 @@ enum tl_err kv_row_read(struct kv_apply *apply, struct bytes key, struct kv_row 
     return err;
 }
 
+/* `row` is empty for a deletion. The previous row is kept although no watch here may want it,
+ * because a watch may come here from another node. */
+static void add_event(struct kv_apply *apply, struct bytes key, struct bytes row,
+                      const struct kv_row *old, bool is_expired)
+{
+    if (apply->history == NULL) return;
+    struct event event = {
+        .revision = apply->revision, .key = key, .row = row, .is_expired = is_expired};
+    if (old->is_there) {
+        apply->previous_bytes += old->row.count;
+        event.is_previous_dropped = apply->previous_bytes > EVENT_PREVIOUS_BYTES_MAX;
+        if (!event.is_previous_dropped) event.previous = old->row;
+    }
+    apply->cost_bytes += event_bytes(&event);
+    history_add(apply->history, &event);
+}
+
 void kv_row_write(struct kv_apply *apply, const struct command *command, const struct kv_row *old,
                   const struct kv_value *value, struct kv_result *result)
 {
@@ -43,6 +60,7 @@ void kv_row_write(struct kv_apply *apply, const struct command *command, const s
         .create_revision = old->is_there ? old->header.create_revision : group->revision,
         .revision = group->revision,
         .version = old->is_there ? old->header.version + 1 : 1,
+        .expiry = value->expiry,
         .key_checksum = kv_apply_key_checksum(apply, env_key),
         .value_bytes = (uint32_t)kv_value_bytes(value),
         .content_type_bytes = (uint16_t)value->content_type.count,
@@ -69,11 +87,35 @@ void kv_row_write(struct kv_apply *apply, const struct command *command, const s
     header.value_checksum = hash_checksum(row_value(row, &header));
     row_encode_head(&header, value->content_type, room);
     digest_add(&group->rows_digest, row_element(command->key, row));
+    if (expiry_is_set(old->header.expiry) || expiry_is_set(header.expiry)) {
+        kv_expiry_change(apply, command->key, old->header.expiry, header.expiry);
+    }
+    add_event(apply, command->key, row, old, false);
 
     result->revision = header.revision;
     result->version = header.version;
     result->number = value->number;
     kv_apply_check(apply);
+}
+
+enum tl_err kv_row_remove(struct kv_apply *apply, struct bytes key, const struct kv_row *old,
+                          bool is_expired)
+{
+    TL_ASSERT(old->is_there);
+    kv_apply_check(apply);
+    struct group_state *group = &apply->group;
+    if (group->rows_count == 0) {
+        return kv_apply_corrupt(apply, "there are more rows than the stored count says");
+    }
+    digest_remove(&group->rows_digest, row_element(key, old->row));
+    add_event(apply, key, bytes_make(NULL, 0), old, is_expired);
+    kv_expiry_change(apply, key, old->header.expiry, (struct expiry){0, 0});
+    uint8_t room[ENV_KEY_BYTES_MAX];
+    kv_table_delete(apply->table, apply->index, env_key_make(ENV_KEY_ROW, key, room));
+    group->rows_count--;
+    group->revision = apply->revision;
+    apply->expired_count += is_expired;
+    return TL_OK;
 }
 
 enum tl_err kv_row_delete(struct kv_apply *apply, const struct command *command,
@@ -84,19 +126,34 @@ enum tl_err kv_row_delete(struct kv_apply *apply, const struct command *command,
         return TL_OK;
     }
     TL_ASSERT(command->type == COMMAND_DELETE);
-    kv_apply_check(apply);
-    struct group_state *group = &apply->group;
-    if (group->rows_count == 0) {
-        return kv_apply_corrupt(apply, "there are more rows than the stored count says");
-    }
-    digest_remove(&group->rows_digest, row_element(command->key, old->row));
-    uint8_t room[ENV_KEY_BYTES_MAX];
-    kv_table_delete(apply->table, apply->index, env_key_make(ENV_KEY_ROW, command->key, room));
-    group->rows_count--;
-    group->revision = apply->revision;
     result->status = KV_DELETED;
-    result->revision = group->revision;
+    result->revision = apply->revision;
     result->version = 0;
+    return kv_row_remove(apply, command->key, old, false);
+}
+
+/* The value is checked before it is copied, because readers trust the rows in memory. */
+enum tl_err kv_row_touch(struct kv_apply *apply, const struct command *command,
+                         const struct kv_row *old, struct kv_result *result)
+{
+    result->status = old->is_there ? KV_REPLACED : KV_NOT_FOUND;
+    if (!old->is_there) return TL_OK;
+    struct row_header header = old->header;
+    struct bytes value;
+    enum tl_err err = kv_expiry_choose(apply, command, old, &header.expiry, &result->status);
+    if (err != TL_OK || result->status != KV_REPLACED) return err;
+    err = kv_row_value(apply, old, &value);
+    if (err != TL_OK) return err;
+    uint8_t key_space[ENV_KEY_BYTES_MAX];
+    struct bytes env_key = env_key_make(ENV_KEY_ROW, command->key, key_space);
+    uint8_t *row =
+        kv_table_put(apply->table, apply->index, env_key, old->row.count, old->row.count);
+    memcpy(row, old->row.data, old->row.count);
+    row_encode_head(&header, row_content_type(old->row, &old->header), row);
+    digest_remove(&apply->group.rows_digest, row_element(command->key, old->row));
+    digest_add(&apply->group.rows_digest,
+               row_element(command->key, bytes_make(row, old->row.count)));
+    kv_expiry_change(apply, command->key, old->header.expiry, header.expiry);
     return TL_OK;
 }
 
@@ -137,16 +194,11 @@ enum tl_err kv_row_new_value(struct kv_apply *apply, const struct command *comma
     case COMMAND_INCR:
         *out_status = kv_value_increment(command, &present, out_value);
         break;
-    case COMMAND_DELETE:
-    case COMMAND_TXN:
-    case COMMAND_GET:
-    case COMMAND_MARK:
-    case COMMAND_LOAD:
-    case COMMAND_SEAL:
-        TL_ASSERT(command->type < COMMAND_DELETE); /* these write no value */
+    default:
+        TL_ASSERT(false); /* the other commands write no value */
         break;
     }
     if (*out_status == KV_CREATED) TL_ASSERT(!old->is_there);
     if (*out_status == KV_REPLACED) TL_ASSERT(old->is_there);
-    return TL_OK;
+    return kv_expiry_choose(apply, command, old, &out_value->expiry, out_status);
 }

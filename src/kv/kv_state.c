@@ -79,13 +79,9 @@ static bool condition_holds(const struct command *command, const struct kv_row *
     return !old->is_there;
 }
 
-/* Executes the request and sets its outcome in *result. */
-static enum tl_err do_request(struct kv_apply *apply, const struct command *command,
-                              struct kv_result *result)
+static enum tl_err do_key_request(struct kv_apply *apply, const struct command *command,
+                                  struct kv_result *result)
 {
-    if (command->type == COMMAND_TXN) {
-        return kv_txn_do(apply, command, result);
-    }
     TL_ASSERT(command->type != COMMAND_GET); /* gets are part of transactions only */
     struct kv_row old;
     enum tl_err err = kv_row_read(apply, command->key, &old);
@@ -101,6 +97,9 @@ static enum tl_err do_request(struct kv_apply *apply, const struct command *comm
     if (command->type == COMMAND_DELETE) {
         return kv_row_delete(apply, command, &old, result);
     }
+    if (command->type == COMMAND_TOUCH) {
+        return kv_row_touch(apply, command, &old, result);
+    }
 
     struct kv_value value;
     err = kv_row_new_value(apply, command, &old, &value, &result->status);
@@ -111,6 +110,24 @@ static enum tl_err do_request(struct kv_apply *apply, const struct command *comm
         kv_row_write(apply, command, &old, &value, result);
     }
     return TL_OK;
+}
+
+/* Executes the request and sets its outcome in *result. */
+static enum tl_err do_request(struct kv_apply *apply, const struct command *command,
+                              struct kv_result *result)
+{
+    switch (command->type) {
+    case COMMAND_TXN:
+        return kv_txn_do(apply, command, result);
+    case COMMAND_GRANT:
+    case COMMAND_RENEW:
+    case COMMAND_REVOKE:
+        return kv_lease_do(apply, command, result);
+    case COMMAND_DELETE_RANGE:
+        return kv_delete_range(apply, command, result);
+    default:
+        return do_key_request(apply, command, result);
+    }
 }
 
 /* ---- at most once ---- */
@@ -176,6 +193,13 @@ static enum tl_err do_command(struct kv_apply *apply, const struct command *comm
 {
     switch (command->type) {
     case COMMAND_MARK:
+        /* The table has events from this mark on. With a revision of its own, a watch can always
+         * begin at the group's present revision. A group that a restore may fill keeps its
+         * revision.
+         */
+        if (apply->has_begun_history && apply->group.revision > 1) {
+            apply->group.revision = apply->revision;
+        }
         result->status = KV_CREATED; /* apply_entry() has raised `formats` */
         return TL_OK;
     case COMMAND_LOAD:
@@ -183,6 +207,8 @@ static enum tl_err do_command(struct kv_apply *apply, const struct command *comm
     case COMMAND_SEAL:
         kv_restore_seal(apply, command, result);
         return TL_OK;
+    case COMMAND_TICK:
+        return kv_lease_tick(apply, result);
     default:
         return command->has_idempotency_key ? do_keyed_request(apply, command, result)
                                             : do_request(apply, command, result);
@@ -199,12 +225,13 @@ static enum tl_err apply_command(struct kv_apply *apply, struct bytes payload,
     struct kv_result result = {.index = apply->index, .time_us = apply->group.time_us};
     apply->needs_results = out_result != NULL || command.has_idempotency_key;
     apply->cost_bytes += payload.count;
+    apply->is_stamped = command.is_timed;
+    apply->group.lease_time_us = TL_MAX(apply->group.lease_time_us, command.stamp_us);
     enum tl_err err = do_command(apply, &command, &result);
     if (err != TL_OK) {
         return err;
     }
-    TL_ASSERT(result.status >= KV_CREATED);     /* K4 */
-    TL_ASSERT(result.status <= KV_STATUS_LAST); /* K4 */
+    TL_ASSERT(kv_status_is_right(result.status)); /* K4 */
     result.group_revision = apply->group.revision;
     if (out_result != NULL) *out_result = result;
     return TL_OK;
@@ -213,7 +240,9 @@ static enum tl_err apply_command(struct kv_apply *apply, struct bytes payload,
 static enum tl_err apply_entry(struct kv_apply *apply, const struct buf *entry,
                                struct kv_result *out_result)
 {
-    apply->group.formats = TL_MAX(apply->group.formats, entry_formats(entry));
+    uint64_t formats = entry_formats(entry);
+    apply->has_begun_history = apply->group.formats < FORMATS_WATCH && formats >= FORMATS_WATCH;
+    apply->group.formats = TL_MAX(apply->group.formats, formats);
     if (apply->group.formats > FORMATS_NEWEST) {
         return refuse_entry(apply, "a log entry has the mark of a newer version");
     }
@@ -246,6 +275,8 @@ enum tl_err kv_state_apply(struct kv_state *state, struct kv_table *table, const
         .time_us = entry_time_us(entry),
         .revision = state->group.revision + 1,
         .results = &state->results,
+        .history = state->history,
+        .first_deadline_us = state->first_deadline_us,
     };
     apply.group.index = apply.index;
     apply.group.term = entry_term(entry);
@@ -262,6 +293,9 @@ enum tl_err kv_state_apply(struct kv_state *state, struct kv_table *table, const
     check_step(&state->group, &apply.group);
     state->group = apply.group;
     state->cost_bytes = apply.cost_bytes;
+    state->is_stamped = apply.is_stamped;
+    state->expired_count = apply.expired_count;
+    state->first_deadline_us = apply.first_deadline_us;
     kv_table_publish(table, apply.index);
     kv_state_check(state);
     return TL_OK;

@@ -33,6 +33,10 @@ static struct command step_command(const struct command *command, const struct t
         .key = op->key,
         .content_type = op->content_type,
         .value = op->value,
+        .ttl_s = op->ttl_s,
+        .lease = op->lease,
+        .caller = command->caller,
+        .is_admin = command->is_admin,
     };
 }
 

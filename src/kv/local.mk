@@ -1,6 +1,6 @@
 noinst_LIBRARIES += libkv.a
 libkv_a_SOURCES = src/kv/kv_records.c src/kv/kv_row.c src/kv/kv_state.c src/kv/kv_txn.c \
-    src/kv/kv_restore.c src/kv/kv_value.c \
+    src/kv/kv_deletion.c src/kv/kv_lease.c src/kv/kv_restore.c src/kv/kv_value.c \
     include/trilith/kv/kv_state.h include/trilith/store/kv_table.h \
     src/kv/kv_internal.h
 
@@ -8,7 +8,8 @@ if HAVE_CRITERION
 check_PROGRAMS += tests/unit/test_kv
 tests_unit_test_kv_SOURCES = tests/unit/kv/kv_fixture.c tests/unit/kv/test_kv_model.c \
     tests/unit/kv/test_kv_records.c tests/unit/kv/test_kv_state.c tests/unit/kv/test_kv_txn.c \
-    tests/unit/kv/kv_fixture.h
+    tests/unit/kv/kv_fixture.h tests/unit/kv/test_kv_lease.c src/store/history.c \
+    src/store/table_sums.c
 tests_unit_test_kv_CPPFLAGS = $(AM_CPPFLAGS) $(CRITERION_CFLAGS) $(JANSSON_CFLAGS)
 tests_unit_test_kv_LDADD = libkv.a libwire.a libbase.a $(CRITERION_LIBS) $(JANSSON_LIBS)
 endif

@@ -14,7 +14,9 @@ libnode_a_SOURCES = src/node/cluster/birth.c src/node/cluster/change.c src/node/
     src/node/rules/send_rate.c src/node/snapshot/install.c src/node/snapshot/job.c \
     src/node/snapshot/receive.c src/node/snapshot/send.c src/node/status.c src/node/turn.c \
     src/node/snapshot/backup.c src/node/snapshot/defrag.c src/node/snapshot/repair.c \
-    src/node/snapshot/scrub.c src/node/peers/formats.c \
+    src/node/snapshot/scrub.c src/node/peers/formats.c src/node/fetch/watch.c \
+    src/node/requests/expiry.c src/node/rules/lease_clock.c src/node/rules/lease_clock.h \
+    src/node/rules/interval_tree.c src/node/rules/interval_tree.h \
     include/trilith/node/node.h include/trilith/node/placement_change.h \
     include/trilith/node/placement_plan.h src/node/cluster/cluster.h src/node/fetch/fetch.h \
     src/node/host/host.h src/node/host/state.h src/node/leadership/leadership.h \
@@ -26,7 +28,8 @@ if HAVE_CRITERION
 check_PROGRAMS += tests/unit/test_node
 tests_unit_test_node_SOURCES = tests/unit/node/test_node_repair.c \
     tests/lib/lmdb_fault.c tests/lib/tmpdir.c \
-    tests/unit/node/node_cluster.c tests/unit/node/test_log_time.c \
+    tests/unit/node/node_cluster.c tests/unit/node/test_interval_tree.c \
+    tests/unit/node/test_log_time.c \
     tests/unit/node/test_node_admin.c tests/unit/node/test_node_birth.c \
     tests/unit/node/test_node_digest.c tests/unit/node/test_node_fetch.c \
     tests/unit/node/test_node_leader_transfer.c tests/unit/node/test_node_links.c \

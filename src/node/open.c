@@ -19,6 +19,7 @@ void node_options_init(struct node_options *options)
         .heartbeat_interval_ns = 50000000,
         .generation_age_ns = 5000000000,
         .digest_interval = 256,
+        .history_bytes = (size_t)64 * 1024 * 1024,
         .scrub_interval_ns = 24ull * 3600 * 1000000000,
         .birth_formats = FORMATS_NEWEST,
         /* Room for the data in memory that still has to be written: three generations of 32 MiB,
@@ -262,6 +263,9 @@ enum tl_err node_open(const struct node_options *options, const struct node_io *
     node->turnover.check_ns = NODE_NEVER;
     copy_options(node, options);
     init_random(node);
+    prng_init(&node->watches.prng, node->life);
+    node->histories.bytes_max = options->history_bytes;
+    node->histories.block_bytes = (size_t)node_limit(node, HISTORY_BLOCK_BYTES);
     node_enter(node);
     node_scrub_init(node);
     node->birth.view_count = TL_MIN(options->view_count, RAFT_MEMBERS_MAX);
@@ -315,6 +319,7 @@ void node_close(struct node *node)
     node->is_failed = true; /* so that nothing is sent while the requests are answered */
     node_writes_close(node);
     node_forwards_close(node);
+    node_watches_close(node);
     node_fetches_close(node);
     node_backups_close(node);
     node_reads_close(node);

@@ -53,11 +53,6 @@ const struct restore *node_get_restore(const struct node *node)
 }
 
 /* Entry 1 of a tablet is a configuration, which does not set the revision as a genesis does. */
-uint64_t node_unwritten_revision(const struct node *node)
-{
-    return node_is_sharded(node) ? 0 : 1;
-}
-
 static enum node_stage stage_of(const struct node *node)
 {
     if (node->is_draining) return NODE_STAGE_DRAINING;
@@ -166,6 +161,7 @@ void node_get_status(const struct node *node, struct node_status *out_status)
                           "the disk, then delete the folder");
     }
     out_status->cluster_id = node->placement->genesis.cluster_id;
+    out_status->history_bytes = node->histories.bytes;
     out_status->placement_epoch = node_member_newest(node)->epoch;
     out_status->is_placement_applied = node_has_applied(node, out_status->placement_epoch);
     out_status->removed_count = node_member_newest(node)->removed_count;
@@ -218,6 +214,7 @@ void node_get_group_status(const struct node *node, raft_group group,
         .flushed = found->flush.durable_index,
         .map_used_bytes = table_data_bytes(found->storage.table),
         .file_bytes = table_file_bytes(found->storage.table),
+        .history_first = found->state.history != NULL ? history_first(found->state.history) : 0,
         .is_damaged = found->repair.is_damaged,
         .has_sound_peer = found->repair.is_damaged && node_group_has_sound_peer(found),
         .frozen_count = views_frozen_count(found->storage.views),

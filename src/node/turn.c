@@ -75,6 +75,7 @@ static void run_pass(struct node *node)
         if (group->repair.is_damaged) node_group_hand_over(group);
         node_group_yield(group);
         node_group_copy_mark(group);
+        node_group_expire(group);
         node_group_push_writes(group);
     }
     for (uint32_t i = node->groups_count; i < node->routes_count; i++) {
@@ -127,7 +128,9 @@ void node_drain(struct node *node)
 static void drain_step(struct node *node)
 {
     if (!node->is_draining || node->flush.has_drain_index) return;
-    if (node->requests.clients.count + node->requests.admin.count > 0) return;
+    if (node->requests.clients.count + node->requests.admin.count + node->requests.renewals_count >
+        0)
+        return;
     TL_ASSERT(node->groups_count > 0);
     node->flush.has_drain_index = true;
     for (uint32_t i = 0; i < node->groups_count; i++) {
@@ -175,6 +178,7 @@ static uint64_t next_deadline(const struct node *node)
         const struct node_group *group = node->groups[i];
         deadline_ns = TL_MIN(deadline_ns, group->core.deadline_ns);
         deadline_ns = TL_MIN(deadline_ns, node_group_freeze_deadline(group));
+        deadline_ns = TL_MIN(deadline_ns, node_group_expiry_deadline(group));
         if (group->apply.has_more) deadline_ns = node->now_ns;
     }
     for (uint32_t i = 0; i < node->routes_count; i++) {
@@ -185,6 +189,7 @@ static uint64_t next_deadline(const struct node *node)
     deadline_ns = TL_MIN(deadline_ns, node_repairs_deadline(node));
     deadline_ns = TL_MIN(deadline_ns, node_backups_deadline(node));
     deadline_ns = TL_MIN(deadline_ns, node_scrub_deadline(node));
+    deadline_ns = TL_MIN(deadline_ns, node_watches_deadline(node));
     if (node->requests.has_new) deadline_ns = node->now_ns;
     return deadline_ns;
 }
@@ -210,6 +215,7 @@ static void turn_groups(struct node *node)
     if (node->is_failed) return;
     expire_requests(node);
     node_fetches_step(node);
+    if (!node->is_failed) node_watches_step(node);
     node_outbox_step(node);
     if (node->is_failed) return;
     node_prefer_leaders(node);

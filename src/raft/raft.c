@@ -600,8 +600,7 @@ void raft_get_status(const struct raft *raft, struct raft_status *out_status)
         .term = raft->term,
         .vote = raft->vote,
         .leader = raft->leader,
-        .has_quorum =
-            raft->role == RAFT_LEADER ? raft_has_active_quorum(raft) : raft_has_live_leader(raft),
+        .has_quorum = raft_hears_quorum(raft),
         .first = raft->log.base.index + 1,
         .last = raft->log.last,
         .durable = raft->ops.durable,
@@ -654,6 +653,11 @@ raft_id raft_leader(const struct raft *raft)
 raft_index raft_applied_index(const struct raft *raft)
 {
     return raft->applied;
+}
+
+bool raft_hears_quorum(const struct raft *raft)
+{
+    return raft->role == RAFT_LEADER ? raft_has_active_quorum(raft) : raft_has_live_leader(raft);
 }
 
 raft_term raft_current_term(const struct raft *raft)

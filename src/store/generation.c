@@ -97,6 +97,7 @@ struct generation {
     /* Constant once frozen. */
     struct group_state final;
     struct buf *conf;
+    struct history_tail *history;
 };
 
 static void generation_check(const struct generation *generation)
@@ -172,6 +173,7 @@ void generation_destroy(struct generation *generation)
     arena_clear(&generation->nodes);
     arena_clear(&generation->versions);
     buf_release(generation->conf);
+    history_tail_destroy(generation->history);
     free(generation->head);
     free(generation);
 }
@@ -449,6 +451,13 @@ void generation_publish(struct generation *generation, raft_index index)
     generation_check(generation);
 }
 
+void generation_set_history(struct generation *generation, struct history_tail *tail)
+{
+    TL_ASSERT(!generation->is_frozen);
+    TL_ASSERT(generation->history == NULL);
+    generation->history = tail;
+}
+
 void generation_freeze(struct generation *generation, const struct group_state *final,
                        struct bytes conf)
 {
@@ -557,6 +566,11 @@ struct bytes generation_conf(const struct generation *generation)
 {
     TL_ASSERT(generation->is_frozen);
     return buf_bytes(generation->conf);
+}
+
+const struct history_tail *generation_history(const struct generation *generation)
+{
+    return generation->history;
 }
 
 uint32_t generation_keys_count(const struct generation *generation)

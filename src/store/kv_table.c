@@ -94,6 +94,14 @@ enum tl_err kv_table_get(struct kv_table *table, struct bytes env_key, struct by
     return TL_OK;
 }
 
+enum tl_err kv_table_walk(struct kv_table *table, struct bytes start, view_on_item on_item,
+                          void *context)
+{
+    TL_ASSERT(table->is_begun); /* (1) */
+    return view_walk_at(views_current(table->views), table->reader, UINT64_MAX, start, false,
+                        on_item, context, &table->fault);
+}
+
 uint8_t *kv_table_put(struct kv_table *table, raft_index index, struct bytes env_key,
                       size_t value_bytes, size_t replaced_bytes)
 {

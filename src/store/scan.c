@@ -9,6 +9,7 @@
 #define STEPS_PER_LOOK 16u /* between two calls of is_time_up() */
 
 struct walk_state {
+    struct view_reader *reader;
     struct scan_page *page;
     struct bytes low;  /* env key; inclusive */
     struct bytes high; /* env key; exclusive */
@@ -74,7 +75,7 @@ static bool is_inside(const struct walk_state *state, struct bytes env_key)
  * no checksum over their keys. */
 static bool is_row_key(struct bytes env_key)
 {
-    return env_key.count >= 2 && env_key.count <= ENV_KEY_BYTES_MAX &&
+    return env_key.count >= 2 && env_key.count <= 1 + KEY_BYTES_MAX &&
            env_key.data[0] == ENV_KEY_ROW;
 }
 
@@ -94,12 +95,42 @@ static void set_next(struct scan_page *page, struct bytes key)
     page->next_bytes = key.count;
 }
 
+enum tl_err scan_get_lease(struct view_reader *reader, uint64_t id, struct lease *out_lease,
+                           struct tl_fault *out_fault)
+{
+    uint8_t space[ENV_KEY_BYTES_MAX];
+    struct bytes env_key = lease_key_make(id, bytes_make(NULL, 0), space);
+    struct bytes value;
+    enum tl_err err = view_get(reader, env_key, &value, out_fault);
+    if (err != TL_OK) return err;
+    err = lease_decode(env_key, value, out_lease);
+    if (err != TL_OK) tl_fault_set(out_fault, "", UINT32_MAX, 0, "a lease is damaged");
+    return err;
+}
+
+enum tl_err scan_find_ttl(struct view_reader *reader, uint64_t lease_time_us,
+                          struct row_header *header, struct tl_fault *out_fault)
+{
+    if (!expiry_is_set(header->expiry)) return TL_OK;
+    struct lease lease = {.deadline_us = header->expiry.deadline_us};
+    if (header->expiry.lease != 0) {
+        enum tl_err err = scan_get_lease(reader, header->expiry.lease, &lease, out_fault);
+        /* A restore may load a row before its lease. */
+        if (err != TL_OK) return err == TL_ERR_NOT_FOUND ? TL_OK : err;
+    }
+    header->ttl_s = ttl_of_deadline(lease_time_us, lease.deadline_us);
+    return TL_OK;
+}
+
 static bool take_row(struct walk_state *state, struct bytes key, struct bytes row)
 {
     TL_ASSERT(row.data != NULL); /* deleted keys have no row */
     struct scan_page *page = state->page;
     struct row_header header;
     state->err = row_decode(row, true, &header);
+    if (state->err == TL_OK) {
+        state->err = scan_find_ttl(state->reader, page->lease_time_us, &header, NULL);
+    }
     if (state->err != TL_OK) return false;
     struct bytes value = {0};
     if (!page->has_no_values) {
@@ -146,7 +177,7 @@ enum tl_err scan_run(struct view_reader *reader, struct scan_page *page, struct 
     TL_ASSERT(page->range.start.count <= KEY_BYTES_MAX);
     TL_ASSERT(page->range.end.count <= KEY_BYTES_MAX);
     TL_ASSERT(page->range.after.count <= KEY_BYTES_MAX);
-    struct walk_state state = {.page = page, .err = TL_OK};
+    struct walk_state state = {.reader = reader, .page = page, .err = TL_OK};
     set_bounds(&state);
     TL_ASSERT(state.low.data[0] == ENV_KEY_ROW);
     TL_ASSERT(state.high.count > 0);

@@ -165,6 +165,8 @@ static enum tl_err add_items(struct cut *cut)
     }
     cursor.is_unchecked = true; /* add_item() checks more */
     while (err == TL_OK && cursor.is_there) {
+        /* The history comes last. If this is a damaged key, the sums lack the items after it. */
+        if (cursor.env_key.data[0] == ENV_KEY_HISTORY && cut->options->omits_history) break;
         if (cursor.env_key.data[0] != ENV_KEY_META) {
             err = add_item(cut, cursor.env_key, cursor.value);
         }

@@ -35,9 +35,7 @@ static void stage_check(const struct snapshot_stage *stage)
     TL_ASSERT(stage->items_count <= stage->info.items_count); /* (2) */
     TL_ASSERT(stage->bytes <= stage->info.bytes);             /* (2) */
     TL_ASSERT((stage->next == 1) == (stage->items_count == 0));
-    const struct table_sums *sums = &stage->sums;
-    TL_ASSERT(stage->items_count == /* (3) */
-              sums->rows_count + sums->records_count + sums->queue_items_count);
+    TL_ASSERT(stage->items_count == stage->sums.items_count); /* (3) */
 }
 
 static enum tl_err refuse(const struct snapshot_stage *stage, enum tl_err err, const char *reason,

@@ -23,6 +23,7 @@
 #include <stdlib.h>
 #include <unistd.h>
 
+#include "history_table.h"
 #include "lmdb_env.h"
 #include "table_damage.h"
 
@@ -495,8 +496,51 @@ static bool flush_row(void *context, struct bytes env_key, const struct generati
     return flush->err == TL_OK;
 }
 
-/* Writes the rows and the state. The cursor is closed on return, as it must be before the write
- * transaction ends. */
+static bool flush_history_item(void *context, struct bytes env_key, struct bytes item)
+{
+    struct flush *flush = context;
+    MDB_val key = val_of(env_key);
+    MDB_val value = val_of(item);
+    int rc = mdb_cursor_put(flush->cursor, &key, &value, MDB_APPEND);
+    if (rc == MDB_KEYEXIST) rc = MDB_CORRUPTED; /* the last key of the table is damaged */
+    if (rc != MDB_SUCCESS)
+        flush->err = table_fail(flush->table, rc, "writing events", flush->fault);
+    return rc == MDB_SUCCESS;
+}
+
+/* Each key is checked before it is deleted, because it may be the damaged key of another item. */
+static enum tl_err trim_history(const struct flush *flush, const struct history_tail *tail)
+{
+    static const uint8_t kind = ENV_KEY_HISTORY;
+    const struct table *table = flush->table;
+    struct history_trim trim = history_trim_begin(tail);
+    MDB_val key;
+    MDB_val value;
+    int rc = cursor_get(table, flush->cursor, &key, &value, MDB_LAST);
+    while (rc == MDB_SUCCESS && history_trim_add(&trim, bytes_of_val(&key), value.mv_size)) {
+        rc = cursor_get(table, flush->cursor, &key, &value, MDB_PREV);
+    }
+    while (rc == MDB_SUCCESS) {
+        key = val_of(bytes_make(&kind, 1));
+        rc = cursor_get(table, flush->cursor, &key, &value, MDB_SET_RANGE);
+        if (rc != MDB_SUCCESS || !history_trim_drops(&trim, bytes_of_val(&key))) break;
+        enum tl_err err = check_key(table, &key, &value, flush->fault);
+        if (err != TL_OK) return err;
+        rc = mdb_cursor_del(flush->cursor, 0);
+    }
+    if (rc == MDB_SUCCESS || rc == MDB_NOTFOUND) return TL_OK;
+    return table_fail(table, rc, "deleting events", flush->fault);
+}
+
+static void flush_history(struct flush *flush, const struct history_tail *tail)
+{
+    if (tail == NULL || flush->err != TL_OK) return;
+    flush->err = trim_history(flush, tail);
+    if (flush->err == TL_OK) (void)history_tail_write(tail, flush_history_item, flush);
+}
+
+/* Writes the rows, the events and the state. The cursor is closed on return, as it must be before
+ * the write transaction ends. */
 static enum tl_err flush_rows(struct flush *flush, const struct generation *generation,
                               MDB_stat *out_stat)
 {
@@ -506,6 +550,7 @@ static enum tl_err flush_rows(struct flush *flush, const struct generation *gene
     int rc = mdb_cursor_open(flush->txn, table->dbi, &flush->cursor);
     if (rc == MDB_SUCCESS) {
         generation_walk(generation, bytes_make(NULL, 0), final->index, flush_row, flush);
+        flush_history(flush, generation_history(generation));
         mdb_cursor_close(flush->cursor);
         if (flush->err != TL_OK) return flush->err;
         rc = put_state(flush->txn, table->dbi, final, generation_conf(generation));

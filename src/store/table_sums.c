@@ -7,18 +7,15 @@
 
 #include "trilith/store/table_sums.h"
 
+#include "trilith/wire/event.h"
+
 #define RECORD_KEY_BYTES (1u + HASH_BYTES)
 #define QUEUE_KEY_BYTES (1u + 8u)
-
-static uint64_t items_count(const struct table_sums *sums)
-{
-    return sums->rows_count + sums->records_count + sums->queue_items_count;
-}
 
 static void table_sums_check(const struct table_sums *sums)
 {
     TL_ASSERT(sums->key_bytes <= sizeof sums->key);
-    TL_ASSERT((sums->key_bytes == 0) == (items_count(sums) == 0));    /* (1) */
+    TL_ASSERT((sums->key_bytes == 0) == (sums->items_count == 0));    /* (1) */
     TL_ASSERT((sums->key_bytes == 0) == (sums->bytes == 0));          /* (1) */
     TL_ASSERT(sums->queue_items_count > 0 || sums->queue_first == 0); /* (2) */
 }
@@ -49,8 +46,8 @@ static enum tl_err add_row(struct table_sums *sums, struct bytes env_key, struct
     if (err != TL_OK) {
         return fail(err, "a row's header fails its check", out_reason);
     }
-    if (env_key.count < 2) {
-        return fail(TL_ERR_CORRUPT, "a row has no key", out_reason);
+    if (env_key.count < 2 || env_key.count > 1 + KEY_BYTES_MAX) {
+        return fail(TL_ERR_CORRUPT, "a row has no key, or one that is too long", out_reason);
     }
     if (!row_value_is_right(value, &header)) {
         return fail(TL_ERR_CORRUPT, "a row's value fails its checksum", out_reason);
@@ -58,6 +55,9 @@ static enum tl_err add_row(struct table_sums *sums, struct bytes env_key, struct
     sums->rows_count++;
     digest_add(&sums->rows_digest,
                row_element(bytes_make(env_key.data + 1, env_key.count - 1), value));
+    uint8_t space[ENV_KEY_BYTES_MAX];
+    struct bytes index_key = expiry_key_make(header.expiry, bytes_skip(env_key, 1), space);
+    if (index_key.count > 0) digest_add(&sums->index_digest, hash_bytes(index_key));
     return TL_OK;
 }
 
@@ -94,6 +94,41 @@ static enum tl_err add_queue_item(struct table_sums *sums, struct bytes env_key,
     return TL_OK;
 }
 
+static enum tl_err add_index_item(struct table_sums *sums, struct bytes env_key, struct bytes value,
+                                  const char **out_reason)
+{
+    if (value.count != INDEX_ITEM_BYTES || !env_key_is_right(env_key, value)) {
+        return fail(TL_ERR_CORRUPT, "a deadline or the key of a lease fails its check", out_reason);
+    }
+    sums->deadlines_count += env_key.data[0] == ENV_KEY_DEADLINE;
+    digest_remove(&sums->index_digest, hash_bytes(env_key));
+    return TL_OK;
+}
+
+static enum tl_err add_lease(struct table_sums *sums, struct bytes env_key, struct bytes value,
+                             const char **out_reason)
+{
+    struct lease lease;
+    if (lease_decode(env_key, value, &lease) != TL_OK) {
+        return fail(TL_ERR_CORRUPT, "a lease fails its check", out_reason);
+    }
+    sums->leases_count++;
+    digest_add(&sums->records_digest, record_element(env_key, value));
+    uint8_t space[ENV_KEY_BYTES_MAX];
+    const struct deadline deadline = {.time_us = lease.deadline_us, .lease = lease.id};
+    digest_add(&sums->index_digest, hash_bytes(deadline_key_make(&deadline, space)));
+    return TL_OK;
+}
+
+/* The history differs between replicas, so no digest covers it. */
+static enum tl_err check_history_item(struct bytes env_key, struct bytes value,
+                                      const char **out_reason)
+{
+    struct history_item item;
+    if (history_item_decode(env_key, value, &item) == TL_OK) return TL_OK;
+    return fail(TL_ERR_CORRUPT, "an item of the history fails its check", out_reason);
+}
+
 enum tl_err table_sums_add(struct table_sums *sums, struct bytes env_key, struct bytes value,
                            const char **out_reason)
 {
@@ -113,11 +148,22 @@ enum tl_err table_sums_add(struct table_sums *sums, struct bytes env_key, struct
     case ENV_KEY_QUEUE:
         err = add_queue_item(sums, env_key, value, out_reason);
         break;
+    case ENV_KEY_DEADLINE:
+        err = add_index_item(sums, env_key, value, out_reason);
+        break;
+    case ENV_KEY_LEASE:
+        err = env_key.count == LEASE_KEY_BYTES ? add_lease(sums, env_key, value, out_reason)
+                                               : add_index_item(sums, env_key, value, out_reason);
+        break;
+    case ENV_KEY_HISTORY:
+        err = check_history_item(env_key, value, out_reason);
+        break;
     default:
         err = fail(TL_ERR_CORRUPT, "a key is of no known kind", out_reason);
         break;
     }
     if (err == TL_OK) {
+        sums->items_count++;
         sums->bytes += env_key.count + value.count;
         memcpy(sums->key, env_key.data, env_key.count);
         sums->key_bytes = (uint32_t)env_key.count;
@@ -143,6 +189,13 @@ const char *table_sums_reason(const struct table_sums *sums, const struct group_
     }
     if (!hash_equal(sums->pairs_digest, (struct hash128){0, 0})) {
         return "the records and their queue do not belong together";
+    }
+    if (sums->deadlines_count != state->deadlines_count ||
+        sums->leases_count != state->leases_count) {
+        return "the number of deadlines or leases is not the state's";
+    }
+    if (!hash_equal(sums->index_digest, (struct hash128){0, 0})) {
+        return "the deadlines and the keys of leases do not match the rows";
     }
     return NULL;
 }

@@ -103,6 +103,7 @@ enum tl_err table_verify(struct table_reader *reader,
     }
     if (err == TL_OK) {
         *out_totals = (struct table_totals){
+            .items_count = check->sums.items_count,
             .rows_count = check->sums.rows_count,
             .records_count = check->sums.records_count,
             .queue_items_count = check->sums.queue_items_count,

@@ -36,6 +36,12 @@ const struct view *view_reader_view(const struct view_reader *reader);
 raft_index view_reader_applied(const struct view_reader *reader);
 struct table_reader *view_reader_table(const struct view_reader *reader);
 
+/* Implements view_walk() for the versions up to `at`, over a transaction that has begun. */
+TL_MUST_CHECK enum tl_err view_walk_at(const struct view *view, struct table_reader *table,
+                                       raft_index at, struct bytes start, bool is_reverse,
+                                       view_on_item on_item, void *context,
+                                       struct tl_fault *out_fault);
+
 /* The newest version <= at in the view's generations from number `first` on. false: none of them
  * has the key. */
 bool view_find(const struct view *view, uint32_t first, struct bytes env_key, raft_index at,

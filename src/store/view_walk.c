@@ -64,22 +64,20 @@ static enum tl_err take_key(struct walk *walk, struct bytes key, struct bytes *o
     return table_cursor_next(&walk->table, out_fault);
 }
 
-enum tl_err view_walk(struct view_reader *reader, struct bytes start, bool is_reverse,
-                      bool (*on_item)(void *context, struct bytes env_key, struct bytes value),
-                      void *context, struct tl_fault *out_fault)
+enum tl_err view_walk_at(const struct view *view, struct table_reader *table, raft_index at,
+                         struct bytes start, bool is_reverse, view_on_item on_item, void *context,
+                         struct tl_fault *out_fault)
 {
     TL_ASSERT(!is_reverse || start.count > 0); /* no key is before the empty one */
-    const struct view *view = view_reader_view(reader);
     TL_ASSERT(view->generations_count <= VIEW_GENERATIONS_MAX);
     struct walk walk = {.is_reverse = is_reverse, .generations_count = view->generations_count};
-    enum tl_err err =
-        table_cursor_open(&walk.table, view_reader_table(reader), start, is_reverse, out_fault);
+    enum tl_err err = table_cursor_open(&walk.table, table, start, is_reverse, out_fault);
     if (err != TL_OK) {
         return err;
     }
     for (uint32_t i = 0; i < view->generations_count; i++) {
         walk.is_there[i] = generation_cursor_seek(&walk.generations[i], view->generations[i], start,
-                                                  is_reverse, view_reader_applied(reader));
+                                                  is_reverse, at);
     }
     struct bytes key;
     bool is_wanted = true;
@@ -90,4 +88,12 @@ enum tl_err view_walk(struct view_reader *reader, struct bytes start, bool is_re
     }
     table_cursor_close(&walk.table);
     return err;
+}
+
+enum tl_err view_walk(struct view_reader *reader, struct bytes start, bool is_reverse,
+                      view_on_item on_item, void *context, struct tl_fault *out_fault)
+{
+    return view_walk_at(view_reader_view(reader), view_reader_table(reader),
+                        view_reader_applied(reader), start, is_reverse, on_item, context,
+                        out_fault);
 }

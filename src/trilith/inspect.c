@@ -210,8 +210,7 @@ static enum tl_err verify_table(struct inspect *inspect, struct table *table,
         table_reader_end(reader);
     }
     const struct table_totals *totals = &report->totals;
-    progress_end(&progress, totals->rows_count + totals->records_count + totals->queue_items_count,
-                 "items", err);
+    progress_end(&progress, totals->items_count, "items", err);
     table_reader_destroy(reader);
     return err;
 }

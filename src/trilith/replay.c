@@ -74,7 +74,7 @@ enum tl_err replay_cut(struct table *table, raft_group group, struct snapshot **
     enum tl_err err = table_reader_create(table, &reader);
     if (err != TL_OK) return fail_reader(table_dir(table), group, err, out_fault);
     const struct snapshot_cut_options options = {
-        .dir = table_dir(table), .group = group, .chunk_limit = CHUNK_LIMIT};
+        .dir = table_dir(table), .group = group, .chunk_limit = CHUNK_LIMIT, .omits_history = true};
     return snapshot_cut(&options, reader, out_snapshot, out_fault);
 }
 

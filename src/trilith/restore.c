@@ -290,12 +290,11 @@ static void send_batch(void *context, struct trilith_client *client, void *job)
     free(batch);
 }
 
-static void add_row(struct restore *restore, struct bytes env_key, struct bytes row)
+static void add_item(struct restore *restore, struct target *target, struct bytes env_key,
+                     struct bytes value)
 {
-    struct bytes key = bytes_skip(env_key, 1);
-    raft_group group = restore->targets_count > 1 ? tablet_of_key(key) : 1;
-    struct target *target = &restore->targets[group - 1];
-    size_t bytes = snapshot_item_bytes(env_key, row);
+    raft_group group = (raft_group)(target - restore->targets) + 1;
+    size_t bytes = snapshot_item_bytes(env_key, value);
     if (target->batch != NULL && target->batch->count + bytes > BATCH_BYTES_MAX) {
         client_pool_submit(restore->pool, TL_TAKE(&target->batch));
     }
@@ -304,11 +303,48 @@ static void add_row(struct restore *restore, struct bytes env_key, struct bytes 
         TL_ASSERT(target->batch != NULL);
         *target->batch = (struct batch){.group = group};
     }
-    snapshot_item_write(target->batch->data + target->batch->count, env_key, row);
+    snapshot_item_write(target->batch->data + target->batch->count, env_key, value);
     target->batch->count += bytes;
+    if (bytes > BATCH_BYTES_MAX) client_pool_submit(restore->pool, TL_TAKE(&target->batch));
+}
+
+/* The lease clocks of the new cluster begin at 0, so a deadline becomes the time that was left. */
+static uint64_t move_deadline(uint64_t deadline_us, uint64_t lease_time_us)
+{
+    return deadline_us > lease_time_us ? deadline_us - lease_time_us : TL_MIN(deadline_us, 1u);
+}
+
+static void add_row(struct restore *restore, struct bytes env_key, struct bytes row,
+                    uint64_t lease_time_us)
+{
+    struct bytes key = bytes_skip(env_key, 1);
+    struct target *target =
+        &restore->targets[restore->targets_count > 1 ? tablet_of_key(key) - 1 : 0];
+    struct row_header header;
+    enum tl_err err = row_decode(row, true, &header);
+    TL_ASSERT(err == TL_OK); /* The reader of the backup has checked the row. */
+    struct buf *copy = NULL;
+    if (header.expiry.deadline_us != 0) {
+        copy = buf_copy(row);
+        header.expiry.deadline_us = move_deadline(header.expiry.deadline_us, lease_time_us);
+        row_encode_head(&header, row_content_type(row, &header), copy->data);
+        row = buf_bytes(copy);
+    }
     target->rows_count++;
     digest_add(&target->digest, row_element(key, row));
-    if (bytes > BATCH_BYTES_MAX) client_pool_submit(restore->pool, TL_TAKE(&target->batch));
+    add_item(restore, target, env_key, row);
+    buf_release(copy);
+}
+
+/* The new cluster derives the other items of this kind from the rows. */
+static void maybe_add_lease(struct restore *restore, struct bytes env_key, struct bytes value,
+                            uint64_t lease_time_us)
+{
+    struct lease lease;
+    uint8_t space[LEASE_BYTES_MAX];
+    if (lease_decode(env_key, value, &lease) != TL_OK) return;
+    lease.deadline_us = move_deadline(lease.deadline_us, lease_time_us);
+    add_item(restore, &restore->targets[0], env_key, lease_encode(&lease, space));
 }
 
 /* The other rows of group 0 describe the old cluster, and are not restored. */
@@ -338,14 +374,17 @@ static bool add_chunk(void *context, const struct snapshot_chunk *chunk)
 {
     struct restore *restore = context;
     if ((restore->chosen[restore->present] >> chunk->group & 1) == 0) return true;
+    uint64_t lease_time_us = state_of(restore, restore->present, chunk->group)->lease_time_us;
     struct reader reader = reader_make(chunk->payload);
     for (uint32_t i = 0; i < chunk->items_count; i++) {
         struct bytes env_key, value;
         bool is_item = snapshot_item_read(&reader, &env_key, &value);
         TL_ASSERT(is_item); /* The reader of the backup has checked the chunk. */
+        if (env_key.data[0] == ENV_KEY_LEASE)
+            maybe_add_lease(restore, env_key, value, lease_time_us);
         if (env_key.data[0] != ENV_KEY_ROW) continue;
         if (chunk->group != 0) {
-            add_row(restore, env_key, value);
+            add_row(restore, env_key, value, lease_time_us);
         } else if (!maybe_save_token(restore, bytes_skip(env_key, 1), value)) {
             return false;
         }
@@ -479,11 +518,34 @@ static void print_summary(const struct restore *restore)
     }
 }
 
+/* The leases of a file are known before the restore begins. Those of a pipe are refused later. */
+static bool check_leases(const struct restore *restore, struct trilith_client *client)
+{
+    uint64_t leases_count = 0;
+    for (uint32_t i = 0; i < restore->inputs_count; i++) {
+        if ((restore->chosen[i] >> 1 & 1) != 0)
+            leases_count = state_of(restore, i, 1)->leases_count;
+    }
+    if (leases_count == 0) return true;
+    struct trilith_answer answer;
+    (void)trilith_request(client, "GET", "/v1/cluster", NULL, 0, NULL, false, &answer);
+    json_t *root = json_loadb((const char *)answer.body, answer.body_bytes, 0, NULL);
+    const char *mode = json_string_value(json_object_get(root, "mode"));
+    bool is_sharded = mode != NULL && strcmp(mode, "unsharded") != 0;
+    json_decref(root);
+    trilith_answer_clear(&answer);
+    if (is_sharded) {
+        (void)fprintf(stderr, "trilith: restore: the backup has leases, so it needs a cluster "
+                              "without shards\n");
+    }
+    return !is_sharded;
+}
+
 static bool restore_cluster(struct restore *restore)
 {
     if (cli_check_endpoints(restore->cli, "restore") != TRILITH_OK) return false;
     struct trilith_client *client = create_client(restore->cli);
-    bool is_begun = begin(restore, client);
+    bool is_begun = check_leases(restore, client) && begin(restore, client);
     bool is_done = is_begun && send_rows(restore) && seal_and_end(restore, client);
     trilith_client_destroy(client);
     if (is_begun && !is_done) {

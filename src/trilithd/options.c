@@ -20,6 +20,9 @@
 #define IDEMPOTENCY_RECORDS_DEFAULT 262144u
 #define CLIENT_MEMORY_DEFAULT (256 * MIB)
 #define CLIENT_MEMORY_MIN (32 * MIB) /* the largest request and its answer have room */
+#define HISTORY_DEFAULT (64 * MIB)
+#define HISTORY_MIN (32 * MIB) /* two of the largest revisions fit */
+#define HISTORY_MAX (1024 * GIB)
 #define CLIENT_MEMORY_MAX (1024 * GIB)
 #define IDEMPOTENCY_RECORDS_MAX (16u * 1024u * 1024u)
 #define TABLE_MAP_MIN (64 * MIB) /* two generations and the pages a flush replaces */
@@ -597,6 +600,10 @@ static enum tl_err get_limits(struct settings *settings, struct options *options
     if (err == TL_OK) {
         err = get_size(settings, SETTING_CLIENT_MEMORY, CLIENT_MEMORY_DEFAULT, CLIENT_MEMORY_MIN,
                        CLIENT_MEMORY_MAX, &options->client_memory_bytes);
+    }
+    if (err == TL_OK) {
+        err = get_size(settings, SETTING_HISTORY, HISTORY_DEFAULT, HISTORY_MIN, HISTORY_MAX,
+                       &options->history_bytes);
     }
     if (err == TL_OK) {
         err = get_time(settings, SETTING_REQUEST_TIMEOUT, 5000000000u, 10000000u, 3600000000000u,

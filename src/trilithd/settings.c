@@ -117,6 +117,11 @@ static const struct {
                                {NULL, NULL},
                                "What may wait for clients: bodies that have not arrived, and "
                                "answers that are not taken (256MiB)"},
+    [SETTING_HISTORY] = {"history",
+                         "SIZE",
+                         {NULL, NULL},
+                         "Memory for the recent changes from which watches resume, at least 32MiB "
+                         "(64MiB)"},
     [SETTING_IDEMPOTENCY_RECORDS] = {"idempotency-records",
                                      "N",
                                      {NULL, NULL},

@@ -7,29 +7,48 @@
 #include "trilith/wire/txn.h"
 
 #define TYPE_AT 1u /* these are offsets in the payload */
+#define FLAGS_AT 3u
 #define RECORDS_MAX_AT 16u
 #define BY_AT 32u
 #define COMMAND_FORMAT 1u
 #define HEAD_BYTES 56u
+#define TIMED_BYTES 32u /* after the head of a timed command; the caller's name follows */
+#define HEAD_BYTES_MAX (HEAD_BYTES + TIMED_BYTES + LEASE_OWNER_BYTES_MAX + KEYED_BYTES)
 #define KEYED_BYTES (2u * HASH_BYTES) /* idempotency key and fingerprint, when there is a key */
 #define FLAG_VALUE_IS_JSON 1u
 #define FLAG_KEYED 2u
-#define FLAGS_ALL (FLAG_VALUE_IS_JSON | FLAG_KEYED)
+#define FLAG_TIMED 4u
+#define FLAGS_ALL (FLAG_VALUE_IS_JSON | FLAG_KEYED | FLAG_TIMED)
 
 _Static_assert(TXN_BYTES_MAX <= VALUE_BYTES_MAX, "no other limit for a transaction");
-_Static_assert(HEAD_BYTES + KEYED_BYTES + KEY_BYTES_MAX + CONTENT_TYPE_BYTES_MAX +
-                       VALUE_BYTES_MAX <=
+_Static_assert(HEAD_BYTES_MAX + KEY_BYTES_MAX + CONTENT_TYPE_BYTES_MAX + VALUE_BYTES_MAX <=
                    ENTRY_PAYLOAD_BYTES_MAX,
                "an entry holds any command");
-_Static_assert(HEAD_BYTES + SNAPSHOT_ITEM_BYTES_MAX <= ENTRY_PAYLOAD_BYTES_MAX, "... and any load");
+_Static_assert(HEAD_BYTES_MAX + SNAPSHOT_ITEM_BYTES_MAX <= ENTRY_PAYLOAD_BYTES_MAX,
+               "... and any load");
 
 static bool is_for_group(const struct command *command)
 {
-    return command->type >= COMMAND_MARK && command->type <= COMMAND_SEAL;
+    return (command->type >= COMMAND_MARK && command->type <= COMMAND_SEAL) ||
+           command->type == COMMAND_TICK;
+}
+
+static bool is_for_key(const struct command *command)
+{
+    return (command->type >= COMMAND_PUT && command->type <= COMMAND_LIST_APPEND) ||
+           command->type == COMMAND_TOUCH;
 }
 
 static bool lengths_are_right(const struct command *command)
 {
+    if (command->type >= COMMAND_TOUCH) {
+        bool is_range = command->type == COMMAND_DELETE_RANGE;
+        size_t key_bytes_max = is_range || is_for_key(command) ? KEY_BYTES_MAX : 0;
+        if (command->key.count > key_bytes_max || command->content_type.count > 0 ||
+            command->value.count > (is_range ? KEY_BYTES_MAX : 0)) {
+            return false;
+        }
+    }
     if (is_for_group(command)) {
         return command->key.count == 0 && command->content_type.count == 0 &&
                command->value.count <= SNAPSHOT_ITEM_BYTES_MAX && !command->has_idempotency_key;
@@ -38,6 +57,7 @@ static bool lengths_are_right(const struct command *command)
         return command->key.count == 0 && command->content_type.count == 0 &&
                command->value.count <= TXN_BYTES_MAX;
     }
+    if (!is_for_key(command)) return true;
     return command->key.count >= 1 && command->key.count <= KEY_BYTES_MAX &&
            command->content_type.count <= CONTENT_TYPE_BYTES_MAX &&
            command->value.count <= VALUE_BYTES_MAX;
@@ -45,11 +65,39 @@ static bool lengths_are_right(const struct command *command)
 
 static bool enums_are_right(const struct command *command)
 {
-    if (command->type == COMMAND_TXN || is_for_group(command)) {
-        return command->condition == CONDITION_NONE;
+    if (is_for_key(command)) return command->condition <= CONDITION_ABSENT;
+    return command->type >= COMMAND_TXN && command->type <= COMMAND_DELETE_RANGE &&
+           command->type != COMMAND_GET && command->condition == CONDITION_NONE;
+}
+
+static bool timing_is_right(const struct command *command)
+{
+    bool has_ttl = command->ttl_s != 0;
+    bool has_lease = command->lease != 0;
+    if (command->ttl_s > TTL_S_MAX || command->stamp_us >= LEASE_TIME_LIMIT ||
+        command->caller.count > LEASE_OWNER_BYTES_MAX) {
+        return false;
     }
-    return command->type >= COMMAND_PUT && command->type <= COMMAND_LIST_APPEND &&
-           command->condition <= CONDITION_ABSENT;
+    switch (command->type) {
+    case COMMAND_PUT:
+    case COMMAND_APPEND:
+    case COMMAND_INCR:
+        return has_ttl + has_lease == (command->is_timed ? 1 : 0);
+    case COMMAND_TOUCH:
+        return command->is_timed && has_ttl != has_lease;
+    case COMMAND_GRANT:
+        return command->is_timed && has_ttl && !has_lease;
+    case COMMAND_RENEW:
+    case COMMAND_REVOKE:
+        return command->is_timed && !has_ttl && has_lease;
+    case COMMAND_TICK:
+        return command->is_timed && !has_ttl && !has_lease;
+    case COMMAND_TXN:
+    case COMMAND_LOAD:
+        return !has_ttl && !has_lease; /* body_is_right() checks is_timed */
+    default:
+        return !command->is_timed && !has_ttl && !has_lease;
+    }
 }
 
 /* Returns whether the value is one that the state machine can apply. */
@@ -57,13 +105,14 @@ static bool body_is_right(const struct command *command)
 {
     struct txn txn;
     struct seal seal;
+    bool is_timed;
     switch (command->type) {
     case COMMAND_TXN:
-        return txn_decode(command->value, &txn) == TL_OK;
+        return txn_decode(command->value, &txn) == TL_OK && txn_is_timed(&txn) == command->is_timed;
     case COMMAND_MARK:
         return command->value.count == 0 && command->by >= 1 && command->by <= FORMATS_NEWEST;
     case COMMAND_LOAD:
-        return load_check_items(command->value) == NULL;
+        return load_check_items(command->value, &is_timed) == NULL && is_timed == command->is_timed;
     case COMMAND_SEAL:
         return seal_decode(command->value, &seal) == TL_OK;
     default:
@@ -71,12 +120,35 @@ static bool body_is_right(const struct command *command)
     }
 }
 
+static void write_timing(struct buf *entry, const struct command *command)
+{
+    write_u64(entry, command->stamp_us);
+    write_u64(entry, command->ttl_s);
+    write_u64(entry, command->lease);
+    write_u32(entry, command->is_admin ? 1 : 0);
+    write_u32(entry, (uint32_t)command->caller.count);
+    write_bytes(entry, command->caller);
+}
+
+static void read_timing(struct reader *reader, struct command *command)
+{
+    command->stamp_us = read_u64(reader);
+    command->ttl_s = read_u64(reader);
+    command->lease = read_u64(reader);
+    uint32_t is_admin = read_u32(reader);
+    command->is_admin = is_admin == 1;
+    command->caller = read_block(reader);
+    if (is_admin > 1) reader->failed = true;
+}
+
 struct buf *command_encode(const struct command *command)
 {
     TL_ASSERT(lengths_are_right(command));
     TL_ASSERT(enums_are_right(command));
+    TL_ASSERT(timing_is_right(command));
 
     size_t head_bytes = HEAD_BYTES + (command->has_idempotency_key ? KEYED_BYTES : 0);
+    if (command->is_timed) head_bytes += TIMED_BYTES + command->caller.count;
     struct buf *entry =
         entry_create(ENTRY_COMMAND, head_bytes + command->key.count + command->content_type.count +
                                         command->value.count);
@@ -85,7 +157,8 @@ struct buf *command_encode(const struct command *command)
     write_u8(entry, (uint8_t)command->type);
     write_u8(entry, (uint8_t)command->condition);
     write_u8(entry, (uint8_t)((command->value_is_json ? FLAG_VALUE_IS_JSON : 0) |
-                              (command->has_idempotency_key ? FLAG_KEYED : 0)));
+                              (command->has_idempotency_key ? FLAG_KEYED : 0) |
+                              (command->is_timed ? FLAG_TIMED : 0)));
     write_u16(entry, (uint16_t)command->key.count);
     write_u16(entry, (uint16_t)command->content_type.count);
     write_u32(entry, (uint32_t)command->value.count);
@@ -96,6 +169,7 @@ struct buf *command_encode(const struct command *command)
     write_u64(entry, (uint64_t)command->by);
     write_u64(entry, command->origin);
     write_u64(entry, command->token_us);
+    if (command->is_timed) write_timing(entry, command);
     if (command->has_idempotency_key) {
         uint8_t keyed[KEYED_BYTES];
         hash_put(keyed, command->idempotency_key);
@@ -113,6 +187,20 @@ void command_set_records_max(struct buf *entry, uint32_t records_max)
 {
     TL_ASSERT(entry->count >= ENTRY_HEADER_BYTES + RECORDS_MAX_AT + sizeof records_max);
     put_u32(entry->data + ENTRY_HEADER_BYTES + RECORDS_MAX_AT, records_max);
+}
+
+void command_set_stamp(struct buf *entry, uint64_t stamp_us)
+{
+    uint8_t *payload = entry->data + ENTRY_HEADER_BYTES;
+    TL_ASSERT((payload[FLAGS_AT] & FLAG_TIMED) != 0);
+    TL_ASSERT(stamp_us < LEASE_TIME_LIMIT);
+    put_u64(payload + HEAD_BYTES, stamp_us);
+}
+
+bool command_is_renewal(const struct buf *entry)
+{
+    uint8_t type = entry->data[ENTRY_HEADER_BYTES + TYPE_AT];
+    return type == COMMAND_TOUCH || type == COMMAND_RENEW;
 }
 
 enum tl_err command_decode(struct bytes payload, struct command *out_command)
@@ -138,6 +226,8 @@ enum tl_err command_decode(struct bytes payload, struct command *out_command)
     }
     command.value_is_json = (flags & FLAG_VALUE_IS_JSON) != 0;
     command.has_idempotency_key = (flags & FLAG_KEYED) != 0;
+    command.is_timed = (flags & FLAG_TIMED) != 0;
+    if (command.is_timed) read_timing(&reader, &command);
     if (command.has_idempotency_key) {
         struct bytes keyed = read_bytes(&reader, KEYED_BYTES);
         if (reader.failed) {
@@ -150,7 +240,7 @@ enum tl_err command_decode(struct bytes payload, struct command *out_command)
     command.content_type = read_bytes(&reader, content_type_bytes);
     command.value = read_bytes(&reader, value_bytes);
     if (!reader_is_done(&reader) || !lengths_are_right(&command) || !enums_are_right(&command) ||
-        !body_is_right(&command)) {
+        !timing_is_right(&command) || !body_is_right(&command)) {
         return TL_ERR_INVALID;
     }
     *out_command = command;
@@ -164,20 +254,25 @@ uint32_t command_formats(struct bytes payload)
     if (payload.count < HEAD_BYTES) return 0;
     uint8_t type = payload.data[TYPE_AT];
     if (type == COMMAND_MARK) return (uint32_t)TL_MIN(get_u64(payload.data + BY_AT), FORMATS_MAX);
+    if (type == COMMAND_DELETE_RANGE || (payload.data[FLAGS_AT] & FLAG_TIMED) != 0) {
+        return FORMATS_WATCH;
+    }
     return type == COMMAND_LOAD || type == COMMAND_SEAL ? FORMATS_BACKUP : 0;
 }
 
 struct hash128 command_fingerprint(const struct command *command)
 {
     /* The hash includes the lengths: otherwise "ab" + "c" and "a" + "bc" would be equal. */
-    uint8_t head[32] = {(uint8_t)command->type, (uint8_t)command->condition};
+    uint8_t head[48] = {(uint8_t)command->type, (uint8_t)command->condition};
     put_u16(head + 2, (uint16_t)command->key.count);
     put_u32(head + 4, (uint32_t)command->content_type.count);
     put_u64(head + 8, command->value.count);
     put_u64(head + 16, command->condition_revision);
     put_u64(head + 24, (uint64_t)command->by);
+    put_u64(head + 32, command->ttl_s);
+    put_u64(head + 40, command->lease);
     const struct bytes parts[] = {
-        bytes_make(head, sizeof head),
+        bytes_make(head, command->is_timed ? sizeof head : 32), /* as before FORMATS_WATCH */
         command->key,
         command->content_type,
         command->value,
@@ -219,10 +314,11 @@ enum tl_err kv_result_decode(struct reader *reader, struct kv_result *out_result
     if (reader->failed || zero_2 != 0 || zero_56 != 0) {
         return TL_ERR_INVALID;
     }
-    if (status < KV_CREATED || status > KV_STATUS_LAST || (flags & ~KV_RESULT_FLAGS_ALL) != 0) {
+    if (!kv_status_is_right(result.status) || (flags & ~KV_RESULT_FLAGS_ALL) != 0) {
         return TL_ERR_INVALID;
     }
-    if ((results_bytes > 0 && status != KV_TXN) || !txn_results_are_right(result.results)) {
+    size_t key_bytes_max = status == KV_DELETED ? KEY_BYTES_MAX : 0;
+    if (status == KV_TXN ? !txn_results_are_right(result.results) : results_bytes > key_bytes_max) {
         return TL_ERR_INVALID;
     }
     *out_result = result;

@@ -4,13 +4,18 @@
 
 #define FLAG_REVERSE 1u
 #define FLAG_NO_VALUES 2u
+#define FLAG_PREVIOUS 4u
+#define FLAG_PROBE 8u
 #define REPLY_HEAD_BYTES 48u
 #define REPLY_RECORD_BYTES 32u
 #define REPLY_FLAG_LAST 1u
 #define REPLY_FLAG_RECORD 2u
+#define REPLY_FLAG_EVENTS 4u
 
 _Static_assert(REPLY_HEAD_BYTES + FETCH_RESULT_BYTES_MAX <= FRAME_PAYLOAD_BYTES_MAX,
                "a frame holds any result");
+_Static_assert(EVENT_REVISION_BYTES_MAX + 1024u * 1024u <= FRAME_PAYLOAD_BYTES_MAX,
+               "and any events");
 
 /* ---- rows ---- */
 
@@ -32,7 +37,8 @@ bool fetch_row_next(struct reader *rows, struct bytes *out_key, struct row_heade
     }
     *out_content_type = row_content_type(row, out_header);
     *out_value = is_whole ? row_value(row, out_header) : bytes_make(NULL, 0);
-    return true;
+    if (expiry_is_set(out_header->expiry)) out_header->ttl_s = read_u64(rows);
+    return !rows->failed;
 }
 
 void fetch_row_write(struct buf *rows, struct bytes key, struct bytes row)
@@ -41,7 +47,36 @@ void fetch_row_write(struct buf *rows, struct bytes key, struct bytes row)
     write_block(rows, row);
 }
 
+void fetch_row_write_ttl(struct buf *rows, const struct row_header *header)
+{
+    if (expiry_is_set(header->expiry)) write_u64(rows, header->ttl_s);
+}
+
 /* ---- fetch ---- */
+
+struct fetch fetch_of_events(raft_group group, const struct event_filter *filter, uint64_t position)
+{
+    return (struct fetch){
+        .kind = FETCH_EVENTS,
+        .group = group,
+        .start = filter->start,
+        .end = filter->end,
+        .has_no_values = filter->has_no_values,
+        .position = position,
+        .has_previous = filter->has_previous,
+    };
+}
+
+struct event_filter fetch_filter(const struct fetch *fetch)
+{
+    TL_ASSERT(fetch->kind == FETCH_EVENTS);
+    return (struct event_filter){
+        .start = fetch->start,
+        .end = fetch->end,
+        .has_previous = fetch->has_previous,
+        .has_no_values = fetch->has_no_values,
+    };
+}
 
 static struct buf *frame_begin(size_t payload_bytes)
 {
@@ -60,9 +95,12 @@ struct buf *fetch_encode(const struct fetch *fetch)
 {
     bool has_range = fetch_has_range(fetch);
     bool is_page = fetch->kind == FETCH_PAGE;
+    bool is_events = fetch->kind == FETCH_EVENTS;
     uint8_t flags = 0;
     if (has_range && fetch->is_reverse) flags |= FLAG_REVERSE;
-    if (is_page && fetch->has_no_values) flags |= FLAG_NO_VALUES;
+    if ((is_page || is_events) && fetch->has_no_values) flags |= FLAG_NO_VALUES;
+    if (is_events && fetch->has_previous) flags |= FLAG_PREVIOUS;
+    if (is_events && fetch->is_probe) flags |= FLAG_PROBE;
     struct buf *frame = frame_begin(FETCH_BYTES_MAX);
     write_u64(frame, fetch->request_id);
     write_u32(frame, fetch->group);
@@ -71,7 +109,11 @@ struct buf *fetch_encode(const struct fetch *fetch)
     write_u8(frame, flags);
     write_u16(frame, 0);
     write_u32(frame, is_page ? fetch->rows_max : 0);
-    if (!has_range) {
+    if (is_events) {
+        write_key(frame, fetch->start);
+        write_key(frame, fetch->end);
+        write_u64(frame, fetch->position);
+    } else if (!has_range) {
         write_key(frame, fetch->key);
     } else {
         write_key(frame, fetch->prefix);
@@ -102,6 +144,9 @@ static bool is_of_kind(const struct fetch *fetch, uint8_t flags)
         return (flags & ~(FLAG_REVERSE | FLAG_NO_VALUES)) == 0 && fetch->rows_max > 0;
     case FETCH_COUNT:
         return (flags & ~FLAG_REVERSE) == 0 && fetch->rows_max == 0;
+    case FETCH_EVENTS:
+        return (flags & ~(FLAG_NO_VALUES | FLAG_PREVIOUS | FLAG_PROBE)) == 0 &&
+               fetch->rows_max == 0;
     }
     return false;
 }
@@ -116,11 +161,15 @@ enum tl_err fetch_decode(struct bytes payload, struct fetch *out_fetch)
     uint8_t flags = read_u8(&reader);
     uint16_t zero_18 = read_u16(&reader);
     fetch.rows_max = read_u32(&reader);
-    if (reader.failed || kind < FETCH_ROW || kind > FETCH_RECORD || zero_18 != 0) {
+    if (reader.failed || kind < FETCH_ROW || kind > FETCH_EVENTS || zero_18 != 0) {
         return TL_ERR_INVALID;
     }
     fetch.kind = (enum fetch_kind)kind;
-    if (!fetch_has_range(&fetch)) {
+    if (fetch.kind == FETCH_EVENTS) {
+        fetch.start = read_key(&reader);
+        fetch.end = read_key(&reader);
+        fetch.position = read_u64(&reader);
+    } else if (!fetch_has_range(&fetch)) {
         fetch.key = read_key(&reader);
     } else {
         fetch.prefix = read_key(&reader);
@@ -133,6 +182,8 @@ enum tl_err fetch_decode(struct bytes payload, struct fetch *out_fetch)
     }
     fetch.is_reverse = (flags & FLAG_REVERSE) != 0;
     fetch.has_no_values = (flags & FLAG_NO_VALUES) != 0;
+    fetch.has_previous = (flags & FLAG_PREVIOUS) != 0;
+    fetch.is_probe = (flags & FLAG_PROBE) != 0;
     *out_fetch = fetch;
     return TL_OK;
 }
@@ -168,7 +219,8 @@ struct buf *fetch_reply_encode(const struct fetch_reply *reply)
     write_u64(frame, reply->request_id);
     write_u32(frame, (uint32_t)reply->err);
     write_u32(frame, (result->is_last ? REPLY_FLAG_LAST : 0) |
-                         (result->has_record ? REPLY_FLAG_RECORD : 0));
+                         (result->has_record ? REPLY_FLAG_RECORD : 0) |
+                         (result->has_events ? REPLY_FLAG_EVENTS : 0));
     write_u64(frame, result->applied);
     write_u64(frame, result->revision);
     write_u64(frame, result->time_us);
@@ -181,6 +233,9 @@ struct buf *fetch_reply_encode(const struct fetch_reply *reply)
 
 static bool rows_are_right(const struct fetch_result *result)
 {
+    if (result->has_events) {
+        return result->rows_count == 0 && events_are_right(result->rows, 0, result->revision);
+    }
     struct reader reader = reader_make(result->rows);
     struct bytes key, content_type, value;
     struct row_header header;
@@ -193,8 +248,8 @@ static bool rows_are_right(const struct fetch_result *result)
 static bool lacks_rows(const struct fetch_result *result, bool has_position)
 {
     bool is_nowhere = result->applied == 0 && result->revision == 0 && result->time_us == 0;
-    return !result->is_last && !result->has_record && result->rows_count == 0 &&
-           result->rows.count == 0 && (has_position || is_nowhere);
+    return !result->is_last && !result->has_record && !result->has_events &&
+           result->rows_count == 0 && result->rows.count == 0 && (has_position || is_nowhere);
 }
 
 enum tl_err fetch_reply_decode(struct bytes payload, struct fetch_reply *out_reply)
@@ -206,13 +261,14 @@ enum tl_err fetch_reply_decode(struct bytes payload, struct fetch_reply *out_rep
     struct fetch_result *result = &reply.result;
     result->is_last = flags == REPLY_FLAG_LAST;
     result->has_record = flags == REPLY_FLAG_RECORD;
+    result->has_events = flags == REPLY_FLAG_EVENTS;
     result->applied = read_u64(&reader);
     result->revision = read_u64(&reader);
     result->time_us = read_u64(&reader);
     result->rows_count = read_u64(&reader);
     if (result->has_record) read_record(&reader, &result->record);
     result->rows = read_bytes(&reader, reader_left(&reader));
-    if (reader.failed || flags > REPLY_FLAG_RECORD) return TL_ERR_INVALID;
+    if (reader.failed || (flags > REPLY_FLAG_RECORD && !result->has_events)) return TL_ERR_INVALID;
     bool is_right = reply.err == TL_OK ? rows_are_right(result)
                                        : lacks_rows(result, fetch_has_result(reply.err));
     if (!is_right) return TL_ERR_INVALID;
@@ -233,6 +289,7 @@ bool fetch_is_answered(const struct fetch *fetch, const struct fetch_result *res
 {
     bool has_rows = result->rows.count > 0;
     if (result->has_record != (fetch->kind == FETCH_RECORD)) return false;
+    if (result->has_events != (fetch->kind == FETCH_EVENTS)) return false;
     switch (fetch->kind) {
     case FETCH_ROW:
         return result->rows_count == 1 && is_row_of(fetch->key, result->rows);
@@ -243,6 +300,11 @@ bool fetch_is_answered(const struct fetch *fetch, const struct fetch_result *res
     case FETCH_COUNT:
     case FETCH_RECORD:
         return !has_rows;
+    case FETCH_EVENTS:
+        return fetch->is_probe
+                   ? !has_rows
+                   : result->revision > fetch->position &&
+                         events_are_right(result->rows, fetch->position, result->revision);
     }
     return false;
 }

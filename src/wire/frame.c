@@ -29,6 +29,8 @@ _Static_assert(AT_CHECKSUM + 8 == FRAME_HEADER_BYTES, "the layout fills the head
 #define SNAPSHOT_ACK_BYTES 32u
 #define REPORT_HEAD_BYTES 24u
 #define REPORT_GROUP_BYTES 56u /* and 8 for each replica */
+#define REPORT_FLAG_JOINT 1u
+#define REPORT_FLAG_REVISION 2u
 
 _Static_assert(FORWARD_HEAD_BYTES + ENTRY_PAYLOAD_BYTES_MAX <= FRAME_PAYLOAD_BYTES_MAX,
                "a frame holds any command");
@@ -370,12 +372,15 @@ enum tl_err position_decode(struct bytes payload, struct position *out_position)
 static uint32_t report_group_bytes(const struct report *report)
 {
     uint32_t replicas_count = 0;
+    bool has_revision = false;
     for (uint32_t i = 0; i < report->groups_count; i++) {
         const struct report_group *group = &report->groups[i];
         replicas_count = TL_MAX(replicas_count, group->voters_count + group->learners_count);
+        has_revision |= group->has_revision;
     }
     TL_ASSERT(replicas_count <= RAFT_MEMBERS_MAX);
-    return report->groups_count > 0 ? REPORT_GROUP_BYTES + 8 * replicas_count : 0;
+    uint32_t numbers_count = replicas_count + (has_revision ? 1 : 0);
+    return report->groups_count > 0 ? REPORT_GROUP_BYTES + 8 * numbers_count : 0;
 }
 
 static void write_report_group(struct buf *frame, const struct report_group *group,
@@ -383,7 +388,8 @@ static void write_report_group(struct buf *frame, const struct report_group *gro
 {
     uint32_t replicas_count = group->voters_count + group->learners_count;
     write_u32(frame, group->group);
-    write_u32(frame, group->is_joint ? 1 : 0);
+    write_u32(frame, (group->is_joint ? REPORT_FLAG_JOINT : 0) |
+                         (group->has_revision ? REPORT_FLAG_REVISION : 0));
     write_u64(frame, group->term);
     write_u64(frame, group->epoch);
     write_u64(frame, group->rows_count);
@@ -392,7 +398,10 @@ static void write_report_group(struct buf *frame, const struct report_group *gro
     write_u32(frame, group->voters_count);
     write_u32(frame, group->learners_count);
     for (uint32_t i = 0; REPORT_GROUP_BYTES + 8 * i < group_bytes; i++) {
-        write_u64(frame, i < replicas_count ? group->replicas[i] : RAFT_ID_NONE);
+        bool is_revision = i == replicas_count && group->has_revision;
+        write_u64(frame, i < replicas_count ? group->replicas[i]
+                         : is_revision      ? group->revision
+                                            : 0);
     }
 }
 
@@ -426,7 +435,9 @@ static bool report_group_decode(struct reader *reader, uint32_t group_bytes,
 {
     struct reader entry = reader_make(read_bytes(reader, group_bytes));
     *out_group = (struct report_group){.group = read_u32(&entry)};
-    out_group->is_joint = (read_u32(&entry) & 1) != 0;
+    uint32_t flags = read_u32(&entry);
+    out_group->is_joint = (flags & REPORT_FLAG_JOINT) != 0;
+    out_group->has_revision = (flags & REPORT_FLAG_REVISION) != 0;
     out_group->term = read_u64(&entry);
     out_group->epoch = read_u64(&entry);
     out_group->rows_count = read_u64(&entry);
@@ -443,6 +454,7 @@ static bool report_group_decode(struct reader *reader, uint32_t group_bytes,
     if (!is_right) return false;
     uint32_t replicas_count = out_group->voters_count + out_group->learners_count;
     for (uint32_t i = 0; i < replicas_count; i++) out_group->replicas[i] = read_u64(&entry);
+    if (out_group->has_revision) out_group->revision = read_u64(&entry);
     return !entry.failed;
 }
 

@@ -2,11 +2,19 @@
 
 #include "trilith/wire/restore.h"
 
-static const char *check_item(struct bytes env_key, struct bytes row)
+#include "trilith/wire/lease.h"
+
+static const char *check_item(struct bytes env_key, struct bytes row, bool *is_timed)
 {
     struct row_header header;
-    if (env_key.data[0] != ENV_KEY_ROW) return "an item is not a row";
+    struct lease lease;
+    if (env_key.data[0] == ENV_KEY_LEASE) {
+        *is_timed = true;
+        return lease_decode(env_key, row, &lease) == TL_OK ? NULL : "a lease is invalid";
+    }
+    if (env_key.data[0] != ENV_KEY_ROW) return "an item is neither a row nor a lease";
     if (row_decode(row, true, &header) != TL_OK) return "the header of a row is invalid";
+    *is_timed |= expiry_is_set(header.expiry);
     if (header.revision >= SEAL_REVISION_LIMIT || header.version >= SEAL_REVISION_LIMIT) {
         return "the revision and the version of a row must be below 2^53";
     }
@@ -14,8 +22,9 @@ static const char *check_item(struct bytes env_key, struct bytes row)
     return row_value_is_right(row, &header) ? NULL : "the value of a row fails its checksum";
 }
 
-const char *load_check_items(struct bytes items)
+const char *load_check_items(struct bytes items, bool *out_is_timed)
 {
+    *out_is_timed = false;
     struct reader reader = reader_make(items);
     uint32_t items_count = 0;
     do {
@@ -25,7 +34,7 @@ const char *load_check_items(struct bytes items)
         if (++items_count > 1 && items.count > LOAD_BYTES_MAX) {
             return "several items must not exceed 256 KiB together";
         }
-        const char *reason = check_item(env_key, row);
+        const char *reason = check_item(env_key, row, out_is_timed);
         if (reason != NULL) return reason;
     } while (reader_left(&reader) > 0);
     return NULL;

@@ -8,6 +8,7 @@
 #include "trilith/wire/row.h"
 
 #include "trilith/wire/formats.h"
+#include "trilith/wire/lease.h"
 
 #define AT_KEY_CHECKSUM 72u /* in rows and records */
 #define AT_ZERO_80 80u
@@ -25,7 +26,7 @@
 #define ROW_AT_VERSION 40u
 #define ROW_AT_LEASE 48u
 #define ROW_AT_VALUE_CHECKSUM 56u
-#define ROW_AT_ZERO 64u
+#define ROW_AT_DEADLINE 64u
 #define ROW_AT_CHECKSUM 88u
 _Static_assert(ROW_AT_CHECKSUM + 8 == ROW_HEADER_BYTES, "the layout fills the header");
 
@@ -51,7 +52,7 @@ _Static_assert(QUEUE_AT_CHECKSUM + 8 == QUEUE_ITEM_BYTES, "the layout fills the 
 
 #define STATE_AT_FORMAT 0u
 #define STATE_AT_ZERO_1 1u
-#define STATE_AT_CONF_BYTES 4u
+#define STATE_AT_TAIL_BYTES 4u
 #define STATE_AT_INDEX 8u
 #define STATE_AT_TERM 16u
 #define STATE_AT_TIME 24u
@@ -65,8 +66,17 @@ _Static_assert(QUEUE_AT_CHECKSUM + 8 == QUEUE_ITEM_BYTES, "the layout fills the 
 #define STATE_AT_FORMATS 112u
 #define STATE_AT_ZERO_113 113u
 #define STATE_AT_CHECKSUM 120u
-#define STATE_AT_CONF 128u
-_Static_assert(STATE_AT_CONF + GROUP_STATE_CONF_BYTES_MAX <= GROUP_STATE_BYTES_MAX,
+/* The tail is the configuration. From FORMATS_WATCH on, the fields of the extension precede it. An
+ * older version finds the length and the checksum of the tail correct, and so sees a newer
+ * format. */
+#define STATE_AT_TAIL 128u
+#define STATE_AT_LEASE_TIME 128u
+#define STATE_AT_DEADLINES_COUNT 136u
+#define STATE_AT_LEASES_COUNT 144u
+#define STATE_AT_ZERO_152 152u
+#define STATE_EXTENSION_BYTES 64u
+_Static_assert(STATE_AT_TAIL + STATE_EXTENSION_BYTES + GROUP_STATE_CONF_BYTES_MAX <=
+                   GROUP_STATE_BYTES_MAX,
                "state and configuration fit");
 
 static bool is_zero(const uint8_t *at, size_t count)
@@ -94,7 +104,7 @@ static enum tl_err format_check(uint8_t format, uint8_t newest)
 struct bytes env_key_make(enum env_key_kind kind, struct bytes rest,
                           uint8_t out_room[ENV_KEY_BYTES_MAX])
 {
-    TL_ASSERT(rest.count <= ENV_KEY_BYTES_MAX - 1);
+    TL_ASSERT(rest.count <= KEY_BYTES_MAX);
     out_room[0] = (uint8_t)kind;
     if (rest.count > 0) {
         memcpy(out_room + 1, rest.data, rest.count);
@@ -123,9 +133,14 @@ bool env_key_is_right(struct bytes env_key, struct bytes value)
     case ENV_KEY_QUEUE:
         return env_key.count == QUEUE_KEY_BYTES && value.count == QUEUE_ITEM_BYTES;
     case ENV_KEY_ROW:
-        return env_key.count > 1 && matches_key_checksum(env_key, value);
+        return env_key.count > 1 && env_key.count <= 1 + KEY_BYTES_MAX &&
+               matches_key_checksum(env_key, value);
     case ENV_KEY_RECORD:
         return env_key.count == RECORD_KEY_BYTES && matches_key_checksum(env_key, value);
+    case ENV_KEY_DEADLINE:
+    case ENV_KEY_LEASE:
+    case ENV_KEY_HISTORY:
+        return value.count >= sizeof(uint64_t) && get_u64(value.data) == env_key_checksum(env_key);
     default:
         return false;
     }
@@ -148,7 +163,8 @@ void row_encode_head(struct row_header *header, struct bytes content_type, uint8
     put_u64(at + ROW_AT_CREATE_REVISION, header->create_revision);
     put_u64(at + ROW_AT_REVISION, header->revision);
     put_u64(at + ROW_AT_VERSION, header->version);
-    put_u64(at + ROW_AT_LEASE, header->lease);
+    put_u64(at + ROW_AT_LEASE, header->expiry.lease);
+    put_u64(at + ROW_AT_DEADLINE, header->expiry.deadline_us);
     put_u64(at + ROW_AT_VALUE_CHECKSUM, header->value_checksum);
     put_u64(at + AT_KEY_CHECKSUM, header->key_checksum);
     header->header_checksum = checksum_of(bytes_make(at, ROW_AT_CHECKSUM), content_type);
@@ -175,7 +191,8 @@ enum tl_err row_decode(struct bytes row, bool is_whole, struct row_header *out_h
         .create_revision = get_u64(at + ROW_AT_CREATE_REVISION),
         .revision = get_u64(at + ROW_AT_REVISION),
         .version = get_u64(at + ROW_AT_VERSION),
-        .lease = get_u64(at + ROW_AT_LEASE),
+        .expiry = {.deadline_us = get_u64(at + ROW_AT_DEADLINE),
+                   .lease = get_u64(at + ROW_AT_LEASE)},
         .value_bytes = get_u32(at + ROW_AT_VALUE_BYTES),
         .content_type_bytes = get_u16(at + ROW_AT_CONTENT_TYPE_BYTES),
         .key_checksum = get_u64(at + AT_KEY_CHECKSUM),
@@ -192,7 +209,8 @@ enum tl_err row_decode(struct bytes row, bool is_whole, struct row_header *out_h
         checksum_of(bytes_make(at, ROW_AT_CHECKSUM), row_content_type(row, &header))) {
         return TL_ERR_CORRUPT;
     }
-    if (header.flags != 0 || get_u64(at + ROW_AT_ZERO) != 0 || get_u64(at + AT_ZERO_80) != 0) {
+    bool has_both = header.expiry.deadline_us != 0 && header.expiry.lease != 0;
+    if (header.flags != 0 || has_both || get_u64(at + AT_ZERO_80) != 0) {
         return TL_ERR_NEWER_FORMAT;
     }
     *out_header = header;
@@ -310,15 +328,22 @@ enum tl_err queue_item_decode(struct bytes source, struct queue_item *out_item)
     return TL_OK;
 }
 
+static size_t extension_bytes_of(uint64_t formats)
+{
+    return formats >= FORMATS_WATCH ? STATE_EXTENSION_BYTES : 0;
+}
+
 size_t group_state_encode(const struct group_state *state, struct bytes conf,
                           uint8_t out_bytes[GROUP_STATE_BYTES_MAX])
 {
     TL_ASSERT(conf.count <= GROUP_STATE_CONF_BYTES_MAX);
     TL_ASSERT(state->records_first <= state->records_next);
 
-    memset(out_bytes, 0, STATE_AT_CONF);
+    size_t extension_bytes = extension_bytes_of(state->formats);
+    struct bytes tail = bytes_make(out_bytes + STATE_AT_TAIL, extension_bytes + conf.count);
+    memset(out_bytes, 0, STATE_AT_TAIL + extension_bytes);
     out_bytes[STATE_AT_FORMAT] = GROUP_STATE_FORMAT;
-    put_u32(out_bytes + STATE_AT_CONF_BYTES, (uint32_t)conf.count);
+    put_u32(out_bytes + STATE_AT_TAIL_BYTES, (uint32_t)tail.count);
     put_u64(out_bytes + STATE_AT_INDEX, state->index);
     put_u64(out_bytes + STATE_AT_TERM, state->term);
     put_u64(out_bytes + STATE_AT_TIME, state->time_us);
@@ -330,18 +355,41 @@ size_t group_state_encode(const struct group_state *state, struct bytes conf,
     put_u64(out_bytes + STATE_AT_RECORDS_FIRST, state->records_first);
     put_u64(out_bytes + STATE_AT_RECORDS_NEXT, state->records_next);
     out_bytes[STATE_AT_FORMATS] = (uint8_t)state->formats;
+    if (extension_bytes > 0) {
+        put_u64(out_bytes + STATE_AT_LEASE_TIME, state->lease_time_us);
+        put_u64(out_bytes + STATE_AT_DEADLINES_COUNT, state->deadlines_count);
+        put_u64(out_bytes + STATE_AT_LEASES_COUNT, state->leases_count);
+    }
     if (conf.count > 0) {
-        memcpy(out_bytes + STATE_AT_CONF, conf.data, conf.count);
+        memcpy(out_bytes + STATE_AT_TAIL + extension_bytes, conf.data, conf.count);
     }
     put_u64(out_bytes + STATE_AT_CHECKSUM,
-            checksum_of(bytes_make(out_bytes, STATE_AT_CHECKSUM), conf));
-    return STATE_AT_CONF + conf.count;
+            checksum_of(bytes_make(out_bytes, STATE_AT_CHECKSUM), tail));
+    return STATE_AT_TAIL + tail.count;
+}
+
+/* Decodes the tail of a state whose checksum is correct. */
+static enum tl_err decode_tail(struct bytes source, struct group_state *state,
+                               struct bytes *out_conf)
+{
+    size_t conf_at = STATE_AT_TAIL + extension_bytes_of(state->formats);
+    if (source.count < conf_at || source.count - conf_at > GROUP_STATE_CONF_BYTES_MAX) {
+        return TL_ERR_CORRUPT;
+    }
+    *out_conf = bytes_skip(source, conf_at);
+    if (conf_at == STATE_AT_TAIL) return TL_OK;
+    const uint8_t *at = source.data;
+    if (!is_zero(at + STATE_AT_ZERO_152, conf_at - STATE_AT_ZERO_152)) return TL_ERR_NEWER_FORMAT;
+    state->lease_time_us = get_u64(at + STATE_AT_LEASE_TIME);
+    state->deadlines_count = get_u64(at + STATE_AT_DEADLINES_COUNT);
+    state->leases_count = get_u64(at + STATE_AT_LEASES_COUNT);
+    return state->lease_time_us < LEASE_TIME_LIMIT ? TL_OK : TL_ERR_CORRUPT;
 }
 
 enum tl_err group_state_decode(struct bytes source, struct group_state *out_state,
                                struct bytes *out_conf)
 {
-    if (source.count < STATE_AT_CONF) {
+    if (source.count < STATE_AT_TAIL || source.count > GROUP_STATE_BYTES_MAX) {
         return TL_ERR_CORRUPT;
     }
     const uint8_t *at = source.data;
@@ -349,13 +397,12 @@ enum tl_err group_state_decode(struct bytes source, struct group_state *out_stat
     if (err != TL_OK) {
         return err;
     }
-    struct bytes conf = bytes_make(at + STATE_AT_CONF, source.count - STATE_AT_CONF);
-    if (conf.count > GROUP_STATE_CONF_BYTES_MAX ||
-        conf.count != get_u32(at + STATE_AT_CONF_BYTES) ||
-        get_u64(at + STATE_AT_CHECKSUM) != checksum_of(bytes_make(at, STATE_AT_CHECKSUM), conf)) {
+    struct bytes tail = bytes_skip(source, STATE_AT_TAIL);
+    if (tail.count != get_u32(at + STATE_AT_TAIL_BYTES) ||
+        get_u64(at + STATE_AT_CHECKSUM) != checksum_of(bytes_make(at, STATE_AT_CHECKSUM), tail)) {
         return TL_ERR_CORRUPT;
     }
-    if (!is_zero(at + STATE_AT_ZERO_1, STATE_AT_CONF_BYTES - STATE_AT_ZERO_1) ||
+    if (!is_zero(at + STATE_AT_ZERO_1, STATE_AT_TAIL_BYTES - STATE_AT_ZERO_1) ||
         at[STATE_AT_FORMATS] > FORMATS_NEWEST ||
         !is_zero(at + STATE_AT_ZERO_113, STATE_AT_CHECKSUM - STATE_AT_ZERO_113)) {
         return TL_ERR_NEWER_FORMAT;
@@ -376,9 +423,9 @@ enum tl_err group_state_decode(struct bytes source, struct group_state *out_stat
     if (state.records_first > state.records_next) {
         return TL_ERR_CORRUPT;
     }
-    *out_state = state;
-    *out_conf = conf;
-    return TL_OK;
+    err = decode_tail(source, &state, out_conf);
+    if (err == TL_OK) *out_state = state;
+    return err;
 }
 
 struct hash128 group_state_digest(const struct group_state *state)

@@ -79,9 +79,12 @@ enum tl_err token_decode(struct bytes value, struct token *out_token)
 
 /* ---- rights ---- */
 
-static bool has_prefix(struct bytes key, struct bytes prefix)
+bool token_may_write(const struct token *token)
 {
-    return key.count >= prefix.count && bytes_equal(bytes_make(key.data, prefix.count), prefix);
+    for (uint32_t i = 0; i < token->grants_count; i++) {
+        if (token->grants[i].right == RIGHT_WRITE) return true;
+    }
+    return token->is_admin;
 }
 
 bool token_allows_key(const struct token *token, enum right right, struct bytes key)
@@ -123,8 +126,8 @@ bool token_allows_range(const struct token *token, enum right right, struct byte
     for (uint32_t i = 0; i < token->grants_count; i++) {
         const struct grant *grant = &token->grants[i];
         if (grant->right < right) continue;
-        if (has_prefix(prefix, grant->prefix)) return true;
-        if (has_prefix(start, grant->prefix) && ends_within(end, grant->prefix)) return true;
+        if (bytes_have_prefix(prefix, grant->prefix)) return true;
+        if (bytes_have_prefix(start, grant->prefix) && ends_within(end, grant->prefix)) return true;
     }
     return false;
 }

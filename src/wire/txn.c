@@ -6,10 +6,33 @@
 #define CONDITION_HEAD_BYTES 16u
 #define OP_HEAD_BYTES 20u
 #define FLAG_VALUE_IS_JSON 1u
+#define FLAG_TTL 2u /* with this flag or the next one, the number follows the operation's head */
+#define FLAG_LEASE 4u
 
 static bool is_write(const struct txn_op *op)
 {
     return op->type != COMMAND_GET;
+}
+
+static bool is_timed(const struct txn_op *op)
+{
+    return op->ttl_s != 0 || op->lease != 0;
+}
+
+bool txn_is_timed(const struct txn *txn)
+{
+    for (uint32_t branch = 0; branch < TXN_BRANCHES_COUNT; branch++) {
+        for (uint32_t i = 0; i < txn->ops_count[branch]; i++) {
+            if (is_timed(&txn->ops[branch][i])) return true;
+        }
+    }
+    return false;
+}
+
+static uint8_t flags_of(const struct txn_op *op)
+{
+    return (uint8_t)((op->value_is_json ? FLAG_VALUE_IS_JSON : 0) |
+                     (op->ttl_s != 0 ? FLAG_TTL : 0) | (op->lease != 0 ? FLAG_LEASE : 0));
 }
 
 uint32_t txn_find_second_write(const struct txn_op *ops, uint32_t ops_count)
@@ -43,6 +66,11 @@ static bool op_is_right(const struct txn_op *op)
     bool has_value = op->type == COMMAND_PUT || op->type == COMMAND_APPEND;
     bool is_known = has_value || op->type == COMMAND_DELETE || op->type == COMMAND_INCR ||
                     op->type == COMMAND_GET;
+    bool may_be_timed = has_value || op->type == COMMAND_INCR;
+    if (is_timed(op) &&
+        (!may_be_timed || op->ttl_s > TTL_S_MAX || (op->ttl_s != 0 && op->lease != 0))) {
+        return false;
+    }
     return is_known && key_is_right(op->key) && op->content_type.count <= CONTENT_TYPE_BYTES_MAX &&
            (has_value ||
             (op->value.count == 0 && op->content_type.count == 0 && !op->value_is_json)) &&
@@ -62,6 +90,7 @@ static size_t txn_bytes(const struct txn *txn)
         for (uint32_t i = 0; i < txn->ops_count[branch]; i++) {
             const struct txn_op *op = &txn->ops[branch][i];
             total += OP_HEAD_BYTES + op->key.count + op->content_type.count + op->value.count;
+            if (is_timed(op)) total += sizeof(uint64_t);
         }
     }
     return total;
@@ -83,12 +112,13 @@ static void encode_op(const struct txn_op *op, struct buf *buf)
 {
     TL_ASSERT(op_is_right(op));
     write_u8(buf, (uint8_t)op->type);
-    write_u8(buf, op->value_is_json ? FLAG_VALUE_IS_JSON : 0);
+    write_u8(buf, flags_of(op));
     write_u16(buf, (uint16_t)op->key.count);
     write_u16(buf, (uint16_t)op->content_type.count);
     write_u16(buf, 0);
     write_u32(buf, (uint32_t)op->value.count);
     write_u64(buf, (uint64_t)op->by);
+    if (is_timed(op)) write_u64(buf, op->ttl_s | op->lease);
     write_bytes(buf, op->key);
     write_bytes(buf, op->content_type);
     write_bytes(buf, op->value);
@@ -142,12 +172,13 @@ static bool decode_op(struct reader *reader, struct txn_op *out_op)
     uint16_t zero_6 = read_u16(reader);
     uint32_t value_bytes = read_u32(reader);
     out_op->by = (int64_t)read_u64(reader);
+    if ((flags & FLAG_TTL) != 0) out_op->ttl_s = read_u64(reader);
+    if ((flags & FLAG_LEASE) != 0) out_op->lease = read_u64(reader);
     out_op->key = read_bytes(reader, key_bytes);
     out_op->content_type = read_bytes(reader, content_type_bytes);
     out_op->value = read_bytes(reader, value_bytes);
     out_op->value_is_json = (flags & FLAG_VALUE_IS_JSON) != 0;
-    return !reader->failed && zero_6 == 0 && (flags & ~FLAG_VALUE_IS_JSON) == 0 &&
-           op_is_right(out_op);
+    return !reader->failed && zero_6 == 0 && flags == flags_of(out_op) && op_is_right(out_op);
 }
 
 static bool decode_branch(struct reader *reader, uint32_t ops_count, struct txn_op *out_ops)

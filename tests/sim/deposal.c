@@ -21,7 +21,7 @@ static void push(struct sim *sim, const struct sim_node *node, enum deposal depo
     if (ppm == 0 || sim_is_quiet(sim) || !prng_chance(&sim->more_random, ppm)) return;
     bool is_now = prng_chance(&sim->more_random, 500000);
     uint64_t delay_ns = is_now ? 0 : prng_below(&sim->more_random, DELAY_NS);
-    struct event event = {
+    struct sim_event event = {
         .kind = EVENT_DEPOSAL, .node = SIM_WORLD, .peer = node->number, .a = deposal};
     sim_push(sim, sim->now_ns + delay_ns, &event);
 }
@@ -45,7 +45,7 @@ void deposal_on_bulk(struct sim *sim, const struct sim_node *from, raft_id to)
     push(sim, receiver, DEPOSAL_ABSENT, sim->swarm.absent_ppm);
 }
 
-void deposal_on_event(struct sim *sim, const struct event *event)
+void deposal_on_event(struct sim *sim, const struct sim_event *event)
 {
     if (sim_is_quiet(sim)) return;
     uint64_t length_ns = sim_exponential(&sim->more_random, sim->swarm.partition_mean_ns);

@@ -20,20 +20,20 @@ void event_heap_deinit(struct event_heap *heap)
     *heap = (struct event_heap){0};
 }
 
-static bool is_before(const struct event *a, const struct event *b)
+static bool is_before(const struct sim_event *a, const struct sim_event *b)
 {
     if (a->time_ns != b->time_ns) return a->time_ns < b->time_ns;
     return a->sequence < b->sequence;
 }
 
-void event_heap_push(struct event_heap *heap, const struct event *event)
+void event_heap_push(struct event_heap *heap, const struct sim_event *event)
 {
     if (heap->count == heap->capacity) {
         heap->capacity *= 2;
         heap->events = realloc(heap->events, heap->capacity * sizeof *heap->events);
         TL_ASSERT(heap->events != NULL);
     }
-    struct event added = *event;
+    struct sim_event added = *event;
     added.sequence = heap->next_sequence++;
     size_t at = heap->count++;
     while (at > 0 && is_before(&added, &heap->events[(at - 1) / 2])) {
@@ -43,11 +43,11 @@ void event_heap_push(struct event_heap *heap, const struct event *event)
     heap->events[at] = added;
 }
 
-bool event_heap_pop(struct event_heap *heap, struct event *out_event)
+bool event_heap_pop(struct event_heap *heap, struct sim_event *out_event)
 {
     if (heap->count == 0) return false;
     *out_event = heap->events[0];
-    struct event moved = heap->events[--heap->count];
+    struct sim_event moved = heap->events[--heap->count];
     size_t at = 0;
     for (;;) {
         size_t child = 2 * at + 1;

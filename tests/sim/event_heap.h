@@ -14,7 +14,7 @@
 #include <stddef.h>
 #include <stdint.h>
 
-struct event {
+struct sim_event {
     uint64_t time_ns;
     uint64_t sequence; /* set by event_heap_push() */
     uint32_t kind;
@@ -27,7 +27,7 @@ struct event {
 };
 
 struct event_heap {
-    struct event *events;
+    struct sim_event *events;
     size_t count;
     size_t capacity;
     uint64_t next_sequence;
@@ -35,8 +35,8 @@ struct event_heap {
 
 void event_heap_init(struct event_heap *heap);
 void event_heap_deinit(struct event_heap *heap);
-void event_heap_push(struct event_heap *heap, const struct event *event);
+void event_heap_push(struct event_heap *heap, const struct sim_event *event);
 /* false: empty. */
-bool event_heap_pop(struct event_heap *heap, struct event *out_event);
+bool event_heap_pop(struct event_heap *heap, struct sim_event *out_event);
 
 #endif

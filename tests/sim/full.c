@@ -72,7 +72,7 @@ void full_inject(struct sim *sim, struct sim_node *node)
     sim->result->counters.maps_full += full->is_of_maps;
     sim->result->counters.disks_near_full += full->is_near && !full->is_of_maps;
     sim->result->counters.disks_full += !full->is_near;
-    struct event event = {.kind = EVENT_ROOM, .node = SIM_WORLD, .a = full->number};
+    struct sim_event event = {.kind = EVENT_ROOM, .node = SIM_WORLD, .a = full->number};
     uint64_t length = sim_exponential(&sim->more_random, LENGTH_MIN_NS);
     sim_push(sim, sim->now_ns + LENGTH_MIN_NS + length, &event);
 }
@@ -88,7 +88,7 @@ static void end(struct sim *sim)
     }
 }
 
-void full_on_event(struct sim *sim, const struct event *event)
+void full_on_event(struct sim *sim, const struct sim_event *event)
 {
     if (event->a == sim->full.number) end(sim);
 }

@@ -38,7 +38,7 @@ static uint64_t world_time(const struct sim_node *node, uint64_t node_ns)
 static void push(struct sim *sim, struct sim_node *node, uint64_t delay_ns, enum event_kind kind,
                  void *data)
 {
-    struct event event = {
+    struct sim_event event = {
         .kind = kind, .node = node->number, .incarnation = node->incarnation, .data = data};
     sim_push(sim, sim->now_ns + delay_ns, &event);
 }
@@ -223,10 +223,10 @@ static void io_set_timer(void *context, uint64_t deadline_ns)
     if (deadline_ns == UINT64_MAX) return;
     /* Rounded up, so that the node's clock has passed its deadline then. */
     uint64_t time_ns = world_time(node, deadline_ns) + 2000;
-    struct event event = {.kind = EVENT_TIMER,
-                          .node = node->number,
-                          .incarnation = node->incarnation,
-                          .a = node->timer_token};
+    struct sim_event event = {.kind = EVENT_TIMER,
+                              .node = node->number,
+                              .incarnation = node->incarnation,
+                              .a = node->timer_token};
     sim_push(sim_of, time_ns, &event);
 }
 
@@ -544,6 +544,7 @@ static void fill_options(struct sim *sim, struct sim_node *node, struct member *
         .free_bytes_min = sim->swarm.free_bytes_min,
         .limits_divisor = sim->swarm.limits_divisor,
         .snapshot_chunk_bytes = sim->swarm.snapshot_chunk_bytes,
+        .history_bytes = 64u * 1024u,
         .has_tentative_writes = sim->swarm.causal_ppm > 0,
     };
 }
@@ -713,14 +714,14 @@ void host_stop(struct sim *sim, struct sim_node *node)
     node_hand_over(node->node);
     node_drain(node->node);
     host_wake(sim, node);
-    struct event event = {.kind = EVENT_DRAIN_CHECK,
-                          .node = node->number,
-                          .incarnation = node->incarnation,
-                          .a = sim->now_ns + DRAIN_NS};
+    struct sim_event event = {.kind = EVENT_DRAIN_CHECK,
+                              .node = node->number,
+                              .incarnation = node->incarnation,
+                              .a = sim->now_ns + DRAIN_NS};
     sim_push(sim, sim->now_ns + 5 * SIM_MS, &event);
 }
 
-static void on_drain_check(struct sim *sim, struct sim_node *node, const struct event *event)
+static void on_drain_check(struct sim *sim, struct sim_node *node, const struct sim_event *event)
 {
     if (!node_is_drained(node->node) && sim->now_ns < event->a) {
         sim_push(sim, sim->now_ns + 5 * SIM_MS, event);
@@ -757,11 +758,11 @@ static void fail_commit(struct sim *sim, struct sim_node *node, struct node_log_
     while (batch != NULL) {
         struct node_log_batch *next = batch->next;
         if (is_there) commit_batch(sim, node, batch);
-        struct event event = {.kind = EVENT_LOG_DONE,
-                              .node = node->number,
-                              .incarnation = node->incarnation,
-                              .a = (uint64_t)-err,
-                              .data = batch};
+        struct sim_event event = {.kind = EVENT_LOG_DONE,
+                                  .node = node->number,
+                                  .incarnation = node->incarnation,
+                                  .a = (uint64_t)-err,
+                                  .data = batch};
         sim_push(sim, sim->now_ns + SIM_TELL_DELAY_NS, &event);
         batch = next;
     }
@@ -821,10 +822,10 @@ static void on_flush_commit(struct sim *sim, struct sim_node *node)
     enum tl_err err = full_stops_flush(sim, node);
     if (err != TL_OK) {
         node->disk->is_cut_off = true;
-        struct event event = {.kind = EVENT_FLUSH_DONE,
-                              .node = node->number,
-                              .incarnation = node->incarnation,
-                              .a = (uint64_t)-err};
+        struct sim_event event = {.kind = EVENT_FLUSH_DONE,
+                                  .node = node->number,
+                                  .incarnation = node->incarnation,
+                                  .a = (uint64_t)-err};
         sim_push(sim, sim->now_ns + SIM_TELL_DELAY_NS, &event);
         return;
     }
@@ -921,7 +922,7 @@ static void on_turn(struct sim *sim, struct sim_node *node)
     if (node->is_crashing) host_crash(sim, node);
 }
 
-void host_on_event(struct sim *sim, struct sim_node *node, const struct event *event)
+void host_on_event(struct sim *sim, struct sim_node *node, const struct sim_event *event)
 {
     if (event->kind == EVENT_START) {
         if (!node->is_off || (event->a == 1 && !sim->is_calm)) host_start(sim, node);

@@ -28,7 +28,7 @@ enum stage { STAGE_SETTLE, STAGE_RECOVER, STAGE_YIELD, STAGE_PROBE, STAGE_REST, 
 
 static void push_check(struct sim *sim)
 {
-    struct event event = {.kind = EVENT_LIVENESS_CHECK, .node = SIM_WORLD};
+    struct sim_event event = {.kind = EVENT_LIVENESS_CHECK, .node = SIM_WORLD};
     sim_push(sim, sim->now_ns + CHECK_NS, &event);
 }
 

@@ -13,6 +13,7 @@ libsim_a_SOURCES = tests/sim/bandwidth.c tests/sim/clocks.c tests/sim/deposal.c 
     src/store/generation_internal.h src/store/kv_table.c src/store/outbox.c src/store/scan.c \
     src/store/snapshot_cut.c src/store/snapshot_stage.c src/store/spool.h \
     src/store/table_builder.h src/store/table_sums.c \
+    src/store/history.c src/store/history_table.c src/store/history_table.h \
     src/store/table_verify.c src/store/view.c src/store/view_internal.h src/store/view_walk.c
 libsim_a_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir) $(LMDB_CFLAGS)
 SIM_LIBS = libsim.a libnode.a libkv.a libsim.a libraft.a libwire.a libbase.a $(XXHASH_LIBS)

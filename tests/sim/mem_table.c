@@ -5,6 +5,7 @@
 #include <stdlib.h>
 
 #include "mem_disk.h"
+#include "src/store/history_table.h"
 #include "src/store/table_internal.h"
 #include "trilith/base/crash_point.h"
 
@@ -262,6 +263,31 @@ static void merge_commit(struct merge *merge, struct mem_table *durable)
     durable->current = merge->new;
 }
 
+static bool merge_history_item(void *context, struct bytes env_key, struct bytes value)
+{
+    merge_push(context, buf_copy(env_key), buf_copy(value));
+    return true;
+}
+
+/* The history follows all other items. */
+static void merge_history(struct merge *merge, const struct history_tail *tail)
+{
+    const struct mem_table_version *old = merge->old;
+    struct history_trim trim = history_trim_begin(tail);
+    for (size_t i = old->items_count; i-- > 0;) {
+        if (!history_trim_add(&trim, buf_bytes(old->items[i].key), old->items[i].value->count))
+            break;
+    }
+    while (merge->old_at < old->items_count) {
+        if (history_trim_drops(&trim, buf_bytes(old->items[merge->old_at].key))) {
+            merge->old_at++;
+        } else {
+            merge_keep(merge);
+        }
+    }
+    (void)history_tail_write(tail, merge_history_item, merge);
+}
+
 /* One transaction: the rows of the generation and, unless NULL, the state. The meta key 'm' sorts
  * before all keys a generation holds. */
 static void commit(struct mem_table *durable, const struct generation *generation,
@@ -278,6 +304,8 @@ static void commit(struct mem_table *durable, const struct generation *generatio
     if (generation != NULL) {
         raft_index at = generation_final(generation)->index;
         generation_walk(generation, bytes_make(NULL, 0), at, merge_item, &merge);
+        const struct history_tail *tail = generation_history(generation);
+        if (tail != NULL) merge_history(&merge, tail);
     }
     merge_commit(&merge, durable);
 }

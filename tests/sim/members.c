@@ -18,7 +18,7 @@
 static void push_operator(struct sim *sim)
 {
     if (sim->swarm.operator_mean_ns == 0) return;
-    struct event event = {.kind = EVENT_OPERATOR, .node = SIM_WORLD};
+    struct sim_event event = {.kind = EVENT_OPERATOR, .node = SIM_WORLD};
     uint64_t delay = sim_exponential(&sim->fault_random, sim->swarm.operator_mean_ns);
     sim_push(sim, sim->now_ns + delay, &event);
 }
@@ -67,7 +67,7 @@ static void want(struct sim *sim, struct sim_node *node)
     node->is_wanted = true;
     if (!is_stopped || members_has_removed(sim, node->id)) return;
     node->is_off = false; /* it was to be stopped, but is a member now */
-    struct event event = {.kind = EVENT_START, .node = node->number};
+    struct sim_event event = {.kind = EVENT_START, .node = node->number};
     sim_push(sim, sim->now_ns, &event);
 }
 
@@ -80,7 +80,7 @@ static void release(struct sim *sim, struct sim_node *node)
     if (placement_find(sim->placement, node->id) != NULL) return;
     node->is_off = true;
     if (node->node == NULL) return;
-    struct event event = {
+    struct sim_event event = {
         .kind = EVENT_CRASH, .node = node->number, .incarnation = node->incarnation};
     sim_push(sim, sim->now_ns, &event);
 }
@@ -143,7 +143,7 @@ static void restart_joiners(struct sim *sim, const struct sim_node *gone)
             continue;
         }
         node->is_founder = false;
-        struct event event = {.kind = EVENT_CRASH, .node = i, .incarnation = node->incarnation};
+        struct sim_event event = {.kind = EVENT_CRASH, .node = i, .incarnation = node->incarnation};
         sim_push(sim, sim->now_ns, &event);
     }
 }
@@ -381,7 +381,7 @@ static void add(struct sim *sim, struct sim_node *node)
     node->is_founder = false;
     node->is_off = false;
     sim_trace(sim, "n%u is to join", node->number);
-    struct event event = {.kind = EVENT_START, .node = node->number};
+    struct sim_event event = {.kind = EVENT_START, .node = node->number};
     sim_push(sim, sim->now_ns, &event);
 }
 
@@ -407,7 +407,7 @@ static void change_shards(struct sim *sim, const struct sim_node *node)
 
 /* The step that changes the placement. What follows from it is judged by the committed one, that of
  * a sharded cluster too (tablets.c). */
-void members_on_event(struct sim *sim, const struct event *event)
+void members_on_event(struct sim *sim, const struct sim_event *event)
 {
     TL_ASSERT(event->kind == EVENT_OPERATOR);
     if (sim->is_calm) return;

@@ -179,7 +179,7 @@ static void change_make(struct change *change)
     case COMMAND_TXN:
     case COMMAND_MARK:
     case COMMAND_LOAD:
-    case COMMAND_SEAL:
+    default:
     case COMMAND_GET:
         TL_ASSERT(false); /* the workload has no lists; the others do not come here */
     }

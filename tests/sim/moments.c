@@ -11,7 +11,7 @@ enum fault { FAULT_CRASH, FAULT_ISOLATE, FAULT_PAUSE, FAULT_HANG };
 
 static void push_next(struct sim *sim, uint64_t delay_ns)
 {
-    struct event event = {
+    struct sim_event event = {
         .kind = EVENT_MOMENT_NEXT, .node = SIM_WORLD, .a = ++sim->trigger.number};
     sim_push(sim, sim->now_ns + delay_ns, &event);
 }
@@ -46,7 +46,7 @@ static uint32_t draw_victim(struct sim *sim, const struct sim_node *node)
 
 static enum fault draw_fault(struct sim *sim)
 {
-    static const enum fault faults[] = {FAULT_CRASH,   FAULT_CRASH, FAULT_CRASH, FAULT_CRASH,
+    static const enum fault faults[] = {FAULT_CRASH,   FAULT_CRASH,   FAULT_CRASH, FAULT_CRASH,
                                         FAULT_ISOLATE, FAULT_ISOLATE, FAULT_PAUSE, FAULT_HANG};
     return faults[prng_below(&sim->more_random, TL_COUNT_OF(faults))];
 }
@@ -81,7 +81,7 @@ void moments_note(struct sim *sim, const struct sim_node *node, enum sim_moment 
     if (moment == MOMENT_LOG_COMMIT && !host_leads_data(sim, node)) return;
     if (--trigger->left > 0) return;
     trigger->moment = MOMENT_NONE;
-    struct event event = {.kind = EVENT_MOMENT, .node = SIM_WORLD, .a = draw_fault(sim)};
+    struct sim_event event = {.kind = EVENT_MOMENT, .node = SIM_WORLD, .a = draw_fault(sim)};
     event.peer = draw_victim(sim, node);
     event.b = sim->nodes[event.peer].incarnation;
     bool is_at_once = prng_chance(&sim->more_random, 500000);
@@ -123,7 +123,7 @@ static void inject(struct sim *sim, struct sim_node *node, enum fault fault)
     }
 }
 
-void moments_on_event(struct sim *sim, const struct event *event)
+void moments_on_event(struct sim *sim, const struct sim_event *event)
 {
     if (sim_is_quiet(sim)) {
         if (!sim->is_calm && event->kind == EVENT_MOMENT_NEXT) push_next_soon(sim);

@@ -31,7 +31,7 @@ enum fault_kind {
 
 static void push_fault(struct sim *sim)
 {
-    struct event event = {.kind = EVENT_FAULT, .node = SIM_WORLD};
+    struct sim_event event = {.kind = EVENT_FAULT, .node = SIM_WORLD};
     sim_push(sim, sim->now_ns + sim_exponential(&sim->fault_random, sim->swarm.fault_mean_ns),
              &event);
 }
@@ -39,7 +39,7 @@ static void push_fault(struct sim *sim)
 void nemesis_init(struct sim *sim)
 {
     push_fault(sim);
-    struct event end = {.kind = EVENT_STORM_END, .node = SIM_WORLD};
+    struct sim_event end = {.kind = EVENT_STORM_END, .node = SIM_WORLD};
     sim_push(sim, sim->swarm.storm_ns, &end);
 }
 
@@ -54,7 +54,7 @@ void nemesis_on_end(struct sim *sim, struct sim_node *node)
         return;
     }
     uint64_t down = sim_exponential(&sim->fault_random, sim->swarm.down_mean_ns);
-    struct event event = {.kind = EVENT_START, .node = node->number};
+    struct sim_event event = {.kind = EVENT_START, .node = node->number};
     if (node->is_off) {
         /* Sometimes it is started once more, and has to end again. */
         bool is_tried = members_has_removed(sim, node->id) && !sim->is_calm;
@@ -68,7 +68,7 @@ void nemesis_maybe_crash_in(struct sim *sim, struct sim_node *node, uint32_t ppm
                             uint64_t latency_ns)
 {
     if (sim_is_quiet(sim) || !prng_chance(&sim->fault_random, ppm)) return;
-    struct event event = {
+    struct sim_event event = {
         .kind = EVENT_CRASH, .node = node->number, .incarnation = node->incarnation};
     uint64_t time_ns = sim->now_ns + prng_below(&sim->fault_random, latency_ns + 200 * SIM_US);
     sim_push(sim, TL_MIN(time_ns, sim->swarm.storm_ns), &event); /* a flush may take long */
@@ -192,7 +192,7 @@ static void cut_shape(struct sim *sim, enum cut_shape shape, uint32_t victim, ui
             if (is_in_shape(shape, victim, side, a, b)) cut(sim, number, a, b, classes);
         }
     }
-    struct event event = {.kind = EVENT_HEAL, .node = SIM_WORLD, .a = number};
+    struct sim_event event = {.kind = EVENT_HEAL, .node = SIM_WORLD, .a = number};
     sim_push(sim, sim->now_ns + length_ns, &event);
 }
 
@@ -226,7 +226,7 @@ void nemesis_cut_off(struct sim *sim, uint32_t victim, bool is_deaf_only, uint64
         cut(sim, number, i, victim, ALL_CLASSES);
         if (!is_deaf_only) cut(sim, number, victim, i, ALL_CLASSES);
     }
-    struct event event = {.kind = EVENT_HEAL, .node = SIM_WORLD, .a = number};
+    struct sim_event event = {.kind = EVENT_HEAL, .node = SIM_WORLD, .a = number};
     sim_push(sim, sim->now_ns + length_ns, &event);
 }
 
@@ -247,7 +247,7 @@ static void pause_node(struct sim *sim, struct sim_node *node, uint64_t length)
     sim_trace(sim, "n%u pauses %.3f ms", node->number, (double)length / (double)SIM_MS);
     if (!prng_chance(&sim->more_random, sim->swarm.pause_again_ppm)) return;
     /* Before it may have heard what its disk has done meanwhile. */
-    struct event event = {.kind = EVENT_PAUSE, .node = SIM_WORLD, .peer = node->number};
+    struct sim_event event = {.kind = EVENT_PAUSE, .node = SIM_WORLD, .peer = node->number};
     uint64_t range_ns = sim->swarm.turn_delay_ns + PAUSE_AGAIN_NS;
     sim_push(sim, node->paused_until_ns + prng_below(&sim->more_random, range_ns), &event);
 }
@@ -296,13 +296,13 @@ static void hang_leader(struct sim *sim, struct sim_node *victim)
     sim->hung_ns = sim->now_ns;
     sim->result->counters.hangs_of_leaders++;
     hang(sim, victim, HUNG_NS);
-    struct event event = {.kind = EVENT_HUNG, .node = victim->number};
+    struct sim_event event = {.kind = EVENT_HUNG, .node = victim->number};
     sim_push(sim, sim->now_ns + HUNG_LOOK_NS, &event);
 }
 
 /* A leader whose log commit hangs must not lead for more than two seconds, because its clients
  * would get no outcome. */
-static void judge_hung(struct sim *sim, const struct event *event)
+static void judge_hung(struct sim *sim, const struct sim_event *event)
 {
     struct sim_node *node = &sim->nodes[event->node];
     if (node->hangs_until_ns <= sim->now_ns || sim->is_calm) return;
@@ -414,14 +414,14 @@ void nemesis_calm(struct sim *sim)
         node->hangs_until_ns = 0;
         /* The node through which it joins may have been removed. */
         if (node->is_wanted && !node->is_founder && !host_is_born(node)) host_crash(sim, node);
-        struct event event = {.kind = EVENT_START, .node = i};
+        struct sim_event event = {.kind = EVENT_START, .node = i};
         sim_push(sim, sim->now_ns + SIM_MS, &event);
     }
     full_calm(sim);
     rot_calm(sim);
 }
 
-void nemesis_on_event(struct sim *sim, const struct event *event)
+void nemesis_on_event(struct sim *sim, const struct sim_event *event)
 {
     if (event->kind == EVENT_HEAL) {
         heal(sim, (uint32_t)event->a);

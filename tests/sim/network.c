@@ -35,7 +35,7 @@ static uint64_t draw_delay(struct sim *sim)
 static void push_frame(struct sim *sim, enum event_kind kind, uint32_t from, uint32_t to,
                        uint64_t time_ns, uint64_t generation, uint64_t class, struct buf *frame)
 {
-    struct event event = {
+    struct sim_event event = {
         .kind = kind, .node = to, .peer = from, .a = generation, .b = class, .data = frame};
     sim_push(sim, time_ns, &event);
 }
@@ -58,7 +58,7 @@ static uint64_t stores_of(const struct sim *sim, uint32_t from, uint32_t to)
 
 static void push_maintenance(struct sim *sim, uint32_t a, uint32_t b)
 {
-    struct event event = {.kind = EVENT_CONNECT, .node = SIM_WORLD, .a = a, .b = b};
+    struct sim_event event = {.kind = EVENT_CONNECT, .node = SIM_WORLD, .a = a, .b = b};
     uint64_t delay = prng_between(&sim->net_random, 10 * SIM_MS, 250 * SIM_MS);
     sim_push(sim, sim->now_ns + delay, &event);
 }
@@ -99,12 +99,12 @@ static void bring_up(struct sim *sim, struct sim_node *a, struct sim_node *b, en
 static void push_down(struct sim *sim, uint32_t node, uint32_t peer, enum peer_class class,
                       uint64_t delay_ns)
 {
-    struct event event = {.kind = EVENT_LINK_DOWN,
-                          .node = node,
-                          .incarnation = sim->nodes[node].incarnation,
-                          .peer = peer,
-                          .a = link_of(sim, node, peer, class)->generation,
-                          .b = class};
+    struct sim_event event = {.kind = EVENT_LINK_DOWN,
+                              .node = node,
+                              .incarnation = sim->nodes[node].incarnation,
+                              .peer = peer,
+                              .a = link_of(sim, node, peer, class)->generation,
+                              .b = class};
     sim_push(sim, sim->now_ns + delay_ns, &event);
 }
 
@@ -124,7 +124,7 @@ static void maybe_refuse(struct sim *sim, struct sim_node *from, const struct si
     }
 }
 
-static void on_maintenance(struct sim *sim, const struct event *event)
+static void on_maintenance(struct sim *sim, const struct sim_event *event)
 {
     struct sim_node *a = &sim->nodes[event->a];
     struct sim_node *b = &sim->nodes[event->b];
@@ -187,7 +187,7 @@ bool network_is_whole(const struct sim *sim)
     return true;
 }
 
-static void on_link_down(struct sim *sim, const struct event *event)
+static void on_link_down(struct sim *sim, const struct sim_event *event)
 {
     struct sim_node *node = &sim->nodes[event->node];
     const struct sim_node *peer = &sim->nodes[event->peer];
@@ -200,13 +200,13 @@ static void on_link_down(struct sim *sim, const struct event *event)
     node_on_peer_down(node->node, id, (enum peer_class)event->b, false);
     host_wake(sim, node);
     if (peer->node == NULL && !is_cut(sim, node->number, peer->number, (enum peer_class)event->b)) {
-        struct event refused = *event;
+        struct sim_event refused = *event;
         refused.kind = EVENT_REFUSED;
         sim_push(sim, sim->now_ns + prng_below(&sim->net_random, 5 * SIM_MS), &refused);
     }
 }
 
-static void on_refused(struct sim *sim, const struct event *event)
+static void on_refused(struct sim *sim, const struct sim_event *event)
 {
     struct sim_node *node = &sim->nodes[event->node];
     if (node->node == NULL || node->incarnation != event->incarnation) return;
@@ -320,7 +320,7 @@ size_t network_backlog(struct sim *sim, struct sim_node *from, raft_id to)
 }
 
 /* Whether a frame that has travelled is received. */
-static bool is_received(struct sim *sim, const struct event *event)
+static bool is_received(struct sim *sim, const struct sim_event *event)
 {
     const struct sim_node *node = &sim->nodes[event->node];
     enum peer_class class = (enum peer_class)event->b;
@@ -349,7 +349,7 @@ static struct bytes payload_of(const struct buf *frame, struct frame_header *out
     return payload;
 }
 
-static void on_frame(struct sim *sim, const struct event *event)
+static void on_frame(struct sim *sim, const struct sim_event *event)
 {
     struct buf *frame = event->data;
     struct sim_node *node = &sim->nodes[event->node];
@@ -393,7 +393,7 @@ void network_ask(struct sim *sim, struct sim_node *from, const char *peer_addres
     buf_release(frame);
 }
 
-static void on_birth_ask(struct sim *sim, const struct event *event)
+static void on_birth_ask(struct sim *sim, const struct sim_event *event)
 {
     struct buf *frame = event->data;
     struct sim_node *node = &sim->nodes[event->node];
@@ -419,7 +419,7 @@ static void on_birth_ask(struct sim *sim, const struct event *event)
                answer);
 }
 
-static void on_birth_reply(struct sim *sim, const struct event *event)
+static void on_birth_reply(struct sim *sim, const struct sim_event *event)
 {
     struct sim_node *node = &sim->nodes[event->node];
     struct buf *answer = event->data;
@@ -433,7 +433,7 @@ static void on_birth_reply(struct sim *sim, const struct event *event)
     buf_release(answer);
 }
 
-void network_on_event(struct sim *sim, const struct event *event)
+void network_on_event(struct sim *sim, const struct sim_event *event)
 {
     switch (event->kind) {
     case EVENT_FRAME:

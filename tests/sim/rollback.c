@@ -22,7 +22,7 @@
 
 static void push_step(struct sim *sim, uint64_t delay_ns)
 {
-    struct event event = {.kind = EVENT_ROLLBACK, .node = SIM_WORLD, .a = sim->rollback.number};
+    struct sim_event event = {.kind = EVENT_ROLLBACK, .node = SIM_WORLD, .a = sim->rollback.number};
     sim_push(sim, sim->now_ns + delay_ns, &event);
 }
 
@@ -184,12 +184,12 @@ static void put_back(struct sim *sim, struct sim_node *node)
     }
     host_put_back(sim, node);
     sim->rollback.is_done = true;
-    struct event event = {.kind = EVENT_START, .node = node->number};
+    struct sim_event event = {.kind = EVENT_START, .node = node->number};
     sim_push(sim, sim->now_ns + delay_ns, &event);
     push_step(sim, delay_ns + REFUSAL_NS);
 }
 
-void rollback_on_event(struct sim *sim, const struct event *event)
+void rollback_on_event(struct sim *sim, const struct sim_event *event)
 {
     struct sim_node *node = sim->rollback.node;
     if (node == NULL || event->a != sim->rollback.number) return;
@@ -212,7 +212,7 @@ bool rollback_explains(const struct sim *sim, const struct sim_node *node)
 void rollback_on_refused(struct sim *sim, struct sim_node *node)
 {
     sim->result->counters.rollbacks_refused++;
-    struct event event = {.kind = EVENT_START, .node = node->number};
+    struct sim_event event = {.kind = EVENT_START, .node = node->number};
     if (prng_chance(&sim->fault_random, 300000)) {
         sim_push(sim, sim->now_ns + 50 * SIM_MS, &event);
         return;

@@ -202,7 +202,7 @@ void rot_alter(struct sim *sim, struct sim_node *node)
 
 static void push_judge(struct sim *sim, const struct sim_node *node)
 {
-    struct event event = {
+    struct sim_event event = {
         .kind = EVENT_ROT, .node = SIM_WORLD, .peer = node->number, .a = node->incarnation};
     sim_push(sim, sim->now_ns + END_NS, &event);
 }
@@ -214,7 +214,7 @@ void rot_on_found(struct sim *sim, struct sim_node *node)
     push_judge(sim, node);
 }
 
-void rot_on_event(struct sim *sim, const struct event *event)
+void rot_on_event(struct sim *sim, const struct sim_event *event)
 {
     const struct sim_node *node = &sim->nodes[event->peer];
     if (node->node == NULL || node->incarnation != event->a) return;
@@ -228,7 +228,7 @@ void rot_on_event(struct sim *sim, const struct event *event)
 /* It may be started again as it is: it has to end again. */
 void rot_on_ended(struct sim *sim, struct sim_node *node)
 {
-    struct event event = {.kind = EVENT_START, .node = node->number};
+    struct sim_event event = {.kind = EVENT_START, .node = node->number};
     uint64_t down_ns = sim_exponential(&sim->more_random, sim->swarm.down_mean_ns);
     sim->result->counters.ends_by_damage++;
     sim->result->counters.ends_by_alteration += node->disk->is_altered;

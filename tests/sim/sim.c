@@ -13,9 +13,9 @@
 
 static sigjmp_buf abort_jump;
 
-void sim_push(struct sim *sim, uint64_t time_ns, const struct event *event)
+void sim_push(struct sim *sim, uint64_t time_ns, const struct sim_event *event)
 {
-    struct event added = *event;
+    struct sim_event added = *event;
     added.time_ns = TL_MAX(time_ns, sim->now_ns);
     event_heap_push(&sim->heap, &added);
 }
@@ -80,7 +80,7 @@ static bool is_of_process(uint32_t kind)
     return kind != EVENT_START && kind != EVENT_CRASH;
 }
 
-static void dispatch(struct sim *sim, const struct event *event)
+static void dispatch(struct sim *sim, const struct sim_event *event)
 {
     if (event->kind <= EVENT_CRASH && event->kind != EVENT_FRAME &&
         event->kind != EVENT_BIRTH_ASK && event->kind != EVENT_BIRTH_REPLY) {
@@ -106,7 +106,7 @@ static void dispatch(struct sim *sim, const struct event *event)
 
 static void run_events(struct sim *sim)
 {
-    struct event event;
+    struct sim_event event;
     while (!sim->is_over && event_heap_pop(&sim->heap, &event)) {
         TL_ASSERT(event.time_ns >= sim->now_ns);
         sim->now_ns = event.time_ns;
@@ -129,7 +129,7 @@ static void run_events(struct sim *sim)
 
 static void drop_events(struct sim *sim)
 {
-    struct event event;
+    struct sim_event event;
     while (event_heap_pop(&sim->heap, &event)) {
         if (event.kind == EVENT_FRAME || event.kind == EVENT_BIRTH_ASK ||
             event.kind == EVENT_BIRTH_REPLY) {

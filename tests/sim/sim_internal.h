@@ -579,7 +579,7 @@ struct sim {
 };
 
 /* ---- sim.c ---- */
-void sim_push(struct sim *sim, uint64_t time_ns, const struct event *event);
+void sim_push(struct sim *sim, uint64_t time_ns, const struct sim_event *event);
 __attribute__((format(printf, 2, 3))) void sim_fail(struct sim *sim, const char *format, ...);
 __attribute__((format(printf, 2, 3))) void sim_trace(struct sim *sim, const char *format, ...);
 /* Exponential with this mean, capped at ten times of it. */
@@ -596,7 +596,7 @@ void host_crash(struct sim *sim, struct sim_node *node);
 void host_stop(struct sim *sim, struct sim_node *node); /* drains, then ends */
 /* To be called after anything was done to its node: a turn will follow. */
 void host_wake(struct sim *sim, struct sim_node *node);
-void host_on_event(struct sim *sim, struct sim_node *node, const struct event *event);
+void host_on_event(struct sim *sim, struct sim_node *node, const struct sim_event *event);
 /* What the flusher's thread may do while a reader is on its way. */
 void host_run_flush_now(struct sim *sim, struct sim_node *node, bool also_tell);
 /* The machine that has this store, or the store of this replica; NULL: it never existed, or is no
@@ -635,7 +635,7 @@ bool network_is_whole(const struct sim *sim); /* all links between members are u
 void network_on_peers(struct sim *sim, struct sim_node *node);
 void network_on_crash(struct sim *sim, struct sim_node *node);
 void network_reset_link(struct sim *sim, uint32_t a, uint32_t b, enum peer_class class);
-void network_on_event(struct sim *sim, const struct event *event);
+void network_on_event(struct sim *sim, const struct sim_event *event);
 
 /* ---- bandwidth.c ---- */
 /* The time when a frame's last byte is sent, after the bytes in the queue; SIM_NEVER: the queue is
@@ -647,7 +647,7 @@ uint64_t bandwidth_waiting(const struct sim *sim, uint64_t free_ns, enum peer_cl
 
 /* ---- nemesis.c ---- */
 void nemesis_init(struct sim *sim);
-void nemesis_on_event(struct sim *sim, const struct event *event);
+void nemesis_on_event(struct sim *sim, const struct sim_event *event);
 void nemesis_calm(struct sim *sim);                          /* heals everything */
 void nemesis_on_end(struct sim *sim, struct sim_node *node); /* a process ended: start it again */
 void nemesis_maybe_crash_in(struct sim *sim, struct sim_node *node, uint32_t ppm,
@@ -662,7 +662,7 @@ void deposal_on_sent(struct sim *sim, const struct sim_node *from,
                      const struct raft_message *message);
 /* A frame that takes its time is sent: of a snapshot, or the answer to one. */
 void deposal_on_bulk(struct sim *sim, const struct sim_node *from, raft_id to);
-void deposal_on_event(struct sim *sim, const struct event *event);
+void deposal_on_event(struct sim *sim, const struct sim_event *event);
 /* Cuts the node off, for as long as partitions last. */
 void nemesis_isolate(struct sim *sim, const struct sim_node *node);
 void nemesis_pause(struct sim *sim, struct sim_node *node);
@@ -674,11 +674,11 @@ void moments_init(struct sim *sim);
 void moments_note(struct sim *sim, const struct sim_node *node, enum sim_moment moment);
 void moments_note_ops(struct sim *sim, const struct sim_node *node, const struct log_op *ops,
                       uint32_t ops_count);
-void moments_on_event(struct sim *sim, const struct event *event);
+void moments_on_event(struct sim *sim, const struct sim_event *event);
 
 /* ---- full.c ---- */
 void full_inject(struct sim *sim, struct sim_node *node);
-void full_on_event(struct sim *sim, const struct event *event);
+void full_on_event(struct sim *sim, const struct sim_event *event);
 void full_calm(struct sim *sim);
 /* Not TL_OK: disk or map has no room for it, and the process has to end. */
 enum tl_err full_stops_log(struct sim *sim, struct sim_node *node,
@@ -696,7 +696,7 @@ void rot_inject(struct sim *sim, struct sim_node *node); /* if it can be borne *
 void rot_alter(struct sim *sim, struct sim_node *node);
 void rot_on_found(struct sim *sim, struct sim_node *node);
 void rot_on_ended(struct sim *sim, struct sim_node *node); /* the process, because of it */
-void rot_on_event(struct sim *sim, const struct event *event);
+void rot_on_event(struct sim *sim, const struct sim_event *event);
 /* Of a node whose last entry was written wrongly. */
 void rot_observe(struct sim *sim, struct sim_node *node, raft_group group,
                  const struct raft_status *status);
@@ -710,8 +710,8 @@ const char *rot_find_left(struct sim *sim, struct sim_node *node);
 
 /* ---- workload.c ---- */
 void workload_init(struct sim *sim);
-void workload_on_event(struct sim *sim, const struct event *event);
-void workload_drop_event(const struct event *event); /* frees its data */
+void workload_on_event(struct sim *sim, const struct sim_event *event);
+void workload_drop_event(const struct sim_event *event); /* frees its data */
 bool workload_is_idle(const struct sim *sim);
 void workload_deinit(struct sim *sim);
 size_t workload_key(const struct sim *sim, uint32_t number, uint8_t out_key[16]);
@@ -772,7 +772,7 @@ void conf_on_turn(struct sim *sim, struct sim_node *node);
 /* ---- members.c ---- */
 void members_init(struct sim *sim);
 void members_deinit(struct sim *sim);
-void members_on_event(struct sim *sim, const struct event *event);
+void members_on_event(struct sim *sim, const struct sim_event *event);
 void members_on_committed(struct sim *sim, const struct buf *entry); /* of group 0 */
 void members_wipe(struct sim *sim, struct sim_node *node);           /* if it can be borne */
 /* Whether the others have all that is promised when this one's disk is lost. */
@@ -792,7 +792,7 @@ const char *members_find_unsettled(struct sim *sim, raft_group group, uint32_t *
 /* ---- rollback.c ---- */
 /* Copies the node's disk, or begins to put it back to its copy, if that can be borne. */
 void rollback_inject(struct sim *sim, struct sim_node *node);
-void rollback_on_event(struct sim *sim, const struct event *event);
+void rollback_on_event(struct sim *sim, const struct sim_event *event);
 void rollback_on_frame(struct sim *sim, struct sim_node *to, const struct sim_node *from,
                        struct bytes payload); /* a frame of consensus that is delivered */
 /* Whether the node has an old copy, and so has to be refused. */

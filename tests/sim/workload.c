@@ -61,7 +61,8 @@ size_t workload_key(const struct sim *sim, uint32_t number, uint8_t out_key[16])
 static void push_client(struct sim *sim, uint64_t delay_ns, enum event_kind kind,
                         struct client *client, uint64_t attempt)
 {
-    struct event event = {.kind = kind, .node = SIM_WORLD, .peer = client->number, .a = attempt};
+    struct sim_event event = {
+        .kind = kind, .node = SIM_WORLD, .peer = client->number, .a = attempt};
     sim_push(sim, sim->now_ns + delay_ns, &event);
 }
 
@@ -333,7 +334,7 @@ static void send_request(struct sim *sim, struct client *client, uint32_t node)
         request->entry = command_encode(&client->command);
         request->token_us = client->command.token_us;
     }
-    struct event event = {.kind = EVENT_REQUEST, .node = node, .data = request};
+    struct sim_event event = {.kind = EVENT_REQUEST, .node = node, .data = request};
     uint64_t delay = sim_exponential(&sim->work_random, CLIENT_DELAY_NS);
     sim_push(sim, sim->now_ns + delay, &event);
     uint64_t patience = sim->swarm.request_timeout_ns * 3 / 2 + 50 * SIM_MS;
@@ -434,7 +435,7 @@ static void finish(struct request *request, enum tl_err err, bool is_answered)
         memset(request->judgement.values, 0, sizeof request->judgement.values);
         request->judgement.results = NULL;
     }
-    struct event event = {.kind = EVENT_REPLY, .node = SIM_WORLD, .data = reply};
+    struct sim_event event = {.kind = EVENT_REPLY, .node = SIM_WORLD, .data = reply};
     uint64_t delay = sim_exponential(&sim->work_random, CLIENT_DELAY_NS);
     sim_push(sim, sim->now_ns + delay, &event);
     request_free(request);
@@ -488,7 +489,7 @@ static void read_soon(struct request *request)
         read_now(request);
         return;
     }
-    struct event event = {.kind = EVENT_READ_NOW, .node = request->node, .data = request};
+    struct sim_event event = {.kind = EVENT_READ_NOW, .node = request->node, .data = request};
     sim_push(sim, sim->now_ns + prng_below(&sim->work_random, 200 * SIM_US), &event);
 }
 
@@ -683,13 +684,13 @@ static void on_give_up(struct sim *sim, struct client *client, uint64_t attempt)
     on_reply(sim, &reply);
 }
 
-void workload_drop_event(const struct event *event)
+void workload_drop_event(const struct sim_event *event)
 {
     if (event->kind == EVENT_REQUEST || event->kind == EVENT_READ_NOW) request_free(event->data);
     if (event->kind == EVENT_REPLY) free(event->data);
 }
 
-void workload_on_event(struct sim *sim, const struct event *event)
+void workload_on_event(struct sim *sim, const struct sim_event *event)
 {
     switch (event->kind) {
     case EVENT_REQUEST:

@@ -48,6 +48,11 @@ static inline bool bytes_equal(struct bytes a, struct bytes b)
     return a.count == b.count && (a.count == 0 || memcmp(a.data, b.data, a.count) == 0);
 }
 
+static inline bool bytes_have_prefix(struct bytes bytes, struct bytes prefix)
+{
+    return bytes.count >= prefix.count && bytes_equal(bytes_make(bytes.data, prefix.count), prefix);
+}
+
 /* Compares in memcmp order; a prefix comes before the longer range (LMDB's order). */
 static inline int bytes_compare(struct bytes a, struct bytes b)
 {

@@ -14,6 +14,7 @@
 #define TL_KV_STATE_H
 
 #include "trilith/wire/command.h"
+#include "trilith/store/history.h"
 #include "trilith/store/kv_table.h"
 
 #define RECORDS_MAX_DEFAULT 262144u
@@ -21,6 +22,10 @@
 #define RECORD_KEEP_MIN_US (60ull * 1000000) /* younger ones are never evicted */
 #define RECORD_EVICT_MAX 4u                  /* evictions per entry */
 #define KV_ROW_COST_BYTES 2048u /* looking up a row costs as much as copying so many bytes */
+/* One entry deletes at most this many keys of a range, of a lease, or because they have expired,
+ * whose values have at most this size together. */
+#define KV_DELETION_KEYS_MAX 1024u
+#define KV_DELETION_BYTES_MAX (4u * 1024u * 1024u)
 
 struct kv_state {
     struct group_state group;
@@ -30,6 +35,12 @@ struct kv_state {
     struct buf *results;   /* results of the last transaction; owned; NULL before the first one */
     /* Cost of the last entry: bytes read and written, and KV_ROW_COST_BYTES for each row. */
     uint64_t cost_bytes;
+    bool is_stamped;        /* the last entry was a timed command */
+    uint32_t expired_count; /* the keys that the last entry has deleted because they had expired */
+    /* No deadline is earlier. The bound differs between replicas, and affects no result. */
+    uint64_t first_deadline_us;
+    /* Gets an event for each changed row. The caller sets and owns it; NULL: no events are kept. */
+    struct history *history;
 };
 
 /* Starts from `from`, the state of the table. */

@@ -37,6 +37,9 @@
 /* Separate limits for requests of group 0, which change the membership. */
 #define NODE_ADMIN_REQUESTS_MAX 64u
 #define NODE_ADMIN_REQUEST_BYTES_MAX (4u * 1024u * 1024u)
+/* This many touches and renewals of leases are accepted besides the other requests, so that a busy
+ * node does not let leases expire. */
+#define NODE_RENEWALS_MAX 1024u
 #define NODE_GROUPS_MAX LOG_STORE_GROUPS_MAX
 #define NODE_DATA_GROUP 1u                   /* the group of all keys in a cluster without shards */
 #define NODE_APPLY_TURN_MAX 512u             /* entries applied in one turn */
@@ -184,6 +187,7 @@ struct node_options {
     uint32_t snapshot_chunk_bytes;  /* 0: SNAPSHOT_CHUNK_LIMIT_DEFAULT; smaller in the simulator */
     uint32_t idempotency_records;   /* --idempotency-records; 0: as each command says */
     bool has_tentative_writes;      /* --tentative-writes */
+    size_t history_bytes;           /* --history: 64 MiB */
     bool awaits_restore;            /* --await-restore */
     uint64_t scrub_interval_ns;     /* --scrub-interval: 24 h; 0: only on request */
     uint8_t birth_formats; /* the limit of a new cluster's mark: FORMATS_NEWEST; less in tests */
@@ -279,8 +283,9 @@ struct node_write {
     uint64_t committed_ns;
     /* Private to the node. */
     uint32_t state;
-    bool is_inbound;      /* came from a peer */
-    bool is_relayed;      /* ... which has asked this node to forward it to the leader */
+    bool is_inbound; /* came from a peer */
+    bool is_relayed; /* ... which has asked this node to forward it to the leader */
+    bool has_renewal_slot;
     bool may_be_executed; /* it was sent to a leader, and the connection was lost */
     int32_t outcome;      /* enum tl_err, in the last state */
     uint64_t retry_ns;    /* not sent to forwarded_to again before this time */
@@ -366,6 +371,12 @@ void node_report_read_error(struct node *node, raft_group group, enum tl_err err
 const struct outbox_entry *node_tentative(const struct node *node, bool is_causal, struct bytes key,
                                           const struct row_header *row);
 
+/* Returns the formats that the cluster may use (formats.h), as far as this node knows. */
+uint32_t node_formats(const struct node *node);
+
+/* Returns the lease clock of the group's replica on this node, or 0 if there is none. */
+uint64_t node_lease_time_us(const struct node *node, raft_group id);
+
 /* ---- tablets ---- */
 
 /* Returns the group of a key: NODE_DATA_GROUP without shards. */
@@ -389,6 +400,8 @@ struct node_fetch {
     int32_t outcome; /* enum tl_err, in the last state */
     raft_id asked;   /* the node that it was last sent to; RAFT_ID_NONE: none yet */
     uint64_t retry_ns;
+    uint32_t compacted_count; /* peers whose history lacks the events */
+    bool is_compacted_here;
     struct node_read read; /* while this node executes it */
     uint64_t rows_count;   /* counted so far */
     uint32_t seen_bytes;   /* length of `seen`, the last key that this node has read; 0: none yet */
@@ -401,6 +414,49 @@ struct node_fetch {
  * read. Returned errors as node_read(). on_done is never called before this function returns. */
 TL_MUST_CHECK enum tl_err node_fetch(struct node *node, struct node_fetch *fetch);
 void node_fetch_cancel(struct node *node, struct node_fetch *fetch);
+
+/* ---- watches ---- */
+
+#define NODE_WATCHES_MAX 100000u
+
+/* A watch shows each revision that changes its range exactly once, in order and whole. That holds
+ * for each of its groups; groups have no common order. */
+struct node_watch {
+    /* Set by the caller; the bounds are borrowed until on_end or node_watch_close(). */
+    struct event_filter filter;
+    raft_group first_group; /* the watch follows groups_count data groups from this one on */
+    uint32_t groups_count;
+    /* Gets the events of one or more whole revisions of group first_group + place, which are
+     * borrowed. It is called once after each node_watch_resume(), and may close the watch. */
+    void (*on_events)(struct node_watch *watch, uint32_t place, struct bytes events);
+    /* The node has closed the watch. TL_ERR_COMPACTED: no replica that can be asked has the next
+     * revision. TL_ERR_NO_LEADER: a group has not been known to be current for 3 s. The other
+     * errors are those of node_watch_open(). */
+    void (*on_end)(struct node_watch *watch, enum tl_err err);
+    void *context;
+    /* Private to the node. */
+    struct watch_part *parts; /* NULL: the watch is closed */
+    uint32_t behind;          /* a bit for each part */
+    uint32_t turn;            /* the part that was served last */
+    bool is_wanted;
+    bool is_ready;
+    int32_t outcome; /* enum tl_err */
+    struct watch_fetch *fetch;
+    struct node_watch *next;
+    struct node_watch *previous;
+};
+/* Opens a watch after `positions`, a revision for each group that the group has reached. No
+ * callback is called from these functions. Errors as node_read(); TL_ERR_FULL: NODE_WATCHES_MAX are
+ * open. */
+TL_MUST_CHECK enum tl_err node_watch_open(struct node *node, struct node_watch *watch,
+                                          const uint64_t *positions);
+/* Says that the caller can take the next events. Returns whether the node needs a turn for that. */
+bool node_watch_resume(struct node *node, struct node_watch *watch);
+/* Returns the revision of a group up to which all events have been passed to on_events. */
+uint64_t node_watch_position(const struct node *node, const struct node_watch *watch,
+                             uint32_t place);
+/* Does nothing if the watch is closed or zeroed. */
+void node_watch_close(struct node *node, struct node_watch *watch);
 
 /* What this node knows of a tablet from the last report of the tablet's leader. */
 struct node_tablet_status {
@@ -725,8 +781,9 @@ struct node_group_status {
     raft_id differing[RAFT_MEMBERS_MAX];
     uint32_t damaged_count; /* members whose table of the group is damaged, this one included */
     raft_id damaged[RAFT_MEMBERS_MAX];
-    bool is_damaged;     /* the table on this node is */
-    bool has_sound_peer; /* is_damaged: a connected member can replace the table */
+    uint64_t history_first; /* the first revision that this node can show a watch; 0: none */
+    bool is_damaged;        /* the table on this node is */
+    bool has_sound_peer;    /* is_damaged: a connected member can replace the table */
     struct raft_status raft;
     struct group_state state; /* as applied; digests included */
     raft_index flushed;
@@ -765,6 +822,7 @@ struct node_status {
     uint32_t member_formats[RAFT_MEMBERS_MAX];
     /* The revision of group 0 that the member has applied, as last reported; 0: unknown. */
     uint64_t member_group_0_revisions[RAFT_MEMBERS_MAX];
+    size_t history_bytes; /* of all groups */
     bool is_scrubbing;
     uint64_t scrub_age_s; /* since the last scrub has ended, or since the start of the process */
     struct node_defrag_status defrag;
@@ -860,9 +918,13 @@ struct node_metrics {
     struct histogram log_commit_flush_us; /* while one runs */
     struct histogram log_batch_entries;   /* values are counts */
     struct histogram flush_us;
-    struct histogram write_us; /* node_write to on_done, TL_OK only */
-    struct histogram read_us;  /* node_read to on_ready, TL_OK only */
-    struct histogram turn_us;  /* length of node_turn: loop lag */
+    struct histogram write_us;     /* node_write to on_done, TL_OK only */
+    struct histogram read_us;      /* node_read to on_ready, TL_OK only */
+    struct histogram turn_us;      /* length of node_turn: loop lag */
+    uint64_t ticks_count;          /* proposed */
+    uint64_t keys_expired_count;   /* in the replicas on this node */
+    uint64_t watches_count;        /* that are open */
+    uint64_t watch_messages_count; /* calls of on_events */
     uint64_t writes_ok_count;
     uint64_t writes_refused_count; /* TL_ERR_FULL at once */
     uint64_t writes_failed_count;  /* certainly not executed */

@@ -407,6 +407,7 @@ raft_id raft_transfer_target(const struct raft *raft); /* RAFT_ID_NONE: none is 
 /* These functions return single fields of the status, without the cost of the rest. */
 enum raft_role raft_role_of(const struct raft *raft);
 raft_id raft_leader(const struct raft *raft);
+bool raft_hears_quorum(const struct raft *raft); /* has_quorum */
 raft_term raft_current_term(const struct raft *raft);
 raft_index raft_applied_index(const struct raft *raft);
 uint64_t raft_last_time_us(const struct raft *raft); /* time of the last entry */

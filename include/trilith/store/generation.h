@@ -13,7 +13,7 @@
 #ifndef TL_GENERATION_H
 #define TL_GENERATION_H
 
-#include "trilith/wire/row.h"
+#include "trilith/store/history.h"
 
 #define GENERATION_ROWS_MAX 65536u
 #define GENERATION_BYTES_MAX (32u * 1024u * 1024u)
@@ -64,6 +64,10 @@ void generation_walk(const struct generation *generation, struct bytes start, ra
  * which table_flush() writes with the rows. conf: the group's configuration, encoded; copied. */
 void generation_freeze(struct generation *generation, const struct group_state *final,
                        struct bytes conf);
+
+/* Gives the generation, before it is frozen, the events that its flush writes. Takes the tail. */
+void generation_set_history(struct generation *generation, struct history_tail *tail);
+const struct history_tail *generation_history(const struct generation *generation); /* or NULL */
 
 raft_index generation_first(const struct generation *generation);                /* exclusive */
 raft_index generation_last(const struct generation *generation);                 /* published */

@@ -30,6 +30,11 @@ void kv_table_end(struct kv_table *table);
 TL_MUST_CHECK enum tl_err kv_table_get(struct kv_table *table, struct bytes env_key,
                                        struct bytes *out_value);
 
+/* Walks the newest values from `start` on, as view_walk() does. Keys and values are borrowed until
+ * kv_table_end(). on_item may call kv_table_get(), but must not put or delete. */
+TL_MUST_CHECK enum tl_err kv_table_walk(struct kv_table *table, struct bytes start,
+                                        view_on_item on_item, void *context);
+
 /* Returns memory for the value that entry `index` gives env_key; the caller fills it before
  * kv_table_publish(). If an entry puts or deletes a key several times, the last one is in effect.
  *

@@ -11,6 +11,7 @@
 #define TL_SCAN_H
 
 #include "trilith/store/view.h"
+#include "trilith/wire/lease.h"
 
 /* Keys of users, each of at most KEY_BYTES_MAX bytes; empty: no such bound. */
 struct scan_range {
@@ -23,9 +24,10 @@ struct scan_range {
 
 struct scan_page {
     struct scan_range range;
-    uint32_t rows_max;  /* >= 1 */
-    size_t bytes_max;   /* limit of key and value bytes; the first row may exceed it */
-    bool has_no_values; /* values are neither checked nor counted */
+    uint32_t rows_max;      /* >= 1 */
+    size_t bytes_max;       /* limit of key and value bytes; the first row may exceed it */
+    bool has_no_values;     /* values are neither checked nor counted */
+    uint64_t lease_time_us; /* the lease clock, for the ttl_s of the rows */
     /* NULL: rows are only counted. */
     void (*on_row)(void *context, struct bytes key, const struct row_header *header,
                    struct bytes value);
@@ -43,6 +45,13 @@ struct scan_page {
 
 /* Returns whether the range includes all keys, in either direction. */
 bool scan_range_is_all(const struct scan_range *range);
+
+/* Reads a lease, also one that has ended. Errors as view_get(). */
+TL_MUST_CHECK enum tl_err scan_get_lease(struct view_reader *reader, uint64_t id,
+                                         struct lease *out_lease, struct tl_fault *out_fault);
+/* Sets header->ttl_s of a row that was read from the view. */
+TL_MUST_CHECK enum tl_err scan_find_ttl(struct view_reader *reader, uint64_t lease_time_us,
+                                        struct row_header *header, struct tl_fault *out_fault);
 
 /* Reads a page, between view_begin() and view_end(). Errors as view_walk(); on_row may have been
  * called before. */

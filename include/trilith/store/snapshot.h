@@ -27,6 +27,7 @@ struct snapshot_cut_options {
     raft_group group;
     uint32_t chunk_limit; /* 0: SNAPSHOT_CHUNK_LIMIT_DEFAULT */
     bool is_spooled;      /* as with snapshot_spool() after the cut, but the table is read once */
+    bool omits_history;   /* for a backup, which must not contain deleted values */
     /* Called before every chunk; true ends the cut with TL_ERR_CANCELED. The transaction of a cut
      * must not become too old, because LMDB does not reuse pages freed meanwhile. NULL: never. */
     bool (*is_stopped)(void *context);

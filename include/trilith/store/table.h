@@ -99,6 +99,7 @@ TL_MUST_CHECK enum tl_err table_get(struct table_reader *reader, struct bytes en
 
 /* The result of table_verify(). */
 struct table_totals {
+    uint64_t items_count; /* of all kinds, without the state */
     uint64_t rows_count;
     uint64_t records_count;
     uint64_t queue_items_count;
@@ -106,6 +107,7 @@ struct table_totals {
 };
 
 /* Checks all rows with their values, all records and queue items, that records and queue match,
+ * that deadlines and leases match the rows,
  * that a lookup finds each item, and that counts and digests are those of the state row. Inside
  * begin/end. on_progress (NULL allowed) is called about every TABLE_VERIFY_STEP items and at the
  * end; false ends the check.

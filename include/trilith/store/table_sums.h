@@ -12,9 +12,12 @@
 #include "trilith/wire/row.h"
 
 struct table_sums {
+    uint64_t items_count;
     uint64_t rows_count;
     uint64_t records_count;
     uint64_t queue_items_count;
+    uint64_t deadlines_count;
+    uint64_t leases_count;
     uint64_t bytes; /* of keys and values */
     struct hash128 rows_digest;
     struct hash128 records_digest;
@@ -22,6 +25,9 @@ struct table_sums {
     /* Sum over queue items of a hash of (record's key, sequence, time), minus the same sum over
      * records: 0 when there is one item for each record. */
     struct hash128 pairs_digest;
+    /* Sum over the hashes of the index items that rows and leases require, minus those of the index
+     * items that exist. */
+    struct hash128 index_digest;
     uint32_t key_bytes; /* of the last item's key; 0: none yet */
     uint8_t key[ENV_KEY_BYTES_MAX];
 };

@@ -89,10 +89,10 @@ TL_MUST_CHECK enum tl_err view_get_header(struct view_reader *reader, struct byt
  * deleted since the last flush are included, with value.data NULL, so that on_item can end the walk
  * at every step. Headers of rows are checked; a caller that returns a value to a client checks it
  * with row_value_is_right(). */
+typedef bool (*view_on_item)(void *context, struct bytes env_key, struct bytes value);
 TL_MUST_CHECK enum tl_err view_walk(struct view_reader *reader, struct bytes start, bool is_reverse,
-                                    bool (*on_item)(void *context, struct bytes env_key,
-                                                    struct bytes value),
-                                    void *context, struct tl_fault *out_fault);
+                                    view_on_item on_item, void *context,
+                                    struct tl_fault *out_fault);
 
 /* A hook of the unit test that changes the view between every two steps of view_begin(); NULL in
  * production. step: 0 before the pin, 1 after it, 2 after R, 3 after the view was checked, 4 after

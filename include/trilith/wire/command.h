@@ -10,7 +10,7 @@
 #ifndef TL_COMMAND_H
 #define TL_COMMAND_H
 
-#include "trilith/wire/row.h"
+#include "trilith/wire/lease.h"
 
 #define IDEMPOTENCY_KEY_BYTES_MAX 64u
 #define TXN_BYTES_MAX (1024u * 1024u)
@@ -32,6 +32,14 @@ enum command_type {
      * was never written; at any other revision the command changes nothing. */
     COMMAND_LOAD = 9,
     COMMAND_SEAL = 10,
+    /* The following commands need FORMATS_WATCH. Only a touch has a condition. */
+    COMMAND_TOUCH = 11,  /* gives an existing key the ttl_s or lease, without a new revision */
+    COMMAND_GRANT = 12,  /* creates a lease with ttl_s */
+    COMMAND_RENEW = 13,  /* begins the time to live of `lease` anew */
+    COMMAND_REVOKE = 14, /* deletes `lease` and its keys */
+    COMMAND_TICK = 15,   /* deletes the keys and leases that are due */
+    /* Deletes the first keys in [key, value). Both may be empty, which means no bound. */
+    COMMAND_DELETE_RANGE = 16,
 };
 
 enum command_condition {
@@ -57,12 +65,26 @@ struct command {
     struct bytes key;          /* 1 ... KEY_BYTES_MAX; TXN: empty */
     struct bytes content_type; /* <= CONTENT_TYPE_BYTES_MAX */
     struct bytes value;        /* <= VALUE_BYTES_MAX; TXN: txn_encode(), <= TXN_BYTES_MAX */
+    /* Is set if and only if the command sets or checks a deadline or lease, also in its
+     * transaction or items. Otherwise the following fields are 0. */
+    bool is_timed;
+    uint64_t stamp_us; /* the leader's lease clock; see command_set_stamp() */
+    /* A put, append, increment or touch has at most one of these two. With neither, a put makes the
+     * key permanent, and the others keep its expiry. */
+    uint64_t ttl_s; /* <= TTL_S_MAX */
+    uint64_t lease;
+    struct bytes caller; /* the name of the request's token; <= LEASE_OWNER_BYTES_MAX */
+    bool is_admin;       /* the caller may use every lease */
 };
 
 /* Returns a new ENTRY_COMMAND entry whose payload is the command. Lengths are in range. */
 struct buf *command_encode(const struct command *command);
 /* Changes the records_max of such an entry before it is proposed. */
 void command_set_records_max(struct buf *entry, uint32_t records_max);
+/* Sets the stamp of a timed command before it is proposed. stamp_us < LEASE_TIME_LIMIT. */
+void command_set_stamp(struct buf *entry, uint64_t stamp_us);
+/* Returns whether such an entry is a touch or the renewal of a lease. */
+bool command_is_renewal(const struct buf *entry);
 
 /* Decodes a command. Is safe for any bytes: returns TL_OK or TL_ERR_INVALID. */
 TL_MUST_CHECK enum tl_err command_decode(struct bytes payload, struct command *out_command);
@@ -70,8 +92,8 @@ TL_MUST_CHECK enum tl_err command_decode(struct bytes payload, struct command *o
 /* Implements entry_formats() for the payload of a command. */
 uint32_t command_formats(struct bytes payload);
 
-/* Returns the hash of what the request asks for: type, condition, key, content type, value and
- * `by`. It does not depend on the node that received the request, or on the time. */
+/* Returns the hash of what the request asks for: type, condition, key, content type, value,
+ * `by`, TTL and lease. It does not depend on the node that received the request, or on the time. */
 struct hash128 command_fingerprint(const struct command *command);
 
 /* These numbers are stored in records and sent to peers, and must not change. */
@@ -93,14 +115,21 @@ enum kv_status {
                          * operation's status, and `number` is its position in the branch. */
     KV_TXN_TOO_LARGE = 13, /* 413: a transaction would write and return too many bytes */
     KV_FOUND = 14,         /* only for a get within a transaction */
+    KV_NO_LEASE = 15,      /* 404: the lease does not exist, or has ended */
+    KV_NOT_OWNER = 16,     /* 403: the lease was granted to another token */
 };
-#define KV_STATUS_LAST KV_TXN_TOO_LARGE /* the highest status of a whole request */
+#define KV_STATUS_LAST KV_NOT_OWNER
+
+/* Returns whether a whole request may have the status. */
+static inline bool kv_status_is_right(enum kv_status status)
+{
+    return status >= KV_CREATED && status <= KV_STATUS_LAST && status != KV_FOUND;
+}
 
 /* Returns whether an idempotency record may contain the status. */
 static inline bool kv_status_is_recorded(enum kv_status status)
 {
-    return status >= KV_CREATED && status <= KV_STATUS_LAST && status != KV_KEY_REUSED &&
-           status != KV_NO_ROOM;
+    return kv_status_is_right(status) && status != KV_KEY_REUSED && status != KV_NO_ROOM;
 }
 
 #define KV_RESULT_REPLAYED 1u /* this is the recorded outcome of an earlier request */
@@ -116,13 +145,14 @@ struct kv_result {
     uint64_t version;
     /* INCR: new value · APPEND, LIST_APPEND: new length in bytes · NO_ROOM: microseconds of log
      * time until records may be evicted for a new one · a repeated PUT or DELETE: entry time of the
-     * original. The last two are 0 from a node of an older version. */
+     * original. The last two are 0 from a node of an older version · GRANT: the id · RENEW: the TTL
+     * · REVOKE, TICK, DELETE_RANGE: the number of deleted keys. */
     int64_t number;
     uint64_t time_us;        /* entry time: the causal token */
     uint64_t group_revision; /* the group's revision after the entry */
     raft_index index;
     /* TXN: its results (txn.h), borrowed. Also empty for a repeated transaction whose results were
-     * too large for its record. */
+     * too large for its record. DELETE_RANGE: the first key of the range that is left, if any. */
     struct bytes results;
     /* The buf that contains `results`. A caller that needs them longer acquires it; if it is NULL,
      * the caller copies them. */

@@ -9,6 +9,7 @@
 #ifndef TL_FETCH_H
 #define TL_FETCH_H
 
+#include "trilith/wire/event.h"
 #include "trilith/wire/frame.h"
 #include "trilith/wire/row.h"
 
@@ -18,6 +19,9 @@ enum fetch_kind {
     FETCH_COUNT = 3, /* the number of rows in a range */
     /* The idempotency record of a key. It is sent only to peers with HELLO_FEATURE_RECORD. */
     FETCH_RECORD = 4,
+    /* The events in [start, end) after a position that is below the group's revision. It is sent
+     * only to peers with HELLO_FEATURE_WATCH, and is not linearizable. */
+    FETCH_EVENTS = 5,
 };
 
 /* Keys of users, each of at most KEY_BYTES_MAX bytes; empty: no such bound (scan.h). */
@@ -34,7 +38,15 @@ struct fetch {
     bool is_reverse;
     bool has_no_values; /* FETCH_PAGE: rows come without their values */
     uint32_t rows_max;  /* FETCH_PAGE: >= 1 */
+    /* FETCH_EVENTS has these fields, and start, end and has_no_values. */
+    uint64_t position;
+    bool has_previous;
+    bool is_probe; /* only checks that the history has the next revision */
 };
+
+struct fetch fetch_of_events(raft_group group, const struct event_filter *filter,
+                             uint64_t position);
+struct event_filter fetch_filter(const struct fetch *fetch);
 
 static inline bool fetch_has_range(const struct fetch *fetch)
 {
@@ -64,7 +76,9 @@ struct fetch_result {
     uint64_t rows_count; /* FETCH_COUNT: rows in the range; otherwise the number of `rows` */
     bool is_last;        /* FETCH_PAGE: the range has no further rows */
     struct bytes rows;   /* FETCH_ROW, FETCH_PAGE: rows for fetch_row_next() */
-    bool has_record;     /* FETCH_RECORD */
+    /* FETCH_EVENTS: `rows` has events, and `revision` is the last one that was looked at. */
+    bool has_events;
+    bool has_record; /* FETCH_RECORD */
     struct fetch_record record;
 };
 /* Returns whether a fetch that ended with `err` has a result. For a row that does not exist, the
@@ -81,8 +95,10 @@ bool fetch_row_next(struct reader *rows, struct bytes *out_key, struct row_heade
 
 /* Appends a row for fetch_row_next(). `row` is complete, or ends before its value. `rows` has
  * capacity for FETCH_ROW_HEAD_BYTES, the key and the row. */
-#define FETCH_ROW_HEAD_BYTES 8u
+#define FETCH_ROW_HEAD_BYTES 16u
 void fetch_row_write(struct buf *rows, struct bytes key, struct bytes row);
+/* Follows fetch_row_write(). Appends header->ttl_s if the row expires. */
+void fetch_row_write_ttl(struct buf *rows, const struct row_header *header);
 /* The largest size of `rows` in a result. */
 #define FETCH_RESULT_BYTES_MAX                            \
     (FETCH_PAGE_BYTES + KEY_BYTES_MAX + VALUE_BYTES_MAX + \

@@ -72,11 +72,14 @@ enum hello_feature {
     HELLO_FEATURE_BACKUP = 1 << 7,
     /* The node reports its revision of group 0, and accepts a successor of a connection. */
     HELLO_FEATURE_SECURITY = 1 << 8,
+    /* The node knows FORMATS_WATCH, and executes fetches of the kind FETCH_EVENTS. */
+    HELLO_FEATURE_WATCH = 1 << 9,
 };
 /* The features of this version. */
-#define HELLO_FEATURES                                                \
-    ((uint32_t)HELLO_FEATURE_RELAY | (uint32_t)HELLO_FEATURE_RECORD | \
-     (uint32_t)HELLO_FEATURE_BACKUP | (uint32_t)HELLO_FEATURE_SECURITY)
+#define HELLO_FEATURES                                                   \
+    ((uint32_t)HELLO_FEATURE_RELAY | (uint32_t)HELLO_FEATURE_RECORD |    \
+     (uint32_t)HELLO_FEATURE_BACKUP | (uint32_t)HELLO_FEATURE_SECURITY | \
+     (uint32_t)HELLO_FEATURE_WATCH)
 
 struct hello {
     enum peer_class class;
@@ -172,7 +175,9 @@ struct report_group {
     bool is_joint;    /* that configuration is joint */
     int32_t can_lose; /* how many of its voters may still fail; negative: how many are missing */
     uint64_t rows_count;
-    uint64_t bytes; /* size of the tablet's table */
+    uint64_t bytes;    /* size of the tablet's table */
+    bool has_revision; /* false in the report of an older version */
+    uint64_t revision; /* that the leader has applied */
     /* The members of that configuration; if it is joint, of its incoming half. Both counts are 0
      * while the leader's newest configuration is not committed. */
     uint32_t voters_count;

@@ -14,8 +14,9 @@
 #define LOAD_BYTES_MAX (256u * 1024u)
 
 /* Checks the value of a load command: a sequence of at least one snapshot item, each of which is a
- * row with correct checksums. Returns NULL, or a static sentence that says what is wrong. */
-const char *load_check_items(struct bytes items);
+ * row or a lease with correct checksums. Returns NULL, or a static sentence that says what is
+ * wrong. *out_is_timed: one of the items is a lease, or a row that expires. */
+const char *load_check_items(struct bytes items, bool *out_is_timed);
 
 /* Every revision is below this limit, so that a JSON parser that uses doubles reads it exactly. */
 #define SEAL_REVISION_LIMIT (UINT64_C(1) << 53)

@@ -17,6 +17,17 @@
 #define ROW_FORMAT 1u
 #define ROW_HEADER_BYTES 96u
 
+/* When a row expires (lease.h). At most one field is not 0; none: the row is permanent. */
+struct expiry {
+    uint64_t deadline_us;
+    uint64_t lease;
+};
+
+static inline bool expiry_is_set(struct expiry expiry)
+{
+    return (expiry.deadline_us | expiry.lease) != 0;
+}
+
 /* Decoded header of a row. The encoded row is this header, the content type, the value. */
 struct row_header {
     uint8_t flags;    /* 0; reserved */
@@ -25,12 +36,15 @@ struct row_header {
     uint64_t create_revision;
     uint64_t revision; /* revision of the last write */
     uint64_t version;  /* 1 at creation, + 1 each write */
-    uint64_t lease;    /* 0: none */
+    struct expiry expiry;
     uint32_t value_bytes;
     uint16_t content_type_bytes;
     uint64_t key_checksum;    /* env_key_checksum(); 0 in a row from before FORMATS_BACKUP */
     uint64_t value_checksum;  /* hash_checksum of the value */
     uint64_t header_checksum; /* covers the fields above and the content type; set by encode */
+    /* The seconds until the row expires; 0: it does not. This field is not stored. It is set for
+     * the rows of scans and fetches. */
+    uint64_t ttl_s;
 };
 
 /* Returns the size of the whole row. */
@@ -62,12 +76,16 @@ struct hash128 row_element(struct bytes key, struct bytes row);
 
 /* Keys of the kv env and of the memtable begin with a byte for their kind. The rest, and the value
  * of the key: */
-#define ENV_KEY_BYTES_MAX (1u + KEY_BYTES_MAX)
+#define ENV_KEY_BYTES_MAX (10u + KEY_BYTES_MAX) /* that of a key's deadline */
 enum env_key_kind {
     ENV_KEY_META = 'm',   /* nothing -> struct group_state */
     ENV_KEY_QUEUE = 'q',  /* u64 big-endian sequence -> key hash, time: eviction order of records */
     ENV_KEY_ROW = 'r',    /* the user's key -> row */
     ENV_KEY_RECORD = 's', /* 16 bytes key hash -> record */
+    /* The values of the following kinds begin with env_key_checksum(). */
+    ENV_KEY_DEADLINE = 't', /* time, and the env key of a row or lease (lease.h) */
+    ENV_KEY_LEASE = 'u',    /* id -> lease; id and a key: the key is attached to the lease */
+    ENV_KEY_HISTORY = 'v',  /* revision and part -> events (event.h) */
 };
 
 /* Builds a key from kind and rest in `out_room`, and returns it. rest.count <= KEY_BYTES_MAX. */
@@ -104,8 +122,8 @@ static inline size_t record_bytes(const struct record *record)
 /* Writes record_bytes(record) bytes. */
 void record_encode(const struct record *record, uint8_t *out_bytes);
 TL_MUST_CHECK enum tl_err record_decode(struct bytes source, struct record *out_record);
-/* Returns the record's element of the records' digest. `env_key` is the whole key, with the kind
- * byte. */
+/* Returns the record's element of the records' digest, or that of a lease. `env_key` is the whole
+ * key, with the kind byte. */
 struct hash128 record_element(struct bytes env_key, struct bytes record);
 
 /* The value of an ENV_KEY_QUEUE key: the key and the time of a record, so that eviction can decide
@@ -134,6 +152,10 @@ struct group_state {
     uint64_t records_first; /* sequence of the oldest record */
     uint64_t records_next;  /* sequence of the next record; equal to records_first: none exist */
     uint64_t formats;       /* the newest formats that the group may use (formats.h) */
+    /* These fields are 0 before FORMATS_WATCH. */
+    uint64_t lease_time_us;   /* the highest stamp of the lease clock */
+    uint64_t deadlines_count; /* of keys and leases */
+    uint64_t leases_count;
 };
 /* Encodes state and configuration (opaque bytes, may be empty) with a checksum over both. */
 size_t group_state_encode(const struct group_state *state, struct bytes conf,

@@ -25,12 +25,13 @@
 /* The contents of chunk 0. */
 struct snapshot_info {
     /* Hash of group, chunk_limit, state and conf. Snapshots with equal ids have the same bytes in
-     * the same chunks, also when different nodes have cut them. */
+     * the same chunks, also when different nodes have cut them. Only the history items at their
+     * ends may differ. */
     struct hash128 id;
     raft_group group;
     uint32_t chunk_limit;     /* bytes of payload at which a chunk was closed */
     uint32_t chunks_count;    /* chunk 0 included */
-    uint64_t items_count;     /* rows, records and queue items */
+    uint64_t items_count;     /* all items but the state */
     uint64_t bytes;           /* total size of the chunks after chunk 0 */
     struct group_state state; /* the table's */
     uint32_t conf_bytes;

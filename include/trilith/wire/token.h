@@ -44,6 +44,8 @@ struct buf *token_encode(const struct token *token);
 TL_MUST_CHECK enum tl_err token_decode(struct bytes value, struct token *out_token);
 
 bool token_allows_key(const struct token *token, enum right right, struct bytes key);
+/* Returns whether the token may write any key. */
+bool token_may_write(const struct token *token);
 /* Returns whether the token may read the keys of all conditions, and execute both branches. */
 bool token_allows_txn(const struct token *token, const struct txn *txn);
 /* Returns whether one grant covers all keys that have the prefix and lie in [start, end). An empty

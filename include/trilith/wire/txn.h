@@ -36,6 +36,8 @@ struct txn_op {
     enum command_type type; /* PUT, DELETE, APPEND, INCR, GET */
     bool value_is_json;
     int64_t by;
+    uint64_t ttl_s; /* these two are as in struct command */
+    uint64_t lease;
     struct bytes key;
     struct bytes content_type;
     struct bytes value;
@@ -54,6 +56,9 @@ struct txn {
 /* Returns the index of the first operation that writes a key that an earlier one has written, or
  * ops_count if there is none. */
 uint32_t txn_find_second_write(const struct txn_op *ops, uint32_t ops_count);
+
+/* Returns whether an operation of either branch has a TTL or a lease. */
+bool txn_is_timed(const struct txn *txn);
 
 /* Encodes the transaction into a new buf. Lengths and counts are in range and no branch writes a
  * key twice. NULL: the encoding is larger than TXN_BYTES_MAX. */

@@ -75,6 +75,7 @@ static void add_txn_op(struct text *text, const struct txn_op *op)
     } else if (op->type == COMMAND_PUT || op->type == COMMAND_APPEND) {
         add_value(text, op->value, op->content_type);
     }
+    item_add_expiry(text, op->ttl_s, op->lease);
     text_add_string(text, "}");
 }
 
@@ -120,16 +121,21 @@ static void add_command(struct text *text, struct bytes payload)
         item_add_number(text, ",\"formats\":", (uint64_t)command.by);
     } else if (command.type == COMMAND_LOAD || command.type == COMMAND_SEAL) {
         item_add_number(text, ",\"value_bytes\":", command.value.count);
-    } else {
+    } else if (command.type == COMMAND_DELETE_RANGE) {
+        add_bytes(text, "start", "start_encoding", command.key);
+        add_bytes(text, "end", "end_encoding", command.value);
+    } else if (command.key.count > 0) {
         text_add_string(text, ",");
         item_add_key(text, command.key);
         add_condition(text, &command);
         if (command.type == COMMAND_INCR) {
             text_printf(text, ",\"by\":%lld", (long long)command.by);
-        } else if (command.type != COMMAND_DELETE) {
+        } else if (command.type != COMMAND_DELETE && command.type != COMMAND_TOUCH) {
             add_value(text, command.value, command.content_type);
         }
     }
+    item_add_expiry(text, command.ttl_s, command.lease);
+    if (command.is_timed) item_add_number(text, ",\"stamp_us\":", command.stamp_us);
     if (command.has_idempotency_key) {
         item_add_hash(text, ",\"idempotency_key_hash\":", command.idempotency_key);
     }

@@ -22,6 +22,7 @@ struct restore_step {
     struct restore restore;                 /* the row that `begin` or `end` writes */
     raft_group group;
     struct seal seal;
+    bool is_timed;          /* the rows have deadlines or leases */
     uint32_t written_count; /* data groups whose revision is not that of a new group */
 };
 
@@ -217,23 +218,39 @@ static void on_loaded(struct exchange *exchange, enum tl_err err, const struct k
 static void run_rows(struct exchange *exchange)
 {
     if (!require_running(exchange)) return;
+    bool is_timed = exchange->restore_step->is_timed;
+    if (is_timed && node_formats(exchange->server->node) < FORMATS_WATCH) {
+        respond_refusal(exchange, REFUSAL_NOT_ENABLED);
+        return;
+    }
     struct command command = {
         .type = COMMAND_LOAD,
+        .is_timed = is_timed,
         .condition_revision = node_unwritten_revision(exchange->server->node),
         .value = exchange->request.body,
     };
     exchange_write_group(exchange, exchange->restore_step->group, &command, on_loaded);
 }
 
-/* Returns what is wrong with the items in the body, or NULL. */
-static const char *check_rows(const struct exchange *exchange, raft_group group)
+static bool has_lease(struct bytes env_key, struct bytes value)
 {
-    const char *reason = load_check_items(exchange->request.body);
+    struct row_header header;
+    return env_key.data[0] == ENV_KEY_LEASE ||
+           (row_decode(value, true, &header) == TL_OK && header.expiry.lease != 0);
+}
+
+/* Returns what is wrong with the items in the body, or NULL. */
+static const char *check_rows(struct exchange *exchange, struct restore_step *step)
+{
+    const char *reason = load_check_items(exchange->request.body, &step->is_timed);
     struct reader reader = reader_make(exchange->request.body);
     struct bytes env_key;
     struct bytes row;
     while (reason == NULL && snapshot_item_read(&reader, &env_key, &row)) {
-        if (node_group_of_key(exchange->server->node, bytes_skip(env_key, 1)) != group) {
+        if (step->is_timed && http_is_sharded(exchange->server) && has_lease(env_key, row)) {
+            reason = "the backup has leases, so it needs a cluster without shards";
+        } else if (node_group_of_key(exchange->server->node, bytes_skip(env_key, 1)) !=
+                   step->group) {
             reason = "a row belongs to another group";
         }
     }
@@ -242,10 +259,10 @@ static const char *check_rows(const struct exchange *exchange, raft_group group)
 
 void restore_rows_serve(struct exchange *exchange)
 {
-    const struct restore_step *step = take_step(exchange, true);
+    struct restore_step *step = take_step(exchange, true);
     if (step == NULL) return;
     const struct failure failure = {
-        .status = 400, .code = "bad_request", .message = check_rows(exchange, step->group)};
+        .status = 400, .code = "bad_request", .message = check_rows(exchange, step)};
     exchange_use_turn(exchange, exchange->request.body.count);
     if (failure.message == NULL) {
         start_step(exchange, run_rows);

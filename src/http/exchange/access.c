@@ -13,6 +13,17 @@ bool http_is_open(const struct http_server *server)
 
 /* ---- authentication ---- */
 
+struct claim claim_of(const struct http_request *request)
+{
+    struct claim claim = {.tls = request->tls};
+    for (size_t i = 0; i < request->fields_count; i++) {
+        if (!text_is(request->fields[i].name, "authorization")) continue;
+        claim.authorizations_count++;
+        claim.authorization = request->fields[i].value;
+    }
+    return claim;
+}
+
 static bool has_stored_tokens(struct http_server *server)
 {
     return server->tokens.state != TOKENS_WAITING && token_cache_refresh(server);
@@ -107,11 +118,34 @@ bool exchange_authorize_key(struct exchange *exchange, enum right right)
                     right == RIGHT_READ ? REFUSAL_READ_RIGHT : REFUSAL_WRITE_RIGHT);
 }
 
-bool exchange_authorize_range(struct exchange *exchange, const struct scan_range *range)
+bool exchange_authorize_range(struct exchange *exchange, enum right right,
+                              const struct scan_range *range)
 {
-    bool is_allowed = token_allows_range(rights_of(exchange), RIGHT_READ, range->prefix,
-                                         range->start, range->end);
-    return conclude(exchange, is_allowed, REFUSAL_RANGE_RIGHT);
+    bool is_allowed =
+        token_allows_range(rights_of(exchange), right, range->prefix, range->start, range->end);
+    return conclude(exchange, is_allowed,
+                    right == RIGHT_READ ? REFUSAL_RANGE_RIGHT : REFUSAL_RANGE_WRITE_RIGHT);
+}
+
+enum refusal exchange_check_again(struct exchange *exchange, const struct scan_range *range)
+{
+    const struct claim claim = claim_of(&exchange->request);
+    struct stored_token *caller;
+    enum refusal refusal = access_identify(exchange->server, &claim, &caller);
+    if (refusal != REFUSAL_NONE || caller == NULL) return refusal;
+    return token_allows_range(&caller->token, RIGHT_READ, range->prefix, range->start, range->end)
+               ? REFUSAL_NONE
+               : REFUSAL_RANGE_RIGHT;
+}
+
+bool exchange_authorize_leases(struct exchange *exchange)
+{
+    return conclude(exchange, token_may_write(rights_of(exchange)), REFUSAL_LEASE_RIGHT);
+}
+
+struct bytes exchange_caller_name(const struct exchange *exchange)
+{
+    return exchange->caller != NULL ? bytes_of(exchange->caller->name) : bytes_make(NULL, 0);
 }
 
 bool exchange_authorize_txn(struct exchange *exchange, const struct txn *txn)

@@ -105,22 +105,28 @@ void exchange_deinit(struct exchange *exchange)
         server->exchanges_waiting_count--;
         server->counters.abandoned_count++;
     }
+    if (exchange->stream != NULL) stream_deinit(exchange);
     exchange_audit(exchange, 0);
     stored_token_release(TL_TAKE(&exchange->caller));
     buf_release(TL_TAKE(&exchange->kept));
     exchange->magic = 0;
 }
 
+bool exchange_accepts(const struct exchange *exchange, const char *media_type)
+{
+    size_t count = strlen(media_type);
+    for (size_t i = 0; i < exchange->request.fields_count; i++) {
+        const struct http_field *field = &exchange->request.fields[i];
+        if (!text_is(field->name, "accept") || field->value.count < count) continue;
+        if (memmem(field->value.data, field->value.count, media_type, count) != NULL) return true;
+    }
+    return false;
+}
+
 /* Browsers name the type when they open a page. Other clients accept any type. */
 bool exchange_is_from_browser(const struct exchange *exchange)
 {
-    static const char html[] = "text/html";
-    for (size_t i = 0; i < exchange->request.fields_count; i++) {
-        const struct http_field *field = &exchange->request.fields[i];
-        if (!text_is(field->name, "accept") || field->value.count < strlen(html)) continue;
-        if (memmem(field->value.data, field->value.count, html, strlen(html)) != NULL) return true;
-    }
-    return false;
+    return exchange_accepts(exchange, "text/html");
 }
 
 /* ---- memory ---- */
@@ -128,6 +134,8 @@ bool exchange_is_from_browser(const struct exchange *exchange)
 size_t exchange_held_bytes(const struct exchange *exchange)
 {
     size_t kept_bytes = exchange->kept != NULL ? exchange->kept->capacity : 0;
+    const struct stream *stream = exchange->stream;
+    if (stream != NULL && stream->piece != NULL) kept_bytes += stream->piece->capacity;
     return exchange->decoded_bytes + exchange->response_bytes + kept_bytes;
 }
 
@@ -316,8 +324,9 @@ bool exchanges_resume(struct http_server *server)
     http_server_forget_readers(server);
     resume_awaiting(server);
     resume(server, &server->paused_small, HTTP_TURN_BYTES / 2);
+    bool has_ticks = streams_tick(server);
     resume(server, &server->paused_large, HTTP_TURN_BYTES);
     resume(server, &server->paused_small, HTTP_TURN_BYTES);
-    return !h2o_linklist_is_empty(&server->paused_small) ||
+    return has_ticks || !h2o_linklist_is_empty(&server->paused_small) ||
            !h2o_linklist_is_empty(&server->paused_large);
 }

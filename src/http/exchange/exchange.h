@@ -48,6 +48,8 @@ enum http_family {
     FAMILY_KV,
     FAMILY_SCAN,
     FAMILY_TXN,
+    FAMILY_WATCH,
+    FAMILY_LEASES,
     FAMILY_KEYS,
     FAMILY_KEY_VALUE_STORE,
     FAMILY_KVS,
@@ -179,6 +181,8 @@ struct http_server {
     uv_timer_t awaiting_timer;   /* wakes the loop at the deadline of the oldest of these */
     h2o_linklist_t sleeping;     /* see exchange_sleep() */
     uv_timer_t sleep_timer;      /* wakes these exchanges, and token_cache_confirm() */
+    h2o_linklist_t streams;      /* in the order of their next ticks */
+    uv_timer_t stream_timer;     /* wakes the loop for the first of these */
     struct token_cache tokens;
     struct audit_limit audit;
     uint32_t closing_count; /* the timers and watchers that libuv has not closed yet */
@@ -210,10 +214,11 @@ struct http_request {
 
 struct http_protocol {
     /* Sends the status and exchange->response_fields. With a content_length of SIZE_MAX the
-     * response has neither a body nor a Content-Length. */
+     * response has no Content-Length, and has a body only if exchange->stream is set. The protocol
+     * then calls stream_on_client_gone() when that applies. */
     void (*begin)(struct exchange *exchange, int status, size_t content_length);
     /* Sends a piece of the body. Unless the piece is the last one, the protocol calls
-     * respond_on_sent() in a later turn. The piece stays valid until exchange_deinit(). */
+     * respond_on_sent() in a later turn. The piece stays valid until then. */
     void (*send)(struct exchange *exchange, struct bytes piece, bool is_last);
     /* Updates server->held_bytes after exchange_held_bytes() has changed. */
     void (*count)(struct exchange *exchange);
@@ -281,6 +286,20 @@ struct fetching {
     struct node_fetch all[];
 };
 
+/* The state of a response that is sent piece by piece, for an unlimited time. */
+struct stream {
+    /* The handler sets these functions. The first two are called only if the stream is not busy. */
+    exchange_on_resume on_sent; /* the last piece has been sent */
+    exchange_on_resume on_tick; /* about a second has passed since the last piece or tick */
+    exchange_on_resume on_stop; /* the handler releases what it holds; no call follows */
+    /* These fields are private. */
+    struct exchange *exchange;
+    struct buf *piece; /* owned; the piece that is being sent */
+    bool is_stopped;
+    uint64_t tick_ns;
+    h2o_linklist_t link;
+};
+
 enum exchange_waiting {
     EXCHANGE_IDLE,
     EXCHANGE_WRITING,
@@ -332,8 +351,9 @@ struct exchange {
     bool is_position_hidden;            /* the response has no Trilith- headers */
     struct http_field *response_fields; /* the names are spelled as in the documentation */
     uint32_t response_fields_count;
-    struct bytes unsent; /* the rest of the body; in the pool or static */
-    bool has_position;   /* revision and token_us belong to a result, not to the present state */
+    struct stream *stream; /* NULL: the body is known at the beginning */
+    struct bytes unsent;   /* the rest of the body; in the pool or static */
+    bool has_position;     /* revision and token_us belong to a result, not to the present state */
     uint64_t revision;
     uint64_t token_us;
     raft_index applied;     /* the applied index of the last view */
@@ -347,6 +367,9 @@ struct exchange {
     const struct txn *txn;
     struct txn_response *txn_response;
     struct scan *scan;
+    struct range_deletion *range_deletion;
+    struct watch *watch;
+    struct lease *lease;
     struct kvs_value *kvs_value;
     struct restore_step *restore_step;
     struct token_change *token_change;
@@ -416,6 +439,8 @@ struct claim {
     struct bytes authorization; /* the value of one Authorization header */
 };
 
+struct claim claim_of(const struct http_request *request);
+
 /* Returns whether the node admits requests without a token. */
 bool http_is_open(const struct http_server *server);
 /* Returns why the caller is not admitted, or REFUSAL_NONE. Then *out_token is borrowed until the
@@ -429,8 +454,14 @@ bool exchange_is_admin(const struct exchange *exchange);
 /* These functions return whether the caller has the rights. Otherwise they respond with 403. The
  * operations of the node assert that the request was authorized. */
 bool exchange_authorize_key(struct exchange *exchange, enum right right); /* for exchange->key */
-bool exchange_authorize_range(struct exchange *exchange, const struct scan_range *range);
+bool exchange_authorize_range(struct exchange *exchange, enum right right,
+                              const struct scan_range *range);
+bool exchange_authorize_leases(struct exchange *exchange); /* the state machine checks the owner */
 bool exchange_authorize_txn(struct exchange *exchange, const struct txn *txn);
+/* Identifies the caller of a lasting request again. Returns why it may no longer read the range, or
+ * REFUSAL_NONE. */
+enum refusal exchange_check_again(struct exchange *exchange, const struct scan_range *range);
+struct bytes exchange_caller_name(const struct exchange *exchange); /* empty without a token */
 /* Returns the hash of an Idempotency-Key, which is different for each token. */
 struct hash128 exchange_hash_idempotency_key(const struct exchange *exchange, struct bytes key);
 /* Logs the request if is_audited is set. The status is 0 if the client has disconnected. */
@@ -447,6 +478,8 @@ void exchange_init(struct exchange *exchange, struct http_server *server,
                    const struct http_protocol *protocol, h2o_mem_pool_t *pool,
                    const struct http_request *request);
 void exchange_deinit(struct exchange *exchange);
+/* Returns whether an Accept header names the media type. */
+bool exchange_accepts(const struct exchange *exchange, const char *media_type);
 /* Returns whether the request comes from a browser that opens a page. */
 bool exchange_is_from_browser(const struct exchange *exchange);
 
@@ -497,6 +530,7 @@ void fetching_cancel(struct fetching *fetching, struct node *node);
 
 /* Adds a header. The name is static, and the value is in the pool or static. */
 void respond_header(struct exchange *exchange, const char *name, struct bytes value);
+void respond_number(struct exchange *exchange, const char *name, uint64_t value);
 void respond_etag(struct exchange *exchange, uint64_t revision);
 /* Adds the headers of every response to a write. result is NULL if the write has failed. */
 void respond_write_headers(struct exchange *exchange, const struct kv_result *result);
@@ -516,6 +550,8 @@ struct text respond_make_text(struct exchange *exchange, size_t expected_bytes);
 /* Copies bytes that are borrowed from a view into the pool. */
 struct bytes respond_copy(struct exchange *exchange, struct bytes bytes);
 
+/* Sends the status and the headers. Only respond.c and stream.c call this function. */
+void respond_begin(struct exchange *exchange, int status, size_t content_length);
 /* Sends the response. `body` is in the pool or static. For HEAD only its length is sent. */
 void respond(struct exchange *exchange, int status, struct bytes content_type, struct bytes body);
 /* Responds with the text, or with 429 if its memory was refused. */
@@ -542,6 +578,22 @@ void respond_condition_failed(struct exchange *exchange, uint64_t revision);
 /* Responds that the transaction has failed because of one operation. */
 void respond_operation_failed(struct exchange *exchange, const struct failure *failure,
                               const char *branch, uint64_t position);
+
+/* ---- stream.c ---- */
+
+/* Begins a response with the status 200. `stream` is in the pool. The first piece follows at once.
+ */
+void stream_begin(struct exchange *exchange, struct stream *stream, const char *content_type);
+/* Returns whether a piece is being sent, or on_sent is about to be called. */
+bool stream_is_busy(const struct exchange *exchange);
+/* Sends a copy of the piece. The stream is not busy, and the caller has reserved the memory. */
+void stream_send(struct exchange *exchange, struct bytes piece, bool is_last);
+/* Calls the ticks that are due. Returns whether some are left for the next turn. */
+bool streams_tick(struct http_server *server);
+/* These functions are called by the protocol and by this room. */
+void stream_on_sent(struct exchange *exchange);
+void stream_on_client_gone(struct exchange *exchange);
+void stream_deinit(struct exchange *exchange);
 
 /* ---- request.c: the query, the key and the headers ----
  *
@@ -581,6 +633,11 @@ void exchange_forget_token(struct exchange *exchange);
 /* Starts a write. Fills in the command's key, condition, idempotency key, token and limits. */
 void exchange_write(struct exchange *exchange, struct command *command,
                     exchange_on_written on_written);
+/* Like exchange_write(), for an authorized command that is not one for exchange->key. Both
+ * functions respond with 503 instead of calling on_written if the cluster lacks the command's
+ * formats. */
+void exchange_write_in(struct exchange *exchange, raft_group group, struct command *command,
+                       exchange_on_written on_written);
 
 /* Starts an operator's write, which has no effect when it is repeated, in any group. */
 void exchange_write_group(struct exchange *exchange, raft_group group, struct command *command,

@@ -39,6 +39,10 @@ static enum tl_err read_row(struct exchange *exchange, struct view_reader *reade
     enum tl_err err =
         view_get(reader, env_key_make(ENV_KEY_ROW, exchange->key, key_buffer), &row, &fault);
     if (err == TL_OK) err = row_decode(row, true, &out_row->header);
+    if (err == TL_OK && expiry_is_set(out_row->header.expiry)) {
+        uint64_t now_us = node_lease_time_us(exchange->server->node, exchange->group);
+        err = scan_find_ttl(reader, now_us, &out_row->header, &fault);
+    }
     if (err != TL_OK && err != TL_ERR_NOT_FOUND) return exchange_view_failed(exchange, err, &fault);
     const struct outbox_entry *kept = find_kept(exchange, err == TL_OK ? &out_row->header : NULL);
     if (kept != NULL) return show_kept(exchange, kept, out_row);

@@ -185,7 +185,7 @@ static const struct failure *take_field(struct exchange *exchange, const struct 
             return failure_of_refusal(REFUSAL_CONTENT_ENCODING);
         }
     }
-    /* Reads ignore conditions, so a cache that revalidates gets the complete response. */
+    /* Only /v1/kv/{key} looks at the If-None-Match of a read, after it has read the row. */
     if (exchange->method == METHOD_GET || exchange->method == METHOD_HEAD) return NULL;
     if (text_is(name, "if-match")) return take_if_match(options, value);
     if (text_is(name, "if-none-match")) return take_if_none_match(options, value);

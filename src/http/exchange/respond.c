@@ -21,7 +21,7 @@ void respond_header(struct exchange *exchange, const char *name, struct bytes va
     exchange->response_fields[count] = (struct http_field){.name = bytes_of(name), .value = value};
 }
 
-static void add_number(struct exchange *exchange, const char *name, uint64_t value)
+void respond_number(struct exchange *exchange, const char *name, uint64_t value)
 {
     struct text text = text_make(exchange->pool, NUMBER_HEADER_BYTES);
     text_add_u64(&text, value);
@@ -40,9 +40,10 @@ void respond_etag(struct exchange *exchange, uint64_t revision)
 /* Adds the headers of a local read: its applied index, and the maximum age of the data. */
 static void add_local(struct exchange *exchange)
 {
-    add_number(exchange, "Trilith-Applied", exchange->applied);
+    respond_number(exchange, "Trilith-Applied", exchange->applied);
     uint64_t age_ms = node_age_ms(exchange->server->node, exchange->group);
-    add_number(exchange, "Trilith-Age-Ms", TL_MIN(age_ms, (uint64_t)INT64_MAX)); /* as in JSON */
+    respond_number(exchange, "Trilith-Age-Ms",
+                   TL_MIN(age_ms, (uint64_t)INT64_MAX)); /* as in JSON */
 }
 
 /* A step that was not reached counts with no time, and the last one with the remaining time. */
@@ -87,15 +88,15 @@ static void add_position(struct exchange *exchange)
         exchange->revision = node_applied_revision(server->node, group);
         exchange->token_us = node_applied_time_us(server->node, group);
     }
-    add_number(exchange, "Trilith-Revision", exchange->revision);
-    add_number(exchange, "Trilith-Token", exchange->token_us);
+    respond_number(exchange, "Trilith-Revision", exchange->revision);
+    respond_number(exchange, "Trilith-Token", exchange->token_us);
     respond_header(exchange, "Trilith-Node", bytes_of(server->options.address));
     bool is_local_read = exchange->applied > 0 && exchange->options.consistency == NODE_LOCAL;
     if (is_local_read) add_local(exchange);
     if (exchange->is_tentative)
         respond_header(exchange, "Trilith-Durability", bytes_of("tentative"));
     if (exchange->is_without_quorum) {
-        add_number(exchange, "Trilith-Age", node_age_ms(server->node, group) / 1000);
+        respond_number(exchange, "Trilith-Age", node_age_ms(server->node, group) / 1000);
     }
 }
 
@@ -121,15 +122,16 @@ static void send_piece(struct exchange *exchange)
 
 void respond_on_sent(struct exchange *exchange)
 {
-    if (http_turn_has_budget(exchange->server)) {
+    if (exchange->stream != NULL) {
+        stream_on_sent(exchange);
+    } else if (http_turn_has_budget(exchange->server)) {
         send_piece(exchange);
     } else {
         exchange_pause(exchange, send_piece);
     }
 }
 
-static void send_response(struct exchange *exchange, int status, size_t content_length,
-                          struct bytes body)
+void respond_begin(struct exchange *exchange, int status, size_t content_length)
 {
     TL_ASSERT(!exchange->has_responded);
     TL_ASSERT(exchange->waiting == EXCHANGE_IDLE);
@@ -140,11 +142,17 @@ static void send_response(struct exchange *exchange, int status, size_t content_
     /* Without this header a cache might serve a key that has been deleted. */
     respond_header(exchange, "Cache-Control", bytes_of("no-store"));
     if (!exchange->is_position_hidden) add_position(exchange);
-    if (exchange->method != METHOD_HEAD) exchange->unsent = body;
     if (exchange->protocol->has_next(exchange)) exchange_use_turn(exchange, HTTP_AHEAD_BYTES);
     exchange->response_bytes = TL_MAX(exchange->response_bytes, exchange->unsent.count);
     exchange_keep(exchange, NULL); /* also counts the response */
     exchange->protocol->begin(exchange, status, content_length);
+}
+
+static void send_response(struct exchange *exchange, int status, size_t content_length,
+                          struct bytes body)
+{
+    if (exchange->method != METHOD_HEAD) exchange->unsent = body;
+    respond_begin(exchange, status, content_length);
     send_piece(exchange);
 }
 
@@ -197,7 +205,8 @@ void respond_json(struct exchange *exchange, int status, const struct text *text
 
 void respond_empty(struct exchange *exchange, int status)
 {
-    send_response(exchange, status, status == 204 ? SIZE_MAX : 0, bytes_make(NULL, 0));
+    send_response(exchange, status, status == 204 || status == 304 ? SIZE_MAX : 0,
+                  bytes_make(NULL, 0));
 }
 
 static void add_retry_after(struct exchange *exchange)

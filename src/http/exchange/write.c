@@ -57,12 +57,27 @@ static void start_write(struct exchange *exchange, const struct command *command
 void exchange_write(struct exchange *exchange, struct command *command,
                     exchange_on_written on_written)
 {
+    if (!exchange_authorize_key(exchange, RIGHT_WRITE)) return;
+    command->key = exchange->key;
+    exchange_write_in(exchange, node_group_of_key(exchange->server->node, exchange->key), command,
+                      on_written);
+}
+
+void exchange_write_in(struct exchange *exchange, raft_group group, struct command *command,
+                       exchange_on_written on_written)
+{
     const struct request_options *options = &exchange->options;
     struct http_server *server = exchange->server;
-    if (command->type != COMMAND_TXN) {
-        if (!exchange_authorize_key(exchange, RIGHT_WRITE)) return;
-        exchange->group = node_group_of_key(exchange->server->node, exchange->key);
+    if ((command->is_timed || command->type == COMMAND_DELETE_RANGE) && http_has_cluster(server) &&
+        node_formats(server->node) < FORMATS_WATCH) {
+        respond_refusal(exchange, REFUSAL_NOT_ENABLED);
+        return;
     }
+    if (command->is_timed) {
+        command->caller = exchange_caller_name(exchange);
+        command->is_admin = exchange_is_admin(exchange);
+    }
+    exchange->group = group;
     exchange_forget_token(exchange);
     command->condition = options->condition;
     command->condition_revision = options->condition_revision;
@@ -72,8 +87,8 @@ void exchange_write(struct exchange *exchange, struct command *command,
     command->token_us = options->token_us;
     command->value_bytes_max = server->options.value_bytes_max;
     command->records_max = server->options.idempotency_records;
-    command->key = exchange->key;
-    start_write(exchange, command, options->has_idempotency_key, on_written);
+    start_write(exchange, command, options->has_idempotency_key || command->type == COMMAND_RENEW,
+                on_written);
 }
 
 void exchange_write_group(struct exchange *exchange, raft_group group, struct command *command,

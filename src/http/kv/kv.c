@@ -24,6 +24,9 @@ static void add_outcome(struct text *text, const struct exchange *exchange,
         text_add_i64(text, result->number);
         text_add_string(text, "}");
         return;
+    case COMMAND_TOUCH:
+        text_add_string(text, "}");
+        return;
     case COMMAND_APPEND:
         item_add_number(text, ",\"length\":", (uint64_t)result->number);
         break;
@@ -64,20 +67,30 @@ static void start_write(struct exchange *exchange, struct command *command)
 
 /* ---- parsing requests ---- */
 
-enum { PARAM_CONSISTENCY, PARAM_OP, PARAM_BY, PARAMS_COUNT };
+enum { PARAM_CONSISTENCY, PARAM_TTL, PARAM_LEASE, PARAM_OP, PARAM_BY, PARAMS_COUNT };
 
 struct params {
     struct query_param all[PARAMS_COUNT];
 };
 
 /* Parses the query, the key and the options. Responds and returns false if one is invalid. */
-static bool take_request(struct exchange *exchange, struct params *params)
+static bool take_request(struct exchange *exchange, struct params *params, struct command *command)
 {
-    *params = (struct params){{{.name = "consistency"}, {.name = "op"}, {.name = "by"}}};
-    size_t params_count = exchange->method == METHOD_POST ? PARAMS_COUNT : PARAM_CONSISTENCY + 1;
+    *params = (struct params){{{.name = "consistency"},
+                               {.name = "ttl"},
+                               {.name = "lease"},
+                               {.name = "op"},
+                               {.name = "by"}}};
+    size_t params_count = PARAM_CONSISTENCY + 1;
+    if (exchange->method == METHOD_PUT) params_count = PARAM_LEASE + 1;
+    if (exchange->method == METHOD_POST) params_count = PARAMS_COUNT;
     if (!exchange_take_query(exchange, params->all, params_count)) return false;
     const struct failure *failure = exchange_take_key(exchange, PREFIX);
     if (failure == NULL) failure = exchange_take_options(exchange, &params->all[PARAM_CONSISTENCY]);
+    if (failure == NULL && command != NULL) {
+        failure =
+            kv_take_expiry(exchange, &params->all[PARAM_TTL], &params->all[PARAM_LEASE], command);
+    }
     if (failure != NULL) respond_failure(exchange, failure);
     return failure == NULL;
 }
@@ -106,7 +119,7 @@ static void serve_put(struct exchange *exchange)
 {
     struct params params;
     struct command command = {.type = COMMAND_PUT};
-    if (!take_request(exchange, &params) || !take_value(exchange, &command)) return;
+    if (!take_request(exchange, &params, &command) || !take_value(exchange, &command)) return;
     start_write(exchange, &command);
 }
 
@@ -114,49 +127,56 @@ static void serve_delete(struct exchange *exchange)
 {
     struct params params;
     struct command command = {.type = COMMAND_DELETE};
-    if (!take_request(exchange, &params)) return;
+    if (!take_request(exchange, &params, NULL)) return;
     start_write(exchange, &command);
 }
 
-static void serve_incr(struct exchange *exchange, const struct query_param *by)
+/* Returns why the POST is refused, or REFUSAL_NONE. */
+static enum refusal take_op(const struct exchange *exchange, const struct params *params,
+                            struct command *command)
 {
-    struct command command = {.type = COMMAND_INCR, .by = 1};
-    if (by->is_present && !parse_i64(by->value, &command.by)) {
-        respond_refusal(exchange, REFUSAL_OP);
-        return;
+    struct bytes op = params->all[PARAM_OP].value;
+    const struct query_param *by = &params->all[PARAM_BY];
+    if (text_is(op, "incr")) {
+        command->type = COMMAND_INCR;
+        command->by = 1;
+        if (by->is_present && !parse_i64(by->value, &command->by)) return REFUSAL_OP;
+    } else if (text_is(op, "append") && !by->is_present) {
+        command->type = COMMAND_APPEND;
+        return REFUSAL_NONE;
+    } else if (text_is(op, "touch") && !by->is_present) {
+        command->type = COMMAND_TOUCH;
+        if (!command->is_timed) return REFUSAL_TOUCH;
+    } else {
+        return REFUSAL_OP;
     }
-    if (exchange->request.body.count > 0) {
-        respond_refusal(exchange, REFUSAL_BODY);
-        return;
-    }
-    start_write(exchange, &command);
-}
-
-static void serve_append(struct exchange *exchange, const struct query_param *by)
-{
-    struct command command = {.type = COMMAND_APPEND};
-    if (by->is_present) {
-        respond_refusal(exchange, REFUSAL_OP);
-        return;
-    }
-    if (!take_value(exchange, &command)) return;
-    start_write(exchange, &command);
+    return exchange->request.body.count > 0 ? REFUSAL_BODY : REFUSAL_NONE;
 }
 
 static void serve_post(struct exchange *exchange)
 {
     struct params params;
-    if (!take_request(exchange, &params)) return;
-    if (text_is(params.all[PARAM_OP].value, "incr")) {
-        serve_incr(exchange, &params.all[PARAM_BY]);
-    } else if (text_is(params.all[PARAM_OP].value, "append")) {
-        serve_append(exchange, &params.all[PARAM_BY]);
-    } else {
-        respond_refusal(exchange, REFUSAL_OP);
+    struct command command = {.by = 0};
+    if (!take_request(exchange, &params, &command)) return;
+    enum refusal refusal = take_op(exchange, &params, &command);
+    if (refusal != REFUSAL_NONE) {
+        respond_refusal(exchange, refusal);
+    } else if (command.type != COMMAND_APPEND || take_value(exchange, &command)) {
+        start_write(exchange, &command);
     }
 }
 
 /* ---- reads ---- */
+
+static bool is_unchanged(const struct exchange *exchange, uint64_t revision)
+{
+    for (size_t i = 0; i < exchange->request.fields_count; i++) {
+        const struct http_field *field = &exchange->request.fields[i];
+        if (text_is(field->name, "if-none-match") && etags_have(field->value, revision))
+            return true;
+    }
+    return false;
+}
 
 static void on_row(struct exchange *exchange, enum tl_err err, const struct row_view *row)
 {
@@ -169,7 +189,14 @@ static void on_row(struct exchange *exchange, enum tl_err err, const struct row_
         return;
     }
     respond_etag(exchange, row->header.revision);
+    if (row->header.ttl_s != 0) respond_number(exchange, "Trilith-TTL", row->header.ttl_s);
+    uint64_t lease = row->header.expiry.lease;
+    if (lease != 0) respond_number(exchange, "Trilith-Lease", lease);
     respond_sandbox(exchange);
+    if (is_unchanged(exchange, row->header.revision)) {
+        respond_empty(exchange, 304);
+        return;
+    }
     struct bytes content_type = respond_copy(exchange, content_type_to_send(row->content_type));
     if (content_type.count == 0) content_type = bytes_of("application/octet-stream");
     /* A HEAD needs the value's length only. */
@@ -181,7 +208,7 @@ static void on_row(struct exchange *exchange, enum tl_err err, const struct row_
 static void serve_get(struct exchange *exchange)
 {
     struct params params;
-    if (!take_request(exchange, &params)) return;
+    if (!take_request(exchange, &params, NULL)) return;
     exchange_read(exchange, on_row);
 }
 

@@ -1,6 +1,7 @@
 /* kv.h - the key/value API under /v1.
  *
- * Role:       Serves keys, scans and transactions. Each handler responds now or later.
+ * Role:       Serves keys, scans, transactions, watches and leases. Each handler responds now or
+ *             later.
  * Thread:     the loop thread.
  */
 
@@ -11,6 +12,23 @@
 
 void kv_serve(struct exchange *exchange);
 void scan_serve(struct exchange *exchange);
+void delete_range_serve(struct exchange *exchange);
 void txn_serve(struct exchange *exchange);
+void watch_serve(struct exchange *exchange);
+#define LEASES_PREFIX "/v1/leases/"
+void leases_serve(struct exchange *exchange);
+void lease_serve(struct exchange *exchange);
+
+/* ---- params.c: each function returns NULL if the parameters are valid ---- */
+
+/* "name", "name=1" and "name=true" set a flag; "name=0" and "name=false" do not. */
+const struct failure *kv_take_flag(struct exchange *exchange, const struct query_param *param,
+                                   bool *out_is_set);
+/* The parameters are prefix, start and end. */
+const struct failure *kv_take_range(const struct query_param params[3],
+                                    struct scan_range *out_range);
+/* Sets the command's ttl_s, lease and is_timed. */
+const struct failure *kv_take_expiry(struct exchange *exchange, const struct query_param *ttl,
+                                     const struct query_param *lease, struct command *command);
 
 #endif

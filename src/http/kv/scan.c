@@ -53,16 +53,6 @@ enum {
     PARAMS_COUNT
 };
 
-/* Parses a flag: "name", "name=1" and "name=true" set it; "name=0" and "name=false" do not. Returns
- * false for any other value. */
-static bool take_flag(const struct query_param *param, bool *out_is_set)
-{
-    struct bytes value = param->value;
-    bool is_off = !param->is_present || text_is(value, "0") || text_is(value, "false");
-    *out_is_set = !is_off;
-    return is_off || value.count == 0 || text_is(value, "1") || text_is(value, "true");
-}
-
 static bool take_limit(const struct query_param *param, uint32_t *out_limit)
 {
     uint64_t limit = LIMIT_DEFAULT;
@@ -71,26 +61,13 @@ static bool take_limit(const struct query_param *param, uint32_t *out_limit)
     return limit >= 1 && limit <= LIMIT_MAX;
 }
 
-static const struct failure *take_range(const struct query_param *params,
-                                        struct scan_range *out_range)
-{
-    for (size_t i = PARAM_PREFIX; i <= PARAM_AFTER; i++) {
-        if (params[i].value.count > KEY_BYTES_MAX) return failure_of_refusal(REFUSAL_KEY_LONG);
-    }
-    *out_range = (struct scan_range){
-        .prefix = params[PARAM_PREFIX].value,
-        .start = params[PARAM_START].value,
-        .end = params[PARAM_END].value,
-        .after = params[PARAM_AFTER].value,
-    };
-    return NULL;
-}
-
 static const struct failure *take_params(struct exchange *exchange,
                                          const struct query_param *params, struct scan *scan)
 {
-    const struct failure *failure = take_range(params, &scan->page.range);
+    const struct failure *failure = kv_take_range(&params[PARAM_PREFIX], &scan->page.range);
     if (failure != NULL) return failure;
+    scan->page.range.after = params[PARAM_AFTER].value;
+    if (scan->page.range.after.count > KEY_BYTES_MAX) return failure_of_refusal(REFUSAL_KEY_LONG);
     const struct {
         const struct query_param *param;
         bool *out_is_set;
@@ -101,8 +78,8 @@ static const struct failure *take_params(struct exchange *exchange,
         {&params[PARAM_CONTENT_TYPES], &scan->has_content_types},
     };
     for (size_t i = 0; i < TL_COUNT_OF(flags); i++) {
-        if (take_flag(flags[i].param, flags[i].out_is_set)) continue;
-        return exchange_wrong_param(exchange, flags[i].param->name, "0 or 1");
+        failure = kv_take_flag(exchange, flags[i].param, flags[i].out_is_set);
+        if (failure != NULL) return failure;
     }
     if (!take_limit(&params[PARAM_LIMIT], &scan->page.rows_max) ||
         (scan->is_count && params[PARAM_LIMIT].is_present)) {
@@ -155,6 +132,7 @@ static void add_item(struct scan *scan, struct bytes key, const struct row_heade
     if (scan->has_content_types) item_add_content_type(text, content_type);
     item_add_number(text, ",\"revision\":", header->revision);
     item_add_number(text, ",\"version\":", header->version);
+    item_add_expiry(text, header->ttl_s, header->expiry.lease);
     text_add_string(text, "}");
 }
 
@@ -173,28 +151,13 @@ static bool is_time_up(void *context)
     return scan->text.is_refused || http_now_ns() >= scan->limit_ns;
 }
 
-static void add_next(struct text *text, const struct scan_page *page)
-{
-    struct bytes next = bytes_make(page->next, page->next_bytes);
-    if (page->is_last) {
-        text_add_string(text, ",\"next\":null");
-    } else if (utf8_is_valid(next)) {
-        text_add_string(text, ",\"next\":\"");
-        text_add_json(text, next);
-        text_add_string(text, "\"");
-    } else {
-        text_add_string(text, ",\"next\":\"");
-        text_add_base64(text, next);
-        text_add_string(text, "\",\"next_encoding\":\"base64\"");
-    }
-}
-
 /* Writes the end of the response, after the items. */
 static void respond_scan(struct exchange *exchange, uint64_t rows_count)
 {
     struct scan *scan = exchange->scan;
     text_add_string(&scan->text, "]");
-    add_next(&scan->text, &scan->page);
+    item_add_next(&scan->text,
+                  bytes_make(scan->page.next, scan->page.is_last ? 0 : scan->page.next_bytes));
     item_add_number(&scan->text, ",\"count\":", rows_count);
     text_add_string(&scan->text, "}");
     respond_json(exchange, 200, &scan->text);
@@ -207,6 +170,7 @@ static enum tl_err run(struct exchange *exchange, struct view_reader *reader, ui
     struct scan *scan = exchange->scan;
     struct tl_fault fault;
     scan->limit_ns = http_now_ns() + time_ns;
+    scan->page.lease_time_us = node_lease_time_us(exchange->server->node, exchange->group);
     enum tl_err err = scan_run(reader, &scan->page, &fault);
     return err == TL_OK ? TL_OK : exchange_view_failed(exchange, err, &fault);
 }
@@ -422,14 +386,18 @@ static bool is_read_here(const struct exchange *exchange)
 
 void scan_serve(struct exchange *exchange)
 {
+    if (exchange->method == METHOD_DELETE) {
+        delete_range_serve(exchange);
+        return;
+    }
     if (exchange->method != METHOD_GET) {
-        respond_method(exchange, "GET");
+        respond_method(exchange, "GET, DELETE");
         return;
     }
     struct scan *scan = exchange_alloc(exchange, sizeof *scan);
     *scan = (struct scan){.page = {.bytes_max = PAGE_BYTES_MAX, .is_time_up = is_time_up}};
     if (!take_request(exchange, scan)) return;
-    if (!exchange_authorize_range(exchange, &scan->page.range)) return;
+    if (!exchange_authorize_range(exchange, RIGHT_READ, &scan->page.range)) return;
     exchange->scan = scan;
     scan->page.context = scan;
     scan->text = respond_make_text(exchange, ANSWER_BYTES);

@@ -249,17 +249,28 @@ static raft_group group_of(const struct exchange *exchange)
     return group != GROUP_NONE ? group : NODE_DATA_GROUP; /* without keys any group will do */
 }
 
+static bool has_lease(const struct txn *txn)
+{
+    for (uint32_t branch = 0; branch < TXN_BRANCHES_COUNT; branch++) {
+        for (uint32_t i = 0; i < txn->ops_count[branch]; i++) {
+            if (txn->ops[branch][i].lease != 0) return true;
+        }
+    }
+    return false;
+}
+
 static void start_write(struct exchange *exchange)
 {
-    exchange->group = group_of(exchange);
-    if (exchange->group == GROUP_NONE) {
-        respond_refusal(exchange, REFUSAL_CROSS_SHARD);
+    raft_group group = group_of(exchange);
+    if (group == GROUP_NONE || (http_is_sharded(exchange->server) && has_lease(exchange->txn))) {
+        respond_refusal(exchange, group == GROUP_NONE ? REFUSAL_CROSS_SHARD : REFUSAL_SHARDED);
         return;
     }
     struct buf *body = txn_encode(exchange->txn);
     TL_ASSERT(body != NULL); /* never longer than the JSON it was parsed from */
-    struct command command = {.type = COMMAND_TXN, .value = buf_bytes(body)};
-    exchange_write(exchange, &command, on_written);
+    struct command command = {
+        .type = COMMAND_TXN, .value = buf_bytes(body), .is_timed = txn_is_timed(exchange->txn)};
+    exchange_write_in(exchange, group, &command, on_written);
     buf_release(body);
 }
 

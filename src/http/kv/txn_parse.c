@@ -25,6 +25,8 @@ enum field {
     FIELD_REVISION,
     FIELD_VERSION,
     FIELD_EXISTS,
+    FIELD_TTL,
+    FIELD_LEASE,
     FIELDS_COUNT
 };
 
@@ -42,10 +44,13 @@ static const struct {
     [FIELD_REVISION] = {"revision", JSON_KIND_NUMBER},
     [FIELD_VERSION] = {"version", JSON_KIND_NUMBER},
     [FIELD_EXISTS] = {"exists", JSON_KIND_BOOL},
+    [FIELD_TTL] = {"ttl", JSON_KIND_NUMBER},
+    [FIELD_LEASE] = {"lease", JSON_KIND_STRING},
 };
 
 #define BIT(field) (1u << (field))
 #define KEY_BITS (BIT(FIELD_KEY) | BIT(FIELD_KEY_ENCODING))
+#define EXPIRY_BITS (BIT(FIELD_TTL) | BIT(FIELD_LEASE))
 #define VALUE_BITS (BIT(FIELD_VALUE) | BIT(FIELD_ENCODING))
 
 /* An object's fields as they were read. */
@@ -270,6 +275,21 @@ static bool take_operands(struct parse *parse, const struct object *object, stru
            refuse(parse, "by must be a 64-bit integer");
 }
 
+static bool take_expiry(struct parse *parse, const struct object *object, struct txn_op *op)
+{
+    enum refusal refusal = REFUSAL_NONE;
+    uint32_t present = object->present & EXPIRY_BITS;
+    if (present == EXPIRY_BITS) {
+        refusal = REFUSAL_TTL_AND_LEASE;
+    } else if (present == BIT(FIELD_TTL) && !parse_ttl(object->numbers[FIELD_TTL], &op->ttl_s)) {
+        refusal = REFUSAL_TTL;
+    } else if (present == BIT(FIELD_LEASE) &&
+               !parse_lease(object->strings[FIELD_LEASE].raw, &op->lease)) {
+        refusal = REFUSAL_LEASE_ID;
+    }
+    return refusal == REFUSAL_NONE || refuse(parse, failure_of_refusal(refusal)->message);
+}
+
 static bool take_op(struct parse *parse, void *item)
 {
     static const struct {
@@ -277,11 +297,11 @@ static bool take_op(struct parse *parse, void *item)
         enum command_type type;
         uint32_t bits;
     } kinds[] = {
-        {"put", COMMAND_PUT, KEY_BITS | VALUE_BITS | BIT(FIELD_CONTENT_TYPE)},
+        {"put", COMMAND_PUT, EXPIRY_BITS | KEY_BITS | VALUE_BITS | BIT(FIELD_CONTENT_TYPE)},
         {"get", COMMAND_GET, KEY_BITS},
         {"delete", COMMAND_DELETE, KEY_BITS},
-        {"append", COMMAND_APPEND, KEY_BITS | VALUE_BITS | BIT(FIELD_CONTENT_TYPE)},
-        {"incr", COMMAND_INCR, KEY_BITS | BIT(FIELD_BY)},
+        {"append", COMMAND_APPEND, EXPIRY_BITS | KEY_BITS | VALUE_BITS | BIT(FIELD_CONTENT_TYPE)},
+        {"incr", COMMAND_INCR, EXPIRY_BITS | KEY_BITS | BIT(FIELD_BY)},
     };
     struct txn_op *op = item;
     struct object object;
@@ -295,7 +315,8 @@ static bool take_op(struct parse *parse, void *item)
     }
     *op = (struct txn_op){.type = kinds[kind].type};
     return has_only(parse, &object, kinds[kind].bits | BIT(FIELD_OP)) &&
-           take_key(parse, &object, &op->key) && take_operands(parse, &object, op);
+           take_key(parse, &object, &op->key) && take_operands(parse, &object, op) &&
+           take_expiry(parse, &object, op);
 }
 
 /* ---- the transaction ---- */

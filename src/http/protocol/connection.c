@@ -82,11 +82,19 @@ void http_connection_wait(struct connection *connection)
     if (connection->held_bytes > 0) move_to_end(&server->http1->holding, &connection->holding);
 }
 
+void http_connection_begin_stream(struct connection *connection)
+{
+    move_to_end(&connection->server->http1->streaming, &connection->link);
+    http_socket_watch_input(connection);
+}
+
 /* Returns whether the server has waited for this client for at least HTTP_PATIENCE_MS. */
 static bool is_slow(const struct connection *connection)
 {
     const struct exchange *exchange = connection->exchange;
     if (exchange != NULL && !exchange->has_responded) return false;
+    if (exchange != NULL && exchange->stream != NULL && exchange->stream->piece == NULL)
+        return false;
     return uv_now(connection->server->loop) - connection->waiting_since_ms >= HTTP_PATIENCE_MS;
 }
 
@@ -116,9 +124,11 @@ static void shut_down(const uv_tcp_t *tcp, int how)
 
 void http_connections_shut_down(const struct http_server *server, int how)
 {
-    const h2o_linklist_t *all = &server->http1->connections;
-    for (h2o_linklist_t *link = all->next; link != all; link = link->next) {
-        shut_down(&TL_CONTAINER_OF(link, struct connection, link)->tcp, how);
+    const h2o_linklist_t *lists[] = {&server->http1->connections, &server->http1->streaming};
+    for (size_t i = 0; i < TL_COUNT_OF(lists); i++) {
+        for (h2o_linklist_t *link = lists[i]->next; link != lists[i]; link = link->next) {
+            shut_down(&TL_CONTAINER_OF(link, struct connection, link)->tcp, how);
+        }
     }
 }
 

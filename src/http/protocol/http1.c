@@ -63,6 +63,10 @@ static void begin_response(struct exchange *exchange, int status, size_t content
     /* h2o decides this when it has read the head of a request, which may be before the server began
      * to close. */
     if (exchange->server->state != SERVER_OPEN) req->http1_is_persistent = 0;
+    if (exchange->stream != NULL) {
+        req->http1_is_persistent = 0;
+        http_connection_begin_stream(http1->connection);
+    }
     http_connection_wait(http1->connection);
     http1->generator = (h2o_generator_t){.proceed = on_proceed};
     h2o_start_response(req, &http1->generator);
@@ -71,6 +75,7 @@ static void begin_response(struct exchange *exchange, int status, size_t content
 static void send_piece(struct exchange *exchange, struct bytes piece, bool is_last)
 {
     h2o_iovec_t part = h2o_iovec_init(piece.data, piece.count);
+    if (exchange->stream != NULL) http_connection_wait(http1_of(exchange)->connection);
     h2o_send(http1_of(exchange)->req, &part, piece.count > 0 ? 1 : 0,
              is_last ? H2O_SEND_STATE_FINAL : H2O_SEND_STATE_IN_PROGRESS);
 }
@@ -168,6 +173,7 @@ void http1_create(struct http_server *server,
     server->http1 = http1;
     http1->on_connection_closed = on_connection_closed;
     h2o_linklist_init_anchor(&http1->connections);
+    h2o_linklist_init_anchor(&http1->streaming);
     h2o_linklist_init_anchor(&http1->holding);
     h2o_linklist_init_anchor(&http1->written);
     h2o_globalconf_t *config = &http1->config;

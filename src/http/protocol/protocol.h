@@ -31,6 +31,7 @@ struct http1 {
     h2o_context_t context;
     h2o_accept_ctx_t accept;
     h2o_linklist_t connections; /* ordered by the time of their last request */
+    h2o_linklist_t streaming;   /* connections with a stream, which are not in that list */
     h2o_linklist_t holding;     /* connections that hold memory, the longest waiting first */
     h2o_linklist_t written;     /* connections whose completed write h2o does not know yet */
     uint64_t unparsed_count;    /* inputs that h2o has refused without counting them */
@@ -44,7 +45,7 @@ struct connection {
     uint32_t magic;
     uv_tcp_t tcp;
     struct http_server *server; /* outlives the connection */
-    h2o_linklist_t link;        /* in http1->connections */
+    h2o_linklist_t link;        /* in http1->connections or http1->streaming */
     h2o_linklist_t holding;     /* linked while held_bytes > 0 */
     size_t held_bytes;          /* the connection's part of server->held_bytes */
     uint64_t waiting_since_ms;  /* when the server began to wait for the client */
@@ -103,6 +104,8 @@ bool http_connection_judge_head(struct connection *connection);
 void http_connection_judge_input(struct connection *connection);
 /* Updates held_bytes after the connection's input buffer or exchange has changed. */
 void http_connection_count(struct connection *connection);
+/* Notes that the response is a stream, after which the connection is closed. */
+void http_connection_begin_stream(struct connection *connection);
 /* Notes that the server waits for the client from now on. */
 void http_connection_wait(struct connection *connection);
 /* Returns why the request that has just arrived is ambiguous, or NULL if it is not. */
@@ -137,6 +140,8 @@ void http_tls_on_closed(struct connection *connection);
 
 /* Fails if libh2o does not call the functions of socket.c that replace its own. */
 enum tl_err http_socket_try(struct http_server *server, struct tl_fault *out_fault);
+/* Makes sure that the end of the input is noticed, although h2o does not read. */
+void http_socket_watch_input(struct connection *connection);
 /* Calls h2o for each socket to which everything was written since the last call. */
 void http_socket_end_writes(struct http_server *server);
 /* Continues the TLS handshakes that have waited, as far as the time of a turn allows. */

@@ -65,13 +65,16 @@ static void pass_plaintext(struct connection *connection, size_t new_bytes)
 }
 
 /* Reading stops only when bytes arrive before the response is sent. These stay in the socket: the
- * request points into h2o's buffer, which may move when it grows. */
+ * request points into h2o's buffer, which may move when it grows. During a stream any input means
+ * that the client has gone, because no further request would get a response. */
 static void on_input(uv_stream_t *stream, ssize_t count, const uv_buf_t *buffer)
 {
     struct connection *connection = http_connection_of_tcp(stream);
     h2o_socket_t *socket = connection->socket;
     if (!h2o_socket_is_reading(socket)) {
         (void)uv_read_stop(stream); /* always succeeds */
+        struct exchange *exchange = connection->exchange;
+        if (exchange != NULL && exchange->stream != NULL) stream_on_client_gone(exchange);
         return;
     }
     /* Bytes that arrived before a connection was shut down can still be read. */
@@ -89,6 +92,12 @@ static void on_input(uv_stream_t *stream, ssize_t count, const uv_buf_t *buffer)
         socket->input->size += arrived.count;
         pass_input(connection, arrived.count, false);
     }
+}
+
+void http_socket_watch_input(struct connection *connection)
+{
+    /* UV_EALREADY: reading has not stopped. After any other error the next write fails. */
+    (void)uv_read_start((uv_stream_t *)&connection->tcp, allocate_input, on_input);
 }
 
 void http_socket_resume_handshakes(struct http_server *server)

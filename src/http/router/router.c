@@ -48,6 +48,9 @@ static const struct route routes[] = {
     {"/v1/kv", false, FAMILY_SCAN, NEED_KEYS, scan_serve},
     {"/v1/kv/", true, FAMILY_KV, NEED_KEYS, kv_serve},
     {"/v1/txn", false, FAMILY_TXN, NEED_KEYS, txn_serve},
+    {"/v1/watch", false, FAMILY_WATCH, NEED_KEYS, watch_serve},
+    {"/v1/leases", false, FAMILY_LEASES, NEED_KEYS, leases_serve},
+    {LEASES_PREFIX, true, FAMILY_LEASES, NEED_KEYS, lease_serve},
     {"/keys/", true, FAMILY_KEYS, NEED_KEYS, keys_serve},
     {"/key-value-store-shard/", true, FAMILY_KEY_VALUE_STORE, NEED_TOKEN,
      key_value_store_shard_serve},
@@ -117,7 +120,8 @@ static size_t body_bytes_max(const struct http_server *server, enum http_family 
 static bool uses_keys(enum http_family family)
 {
     return family == FAMILY_KV || family == FAMILY_SCAN || family == FAMILY_TXN ||
-           family == FAMILY_KEYS || family == FAMILY_KEY_VALUE_STORE || family == FAMILY_KVS;
+           family == FAMILY_WATCH || family == FAMILY_LEASES || family == FAMILY_KEYS ||
+           family == FAMILY_KEY_VALUE_STORE || family == FAMILY_KVS;
 }
 
 size_t router_body_bytes_max(const struct http_server *server, struct bytes target)
@@ -152,13 +156,7 @@ static enum need need_of(const struct exchange *exchange, const struct route *ro
 /* Sets the caller, or returns why the caller is not admitted. */
 static enum refusal admit(struct exchange *exchange)
 {
-    const struct http_request *request = &exchange->request;
-    struct claim claim = {.tls = request->tls};
-    for (size_t i = 0; i < request->fields_count; i++) {
-        if (!text_is(request->fields[i].name, "authorization")) continue;
-        claim.authorizations_count++;
-        claim.authorization = request->fields[i].value;
-    }
+    const struct claim claim = claim_of(&exchange->request);
     enum refusal refusal = access_identify(exchange->server, &claim, &exchange->caller);
     if (exchange->caller != NULL) exchange->caller->refs_count++;
     exchange->is_admitted = refusal == REFUSAL_NONE;

@@ -100,6 +100,18 @@ const char *describe_op(enum command_type type)
         return "load";
     case COMMAND_SEAL:
         return "seal";
+    case COMMAND_TOUCH:
+        return "touch";
+    case COMMAND_GRANT:
+        return "grant";
+    case COMMAND_RENEW:
+        return "renew";
+    case COMMAND_REVOKE:
+        return "revoke";
+    case COMMAND_TICK:
+        return "tick";
+    case COMMAND_DELETE_RANGE:
+        return "delete_range";
     }
     return "unknown";
 }

@@ -294,6 +294,9 @@ static const struct {
     {"raft_flushed_index", "gauge", "Index of the table."},
     {"revision", "gauge", "Revision."},
     {"keys", "gauge", "Keys."},
+    {"deadlines", "gauge", "Keys and leases with a deadline."},
+    {"leases", "gauge", "Leases."},
+    {"history_first_revision", "gauge", "Oldest revision that this node can show to a watch."},
     {"map_used_bytes", "gauge", "Bytes of the table's pages in use."},
     {"generation_bytes", "gauge", "Bytes of the active generation."},
     {"raft_elections_started_total", "counter", "Elections begun by this node."},
@@ -329,6 +332,9 @@ static void get_group_values(const struct http_server *server, const struct node
         status.flushed,
         status.state.revision,
         status.state.rows_count,
+        status.state.deadlines_count,
+        status.state.leases_count,
+        status.history_first,
         status.map_used_bytes,
         status.generation_bytes,
         raft->elections_started_count,
@@ -483,6 +489,7 @@ static void add_requests(struct text *text, const struct http_counters *counters
 {
     static const char *const families[] = {
         [FAMILY_SCAN] = "scan",       [FAMILY_TXN] = "txn",
+        [FAMILY_WATCH] = "watch",     [FAMILY_LEASES] = "leases",
         [FAMILY_KV] = "kv",           [FAMILY_KEYS] = "keys",
         [FAMILY_STATUS] = "status",   [FAMILY_CLUSTER] = "cluster",
         [FAMILY_METRICS] = "metrics", [FAMILY_HEALTH] = "health",
@@ -658,6 +665,20 @@ static void add_maintenance(struct text *text, const struct http_server *server,
               node->formats);
 }
 
+static void add_watches(struct text *text, const struct node_metrics *metrics,
+                        const struct node_status *node)
+{
+    add_gauge(text, "watches", "Open watches.", metrics->watches_count);
+    add_counter(text, "watch_messages_total", "Batches of events that were passed to watches.",
+                metrics->watch_messages_count);
+    add_gauge(text, "history_bytes", "Memory of the recent events of all groups.",
+              node->history_bytes);
+    add_counter(text, "expiry_ticks_total", "Checks of deadlines that this node has proposed.",
+                metrics->ticks_count);
+    add_counter(text, "keys_expired_total", "Keys that have expired in the replicas on this node.",
+                metrics->keys_expired_count);
+}
+
 void metrics_serve(struct exchange *exchange)
 {
     if (!exchange_take_get(exchange, NULL, 0)) return;
@@ -681,6 +702,7 @@ void metrics_serve(struct exchange *exchange)
     add_http(&text, server);
     add_security(&text, server);
     add_scans(&text, &server->counters);
+    add_watches(&text, metrics, &node);
     add_process(&text, server);
     respond_built(exchange, 200, "text/plain; version=0.0.4; charset=utf-8", &text);
 }

@@ -114,6 +114,9 @@ static void put_group(json_t *array, const struct exchange *exchange,
     json_put_u64(group, "revision", status->state.revision);
     json_put_u64(group, "rows", status->state.rows_count);
     if (exchange_is_admin(exchange)) put_hashes(group, status);
+    json_put_u64(group, "deadlines", status->state.deadlines_count);
+    json_put_u64(group, "leases", status->state.leases_count);
+    json_put_u64(group, "history_first", status->history_first);
     json_put_digests(group, server, status);
     json_put_u64(group, "idempotency_records",
                  status->state.records_next - status->state.records_first);

@@ -94,6 +94,9 @@ const struct failure *failure_of_outcome(enum kv_status status)
                         "the limit of stored Idempotency-Keys is reached; retry later", false},
         [KV_TXN_TOO_LARGE] = {413, "txn_too_large",
                               "the transaction would write and return more than 4 MiB", false},
+        [KV_NO_LEASE] = {404, "no_lease", "the lease does not exist, has expired or was revoked",
+                         false},
+        [KV_NOT_OWNER] = {403, "forbidden", "the lease was granted to another token", false},
     };
     TL_ASSERT((size_t)status < TL_COUNT_OF(table));
     return table[status].code != NULL ? &table[status] : NULL;
@@ -112,6 +115,8 @@ const char *status_reason(int status)
         return "No Content";
     case 302:
         return "Found";
+    case 304:
+        return "Not Modified";
     case 400:
         return "Bad Request";
     case 401:
@@ -140,6 +145,8 @@ const char *status_reason(int status)
         return "Too Many Requests";
     case 500:
         return "Internal Server Error";
+    case 501:
+        return "Not Implemented";
     case 503:
         return "Service Unavailable";
     case 504:

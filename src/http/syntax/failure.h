@@ -73,7 +73,29 @@ struct failure {
     X(REFUSAL_QUERY, 400, "bad_request",                                                           \
       "the query must have at most 100 parameters, each with a name")                              \
     X(REFUSAL_OP, 400, "bad_request",                                                              \
-      "op must be append or incr; by must be an integer, and requires op=incr")                    \
+      "op must be append, incr or touch; by must be an integer, and requires op=incr")             \
+    X(REFUSAL_TTL, 400, "bad_request", "ttl must be a number of seconds from 1 to 1000000000")     \
+    X(REFUSAL_LEASE_ID, 400, "bad_request",                                                        \
+      "a lease must be the number that POST /v1/leases has returned")                              \
+    X(REFUSAL_TTL_AND_LEASE, 400, "bad_request", "a key can have a ttl or a lease, but not both")  \
+    X(REFUSAL_TOUCH, 400, "bad_request", "op=touch needs the parameter ttl or lease")              \
+    X(REFUSAL_SHARDED, 501, "sharded", "a cluster with shards has no leases; give each key a ttl") \
+    X(REFUSAL_LEASE_RIGHT, 403, "forbidden", "leases need a token that may write some keys")       \
+    X(REFUSAL_RANGE_WRITE_RIGHT, 403, "forbidden",                                                 \
+      "the range must lie within one prefix that the token may write")                             \
+    X(REFUSAL_NO_CONDITION, 400, "bad_request",                                                    \
+      "If-Match and If-None-Match do not apply to this request")                                   \
+    X(REFUSAL_DELETE_ALL, 400, "bad_request",                                                      \
+      "the request needs either a prefix, start or end that is not empty, or all=1 to delete all " \
+      "keys")                                                                                      \
+    X(REFUSAL_POSITION, 400, "bad_request",                                                        \
+      "the position must be a revision; for a range in a cluster with shards, 24 revisions "       \
+      "joined by dots")                                                                            \
+    X(REFUSAL_POSITION_AHEAD, 400, "position_ahead",                                               \
+      "the position is above the present revision; it may belong to another cluster")              \
+    X(REFUSAL_COMPACTED, 410, "compacted",                                                         \
+      "the history no longer has the changes after the position; watch from now on, and read the " \
+      "keys again")                                                                                \
     X(REFUSAL_BODY, 400, "bad_request", "this request must not have a body")                       \
     X(REFUSAL_CONSISTENCY, 400, "bad_request",                                                     \
       "the consistency must be linearizable, causal or local, and be given only once")             \

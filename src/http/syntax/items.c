@@ -62,6 +62,22 @@ void item_add_content_type(struct text *text, struct bytes stored)
     text_add_string(text, "\"");
 }
 
+void item_add_next(struct text *text, struct bytes key)
+{
+    text_add_string(text, key.count > 0 ? ",\"next\":" : ",\"next\":null");
+    if (key.count > 0 && !item_add_bytes(text, key)) {
+        text_add_string(text, ",\"next_encoding\":\"base64\"");
+    }
+}
+
+void item_add_expiry(struct text *text, uint64_t ttl_s, uint64_t lease)
+{
+    if (ttl_s != 0) item_add_number(text, ",\"ttl\":", ttl_s);
+    if (lease == 0) return;
+    item_add_number(text, ",\"lease\":\"", lease);
+    text_add_string(text, "\"");
+}
+
 void item_add_hash(struct text *text, const char *name, struct hash128 hash)
 {
     char hex[HASH_TEXT_BYTES];

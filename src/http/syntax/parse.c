@@ -191,6 +191,39 @@ bool parse_etag(struct bytes text, uint64_t *out_revision)
     return parse_u64(slice(tag, 0, dash), out_revision);
 }
 
+bool etags_have(struct bytes text, uint64_t revision)
+{
+    if (text_is(text_trim(text), "*")) return true;
+    while (text.count > 0) {
+        const uint8_t *comma = memchr(text.data, ',', text.count);
+        size_t count = comma != NULL ? (size_t)(comma - text.data) : text.count;
+        uint64_t listed;
+        if (parse_etag(text_trim(bytes_make(text.data, count)), &listed) && listed == revision) {
+            return true;
+        }
+        text = bytes_skip(text, TL_MIN(count + 1, text.count));
+    }
+    return false;
+}
+
+static bool parse_positive(struct bytes text, uint64_t value_max, uint64_t *out_value)
+{
+    uint64_t value;
+    if (!parse_u64(text, &value) || value == 0 || value > value_max) return false;
+    *out_value = value;
+    return true;
+}
+
+bool parse_ttl(struct bytes text, uint64_t *out_ttl_s)
+{
+    return parse_positive(text, TTL_S_MAX, out_ttl_s);
+}
+
+bool parse_lease(struct bytes text, uint64_t *out_id)
+{
+    return parse_positive(text, INT64_MAX, out_id);
+}
+
 bool parse_consistency(struct bytes text, enum node_consistency *out_consistency)
 {
     static const char *const names[] = {

@@ -54,12 +54,18 @@ bool form_decode(struct form_value *value, size_t bytes_max);
 bool parse_u64(struct bytes text, uint64_t *out_value);
 bool parse_i64(struct bytes text, int64_t *out_value);
 
+/* These functions parse a time to live, 1 ... TTL_S_MAX, and the id of a lease, 1 ... INT64_MAX. */
+bool parse_ttl(struct bytes text, uint64_t *out_ttl_s);
+bool parse_lease(struct bytes text, uint64_t *out_id);
+
 /* Parses 1 to 16 hex digits. */
 bool parse_hex_u64(struct bytes text, uint64_t *out_value);
 
 /* Parses "<revision>" in double quotes, also in the forms that a compressing proxy gives it:
  * W/"7" and "7-gzip". Lists are invalid. */
 bool parse_etag(struct bytes text, uint64_t *out_revision);
+/* Returns whether the value of If-None-Match is *, or lists the revision. */
+bool etags_have(struct bytes text, uint64_t revision);
 
 bool parse_consistency(struct bytes text, enum node_consistency *out_consistency);
 

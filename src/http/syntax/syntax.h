@@ -29,6 +29,10 @@ void item_add_key(struct text *text, struct bytes key);
 void item_add_value(struct text *text, struct bytes value);
 /* Adds nothing if the stored content type is empty or invalid. */
 void item_add_content_type(struct text *text, struct bytes stored);
+/* Adds the key after which the next page begins, or null if the key is empty. */
+void item_add_next(struct text *text, struct bytes key);
+/* Adds the members ttl and lease, each unless it is 0. */
+void item_add_expiry(struct text *text, uint64_t ttl_s, uint64_t lease);
 /* `name` includes the comma, quotes and colon. */
 void item_add_number(struct text *text, const char *name, uint64_t value);
 void item_add_hash(struct text *text, const char *name, struct hash128 hash);

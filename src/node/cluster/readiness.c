@@ -103,12 +103,6 @@ static bool has_predecessor(const struct node *node)
 
 /* ---- the decision ---- */
 
-bool node_is_restoring(const struct node *node)
-{
-    enum restore_stage stage = node->membership.restore.stage;
-    return stage == RESTORE_RUNNING || (stage == RESTORE_NONE && node->options.awaits_restore);
-}
-
 static const char *find_process_obstacle(const struct node *node)
 {
     if (node->is_failed || node->is_draining || node->leadership.is_leaving) return "stopping";

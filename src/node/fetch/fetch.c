@@ -16,6 +16,9 @@
  * read is counted instead. The bytes of its texts are not counted: they belong to the caller, or to
  * at most NODE_REQUESTS_MAX frames of FETCH_BYTES_MAX.
  *
+ * A fetch of events needs no read index. It goes from SEEKING to READY if this node's history has
+ * the events, and ends with TL_ERR_COMPACTED when all replicas that can be asked lack them.
+ *
  * Invariants, checked by fetch_check() when a fetch enters a state and when it ends:
  *   1. a fetch that a peer carries out has a slot, by which its reply is found.
  *   2. a fetch of a peer is never sent on.
@@ -167,6 +170,8 @@ static enum tl_err submit(struct node *node, struct node_fetch *fetch)
     fetch->submitted_ns = node->now_ns;
     fetch->asked = RAFT_ID_NONE;
     fetch->retry_ns = 0;
+    fetch->compacted_count = 0;
+    fetch->is_compacted_here = false;
     fetch->rows_count = 0;
     fetch->seen_bytes = 0;
     look_at(node, fetch->deadline_ns);
@@ -252,8 +257,10 @@ static bool may_ask(struct node *node, const struct node_fetch *fetch, raft_id s
     if (fetch->fetch.group < NODE_GROUPS_MAX && (peer->damaged >> fetch->fetch.group & 1) != 0) {
         return false;
     }
-    if (fetch->fetch.kind != FETCH_RECORD) return peer->is_up[PEER_CLASS_FORWARD];
-    return (peer->features[PEER_CLASS_FORWARD] & HELLO_FEATURE_RECORD) != 0;
+    uint32_t features = peer->features[PEER_CLASS_FORWARD];
+    if (fetch->fetch.kind == FETCH_RECORD) return (features & HELLO_FEATURE_RECORD) != 0;
+    if (fetch->fetch.kind == FETCH_EVENTS) return (features & HELLO_FEATURE_WATCH) != 0;
+    return peer->is_up[PEER_CLASS_FORWARD];
 }
 
 /* The group's leader, also if this node has no replica of it. */
@@ -367,6 +374,38 @@ static bool is_given_up(struct node *node, const struct node_fetch *fetch)
            !hears_quorum(node, fetch->fetch.group);
 }
 
+/* Returns whether this node's history can advance a fetch of events, or say that it cannot. */
+static bool has_events_here(const struct node *node, const struct node_fetch *fetch)
+{
+    const struct fetch *asked = &fetch->fetch;
+    const struct node_group *group = node_find_group(node, asked->group);
+    if (fetch->is_compacted_here || node_history_of(node, asked->group) == NULL) return false;
+    return group->state.group.revision > asked->position;
+}
+
+static bool is_compacted_everywhere(struct node *node, const struct node_fetch *fetch)
+{
+    raft_id stores[RAFT_MEMBERS_MAX];
+    uint32_t count = list_stores(node, fetch->fetch.group, true, stores);
+    uint32_t askable_count = 0;
+    for (uint32_t i = 0; i < count; i++) askable_count += may_ask(node, fetch, stores[i]) ? 1 : 0;
+    if (askable_count > 0) return fetch->compacted_count >= askable_count;
+    return fetch->is_compacted_here || fetch->compacted_count > 0;
+}
+
+static void seek_events(struct node *node, struct node_fetch *fetch)
+{
+    if (has_events_here(node, fetch)) {
+        begin_answer(node, fetch);
+    } else if (fetch->is_inbound) {
+        finish_later(node, fetch, TL_ERR_FOREIGN);
+    } else if (is_compacted_everywhere(node, fetch)) {
+        finish_later(node, fetch, TL_ERR_COMPACTED);
+    } else {
+        ask(node, fetch);
+    }
+}
+
 void node_fetches_seek(struct node *node)
 {
     struct node_fetch *next = NULL;
@@ -375,7 +414,9 @@ void node_fetches_seek(struct node *node)
         next = fetch->next;
         if (node->now_ns < fetch->retry_ns) continue;
         const struct node_group *group = node_find_group(node, fetch->fetch.group);
-        if (group != NULL && is_fresh(group)) {
+        if (fetch->fetch.kind == FETCH_EVENTS) {
+            seek_events(node, fetch);
+        } else if (group != NULL && is_fresh(group)) {
             read_here(node, fetch);
         } else if (fetch->is_inbound) {
             finish_later(node, fetch, group == NULL ? TL_ERR_FOREIGN : TL_ERR_NO_LEADER);
@@ -406,9 +447,39 @@ static void take_result(struct node *node, struct node_fetch *fetch, enum tl_err
     }
 }
 
+/* The next peer is asked without a pause. */
+static void take_compacted(struct node *node, struct node_fetch *fetch)
+{
+    try_again(node, fetch);
+    fetch->retry_ns = 0;
+    node->requests.has_new = true;
+}
+
+static void answer_events(struct node *node, struct node_fetch *fetch)
+{
+    struct fetch_result result;
+    enum tl_err err = TL_ERR_FOREIGN; /* the replica has gone meanwhile */
+    if (node->digests.is_diverged) {
+        err = TL_ERR_DIVERGED;
+    } else if (has_events_here(node, fetch)) {
+        struct node_group *group = node_find_group(node, fetch->fetch.group);
+        err = node_group_fetch_events(group, &fetch->fetch, &result);
+    }
+    if (err == TL_OK || err == TL_ERR_DIVERGED || fetch->is_inbound) {
+        finish(node, fetch, err, &result);
+        return;
+    }
+    fetch->is_compacted_here = err == TL_ERR_COMPACTED;
+    take_compacted(node, fetch);
+}
+
 static void answer_one(struct node *node, struct node_fetch *fetch, uint64_t limit_ns)
 {
     TL_ASSERT(fetch->state == FETCH_READY || fetch->state == FETCH_SCANNING);
+    if (fetch->fetch.kind == FETCH_EVENTS) {
+        answer_events(node, fetch);
+        return;
+    }
     struct node_group *group = node_find_group(node, fetch->fetch.group);
     bool is_valid = node_read_is_valid(node, &fetch->read);
     if (node->digests.is_diverged || (!is_valid && fetch->is_inbound)) {
@@ -525,6 +596,9 @@ enum tl_err node_on_fetch_reply(struct node *node, raft_id peer, struct bytes pa
         take_result(node, fetch, TL_OK, &reply.result);
     } else if (reply.err == TL_ERR_NOT_FOUND && fetch->fetch.kind == FETCH_ROW) {
         take_result(node, fetch, TL_ERR_NOT_FOUND, &reply.result);
+    } else if (reply.err == TL_ERR_COMPACTED) {
+        fetch->compacted_count++;
+        take_compacted(node, fetch);
     } else {
         try_again(node, fetch);
     }

@@ -1,4 +1,4 @@
-/* fetch.h - reads of any group, with or without a replica on this node. */
+/* fetch.h - reads and watches of any group, with or without a replica on this node. */
 
 #ifndef TL_NODE_FETCH_H
 #define TL_NODE_FETCH_H
@@ -25,5 +25,19 @@ void node_fetches_close(struct node *node);
 TL_MUST_CHECK enum tl_err node_group_fetch(struct node_group *group, struct node_fetch *fetch,
                                            uint64_t limit_ns, struct fetch_result *out_result,
                                            bool *out_is_done);
+/* Like node_group_fetch(), for FETCH_EVENTS. The group has a history. Errors as history_read(). */
+TL_MUST_CHECK enum tl_err node_group_fetch_events(struct node_group *group,
+                                                  const struct fetch *fetch,
+                                                  struct fetch_result *out_result);
+
+/* ---- watch.c ---- */
+/* Returns the history of the group's replica on this node, or NULL if there is no intact one. */
+struct history *node_history_of(const struct node *node, raft_group id);
+/* Returns the empty buffer for the result of one history_read(). */
+struct buf *node_take_events(struct node *node);
+/* Wakes and serves watches. Called once per turn, after the entries were applied. */
+void node_watches_step(struct node *node);
+uint64_t node_watches_deadline(const struct node *node);
+void node_watches_close(struct node *node);
 
 #endif

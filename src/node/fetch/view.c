@@ -12,6 +12,7 @@ struct slice {
     struct node *node;
     struct buf *rows;
     uint64_t limit_ns;
+    uint64_t lease_time_us;
     struct scan_page page;
     struct fetch_record record;
 };
@@ -24,6 +25,7 @@ static void on_row(void *context, struct bytes key, const struct row_header *hea
     (void)value;
     if (slice->page.has_no_values) row.count -= header->value_bytes;
     fetch_row_write(slice->rows, key, row);
+    fetch_row_write_ttl(slice->rows, header);
 }
 
 static bool is_time_up(void *context)
@@ -41,17 +43,22 @@ static struct buf *take_rows(struct node *node)
     return *rows;
 }
 
-static enum tl_err read_row(struct view_reader *reader, struct node_fetch *fetch, struct buf *rows,
-                            struct tl_fault *out_fault)
+static enum tl_err read_row(struct view_reader *reader, struct node_fetch *fetch,
+                            struct slice *slice, struct tl_fault *out_fault)
 {
     TL_ASSERT(fetch->fetch.kind == FETCH_ROW);
     uint8_t room[ENV_KEY_BYTES_MAX];
     struct bytes row;
     struct bytes env_key = env_key_make(ENV_KEY_ROW, fetch->fetch.key, room);
     enum tl_err err = view_get(reader, env_key, &row, out_fault);
-    if (err == TL_OK) fetch_row_write(rows, fetch->fetch.key, row);
+    struct row_header header;
+    if (err == TL_OK) err = row_decode(row, true, &header); /* view_get() has checked the row */
+    if (err == TL_OK) err = scan_find_ttl(reader, slice->lease_time_us, &header, out_fault);
     fetch->rows_count = err == TL_OK;
-    return err;
+    if (err != TL_OK) return err;
+    fetch_row_write(slice->rows, fetch->fetch.key, row);
+    fetch_row_write_ttl(slice->rows, &header);
+    return TL_OK;
 }
 
 static enum tl_err read_record(struct view_reader *reader, const struct node_fetch *fetch,
@@ -100,6 +107,7 @@ static enum tl_err read_range(struct view_reader *reader, struct node_fetch *fet
         .rows_max = is_page ? TL_MIN(asked->rows_max, FETCH_ROWS_MAX) : UINT32_MAX,
         .bytes_max = FETCH_PAGE_BYTES,
         .has_no_values = asked->has_no_values,
+        .lease_time_us = slice->lease_time_us,
         .on_row = is_page ? on_row : NULL,
         .is_time_up = is_time_up,
         .context = slice,
@@ -133,7 +141,7 @@ static enum tl_err read_view(struct node_group *group, struct node_fetch *fetch,
     if (err == TL_OK) {
         TL_ASSERT(applied == group->state.group.index);
         if (fetch->fetch.kind == FETCH_ROW) {
-            err = read_row(reader, fetch, slice->rows, out_fault);
+            err = read_row(reader, fetch, slice, out_fault);
         } else if (fetch->fetch.kind == FETCH_RECORD) {
             err = read_record(reader, fetch, &slice->record, out_fault);
         } else {
@@ -152,7 +160,10 @@ enum tl_err node_group_fetch(struct node_group *group, struct node_fetch *fetch,
     TL_ASSERT(!node->is_failed);
     TL_ASSERT(group->storage.views != NULL);
     const struct group_state *state = &group->state.group;
-    struct slice slice = {.node = node, .rows = take_rows(node), .limit_ns = limit_ns};
+    struct slice slice = {.node = node,
+                          .rows = take_rows(node),
+                          .limit_ns = limit_ns,
+                          .lease_time_us = node_lease_time_us(node, group->id)};
     struct tl_fault fault;
     enum tl_err err = TL_OK;
     *out_is_done = true;
@@ -180,5 +191,21 @@ enum tl_err node_group_fetch(struct node_group *group, struct node_fetch *fetch,
         out_result->record.records_first = state->records_first;
         out_result->record.records_next = state->records_next;
     }
+    return err;
+}
+
+enum tl_err node_group_fetch_events(struct node_group *group, const struct fetch *fetch,
+                                    struct fetch_result *out_result)
+{
+    const struct group_state *state = &group->state.group;
+    const struct event_filter filter = fetch_filter(fetch);
+    struct buf *events = node_take_events(group->node);
+    uint64_t last = fetch->is_probe ? fetch->position : state->revision;
+    uint32_t looked_count;
+    *out_result = (struct fetch_result){
+        .applied = state->index, .time_us = state->time_us, .has_events = true};
+    enum tl_err err = history_read(group->state.history, &filter, fetch->position, last, events,
+                                   &out_result->revision, &looked_count);
+    out_result->rows = buf_bytes(events);
     return err;
 }

@@ -37,6 +37,7 @@ static void check_counts(const struct node *node)
     TL_ASSERT(node->requests.admin.count <= NODE_ADMIN_REQUESTS_MAX);
     if (node->requests.clients.count == 0) TL_ASSERT(node->requests.clients.bytes == 0); /* (1) */
     if (node->requests.admin.count == 0) TL_ASSERT(node->requests.admin.bytes == 0);     /* (1) */
+    TL_ASSERT(node->requests.renewals_count <= NODE_RENEWALS_MAX);
     TL_ASSERT(node->forwards.slots_free_count <= NODE_SLOTS_MAX);
     TL_ASSERT(node->peers_count <= RAFT_MEMBERS_MAX);
     TL_ASSERT(node->changes.count <= NODE_CHANGES_MAX);
@@ -295,6 +296,39 @@ bool node_reaches_quorum(const struct node *node)
     }
     TL_ASSERT(reached_count <= voters_count);
     return reached_count > voters_count / 2;
+}
+
+bool node_is_restoring(const struct node *node)
+{
+    enum restore_stage stage = node->membership.restore.stage;
+    return stage == RESTORE_RUNNING || (stage == RESTORE_NONE && node->options.awaits_restore);
+}
+
+uint64_t node_unwritten_revision(const struct node *node)
+{
+    return node_is_sharded(node) ? 0 : 1;
+}
+
+/* A leader begins its term with an entry. Until it is applied, the commit index may not cover all
+ * entries that earlier leaders committed (thesis 6.4). */
+bool node_group_has_applied(const struct node_group *group, raft_index commit, raft_term term)
+{
+    return group->state.group.term >= term && group->state.group.index >= commit;
+}
+
+uint64_t node_group_age_ms(const struct node_group *group)
+{
+    TL_ASSERT(group->raft != NULL);
+    if (group->repair.is_damaged) return UINT64_MAX;
+    if (raft_role_of(group->raft) == RAFT_LEADER) {
+        struct raft_status status;
+        raft_get_status(group->raft, &status);
+        if (status.has_quorum && node_group_has_applied(group, status.commit, status.term))
+            return 0;
+    }
+    if (group->leader.caught_up_ns == 0) return UINT64_MAX;
+    TL_ASSERT(group->leader.caught_up_ns <= group->node->now_ns);
+    return (node_monotonic_ns(group->node) - group->leader.caught_up_ns) / 1000000;
 }
 
 bool node_is_replaying(const struct node *node)

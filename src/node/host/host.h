@@ -59,6 +59,10 @@ bool node_group_is_leaving(const struct node_group *group);
 bool node_is_claimed(const struct node *node);
 /* A majority of the voters is connected, self included. */
 bool node_reaches_quorum(const struct node *node);
+/* Returns whether the replica has applied all that a leader of `term` has committed. */
+bool node_group_has_applied(const struct node_group *group, raft_index commit, raft_term term);
+/* Implements node_age_ms(). */
+uint64_t node_group_age_ms(const struct node_group *group);
 /* Entries that were committed before the start are still being applied. */
 bool node_is_replaying(const struct node *node);
 struct node_job *node_take_job(struct node *node);

@@ -6,7 +6,7 @@
  * Thread:     the loop thread.
  *
  * Invariants, checked by node_check():
- *   1. requests.clients and requests.admin count every write, read and fetch in a list of this
+ *   1. the counts in `requests` include every write, read and fetch in a list of this
  *      node, and no others; a fetch and its own read count as one.
  *   2. per replica, checked by node_group_check(): log.base_index <= flush.durable_index <=
  *      state.group.index <= core.applicable <= core.commit.
@@ -19,6 +19,8 @@
 #ifndef TL_NODE_STATE_H
 #define TL_NODE_STATE_H
 
+#include "../rules/interval_tree.h"
+#include "../rules/lease_clock.h"
 #include "../rules/log_time.h"
 #include "../rules/send_rate.h"
 #include "trilith/wire/conf_entry.h"
@@ -29,7 +31,7 @@
 #define NODE_DIGEST_RINGS (RAFT_MEMBERS_MAX + 1u) /* its own, and one for each other member */
 #define NODE_NEVER UINT64_MAX
 #define NODE_LIVES_MAX 4u /* processes of a peer whose promises are recorded separately */
-#define NODE_SLOTS_MAX (NODE_REQUESTS_MAX + NODE_ADMIN_REQUESTS_MAX)
+#define NODE_SLOTS_MAX (NODE_REQUESTS_MAX + NODE_ADMIN_REQUESTS_MAX + NODE_RENEWALS_MAX)
 
 #define SNAPSHOT_WINDOW_CHUNKS 8u /* sent, but not yet stored by the receiver */
 #define SNAPSHOT_QUEUE_CHUNKS (2u * SNAPSHOT_WINDOW_CHUNKS)
@@ -128,6 +130,39 @@ struct fetch_list {
     struct node_fetch *last;
 };
 
+/* The parts of watches that follow one group (fetch/watch.c). They outlive its replica here. */
+struct group_watches {
+    uint32_t parts_count;
+    bool is_local;       /* the parts follow this node's replica; otherwise the leader's reports */
+    uint64_t current_ns; /* when the replica or a report was last known to be current */
+    struct interval *idle;
+    uint64_t dispatched; /* the idle parts have been compared with the events up to this revision */
+    bool is_waking;      /* that comparison continues in the next turn */
+    struct watch_part *waiting_first;
+    struct watch_part *waiting_last;
+    uint32_t waiting_count;
+    uint32_t recheck_count; /* this many of the first waiting parts are to be woken */
+    uint64_t reported;      /* the highest revision of the leaders' reports */
+};
+
+struct watch_list {
+    struct node_watch *first;
+    struct node_watch *last;
+};
+
+struct node_watches {
+    struct watch_list ready;
+    struct watch_list others;
+    struct node_watch *serving; /* the watch that was served last; NULL if it has been closed */
+    struct group_watches groups[NODE_GROUPS_MAX];
+    uint32_t fetches_count;
+    int64_t work_left; /* in this turn */
+    bool has_more;     /* the next turn continues at once */
+    uint64_t check_ns; /* the next check of the groups' sources */
+    struct prng prng;
+    struct buf *events; /* see node_take_events() */
+};
+
 /* Reads of any group, with or without a replica on this node (fetch/). */
 struct node_fetches {
     struct fetch_list lists[NODE_FETCH_STATES_COUNT]; /* by state */
@@ -185,7 +220,7 @@ struct node_snapshot_job {
     struct table_check *check;  /* CHECK */
     uint64_t slice_bytes;       /* CHECK */
     struct snapshot_info *info; /* COPY: receives the description of the copy; borrowed */
-    bool is_for_client;         /* READ: the chunk is not wrapped in a frame */
+    bool is_for_client;         /* CUT: without the history; READ: no frame around the chunk */
     bool lacks_space;           /* CUT: that is the stop_reason */
     uint32_t number;
     uint32_t chunk_limit; /* CUT */
@@ -440,6 +475,7 @@ struct group_apply {
 struct group_flush {
     raft_index durable_index;     /* the entries up to here are durable in the table */
     uint32_t generation_permille; /* this generation is frozen at this share of the limits */
+    uint64_t generation_revision; /* the group's revision before the active generation */
     uint64_t generation_began_ns; /* when its first entry was applied; 0: it is empty */
     uint64_t frozen_order[VIEW_FROZEN_MAX]; /* the oldest first; the smallest is flushed next */
     raft_index drain_index;  /* to be flushed before a node that is being stopped ends */
@@ -491,8 +527,18 @@ struct group_writes {
     struct write_list forwarded;
     uint64_t turn_bytes;   /* proposed or sent to the leader in this turn */
     bool has_more;         /* the limit of this turn is reached, and more writes are queued */
+    bool awaits_entry;     /* a queued write can be proposed only after another entry is applied */
     raft_term marked_term; /* this leader has proposed a mark in this term (peers/formats.c) */
     uint32_t marked_formats;
+};
+
+/* The lease clock, and the ticks of a leader (requests/expiry.c). */
+struct group_expiry {
+    struct lease_clock clock;
+    raft_term term;        /* the leadership to which the following fields belong */
+    raft_index tick_index; /* the last tick that was proposed */
+    uint64_t record_us;    /* a tick is due at this time of the clock at the latest */
+    bool is_blocked;       /* the last tick that was due could not be proposed */
 };
 
 /* Reads that wait (requests/read.c). */
@@ -523,6 +569,7 @@ struct node_group {
 
     struct group_writes writes;
     struct group_reads reads;
+    struct group_expiry expiry;
 };
 
 /* The last answer of an address of the view. */
@@ -736,9 +783,10 @@ struct node_digest_state {
 /* The requests of all groups (requests/). */
 struct node_requests {
     struct node_load clients;
-    struct node_load admin; /* of group 0; clients cannot use these slots */
-    uint64_t check_ns;      /* time of the next check */
-    bool has_new;           /* since the pass began */
+    struct node_load admin;  /* of group 0; clients cannot use these slots */
+    uint32_t renewals_count; /* touches and renewals of leases in slots of their own */
+    uint64_t check_ns;       /* time of the next check */
+    bool has_new;            /* since the pass began */
     struct write_list writes_ending;
     struct read_list reads_ending;
 };
@@ -787,6 +835,8 @@ struct node {
     struct node_requests requests;
     struct node_forwards forwards;
     struct node_fetches fetches;
+    struct node_watches watches;
+    struct history_pool histories;
     struct node_outbox outbox;
     struct node_log_queries log_queries;
 

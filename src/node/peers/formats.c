@@ -15,7 +15,9 @@ uint32_t node_formats(const struct node *node)
 uint32_t node_peer_formats(const struct node *node, const struct node_peer *peer)
 {
     if (peer->id == node->self) return FORMATS_NEWEST;
-    return (peer->features[PEER_CLASS_RAFT] & HELLO_FEATURE_BACKUP) != 0 ? FORMATS_BACKUP : 0;
+    uint32_t features = peer->features[PEER_CLASS_RAFT];
+    if ((features & HELLO_FEATURE_WATCH) != 0) return FORMATS_WATCH;
+    return (features & HELLO_FEATURE_BACKUP) != 0 ? FORMATS_BACKUP : 0;
 }
 
 void node_group_copy_mark(struct node_group *group)

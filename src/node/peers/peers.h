@@ -94,8 +94,6 @@ bool node_group_is_sound_at(const struct node_group *group, const struct node_pe
 bool node_group_has_sound_peer(const struct node_group *group);
 
 /* ---- formats.c ---- */
-/* Returns the number with which the cluster is marked; 0 without a cluster. */
-uint32_t node_formats(const struct node *node);
 /* Returns the newest formats that the member knows; 0 also if it is not connected. */
 uint32_t node_peer_formats(const struct node *node, const struct node_peer *peer);
 /* As the leader, proposes the cluster's mark if the group lacks it. */

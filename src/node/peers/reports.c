@@ -112,6 +112,8 @@ void node_group_report(const struct node_group *group, struct report_group *out_
         .is_joint = status.conf.outgoing_count > 0,
         .can_lose = count_spare(group, &status),
         .rows_count = group->state.group.rows_count,
+        .has_revision = true,
+        .revision = group->state.group.revision,
         .bytes = table_data_bytes(group->storage.table),
     };
     if (status.is_conf_committed) name_replicas(&status.conf, out_report);

@@ -126,9 +126,21 @@ static bool ops_may_grow(const struct txn_op *ops, uint32_t ops_count)
  * more space. */
 bool node_command_may_grow(raft_group group, const struct command *command)
 {
-    if (group == 0 || command->type == COMMAND_DELETE) return false;
-    if (command->type == COMMAND_MARK || command->type == COMMAND_SEAL) return false;
-    if (command->type != COMMAND_TXN) return true;
+    if (group == 0) return false;
+    switch (command->type) {
+    case COMMAND_DELETE:
+    case COMMAND_DELETE_RANGE:
+    case COMMAND_MARK:
+    case COMMAND_SEAL:
+    case COMMAND_TOUCH:
+    case COMMAND_RENEW:
+    case COMMAND_REVOKE:
+        return false;
+    case COMMAND_TXN:
+        break;
+    default:
+        return true;
+    }
     struct txn txn;
     if (txn_decode(command->value, &txn) != TL_OK) return true;
     return ops_may_grow(txn.ops[TXN_THEN], txn.ops_count[TXN_THEN]) ||

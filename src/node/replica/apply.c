@@ -138,6 +138,8 @@ static bool apply_next(struct node_group *group)
     if (group->flush.generation_began_ns == 0)
         group->flush.generation_began_ns = TL_MAX(node->now_ns, 1u);
     node->metrics.entries_applied_count++;
+    node->metrics.keys_expired_count += group->state.expired_count;
+    if (group->state.is_stamped) node_group_stamp_applied(group);
     enum entry_type type = entry_type_of(entry);
     bool is_command = type == ENTRY_COMMAND;
     if (type == ENTRY_GENESIS || type == ENTRY_CONF) {
@@ -206,20 +208,14 @@ void node_group_apply(struct node_group *group)
     drop_replay(group);
 }
 
-/* A leader begins its term with an entry. Until it is applied, the commit index may not cover all
- * entries that earlier leaders committed (thesis 6.4). */
-static bool has_applied(const struct node_group *group, raft_index commit, raft_term term)
-{
-    return group->state.group.term >= term && group->state.group.index >= commit;
-}
-
 /* Under load a follower may never reach the newest commit index. So it also keeps an earlier one as
  * a target, and is caught up as of that time when it has applied the target. */
 void node_group_note_caught_up(struct node_group *group)
 {
     TL_ASSERT(group->raft != NULL);
     struct group_leader *leader = &group->leader;
-    if (leader->target_ns != 0 && has_applied(group, leader->target_index, leader->target_term)) {
+    if (leader->target_ns != 0 &&
+        node_group_has_applied(group, leader->target_index, leader->target_term)) {
         leader->caught_up_ns = leader->target_ns;
         leader->target_ns = 0;
     }
@@ -231,7 +227,7 @@ void node_group_note_caught_up(struct node_group *group)
     struct raft_status status;
     raft_get_status(group->raft, &status);
     if (status.leader == RAFT_ID_NONE || (is_leader && !status.has_quorum)) return;
-    if (has_applied(group, status.leader_commit, status.term)) {
+    if (node_group_has_applied(group, status.leader_commit, status.term)) {
         leader->caught_up_ns = group->node->now_ns;
         leader->target_ns = 0;
     } else if (leader->target_ns == 0) {
@@ -239,20 +235,6 @@ void node_group_note_caught_up(struct node_group *group)
         leader->target_index = status.leader_commit;
         leader->target_term = status.term;
     }
-}
-
-uint64_t node_group_age_ms(const struct node_group *group)
-{
-    TL_ASSERT(group->raft != NULL);
-    if (group->repair.is_damaged) return UINT64_MAX;
-    if (raft_role_of(group->raft) == RAFT_LEADER) {
-        struct raft_status status;
-        raft_get_status(group->raft, &status);
-        if (status.has_quorum && has_applied(group, status.commit, status.term)) return 0;
-    }
-    if (group->leader.caught_up_ns == 0) return UINT64_MAX;
-    TL_ASSERT(group->leader.caught_up_ns <= group->node->now_ns);
-    return (node_monotonic_ns(group->node) - group->leader.caught_up_ns) / 1000000;
 }
 
 void node_group_drop_replay(struct node_group *group)

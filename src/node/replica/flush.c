@@ -22,6 +22,10 @@
 /* The table of a replica that is being removed will be deleted, so a flush for its age would only
  * take the disk from the snapshots. The age still has a bound, because the removal may not end. */
 #define LEAVING_AGE_FACTOR 12u
+/* A table keeps this much of the history, so that watches can resume after a restart. */
+#define HISTORY_KEPT_BYTES (8u * 1024u * 1024u)
+#define TABLET_HISTORY_KEPT_BYTES (1024u * 1024u)
+#define BUSY_HISTORY_SHARE 4u /* a full generation writes less, so that a busy node stays fast */
 
 static bool has_generation(const struct node_group *group)
 {
@@ -109,6 +113,25 @@ static bool freeze_is_due(const struct node_group *group)
     return node->is_draining && group->flush.durable_index < group->flush.drain_index;
 }
 
+static void attach_history(struct node_group *group)
+{
+    const struct group_state *state = &group->state.group;
+    uint64_t after = group->flush.generation_revision;
+    group->flush.generation_revision = state->revision;
+    if (group->state.history == NULL || state->formats < FORMATS_WATCH ||
+        state->revision == after) {
+        return;
+    }
+    const struct node *node = group->node;
+    size_t kept_bytes = (size_t)node_limit(node, node_is_sharded(node) ? TABLET_HISTORY_KEPT_BYTES
+                                                                       : HISTORY_KEPT_BYTES);
+    size_t bytes = kept_bytes / (node_group_is_generation_full(group) ? BUSY_HISTORY_SHARE : 1);
+    struct history_tail *tail =
+        history_tail_create(group->state.history, after, state->revision, bytes);
+    tail->kept_bytes_max = kept_bytes;
+    generation_set_history(views_active(group->storage.views), tail);
+}
+
 static void freeze(struct node_group *group)
 {
     struct node *node = group->node;
@@ -117,6 +140,7 @@ static void freeze(struct node_group *group)
     uint32_t frozen_count = views_frozen_count(group->storage.views);
     TL_ASSERT(frozen_count < VIEW_FROZEN_MAX);
     TL_ASSERT(group->apply.conf != NULL);
+    attach_history(group);
     views_freeze(group->storage.views, &group->state.group, buf_bytes(group->apply.conf));
     group->flush.frozen_order[frozen_count] = ++node->flush.freezes_count;
     group->flush.generation_began_ns = 0;

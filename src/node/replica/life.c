@@ -260,6 +260,13 @@ static enum tl_err open_table(struct node_group *group, const struct log_group_i
     return TL_OK;
 }
 
+void node_group_load_history(struct node_group *group)
+{
+    if (history_load(group->state.history, group->storage.table)) return;
+    node_log(group->node, LOG_LEVEL_WARN, "history_dropped",
+             "group=%u reason=\"the events in the table cannot be read\"", group->id);
+}
+
 /* Creates the views and the state machine, after the table was compared with the log. */
 static enum tl_err open_state(struct node_group *group, struct tl_fault *out_fault)
 {
@@ -275,6 +282,12 @@ static enum tl_err open_state(struct node_group *group, struct tl_fault *out_fau
         return err;
     }
     kv_state_init(&group->state, table_state(group->storage.table));
+    if (group->id > 0) {
+        group->state.history = history_create(&node->histories, group->state.group.revision);
+        node_group_load_history(group);
+    }
+    node_group_set_lease_clock(group);
+    group->flush.generation_revision = group->state.group.revision;
     group->flush.durable_index = group->state.group.index;
     group->core.applicable = group->state.group.index;
     group->core.commit = group->state.group.index;
@@ -411,6 +424,7 @@ static void close_replica(struct node_group *group)
 {
     TL_ASSERT(group->core.output == NULL);
     raft_destroy(group->raft);
+    history_destroy(group->state.history);
     kv_state_deinit(&group->state);
     kv_table_destroy(group->storage.kv);
     if (group->storage.views != NULL) close_retired(group->storage.views);

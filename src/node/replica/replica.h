@@ -23,8 +23,6 @@ void node_group_replay_come(struct node_group *group, struct node_job *job);
 void node_group_drop_replay(struct node_group *group);
 /* Updates leader.caught_up_ns. The node calls it in each pass, after entries were applied. */
 void node_group_note_caught_up(struct node_group *group);
-/* Implements node_age_ms(). */
-uint64_t node_group_age_ms(const struct node_group *group);
 
 /* ---- flush.c ---- */
 void node_group_maybe_freeze(struct node_group *group);
@@ -38,6 +36,8 @@ uint64_t node_group_freeze_deadline(const struct node_group *group);
 bool node_group_is_generation_full(const struct node_group *group);
 
 /* ---- life.c ---- */
+/* Replaces the history of a data group by the events in its table. */
+void node_group_load_history(struct node_group *group);
 /* Opens table, views and core of a group whose log `info` describes. Reads the log, and so blocks.
  */
 TL_MUST_CHECK enum tl_err node_group_open(struct node *node, raft_group id,

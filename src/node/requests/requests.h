@@ -7,6 +7,19 @@
 
 #define NODE_FORWARD_RETRY_NS 20000000ull /* after the leader has refused the write */
 
+/* ---- expiry.c ---- */
+/* Sets the lease clock to the group's lease time, after a start or a snapshot. */
+void node_group_set_lease_clock(struct node_group *group);
+/* Is called after a timed command was applied. */
+void node_group_stamp_applied(struct node_group *group);
+/* Returns whether this replica leads, and has applied the stamps of all earlier leaders. */
+bool node_group_may_stamp(const struct node_group *group);
+/* Writes the lease clock into a timed command that is about to be proposed. */
+void node_group_stamp(struct node_group *group, struct buf *entry);
+/* Advances the lease clock, and proposes a tick if one is due. Is called in each pass. */
+void node_group_expire(struct node_group *group);
+uint64_t node_group_expiry_deadline(const struct node_group *group);
+
 /* ---- forward.c ---- */
 TL_MUST_CHECK enum tl_err node_on_forward(struct node *node, raft_id peer, bool is_relay,
                                           struct bytes payload);

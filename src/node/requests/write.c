@@ -149,7 +149,11 @@ static void forget(struct node *node, struct node_write *write)
     write_check(node, write);
     leave_state(node, write);
     buf_release(TL_TAKE(&write->entry));
-    node_end_request(node, write->group, write->entry_bytes);
+    if (write->has_renewal_slot) {
+        node->requests.renewals_count--;
+    } else {
+        node_end_request(node, write->group, write->entry_bytes);
+    }
 }
 
 static void count_outcome(struct node *node, const struct node_write *write, enum tl_err err,
@@ -238,7 +242,11 @@ enum tl_err node_write_submit(struct node *node, struct node_write *write)
     TL_ASSERT(write->entry != NULL);
     TL_ASSERT(write->on_done != NULL);
     TL_ASSERT(write->entry->count > ENTRY_HEADER_BYTES);
-    if (!node_begin_request(node, write->group, write->entry->count)) {
+    write->has_renewal_slot =
+        command_is_renewal(write->entry) && node->requests.renewals_count < NODE_RENEWALS_MAX;
+    if (write->has_renewal_slot) {
+        node->requests.renewals_count++;
+    } else if (!node_begin_request(node, write->group, write->entry->count)) {
         node->metrics.writes_refused_count++;
         return TL_ERR_FULL;
     }
@@ -314,6 +322,16 @@ struct proposing {
     enum tl_err space[2]; /* of node_group_space(); index: the command may grow the data */
 };
 
+/* Returns whether the write waits until the leader has applied an entry: the group's mark, which
+ * the leader copies from group 0, or the first entry of its term. */
+static bool awaits_entry(const struct node_group *group, const struct node_write *write,
+                         const struct command *command)
+{
+    if (command->type != COMMAND_DELETE_RANGE && !command->is_timed) return false;
+    if (entry_formats(write->entry) > group->state.group.formats) return true;
+    return command->is_timed && !node_group_may_stamp(group);
+}
+
 static void propose_one(struct node_group *group, struct node_write *write,
                         const struct proposing *proposing)
 {
@@ -327,6 +345,10 @@ static void propose_one(struct node_group *group, struct node_write *write,
     struct command command;
     enum tl_err err = command_decode(entry_payload(write->entry), &command);
     TL_ASSERT(err == TL_OK); /* from command_encode(), or checked by forward_decode() */
+    if (awaits_entry(group, write, &command)) {
+        group->writes.awaits_entry = true;
+        return;
+    }
     if (proposing->space[1] != TL_OK) {
         err = proposing->space[node_command_may_grow(group->id, &command) ? 1 : 0];
     }
@@ -338,6 +360,7 @@ static void propose_one(struct node_group *group, struct node_write *write,
     uint64_t time_us = proposing->time_us;
     if (!take_time(group, write, command.token_us, &time_us)) return;
     node_stamp_records(node, write->entry, &command);
+    if (command.is_timed) node_group_stamp(group, write->entry);
     raft_index index = 0;
     raft_term term = 0;
     err = raft_propose(group->raft, write->entry, time_us, &index, &term);
@@ -426,6 +449,7 @@ static bool may_relay(const struct node_write *write, bool is_leader_heard)
 void node_group_push_writes(struct node_group *group)
 {
     group->writes.has_more = false;
+    group->writes.awaits_entry = false;
     if (group->writes.queued.first == NULL) return;
     struct node *node = group->node;
     TL_ASSERT(!node->is_failed);
@@ -490,6 +514,7 @@ void node_group_writes_applied(struct node_group *group, raft_index index, raft_
     struct node *node = group->node;
     TL_ASSERT(index == group->state.group.index);
     TL_ASSERT(term == group->state.group.term);
+    if (group->writes.awaits_entry) node->requests.has_new = true;
     /* The applied entries are committed, and terms never decrease along the log. So it does not
      * contain writes that were proposed at this index or later in an older term. A write that was
      * proposed at this index in another term was replaced, even if the entry's term is older: the

@@ -115,8 +115,19 @@ static enum tl_err replace_table(struct node_group *group, struct table *table)
     views_install(group->storage.views, table);
     group->storage.table = table;
     const struct group_state *state = table_state(table);
+    struct history *history = group->state.history;
+    /* After a repair or defrag the history in memory usually reaches back further. */
+    if (history != NULL && state->revision <= group->state.group.revision &&
+        state->revision >= history_first(history)) {
+        history_rewind(history, state->revision);
+    } else if (history != NULL) {
+        node_group_load_history(group);
+    }
     kv_state_deinit(&group->state);
     kv_state_init(&group->state, state);
+    group->state.history = history;
+    node_group_set_lease_clock(group);
+    group->flush.generation_revision = state->revision;
     group->flush.durable_index = state->index;
     group->core.applicable = TL_MAX(group->core.applicable, state->index);
     group->core.commit = TL_MAX(group->core.commit, state->index);

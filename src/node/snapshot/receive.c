@@ -281,6 +281,13 @@ bool node_receive_is_waiting(const struct node *node, const struct node_receivin
     return receiving->state == RECEIVING_STAGING || is_held_back;
 }
 
+/* Tables with the same state may have histories of different sizes. */
+static bool is_same_snapshot(const struct snapshot_info *one, const struct snapshot_info *other)
+{
+    return hash_equal(one->id, other->id) && one->items_count == other->items_count &&
+           one->bytes == other->bytes;
+}
+
 static enum tl_err on_offer(struct node *node, raft_id peer, struct bytes chunk)
 {
     struct snapshot_info info;
@@ -299,7 +306,8 @@ static enum tl_err on_offer(struct node *node, raft_id peer, struct bytes chunk)
         answer(node, peer, &busy); /* the replica is being created, destroyed or rewritten */
     } else if (receiving == NULL) {
         return begin(group, peer, &info, chunk);
-    } else if (hash_equal(receiving->info.id, info.id) && receiving->state != RECEIVING_DROPPING) {
+    } else if (is_same_snapshot(&receiving->info, &info) &&
+               receiving->state != RECEIVING_DROPPING) {
         resume(node, receiving, peer);
     } else {
         bool is_quiet = node->now_ns > receiving->heard_ns + SNAPSHOT_REPLACE_NS;

@@ -1,0 +1,122 @@
+/* stream.c - responses without an end that is known beforehand, such as those of watches.
+ *
+ * A stream has at most one piece on its way, so a client that does not read costs only that piece.
+ * The streams are listed in the order of their next ticks, and share one timer.
+ */
+
+#include "exchange.h"
+
+#define TICK_NS 1000000000ull
+#define TIMER_STEP_MS 50u   /* ticks within one step share a turn */
+#define TICK_COST_BYTES 64u /* a tick uses this much of the turn's budget */
+#define SEND_COST_BYTES 1024u
+
+static void schedule_tick(struct exchange *exchange)
+{
+    struct stream *stream = exchange->stream;
+    if (h2o_linklist_is_linked(&stream->link)) h2o_linklist_unlink(&stream->link);
+    stream->tick_ns = http_now_ns() + TICK_NS;
+    h2o_linklist_insert(&exchange->server->streams, &stream->link);
+}
+
+static void on_timer(uv_timer_t *timer)
+{
+    (void)timer; /* streams_tick() follows in the same iteration of the loop */
+}
+
+bool streams_tick(struct http_server *server)
+{
+    if (h2o_linklist_is_empty(&server->streams)) return false;
+    uint64_t now_ns = http_now_ns();
+    while (!h2o_linklist_is_empty(&server->streams)) {
+        struct stream *stream = TL_CONTAINER_OF(server->streams.next, struct stream, link);
+        if (stream->tick_ns > now_ns) {
+            if (uv_is_active((const uv_handle_t *)&server->stream_timer)) break;
+            uint64_t left_ms = (stream->tick_ns - now_ns) / 1000000u + TIMER_STEP_MS;
+            int err = uv_timer_start(&server->stream_timer, on_timer, left_ms, 0);
+            TL_ASSERT(err == 0);
+            break;
+        }
+        if (!http_turn_has_budget(server)) {
+            http_server_stay_awake(server);
+            return true;
+        }
+        struct exchange *exchange = stream->exchange;
+        exchange_use_turn(exchange, TICK_COST_BYTES);
+        schedule_tick(exchange);
+        if (!stream_is_busy(exchange)) stream->on_tick(exchange);
+    }
+    return false;
+}
+
+void stream_begin(struct exchange *exchange, struct stream *stream, const char *content_type)
+{
+    stream->exchange = exchange;
+    exchange->stream = stream;
+    respond_header(exchange, "Content-Type", bytes_of(content_type));
+    respond_header(exchange, "X-Accel-Buffering", bytes_of("no")); /* for a proxy such as nginx */
+    respond_sandbox(exchange);
+    respond_begin(exchange, 200, SIZE_MAX);
+}
+
+bool stream_is_busy(const struct exchange *exchange)
+{
+    return exchange->stream->piece != NULL || exchange->waiting == EXCHANGE_PAUSED;
+}
+
+static void stop_handler(struct exchange *exchange)
+{
+    struct stream *stream = exchange->stream;
+    if (stream->is_stopped) return;
+    stream->is_stopped = true;
+    if (h2o_linklist_is_linked(&stream->link)) h2o_linklist_unlink(&stream->link);
+    stream->on_stop(exchange);
+}
+
+void stream_send(struct exchange *exchange, struct bytes piece, bool is_last)
+{
+    struct stream *stream = exchange->stream;
+    TL_ASSERT(!stream_is_busy(exchange));
+    stream->piece = buf_copy(piece);
+    if (is_last) {
+        stop_handler(exchange);
+    } else {
+        schedule_tick(exchange);
+    }
+    exchange_use_turn(exchange, SEND_COST_BYTES + piece.count);
+    exchange->protocol->count(exchange);
+    exchange->protocol->send(exchange, buf_bytes(stream->piece), is_last);
+}
+
+static void continue_stream(struct exchange *exchange)
+{
+    if (exchange->stream->is_stopped) {
+        stream_send(exchange, bytes_make(NULL, 0), true);
+    } else {
+        exchange->stream->on_sent(exchange);
+    }
+}
+
+void stream_on_sent(struct exchange *exchange)
+{
+    buf_release(TL_TAKE(&exchange->stream->piece));
+    exchange->protocol->count(exchange);
+    if (exchange->kept == NULL || http_turn_has_budget(exchange->server)) {
+        continue_stream(exchange);
+    } else {
+        exchange_pause(exchange, continue_stream);
+    }
+}
+
+void stream_on_client_gone(struct exchange *exchange)
+{
+    if (exchange->stream->is_stopped) return;
+    stop_handler(exchange);
+    if (!stream_is_busy(exchange)) continue_stream(exchange);
+}
+
+void stream_deinit(struct exchange *exchange)
+{
+    stop_handler(exchange);
+    buf_release(TL_TAKE(&exchange->stream->piece));
+}

@@ -1,0 +1,104 @@
+/* delete_range.c - DELETE /v1/kv: deletes the keys of a range.
+ *
+ * One entry deletes a limited number of keys, so the request takes steps: one group after the
+ * other, and in each group from the key at which the last step has ended. Each step has a timeout
+ * and an idempotency record of its own. A repeated request therefore replays the steps that were
+ * executed, and continues after them.
+ */
+
+#include "kv.h"
+
+struct range_deletion {
+    struct event_filter bounds;
+    uint8_t end[KEY_BYTES_MAX];
+    uint8_t next[KEY_BYTES_MAX];
+    struct bytes start; /* of the next step */
+    struct hash128 idempotency_key;
+    uint64_t steps_count;
+    uint64_t deleted_count;
+    raft_group group;
+};
+
+static void start_step(struct exchange *exchange);
+
+static void respond_error(struct exchange *exchange, const struct failure *failure)
+{
+    uint64_t deleted_count = exchange->range_deletion->deleted_count;
+    struct failure partial = *failure;
+    partial.is_unknown |= deleted_count > 0;
+    respond_failure_with(exchange, &partial, "deleted", deleted_count);
+}
+
+static void on_step(struct exchange *exchange, enum tl_err err, const struct kv_result *result)
+{
+    struct range_deletion *deletion = exchange->range_deletion;
+    const struct failure *failure =
+        err != TL_OK ? failure_of_err(err) : failure_of_outcome(result->status);
+    if (failure != NULL) {
+        respond_error(exchange, failure);
+        return;
+    }
+    deletion->deleted_count += (uint64_t)result->number;
+    bool is_sharded = http_is_sharded(exchange->server);
+    if (result->status == KV_DELETED && result->results.count > 0) {
+        memcpy(deletion->next, result->results.data, result->results.count);
+        deletion->start = bytes_make(deletion->next, result->results.count);
+    } else if (is_sharded && deletion->group < TABLETS_COUNT) {
+        deletion->group++;
+        deletion->start = deletion->bounds.start;
+    } else {
+        if (is_sharded) exchange->revision = exchange->token_us = 0;
+        struct text text = text_make(exchange->pool, 48);
+        item_add_number(&text, "{\"deleted\":", deletion->deleted_count);
+        text_add_string(&text, "}");
+        respond_json(exchange, 200, &text);
+        return;
+    }
+    exchange->response_fields_count = 0; /* the response has the headers of the last step */
+    exchange->deadline_ns = 0;
+    start_step(exchange);
+}
+
+static void start_step(struct exchange *exchange)
+{
+    struct range_deletion *deletion = exchange->range_deletion;
+    exchange->options.idempotency_key = deletion->idempotency_key;
+    exchange->options.idempotency_key.low += deletion->steps_count++;
+    struct command command = {
+        .type = COMMAND_DELETE_RANGE, .key = deletion->start, .value = deletion->bounds.end};
+    exchange_write_in(exchange, deletion->group, &command, on_step);
+}
+
+static const struct failure *take_request(struct exchange *exchange, struct scan_range *out_range)
+{
+    struct query_param params[] = {
+        {.name = "prefix"}, {.name = "start"}, {.name = "end"}, {.name = "all"}};
+    bool is_all = false;
+    const struct failure *failure = exchange_parse_query(exchange, params, TL_COUNT_OF(params));
+    if (failure == NULL) failure = exchange_take_options(exchange, NULL);
+    if (failure == NULL) failure = kv_take_range(params, out_range);
+    if (failure == NULL) failure = kv_take_flag(exchange, &params[3], &is_all);
+    if (failure != NULL) return failure;
+    if (exchange->options.condition != CONDITION_NONE) {
+        return failure_of_refusal(REFUSAL_NO_CONDITION);
+    }
+    return is_all == scan_range_is_all(out_range) ? NULL : failure_of_refusal(REFUSAL_DELETE_ALL);
+}
+
+void delete_range_serve(struct exchange *exchange)
+{
+    struct scan_range range;
+    const struct failure *failure = take_request(exchange, &range);
+    if (failure != NULL) {
+        respond_failure(exchange, failure);
+        return;
+    }
+    if (!exchange_authorize_range(exchange, RIGHT_WRITE, &range)) return;
+    struct range_deletion *deletion = exchange_alloc(exchange, sizeof *deletion);
+    *deletion = (struct range_deletion){.idempotency_key = exchange->options.idempotency_key,
+                                        .group = NODE_DATA_GROUP};
+    event_filter_set_range(&deletion->bounds, range.prefix, range.start, range.end, deletion->end);
+    deletion->start = deletion->bounds.start;
+    exchange->range_deletion = deletion;
+    start_step(exchange);
+}

@@ -1,0 +1,330 @@
+/* watch.c - GET /v1/watch: the changes of a key or a range, as a stream of lines.
+ *
+ *   read the revisions -> check that the history reaches back to `since` -> stream
+ *
+ * The node passes on the next events only after the last ones were sent. So the position of a line
+ * is always true: all events up to it precede it in the stream.
+ */
+
+#include "kv.h"
+#include "watch_lines.h"
+
+#define SILENCE_NS_MAX 30000000000ull
+#define TEXT_BYTES 1000u /* the first capacity of a piece; it fits into a chunk of a pool */
+/* Events up to this size are encoded at once, and their text is small (HTTP_SMALL_BYTES). */
+#define SMALL_EVENTS_BYTES 2048u
+#define JSON_BYTES_PER_BYTE 6u
+
+struct watch {
+    struct stream stream;
+    struct node_watch node_watch;
+    struct watch_lines lines;
+    struct scan_range range; /* as the caller's rights are checked */
+    uint8_t bound[KEY_BYTES_MAX];
+    bool has_since;
+    uint32_t behind;               /* bit n: the position n is below its group's revision */
+    uint64_t sent_ns;              /* when the last piece was sent */
+    const struct failure *failure; /* the stream ends with it after the present events */
+};
+
+static const struct failure *failure_of(enum tl_err err)
+{
+    return err == TL_ERR_COMPACTED ? failure_of_refusal(REFUSAL_COMPACTED) : failure_of_err(err);
+}
+
+/* ---- sending ---- */
+
+/* Builds a piece in a pool of its own, because that of the exchange lives as long as the watch. */
+static void send_text(struct exchange *exchange, void (*add)(struct watch *, struct text *),
+                      bool is_last)
+{
+    h2o_mem_pool_t pool;
+    h2o_mem_init_pool(&pool);
+    struct text text = text_make(&pool, TEXT_BYTES);
+    add(exchange->watch, &text);
+    exchange->watch->sent_ns = http_now_ns();
+    stream_send(exchange, text_bytes(&text), is_last);
+    h2o_mem_clear_pool(&pool);
+}
+
+static void add_progress(struct watch *watch, struct text *text)
+{
+    watch_lines_add_progress(&watch->lines, text);
+}
+
+static void add_error(struct watch *watch, struct text *text)
+{
+    struct text json = text_make(text->pool, TEXT_BYTES);
+    failure_add(&json, watch->failure, bytes_make(NULL, 0));
+    watch_lines_add_error(&watch->lines, text, text_bytes(&json));
+}
+
+static void add_events(struct watch *watch, struct text *text)
+{
+    while (watch_lines_step(&watch->lines, text)) {
+        if (text->count >= HTTP_PIECE_BYTES) return;
+    }
+    exchange_keep(watch->stream.exchange, NULL);
+}
+
+/* Continues after a piece was sent, or when there is something new to send. */
+static void proceed(struct exchange *exchange)
+{
+    struct watch *watch = exchange->watch;
+    struct http_server *server = exchange->server;
+    if (stream_is_busy(exchange)) return;
+    if (exchange->kept != NULL) {
+        send_text(exchange, add_events, false);
+    } else if (watch->failure != NULL) {
+        send_text(exchange, add_error, true);
+    } else if (node_watch_resume(server->node, &watch->node_watch)) {
+        pump_wake(server->pump);
+    }
+}
+
+static void fail(struct exchange *exchange, const struct failure *failure)
+{
+    node_watch_close(exchange->server->node, &exchange->watch->node_watch);
+    exchange->watch->failure = failure;
+    proceed(exchange);
+}
+
+/* Ends the watch and returns false if the caller's token has been removed or has lost its right. */
+static bool is_still_allowed(struct exchange *exchange)
+{
+    enum refusal refusal = exchange_check_again(exchange, &exchange->watch->range);
+    if (refusal != REFUSAL_NONE) fail(exchange, failure_of_refusal(refusal));
+    return refusal == REFUSAL_NONE;
+}
+
+/* Takes the node's positions, except the one at `skipped`. Returns whether any has moved. */
+static bool take_positions(struct exchange *exchange, uint32_t skipped)
+{
+    struct watch *watch = exchange->watch;
+    bool has_moved = false;
+    for (uint32_t i = 0; i < watch->lines.positions_count; i++) {
+        if (i == skipped) continue;
+        uint64_t position = node_watch_position(exchange->server->node, &watch->node_watch, i);
+        has_moved |= position != watch->lines.positions[i];
+        watch->lines.positions[i] = position;
+    }
+    return has_moved;
+}
+
+/* Events may come while a line without events is on its way. They are then kept, like large ones.
+ */
+static void on_events(struct node_watch *node_watch, uint32_t place, struct bytes events)
+{
+    struct exchange *exchange = TL_CAST(exchange, node_watch->context, EXCHANGE_MAGIC);
+    struct watch *watch = exchange->watch;
+    if (!is_still_allowed(exchange)) return;
+    (void)take_positions(exchange, place);
+    if (events.count <= SMALL_EVENTS_BYTES && !stream_is_busy(exchange)) {
+        watch_lines_begin(&watch->lines, place, events);
+        send_text(exchange, add_events, false);
+        return;
+    }
+    size_t piece_bytes =
+        TL_MIN(JSON_BYTES_PER_BYTE * events.count, HTTP_PIECE_BYTES + WATCH_STEP_BYTES_MAX);
+    if (!exchange_reserve(exchange, events.count + piece_bytes)) {
+        fail(exchange, failure_of_err(TL_ERR_FULL));
+        return;
+    }
+    exchange_keep(exchange, buf_copy(events));
+    watch_lines_begin(&watch->lines, place, buf_bytes(exchange->kept));
+    proceed(exchange);
+}
+
+static void on_end(struct node_watch *node_watch, enum tl_err err)
+{
+    fail(TL_CAST(exchange, node_watch->context, EXCHANGE_MAGIC), failure_of(err));
+}
+
+static void on_tick(struct exchange *exchange)
+{
+    if (!is_still_allowed(exchange)) return;
+    bool has_moved = take_positions(exchange, UINT32_MAX);
+    if (has_moved || http_now_ns() >= exchange->watch->sent_ns + SILENCE_NS_MAX) {
+        send_text(exchange, add_progress, false);
+    }
+}
+
+static void on_stop(struct exchange *exchange)
+{
+    node_watch_close(exchange->server->node, &exchange->watch->node_watch);
+}
+
+/* ---- starting ---- */
+
+static void open_stream(struct exchange *exchange)
+{
+    struct watch *watch = exchange->watch;
+    enum tl_err err =
+        node_watch_open(exchange->server->node, &watch->node_watch, watch->lines.positions);
+    if (err != TL_OK) {
+        respond_failure(exchange, failure_of(err));
+        return;
+    }
+    watch->stream = (struct stream){.on_sent = proceed, .on_tick = on_tick, .on_stop = on_stop};
+    stream_begin(exchange, &watch->stream,
+                 watch->lines.is_event_stream ? "text/event-stream" : "application/x-ndjson");
+    send_text(exchange, add_progress, false);
+}
+
+static void on_probed(struct exchange *exchange, enum tl_err err, uint32_t at,
+                      const struct fetch_result *result)
+{
+    (void)at;
+    (void)result;
+    if (err != TL_OK) {
+        respond_failure(exchange, failure_of(err));
+    } else if (exchange->waiting == EXCHANGE_IDLE) {
+        open_stream(exchange);
+    }
+}
+
+static void probe_histories(struct exchange *exchange)
+{
+    const struct watch *watch = exchange->watch;
+    struct fetch fetches[TABLETS_COUNT];
+    uint32_t count = 0;
+    for (uint32_t i = 0; i < watch->lines.positions_count; i++) {
+        if ((watch->behind >> i & 1) == 0) continue;
+        fetches[count] = fetch_of_events(watch->node_watch.first_group + i,
+                                         &watch->node_watch.filter, watch->lines.positions[i]);
+        fetches[count++].is_probe = true;
+    }
+    if (count > 0) {
+        exchange_fetch(exchange, fetches, count, on_probed);
+    } else {
+        open_stream(exchange);
+    }
+}
+
+static void on_revision(struct exchange *exchange, enum tl_err err, uint32_t at,
+                        const struct fetch_result *result)
+{
+    struct watch *watch = exchange->watch;
+    if (err != TL_OK) {
+        respond_failure(exchange, failure_of(err));
+        return;
+    }
+    uint64_t *position = &watch->lines.positions[at];
+    if (!watch->has_since) *position = result->revision;
+    if (*position > result->revision) {
+        exchange_cancel_fetches(exchange);
+        respond_refusal(exchange, REFUSAL_POSITION_AHEAD);
+        return;
+    }
+    if (*position < result->revision) watch->behind |= 1u << at;
+    if (exchange->waiting == EXCHANGE_IDLE) probe_histories(exchange);
+}
+
+/* The count of all keys is a linearizable read that reads no row. */
+static void read_revisions(struct exchange *exchange)
+{
+    const struct node_watch *node_watch = &exchange->watch->node_watch;
+    struct fetch fetches[TABLETS_COUNT];
+    for (uint32_t i = 0; i < node_watch->groups_count; i++) {
+        fetches[i] = (struct fetch){.kind = FETCH_COUNT, .group = node_watch->first_group + i};
+    }
+    exchange_fetch(exchange, fetches, node_watch->groups_count, on_revision);
+}
+
+/* ---- parsing requests ---- */
+
+enum {
+    PARAM_PREFIX,
+    PARAM_START,
+    PARAM_END,
+    PARAM_KEY,
+    PARAM_PREVIOUS,
+    PARAM_KEYS_ONLY,
+    PARAM_SINCE,
+    PARAMS_COUNT
+};
+
+static const struct failure *take_keys(struct exchange *exchange, const struct query_param *params)
+{
+    struct watch *watch = exchange->watch;
+    struct node_watch *node_watch = &watch->node_watch;
+    const struct failure *failure = kv_take_range(params, &watch->range);
+    if (failure != NULL) return failure;
+    const struct scan_range *range = &watch->range;
+    struct bytes key = params[PARAM_KEY].value;
+    if (!params[PARAM_KEY].is_present) {
+        event_filter_set_range(&node_watch->filter, range->prefix, range->start, range->end,
+                               watch->bound);
+        node_watch->first_group = NODE_DATA_GROUP;
+        node_watch->groups_count = http_is_sharded(exchange->server) ? TABLETS_COUNT : 1;
+        return NULL;
+    }
+    if (!scan_range_is_all(range)) {
+        return exchange_wrong_param(exchange, "key", "given without prefix, start and end");
+    }
+    if (key.count == 0) return failure_of_refusal(REFUSAL_KEY_EMPTY);
+    if (key.count > KEY_BYTES_MAX) return failure_of_refusal(REFUSAL_KEY_LONG);
+    watch->range.prefix = key; /* rights belong to prefixes, so this needs the key's right */
+    event_filter_set_key(&node_watch->filter, key, watch->bound);
+    node_watch->first_group = node_group_of_key(exchange->server->node, key);
+    node_watch->groups_count = 1;
+    exchange->group = node_watch->first_group;
+    return NULL;
+}
+
+static const struct failure *take_since(struct exchange *exchange, struct query_param since)
+{
+    struct watch *watch = exchange->watch;
+    for (size_t i = 0; i < exchange->request.fields_count; i++) {
+        const struct http_field *field = &exchange->request.fields[i];
+        if (!text_is(field->name, "last-event-id")) continue;
+        since = (struct query_param){.is_present = true, .value = text_trim(field->value)};
+    }
+    watch->has_since = since.is_present;
+    watch->lines.positions_count = watch->node_watch.groups_count;
+    bool is_right =
+        !since.is_present ||
+        watch_position_parse(since.value, watch->lines.positions_count, watch->lines.positions);
+    return is_right ? NULL : failure_of_refusal(REFUSAL_POSITION);
+}
+
+static const struct failure *take_request(struct exchange *exchange)
+{
+    struct watch *watch = exchange->watch;
+    struct event_filter *filter = &watch->node_watch.filter;
+    struct query_param params[PARAMS_COUNT] = {
+        {.name = "prefix"},   {.name = "start"},     {.name = "end"},   {.name = "key"},
+        {.name = "previous"}, {.name = "keys_only"}, {.name = "since"},
+    };
+    const struct failure *failure = exchange_parse_query(exchange, params, PARAMS_COUNT);
+    if (failure == NULL)
+        failure = kv_take_flag(exchange, &params[PARAM_PREVIOUS], &filter->has_previous);
+    if (failure == NULL)
+        failure = kv_take_flag(exchange, &params[PARAM_KEYS_ONLY], &filter->has_no_values);
+    if (failure == NULL) failure = take_keys(exchange, params);
+    if (failure == NULL) failure = take_since(exchange, params[PARAM_SINCE]);
+    watch->lines.has_no_values = filter->has_no_values;
+    watch->lines.is_event_stream = exchange_accepts(exchange, "text/event-stream");
+    return failure;
+}
+
+void watch_serve(struct exchange *exchange)
+{
+    if (exchange->method != METHOD_GET) {
+        respond_method(exchange, "GET");
+        return;
+    }
+    if (!http_has_cluster(exchange->server)) { /* the form of a position is not known yet */
+        respond_failure(exchange, failure_of_err(TL_ERR_STARTING));
+        return;
+    }
+    exchange->watch = exchange_alloc(exchange, sizeof *exchange->watch);
+    *exchange->watch = (struct watch){
+        .node_watch = {.on_events = on_events, .on_end = on_end, .context = exchange}};
+    const struct failure *failure = take_request(exchange);
+    if (failure != NULL) {
+        respond_failure(exchange, failure);
+    } else if (exchange_authorize_range(exchange, RIGHT_READ, &exchange->watch->range)) {
+        read_revisions(exchange);
+    }
+}

@@ -1,0 +1,151 @@
+/* watch_lines.c - see watch_lines.h. */
+
+#include "watch_lines.h"
+
+#define VALUE_PIECE_BYTES 8192u /* JSON may need six bytes for each */
+
+bool watch_position_parse(struct bytes text, uint32_t count, uint64_t *out_positions)
+{
+    for (uint32_t i = 0; i + 1 < count; i++) {
+        const uint8_t *dot = text.count > 0 ? memchr(text.data, '.', text.count) : NULL;
+        if (dot == NULL) return false;
+        struct bytes number = bytes_make(text.data, (size_t)(dot - text.data));
+        if (!parse_u64(number, &out_positions[i])) return false;
+        text = bytes_skip(text, number.count + 1);
+    }
+    return parse_u64(text, &out_positions[count - 1]);
+}
+
+/* ---- lines ---- */
+
+static void add_position(const struct watch_lines *lines, struct text *text)
+{
+    for (uint32_t i = 0; i < lines->positions_count; i++) {
+        item_add_number(text, i > 0 ? "." : "", lines->positions[i]);
+    }
+}
+
+static void begin_line(const struct watch_lines *lines, struct text *text)
+{
+    if (lines->is_event_stream) {
+        text_add_string(text, "id: ");
+        add_position(lines, text);
+        text_add_string(text, "\ndata: ");
+    }
+    text_add_string(text, "{\"position\":\"");
+    add_position(lines, text);
+    text_add_string(text, "\",\"events\":[");
+}
+
+static void end_line(const struct watch_lines *lines, struct text *text)
+{
+    text_add_string(text, lines->is_event_stream ? "]}\n\n" : "]}\n");
+}
+
+void watch_lines_add_progress(const struct watch_lines *lines, struct text *text)
+{
+    begin_line(lines, text);
+    end_line(lines, text);
+}
+
+void watch_lines_add_error(const struct watch_lines *lines, struct text *text, struct bytes json)
+{
+    if (lines->is_event_stream) text_add_string(text, "data: ");
+    text_add(text, json);
+    text_add_string(text, lines->is_event_stream ? "\n\n" : "\n");
+}
+
+/* ---- events ---- */
+
+static void begin_row(struct watch_lines *lines, struct text *text, struct bytes row)
+{
+    enum tl_err err = row_decode(row, false, &lines->header);
+    TL_ASSERT(err == TL_OK);
+    lines->value = (struct item_value){.is_text = true};
+    if (lines->has_no_values) return;
+    struct bytes value = bytes_skip(row, ROW_HEADER_BYTES + lines->header.content_type_bytes);
+    item_value_begin(text, value, &lines->value);
+}
+
+/* Returns whether the value is complete. */
+static bool add_value_piece(struct watch_lines *lines, struct text *text)
+{
+    if (lines->has_no_values) return true;
+    item_value_add_piece(text, &lines->value, VALUE_PIECE_BYTES);
+    if (lines->value.left.count > 0) return false;
+    item_value_end(text, &lines->value);
+    return true;
+}
+
+static void begin_previous(struct watch_lines *lines, struct text *text)
+{
+    struct row_header header;
+    if (lines->event.previous.count == 0) {
+        text_add_string(text, "}");
+        lines->stage = WATCH_STAGE_NEXT;
+        return;
+    }
+    enum tl_err err = row_decode(lines->event.previous, false, &header);
+    TL_ASSERT(err == TL_OK);
+    item_add_number(text, ",\"previous\":{\"revision\":", header.revision);
+    item_add_number(text, ",\"version\":", header.version);
+    begin_row(lines, text, lines->event.previous);
+    lines->stage = WATCH_STAGE_PREVIOUS;
+}
+
+static void begin_event(struct watch_lines *lines, struct text *text)
+{
+    const struct event *event = &lines->event;
+    if (lines->is_in_line && event->revision == lines->positions[lines->place]) {
+        text_add_string(text, ",");
+    } else {
+        if (lines->is_in_line) end_line(lines, text);
+        lines->positions[lines->place] = event->revision;
+        begin_line(lines, text);
+    }
+    lines->is_in_line = true;
+    text_add_string(text, event->row.count > 0 ? "{\"op\":\"put\"," : "{\"op\":\"delete\",");
+    item_add_key(text, event->key);
+    if (event->row.count > 0) {
+        begin_row(lines, text, event->row);
+        lines->stage = WATCH_STAGE_ROW;
+        return;
+    }
+    item_add_number(text, ",\"revision\":", event->revision);
+    if (event->is_expired) text_add_string(text, ",\"expired\":true");
+    begin_previous(lines, text);
+}
+
+void watch_lines_begin(struct watch_lines *lines, uint32_t place, struct bytes events)
+{
+    TL_ASSERT(!lines->is_in_line && events.count > 0);
+    lines->place = place;
+    lines->events = reader_make(events);
+    lines->stage = WATCH_STAGE_NEXT;
+}
+
+bool watch_lines_step(struct watch_lines *lines, struct text *text)
+{
+    switch (lines->stage) {
+    case WATCH_STAGE_NEXT:
+        if (event_next(&lines->events, &lines->event)) {
+            begin_event(lines, text);
+            break;
+        }
+        end_line(lines, text);
+        lines->is_in_line = false;
+        return false;
+    case WATCH_STAGE_ROW:
+        if (!add_value_piece(lines, text)) break;
+        item_add_number(text, ",\"revision\":", lines->event.revision);
+        item_add_number(text, ",\"version\":", lines->header.version);
+        begin_previous(lines, text);
+        break;
+    case WATCH_STAGE_PREVIOUS:
+        if (!add_value_piece(lines, text)) break;
+        text_add_string(text, "}}");
+        lines->stage = WATCH_STAGE_NEXT;
+        break;
+    }
+    return true;
+}

@@ -1,0 +1,317 @@
+/* kv_lease.c - deadlines of keys, leases, and the ticks that expire both.
+ *
+ * The state machine reads no clock. Its time is the group's lease_time_us, the highest stamp so
+ * far, and only a tick deletes what is due.
+ *
+ * Invariants, which table_sums.c checks:
+ *   L1  each row with a deadline and each lease has exactly one deadline item
+ *   L2  each row with a lease has exactly one item that attaches it to the lease
+ * and, only in memory:
+ *   L3  no deadline item has a time below first_deadline_us
+ */
+
+#include "kv_internal.h"
+
+#include <stdlib.h>
+
+#define LEASE_ID_FIRST (UINT64_C(1) << 52)
+#define LEASE_ID_MASK ((UINT64_C(1) << 51) - 1)
+/* A tick passes at most this many deleted items in its search for the next deadline. */
+#define SKIPPED_MAX 1024u
+
+static const struct bytes no_key;
+
+/* ---- index items ---- */
+
+static void index_add(struct kv_apply *apply, struct bytes env_key)
+{
+    put_u64(kv_table_put(apply->table, apply->index, env_key, INDEX_ITEM_BYTES, 0),
+            env_key_checksum(env_key));
+    struct deadline deadline;
+    if (!deadline_key_parse(env_key, &deadline)) return;
+    apply->group.deadlines_count++;
+    apply->first_deadline_us = TL_MIN(apply->first_deadline_us, deadline.time_us); /* L3 */
+}
+
+/* Replaces one index item by another. An empty key stands for no item. */
+static void index_replace(struct kv_apply *apply, struct bytes old_key, struct bytes new_key)
+{
+    if (bytes_equal(old_key, new_key)) return;
+    apply->cost_bytes += KV_ROW_COST_BYTES;
+    if (old_key.count > 0) {
+        kv_table_delete(apply->table, apply->index, old_key);
+        if (old_key.data[0] == ENV_KEY_DEADLINE) apply->group.deadlines_count--;
+    }
+    if (new_key.count > 0) index_add(apply, new_key);
+}
+
+void kv_expiry_change(struct kv_apply *apply, struct bytes key, struct expiry old,
+                      struct expiry new)
+{
+    uint8_t old_space[ENV_KEY_BYTES_MAX];
+    uint8_t new_space[ENV_KEY_BYTES_MAX];
+    index_replace(apply, expiry_key_make(old, key, old_space),
+                  expiry_key_make(new, key, new_space));
+}
+
+/* ---- the items of leases ---- */
+
+enum tl_err kv_lease_read(struct kv_apply *apply, uint64_t id, struct kv_lease *out_old)
+{
+    uint8_t space[ENV_KEY_BYTES_MAX];
+    struct bytes env_key = lease_key_make(id, no_key, space);
+    *out_old = (struct kv_lease){.lease.id = id};
+    apply->cost_bytes += KV_ROW_COST_BYTES;
+    enum tl_err err = kv_table_get(apply->table, env_key, &out_old->value);
+    if (err != TL_OK) return err == TL_ERR_NOT_FOUND ? TL_OK : err;
+    if (lease_decode(env_key, out_old->value, &out_old->lease) != TL_OK) {
+        return kv_apply_corrupt(apply, "a lease failed its check");
+    }
+    out_old->is_there = true;
+    return TL_OK;
+}
+
+static struct bytes deadline_key_of(const struct lease *lease, uint8_t space[ENV_KEY_BYTES_MAX])
+{
+    if (lease == NULL) return no_key;
+    return deadline_key_make(&(struct deadline){.time_us = lease->deadline_us, .lease = lease->id},
+                             space);
+}
+
+void kv_lease_write(struct kv_apply *apply, const struct kv_lease *old, const struct lease *lease)
+{
+    struct group_state *group = &apply->group;
+    uint8_t key_space[ENV_KEY_BYTES_MAX];
+    struct bytes env_key = lease_key_make(old->lease.id, no_key, key_space);
+    if (old->is_there) {
+        digest_remove(&group->records_digest, record_element(env_key, old->value));
+        group->leases_count--;
+    }
+    if (lease != NULL) {
+        uint8_t space[LEASE_BYTES_MAX];
+        struct bytes value = lease_encode(lease, space);
+        memcpy(kv_table_put(apply->table, apply->index, env_key, value.count, old->value.count),
+               value.data, value.count);
+        digest_add(&group->records_digest, record_element(env_key, value));
+        group->leases_count++;
+    } else {
+        kv_table_delete(apply->table, apply->index, env_key);
+    }
+    uint8_t old_space[ENV_KEY_BYTES_MAX];
+    uint8_t new_space[ENV_KEY_BYTES_MAX];
+    index_replace(apply, deadline_key_of(old->is_there ? &old->lease : NULL, old_space),
+                  deadline_key_of(lease, new_space));
+}
+
+/* Reads the command's lease. Sets *out_status only if the command may not use the lease. */
+static enum tl_err use_lease(struct kv_apply *apply, const struct command *command,
+                             struct kv_lease *out_old, enum kv_status *out_status)
+{
+    enum tl_err err = kv_lease_read(apply, command->lease, out_old);
+    if (err != TL_OK) return err;
+    if (!out_old->is_there || out_old->lease.deadline_us == 0) {
+        *out_status = KV_NO_LEASE;
+    } else if (!command->is_admin && !lease_is_owned_by(&out_old->lease, command->caller)) {
+        *out_status = KV_NOT_OWNER;
+    }
+    return TL_OK;
+}
+
+enum tl_err kv_expiry_choose(struct kv_apply *apply, const struct command *command,
+                             const struct kv_row *old, struct expiry *out_expiry,
+                             enum kv_status *out_status)
+{
+    *out_expiry = (struct expiry){.lease = command->lease};
+    if (command->lease != 0) {
+        struct kv_lease lease;
+        return use_lease(apply, command, &lease, out_status);
+    }
+    if (command->ttl_s != 0) {
+        out_expiry->deadline_us = deadline_of_ttl(apply->group.lease_time_us, command->ttl_s);
+    } else if (command->type != COMMAND_PUT) {
+        *out_expiry = old->header.expiry;
+    }
+    return TL_OK;
+}
+
+/* ---- the end of a lease ---- */
+
+/* Adds the keys of the lease to the deletion. *out_is_whole: all of them have fitted. */
+static enum tl_err add_lease_keys(struct kv_apply *apply, struct kv_deletion *deletion, uint64_t id,
+                                  bool is_expired, bool *out_is_whole)
+{
+    uint8_t space[ENV_KEY_BYTES_MAX];
+    struct bytes prefix = lease_key_make(id, no_key, space);
+    const struct kv_range range = {.prefix = prefix, .is_expired = is_expired};
+    struct bytes next;
+    enum tl_err err = kv_deletion_add_range(apply, deletion, &range, &next);
+    *out_is_whole = next.count == 0;
+    return err;
+}
+
+/* Deletes the lease if all of its keys are being deleted, and otherwise leaves it to ticks. */
+static void end_lease(struct kv_apply *apply, const struct kv_lease *old, bool is_whole,
+                      bool is_revoked)
+{
+    struct lease ended = old->lease;
+    ended.deadline_us = 0;
+    ended.is_revoked = is_revoked;
+    kv_lease_write(apply, old, is_whole ? NULL : &ended);
+}
+
+/* ---- the commands of leases ---- */
+
+/* The id depends on the entry's hash, so it differs from those of an earlier cluster, and a client
+ * does not use a lease of another one by mistake. */
+static enum tl_err grant(struct kv_apply *apply, const struct command *command,
+                         struct kv_result *result)
+{
+    struct kv_lease old;
+    uint64_t id = LEASE_ID_FIRST + (apply->group.chain_hash.low & LEASE_ID_MASK);
+    for (;; id++) {
+        enum tl_err err = kv_lease_read(apply, id, &old);
+        if (err != TL_OK) return err;
+        if (!old.is_there) break;
+    }
+    const struct lease lease = {
+        .id = id,
+        .ttl_s = command->ttl_s,
+        .deadline_us = deadline_of_ttl(apply->group.lease_time_us, command->ttl_s),
+        .owner = command->caller,
+    };
+    kv_lease_write(apply, &old, &lease);
+    result->status = KV_CREATED;
+    result->number = (int64_t)id;
+    return TL_OK;
+}
+
+static void renew(struct kv_apply *apply, const struct kv_lease *old, struct kv_result *result)
+{
+    struct lease lease = old->lease;
+    lease.deadline_us = deadline_of_ttl(apply->group.lease_time_us, lease.ttl_s);
+    kv_lease_write(apply, old, &lease);
+    result->number = (int64_t)lease.ttl_s;
+}
+
+static enum tl_err revoke(struct kv_apply *apply, const struct kv_lease *old,
+                          struct kv_result *result)
+{
+    struct kv_deletion *deletion = kv_deletion_create();
+    bool is_whole;
+    enum tl_err err = add_lease_keys(apply, deletion, old->lease.id, false, &is_whole);
+    if (err == TL_OK) err = kv_deletion_execute(apply, deletion);
+    if (err == TL_OK) end_lease(apply, old, is_whole, true);
+    result->status = KV_DELETED;
+    result->number = deletion->count;
+    result->revision = apply->group.revision;
+    free(deletion);
+    return err;
+}
+
+enum tl_err kv_lease_do(struct kv_apply *apply, const struct command *command,
+                        struct kv_result *result)
+{
+    if (command->type == COMMAND_GRANT) return grant(apply, command, result);
+    struct kv_lease old;
+    result->status = KV_REPLACED;
+    enum tl_err err = use_lease(apply, command, &old, &result->status);
+    if (err != TL_OK || result->status != KV_REPLACED) return err;
+    if (command->type == COMMAND_REVOKE) return revoke(apply, &old, result);
+    renew(apply, &old, result);
+    return TL_OK;
+}
+
+/* ---- ticks ---- */
+
+struct tick {
+    struct kv_apply *apply;
+    uint64_t next_us; /* no deadline after those in `due` is earlier */
+    uint32_t skipped_count;
+    bool is_damaged;
+    uint32_t due_count;
+    struct deadline due[KV_DELETION_KEYS_MAX];
+};
+
+/* Replicas have different numbers of deleted items in memory. So that number may end the search for
+ * the next deadline, but never that for the deadlines that are due. */
+static bool on_deadline(void *context, struct bytes env_key, struct bytes value)
+{
+    struct tick *tick = context;
+    struct deadline deadline;
+    if (env_key.data[0] != ENV_KEY_DEADLINE) return false;
+    bool is_deleted = value.data == NULL;
+    tick->is_damaged = !deadline_key_parse(env_key, &deadline) ||
+                       (!is_deleted && !env_key_is_right(env_key, value));
+    if (tick->is_damaged) return false;
+    bool is_due = deadline.time_us <= tick->apply->group.lease_time_us;
+    if (is_deleted && (is_due || ++tick->skipped_count < SKIPPED_MAX)) return true;
+    if (!is_due || tick->due_count == KV_DELETION_KEYS_MAX) {
+        tick->next_us = deadline.time_us;
+        return false;
+    }
+    tick->due[tick->due_count++] = deadline;
+    return true;
+}
+
+static enum tl_err find_due(struct kv_apply *apply, struct tick *tick)
+{
+    uint8_t start[1 + sizeof(uint64_t)] = {ENV_KEY_DEADLINE};
+    put_u64_be(start + 1, apply->first_deadline_us); /* L3 */
+    tick->apply = apply;
+    tick->next_us = UINT64_MAX;
+    enum tl_err err =
+        kv_table_walk(apply->table, bytes_make(start, sizeof start), on_deadline, tick);
+    return err == TL_OK && tick->is_damaged ? kv_apply_corrupt(apply, "a deadline failed its check")
+                                            : err;
+}
+
+/* The keys of a lease are deleted in one revision if they fit into one. */
+static enum tl_err expire_lease(struct kv_apply *apply, struct kv_deletion *deletion, uint64_t id,
+                                bool *out_is_done)
+{
+    struct kv_lease old;
+    enum tl_err err = kv_lease_read(apply, id, &old);
+    if (err != TL_OK) return err;
+    if (!old.is_there) return kv_apply_corrupt(apply, "the lease of a deadline is missing");
+    uint32_t count_before = deletion->count;
+    err = add_lease_keys(apply, deletion, id, !old.lease.is_revoked, out_is_done);
+    if (err != TL_OK) return err;
+    if (!*out_is_done && count_before > 0) {
+        deletion->count = count_before;
+    } else {
+        end_lease(apply, &old, *out_is_done, old.lease.is_revoked);
+    }
+    return TL_OK;
+}
+
+static enum tl_err expire_due(struct kv_apply *apply, const struct tick *tick,
+                              struct kv_deletion *deletion)
+{
+    apply->first_deadline_us = tick->next_us;
+    for (uint32_t i = 0; i < tick->due_count; i++) {
+        const struct deadline *deadline = &tick->due[i];
+        bool is_done;
+        enum tl_err err = deadline->lease != 0
+                              ? expire_lease(apply, deletion, deadline->lease, &is_done)
+                              : kv_deletion_add(apply, deletion, deadline->key, true, &is_done);
+        if (err != TL_OK) return err;
+        if (is_done) continue;
+        apply->first_deadline_us = TL_MIN(apply->first_deadline_us, deadline->time_us); /* L3 */
+        break;
+    }
+    return kv_deletion_execute(apply, deletion);
+}
+
+enum tl_err kv_lease_tick(struct kv_apply *apply, struct kv_result *result)
+{
+    struct tick *tick = calloc(1, sizeof *tick);
+    TL_ASSERT(tick != NULL);
+    struct kv_deletion *deletion = kv_deletion_create();
+    enum tl_err err = find_due(apply, tick);
+    if (err == TL_OK) err = expire_due(apply, tick, deletion);
+    result->status = KV_DELETED;
+    result->number = deletion->count;
+    free(deletion);
+    free(tick);
+    return err;
+}

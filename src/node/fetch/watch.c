@@ -1,0 +1,493 @@
+/* watch.c - watches: each revision that changes a range, once, in order and whole.
+ *
+ * A watch has no queue. It has one part for each of its groups, and a part has only a position: the
+ * last revision that it has dealt with.
+ *
+ *              an event in its range, or a gap in the history
+ *      IDLE ---------------------------------------------------> BEHIND --> on_events
+ *           <--- it has read all of this node's history -------   |  ^
+ *                                                                 v  | a report that is ahead
+ *      this node has no current replica, and no report is ahead: WAITING
+ *
+ * A part that is behind reads this node's history. If that lacks the next revision, or this node
+ * has no current replica, the part fetches the events from a peer. Only committed entries are
+ * applied, so all replicas have the same events for a revision.
+ *
+ * Invariants:
+ *   1. the range of an IDLE part has no event in (position, dispatched] of its group.
+ *   2. a position never goes back.
+ *   3. a watch is in the list `ready` if and only if it has ended, or can be served.
+ */
+
+#include "../requests/list.h"
+#include "fetch.h"
+
+#include <stdlib.h>
+
+#define CURRENT_AGE_MS 1000u /* a replica is current if it has been caught up within this time */
+#define LEADERLESS_NS 3000000000ull
+#define CHECK_NS 50000000ull
+#define FETCHES_MAX 256u
+/* The work of a turn, in units of one event that is looked at. It takes about a millisecond. */
+#define TURN_WORK 16384
+#define PART_WORK 16     /* for a change of a part's state */
+#define MESSAGE_WORK 128 /* for a call of the owner, which writes to a socket */
+#define BYTES_PER_WORK 16u
+
+enum part_state { PART_BEHIND, PART_IDLE, PART_WAITING };
+
+struct watch_part {
+    struct node_watch *watch;
+    raft_group group;
+    enum part_state state;
+    uint64_t position;
+    struct interval interval; /* IDLE: in the group's tree */
+    struct watch_part *next;  /* WAITING: in the group's list */
+    struct watch_part *previous;
+};
+
+struct watch_fetch {
+    struct node_fetch fetch;
+    struct node *node;
+    struct watch_part *part;
+};
+
+REQUEST_LIST_DEFINE(watch_list, node_watch);
+
+static struct group_watches *watches_of(struct node *node, const struct watch_part *part)
+{
+    return &node->watches.groups[part->group];
+}
+
+static uint32_t bit_of(const struct watch_part *part)
+{
+    return 1u << (part - part->watch->parts);
+}
+
+/* ---- the states of watches and parts ---- */
+
+/* Moves the watch to the list that its state requires (3). */
+static void relist(struct node *node, struct node_watch *watch)
+{
+    bool can_be_served = watch->is_wanted && watch->behind != 0 && watch->fetch == NULL;
+    bool is_ready = watch->outcome != TL_OK || can_be_served;
+    if (is_ready == watch->is_ready) return;
+    list_remove(watch->is_ready ? &node->watches.ready : &node->watches.others, watch);
+    list_push(is_ready ? &node->watches.ready : &node->watches.others, watch);
+    watch->is_ready = is_ready;
+}
+
+static void unlink_waiting(struct group_watches *watches, struct watch_part *part)
+{
+    *(part->previous != NULL ? &part->previous->next : &watches->waiting_first) = part->next;
+    *(part->next != NULL ? &part->next->previous : &watches->waiting_last) = part->previous;
+    watches->waiting_count--;
+}
+
+static void make_behind(struct node *node, struct watch_part *part)
+{
+    struct group_watches *watches = watches_of(node, part);
+    if (part->state == PART_IDLE) {
+        interval_remove(&watches->idle, &part->interval);
+        part->position = TL_MAX(part->position, watches->dispatched); /* (1) */
+    } else if (part->state == PART_WAITING) {
+        unlink_waiting(watches, part);
+    }
+    part->state = PART_BEHIND;
+    part->watch->behind |= bit_of(part);
+    relist(node, part->watch);
+    node->watches.work_left -= PART_WORK;
+}
+
+static void make_idle(struct node *node, struct watch_part *part)
+{
+    struct group_watches *watches = watches_of(node, part);
+    TL_ASSERT(part->state == PART_BEHIND);
+    TL_ASSERT(part->position >= watches->dispatched); /* (1) */
+    part->state = PART_IDLE;
+    part->watch->behind &= ~bit_of(part);
+    interval_insert(&watches->idle, &part->interval);
+}
+
+static void make_waiting(struct node *node, struct watch_part *part)
+{
+    struct group_watches *watches = watches_of(node, part);
+    TL_ASSERT(part->state == PART_BEHIND);
+    part->state = PART_WAITING;
+    part->watch->behind &= ~bit_of(part);
+    part->next = NULL;
+    part->previous = watches->waiting_last;
+    *(part->previous != NULL ? &part->previous->next : &watches->waiting_first) = part;
+    watches->waiting_last = part;
+    watches->waiting_count++;
+}
+
+static void end_fetch(struct node *node, struct node_watch *watch)
+{
+    free(TL_TAKE(&watch->fetch));
+    node->watches.fetches_count--;
+}
+
+static void forget(struct node *node, struct node_watch *watch)
+{
+    if (watch->fetch != NULL) {
+        node_fetch_cancel(node, &watch->fetch->fetch);
+        end_fetch(node, watch);
+    }
+    for (uint32_t i = 0; i < watch->groups_count; i++) {
+        make_behind(node, &watch->parts[i]);
+        watches_of(node, &watch->parts[i])->parts_count--;
+    }
+    list_remove(watch->is_ready ? &node->watches.ready : &node->watches.others, watch);
+    free(TL_TAKE(&watch->parts));
+    node->metrics.watches_count--;
+}
+
+static void end_later(struct node *node, struct node_watch *watch, enum tl_err err)
+{
+    if (watch->outcome == TL_OK) watch->outcome = err;
+    relist(node, watch);
+}
+
+/* Ends the watches that have a part in one of the groups. Bit n is group n. */
+static void end_watches_of(struct node *node, uint64_t groups, enum tl_err err)
+{
+    const struct watch_list *lists[] = {&node->watches.ready, &node->watches.others};
+    for (size_t i = 0; i < TL_COUNT_OF(lists); i++) {
+        for (struct node_watch *watch = lists[i]->first, *next; watch != NULL; watch = next) {
+            next = watch->next;
+            uint64_t own = ((UINT64_C(1) << watch->groups_count) - 1) << watch->first_group;
+            if ((own & groups) != 0) end_later(node, watch, err);
+        }
+    }
+}
+
+/* ---- the source of a group's events ---- */
+
+struct history *node_history_of(const struct node *node, raft_group id)
+{
+    const struct node_group *group = node_find_group(node, id);
+    return group != NULL && !group->repair.is_damaged ? group->state.history : NULL;
+}
+
+static uint64_t applied_revision(const struct node *node, raft_group id)
+{
+    return node_find_group(node, id)->state.group.revision;
+}
+
+/* Decides whether the watches of a group follow this node's replica, or the leader's reports.
+ * Returns false if neither has been current for LEADERLESS_NS, because they would then be silent
+ * for ever. */
+static bool check_source(struct node *node, raft_group id)
+{
+    struct group_watches *watches = &node->watches.groups[id];
+    const struct node_group *group = node_find_route(node, id);
+    const struct received_report *report = &group->report;
+    bool has_history = node_history_of(node, id) != NULL && !group->replica.is_muted;
+    uint64_t age_ms = has_history ? node_group_age_ms(group) : UINT64_MAX;
+    bool is_local = age_ms < CURRENT_AGE_MS || (has_history && !node_is_sharded(node));
+    if (is_local && !watches->is_local) watches->recheck_count = watches->waiting_count;
+    watches->is_local = is_local;
+    if (age_ms < CURRENT_AGE_MS) {
+        uint64_t age_ns = TL_MIN(age_ms * 1000000, node->now_ns);
+        watches->current_ns = TL_MAX(watches->current_ns, node->now_ns - age_ns);
+    } else if (report->content.has_revision && report->content.can_lose >= 0) {
+        watches->current_ns = TL_MAX(watches->current_ns, report->received_ns);
+    }
+    return node->now_ns < watches->current_ns + LEADERLESS_NS;
+}
+
+static void check_sources(struct node *node)
+{
+    if (node->now_ns < node->watches.check_ns) return;
+    node->watches.check_ns = node->now_ns + CHECK_NS;
+    uint64_t leaderless = 0;
+    for (raft_group id = 1; id < NODE_GROUPS_MAX; id++) {
+        if (node->watches.groups[id].parts_count == 0 || check_source(node, id)) continue;
+        leaderless |= UINT64_C(1) << id;
+    }
+    enum tl_err err = node_admit_request(node);
+    if (err != TL_OK) end_watches_of(node, UINT64_MAX, err);
+    if (leaderless != 0) end_watches_of(node, leaderless, TL_ERR_NO_LEADER);
+}
+
+/* Returns the history that the idle parts of the group follow, or NULL. */
+static struct history *followed_history(const struct node *node, raft_group id)
+{
+    return node->watches.groups[id].is_local ? node_history_of(node, id) : NULL;
+}
+
+/* ---- waking parts ---- */
+
+/* The next three functions return false if they have stopped for lack of time. */
+static bool wake_all_idle(struct node *node, struct group_watches *watches)
+{
+    while (watches->idle != NULL) {
+        if (node->watches.work_left <= 0) return false;
+        make_behind(node, TL_CONTAINER_OF(watches->idle, struct watch_part, interval));
+    }
+    return true;
+}
+
+static bool wake_by_events(struct node *node, struct group_watches *watches,
+                           struct history *history, uint64_t last)
+{
+    struct history_cursor cursor = history_seek(history, watches->dispatched);
+    struct event event;
+    while (watches->idle != NULL && history_next(&cursor, &event) && event.revision <= last) {
+        watches->dispatched = event.revision - 1;
+        node->watches.work_left -= 2;
+        for (struct interval *found; (found = interval_find(watches->idle, event.key)) != NULL;) {
+            if (node->watches.work_left <= 0) return false;
+            make_behind(node, TL_CONTAINER_OF(found, struct watch_part, interval));
+        }
+    }
+    return true;
+}
+
+static bool wake_idle(struct node *node, raft_group id)
+{
+    struct group_watches *watches = &node->watches.groups[id];
+    struct history *history = followed_history(node, id);
+    if (history == NULL) return wake_all_idle(node, watches);
+    uint64_t last = applied_revision(node, id);
+    if (last <= watches->dispatched) return true;
+    bool has_gap = watches->dispatched + 1 < history_first(history);
+    if (has_gap ? !wake_all_idle(node, watches) : !wake_by_events(node, watches, history, last)) {
+        return false;
+    }
+    watches->dispatched = last;
+    return true;
+}
+
+static void wake_waiting(struct node *node, raft_group id)
+{
+    struct group_watches *watches = &node->watches.groups[id];
+    uint64_t reported = node_find_route(node, id)->report.content.revision;
+    if (reported > watches->reported) {
+        watches->reported = reported;
+        watches->recheck_count = watches->waiting_count;
+    }
+    watches->recheck_count = TL_MIN(watches->recheck_count, watches->waiting_count);
+    for (; watches->recheck_count > 0 && node->watches.work_left > 0; watches->recheck_count--) {
+        make_behind(node, watches->waiting_first);
+    }
+}
+
+/* ---- serving parts that are behind ---- */
+
+/* The owner may close the watch in on_events. */
+static void advance(struct node *node, struct watch_part *part, uint64_t position,
+                    struct bytes events)
+{
+    struct node_watch *watch = part->watch;
+    TL_ASSERT(position >= part->position); /* (2) */
+    part->position = position;
+    if (events.count > 0) watch->is_wanted = false;
+    relist(node, watch);
+    if (events.count == 0) return;
+    node->watches.work_left -= MESSAGE_WORK + (int64_t)(events.count / BYTES_PER_WORK);
+    node->metrics.watch_messages_count++;
+    watch->on_events(watch, part->group - watch->first_group, events);
+}
+
+static void on_fetched(struct node_fetch *fetch, enum tl_err err, const struct fetch_result *result)
+{
+    struct watch_fetch *asked = TL_CONTAINER_OF(fetch, struct watch_fetch, fetch);
+    struct node *node = asked->node;
+    struct watch_part *part = asked->part;
+    end_fetch(node, part->watch);
+    if (err != TL_OK) {
+        bool is_silent = err == TL_ERR_TIMEOUT || err == TL_ERR_NO_QUORUM;
+        end_later(node, part->watch, is_silent ? TL_ERR_NO_LEADER : err);
+    } else if (part->watch->outcome == TL_OK) {
+        advance(node, part, result->revision, result->rows);
+    }
+}
+
+/* Returns false if the fetch has to wait for a later turn. */
+static bool fetch_events(struct node *node, struct watch_part *part)
+{
+    struct node_watch *watch = part->watch;
+    if (node->watches.fetches_count == FETCHES_MAX) return false;
+    watch->fetch = malloc(sizeof *watch->fetch);
+    TL_ASSERT(watch->fetch != NULL);
+    node->watches.fetches_count++;
+    *watch->fetch = (struct watch_fetch){.node = node, .part = part};
+    watch->fetch->fetch = (struct node_fetch){
+        .fetch = fetch_of_events(part->group, &watch->filter, part->position),
+        .deadline_ns = node->now_ns + LEADERLESS_NS,
+        .is_patient = true,
+        .on_done = on_fetched,
+    };
+    if (node_fetch(node, &watch->fetch->fetch) == TL_OK) return true;
+    end_fetch(node, watch); /* check_sources() ends the watch unless the error passes */
+    return false;
+}
+
+struct buf *node_take_events(struct node *node)
+{
+    struct buf **events = &node->watches.events;
+    if (*events == NULL) *events = buf_create(HISTORY_READ_BYTES_MAX);
+    (*events)->count = 0;
+    return *events;
+}
+
+/* Returns false if the part has to wait for a later turn. */
+static bool serve_part(struct node *node, struct watch_part *part)
+{
+    struct group_watches *watches = watches_of(node, part);
+    struct history *history = followed_history(node, part->group);
+    node->watches.work_left -= PART_WORK;
+    if (history == NULL) {
+        if (watches->reported > part->position) return fetch_events(node, part);
+        make_waiting(node, part);
+        return true;
+    }
+    uint64_t last = applied_revision(node, part->group);
+    uint64_t position = part->position;
+    struct buf *events = node_take_events(node);
+    if (position < last) {
+        uint32_t looked_count;
+        enum tl_err err = history_read(history, &part->watch->filter, position, last, events,
+                                       &position, &looked_count);
+        node->watches.work_left -= looked_count;
+        if (err != TL_OK) return fetch_events(node, part);
+    }
+    /* While parts are being woken none becomes idle, so that the waking comes to an end. */
+    bool may_be_idle = position >= TL_MAX(last, watches->dispatched) && !watches->is_waking;
+    bool has_moved = position > part->position;
+    part->position = position;
+    if (may_be_idle) make_idle(node, part);
+    advance(node, part, position, buf_bytes(events));
+    return has_moved || may_be_idle;
+}
+
+/* Serves the next part that is behind, so that the groups of a watch take turns. */
+static bool serve(struct node *node, struct node_watch *watch)
+{
+    do {
+        watch->turn = (watch->turn + 1) % watch->groups_count;
+    } while ((watch->behind >> watch->turn & 1) == 0);
+    return serve_part(node, &watch->parts[watch->turn]);
+}
+
+/* Returns whether watches are left that could be served at once. */
+static bool serve_ready(struct node *node)
+{
+    struct node_watches *watches = &node->watches;
+    uint64_t stuck_count = 0; /* watches in a row that have to wait for a later turn */
+    while (watches->ready.first != NULL && stuck_count < node->metrics.watches_count) {
+        struct node_watch *watch = watches->ready.first;
+        if (watches->work_left <= 0) return stuck_count == 0;
+        if (watch->outcome != TL_OK) {
+            watches->work_left -= MESSAGE_WORK;
+            forget(node, watch);
+            watch->on_end(watch, watch->outcome);
+            continue;
+        }
+        list_remove(&watches->ready, watch);
+        list_push(&watches->ready, watch);
+        watches->serving = watch;
+        stuck_count = serve(node, watch) ? 0 : stuck_count + 1;
+        if (watches->serving != NULL) relist(node, watch);
+    }
+    return false;
+}
+
+static int64_t turn_work(const struct node *node)
+{
+    return (int64_t)TL_MAX(node_limit(node, TURN_WORK), 2u * PART_WORK);
+}
+
+void node_watches_step(struct node *node)
+{
+    struct node_watches *watches = &node->watches;
+    watches->has_more = false;
+    if (node->metrics.watches_count == 0) return;
+    check_sources(node);
+    watches->work_left = turn_work(node);
+    for (raft_group id = 1; id < NODE_GROUPS_MAX; id++) {
+        struct group_watches *group = &watches->groups[id];
+        if (group->parts_count == 0) continue;
+        group->is_waking = !wake_idle(node, id);
+        wake_waiting(node, id);
+        watches->has_more |= group->is_waking || group->recheck_count > 0;
+    }
+    watches->work_left = turn_work(node);
+    watches->has_more |= serve_ready(node);
+}
+
+uint64_t node_watches_deadline(const struct node *node)
+{
+    if (node->metrics.watches_count == 0) return NODE_NEVER;
+    return node->watches.has_more ? node->now_ns : node->watches.check_ns;
+}
+
+void node_watches_close(struct node *node)
+{
+    end_watches_of(node, UINT64_MAX, TL_ERR_STOPPING);
+    for (struct node_watch *watch; (watch = node->watches.ready.first) != NULL;) {
+        forget(node, watch);
+        watch->on_end(watch, watch->outcome);
+    }
+    buf_release(TL_TAKE(&node->watches.events));
+}
+
+/* ---- the owner's calls ---- */
+
+enum tl_err node_watch_open(struct node *node, struct node_watch *watch, const uint64_t *positions)
+{
+    node_enter(node);
+    enum tl_err err = node_admit_request(node);
+    if (err != TL_OK) return err;
+    if (node->metrics.watches_count == NODE_WATCHES_MAX) return TL_ERR_FULL;
+    TL_ASSERT(watch->first_group >= 1 && watch->groups_count >= 1);
+    TL_ASSERT(watch->first_group + watch->groups_count <= node->routes_count);
+    watch->parts = calloc(watch->groups_count, sizeof watch->parts[0]);
+    TL_ASSERT(watch->parts != NULL);
+    watch->behind = (uint32_t)((UINT64_C(1) << watch->groups_count) - 1);
+    watch->turn = 0;
+    watch->is_wanted = watch->is_ready = false;
+    watch->outcome = TL_OK;
+    watch->fetch = NULL;
+    for (uint32_t i = 0; i < watch->groups_count; i++) {
+        struct watch_part *part = &watch->parts[i];
+        *part = (struct watch_part){
+            .watch = watch,
+            .group = watch->first_group + i,
+            .position = positions[i],
+            .interval = {.range = &watch->filter, .priority = prng_next(&node->watches.prng)},
+        };
+        if (watches_of(node, part)->parts_count++ > 0) continue;
+        watches_of(node, part)->current_ns = node->now_ns;
+        (void)check_source(node, part->group); /* it cannot fail yet */
+    }
+    list_push(&node->watches.others, watch);
+    node->metrics.watches_count++;
+    return TL_OK;
+}
+
+bool node_watch_resume(struct node *node, struct node_watch *watch)
+{
+    TL_ASSERT(watch->parts != NULL);
+    watch->is_wanted = true;
+    relist(node, watch);
+    return watch->is_ready;
+}
+
+uint64_t node_watch_position(const struct node *node, const struct node_watch *watch,
+                             uint32_t place)
+{
+    TL_ASSERT(watch->parts != NULL && place < watch->groups_count);
+    const struct watch_part *part = &watch->parts[place];
+    if (part->state != PART_IDLE) return part->position;
+    return TL_MAX(part->position, node->watches.groups[part->group].dispatched); /* (1) */
+}
+
+void node_watch_close(struct node *node, struct node_watch *watch)
+{
+    if (watch->parts == NULL) return;
+    if (node->watches.serving == watch) node->watches.serving = NULL;
+    forget(node, watch);
+}

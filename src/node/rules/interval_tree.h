@@ -1,0 +1,30 @@
+/* interval_tree.h - a set of ranges of keys, which finds those that contain a key.
+ *
+ * Role:       A treap (Seidel and Aragon, 1996) in the order of the ranges' starts, in which each
+ *             node knows the highest end below it (Cormen et al., section 14.3). Every operation
+ *             takes logarithmic time, whatever the ranges are, because the priorities are random.
+ * Thread:     pure.
+ * Ownership:  a node is a field of its owner. An empty tree is a NULL root.
+ */
+
+#ifndef TL_NODE_INTERVAL_TREE_H
+#define TL_NODE_INTERVAL_TREE_H
+
+#include "trilith/wire/event.h"
+
+struct interval {
+    /* The owner sets these fields, which are constant while the node is in a tree. */
+    const struct event_filter *range;
+    uint64_t priority; /* random */
+    /* These fields are private. */
+    struct interval *children[2];
+    const struct event_filter *highest;
+};
+
+void interval_insert(struct interval **root, struct interval *interval);
+/* The interval is in the tree. */
+void interval_remove(struct interval **root, struct interval *interval);
+/* Returns any interval that contains the key, or NULL. */
+struct interval *interval_find(struct interval *root, struct bytes key);
+
+#endif

@@ -1,0 +1,300 @@
+/* history.c - the recent events of a replica, in memory.
+ *
+ * Invariants:
+ *   1. the blocks of a history, in their order, have all events from revision `first` on.
+ *   2. no block is empty, and the pool lists the blocks in the order of their creation.
+ */
+
+#include "trilith/store/history.h"
+
+#include <stdlib.h>
+
+struct history_block {
+    struct history_block *older; /* in the pool */
+    struct history_block *newer;
+    struct history *history;
+    uint64_t last; /* the revision of the last event */
+    struct buf *events;
+};
+
+struct history {
+    struct history_pool *pool;
+    uint64_t first;
+    struct history_block **ring;
+    uint32_t capacity; /* a power of two */
+    uint32_t oldest;   /* the place of block 0 in the ring */
+    uint32_t count;
+    /* Many watches read from the same position, so the result of the last search is kept. */
+    bool has_hint;
+    uint64_t hint_after;
+    uint32_t hint_block;
+    size_t hint_offset;
+};
+
+#define RING_CAPACITY_MIN 8u
+
+static struct history_block *block_at(const struct history *history, uint32_t number)
+{
+    TL_ASSERT(number < history->count);
+    return history->ring[(history->oldest + number) & (history->capacity - 1)];
+}
+
+/* ---- blocks ---- */
+
+static void free_block(struct history_block *block)
+{
+    struct history_pool *pool = block->history->pool;
+    *(block->older != NULL ? &block->older->newer : &pool->oldest) = block->newer;
+    *(block->newer != NULL ? &block->newer->older : &pool->newest) = block->older;
+    pool->bytes -= block->events->capacity;
+    block->history->has_hint = false;
+    buf_release(block->events);
+    free(block);
+}
+
+static void drop_oldest(struct history *history)
+{
+    struct history_block *block = block_at(history, 0);
+    history->first = TL_MAX(history->first, block->last + 1); /* (1) */
+    history->oldest = (history->oldest + 1) & (history->capacity - 1);
+    history->count--;
+    free_block(block);
+}
+
+static void drop_newest(struct history *history)
+{
+    free_block(block_at(history, history->count - 1));
+    history->count--;
+}
+
+static void grow_ring(struct history *history)
+{
+    uint32_t capacity = TL_MAX(2 * history->capacity, RING_CAPACITY_MIN);
+    struct history_block **ring = malloc(capacity * sizeof ring[0]);
+    TL_ASSERT(ring != NULL);
+    for (uint32_t i = 0; i < history->count; i++) ring[i] = block_at(history, i);
+    free(history->ring);
+    history->ring = ring;
+    history->capacity = capacity;
+    history->oldest = 0;
+}
+
+/* Old blocks are dropped first, so that the new block can reuse their memory. */
+static struct history_block *add_block(struct history *history, size_t event_bytes)
+{
+    struct history_pool *pool = history->pool;
+    size_t bytes = TL_MAX(event_bytes, pool->block_bytes);
+    while (pool->oldest != NULL && pool->bytes + bytes > pool->bytes_max) {
+        drop_oldest(pool->oldest->history); /* (2) */
+    }
+    struct history_block *block = malloc(sizeof *block);
+    TL_ASSERT(block != NULL);
+    *block = (struct history_block){
+        .older = pool->newest, .history = history, .events = buf_create(bytes)};
+    *(pool->newest != NULL ? &pool->newest->newer : &pool->oldest) = block;
+    pool->newest = block;
+    pool->bytes += block->events->capacity;
+    if (history->count == history->capacity) grow_ring(history);
+    history->ring[(history->oldest + history->count++) & (history->capacity - 1)] = block;
+    return block;
+}
+
+/* ---- life cycle and changes ---- */
+
+struct history *history_create(struct history_pool *pool, uint64_t revision)
+{
+    struct history *history = calloc(1, sizeof *history);
+    TL_ASSERT(history != NULL);
+    history->pool = pool;
+    history->first = revision + 1;
+    return history;
+}
+
+void history_destroy(struct history *history)
+{
+    if (history == NULL) return;
+    while (history->count > 0) drop_newest(history);
+    free(history->ring);
+    free(history);
+}
+
+uint64_t history_first(const struct history *history)
+{
+    return history->first;
+}
+
+void history_add(struct history *history, const struct event *event)
+{
+    struct history_block *block = history->count > 0 ? block_at(history, history->count - 1) : NULL;
+    TL_ASSERT(block == NULL || event->revision >= block->last);
+    size_t bytes = event_bytes(event);
+    if (block == NULL || block->events->capacity - block->events->count < bytes) {
+        block = add_block(history, bytes);
+    }
+    event_write(block->events, event);
+    block->last = event->revision;
+}
+
+void history_skip(struct history *history, uint64_t revision)
+{
+    while (history->count > 0) drop_newest(history);
+    history->first = revision + 1;
+}
+
+void history_rewind(struct history *history, uint64_t revision)
+{
+    TL_ASSERT(revision >= history->first);
+    struct history_cursor cursor = history_seek(history, revision);
+    history->has_hint = false;
+    if (cursor.block >= history->count) return;
+    struct history_block *block = block_at(history, cursor.block);
+    uint32_t kept_bytes = block->events->count - (uint32_t)reader_left(&cursor.rest);
+    while (history->count > cursor.block + (kept_bytes > 0 ? 1 : 0)) drop_newest(history);
+    if (kept_bytes == 0) return;
+    block->events->count = kept_bytes;
+    struct reader kept = reader_make(buf_bytes(block->events));
+    for (struct event event; event_next(&kept, &event);) block->last = event.revision;
+}
+
+/* ---- reading ---- */
+
+/* Returns the first block with an event above `after`, or the number of blocks. */
+static uint32_t find_block(const struct history *history, uint64_t after)
+{
+    uint32_t low = 0;
+    for (uint32_t high = history->count; low < high;) {
+        uint32_t middle = low + (high - low) / 2;
+        if (block_at(history, middle)->last > after) {
+            high = middle;
+        } else {
+            low = middle + 1;
+        }
+    }
+    return low;
+}
+
+struct history_cursor history_seek(struct history *history, uint64_t after)
+{
+    TL_ASSERT(after + 1 >= history->first);
+    struct history_cursor cursor = {.history = history, .block = find_block(history, after)};
+    if (cursor.block == history->count) return cursor;
+    struct bytes events = buf_bytes(block_at(history, cursor.block)->events);
+    bool is_near =
+        history->has_hint && history->hint_block == cursor.block && history->hint_after <= after;
+    cursor.rest = reader_make(bytes_skip(events, is_near ? history->hint_offset : 0));
+    struct event event;
+    for (struct reader ahead = cursor.rest;
+         event_next(&ahead, &event) && event.revision <= after;) {
+        cursor.rest = ahead;
+    }
+    history->has_hint = true;
+    history->hint_after = after;
+    history->hint_block = cursor.block;
+    history->hint_offset = events.count - reader_left(&cursor.rest);
+    return cursor;
+}
+
+bool history_next(struct history_cursor *cursor, struct event *out_event)
+{
+    const struct history *history = cursor->history;
+    if (cursor->block >= history->count) return false;
+    if (reader_left(&cursor->rest) == 0) {
+        if (++cursor->block == history->count) return false;
+        cursor->rest = reader_make(buf_bytes(block_at(history, cursor->block)->events));
+    }
+    bool is_event = event_next(&cursor->rest, out_event);
+    TL_ASSERT(is_event); /* (2) */
+    return true;
+}
+
+/* Returns the revision after which the newest blocks with bytes_max of events begin. */
+static uint64_t find_tail(const struct history *history, uint64_t after, size_t bytes_max)
+{
+    size_t bytes = 0;
+    for (uint32_t i = history->count; i-- > 0 && block_at(history, i)->last > after;) {
+        const struct history_block *block = block_at(history, i);
+        bool is_older = block->last < block_at(history, history->count - 1)->last;
+        if (bytes >= bytes_max && is_older) return block->last;
+        bytes += block->events->count;
+    }
+    return after;
+}
+
+struct history_tail *history_tail_create(struct history *history, uint64_t after, uint64_t last,
+                                         size_t bytes_max)
+{
+    TL_ASSERT(after < last);
+    uint64_t skipped = find_tail(history, TL_MAX(after, history->first - 1), bytes_max);
+    struct history_cursor cursor = history_seek(history, skipped);
+    uint32_t count = history->count - cursor.block;
+    struct history_tail *tail = malloc(sizeof *tail + count * sizeof tail->slices[0]);
+    TL_ASSERT(tail != NULL);
+    *tail = (struct history_tail){
+        .after = after, .first = skipped + 1, .last = last, .slices_count = count};
+    for (uint32_t i = 0; i < count; i++) {
+        struct buf *block = block_at(history, cursor.block + i)->events;
+        size_t skipped_bytes = i == 0 ? block->count - reader_left(&cursor.rest) : 0;
+        tail->slices[i].block = buf_acquire(block);
+        tail->slices[i].events = bytes_skip(buf_bytes(block), skipped_bytes);
+    }
+    return tail;
+}
+
+void history_tail_destroy(struct history_tail *tail)
+{
+    if (tail == NULL) return;
+    for (uint32_t i = 0; i < tail->slices_count; i++) buf_release(tail->slices[i].block);
+    free(tail);
+}
+
+/* Cuts the value off a row unless it is wanted. Returns false if the row is damaged, which a
+ * previous row may be, because a write does not check the value that it replaces. */
+static bool select_row(const struct event_filter *filter, struct bytes *row)
+{
+    struct row_header header;
+    if (row->count == 0) return true;
+    if (row_decode(*row, true, &header) != TL_OK) return false;
+    if (!filter->has_no_values) return row_value_is_right(*row, &header);
+    row->count -= header.value_bytes;
+    return true;
+}
+
+static bool select_parts(const struct event_filter *filter, struct event *event)
+{
+    if (filter->has_previous && event->is_previous_dropped) return false;
+    if (!filter->has_previous) event->previous = bytes_make(NULL, 0);
+    event->is_previous_dropped = false;
+    return select_row(filter, &event->row) && select_row(filter, &event->previous);
+}
+
+enum tl_err history_read(struct history *history, const struct event_filter *filter, uint64_t after,
+                         uint64_t last, struct buf *out_events, uint64_t *out_position,
+                         uint32_t *out_looked_count)
+{
+    *out_position = TL_MAX(after, last);
+    *out_looked_count = 0;
+    if (after + 1 < history->first) return TL_ERR_COMPACTED;
+    struct history_cursor cursor = history_seek(history, after);
+    uint64_t revision = after;                /* of the events that are being selected */
+    uint32_t whole_bytes = out_events->count; /* the end of the revisions before that one */
+    for (struct event event; history_next(&cursor, &event) && event.revision <= last;) {
+        if (event.revision > revision) {
+            if (out_events->count >= HISTORY_READ_BYTES ||
+                *out_looked_count >= HISTORY_READ_EVENTS) {
+                *out_position = event.revision - 1;
+                break;
+            }
+            revision = event.revision;
+            whole_bytes = out_events->count;
+        }
+        ++*out_looked_count;
+        if (!event_filter_has_key(filter, event.key)) continue;
+        if (!select_parts(filter, &event)) {
+            out_events->count = whole_bytes;
+            *out_position = revision - 1;
+            return revision - 1 > after ? TL_OK : TL_ERR_COMPACTED;
+        }
+        event_write(out_events, &event);
+    }
+    return TL_OK;
+}

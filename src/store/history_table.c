@@ -1,0 +1,186 @@
+/* history_table.c - the newest events of a history as items of the table: src/store/FORMAT.md 3.
+ *
+ * A flush writes the revisions of its generation in segments of whole revisions. A segment is cut
+ * into items of one page each. A larger value would need adjacent free pages, which LMDB finds only
+ * slowly, and an item for each revision would cost as much as the rows themselves.
+ *
+ * Invariant: if a table has segments, they follow each other without a gap, and the last one ends
+ * at the revision of the table.
+ */
+
+#include "history_table.h"
+
+#include <stdlib.h>
+
+#include "table_internal.h"
+
+#define SEGMENT_BYTES (64u * 1024u) /* a segment ends after the revision that reaches this size */
+#define SEGMENT_BYTES_MAX (SEGMENT_BYTES + EVENT_REVISION_BYTES_MAX)
+
+/* ---- writing ---- */
+
+/* A position in the slices of a tail. */
+struct place {
+    const struct history_tail *tail;
+    uint32_t slice;
+    struct reader rest;
+};
+
+/* Moves to the next slice if the present one has ended. Returns false at the end of the last. */
+static bool place_settle(struct place *place)
+{
+    while (reader_left(&place->rest) == 0) {
+        if (place->slice == place->tail->slices_count) return false;
+        place->rest = reader_make(place->tail->slices[place->slice++].events);
+    }
+    return true;
+}
+
+/* Returns the size of the segment that begins at `place`, and sets its last revision. */
+static size_t measure_segment(struct place place, uint64_t *out_last)
+{
+    size_t bytes = 0;
+    uint64_t revision = 0;
+    *out_last = place.tail->last;
+    for (struct event event; place_settle(&place) && event_next(&place.rest, &event);) {
+        if (event.revision > revision && bytes >= SEGMENT_BYTES) {
+            *out_last = event.revision - 1;
+            break;
+        }
+        revision = event.revision;
+        bytes += event_bytes(&event);
+    }
+    return bytes;
+}
+
+static void take_bytes(struct place *place, uint8_t *out_bytes, size_t count)
+{
+    for (size_t at = 0; at < count && place_settle(place);) {
+        struct bytes piece =
+            read_bytes(&place->rest, TL_MIN(count - at, reader_left(&place->rest)));
+        memcpy(out_bytes + at, piece.data, piece.count);
+        at += piece.count;
+    }
+}
+
+bool history_tail_write(const struct history_tail *tail, history_on_item on_item, void *context)
+{
+    struct place place = {.tail = tail};
+    struct history_item item = {.first = tail->first};
+    for (; item.first <= tail->last; item.first = item.last + 1) {
+        size_t left_bytes = measure_segment(place, &item.last);
+        item.parts_count = (uint32_t)((TL_MAX(left_bytes, 1u) - 1) / HISTORY_PART_BYTES_MAX + 1);
+        for (item.part = 0; item.part < item.parts_count; item.part++) {
+            uint8_t key[HISTORY_KEY_BYTES];
+            uint8_t value[HISTORY_ITEM_BYTES_MAX];
+            uint8_t *part = value + HISTORY_ITEM_HEAD_BYTES;
+            item.bytes = bytes_make(part, TL_MIN(left_bytes, HISTORY_PART_BYTES_MAX));
+            take_bytes(&place, part, item.bytes.count);
+            left_bytes -= item.bytes.count;
+            history_item_seal(&item, key, value);
+            if (!on_item(context, bytes_make(key, sizeof key),
+                         bytes_make(value, HISTORY_ITEM_HEAD_BYTES + item.bytes.count))) {
+                return false;
+            }
+        }
+    }
+    return true;
+}
+
+struct history_trim history_trim_begin(const struct history_tail *tail)
+{
+    size_t bytes = 0;
+    for (uint32_t i = 0; i < tail->slices_count; i++) bytes += tail->slices[i].events.count;
+    bool has_gap = tail->first > tail->after + 1;
+    return (struct history_trim){
+        .bytes_left = has_gap ? 0 : tail->kept_bytes_max - TL_MIN(bytes, tail->kept_bytes_max),
+        .first = tail->first,
+    };
+}
+
+bool history_trim_add(struct history_trim *trim, struct bytes env_key, size_t value_bytes)
+{
+    uint64_t first;
+    uint32_t part;
+    if (!history_key_parse(env_key, &first, &part) || value_bytes > trim->bytes_left) return false;
+    trim->bytes_left -= value_bytes;
+    if (part == 0) trim->first = first;
+    return true;
+}
+
+bool history_trim_drops(const struct history_trim *trim, struct bytes env_key)
+{
+    uint64_t first;
+    uint32_t part;
+    return history_key_parse(env_key, &first, &part) && first < trim->first;
+}
+
+/* ---- loading ---- */
+
+struct load {
+    struct history *history;
+    uint64_t revision;  /* the history has all events up to this one */
+    struct buf *events; /* the parts of the present segment so far */
+    struct history_item previous;
+};
+
+static bool is_next_part(const struct load *load, const struct history_item *item)
+{
+    const struct history_item *previous = &load->previous;
+    return item->first == previous->first && item->last == previous->last &&
+           item->part == previous->part + 1;
+}
+
+static bool load_item(struct load *load, struct bytes env_key, struct bytes value)
+{
+    struct history_item item;
+    if (history_item_decode(env_key, value, &item) != TL_OK) return false;
+    if (item.part == 0) load->events->count = 0;
+    if (item.part > 0 && !is_next_part(load, &item)) return false;
+    if (item.bytes.count > load->events->capacity - load->events->count) return false;
+    write_bytes(load->events, item.bytes);
+    load->previous = item;
+    if (item.part + 1 < item.parts_count) return true;
+    if (!events_are_right(buf_bytes(load->events), item.first - 1, item.last)) return false;
+    if (item.first != load->revision + 1) history_skip(load->history, item.first - 1);
+    struct reader reader = reader_make(buf_bytes(load->events));
+    for (struct event event; event_next(&reader, &event);) history_add(load->history, &event);
+    load->revision = item.last;
+    return true;
+}
+
+static bool load_items(struct load *load, struct table_reader *reader)
+{
+    static const uint8_t kind = ENV_KEY_HISTORY;
+    struct tl_fault fault;
+    raft_index index;
+    struct table_cursor cursor;
+    if (table_reader_begin(reader, &index, &fault) != TL_OK ||
+        table_cursor_open(&cursor, reader, bytes_make(&kind, 1), false, &fault) != TL_OK) {
+        return false;
+    }
+    bool is_right = true;
+    while (is_right && cursor.is_there) {
+        is_right = load_item(load, cursor.env_key, cursor.value) &&
+                   table_cursor_next(&cursor, &fault) == TL_OK;
+    }
+    table_cursor_close(&cursor);
+    return is_right;
+}
+
+bool history_load(struct history *history, struct table *table)
+{
+    uint64_t revision = table_state(table)->revision;
+    struct load load = {.history = history};
+    struct table_reader *reader = NULL;
+    bool is_right = true;
+    history_skip(history, 0);
+    if (table_state(table)->formats >= FORMATS_WATCH) {
+        load.events = buf_create(SEGMENT_BYTES_MAX);
+        is_right = table_reader_create(table, &reader) == TL_OK && load_items(&load, reader);
+    }
+    table_reader_destroy(reader);
+    buf_release(load.events);
+    if (load.revision != revision) history_skip(history, revision);
+    return is_right;
+}

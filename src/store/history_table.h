@@ -1,0 +1,30 @@
+/* history_table.h - the steps by which a flush stores the tail of a history.
+ *
+ * A flush first passes the table's history items to history_trim_add(), from the last to the first,
+ * until that returns false. It then deletes the items for which history_trim_drops() holds, and
+ * stores those of history_tail_write().
+ *
+ * Thread:     the flusher.
+ */
+
+#ifndef TL_STORE_HISTORY_TABLE_H
+#define TL_STORE_HISTORY_TABLE_H
+
+#include "trilith/store/history.h"
+#include "trilith/wire/formats.h"
+
+struct history_trim {
+    size_t bytes_left;
+    uint64_t first; /* the segments before this revision are deleted */
+};
+struct history_trim history_trim_begin(const struct history_tail *tail);
+/* Returns false if the item is not a part of the history, or if the table cannot keep it. */
+bool history_trim_add(struct history_trim *trim, struct bytes env_key, size_t value_bytes);
+bool history_trim_drops(const struct history_trim *trim, struct bytes env_key);
+
+/* Passes on the new items in the order of their keys, which are above all others of the table.
+ * Returns false as soon as on_item does. */
+typedef bool (*history_on_item)(void *context, struct bytes env_key, struct bytes value);
+bool history_tail_write(const struct history_tail *tail, history_on_item on_item, void *context);
+
+#endif
