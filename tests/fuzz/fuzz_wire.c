@@ -370,6 +370,39 @@ static void try_token(struct bytes source)
     }
 }
 
+static void try_events(struct bytes source)
+{
+    if (source.count == 0 || !events_are_right(source, 0, UINT64_MAX)) return;
+    struct buf *events = buf_create(source.count);
+    struct reader reader = reader_make(source);
+    for (struct event event; event_next(&reader, &event);) event_write(events, &event);
+    expect_same(source, buf_bytes(events));
+    buf_release(events);
+}
+
+/* The first byte is the length of the env key. The value follows, and gets correct checksums. */
+static void try_item(struct bytes source)
+{
+    if (source.count == 0 || source.count < 1u + source.data[0] + 16) return;
+    struct bytes env_key = bytes_make(source.data + 1, source.data[0]);
+    struct buf *value = buf_copy(bytes_skip(source, 1 + env_key.count));
+    put_u64(value->data, env_key_checksum(env_key));
+    put_u64(value->data + 8, hash_checksum(bytes_skip(buf_bytes(value), 16)));
+    uint8_t space[ENV_KEY_BYTES_MAX];
+    struct deadline deadline;
+    struct lease lease;
+    struct history_item item;
+    if (deadline_key_parse(env_key, &deadline)) {
+        expect_same(env_key, deadline_key_make(&deadline, space));
+    } else if (lease_decode(env_key, buf_bytes(value), &lease) == TL_OK) {
+        expect_same(buf_bytes(value), lease_encode(&lease, space));
+    } else if (history_item_decode(env_key, buf_bytes(value), &item) == TL_OK) {
+        history_item_seal(&item, space, value->data);
+        expect_same(env_key, bytes_make(space, HISTORY_KEY_BYTES));
+    }
+    buf_release(value);
+}
+
 /* Each kind of stored record with its checksum made right. */
 static void try_with_checksums(struct bytes source)
 {
@@ -402,6 +435,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     try_command(source);
     try_txn(source);
     try_token(source);
+    try_events(source);
+    try_item(source);
     try_kv_result(source);
     try_row(source);
     try_record(source);

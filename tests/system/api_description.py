@@ -24,14 +24,14 @@ import urllib.parse
 import jsonschema
 import yaml
 
-from cluster import ROOT, Cluster, Node, free_ports, wait_for
+from cluster import ROOT, Answer, Cluster, Node, free_ports, wait_for
 
 OPENAPI_SCHEMA = "/usr/share/openapi-specification/schemas/v3.0/schema.json"
 METHODS = ("get", "head", "put", "post", "delete")
 # Of every answer; the description says so once, for all. The others are those of HTTP.
 POSITION_HEADERS = {"trilith-revision", "trilith-token", "trilith-node"}        # a denial has none of these
 COMMON_HEADERS = {"cache-control", *POSITION_HEADERS}
-HTTP_HEADERS = {"content-type", "content-length", "connection", "date", "server"}
+HTTP_HEADERS = {"content-type", "content-length", "connection", "date", "server", "transfer-encoding"}
 
 FORM = "application/x-www-form-urlencoded"
 VALUE_BYTES_MAX = 65536
@@ -41,13 +41,15 @@ TOKEN_CHANGES = "post /v1/tokens, delete /v1/tokens/{name}"
 STATUSES_NOT_TRIED = (
     ("404", "the node would have to be a member of a sharded cluster, and of no shard", "get /kvs/get_partition_id"),
     ("429", "thousands of requests would have to wait at the node at this moment",
-     "get /v1/kv/{key}, head /v1/kv/{key}, get /v1/kv, get /keys/{key}, get /key-value-store/{key}, get /kvs, "
+     "get /v1/kv/{key}, head /v1/kv/{key}, get /v1/kv, get /v1/watch, get /v1/leases/{lease}, "
+     "get /keys/{key}, get /key-value-store/{key}, get /kvs, "
      "get /kvs/get_number_of_keys, put /kvs/view_update, get /key-value-store-shard/shard-id-key-count/{id}, "
      "put /key-value-store-view, delete /key-value-store-view, "
      "put /key-value-store-shard/reshard, get /v1/log, get /v1/log/verify, get /v1/debug/{name}, "
      "post /v1/cluster/leader, post /v1/cluster/members, delete /v1/cluster/members/{address}, "
      "post /v1/cluster/reshard, post /v1/cluster/upgrade, get /v1/snapshots/{id}/{number}, "
      f"{RESTORE_STEPS}, {TOKEN_CHANGES}"),
+    ("410", "the history would have to overflow, as it does in watches.py", "get /v1/watch"),
     ("202", "tablets would have to move between several nodes", "post /v1/cluster/reshard"),
     ("500", "the log on the disk would have to be damaged", "get /v1/log, get /v1/debug/{name}"),
     ("503", "the node would have to lose its quorum, for which this request waits up to its deadline",
@@ -75,6 +77,7 @@ FIELDS_NOT_SEEN = {
     "RequestQueue.writes.*": "a write waits for some milliseconds",
     "LogOperation.formats": "only a cluster that an older version has formed gets a mark",
     "post /v1/cluster/upgrade 200: header Server-Timing": "likewise",
+    "get /v1/leases/{lease} 200.next_encoding": "the lease would need more than 1,000 keys",
     "Error.error.index": "of a damaged log",
     "get /v1/log/verify 200.broken_at": "of a damaged log",
     "get /v1/log/verify 200.file": "of a damaged log",
@@ -113,6 +116,18 @@ def operations(cluster, secured, isolated):
                 ask(400, path + "?consistency=strong"), ask(404, path + "/nothing"),
                 ask(414, path + long_key), ask(503, path, at=newborn)]
 
+    lease = one.request("POST", "/v1/leases?ttl=1000").json()["lease"]
+
+    def timed(path, body=None):
+        """The responses to a write with a lease."""
+        return [ask(404, path + "lease=1", body), ask(501, path + "lease=1", body, sharded)]
+
+    revalidation = [ask(200, "/v1/kv/%FF4", If_None_Match='"1"'), ask(304, "/v1/kv/%FF4?consistency=local", If_None_Match="*"),
+                    ask(415, "/v1/kv/stone", Content_Encoding="gzip")]
+
+    def use_lease(path):
+        return [ask(400, path + "?all=1"), ask(415, path, Content_Encoding="gzip"), ask(501, path, at=sharded)]
+
     return {
         "get /": [ask(200, "/"), ask(302, "/", Accept="text/html")],
         "get /ui": [ask(302, "/ui")],
@@ -130,16 +145,18 @@ def operations(cluster, secured, isolated):
             *2 * [ask(412, "/v1/kv/stone", "", If_None_Match="*", Idempotency_Key="twice refused")],
             ask(413, "/v1/kv/stone", large), ask(414, "/v1/kv/" + long_key, ""),
             ask(415, "/v1/kv/stone", "", Content_Type="none"),
+            ask(201, f"/v1/kv/%FF4?lease={lease}", ""), ask(201, "/v1/kv/brief?ttl=1", ""), *timed("/v1/kv/other?", ""),
             *unable("/v1/kv/other", "")],
-        "get /v1/kv/{key}": [*read("/v1/kv/stone"), ask(415, "/v1/kv/stone", Content_Encoding="gzip")],
-        "head /v1/kv/{key}": [*read("/v1/kv/stone"), ask(415, "/v1/kv/stone", Content_Encoding="gzip")],
+        "get /v1/kv/{key}": [*read("/v1/kv/stone"), *revalidation],
+        "head /v1/kv/{key}": [*read("/v1/kv/stone"), *revalidation],
         "post /v1/kv/{key}": [
             ask(201, "/v1/kv/more?op=append", "x"), ask(200, "/v1/kv/more?op=append", "x"),
             ask(200, "/v1/kv/%FF3?op=incr&by=-7"),
             ask(400, "/v1/kv/more"), ask(409, "/v1/kv/stone?op=incr"), ask(412, "/v1/kv/more?op=incr", If_Match='"1"'),
             ask(413, "/v1/kv/more?op=append", large), ask(414, f"/v1/kv/{long_key}?op=incr"),
             ask(415, "/v1/kv/more?op=append", "", Content_Type="none"),
-            *unable("/v1/kv/number?op=incr")],
+            ask(200, "/v1/kv/list?op=touch&ttl=1000"), ask(200, f"/v1/kv/%FF4?op=touch&lease={lease}"),
+            *timed("/v1/kv/more?op=touch&"), *unable("/v1/kv/number?op=incr")],
         "delete /v1/kv/{key}": [
             ask(200, "/v1/kv/%FF3"), *2 * [ask(200, "/v1/kv/more", Idempotency_Key="twice deleted")],
             ask(400, "/v1/kv/more?op=incr"), *2 * [ask(404, "/v1/kv/more", Idempotency_Key="twice not there")],
@@ -152,7 +169,29 @@ def operations(cluster, secured, isolated):
             ask(200, "/v1/kv?content_types=true&group=1"), ask(200, "/v1/kv?consistency=local"),
             ask(400, "/v1/kv?limit=0"), ask(404, "/v1/kv?group=2"), ask(414, "/v1/kv?prefix=" + long_key),
             ask(415, "/v1/kv", Content_Encoding="gzip"), ask(503, "/v1/kv", at=newborn)],
+        "delete /v1/kv": [
+            ask(200, "/v1/kv?prefix=none&start=%FE&end=%FF", Idempotency_Key="a range"), ask(200, "/v1/kv?prefix=%FF2"),
+            ask(200, "/v1/kv?all=true", at=sharded), ask(400, "/v1/kv"), ask(414, "/v1/kv?prefix=" + long_key),
+            ask(415, "/v1/kv?prefix=none", Content_Encoding="gzip"), *unable("/v1/kv?prefix=none")],
+        "get /v1/watch": [
+            lambda: wait_for(lambda: one.get("brief").status == 404, 20, "a key to expire", one),
+            ask(200, "/v1/watch?since=1&previous=true"), ask(200, "/v1/watch?key=stone&keys_only=true", Last_Event_ID="1"),
+            ask(200, "/v1/watch?prefix=a&start=a&end=b", at=sharded), ask(400, "/v1/watch?since=999999"),
+            ask(414, "/v1/watch?key=" + long_key), ask(503, "/v1/watch", at=newborn)],
+        "post /v1/leases": [
+            ask(201, "/v1/leases?ttl=1000", Idempotency_Key="a lease"), ask(400, "/v1/leases"),
+            ask(415, "/v1/leases?ttl=1", Content_Encoding="gzip"), ask(501, "/v1/leases?ttl=1", at=sharded),
+            *unable("/v1/leases?ttl=1")],
+        "get /v1/leases/{lease}": [
+            ask(200, f"/v1/leases/{lease}?after=a"), ask(404, "/v1/leases/1"), ask(414, "/v1/leases/1?after=" + long_key),
+            ask(503, "/v1/leases/1", at=newborn), *use_lease("/v1/leases/1")],
+        "post /v1/leases/{lease}": [
+            ask(200, f"/v1/leases/{lease}", Idempotency_Key="a renewal"), ask(404, "/v1/leases/1"),
+            *use_lease("/v1/leases/1"), *unable("/v1/leases/1")],
         "post /v1/txn": [
+            ask(200, "/v1/txn", {"then": [{"op": "incr", "key": "txn/a", "ttl": 1000}, {"op": "incr", "key": "txn/b", "lease": lease}]}),
+            *(ask(status, "/v1/txn", {"then": [{"op": "incr", "key": "a", "lease": "1"}]}, node)
+              for status, node in ((404, one), (501, sharded))),
             ask(200, "/v1/txn", {
                 "if": [{"key": "stone", "exists": True}, {"key": "/w==", "key_encoding": "base64", "version": 0},
                        {"key": "none", "revision": 0},
@@ -170,6 +209,9 @@ def operations(cluster, secured, isolated):
             ask(413, "/v1/txn", {"then": [{"op": "put", "key": "stone", "value": large}]}),
             ask(415, "/v1/txn", {}, Content_Encoding="gzip"),
             *unable("/v1/txn", {"then": [{"op": "put", "key": "stone", "value": ""}]})],
+        "delete /v1/leases/{lease}": [
+            ask(200, f"/v1/leases/{lease}", Idempotency_Key="a revocation"), ask(404, "/v1/leases/1"),
+            *use_lease("/v1/leases/1"), *unable("/v1/leases/1")],
         "post /keys/{key}": [
             ask(204, "/keys/animals", {"type": "PUT", "value": ["cat", "dog"]}, Content_Type=js),
             *2 * [ask(204, "/keys/animals", {"type": "APPEND", "value": "emu"}, Content_Type=js,
@@ -461,7 +503,7 @@ NAMES_BELOW = (("admin/faults.c", "faults", "/v1/faults/"),
 def routes():
     """What the file has to describe: paths, and whether something follows them."""
     names = {}
-    for room in ("admin", "status"):
+    for room in ("admin", "kv", "status"):
         with open(os.path.join(ROOT, "src", "http", room, f"{room}.h")) as header:
             names.update(re.findall(r'#define (\w+_PREFIX) "(.*)"', header.read()))
     for path, is_prefix, *_ in c_table("router/router.c", "routes"):
@@ -635,19 +677,37 @@ class Description:
             yield f"the file has no {media_type}"
             return
         is_json = media_type == "application/json" and media_type in contents
-        value = json.loads(answer.body) if is_json else answer.body.decode(errors="replace")
-        for error in jsonschema.Draft4Validator(content["schema"]).iter_errors(value):
-            yield f"/{'/'.join(map(str, error.absolute_path))}: {error.message[:300]}"
-        self.see_fields(content["schema"], value)
+        if media_type == "application/x-ndjson":
+            values = map(json.loads, answer.body.splitlines())
+        else:
+            values = [json.loads(answer.body) if is_json else answer.body.decode(errors="replace")]
+        for value in values:
+            for error in jsonschema.Draft4Validator(content["schema"]).iter_errors(value):
+                yield f"/{'/'.join(map(str, error.absolute_path))}: {error.message[:300]}"
+            self.see_fields(content["schema"], value)
 
 
 # ---- the file against the nodes ----
+
+def read_watch(node, request):
+    """Returns the lines of a watch up to the revision that was current when it began."""
+    connection = node.connection(30)
+    connection.request("GET", request.path, headers=request.headers)
+    with connection.getresponse() as response:
+        lines = [response.readline()]
+        while response.status == 200 and int(json.loads(lines[-1])["position"].split(".")[0]) < int(response.headers["Trilith-Revision"]):
+            lines.append(response.readline())
+        return Answer(response.status, response.headers, b"".join(lines))
+
 
 def send(node, method, request):
     """Again, if an election kept it from being executed, which a busy machine may cause."""
     deadline = time.monotonic() + 20
     while True:
-        answer = node.request(method.upper(), request.path, request.body, request.headers)
+        if request.path.startswith("/v1/watch") and request.status == "200":
+            answer = read_watch(node, request)
+        else:
+            answer = node.request(method.upper(), request.path, request.body, request.headers)
         if answer.status != 503 or request.status == "503" or time.monotonic() > deadline:
             return answer
         time.sleep(0.1)

@@ -399,8 +399,9 @@ def alone(args, chance):
 
 
 def defrag(args, chance):
+    compact_bytes = 10 << 20                        # A table keeps 8 MiB of history, which has deleted values.
     with filled_cluster(3, chance, 200) as (cluster, rows):
-        large = {f"large/{n}": bytes(512 << 10) for n in range(24)}
+        large = {f"large/{n}": bytes(512 << 10) for n in range(48)}
         put_all(cluster, large)
         trilith(0, cluster.nodes, "defrag")         # It flushes the large values.
         for key in large:
@@ -409,14 +410,14 @@ def defrag(args, chance):
         with verified_load(cluster, rows, args.seed):
             results = json.loads(trilith(0, cluster.nodes, "-o", "json", "defrag", "--group", "1"))
             assert sorted(r["address"] for r in results) == sorted(n.address for n in cluster.nodes), results
-            assert all(r["bytes_before"] > 12 << 20 and r["bytes_after"] < 2 << 20 for r in results), results
+            assert all(r["bytes_before"] > 24 << 20 and r["bytes_after"] < compact_bytes for r in results), results
             for _ in range(3):
                 assert trilith(0, cluster.nodes, "defrag").count("MiB after") == 3
             print(f"repair: defrag under load shrinks a table from {results[0]['bytes_before']} to "
                   f"{results[0]['bytes_after']} bytes")
         for node in cluster.nodes:
             wait_for(lambda: len(table_dirs(node, 1)) == 1, 10, "the deletion of a replaced table", node)
-            assert os.path.getsize(os.path.join(table_dirs(node, 1)[0], "data.mdb")) < 2 << 20
+            assert os.path.getsize(os.path.join(table_dirs(node, 1)[0], "data.mdb")) < compact_bytes
         trilith(2, cluster.nodes, "defrag", "--group", "0")
         trilith(3, cluster.nodes, "defrag", "--group", "2")
         cluster.nodes[0].kill()

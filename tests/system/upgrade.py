@@ -27,6 +27,7 @@ import cluster
 from cluster import Cluster, run_trilith, wait_for
 from limits import at_most
 from needs import need_programs, skip, succeeds
+from watches import Watch
 
 REVISION = "41d977d"            # the oldest version from which a rolling upgrade is supported
 LARGE = 1024 * 1024 - 64
@@ -130,6 +131,7 @@ def check_unfinished(c, versions):
              "status to report the unfinished upgrade")
     response = first.request("POST", "/v1/restore/begin", '{"backup":"%s"}' % ("ab" * 32))
     assert response.status == 503 and response.json()["error"]["code"] == "not_enabled", response
+    assert first.put("brief?ttl=1", "").json()["error"]["code"] == "not_enabled"
     assert last.kill(signal.SIGTERM) == 0
     wait_for(lambda: not all(m["live"] for m in first.request("GET", "/v1/cluster").json()["members"]), 10,
              "the loss of the connection")
@@ -149,11 +151,15 @@ def check_unfinished(c, versions):
 def check_finished(c, versions):
     wait_for(lambda: "The upgrade is not finished" in run_trilith(c.nodes, "status", text=True).stdout, 10,
              "the connections of all members")
+    watch = Watch(c.nodes[-1], "key=brief")
     expect(0, "The upgrade is finished", c.nodes, "upgrade", "finish")
     expect(0, '"changed": false', c.nodes[1:], "-o", "json", "upgrade", "finish")
     wait_for(lambda: all(0 not in formats_of(node) for node in c.nodes), 10, "the mark in every group")
     assert "upgrade" not in run_trilith(c.nodes, "status", text=True).stdout
     assert c.nodes[0].put("after", "the mark").status == 201
+    with watch:
+        assert c.nodes[0].put("brief?ttl=1", "").status == 201
+        assert [watch.events()[0]["op"] for _ in range(2)] == ["put", "delete"]
     for node, how in zip(c.nodes, (signal.SIGTERM, signal.SIGKILL)):
         node.kill(how)
         node.program = versions["old"]

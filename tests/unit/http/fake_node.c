@@ -55,6 +55,7 @@ void fake_reset(void)
 {
     memset(&fake, 0, sizeof fake);
     fake.readiness = (struct node_readiness){.is_ready = true, .group = UINT32_MAX};
+    fake.formats = FORMATS_NEWEST;
     fake.age_ms = FAKE_AGE_MS;
     fake.applied_revision = 9;
     fake.applied_time_us = 1000;
@@ -147,15 +148,11 @@ void fake_add_row(const char *key, const char *value, uint64_t revision)
     fake.rows[at].row = make_row(FAKE_CONTENT_TYPE, bytes_of(value), revision);
 }
 
-static bool has_prefix(struct bytes key, struct bytes prefix)
-{
-    return key.count >= prefix.count && bytes_equal(bytes_make(key.data, prefix.count), prefix);
-}
-
 static bool is_in_range(struct bytes key, const struct fetch *fetch)
 {
     if (fetch->kind == FETCH_ROW) return bytes_equal(key, fetch->key);
-    if (!has_prefix(key, fetch->prefix) || bytes_compare(key, fetch->start) < 0) return false;
+    if (!bytes_have_prefix(key, fetch->prefix) || bytes_compare(key, fetch->start) < 0)
+        return false;
     if (fetch->end.count > 0 && bytes_compare(key, fetch->end) >= 0) return false;
     if (fetch->after.count == 0) return true;
     int order = bytes_compare(key, fetch->after);
@@ -453,6 +450,48 @@ void node_fetch_cancel(struct node *node, struct node_fetch *fetch)
     }
     *at = fetch->next;
     fake.fetches_cancelled_count++;
+}
+
+enum tl_err node_watch_open(struct node *node, struct node_watch *watch, const uint64_t *positions)
+{
+    (void)node;
+    (void)positions;
+    fake.watch = watch;
+    fake.is_watch_resumed = false;
+    return TL_OK;
+}
+
+bool node_watch_resume(struct node *node, struct node_watch *watch)
+{
+    (void)node;
+    fake.is_watch_resumed |= watch == fake.watch;
+    return false;
+}
+
+uint64_t node_watch_position(const struct node *node, const struct node_watch *watch,
+                             uint32_t place)
+{
+    (void)node;
+    return 40 + watch->first_group + place;
+}
+
+void node_watch_close(struct node *node, struct node_watch *watch)
+{
+    (void)node;
+    if (watch == fake.watch) fake.watch = NULL;
+}
+
+uint32_t node_formats(const struct node *node)
+{
+    (void)node;
+    return fake.formats;
+}
+
+uint64_t node_lease_time_us(const struct node *node, raft_group id)
+{
+    (void)node;
+    (void)id;
+    return 0;
 }
 
 enum tl_err node_change(struct node *node, struct node_change *change)
@@ -761,7 +800,29 @@ enum tl_err view_get_header(struct view_reader *reader, struct bytes env_key,
     return row != NULL ? row_decode(buf_bytes(row), true, out_header) : TL_ERR_NOT_FOUND;
 }
 
+/* The fake node has neither leases nor rows that expire. */
+enum tl_err view_walk(struct view_reader *reader, struct bytes start, bool is_reverse,
+                      view_on_item on_item, void *context, struct tl_fault *out_fault)
+{
+    (void)reader, (void)start, (void)is_reverse, (void)on_item, (void)context, (void)out_fault;
+    return TL_OK;
+}
+
 /* ---- scan.h ---- */
+
+enum tl_err scan_get_lease(struct view_reader *reader, uint64_t id, struct lease *out_lease,
+                           struct tl_fault *out_fault)
+{
+    (void)reader, (void)id, (void)out_lease, (void)out_fault;
+    return TL_ERR_NOT_FOUND;
+}
+
+enum tl_err scan_find_ttl(struct view_reader *reader, uint64_t lease_time_us,
+                          struct row_header *header, struct tl_fault *out_fault)
+{
+    (void)reader, (void)lease_time_us, (void)header, (void)out_fault;
+    return TL_OK;
+}
 
 bool scan_range_is_all(const struct scan_range *range)
 {

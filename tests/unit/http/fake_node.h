@@ -50,6 +50,7 @@ struct fake_node {
     enum tl_err leader_transfer_refusal;
     enum tl_err leader_transfer_err; /* given to on_done */
     struct node_leader_transfer_report leader_transfer_report;
+    uint32_t formats;
     bool is_held;        /* fake_turn() answers nothing */
     bool has_no_group;   /* birth */
     bool is_replica_new; /* reads that were ready are not valid any more */
@@ -128,7 +129,9 @@ struct fake_node {
     bool is_disk_full;
     uint32_t wakes_count;
     uint32_t readers_count;
+    bool is_watch_resumed;
     /* Waiting, oldest first. */
+    struct node_watch *watch; /* the last one that was opened */
     struct node_write *writes;
     struct node_read *reads;
     struct node_fetch *fetches;

@@ -77,7 +77,10 @@ static const struct sample {
     const char *headers;
     const char *body;
 } samples[] = {
-    {"/v1/kv", "/v1/kv?prefix=k", "POST", "", "{}"},
+    {"/v1/kv", "/v1/kv?prefix=k", "DELETE", "", NULL},
+    {"/v1/watch", "/v1/watch?prefix=k&since=99", "POST", "", "{}"},
+    {"/v1/leases", "/v1/leases?ttl=1", "POST", "", NULL},
+    {"/v1/leases/", "/v1/leases/1", "POST", "", NULL},
     {"/v1/kv/", "/v1/kv/k", "PUT", "", "v"},
     {"/v1/txn", "/v1/txn", "POST", "", "{\"then\":[{\"op\":\"delete\",\"key\":\"k\"}]}"},
     {"/keys/", "/keys/k", "POST", "Content-Type: application/json\r\n",

@@ -241,10 +241,10 @@ Test(http_scan, a_refused_parameter_is_named)
     }
 }
 
-Test(http_scan, only_get)
+Test(http_scan, only_get_and_delete)
 {
     struct answer *answer = request("POST", "/v1/kv", "", "x");
     cr_assert_eq(answer->status, 405);
-    cr_assert_str_eq(header(answer, "Allow"), "GET");
+    cr_assert_str_eq(header(answer, "Allow"), "GET, DELETE");
     cr_assert_eq(get("/v1/kv/")->status, 400, "an empty key is none");
 }

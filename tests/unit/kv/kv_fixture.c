@@ -5,9 +5,12 @@
 #include <criterion/criterion.h>
 #include <stdlib.h>
 
+#include "trilith/store/table_sums.h"
+#include "trilith/wire/formats.h"
+
 #define ITEMS_MAX 4096u
-#define BORROWS_MAX 512u
-#define CHANGES_MAX 256u /* of one entry */
+#define BORROWS_MAX 4096u
+#define CHANGES_MAX 4096u /* of one entry */
 #define SPOILT 0xdd
 
 struct item {
@@ -80,14 +83,28 @@ enum tl_err kv_table_get(struct kv_table *table, struct bytes env_key, struct by
     return TL_OK;
 }
 
+enum tl_err kv_table_walk(struct kv_table *table, struct bytes start, view_on_item on_item,
+                          void *context)
+{
+    cr_assert(table->is_begun);
+    for (size_t at = lower_bound(table, start); at < table->items_count; at++) {
+        cr_assert_lt(table->borrows_count, BORROWS_MAX);
+        struct item *borrow = &table->borrows[table->borrows_count++];
+        *borrow =
+            (struct item){buf_acquire(table->items[at].key), buf_acquire(table->items[at].value)};
+        if (!on_item(context, buf_bytes(borrow->key), buf_bytes(borrow->value))) break;
+    }
+    return TL_OK;
+}
+
 /* What every change does first: the key is marked as changed. */
 static void begin_change(struct kv_table *table, raft_index index, struct bytes env_key)
 {
     cr_assert(table->is_begun);
     cr_assert_eq(index, table->published + 1);
     for (size_t i = 0; i < table->changed_count; i++) {
-        cr_assert_not(bytes_equal(buf_bytes(table->changed_keys[i]), env_key),
-                      "a key is changed once an entry");
+        if (!bytes_equal(buf_bytes(table->changed_keys[i]), env_key)) continue;
+        cr_assert_fail("a key is changed once an entry");
     }
     cr_assert_lt(table->changed_count, CHANGES_MAX);
     table->changed_keys[table->changed_count++] = buf_copy(env_key);
@@ -226,6 +243,19 @@ enum tl_err kv_fixture_apply(struct kv_fixture *fixture, struct buf *entry,
     return err;
 }
 
+static void assert_sums_are_right(const struct kv_fixture *fixture)
+{
+    struct table_sums sums = {.items_count = 0};
+    const char *reason = NULL;
+    for (size_t i = 0; i < fixture->table->items_count && reason == NULL; i++) {
+        const struct item *item = &fixture->table->items[i];
+        if (table_sums_add(&sums, buf_bytes(item->key), buf_bytes(item->value), &reason) != TL_OK)
+            break;
+    }
+    if (reason == NULL) reason = table_sums_reason(&sums, &fixture->state.group);
+    cr_assert_null(reason, "%s", reason);
+}
+
 void assert_digests_are_right(const struct kv_fixture *fixture)
 {
     const struct group_state *group = &fixture->state.group;
@@ -237,7 +267,8 @@ void assert_digests_are_right(const struct kv_fixture *fixture)
         const struct bytes whole[] = {key, value};
         if (key.data[0] == ENV_KEY_ROW) {
             digest_add(&rows, row_element(bytes_make(key.data + 1, key.count - 1), value));
-        } else if (key.data[0] == ENV_KEY_RECORD) {
+        } else if (key.data[0] == ENV_KEY_RECORD ||
+                   (key.data[0] == ENV_KEY_LEASE && key.count == LEASE_KEY_BYTES)) {
             digest_add(&records, hash_parts(whole, TL_COUNT_OF(whole)));
         }
     }
@@ -247,6 +278,7 @@ void assert_digests_are_right(const struct kv_fixture *fixture)
     cr_assert_eq(group->records_next - group->records_first, records_count);
     cr_assert_eq(kv_fake_count(fixture->table, ENV_KEY_QUEUE), records_count);
     cr_assert(hash_equal(group->records_digest, records));
+    if (group->formats >= FORMATS_WATCH) assert_sums_are_right(fixture);
 }
 
 struct kv_result kv_fixture_do(struct kv_fixture *fixture, const struct command *command)

@@ -147,7 +147,7 @@ Test(kv_state, a_row_remembers_its_writes)
     cr_assert_eq(header.create_revision, 2, "kept on overwrite");
     cr_assert_eq(header.revision, 3);
     cr_assert_eq(header.version, 2);
-    cr_assert_eq(header.lease, 0);
+    cr_assert_eq(header.expiry.lease, 0);
 }
 
 Test(kv_state, put_of_nothing_is_a_row)

@@ -128,10 +128,12 @@ Test(node_restore, every_changed_bit_of_an_item_is_refused)
 {
     uint8_t item[ITEM_BYTES];
     (void)make_item(item);
-    cr_assert_null(load_check_items(bytes_make(item, sizeof item)));
+    bool is_timed;
+    cr_assert_null(load_check_items(bytes_make(item, sizeof item), &is_timed));
     for (size_t bit = 0; bit < 8 * sizeof item; bit++) {
         item[bit / 8] ^= (uint8_t)(1u << bit % 8);
-        cr_assert_not_null(load_check_items(bytes_make(item, sizeof item)), "bit %zu", bit);
+        cr_assert_not_null(load_check_items(bytes_make(item, sizeof item), &is_timed), "bit %zu",
+                           bit);
         item[bit / 8] ^= (uint8_t)(1u << bit % 8);
     }
 }
@@ -247,6 +249,7 @@ Test(node_defrag, a_rewritten_table_is_smaller_and_survives_a_restart)
     static char large[100000];
     memset(large, 'x', sizeof large - 1);
     struct cluster *cluster = cluster_create(1);
+    cluster->sites[0].options.birth_formats = FORMATS_BACKUP; /* a history would keep the value */
     struct site *site = &cluster->sites[cluster_form(cluster)];
     put(site, "k", large);
     cluster_pass(cluster, 6 * CLUSTER_S);

@@ -230,6 +230,8 @@ Test(node_space, a_table_at_its_limit_takes_deletions_and_opens_again)
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
     for (uint32_t i = 0; i < CLUSTER_NODES; i++) {
         cluster->sites[i].options.table_map_bytes = 2 * MIB;
+        cluster->sites[i].options.birth_formats =
+            FORMATS_BACKUP; /* a history would fill the table */
         cluster->sites[i].options.generation_age_ns = 10 * CLUSTER_MS;
     }
     uint32_t leader = cluster_form(cluster);

@@ -47,7 +47,7 @@ Test(row, all_fields_are_read_back)
         .create_revision = 3,
         .revision = 4,
         .version = 5,
-        .lease = 6,
+        .expiry = {.lease = 6},
         .value_bytes = 7,
         .content_type_bytes = 1,
         .value_checksum = 8,
@@ -62,7 +62,7 @@ Test(row, all_fields_are_read_back)
     cr_assert_eq(received.create_revision, sent.create_revision);
     cr_assert_eq(received.revision, sent.revision);
     cr_assert_eq(received.version, sent.version);
-    cr_assert_eq(received.lease, sent.lease);
+    cr_assert_eq(received.expiry.lease, sent.expiry.lease);
     cr_assert_eq(received.value_bytes, sent.value_bytes);
     cr_assert_eq(received.content_type_bytes, sent.content_type_bytes);
     cr_assert_eq(received.value_checksum, sent.value_checksum);
@@ -111,7 +111,7 @@ static void reseal_row(struct buf *row)
 Test(row, what_a_newer_version_wrote_is_not_reported_as_damage)
 {
     struct row_header header;
-    const size_t newer[] = {1, 64, 87}; /* flags, reserve */
+    const size_t newer[] = {1, 80, 87}; /* flags, reserve */
     for (size_t i = 0; i < TL_COUNT_OF(newer); i++) {
         struct buf *row = sample_row();
         row->data[newer[i]] = 1;

@@ -1,0 +1,154 @@
+/* The requests for watches, expiring keys, leases and deletions of ranges. */
+
+#include <criterion/criterion.h>
+#include <stdio.h>
+#include <unistd.h>
+
+#include "http_client.h"
+#include "src/http/kv/watch_lines.h"
+
+TestSuite(http_watch, .init = server_begin, .fini = server_end, .timeout = 600);
+
+Test(http_watch, positions_have_one_revision_for_each_group)
+{
+    uint64_t positions[3];
+    cr_assert(watch_position_parse(bytes_of("7.0.18446744073709551615"), 3, positions));
+    cr_assert(positions[0] == 7 && positions[1] == 0 && positions[2] == UINT64_MAX);
+    const char *const wrong[] = {"",     "1",      "1.2",    "1.2.3.4", "1..3",
+                                 "1.2.", ".1.2.3", "1.-2.3", "1.2.3 ",  "1.2.18446744073709551616"};
+    for (size_t i = 0; i < TL_COUNT_OF(wrong); i++) {
+        cr_assert_not(watch_position_parse(bytes_of(wrong[i]), 3, positions), "%s", wrong[i]);
+    }
+}
+
+Test(http_watch, invalid_requests_do_not_reach_the_node)
+{
+    const char *const wrong[][2] = {
+        {"GET", "/v1/watch?since="},
+        {"GET", "/v1/watch?since=1.2"},
+        {"GET", "/v1/watch?key="},
+        {"GET", "/v1/watch?key=a&prefix=a"},
+        {"GET", "/v1/watch?previous=2"},
+        {"PUT", "/v1/kv/a?ttl=0"},
+        {"PUT", "/v1/kv/a?ttl=-1"},
+        {"PUT", "/v1/kv/a?ttl=1000000001"},
+        {"PUT", "/v1/kv/a?ttl=1.5"},
+        {"PUT", "/v1/kv/a?ttl"},
+        {"PUT", "/v1/kv/a?ttl=1&lease=1"},
+        {"PUT", "/v1/kv/a?lease=0"},
+        {"DELETE", "/v1/kv/a?ttl=1"},
+        {"POST", "/v1/kv/a?op=touch"},
+        {"POST", "/v1/kv/a?op=touch&ttl=1&by=1"},
+        {"POST", "/v1/leases"},
+        {"POST", "/v1/leases/x"},
+        {"GET", "/v1/leases/"},
+        {"DELETE", "/v1/kv"},
+        {"DELETE", "/v1/kv?prefix="},
+        {"DELETE", "/v1/kv?prefix=a&all=1"},
+        {"DELETE", "/v1/kv?prefix=a&limit=1"},
+    };
+    for (size_t i = 0; i < TL_COUNT_OF(wrong); i++) {
+        cr_assert_eq(request(wrong[i][0], wrong[i][1], "", NULL)->status, 400, "%s", wrong[i][1]);
+    }
+    const char *const ops[] = {"\"op\":\"delete\",\"ttl\":1", "\"op\":\"incr\",\"ttl\":0",
+                               "\"op\":\"incr\",\"lease\":1",
+                               "\"op\":\"incr\",\"ttl\":1,\"lease\":\"1\""};
+    for (size_t i = 0; i < TL_COUNT_OF(ops); i++) {
+        char body[128];
+        (void)snprintf(body, sizeof body, "{\"then\":[{\"key\":\"a\",%s}]}", ops[i]);
+        expect_failure(request("POST", "/v1/txn", "", body), 400, "bad_request");
+    }
+    expect_untouched();
+}
+
+Test(http_watch, the_new_commands_need_the_mark)
+{
+    fake.formats = FORMATS_BACKUP;
+    expect_failure(request("PUT", "/v1/kv/a?ttl=1", "", ""), 503, "not_enabled");
+    expect_failure(request("POST", "/v1/leases?ttl=1", "", NULL), 503, "not_enabled");
+    expect_failure(request("DELETE", "/v1/kv?prefix=a", "", NULL), 503, "not_enabled");
+    expect_untouched();
+}
+
+Test(http_watch, a_cluster_with_shards_has_no_leases)
+{
+    fake_shard();
+    expect_failure(request("POST", "/v1/leases?ttl=1", "", NULL), 501, "sharded");
+    expect_failure(request("PUT", "/v1/kv/a?lease=1", "", ""), 501, "sharded");
+    expect_failure(request("POST", "/v1/txn", "",
+                           "{\"else\":[{\"op\":\"incr\",\"key\":\"a\",\"lease\":\"1\"}]}"),
+                   501, "sharded");
+    expect_untouched();
+}
+
+Test(http_watch, a_get_with_the_present_revision_has_no_body)
+{
+    fake_set_row("a", "text/plain", bytes_of("x"), 7);
+    const char *const headers[] = {"If-None-Match: \"7\"\r\n", "If-None-Match: \"1\" , W/\"7\"\r\n",
+                                   "If-None-Match: *\r\n"};
+    for (size_t i = 0; i < TL_COUNT_OF(headers); i++) {
+        const struct answer *answer = request("GET", "/v1/kv/a", headers[i], NULL);
+        cr_assert(answer->status == 304 && answer->body_bytes == 0);
+        cr_assert_str_eq(header(answer, "ETag"), "\"7\"");
+    }
+    cr_assert_eq(request("GET", "/v1/kv/a", "If-None-Match: \"6\",,7\r\n", NULL)->status, 200);
+    cr_assert_eq(request("GET", "/v1/kv/b", "If-None-Match: *\r\n", NULL)->status, 404);
+}
+
+/* ---- streams ---- */
+
+static void expect_bytes(int fd, const char *expected)
+{
+    char text[512] = "";
+    (void)client_receive_bytes(fd, text, strlen(expected));
+    cr_assert_str_eq(text, expected);
+}
+
+static int open_watch(void)
+{
+    static const char head[] = "GET /v1/watch?prefix=a HTTP/1.1\r\nHost: localhost\r\n\r\n";
+    int fd = client_connect();
+    client_send(fd, head, strlen(head));
+    for (uint32_t last = 0; last != 0x0d0a0d0a;) {
+        uint8_t byte;
+        cr_assert_eq(client_receive_bytes(fd, &byte, 1), 1);
+        last = last << 8 | byte;
+    }
+    expect_bytes(fd, "1e\r\n{\"position\":\"41\",\"events\":[]}\n\r\n");
+    while (!fake.is_watch_resumed) server_turn();
+    return fd;
+}
+
+static void pass_deletion(uint64_t revision)
+{
+    const struct event event = {.revision = revision, .key = bytes_of("a"), .is_expired = true};
+    struct buf *events = buf_create(event_bytes(&event));
+    event_write(events, &event);
+    fake.is_watch_resumed = false;
+    fake.watch->on_events(fake.watch, 0, buf_bytes(events));
+    buf_release(events);
+}
+
+Test(http_watch, an_error_follows_the_events_that_are_being_sent)
+{
+    int fd = open_watch();
+    pass_deletion(42);
+    struct node_watch *watch = TL_TAKE(&fake.watch);
+    watch->on_end(watch, TL_ERR_NO_LEADER);
+    expect_bytes(fd, "54\r\n{\"position\":\"42\",\"events\":[{\"op\":\"delete\",\"key\":\"a\","
+                     "\"revision\":42,\"expired\":true}]}\n\r\n");
+    expect_bytes(fd, "57\r\n{\"error\":{\"code\":\"no_leader\",\"message\":\"no leader is known\","
+                     "\"outcome\":\"not_executed\"}}\n\r\n0\r\n\r\n");
+    cr_assert(client_sees_end(fd));
+    (void)close(fd);
+}
+
+Test(http_watch, the_watch_of_a_client_that_has_gone_is_closed)
+{
+    for (int is_sending = 0; is_sending < 2; is_sending++) {
+        int fd = open_watch();
+        if (is_sending) pass_deletion(42);
+        (void)close(fd);
+        while (fake.watch != NULL) server_turn();
+    }
+}
