@@ -5,4 +5,4 @@ load_sources = bench/load.c bench/load.h bench/protocol.c bench/protocol.h
 trilith_bench_SOURCES = bench/trilith_bench.c $(load_sources)
 trilith_bench_CPPFLAGS = $(AM_CPPFLAGS) -DPACKAGE_VERSION_TEXT='"$(PACKAGE_VERSION)"'
 trilith_bench_LDADD = libtrilith.a libsecurity.a libbase.a $(OPENSSL_LIBS)
-EXTRA_DIST += bench/compare.py bench/README.md
+EXTRA_DIST += bench/compare.py bench/watch.py bench/README.md
