@@ -33,7 +33,7 @@ TESTS += tests/unit/no_criterion.sh
 endif
 EXTRA_DIST += tests/sim/coverage.py tests/sim/coverage.min tests/lint/tidy.sh \
     tests/lint/figures.py tests/lib/lsan.supp .clang-format
-EXTRA_DIST += docs/dashboard.png docs/examples.md docs/security.md
+EXTRA_DIST += docs/dashboard.png docs/examples.md docs/security.md docs/watches.md
 
 # One library per layer, lowest first: a layer that reaches upwards does not link.
 include src/base/local.mk

@@ -5,7 +5,7 @@ info:
   description: |
     A durable, replicated key/value database. docs/api.md is the reference manual for this API. Every
     response has the headers Trilith-Revision, Trilith-Token, Trilith-Node and Cache-Control: no-store.
-    Every resource that supports GET also supports HEAD, except /v1/kv.
+    Every resource that supports GET also supports HEAD, except /v1/kv, /v1/watch and leases.
 
     A node with --secret-file needs TLS and an access token; docs/security.md lists the right that each
     path needs. A response that denies access has no Trilith- headers, and neither has such a node's
@@ -19,6 +19,8 @@ security:
   - {}
 tags:
   - name: values
+  - name: watches
+  - name: leases
   - name: lists
   - name: key-value-store
   - name: kvs
@@ -35,11 +37,13 @@ paths:
       tags: [values]
       summary: Returns the value of a key
       parameters:
+        - $ref: '#/components/parameters/IfChanged'
         - $ref: '#/components/parameters/Consistency'
         - $ref: '#/components/parameters/ConsistencyHeader'
         - $ref: '#/components/parameters/Token'
       responses:
         '200': {$ref: '#/components/responses/Value'}
+        '304': {$ref: '#/components/responses/NotModified'}
         '400': {$ref: '#/components/responses/Error'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -53,11 +57,13 @@ paths:
       tags: [values]
       summary: Returns the same headers as GET
       parameters:
+        - $ref: '#/components/parameters/IfChanged'
         - $ref: '#/components/parameters/Consistency'
         - $ref: '#/components/parameters/ConsistencyHeader'
         - $ref: '#/components/parameters/Token'
       responses:
         '200': {$ref: '#/components/responses/ValueHeaders'}
+        '304': {$ref: '#/components/responses/NotModified'}
         '400': {description: Bad request}
         '401':
           description: The token is missing or unknown
@@ -74,6 +80,8 @@ paths:
       tags: [values]
       summary: Sets the value of a key
       parameters:
+        - $ref: '#/components/parameters/Ttl'
+        - $ref: '#/components/parameters/Lease'
         - $ref: '#/components/parameters/IfMatch'
         - $ref: '#/components/parameters/IfNoneMatch'
         - $ref: '#/components/parameters/IdempotencyKey'
@@ -88,6 +96,7 @@ paths:
         '400': {$ref: '#/components/responses/Error'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
+        '404': {$ref: '#/components/responses/Error'}
         '409': {$ref: '#/components/responses/Error'}
         '412': {$ref: '#/components/responses/ConditionFailed'}
         '413': {$ref: '#/components/responses/Error'}
@@ -95,6 +104,7 @@ paths:
         '415': {$ref: '#/components/responses/Error'}
         '421': {$ref: '#/components/responses/UnknownHost'}
         '429': {$ref: '#/components/responses/Retry'}
+        '501': {$ref: '#/components/responses/Error'}
         '503': {$ref: '#/components/responses/Retry'}
         '504': {$ref: '#/components/responses/Unknown'}
         '507': {$ref: '#/components/responses/Error'}
@@ -138,12 +148,14 @@ paths:
         '507': {$ref: '#/components/responses/Error'}
     post:
       tags: [values]
-      summary: Appends to a value, or adds to an integer
+      summary: Appends to a value, adds to an integer, or sets when a key expires
       parameters:
+        - $ref: '#/components/parameters/Ttl'
+        - $ref: '#/components/parameters/Lease'
         - name: op
           in: query
           required: true
-          schema: {type: string, enum: [append, incr]}
+          schema: {type: string, enum: [append, incr, touch]}
         - name: by
           in: query
           description: The amount to add; only for op=incr
@@ -163,6 +175,7 @@ paths:
         '400': {$ref: '#/components/responses/Error'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
+        '404': {$ref: '#/components/responses/Error'}
         '409': {$ref: '#/components/responses/Error'}
         '412': {$ref: '#/components/responses/ConditionFailed'}
         '413': {$ref: '#/components/responses/Error'}
@@ -170,6 +183,7 @@ paths:
         '415': {$ref: '#/components/responses/Error'}
         '421': {$ref: '#/components/responses/UnknownHost'}
         '429': {$ref: '#/components/responses/Retry'}
+        '501': {$ref: '#/components/responses/Error'}
         '503': {$ref: '#/components/responses/Retry'}
         '504': {$ref: '#/components/responses/Unknown'}
         '507': {$ref: '#/components/responses/Error'}
@@ -220,6 +234,208 @@ paths:
         '421': {$ref: '#/components/responses/UnknownHost'}
         '429': {$ref: '#/components/responses/Retry'}
         '503': {$ref: '#/components/responses/Retry'}
+    delete:
+      tags: [values]
+      summary: Deletes a range of keys; a large range is deleted in several revisions
+      parameters:
+        - {name: prefix, in: query, description: Only keys with this prefix, schema: {type: string}}
+        - {name: start, in: query, description: The start of the range (inclusive), schema: {type: string}}
+        - {name: end, in: query, description: The end of the range (exclusive), schema: {type: string}}
+        - {name: all, in: query, description: Deletes all keys; required without a range, allowEmptyValue: true, schema: {type: boolean}}
+        - $ref: '#/components/parameters/IdempotencyKey'
+      responses:
+        '200':
+          description: The keys were deleted
+          headers:
+            Server-Timing: {$ref: '#/components/headers/ServerTiming'}
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [deleted]
+                properties:
+                  deleted: {type: integer, format: int64}
+        '400': {$ref: '#/components/responses/Error'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '409': {$ref: '#/components/responses/Error'}
+        '414': {$ref: '#/components/responses/Error'}
+        '415': {$ref: '#/components/responses/Error'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
+        '429': {$ref: '#/components/responses/Retry'}
+        '503': {$ref: '#/components/responses/Retry'}
+        '504': {$ref: '#/components/responses/Unknown'}
+        '507': {$ref: '#/components/responses/Error'}
+
+  /v1/watch:
+    get:
+      tags: [watches]
+      summary: Returns the changes of a key or a range as they happen; see docs/watches.md
+      parameters:
+        - {name: key, in: query, description: Only this key, schema: {type: string}}
+        - {name: prefix, in: query, description: Only keys with this prefix, schema: {type: string}}
+        - {name: start, in: query, description: The start of the range (inclusive), schema: {type: string}}
+        - {name: end, in: query, description: The end of the range (exclusive), schema: {type: string}}
+        - {name: since, in: query, description: The position after which the watch begins, schema: {$ref: '#/components/schemas/Position'}}
+        - {name: Last-Event-ID, in: header, description: Overrides since, schema: {$ref: '#/components/schemas/Position'}}
+        - {name: previous, in: query, allowEmptyValue: true, schema: {type: boolean}}
+        - {name: keys_only, in: query, allowEmptyValue: true, schema: {type: boolean}}
+      responses:
+        '200':
+          description: |
+            A stream with one line for each revision; the schema describes one line. An error ends the stream with
+            a line in the form of Error. With Accept: text/event-stream, each line is the data of a server-sent event.
+          headers:
+            X-Accel-Buffering: {description: Asks a proxy not to buffer the stream, schema: {type: string, enum: ['no']}}
+            Content-Security-Policy: {$ref: '#/components/headers/ValuePolicy'}
+            X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
+            Cross-Origin-Resource-Policy: {$ref: '#/components/headers/SameOrigin'}
+          content:
+            application/x-ndjson:
+              schema: {$ref: '#/components/schemas/WatchLine'}
+            text/event-stream:
+              schema: {type: string}
+        '400': {$ref: '#/components/responses/Error'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '410': {$ref: '#/components/responses/Error'}
+        '414': {$ref: '#/components/responses/Error'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
+        '429': {$ref: '#/components/responses/Retry'}
+        '503': {$ref: '#/components/responses/Retry'}
+
+  /v1/leases:
+    post:
+      tags: [leases]
+      summary: Grants a lease
+      parameters:
+        - {name: ttl, in: query, required: true, schema: {$ref: '#/components/schemas/Ttl'}}
+        - $ref: '#/components/parameters/IdempotencyKey'
+      responses:
+        '201':
+          description: The new lease
+          headers:
+            Server-Timing: {$ref: '#/components/headers/ServerTiming'}
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [lease, ttl]
+                properties:
+                  lease: {$ref: '#/components/schemas/LeaseId'}
+                  ttl: {$ref: '#/components/schemas/Ttl'}
+        '400': {$ref: '#/components/responses/Error'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '409': {$ref: '#/components/responses/Error'}
+        '415': {$ref: '#/components/responses/Error'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
+        '429': {$ref: '#/components/responses/Retry'}
+        '501': {$ref: '#/components/responses/Error'}
+        '503': {$ref: '#/components/responses/Retry'}
+        '504': {$ref: '#/components/responses/Unknown'}
+        '507': {$ref: '#/components/responses/Error'}
+
+  /v1/leases/{lease}:
+    parameters:
+      - {name: lease, in: path, required: true, schema: {$ref: '#/components/schemas/LeaseId'}}
+    get:
+      tags: [leases]
+      summary: Returns a lease, and up to 1,000 of its keys
+      parameters:
+        - {name: after, in: query, description: The next field of the previous response, schema: {type: string}}
+      responses:
+        '200':
+          description: The lease
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [lease, ttl, remaining, keys, next]
+                properties:
+                  lease: {$ref: '#/components/schemas/LeaseId'}
+                  ttl: {$ref: '#/components/schemas/Ttl'}
+                  remaining: {type: integer, description: About the seconds that are left}
+                  keys:
+                    type: array
+                    items:
+                      type: object
+                      required: [key]
+                      properties:
+                        key: {type: string}
+                        key_encoding: {type: string, enum: [base64]}
+                  next: {type: string, nullable: true}
+                  next_encoding: {type: string, enum: [base64]}
+        '400': {$ref: '#/components/responses/Error'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '404': {$ref: '#/components/responses/Error'}
+        '414': {$ref: '#/components/responses/Error'}
+        '415': {$ref: '#/components/responses/Error'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
+        '429': {$ref: '#/components/responses/Retry'}
+        '501': {$ref: '#/components/responses/Error'}
+        '503': {$ref: '#/components/responses/Retry'}
+    post:
+      tags: [leases]
+      summary: Begins the time to live of a lease anew
+      parameters:
+        - $ref: '#/components/parameters/IdempotencyKey'
+      responses:
+        '200':
+          description: The lease was renewed
+          headers:
+            Server-Timing: {$ref: '#/components/headers/ServerTiming'}
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [lease, ttl]
+                properties:
+                  lease: {$ref: '#/components/schemas/LeaseId'}
+                  ttl: {$ref: '#/components/schemas/Ttl'}
+        '400': {$ref: '#/components/responses/Error'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '404': {$ref: '#/components/responses/Error'}
+        '409': {$ref: '#/components/responses/Error'}
+        '415': {$ref: '#/components/responses/Error'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
+        '429': {$ref: '#/components/responses/Retry'}
+        '501': {$ref: '#/components/responses/Error'}
+        '503': {$ref: '#/components/responses/Retry'}
+        '504': {$ref: '#/components/responses/Unknown'}
+        '507': {$ref: '#/components/responses/Error'}
+    delete:
+      tags: [leases]
+      summary: Revokes a lease, and deletes its keys
+      parameters:
+        - $ref: '#/components/parameters/IdempotencyKey'
+      responses:
+        '200':
+          description: The lease was revoked
+          headers:
+            Server-Timing: {$ref: '#/components/headers/ServerTiming'}
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [lease, deleted]
+                properties:
+                  lease: {$ref: '#/components/schemas/LeaseId'}
+                  deleted: {type: integer, format: int64}
+        '400': {$ref: '#/components/responses/Error'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '404': {$ref: '#/components/responses/Error'}
+        '409': {$ref: '#/components/responses/Error'}
+        '415': {$ref: '#/components/responses/Error'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
+        '429': {$ref: '#/components/responses/Retry'}
+        '501': {$ref: '#/components/responses/Error'}
+        '503': {$ref: '#/components/responses/Retry'}
+        '504': {$ref: '#/components/responses/Unknown'}
+        '507': {$ref: '#/components/responses/Error'}
 
   /v1/txn:
     post:
@@ -275,11 +491,13 @@ paths:
         '400': {$ref: '#/components/responses/Error'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
+        '404': {$ref: '#/components/responses/Error'}
         '409': {$ref: '#/components/responses/Error'}
         '413': {$ref: '#/components/responses/Error'}
         '415': {$ref: '#/components/responses/Error'}
         '421': {$ref: '#/components/responses/UnknownHost'}
         '429': {$ref: '#/components/responses/Retry'}
+        '501': {$ref: '#/components/responses/Error'}
         '503': {$ref: '#/components/responses/Retry'}
         '504': {$ref: '#/components/responses/Unknown'}
         '507': {$ref: '#/components/responses/Error'}
@@ -2079,6 +2297,13 @@ components:
       name: If-None-Match
       in: header
       schema: {type: string, enum: ['*']}
+    IfChanged:
+      name: If-None-Match
+      in: header
+      description: A list of ETags, or *
+      schema: {type: string}
+    Ttl: {name: ttl, in: query, schema: {$ref: '#/components/schemas/Ttl'}}
+    Lease: {name: lease, in: query, description: Attaches the key to a lease; not with ttl, schema: {$ref: '#/components/schemas/LeaseId'}}
     IdempotencyKey:
       name: Idempotency-Key
       in: header
@@ -2088,6 +2313,8 @@ components:
     Token: {description: A log time to send with a later causal read, schema: {type: string}}
     Node: {description: Address of the node that responded, schema: {type: string}}
     ETag: {description: '"<revision>" of the key', schema: {type: string}}
+    Ttl: {description: About the seconds until the key expires, schema: {type: integer}}
+    Lease: {description: The lease of the key, schema: {$ref: '#/components/schemas/LeaseId'}}
     ServerTiming:
       description: Milliseconds that a write spent in queue, replicate and apply
       schema: {type: string}
@@ -2149,6 +2376,8 @@ components:
     Value:
       description: The value, with the Content-Type it was stored with
       headers:
+        Trilith-TTL: {$ref: '#/components/headers/Ttl'}
+        Trilith-Lease: {$ref: '#/components/headers/Lease'}
         ETag: {$ref: '#/components/headers/ETag'}
         Trilith-Revision: {$ref: '#/components/headers/Revision'}
         Trilith-Token: {$ref: '#/components/headers/Token'}
@@ -2164,10 +2393,23 @@ components:
     ValueHeaders:
       description: The key exists; the headers are the same as for GET
       headers:
+        Trilith-TTL: {$ref: '#/components/headers/Ttl'}
+        Trilith-Lease: {$ref: '#/components/headers/Lease'}
         ETag: {$ref: '#/components/headers/ETag'}
         Trilith-Revision: {$ref: '#/components/headers/Revision'}
         Trilith-Token: {$ref: '#/components/headers/Token'}
         Trilith-Node: {$ref: '#/components/headers/Node'}
+        Trilith-Applied: {$ref: '#/components/headers/Applied'}
+        Trilith-Age-Ms: {$ref: '#/components/headers/AgeMs'}
+        Content-Security-Policy: {$ref: '#/components/headers/ValuePolicy'}
+        X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
+        Cross-Origin-Resource-Policy: {$ref: '#/components/headers/SameOrigin'}
+    NotModified:
+      description: The key has one of the revisions in If-None-Match
+      headers:
+        ETag: {$ref: '#/components/headers/ETag'}
+        Trilith-TTL: {$ref: '#/components/headers/Ttl'}
+        Trilith-Lease: {$ref: '#/components/headers/Lease'}
         Trilith-Applied: {$ref: '#/components/headers/Applied'}
         Trilith-Age-Ms: {$ref: '#/components/headers/AgeMs'}
         Content-Security-Policy: {$ref: '#/components/headers/ValuePolicy'}
@@ -2196,7 +2438,7 @@ components:
               key_encoding: {type: string, enum: [base64]}
               revision: {type: integer, format: int64}
               version: {type: integer, format: int64}
-              replaced: {type: boolean, description: Absent for op=incr}
+              replaced: {type: boolean, description: Absent for op=incr and op=touch}
               length: {type: integer, description: Only for op=append}
               value: {type: integer, format: int64, description: Only for op=incr}
     Error:
@@ -2520,7 +2762,15 @@ components:
       properties:
         op:
           type: string
-          enum: [put, delete, append, list_append, incr, txn, mark, load, seal, genesis, configuration]
+          enum: [put, delete, append, list_append, incr, txn, mark, load, seal, touch, grant, renew, revoke, tick, delete_range,
+                 genesis, configuration]
+        ttl: {$ref: '#/components/schemas/Ttl'}
+        lease: {$ref: '#/components/schemas/LeaseId'}
+        stamp_us: {type: integer, format: int64, description: The time of the lease clock}
+        start: {type: string, description: Only for delete_range}
+        start_encoding: {type: string, enum: [base64]}
+        end: {type: string, description: Only for delete_range}
+        end_encoding: {type: string, enum: [base64]}
         key: {type: string}
         key_encoding: {type: string, enum: [base64]}
         if_match:
@@ -2571,6 +2821,38 @@ components:
         content_type: {type: string}
         value: {type: string}
         encoding: {type: string, enum: [base64]}
+        ttl: {$ref: '#/components/schemas/Ttl'}
+        lease: {$ref: '#/components/schemas/LeaseId'}
+    Ttl: {type: integer, minimum: 1, maximum: 1000000000, description: A time to live in seconds}
+    LeaseId: {type: string, pattern: '^[0-9]+$'}
+    Position: {type: string, pattern: '^[0-9]+(\.[0-9]+)*$', description: 'A revision; for a range with shards, one for each tablet'}
+    WatchLine:
+      type: object
+      required: [position, events]
+      properties:
+        position: {$ref: '#/components/schemas/Position'}
+        events:
+          type: array
+          items:
+            type: object
+            required: [op, key, revision]
+            properties:
+              op: {type: string, enum: [put, delete]}
+              key: {type: string}
+              key_encoding: {type: string, enum: [base64]}
+              value: {type: string}
+              encoding: {type: string, enum: [utf-8, base64]}
+              revision: {type: integer, format: int64}
+              version: {type: integer, format: int64}
+              expired: {type: boolean, enum: [true]}
+              previous:
+                type: object
+                required: [revision, version]
+                properties:
+                  value: {type: string}
+                  encoding: {type: string, enum: [utf-8, base64]}
+                  revision: {type: integer, format: int64}
+                  version: {type: integer, format: int64}
     Item:
       type: object
       required: [key, revision, version]
@@ -2582,6 +2864,8 @@ components:
         content_type: {type: string, description: Present with content_types if the value has a content type}
         revision: {type: integer, format: int64}
         version: {type: integer, format: int64}
+        ttl: {$ref: '#/components/schemas/Ttl'}
+        lease: {$ref: '#/components/schemas/LeaseId'}
     Condition:
       type: object
       description: A key and one of revision, version, value and exists
@@ -2608,6 +2892,8 @@ components:
         encoding: {type: string, enum: [utf-8, base64]}
         content_type: {type: string, maxLength: 255}
         by: {type: integer, format: int64, default: 1}
+        ttl: {$ref: '#/components/schemas/Ttl'}
+        lease: {$ref: '#/components/schemas/LeaseId'}
     OperationResult:
       type: object
       required: [op, key]
@@ -2668,6 +2954,7 @@ components:
             revision: {type: integer, format: int64, description: Only with the code condition_failed}
             first: {type: integer, format: int64, description: Only with the code compacted}
             index: {type: integer, format: int64, description: Only with the code log_damaged}
+            deleted: {type: integer, format: int64, description: The keys of a range that were deleted before the error}
             branch: {type: string, enum: [then, else], description: The branch in which a transaction failed}
             operation: {type: integer, description: The position of the failed operation in that branch}
     TokenName: {type: string, pattern: '^[A-Za-z0-9._:@-]{1,64}$', description: Any name except root}
@@ -2737,6 +3024,9 @@ components:
         disk_stalls: {type: integer}
         revision: {type: integer}
         rows: {type: integer}
+        deadlines: {type: integer}
+        leases: {type: integer}
+        history_first: {type: integer, description: The oldest revision that this replica can show to a watch; 0 in group 0}
         chain_hash: {type: string, description: Only for a caller with the right admin}
         rows_digest: {type: string, description: Only for a caller with the right admin}
         records_digest: {type: string, description: Only for a caller with the right admin}
