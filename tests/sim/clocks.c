@@ -144,6 +144,21 @@ void clocks_sleep(struct sim *sim)
     for (uint32_t i = 0; i < sim->swarm.nodes_count; i++) host_wake(sim, &sim->nodes[i]);
 }
 
+/* Virtual time cannot pass within a turn, so the pause is a sleep of all machines. */
+void clocks_maybe_pause_in_turn(struct sim *sim, struct sim_node *node)
+{
+    uint32_t ppm = sim->swarm.pause_in_turn_ppm;
+    if (ppm == 0 || sim_is_quiet(sim) || !prng_chance(&sim->timed_random, ppm)) return;
+    uint64_t length = sim_exponential(&sim->timed_random, 2 * sim->swarm.election_timeout_ns);
+    sim->is_in_turn = false;
+    sim->clocks.slept_ns += length;
+    sim->clocks.paused_in_turn = node;
+    sim->result->counters.pauses_in_turns++;
+    sim_trace(sim, "all machines sleep for %.3f s in a turn of n%u", (double)length / (double)SIM_S,
+              node->number);
+    for (uint32_t i = 0; i < sim->swarm.nodes_count; i++) host_wake(sim, &sim->nodes[i]);
+}
+
 /* ---- what clients do ---- */
 
 void clocks_disturb(struct sim *sim, struct command *command)
@@ -274,6 +289,10 @@ void clocks_observe(struct sim *sim, struct sim_node *node, raft_group group,
 {
     struct clock_lead *lead = &node->groups[group].lead;
     if (status->role != RAFT_LEADER || status->conf_index == status->last) return;
+    if (sim->clocks.paused_in_turn == node) { /* its entries may be from before the pause */
+        *lead = (struct clock_lead){.time_us = status->last_time_us};
+    }
+    if (lead->term == 0 && status->last_time_us == lead->time_us) return;
     uint64_t real_ns = clocks_real_ns(sim);
     uint64_t elapsed_us = (real_ns - lead->real_ns) / 1000;
     if (status->term == lead->term && status->last_time_us == lead->time_us) return;

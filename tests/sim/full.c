@@ -47,6 +47,7 @@ static void fill(struct sim *sim, struct sim_node *node, uint64_t left_bytes)
 static uint64_t draw_left(struct sim *sim)
 {
     uint64_t min = sim->swarm.free_bytes_min;
+    if (sim->swarm.is_punctual) return prng_between(&sim->more_random, min / 2, min - 1);
     if (sim->full.is_near) return prng_between(&sim->more_random, min / 4, min - 1);
     return prng_below(&sim->more_random, 20000);
 }
@@ -56,8 +57,9 @@ void full_inject(struct sim *sim, struct sim_node *node)
     struct sim_full *full = &sim->full;
     if (full->is_active) return;
     *full = (struct sim_full){.is_active = true, .number = full->number + 1};
-    full->is_of_maps = prng_chance(&sim->more_random, 300000);
-    full->is_near = full->is_of_maps || prng_chance(&sim->more_random, 600000);
+    full->is_of_maps = prng_chance(&sim->more_random, 300000) && !sim->swarm.is_punctual;
+    full->is_near =
+        full->is_of_maps || prng_chance(&sim->more_random, 600000) || sim->swarm.is_punctual;
     bool is_of_all = full->is_near || prng_chance(&sim->more_random, 200000);
     if (full->is_of_maps) is_of_all = prng_chance(&sim->more_random, 600000);
     for (uint32_t i = 0; i < sim->swarm.nodes_count; i++) {
@@ -173,6 +175,18 @@ struct sim_node *full_fill_leader(struct sim *sim)
         return node;
     }
     return NULL;
+}
+
+/* In a punctual run a disk keeps half of its reserve, which is enough for such a write. */
+void full_judge_shrinking(struct sim *sim, enum command_type type, enum tl_err err)
+{
+    if (!sim->swarm.is_punctual) return;
+    bool is_renewal = type == COMMAND_TOUCH || type == COMMAND_RENEW;
+    sim->result->counters.renewals_on_full_disks +=
+        is_renewal && err == TL_OK && sim->full.is_active;
+    if (err != TL_ERR_NO_SPACE) return;
+    sim_fail(sim, "[100] a command of type %d, which needs no space, is refused for lack of it",
+             (int)type);
 }
 
 /* Begun when every node must have seen for a while that it has no room for it. */

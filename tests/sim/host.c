@@ -21,16 +21,14 @@ static struct sim *sim_of; /* node_io's context is the node; one simulation at a
 uint64_t host_node_time(const struct sim_node *node, uint64_t world_ns)
 {
     uint64_t real_ns = world_ns + sim_of->clocks.slept_ns;
-    int64_t drift = (int64_t)(real_ns / 1000000) * node->clock_ppm;
-    return (uint64_t)((int64_t)real_ns + drift);
+    uint64_t rate = (uint64_t)(1000000 + node->clock_ppm);
+    return real_ns / 1000000 * rate + real_ns % 1000000 * rate / 1000000;
 }
 
 static uint64_t world_time(const struct sim_node *node, uint64_t node_ns)
 {
-    /* The drift is that of the real time, which is found in two steps: after days of sleep one step
-     * is milliseconds wrong, and a timer that comes early is set again and again. */
-    int64_t real_ns = (int64_t)node_ns - (int64_t)(node_ns / 1000000) * node->clock_ppm;
-    real_ns = (int64_t)node_ns - real_ns / 1000000 * node->clock_ppm;
+    uint64_t rate = (uint64_t)(1000000 + node->clock_ppm);
+    int64_t real_ns = (int64_t)(node_ns / rate * 1000000 + node_ns % rate * 1000000 / rate);
     int64_t world_ns = real_ns - (int64_t)sim_of->clocks.slept_ns;
     return world_ns < 0 ? 0 : (uint64_t)world_ns;
 }
@@ -54,6 +52,7 @@ void host_wake(struct sim *sim, struct sim_node *node)
 
 static uint64_t io_now_ns(void *context)
 {
+    if (sim_of->is_in_turn) clocks_maybe_pause_in_turn(sim_of, context);
     return host_node_time(context, sim_of->now_ns);
 }
 
@@ -364,6 +363,13 @@ void host_get_status(const struct sim_node *node, raft_group group,
     raft_get_status(found->raft, &out_status->raft);
 }
 
+uint64_t host_history_first(const struct sim_node *node, raft_group group)
+{
+    if (!host_has(node, group)) return UINT64_MAX;
+    const struct node_group *found = node_find_group(node->node, group);
+    return found->repair.is_damaged ? UINT64_MAX : history_first(found->state.history);
+}
+
 const struct raft_conf *host_newest_conf(const struct sim_node *node, raft_group group)
 {
     return raft_newest_conf(node_find_group(node->node, group)->raft);
@@ -478,6 +484,9 @@ void host_init(struct sim *sim)
         uint64_t ppm_max = (uint64_t)sim->swarm.clock_ppm_max;
         node->clock_ppm =
             (int32_t)prng_between(&node->random, 0, 2 * ppm_max) - sim->swarm.clock_ppm_max;
+        if (sim->swarm.has_fast_clocks && prng_chance(&sim->timed_random, 600000)) {
+            node->clock_ppm = 1000000 / 64;
+        }
         node->clock_offset_us = (int64_t)prng_below(&node->random, 100000);
         node->is_wanted = node->is_founder = i < sim->swarm.founders_count;
         node->is_off = !node->is_wanted;
@@ -544,7 +553,8 @@ static void fill_options(struct sim *sim, struct sim_node *node, struct member *
         .free_bytes_min = sim->swarm.free_bytes_min,
         .limits_divisor = sim->swarm.limits_divisor,
         .snapshot_chunk_bytes = sim->swarm.snapshot_chunk_bytes,
-        .history_bytes = 64u * 1024u,
+        .history_bytes = sim->swarm.history_bytes,
+        .birth_formats = sim->swarm.birth_formats,
         .has_tentative_writes = sim->swarm.causal_ppm > 0,
     };
 }
@@ -849,6 +859,16 @@ static void tell_flush_failed(struct sim *sim, struct sim_node *node, enum tl_er
     host_wake(sim, node);
 }
 
+static void run_turn(struct sim *sim, struct sim_node *node)
+{
+    expiry_before_turn(sim, node);
+    sim->is_in_turn = true;
+    sim->clocks.paused_in_turn = NULL;
+    node_turn(node->node);
+    sim->is_in_turn = false;
+    expiry_after_turn(sim, node);
+}
+
 void host_run_flush_now(struct sim *sim, struct sim_node *node, bool also_tell)
 {
     if (node->flush == NULL) return;
@@ -856,7 +876,7 @@ void host_run_flush_now(struct sim *sim, struct sim_node *node, bool also_tell)
     if (!node->flush_is_durable) on_flush_commit(sim, node);
     if (!also_tell || !node->flush_is_durable) return;
     tell_flush(sim, node);
-    node_turn(node->node);
+    run_turn(sim, node);
 }
 
 static void on_log_read(struct sim *sim, struct sim_node *node, struct node_log_read *job)
@@ -914,11 +934,12 @@ static void on_turn(struct sim *sim, struct sim_node *node)
 {
     node->has_turn_coming = false;
     sim->at_disk = node;
-    node_turn(node->node);
+    run_turn(sim, node);
     sim->at_disk = NULL;
     forget_readers(node);
     oracle_observe(sim, node); /* what it said before it died may tell what it knew */
     conf_on_turn(sim, node);
+    watchers_observe(sim, node);
     if (node->is_crashing) host_crash(sim, node);
 }
 

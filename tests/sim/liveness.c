@@ -7,7 +7,8 @@
  *            room again, and all recover once more.
  *   PROBE    one write and one read through every node: each succeeds at once.
  *   REST     for REST_NS no election, no change of leader (TigerBeetle's liveness mode; Raft thesis
- *            3.4: a leader that reaches its followers stays).
+ *            3.4: a leader that reaches its followers stays). The watchers catch up, and
+ *            keys expire on time.
  */
 
 #include "sim_internal.h"
@@ -161,6 +162,8 @@ static void check_probe(struct sim *sim)
     }
     if (sim->probes_count == 2 * sim->swarm.nodes_count) {
         enter(sim, STAGE_REST);
+        sim->is_at_rest = true;
+        watchers_begin_rest(sim);
         return;
     }
     sim->probes_answered_count = client->ops_answered_count;
@@ -198,11 +201,12 @@ static void check_most(struct sim *sim)
     if (since_ns > MOST_NS) sim->is_over = true;
 }
 
-/* Tablets may still go to the leaders that they prefer. */
+/* Tablets may still go to the leaders that they prefer, and a tick may be under way. */
 static void check_rest(struct sim *sim)
 {
     uint64_t since_ns = sim->now_ns - sim->liveness_stage_ns;
-    uint64_t rest_ns = REST_NS + (sim_is_sharded(sim) ? TRANSFER_NS : 0);
+    uint64_t rest_ns =
+        REST_NS + (sim_is_sharded(sim) || sim->swarm.timed_ppm > 0 ? TRANSFER_NS : 0);
     bool is_whole = true;
     for (raft_group g = 0; g < sim->groups_count; g++) {
         raft_term term = sim->settled_term[g];
@@ -219,6 +223,9 @@ static void check_rest(struct sim *sim)
                      " in a healthy cluster",
                      g, term, sim->settled_term[g]);
         }
+    }
+    if (since_ns > REST_NS && !watchers_have_caught_up(sim)) {
+        sim_fail(sim, "[96] at rest, a watcher has not reached the last revision");
     }
     if (is_whole && since_ns > REST_NS) sim->is_over = true;
 }

@@ -9,6 +9,7 @@ libsim_a_SOURCES = tests/sim/bandwidth.c tests/sim/clocks.c tests/sim/deposal.c 
     tests/sim/network.c tests/sim/oracle.c tests/sim/oracle_ack.c tests/sim/oracle_conf.c \
     tests/sim/reading.c tests/sim/rollback.c tests/sim/rot.c tests/sim/sim.c tests/sim/sim.h \
     tests/sim/sim_internal.h tests/sim/swarm.c tests/sim/tablets.c tests/sim/tentative.c \
+    tests/sim/expiry.c tests/sim/upgrade.c tests/sim/watchers.c \
     tests/sim/workload.c src/store/arena.c src/store/arena.h src/store/generation.c \
     src/store/generation_internal.h src/store/kv_table.c src/store/outbox.c src/store/scan.c \
     src/store/snapshot_cut.c src/store/snapshot_stage.c src/store/spool.h \

@@ -92,6 +92,10 @@ void members_on_committed(struct sim *sim, const struct buf *entry)
     if (entry_type_of(entry) != ENTRY_COMMAND) return;
     enum tl_err err = command_decode(entry_payload(entry), &command);
     TL_ASSERT(err == TL_OK);
+    if (command.type == COMMAND_MARK) {
+        sim->upgrade.is_marked = true;
+        return;
+    }
     struct placement *placement = malloc(sizeof *placement);
     TL_ASSERT(placement != NULL);
     err = placement_decode(command.value, placement);

@@ -7,6 +7,8 @@
 #include <stdio.h>
 #include <stdlib.h>
 
+#include "trilith/wire/formats.h"
+
 #define MODEL_RESULTS_BYTES_MAX 65536u /* what the workload asks for is far below */
 
 void model_init(struct model *model)
@@ -26,6 +28,9 @@ void model_deinit(struct model *model)
     free(model->keys);
     free(model->steps);
     free(model->records);
+    free(model->leases);
+    free(model->events);
+    free(model->expiries);
     *model = (struct model){0};
 }
 
@@ -47,6 +52,7 @@ static struct model_key *key_of(const struct model *model, struct bytes key)
     return NULL;
 }
 
+/* Keeps the keys in their order. */
 static struct model_key *key_make(struct model *model, struct bytes key)
 {
     struct model_key *found = key_of(model, key);
@@ -54,6 +60,9 @@ static struct model_key *key_make(struct model *model, struct bytes key)
     model->keys = realloc(model->keys, (model->keys_count + 1) * sizeof *model->keys);
     TL_ASSERT(model->keys != NULL);
     found = &model->keys[model->keys_count++];
+    for (; found > model->keys && bytes_compare(buf_bytes(found[-1].key), key) > 0; found--) {
+        found[0] = found[-1];
+    }
     *found = (struct model_key){.key = buf_copy(key)};
     return found;
 }
@@ -74,6 +83,65 @@ const struct model_step *model_step(const struct model *model, raft_index index)
     TL_ASSERT(index >= 1);
     TL_ASSERT(index <= model->steps_count);
     return &model->steps[index - 1];
+}
+
+static struct model_lease *lease_find(const struct model *model, uint64_t id, raft_index index)
+{
+    for (size_t i = model->leases_count; i > 0; i--) {
+        struct model_lease *lease = &model->leases[i - 1];
+        if (lease->id != id || lease->index > index) continue;
+        return lease->end_index == 0 || index < lease->end_index ? lease : NULL;
+    }
+    return NULL;
+}
+
+const struct model_lease *model_find_lease(const struct model *model, uint64_t id, raft_index index)
+{
+    return lease_find(model, id, index);
+}
+
+size_t model_events_after(const struct model *model, uint64_t revision)
+{
+    size_t number = model->events_count;
+    while (number > 0 && model->events[number - 1].revision > revision) number--;
+    return number;
+}
+
+bool model_has_header(const struct model_version *version, const struct row_header *header)
+{
+    const struct row_header *own = &version->header;
+    return header->revision == own->revision && header->create_revision == own->create_revision &&
+           header->version == own->version && header->origin == own->origin &&
+           header->time_us == own->time_us && header->value_bytes == own->value_bytes &&
+           header->expiry.deadline_us == own->expiry.deadline_us &&
+           header->expiry.lease == own->expiry.lease;
+}
+
+/* Returns what the key holds now, or NULL if it is absent. */
+static const struct model_version *key_now(const struct model_key *key)
+{
+    const struct model_version *version = &key->versions[key->versions_count - 1];
+    return version->exists ? version : NULL;
+}
+
+static uint64_t deadline_after(const struct model *model, uint64_t ttl_s)
+{
+    uint64_t ttl_us = ttl_s * 1000000;
+    return model->lease_time_us + ttl_us + ttl_us / 64;
+}
+
+/* Returns whether the command may use its lease. Otherwise sets the reason. */
+static bool lease_is_usable(const struct model *model, const struct command *command,
+                            enum kv_status *out_status)
+{
+    const struct model_lease *lease = lease_find(model, command->lease, model->steps_count);
+    if (lease == NULL) {
+        *out_status = KV_NO_LEASE;
+        return false;
+    }
+    bool is_owner = lease->owner[0] == '\0' || bytes_equal(bytes_of(lease->owner), command->caller);
+    if (!is_owner && !command->is_admin) *out_status = KV_NOT_OWNER;
+    return is_owner || command->is_admin;
 }
 
 static struct model_record *record_find(const struct model *model, struct hash128 key)
@@ -105,6 +173,7 @@ struct change {
     struct kv_result result;
     bool is_change;
     struct buf *value; /* the new one; NULL: the key is deleted */
+    bool is_expired;
 };
 
 static bool condition_holds(struct change *change)
@@ -155,7 +224,7 @@ static void change_incr(struct change *change)
     change->is_change = true;
 }
 
-static void change_make(struct change *change)
+static void change_make(const struct model *model, struct change *change)
 {
     change->result.revision = change->old == NULL ? 0 : change->old->header.revision;
     change->result.version = change->old == NULL ? 0 : change->old->header.version;
@@ -175,15 +244,78 @@ static void change_make(struct change *change)
     case COMMAND_INCR:
         change_incr(change);
         break;
-    case COMMAND_LIST_APPEND:
-    case COMMAND_TXN:
-    case COMMAND_MARK:
-    case COMMAND_LOAD:
+    case COMMAND_TOUCH:
+        change->result.status = KV_NOT_FOUND;
+        if (change->old == NULL) return;
+        change->value = buf_acquire(change->old->value);
+        change->is_change = true;
+        break;
     default:
-    case COMMAND_GET:
         TL_ASSERT(false); /* the workload has no lists; the others do not come here */
     }
     if (change->is_change) change->result.status = change->old == NULL ? KV_CREATED : KV_REPLACED;
+    if (change->command->lease == 0) return;
+    if (lease_is_usable(model, change->command, &change->result.status)) return;
+    buf_release(TL_TAKE(&change->value));
+    change->is_change = false;
+    change->result.number = 0;
+}
+
+/* A command without a TTL or lease makes the key permanent if it is a put, and otherwise keeps the
+ * expiry. */
+static void set_expiry(const struct model *model, const struct change *change,
+                       struct model_version *version)
+{
+    const struct command *command = change->command;
+    version->header.expiry = (struct expiry){.lease = command->lease};
+    if (command->ttl_s != 0) {
+        version->header.expiry.deadline_us = deadline_after(model, command->ttl_s);
+        version->ttl_index = version->index;
+        version->ttl_s = command->ttl_s;
+    } else if (command->lease == 0 && command->type != COMMAND_PUT && change->old != NULL) {
+        version->header.expiry = change->old->header.expiry;
+        version->ttl_index = change->old->ttl_index;
+        version->ttl_s = change->old->ttl_s;
+    }
+}
+
+static void add_version(struct model_key *key, const struct model_version *version)
+{
+    key->versions =
+        grow(key->versions, key->versions_count, &key->versions_capacity, sizeof *key->versions);
+    key->versions[key->versions_count++] = *version;
+}
+
+static size_t version_bytes(const struct model_version *version)
+{
+    if (!version->exists) return 0;
+    return ROW_HEADER_BYTES + strlen(version->content_type) + version->value->count;
+}
+
+static void add_event(struct model *model, const struct model_key *key, const struct change *change,
+                      const struct model_version *version)
+{
+    struct model_event event = {.revision = model->revision,
+                                .key = buf_bytes(key->key),
+                                .row = *version,
+                                .is_expired = change->is_expired,
+                                .bytes_before = model->events_bytes};
+    if (change->old != NULL) event.previous = *change->old;
+    model->events_bytes += EVENT_HEAD_BYTES + event.key.count + version_bytes(&event.row) +
+                           version_bytes(&event.previous);
+    model->events =
+        grow(model->events, model->events_count, &model->events_capacity, sizeof *model->events);
+    model->events[model->events_count++] = event;
+}
+
+/* A touch changes nothing but the expiry, and is no event. */
+static void touch_keep(struct model *model, const struct change *change, raft_index index)
+{
+    struct model_version version = *change->old;
+    version.index = index;
+    version.value = change->value;
+    set_expiry(model, change, &version);
+    add_version(key_of(model, change->command->key), &version);
 }
 
 /* Writes the change down as the key's new version. */
@@ -206,14 +338,14 @@ static void change_keep(struct model *model, struct change *change, raft_index i
         .version = change->old == NULL ? 1 : change->old->header.version + 1,
     };
     if (version.exists) version.header.value_bytes = change->value->count;
+    if (version.exists) set_expiry(model, change, &version);
     change->result.revision = revision;
     change->result.version = version.exists ? version.header.version : 0;
     if (version.exists && change->old == NULL) model->rows_count++;
     if (!version.exists) model->rows_count--;
     struct model_key *key = key_make(model, command->key);
-    key->versions =
-        grow(key->versions, key->versions_count, &key->versions_capacity, sizeof *key->versions);
-    key->versions[key->versions_count++] = version;
+    add_event(model, key, change, &version);
+    add_version(key, &version);
 }
 
 static struct kv_result run_command(struct model *model, const struct command *command,
@@ -222,9 +354,175 @@ static struct kv_result run_command(struct model *model, const struct command *c
     const struct model_version *old = model_find(model, command->key, index);
     struct change change = {.command = command};
     change.old = old != NULL && old->exists ? old : NULL;
-    change_make(&change);
-    if (change.is_change) change_keep(model, &change, index, time_us, model->revision + 1);
+    change_make(model, &change);
+    if (!change.is_change) return change.result;
+    if (command->type == COMMAND_TOUCH) {
+        touch_keep(model, &change, index);
+    } else {
+        change_keep(model, &change, index, time_us, model->revision + 1);
+    }
     return change.result;
+}
+
+/* ---- ranges, leases and ticks ---- */
+
+/* The keys that one entry deletes. A run has too few keys to reach the limits of an entry. */
+struct deletion {
+    raft_index index;
+    uint64_t revision;
+    int64_t count;
+};
+
+static struct deletion deletion_begin(const struct model *model)
+{
+    return (struct deletion){.index = model->steps_count + 1, .revision = model->revision + 1};
+}
+
+static void deletion_add(struct model *model, struct deletion *deletion,
+                         const struct model_key *key, bool is_expired)
+{
+    const struct command command = {.type = COMMAND_DELETE, .key = buf_bytes(key->key)};
+    struct change change = {.command = &command, .old = key_now(key), .is_expired = is_expired};
+    change_keep(model, &change, deletion->index, 0, deletion->revision);
+    deletion->count++;
+}
+
+static struct kv_result deletion_end(const struct model *model, const struct deletion *deletion)
+{
+    return (struct kv_result){
+        .status = KV_DELETED, .revision = model->revision, .number = deletion->count};
+}
+
+static struct kv_result run_delete_range(struct model *model, const struct command *command)
+{
+    struct deletion deletion = deletion_begin(model);
+    for (size_t i = 0; i < model->keys_count; i++) {
+        struct bytes key = buf_bytes(model->keys[i].key);
+        if (key_now(&model->keys[i]) == NULL || bytes_compare(key, command->key) < 0) continue;
+        if (command->value.count > 0 && bytes_compare(key, command->value) >= 0) continue;
+        deletion_add(model, &deletion, &model->keys[i], false);
+    }
+    return deletion_end(model, &deletion);
+}
+
+static void begin_lease(struct model *model, struct model_lease lease)
+{
+    lease.index = model->steps_count + 1;
+    lease.end_index = 0;
+    lease.deadline_us = deadline_after(model, lease.ttl_s);
+    model->leases =
+        grow(model->leases, model->leases_count, &model->leases_capacity, sizeof *model->leases);
+    model->leases[model->leases_count++] = lease;
+}
+
+static void end_lease(struct model *model, struct deletion *deletion, struct model_lease *lease,
+                      bool is_expired)
+{
+    lease->end_index = deletion->index;
+    for (size_t i = 0; i < model->keys_count; i++) {
+        const struct model_version *version = key_now(&model->keys[i]);
+        if (version == NULL || version->header.expiry.lease != lease->id) continue;
+        deletion_add(model, deletion, &model->keys[i], is_expired);
+    }
+}
+
+static struct kv_result run_grant(struct model *model, const struct command *command)
+{
+    struct model_lease lease = {.ttl_s = command->ttl_s};
+    lease.id = (1ull << 52) + model->entry_hash.low % (1ull << 51);
+    while (lease_find(model, lease.id, model->steps_count) != NULL) lease.id++;
+    if (command->caller.count > 0) memcpy(lease.owner, command->caller.data, command->caller.count);
+    begin_lease(model, lease);
+    return (struct kv_result){.status = KV_CREATED, .number = (int64_t)lease.id};
+}
+
+static struct kv_result run_renew_or_revoke(struct model *model, const struct command *command)
+{
+    struct kv_result result = {.status = KV_REPLACED};
+    if (!lease_is_usable(model, command, &result.status)) return result;
+    struct model_lease *lease = lease_find(model, command->lease, model->steps_count);
+    if (command->type == COMMAND_REVOKE) {
+        struct deletion deletion = deletion_begin(model);
+        end_lease(model, &deletion, lease, false);
+        return deletion_end(model, &deletion);
+    }
+    result.number = (int64_t)lease->ttl_s;
+    lease->end_index = model->steps_count + 1;
+    begin_lease(model, *lease);
+    return result;
+}
+
+/* The deadlines that exist now. */
+struct deadlines {
+    uint64_t count;
+    uint64_t leases_count;
+    uint64_t first_us;
+    /* One of these two has the first deadline. Keys precede leases with the same time. */
+    const struct model_key *key;
+    struct model_lease *lease;
+};
+
+static struct deadlines find_deadlines(const struct model *model)
+{
+    struct deadlines found = {.first_us = UINT64_MAX};
+    for (size_t i = 0; i < model->keys_count; i++) {
+        const struct model_version *version = key_now(&model->keys[i]);
+        if (version == NULL || version->header.expiry.deadline_us == 0) continue;
+        found.count++;
+        if (version->header.expiry.deadline_us >= found.first_us) continue;
+        found.first_us = version->header.expiry.deadline_us;
+        found.key = &model->keys[i];
+    }
+    for (size_t i = model->leases_first; i < model->leases_count; i++) {
+        struct model_lease *lease = &model->leases[i];
+        if (lease->end_index != 0) continue;
+        found.count++;
+        found.leases_count++;
+        bool has_lower_id = found.lease != NULL && lease->id < found.lease->id;
+        if (lease->deadline_us > found.first_us) continue;
+        if (lease->deadline_us == found.first_us && !has_lower_id) continue;
+        found.first_us = lease->deadline_us;
+        found.key = NULL;
+        found.lease = lease;
+    }
+    return found;
+}
+
+static void add_expiry(struct model *model, struct model_expiry expiry)
+{
+    TL_ASSERT(model->expiries_count < KV_DELETION_KEYS_MAX);
+    model->expiries = grow(model->expiries, model->expiries_count, &model->expiries_capacity,
+                           sizeof *model->expiries);
+    model->expiries[model->expiries_count++] = expiry;
+}
+
+static struct kv_result run_tick(struct model *model)
+{
+    struct deletion deletion = deletion_begin(model);
+    for (;;) {
+        struct deadlines due = find_deadlines(model);
+        if (due.first_us > model->lease_time_us) return deletion_end(model, &deletion);
+        if (due.lease != NULL) {
+            add_expiry(model, (struct model_expiry){true, due.lease->index, due.lease->ttl_s});
+            end_lease(model, &deletion, due.lease, true);
+        } else {
+            const struct model_version *version = key_now(due.key);
+            add_expiry(model, (struct model_expiry){false, version->ttl_index, version->ttl_s});
+            deletion_add(model, &deletion, due.key, true);
+        }
+    }
+}
+
+/* The mark that enables the history has a revision of its own, unless the revision is still at most
+ * 1, as in a group that a restore may fill. */
+static struct kv_result run_mark(struct model *model, const struct command *command)
+{
+    if (model->formats < FORMATS_WATCH && command->by >= FORMATS_WATCH) {
+        if (model->revision > 1) model->revision++;
+        model->marked_revision = model->revision;
+    }
+    model->formats = TL_MAX(model->formats, (uint64_t)command->by);
+    return (struct kv_result){.status = KV_CREATED};
 }
 
 /* ---- transactions ---- */
@@ -257,7 +555,7 @@ static struct change op_change(const struct model *model, const struct command *
     struct change change = {.command = single};
     change.old = find_before(model, single->key, index);
     if (single->type != COMMAND_GET) {
-        change_make(&change);
+        change_make(model, &change);
         return change;
     }
     change.result.status = change.old != NULL ? KV_FOUND : KV_NOT_FOUND;
@@ -337,6 +635,8 @@ static struct kv_result run_txn(struct model *model, const struct command *comma
         singles[i].key = op->key;
         singles[i].value = op->value;
         singles[i].by = op->by;
+        singles[i].ttl_s = op->ttl_s;
+        singles[i].lease = op->lease;
         changes[i] = op_change(model, &singles[i], index);
     }
     struct kv_result result = {.flags = holds ? 0 : KV_RESULT_ELSE};
@@ -348,8 +648,23 @@ static struct kv_result run_txn(struct model *model, const struct command *comma
 static struct kv_result run_any(struct model *model, const struct command *command,
                                 raft_index index, struct model_step *step)
 {
-    return command->type == COMMAND_TXN ? run_txn(model, command, index, step)
-                                        : run_command(model, command, index, step->time_us);
+    switch (command->type) {
+    case COMMAND_TXN:
+        return run_txn(model, command, index, step);
+    case COMMAND_DELETE_RANGE:
+        return run_delete_range(model, command);
+    case COMMAND_GRANT:
+        return run_grant(model, command);
+    case COMMAND_RENEW:
+    case COMMAND_REVOKE:
+        return run_renew_or_revoke(model, command);
+    case COMMAND_TICK:
+        return run_tick(model);
+    case COMMAND_MARK:
+        return run_mark(model, command);
+    default:
+        return run_command(model, command, index, step->time_us);
+    }
 }
 
 /* ---- at most once ---- */
@@ -422,6 +737,8 @@ static enum tl_err step_command(struct model *model, const struct buf *entry,
     if (err != TL_OK) return TL_ERR_CORRUPT;
     raft_index index = entry_index(entry);
     step->origin = command.origin;
+    model->entry_hash = entry_hash(entry);
+    model->lease_time_us = TL_MAX(model->lease_time_us, command.stamp_us);
     step->result = command.has_idempotency_key ? run_keyed(model, &command, index, step)
                                                : run_any(model, &command, index, step);
     step->result.index = index;
@@ -435,10 +752,22 @@ enum tl_err model_apply(struct model *model, const struct buf *entry)
     TL_ASSERT(entry_index(entry) == model->steps_count + 1);
     struct model_step step = {.type = entry_type_of(entry), .time_us = entry_time_us(entry)};
     if (step.type == ENTRY_GENESIS) model->revision = 1;
+    if (entry_index(entry) == 1) model->formats = entry_formats(entry);
+    model->expiries_count = 0;
     if (step.type == ENTRY_COMMAND) {
         enum tl_err err = step_command(model, entry, &step);
         if (err != TL_OK) return err;
     }
+    while (model->leases_first < model->leases_count &&
+           model->leases[model->leases_first].end_index != 0) {
+        model->leases_first++;
+    }
+    struct deadlines deadlines = find_deadlines(model);
+    step.deadlines_count = deadlines.count;
+    step.leases_count = deadlines.leases_count;
+    step.first_deadline_us = deadlines.first_us;
+    step.lease_time_us = model->lease_time_us;
+    step.formats = model->formats;
     step.revision = model->revision;
     step.rows_count = model->rows_count;
     step.records_count = model->records_count - model->records_first;

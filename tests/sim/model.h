@@ -2,7 +2,8 @@
  * answer and every replica is compared with.
  *
  * Role:       Takes the committed entries in order; says for each what its answer must be, and for
- *             each key what it held at any index. Keeps everything, knows no storage.
+ *             each key and lease what it held at any index, and for each revision its events. Keeps
+ *             everything, knows no storage.
  * Thread:     pure.
  */
 
@@ -19,6 +20,34 @@ struct model_version {
     struct row_header header; /* the checksums are not filled in */
     struct buf *value;        /* NULL when it does not exist */
     const char *content_type; /* the workload sends none; increments make text of absent keys */
+    raft_index ttl_index;     /* the entry that has set header.expiry.deadline_us */
+    uint64_t ttl_s;           /* with this time to live */
+};
+
+/* A lease from its grant or from one renewal until the next renewal or its end. */
+struct model_lease {
+    uint64_t id;
+    uint64_t ttl_s;
+    uint64_t deadline_us;
+    char owner[LEASE_OWNER_BYTES_MAX + 1];
+    raft_index index;
+    raft_index end_index; /* the first entry after which it does not hold; 0: it still holds */
+};
+
+struct model_event {
+    uint64_t revision;
+    struct bytes key;
+    struct model_version row; /* the values of both rows are borrowed from the key's versions */
+    struct model_version previous;
+    bool is_expired;
+    uint64_t bytes_before; /* the encoded size of all earlier events */
+};
+
+/* A key or lease that a tick has deleted. */
+struct model_expiry {
+    bool is_lease;
+    raft_index ttl_index; /* the entry that had set or last renewed its deadline */
+    uint64_t ttl_s;
 };
 
 struct model_key {
@@ -38,6 +67,11 @@ struct model_step {
     uint64_t revision;       /* of the group, after it */
     uint64_t rows_count;
     uint64_t records_count;
+    uint64_t formats;
+    uint64_t lease_time_us;
+    uint64_t deadlines_count; /* of keys and leases */
+    uint64_t leases_count;
+    uint64_t first_deadline_us; /* UINT64_MAX: there is none */
 };
 
 struct model_record {
@@ -61,6 +95,21 @@ struct model {
     uint64_t rows_count;
     uint64_t evictions_count;
     uint64_t replays_count;
+    uint64_t formats;
+    uint64_t marked_revision; /* the revision from which on tables keep the events */
+    uint64_t lease_time_us;
+    struct hash128 entry_hash;  /* of the entry that is being applied */
+    struct model_lease *leases; /* in the order of their indexes */
+    size_t leases_count;
+    size_t leases_capacity;
+    size_t leases_first; /* all earlier ones have ended */
+    struct model_event *events;
+    size_t events_count;
+    size_t events_capacity;
+    uint64_t events_bytes;
+    struct model_expiry *expiries; /* of the last entry */
+    size_t expiries_count;
+    size_t expiries_capacity;
 };
 
 void model_init(struct model *model);
@@ -73,5 +122,12 @@ TL_MUST_CHECK enum tl_err model_apply(struct model *model, const struct buf *ent
 const struct model_version *model_find(const struct model *model, struct bytes key,
                                        raft_index index);
 const struct model_step *model_step(const struct model *model, raft_index index);
+/* Returns the lease as of `index`, or NULL if it does not exist then. */
+const struct model_lease *model_find_lease(const struct model *model, uint64_t id,
+                                           raft_index index);
+/* Returns the number of the first event above `revision`, or events_count. */
+size_t model_events_after(const struct model *model, uint64_t revision);
+/* Returns whether the header of a row is that of the version. */
+bool model_has_header(const struct model_version *version, const struct row_header *header);
 
 #endif

@@ -365,6 +365,7 @@ static void on_frame(struct sim *sim, const struct sim_event *event)
             ack_on_frame(sim, node, payload);
         }
         uint64_t ignored_count = node_get_metrics(node->node)->messages_ignored_count;
+        node->frame_ns = sim->now_ns;
         enum tl_err err =
             node_on_frame(node->node, sim->nodes[event->peer].id, header.type, payload);
         ignored_count = node_get_metrics(node->node)->messages_ignored_count - ignored_count;

@@ -178,6 +178,10 @@ struct table_check {
     raft_index index;
     uint64_t rows_count;
     uint64_t records_count;
+    uint64_t deadlines_count;
+    uint64_t leases_count;
+    uint64_t attachments_count; /* the items that attach a key to a lease */
+    uint64_t leased_rows_count;
 };
 
 static bool row_equals(struct bytes row, const struct model_version *version)
@@ -185,21 +189,69 @@ static bool row_equals(struct bytes row, const struct model_version *version)
     struct row_header header;
     if (version == NULL || !version->exists) return false;
     if (row_decode(row, true, &header) != TL_OK) return false;
-    return header.revision == version->header.revision &&
-           header.create_revision == version->header.create_revision &&
-           header.version == version->header.version && header.origin == version->header.origin &&
-           header.time_us == version->header.time_us &&
+    return model_has_header(version, &header) &&
            bytes_equal(row_value(row, &header), buf_bytes(version->value));
+}
+
+static struct expiry expiry_in_model(const struct table_check *check, struct bytes key)
+{
+    const struct model_version *version =
+        model_find(&check->sim->models[check->group], key, check->index);
+    return version != NULL && version->exists ? version->header.expiry : (struct expiry){0, 0};
+}
+
+static bool take_deadline_item(struct table_check *check, const struct mem_table_item *item)
+{
+    struct deadline deadline;
+    check->deadlines_count++;
+    if (!deadline_key_parse(buf_bytes(item->key), &deadline)) return false;
+    if (deadline.lease == 0) {
+        return expiry_in_model(check, deadline.key).deadline_us == deadline.time_us;
+    }
+    const struct model_lease *lease =
+        model_find_lease(&check->sim->models[check->group], deadline.lease, check->index);
+    return lease != NULL && lease->deadline_us == deadline.time_us;
+}
+
+static bool take_lease_item(struct table_check *check, const struct mem_table_item *item)
+{
+    uint64_t id;
+    struct bytes key;
+    if (!lease_key_parse(buf_bytes(item->key), &id, &key)) return false;
+    *(key.count > 0 ? &check->attachments_count : &check->leases_count) += 1;
+    if (key.count > 0) return expiry_in_model(check, key).lease == id;
+    if (item->is_damaged) return true;
+    struct lease lease;
+    if (lease_decode(buf_bytes(item->key), buf_bytes(item->value), &lease) != TL_OK) return false;
+    const struct model_lease *own =
+        model_find_lease(&check->sim->models[check->group], id, check->index);
+    return own != NULL && lease.deadline_us == own->deadline_us && lease.ttl_s == own->ttl_s &&
+           bytes_equal(lease.owner, bytes_of(own->owner));
+}
+
+static bool has_expiry_of(const struct group_state *state, const struct model_step *step)
+{
+    return state->formats == step->formats && state->lease_time_us == step->lease_time_us &&
+           state->deadlines_count == step->deadlines_count &&
+           state->leases_count == step->leases_count;
 }
 
 static void check_table_item(struct table_check *check, const struct mem_table_item *item)
 {
     uint8_t kind = item->key->data[0];
     if (kind == ENV_KEY_RECORD) check->records_count++;
+    if ((kind == ENV_KEY_DEADLINE && !take_deadline_item(check, item)) ||
+        (kind == ENV_KEY_LEASE && !take_lease_item(check, item))) {
+        sim_fail(check->sim,
+                 "[23] node %u recovers a table at %" PRIu64 " with an item '%c' that the model "
+                 "does not have",
+                 check->node, check->index, kind);
+    }
     if (kind != ENV_KEY_ROW) return;
-    check->rows_count++;
-    if (item->is_damaged) return;
     struct bytes key = bytes_make(item->key->data + 1, item->key->count - 1);
+    check->rows_count++;
+    check->leased_rows_count += expiry_in_model(check, key).lease != 0;
+    if (item->is_damaged) return;
     const struct model_version *version =
         model_find(&check->sim->models[check->group], key, check->index);
     if (!row_equals(buf_bytes(item->value), version)) {
@@ -238,6 +290,14 @@ static void on_table_open(void *context, struct mem_disk *disk, raft_group group
                  " records, revision %" PRIu64 "; the model has %" PRIu64 ", %" PRIu64 ", %" PRIu64,
                  check.node, version->index, check.rows_count, check.records_count, state.revision,
                  step->rows_count, step->records_count, step->revision);
+    }
+    if (!has_expiry_of(&state, step) || check.deadlines_count != step->deadlines_count ||
+        check.leases_count != step->leases_count ||
+        check.attachments_count != check.leased_rows_count) {
+        sim_fail(sim,
+                 "[23] node %u recovers a table at %" PRIu64
+                 " whose formats, lease time, deadlines or leases are not the model's",
+                 check.node, version->index);
     }
 }
 
@@ -394,6 +454,29 @@ static void ghost_push(struct ghost_log *ghost, const struct buf *entry, raft_te
     };
 }
 
+/* Ticks and marks are the only commands that a leader proposes without a client. */
+static void take_command(struct sim *sim, raft_group group, const struct buf *entry)
+{
+    struct command command;
+    enum tl_err err = command_decode(entry_payload(entry), &command);
+    TL_ASSERT(err == TL_OK); /* the model has taken it */
+    const struct model *model = &sim->models[group];
+    raft_index index = entry_index(entry);
+    if (entry_formats(entry) > model->formats) {
+        sim_fail(sim, "[101] group %" PRIu32 ": entry %" PRIu64 " precedes the mark that it needs",
+                 group, index);
+    }
+    if (command.type == COMMAND_MARK) {
+        sim->result->counters.marks++;
+        sim->result->counters.marks_with_revision +=
+            model->revision > model_step(model, index - 1)->revision;
+    } else if (command.type != COMMAND_TICK) {
+        note_command(sim, group, index);
+        if (!sim->is_over) tentative_on_committed(sim, group, entry);
+    }
+    expiry_on_committed(sim, group, entry);
+}
+
 static void ghost_extend(struct sim *sim, const struct sim_node *node, raft_group group,
                          const struct raft_status *status)
 {
@@ -419,10 +502,8 @@ static void ghost_extend(struct sim *sim, const struct sim_node *node, raft_grou
         }
         enum tl_err err = model_apply(&sim->models[group], entry);
         if (err != TL_OK) sim_fail(sim, "entry %" PRIu64 " does not decode", index);
-        if (entry_type_of(entry) == ENTRY_COMMAND) {
-            note_command(sim, group, index);
-            tentative_on_committed(sim, group, entry);
-        }
+        if (err != TL_OK) return;
+        if (entry_type_of(entry) == ENTRY_COMMAND) take_command(sim, group, entry);
         tablets_check_command(sim, group, entry);
         clocks_on_committed(sim, group, entry);
     }
@@ -558,7 +639,7 @@ static void check_state(struct sim *sim, const struct sim_node *node, raft_group
                     hash_equal(state->chain_hash, ghost->hash);
     if (group != 0) {
         const struct model_step *step = model_step(&sim->models[group], state->index);
-        is_right = is_right && state->revision == step->revision &&
+        is_right = is_right && state->revision == step->revision && has_expiry_of(state, step) &&
                    state->rows_count == step->rows_count &&
                    state->records_next - state->records_first == step->records_count;
     }

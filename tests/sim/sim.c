@@ -97,6 +97,10 @@ static void dispatch(struct sim *sim, const struct sim_event *event)
         deposal_on_event(sim, event);
     } else if (event->kind == EVENT_ROLLBACK) {
         rollback_on_event(sim, event);
+    } else if (event->kind == EVENT_UPGRADE) {
+        upgrade_on_event(sim);
+    } else if (event->kind == EVENT_WATCHER || event->kind == EVENT_WATCH_RESUME) {
+        watchers_on_event(sim, event);
     } else if (event->kind == EVENT_LIVENESS_CHECK) {
         liveness_check(sim);
     } else {
@@ -149,6 +153,7 @@ static void run(struct sim *sim)
     prng_init(&sim->fault_random, sim->options.seed ^ 0x6661756c74);
     prng_init(&sim->work_random, sim->options.seed ^ 0x776f726b);
     prng_init(&sim->more_random, sim->options.seed ^ 0x6d6f7265);
+    prng_init(&sim->timed_random, sim->options.seed ^ 0x74696d6564);
     mem_disks_reset(sim->options.seed ^ 0x73746f7265);
     oracle_init(sim);
     host_init(sim);
@@ -158,6 +163,8 @@ static void run(struct sim *sim)
     members_init(sim);
     nemesis_init(sim);
     moments_init(sim);
+    upgrade_init(sim);
+    watchers_init(sim);
     run_events(sim);
     sim->result->end_ns = sim->now_ns;
     host_deinit(sim);
@@ -166,6 +173,8 @@ static void run(struct sim *sim)
     workload_deinit(sim);
     members_deinit(sim);
     clocks_deinit(sim);
+    watchers_deinit(sim);
+    expiry_deinit(sim);
     free(sim->attempts);
     mem_disks_reset(0);
 }

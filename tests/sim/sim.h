@@ -126,6 +126,33 @@
     X(deposals)                 \
     X(absences)                 \
     X(commit_errors)            \
+    X(marks)                    \
+    X(marks_with_revision)      \
+    X(touches)                  \
+    X(ranges_deleted)           \
+    X(leases_granted)           \
+    X(leases_renewed)           \
+    X(leases_revoked)           \
+    X(leases_refused)           \
+    X(ticks)                    \
+    X(keys_expired)             \
+    X(leases_expired)           \
+    X(expiries_after_election)  \
+    X(stamps_checked)           \
+    X(punctual_turns)           \
+    X(pauses_in_turns)          \
+    X(renewals_on_full_disks)   \
+    X(ticks_on_full_disks)      \
+    X(watches)                  \
+    X(watches_resumed)          \
+    X(watches_without_replica)  \
+    X(watches_below_history)    \
+    X(watches_compacted)        \
+    X(watches_leaderless)       \
+    X(watches_cut_off)          \
+    X(watches_in_install)       \
+    X(watch_events)             \
+    X(watch_events_expired)     \
     X(at_stage_begun)           \
     X(at_stage_chunk)           \
     X(at_stage_before_sync)     \

@@ -7,8 +7,9 @@
  *             give back other bytes; full.c disks without room; workload.c the clients; oracle.c
  *             the judges, oracle_conf.c those of configurations; clocks.c wrong clocks and the
  *             judges of log time; tablets.c the tablets of a sharded cluster, and reads that other
- *             nodes carry out; tentative.c writes that are taken without a quorum; swarm.c draws a
- *             seed's options; liveness.c judges the end.
+ *             nodes carry out; tentative.c writes that are taken without a quorum; upgrade.c
+ *             marks an older cluster; watchers.c has the watches and their checks, expiry.c the
+ *             checks of the lease clock; swarm.c draws a seed's options; liveness.c judges the end.
  * Thread:     one.
  */
 
@@ -22,11 +23,15 @@
 #include "trilith/node/node.h"
 #include "trilith/node/placement_change.h"
 #include "trilith/base/prng.h"
+#include "trilith/wire/formats.h"
 
 #define SIM_NODES_MAX 6u
 #define SIM_STORES_MAX 48u /* disks with an identity of their own, in one run */
 #define SIM_CLIENTS_MAX 8u
 #define SIM_KEYS_MAX 8u
+#define SIM_WATCHERS_MAX 6u
+#define SIM_LEASES_MAX 3u /* the clients use the leases that were granted last */
+#define SIM_HISTORY_AMPLE_BYTES (256u << 20)
 #define SIM_GROUPS_MAX (1u + TABLETS_COUNT) /* sim.groups_count has how many there are */
 #define SIM_READ_KEYS_MAX 3u
 /* One per transfer, a table that is deleted, and that of a replica which comes or goes. */
@@ -80,6 +85,9 @@ enum event_kind {
     EVENT_ROOM,  /* a: number of the time that file systems are full */
     EVENT_PAUSE, /* peer: the node, which has just gone on */
     EVENT_ROT,   /* peer: the node that has found damage; a: its incarnation */
+    EVENT_UPGRADE,
+    EVENT_WATCHER,      /* peer: the watcher */
+    EVENT_WATCH_RESUME, /* peer: the watcher; a: the number of its watch */
     EVENT_STORM_END,
     EVENT_LIVENESS_CHECK,
 };
@@ -175,6 +183,16 @@ struct swarm {
     uint32_t late_repeat_ppm;  /* writes that are an earlier keyed request once more */
     bool has_wild_clocks;      /* all of them, from the beginning, by hours or days */
     bool reads_are_inline;     /* in the callback, or on a thread of their own a little later */
+    /* formats, watches and expiry */
+    uint8_t birth_formats;
+    uint64_t upgrade_ns; /* when an older cluster is marked; it may be after the storm: never */
+    size_t history_bytes;
+    uint32_t watchers_count;
+    uint32_t timed_ppm; /* of writes: they have a TTL or a lease, or delete a range */
+    uint32_t ttl_s_max;
+    bool has_fast_clocks;       /* some monotonic clocks gain a 64th */
+    uint32_t pause_in_turn_ppm; /* per reading of the monotonic clock in a turn */
+    bool is_punctual;           /* no fault delays a leader, so expiry has to be on time */
 };
 
 struct request;
@@ -271,6 +289,7 @@ struct sim_node {
     uint64_t hangs_until_ns;           /* its log commits */
     uint32_t store;                    /* the newest of them, in sim.stores */
     uint64_t heard_ns[SIM_STORES_MAX]; /* frames for consensus */
+    uint64_t frame_ns;                 /* when it was given the last frame of any kind */
 
     /* All below: of this incarnation. */
     struct node *node; /* NULL: down */
@@ -314,6 +333,7 @@ struct attempt {
     enum attempt_state state;
     bool is_keyed;
     uint64_t begun_ns;
+    uint64_t begun_real_ns; /* clocks_real_ns() at that time */
     raft_index first_index; /* its index in the committed log; 0: not committed */
     /* Of the causal families. */
     bool is_causal;
@@ -508,7 +528,8 @@ struct sim_clocks {
     int64_t jump_max_us;
     uint64_t slept_ns; /* of all machines: their monotonic clocks have counted it */
     uint64_t slept_last_ns;
-    struct clock_map made;    /* by entry: when it was seen first */
+    const struct sim_node *paused_in_turn; /* the last turn was this node's, and had a pause */
+    struct clock_map made;                 /* by entry: when it was seen first */
     struct clock_map effects; /* by Idempotency-Key: when it took effect last, and as which */
     uint64_t effects_count;
     struct clock_chain chains[SIM_GROUPS_MAX];
@@ -516,6 +537,49 @@ struct sim_clocks {
     uint32_t past_count[SIM_CLIENTS_MAX];
     struct buf *repeated[SIM_CLIENTS_MAX]; /* what its command borrows from, or NULL; owned */
 };
+
+/* ---- expiry.c ---- */
+
+/* When an entry was proposed. The proposal lies within one turn of its leader. */
+struct proposal {
+    raft_term term;        /* 0: the time is not known */
+    uint64_t real_ns;      /* the end of the turn */
+    uint64_t led_first_ns; /* led_ns at its beginning and end */
+    uint64_t led_last_ns;
+};
+
+struct sim_expiry {
+    /* The real time that may count towards a TTL, and when it was last brought up to date. */
+    uint64_t led_ns;
+    uint64_t led_real_ns;
+    struct proposal *proposals; /* by index */
+    size_t proposals_capacity;
+    /* These four fields describe the replica that has its turn. */
+    bool is_turn_seen;
+    bool had_quorum;
+    raft_index last_before_turn;
+    uint64_t led_before_turn_ns;
+    /* The lease time may be at most limit_us when led_ns is limit_led_ns. */
+    bool has_limit;
+    uint64_t limit_us;
+    uint64_t limit_led_ns;
+    raft_term tick_term; /* of the last tick */
+    /* The leader of steady_term has had deadlines and no fault since steady_ns, so its clock was at
+     * least floor_us at floor_ns. */
+    raft_term steady_term; /* 0: there is no such leader */
+    uint64_t steady_ns;
+    uint64_t floor_us;
+    uint64_t floor_ns;
+};
+
+/* ---- upgrade.c ---- */
+
+struct sim_upgrade {
+    struct node_write write;
+    bool is_marked; /* the committed log of group 0 allows the newest formats */
+};
+
+struct watcher;
 
 struct sim {
     struct sim_options options;
@@ -530,6 +594,7 @@ struct sim {
     struct prng fault_random;
     struct prng work_random;
     struct prng more_random; /* of what came later: the seeds of what was there stay as they were */
+    struct prng timed_random; /* of formats, watches and expiry */
 
     struct sim_node nodes[SIM_NODES_MAX];
     struct sim_node *at_disk; /* the node that may crash at a crash point now; NULL: none */
@@ -538,6 +603,11 @@ struct sim {
     struct sim_operator operator;
     struct sim_clocks clocks;
     struct sim_rollback rollback;
+    struct sim_upgrade upgrade;
+    struct sim_expiry expiries[SIM_GROUPS_MAX];
+    struct watcher *watchers;   /* swarm.watchers_count of them */
+    bool is_in_turn;            /* a node has its turn, and has not been paused in it */
+    uint64_t turn_real_ns;      /* when the last turn began */
     uint64_t isolated_until_ns; /* of the node that was cut off last */
     uint64_t hung_ns;           /* when the leader's log commits hung last; 0: never */
     struct sim_link links[SIM_NODES_MAX][SIM_NODES_MAX][PEER_CLASSES_COUNT]; /* [low][high] */
@@ -556,6 +626,7 @@ struct sim {
     size_t attempts_capacity;
     struct request *requests;             /* at nodes, and not yet answered */
     uint64_t last_revision[SIM_KEYS_MAX]; /* of acknowledged writes: for conditions */
+    uint64_t leases[SIM_LEASES_MAX];      /* of acknowledged grants; 0: none yet */
     bool takes_no_more;                   /* clients start nothing new */
     /* By group: the highest index any client has had an answer from. */
     raft_index acked_index[SIM_GROUPS_MAX];
@@ -571,6 +642,7 @@ struct sim {
 
     uint32_t liveness_stage; /* liveness.c */
     uint64_t liveness_stage_ns;
+    bool is_at_rest; /* the cluster has recovered, and no fault follows */
     raft_term settled_term[SIM_GROUPS_MAX];
     raft_id settled_leader[SIM_GROUPS_MAX];
     uint32_t probes_count;
@@ -617,6 +689,9 @@ bool host_has_news(const struct sim_node *node, raft_group group, struct sim_loo
  * replicas, not of their stores. */
 void host_get_status(const struct sim_node *node, raft_group group,
                      struct node_group_status *out_status);
+/* Returns the first revision of the history of its replica of the group; UINT64_MAX: it has
+ * none. */
+uint64_t host_history_first(const struct sim_node *node, raft_group group);
 /* Of its replica of the group. Borrowed until the node is called. */
 const struct raft_conf *host_newest_conf(const struct sim_node *node, raft_group group);
 /* Whether it leads the group in the newest term there is. */
@@ -689,6 +764,8 @@ struct sim_node *full_fill_leader(struct sim *sim);
 bool full_is_over(const struct sim *sim);
 /* A write that may grow was executed. */
 void full_judge_write(struct sim *sim, const struct attempt *attempt);
+/* A write that needs no space has ended with `err`. */
+void full_judge_shrinking(struct sim *sim, enum command_type type, enum tl_err err);
 
 /* ---- rot.c ---- */
 void rot_inject(struct sim *sim, struct sim_node *node); /* if it can be borne */
@@ -734,6 +811,8 @@ void clocks_deinit(struct sim *sim);
 uint64_t clocks_real_ns(const struct sim *sim); /* virtual time, and what was slept */
 void clocks_jump(struct sim *sim, struct sim_node *node);
 void clocks_sleep(struct sim *sim);
+/* A node reads its monotonic clock in a turn. All machines may have been suspended just before. */
+void clocks_maybe_pause_in_turn(struct sim *sim, struct sim_node *node);
 /* A write that is drawn gets a token from the future, or meets sleeping machines. */
 void clocks_disturb(struct sim *sim, struct command *command);
 /* The client's operation is over. */
@@ -846,6 +925,27 @@ void tentative_on_log(struct sim *sim, const struct sim_node *node, const char *
 void tentative_on_committed(struct sim *sim, raft_group group, const struct buf *entry);
 /* Nothing is kept any more. */
 void tentative_judge_all(struct sim *sim);
+
+/* ---- upgrade.c ---- */
+void upgrade_init(struct sim *sim);
+void upgrade_on_event(struct sim *sim);
+
+/* ---- watchers.c ---- */
+void watchers_init(struct sim *sim);
+void watchers_deinit(struct sim *sim); /* after all nodes were closed */
+void watchers_on_event(struct sim *sim, const struct sim_event *event);
+/* Checks what the node's watches have got. The ghost logs have all that the node has applied. */
+void watchers_observe(struct sim *sim, const struct sim_node *node);
+void watchers_begin_rest(struct sim *sim);
+/* Returns whether every watcher has reached the revisions of watchers_begin_rest(). */
+bool watchers_have_caught_up(const struct sim *sim);
+
+/* ---- expiry.c ---- */
+void expiry_deinit(struct sim *sim);
+void expiry_before_turn(struct sim *sim, const struct sim_node *node);
+void expiry_after_turn(struct sim *sim, const struct sim_node *node);
+/* Gets the commands of a data group in order, when the model has taken them. */
+void expiry_on_committed(struct sim *sim, raft_group group, const struct buf *entry);
 
 /* ---- reading.c ---- */
 /* Reads the keys of a judgement through the node's own reader; false: it has no view. */

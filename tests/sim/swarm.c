@@ -118,6 +118,18 @@ static void draw_more(struct draw *draw, struct swarm *swarm)
     swarm->pause_again_ppm = (uint32_t)PICK(draw, 0, 300000);
 }
 
+static void draw_timed(struct draw *draw, struct swarm *swarm)
+{
+    bool is_older = prng_chance(&draw->prng, 200000);
+    swarm->birth_formats = (uint8_t)(is_older ? PICK(draw, 0, FORMATS_BACKUP) : FORMATS_NEWEST);
+    swarm->upgrade_ns = prng_below(&draw->prng, 8 * SIM_S);
+    swarm->history_bytes =
+        PICK(draw, 1, 4096, 200000, SIM_HISTORY_AMPLE_BYTES, SIM_HISTORY_AMPLE_BYTES);
+    swarm->watchers_count = weight(draw, 3);
+    swarm->timed_ppm = (uint32_t)PICK(draw, 0, 0, 100000, 500000);
+    swarm->ttl_s_max = (uint32_t)PICK(draw, 1, 2, 4);
+}
+
 /* ---- profiles: one thing in the foreground ---- */
 
 static void profile_calm(struct swarm *swarm);
@@ -585,6 +597,80 @@ static void profile_reshards(struct swarm *swarm)
     swarm->request_timeout_ns = 6 * SIM_S;
 }
 
+/* Many watchers, on nodes that are cut off for long, restart and need snapshots. A quarter of the
+ * seeds have shards, which change. */
+static void profile_watches(struct swarm *swarm)
+{
+    bool is_sharded = swarm->storm_ns == 4 * SIM_S;
+    swarm->watchers_count = SIM_WATCHERS_MAX;
+    swarm->timed_ppm = 200000;
+    swarm->has_snapshots = true;
+    if (is_sharded) {
+        profile_rebalance(swarm);
+        swarm->storm_ns = 8 * SIM_S;
+        return;
+    }
+    swarm->founders_count = swarm->nodes_count = TL_MAX(swarm->nodes_count, 3);
+    swarm->storm_ns = 16 * SIM_S;
+    swarm->log_retain_bytes = 2048;
+    swarm->log_cache_bytes = 1024;
+    swarm->think_mean_ns = TL_MAX(swarm->think_mean_ns, 10 * SIM_MS);
+    swarm->read_ppm = 50000;
+    swarm->partition_weight = 3;
+    swarm->crash_weight = 2;
+    swarm->crash_all_weight = 1;
+    swarm->fault_mean_ns = 1500 * SIM_MS;
+    swarm->partition_mean_ns = 3 * SIM_S;
+}
+
+/* Writes are rare enough for keys to expire before they are written again. */
+static void make_expiring(struct swarm *swarm)
+{
+    swarm->has_fast_clocks = swarm->clients_count % 2 == 0;
+    swarm->timed_ppm = 900000;
+    swarm->keys_count = SIM_KEYS_MAX;
+    swarm->read_ppm = 50000;
+    swarm->clock_weight = 1;
+    swarm->transfer_weight = 2;
+    swarm->crash_all_weight = 1;
+}
+
+/* Keys and leases expire while leaders change, processes pause and clocks are wrong. */
+static void profile_expiry(struct swarm *swarm)
+{
+    make_expiring(swarm);
+    swarm->storm_ns = 20 * SIM_S;
+    swarm->think_mean_ns = swarm->clients_count * (swarm->ttl_s_max == 1 ? 10 : 100) * SIM_MS;
+    swarm->pause_weight = swarm->partition_weight = swarm->crash_weight = 2;
+    swarm->pause_mean_ns = SIM_S;
+    swarm->pause_in_turn_ppm = 200;
+    swarm->fault_mean_ns = 800 * SIM_MS;
+    swarm->partition_mean_ns = TL_MIN(swarm->partition_mean_ns, 500 * SIM_MS);
+}
+
+/* All nodes restart more often than most keys expire, and disks are nearly full. Nothing delays a
+ * leader while it leads, so its ticks have to be on time. */
+static void profile_restarts(struct swarm *swarm)
+{
+    uint32_t nodes_count = swarm->nodes_count == 1 ? 1 : 3;
+    uint32_t clients_count = swarm->clients_count;
+    make_healthy(swarm);
+    swarm->founders_count = swarm->nodes_count = nodes_count;
+    swarm->clients_count = clients_count;
+    make_expiring(swarm);
+    swarm->is_punctual = true;
+    swarm->storm_ns = 40 * SIM_S;
+    swarm->ttl_s_max *= 6;
+    swarm->think_mean_ns = clients_count * (clients_count <= 4 ? 100 : 3000) * SIM_MS;
+    swarm->crash_all_weight = 3;
+    swarm->full_weight = swarm->transfer_weight = 1;
+    swarm->fault_mean_ns = 3 * SIM_S;
+    swarm->commit_mean_ns = TL_MIN(swarm->commit_mean_ns, 5 * SIM_MS);
+    swarm->flush_mean_ns = TL_MIN(swarm->flush_mean_ns, 5 * SIM_MS);
+    swarm->log_read_mean_ns = TL_MIN(swarm->log_read_mean_ns, SIM_MS);
+    swarm->has_snapshots = false;
+}
+
 static void profile_errors(struct swarm *swarm)
 {
     swarm->commit_error_ppm = 5000;
@@ -610,6 +696,8 @@ static void profile_calm(struct swarm *swarm)
 #define PROFILES_DRAWN_LATER 3u
 #define PROFILES_DRAWN_LAST 7u
 #define SHARDS_PPM 500000u
+#define PROFILES_TIMED 3u /* the last ones of the list */
+#define TIMED_PPM 120000u
 
 static const struct profile {
     const char *name;
@@ -628,7 +716,8 @@ static const struct profile {
     {"absences", profile_absences},     {"calm", profile_calm},
     {"clocks", profile_clocks},         {"shards", profile_shards},
     {"tentative", profile_tentative},   {"rebalance", profile_rebalance},
-    {"reshards", profile_reshards},
+    {"reshards", profile_reshards},     {"watches", profile_watches},
+    {"expiry", profile_expiry},         {"restarts", profile_restarts},
 };
 
 static const struct profile *find_profile(const char *name)
@@ -668,8 +757,13 @@ void swarm_draw(struct swarm *swarm, uint64_t seed, const char *profile)
     struct draw more;
     prng_init(&more.prng, seed ^ 0x6d6f7265);
     draw_more(&more, swarm);
+    struct draw timed;
+    prng_init(&timed.prng, seed ^ 0x7761746368);
+    draw_timed(&timed, swarm);
     if (profile != NULL) {
         find_profile(profile)->apply(swarm);
+    } else if (prng_chance(&timed.prng, TIMED_PPM)) {
+        profiles[TL_COUNT_OF(profiles) - 1 - prng_below(&timed.prng, PROFILES_TIMED)].apply(swarm);
     } else if (prng_chance(&draw.prng, 500000)) {
         profiles[prng_below(&draw.prng, PROFILES_DRAWN)].apply(swarm);
     } else if (prng_chance(&draw.prng, 60000 * PROFILES_DRAWN_LATER)) {

@@ -51,6 +51,8 @@ void tablets_check_command(struct sim *sim, raft_group group, const struct buf *
     if (!sim_is_sharded(sim) || entry_type_of(entry) != ENTRY_COMMAND) return;
     enum tl_err err = command_decode(entry_payload(entry), &command);
     TL_ASSERT(err == TL_OK); /* the model has taken it */
+    if (command.type == COMMAND_MARK || command.type == COMMAND_TICK) return;
+    if (command.type == COMMAND_DELETE_RANGE) return; /* its bounds need not be keys of the group */
     bool is_right = command.type == COMMAND_TXN || is_of_group(command.key, group);
     if (command.type == COMMAND_TXN) {
         err = txn_decode(command.value, &txn);

@@ -26,6 +26,7 @@ struct request {
     uint32_t incarnation;
     uint64_t attempt;
     bool is_read;
+    enum command_type type;
     bool may_grow;
     bool is_causal;
     uint64_t seen_us;
@@ -43,6 +44,7 @@ struct reply {
     raft_index index;
     uint64_t time_us;
     uint64_t revision;
+    uint64_t lease; /* that was granted; 0: none */
     bool is_tentative;
     raft_group group;
     uint32_t key;
@@ -149,6 +151,86 @@ static void draw_type(struct sim *sim, struct client *client, uint32_t key)
     command->value = bytes_make(client->value, make_value(sim, client));
 }
 
+/* ---- deadlines, leases and ranges ---- */
+
+static bool is_timed(struct sim *sim)
+{
+    return sim->upgrade.is_marked && prng_chance(&sim->timed_random, sim->swarm.timed_ppm);
+}
+
+static uint64_t draw_ttl_s(struct sim *sim)
+{
+    if (prng_chance(&sim->timed_random, 10000)) return TTL_S_MAX;
+    return prng_between(&sim->timed_random, 1, sim->swarm.ttl_s_max);
+}
+
+/* The lease may have ended, or may never have existed. */
+static uint64_t draw_lease(struct sim *sim)
+{
+    uint64_t lease = sim->leases[prng_below(&sim->timed_random, SIM_LEASES_MAX)];
+    return lease != 0 ? lease : 1;
+}
+
+static void draw_expiry(struct sim *sim, uint64_t *out_ttl_s, uint64_t *out_lease)
+{
+    if (!sim_is_sharded(sim) && prng_chance(&sim->timed_random, 400000)) {
+        *out_lease = draw_lease(sim);
+    } else {
+        *out_ttl_s = draw_ttl_s(sim);
+    }
+}
+
+static bool writes_value(enum command_type type)
+{
+    return type == COMMAND_PUT || type == COMMAND_APPEND || type == COMMAND_INCR;
+}
+
+static void make_timed(struct sim *sim, struct command *command)
+{
+    static const char *const callers[] = {"", "ann", "ann", "bob"};
+    command->is_timed = true;
+    command->caller = bytes_of(callers[prng_below(&sim->timed_random, TL_COUNT_OF(callers))]);
+    command->is_admin = prng_chance(&sim->timed_random, 500000);
+}
+
+static void draw_range(struct sim *sim, struct client *client, uint32_t key)
+{
+    struct command *command = &client->command;
+    uint32_t end = key + (uint32_t)prng_below(&sim->timed_random, 4);
+    command->type = COMMAND_DELETE_RANGE;
+    if (prng_chance(&sim->timed_random, 200000)) command->key = bytes_make(NULL, 0);
+    if (end >= SIM_KEYS_MAX) return;
+    command->value = bytes_make(client->value, workload_key(sim, end, client->value));
+}
+
+/* With shards there are no leases. */
+static void draw_timed(struct sim *sim, struct client *client, uint32_t key)
+{
+    struct command *command = &client->command;
+    uint64_t dice = prng_below(&sim->timed_random, sim_is_sharded(sim) ? 70 : 100);
+    if (dice < 5) {
+        draw_range(sim, client, key);
+        return;
+    }
+    if (dice < 20) {
+        command->type = COMMAND_TOUCH;
+        if (prng_chance(&sim->timed_random, 300000)) draw_condition(sim, command, key);
+        draw_expiry(sim, &command->ttl_s, &command->lease);
+    } else if (dice < 70) {
+        draw_type(sim, client, key);
+        if (!writes_value(command->type)) return;
+        draw_expiry(sim, &command->ttl_s, &command->lease);
+    } else {
+        command->type = dice < 80 ? COMMAND_GRANT : dice < 95 ? COMMAND_RENEW : COMMAND_REVOKE;
+        command->key = bytes_make(NULL, 0);
+        if (command->type == COMMAND_GRANT) command->ttl_s = draw_ttl_s(sim);
+        if (command->type != COMMAND_GRANT) command->lease = draw_lease(sim);
+    }
+    make_timed(sim, command);
+}
+
+/* ---- whole operations ---- */
+
 static struct txn_condition draw_txn_condition(struct sim *sim, const struct client *client,
                                                uint32_t key)
 {
@@ -182,6 +264,7 @@ static uint32_t draw_ops(struct sim *sim, struct client *client, struct key_rang
         if (op->type == COMMAND_PUT || op->type == COMMAND_APPEND) {
             op->value = bytes_make(client->value, drawn.command.value.count);
         }
+        if (writes_value(op->type) && is_timed(sim)) draw_expiry(sim, &op->ttl_s, &op->lease);
     }
     return ops_count;
 }
@@ -204,6 +287,7 @@ static void draw_txn(struct sim *sim, struct client *client, struct key_range ra
         txn.ops_count[branch] = draw_ops(sim, client, range, keys, txn.ops[branch]);
     }
     client->txn = txn_encode(&txn);
+    if (txn_is_timed(&txn)) make_timed(sim, command);
     command->type = COMMAND_TXN;
     command->key = bytes_make(NULL, 0);
     command->value = buf_bytes(client->txn);
@@ -221,6 +305,8 @@ static void draw_write(struct sim *sim, struct client *client)
     buf_release(TL_TAKE(&client->txn));
     if (prng_chance(&sim->work_random, 150000)) {
         draw_txn(sim, client, tablets_keys_with(sim, key));
+    } else if (is_timed(sim)) {
+        draw_timed(sim, client, key);
     } else {
         draw_type(sim, client, key);
     }
@@ -239,6 +325,7 @@ static void draw_family(struct sim *sim, struct client *client)
     if (sim->swarm.causal_ppm == 0 || sim->takes_no_more) return;
     const struct command *command = &client->command;
     bool is_plain = command->condition == CONDITION_NONE && !command->has_idempotency_key &&
+                    !command->is_timed &&
                     (command->type == COMMAND_PUT || command->type == COMMAND_DELETE);
     if (client->is_read) {
         is_plain = client->consistency == NODE_LINEARIZABLE && client->read_keys_count == 1 &&
@@ -286,8 +373,8 @@ static uint64_t attempt_begin(struct sim *sim, bool is_keyed)
         sim->attempts = realloc(sim->attempts, sim->attempts_capacity * sizeof *sim->attempts);
         TL_ASSERT(sim->attempts != NULL);
     }
-    sim->attempts[sim->attempts_count++] =
-        (struct attempt){.is_keyed = is_keyed, .begun_ns = sim->now_ns};
+    sim->attempts[sim->attempts_count++] = (struct attempt){
+        .is_keyed = is_keyed, .begun_ns = sim->now_ns, .begun_real_ns = clocks_real_ns(sim)};
     return sim->attempts_count;
 }
 
@@ -329,8 +416,8 @@ static void send_request(struct sim *sim, struct client *client, uint32_t node)
     } else {
         judgement->floor = acked;
         client->command.origin = client->attempt;
-        request->may_grow =
-            client->command.type != COMMAND_DELETE && client->command.type != COMMAND_TXN;
+        request->type = client->command.type;
+        request->may_grow = writes_value(request->type) || request->type == COMMAND_GRANT;
         request->entry = command_encode(&client->command);
         request->token_us = client->command.token_us;
     }
@@ -431,6 +518,9 @@ static void finish(struct request *request, enum tl_err err, bool is_answered)
         reply->index = request->is_read ? judgement->applied : judgement->result.index;
         reply->time_us = judgement->result.time_us;
         reply->revision = judgement->result.revision;
+        if (request->type == COMMAND_GRANT && judgement->result.status == KV_CREATED) {
+            reply->lease = (uint64_t)judgement->result.number;
+        }
         oracle_judge(sim, judgement);
         memset(request->judgement.values, 0, sizeof request->judgement.values);
         request->judgement.results = NULL;
@@ -451,6 +541,9 @@ static void write_done(struct node_write *write, enum tl_err err, const struct k
 {
     struct request *request = write->context;
     unlink_request(request);
+    if (!request->may_grow && request->type != COMMAND_TXN) {
+        full_judge_shrinking(request->sim, request->type, err);
+    }
     if (err == TL_OK) {
         struct judgement *judgement = &request->judgement;
         if (write->is_tentative && result->status != KV_NOT_FOUND && !is_broken(request)) {
@@ -606,6 +699,10 @@ static void on_request(struct sim *sim, struct request *request)
         finish(request, TL_ERR_NO_LEADER, true); /* connection refused */
         return;
     }
+    if (!request->is_read && entry_formats(request->entry) > node_formats(node->node)) {
+        finish(request, TL_ERR_STARTING, true); /* HTTP answers `not_enabled` */
+        return;
+    }
     request->read.deadline_ns = host_node_time(node, sim->now_ns) + sim->swarm.request_timeout_ns;
     if (request->is_read && is_fetched(sim, node, request)) {
         start_fetch(node, request);
@@ -637,6 +734,7 @@ static void on_reply(struct sim *sim, const struct reply *reply)
         /* The tablets' log times are not to be compared. */
         if (!sim_is_sharded(sim)) client->token_us = TL_MAX(client->token_us, reply->time_us);
         if (!client->is_read) sim->last_revision[reply->key] = reply->revision;
+        if (reply->lease != 0) sim->leases[reply->lease % SIM_LEASES_MAX] = reply->lease;
         push_next(sim, client);
         return;
     }
