@@ -63,6 +63,8 @@ check-sim-first: trilith-sim
 	./trilith-sim --seed 1 --seeds 140
 check-sim-second: trilith-sim
 	./trilith-sim --seed 141 --seeds 110
+	for profile in watches expiry restarts; do \
+	    ./trilith-sim --seed 1 --seeds 30 --profile $$profile || exit 1; done
 # Checks that the tests detect the planted bugs, in a copy of the sources. PLANTED has arguments for
 # tests/planted/run.py; without any, all bugs are planted.
 check-planted:

@@ -151,6 +151,7 @@
     X(watches_leaderless)       \
     X(watches_cut_off)          \
     X(watches_in_install)       \
+    X(watch_messages_full)      \
     X(watch_events)             \
     X(watch_events_expired)     \
     X(at_stage_begun)           \

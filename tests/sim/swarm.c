@@ -616,6 +616,10 @@ static void profile_watches(struct swarm *swarm)
     swarm->log_cache_bytes = 1024;
     swarm->think_mean_ns = TL_MAX(swarm->think_mean_ns, 10 * SIM_MS);
     swarm->read_ppm = 50000;
+    if (swarm->padding_max > 0) { /* so that a watch that is far behind needs several messages */
+        swarm->padding_max = SIM_VALUE_BYTES_MAX;
+        memset(swarm->bytes_per_s, 0, sizeof swarm->bytes_per_s);
+    }
     swarm->partition_weight = 3;
     swarm->crash_weight = 2;
     swarm->crash_all_weight = 1;

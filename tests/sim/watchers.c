@@ -167,6 +167,7 @@ static void take_message(struct watcher *watcher, const struct message *message)
     if (reader.failed || last == 0 || (next != NULL && next->revision == last)) {
         fail(watcher, 93, place, "gets only a part of revision", last);
     }
+    counters->watch_messages_full += message->events->count >= HISTORY_READ_BYTES;
     watcher->positions[place] = last;
     take_position(watcher, place, message->position);
 }
