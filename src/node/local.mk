@@ -32,6 +32,7 @@ tests_unit_test_node_SOURCES = tests/unit/node/test_node_repair.c \
     tests/unit/node/test_log_time.c \
     tests/unit/node/test_node_admin.c tests/unit/node/test_node_birth.c \
     tests/unit/node/test_node_digest.c tests/unit/node/test_node_fetch.c \
+    tests/unit/node/test_node_expiry.c tests/unit/node/test_node_watch.c \
     tests/unit/node/test_node_leader_transfer.c tests/unit/node/test_node_links.c \
     tests/unit/node/test_node_log.c tests/unit/node/test_node_member.c \
     tests/unit/node/test_node_newcomer.c tests/unit/node/test_node_position.c \
