@@ -224,9 +224,7 @@ static void check_rest(struct sim *sim)
                      g, term, sim->settled_term[g]);
         }
     }
-    if (since_ns > REST_NS && !watchers_have_caught_up(sim)) {
-        sim_fail(sim, "[96] at rest, a watcher has not reached the last revision");
-    }
+    if (since_ns > REST_NS) watchers_check_caught_up(sim);
     if (is_whole && since_ns > REST_NS) sim->is_over = true;
 }
 

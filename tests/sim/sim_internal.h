@@ -937,8 +937,8 @@ void watchers_on_event(struct sim *sim, const struct sim_event *event);
 /* Checks what the node's watches have got. The ghost logs have all that the node has applied. */
 void watchers_observe(struct sim *sim, const struct sim_node *node);
 void watchers_begin_rest(struct sim *sim);
-/* Returns whether every watcher has reached the revisions of watchers_begin_rest(). */
-bool watchers_have_caught_up(const struct sim *sim);
+/* Checks that every watcher has reached the revisions of watchers_begin_rest(). */
+void watchers_check_caught_up(struct sim *sim);
 
 /* ---- expiry.c ---- */
 void expiry_deinit(struct sim *sim);

@@ -514,13 +514,17 @@ void watchers_begin_rest(struct sim *sim)
     }
 }
 
-bool watchers_have_caught_up(const struct sim *sim)
+void watchers_check_caught_up(struct sim *sim)
 {
     for (uint32_t i = 0; i < sim->swarm.watchers_count; i++) {
         const struct watcher *watcher = &sim->watchers[i];
         for (uint32_t place = 0; place < watcher->watch.groups_count; place++) {
-            if (watcher->positions[place] < watcher->goals[place]) return false;
+            if (watcher->positions[place] >= watcher->goals[place]) continue;
+            sim_fail(sim,
+                     "[96] group %" PRIu32 ": at rest, watcher %u stays at %" PRIu64
+                     ", below %" PRIu64,
+                     watcher->watch.first_group + place, i, watcher->positions[place],
+                     watcher->goals[place]);
         }
     }
-    return true;
 }
