@@ -185,9 +185,7 @@ static bool check_source(struct node *node, raft_group id)
     const struct received_report *report = &group->report;
     bool has_history = node_history_of(node, id) != NULL && !group->replica.is_muted;
     uint64_t age_ms = has_history ? node_group_age_ms(group) : UINT64_MAX;
-    bool is_local = age_ms < CURRENT_AGE_MS || (has_history && !node_is_sharded(node));
-    if (is_local && !watches->is_local) watches->recheck_count = watches->waiting_count;
-    watches->is_local = is_local;
+    watches->is_local = age_ms < CURRENT_AGE_MS || (has_history && !node_is_sharded(node));
     if (age_ms < CURRENT_AGE_MS) {
         uint64_t age_ns = TL_MIN(age_ms * 1000000, node->now_ns);
         watches->current_ns = TL_MAX(watches->current_ns, node->now_ns - age_ns);
@@ -260,12 +258,14 @@ static bool wake_idle(struct node *node, raft_group id)
     return true;
 }
 
+/* The history is tested in each turn, because a damaged replica may lose it and get it back between
+ * two checks of the source. */
 static void wake_waiting(struct node *node, raft_group id)
 {
     struct group_watches *watches = &node->watches.groups[id];
     uint64_t reported = node_find_route(node, id)->report.content.revision;
-    if (reported > watches->reported) {
-        watches->reported = reported;
+    if (reported > watches->reported || followed_history(node, id) != NULL) {
+        watches->reported = TL_MAX(watches->reported, reported);
         watches->recheck_count = watches->waiting_count;
     }
     watches->recheck_count = TL_MIN(watches->recheck_count, watches->waiting_count);
