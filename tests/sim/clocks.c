@@ -297,7 +297,7 @@ void clocks_observe(struct sim *sim, struct sim_node *node, raft_group group,
     uint64_t elapsed_us = (real_ns - lead->real_ns) / 1000;
     if (status->term == lead->term && status->last_time_us == lead->time_us) return;
     if (status->term == lead->term) {
-        uint64_t most_us = lead->time_us + 2 * elapsed_us + RATE_SLACK_US;
+        uint64_t most_us = lead->time_us + 2 * (elapsed_us + lead->unseen_us) + RATE_SLACK_US;
         uint64_t least_us = lead->time_us + elapsed_us * 3 / 4;
         if (status->last_time_us > most_us) {
             sim_fail(sim, "[42] group %" PRIu32 ": at node %u log time rises by %.6f s in %.6f s",
@@ -311,6 +311,10 @@ void clocks_observe(struct sim *sim, struct sim_node *node, raft_group group,
                      (double)elapsed_us / 1e6);
         }
     }
-    *lead = (struct clock_lead){
-        .term = status->term, .time_us = status->last_time_us, .real_ns = real_ns};
+    /* A node may be paused between the vote that elects it and its next turn. */
+    bool was_paused = status->term != lead->term && node->paused_until_ns > node->turn_ns;
+    *lead = (struct clock_lead){.term = status->term,
+                                .time_us = status->last_time_us,
+                                .real_ns = real_ns,
+                                .unseen_us = was_paused ? (sim->now_ns - node->turn_ns) / 1000 : 0};
 }

@@ -938,6 +938,7 @@ static void on_turn(struct sim *sim, struct sim_node *node)
     sim->at_disk = NULL;
     forget_readers(node);
     oracle_observe(sim, node); /* what it said before it died may tell what it knew */
+    node->turn_ns = sim->now_ns;
     conf_on_turn(sim, node);
     watchers_observe(sim, node);
     if (node->is_crashing) host_crash(sim, node);

@@ -220,7 +220,8 @@ struct sim_store {
 struct clock_lead {
     raft_term term;
     uint64_t time_us;
-    uint64_t real_ns; /* when it was seen first */
+    uint64_t real_ns;   /* when it was seen first */
+    uint64_t unseen_us; /* the leadership may have begun this much earlier */
 };
 
 /* What shows that a replica is not as it was. */
@@ -289,6 +290,7 @@ struct sim_node {
     uint64_t hangs_until_ns;           /* its log commits */
     uint32_t store;                    /* the newest of them, in sim.stores */
     uint64_t heard_ns[SIM_STORES_MAX]; /* frames for consensus */
+    uint64_t turn_ns;                  /* of its last turn that was observed */
     uint64_t frame_ns;                 /* when it was given the last frame of any kind */
 
     /* All below: of this incarnation. */
