@@ -8,7 +8,7 @@
  *             proxy, follows no redirect, and puts no token into a message.
  * Linking:    cc program.c -ltrilith -lcurl -ljansson -lcrypto -lpthread
  * Thread:     one thread per trilith_client; any number of clients.
- * Blocking:   every request, up to the timeout.
+ * Blocking:   every request, up to the timeout. A watch and the wait for a lock have no limit.
  * Ownership:  the caller owns what it passes in; responses are freed with trilith_answer_clear().
  */
 
@@ -28,6 +28,11 @@ extern "C" {
 /* The `code` of a response with TRILITH_UNAVAILABLE if no endpoint can be used, because each has a
  * certificate that fails the check, or has no TLS. It is useless to repeat such a request. */
 #define TRILITH_CODE_TLS_FAILED "tls_failed"
+/* The `code` of a watch that ends with TRILITH_UNAVAILABLE because some endpoints no longer have
+ * its position, and the others do not serve. */
+#define TRILITH_CODE_PARTLY_COMPACTED "partly_compacted"
+
+#define TRILITH_POSITION_BYTES 512 /* the longest position of a watch, and its NUL */
 
 struct trilith_client;
 struct trilith_credentials;
@@ -53,6 +58,8 @@ struct trilith_answer {
     size_t body_bytes;
     char content_type[256];
     uint64_t revision; /* the revision in the ETag; 0: none */
+    uint32_t ttl_s;    /* about the seconds that the key has left, or a lease's TTL; 0: none */
+    uint64_t lease;    /* the key's lease, or the lease that the request was about; 0: none */
     bool replayed;
     char node[280]; /* Trilith-Node */
     char token[64]; /* Trilith-Token */
@@ -124,10 +131,17 @@ void trilith_client_set_single_round(struct trilith_client *client);
  *
  * cluster_id  the expected id; "": the first failover compares all endpoints that respond */
 void trilith_client_set_cluster(struct trilith_client *client, const char *cluster_id);
+/* From now on a request, a watch or the wait for a lock ends early when `is_stopped` returns true.
+ * The client calls it about once a second or more often, on its own thread. It can read a flag that
+ * a signal handler or another thread sets. A request ends as if its timeout had passed. NULL
+ * removes the function. */
+void trilith_client_set_stop(struct trilith_client *client, bool (*is_stopped)(void *context),
+                             void *context);
 
 /* Sends one request, and retries it until the timeout before it returns TRILITH_UNAVAILABLE or
  * TRILITH_UNKNOWN. A write of unknown outcome is retried for at most a minute, because the nodes
- * may forget its key after that. A read never returns TRILITH_UNKNOWN.
+ * may forget its key after that. A read never returns TRILITH_UNKNOWN. A request that needs
+ * `trilith upgrade finish` ends with TRILITH_ERROR once every endpoint has had its turn.
  *
  * path      raw, begins with '/'
  * body      may be NULL
@@ -153,6 +167,10 @@ struct trilith_write_options {
     const char *idempotency_key; /* NULL: the client generates one */
     uint64_t if_match;           /* revision; 0: no condition */
     bool if_absent;
+    /* At most one of these is set, and not for a delete. Without them, a put makes the key
+     * permanent, and append and incr keep its deadline. */
+    uint32_t ttl_s; /* the key expires after this time */
+    uint64_t lease; /* the key is deleted when this lease ends */
 };
 enum trilith_status trilith_put(struct trilith_client *client, const void *key, size_t key_bytes,
                                 const void *value, size_t value_bytes,
@@ -168,6 +186,10 @@ enum trilith_status trilith_incr(struct trilith_client *client, const void *key,
 enum trilith_status trilith_delete(struct trilith_client *client, const void *key, size_t key_bytes,
                                    const struct trilith_write_options *options,
                                    struct trilith_answer *out_answer);
+/* Gives an existing key the TTL or the lease of the options, and keeps its value and revision. */
+enum trilith_status trilith_touch(struct trilith_client *client, const void *key, size_t key_bytes,
+                                  const struct trilith_write_options *options,
+                                  struct trilith_answer *out_answer);
 
 /* Keys of a range; NULL: no such bound. */
 struct trilith_scan_options {
@@ -199,6 +221,113 @@ enum trilith_status trilith_scan(struct trilith_client *client,
 enum trilith_status trilith_txn(struct trilith_client *client, const char *json, size_t json_bytes,
                                 const struct trilith_write_options *options,
                                 struct trilith_answer *out_answer);
+
+/* The keys that meet all bounds. A bound of 0 bytes is absent. */
+struct trilith_range {
+    const void *prefix;
+    size_t prefix_bytes;
+    const void *start; /* inclusive */
+    size_t start_bytes;
+    const void *end; /* exclusive */
+    size_t end_bytes;
+};
+
+/* Deletes the keys of a range; the response's body is {"deleted":N}. A range without bounds is
+ * TRILITH_USAGE, so that an empty prefix cannot delete everything by accident: NULL means all keys.
+ * A large range is deleted in several revisions, and needs a long timeout. After TRILITH_UNKNOWN,
+ * some keys may be deleted. Only the idempotency key of the options is used. */
+enum trilith_status trilith_delete_range(struct trilith_client *client,
+                                         const struct trilith_range *range,
+                                         const struct trilith_write_options *options,
+                                         struct trilith_answer *out_answer);
+
+/* ---- watches ---- */
+
+/* One line of a watch. It is valid until the callback returns. */
+struct trilith_watch_line {
+    const char *json; /* {"position":"17","events":[...]}, followed by a NUL */
+    size_t json_bytes;
+    const char *position; /* as `since`, it continues a watch after this line */
+    bool has_events;
+};
+
+struct trilith_watch_options {
+    const void *key; /* NULL: the watch is for the range */
+    size_t key_bytes;
+    struct trilith_range range;
+    const char *since; /* a position; NULL: the watch begins now */
+    bool has_previous;
+    bool keys_only;
+    /* Returns whether the watch continues. It must not use the client of the watch. */
+    bool (*on_line)(void *context, const struct trilith_watch_line *line);
+    void *context;
+};
+
+/* Passes each change of the keys to on_line, once and in order. The first line has no events, and
+ * shows that the watch is open. When a node ends the watch, fails, or sends nothing for 40 s, the
+ * watch continues on the next endpoint after the last complete line.
+ *
+ * TRILITH_OK           on_line or the function of trilith_client_set_stop() has ended the watch.
+ * TRILITH_UNAVAILABLE  No endpoint has served it for the time of the timeout. The caller can
+ *                      continue it with the last position.
+ * TRILITH_ERROR        It was refused. The code is "compacted" if every endpoint lacks changes
+ *                      after the position; the caller then has to read the keys again. */
+enum trilith_status trilith_watch(struct trilith_client *client,
+                                  const struct trilith_watch_options *options,
+                                  struct trilith_answer *out_answer);
+
+/* ---- leases ----
+ *
+ * The response's body is JSON, and its `lease` and `ttl_s` are set from it. A lease that has ended
+ * is TRILITH_NOT_FOUND. Only the idempotency key of the options is used; they may be NULL. */
+
+enum trilith_status trilith_lease_grant(struct trilith_client *client, uint32_t ttl_s,
+                                        const struct trilith_write_options *options,
+                                        struct trilith_answer *out_answer);
+/* `ttl_s` is the lease's TTL if the caller knows it, or 0. With it, the client leaves a node that
+ * does not respond early enough to renew the lease at another one. */
+enum trilith_status trilith_lease_renew(struct trilith_client *client, uint64_t lease,
+                                        uint32_t ttl_s, struct trilith_answer *out_answer);
+/* Reads the lease with one page of its keys. `after` is `next` of the previous page, or NULL. */
+enum trilith_status trilith_lease_get(struct trilith_client *client, uint64_t lease,
+                                      const void *after, size_t after_bytes,
+                                      struct trilith_answer *out_answer);
+/* Ends the lease and deletes its keys. */
+enum trilith_status trilith_lease_revoke(struct trilith_client *client, uint64_t lease,
+                                         const struct trilith_write_options *options,
+                                         struct trilith_answer *out_answer);
+
+/* ---- locks ---- */
+
+/* A lock is a key with a TTL. The caller sets the first three fields, and zeroes the others. */
+struct trilith_lock {
+    const void *key; /* borrowed for as long as the lock is used */
+    size_t key_bytes;
+    uint32_t ttl_s;
+    /* The fencing token, which is higher for each later holder. It is the only protection against
+     * a holder that is paused for longer than the TTL. */
+    uint64_t fence;
+    /* When the last successful request was first sent, by trilith_lock_clock_ms(). The lock does
+     * not expire until ttl_s after that. */
+    uint64_t renewed_ms;
+    char value[128]; /* private */
+};
+
+/* Returns CLOCK_BOOTTIME, which also counts the time in which the machine is suspended. */
+uint64_t trilith_lock_clock_ms(void);
+/* Takes the lock. After TRILITH_OK, at least two thirds of the TTL were left when the last response
+ * arrived. TRILITH_CONDITION_FAILED means that another client holds the lock, and that the caller
+ * does not wait or was stopped. Waiters have no order. After TRILITH_UNKNOWN the key may exist: the
+ * next call with this struct recognizes it, and otherwise it expires. */
+enum trilith_status trilith_lock_acquire(struct trilith_client *client, struct trilith_lock *lock,
+                                         bool waits, struct trilith_answer *out_answer);
+/* Call this after each third of the TTL. It may block beyond the end of the TTL, so another thread
+ * or process has to stop the protected work in time. TRILITH_CONDITION_FAILED: the lock is lost. */
+enum trilith_status trilith_lock_renew(struct trilith_client *client, struct trilith_lock *lock,
+                                       struct trilith_answer *out_answer);
+/* TRILITH_CONDITION_FAILED: the lock was lost before. After other failures it expires. */
+enum trilith_status trilith_lock_release(struct trilith_client *client, struct trilith_lock *lock,
+                                         struct trilith_answer *out_answer);
 
 #ifdef __cplusplus
 }

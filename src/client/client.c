@@ -15,6 +15,7 @@
  */
 
 #include <curl/curl.h>
+#include <fcntl.h>
 #include <jansson.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -34,6 +35,7 @@
 #define WAITED_MS_MIN 400u       /* a refusal that comes sooner is of the node, not the cluster */
 #define KEY_REMEMBERED_MS 60000u /* at least, however many keys there are (docs/api.md) */
 #define COMPARE_MS_MAX 500u      /* for the cluster id of an endpoint that is not needed yet */
+#define HURRIED_MS_MIN 500u      /* for an attempt to renew something, however short its TTL is */
 #define CLUSTER_ID_BYTES 40u
 #define BODY_BYTES_MAX (64u * 1024u * 1024u)
 
@@ -49,7 +51,10 @@ struct trilith_client {
     struct trilith_credentials *credentials;           /* owned; may be NULL */
     bool is_single_attempt;
     bool is_single_round;
-    uint32_t lookup_s; /* for the first look-up, beside the request's time */
+    uint32_t lookup_s;                 /* for the first look-up, beside the request's time */
+    uint64_t attempt_ms;               /* the limit of one attempt; 0: none */
+    bool (*is_stopped)(void *context); /* may be NULL */
+    void *stop_context;
     bool checks_cluster;
     char cluster_id[CLUSTER_ID_BYTES]; /* "": it is not known yet */
     uint32_t trusted;    /* the endpoint that needs no check of its cluster; ENDPOINTS_MAX: none */
@@ -58,6 +63,9 @@ struct trilith_client {
     /* The remaining fields describe the present transfer. */
     bool is_connected; /* libcurl has had a connection, so it may have sent the request */
     char error[CURL_ERROR_SIZE];
+    struct client_stream *stream; /* NULL: the response is collected */
+    struct trilith_answer *answer;
+    uint64_t silent_at_ms; /* a stream is given up at this time, unless more of it arrives */
 };
 
 /* One request as trilith_request() got it. */
@@ -71,7 +79,8 @@ struct request {
     bool is_once;           /* the write has no Idempotency-Key, so it must not arrive twice */
     uint32_t silence_s_min; /* how long a healthy node may need before it answers */
     uint64_t begin_ms;
-    uint64_t deadline_ms;
+    uint64_t deadline_ms;         /* for a stream, only of its beginning */
+    struct client_stream *stream; /* may be NULL */
 };
 
 static uint64_t clock_ms(void)
@@ -188,6 +197,26 @@ void trilith_client_set_cluster(struct trilith_client *client, const char *clust
     (void)snprintf(client->cluster_id, sizeof client->cluster_id, "%s", cluster_id);
 }
 
+void trilith_client_set_stop(struct trilith_client *client, bool (*is_stopped)(void *context),
+                             void *context)
+{
+    client->is_stopped = is_stopped;
+    client->stop_context = context;
+}
+
+bool client_is_stopped(const struct trilith_client *client)
+{
+    return client->is_stopped != NULL && client->is_stopped(client->stop_context);
+}
+
+/* A renewal has a third of the TTL. Half of that leaves time for another node. */
+void client_hurry(struct trilith_client *client, uint32_t ttl_s)
+{
+    uint64_t attempt_ms = (uint64_t)ttl_s * 1000u / 6;
+    if (attempt_ms < HURRIED_MS_MIN) attempt_ms = HURRIED_MS_MIN;
+    client->attempt_ms = ttl_s != 0 && client->endpoints_count > 1 ? attempt_ms : 0;
+}
+
 static size_t on_body(char *data, size_t size, size_t count, void *context)
 {
     struct trilith_answer *answer = context;
@@ -204,6 +233,40 @@ static size_t on_body(char *data, size_t size, size_t count, void *context)
     answer->body_bytes += bytes;
     answer->body[answer->body_bytes] = '\0';
     return bytes;
+}
+
+static size_t on_stream(char *data, size_t size, size_t count, void *context)
+{
+    struct trilith_client *client = context;
+    long status = 0;
+    (void)curl_easy_getinfo(client->curl, CURLINFO_RESPONSE_CODE, &status);
+    if (status != 200) return on_body(data, size, count, client->answer);
+    if (!client->stream->take(client->stream, data, size * count)) return 0;
+    /* The clock is read afterwards, because a slow consumer is not a silent node. */
+    client->silent_at_ms = clock_ms() + client->stream->silence_ms;
+    return size * count;
+}
+
+/* libcurl calls this at least about once a second, and ends the transfer if it returns 1. */
+static int on_progress(void *context, curl_off_t download_bytes, curl_off_t downloaded_bytes,
+                       curl_off_t upload_bytes, curl_off_t uploaded_bytes)
+{
+    (void)download_bytes;
+    (void)downloaded_bytes;
+    (void)upload_bytes;
+    (void)uploaded_bytes;
+    const struct trilith_client *client = context;
+    bool is_silent = client->stream != NULL && clock_ms() >= client->silent_at_ms;
+    return is_silent || client_is_stopped(client);
+}
+
+/* A program that the caller starts must not inherit the connections. */
+static int on_socket(void *context, curl_socket_t fd, curlsocktype purpose)
+{
+    (void)context;
+    (void)purpose;
+    (void)fcntl(fd, F_SETFD, FD_CLOEXEC); /* cannot fail with an open descriptor */
+    return CURL_SOCKOPT_OK;
 }
 
 static bool header_is(const char *line, size_t count, const char *name, char *out_value,
@@ -232,6 +295,10 @@ static size_t on_header(char *data, size_t size, size_t count, void *context)
         answer->revision = strtoull(text + strspn(text, "W/\""), NULL, 10);
     } else if (header_is(data, bytes, "Trilith-Replayed", text, sizeof text)) {
         answer->replayed = strcmp(text, "true") == 0;
+    } else if (header_is(data, bytes, "Trilith-TTL", text, sizeof text)) {
+        answer->ttl_s = (uint32_t)strtoul(text, NULL, 10);
+    } else if (header_is(data, bytes, "Trilith-Lease", text, sizeof text)) {
+        answer->lease = strtoull(text, NULL, 10);
     } else if (!header_is(data, bytes, "Trilith-Node", answer->node, sizeof answer->node) &&
                !header_is(data, bytes, "Trilith-Token", answer->token, sizeof answer->token)) {
         (void)header_is(data, bytes, "Content-Type", answer->content_type,
@@ -318,6 +385,7 @@ static enum client_verdict judge_transport(const struct trilith_client *client,
 {
     bool is_tls_failure = describe_tls_failure(client, endpoint, code, answer);
     if (!is_tls_failure) {
+        if (code == CURLE_ABORTED_BY_CALLBACK) code = CURLE_OPERATION_TIMEDOUT; /* on_progress() */
         (void)snprintf(answer->message, sizeof answer->message, "%s: %s", endpoint,
                        curl_easy_strerror(code));
     }
@@ -385,6 +453,20 @@ static CURLcode set_tls(struct trilith_client *client)
     return curl_easy_setopt(curl, CURLOPT_CAINFO_BLOB, &blob);
 }
 
+/* A stream has no timeout. on_progress() ends it when the node is silent. */
+static void set_stream(struct trilith_client *client, const struct request *request,
+                       struct trilith_answer *answer, uint64_t left_ms)
+{
+    uint64_t silence_ms = (uint64_t)silence_s_of(client, request, left_ms) * 1000u;
+    client->answer = answer;
+    client->silent_at_ms = clock_ms() + (silence_ms < left_ms ? silence_ms : left_ms);
+    (void)curl_easy_setopt(client->curl, CURLOPT_TIMEOUT_MS, 0L);
+    (void)curl_easy_setopt(client->curl, CURLOPT_LOW_SPEED_LIMIT, 0L);
+    (void)curl_easy_setopt(client->curl, CURLOPT_LOW_SPEED_TIME, 0L);
+    (void)curl_easy_setopt(client->curl, CURLOPT_WRITEFUNCTION, on_stream);
+    (void)curl_easy_setopt(client->curl, CURLOPT_WRITEDATA, client);
+}
+
 static void set_request(struct trilith_client *client, const struct request *request,
                         struct trilith_answer *answer, const char *url)
 {
@@ -401,6 +483,13 @@ static void set_request(struct trilith_client *client, const struct request *req
     (void)curl_easy_setopt(curl, CURLOPT_ERRORBUFFER, client->error);
     (void)curl_easy_setopt(curl, CURLOPT_PREREQFUNCTION, on_connected);
     (void)curl_easy_setopt(curl, CURLOPT_PREREQDATA, client);
+    (void)curl_easy_setopt(curl, CURLOPT_SOCKOPTFUNCTION, on_socket);
+    client->stream = request->stream;
+    if (client->stream != NULL || client->is_stopped != NULL) {
+        (void)curl_easy_setopt(curl, CURLOPT_XFERINFOFUNCTION, on_progress);
+        (void)curl_easy_setopt(curl, CURLOPT_XFERINFODATA, client);
+        (void)curl_easy_setopt(curl, CURLOPT_NOPROGRESS, 0L);
+    }
     client->error[0] = '\0';
     client->is_connected = false;
     if (has_token(client)) {
@@ -431,6 +520,7 @@ static void set_request(struct trilith_client *client, const struct request *req
     } else {
         (void)curl_easy_setopt(curl, CURLOPT_CUSTOMREQUEST, request->method);
     }
+    if (request->stream != NULL) set_stream(client, request, answer, left_ms);
 }
 
 /* Sends the request once. `hint` is the result of client_names_await() for the endpoint. */
@@ -546,9 +636,13 @@ static enum client_verdict check_cluster(struct trilith_client *client, const ch
     return CLIENT_FINAL;
 }
 
-static enum client_verdict attempt(struct trilith_client *client, const struct request *request,
+static enum client_verdict attempt(struct trilith_client *client, const struct request *whole,
                                    struct trilith_answer *answer)
 {
+    struct request limited = *whole;
+    const struct request *request = &limited;
+    uint64_t limit_ms = clock_ms() + client->attempt_ms;
+    if (client->attempt_ms != 0 && limit_ms < limited.deadline_ms) limited.deadline_ms = limit_ms;
     answer_begin(answer);
     char hint[CLIENT_HINT_BYTES];
     if (!client_names_await(client->names, &client->endpoint, request->deadline_ms, hint)) {
@@ -624,6 +718,14 @@ static bool note_tls(struct trilith_client *client, enum client_verdict verdict)
     return true;
 }
 
+/* Only an operator can end this refusal. Each endpoint has a turn, because a node may not have
+ * applied the end of the upgrade yet. */
+static bool is_not_enabled(const struct trilith_client *client, const struct trilith_answer *answer,
+                           uint32_t tried)
+{
+    return tried >= client->endpoints_count && strcmp(answer->code, "not_enabled") == 0;
+}
+
 /* Attempts until an answer is final, repeating is not allowed, or the time is over. */
 static enum trilith_status run(struct trilith_client *client, const struct request *request,
                                struct trilith_answer *answer)
@@ -652,6 +754,9 @@ static enum trilith_status run(struct trilith_client *client, const struct reque
             return is_unknown ? TRILITH_UNKNOWN : TRILITH_ERROR;
         }
         is_unknown |= request->is_write && verdict == CLIENT_MAYBE_EXECUTED;
+        if (is_not_enabled(client, answer, tried)) {
+            return is_unknown ? TRILITH_UNKNOWN : TRILITH_ERROR;
+        }
         if (verdict == CLIENT_NOT_EXECUTED) note_refusal(&refusal, answer, clock_ms() - asked_ms);
         client->endpoint = (client->endpoint + 1) % client->endpoints_count;
         bool is_round_over = tried % client->endpoints_count == 0;
@@ -663,6 +768,7 @@ static enum trilith_status run(struct trilith_client *client, const struct reque
         }
         uint64_t elapsed_ms = clock_ms() - request->begin_ms + (is_round_over ? pause : 0);
         if (client->is_single_attempt || (request->is_once && is_unknown) ||
+            client_is_stopped(client) ||
             client_is_over(elapsed_ms, client->timeout_ms, is_unknown)) {
             /* This explains more than that the last endpoint is down. */
             if (!is_unknown && answer->http_status == 0 && tls_failure[0] != '\0') {
@@ -676,6 +782,94 @@ static enum trilith_status run(struct trilith_client *client, const struct reque
         }
     }
 }
+
+/* ---- streams ---- */
+
+struct following {
+    struct client_stream *stream;
+    uint64_t deadline_ms; /* some endpoint has to serve the stream before this time */
+    uint32_t tried;       /* the attempts since the position has moved */
+    uint32_t compacted;   /* bit n is set if endpoint n lacks the present position */
+};
+
+/* Makes one attempt. Returns whether the stream has ended for good, and then sets *out_status. */
+static bool follow_once(struct trilith_client *client, struct following *following,
+                        struct trilith_answer *answer, enum trilith_status *out_status)
+{
+    struct client_stream *stream = following->stream;
+    stream->is_over = stream->is_broken = stream->has_served = stream->has_moved = false;
+    stream->failure = (struct trilith_answer){.http_status = 0};
+    char *path = stream->begin(stream);
+    if (path == NULL) {
+        trilith_answer_clear(answer);
+        *out_status = client_fail(answer, TRILITH_ERROR, "out of memory");
+        return true;
+    }
+    /* However long the timeout is, a node that hangs is left in time. */
+    uint64_t limit_ms = clock_ms() + CLIENT_WATCH_SILENCE_MS;
+    if (limit_ms > following->deadline_ms) limit_ms = following->deadline_ms;
+    const struct request request = {.method = "GET",
+                                    .path = path,
+                                    .silence_s_min = CLIENT_SILENCE_S_MIN,
+                                    .deadline_ms = limit_ms,
+                                    .stream = stream};
+    enum client_verdict verdict = attempt(client, &request, answer);
+    free(path);
+    *out_status = TRILITH_OK;
+    if (stream->is_over || client_is_stopped(client)) return true;
+    if (stream->failure.message[0] != '\0') {
+        memcpy(answer->code, stream->failure.code, sizeof answer->code);
+        memcpy(answer->message, stream->failure.message, sizeof answer->message);
+    } else if (answer->http_status == 200) {
+        (void)snprintf(answer->message, sizeof answer->message, "the node has ended the stream");
+    }
+    bool is_compacted = strcmp(answer->code, "compacted") == 0;
+    if (stream->has_moved) following->compacted = following->tried = 0;
+    bool was_compacted = (following->compacted >> client->endpoint & 1) != 0;
+    if (stream->has_served && !(is_compacted && was_compacted)) {
+        following->deadline_ms = clock_ms() + client->timeout_ms;
+    }
+    following->tried++;
+    *out_status = TRILITH_UNAVAILABLE;
+    if (note_tls(client, verdict)) {
+        (void)snprintf(answer->code, sizeof answer->code, TRILITH_CODE_TLS_FAILED);
+        return true;
+    }
+    *out_status = TRILITH_ERROR;
+    if (is_compacted) {
+        following->compacted |= 1u << client->endpoint;
+        return (uint32_t)__builtin_popcount(following->compacted) == client->endpoints_count;
+    }
+    /* An error in the stream is not final. If it persists, the next request is refused with it. */
+    return stream->is_broken || verdict == CLIENT_OTHER_CLUSTER ||
+           is_not_enabled(client, answer, following->tried) ||
+           (verdict == CLIENT_FINAL && answer->http_status != 200);
+}
+
+enum trilith_status client_follow(struct trilith_client *client, struct client_stream *stream,
+                                  struct trilith_answer *out_answer)
+{
+    struct following following = {.stream = stream, .deadline_ms = clock_ms() + client->timeout_ms};
+    *out_answer = (struct trilith_answer){.attempts_count = 0};
+    client->tls_failed = 0;
+    enum trilith_status status;
+    while (!follow_once(client, &following, out_answer, &status)) {
+        client->endpoint = (client->endpoint + 1) % client->endpoints_count;
+        if (following.tried % client->endpoints_count == 0) pause_ms(PAUSE_MS_MAX);
+        if (clock_ms() < following.deadline_ms) continue;
+        if (following.compacted == 0) return TRILITH_UNAVAILABLE;
+        trilith_answer_clear(out_answer);
+        status = client_fail(out_answer, TRILITH_UNAVAILABLE,
+                             "some endpoints no longer have the changes after the position, and "
+                             "the others do not serve");
+        (void)snprintf(out_answer->code, sizeof out_answer->code, TRILITH_CODE_PARTLY_COMPACTED);
+        break;
+    }
+    if (status == TRILITH_OK) trilith_answer_clear(out_answer);
+    return status;
+}
+
+/* ---- requests ---- */
 
 static bool has_header(const struct trilith_header *headers, const char *name)
 {
@@ -795,6 +989,14 @@ enum trilith_status trilith_request(struct trilith_client *client, const char *m
 {
     return client_request(client, method, path, body, body_bytes, headers, is_write,
                           CLIENT_SILENCE_S_MIN, out_answer);
+}
+
+enum trilith_status client_fail(struct trilith_answer *out_answer, enum trilith_status status,
+                                const char *message)
+{
+    *out_answer = (struct trilith_answer){.http_status = 0};
+    (void)snprintf(out_answer->message, sizeof out_answer->message, "%s", message);
+    return status;
 }
 
 void trilith_answer_clear(struct trilith_answer *answer)

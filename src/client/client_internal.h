@@ -23,6 +23,49 @@ enum trilith_status client_request(struct trilith_client *client, const char *me
                                    const struct trilith_header *headers, bool is_write,
                                    uint32_t silence_s_min, struct trilith_answer *out_answer);
 
+/* "/v1/watch?" and the options, with `since` in place of theirs ("": none). Malloced; NULL when out
+ * of memory. */
+char *client_watch_path(const struct trilith_watch_options *options, const char *since);
+
+/* Initializes the response, sets its message, and returns `status`. */
+enum trilith_status client_fail(struct trilith_answer *out_answer, enum trilith_status status,
+                                const char *message);
+
+bool client_is_stopped(const struct trilith_client *client);
+
+/* Limits each attempt of the next requests, so that a node that hangs does not use up the time in
+ * which something with this TTL has to be renewed. 0 removes the limit. */
+void client_hurry(struct trilith_client *client, uint32_t ttl_s);
+
+/* ---- streams ---- */
+
+#define CLIENT_WATCH_SILENCE_MS 40000u /* a node sends a line at least every 30 s */
+
+/* A GET whose response does not end. The owner sets the first four fields. */
+struct client_stream {
+    /* Returns the malloced path for the next attempt, or NULL when out of memory. */
+    char *(*begin)(struct client_stream *stream);
+    /* Takes a piece of the body of a 200. Returns whether the attempt continues. */
+    bool (*take)(struct client_stream *stream, const char *data, size_t bytes);
+    void *context;
+    uint32_t silence_ms; /* after the first piece */
+    /* `take` sets these. They are reset before each attempt. */
+    bool is_over;                  /* the owner wants no more */
+    bool is_broken;                /* another attempt would fail in the same way */
+    bool has_served;               /* the node has sent something useful */
+    bool has_moved;                /* the next attempt will have a later position */
+    struct trilith_answer failure; /* the code and the message of an error in the stream */
+};
+
+/* Reads the stream from one endpoint after the other. Returns as trilith_watch() does. */
+enum trilith_status client_follow(struct trilith_client *client, struct client_stream *stream,
+                                  struct trilith_answer *out_answer);
+
+/* Like trilith_watch(), with another limit for the silence of an open watch. */
+enum trilith_status client_watch(struct trilith_client *client,
+                                 const struct trilith_watch_options *options, uint32_t silence_ms,
+                                 struct trilith_answer *out_answer);
+
 /* ---- client_names.c ---- */
 
 #define CLIENT_ENDPOINTS_MAX 32u

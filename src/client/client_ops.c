@@ -97,16 +97,39 @@ enum trilith_status trilith_get(struct trilith_client *client, const void *key, 
     return kv_request(client, "GET", key, key_bytes, "", NULL, 0, headers, false, out_answer);
 }
 
+/* Sends a write of one key. `op` is the beginning of the query, or "". */
+static enum trilith_status kv_write(struct trilith_client *client, const char *method,
+                                    const void *key, size_t key_bytes, const char *op,
+                                    const void *body, size_t body_bytes,
+                                    const struct trilith_write_options *options,
+                                    struct trilith_answer *out_answer)
+{
+    struct trilith_header headers[HEADERS_MAX];
+    char text[32];
+    option_headers(options, headers, text);
+    uint64_t ttl_s = options != NULL ? options->ttl_s : 0;
+    uint64_t lease = options != NULL ? options->lease : 0;
+    if (ttl_s != 0 && lease != 0) {
+        return client_fail(out_answer, TRILITH_USAGE, "a key has a TTL or a lease, not both");
+    }
+    char suffix[128];
+    if (ttl_s == 0 && lease == 0) {
+        (void)snprintf(suffix, sizeof suffix, "%s", op);
+    } else {
+        (void)snprintf(suffix, sizeof suffix, "%s%c%s=%llu", op, op[0] != '\0' ? '&' : '?',
+                       lease != 0 ? "lease" : "ttl",
+                       (unsigned long long)(lease != 0 ? lease : ttl_s));
+    }
+    return kv_request(client, method, key, key_bytes, suffix, body, body_bytes, headers, true,
+                      out_answer);
+}
+
 enum trilith_status trilith_put(struct trilith_client *client, const void *key, size_t key_bytes,
                                 const void *value, size_t value_bytes,
                                 const struct trilith_write_options *options,
                                 struct trilith_answer *out_answer)
 {
-    struct trilith_header headers[HEADERS_MAX];
-    char text[32];
-    option_headers(options, headers, text);
-    return kv_request(client, "PUT", key, key_bytes, "", value, value_bytes, headers, true,
-                      out_answer);
+    return kv_write(client, "PUT", key, key_bytes, "", value, value_bytes, options, out_answer);
 }
 
 enum trilith_status trilith_append(struct trilith_client *client, const void *key, size_t key_bytes,
@@ -114,33 +137,31 @@ enum trilith_status trilith_append(struct trilith_client *client, const void *ke
                                    const struct trilith_write_options *options,
                                    struct trilith_answer *out_answer)
 {
-    struct trilith_header headers[HEADERS_MAX];
-    char text[32];
-    option_headers(options, headers, text);
-    return kv_request(client, "POST", key, key_bytes, "?op=append", value, value_bytes, headers,
-                      true, out_answer);
+    return kv_write(client, "POST", key, key_bytes, "?op=append", value, value_bytes, options,
+                    out_answer);
 }
 
 enum trilith_status trilith_incr(struct trilith_client *client, const void *key, size_t key_bytes,
                                  int64_t by, const struct trilith_write_options *options,
                                  struct trilith_answer *out_answer)
 {
-    struct trilith_header headers[HEADERS_MAX];
-    char text[32];
-    char suffix[64];
-    option_headers(options, headers, text);
-    (void)snprintf(suffix, sizeof suffix, "?op=incr&by=%lld", (long long)by);
-    return kv_request(client, "POST", key, key_bytes, suffix, "", 0, headers, true, out_answer);
+    char op[64];
+    (void)snprintf(op, sizeof op, "?op=incr&by=%lld", (long long)by);
+    return kv_write(client, "POST", key, key_bytes, op, "", 0, options, out_answer);
 }
 
 enum trilith_status trilith_delete(struct trilith_client *client, const void *key, size_t key_bytes,
                                    const struct trilith_write_options *options,
                                    struct trilith_answer *out_answer)
 {
-    struct trilith_header headers[HEADERS_MAX];
-    char text[32];
-    option_headers(options, headers, text);
-    return kv_request(client, "DELETE", key, key_bytes, "", NULL, 0, headers, true, out_answer);
+    return kv_write(client, "DELETE", key, key_bytes, "", NULL, 0, options, out_answer);
+}
+
+enum trilith_status trilith_touch(struct trilith_client *client, const void *key, size_t key_bytes,
+                                  const struct trilith_write_options *options,
+                                  struct trilith_answer *out_answer)
+{
+    return kv_write(client, "POST", key, key_bytes, "?op=touch", "", 0, options, out_answer);
 }
 
 /* ---- scans ---- */
@@ -210,6 +231,135 @@ enum trilith_status trilith_scan(struct trilith_client *client,
         client_request(client, "GET", path, NULL, 0, headers, false, silence_s_min, out_answer);
     free(path);
     return status;
+}
+
+/* ---- ranges ---- */
+
+static size_t range_bytes(const struct trilith_range *range)
+{
+    return range->prefix_bytes + range->start_bytes + range->end_bytes;
+}
+
+static char *add_range(char *at, const struct trilith_range *range)
+{
+    if (range->prefix_bytes > 0) at = add_key(at, "&prefix=", range->prefix, range->prefix_bytes);
+    if (range->start_bytes > 0) at = add_key(at, "&start=", range->start, range->start_bytes);
+    if (range->end_bytes > 0) at = add_key(at, "&end=", range->end, range->end_bytes);
+    return at;
+}
+
+char *client_watch_path(const struct trilith_watch_options *options, const char *since)
+{
+    size_t texts_bytes = options->key_bytes + range_bytes(&options->range) + strlen(since);
+    char *path = malloc(SCAN_FIXED_BYTES + texts_bytes * 3);
+    if (path == NULL) return NULL;
+    char *at = add_key(add_text(path, "/v1/watch?"), "key=", options->key, options->key_bytes);
+    at = add_range(at, &options->range);
+    if (options->has_previous) at = add_text(at, "&previous=1");
+    if (options->keys_only) at = add_text(at, "&keys_only=1");
+    if (since[0] != '\0') at = add_key(at, "&since=", since, strlen(since));
+    *at = '\0';
+    return path;
+}
+
+/* Sends a write that has no body and takes only the idempotency key of the options. */
+static enum trilith_status write_plain(struct trilith_client *client, const char *method,
+                                       const char *path,
+                                       const struct trilith_write_options *options,
+                                       uint32_t silence_s_min, struct trilith_answer *out_answer)
+{
+    const char *key = options != NULL ? options->idempotency_key : NULL;
+    const struct trilith_header headers[] = {{key != NULL ? "Idempotency-Key" : NULL, key},
+                                             {NULL, NULL}};
+    const char *body = strcmp(method, "POST") == 0 ? "" : NULL;
+    return client_request(client, method, path, body, 0, headers, true, silence_s_min, out_answer);
+}
+
+enum trilith_status trilith_delete_range(struct trilith_client *client,
+                                         const struct trilith_range *range,
+                                         const struct trilith_write_options *options,
+                                         struct trilith_answer *out_answer)
+{
+    if (range != NULL && range_bytes(range) == 0) {
+        return client_fail(out_answer, TRILITH_USAGE, "the range has no bound");
+    }
+    char *path = malloc(SCAN_FIXED_BYTES + (range != NULL ? range_bytes(range) * 3 : 0));
+    if (path == NULL) return client_fail(out_answer, TRILITH_ERROR, "out of memory");
+    char *at = add_text(path, SCAN_PREFIX);
+    at = range != NULL ? add_range(at, range) : add_text(at, "all=1");
+    *at = '\0';
+    enum trilith_status status =
+        write_plain(client, "DELETE", path, options, CLIENT_COUNT_SILENCE_S_MIN, out_answer);
+    free(path);
+    return status;
+}
+
+/* ---- leases ---- */
+
+#define LEASE_PATH_BYTES 64u
+
+static void make_lease_path(uint64_t lease, char out_path[LEASE_PATH_BYTES])
+{
+    (void)snprintf(out_path, LEASE_PATH_BYTES, "/v1/leases/%llu", (unsigned long long)lease);
+}
+
+static enum trilith_status take_lease(enum trilith_status status, struct trilith_answer *answer)
+{
+    if (status != TRILITH_OK) return status;
+    json_t *root = json_loadb((const char *)answer->body, answer->body_bytes, JSON_ALLOW_NUL, NULL);
+    const char *id = json_string_value(json_object_get(root, "lease"));
+    answer->lease = id != NULL ? strtoull(id, NULL, 10) : 0;
+    answer->ttl_s = (uint32_t)json_integer_value(json_object_get(root, "ttl"));
+    json_decref(root);
+    if (answer->lease != 0) return TRILITH_OK;
+    (void)snprintf(answer->message, sizeof answer->message, "the response names no lease");
+    return TRILITH_ERROR;
+}
+
+enum trilith_status trilith_lease_grant(struct trilith_client *client, uint32_t ttl_s,
+                                        const struct trilith_write_options *options,
+                                        struct trilith_answer *out_answer)
+{
+    char path[LEASE_PATH_BYTES];
+    (void)snprintf(path, sizeof path, "/v1/leases?ttl=%u", (unsigned)ttl_s);
+    return take_lease(write_plain(client, "POST", path, options, CLIENT_SILENCE_S_MIN, out_answer),
+                      out_answer);
+}
+
+enum trilith_status trilith_lease_renew(struct trilith_client *client, uint64_t lease,
+                                        uint32_t ttl_s, struct trilith_answer *out_answer)
+{
+    char path[LEASE_PATH_BYTES];
+    make_lease_path(lease, path);
+    client_hurry(client, ttl_s);
+    enum trilith_status status =
+        write_plain(client, "POST", path, NULL, CLIENT_SILENCE_S_MIN, out_answer);
+    client_hurry(client, 0);
+    return take_lease(status, out_answer);
+}
+
+enum trilith_status trilith_lease_get(struct trilith_client *client, uint64_t lease,
+                                      const void *after, size_t after_bytes,
+                                      struct trilith_answer *out_answer)
+{
+    char *path = malloc(LEASE_PATH_BYTES + after_bytes * 3);
+    if (path == NULL) return client_fail(out_answer, TRILITH_ERROR, "out of memory");
+    make_lease_path(lease, path);
+    *add_key(path + strlen(path), "?after=", after, after_bytes) = '\0';
+    enum trilith_status status =
+        trilith_request(client, "GET", path, NULL, 0, NULL, false, out_answer);
+    free(path);
+    return take_lease(status, out_answer);
+}
+
+enum trilith_status trilith_lease_revoke(struct trilith_client *client, uint64_t lease,
+                                         const struct trilith_write_options *options,
+                                         struct trilith_answer *out_answer)
+{
+    char path[LEASE_PATH_BYTES];
+    make_lease_path(lease, path);
+    return take_lease(
+        write_plain(client, "DELETE", path, options, CLIENT_SILENCE_S_MIN, out_answer), out_answer);
 }
 
 /* ---- transactions ---- */

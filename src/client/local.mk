@@ -1,5 +1,6 @@
 lib_LIBRARIES += libtrilith.a
 libtrilith_a_SOURCES = src/client/client.c src/client/client_names.c src/client/client_ops.c \
+    src/client/client_lock.c src/client/client_watch.c \
     src/client/client_pool.c src/client/client_internal.h include/trilith/client_pool.h \
     src/client/client_credentials.c include/trilith/client_credentials.h $(secret_sources)
 libtrilith_a_CPPFLAGS = $(AM_CPPFLAGS) $(CURL_CFLAGS) $(JANSSON_CFLAGS) $(OPENSSL_CFLAGS)

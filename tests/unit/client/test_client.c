@@ -72,13 +72,14 @@ Test(client, endpoints_without_a_port_are_refused)
 
 /* A server that accepts one connection for each of its answers, in order. NULL: the answer is lost,
  * and the connection is closed after the request. The server records the requests. */
-#define ANSWERS_MAX 2u
+#define ANSWERS_MAX 5u
 struct server {
     int listener;
     char endpoint[64];
     const char *answers[ANSWERS_MAX];
     uint32_t answers_count; /* 0: accepts no connection, like a stopped process */
     uint32_t delay_s;       /* before each answer */
+    bool lingers;           /* a connection stays open until the client closes it */
     char requests[ANSWERS_MAX][4096];
 };
 
@@ -96,6 +97,8 @@ static void *serve(void *context)
         if (answer != NULL) {
             cr_assert_eq(write(connection, answer, strlen(answer)), (ssize_t)strlen(answer));
         }
+        char byte;
+        if (server->lingers) (void)!read(connection, &byte, 1);
         close(connection);
     }
     return NULL;
@@ -583,4 +586,225 @@ Test(client, endpoint_whose_name_is_slow_is_not_waited_for_when_another_is_known
     trilith_answer_clear(&answer);
     trilith_client_destroy(client); /* does not wait for the look-up either */
     server_stop(&server, thread);
+}
+
+/* ---- watches, leases and locks ---- */
+
+#define HEAD(status) "HTTP/1.1 " status " X\r\nConnection: close\r\n"
+#define RESPONSE(status, body) HEAD(status) "\r\n" body
+#define REVISION(status, number, body) HEAD(status) "ETag: \"" number "\"\r\n\r\n" body
+#define ERROR(code) "{\"error\":{\"code\":\"" code "\",\"message\":\"m\"}}"
+#define QUIET(position) "{\"position\":\"" position "\",\"events\":[]}\n"
+#define EVENT(position, op) "{\"position\":\"" position "\",\"events\":[{\"op\":\"" op "\"}]}\n"
+
+/* One or two servers, and a client of them. */
+struct scene {
+    struct server servers[2];
+    pthread_t threads[2];
+    uint32_t count;
+    struct trilith_client *client;
+    struct trilith_answer answer;
+    char seen[256]; /* the positions of the lines; those with events have an asterisk */
+};
+
+static void scene_begin(struct scene *scene, uint32_t count, uint32_t timeout_ms)
+{
+    char endpoints[160];
+    scene->count = count;
+    for (uint32_t i = 0; i < count; i++) server_start(&scene->servers[i], &scene->threads[i]);
+    snprintf(endpoints, sizeof endpoints, "%s,%s", scene->servers[0].endpoint,
+             scene->servers[1].endpoint);
+    scene->client = trilith_client_create(endpoints, timeout_ms);
+}
+
+static void scene_end(struct scene *scene)
+{
+    trilith_answer_clear(&scene->answer);
+    trilith_client_destroy(scene->client);
+    for (uint32_t i = 0; i < scene->count; i++) server_stop(&scene->servers[i], scene->threads[i]);
+}
+
+static void expect_request(const struct server *server, uint32_t index, const char *part)
+{
+    cr_assert_not_null(strstr(server->requests[index], part), "%s", server->requests[index]);
+}
+
+/* The position 9 ends the watch. */
+static bool note_line(void *context, const struct trilith_watch_line *line)
+{
+    struct scene *scene = context;
+    size_t at = strlen(scene->seen);
+    cr_assert_eq(strlen(line->json), line->json_bytes);
+    snprintf(scene->seen + at, sizeof scene->seen - at, "%s%s ", line->position,
+             line->has_events ? "*" : "");
+    return strcmp(line->position, "9") != 0;
+}
+
+static enum trilith_status watch(struct scene *scene, const char *since, uint32_t silence_ms)
+{
+    const struct trilith_watch_options options = {
+        .key = "k", .key_bytes = 1, .since = since, .on_line = note_line, .context = scene};
+    return client_watch(scene->client, &options, silence_ms, &scene->answer);
+}
+
+Test(client, watch_path_has_the_options_and_the_present_position)
+{
+    const struct trilith_watch_options options = {
+        .range = {"a b", 3, "", 0, "z", 1}, .since = "1", .has_previous = true, .keys_only = true};
+    char *path = client_watch_path(&options, "2&");
+    cr_assert_str_eq(path, "/v1/watch?&prefix=a%20b&end=z&previous=1&keys_only=1&since=2%26");
+    free(path);
+}
+
+Test(client, watch_resumes_after_the_last_complete_line, .timeout = 600)
+{
+    static struct scene scene = {
+        .servers = {
+            {.answers = {RESPONSE("200", QUIET("1") EVENT("2", "put") "{\"position\":\"3\""),
+                         RESPONSE("200", QUIET("3") EVENT("9", "put") EVENT("10", "put"))},
+             .answers_count = 2},
+            {.answers = {RESPONSE("200", QUIET("2") EVENT("3", "put") ERROR("no_leader") "\n")},
+             .answers_count = 1}}};
+    scene_begin(&scene, 2, 60000);
+    cr_assert_eq(watch(&scene, NULL, 60000), TRILITH_OK, "%s", scene.answer.message);
+    scene_end(&scene);
+    cr_assert_str_eq(scene.seen, "1 2* 2 3* 3 9* ");
+    expect_request(&scene.servers[1], 0, "key=k&since=2 ");
+    expect_request(&scene.servers[0], 1, "key=k&since=3 ");
+}
+
+Test(client, watch_leaves_a_silent_node, .timeout = 600)
+{
+    static struct scene scene = {
+        .servers = {{.answers = {RESPONSE("200", QUIET("1"))}, .answers_count = 1, .lingers = true},
+                    {.answers = {RESPONSE("200", EVENT("9", "put"))}, .answers_count = 1}}};
+    scene_begin(&scene, 2, 60000);
+    cr_assert_eq(watch(&scene, NULL, 100), TRILITH_OK);
+    scene_end(&scene);
+    cr_assert_str_eq(scene.seen, "1 9* ");
+}
+
+/* The first server lacks position 1, but gets another chance when the position has moved. */
+Test(client, watch_is_compacted_only_if_every_endpoint_lacks_the_same_position, .timeout = 600)
+{
+    static struct scene scene = {
+        .servers = {{.answers = {RESPONSE("410", ERROR("compacted")),
+                                 RESPONSE("200", QUIET("2") ERROR("compacted") "\n")},
+                     .answers_count = 2},
+                    {.answers = {RESPONSE("200", EVENT("2", "put") ERROR("compacted") "\n")},
+                     .answers_count = 1}}};
+    scene_begin(&scene, 2, 60000);
+    cr_assert_eq(watch(&scene, "1", 60000), TRILITH_ERROR);
+    cr_assert_str_eq(scene.answer.code, "compacted");
+    cr_assert_str_eq(scene.seen, "2* 2 ");
+    scene_end(&scene);
+}
+
+Test(client, watch_is_not_compacted_while_an_endpoint_is_silent, .timeout = 600)
+{
+    static struct scene scene = {
+        .servers = {{.answers = {RESPONSE("410", ERROR("compacted"))}, .answers_count = 1}}};
+    scene_begin(&scene, 2, 1000);
+    cr_assert_eq(watch(&scene, "1", 60000), TRILITH_UNAVAILABLE);
+    cr_assert_str_eq(scene.answer.code, TRILITH_CODE_PARTLY_COMPACTED);
+    scene_end(&scene);
+}
+
+static bool has_seen_a_line(void *context)
+{
+    return ((const struct scene *)context)->seen[0] != '\0';
+}
+
+Test(client, idle_watch_can_be_stopped, .timeout = 600)
+{
+    static struct scene scene = {
+        .servers = {
+            {.answers = {RESPONSE("200", QUIET("1"))}, .answers_count = 1, .lingers = true}}};
+    scene_begin(&scene, 1, 60000);
+    trilith_client_set_stop(scene.client, has_seen_a_line, &scene);
+    cr_assert_eq(watch(&scene, NULL, UINT32_MAX), TRILITH_OK);
+    scene_end(&scene);
+}
+
+Test(client, unfinished_upgrade_is_not_waited_for, .timeout = 600)
+{
+    static struct scene scene = {.servers = {{.answers = {RESPONSE("503", ERROR("not_enabled")),
+                                                          RESPONSE("503", ERROR("not_enabled"))},
+                                              .answers_count = 2}}};
+    scene_begin(&scene, 1, 60000);
+    cr_assert_eq(trilith_lease_grant(scene.client, 5, NULL, &scene.answer), TRILITH_ERROR);
+    trilith_answer_clear(&scene.answer);
+    cr_assert_eq(watch(&scene, NULL, 60000), TRILITH_ERROR);
+    cr_assert_str_eq(scene.answer.code, "not_enabled");
+    scene_end(&scene);
+}
+
+Test(client, dangerous_arguments_are_refused_before_anything_is_sent)
+{
+    struct trilith_client *client = trilith_client_create("127.0.0.1:1", 100);
+    struct trilith_answer answer;
+    const struct trilith_range empty = {.prefix = ""};
+    cr_assert_eq(trilith_delete_range(client, &empty, NULL, &answer), TRILITH_USAGE);
+    const struct trilith_write_options both = {.ttl_s = 1, .lease = 1};
+    cr_assert_eq(trilith_touch(client, "k", 1, &both, &answer), TRILITH_USAGE);
+    struct trilith_lock lock = {.key = "k", .key_bytes = 1};
+    cr_assert_eq(trilith_lock_acquire(client, &lock, false, &answer), TRILITH_USAGE);
+    cr_assert_eq(trilith_lock_release(client, &lock, &answer), TRILITH_USAGE);
+    trilith_client_destroy(client);
+}
+
+Test(client, waiter_tries_again_when_its_watch_is_open_and_after_a_delete, .timeout = 600)
+{
+    static struct scene scene = {
+        .servers = {
+            {.answers = {RESPONSE("412", ""), RESPONSE("200", QUIET("4")), RESPONSE("412", ""),
+                         RESPONSE("200", QUIET("4") EVENT("5", "put") EVENT("6", "delete")),
+                         REVISION("201", "7", "")},
+             .answers_count = 5}}};
+    struct trilith_lock lock = {.key = "k", .key_bytes = 1, .ttl_s = 600};
+    scene_begin(&scene, 1, 60000);
+    cr_assert_eq(trilith_lock_acquire(scene.client, &lock, true, &scene.answer), TRILITH_OK);
+    scene_end(&scene);
+    cr_assert_eq(lock.fence, 7);
+    expect_request(&scene.servers[0], 3, "since=4 ");
+    expect_request(&scene.servers[0], 4, "PUT /v1/kv/k?ttl=600 ");
+    expect_request(&scene.servers[0], 4, "If-None-Match: *");
+    char keys[2][64];
+    idempotency_key_of(scene.servers[0].requests[2], keys[0]);
+    idempotency_key_of(scene.servers[0].requests[4], keys[1]);
+    cr_assert_str_neq(keys[0], keys[1]);
+}
+
+Test(client, lock_that_is_granted_late_is_not_trusted, .timeout = 600)
+{
+    static struct scene scene = {
+        .servers = {{.answers = {REVISION("201", "7", ""), RESPONSE("404", "")},
+                     .answers_count = 2,
+                     .delay_s = 1}}};
+    struct trilith_lock lock = {.key = "k", .key_bytes = 1, .ttl_s = 1};
+    scene_begin(&scene, 1, 60000);
+    cr_assert_eq(trilith_lock_acquire(scene.client, &lock, false, &scene.answer),
+                 TRILITH_CONDITION_FAILED);
+    scene_end(&scene);
+    cr_assert_eq(lock.fence, 0);
+    expect_request(&scene.servers[0], 1, "POST /v1/kv/k?op=touch&ttl=1 ");
+    expect_request(&scene.servers[0], 1, "If-Match: \"7\"");
+}
+
+Test(client, lock_whose_grant_was_lost_is_recognized_and_renewed, .timeout = 600)
+{
+    static char found[256];
+    static struct scene scene = {
+        .servers = {{.answers = {NULL, RESPONSE("412", ""), found, REVISION("200", "7", "")},
+                     .answers_count = 4}}};
+    struct trilith_lock lock = {.key = "k", .key_bytes = 1, .ttl_s = 600};
+    scene_begin(&scene, 1, 60000);
+    trilith_client_set_single_attempt(scene.client);
+    cr_assert_eq(trilith_lock_acquire(scene.client, &lock, false, &scene.answer), TRILITH_UNKNOWN);
+    trilith_answer_clear(&scene.answer);
+    snprintf(found, sizeof found, REVISION("200", "7", "%s"), lock.value);
+    cr_assert_eq(trilith_lock_acquire(scene.client, &lock, false, &scene.answer), TRILITH_OK);
+    scene_end(&scene);
+    cr_assert_eq(lock.fence, 7);
+    expect_request(&scene.servers[0], 3, "op=touch");
 }

@@ -1,0 +1,194 @@
+/* client_lock.c - locks: a key with a TTL, whose revision is the fencing token.
+ *
+ * Two things can go wrong with the response to the PUT that takes a lock:
+ *
+ * - It arrives late, or is the replay of an earlier attempt. The lock may have expired since, so
+ *   time is counted from the first sending, and a lock that is not fresh is renewed before the
+ *   caller gets it.
+ * - It is lost. The next PUT then finds the caller's own key. The value is unique, so the caller
+ *   recognizes the key and does not wait for it to expire. Each value is used for one holding only,
+ *   because a delayed release must not delete a key that is in use again.
+ */
+
+#include <jansson.h>
+#include <stdio.h>
+#include <string.h>
+#include <sys/random.h>
+#include <time.h>
+#include <unistd.h>
+
+#include "client_internal.h"
+
+#define LATE_RENEWALS_MAX 8u /* after so many, the TTL is too short for this cluster */
+
+uint64_t trilith_lock_clock_ms(void)
+{
+    struct timespec now;
+    (void)clock_gettime(CLOCK_BOOTTIME, &now); /* cannot fail with a valid clock and pointer */
+    return (uint64_t)now.tv_sec * 1000u + (uint64_t)now.tv_nsec / 1000000u;
+}
+
+/* Renews or releases the lock. */
+static enum trilith_status change(struct trilith_client *client, const struct trilith_lock *lock,
+                                  bool is_release, struct trilith_answer *out_answer)
+{
+    /* Without a revision, the request would have no condition. */
+    if (lock->fence == 0) return client_fail(out_answer, TRILITH_USAGE, "the lock is not held");
+    const struct trilith_write_options options = {.if_match = lock->fence,
+                                                  .ttl_s = is_release ? 0 : lock->ttl_s};
+    client_hurry(client, lock->ttl_s);
+    enum trilith_status status = (is_release ? trilith_delete : trilith_touch)(
+        client, lock->key, lock->key_bytes, &options, out_answer);
+    client_hurry(client, 0);
+    return status == TRILITH_NOT_FOUND ? TRILITH_CONDITION_FAILED : status;
+}
+
+enum trilith_status trilith_lock_renew(struct trilith_client *client, struct trilith_lock *lock,
+                                       struct trilith_answer *out_answer)
+{
+    uint64_t sent_ms = trilith_lock_clock_ms();
+    enum trilith_status status = change(client, lock, false, out_answer);
+    if (status == TRILITH_OK) lock->renewed_ms = sent_ms;
+    return status;
+}
+
+enum trilith_status trilith_lock_release(struct trilith_client *client, struct trilith_lock *lock,
+                                         struct trilith_answer *out_answer)
+{
+    enum trilith_status status = change(client, lock, true, out_answer);
+    lock->fence = 0;
+    return status;
+}
+
+/* ---- one attempt ---- */
+
+/* The host and the process tell an operator who holds the lock. */
+static bool make_value(struct trilith_lock *lock)
+{
+    uint64_t words[2];
+    char host[65] = "";
+    if (getrandom(words, sizeof words, 0) != (ssize_t)sizeof words) return false;
+    (void)gethostname(host, sizeof host - 1); /* the name is only a hint */
+    (void)snprintf(lock->value, sizeof lock->value, "%s %d %016llx%016llx", host, (int)getpid(),
+                   (unsigned long long)words[0], (unsigned long long)words[1]);
+    return true;
+}
+
+/* Sets the fence if the existing key was written by an earlier attempt. */
+static enum trilith_status recognize(struct trilith_client *client, struct trilith_lock *lock,
+                                     struct trilith_answer *answer)
+{
+    struct trilith_answer found;
+    enum trilith_status status = trilith_get(client, lock->key, lock->key_bytes, NULL, &found);
+    bool is_own = status == TRILITH_OK && found.body_bytes == strlen(lock->value) &&
+                  memcmp(found.body, lock->value, found.body_bytes) == 0;
+    lock->fence = is_own ? found.revision : 0;
+    trilith_answer_clear(&found);
+    if (!is_own) return TRILITH_CONDITION_FAILED;
+    trilith_answer_clear(answer);
+    return trilith_lock_renew(client, lock, answer);
+}
+
+static bool is_fresh(const struct trilith_lock *lock)
+{
+    return trilith_lock_clock_ms() - lock->renewed_ms <= (uint64_t)lock->ttl_s * 1000u / 3;
+}
+
+static enum trilith_status try_once(struct trilith_client *client, struct trilith_lock *lock,
+                                    bool may_exist, struct trilith_answer *out_answer)
+{
+    const struct trilith_write_options options = {
+        .content_type = "text/plain", .if_absent = true, .ttl_s = lock->ttl_s};
+    lock->renewed_ms = trilith_lock_clock_ms();
+    client_hurry(client, lock->ttl_s);
+    enum trilith_status status = trilith_put(client, lock->key, lock->key_bytes, lock->value,
+                                             strlen(lock->value), &options, out_answer);
+    client_hurry(client, 0);
+    lock->fence = status == TRILITH_OK ? out_answer->revision : 0;
+    if (status == TRILITH_CONDITION_FAILED && may_exist) {
+        status = recognize(client, lock, out_answer);
+    }
+    for (uint32_t i = 0; status == TRILITH_OK && !is_fresh(lock); i++) {
+        trilith_answer_clear(out_answer);
+        status = i < LATE_RENEWALS_MAX
+                     ? trilith_lock_renew(client, lock, out_answer)
+                     : client_fail(out_answer, TRILITH_UNKNOWN,
+                                   "the responses take longer than a third of the TTL");
+    }
+    if (status == TRILITH_OK) return status;
+    bool was_written = lock->fence != 0;
+    lock->fence = 0;
+    return was_written && status == TRILITH_UNAVAILABLE ? TRILITH_UNKNOWN : status;
+}
+
+/* ---- waiting ---- */
+
+struct waiter {
+    char position[TRILITH_POSITION_BYTES]; /* it precedes the last attempt; "": there is none */
+};
+
+static bool has_deletion(const struct trilith_watch_line *line)
+{
+    json_t *root = json_loadb(line->json, line->json_bytes, JSON_ALLOW_NUL, NULL);
+    const json_t *events = json_object_get(root, "events");
+    bool is_found = root == NULL; /* an attempt too many is harmless */
+    for (size_t i = 0; i < json_array_size(events); i++) {
+        const char *op = json_string_value(json_object_get(json_array_get(events, i), "op"));
+        is_found |= op != NULL && strcmp(op, "delete") == 0;
+    }
+    json_decref(root);
+    return is_found;
+}
+
+/* The first line ends the wait too, because the key may have been deleted before the watch
+ * began. */
+static bool on_line(void *context, const struct trilith_watch_line *line)
+{
+    struct waiter *waiter = context;
+    bool is_first = waiter->position[0] == '\0';
+    (void)snprintf(waiter->position, sizeof waiter->position, "%s", line->position);
+    return !is_first && !(line->has_events && has_deletion(line));
+}
+
+/* Returns TRILITH_OK when it is time for another attempt. */
+static enum trilith_status wait_for_deletion(struct trilith_client *client,
+                                             const struct trilith_lock *lock, struct waiter *waiter,
+                                             struct trilith_answer *out_answer)
+{
+    bool has_position = waiter->position[0] != '\0';
+    const struct trilith_watch_options options = {.key = lock->key,
+                                                  .key_bytes = lock->key_bytes,
+                                                  .since = has_position ? waiter->position : NULL,
+                                                  .keys_only = true,
+                                                  .on_line = on_line,
+                                                  .context = waiter};
+    enum trilith_status status = trilith_watch(client, &options, out_answer);
+    if (status == TRILITH_OK || !has_position) return status;
+    /* If the error was not about the position, it occurs again without one. */
+    waiter->position[0] = '\0';
+    return TRILITH_OK;
+}
+
+enum trilith_status trilith_lock_acquire(struct trilith_client *client, struct trilith_lock *lock,
+                                         bool waits, struct trilith_answer *out_answer)
+{
+    if (lock->ttl_s == 0) return client_fail(out_answer, TRILITH_USAGE, "a lock needs a TTL");
+    bool may_exist = lock->value[0] != '\0';
+    if (!may_exist && !make_value(lock)) {
+        return client_fail(out_answer, TRILITH_ERROR, "there are no random numbers");
+    }
+    struct waiter waiter = {.position = ""};
+    for (;;) {
+        enum trilith_status status = try_once(client, lock, may_exist, out_answer);
+        if (status == TRILITH_OK) lock->value[0] = '\0';
+        if (status != TRILITH_CONDITION_FAILED) return status;
+        if (!waits) break;
+        trilith_answer_clear(out_answer);
+        status = wait_for_deletion(client, lock, &waiter, out_answer);
+        if (status != TRILITH_OK) return status;
+        if (client_is_stopped(client)) break;
+        trilith_answer_clear(out_answer);
+    }
+    trilith_answer_clear(out_answer);
+    return client_fail(out_answer, TRILITH_CONDITION_FAILED, "another client holds the lock");
+}

@@ -1,0 +1,136 @@
+/* client_watch.c - watches: divides the stream into lines, and remembers the last position.
+ *
+ * A line can have tens of MiB, so it is not parsed here. Its position is at its beginning.
+ */
+
+#include <jansson.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include "client_internal.h"
+
+/* A revision has up to 4 MiB of values and 8 MiB of previous ones, and JSON needs up to six bytes
+ * for each byte. */
+#define LINE_BYTES_MAX (256u * 1024u * 1024u)
+#define LINE_HEAD "{\"position\":\""
+#define NO_EVENTS "\",\"events\":[]"
+
+struct watch {
+    const struct trilith_watch_options *options;
+    char position[TRILITH_POSITION_BYTES]; /* of the last complete line; "": there is none yet */
+    char *line;                            /* owned; what has arrived of the next line */
+    size_t line_bytes;
+    size_t capacity_bytes;
+};
+
+/* The part of a line that an earlier attempt has left is dropped, because it is sent again. */
+static char *begin(struct client_stream *stream)
+{
+    struct watch *watch = stream->context;
+    watch->line_bytes = 0;
+    return client_watch_path(watch->options, watch->position);
+}
+
+static bool append(struct watch *watch, const char *data, size_t bytes)
+{
+    size_t needed_bytes = watch->line_bytes + bytes + 1;
+    if (needed_bytes > LINE_BYTES_MAX) return false;
+    if (needed_bytes > watch->capacity_bytes) {
+        char *line = realloc(watch->line, needed_bytes * 2);
+        if (line == NULL) return false;
+        watch->line = line;
+        watch->capacity_bytes = needed_bytes * 2;
+    }
+    memcpy(watch->line + watch->line_bytes, data, bytes);
+    watch->line_bytes += bytes;
+    watch->line[watch->line_bytes] = '\0';
+    return true;
+}
+
+static void take_error(const struct watch *watch, struct trilith_answer *failure)
+{
+    json_t *root = json_loadb(watch->line, watch->line_bytes, 0, NULL);
+    const char *code = "";
+    const char *message = "the response is not the stream of a watch";
+    if (root != NULL && json_unpack(root, "{s:{s:s}}", "error", "code", &code) == 0 &&
+        json_unpack(root, "{s:{s:s}}", "error", "message", &message) != 0) {
+        message = code;
+    }
+    (void)snprintf(failure->code, sizeof failure->code, "%s", code);
+    (void)snprintf(failure->message, sizeof failure->message, "%s", message);
+    json_decref(root);
+}
+
+/* Returns whether the attempt continues. */
+static bool take_line(struct client_stream *stream, struct watch *watch)
+{
+    bool has_head = strncmp(watch->line, LINE_HEAD, strlen(LINE_HEAD)) == 0;
+    const char *position = has_head ? watch->line + strlen(LINE_HEAD) : "";
+    size_t count = strspn(position, "0123456789.");
+    if (count == 0 || count >= sizeof watch->position || position[count] != '"') {
+        take_error(watch, &stream->failure);
+        return false;
+    }
+    stream->has_served = true;
+    stream->has_moved |=
+        strlen(watch->position) != count || memcmp(watch->position, position, count) != 0;
+    memcpy(watch->position, position, count);
+    watch->position[count] = '\0';
+    const struct trilith_watch_line line = {
+        .json = watch->line,
+        .json_bytes = watch->line_bytes,
+        .position = watch->position,
+        .has_events = strncmp(position + count, NO_EVENTS, strlen(NO_EVENTS)) != 0};
+    stream->is_over = !watch->options->on_line(watch->options->context, &line);
+    watch->line_bytes = 0;
+    return !stream->is_over;
+}
+
+static bool take(struct client_stream *stream, const char *data, size_t bytes)
+{
+    struct watch *watch = stream->context;
+    while (bytes > 0) {
+        const char *end = memchr(data, '\n', bytes);
+        size_t count = end != NULL ? (size_t)(end - data) : bytes;
+        if (!append(watch, data, count)) {
+            (void)client_fail(&stream->failure, TRILITH_ERROR, "a line does not fit into memory");
+            stream->is_broken = true;
+            return false;
+        }
+        if (end == NULL) break;
+        if (!take_line(stream, watch)) return false;
+        data += count + 1;
+        bytes -= count + 1;
+    }
+    return true;
+}
+
+enum trilith_status client_watch(struct trilith_client *client,
+                                 const struct trilith_watch_options *options, uint32_t silence_ms,
+                                 struct trilith_answer *out_answer)
+{
+    struct watch watch = {.options = options};
+    if (options->key != NULL && options->key_bytes == 0) {
+        return client_fail(out_answer, TRILITH_USAGE, "the key is empty");
+    }
+    if (options->since != NULL) {
+        size_t count = strlen(options->since);
+        if (count == 0 || count >= sizeof watch.position) {
+            return client_fail(out_answer, TRILITH_USAGE, "the position is empty or too long");
+        }
+        memcpy(watch.position, options->since, count + 1);
+    }
+    struct client_stream stream = {
+        .begin = begin, .take = take, .context = &watch, .silence_ms = silence_ms};
+    enum trilith_status status = client_follow(client, &stream, out_answer);
+    free(watch.line);
+    return status;
+}
+
+enum trilith_status trilith_watch(struct trilith_client *client,
+                                  const struct trilith_watch_options *options,
+                                  struct trilith_answer *out_answer)
+{
+    return client_watch(client, options, CLIENT_WATCH_SILENCE_MS, out_answer);
+}
