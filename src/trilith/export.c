@@ -1,4 +1,4 @@
-/* export.c - export: writes all keys, their values and content types, as lines of JSON.
+/* export.c - export: writes all keys, their values, content types and TTLs, as lines of JSON.
  *
  * It reads one tablet after the other, so that a sharded cluster that has lost some tablets still
  * yields the others. The last line has the number of keys, so a truncated file is detected.
@@ -75,7 +75,7 @@ static void drop_default(json_t *item, const char *name, const char *value)
     if (strcmp(cli_json_text(item, name), value) == 0) (void)json_object_del(item, name);
 }
 
-/* Revisions and versions are those of this cluster. */
+/* Revisions, versions and leases are those of this cluster. A key of a lease keeps its `ttl`. */
 static bool write_items(struct export *export, const json_t *items)
 {
     size_t i;
@@ -86,6 +86,7 @@ static bool write_items(struct export *export, const json_t *items)
         drop_default(item, "content_type", "application/octet-stream");
         (void)json_object_del(item, "revision");
         (void)json_object_del(item, "version");
+        (void)json_object_del(item, "lease");
         if (!write_line(export, item)) return false;
         export->keys_count++;
     }

@@ -113,7 +113,9 @@ static void settle_found(struct import *import, struct import_row *row, const ui
                          size_t value_bytes, const char *content_type, uint64_t revision)
 {
     row->revision = revision;
-    if (import_row_is_equal(row, value, value_bytes, content_type)) {
+    /* A transaction does not return the TTL of a key, so a row that has one is always written. */
+    bool needs_ttl = row->ttl_s != 0 && !import->cli->write.if_absent;
+    if (!needs_ttl && import_row_is_equal(row, value, value_bytes, content_type)) {
         import->equal_count++;
         row->is_settled = true;
     } else if (import->cli->write.if_absent) {
@@ -130,8 +132,10 @@ static enum trilith_status put_row(struct import *import, const struct import_ro
     struct trilith_client *client = import->cli->client;
     bool is_absent = row->revision == 0;
     if (!import_row_fits_kvs(row)) {
-        const struct trilith_write_options options = {
-            .content_type = row->content_type, .if_match = row->revision, .if_absent = is_absent};
+        const struct trilith_write_options options = {.content_type = row->content_type,
+                                                      .if_match = row->revision,
+                                                      .if_absent = is_absent,
+                                                      .ttl_s = row->ttl_s};
         return trilith_put(client, row->key.data, row->key.count, row->value.data, row->value.count,
                            &options, answer);
     }

@@ -9,6 +9,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "trilith/wire/lease.h"
 #include "trilith/wire/row.h"
 
 /* Each key is in one condition, and in one operation of each of the two branches. */
@@ -21,7 +22,8 @@
 #define KVS_VALUE_BYTES_MAX (1536u * 1024u)
 #define KVS_CONTENT_TYPE "text/plain; charset=utf-8"
 
-static const char *const names[] = {"key", "key_encoding", "value", "encoding", "content_type"};
+static const char *const names[] = {"key",      "key_encoding", "value",
+                                    "encoding", "content_type", "ttl"};
 #define KEY_NAMES 2u /* the first ones are those of the key */
 #define NAMES_COUNT (sizeof names / sizeof names[0])
 
@@ -48,14 +50,14 @@ static bool is_content_type(const json_t *member)
     return member == NULL || count > 0;
 }
 
-/* Strings of known names alone. */
+/* Returns whether all members are known, and are strings. The TTL is checked separately. */
 static bool has_right_members(const json_t *object)
 {
     size_t known_count = 0;
     for (size_t i = 0; i < NAMES_COUNT; i++) {
         const json_t *member = json_object_get(object, names[i]);
         if (member == NULL) continue;
-        if (!json_is_string(member)) return false;
+        if (!json_is_string(member) && strcmp(names[i], "ttl") != 0) return false;
         known_count++;
     }
     return json_object_size(object) == known_count && is_encoding(object, "key_encoding") &&
@@ -99,8 +101,13 @@ static enum import_kind parse_row(const json_t *object, struct import_row *row, 
     if (!has_right_members(object)) {
         return damaged(reason,
                        "expected the strings key and value, and optionally key_encoding and "
-                       "encoding (utf-8 or base64) and a printable content_type");
+                       "encoding (utf-8 or base64), a printable content_type and a ttl");
     }
+    const json_t *ttl = json_object_get(object, "ttl");
+    if (ttl != NULL && (json_integer_value(ttl) < 1 || json_integer_value(ttl) > TTL_S_MAX)) {
+        return damaged(reason, "its ttl is not a whole number from 1 to 1000000000");
+    }
+    row->ttl_s = (uint32_t)json_integer_value(ttl);
     const char *content_type = json_string_value(json_object_get(object, "content_type"));
     row->key = cli_decode(object, "key", "key_encoding");
     row->value = cli_decode(object, "value", "encoding");
@@ -177,7 +184,7 @@ static void add(struct text *text, const char *string)
 /* The data of a key or value that was given as text is valid UTF-8 and ends with a NUL. */
 bool import_row_fits_kvs(const struct import_row *row)
 {
-    return row->key.is_text && row->key.count <= KVS_KEY_BYTES_MAX &&
+    return row->ttl_s == 0 && row->key.is_text && row->key.count <= KVS_KEY_BYTES_MAX &&
            strspn((const char *)row->key.data, KVS_KEY_CHARACTERS) == row->key.count &&
            row->value.is_text && row->value.count <= KVS_VALUE_BYTES_MAX &&
            row->content_type != NULL && strcmp(row->content_type, KVS_CONTENT_TYPE) == 0;

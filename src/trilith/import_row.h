@@ -18,8 +18,9 @@ struct import_row {
     struct cli_bytes key;
     struct cli_bytes value;
     char *content_type; /* malloced; NULL: none */
+    uint32_t ttl_s;     /* 0: the key does not expire */
     char *key_json;     /* malloced: its members of an operation, without braces */
-    char *value_json;   /* likewise, of the value and its content type */
+    char *value_json;   /* likewise, of the value, its content type and its TTL */
     size_t json_bytes;  /* that it adds to a transaction, at most */
     uint64_t revision;  /* that the key is taken to have in the cluster; 0: it is absent */
     bool is_settled;    /* nothing is left to do */

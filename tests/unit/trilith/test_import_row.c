@@ -1,6 +1,7 @@
 /* import_row: lines of an export, right and wrong ones, and the transactions made of them. */
 
 #include <criterion/criterion.h>
+#include <stdio.h>
 #include <stdlib.h>
 
 #include "import_row.h"
@@ -182,4 +183,19 @@ Test(import_row, only_what_kvs_stores_is_sent_there)
     cr_assert_str_eq((const char *)form.data, "key=a_1&value=b%2B%26%25%00%C3%A9");
     import_row_clear(&row);
     text_clear(&form);
+}
+
+Test(import_row, a_ttl_is_checked_and_passed_on)
+{
+    struct import_row row = row_of("{\"key\":\"a\",\"value\":\"b\",\"ttl\":30}");
+    cr_assert_eq(row.ttl_s, 30);
+    cr_assert_str_eq(row.value_json, "\"value\":\"b\",\"ttl\":30");
+    import_row_clear(&row);
+    static const char *const wrong[] = {"0", "-1", "1.5", "1000000001", "\"30\"", "null"};
+    for (size_t i = 0; i < sizeof wrong / sizeof wrong[0]; i++) {
+        char line[80];
+        int count =
+            snprintf(line, sizeof line, "{\"key\":\"a\",\"value\":\"b\",\"ttl\":%s}", wrong[i]);
+        cr_assert_eq(parse(line, (size_t)count, &row), IMPORT_DAMAGED, "%s", line);
+    }
 }
