@@ -19,6 +19,8 @@ enum cli_format { CLI_FORMAT_TABLE, CLI_FORMAT_JSON, CLI_FORMAT_RAW, CLI_FORMAT_
     "token add NAME [--read PREFIX]... [--write PREFIX]... [--admin] [--certificate] | token " \
     "list | token remove NAME"
 
+#define CLI_LEASE_USAGE "lease grant --ttl SECONDS | lease renew|keep|show|revoke ID"
+
 struct load_settings;
 
 struct cli_grant {
@@ -58,7 +60,11 @@ struct cli {
     struct trilith_scan_options scan; /* without after, limit and consistency */
     uint64_t limit;                   /* 0: not given */
     bool count;
-    const char *dir; /* NULL means that a backup reads from the cluster. */
+    bool is_all;       /* --all was given */
+    const char *since; /* NULL: not given */
+    bool has_previous;
+    char *const *command; /* of lock; it ends with NULL */
+    const char *dir;      /* NULL means that a backup reads from the cluster. */
     bool allows_missing;
     bool is_secure; /* of a demo */
     struct cli_rights rights;
@@ -68,6 +74,8 @@ struct cli {
     int args_count;                   /* after the verb */
     char *args[CLI_ARGS_MAX];
     struct trilith_client *client;
+    bool (*is_stopped)(
+        void *context); /* says that Ctrl-C has ended a verb of the shell; may be NULL */
     struct cli_identity identity;
 };
 
@@ -77,6 +85,10 @@ int cli_put(struct cli *cli);
 int cli_append(struct cli *cli);
 int cli_incr(struct cli *cli);
 int cli_delete(struct cli *cli);
+int cli_touch(struct cli *cli);
+int cli_watch(struct cli *cli);
+int cli_lease(struct cli *cli);
+int cli_lock(struct cli *cli);
 int cli_scan(struct cli *cli);
 int cli_txn(struct cli *cli);
 int cli_status(struct cli *cli);
@@ -102,6 +114,18 @@ int cli_demo(struct cli *cli); /* uses no client, and leaves the endpoints of th
 int cli_bench(struct cli *cli);
 int cli_init(struct cli *cli);
 int cli_token(struct cli *cli);
+
+/* These are for the shell, whose keys are not C strings. A watch without a key is for the range. */
+int cli_watch_key(struct cli *cli, const void *key, size_t key_bytes);
+int cli_lock_key(struct cli *cli, const void *key, size_t key_bytes);
+int cli_delete_range(struct cli *cli);
+
+/* Returns the range of --prefix, --start and --end. */
+struct trilith_range cli_range(const struct cli *cli);
+/* Returns whether --prefix, --start, --end or --all was given. */
+bool cli_has_range(const struct cli *cli);
+/* Parses a decimal number from 1 to `most`, without a sign or spaces. */
+bool cli_parse_positive(const char *text, uint64_t most, uint64_t *out_value);
 
 /* Returns false if the rights have CLI_GRANTS_MAX prefixes already. */
 bool cli_rights_add(struct cli_rights *rights, bool is_write, const char *prefix, size_t bytes);

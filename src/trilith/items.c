@@ -1,5 +1,6 @@
 /* items.c - keys and values as the HTTP API gives them: text, or base64 where they are no UTF-8. */
 
+#include <errno.h>
 #include <jansson.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -26,6 +27,14 @@ struct cli_bytes cli_decode(const json_t *object, const char *name, const char *
         decoded.data = NULL;
     }
     return decoded;
+}
+
+bool cli_parse_positive(const char *text, uint64_t most, uint64_t *out_value)
+{
+    errno = 0;
+    *out_value = strtoull(text, NULL, 10);
+    return errno == 0 && text[strspn(text, "0123456789")] == '\0' && *out_value >= 1 &&
+           *out_value <= most;
 }
 
 json_t *cli_take_page(struct trilith_answer *answer, enum trilith_status status, const char *verb,

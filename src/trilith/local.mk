@@ -19,6 +19,8 @@ trilith_SOURCES = src/trilith/bench.c src/trilith/can_stop.c src/trilith/cluster
     src/trilith/import_input.c src/trilith/import_input.h src/trilith/retry.c src/trilith/retry.h \
     src/trilith/init.c src/trilith/init.h src/trilith/connect.c src/trilith/token.c \
     src/trilith/shell_token.c src/trilith/status_security.c \
+    src/trilith/lease.c src/trilith/lock.c src/trilith/lock_guard.c src/trilith/lock_guard.h \
+    src/trilith/shell_options.c src/trilith/watch.c \
     $(trilith_backup_sources) $(trilith_literal_sources) $(load_sources)
 trilith_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/bench $(JANSSON_CFLAGS) $(EDIT_CFLAGS) \
     $(OPENSSL_CFLAGS) -DPACKAGE_VERSION_TEXT='"$(PACKAGE_VERSION)"'

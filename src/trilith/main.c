@@ -11,9 +11,11 @@
 #include "load.h"
 
 #include "trilith/base/std_streams.h"
+#include "trilith/wire/lease.h"
 
 #define LONG_TIMEOUT_MS 30000u
-#define TIMEOUT_S_MAX 1000000 /* in milliseconds it fits 32 bits */
+#define RANGE_TIMEOUT_MS 60000u /* the nodes remember the steps of a deletion for so long */
+#define TIMEOUT_S_MAX 1000000   /* in milliseconds it fits 32 bits */
 #define BENCH_KEYS_DEFAULT 10000u
 #define BENCH_KEYS_MAX 1000000 /* each is written once and deleted */
 
@@ -26,11 +28,21 @@ static const char doc[] =
     "  put KEY [VALUE|-]     store a value (standard input without VALUE)\n"
     "  append KEY [VALUE|-]  append bytes, or an element to a JSON array\n"
     "  incr KEY              add --by to an integer value\n"
+    "  touch KEY             give a key a new --ttl or --lease\n"
     "  delete KEY            delete a key\n"
+    "  delete --prefix P     delete the keys of a range; all keys require --all\n"
     "  del KEY               the same as delete\n"
     "  scan [PREFIX]         list keys in order, with their values\n"
     "  ls [PREFIX]           the same as scan\n"
     "  txn [JSON|FILE|-]     execute a transaction (standard input without one)\n"
+    "  watch [KEY]           print the changes of a key, of a range or of all keys\n"
+    "  lease grant           create a lease with --ttl, and print its id\n"
+    "  lease renew ID        start its time to live again\n"
+    "  lease keep ID         renew it until this command is ended\n"
+    "  lease show ID         its time to live, the time left and its keys\n"
+    "  lease revoke ID       end it, and delete its keys\n"
+    "  lock KEY -- COMMAND...\n"
+    "                        wait for a lock, and run a command while holding it\n"
     "  shell                 verbs line by line; keys and values in Python's syntax\n"
     "  demo                  start nodes here, and a shell; both end together\n"
     "  init DIR              write a secret for the nodes, unless DIR has one, and\n"
@@ -70,14 +82,16 @@ static const char doc[] =
     "                        failProcess, failLink|fixLink ADDRESS|PORT, pause MS,\n"
     "                        slowDisk MS, fullDisk on|off; or print WHAT\n"
     "  help [VERB]           print this, or the help of a verb\n"
-    "  version               print the version\n"
-    "\n"
+    "  version               print the version";
+
+/* This follows `doc` in the help. Together they are longer than C allows a string to be. */
+static const char epilogue[] =
     "Exit codes: 0 ok, 1 error, 2 usage, 3 not found, 4 condition failed,\n"
     "5 unavailable, 6 outcome unknown. status exits with 5 when writes are refused,\n"
     "and --dry-run fails when the action would be refused. Endpoints also come\n"
-    "from TRILITH_ENDPOINTS, and credentials from TRILITH_TOKEN_FILE, TRILITH_CA and\n"
-    "TRILITH_SECRET_FILE. With credentials, every endpoint gets TLS unless it begins\n"
-    "with http://.";
+    "from TRILITH_ENDPOINTS, and credentials from TRILITH_TOKEN_FILE, TRILITH_CA\n"
+    "and TRILITH_SECRET_FILE. With credentials, every endpoint gets TLS unless it\n"
+    "begins with http://. lock exits with the code of its command.\n";
 
 /* Every verb takes the options up to OPTION_TIMEOUT. */
 enum {
@@ -114,9 +128,15 @@ enum {
     OPTION_WRITE,
     OPTION_ADMIN,
     OPTION_CERTIFICATE,
+    OPTION_TTL,
+    OPTION_LEASE,
+    OPTION_PREFIX,
+    OPTION_ALL,
+    OPTION_SINCE,
+    OPTION_PREVIOUS,
     OPTION_COUNT
 };
-_Static_assert(OPTION_COUNT - OPTION_TIMEOUT < 32, "a set of options has 32 bits");
+_Static_assert(OPTION_COUNT - OPTION_TIMEOUT < 64, "a set of options has 64 bits");
 
 static const struct argp_option options[] = {
     {"endpoints", 'e', "HOST:PORT,...", 0, "nodes to ask (127.0.0.1:8081)", 0},
@@ -127,7 +147,7 @@ static const struct argp_option options[] = {
      "derive the root token and the CAs from the nodes' secret file", 0},
     {"timeout", OPTION_TIMEOUT, "SECONDS", 0,
      "for the request and its retries (10; shell, backup, restore, export, import: 30; "
-     "log verify: 120)",
+     "delete of a range: 60; log verify: 120); lock: for the wait (no limit)",
      0},
     {"consistency", OPTION_CONSISTENCY, "LEVEL", 0,
      "get, scan, export: linearizable, causal or local", 0},
@@ -137,6 +157,13 @@ static const struct argp_option options[] = {
      "writes except txn: only if the key has this revision", 0},
     {"if-absent", OPTION_IF_ABSENT, NULL, 0, "writes except txn, import: only if the key is absent",
      0},
+    {"ttl", OPTION_TTL, "SECONDS", 0,
+     "put, append, incr, touch, lease grant, lock (10): the time to live", 0},
+    {"lease", OPTION_LEASE, "ID", 0, "put, append, incr, touch: the key ends with this lease", 0},
+    {"prefix", OPTION_PREFIX, "PREFIX", 0, "delete, watch: the keys that begin with this", 0},
+    {"all", OPTION_ALL, NULL, 0, "delete: all keys", 0},
+    {"since", OPTION_SINCE, "POSITION", 0, "watch: continue after the line with this position", 0},
+    {"previous", OPTION_PREVIOUS, NULL, 0, "watch: with the previous values", 0},
     {"dry-run", OPTION_DRY_RUN, NULL, 0,
      "members add, members remove, leader transfer, reshard: say what would happen", 0},
     {"idempotency-key", OPTION_IDEMPOTENCY_KEY, "KEY", 0,
@@ -145,11 +172,13 @@ static const struct argp_option options[] = {
      "log: the Raft group (1); leader transfer, status, defrag: only this group", 0},
     {"from", OPTION_FROM, "INDEX", 0, "log show: the index of the first entry", 0},
     {"cluster", OPTION_CLUSTER, NULL, 0, "log verify: check every member and compare the logs", 0},
-    {"start", OPTION_START, "KEY", 0, "scan: from this key on", 0},
-    {"end", OPTION_END, "KEY", 0, "scan: up to this key, exclusive", 0},
-    {"limit", OPTION_LIMIT, "N", 0, "scan: at most N keys (all); log show: N entries (20)", 0},
+    {"start", OPTION_START, "KEY", 0, "scan, delete, watch: from this key on", 0},
+    {"end", OPTION_END, "KEY", 0, "scan, delete, watch: up to this key, exclusive", 0},
+    {"limit", OPTION_LIMIT, "N", 0,
+     "scan: at most N keys (all); log show: N entries (20); watch: end after N lines with events",
+     0},
     {"reverse", OPTION_REVERSE, NULL, 0, "scan: from the last key to the first", 0},
-    {"keys-only", OPTION_KEYS_ONLY, NULL, 0, "scan: no values", 0},
+    {"keys-only", OPTION_KEYS_ONLY, NULL, 0, "scan, watch: no values", 0},
     {"count", OPTION_COUNT, NULL, 0, "scan: only the number of keys", 0},
     {"dir", OPTION_DIR, "DIR", 0, "backup: read the data directory of a stopped node", 0},
     {"allow-missing", OPTION_ALLOW_MISSING, NULL, 0,
@@ -171,9 +200,15 @@ static const struct argp_option options[] = {
     {0},
 };
 
-#define BIT(option) (1u << ((option)-OPTION_TIMEOUT))
+#define BIT(option) (UINT64_C(1) << ((option)-OPTION_TIMEOUT))
 #define OPTIONS_CONDITIONAL (BIT(OPTION_IF_MATCH) | BIT(OPTION_IF_ABSENT))
 #define OPTIONS_WRITE (OPTIONS_CONDITIONAL | BIT(OPTION_IDEMPOTENCY_KEY))
+#define OPTIONS_EXPIRING (OPTIONS_WRITE | BIT(OPTION_TTL) | BIT(OPTION_LEASE))
+#define OPTIONS_RANGE (BIT(OPTION_PREFIX) | BIT(OPTION_START) | BIT(OPTION_END))
+#define OPTIONS_DELETE (OPTIONS_WRITE | OPTIONS_RANGE | BIT(OPTION_ALL))
+#define OPTIONS_WATCH                                                                   \
+    (OPTIONS_RANGE | BIT(OPTION_SINCE) | BIT(OPTION_PREVIOUS) | BIT(OPTION_KEYS_ONLY) | \
+     BIT(OPTION_LIMIT))
 #define OPTIONS_SCAN                                                                     \
     (BIT(OPTION_CONSISTENCY) | BIT(OPTION_START) | BIT(OPTION_END) | BIT(OPTION_LIMIT) | \
      BIT(OPTION_REVERSE) | BIT(OPTION_KEYS_ONLY) | BIT(OPTION_COUNT))
@@ -199,7 +234,7 @@ struct verb {
     int (*run)(struct cli *cli);
     int args_min;
     int args_max;
-    uint32_t options; /* the options of the verb, beside those of every verb; others are refused */
+    uint64_t options; /* the options of the verb, beside those of every verb; others are refused */
 };
 
 /* Of one name the one without an action is the first. */
@@ -207,14 +242,20 @@ static const struct verb verbs[] = {
     {"help", NULL, run_help, 0, 1, 0},
     {"version", NULL, run_version, 0, 0, 0},
     {"get", NULL, cli_get, 1, 1, BIT(OPTION_CONSISTENCY)},
-    {"put", NULL, cli_put, 1, 2, OPTIONS_WRITE | BIT(OPTION_TYPE)},
-    {"append", NULL, cli_append, 1, 2, OPTIONS_WRITE | BIT(OPTION_TYPE)},
-    {"incr", NULL, cli_incr, 1, 1, OPTIONS_WRITE | BIT(OPTION_BY)},
-    {"delete", NULL, cli_delete, 1, 1, OPTIONS_WRITE},
-    {"del", NULL, cli_delete, 1, 1, OPTIONS_WRITE},
+    {"put", NULL, cli_put, 1, 2, OPTIONS_EXPIRING | BIT(OPTION_TYPE)},
+    {"append", NULL, cli_append, 1, 2, OPTIONS_EXPIRING | BIT(OPTION_TYPE)},
+    {"incr", NULL, cli_incr, 1, 1, OPTIONS_EXPIRING | BIT(OPTION_BY)},
+    {"touch", NULL, cli_touch, 1, 1, OPTIONS_EXPIRING},
+    {"delete", NULL, cli_delete, 0, 1, OPTIONS_DELETE},
+    {"del", NULL, cli_delete, 0, 1, OPTIONS_DELETE},
     {"scan", NULL, cli_scan, 0, 1, OPTIONS_SCAN},
     {"ls", NULL, cli_scan, 0, 1, OPTIONS_SCAN},
     {"txn", NULL, cli_txn, 0, 1, BIT(OPTION_IDEMPOTENCY_KEY)},
+    {"watch", NULL, cli_watch, 0, 1, OPTIONS_WATCH},
+    {"lease", NULL, cli_lease, 1, 2, 0},
+    {"lease", "grant", cli_lease, 1, 1, BIT(OPTION_TTL) | BIT(OPTION_IDEMPOTENCY_KEY)},
+    {"lease", "revoke", cli_lease, 2, 2, BIT(OPTION_IDEMPOTENCY_KEY)},
+    {"lock", NULL, cli_lock, 1, 1, BIT(OPTION_TTL)},
     {"status", NULL, cli_status, 0, 0, BIT(OPTION_GROUP)},
     {"shards", NULL, cli_shards, 0, 0, 0},
     {"reshard", NULL, cli_reshard, 1, 1, BIT(OPTION_DRY_RUN)},
@@ -251,7 +292,8 @@ struct parse {
     struct load_settings load;
     struct trilith_credentials_options credentials;
     const struct verb *verb;
-    uint32_t given; /* of the options of some verbs only */
+    uint64_t given;     /* of the options of some verbs only */
+    const char *quoted; /* the argument after the first "--", or NULL */
 };
 
 static bool parse_integer(const char *text, int64_t *out_value)
@@ -321,6 +363,14 @@ static void parse_argument(struct argp_state *state, struct parse *parse, char *
         if (parse->verb == NULL) argp_error(state, "unknown verb \"%s\"", text);
         return;
     }
+    if (parse->verb->run == cli_lock && (text == parse->quoted || parse->cli->args_count == 1)) {
+        if (text != parse->quoted || parse->cli->args_count == 0) {
+            argp_error(state, "usage: lock KEY [--ttl SECONDS] -- COMMAND...");
+        }
+        parse->cli->command = &state->argv[state->next - 1];
+        state->next = state->argc;
+        return;
+    }
     if (parse->cli->args_count >= parse->verb->args_max) {
         argp_error(state, "%s: too many arguments", parse->verb->name);
         return;
@@ -345,6 +395,21 @@ static void refuse_unused_options(struct argp_state *state, const struct parse *
     }
 }
 
+static void refuse_contradictions(struct argp_state *state, const struct parse *parse)
+{
+    if (parse->cli->write.ttl_s != 0 && parse->cli->write.lease != 0) {
+        argp_error(state, "--ttl and --lease exclude each other");
+    } else if (parse->verb->run == cli_lock && parse->cli->command == NULL) {
+        argp_error(state, "lock: the command after -- is missing");
+    } else if ((parse->verb->options & BIT(OPTION_PREFIX)) != 0 && parse->cli->args_count > 0 &&
+               cli_has_range(parse->cli)) {
+        argp_error(state, "%s: a key and a range exclude each other", parse->verb->name);
+    } else if (parse->verb->run == cli_delete && parse->cli->args_count == 0 &&
+               !cli_has_range(parse->cli)) {
+        argp_error(state, "%s: an argument is missing", parse->verb->name);
+    }
+}
+
 static void parse_end(struct argp_state *state, const struct parse *parse)
 {
     if (parse->verb == NULL) {
@@ -359,7 +424,37 @@ static void parse_end(struct argp_state *state, const struct parse *parse)
         argp_error(state, "--if-match and --if-absent exclude each other");
     } else {
         refuse_unused_options(state, parse);
+        refuse_contradictions(state, parse);
     }
+}
+
+/* Parses the options for expiry, ranges and watches. Returns false for another option. */
+static bool parse_watch_option(struct argp_state *state, struct cli *cli, int key, char *text)
+{
+    switch (key) {
+    case OPTION_TTL:
+        cli->write.ttl_s = (uint32_t)parse_number(state, "ttl", text, 1, TTL_S_MAX);
+        break;
+    case OPTION_LEASE:
+        cli->write.lease = (uint64_t)parse_number(state, "lease", text, 1, INT64_MAX);
+        break;
+    case OPTION_PREFIX:
+        cli->scan.prefix = text;
+        cli->scan.prefix_bytes = strlen(text);
+        break;
+    case OPTION_ALL:
+        cli->is_all = true;
+        break;
+    case OPTION_SINCE:
+        cli->since = text;
+        break;
+    case OPTION_PREVIOUS:
+        cli->has_previous = true;
+        break;
+    default:
+        return false;
+    }
+    return true;
 }
 
 /* What to list, of the log or of the keys. false: it is another option. */
@@ -532,14 +627,23 @@ static error_t parse_option(int key, char *text, struct argp_state *state)
         break;
     default:
         if (parse_list_option(state, cli, key, text)) return 0;
+        if (parse_watch_option(state, cli, key, text)) return 0;
         if (parse_security_option(state, parse, key, text)) return 0;
         return parse_size_option(state, parse, key, text) ? 0 : ARGP_ERR_UNKNOWN;
     }
     return 0;
 }
 
-static const struct argp argp = {options, parse_option, "VERB [ARGUMENT...]", doc, NULL,
-                                 NULL,    NULL};
+/* argp frees a text unless it is the one that it has passed. */
+static char *filter_help(int key, const char *text, void *input)
+{
+    (void)input;
+    if (key == ARGP_KEY_HELP_EXTRA) return strdup(epilogue);
+    return text != NULL ? strdup(text) : NULL;
+}
+
+static const struct argp argp = {options,     parse_option, "VERB [ARGUMENT...]", doc, NULL,
+                                 filter_help, NULL};
 
 /* Writes the lines about a verb from the list in `doc`, and their synopses, one a line. */
 static void write_verb_lines(const char *name, FILE *lines, FILE *synopses)
@@ -567,7 +671,7 @@ static void write_verb_lines(const char *name, FILE *lines, FILE *synopses)
 /* Prints the verb's lines and options in argp's format. */
 static void print_verb_help(const struct verb *asked)
 {
-    uint32_t taken = BIT(OPTION_TIMEOUT);
+    uint64_t taken = BIT(OPTION_TIMEOUT);
     for (size_t i = 0; i < VERBS_COUNT; i++) {
         if (strcmp(verbs[i].name, asked->name) == 0) taken |= verbs[i].options;
     }
@@ -600,6 +704,15 @@ static const struct verb *find_verb_to_explain(int argc, char **argv)
         if (verb == NULL) verb = find_verb(argv[i], NULL);
     }
     return is_asked ? verb : NULL;
+}
+
+/* This is looked up in advance, because argp changes the order of the arguments. */
+static const char *find_quoted(int argc, char **argv)
+{
+    for (int i = 1; i < argc; i++) {
+        if (strcmp(argv[i], "--") == 0) return argv[i + 1];
+    }
+    return NULL;
 }
 
 static int run_help(struct cli *cli)
@@ -651,6 +764,7 @@ int main(int argc, char **argv)
     };
     struct parse parse = {.cli = &cli, .load = LOAD_SETTINGS_DEFAULT};
     parse.load.keys_count = BENCH_KEYS_DEFAULT;
+    parse.quoted = find_quoted(argc, argv);
     cli.load = &parse.load;
     argp_err_exit_status = TRILITH_USAGE;
     const struct verb *explained = find_verb_to_explain(argc, argv);
@@ -665,6 +779,8 @@ int main(int argc, char **argv)
     bool is_long =
         run == cli_export || run == cli_import || run == cli_backup || run == cli_restore;
     if (is_long && !cli.has_timeout) cli.timeout_ms = LONG_TIMEOUT_MS;
+    bool is_range = run == cli_delete && cli_has_range(&cli);
+    if (is_range && !cli.has_timeout) cli.timeout_ms = RANGE_TIMEOUT_MS;
     bool is_offline = run == cli_inspect || run == cli_verify || cli.dir != NULL ||
                       run == cli_demo || run == cli_init || run == run_help || run == run_version;
     int code = is_offline || connect_endpoints(&cli, &parse) ? run(&cli) : TRILITH_USAGE;

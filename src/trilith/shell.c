@@ -38,8 +38,11 @@ static int run_help(struct cli *cli)
     (void)cli;
     for (const struct shell_verb *verb = shell_verbs; verb->name != NULL; verb++) {
         int count = printf("%s %s", verb->name, verb->usage);
-        (void)printf("%*s%s\n", count < 24 ? 24 - count : 1, "", verb->help);
+        (void)printf("%s%*s%s\n", count < 24 ? "" : "\n", count < 24 ? 24 - count : 24, "",
+                     verb->help);
     }
+    (void)puts("put, append and incr take --ttl SECONDS or --lease ID.");
+    (void)puts("watch takes --since POSITION, --previous, --keys-only and --limit LINES.");
     (void)puts("Keys and values are Python literals: 'a string', 1, 2.5, True, [1, 2], {'a': 1}.");
     return TRILITH_OK;
 }
@@ -50,29 +53,41 @@ static int run_exit(struct cli *cli)
     return TRILITH_OK;
 }
 
+#define EXPIRY (SHELL_TTL | SHELL_LEASE)
+
 const struct shell_verb shell_verbs[] = {
-    {"get", "KEY", "print a value", SHELL_LITERALS, 1, 1, shell_get},
-    {"put", "KEY VALUE", "store a value", SHELL_LITERALS, 2, 2, shell_put},
+    {"get", "KEY", "print a value", SHELL_LITERALS, 1, 1, shell_get, 0},
+    {"put", "KEY VALUE", "store a value", SHELL_LITERALS, 2, 2, shell_put, EXPIRY},
     {"append", "KEY VALUE", "to a string, or an element to a list", SHELL_LITERALS, 2, 2,
-     shell_append},
-    {"incr", "KEY [N]", "add to a whole number", SHELL_LITERALS, 1, 2, shell_incr},
-    {"delete", "KEY", "delete a key", SHELL_LITERALS, 1, 1, shell_delete},
-    {"scan", "[PREFIX]", "list keys in order", SHELL_LITERALS, 0, 1, shell_scan},
-    {"txn", "JSON", "execute a transaction", SHELL_LINE, 1, 1, run_txn},
-    {"status", "", "the nodes, and how many more may fail", SHELL_WORDS, 0, 0, cli_status},
-    {"shards", "", "members, leaders, keys and bytes of each shard", SHELL_WORDS, 0, 0, cli_shards},
+     shell_append, EXPIRY},
+    {"incr", "KEY [N]", "add to a whole number", SHELL_LITERALS, 1, 2, shell_incr, EXPIRY},
+    {"touch", "KEY --ttl SECONDS|--lease ID", "set when a key expires", SHELL_LITERALS, 1, 1,
+     shell_touch, EXPIRY},
+    {"delete", "KEY|--prefix PREFIX|--all", "delete a key, or many", SHELL_LITERALS, 0, 1,
+     shell_delete, SHELL_PREFIX | SHELL_ALL},
+    {"scan", "[PREFIX]", "list keys in order", SHELL_LITERALS, 0, 1, shell_scan, 0},
+    {"txn", "JSON", "execute a transaction", SHELL_LINE, 1, 1, run_txn, 0},
+    {"watch", "[KEY|--prefix PREFIX]", "print changes until Ctrl-C", SHELL_LITERALS, 0, 1,
+     shell_watch, SHELL_PREFIX | SHELL_WATCH},
+    {"lease", "ACTION", "grant --ttl SECONDS, or renew|keep|show|revoke ID", SHELL_WORDS, 2, 3,
+     shell_lease, 0},
+    {"lock", "KEY [--ttl SECONDS] -- COMMAND", "run a command of /bin/sh while holding a lock",
+     SHELL_LITERALS, 1, 1, shell_lock, SHELL_TTL | SHELL_COMMAND},
+    {"status", "", "the nodes, and how many more may fail", SHELL_WORDS, 0, 0, cli_status, 0},
+    {"shards", "", "members, leaders, keys and bytes of each shard", SHELL_WORDS, 0, 0, cli_shards,
+     0},
     {"token", "add|list|remove", "manage tokens, with the arguments of `trilith token`", SHELL_LINE,
-     1, 1, shell_token},
-    {"failProcess", "", "kill this node, as by SIGKILL", SHELL_WORDS, 0, 0, run_fault},
-    {"failLink", "ADDRESS|PORT", "drop all traffic with a node", SHELL_WORDS, 1, 1, run_fault},
-    {"fixLink", "ADDRESS|PORT", "restore the traffic with it", SHELL_WORDS, 1, 1, run_fault},
-    {"print", "WHAT", "bc, kv, depth, rq, sl or bl of this node", SHELL_WORDS, 1, 1, run_fault},
-    {"pause", "MS", "stop this node's event loop for so long", SHELL_WORDS, 1, 1, run_fault},
-    {"slowDisk", "MS", "delay each of its log flushes by so much", SHELL_WORDS, 1, 1, run_fault},
-    {"fullDisk", "on|off", "treat its file system as full", SHELL_WORDS, 1, 1, run_fault},
-    {"help", "", "list the verbs", SHELL_WORDS, 0, 0, run_help},
-    {"exit", "", "leave the shell", SHELL_WORDS, 0, 0, run_exit},
-    {"quit", "", "leave the shell", SHELL_WORDS, 0, 0, run_exit},
+     1, 1, shell_token, 0},
+    {"failProcess", "", "kill this node, as by SIGKILL", SHELL_WORDS, 0, 0, run_fault, 0},
+    {"failLink", "ADDRESS|PORT", "drop all traffic with a node", SHELL_WORDS, 1, 1, run_fault, 0},
+    {"fixLink", "ADDRESS|PORT", "restore the traffic with it", SHELL_WORDS, 1, 1, run_fault, 0},
+    {"print", "WHAT", "bc, kv, depth, rq, sl or bl of this node", SHELL_WORDS, 1, 1, run_fault, 0},
+    {"pause", "MS", "stop this node's event loop for so long", SHELL_WORDS, 1, 1, run_fault, 0},
+    {"slowDisk", "MS", "delay each of its log flushes by so much", SHELL_WORDS, 1, 1, run_fault, 0},
+    {"fullDisk", "on|off", "treat its file system as full", SHELL_WORDS, 1, 1, run_fault, 0},
+    {"help", "", "list the verbs", SHELL_WORDS, 0, 0, run_help, 0},
+    {"exit", "", "leave the shell", SHELL_WORDS, 0, 0, run_exit, 0},
+    {"quit", "", "leave the shell", SHELL_WORDS, 0, 0, run_exit, 0},
     {.name = NULL},
 };
 
@@ -134,10 +149,26 @@ static size_t skip_word(const struct shell *shell, size_t at)
     return at;
 }
 
+/* Returns whether the literals and the options fit each other. */
+static bool is_complete(const struct shell *shell, const struct shell_verb *verb)
+{
+    const struct cli *cli = &shell->cli;
+    bool has_key = shell->literals_count > 0;
+    if (shell->literals_count < verb->args_min || (has_key && cli_has_range(cli))) return false;
+    if (cli->write.ttl_s != 0 && cli->write.lease != 0) return false;
+    if (verb->run == shell_touch) return cli->write.ttl_s != 0 || cli->write.lease != 0;
+    if (verb->run == shell_delete) return has_key || cli_has_range(cli);
+    return verb->run != shell_lock || cli->command != NULL;
+}
+
 static int run_with_literals(struct shell *shell, const struct shell_verb *verb, size_t at)
 {
     shell->literals_count = 0;
     for (at = skip_space(shell, at); at < shell->line.count; at = skip_space(shell, at)) {
+        if (verb->options != 0 && shell_options_begin_at(shell, at)) {
+            if (!shell_options_take(shell, verb, &at)) return refuse(verb);
+            continue;
+        }
         if (shell->literals_count == verb->args_max) return refuse(verb);
         struct text *literal = &shell->literals[shell->literals_count++];
         struct literal_error error = {.at = 0};
@@ -153,7 +184,7 @@ static int run_with_literals(struct shell *shell, const struct shell_verb *verb,
         if (!is_ok) return report_literal(shell, &error);
         at += count;
     }
-    return shell->literals_count < verb->args_min ? refuse(verb) : verb->run(&shell->cli);
+    return is_complete(shell, verb) ? verb->run(&shell->cli) : refuse(verb);
 }
 
 static int run_with_words(struct shell *shell, const struct shell_verb *verb, size_t at)
@@ -189,6 +220,7 @@ static int run_line(struct shell *shell)
     if (at == end) return TRILITH_OK;
     const struct shell_verb *verb = shell_find_verb(bytes_make(shell->line.data + at, end - at));
     if (verb == NULL) return refuse(NULL);
+    shell_options_reset(shell);
     switch (verb->args) {
     case SHELL_LITERALS:
         return run_with_literals(shell, verb, end);
@@ -332,6 +364,8 @@ int cli_shell(struct cli *cli)
     shell_editor_destroy(editor);
     trilith_client_destroy(shell.cli.client);
     for (uint32_t i = 0; i < SHELL_LITERALS_MAX; i++) text_clear(&shell.literals[i]);
+    text_clear(&shell.prefix);
+    text_clear(&shell.since);
     text_clear(&shell.line);
     return code;
 }

@@ -22,11 +22,35 @@ static void find_verbs(struct bytes word, struct shell_candidates *candidates)
     }
 }
 
+/* Finds the actions of lease, or the options of the verb. Returns whether there are any. */
+static bool find_words(const struct shell_verb *verb, struct bytes word,
+                       struct shell_candidates *candidates)
+{
+    static const char *const actions[] = {"grant", "renew", "keep", "show", "revoke", "--ttl"};
+    const char *text = (const char *)word.data;
+    for (size_t i = 0; verb->run == shell_lease && i < TL_COUNT_OF(actions); i++) {
+        if (strncmp(actions[i], text, word.count) != 0) continue;
+        text_add(&candidates->texts[candidates->count++], bytes_of(actions[i]));
+    }
+    for (const struct shell_option *option = shell_options; option->name != NULL; option++) {
+        if ((verb->options & option->set) == 0 || word.count < 2) continue;
+        if (strncmp(option->name, text, word.count) != 0) continue;
+        text_add(&candidates->texts[candidates->count++], bytes_of(option->name));
+    }
+    return candidates->count > 0;
+}
+
 /* Where the literal that is being typed begins. */
 static size_t find_literal(struct bytes line, size_t at)
 {
     for (;;) {
         while (at < line.count && literal_is_space(line.data[at])) at++;
+        size_t end = at;
+        while (end < line.count && !literal_is_space(line.data[end])) end++;
+        if (end < line.count && end - at > 2 && memcmp(line.data + at, "--", 2) == 0) {
+            at = end; /* an option */
+            continue;
+        }
         struct text literal = {.count = 0};
         struct literal_error error;
         size_t count;
@@ -107,6 +131,13 @@ void shell_complete(const struct shell *shell, struct bytes line,
         return;
     }
     const struct shell_verb *verb = shell_find_verb(bytes_make(line.data + begin, end - begin));
+    size_t last = line.count;
+    while (!literal_is_space(line.data[last - 1])) last--;
+    struct bytes word = bytes_skip(line, last);
+    if (verb != NULL && find_words(verb, word, out_candidates)) {
+        out_candidates->word_at = last;
+        return;
+    }
     if (verb == NULL || verb->args != SHELL_LITERALS) return;
     size_t at = find_literal(line, end);
     out_candidates->word_at = at;

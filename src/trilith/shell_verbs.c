@@ -2,11 +2,13 @@
 
 #include <errno.h>
 #include <jansson.h>
+#include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
 
 #include "shell.h"
 
+#include "trilith/wire/lease.h"
 #include "trilith/wire/row.h"
 
 #define LOOKS_MAX 100u /* at a key that others create and delete at the same time */
@@ -38,7 +40,7 @@ static int request_end(struct request *request, enum trilith_status status, cons
     int code = (int)status;
     if (status == TRILITH_OK) {
         (void)puts(success);
-    } else if (status == TRILITH_NOT_FOUND) {
+    } else if (status == TRILITH_NOT_FOUND && strcmp(request->answer.code, "no_lease") != 0) {
         (void)puts("KEY_DOES_NOT_EXIST");
     } else {
         code = cli_report(&request->answer, status, request->verb);
@@ -68,8 +70,9 @@ static bool is_too_large(struct request *request)
 /* Stores request->value. */
 static enum trilith_status store(struct request *request, const char *content_type, bool if_absent)
 {
-    const struct trilith_write_options options = {.content_type = content_type,
-                                                  .if_absent = if_absent};
+    struct trilith_write_options options = request->shell->cli.write;
+    options.content_type = content_type;
+    options.if_absent = if_absent;
     trilith_answer_clear(&request->answer);
     if (is_too_large(request)) return TRILITH_USAGE;
     return trilith_put(request->shell->cli.client, request->key.data, request->key.count,
@@ -100,8 +103,22 @@ int shell_put(struct cli *cli)
     return request_end(&request, store(&request, content_type, false), "success");
 }
 
+int shell_touch(struct cli *cli)
+{
+    struct request request;
+    if (!request_begin(&request, cli, "touch")) return TRILITH_USAGE;
+    enum trilith_status status = trilith_touch(cli->client, request.key.data, request.key.count,
+                                               &cli->write, &request.answer);
+    return request_end(&request, status, "success");
+}
+
 int shell_delete(struct cli *cli)
 {
+    if (cli_has_range(cli)) {
+        struct cli command = *cli;
+        command.format = CLI_FORMAT_TABLE;
+        return cli_delete_range(&command);
+    }
     struct request request;
     if (!request_begin(&request, cli, "delete")) return TRILITH_USAGE;
     enum trilith_status status =
@@ -127,8 +144,9 @@ static enum trilith_status create(struct request *request, struct bytes literal)
 static enum trilith_status increment(struct request *request, long long by, struct text *out)
 {
     trilith_answer_clear(&request->answer);
-    enum trilith_status status = trilith_incr(request->shell->cli.client, request->key.data,
-                                              request->key.count, by, NULL, &request->answer);
+    enum trilith_status status =
+        trilith_incr(request->shell->cli.client, request->key.data, request->key.count, by,
+                     &request->shell->cli.write, &request->answer);
     if (status != TRILITH_OK) return status;
     json_t *root =
         json_loadb((const char *)request->answer.body, request->answer.body_bytes, 0, NULL);
@@ -181,9 +199,9 @@ static enum trilith_status create_appended(struct request *request, struct bytes
 static enum trilith_status append(struct request *request, struct bytes literal)
 {
     text_cut(&request->value, 0);
-    const struct trilith_write_options options = {
-        .content_type =
-            literal_to_appended(literal, request->answer.content_type, &request->value)};
+    struct trilith_write_options options = request->shell->cli.write;
+    options.content_type =
+        literal_to_appended(literal, request->answer.content_type, &request->value);
     trilith_answer_clear(&request->answer);
     if (options.content_type == NULL) {
         (void)snprintf(request->answer.message, sizeof request->answer.message,
@@ -233,5 +251,83 @@ int shell_scan(struct cli *cli)
     scan.scan.prefix_bytes = prefix.count;
     int code = cli_scan(&scan);
     text_clear(&prefix);
+    return code;
+}
+
+/* ---- verbs that run until Ctrl-C ---- */
+
+static volatile sig_atomic_t is_interrupted;
+
+static void on_interrupt(int number)
+{
+    (void)number;
+    is_interrupted = 1;
+}
+
+static bool is_stopped(void *context)
+{
+    (void)context;
+    return is_interrupted != 0;
+}
+
+/* The first Ctrl-C ends only the verb. A second one ends the shell, as it does during a request. */
+static void interrupt_begin(struct cli *cli, struct sigaction *out_previous)
+{
+    const struct sigaction action = {.sa_handler = on_interrupt,
+                                     .sa_flags = (int)(SA_RESETHAND | SA_RESTART)};
+    is_interrupted = 0;
+    (void)sigaction(SIGINT, NULL, out_previous);
+    if (out_previous->sa_handler != SIG_IGN) (void)sigaction(SIGINT, &action, NULL);
+    cli->is_stopped = is_stopped;
+    trilith_client_set_stop(cli->client, is_stopped, NULL);
+}
+
+static void interrupt_end(struct cli *cli, const struct sigaction *previous)
+{
+    cli->is_stopped = NULL;
+    trilith_client_set_stop(cli->client, NULL, NULL);
+    (void)sigaction(SIGINT, previous, NULL);
+}
+
+int shell_watch(struct cli *cli)
+{
+    struct request request = {.verb = "watch"};
+    bool has_key = shell_of(cli)->literals_count > 0;
+    if (has_key && !request_begin(&request, cli, "watch")) return TRILITH_USAGE;
+    struct sigaction previous;
+    interrupt_begin(cli, &previous);
+    int code = cli_watch_key(cli, request.key.data, request.key.count);
+    interrupt_end(cli, &previous);
+    text_clear(&request.key);
+    return code;
+}
+
+int shell_lock(struct cli *cli)
+{
+    struct request request;
+    if (!request_begin(&request, cli, "lock")) return TRILITH_USAGE;
+    int code = cli_lock_key(cli, request.key.data, request.key.count);
+    text_clear(&request.key);
+    return code;
+}
+
+int shell_lease(struct cli *cli)
+{
+    struct cli command = *cli;
+    uint64_t ttl_s = 0;
+    command.args[0] = cli->args[1];
+    command.args[1] = cli->args[2];
+    command.args_count = cli->args_count - 1;
+    if (command.args_count == 3 && strcmp(cli->args[2], "--ttl") == 0 &&
+        cli_parse_positive(cli->args[3], TTL_S_MAX, &ttl_s)) {
+        command.args_count = 1;
+        command.write.ttl_s = (uint32_t)ttl_s;
+    }
+    /* As for the other verbs of the shell, a pipe gets what a terminal gets. */
+    if (command.format == CLI_FORMAT_RAW) command.format = CLI_FORMAT_TABLE;
+    struct sigaction previous;
+    interrupt_begin(&command, &previous);
+    int code = cli_lease(&command);
+    interrupt_end(&command, &previous);
     return code;
 }

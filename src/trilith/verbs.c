@@ -1,4 +1,4 @@
-/* verbs.c - get, put, append, incr, delete. */
+/* verbs.c - get, put, append, incr, touch, delete. */
 
 #include <jansson.h>
 #include <stdio.h>
@@ -65,6 +65,16 @@ static int print_json(json_t *taken)
     return TRILITH_OK;
 }
 
+/* Returns the object, which may be NULL. */
+static json_t *add_expiry(const struct trilith_answer *answer, json_t *object)
+{
+    if (answer->ttl_s != 0) cli_json_put(object, "ttl", json_integer(answer->ttl_s));
+    if (answer->lease != 0) {
+        cli_json_put(object, "lease", json_sprintf("%llu", (unsigned long long)answer->lease));
+    }
+    return object;
+}
+
 static int print_value(const struct cli *cli, const char *key, const struct trilith_answer *answer)
 {
     const uint8_t *body = answer->body != NULL ? answer->body : (const uint8_t *)"";
@@ -75,25 +85,30 @@ static int print_value(const struct cli *cli, const char *key, const struct tril
     }
     if (cli->format == CLI_FORMAT_JSON) {
         bool is_key_plain = is_text((const uint8_t *)key, strlen(key));
-        return print_json(json_pack("{s:o, s:s*, s:o, s:s, s:I, s:s}", "key",
-                                    text_or_base64((const uint8_t *)key, strlen(key), is_key_plain),
-                                    "key_encoding", is_key_plain ? NULL : "base64", "value",
-                                    text_or_base64(body, answer->body_bytes, is_plain), "encoding",
-                                    is_plain ? "utf-8" : "base64", "revision",
-                                    (json_int_t)answer->revision, "content_type",
-                                    answer->content_type));
+        return print_json(add_expiry(
+            answer, json_pack("{s:o, s:s*, s:o, s:s, s:I, s:s}", "key",
+                              text_or_base64((const uint8_t *)key, strlen(key), is_key_plain),
+                              "key_encoding", is_key_plain ? NULL : "base64", "value",
+                              text_or_base64(body, answer->body_bytes, is_plain), "encoding",
+                              is_plain ? "utf-8" : "base64", "revision",
+                              (json_int_t)answer->revision, "content_type", answer->content_type)));
     }
     static struct cli_table table;
+    uint32_t last = answer->ttl_s != 0 ? 4 : 3;
     cli_table_set(&table, 0, 0, "KEY");
     cli_table_set(&table, 0, 1, "REVISION");
     cli_table_set(&table, 0, 2, "TYPE");
-    cli_table_set(&table, 0, 3, "VALUE");
+    if (answer->ttl_s != 0) {
+        cli_table_set(&table, 0, 3, "TTL");
+        cli_table_set(&table, 1, 3, "%u", (unsigned)answer->ttl_s);
+    }
+    cli_table_set(&table, 0, last, "VALUE");
     cli_table_set_bytes(&table, 1, 0, key, strlen(key));
     cli_table_set(&table, 1, 1, "%llu", (unsigned long long)answer->revision);
     cli_table_set(&table, 1, 2, "%s", answer->content_type);
-    cli_table_set(&table, 1, 3, "%s", "");
+    cli_table_set(&table, 1, last, "%s", "");
     if (!is_plain) {
-        cli_table_set(&table, 1, 3, "(%zu bytes)", answer->body_bytes);
+        cli_table_set(&table, 1, last, "(%zu bytes)", answer->body_bytes);
     }
     cli_table_print(&table);
     if (is_plain) {
@@ -148,6 +163,7 @@ static int print_write(const struct cli *cli, const char *key, const struct tril
         } else {
             bool is_deletion = json_is_true(json_object_get(root, "deleted"));
             const char *outcome = answer->http_status == 201 ? "created" : "replaced";
+            if (json_object_get(root, "replaced") == NULL) outcome = "touched";
             cli_table_set(&table, 1, 2, "%s", is_deletion ? "deleted" : outcome);
         }
         cli_table_print(&table);
@@ -213,8 +229,72 @@ int cli_incr(struct cli *cli)
     return finish_write(cli, status, &answer, "value");
 }
 
+int cli_touch(struct cli *cli)
+{
+    if (cli->write.ttl_s == 0 && cli->write.lease == 0) {
+        (void)fprintf(stderr, "trilith: touch: --ttl or --lease is missing\n");
+        return TRILITH_USAGE;
+    }
+    struct trilith_answer answer;
+    enum trilith_status status =
+        trilith_touch(cli->client, cli->args[0], strlen(cli->args[0]), &cli->write, &answer);
+    return finish_write(cli, status, &answer, NULL);
+}
+
+struct trilith_range cli_range(const struct cli *cli)
+{
+    const struct trilith_scan_options *scan = &cli->scan;
+    return (struct trilith_range){scan->prefix,      scan->prefix_bytes, scan->start,
+                                  scan->start_bytes, scan->end,          scan->end_bytes};
+}
+
+bool cli_has_range(const struct cli *cli)
+{
+    return cli->is_all || cli->scan.prefix != NULL || cli->scan.start != NULL ||
+           cli->scan.end != NULL;
+}
+
+/* Returns why the options of a deletion are refused, or NULL. */
+static const char *check_range(const struct cli *cli, const struct trilith_range *range)
+{
+    bool has_bound = range->prefix_bytes + range->start_bytes + range->end_bytes > 0;
+    if (cli->write.if_match != 0 || cli->write.if_absent) return "a range takes no condition";
+    if (has_bound && cli->is_all) return "--all excludes a prefix, a start and an end";
+    return has_bound || cli->is_all ? NULL : "this would delete all keys, which requires --all";
+}
+
+int cli_delete_range(struct cli *cli)
+{
+    const struct trilith_range range = cli_range(cli);
+    const char *mistake = check_range(cli, &range);
+    if (mistake != NULL) {
+        (void)fprintf(stderr, "trilith: delete: %s\n", mistake);
+        return TRILITH_USAGE;
+    }
+    struct trilith_answer answer;
+    enum trilith_status status =
+        trilith_delete_range(cli->client, cli->is_all ? NULL : &range, &cli->write, &answer);
+    int code;
+    json_t *root = cli_take_page(&answer, status, "delete", &code);
+    if (status == TRILITH_UNKNOWN) {
+        (void)fprintf(stderr, "trilith: delete: a part of the keys may be deleted; repeat the "
+                              "command, with a longer --timeout if the range is large\n");
+    }
+    if (root == NULL) return code;
+    if (cli->format == CLI_FORMAT_JSON) return print_json(root);
+    unsigned long long count = cli_json_number(root, "deleted");
+    if (cli->format == CLI_FORMAT_RAW) {
+        (void)printf("%llu\n", count);
+    } else {
+        (void)printf("Deleted %llu key%s.\n", count, count == 1 ? "" : "s");
+    }
+    json_decref(root);
+    return code;
+}
+
 int cli_delete(struct cli *cli)
 {
+    if (cli_has_range(cli)) return cli_delete_range(cli);
     struct trilith_answer answer;
     enum trilith_status status =
         trilith_delete(cli->client, cli->args[0], strlen(cli->args[0]), &cli->write, &answer);

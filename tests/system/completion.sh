@@ -44,6 +44,9 @@ expect 'trilith token ' 'add list remove'
 expect 'trilith token add a --write ' ''
 expect 'trilith get k --sec' '--secret-file'
 expect 'trilith --ca ' ''
+expect 'trilith lease re' 'renew revoke'
+expect 'trilith watch --pre' '--prefix --previous'
+expect 'trilith lock k -- ls --t' ''
 expect 'trilith leader ' 'transfer'
 expect 'trilith upgrade ' 'finish'
 expect 'trilith fault fi' 'fixLink'
@@ -80,12 +83,12 @@ takes()
 }
 own_options=$("$build_dir/trilith" --help | grep -o -e '^ *--[a-z-]*=\?' | grep -o -e '--.*' |
     grep -vx -e '--timeout=' -e '--usage' -e '--token-file=' -e '--ca=' -e '--secret-file=')
-[[ $(wc -w <<<"$own_options") == 30 ]] || { echo "options: $own_options"; failures=1; }
+[[ $(wc -w <<<"$own_options") == 36 ]] || { echo "options: $own_options"; failures=1; }
 for words in 'get k' 'put k v' 'append k v' 'incr k' 'delete k' 'del k' 'scan p' 'ls p' help version 'txn {}' status shards 'reshard 2' 'export f' 'import f' \
     'log show' 'log verify' 'backup /nowhere/f' 'verify /nowhere' 'restore /nowhere' \
     'inspect /nowhere' shell demo bench members 'members list' 'members add a' 'members remove a' \
     'members can-stop a' 'leader transfer' 'fault print' 'upgrade finish' scrub defrag 'init /nowhere/d' 'token add a' 'token list' \
-    'token remove a'; do
+    'token remove a' 'touch k' watch 'lease grant' 'lease renew 1' 'lease keep 1' 'lease show 1' 'lease revoke 1' 'lock k'; do
     taken=
     for option in $own_options; do
         takes "$option" $words && taken+="${option%=} "
