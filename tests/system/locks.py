@@ -1,0 +1,534 @@
+#!/usr/bin/env python3
+"""The clients of watches, expiring keys, leases and locks: the command line, the shell and the programs in examples/."""
+
+import argparse
+import contextlib
+import json
+import os
+import pty
+import random
+import signal
+import subprocess
+import sys
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+from cluster import ROOT, Cluster, program, run_trilith, wait_for
+
+SLEEPER = ("sh", "-c", "sleep 600 & echo $$ $! $TRILITH_FENCE; wait")
+STUBBORN = ("sh", "-c", "trap 'echo term' TERM; echo $$; while :; do sleep 0.05; done 2>/dev/null")
+
+
+class Process:
+    """A process whose lines of output are collected."""
+
+    def __init__(self, command, env, **options):
+        options.setdefault("stdin", subprocess.DEVNULL)
+        self.process = subprocess.Popen(command, env=env, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, **options)
+        self.lines, self.errors = [], []
+        self.readers = [threading.Thread(target=lambda s=stream, l=lines: [l.append(line.rstrip("\n")) for line in s], daemon=True)
+                        for stream, lines in ((self.process.stdout, self.lines), (self.process.stderr, self.errors))]
+        for reader in self.readers:
+            reader.start()
+
+    def until(self, condition, what):
+        try:
+            wait_for(condition, 20, what)
+        except AssertionError as error:
+            raise AssertionError(f"{error}: {self.process.args} {self.process.poll()} {self.lines[-3:]} {self.errors}") from None
+
+    def line(self, index):
+        self.until(lambda: len(self.lines) > index, f"line {index}")
+        return self.lines[index]
+
+    def pids(self):
+        return [int(word) for word in self.line(0).split()[:2]]
+
+    def end(self, code, message=""):
+        """Waits for the end of the process and of everything that has its output."""
+        self.until(lambda: self.process.poll() is not None and not any(r.is_alive() for r in self.readers), "the end")
+        assert self.process.returncode == code and message in "\n".join(self.errors), (self.process, self.errors)
+
+
+class Setting(Cluster):
+    """A cluster, and the client processes that end with it."""
+
+    def __init__(self, count, *options, **more):
+        super().__init__(count, ["--enable-fault-injection", *options], **more)
+        self.processes = []
+        self.client_env = {name: value for name, value in os.environ.items() if not name.startswith("TRILITH_")}
+        self.client_env.update(TRILITH_ENDPOINTS=self.view, TRILITH_HISTORY="", PYTHONDONTWRITEBYTECODE="1")
+        if self.keys:
+            self.client_env.update(TRILITH_CA=self.keys.ca_file, TRILITH_TOKEN_FILE=f"{self.dir}/keys/root.token")
+
+    def __exit__(self, *error):
+        for started in self.processes:
+            started.process.kill()
+            started.process.wait()
+        super().__exit__(*error)
+
+    def run(self, *words, code=0, message="", input=""):
+        done = subprocess.run([program("trilith"), *words], env=self.client_env, input=input, capture_output=True, text=True, timeout=120)
+        assert done.returncode == code and message in done.stderr, done
+        return done.stdout.strip()
+
+    def json(self, *words):
+        return json.loads(self.run("-o", "json", *words))
+
+    def spawn(self, *command, **options):
+        self.processes.append(Process(command, self.client_env, **options))
+        return self.processes[-1]
+
+    def start(self, *words, **options):
+        return self.spawn(program("trilith"), *words, **options)
+
+    def example(self, name, *words):
+        return self.spawn(sys.executable, f"{ROOT}/examples/{name}.py", *words)
+
+    def restart(self, node):
+        node.start()
+        self.wait_ready([node])
+
+    def set_links(self, node, action):
+        for other in self.nodes:
+            if other is not node:
+                assert node.request("POST", f"/v1/faults/{action}-link", json.dumps({"to": other.address})).status == 200
+
+
+def is_gone(pid):
+    try:
+        with open(f"/proc/{pid}/stat") as file:
+            return file.read().rpartition(")")[2].split()[0] == "Z"
+    except (FileNotFoundError, ProcessLookupError):
+        return True
+
+
+def events_of(lines):
+    return [event for line in list(lines) for event in json.loads(line)["events"]]
+
+
+# ---- verbs ----
+
+def check_expiry(c):
+    watch = c.start("watch", "--prefix", "e/", "--previous", "--limit", "3")
+    first = json.loads(watch.line(0))
+    c.run("put", "e/a", "1", "--ttl", "500")
+    assert 400 < c.json("get", "e/a")["ttl"] <= 500 and "TTL" in c.run("-o", "table", "get", "e/a")
+    c.run("incr", "e/a", "--ttl", "900")
+    assert c.json("get", "e/a")["ttl"] > 500
+    c.run("touch", "e/a", "--ttl", "1", "--if-match", "1000", code=4)
+    assert "touched" in c.run("-o", "table", "touch", "e/a", "--ttl", "1")
+    watch.end(0)
+    events = events_of(watch.lines)
+    assert [e["op"] for e in events] == ["put", "put", "delete"] and events[2]["expired"] and events[2]["previous"]["value"] == "2"
+    c.run("touch", "e/a", "--ttl", "1", code=3)
+    again = events_of(c.run("watch", "e/a", "--since", first["position"], "--keys-only", "--limit", "3").splitlines())
+    assert [e["revision"] for e in again] == [e["revision"] for e in events] and "value" not in again[0]
+
+
+def check_leases(c):
+    lease = c.run("lease", "grant", "--ttl", "600")
+    for batch in range(9):                # The keys fill more than one page.
+        puts = [{"op": "put", "key": f"l/{batch}/{i}", "value": "", "lease": lease} for i in range(120)]
+        c.run("txn", json.dumps({"then": puts}))
+    c.run("append", "l/x", "v", "--lease", lease)
+    assert c.json("get", "l/x")["lease"] == lease and c.run("lease", "renew", lease) == "600"
+    shown = c.json("lease", "show", lease)
+    assert len(shown["keys"]) == 1081 and shown["ttl"] == 600 and "next" not in shown
+    assert len(set(c.run("lease", "show", lease).splitlines())) == 1081
+    assert 0 < int(c.run("lease", "revoke", lease)) <= 1081
+    wait_for(lambda: c.run("scan", "l/") == "", 20, "ticks to delete the other keys")
+    for words in (["lease", "renew"], ["lease", "keep"], ["lease", "show"], ["lease", "revoke"], ["put", "k", "v", "--lease"]):
+        c.run(*words, lease, code=3, message="no_lease")
+
+    # The kept lease outlives a key that was written later with the same TTL.
+    kept = c.run("lease", "grant", "--ttl", "3")
+    keeper = c.start("lease", "keep", kept)
+    c.run("put", "l/clock", "", "--ttl", "3")
+    wait_for(lambda: c.nodes[0].get("l/clock").status == 404, 20, "the key to expire")
+    c.run("lease", "revoke", kept)
+    keeper.end(3, "no_lease")
+
+
+def check_ranges_and_log(c):
+    for key in ("d/a", "d/b", "d/c", "d0"):
+        c.run("put", key, "v")
+    assert c.run("del", "--prefix", "d/", "--start", "d/c") == "1"
+    assert c.json("del", "--prefix", "d/") == {"deleted": 2} and c.run("get", "d0") == "v"
+    log = c.run("-o", "table", "log", "show", "--limit", "200")
+    for part in ("touch", "grant", "renew", "revoke", "tick", "delete_range", "d/..d0", "e/a (ttl 500)", "l/x (lease "):
+        assert part in log, (part, log)
+    assert c.run("del", "--prefix", "", "--all") == "1"
+
+
+def check_export(c):
+    lease = c.run("lease", "grant", "--ttl", "700")
+    c.run("put", "x/lease", "v", "--lease", lease)
+    c.run("put", "x/large", "-", "--ttl", "500", input="v" * 1040000)
+    c.run("put", "x/plain", "v")
+    c.run("put", "x/ttl", "v", "--ttl", "300")
+
+    def export():
+        text = c.run("export", "-")
+        rows = [json.loads(line) for line in text.splitlines()[:-1]]
+        assert [(row["key"], (row.get("ttl", 0) + 99) // 100) for row in rows] == [
+            ("x/large", 5), ("x/lease", 7), ("x/plain", 0), ("x/ttl", 3)] and not any("lease" in row for row in rows), text[-300:]
+        return text + "\n"
+
+    text = export()
+    c.run("del", "--all")
+    c.run("put", "x/ttl", "v")            # It has the same value, but has to get its TTL.
+    c.run("import", "-", input=text)
+    export()
+    c.run("import", "-", input='{"key":"a","value":"b","ttl":0}\n{"keys":1}\n', code=1, message="ttl")
+
+
+def check_bad_input(c):
+    for line in ("put k v --ttl 0", "put k v --ttl -1", "put k v --ttl 1000000001", "put k v --lease x", "put k v --ttl 1 --lease 1",
+                 "touch k", "get k --ttl 1", "del", "del --prefix=", "del --start=", "del k --prefix p", "del --prefix p --all",
+                 "del --prefix p --if-match 1", "watch k --prefix p", "watch --since=", "lease", "lease grant", "lease what 1",
+                 "lease renew", "lease show x", "lease show 99999999999999999999", "lock k", "lock k --", "lock k true", "lock -- sleep 1",
+                 "lock k x -- true", "lock k --ttl 0 -- true"):
+        c.run(*line.split(), code=2)
+    for since in ("x", "1.2", "-1"):
+        c.run("watch", "--since", since, code=1, message="HTTP 400")
+    c.run("watch", "--since", "999999999", code=1, message="position_ahead")
+    c.run("lock", "k" * 500, "--", "true", code=1, message="HTTP 4")
+    c.run("watch", "-e", "127.0.0.1:1", "--timeout", "1", code=5)
+    c.run("lock", "k", "-e", "127.0.0.1:1", "--timeout", "1", "--", "true", code=5)
+
+
+def check_shell(c):
+    lease = c.run("lease", "grant", "--ttl", "600")
+    since = c.run("put", "s/first", "")
+    lines = c.run("shell", input=f"""put 's/a' [1] --ttl 500
+        append 's/a' 2 --ttl 300
+        incr 's/n' --lease {lease} -2
+        put 's/plain' 1
+        put 's/t' 1
+        touch 's/t' --ttl 100
+        watch --prefix 's/' --since {since} --keys-only --limit 1
+        lock (1, 2) --ttl 30 -- echo "fence" $((TRILITH_FENCE > 0))
+        lease show {lease}
+        lease grant --ttl 5""").splitlines()
+    assert lines[2] == "-2" and events_of(lines[6:8])[0]["key"] == "s/a" and lines[8] == "fence 1" and lines[11] == "s/n", lines
+    assert [(c.json("get", f"s/{key}").get("ttl", 0) + 99) // 100 for key in ("a", "n", "plain", "t")] == [3, 6, 0, 1]
+    for line in ("put 'k' 1 --ttl 0", "put 'k' 1 --ttl", "put 'k' 1 --all", "touch 'k'", "delete", "delete --prefix ''", "delete --prefix 1",
+                 "delete 'k' --all", "watch 'k' --prefix 'p'", "lock 'k'", "lock 'k' --", "lease grant 5", "lease grant --ttl x"):
+        c.run("shell", input=line, code=2)
+    c.run("shell", input="put 'k' 1 --lease 1", code=3, message="no_lease")
+
+    shell = c.start("shell", stdin=subprocess.PIPE)
+    print("watch 's/a'\ndelete --prefix 's/'", file=shell.process.stdin, flush=True)
+    shell.line(0)
+    shell.process.send_signal(signal.SIGINT)
+    shell.process.stdin.close()
+    shell.end(0)
+    assert shell.lines[-1] == "Deleted 5 keys.", shell.lines
+
+
+def check_rights(c):
+    with open(path := f"{c.dir}/shop.token", "w") as file:
+        print(c.run("token", "add", "shop", "--write", "shop/"), file=file)
+    shop = ("--token-file", path)
+    c.run(*shop, "lock", "shop/lock", "--", "true")
+    lease = c.run("lease", "grant", "--ttl", "60")
+    for words in (["watch"], ["del", "--all"], ["lock", "other", "--", "true"], ["lease", "keep", lease]):
+        c.run(*shop, *words, code=1, message="forbidden")
+    watch = c.start(*shop, "watch", "--prefix", "shop/")
+    watch.line(0)
+    c.run("token", "remove", "shop")
+    watch.end(1, "unauthenticated")
+    c.example("counter", "visits").end(0)
+
+
+def test_verbs(_):
+    with Setting(1, secured=True) as c:
+        for check in (check_expiry, check_leases, check_ranges_and_log, check_export, check_bad_input, check_shell, check_rights):
+            check(c)
+
+
+def test_shards(_):
+    with Setting(2, "--shards", "1") as c:
+        watch = c.start("watch", "--prefix", "a/", "--limit", "3")
+        since = json.loads(watch.line(0))["position"]
+        assert since.count(".") == 23
+        c.run("put", "a/key", "v")
+        c.run("lock", "a/lock", "--", "true")
+        watch.end(0)
+        assert len(events_of(c.run("watch", "--since", since, "--limit", "3").splitlines())) == 3
+        assert c.run("del", "--prefix", "a/") == "1"
+        c.run("lease", "grant", "--ttl", "5", code=1, message="sharded")
+
+
+# ---- one holder ----
+
+def check_command(c):
+    assert c.run("lock", "k", "--", "sh", "-c", 'cat; echo "$@"; exit 7', "sh", "--ttl", "--", *"x" * 40, input="in", code=7) == "in--ttl --" + " x" * 40
+    c.run("lock", "k", "--", "/nowhere", code=127, message="No such file")
+    c.run("get", "k", code=3)
+    assert c.run("lock", "k", "--", "sh", "-c", "ls -l /proc/$$/fd | grep -c -e socket -e timerfd; true") == "0"
+    assert is_gone(int(c.run("lock", "k", "--", "sh", "-c", "sleep 600 & echo $!")))
+
+    holder = c.start("lock", "k", "--ttl", "600", "--", *SLEEPER)
+    pids = holder.pids()
+    assert int(holder.line(0).split()[2]) == c.json("get", "k")["revision"]
+    waiter, quitter = c.start("lock", "k", "--", "echo", "mine"), c.start("lock", "k", "--", "echo", "mine")
+    c.run("lock", "k", "--timeout", "1", "--", "true", code=4, message="holds the lock")
+    quitter.until(lambda: guard_of(quitter), "the guard")
+    quitter.process.terminate()
+    quitter.until(lambda: quitter.process.poll() is not None, "the end of the wait")
+    assert not waiter.lines and not quitter.lines
+    holder.process.terminate()
+    holder.end(128 + signal.SIGTERM)
+    waiter.end(0)
+    assert all(map(is_gone, pids))
+
+
+def guard_of(holder):
+    found = subprocess.run(["pgrep", "-P", str(holder.process.pid)], capture_output=True).stdout
+    return int(found) if found else None
+
+
+def check_deaths(c):
+    holder = c.start("lock", "killed", "--ttl", "600", "--", *SLEEPER, start_new_session=True)
+    holder.line(0)
+    os.killpg(holder.process.pid, signal.SIGKILL)
+    holder.end(-signal.SIGKILL)           # The command and its child had the output too.
+
+    holder = c.start("lock", "unguarded", "--ttl", "600", "--", *SLEEPER)
+    holder.line(0)
+    os.kill(guard_of(holder), signal.SIGKILL)
+    holder.end(128 + signal.SIGKILL, "guard")
+
+    holder = c.start("lock", "replaced", "--ttl", "6", "--", *STUBBORN)
+    holder.line(0)
+    c.run("put", "replaced", "other")
+    holder.end(128 + signal.SIGKILL, "lost")
+    assert "term" not in holder.lines and c.run("get", "replaced") == "other"
+
+
+def check_stops(c):
+    holder = c.start("lock", "stopped", "--ttl", "3", "--", *STUBBORN, start_new_session=True)
+    pid = holder.pids()[0]
+    os.killpg(holder.process.pid, signal.SIGSTOP)
+    c.run("lock", "stopped", "--", "sh", "-c", f"! kill -0 {pid}")
+    holder.process.send_signal(signal.SIGCONT)
+    holder.end(128 + signal.SIGKILL, "not renewed in time")
+    assert holder.lines[1:] == ["term"]
+
+    # The renewal hangs for longer than this test would wait.
+    holder = c.start("lock", "hanging", "--ttl", "3", "--timeout", "600", "--", *STUBBORN)
+    pid = holder.pids()[0]
+    c.nodes[0].pause()
+    holder.until(lambda: is_gone(pid), "the command to be killed")
+    c.nodes[0].resume()
+    holder.end(128 + signal.SIGKILL, "not renewed in time")
+
+
+def check_terminal(c):
+    ours, theirs = pty.openpty()
+    script = '"$0" lock tty -- sh -c \'read a; echo "got $a"; read a; echo "got $a"\'; read b; echo "then $b"'
+    shell = c.spawn("setsid", "--ctty", "sh", "-c", script, program("trilith"), stdin=theirs)
+    os.write(ours, b"one\n")
+    assert shell.line(0) == "got one"
+    os.write(ours, b"\x1atwo\nthree\n")   # It begins with Ctrl-Z.
+    shell.end(0)
+    assert shell.lines == ["got one", "got two", "then three"], shell.lines
+    os.close(ours)
+    os.close(theirs)
+
+
+def test_holder(_):
+    with Setting(1) as c:
+        for check in (check_command, check_deaths, check_stops, check_terminal):
+            check(c)
+
+
+# ---- failures ----
+
+def test_watch_failover(_):
+    with Setting(3) as c:
+        watch = c.start("watch", "n")
+        watch.line(0)
+        writer = c.example("counter", "n", "1000000")
+
+        def advance():
+            count = len(watch.lines)
+            watch.until(lambda: len(watch.lines) > count + 50, "more changes")
+
+        # Every node is killed once while it leads, so the one that serves the watch is among them.
+        for node in c.nodes:
+            advance()
+            wait_for(lambda: c.leader() is node or run_trilith(c.nodes, "leader", "transfer", node.address).returncode == 0,
+                     20, "the transfer")
+            node.kill()
+            advance()
+            c.restart(node)
+        c.set_links(c.nodes[0], "fail")   # The watch is back at this node, which now has to end it.
+        advance()
+        c.set_links(c.nodes[0], "fix")
+        writer.process.kill()
+        last = int(c.run("incr", "n", "--by", "1000000"))
+        watch.until(lambda: any(int(e["value"]) >= last for e in events_of(watch.lines[-5:])), "the last change")
+        events = events_of(watch.lines)
+        assert [e["version"] for e in events] == list(range(1, len(events) + 1))
+        assert writer.lines == [str(i + 1) for i in range(len(writer.lines))]
+
+
+def test_contention(chance):
+    """flock(1) fails if two commands run at once. The kernel releases its lock only when a command has ended."""
+    with Setting(3) as c:
+        fences, overlaps = f"{c.dir}/fences", f"{c.dir}/overlaps"
+        open(fences, "w").close()
+        script = f'exec 9>>{fences}; flock -n 9 || echo >>{overlaps}; echo $TRILITH_FENCE $0 >&9; trap "" TERM; sleep 0.05; ' \
+                 f'while [ -e {c.dir}/hold ]; do [ -e {c.dir}/held.$0 ] || touch {c.dir}/held.$0; sleep 0.05; done'
+        holders, is_over = {}, threading.Event()
+
+        def contend(number):
+            endpoints = [node.address for node in c.nodes[number % 3:] + c.nodes[:number % 3]]
+            while not is_over.is_set():
+                name = f"{number}-{time.monotonic_ns()}"
+                holders[name] = c.start("-e", ",".join(endpoints), "lock", "the/lock", "--ttl", "2", "--", "sh", "-c", script, name)
+                while holders[name].process.poll() is None and not is_over.wait(0.02):
+                    pass
+
+        def entries():
+            with open(fences) as file:
+                return [line.split() for line in file]
+
+        def advance(more=3):
+            count = len(entries())
+            wait_for(lambda: len(entries()) >= count + more, 20, "more holders")
+
+        @contextlib.contextmanager
+        def held():
+            """Keeps the command of the present holder running until it is killed."""
+            open(f"{c.dir}/hold", "w").close()
+            wait_for(lambda: os.path.exists(f"{c.dir}/held.{entries()[-1][1]}"), 20, "a holder")
+            yield holders[entries()[-1][1]].process
+            os.unlink(f"{c.dir}/hold")
+
+        def kill_node():
+            node = chance.choice([c.leader(), chance.choice(c.nodes)])
+            node.kill()
+            advance()
+            c.restart(node)
+
+        def cut_off_leader():
+            node = c.leader()
+            with held():
+                c.set_links(node, "fail")
+            advance()
+            c.set_links(node, "fix")
+
+        def signal_holder(number):
+            with held() as process:
+                fence = entries()[-1][0]
+                process.send_signal(number)
+                wait_for(lambda: entries()[-1][0] != fence or process.returncode not in (None, -number), 20, "the next holder")
+            process.send_signal(signal.SIGCONT)
+
+        faults = [kill_node, kill_node, cut_off_leader, lambda: signal_holder(signal.SIGKILL), lambda: signal_holder(signal.SIGSTOP)]
+        chance.shuffle(faults)
+        with ThreadPoolExecutor(8) as pool:
+            contenders = [pool.submit(contend, number) for number in range(8)]
+            try:
+                for fault in faults:
+                    advance()
+                    fault()
+                advance()
+            finally:
+                is_over.set()
+        for contender in contenders:
+            contender.result()
+        tokens = [int(entry[0]) for entry in entries()]
+        assert not os.path.exists(overlaps) and tokens == sorted(set(tokens)), tokens
+
+
+def test_hanging_node(_):
+    """The holder renews at another node in time, although its own accepts connections and never responds."""
+    with Setting(3) as c:
+        leader = c.leader()
+        first, second = (node for node in c.nodes if node is not leader)
+        holder = c.start("-e", f"{first.address},{second.address}", "lock", "k", "--ttl", "9", "--timeout", "600", "--", "cat",
+                         stdin=subprocess.PIPE)
+        print("running", file=holder.process.stdin, flush=True)
+        holder.line(0)
+        first.pause()
+        assert leader.put("clock?ttl=8", b"").status == 201
+        wait_for(lambda: leader.get("clock").status == 404, 20, "the key to expire")
+        holder.process.stdin.close()
+        holder.end(0)
+        assert not holder.errors and leader.get("k").status == 404, holder.errors
+
+
+def test_examples(chance):
+    with Setting(3) as c:
+        c.run("put", "config/a", "1")
+        config = c.example("config_store", "config/")
+        assert json.loads(config.line(0)) == {"config/a": "1"}
+        doomed = c.example("work_queue", "work", "q", "2")
+        c.example("work_queue", "add", "q", "2").end(0)
+        orphan = doomed.line(0).split()[1]
+        doomed.process.kill()
+        workers = [c.example("work_queue", "work", "q", "10") for _ in range(2)]
+        counters = [c.example("counter", "visits", "150") for _ in range(2)]
+        lockers = [c.example("lock", "report", "5", "30") for _ in range(3)]
+        adder = c.example("work_queue", "add", "q", *["0.05"] * 8)
+        counters[0].line(chance.randrange(50))
+        c.nodes[0].kill()                 # All programs have begun with this node.
+        c.run("txn", json.dumps({"then": [{"op": "delete", "key": "config/a"}, {"op": "put", "key": "config/b", "value": "2"}]}))
+        assert json.loads(config.line(1)) == {"config/b": "2"}
+        for process in (*counters, *lockers, adder):
+            process.end(0)
+        assert sorted(int(line) for counter in counters for line in counter.lines) == list(range(1, 301))
+        assert len({line.split()[-1] for locker in lockers for line in locker.lines}) == 3
+
+        def done():
+            return sorted(line.split()[1] for worker in workers for line in worker.lines if line.startswith("done"))
+
+        workers[0].until(lambda: c.run("scan", "q/") == "" and len(done()) >= 9, "all jobs")
+        assert done() == sorted([orphan, *adder.lines]), done()
+
+
+def test_compacted(_):
+    with Setting(1, "--history", "32MiB") as c:
+        node = c.nodes[0]
+        config, watch = c.example("config_store", "config/"), c.start("watch")
+        for process in (config, watch):
+            process.line(0)
+            process.process.send_signal(signal.SIGSTOP)
+        node.kill()                       # They have to resume, and their position is then too old.
+        c.restart(node)
+        for _ in range(24):
+            assert node.put("filler", b"x" * 1000000).status in (200, 201)
+        c.run("put", "config/a", "1")
+        for process in (config, watch):
+            process.process.send_signal(signal.SIGCONT)
+        watch.end(1, "compacted")
+        assert json.loads(config.line(1)) == {"config/a": "1"}
+        config.until(lambda: config.errors, "the message")
+
+
+def main():
+    tests = {name.removeprefix("test_"): test for name, test in globals().items() if name.startswith("test_")}
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--only", choices=tests, help="run only this test")
+    parser.add_argument("--seed", type=int, default=random.randrange(1 << 32))
+    arguments = parser.parse_args()
+    print(f"seed {arguments.seed}", flush=True)
+    signal.signal(signal.SIGINT, signal.default_int_handler)      # The clients must not inherit an ignored SIGINT.
+
+    def run_test(name):
+        begin = time.monotonic()
+        tests[name](random.Random(arguments.seed))
+        print(f"{name}: ok in {time.monotonic() - begin:.1f} s", flush=True)
+
+    with ThreadPoolExecutor(3) as pool:   # The tests mostly wait for elections and TTLs.
+        list(pool.map(run_test, [arguments.only] if arguments.only else tests))
+
+
+if __name__ == "__main__":
+    main()
