@@ -174,12 +174,22 @@ def compact_past(run, away):
     wait_for(lambda: all(log_of(n)[0] > last + 1 for n in rest), 30, "the log to be deleted")
 
 
+def outdated_snapshots(cluster):
+    return sum(node.log_text().count("the log after it is deleted") for node in cluster.nodes)
+
+
 def die_installing(run, point):
     """Kills a follower that takes a snapshot. Returns it, and for its unused tables whether a newer one is in use."""
     away = run.cluster.followers()[0]
     compact_past(run, away)
     run.arm(away, "receiver", point)
-    wait_for(lambda: run.take_death(away), 30, point)
+    outdated = outdated_snapshots(run.cluster)
+    wait_for(lambda: not away.running or outdated_snapshots(run.cluster) > outdated, 30, point)
+    if away.running:    # the nodes retain no log, so on a busy machine the writes outrun every snapshot
+        run.load.pause()
+        wait_for(lambda: not away.running, 30, point)
+        run.load.resume()
+    run.take_death(away)
     used = [os.path.basename(group["table"]["directory"]) for group in inspect(away)]
     used_of = {group_of(table): number_of(table) for table in used}
     # Several elections fill the log of group 0 too, which then also gets a snapshot.
