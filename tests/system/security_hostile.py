@@ -315,7 +315,7 @@ def floods():
             at_most("elections during floods of handshakes", elections_of(cluster.nodes) - elections, 0)
 
             # A member connects again while strangers have all places.
-            member = cluster.followers()[0]
+            member = next(other for other in cluster.nodes if other is not node)
             stop(member)
             member.start()
             since = len(node.log_text())

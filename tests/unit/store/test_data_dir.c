@@ -378,7 +378,7 @@ Test(data_dir, a_newer_format_is_refused_as_such)
 {
     open_dir();
     (void)close_dir();
-    write_text("identity", "trilith-identity 3\nof which we know nothing");
+    write_text("identity", "trilith-identity 99\nof which we know nothing");
     cr_assert_eq(try_open(ADDRESS), TL_ERR_NEWER_FORMAT);
     cr_assert_not_null(strstr(fault.reason, "newer"));
 }
