@@ -28,7 +28,8 @@ libhttp_a_SOURCES = include/trilith/http/http_server.h src/http/server.c \
     src/http/protocol/chunks.c src/http/protocol/chunks.h src/http/protocol/connection.c \
     src/http/protocol/head.c src/http/protocol/head.h src/http/protocol/http1.c \
     src/http/protocol/protocol.h src/http/protocol/socket.c src/http/protocol/tls.c
-libhttp_a_CPPFLAGS = $(AM_CPPFLAGS) $(H2O_CFLAGS) $(UV_CFLAGS) $(JANSSON_CFLAGS)
+libhttp_a_CPPFLAGS = $(AM_CPPFLAGS) $(H2O_CFLAGS) $(UV_CFLAGS) $(JANSSON_CFLAGS) $(NGHTTP2_CFLAGS) \
+    $(PROTOBUF_C_CFLAGS)
 EXTRA_DIST += docs/api.md docs/api_description.yml $(ui_files)
 
 # The dashboard is part of the program: each file is an array, app.js that of app_js.
@@ -63,7 +64,7 @@ tests_unit_test_http_SOURCES = $(key_files_sources) tests/unit/http/test_http_ac
 tests_unit_test_http_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir) $(H2O_CFLAGS) $(UV_CFLAGS) \
     $(JANSSON_CFLAGS) $(CRITERION_CFLAGS) -DTL_SRCDIR='"$(abs_top_srcdir)"'
 tests_unit_test_http_LDADD = libhttp.a libnet.a libwire.a libsecurity.a libbase.a $(H2O_LIBS) $(UV_LIBS) \
-    $(JANSSON_LIBS) $(XXHASH_LIBS) $(CRITERION_LIBS)
+    $(NGHTTP2_LIBS) $(PROTOBUF_C_LIBS) $(JANSSON_LIBS) $(XXHASH_LIBS) $(CRITERION_LIBS)
 endif
 
 # As fuzz_wire: make fuzz && ./fuzz_http -max_total_time=60.

@@ -8,7 +8,8 @@ trilithd_SOURCES = src/trilithd/main.c src/trilithd/options.c src/trilithd/setti
 trilithd_CPPFLAGS = $(AM_CPPFLAGS) $(UV_CFLAGS) $(INIH_CFLAGS)
 trilithd_LDADD = libhttp.a libnet.a libnode.a libkv.a libstore.a libraft.a libwire.a \
     libsecurity.a libbase.a $(OPENSSL_LIBS) \
-    $(H2O_LIBS) $(UV_LIBS) $(LMDB_LIBS) $(JANSSON_LIBS) $(XXHASH_LIBS) $(INIH_LIBS) -lpthread -lm
+    $(H2O_LIBS) $(UV_LIBS) $(LMDB_LIBS) $(JANSSON_LIBS) $(XXHASH_LIBS) $(INIH_LIBS) \
+    $(NGHTTP2_LIBS) $(PROTOBUF_C_LIBS) -lpthread -lm
 
 if HAVE_CRITERION
 check_PROGRAMS += tests/unit/test_options

@@ -39,7 +39,8 @@
 /* A pipelined request uses this much of the budget in addition to its body. Otherwise one client
  * could have hundreds of requests served in a turn while other clients wait. */
 #define HTTP_AHEAD_BYTES 2048u
-#define HTTP_PIECE_BYTES (64u * 1024u) /* large responses are sent in pieces of this size */
+#define HTTP_PIECE_BYTES (64u * 1024u)    /* large responses are sent in pieces of this size */
+#define HTTP_STREAMED_BYTES (64u * 1024u) /* a message in a streamed body has at most this size */
 /* A body may exceed the largest value by this much. A value may have JSON escapes, and a client
  * with a slightly too large value should get a response instead of a closed connection. */
 #define HTTP_BODY_OVERHEAD_BYTES (64u * 1024u)
@@ -218,7 +219,8 @@ struct http_protocol {
      * then calls stream_on_client_gone() when that applies. */
     void (*begin)(struct exchange *exchange, int status, size_t content_length);
     /* Sends a piece of the body. Unless the piece is the last one, the protocol calls
-     * respond_on_sent() in a later turn. The piece stays valid until then. */
+     * respond_on_sent() in a later turn. The piece stays valid until then, and may be empty or have
+     * megabytes. exchange->trailers follow the last piece. */
     void (*send)(struct exchange *exchange, struct bytes piece, bool is_last);
     /* Updates server->held_bytes after exchange_held_bytes() has changed. */
     void (*count)(struct exchange *exchange);
@@ -228,6 +230,14 @@ struct http_protocol {
                     size_t bytes_max);
     /* Returns whether the client has already sent its next request. */
     bool (*has_next)(const struct exchange *exchange);
+    /* The next two functions read a request whose body is streamed (router_streams_body()). They
+     * are NULL in a protocol that has neither such requests nor trailers.
+     *
+     * peek() returns the bytes that have arrived and are not consumed, which are borrowed until the
+     * handler returns or consumes. *out_has_ended: no more will arrive. The protocol buffers at
+     * least HTTP_STREAMED_BYTES, and calls stream_on_input() when the result has changed. */
+    struct bytes (*peek)(const struct exchange *exchange, bool *out_has_ended);
+    void (*consume)(struct exchange *exchange, size_t count);
 };
 
 /* ---- the exchange ---- */
@@ -289,9 +299,10 @@ struct fetching {
 /* The state of a response that is sent piece by piece, for an unlimited time. */
 struct stream {
     /* The handler sets these functions. The first two are called only if the stream is not busy. */
-    exchange_on_resume on_sent; /* the last piece has been sent */
-    exchange_on_resume on_tick; /* about a second has passed since the last piece or tick */
-    exchange_on_resume on_stop; /* the handler releases what it holds; no call follows */
+    exchange_on_resume on_sent;  /* the last piece has been sent */
+    exchange_on_resume on_tick;  /* about a second has passed since the last piece or tick */
+    exchange_on_resume on_stop;  /* the handler releases what it holds; no call follows */
+    exchange_on_resume on_input; /* more of a streamed body has arrived, or its end; may be NULL */
     /* These fields are private. */
     struct exchange *exchange;
     struct buf *piece; /* owned; the piece that is being sent */
@@ -351,6 +362,8 @@ struct exchange {
     bool is_position_hidden;            /* the response has no Trilith- headers */
     struct http_field *response_fields; /* the names are spelled as in the documentation */
     uint32_t response_fields_count;
+    const struct http_field *trailers; /* only if the protocol has peek() */
+    uint32_t trailers_count;
     struct stream *stream; /* NULL: the body is known at the beginning */
     struct bytes unsent;   /* the rest of the body; in the pool or static */
     bool has_position;     /* revision and token_us belong to a result, not to the present state */
@@ -592,6 +605,7 @@ void stream_send(struct exchange *exchange, struct bytes piece, bool is_last);
 bool streams_tick(struct http_server *server);
 /* These functions are called by the protocol and by this room. */
 void stream_on_sent(struct exchange *exchange);
+void stream_on_input(struct exchange *exchange); /* accepts an exchange without a stream */
 void stream_on_client_gone(struct exchange *exchange);
 void stream_deinit(struct exchange *exchange);
 

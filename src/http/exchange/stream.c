@@ -108,6 +108,13 @@ void stream_on_sent(struct exchange *exchange)
     }
 }
 
+void stream_on_input(struct exchange *exchange)
+{
+    const struct stream *stream = exchange->stream;
+    if (stream != NULL && !stream->is_stopped && stream->on_input != NULL)
+        stream->on_input(exchange);
+}
+
 void stream_on_client_gone(struct exchange *exchange)
 {
     if (exchange->stream->is_stopped) return;

@@ -133,6 +133,17 @@ size_t router_body_bytes_max(const struct http_server *server, struct bytes targ
     return body_bytes_max(server, route != NULL ? route->family : FAMILY_OTHER);
 }
 
+bool router_streams_body(struct bytes target)
+{
+    return text_is(target, "/etcdserverpb.Watch/Watch") ||
+           text_is(target, "/etcdserverpb.Lease/LeaseKeepAlive");
+}
+
+void router_refuse(struct exchange *exchange, const struct failure *failure)
+{
+    respond_failure(exchange, failure);
+}
+
 const char *router_path_at(size_t index)
 {
     return index < TL_COUNT_OF(routes) ? routes[index].path : NULL;

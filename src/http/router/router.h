@@ -12,6 +12,11 @@
 
 /* Serves an exchange after exchange_init(). The response follows now or later. */
 void router_serve(struct exchange *exchange);
+/* Responds to a request that the protocol refuses, in the form that its resource has for errors. */
+void router_refuse(struct exchange *exchange, const struct failure *failure);
+/* Returns whether the resource reads its body while that arrives. A protocol with peek() then
+ * serves the request after its head, with an empty body. */
+bool router_streams_body(struct bytes target);
 /* Returns the largest body that the resource with this request target accepts. */
 size_t router_body_bytes_max(const struct http_server *server, struct bytes target);
 /* Returns the path of each route in turn, and NULL after the last one. Tests use the list. */
