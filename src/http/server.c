@@ -6,6 +6,7 @@
  *   2. The reading side of each connection is shut down. h2o then closes an idle connection at
  *      once, and a busy one after its response.
  *   3. After a time limit, connections whose clients do not read are shut down in both directions.
+ * HTTP/2 sends a GOAWAY in each of the first two steps instead; see protocol/http2.c.
  * A request that waits for the node keeps its connection until the node responds, at the latest at
  * its deadline. Closing is complete when the listeners and all connections are closed.
  */
@@ -35,9 +36,13 @@ static void on_turn(uv_prepare_t *watch)
 {
     struct http_server *server = TL_CAST(http_server, watch->data, HTTP_SERVER_MAGIC);
     http1_on_turn(server); /* the next pieces of large responses belong to the last turn */
+    http2_end_writes(server);
     audit_maybe_end_interval(server);
-    bool has_paused = exchanges_resume(server);
-    if (has_paused || http1_has_work(server)) return;
+    bool has_ticks = exchanges_resume(server);
+    bool has_frames = http2_on_turn(server); /* is last, so that it sends all output of the turn */
+    bool has_paused = !h2o_linklist_is_empty(&server->paused_small) ||
+                      !h2o_linklist_is_empty(&server->paused_large);
+    if (has_ticks || has_frames || has_paused || http1_has_work(server)) return;
     int err = uv_idle_stop(&server->busy);
     TL_ASSERT(err == 0);
 }
@@ -147,6 +152,7 @@ enum tl_err http_server_open(const struct http_server_options *options, struct u
         return result;
     }
     http1_create(server, maybe_closed);
+    http2_create(server);
     uv_timer_t *const timers[] = {&server->close_timer, &server->awaiting_timer,
                                   &server->sleep_timer, &server->stream_timer};
     for (size_t i = 0; i < TL_COUNT_OF(timers); i++) {
@@ -241,6 +247,7 @@ void http_server_close(struct http_server *server, void (*on_closed)(void *conte
     close_listeners(server, on_listener_closed);
     token_cache_cancel(server);
     h2o_context_request_shutdown(&server->http1->context);
+    http_connections_announce_stop(server);
     int err = uv_timer_start(&server->close_timer, on_farewell_over, HTTP_FAREWELL_MS, 0);
     TL_ASSERT(err == 0);
 }
@@ -250,6 +257,7 @@ void http_server_destroy(struct http_server *server)
     if (server == NULL) return;
     check(server);
     TL_ASSERT(server->state == SERVER_CLOSED);
+    http2_destroy(server);
     http1_destroy(server);
     audit_maybe_end_interval(server);
     token_cache_deinit(&server->tokens);

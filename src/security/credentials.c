@@ -246,17 +246,27 @@ static int accept_any_chain(X509_STORE_CTX *check, void *context)
     return 1; /* see credentials_client_name() */
 }
 
+static bool is_offered(struct bytes offered, const char *name)
+{
+    for (size_t at = 0; at < offered.count; at += 1u + offered.data[at]) {
+        size_t count = offered.data[at];
+        if (count > offered.count - at - 1) break;
+        if (bytes_equal(bytes_make(offered.data + at + 1, count), bytes_of(name))) return true;
+    }
+    return false;
+}
+
+/* Prefers HTTP/2, because a client of gRPC may offer both protocols and can use only that one. */
 static int choose_protocol(SSL *ssl, const uint8_t **out_name, uint8_t *out_name_bytes,
                            const uint8_t *offered, unsigned offered_bytes, void *context)
 {
-    static const char name[] = "http/1.1";
+    static const char *const names[] = {"h2", "http/1.1"};
     (void)ssl;
     (void)context;
-    for (unsigned at = 0; at < offered_bytes; at += 1u + offered[at]) {
-        if (offered[at] > offered_bytes - at - 1) break;
-        if (!bytes_equal(bytes_make(offered + at + 1, offered[at]), bytes_of(name))) continue;
-        *out_name = (const uint8_t *)name;
-        *out_name_bytes = sizeof name - 1;
+    for (size_t i = 0; i < TL_COUNT_OF(names); i++) {
+        if (!is_offered(bytes_make(offered, offered_bytes), names[i])) continue;
+        *out_name = (const uint8_t *)names[i];
+        *out_name_bytes = (uint8_t)strlen(names[i]);
         return SSL_TLSEXT_ERR_OK;
     }
     return SSL_TLSEXT_ERR_NOACK;

@@ -306,7 +306,7 @@ def garbage(cluster):
     assert node.put("after-garbage", "x").status in (200, 201)
 
 
-def no_http2(cluster):
+def http2_needs_prior_knowledge(cluster):
     node = cluster.nodes[0]
 
     def curl(option):
@@ -316,8 +316,7 @@ def no_http2(cluster):
     r = curl("--http2")
     assert (r.returncode, r.stdout) == (0, b"ok\n 1.1 200"), r
     r = curl("--http2-prior-knowledge")
-    assert r.returncode != 0 and b"ok" not in r.stdout, r
-    assert raw(node.port, b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").startswith(b"HTTP/1.1 400 "), "the preface"
+    assert (r.returncode, r.stdout) == (0, b"ok\n 2 200"), r
     assert node.running and node.request("GET", "/livez").status == 200
 
 
@@ -795,7 +794,8 @@ def main():
             node.patience = 20            # a busy machine has elections
         for part in (first_session, idempotency, followers_serve_linearizable_reads, transactions,
                      scans, list_family,
-                     admin_status, bad_input, garbage, no_http2, pipelined, command_line, status_says_what_leaders_know,
+                     admin_status, bad_input, garbage, http2_needs_prior_knowledge, pipelined,
+                     command_line, status_says_what_leaders_know,
                      status_tells_a_node_that_is_down_from_one_out_of_reach,
                      status_before_there_is_a_cluster, what_was_not_executed_is_said_at_once,
                      lost_answer_moves_leadership_once,

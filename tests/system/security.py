@@ -396,7 +396,7 @@ def check_handshakes(cluster, node):
 
     for version, name in ((ssl.TLSVersion.TLSv1_2, "TLSv1.2"), (ssl.TLSVersion.TLSv1_3, "TLSv1.3")):
         context = client(version)
-        for offered, chosen in ((["h2", "http/1.1"], "http/1.1"), (["other"], None)):
+        for offered, chosen in ((["http/1.1"], "http/1.1"), (["other"], None)):
             context.set_alpn_protocols(offered)
             with Session(node, context, cluster.headers) as session:
                 expect(session.request("GET", "/v1/status"), 200)

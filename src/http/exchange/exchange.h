@@ -159,6 +159,7 @@ struct http_server {
     struct pump *pump;   /* owned by the caller, valid until on_closed */
     struct node *node;   /* owned by the pump */
     struct http1 *http1; /* owned; protocol/protocol.h */
+    struct http2 *http2; /* owned; protocol/http2.h */
     uint16_t port;
     char listening[LISTEN_TEXT_BYTES]; /* the bound addresses, for the log */
     size_t body_bytes_max;             /* the limit of all families except /kvs */

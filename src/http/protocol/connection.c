@@ -5,7 +5,8 @@
  * the connections whose clients have been slow for longest are closed. If no client has been slow,
  * the request that needs more memory is refused with 429. Requests of at most HTTP_SMALL_BYTES are
  * not counted and never refused for this reason. When the number of connections is at its limit,
- * the one that has been idle for longest is closed for a new one.
+ * the one that has been idle for longest is closed for a new one. A connection of HTTP/2 has many
+ * requests, so all of them are counted, however small they are.
  *
  * Memory is reserved before it is allocated. A response can be six times as large as the values in
  * it, so it reserves its encoded size while it grows; see respond_make_text().
@@ -52,13 +53,29 @@ static void move_to_end(h2o_linklist_t *list, h2o_linklist_t *link)
 
 static size_t held_bytes_of(const struct connection *connection)
 {
-    if (connection->socket == NULL || connection->is_given_up) return 0;
+    if (connection->is_given_up) return 0;
+    if (connection->http2 != NULL) return http2_held_bytes(connection->http2);
+    if (connection->socket == NULL) return 0;
     const h2o_buffer_t *input = connection->socket->input;
     const struct exchange *exchange = connection->exchange;
     size_t bytes = input->bytes != NULL ? input->capacity : 0;
     if (exchange != NULL) bytes += exchange_held_bytes(exchange);
     if (connection->records != NULL) bytes += connection->records->capacity;
     return bytes > HTTP_SMALL_BYTES ? bytes : 0;
+}
+
+/* A connection of HTTP/2 may hold memory for days. It is listed only while the server waits for its
+ * client, so that it does not hide the slow ones from http_reserve_memory(). */
+static void list_http2(struct connection *connection)
+{
+    uint64_t since_ms = http2_waiting_since_ms(connection->http2);
+    if (since_ms == UINT64_MAX) {
+        unlink_if_linked(&connection->holding);
+    } else if (since_ms != connection->waiting_since_ms ||
+               !h2o_linklist_is_linked(&connection->holding)) {
+        connection->waiting_since_ms = since_ms;
+        move_to_end(&connection->server->http1->holding, &connection->holding);
+    }
 }
 
 void http_connection_count(struct connection *connection)
@@ -70,6 +87,8 @@ void http_connection_count(struct connection *connection)
     connection->held_bytes = bytes;
     if (bytes == 0) {
         unlink_if_linked(&connection->holding);
+    } else if (connection->http2 != NULL) {
+        list_http2(connection);
     } else if (!h2o_linklist_is_linked(&connection->holding)) {
         http_connection_wait(connection);
     }
@@ -88,9 +107,20 @@ void http_connection_begin_stream(struct connection *connection)
     http_socket_watch_input(connection);
 }
 
+void http_connection_place(struct connection *connection, bool is_working)
+{
+    struct http1 *http1 = connection->server->http1;
+    move_to_end(is_working ? &http1->streaming : &http1->connections, &connection->link);
+}
+
 /* Returns whether the server has waited for this client for at least HTTP_PATIENCE_MS. */
 static bool is_slow(const struct connection *connection)
 {
+    if (connection->http2 != NULL) {
+        uint64_t since_ms = http2_waiting_since_ms(connection->http2);
+        return since_ms != UINT64_MAX &&
+               uv_now(connection->server->loop) - since_ms >= HTTP_PATIENCE_MS;
+    }
     const struct exchange *exchange = connection->exchange;
     if (exchange != NULL && !exchange->has_responded) return false;
     if (exchange != NULL && exchange->stream != NULL && exchange->stream->piece == NULL)
@@ -113,6 +143,7 @@ bool http_reserve_memory(struct http_server *server, size_t bytes, size_t bytes_
 /* ---- the end of a connection ---- */
 
 static bool refuse_the_rest(struct connection *connection);
+static void continue_as_http2(struct connection *connection);
 
 static void shut_down(const uv_tcp_t *tcp, int how)
 {
@@ -122,12 +153,28 @@ static void shut_down(const uv_tcp_t *tcp, int how)
     }
 }
 
+void http_connections_announce_stop(const struct http_server *server)
+{
+    const h2o_linklist_t *lists[] = {&server->http1->connections, &server->http1->streaming};
+    for (size_t i = 0; i < TL_COUNT_OF(lists); i++) {
+        for (h2o_linklist_t *link = lists[i]->next; link != lists[i]; link = link->next) {
+            struct http2_session *session = TL_CONTAINER_OF(link, struct connection, link)->http2;
+            if (session != NULL) http2_announce_stop(session);
+        }
+    }
+}
+
 void http_connections_shut_down(const struct http_server *server, int how)
 {
     const h2o_linklist_t *lists[] = {&server->http1->connections, &server->http1->streaming};
     for (size_t i = 0; i < TL_COUNT_OF(lists); i++) {
         for (h2o_linklist_t *link = lists[i]->next; link != lists[i]; link = link->next) {
-            shut_down(&TL_CONTAINER_OF(link, struct connection, link)->tcp, how);
+            struct connection *connection = TL_CONTAINER_OF(link, struct connection, link);
+            if (connection->http2 != NULL && how == SHUT_RD) {
+                http2_stop(connection->http2);
+            } else {
+                shut_down(&connection->tcp, how);
+            }
         }
     }
 }
@@ -137,6 +184,15 @@ static void on_connection_closed(uv_handle_t *handle)
     struct connection *connection = http_connection_of_tcp(handle);
     struct http_server *server = connection->server;
     if (connection->refused_fd >= 0 && refuse_the_rest(connection)) return;
+    if (connection->preface != NULL) {
+        continue_as_http2(connection);
+        return;
+    }
+    if (connection->http2 != NULL) {
+        http2_session_destroy(TL_TAKE(&connection->http2));
+        if (!connection->has_had_request) server->counters.requestless_count++;
+    }
+    tls_destroy(TL_TAKE(&connection->tls));
     h2o_linklist_unlink(&connection->link);
     TL_ASSERT(!h2o_linklist_is_linked(&connection->holding));
     server->connections_count--;
@@ -144,6 +200,11 @@ static void on_connection_closed(uv_handle_t *handle)
     connection->magic = 0;
     free(connection);
     server->http1->on_connection_closed(server);
+}
+
+void http_connection_close(struct connection *connection)
+{
+    uv_close((uv_handle_t *)&connection->tcp, on_connection_closed);
 }
 
 static void end_refusal(struct connection *connection)
@@ -233,9 +294,13 @@ static void send_refusal(struct connection *connection, const struct failure *fa
 
 void http_connection_give_up(struct connection *connection, const struct failure *failure)
 {
+    TL_ASSERT(!connection->is_given_up);
+    if (connection->http2 != NULL) {
+        http2_give_up(connection->http2);
+        return;
+    }
     h2o_socket_t *socket = connection->socket;
     TL_ASSERT(socket != NULL);
-    TL_ASSERT(!connection->is_given_up);
     connection->is_given_up = true;
     connection->server->counters.given_up_count++;
     http_connection_count(connection);
@@ -265,13 +330,49 @@ static void on_socket_closed(void *memory)
     struct connection *connection = TL_CAST(connection, memory, CONNECTION_MAGIC);
     size_t sent_bytes = TL_TAKE(&connection->socket)->bytes_written;
     unlink_if_linked(&connection->written);
+    http_connection_count(connection);
+    if (connection->preface != NULL) return;
     http_tls_on_closed(connection);
     struct http_counters *counters = &connection->server->counters;
     if (sent_bytes - connection->answered_bytes == UNREADABLE_ANSWER_BYTES) {
         connection->server->http1->unparsed_count++;
     }
     if (!connection->has_had_request) counters->requestless_count++;
-    http_connection_count(connection);
+}
+
+/* ---- the switch to HTTP/2 ---- */
+
+/* h2o waits for more input as long as it has less than these four bytes. It cannot release a socket
+ * without closing it, so the connection continues on a duplicate of the descriptor. */
+bool http_connection_maybe_switch(struct connection *connection)
+{
+    const h2o_buffer_t *input = connection->socket->input;
+    struct bytes received = bytes_make(input->bytes, input->size);
+    if (connection->has_had_request || !bytes_have_prefix(received, bytes_of("PRI "))) return false;
+    int fd;
+    if (uv_fileno((uv_handle_t *)&connection->tcp, &fd) == 0) {
+        connection->preface_fd = fcntl(fd, F_DUPFD_CLOEXEC, 0);
+        if (connection->preface_fd >= 0) connection->preface = buf_copy(received);
+    }
+    if (connection->preface == NULL) connection->server->counters.accept_failures_count++;
+    http_connection_drop(connection);
+    return true;
+}
+
+/* Is called when h2o has closed its descriptor. */
+static void continue_as_http2(struct connection *connection)
+{
+    struct buf *preface = TL_TAKE(&connection->preface);
+    int err = uv_tcp_init(connection->server->loop, &connection->tcp);
+    TL_ASSERT(err == 0); /* opens nothing yet */
+    if (uv_tcp_open(&connection->tcp, connection->preface_fd) == 0) {
+        connection->is_given_up = false;
+        http2_session_open(connection, buf_bytes(preface));
+    } else {
+        (void)close(connection->preface_fd);
+        http_connection_close(connection);
+    }
+    buf_release(preface);
 }
 
 /* ---- requests as they arrive ---- */
@@ -457,8 +558,8 @@ static bool close_idlest(struct http_server *server)
     for (uint32_t i = 0; i < GIVE_UP_LOOKS_MAX && link != &server->http1->connections; i++) {
         struct connection *connection = TL_CONTAINER_OF(link, struct connection, link);
         link = link->next;
-        bool is_open = connection->socket != NULL && !connection->is_given_up;
-        if (!is_open || !is_slow(connection)) continue;
+        bool has_owner = connection->socket != NULL || connection->http2 != NULL;
+        if (!has_owner || connection->is_given_up || !is_slow(connection)) continue;
         http_connection_give_up(connection, failure_of_err(TL_ERR_FULL));
         return true;
     }

@@ -184,7 +184,7 @@ void http1_create(struct http_server *server,
      * routed. */
     config->max_request_entity_size = TL_MAX(server->body_bytes_max, (size_t)KVS_BODY_BYTES_MAX);
     config->http1.req_timeout = HTTP_IDLE_TIMEOUT_MS;
-    /* No HTTP/2, neither by upgrade nor by its preface: libh2o 2.2.5 fails an assertion when a
+    /* h2o's own HTTP/2 is off, because libh2o 2.2.5 fails an assertion when a
      * client sends a WINDOW_UPDATE for a stream whose last bytes are being written. */
     config->http1.upgrade_to_http2 = 0;
     config->http2.callbacks.request_shutdown = NULL; /* would start a timer, also without HTTP/2 */
@@ -197,6 +197,7 @@ void http1_create(struct http_server *server,
         http_connection_on_request_over;
     h2o_context_init(&http1->context, server->loop, config);
     h2o_timeout_init(server->loop, &http1->handshake_timeout, HTTP_HANDSHAKE_TIMEOUT_MS);
+    h2o_timeout_init(server->loop, &http1->session_timeout, HTTP2_CHECK_MS);
     http1->accept.ctx = &http1->context;
     http1->accept.hosts = config->hosts;
 }
@@ -206,6 +207,7 @@ void http1_destroy(struct http_server *server)
     struct http1 *http1 = TL_TAKE(&server->http1);
     TL_ASSERT(h2o_linklist_is_empty(&http1->connections));
     h2o_timeout_dispose(server->loop, &http1->handshake_timeout);
+    h2o_timeout_dispose(server->loop, &http1->session_timeout);
     h2o_context_dispose(&http1->context);
     h2o_config_dispose(&http1->config);
     free(http1);

@@ -1,4 +1,4 @@
-/* protocol.h - HTTP/1.1 on libh2o: connections, sockets, and the checks of input.
+/* protocol.h - connections and their sockets, HTTP/1.1 on libh2o, and the entry to HTTP/2.
  *
  * Role:       Turns requests into exchanges. Only this room and server.c include h2o.h.
  * Thread:     the loop thread.
@@ -24,8 +24,9 @@
 #define HTTP_UNSENT_BYTES (2u * HTTP_PIECE_BYTES) /* the kernel buffers this many unsent bytes */
 #define HTTP_HANDSHAKE_TIMEOUT_MS 10000u
 #define HTTP_HANDSHAKES_MAX 1024u
+#define HTTP2_CHECK_MS 5000u /* the period in which a session of HTTP/2 looks for timeouts */
 
-/* The state of a server that belongs to this protocol. */
+/* The state of h2o, and the connections of both protocols. */
 struct http1 {
     h2o_globalconf_t config;
     h2o_context_t context;
@@ -37,10 +38,12 @@ struct http1 {
     uint64_t unparsed_count;    /* inputs that h2o has refused without counting them */
     struct admission handshakes;
     h2o_timeout_t handshake_timeout;
+    h2o_timeout_t session_timeout; /* HTTP2_CHECK_MS */
     void (*on_connection_closed)(struct http_server *server);
 };
 
-/* An accepted connection. h2o owns it. When h2o closes it, it is removed from the server's list. */
+/* An accepted connection. h2o owns it, or later its session of HTTP/2. When the owner closes it, it
+ * is removed from the server's list. */
 struct connection {
     uint32_t magic;
     uv_tcp_t tcp;
@@ -57,9 +60,12 @@ struct connection {
     const char *write_error;    /* the error of the last write; NULL: none */
     bool has_received;          /* the first byte has arrived */
     struct tls *tls;            /* owned; NULL: the connection is plain */
-    struct buf *records;        /* the output of TLS that `rest` is writing; otherwise NULL */
+    struct buf *records;        /* the output of TLS or HTTP/2 that `rest` is writing, or NULL */
     struct admission_entry handshake;      /* in http1->handshakes during the handshake */
     h2o_timeout_entry_t handshake_timeout; /* linked during the handshake */
+    struct http2_session *http2;           /* owned; NULL: the protocol is HTTP/1.1 */
+    struct buf *preface; /* owned; the input so far, while h2o hands the connection to HTTP/2 */
+    int preface_fd;      /* the duplicate of the descriptor during that time */
     /* These fields describe the present request. */
     bool is_caller_judged; /* before the body has arrived */
     struct head head;
@@ -88,7 +94,10 @@ bool http1_has_work(const struct http_server *server);
 /* ---- connection.c ---- */
 
 void http_connection_accept(struct http_server *server, uv_stream_t *listener);
-/* Calls shutdown() with `how` for every connection. */
+/* Tells the clients of HTTP/2 that the server is closing. */
+void http_connections_announce_stop(const struct http_server *server);
+/* Calls shutdown() with `how` for every connection. HTTP/2 has to read until its responses are
+ * sent, so it gets a GOAWAY instead of SHUT_RD. */
 void http_connections_shut_down(const struct http_server *server, int how);
 struct connection *http_connection_of_tcp(void *tcp); /* takes a uv_tcp_t as any kind of handle */
 struct connection *http_connection_of_request(const h2o_req_t *req);
@@ -116,9 +125,35 @@ bool http_connection_is_lost(struct connection *connection);
 void http_connection_give_up(struct connection *connection, const struct failure *failure);
 /* Closes a connection from which h2o is reading, without a response. */
 void http_connection_drop(struct connection *connection);
+/* Takes the connection away from h2o if its input begins like HTTP/2, and then returns true. */
+bool http_connection_maybe_switch(struct connection *connection);
+/* Moves a connection of HTTP/2 to the end of http1->streaming or http1->connections. */
+void http_connection_place(struct connection *connection, bool is_working);
+/* Closes the socket of a session that has ended, and then destroys the session. */
+void http_connection_close(struct connection *connection);
 /* Returns whether server->held_bytes can grow by `bytes` without exceeding bytes_max. Disconnects
  * slow clients if that is necessary. */
 bool http_reserve_memory(struct http_server *server, size_t bytes, size_t bytes_max);
+
+/* ---- http2.c ---- */
+
+void http2_create(struct http_server *server);
+void http2_destroy(struct http_server *server); /* all connections are closed */
+/* Lets the responses continue whose pieces were sent in the last turn. */
+void http2_end_writes(struct http_server *server);
+/* Starts waiting requests, and sends the output of the turn. Returns whether work is left. */
+bool http2_on_turn(struct http_server *server);
+/* Sets connection->http2. `received` is the plaintext that has arrived so far. */
+void http2_session_open(struct connection *connection, struct bytes received);
+void http2_session_destroy(struct http2_session *session);
+size_t http2_held_bytes(const struct http2_session *session);
+/* Returns since when the server has waited for the client, or UINT64_MAX if it does not wait. */
+uint64_t http2_waiting_since_ms(const struct http2_session *session);
+/* Ends the session in the next turn. A handler of the session may be running. */
+void http2_give_up(struct http2_session *session);
+/* These functions send the first and the second GOAWAY of a server that closes. */
+void http2_announce_stop(struct http2_session *session);
+void http2_stop(struct http2_session *session);
 
 /* ---- tls.c ---- */
 

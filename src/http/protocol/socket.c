@@ -45,6 +45,7 @@ static void judge_input(struct connection *connection)
 static void pass_input(struct connection *connection, size_t new_bytes, bool has_ended)
 {
     h2o_socket_t *socket = connection->socket;
+    if (new_bytes > 0 && http_connection_maybe_switch(connection)) return;
     connection->has_read = true;
     socket->bytes_read = new_bytes;
     http_connection_take_input(connection, new_bytes);

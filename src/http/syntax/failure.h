@@ -62,6 +62,13 @@ struct failure {
     X(REFUSAL_HEAD_LENGTH, 400, "bad_request",                                                     \
       "a request must have at most one Content-Length or Transfer-Encoding header")                \
     X(REFUSAL_HEAD_LARGE, 400, "bad_request", "the request line and the headers exceed 64 KiB")    \
+    X(REFUSAL_FIELDS_LARGE, 400, "bad_request", "the header fields exceed 16 KiB")                 \
+    X(REFUSAL_FIELD, 400, "bad_request",                                                           \
+      "a header field has a forbidden character, or is not allowed in HTTP/2")                     \
+    X(REFUSAL_PSEUDO_FIELD, 400, "bad_request",                                                    \
+      "a request must begin with one valid :method, :scheme and :path, and at most one "           \
+      ":authority")                                                                                \
+    X(REFUSAL_BODY_LENGTH, 400, "bad_request", "Content-Length is not the length of the body")     \
     X(REFUSAL_CHUNKS, 400, "bad_request", "the chunked encoding of the body is malformed")         \
     X(REFUSAL_HOST, 400, "bad_request", "a request must have exactly one Host header")             \
     X(REFUSAL_METHOD, 405, "method_not_allowed",                                                   \

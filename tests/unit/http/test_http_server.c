@@ -633,22 +633,7 @@ Test(http_server, a_descriptor_that_is_used_again_serves_its_new_connection)
     }
 }
 
-/* ---- no HTTP/2 ---- */
-
-/* Preface and empty SETTINGS (RFC 9113). */
-static const char h2_preface[] = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
-                                 "\0\0\0\4\0\0\0\0\0";
-
-Test(http_server, http2_with_prior_knowledge_is_refused)
-{
-    int fd = client_connect();
-    client_send(fd, h2_preface, sizeof h2_preface - 1);
-    struct answer *answer = client_receive(fd, true);
-    cr_assert_eq(answer->status, 400);
-    cr_assert_eq(memcmp(answer->text, "HTTP/1.1 ", 9), 0);
-    cr_assert(client_sees_end(fd));
-    (void)close(fd);
-}
+/* ---- other protocols ---- */
 
 Test(http_server, upgrade_to_http2_is_ignored)
 {
@@ -665,7 +650,7 @@ Test(http_server, upgrade_to_http2_is_ignored)
 
 Test(http_server, connections_without_a_request_are_counted)
 {
-    send_unreadable(h2_preface);
+    send_unreadable("GET * HTTP/2.0\r\n\r\n");
     (void)close(client_connect()); /* silent */
     for (int i = 0; i < 100; i++) server_turn();
     (void)request("GET", "/livez", "", NULL); /* has one */

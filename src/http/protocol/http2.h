@@ -1,0 +1,178 @@
+/* http2.h - HTTP/2 on libnghttp2: what the files of this protocol share.
+ *
+ * Role:       A session is the HTTP/2 state of a connection, and a call is one of its streams, with
+ *             an exchange. (`struct stream` is a response without a known end, in any protocol.)
+ * Ownership:  A connection owns its session, and a session its calls.
+ * Thread:     the loop thread.
+ *
+ * Invariants:
+ *   1. nghttp2 reads and writes frames only in the socket's callback and in a turn, never below a
+ *      handler. Only these steps and the session's timer destroy calls, so no handler loses its
+ *      exchange while it runs.
+ *   2. Handlers start and continue only after nghttp2 has returned.
+ *   3. A request that gets REFUSED_STREAM, or lies beyond the last stream of a GOAWAY, is never
+ *      served.
+ */
+
+#ifndef TL_HTTP_HTTP2_H
+#define TL_HTTP_HTTP2_H
+
+#include <nghttp2/nghttp2.h>
+
+#include "http2_head.h"
+#include "protocol.h"
+
+#define HTTP2_SESSION_MAGIC 0x73733268u
+#define HTTP2_CALL_MAGIC 0x6c633268u
+
+#define HTTP2_CALLS_MAX 4096u
+#define HTTP2_CALL_WINDOW_BYTES (1024u * 1024u)
+#define HTTP2_SESSION_WINDOW_BYTES (4u * 1024u * 1024u)
+/* A session with this much unsent starts no further request. */
+#define HTTP2_UNSENT_BYTES_MAX (4u * 1024u * 1024u)
+/* nghttp2 returns at most one frame at a time, with a payload of at most 16 KiB. */
+#define HTTP2_FRAME_BYTES_MAX (17u * 1024u)
+
+/* The state of a server that belongs to this protocol. */
+struct http2 {
+    nghttp2_session_callbacks *callbacks;
+    nghttp2_option *option;
+    h2o_linklist_t active; /* sessions that have work for the next turn */
+    /* All sessions share these buffers, which keep nothing between two callbacks. */
+    uint8_t input[HTTP_PIECE_BYTES];
+    uint8_t output[HTTP_TURN_BYTES + HTTP2_FRAME_BYTES_MAX];
+};
+
+struct http2_session {
+    uint32_t magic;
+    struct connection *connection;
+    struct http_server *server;
+    nghttp2_session *frames; /* owned; NULL: the session has ended, and its socket is closing */
+    h2o_linklist_t active;   /* in http2->active */
+    h2o_timeout_entry_t timeout;
+
+    h2o_linklist_t calls;
+    h2o_linklist_t queued;    /* calls that are ready to be served, the oldest first */
+    h2o_linklist_t has_input; /* calls for which stream_on_input() is due */
+    h2o_linklist_t has_sent;  /* calls for which respond_on_sent() is due */
+    h2o_linklist_t waiting;   /* calls that wait for the client, the longest waiting first */
+    uint32_t calls_count;
+    uint32_t waiting_count;
+    uint32_t overdrawn_count; /* calls that have no memory, and exist only for their refusal */
+
+    size_t calls_bytes;   /* the memory of the calls */
+    size_t library_bytes; /* the memory that nghttp2 has allocated */
+    size_t unsent_bytes;  /* the bytes of responses that nghttp2 has not taken yet */
+
+    uint64_t last_call_ms;     /* when the last call ended, or the session began */
+    uint64_t blocked_since_ms; /* when connection->records began to wait for the socket */
+    uint64_t waste_credit;     /* the resets and empty frames that the client may still send */
+    uint64_t waste_ms;         /* when that credit was last raised */
+
+    bool has_read;     /* the socket was read in this turn */
+    bool has_admitted; /* a caller on this connection has been admitted */
+    bool is_working;   /* the connection is in http1->streaming */
+    bool is_ending;    /* the last GOAWAY is submitted, and new requests are refused */
+    bool is_broken;    /* no frame can be sent any more */
+    bool lingers;      /* the session is given up, and its client should still get the GOAWAY */
+};
+
+enum http2_call_state {
+    CALL_HEAD,   /* its header fields are arriving */
+    CALL_BODY,   /* its body is arriving, and is not streamed */
+    CALL_QUEUED, /* in session->queued */
+    CALL_SERVED, /* the exchange is initialized */
+};
+
+struct http2_call {
+    uint32_t magic;
+    int32_t id;
+    enum http2_call_state state;
+    struct http2_session *session;
+    h2o_linklist_t link; /* in session->calls */
+    h2o_linklist_t due;  /* in session->queued, or later in session->has_sent */
+    h2o_linklist_t has_input;
+    h2o_linklist_t waiting;
+    uint64_t waiting_since_ms;
+    uint64_t progress_ms; /* when the call began to wait, or bytes were last transferred */
+    size_t held_bytes;    /* the call's part of session->calls_bytes */
+    size_t unsent_bytes;  /* the call's part of session->unsent_bytes */
+    h2o_mem_pool_t pool;
+
+    /* The request. head.failure is also set if the body is refused. */
+    struct http2_head head;
+    uint8_t *body; /* owned */
+    size_t body_capacity;
+    size_t body_bytes;       /* in use, including the consumed ones */
+    size_t consumed_bytes;   /* at the beginning of a streamed body's buffer */
+    uint64_t received_bytes; /* of the whole body */
+    size_t body_bytes_max;
+    bool is_streamed;
+    bool has_ended; /* the client has sent END_STREAM */
+    bool is_caller_judged;
+    bool is_overdrawn;
+
+    /* The response. */
+    int status;
+    size_t content_length;
+    struct bytes piece; /* borrowed; the part that nghttp2 has not taken yet */
+    bool has_piece;     /* stays set after the last piece */
+    bool is_last_piece;
+    bool has_sent_head;
+
+    struct exchange exchange; /* is the last field, because exchange_init() clears it */
+};
+
+/* ---- http2.c: sessions ---- */
+
+/* Makes the next turn visit the session. */
+void http2_session_wake(struct http2_session *session);
+/* Gives up a session because of its client's input. The client gets a GOAWAY with the code. */
+void http2_session_fail(struct http2_session *session, uint32_t code);
+
+/* ---- http2_socket.c: the bytes of a session ---- */
+
+/* Starts to read. Returns false if the socket has failed. */
+bool http2_socket_start(struct http2_session *session);
+/* Passes plaintext to nghttp2, and then starts the requests that have arrived. */
+void http2_socket_take(struct http2_session *session, struct bytes plaintext);
+/* Sends the frames that are ready, in one write, and stops after the frame that reaches bytes_max.
+ * That limit is at most HTTP_TURN_BYTES. Returns the size of the frames. */
+size_t http2_socket_flush(struct http2_session *session, size_t bytes_max);
+
+/* ---- http2_request.c: calls and their requests ---- */
+
+void http2_request_set_callbacks(nghttp2_session_callbacks *callbacks);
+/* Returns NULL if the stream has no call, for example after a reset. */
+struct http2_call *http2_call_of(const struct http2_session *session, int32_t id);
+/* Updates the memory of the call, and whether it waits for the client. */
+void http2_call_count(struct http2_call *call);
+void http2_call_destroy(struct http2_call *call);
+/* Sends RST_STREAM, and destroys the call. */
+void http2_call_reset(struct http2_call *call, uint32_t code);
+/* Returns whether a request is ready, and the session may start it. */
+bool http2_requests_can_start(const struct http2_session *session);
+/* Passes new input to handlers, and starts one request, or more if the turn's budget allows. */
+void http2_requests_serve(struct http2_session *session);
+
+/* ---- http2_response.c: struct http_protocol ---- */
+
+extern const struct http_protocol http2_protocol;
+void http2_response_set_callbacks(nghttp2_session_callbacks *callbacks);
+/* Sends the interim response 100. */
+void http2_response_continue(struct http2_call *call);
+
+/* ---- lists ---- */
+
+static inline void http2_unlink(h2o_linklist_t *link)
+{
+    if (h2o_linklist_is_linked(link)) h2o_linklist_unlink(link);
+}
+
+/* Appends the link to the list, unless it is linked. */
+static inline void http2_link(h2o_linklist_t *list, h2o_linklist_t *link)
+{
+    if (!h2o_linklist_is_linked(link)) h2o_linklist_insert(list, link);
+}
+
+#endif
