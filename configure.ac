@@ -19,6 +19,9 @@ PKG_CHECK_MODULES([XXHASH], [libxxhash >= 0.8])
 PKG_CHECK_MODULES([CURL], [libcurl >= 7.80])
 PKG_CHECK_MODULES([OPENSSL], [libssl >= 3.0 libcrypto >= 3.0])
 PKG_CHECK_MODULES([NGHTTP2], [libnghttp2 >= 1.52])
+AC_CHECK_LIB([nghttp2], [nghttp2_option_set_max_continuations], [:],
+    [AC_MSG_ERROR([libnghttp2 lacks the limits against floods; 1.61 and Debian 12's updates have them])],
+    [$NGHTTP2_LIBS])
 PKG_CHECK_MODULES([PROTOBUF_C], [libprotobuf-c >= 1.4])
 AC_PATH_PROG([PROTOC_C], [protoc-c])
 AS_IF([test -z "$PROTOC_C"], [AC_MSG_ERROR([protoc-c is missing; install protobuf-c-compiler])])

@@ -63,9 +63,10 @@ tests_unit_test_http_SOURCES = $(key_files_sources) tests/unit/http/test_http_ac
     tests/unit/http/test_http_server.c tests/unit/http/test_http_shard_status.c \
     tests/unit/http/test_http_shards.c tests/unit/http/test_http_text.c \
     tests/unit/http/test_http_txn.c tests/unit/http/test_http_ui.c tests/fuzz/fuzz_http.h \
+    tests/unit/http/test_http2.c \
     tests/unit/http/test_http_watch.c tests/unit/http/fake_node.h tests/unit/http/http_client.h
 tests_unit_test_http_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir) $(H2O_CFLAGS) $(UV_CFLAGS) \
-    $(JANSSON_CFLAGS) $(CRITERION_CFLAGS) -DTL_SRCDIR='"$(abs_top_srcdir)"'
+    $(NGHTTP2_CFLAGS) $(JANSSON_CFLAGS) $(CRITERION_CFLAGS) -DTL_SRCDIR='"$(abs_top_srcdir)"'
 tests_unit_test_http_LDADD = libhttp.a libnet.a libwire.a libsecurity.a libbase.a $(H2O_LIBS) $(UV_LIBS) \
     $(NGHTTP2_LIBS) $(PROTOBUF_C_LIBS) $(JANSSON_LIBS) $(XXHASH_LIBS) $(CRITERION_LIBS)
 endif

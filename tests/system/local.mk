@@ -29,7 +29,7 @@ dist_check_SCRIPTS += tests/system/admin_commands.py \
     tests/system/experiments.py tests/system/export.py \
     tests/system/failover.py tests/system/families.py tests/system/faults.py \
     tests/system/growth.py tests/system/image.py tests/system/set_aside.py \
-    tests/system/handover.py tests/system/hostile.py tests/system/kvs.py tests/system/lab.py \
+    tests/system/handover.py tests/system/hostile.py tests/system/http2.py tests/system/kvs.py tests/system/lab.py \
     tests/system/limits.py tests/system/linear.py tests/system/links.py tests/system/manual.sh \
     tests/system/members.py tests/system/names.py tests/system/one_key_space.py \
     tests/system/power_cut.py tests/system/procedures.py tests/system/quickstart.py tests/system/readiness.py \
@@ -50,11 +50,11 @@ system-test-needs: $(system_test_needs)
 # What CI runs beyond `make check`, each test with the length that it has by itself. Each is a target of its own, so
 # that `make -j` runs tests that wait beside tests that compute. The longest ones begin.
 SYSTEM_TESTS = resharding readiness members admin_commands alerts backup causal clocks crash demo documents experiments export failover \
-    families growth handover hostile image kvs lab locks names power_cut procedures quickstart repair rows secure_clients security security_hostile \
+    families growth handover hostile http2 image kvs lab locks names power_cut procedures quickstart repair rows secure_clients security security_hostile \
     shards shards_shown slow_flush snapshot space synced tentative turns upgrade watches
 # These are not about disks. With the variable MEMORY_DIR, a directory of a tmpfs, they have their data there: their many nodes
 # would keep a disk busy, and a disk that hangs for all nodes at once causes elections and timeouts at any step.
-MEMORY_TESTS = admin_commands alerts backup causal documents experiments export failover families growth hostile kvs locks members names \
+MEMORY_TESTS = admin_commands alerts backup causal documents experiments export failover families growth hostile http2 kvs locks members names \
     procedures readiness repair resharding secure_clients security security_hostile shards shards_shown tentative watches
 $(MEMORY_TESTS:%=system-%): data_place = $${MEMORY_DIR:+TRILITH_TEST_DIR=$$MEMORY_DIR TRILITH_ALLOW_ANY_FS=yes}
 run_test = env $(data_place) $(system_test_environment) $(srcdir)/tests/run

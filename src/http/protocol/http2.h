@@ -119,6 +119,7 @@ struct http2_call {
     bool has_piece;     /* stays set after the last piece */
     bool is_last_piece;
     bool has_sent_head;
+    bool awaits_ping; /* the response is complete, and the request is not */
 
     struct exchange exchange; /* is the last field, because exchange_init() clears it */
 };
@@ -159,6 +160,8 @@ void http2_requests_serve(struct http2_session *session);
 
 extern const struct http_protocol http2_protocol;
 void http2_response_set_callbacks(nghttp2_session_callbacks *callbacks);
+/* Resets the call that has waited for the acknowledgement of this ping, if there is one. */
+void http2_response_on_ping(struct http2_session *session, const nghttp2_ping *ping);
 /* Sends the interim response 100. */
 void http2_response_continue(struct http2_call *call);
 

@@ -353,6 +353,7 @@ static int on_frame(nghttp2_session *frames, const nghttp2_frame *frame, void *c
 {
     (void)frames;
     struct http2_session *session = session_of(context);
+    if (frame->hd.type == NGHTTP2_PING) http2_response_on_ping(session, &frame->ping);
     if (frame->hd.type != NGHTTP2_HEADERS && frame->hd.type != NGHTTP2_DATA) return 0;
     struct http2_call *call = http2_call_of(session, frame->hd.stream_id);
     if (call == NULL || call->has_ended || session->connection->is_given_up) return 0;

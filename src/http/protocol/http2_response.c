@@ -8,6 +8,7 @@
 
 #define OWN_FIELDS_MAX 3u /* :status, date and content-length */
 #define STATUS_DIGITS 3u
+#define PING_BYTES 8u
 #define LENGTH_DIGITS_MAX 20u
 
 static struct http2_call *call_of(const struct exchange *exchange)
@@ -111,16 +112,31 @@ static ssize_t read_piece(nghttp2_session *frames, int32_t id, uint8_t *out_byte
     return (ssize_t)count;
 }
 
-/* Tells a client whose response is complete that it need not send the rest (RFC 9113 8.1). */
+/* Tells a client whose response is complete that it need not send the rest (RFC 9113 8.1). curl
+ * 7.88 discards a response if it reads that reset together with it. So the reset of a refused
+ * upload waits until the client has acknowledged a ping that follows the response. */
 static int on_frame_sent(nghttp2_session *frames, const nghttp2_frame *frame, void *context)
 {
-    (void)frames;
     if (frame->hd.type != NGHTTP2_HEADERS && frame->hd.type != NGHTTP2_DATA) return 0;
     if ((frame->hd.flags & NGHTTP2_FLAG_END_STREAM) == 0) return 0;
     struct http2_session *session = TL_CAST(http2_session, context, HTTP2_SESSION_MAGIC);
     struct http2_call *call = http2_call_of(session, frame->hd.stream_id);
-    if (call != NULL && !call->has_ended) http2_call_reset(call, NGHTTP2_NO_ERROR);
+    if (call == NULL || call->has_ended) return 0;
+    uint8_t payload[PING_BYTES] = {0};
+    memcpy(payload, &call->id, sizeof call->id);
+    call->awaits_ping = !call->is_streamed && call->status >= 400 &&
+                        nghttp2_submit_ping(frames, NGHTTP2_FLAG_NONE, payload) == 0;
+    if (!call->awaits_ping) http2_call_reset(call, NGHTTP2_NO_ERROR);
     return 0;
+}
+
+void http2_response_on_ping(struct http2_session *session, const nghttp2_ping *ping)
+{
+    if ((ping->hd.flags & NGHTTP2_FLAG_ACK) == 0) return;
+    int32_t id;
+    memcpy(&id, ping->opaque_data, sizeof id);
+    struct http2_call *call = id > 0 ? http2_call_of(session, id) : NULL;
+    if (call != NULL && call->awaits_ping) http2_call_reset(call, NGHTTP2_NO_ERROR);
 }
 
 void http2_response_set_callbacks(nghttp2_session_callbacks *callbacks)
