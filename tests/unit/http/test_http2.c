@@ -1,6 +1,7 @@
 /* HTTP/2 where a test needs the fake node or the exchange; tests/system/http2.py has the rest. */
 
 #include <criterion/criterion.h>
+#include <netinet/tcp.h>
 #include <unistd.h>
 
 #include "http_client.h"
@@ -20,6 +21,15 @@ struct test_frame {
     uint8_t flags;
     size_t bytes;
 };
+
+/* The kernel would otherwise hold back the second of two small writes. */
+static int connect_without_delay(void)
+{
+    int fd = client_connect();
+    const int is_on = 1;
+    cr_assert_eq(setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &is_on, sizeof is_on), 0);
+    return fd;
+}
 
 static void send_frame(int fd, uint8_t type, uint8_t flags, struct bytes payload)
 {
@@ -59,7 +69,7 @@ static void send_get(int fd)
 static int begin_held_get(void)
 {
     fake.is_held = true;
-    int fd = client_connect();
+    int fd = connect_without_delay();
     client_send(fd, preface, sizeof preface - 1);
     send_get(fd);
     for (int i = 0; i < TURNS_MAX && fake.reads == NULL; i++) server_turn();
@@ -76,7 +86,7 @@ static void expect_canceled(void)
 
 Test(http2, preface_may_arrive_byte_by_byte)
 {
-    int fd = client_connect();
+    int fd = connect_without_delay();
     for (size_t i = 0; i < sizeof preface - 1; i++) {
         client_send(fd, preface + i, 1);
         for (int j = 0; j < 3; j++) server_turn();
@@ -119,7 +129,7 @@ Test(http2, trailers_end_the_response)
 
 Test(http2, idle_session_gets_a_goaway_and_ends)
 {
-    int fd = client_connect();
+    int fd = connect_without_delay();
     client_send(fd, preface, sizeof preface - 1);
     send_get(fd);
     expect_frame(fd, NGHTTP2_HEADERS, false);
