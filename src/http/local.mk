@@ -1,4 +1,5 @@
 noinst_LIBRARIES += libhttp.a
+etcd_message_sources = src/http/etcd/message.c src/http/etcd/message.h src/http/etcd/message_json.c
 libhttp_a_SOURCES = include/trilith/http/http_server.h src/http/server.c \
     src/http/syntax/failure.c src/http/syntax/failure.h src/http/syntax/items.c \
     src/http/syntax/json.c src/http/syntax/json.h src/http/syntax/json_reader.c \
@@ -24,6 +25,10 @@ libhttp_a_SOURCES = include/trilith/http/http_server.h src/http/server.c \
     src/http/compat/key_value_store.c src/http/compat/key_value_store.h \
     src/http/compat/key_value_store_shard.c src/http/compat/key_value_store_view.c \
     src/http/compat/keys.c src/http/compat/kvs.c \
+    $(etcd_message_sources) src/http/etcd/call.c src/http/etcd/call.h src/http/etcd/cluster.c \
+    src/http/etcd/errors.c src/http/etcd/etcd.h src/http/etcd/keys.c src/http/etcd/kv.c \
+    src/http/etcd/lease.c src/http/etcd/reads.c src/http/etcd/sorter.c src/http/etcd/sorter.h \
+    src/http/etcd/stream.c src/http/etcd/txn.c src/http/etcd/watch.c \
     src/http/router/browser.c src/http/router/router.c src/http/router/router.h \
     src/http/protocol/chunks.c src/http/protocol/chunks.h src/http/protocol/connection.c \
     src/http/protocol/head.c src/http/protocol/head.h src/http/protocol/http1.c \
@@ -34,6 +39,14 @@ libhttp_a_SOURCES = include/trilith/http/http_server.h src/http/server.c \
 libhttp_a_CPPFLAGS = $(AM_CPPFLAGS) $(H2O_CFLAGS) $(UV_CFLAGS) $(JANSSON_CFLAGS) $(NGHTTP2_CFLAGS) \
     $(PROTOBUF_C_CFLAGS)
 EXTRA_DIST += docs/api.md docs/api_description.yml $(ui_files)
+
+# protoc-c generates the structs of etcd's messages.
+nodist_libhttp_a_SOURCES = src/http/etcd/etcd.pb-c.c
+src/http/etcd/etcd.pb-c.c: src/http/etcd/etcd.proto
+	$(AM_V_GEN)$(MKDIR_P) $(@D) && $(PROTOC_C) --proto_path=$(top_srcdir)/src/http/etcd --c_out=$(@D) $<
+$(libhttp_a_OBJECTS) $(tests_unit_test_http_OBJECTS): | src/http/etcd/etcd.pb-c.c
+EXTRA_DIST += src/http/etcd/etcd.proto
+CLEANFILES += src/http/etcd/etcd.pb-c.c src/http/etcd/etcd.pb-c.h
 
 # The dashboard is part of the program: each file is an array, app.js that of app_js.
 ui_files = src/http/ui/index.html src/http/ui/style.css src/http/ui/app.js src/http/ui/icon.svg

@@ -246,6 +246,7 @@ void http_server_close(struct http_server *server, void (*on_closed)(void *conte
     server->on_closed_context = context;
     close_listeners(server, on_listener_closed);
     token_cache_cancel(server);
+    streams_tick_now(server);
     h2o_context_request_shutdown(&server->http1->context);
     http_connections_announce_stop(server);
     int err = uv_timer_start(&server->close_timer, on_farewell_over, HTTP_FAREWELL_MS, 0);

@@ -40,6 +40,16 @@ struct range_walk {
     enum tl_err err;
 };
 
+static bool is_added_earlier(const struct kv_range *range, struct bytes key)
+{
+    for (uint32_t i = 0; i < range->earlier_count; i++) {
+        const struct txn_op *op = &range->earlier[i];
+        if (op->type == COMMAND_DELETE_RANGE && bytes_are_within(key, op->key, op->value))
+            return true;
+    }
+    return false;
+}
+
 static bool on_item(void *context, struct bytes env_key, struct bytes value)
 {
     struct range_walk *walk = context;
@@ -48,6 +58,7 @@ static bool on_item(void *context, struct bytes env_key, struct bytes value)
     struct bytes key = bytes_skip(env_key, range->prefix.count);
     if (range->end.count > 0 && bytes_compare(key, range->end) >= 0) return false;
     if (value.data == NULL || key.count == 0) return true; /* a lease precedes its keys */
+    if (is_added_earlier(range, key)) return true;
     bool is_added;
     walk->err = kv_deletion_add(walk->apply, walk->deletion, key, range->is_expired, &is_added);
     if (!is_added) walk->next = key;
@@ -72,8 +83,15 @@ enum tl_err kv_deletion_add_range(struct kv_apply *apply, struct kv_deletion *de
 
 enum tl_err kv_deletion_execute(struct kv_apply *apply, const struct kv_deletion *deletion)
 {
+    return kv_deletion_execute_part(apply, deletion, 0, deletion->count);
+}
+
+enum tl_err kv_deletion_execute_part(struct kv_apply *apply, const struct kv_deletion *deletion,
+                                     uint32_t first, uint32_t count)
+{
+    TL_ASSERT(first + count <= deletion->count);
     enum tl_err err = TL_OK;
-    for (uint32_t i = 0; i < deletion->count && err == TL_OK; i++) {
+    for (uint32_t i = first; i < first + count && err == TL_OK; i++) {
         const struct kv_deleted *deleted = &deletion->rows[i];
         err = kv_row_remove(apply, deleted->key, &deleted->old, deleted->is_expired);
     }

@@ -11,6 +11,7 @@
 
 #include "trilith/kv/kv_state.h"
 #include "trilith/wire/formats.h"
+#include "trilith/wire/txn.h"
 
 /* One entry that is being applied. `group` replaces the state's when the entry has succeeded. */
 struct kv_apply {
@@ -158,6 +159,9 @@ struct kv_range {
     struct bytes start;
     struct bytes end; /* empty: no bound */
     bool is_expired;
+    /* The keys in the ranges of these operations are left out, because they have been added. */
+    const struct txn_op *earlier;
+    uint32_t earlier_count;
 };
 /* Adds the rows of the range. *out_next is the first key that has not fitted, or is empty. */
 TL_MUST_CHECK enum tl_err kv_deletion_add_range(struct kv_apply *apply,
@@ -166,6 +170,10 @@ TL_MUST_CHECK enum tl_err kv_deletion_add_range(struct kv_apply *apply,
                                                 struct bytes *out_next);
 TL_MUST_CHECK enum tl_err kv_deletion_execute(struct kv_apply *apply,
                                               const struct kv_deletion *deletion);
+/* Deletes `count` of the rows, from the one at `first` on. */
+TL_MUST_CHECK enum tl_err kv_deletion_execute_part(struct kv_apply *apply,
+                                                   const struct kv_deletion *deletion,
+                                                   uint32_t first, uint32_t count);
 
 /* Executes a COMMAND_DELETE_RANGE. */
 TL_MUST_CHECK enum tl_err kv_delete_range(struct kv_apply *apply, const struct command *command,

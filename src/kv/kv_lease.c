@@ -168,10 +168,13 @@ static enum tl_err grant(struct kv_apply *apply, const struct command *command,
 {
     struct kv_lease old;
     uint64_t id = LEASE_ID_FIRST + (apply->group.chain_hash.low & LEASE_ID_MASK);
+    if (command->lease != 0) id = command->lease;
+    result->status = KV_CONDITION_FAILED;
     for (;; id++) {
         enum tl_err err = kv_lease_read(apply, id, &old);
         if (err != TL_OK) return err;
         if (!old.is_there) break;
+        if (command->lease != 0) return TL_OK;
     }
     const struct lease lease = {
         .id = id,

@@ -188,6 +188,16 @@ static enum tl_err do_keyed_request(struct kv_apply *apply, const struct command
     return TL_OK;
 }
 
+/* The history is not cut, because its size is limited anyway, and because a watch that is a few
+ * entries behind would lose its next events. */
+static void compact(struct kv_apply *apply, uint64_t revision, struct kv_result *result)
+{
+    struct group_state *group = &apply->group;
+    bool is_new = revision > group->compacted_revision || group->compacted_revision == 0;
+    result->status = is_new && revision <= group->revision ? KV_REPLACED : KV_CONDITION_FAILED;
+    if (result->status == KV_REPLACED) group->compacted_revision = revision;
+}
+
 static enum tl_err do_command(struct kv_apply *apply, const struct command *command,
                               struct kv_result *result)
 {
@@ -206,6 +216,9 @@ static enum tl_err do_command(struct kv_apply *apply, const struct command *comm
         return kv_restore_load(apply, command, result);
     case COMMAND_SEAL:
         kv_restore_seal(apply, command, result);
+        return TL_OK;
+    case COMMAND_COMPACT:
+        compact(apply, (uint64_t)command->by, result);
         return TL_OK;
     case COMMAND_TICK:
         return kv_lease_tick(apply, result);

@@ -36,6 +36,12 @@ uint64_t node_applied_revision(const struct node *node, raft_group group)
     return found != NULL ? found->state.group.revision : 0;
 }
 
+const struct group_state *node_applied_state(const struct node *node, raft_group group)
+{
+    const struct node_group *found = node_find_group(node, group);
+    return found != NULL ? &found->state.group : NULL;
+}
+
 uint64_t node_age_ms(const struct node *node, raft_group group)
 {
     const struct node_group *found = node_find_group(node, group);

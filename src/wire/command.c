@@ -18,9 +18,10 @@
 #define FLAG_VALUE_IS_JSON 1u
 #define FLAG_KEYED 2u
 #define FLAG_TIMED 4u
-#define FLAGS_ALL (FLAG_VALUE_IS_JSON | FLAG_KEYED | FLAG_TIMED)
+#define FLAG_EXTENDED 8u
+#define FLAGS_ALL (FLAG_VALUE_IS_JSON | FLAG_KEYED | FLAG_TIMED | FLAG_EXTENDED)
 
-_Static_assert(TXN_BYTES_MAX <= VALUE_BYTES_MAX, "no other limit for a transaction");
+_Static_assert(TXN_EXTENDED_BYTES_MAX <= VALUE_BYTES_MAX, "no other limit for a transaction");
 _Static_assert(HEAD_BYTES_MAX + KEY_BYTES_MAX + CONTENT_TYPE_BYTES_MAX + VALUE_BYTES_MAX <=
                    ENTRY_PAYLOAD_BYTES_MAX,
                "an entry holds any command");
@@ -30,7 +31,7 @@ _Static_assert(HEAD_BYTES_MAX + SNAPSHOT_ITEM_BYTES_MAX <= ENTRY_PAYLOAD_BYTES_M
 static bool is_for_group(const struct command *command)
 {
     return (command->type >= COMMAND_MARK && command->type <= COMMAND_SEAL) ||
-           command->type == COMMAND_TICK;
+           command->type == COMMAND_TICK || command->type == COMMAND_COMPACT;
 }
 
 static bool is_for_key(const struct command *command)
@@ -55,7 +56,8 @@ static bool lengths_are_right(const struct command *command)
     }
     if (command->type == COMMAND_TXN) {
         return command->key.count == 0 && command->content_type.count == 0 &&
-               command->value.count <= TXN_BYTES_MAX;
+               command->value.count <=
+                   (command->is_extended ? TXN_EXTENDED_BYTES_MAX : TXN_BYTES_MAX);
     }
     if (!is_for_key(command)) return true;
     return command->key.count >= 1 && command->key.count <= KEY_BYTES_MAX &&
@@ -66,16 +68,18 @@ static bool lengths_are_right(const struct command *command)
 static bool enums_are_right(const struct command *command)
 {
     if (is_for_key(command)) return command->condition <= CONDITION_ABSENT;
-    return command->type >= COMMAND_TXN && command->type <= COMMAND_DELETE_RANGE &&
-           command->type != COMMAND_GET && command->condition == CONDITION_NONE;
+    enum command_type last = command->is_extended ? COMMAND_COMPACT : COMMAND_DELETE_RANGE;
+    return command->type >= COMMAND_TXN && command->type <= last && command->type != COMMAND_GET &&
+           command->condition == CONDITION_NONE;
 }
 
 static bool timing_is_right(const struct command *command)
 {
     bool has_ttl = command->ttl_s != 0;
     bool has_lease = command->lease != 0;
-    if (command->ttl_s > TTL_S_MAX || command->stamp_us >= LEASE_TIME_LIMIT ||
-        command->caller.count > LEASE_OWNER_BYTES_MAX) {
+    bool is_extended_grant = command->type == COMMAND_GRANT && command->is_extended;
+    if (command->ttl_s > (is_extended_grant ? LEASE_TTL_S_MAX : TTL_S_MAX) ||
+        command->stamp_us >= LEASE_TIME_LIMIT || command->caller.count > LEASE_OWNER_BYTES_MAX) {
         return false;
     }
     switch (command->type) {
@@ -86,7 +90,7 @@ static bool timing_is_right(const struct command *command)
     case COMMAND_TOUCH:
         return command->is_timed && has_ttl != has_lease;
     case COMMAND_GRANT:
-        return command->is_timed && has_ttl && !has_lease;
+        return command->is_timed && has_ttl && (is_extended_grant || !has_lease);
     case COMMAND_RENEW:
     case COMMAND_REVOKE:
         return command->is_timed && !has_ttl && has_lease;
@@ -100,15 +104,22 @@ static bool timing_is_right(const struct command *command)
     }
 }
 
+static bool txn_is_right(const struct command *command)
+{
+    struct txn txn;
+    if (txn_decode(command->value, &txn) != TL_OK) return false;
+    const struct txn_traits traits = txn_traits(&txn);
+    return traits.is_timed == command->is_timed && (command->is_extended || !traits.is_extended);
+}
+
 /* Returns whether the value is one that the state machine can apply. */
 static bool body_is_right(const struct command *command)
 {
-    struct txn txn;
     struct seal seal;
     bool is_timed;
     switch (command->type) {
     case COMMAND_TXN:
-        return txn_decode(command->value, &txn) == TL_OK && txn_is_timed(&txn) == command->is_timed;
+        return txn_is_right(command);
     case COMMAND_MARK:
         return command->value.count == 0 && command->by >= 1 && command->by <= FORMATS_NEWEST;
     case COMMAND_LOAD:
@@ -158,7 +169,8 @@ struct buf *command_encode(const struct command *command)
     write_u8(entry, (uint8_t)command->condition);
     write_u8(entry, (uint8_t)((command->value_is_json ? FLAG_VALUE_IS_JSON : 0) |
                               (command->has_idempotency_key ? FLAG_KEYED : 0) |
-                              (command->is_timed ? FLAG_TIMED : 0)));
+                              (command->is_timed ? FLAG_TIMED : 0) |
+                              (command->is_extended ? FLAG_EXTENDED : 0)));
     write_u16(entry, (uint16_t)command->key.count);
     write_u16(entry, (uint16_t)command->content_type.count);
     write_u32(entry, (uint32_t)command->value.count);
@@ -227,6 +239,7 @@ enum tl_err command_decode(struct bytes payload, struct command *out_command)
     command.value_is_json = (flags & FLAG_VALUE_IS_JSON) != 0;
     command.has_idempotency_key = (flags & FLAG_KEYED) != 0;
     command.is_timed = (flags & FLAG_TIMED) != 0;
+    command.is_extended = (flags & FLAG_EXTENDED) != 0;
     if (command.is_timed) read_timing(&reader, &command);
     if (command.has_idempotency_key) {
         struct bytes keyed = read_bytes(&reader, KEYED_BYTES);
@@ -247,6 +260,12 @@ enum tl_err command_decode(struct bytes payload, struct command *out_command)
     return TL_OK;
 }
 
+uint32_t command_required_formats(const struct command *command)
+{
+    if (command->is_extended) return FORMATS_ETCD;
+    return command->type == COMMAND_DELETE_RANGE || command->is_timed ? FORMATS_WATCH : 0;
+}
+
 /* The payload is not decoded, because the node calls this function for every entry that it stores,
  * and because the mark of a later version does not decode. */
 uint32_t command_formats(struct bytes payload)
@@ -254,6 +273,7 @@ uint32_t command_formats(struct bytes payload)
     if (payload.count < HEAD_BYTES) return 0;
     uint8_t type = payload.data[TYPE_AT];
     if (type == COMMAND_MARK) return (uint32_t)TL_MIN(get_u64(payload.data + BY_AT), FORMATS_MAX);
+    if ((payload.data[FLAGS_AT] & FLAG_EXTENDED) != 0) return FORMATS_ETCD;
     if (type == COMMAND_DELETE_RANGE || (payload.data[FLAGS_AT] & FLAG_TIMED) != 0) {
         return FORMATS_WATCH;
     }

@@ -111,8 +111,7 @@ enum tl_err history_item_decode(struct bytes env_key, struct bytes value,
 
 bool event_filter_has_key(const struct event_filter *filter, struct bytes key)
 {
-    return bytes_compare(key, filter->start) >= 0 &&
-           (filter->end.count == 0 || bytes_compare(key, filter->end) < 0);
+    return bytes_are_within(key, filter->start, filter->end);
 }
 
 void event_filter_set_range(struct event_filter *filter, struct bytes prefix, struct bytes start,

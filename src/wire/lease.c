@@ -16,7 +16,7 @@ _Static_assert(DEADLINE_AT_SUBJECT + 1 + KEY_BYTES_MAX == ENV_KEY_BYTES_MAX, "th
 
 uint64_t deadline_of_ttl(uint64_t now_us, uint64_t ttl_s)
 {
-    TL_ASSERT(now_us < LEASE_TIME_LIMIT && ttl_s >= 1 && ttl_s <= TTL_S_MAX);
+    TL_ASSERT(now_us < LEASE_TIME_LIMIT && ttl_s >= 1 && ttl_s <= LEASE_TTL_S_MAX);
     return now_us + ttl_s * (US_PER_S + US_PER_S / DRIFT_SHARE);
 }
 
@@ -24,7 +24,7 @@ uint64_t ttl_of_deadline(uint64_t now_us, uint64_t deadline_us)
 {
     if (deadline_us <= now_us) return 1;
     uint64_t ttl_s = (deadline_us - now_us - 1) / (US_PER_S + US_PER_S / DRIFT_SHARE) + 1;
-    return TL_MIN(ttl_s, TTL_S_MAX);
+    return TL_MIN(ttl_s, LEASE_TTL_S_MAX);
 }
 
 /* ---- index items ---- */
@@ -123,7 +123,8 @@ enum tl_err lease_decode(struct bytes env_key, struct bytes value, struct lease 
     lease.deadline_us = get_u64(value.data + AT_DEADLINE);
     lease.is_revoked = flags == FLAG_REVOKED;
     lease.owner = bytes_skip(value, LEASE_HEAD_BYTES);
-    if (flags > FLAG_REVOKED || lease.ttl_s < 1 || lease.ttl_s > TTL_S_MAX) return TL_ERR_CORRUPT;
+    if (flags > FLAG_REVOKED || lease.ttl_s < 1 || lease.ttl_s > LEASE_TTL_S_MAX)
+        return TL_ERR_CORRUPT;
     *out_lease = lease;
     return TL_OK;
 }

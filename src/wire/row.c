@@ -73,7 +73,8 @@ _Static_assert(QUEUE_AT_CHECKSUM + 8 == QUEUE_ITEM_BYTES, "the layout fills the 
 #define STATE_AT_LEASE_TIME 128u
 #define STATE_AT_DEADLINES_COUNT 136u
 #define STATE_AT_LEASES_COUNT 144u
-#define STATE_AT_ZERO_152 152u
+#define STATE_AT_COMPACTED 152u
+#define STATE_AT_ZERO_160 160u
 #define STATE_EXTENSION_BYTES 64u
 _Static_assert(STATE_AT_TAIL + STATE_EXTENSION_BYTES + GROUP_STATE_CONF_BYTES_MAX <=
                    GROUP_STATE_BYTES_MAX,
@@ -359,6 +360,7 @@ size_t group_state_encode(const struct group_state *state, struct bytes conf,
         put_u64(out_bytes + STATE_AT_LEASE_TIME, state->lease_time_us);
         put_u64(out_bytes + STATE_AT_DEADLINES_COUNT, state->deadlines_count);
         put_u64(out_bytes + STATE_AT_LEASES_COUNT, state->leases_count);
+        put_u64(out_bytes + STATE_AT_COMPACTED, state->compacted_revision);
     }
     if (conf.count > 0) {
         memcpy(out_bytes + STATE_AT_TAIL + extension_bytes, conf.data, conf.count);
@@ -379,7 +381,9 @@ static enum tl_err decode_tail(struct bytes source, struct group_state *state,
     *out_conf = bytes_skip(source, conf_at);
     if (conf_at == STATE_AT_TAIL) return TL_OK;
     const uint8_t *at = source.data;
-    if (!is_zero(at + STATE_AT_ZERO_152, conf_at - STATE_AT_ZERO_152)) return TL_ERR_NEWER_FORMAT;
+    size_t zero_at = state->formats >= FORMATS_ETCD ? STATE_AT_ZERO_160 : STATE_AT_COMPACTED;
+    if (!is_zero(at + zero_at, conf_at - zero_at)) return TL_ERR_NEWER_FORMAT;
+    state->compacted_revision = get_u64(at + STATE_AT_COMPACTED);
     state->lease_time_us = get_u64(at + STATE_AT_LEASE_TIME);
     state->deadlines_count = get_u64(at + STATE_AT_DEADLINES_COUNT);
     state->leases_count = get_u64(at + STATE_AT_LEASES_COUNT);

@@ -9,7 +9,7 @@ cd "${srcdir:-.}"
 sources=$(find src include tests bench -name '*.[ch]' | sort)
 # The rooms of src/node and src/http, from the lowest up.
 node_rooms="rules host peers requests fetch outbox replica snapshot leadership cluster"
-http_rooms="syntax exchange status kv admin compat router protocol"
+http_rooms="syntax exchange status kv admin compat etcd router protocol"
 
 # A room includes and calls only its own room and lower ones. Calls are checked besides includes, because
 # the public header of a layer declares functions of all its rooms. The first pass finds the functions.

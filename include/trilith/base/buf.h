@@ -62,6 +62,12 @@ static inline int bytes_compare(struct bytes a, struct bytes b)
     return (a.count > b.count) - (a.count < b.count);
 }
 
+/* Returns whether start <= bytes < end. An empty `end` is no bound. */
+static inline bool bytes_are_within(struct bytes bytes, struct bytes start, struct bytes end)
+{
+    return bytes_compare(bytes, start) >= 0 && (end.count == 0 || bytes_compare(bytes, end) < 0);
+}
+
 /* One allocation: this header and `capacity` bytes of data. */
 struct buf {
     uint32_t refs_count;

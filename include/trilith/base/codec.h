@@ -54,7 +54,20 @@ static inline uint64_t get_u64(const uint8_t *at)
 }
 
 /* These functions are big-endian, for integers in LMDB keys, so that memcmp order is numeric
- * order. */
+ * order, and for the lengths of gRPC messages. */
+static inline void put_u32_be(uint8_t *at, uint32_t value)
+{
+    value = htobe32(value);
+    memcpy(at, &value, sizeof value);
+}
+
+static inline uint32_t get_u32_be(const uint8_t *at)
+{
+    uint32_t value;
+    memcpy(&value, at, sizeof value);
+    return be32toh(value);
+}
+
 static inline void put_u64_be(uint8_t *at, uint64_t value)
 {
     value = htobe64(value);

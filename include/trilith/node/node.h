@@ -429,6 +429,9 @@ struct node_watch {
     /* Gets the events of one or more whole revisions of group first_group + place, which are
      * borrowed. It is called once after each node_watch_resume(), and may close the watch. */
     void (*on_events)(struct node_watch *watch, uint32_t place, struct bytes events);
+    /* May be NULL. Is asked before the watch is served. If it returns true, the last
+     * node_watch_resume() is void. */
+    bool (*is_blocked)(struct node_watch *watch);
     /* The node has closed the watch. TL_ERR_COMPACTED: no replica that can be asked has the next
      * revision. TL_ERR_NO_LEADER: a group has not been known to be current for 3 s. The other
      * errors are those of node_watch_open(). */
@@ -445,7 +448,7 @@ struct node_watch {
     struct node_watch *next;
     struct node_watch *previous;
 };
-/* Opens a watch after `positions`, a revision for each group that the group has reached. No
+/* Opens a watch after `positions`, a revision for each group, which may be in the future. No
  * callback is called from these functions. Errors as node_read(); TL_ERR_FULL: NODE_WATCHES_MAX are
  * open. */
 TL_MUST_CHECK enum tl_err node_watch_open(struct node *node, struct node_watch *watch,
@@ -613,6 +616,11 @@ uint64_t node_applied_time_us(const struct node *node, raft_group group);
  * the group has a leader. Used for Retry-After. */
 uint64_t node_log_time_seconds(uint64_t span_us);
 uint64_t node_applied_revision(const struct node *node, raft_group group);
+/* These functions return the applied state and the history of the group's replica, which are
+ * borrowed until the node's next turn. They return NULL if there is no such replica; node_history()
+ * also if the replica is damaged. */
+const struct group_state *node_applied_state(const struct node *node, raft_group group);
+struct history *node_history(const struct node *node, raft_group group);
 /* Returns the possible age of a local read in ms: the time since this replica last was known to be
  * caught up with a leader. */
 uint64_t node_age_ms(const struct node *node, raft_group group);

@@ -14,6 +14,7 @@
 
 #define IDEMPOTENCY_KEY_BYTES_MAX 64u
 #define TXN_BYTES_MAX (1024u * 1024u)
+#define TXN_EXTENDED_BYTES_MAX (2u * 1024u * 1024u)
 
 /* These numbers are stored, and must not change. */
 enum command_type {
@@ -34,12 +35,14 @@ enum command_type {
     COMMAND_SEAL = 10,
     /* The following commands need FORMATS_WATCH. Only a touch has a condition. */
     COMMAND_TOUCH = 11,  /* gives an existing key the ttl_s or lease, without a new revision */
-    COMMAND_GRANT = 12,  /* creates a lease with ttl_s */
+    COMMAND_GRANT = 12,  /* creates a lease with ttl_s; if extended, `lease` may be its id */
     COMMAND_RENEW = 13,  /* begins the time to live of `lease` anew */
     COMMAND_REVOKE = 14, /* deletes `lease` and its keys */
     COMMAND_TICK = 15,   /* deletes the keys and leases that are due */
     /* Deletes the first keys in [key, value). Both may be empty, which means no bound. */
     COMMAND_DELETE_RANGE = 16,
+    /* Raises the group's compacted_revision to `by`. It is always extended. */
+    COMMAND_COMPACT = 17,
 };
 
 enum command_condition {
@@ -64,7 +67,7 @@ struct command {
     uint32_t records_max;      /* that node's --idempotency-records, or more; 0 means 262,144 */
     struct bytes key;          /* 1 ... KEY_BYTES_MAX; TXN: empty */
     struct bytes content_type; /* <= CONTENT_TYPE_BYTES_MAX */
-    struct bytes value;        /* <= VALUE_BYTES_MAX; TXN: txn_encode(), <= TXN_BYTES_MAX */
+    struct bytes value;        /* <= VALUE_BYTES_MAX; TXN: txn_encode() */
     /* Is set if and only if the command sets or checks a deadline or lease, also in its
      * transaction or items. Otherwise the following fields are 0. */
     bool is_timed;
@@ -75,6 +78,8 @@ struct command {
     uint64_t lease;
     struct bytes caller; /* the name of the request's token; <= LEASE_OWNER_BYTES_MAX */
     bool is_admin;       /* the caller may use every lease */
+    /* The command needs FORMATS_ETCD, and may use what this header and txn.h call extended. */
+    bool is_extended;
 };
 
 /* Returns a new ENTRY_COMMAND entry whose payload is the command. Lengths are in range. */
@@ -88,6 +93,10 @@ bool command_is_renewal(const struct buf *entry);
 
 /* Decodes a command. Is safe for any bytes: returns TL_OK or TL_ERR_INVALID. */
 TL_MUST_CHECK enum tl_err command_decode(struct bytes payload, struct command *out_command);
+
+/* Returns the formats with which the cluster has to be marked before a client may send the command:
+ * FORMATS_ETCD, FORMATS_WATCH or 0. */
+uint32_t command_required_formats(const struct command *command);
 
 /* Implements entry_formats() for the payload of a command. */
 uint32_t command_formats(struct bytes payload);

@@ -14,7 +14,8 @@
 /* These numbers are stored, and must not change. */
 #define FORMATS_BACKUP 1u /* checksums of keys; the commands load and seal */
 #define FORMATS_WATCH 2u  /* the history in the table; deadlines, leases, deletion of ranges */
-#define FORMATS_NEWEST FORMATS_WATCH
+#define FORMATS_ETCD 3u   /* the extended commands (command.h), which etcd's API needs */
+#define FORMATS_NEWEST FORMATS_ETCD
 #define FORMATS_MAX 255u /* the limit of the encodings */
 
 /* Returns the number to which the entry raises `formats`; 0 for most entries. The number may be

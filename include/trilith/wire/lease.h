@@ -12,6 +12,7 @@
 #include "trilith/wire/row.h"
 
 #define TTL_S_MAX 1000000000u
+#define LEASE_TTL_S_MAX UINT64_C(9000000000) /* an extended grant may exceed TTL_S_MAX */
 #define LEASE_TIME_LIMIT (UINT64_C(1) << 53) /* every stamp is below it, so no deadline overflows */
 #define LEASE_OWNER_BYTES_MAX 64u
 
@@ -52,7 +53,7 @@ struct bytes expiry_key_make(struct expiry expiry, struct bytes key,
 
 struct lease {
     uint64_t id;    /* not 0 */
-    uint64_t ttl_s; /* 1 ... TTL_S_MAX */
+    uint64_t ttl_s; /* 1 ... LEASE_TTL_S_MAX */
     /* 0: the lease has ended, but ticks have not deleted all of its keys yet. */
     uint64_t deadline_us;
     bool is_revoked;    /* the lease has ended by a request, and not by its deadline */

@@ -156,6 +156,8 @@ struct group_state {
     uint64_t lease_time_us;   /* the highest stamp of the lease clock */
     uint64_t deadlines_count; /* of keys and leases */
     uint64_t leases_count;
+    /* etcd's API refuses to read below this revision. It is 0 before FORMATS_ETCD. */
+    uint64_t compacted_revision;
 };
 /* Encodes state and configuration (opaque bytes, may be empty) with a checksum over both. */
 size_t group_state_encode(const struct group_state *state, struct bytes conf,

@@ -56,6 +56,12 @@ static void add_txn_condition(struct text *text, const struct txn_condition *con
     case TXN_IF_VERSION:
         item_add_number(text, ",\"version\":", condition->number);
         break;
+    case TXN_IF_CREATE_REVISION:
+        item_add_number(text, ",\"create_revision\":", condition->number);
+        break;
+    case TXN_IF_LEASE:
+        text_printf(text, ",\"lease\":\"%llu\"", (unsigned long long)condition->number);
+        break;
     case TXN_IF_VALUE:
         add_value(text, condition->value, bytes_make(NULL, 0));
         break;
@@ -63,14 +69,37 @@ static void add_txn_condition(struct text *text, const struct txn_condition *con
         text_add_string(text, condition->number != 0 ? ",\"exists\":true" : ",\"exists\":false");
         break;
     }
+    static const char *const signs[] = {
+        [TXN_GREATER] = ">", [TXN_LESS] = "<", [TXN_NOT_EQUAL] = "!="};
+    if (condition->comparison != TXN_EQUAL) {
+        text_printf(text, ",\"comparison\":\"%s\"", signs[condition->comparison]);
+    }
     text_add_string(text, "}");
 }
 
+static void add_range(struct text *text, struct bytes start, struct bytes end)
+{
+    add_bytes(text, "start", "start_encoding", start);
+    add_bytes(text, "end", "end_encoding", end);
+}
+
+static void add_txn(struct text *text, struct bytes encoded);
+
 static void add_txn_op(struct text *text, const struct txn_op *op)
 {
-    text_printf(text, "{\"op\":\"%s\",", describe_op(op->type));
-    item_add_key(text, op->key);
-    if (op->type == COMMAND_INCR) {
+    text_printf(text, "{\"op\":\"%s\"", describe_op(op->type));
+    if (op->type == COMMAND_TXN) {
+        add_txn(text, op->value);
+    } else if (op->type == COMMAND_DELETE_RANGE) {
+        add_range(text, op->key, op->value);
+    } else {
+        text_add_string(text, ",");
+        item_add_key(text, op->key);
+    }
+    if (op->keeps_expiry) text_add_string(text, ",\"keeps_expiry\":true");
+    if (op->keeps_value) {
+        text_add_string(text, ",\"keeps_value\":true");
+    } else if (op->type == COMMAND_INCR) {
         text_printf(text, ",\"by\":%lld", (long long)op->by);
     } else if (op->type == COMMAND_PUT || op->type == COMMAND_APPEND) {
         add_value(text, op->value, op->content_type);
@@ -122,8 +151,9 @@ static void add_command(struct text *text, struct bytes payload)
     } else if (command.type == COMMAND_LOAD || command.type == COMMAND_SEAL) {
         item_add_number(text, ",\"value_bytes\":", command.value.count);
     } else if (command.type == COMMAND_DELETE_RANGE) {
-        add_bytes(text, "start", "start_encoding", command.key);
-        add_bytes(text, "end", "end_encoding", command.value);
+        add_range(text, command.key, command.value);
+    } else if (command.type == COMMAND_COMPACT) {
+        item_add_number(text, ",\"revision\":", command.condition_revision);
     } else if (command.key.count > 0) {
         text_add_string(text, ",");
         item_add_key(text, command.key);

@@ -13,11 +13,25 @@ bool http_is_open(const struct http_server *server)
 
 /* ---- authentication ---- */
 
+bool request_is_grpc(const struct http_request *request)
+{
+    for (size_t i = 0; i < request->fields_count; i++) {
+        const struct http_field *field = &request->fields[i];
+        if (!text_is(field->name, "content-type")) continue;
+        return media_type_is(field->value, "application/grpc") ||
+               media_type_is(field->value, "application/grpc+proto");
+    }
+    return false;
+}
+
 struct claim claim_of(const struct http_request *request)
 {
     struct claim claim = {.tls = request->tls};
     for (size_t i = 0; i < request->fields_count; i++) {
-        if (!text_is(request->fields[i].name, "authorization")) continue;
+        struct bytes name = request->fields[i].name;
+        if (!text_is(name, "authorization") &&
+            !(text_is(name, "token") && request_is_grpc(request)))
+            continue;
         claim.authorizations_count++;
         claim.authorization = request->fields[i].value;
     }
@@ -32,10 +46,13 @@ static bool has_stored_tokens(struct http_server *server)
 static enum refusal identify_bearer(struct http_server *server, struct bytes authorization,
                                     struct stored_token **out_token)
 {
-    struct bytes value = text_trim(authorization);
-    size_t scheme_bytes = TL_MIN(value.count, strlen(SCHEME));
-    if (!text_is_nocase(bytes_make(value.data, scheme_bytes), SCHEME)) return REFUSAL_CREDENTIAL;
-    struct bytes text = text_trim(bytes_skip(value, scheme_bytes));
+    struct bytes text = text_trim(authorization);
+    size_t scheme_bytes = TL_MIN(text.count, strlen(SCHEME));
+    if (text_is_nocase(bytes_make(text.data, scheme_bytes), SCHEME)) {
+        text = text_trim(bytes_skip(text, scheme_bytes));
+    } else if (!bytes_have_prefix(text, bytes_of(TOKEN_TEXT_PREFIX))) {
+        return REFUSAL_CREDENTIAL; /* only etcd's clients send a token without a scheme */
+    }
     if (text.count != TOKEN_TEXT_BYTES - 1) return REFUSAL_UNKNOWN_TOKEN;
     if (credentials_is_root(server->options.credentials, text)) {
         *out_token = server->tokens.root;
@@ -133,6 +150,7 @@ enum refusal exchange_check_again(struct exchange *exchange, const struct scan_r
     struct stored_token *caller;
     enum refusal refusal = access_identify(exchange->server, &claim, &caller);
     if (refusal != REFUSAL_NONE || caller == NULL) return refusal;
+    if (range == NULL) return token_may_write(&caller->token) ? REFUSAL_NONE : REFUSAL_LEASE_RIGHT;
     return token_allows_range(&caller->token, RIGHT_READ, range->prefix, range->start, range->end)
                ? REFUSAL_NONE
                : REFUSAL_RANGE_RIGHT;

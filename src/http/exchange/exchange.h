@@ -51,6 +51,7 @@ enum http_family {
     FAMILY_TXN,
     FAMILY_WATCH,
     FAMILY_LEASES,
+    FAMILY_ETCD,
     FAMILY_KEYS,
     FAMILY_KEY_VALUE_STORE,
     FAMILY_KVS,
@@ -78,6 +79,7 @@ enum http_method {
     METHODS_COUNT
 };
 
+#define GRPC_CODES_COUNT 17u
 #define STATUS_MIN 200
 #define STATUSES_COUNT 400u /* 200 ... 599 */
 
@@ -91,6 +93,7 @@ enum handshake_result {
 
 struct http_counters {
     uint64_t requests[FAMILIES_COUNT][METHODS_COUNT][STATUSES_COUNT]; /* that got a response */
+    uint64_t etcd_calls[GRPC_CODES_COUNT]; /* that have ended, by their code */
     uint64_t connections_accepted_count;
     uint64_t accept_failures_count;
     uint64_t connections_refused_count; /* connections over connections_max */
@@ -172,11 +175,13 @@ struct http_server {
     size_t held_bytes; /* memory for clients: bodies that arrive and responses that wait */
     uint32_t exchanges_waiting_count;
     struct view_reader *readers[NODE_GROUPS_MAX]; /* by group; created by the first read */
-    bool has_mode; /* the node has a cluster, and is_sharded is valid */
+    bool has_mode; /* the node has a cluster, and the next two fields are valid */
     bool is_sharded;
-    uv_prepare_t turn_watch;     /* runs before each poll, and continues paused exchanges */
-    uv_idle_t busy;              /* while it is active, the loop does not sleep */
-    size_t turn_bytes;           /* the part of HTTP_TURN_BYTES that this turn has used */
+    uint64_t cluster_number;  /* the first 8 bytes of the cluster's id */
+    uint64_t written_time_us; /* the latest entry time of a write of a client to NODE_DATA_GROUP */
+    uv_prepare_t turn_watch;  /* runs before each poll, and continues paused exchanges */
+    uv_idle_t busy;           /* while it is active, the loop does not sleep */
+    size_t turn_bytes;        /* the part of HTTP_TURN_BYTES that this turn has used */
     h2o_linklist_t paused_small; /* paused exchanges that go first, see exchange_pause() */
     h2o_linklist_t paused_large; /* the other paused exchanges */
     h2o_linklist_t awaiting;     /* exchanges that wait for the cluster to form, oldest first */
@@ -356,18 +361,22 @@ struct exchange {
     /* Set for /key-value-store and /kvs: with --tentative-writes, the local replica serves the
      * request when there is no quorum. */
     bool is_causal;
+    /* The router sets this function for a family whose errors all have another form. */
+    void (*respond_failure)(struct exchange *exchange, const struct failure *failure);
     uint64_t seen_time_us; /* the time in the client's causal metadata; 0: none */
 
     /* The response. */
     bool has_responded;
-    bool is_position_hidden;            /* the response has no Trilith- headers */
+    bool is_position_hidden;            /* the response has no Trilith- headers and no timing */
     struct http_field *response_fields; /* the names are spelled as in the documentation */
     uint32_t response_fields_count;
     const struct http_field *trailers; /* only if the protocol has peek() */
     uint32_t trailers_count;
-    struct stream *stream; /* NULL: the body is known at the beginning */
-    struct bytes unsent;   /* the rest of the body; in the pool or static */
-    bool has_position;     /* revision and token_us belong to a result, not to the present state */
+    struct stream *stream;            /* NULL: the body is known at the beginning */
+    struct bytes unsent;              /* the rest of the body; in the pool or static */
+    const struct bytes *unsent_parts; /* these parts follow `unsent` */
+    uint32_t unsent_parts_count;
+    bool has_position; /* revision and token_us belong to a result, not to the present state */
     uint64_t revision;
     uint64_t token_us;
     raft_index applied;     /* the applied index of the last view */
@@ -384,6 +393,7 @@ struct exchange {
     struct range_deletion *range_deletion;
     struct watch *watch;
     struct lease *lease;
+    struct etcd_call *etcd_call;
     struct kvs_value *kvs_value;
     struct restore_step *restore_step;
     struct token_change *token_change;
@@ -450,9 +460,10 @@ void stored_token_release(struct stored_token *stored); /* accepts NULL */
 struct claim {
     struct tls *tls; /* NULL: the connection is plain */
     uint32_t authorizations_count;
-    struct bytes authorization; /* the value of one Authorization header */
+    struct bytes authorization; /* the value of one Authorization header, or of gRPC's `token` */
 };
 
+bool request_is_grpc(const struct http_request *request); /* by its Content-Type */
 struct claim claim_of(const struct http_request *request);
 
 /* Returns whether the node admits requests without a token. */
@@ -473,7 +484,7 @@ bool exchange_authorize_range(struct exchange *exchange, enum right right,
 bool exchange_authorize_leases(struct exchange *exchange); /* the state machine checks the owner */
 bool exchange_authorize_txn(struct exchange *exchange, const struct txn *txn);
 /* Identifies the caller of a lasting request again. Returns why it may no longer read the range, or
- * REFUSAL_NONE. */
+ * use leases if `range` is NULL. Otherwise returns REFUSAL_NONE. */
 enum refusal exchange_check_again(struct exchange *exchange, const struct scan_range *range);
 struct bytes exchange_caller_name(const struct exchange *exchange); /* empty without a token */
 /* Returns the hash of an Idempotency-Key, which is different for each token. */
@@ -568,6 +579,9 @@ struct bytes respond_copy(struct exchange *exchange, struct bytes bytes);
 void respond_begin(struct exchange *exchange, int status, size_t content_length);
 /* Sends the response. `body` is in the pool or static. For HEAD only its length is sent. */
 void respond(struct exchange *exchange, int status, struct bytes content_type, struct bytes body);
+/* Like respond(), for a body in one or more parts, none of which is empty. */
+void respond_parts(struct exchange *exchange, int status, const char *content_type,
+                   const struct bytes *parts, uint32_t parts_count);
 /* Responds with the text, or with 429 if its memory was refused. */
 void respond_built(struct exchange *exchange, int status, const char *content_type,
                    const struct text *text);
@@ -602,6 +616,10 @@ void stream_begin(struct exchange *exchange, struct stream *stream, const char *
 bool stream_is_busy(const struct exchange *exchange);
 /* Sends a copy of the piece. The stream is not busy, and the caller has reserved the memory. */
 void stream_send(struct exchange *exchange, struct bytes piece, bool is_last);
+/* Brings the next tick forward, to less than a tenth of a second from now. */
+void stream_tick_soon(struct exchange *exchange);
+/* Makes the ticks of all streams due, so that their handlers notice that the server is closing. */
+void streams_tick_now(struct http_server *server);
 /* Calls the ticks that are due. Returns whether some are left for the next turn. */
 bool streams_tick(struct http_server *server);
 /* These functions are called by the protocol and by this room. */

@@ -75,6 +75,7 @@ static void add_server_timing(struct exchange *exchange)
 
 void respond_write_headers(struct exchange *exchange, const struct kv_result *result)
 {
+    if (exchange->is_position_hidden) return;
     add_server_timing(exchange);
     bool is_replayed = result != NULL && (result->flags & KV_RESULT_REPLAYED) != 0;
     if (is_replayed) respond_header(exchange, "Trilith-Replayed", bytes_of("true"));
@@ -116,6 +117,10 @@ static void send_piece(struct exchange *exchange)
     size_t count = TL_MIN(unsent->count, HTTP_PIECE_BYTES);
     struct bytes piece = bytes_make(unsent->data, count);
     *unsent = bytes_skip(*unsent, count);
+    if (unsent->count == 0 && exchange->unsent_parts_count > 0) {
+        *unsent = *exchange->unsent_parts++;
+        exchange->unsent_parts_count--;
+    }
     exchange_use_turn(exchange, count);
     exchange->protocol->send(exchange, piece, unsent->count == 0);
 }
@@ -162,6 +167,18 @@ void respond(struct exchange *exchange, int status, struct bytes content_type, s
         respond_header(exchange, "Content-Type", content_type);
     }
     send_response(exchange, status, body.count, body);
+}
+
+void respond_parts(struct exchange *exchange, int status, const char *content_type,
+                   const struct bytes *parts, uint32_t parts_count)
+{
+    TL_ASSERT(parts_count > 0 && exchange->method != METHOD_HEAD);
+    size_t bytes = 0;
+    for (uint32_t i = 0; i < parts_count; i++) bytes += parts[i].count;
+    exchange->unsent_parts = parts + 1;
+    exchange->unsent_parts_count = parts_count - 1;
+    respond_header(exchange, "Content-Type", bytes_of(content_type));
+    send_response(exchange, status, bytes, parts[0]);
 }
 
 void respond_text(struct exchange *exchange, int status, const char *body)
@@ -243,6 +260,10 @@ void failure_add(struct text *text, const struct failure *failure, struct bytes 
 static void respond_failure_and(struct exchange *exchange, const struct failure *failure,
                                 struct bytes more)
 {
+    if (exchange->respond_failure != NULL) {
+        exchange->respond_failure(exchange, failure);
+        return;
+    }
     if (failure->status == 429 || failure->status == 503) {
         add_retry_after(exchange);
     }

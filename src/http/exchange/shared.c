@@ -42,6 +42,7 @@ bool http_has_cluster(struct http_server *server)
     node_get_status(server->node, &status);
     server->has_mode = status.groups_count > 0;
     server->is_sharded = server->has_mode && status.is_sharded;
+    server->cluster_number = store_id_raft(&status.cluster_id);
     return server->has_mode;
 }
 

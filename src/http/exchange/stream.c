@@ -7,6 +7,7 @@
 #include "exchange.h"
 
 #define TICK_NS 1000000000ull
+#define SOON_NS 10000000ull
 #define TIMER_STEP_MS 50u   /* ticks within one step share a turn */
 #define TICK_COST_BYTES 64u /* a tick uses this much of the turn's budget */
 #define SEND_COST_BYTES 1024u
@@ -17,6 +18,31 @@ static void schedule_tick(struct exchange *exchange)
     if (h2o_linklist_is_linked(&stream->link)) h2o_linklist_unlink(&stream->link);
     stream->tick_ns = http_now_ns() + TICK_NS;
     h2o_linklist_insert(&exchange->server->streams, &stream->link);
+}
+
+void stream_tick_soon(struct exchange *exchange)
+{
+    struct http_server *server = exchange->server;
+    struct stream *stream = exchange->stream;
+    uint64_t tick_ns = http_now_ns() + SOON_NS;
+    if (stream->is_stopped || stream->tick_ns <= tick_ns) return;
+    h2o_linklist_unlink(&stream->link);
+    h2o_linklist_t *later = server->streams.next;
+    while (later != &server->streams &&
+           TL_CONTAINER_OF(later, struct stream, link)->tick_ns <= tick_ns)
+        later = later->next;
+    stream->tick_ns = tick_ns;
+    h2o_linklist_insert(later, &stream->link);
+    (void)uv_timer_stop(&server->stream_timer); /* streams_tick() starts it again */
+    http_server_stay_awake(server);
+}
+
+void streams_tick_now(struct http_server *server)
+{
+    for (h2o_linklist_t *link = server->streams.next; link != &server->streams; link = link->next) {
+        TL_CONTAINER_OF(link, struct stream, link)->tick_ns = 0;
+    }
+    http_server_stay_awake(server);
 }
 
 static void on_timer(uv_timer_t *timer)

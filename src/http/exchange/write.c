@@ -11,6 +11,8 @@ static void on_write_done(struct node_write *write, enum tl_err err, const struc
         exchange->has_position = true;
         exchange->revision = result->group_revision;
         exchange->token_us = result->time_us;
+        uint64_t *written_us = &exchange->server->written_time_us;
+        if (write->group == NODE_DATA_GROUP) *written_us = TL_MAX(*written_us, result->time_us);
     }
     if (err == TL_OK && result->status == KV_NO_ROOM) {
         exchange->retry_after_s = node_log_time_seconds((uint64_t)TL_MAX(result->number, 0));
@@ -68,8 +70,8 @@ void exchange_write_in(struct exchange *exchange, raft_group group, struct comma
 {
     const struct request_options *options = &exchange->options;
     struct http_server *server = exchange->server;
-    if ((command->is_timed || command->type == COMMAND_DELETE_RANGE) && http_has_cluster(server) &&
-        node_formats(server->node) < FORMATS_WATCH) {
+    if (http_has_cluster(server) &&
+        node_formats(server->node) < command_required_formats(command)) {
         respond_refusal(exchange, REFUSAL_NOT_ENABLED);
         return;
     }

@@ -268,8 +268,9 @@ static void start_write(struct exchange *exchange)
     }
     struct buf *body = txn_encode(exchange->txn);
     TL_ASSERT(body != NULL); /* never longer than the JSON it was parsed from */
-    struct command command = {
-        .type = COMMAND_TXN, .value = buf_bytes(body), .is_timed = txn_is_timed(exchange->txn)};
+    struct command command = {.type = COMMAND_TXN,
+                              .value = buf_bytes(body),
+                              .is_timed = txn_traits(exchange->txn).is_timed};
     exchange_write_in(exchange, group, &command, on_written);
     buf_release(body);
 }

@@ -199,10 +199,9 @@ static bool take_condition_value(struct parse *parse, const struct object *objec
     case TXN_IF_EXISTS:
         out_condition->number = object->exists;
         return true;
-    case TXN_IF_VALUE:
-        break;
+    default:
+        return take_bytes(parse, object, FIELD_VALUE, FIELD_ENCODING, &out_condition->value);
     }
-    return take_bytes(parse, object, FIELD_VALUE, FIELD_ENCODING, &out_condition->value);
 }
 
 static bool take_condition(struct parse *parse, void *item)

@@ -51,6 +51,10 @@ static const struct route routes[] = {
     {"/v1/watch", false, FAMILY_WATCH, NEED_KEYS, watch_serve},
     {"/v1/leases", false, FAMILY_LEASES, NEED_KEYS, leases_serve},
     {LEASES_PREFIX, true, FAMILY_LEASES, NEED_KEYS, lease_serve},
+    {ETCD_GRPC_PREFIX, true, FAMILY_ETCD, NEED_KEYS, etcd_serve},
+    {"/v3/", true, FAMILY_ETCD, NEED_KEYS, etcd_serve},
+    {"/v3beta/", true, FAMILY_ETCD, NEED_KEYS, etcd_serve},
+    {"/v3alpha/", true, FAMILY_ETCD, NEED_KEYS, etcd_serve},
     {"/keys/", true, FAMILY_KEYS, NEED_KEYS, keys_serve},
     {"/key-value-store-shard/", true, FAMILY_KEY_VALUE_STORE, NEED_TOKEN,
      key_value_store_shard_serve},
@@ -85,6 +89,8 @@ static const struct route routes[] = {
     {"/metrics", false, FAMILY_METRICS, NEED_TOKEN, metrics_serve},
     {"/livez", false, FAMILY_HEALTH, NEED_NONE, livez_serve},
     {"/readyz", false, FAMILY_HEALTH, NEED_NONE, readyz_serve},
+    {"/health", false, FAMILY_HEALTH, NEED_NONE, etcd_health_serve},
+    {"/version", false, FAMILY_OTHER, NEED_NONE, etcd_version_serve},
     {UI_PREFIX, true, FAMILY_UI, NEED_NONE, ui_serve},
     {"/ui", false, FAMILY_UI, NEED_NONE, ui_enter},
     {"/", false, FAMILY_OTHER, NEED_NONE, root_serve},
@@ -110,6 +116,8 @@ static size_t body_bytes_max(const struct http_server *server, enum http_family 
         return server->body_bytes_max;
     case FAMILY_KVS:
         return KVS_BODY_BYTES_MAX;
+    case FAMILY_ETCD:
+        return ETCD_BODY_BYTES_MAX;
     case FAMILY_RESTORE:
         return SNAPSHOT_ITEM_BYTES_MAX;
     default:
@@ -121,7 +129,7 @@ static bool uses_keys(enum http_family family)
 {
     return family == FAMILY_KV || family == FAMILY_SCAN || family == FAMILY_TXN ||
            family == FAMILY_WATCH || family == FAMILY_LEASES || family == FAMILY_KEYS ||
-           family == FAMILY_KEY_VALUE_STORE || family == FAMILY_KVS;
+           family == FAMILY_KEY_VALUE_STORE || family == FAMILY_KVS || family == FAMILY_ETCD;
 }
 
 size_t router_body_bytes_max(const struct http_server *server, struct bytes target)
@@ -135,12 +143,21 @@ size_t router_body_bytes_max(const struct http_server *server, struct bytes targ
 
 bool router_streams_body(struct bytes target)
 {
-    return text_is(target, "/etcdserverpb.Watch/Watch") ||
-           text_is(target, "/etcdserverpb.Lease/LeaseKeepAlive");
+    return etcd_streams_body(target);
+}
+
+static const struct route *take_route(struct exchange *exchange)
+{
+    split_target(exchange->request.target, &exchange->path, &exchange->query);
+    const struct route *route = route_of(exchange->path);
+    if (route != NULL) exchange->family = route->family;
+    if (exchange->family == FAMILY_ETCD) exchange->respond_failure = etcd_respond_failure;
+    return route;
 }
 
 void router_refuse(struct exchange *exchange, const struct failure *failure)
 {
+    (void)take_route(exchange);
     respond_failure(exchange, failure);
 }
 
@@ -159,6 +176,10 @@ static bool is_reading(const struct exchange *exchange)
 static enum need need_of(const struct exchange *exchange, const struct route *route)
 {
     if (route == NULL) return NEED_ADMIN;
+    /* On an open node a public call passes the checks against hostile web pages like any other. */
+    if (route->family == FAMILY_ETCD && !http_is_open(exchange->server) &&
+        etcd_is_public(exchange->path))
+        return NEED_NONE;
     if (route->need == NEED_KEYS) return NEED_KEYS;
     if (!is_reading(exchange)) return NEED_ADMIN;
     return route->serve == readyz_serve && exchange->query.count > 0 ? NEED_TOKEN : route->need;
@@ -184,7 +205,9 @@ static enum refusal judge_anonymous(const struct exchange *exchange)
     }
     bool is_probe =
         (family == FAMILY_HEALTH || family == FAMILY_METRICS) && !browser_is_evident(exchange);
-    return is_probe || browser_knows_host(exchange) ? REFUSAL_NONE : REFUSAL_UNKNOWN_HOST;
+    return is_probe || etcd_is_grpc(exchange) || browser_knows_host(exchange)
+               ? REFUSAL_NONE
+               : REFUSAL_UNKNOWN_HOST;
 }
 
 /* Returns why the request is denied, or REFUSAL_NONE. */
@@ -224,9 +247,7 @@ static void choose_audit(struct exchange *exchange, enum need need, enum refusal
 void router_serve(struct exchange *exchange)
 {
     const struct http_server *server = exchange->server;
-    split_target(exchange->request.target, &exchange->path, &exchange->query);
-    const struct route *route = route_of(exchange->path);
-    if (route != NULL) exchange->family = route->family;
+    const struct route *route = take_route(exchange);
     enum need need = need_of(exchange, route);
     enum refusal denial = judge_access(exchange, need);
     choose_audit(exchange, need, denial);

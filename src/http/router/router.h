@@ -8,7 +8,7 @@
 #ifndef TL_HTTP_ROUTER_H
 #define TL_HTTP_ROUTER_H
 
-#include "../compat/compat.h"
+#include "../etcd/etcd.h"
 
 /* Serves an exchange after exchange_init(). The response follows now or later. */
 void router_serve(struct exchange *exchange);

@@ -110,6 +110,8 @@ const char *describe_op(enum command_type type)
         return "revoke";
     case COMMAND_TICK:
         return "tick";
+    case COMMAND_COMPACT:
+        return "compact";
     case COMMAND_DELETE_RANGE:
         return "delete_range";
     }

@@ -488,15 +488,25 @@ static void add_faults(struct text *text, const struct http_server *server)
 static void add_requests(struct text *text, const struct http_counters *counters)
 {
     static const char *const families[] = {
-        [FAMILY_SCAN] = "scan",       [FAMILY_TXN] = "txn",
-        [FAMILY_WATCH] = "watch",     [FAMILY_LEASES] = "leases",
-        [FAMILY_KV] = "kv",           [FAMILY_KEYS] = "keys",
-        [FAMILY_STATUS] = "status",   [FAMILY_CLUSTER] = "cluster",
-        [FAMILY_METRICS] = "metrics", [FAMILY_HEALTH] = "health",
-        [FAMILY_LOG] = "log",         [FAMILY_FAULTS] = "faults",
-        [FAMILY_OTHER] = "other",     [FAMILY_KEY_VALUE_STORE] = "key_value_store",
-        [FAMILY_KVS] = "kvs",         [FAMILY_UI] = "ui",
-        [FAMILY_BACKUP] = "backup",   [FAMILY_RESTORE] = "restore",
+        [FAMILY_SCAN] = "scan",
+        [FAMILY_TXN] = "txn",
+        [FAMILY_ETCD] = "etcd",
+        [FAMILY_WATCH] = "watch",
+        [FAMILY_LEASES] = "leases",
+        [FAMILY_KV] = "kv",
+        [FAMILY_KEYS] = "keys",
+        [FAMILY_STATUS] = "status",
+        [FAMILY_CLUSTER] = "cluster",
+        [FAMILY_METRICS] = "metrics",
+        [FAMILY_HEALTH] = "health",
+        [FAMILY_LOG] = "log",
+        [FAMILY_FAULTS] = "faults",
+        [FAMILY_OTHER] = "other",
+        [FAMILY_KEY_VALUE_STORE] = "key_value_store",
+        [FAMILY_KVS] = "kvs",
+        [FAMILY_UI] = "ui",
+        [FAMILY_BACKUP] = "backup",
+        [FAMILY_RESTORE] = "restore",
         [FAMILY_TOKENS] = "tokens",
     };
     static const char *const methods[] = {
@@ -518,6 +528,20 @@ static void add_requests(struct text *text, const struct http_counters *counters
                 add_line(text, "http_requests_total", labels, count);
             }
         }
+    }
+}
+
+/* gRPC reports errors with the HTTP status 200, so the calls of etcd's API are also counted by
+ * code. */
+static void add_etcd_calls(struct text *text, const struct http_counters *counters)
+{
+    add_head(text, "etcd_calls_total", "counter",
+             "Calls of etcd's API that have ended, by gRPC code.");
+    for (size_t code = 0; code < GRPC_CODES_COUNT; code++) {
+        if (counters->etcd_calls[code] == 0) continue;
+        char labels[LABELS_BYTES_MAX];
+        (void)text_format(labels, sizeof labels, "code=\"%zu\"", code);
+        add_line(text, "etcd_calls_total", labels, counters->etcd_calls[code]);
     }
 }
 
@@ -573,6 +597,7 @@ static void add_http(struct text *text, const struct http_server *server)
 {
     const struct http_counters *counters = &server->counters;
     add_requests(text, counters);
+    add_etcd_calls(text, counters);
     add_counter(text, "http_bad_requests_total", "Requests refused by the HTTP parser.",
                 counters->unreadable_count);
     add_counter(text, "http_bodies_too_large_total", "Bodies cut off by the HTTP parser.",

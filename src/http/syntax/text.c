@@ -40,7 +40,7 @@ static void text_resize(struct text *text, size_t capacity)
     text->capacity = capacity;
 }
 
-static void text_refuse(struct text *text)
+void text_discard(struct text *text)
 {
     if (text->block != NULL) free(TL_TAKE(text->block));
     text->data = NULL;
@@ -63,7 +63,7 @@ static bool text_grow(struct text *text, size_t count)
         }
         if (spare == 0) break;
     }
-    text_refuse(text);
+    text_discard(text);
     return false;
 }
 

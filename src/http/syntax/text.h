@@ -31,6 +31,9 @@ struct text text_make(h2o_mem_pool_t *pool, size_t capacity);
 /* Makes the capacity sufficient for `count` more bytes. Returns false if the text is refused. */
 bool text_reserve(struct text *text, size_t count);
 
+/* Frees the memory of a text that has reserve(), and sets is_refused. */
+void text_discard(struct text *text);
+
 void text_add(struct text *text, struct bytes bytes);
 /* This function is inline so that the compiler can compute the length of a literal. */
 static inline void text_add_string(struct text *text, const char *string)

@@ -379,7 +379,7 @@ static bool has_events_here(const struct node *node, const struct node_fetch *fe
 {
     const struct fetch *asked = &fetch->fetch;
     const struct node_group *group = node_find_group(node, asked->group);
-    if (fetch->is_compacted_here || node_history_of(node, asked->group) == NULL) return false;
+    if (fetch->is_compacted_here || node_history(node, asked->group) == NULL) return false;
     return group->state.group.revision > asked->position;
 }
 

@@ -31,8 +31,6 @@ TL_MUST_CHECK enum tl_err node_group_fetch_events(struct node_group *group,
                                                   struct fetch_result *out_result);
 
 /* ---- watch.c ---- */
-/* Returns the history of the group's replica on this node, or NULL if there is no intact one. */
-struct history *node_history_of(const struct node *node, raft_group id);
 /* Returns the empty buffer for the result of one history_read(). */
 struct buf *node_take_events(struct node *node);
 /* Wakes and serves watches. Called once per turn, after the entries were applied. */

@@ -164,7 +164,7 @@ static void end_watches_of(struct node *node, uint64_t groups, enum tl_err err)
 
 /* ---- the source of a group's events ---- */
 
-struct history *node_history_of(const struct node *node, raft_group id)
+struct history *node_history(const struct node *node, raft_group id)
 {
     const struct node_group *group = node_find_group(node, id);
     return group != NULL && !group->repair.is_damaged ? group->state.history : NULL;
@@ -183,7 +183,7 @@ static bool check_source(struct node *node, raft_group id)
     struct group_watches *watches = &node->watches.groups[id];
     const struct node_group *group = node_find_route(node, id);
     const struct received_report *report = &group->report;
-    bool has_history = node_history_of(node, id) != NULL && !group->replica.is_muted;
+    bool has_history = node_history(node, id) != NULL && !group->replica.is_muted;
     uint64_t age_ms = has_history ? node_group_age_ms(group) : UINT64_MAX;
     watches->is_local = age_ms < CURRENT_AGE_MS || (has_history && !node_is_sharded(node));
     if (age_ms < CURRENT_AGE_MS) {
@@ -212,7 +212,7 @@ static void check_sources(struct node *node)
 /* Returns the history that the idle parts of the group follow, or NULL. */
 static struct history *followed_history(const struct node *node, raft_group id)
 {
-    return node->watches.groups[id].is_local ? node_history_of(node, id) : NULL;
+    return node->watches.groups[id].is_local ? node_history(node, id) : NULL;
 }
 
 /* ---- waking parts ---- */
@@ -384,6 +384,12 @@ static bool serve_ready(struct node *node)
             watches->work_left -= MESSAGE_WORK;
             forget(node, watch);
             watch->on_end(watch, watch->outcome);
+            continue;
+        }
+        if (watch->is_blocked != NULL && watch->is_blocked(watch)) {
+            watches->work_left -= PART_WORK;
+            watch->is_wanted = false;
+            relist(node, watch);
             continue;
         }
         list_remove(&watches->ready, watch);

@@ -114,14 +114,6 @@ enum tl_err node_group_predict_space(const struct node_group *group, bool may_gr
     return err != TL_OK ? err : node_group_quorum_space(group, may_grow);
 }
 
-static bool ops_may_grow(const struct txn_op *ops, uint32_t ops_count)
-{
-    for (uint32_t i = 0; i < ops_count; i++) {
-        if (ops[i].type != COMMAND_DELETE && ops[i].type != COMMAND_GET) return true;
-    }
-    return false;
-}
-
 /* Writes to group 0 are always accepted: it has only one row, and the change may add a node with
  * more space. */
 bool node_command_may_grow(raft_group group, const struct command *command)
@@ -135,6 +127,7 @@ bool node_command_may_grow(raft_group group, const struct command *command)
     case COMMAND_TOUCH:
     case COMMAND_RENEW:
     case COMMAND_REVOKE:
+    case COMMAND_COMPACT:
         return false;
     case COMMAND_TXN:
         break;
@@ -142,9 +135,7 @@ bool node_command_may_grow(raft_group group, const struct command *command)
         return true;
     }
     struct txn txn;
-    if (txn_decode(command->value, &txn) != TL_OK) return true;
-    return ops_may_grow(txn.ops[TXN_THEN], txn.ops_count[TXN_THEN]) ||
-           ops_may_grow(txn.ops[TXN_ELSE], txn.ops_count[TXN_ELSE]);
+    return txn_decode(command->value, &txn) != TL_OK || txn_traits(&txn).may_grow;
 }
 
 /* ---- the log ---- */

@@ -327,7 +327,7 @@ struct proposing {
 static bool awaits_entry(const struct node_group *group, const struct node_write *write,
                          const struct command *command)
 {
-    if (command->type != COMMAND_DELETE_RANGE && !command->is_timed) return false;
+    if (command_required_formats(command) == 0) return false;
     if (entry_formats(write->entry) > group->state.group.formats) return true;
     return command->is_timed && !node_group_may_stamp(group);
 }

@@ -1,0 +1,309 @@
+/* call.c - finds the handler of a call, decodes its request, and sends its response or error. */
+
+#include "call.h"
+
+#define GRPC_TYPE "application/grpc"
+#define RESPONSE_BYTES 512u /* the first capacity of a text */
+
+struct method {
+    const char *grpc_name;    /* after ETCD_GRPC_PREFIX */
+    const char *gateway_name; /* after /v3/ */
+    const ProtobufCMessageDescriptor *request_type;
+    void (*serve)(struct etcd_call *call);
+    bool is_stream;
+    bool is_public; /* clients send the call before they have a token */
+};
+
+#define METHOD(grpc, gateway, type, handler)                                                 \
+    .grpc_name = grpc, .gateway_name = gateway, .request_type = &etcd__##type##__descriptor, \
+    .serve = handler
+
+static const struct method methods[] = {
+    {METHOD("KV/Range", "kv/range", range_request, serve_range)},
+    {METHOD("KV/Put", "kv/put", put_request, serve_put)},
+    {METHOD("KV/Txn", "kv/txn", txn_request, serve_txn)},
+    {METHOD("KV/DeleteRange", "kv/deleterange", delete_request, serve_delete)},
+    {METHOD("KV/Compact", "kv/compaction", compact_request, serve_compact)},
+    {METHOD("Watch/Watch", "watch", watch_request, serve_watch), .is_stream = true},
+    {METHOD("Lease/LeaseGrant", "lease/grant", grant_request, serve_grant)},
+    {METHOD("Lease/LeaseKeepAlive", "lease/keepalive", lease_id, serve_keep_alive),
+     .is_stream = true},
+    {METHOD("Lease/LeaseRevoke", "lease/revoke", lease_id, serve_revoke)},
+    {METHOD("Lease/LeaseRevoke", "kv/lease/revoke", lease_id, serve_revoke)},
+    {METHOD("Lease/LeaseTimeToLive", "lease/timetolive", time_to_live_request, serve_time_to_live)},
+    {METHOD("Lease/LeaseTimeToLive", "kv/lease/timetolive", time_to_live_request,
+            serve_time_to_live)},
+    {METHOD("Lease/LeaseLeases", "lease/leases", empty, serve_leases)},
+    {METHOD("Lease/LeaseLeases", "kv/lease/leases", empty, serve_leases)},
+    {METHOD("Cluster/MemberList", "cluster/member/list", empty, serve_members), .is_public = true},
+    {METHOD("Maintenance/Status", "maintenance/status", empty, serve_status)},
+    {METHOD("Maintenance/Alarm", "maintenance/alarm", alarm_request, serve_alarm)},
+    {METHOD("Auth/Authenticate", "auth/authenticate", authenticate_request, serve_authenticate),
+     .is_public = true},
+};
+
+static bool is_grpc_path(struct bytes path)
+{
+    return bytes_have_prefix(path, bytes_of(ETCD_GRPC_PREFIX));
+}
+
+/* The path is one of the room's routes, so that of the gateway has a second slash. */
+static const struct method *find_method(struct bytes path)
+{
+    bool is_grpc = is_grpc_path(path);
+    size_t prefix_bytes = strlen(ETCD_GRPC_PREFIX);
+    if (!is_grpc) {
+        const uint8_t *slash = memchr(path.data + 1, '/', path.count - 1);
+        prefix_bytes = slash != NULL ? (size_t)(slash - path.data) + 1 : path.count;
+    }
+    struct bytes name = bytes_skip(path, prefix_bytes);
+    for (size_t i = 0; i < TL_COUNT_OF(methods); i++) {
+        if (text_is(name, is_grpc ? methods[i].grpc_name : methods[i].gateway_name))
+            return &methods[i];
+    }
+    return NULL;
+}
+
+bool etcd_is_public(struct bytes path)
+{
+    const struct method *method = find_method(path);
+    return method != NULL && method->is_public;
+}
+
+bool etcd_streams_body(struct bytes path)
+{
+    const struct method *method = is_grpc_path(path) ? find_method(path) : NULL;
+    return method != NULL && method->is_stream;
+}
+
+bool etcd_is_grpc(const struct exchange *exchange)
+{
+    return exchange->protocol->peek != NULL && is_grpc_path(exchange->path) &&
+           request_is_grpc(&exchange->request);
+}
+
+/* ---- responses ---- */
+
+const struct http_field *call_conclude(struct exchange *exchange, struct etcd_error error,
+                                       uint32_t *out_count)
+{
+    static const char *const codes[GRPC_CODES_COUNT] = {
+        "0", "1", "2", "3", "4", "5", "6", "7", "8", "9", "10", "11", "12", "13", "14", "15", "16"};
+    exchange->server->counters.etcd_calls[error.code]++;
+    *out_count = 0;
+    if (!etcd_is_grpc(exchange)) return NULL;
+    struct http_field *fields = exchange_alloc(exchange, 2 * sizeof *fields);
+    fields[0] = (struct http_field){bytes_of("grpc-status"), bytes_of(codes[error.code])};
+    fields[1] = (struct http_field){bytes_of("grpc-message"), bytes_of(error.text)};
+    *out_count = error.code == GRPC_OK ? 1 : 2;
+    return fields;
+}
+
+/* An error of gRPC is a response without a body, whose head has the fields of the trailer. */
+static void respond_error(struct exchange *exchange, struct etcd_error error)
+{
+    uint32_t count;
+    const struct http_field *fields = call_conclude(exchange, error, &count);
+    exchange->is_position_hidden = true;
+    if (fields != NULL) {
+        for (uint32_t i = 0; i < count; i++) {
+            respond_header(exchange, (const char *)fields[i].name.data, fields[i].value);
+        }
+        respond(exchange, 200, bytes_of(GRPC_TYPE), bytes_make(NULL, 0));
+        return;
+    }
+    struct text text = text_make(exchange->pool, RESPONSE_BYTES);
+    text_printf(&text, "{\"error\":\"%s\",\"message\":\"%s\",\"code\":%d}", error.text, error.text,
+                error.code);
+    respond_json(exchange, grpc_http_status(error.code), &text);
+}
+
+void etcd_respond_failure(struct exchange *exchange, const struct failure *failure)
+{
+    respond_error(exchange, etcd_error_of_failure(exchange, failure));
+}
+
+void call_fail(struct etcd_call *call, enum etcd_status status)
+{
+    respond_error(call->exchange, etcd_error_of(call->exchange, status));
+}
+
+void call_fail_with(struct etcd_call *call, enum tl_err err)
+{
+    etcd_respond_failure(call->exchange, failure_of_err(err));
+}
+
+/* Returns the number of parts. None of them is empty. */
+static uint32_t join(struct bytes text, const struct splices *splices, struct bytes *out_parts)
+{
+    uint32_t count = 0;
+    size_t at = 0;
+    for (uint32_t i = 0; i <= splices->count; i++) {
+        size_t end = i < splices->count ? splices->all[i].at : text.count;
+        if (end > at) out_parts[count++] = bytes_make(text.data + at, end - at);
+        if (i < splices->count) out_parts[count++] = splices->all[i].bytes;
+        at = end;
+    }
+    return count;
+}
+
+void call_respond(struct etcd_call *call, const void *response)
+{
+    static const uint8_t prefix[GRPC_PREFIX_BYTES];
+    struct exchange *exchange = call->exchange;
+    bool is_grpc = call->encoding == ENCODING_PROTOBUF;
+    struct text text = text_make(exchange->pool, RESPONSE_BYTES);
+    struct splices splices;
+    splices.count = 0;
+    if (is_grpc) text_add(&text, bytes_make(prefix, sizeof prefix));
+    message_add(&text, call->encoding, response, &splices);
+    size_t bytes = text.count;
+    for (uint32_t i = 0; i < splices.count; i++) bytes += splices.all[i].bytes.count;
+    if (is_grpc) put_u32_be((uint8_t *)text.data + 1, (uint32_t)(bytes - GRPC_PREFIX_BYTES));
+    struct bytes *parts = exchange_alloc(exchange, (2 * splices.count + 1) * sizeof *parts);
+    uint32_t parts_count = join(text_bytes(&text), &splices, parts);
+    exchange->decoded_bytes += text.capacity; /* the rows have been reserved, and this is little */
+    exchange->trailers =
+        call_conclude(exchange, etcd_error_of(exchange, ETCD_OK), &exchange->trailers_count);
+    respond_parts(exchange, 200, is_grpc ? GRPC_TYPE : "application/json", parts, parts_count);
+}
+
+/* ---- what handlers share ---- */
+
+void *call_new(const struct etcd_call *call, const ProtobufCMessageDescriptor *type)
+{
+    void *message = exchange_alloc(call->exchange, type->sizeof_message);
+    protobuf_c_message_init(type, message);
+    return message;
+}
+
+Etcd__Header *call_header(struct etcd_call *call, uint64_t revision)
+{
+    const struct http_server *server = call->exchange->server;
+    const struct group_state *state = node_applied_state(server->node, NODE_DATA_GROUP);
+    etcd__header__init(&call->header);
+    call->header.cluster_id = server->cluster_number;
+    call->header.member_id = node_self(server->node);
+    call->header.revision = (int64_t)revision;
+    call->header.raft_term = state != NULL ? state->term : 0;
+    return &call->header;
+}
+
+uint64_t call_revision(const struct etcd_call *call)
+{
+    return node_applied_revision(call->exchange->server->node, NODE_DATA_GROUP);
+}
+
+bool call_hold(struct etcd_call *call, size_t *counted_bytes, size_t bytes)
+{
+    struct exchange *exchange = call->exchange;
+    if (bytes == *counted_bytes) return true;
+    if (!exchange_reserve_growth(exchange, *counted_bytes, bytes)) return false;
+    exchange->decoded_bytes = exchange->decoded_bytes - *counted_bytes + bytes;
+    *counted_bytes = bytes;
+    exchange->protocol->count(exchange);
+    return true;
+}
+
+static void on_exchange_written(struct exchange *exchange, enum tl_err err,
+                                const struct kv_result *result)
+{
+    struct etcd_call *call = exchange->etcd_call;
+    if (err != TL_OK) {
+        call_fail_with(call, err);
+    } else if (result->status == KV_NO_LEASE || result->status == KV_NOT_OWNER) {
+        call_fail(call, result->status == KV_NO_LEASE ? ETCD_NO_LEASE : ETCD_DENIED);
+    } else {
+        call->has_written = true;
+        call->on_written(call, result);
+    }
+}
+
+void call_write(struct etcd_call *call, struct command *command, call_on_written on_written)
+{
+    call->on_written = on_written;
+    exchange_write_in(call->exchange, NODE_DATA_GROUP, command, on_exchange_written);
+}
+
+/* ---- requests ---- */
+
+void *call_decode(const struct etcd_call *call, struct bytes source, struct message_arena *arena,
+                  enum etcd_status *out_status)
+{
+    bool is_json = call->encoding == ENCODING_JSON;
+    *out_status = ETCD_TOO_LARGE;
+    if (!is_json && source.count > ETCD_REQUEST_BYTES_MAX) return NULL;
+    ProtobufCMessage *request = message_decode(call->request_type, call->encoding, source, arena);
+    if (request != NULL) {
+        bool is_large = source.count > ETCD_REQUEST_BYTES_MAX &&
+                        protobuf_c_message_get_packed_size(request) > ETCD_REQUEST_BYTES_MAX;
+        return is_large ? NULL : request;
+    }
+    if (!arena->is_exhausted) {
+        *out_status = is_json ? ETCD_BAD_JSON : ETCD_BAD_PROTOBUF;
+    } else if (call->request_type == &etcd__txn_request__descriptor) {
+        *out_status = ETCD_TOO_MANY_OPS;
+    }
+    return NULL;
+}
+
+static enum etcd_status take_request(struct etcd_call *call)
+{
+    struct exchange *exchange = call->exchange;
+    struct bytes body = exchange->request.body;
+    if (call->encoding == ENCODING_PROTOBUF) {
+        if (body.count < GRPC_PREFIX_BYTES ||
+            get_u32_be(body.data + 1) != body.count - GRPC_PREFIX_BYTES) {
+            return ETCD_BAD_PROTOBUF;
+        }
+        if (body.data[0] != 0) return ETCD_COMPRESSED;
+        body = bytes_skip(body, GRPC_PREFIX_BYTES);
+    }
+    if (!exchange_reserve(exchange, body.count)) return ETCD_OVERLOADED;
+    struct message_arena arena = {.pool = exchange->pool};
+    enum etcd_status status;
+    call->request = call_decode(call, body, &arena, &status);
+    bool is_allowed = exchange_reserve(exchange, arena.bytes);
+    exchange->decoded_bytes += arena.bytes; /* the pool keeps the memory in any case */
+    exchange->protocol->count(exchange);
+    if (call->request == NULL) return status;
+    return is_allowed ? ETCD_OK : ETCD_OVERLOADED;
+}
+
+/* Only the local replica can serve reads at a revision, so a node without one sends the client
+ * on. */
+static enum etcd_status admit(const struct exchange *exchange, const struct method *method)
+{
+    struct http_server *server = exchange->server;
+    if (is_grpc_path(exchange->path) && !etcd_is_grpc(exchange)) return ETCD_NOT_GRPC;
+    if (method == NULL) return ETCD_NO_CALL;
+    if (http_is_sharded(server)) return ETCD_SHARDED;
+    return http_has_cluster(server) && !exchange_is_elsewhere(exchange) ? ETCD_OK
+                                                                        : ETCD_NOT_EXECUTED;
+}
+
+void etcd_serve(struct exchange *exchange)
+{
+    if (exchange->method != METHOD_POST) {
+        respond_method(exchange, "POST");
+        return;
+    }
+    const struct method *method = find_method(exchange->path);
+    struct etcd_call *call = exchange_alloc(exchange, sizeof *call);
+    *call = (struct etcd_call){
+        .exchange = exchange,
+        .encoding = etcd_is_grpc(exchange) ? ENCODING_PROTOBUF : ENCODING_JSON,
+    };
+    exchange->etcd_call = call;
+    exchange->is_position_hidden = true;
+    enum etcd_status status = admit(exchange, method);
+    if (status == ETCD_OK) {
+        call->request_type = method->request_type;
+        if (!method->is_stream || call->encoding == ENCODING_JSON) status = take_request(call);
+    }
+    if (status == ETCD_OK) {
+        method->serve(call);
+    } else {
+        call_fail(call, status);
+    }
+}

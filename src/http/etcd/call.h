@@ -1,0 +1,244 @@
+/* call.h - one call of etcd's API, independent of its transport.
+ *
+ * Role:       A handler gets a decoded request, and responds with a message or an error. call.c and
+ *             stream.c implement gRPC and the JSON gateway around the handlers.
+ * Thread:     the loop thread.
+ * Ownership:  a call and its messages are in the pool of its exchange.
+ */
+
+#ifndef TL_HTTP_ETCD_CALL_H
+#define TL_HTTP_ETCD_CALL_H
+
+#include "etcd.h"
+#include "message.h"
+
+#define GRPC_PREFIX_BYTES 5u /* before each message: the flag `compressed`, and the length */
+
+/* These fields of responses are built from elements (message.h). */
+enum {
+    FIELD_KVS = 2,
+    FIELD_PREV_KV = 2,
+    FIELD_PREV_KVS = 3,
+    FIELD_LEASES = 2,
+    FIELD_KEYS = 5,
+    FIELD_EVENTS = 11
+};
+
+/* ---- errors.c ---- */
+
+enum grpc_code {
+    GRPC_OK = 0,
+    GRPC_INVALID_ARGUMENT = 3,
+    GRPC_NOT_FOUND = 5,
+    GRPC_PERMISSION_DENIED = 7,
+    GRPC_RESOURCE_EXHAUSTED = 8,
+    GRPC_FAILED_PRECONDITION = 9,
+    GRPC_OUT_OF_RANGE = 11,
+    GRPC_UNIMPLEMENTED = 12,
+    GRPC_UNAVAILABLE = 14,
+    GRPC_UNAUTHENTICATED = 16,
+};
+
+struct etcd_error {
+    enum grpc_code code;
+    const char *text; /* static; visible ASCII without a percent sign, quote or backslash */
+};
+
+/* Clients compare the texts that begin with "etcdserver: ". X(name, code, text) */
+#define ETCD_ERROR_LIST(X)                                                                         \
+    X(ETCD_OK, GRPC_OK, "")                                                                        \
+    X(ETCD_NO_KEY, GRPC_INVALID_ARGUMENT, "etcdserver: key is not provided")                       \
+    X(ETCD_KEY_NOT_FOUND, GRPC_INVALID_ARGUMENT, "etcdserver: key not found")                      \
+    X(ETCD_VALUE_PROVIDED, GRPC_INVALID_ARGUMENT, "etcdserver: value is provided")                 \
+    X(ETCD_LEASE_PROVIDED, GRPC_INVALID_ARGUMENT, "etcdserver: lease is provided")                 \
+    X(ETCD_DUPLICATE_KEY, GRPC_INVALID_ARGUMENT, "etcdserver: duplicate key given in txn request") \
+    X(ETCD_TOO_MANY_OPS, GRPC_INVALID_ARGUMENT, "etcdserver: too many operations in txn request")  \
+    X(ETCD_TOO_LARGE, GRPC_INVALID_ARGUMENT, "etcdserver: request is too large")                   \
+    X(ETCD_SORT_OPTION, GRPC_INVALID_ARGUMENT, "etcdserver: invalid sort option")                  \
+    X(ETCD_AUTH_FAILED, GRPC_INVALID_ARGUMENT,                                                     \
+      "etcdserver: authentication failed, invalid user ID or password")                            \
+    X(ETCD_NO_LEASE, GRPC_NOT_FOUND, "etcdserver: requested lease not found")                      \
+    X(ETCD_DENIED, GRPC_PERMISSION_DENIED, "etcdserver: permission denied")                        \
+    X(ETCD_OVERLOADED, GRPC_RESOURCE_EXHAUSTED, "etcdserver: too many requests")                   \
+    X(ETCD_NO_SPACE, GRPC_RESOURCE_EXHAUSTED, "etcdserver: mvcc: database space exceeded")         \
+    X(ETCD_LEASE_EXISTS, GRPC_FAILED_PRECONDITION, "etcdserver: lease already exists")             \
+    X(ETCD_AUTH_OFF, GRPC_FAILED_PRECONDITION, "etcdserver: authentication is not enabled")        \
+    X(ETCD_COMPACTED, GRPC_OUT_OF_RANGE, "etcdserver: mvcc: required revision has been compacted") \
+    X(ETCD_FUTURE, GRPC_OUT_OF_RANGE, "etcdserver: mvcc: required revision is a future revision")  \
+    X(ETCD_TTL_LARGE, GRPC_OUT_OF_RANGE, "etcdserver: too large lease TTL")                        \
+    X(ETCD_NOT_EXECUTED, GRPC_UNAVAILABLE, "etcdserver: no leader")                                \
+    X(ETCD_UNKNOWN, GRPC_UNAVAILABLE, "etcdserver: request timed out")                             \
+    X(ETCD_INVALID_TOKEN, GRPC_UNAUTHENTICATED, "etcdserver: invalid auth token")                  \
+    X(ETCD_BAD_PROTOBUF, GRPC_INVALID_ARGUMENT,                                                    \
+      "the body must be one gRPC message with the protobuf request of this call")                  \
+    X(ETCD_BAD_JSON, GRPC_INVALID_ARGUMENT,                                                        \
+      "the body must be one JSON object with the fields of this call, and bytes in base64")        \
+    X(ETCD_BAD_COMPARISON, GRPC_INVALID_ARGUMENT, "a comparison has an unknown target or result")  \
+    X(ETCD_TXN_EFFECT, GRPC_INVALID_ARGUMENT,                                                      \
+      "a transaction may delete at most 1024 keys, and delete or write at most 4 MiB")             \
+    X(ETCD_RESPONSE_LARGE, GRPC_RESOURCE_EXHAUSTED,                                                \
+      "the response would exceed 128 MiB; read the range in pages with a limit")                   \
+    X(ETCD_NO_CALL, GRPC_UNIMPLEMENTED, "Trilith does not implement this call; see docs/etcd.md")  \
+    X(ETCD_NOT_GRPC, GRPC_UNIMPLEMENTED,                                                           \
+      "this path needs gRPC over HTTP/2; the JSON gateway is under /v3")                           \
+    X(ETCD_COMPRESSED, GRPC_UNIMPLEMENTED, "compressed messages are not supported")                \
+    X(ETCD_SHARDED, GRPC_UNIMPLEMENTED, "a cluster with shards does not have etcd's API")          \
+    X(ETCD_COMPARED_RANGE, GRPC_UNIMPLEMENTED, "a comparison must have one key, and no range_end") \
+    X(ETCD_NESTED_TXN, GRPC_UNIMPLEMENTED,                                                         \
+      "a nested transaction must be the only operation of its branch, at most 4 levels deep")
+
+enum etcd_status {
+#define ETCD_ERROR_ENUM(name, code, text) name,
+    ETCD_ERROR_LIST(ETCD_ERROR_ENUM)
+#undef ETCD_ERROR_ENUM
+};
+
+/* These functions return the error as the exchange's client gets it. */
+struct etcd_error etcd_error_of(const struct exchange *exchange, enum etcd_status status);
+struct etcd_error etcd_error_of_failure(const struct exchange *exchange,
+                                        const struct failure *failure);
+int grpc_http_status(enum grpc_code code); /* of the gateway */
+
+/* ---- call.c ---- */
+
+struct etcd_call {
+    struct exchange *exchange;
+    const ProtobufCMessageDescriptor *request_type;
+    enum encoding encoding; /* gRPC has protobuf, and the gateway has JSON */
+    void *request;          /* NULL for a stream of gRPC */
+    Etcd__Header header;    /* of the response */
+    bool has_written; /* a write may have had an effect, so a later error has no certain outcome */
+    struct text rows; /* the encoded elements of the response, see message.h */
+    struct reads *reads;
+    struct call_stream *stream;
+    void (*on_written)(struct etcd_call *call, const struct kv_result *result);
+    void *state; /* belongs to the handler */
+};
+
+/* Returns a message with default values. */
+void *call_new(const struct etcd_call *call, const ProtobufCMessageDescriptor *type);
+/* Returns the header of the call's response. A revision of 0 is left out. */
+Etcd__Header *call_header(struct etcd_call *call, uint64_t revision);
+/* Returns the revision of this node's replica. */
+uint64_t call_revision(const struct etcd_call *call);
+/* Decodes a request. Returns NULL with *out_status if it is invalid. */
+void *call_decode(const struct etcd_call *call, struct bytes source, struct message_arena *arena,
+                  enum etcd_status *out_status);
+/* Changes the memory that is counted in *counted_bytes. Returns false if --client-memory does not
+ * allow that. */
+bool call_hold(struct etcd_call *call, size_t *counted_bytes, size_t bytes);
+
+/* Starts a write. on_written is called only with a result whose status is not an error of
+ * leases. */
+typedef void (*call_on_written)(struct etcd_call *call, const struct kv_result *result);
+void call_write(struct etcd_call *call, struct command *command, call_on_written on_written);
+
+void call_respond(struct etcd_call *call, const void *response);
+void call_fail(struct etcd_call *call, enum etcd_status status);
+void call_fail_with(struct etcd_call *call, enum tl_err err);
+/* Counts the outcome of a call. With gRPC, returns the fields of the trailer that has it. */
+const struct http_field *call_conclude(struct exchange *exchange, struct etcd_error error,
+                                       uint32_t *out_count);
+
+/* ---- stream.c: calls with streams of requests and responses ---- */
+
+struct call_stream {
+    /* The handler sets these functions. None of them is called after on_stop. */
+    void (*proceed)(struct etcd_call *call); /* after a request, a sent piece or a tick */
+    void (*on_stop)(struct etcd_call *call); /* the handler releases what it holds */
+    /* These fields may be read. */
+    bool has_input_ended;
+    bool is_stopped;
+    /* These fields are private. */
+    struct stream base;
+    struct etcd_error end;
+};
+
+/* Begins the response. `stream` is in the pool. */
+void call_stream_begin(struct etcd_call *call, struct call_stream *stream);
+/* Returns the next request, decoded into the pool. Returns NULL if there is none now, or if the
+ * stream is full or stopped. */
+void *call_stream_take(struct etcd_call *call, h2o_mem_pool_t *pool);
+/* Returns whether so many responses are unsent that the handler should wait for `proceed`. */
+bool call_stream_is_full(const struct etcd_call *call);
+/* Sends a response. If memory is short, the stream is stopped instead. */
+void call_stream_send(struct etcd_call *call, const void *response);
+/* These functions stop the stream, unless it is stopped. It ends after the unsent responses. */
+void call_stream_end(struct etcd_call *call, enum etcd_status status);
+void call_stream_fail(struct etcd_call *call, const struct failure *failure);
+
+/* ---- keys.c ---- */
+
+/* The keys of a request. The bounds have at most KEY_BYTES_MAX bytes, although those of etcd may be
+ * longer. A range without any possible key has start == end. */
+struct key_range {
+    struct bytes start; /* inclusive; not empty */
+    struct bytes end;   /* exclusive; empty: no bound */
+    bool is_single;
+};
+
+/* The key is not empty. The range borrows from the arguments and the pool. */
+struct key_range key_range_make(h2o_mem_pool_t *pool, ProtobufCBinaryData key,
+                                ProtobufCBinaryData range_end);
+/* Returns whether the caller has the right to the range. Otherwise it responds. */
+bool call_authorize(struct etcd_call *call, enum right right, struct key_range range);
+/* Fills in the message, which borrows from the key and from the whole, decoded row. */
+void key_value_init(Etcd__KeyValue *out_message, struct bytes key, struct bytes row,
+                    const struct row_header *header);
+
+/* ---- reads.c: the rows of a response ---- */
+
+struct read {
+    const Etcd__RangeRequest *request; /* its key, range_end and serializable are not used */
+    struct key_range range;
+    uint32_t events_count; /* the read sees this many events after the revision of the reads */
+    /* The rows become this field of the response. A RangeResponse also gets its count and
+     * `more`. */
+    ProtobufCMessage *response;
+    uint32_t field;
+};
+
+/* Prepares up to `count` reads. It may be called again after they are done. */
+void reads_begin(struct etcd_call *call, uint32_t count);
+void reads_add(struct etcd_call *call, struct read read);
+/* Adds the read of the rows that a put or delete has replaced. */
+void reads_add_previous(struct etcd_call *call, struct key_range range, uint32_t events_count,
+                        ProtobufCMessage *response);
+/* Executes the reads at this node's revision, after a read index unless they are serializable.
+ * on_done gets that revision. It is not called after an error, to which these functions respond. */
+typedef void (*reads_on_done)(struct etcd_call *call, uint64_t revision);
+void reads_run(struct etcd_call *call, bool is_serializable, reads_on_done on_done);
+/* Executes the reads at `revision`, when this node has applied the write with this result. */
+void reads_run_after(struct etcd_call *call, const struct kv_result *result, uint64_t revision,
+                     reads_on_done on_done);
+/* Returns why this node cannot read at the revision that a request names, or ETCD_OK. */
+enum etcd_status reads_check_revision(const struct etcd_call *call, int64_t revision,
+                                      uint64_t present);
+
+/* ---- kv.c and txn.c ---- */
+
+/* These functions return what is wrong with a request, or ETCD_OK. */
+enum etcd_status range_check(const Etcd__RangeRequest *request);
+enum etcd_status put_check(const Etcd__PutRequest *request);
+/* Executes a checked and authorized put as a transaction. */
+void txn_put(struct etcd_call *call);
+
+/* ---- the handlers ---- */
+
+void serve_range(struct etcd_call *call);
+void serve_put(struct etcd_call *call);
+void serve_delete(struct etcd_call *call);
+void serve_compact(struct etcd_call *call);
+void serve_txn(struct etcd_call *call);
+void serve_watch(struct etcd_call *call);
+void serve_grant(struct etcd_call *call);
+void serve_revoke(struct etcd_call *call);
+void serve_keep_alive(struct etcd_call *call);
+void serve_time_to_live(struct etcd_call *call);
+void serve_leases(struct etcd_call *call);
+void serve_members(struct etcd_call *call);
+void serve_status(struct etcd_call *call);
+void serve_alarm(struct etcd_call *call);
+void serve_authenticate(struct etcd_call *call);
+
+#endif

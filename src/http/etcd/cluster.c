@@ -1,0 +1,151 @@
+/* cluster.c - the calls MemberList, Status, Alarm and Authenticate, and /version and /health. */
+
+#include "call.h"
+
+/* Kubernetes serves consistent lists from its cache only from etcd 3.5.13 on, and kubeadm requires
+ * 3.5.24. */
+#define ETCD_VERSION "3.5.25"
+#define ETCD_CLUSTER_VERSION "3.5.0"
+#define URL_BYTES (ADDRESS_BYTES_MAX + 16u)
+
+/* Returns a list with one text. */
+static char **make_url(struct etcd_call *call, const char *scheme, const char *address)
+{
+    char **list = exchange_alloc(call->exchange, sizeof *list + URL_BYTES);
+    *list = (char *)(list + 1);
+    (void)text_format(*list, URL_BYTES, "%s://%s", scheme, address);
+    return list;
+}
+
+void serve_members(struct etcd_call *call)
+{
+    struct node_status status;
+    node_get_status(call->exchange->server->node, &status);
+    Etcd__Member members[RAFT_MEMBERS_MAX];
+    Etcd__Member *list[RAFT_MEMBERS_MAX];
+    for (uint32_t i = 0; i < status.members_count; i++) {
+        Etcd__Member *member = list[i] = &members[i];
+        etcd__member__init(member);
+        member->id = store_id_raft(&status.members[i].store_id);
+        member->name = status.members[i].address;
+        member->n_peerurls = member->n_clienturls = 1;
+        member->peerurls = make_url(call, "trilith", status.members[i].peer_address);
+        member->clienturls =
+            make_url(call, call->exchange->request.tls != NULL ? "https" : "http", member->name);
+        member->islearner = status.member_roles[i] != MEMBER_VOTER;
+    }
+    Etcd__MembersResponse response = ETCD__MEMBERS_RESPONSE__INIT;
+    response.header = call_header(call, 0);
+    response.n_members = status.members_count;
+    response.members = list;
+    call_respond(call, &response);
+}
+
+void serve_status(struct etcd_call *call)
+{
+    struct node_group_status status;
+    node_get_group_status(call->exchange->server->node, NODE_DATA_GROUP, &status);
+    char *errors[] = {(char *)"etcdserver: no leader"};
+    Etcd__StatusResponse response = ETCD__STATUS_RESPONSE__INIT;
+    response.header = call_header(call, status.state.revision);
+    response.version = (char *)ETCD_VERSION;
+    response.dbsize = (int64_t)status.file_bytes;
+    response.dbsizeinuse = (int64_t)status.map_used_bytes;
+    response.leader = status.raft.leader;
+    response.raftindex = status.raft.commit;
+    response.raftterm = status.raft.term;
+    response.raftappliedindex = status.state.index;
+    response.n_errors = status.raft.leader == RAFT_ID_NONE ? 1 : 0;
+    response.errors = errors;
+    call_respond(call, &response);
+}
+
+/* A node refuses writes only while it lacks space, so there is no alarm to list or to clear. */
+void serve_alarm(struct etcd_call *call)
+{
+    const Etcd__AlarmRequest *request = call->request;
+    if (request->action == ETCD__ALARM_REQUEST__ACTION__ACTIVATE) {
+        call_fail(call, ETCD_NO_CALL);
+        return;
+    }
+    Etcd__HeaderResponse response = ETCD__HEADER_RESPONSE__INIT;
+    response.header = call_header(call, call_revision(call));
+    call_respond(call, &response);
+}
+
+/* The user is the name of a token, and the password is its text. */
+void serve_authenticate(struct etcd_call *call)
+{
+    struct http_server *server = call->exchange->server;
+    const Etcd__AuthenticateRequest *request = call->request;
+    if (server->options.credentials == NULL) {
+        call_fail(call, ETCD_AUTH_OFF);
+        return;
+    }
+    const struct claim claim = {.tls = call->exchange->request.tls,
+                                .authorizations_count = 1,
+                                .authorization = bytes_of(request->password)};
+    struct stored_token *token;
+    enum refusal refusal = access_identify(server, &claim, &token);
+    if (refusal == REFUSAL_NONE && strcmp(token->name, request->name) != 0)
+        refusal = REFUSAL_UNKNOWN_TOKEN;
+    if (refusal != REFUSAL_NONE) {
+        server->counters.denials[refusal]++;
+        const struct failure *failure = failure_of_refusal(refusal);
+        if (failure->status == 401) {
+            call_fail(call, ETCD_AUTH_FAILED);
+        } else {
+            respond_failure(call->exchange, failure);
+        }
+        return;
+    }
+    Etcd__AuthenticateResponse response = ETCD__AUTHENTICATE_RESPONSE__INIT;
+    response.header = call_header(call, call_revision(call));
+    response.token = request->password;
+    call_respond(call, &response);
+}
+
+/* ---- plain HTTP ---- */
+
+static bool take_get(struct exchange *exchange)
+{
+    bool is_get = exchange->method == METHOD_GET || exchange->method == METHOD_HEAD;
+    if (!is_get) respond_method(exchange, "GET, HEAD");
+    return is_get;
+}
+
+static void respond_literal(struct exchange *exchange, int status, const char *json)
+{
+    respond(exchange, status, bytes_of("application/json"), bytes_of(json));
+}
+
+void etcd_version_serve(struct exchange *exchange)
+{
+    if (!take_get(exchange)) return;
+    respond_literal(exchange, 200,
+                    "{\"etcdserver\":\"" ETCD_VERSION "\",\"etcdcluster\":\"" ETCD_CLUSTER_VERSION
+                    "\"}");
+}
+
+static void on_health(struct exchange *exchange, enum tl_err err, struct view_reader *reader)
+{
+    (void)reader;
+    if (err == TL_OK) {
+        respond_literal(exchange, 200, "{\"health\":\"true\"}");
+    } else {
+        respond_literal(exchange, 503, "{\"health\":\"false\"}");
+    }
+}
+
+void etcd_health_serve(struct exchange *exchange)
+{
+    struct http_server *server = exchange->server;
+    if (!take_get(exchange)) return;
+    if (!http_has_cluster(server) || http_is_sharded(server) || exchange_is_elsewhere(exchange) ||
+        node_is_restoring(server->node)) {
+        on_health(exchange, TL_ERR_STARTING, NULL);
+        return;
+    }
+    exchange->is_authorized = true; /* no key is read */
+    exchange_view(exchange, on_health);
+}

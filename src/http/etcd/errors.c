@@ -1,0 +1,84 @@
+/* errors.c - translates Trilith's failures into the errors that etcd's clients know. */
+
+#include "call.h"
+
+/* etcd's Go client repeats a write on another endpoint only after this text. */
+#define RETRY_TEXT "there is no connection available"
+
+static bool requires_leader(const struct exchange *exchange)
+{
+    for (size_t i = 0; i < exchange->request.fields_count; i++) {
+        if (text_is(exchange->request.fields[i].name, "hasleader")) return true;
+    }
+    return false;
+}
+
+/* Returns whether a client concludes from the error that its request had no effect. */
+static bool promises_no_effect(enum etcd_status status)
+{
+    return status == ETCD_NOT_EXECUTED || status == ETCD_OVERLOADED || status == ETCD_NO_SPACE ||
+           status == ETCD_COMPACTED || status == ETCD_RESPONSE_LARGE;
+}
+
+struct etcd_error etcd_error_of(const struct exchange *exchange, enum etcd_status status)
+{
+    static const struct etcd_error errors[] = {
+#define ETCD_ERROR_ROW(name, code, text) [name] = {code, text},
+        ETCD_ERROR_LIST(ETCD_ERROR_ROW)
+#undef ETCD_ERROR_ROW
+    };
+    const struct etcd_call *call = exchange->etcd_call;
+    if (call != NULL && call->has_written && promises_no_effect(status)) status = ETCD_UNKNOWN;
+    struct etcd_error error = errors[status];
+    if (status == ETCD_NOT_EXECUTED && etcd_is_grpc(exchange) && !requires_leader(exchange)) {
+        error.text = RETRY_TEXT;
+    }
+    return error;
+}
+
+/* A failure that an operator has to fix keeps its own message. */
+struct etcd_error etcd_error_of_failure(const struct exchange *exchange,
+                                        const struct failure *failure)
+{
+    if (failure->is_unknown) return etcd_error_of(exchange, ETCD_UNKNOWN);
+    if (failure == failure_of_refusal(REFUSAL_NOT_ENABLED)) {
+        return (struct etcd_error){GRPC_FAILED_PRECONDITION, failure->message};
+    }
+    switch (failure->status) {
+    case 401:
+        return etcd_error_of(exchange, ETCD_INVALID_TOKEN);
+    case 403:
+    case 421:
+        if (strcmp(failure->code, "forbidden") == 0) return etcd_error_of(exchange, ETCD_DENIED);
+        return (struct etcd_error){GRPC_PERMISSION_DENIED, failure->message};
+    case 405:
+        return (struct etcd_error){GRPC_UNIMPLEMENTED, failure->message};
+    case 413:
+        return etcd_error_of(exchange, ETCD_TOO_LARGE);
+    case 429:
+        return etcd_error_of(exchange, ETCD_OVERLOADED);
+    case 507:
+        return etcd_error_of(exchange, ETCD_NO_SPACE);
+    default:
+        if (failure->status >= 500) return etcd_error_of(exchange, ETCD_NOT_EXECUTED);
+        return (struct etcd_error){GRPC_INVALID_ARGUMENT, failure->message};
+    }
+}
+
+int grpc_http_status(enum grpc_code code)
+{
+    static const int statuses[] = {
+        [GRPC_OK] = 200,
+        [GRPC_INVALID_ARGUMENT] = 400,
+        [GRPC_NOT_FOUND] = 404,
+        [GRPC_PERMISSION_DENIED] = 403,
+        [GRPC_RESOURCE_EXHAUSTED] = 429,
+        [GRPC_FAILED_PRECONDITION] = 412,
+        [GRPC_OUT_OF_RANGE] = 400,
+        [GRPC_UNIMPLEMENTED] = 501,
+        [GRPC_UNAVAILABLE] = 503,
+        [GRPC_UNAUTHENTICATED] = 401,
+    };
+    _Static_assert(TL_COUNT_OF(statuses) == GRPC_CODES_COUNT, "the counters cover every code");
+    return statuses[code];
+}

@@ -1,0 +1,191 @@
+/* kv.c - the calls Range, Put, DeleteRange and Compact. */
+
+#include "call.h"
+
+static const ProtobufCBinaryData no_end;
+
+/* Responds with call->state, whose header is set. */
+static void respond_state(struct etcd_call *call, uint64_t revision)
+{
+    (void)revision;
+    call_respond(call, call->state);
+}
+
+/* ---- Range ---- */
+
+enum etcd_status range_check(const Etcd__RangeRequest *request)
+{
+    if (request->key.len == 0) return ETCD_NO_KEY;
+    bool is_known = (unsigned)request->sort_order <= ETCD__SORT_ORDER__DESCEND &&
+                    (unsigned)request->sort_target <= ETCD__SORT_TARGET__VALUE;
+    return is_known ? ETCD_OK : ETCD_SORT_OPTION;
+}
+
+static void on_range_read(struct etcd_call *call, uint64_t revision)
+{
+    Etcd__RangeResponse *response = call->state;
+    response->header = call_header(call, revision);
+    call_respond(call, response);
+}
+
+void serve_range(struct etcd_call *call)
+{
+    const Etcd__RangeRequest *request = call->request;
+    enum etcd_status status = range_check(request);
+    if (status != ETCD_OK) {
+        call_fail(call, status);
+        return;
+    }
+    struct key_range range = key_range_make(call->exchange->pool, request->key, request->range_end);
+    if (!call_authorize(call, RIGHT_READ, range)) return;
+    call->state = call_new(call, &etcd__range_response__descriptor);
+    reads_begin(call, 1);
+    reads_add(call,
+              (struct read){
+                  .request = request, .range = range, .response = call->state, .field = FIELD_KVS});
+    reads_run(call, request->serializable, on_range_read);
+}
+
+/* ---- Put ---- */
+
+enum etcd_status put_check(const Etcd__PutRequest *request)
+{
+    if (request->key.len == 0) return ETCD_NO_KEY;
+    if (request->ignore_value && request->value.len > 0) return ETCD_VALUE_PROVIDED;
+    if (request->ignore_lease && request->lease != 0) return ETCD_LEASE_PROVIDED;
+    return request->key.len <= KEY_BYTES_MAX ? ETCD_OK : ETCD_TOO_LARGE;
+}
+
+static void on_put(struct etcd_call *call, const struct kv_result *result)
+{
+    const Etcd__PutRequest *request = call->request;
+    Etcd__PutResponse *response = call_new(call, &etcd__put_response__descriptor);
+    response->header = call_header(call, result->group_revision);
+    if (!request->prev_kv || result->status != KV_REPLACED) {
+        call_respond(call, response);
+        return;
+    }
+    call->state = response;
+    reads_begin(call, 1);
+    reads_add_previous(call, key_range_make(call->exchange->pool, request->key, no_end), 0,
+                       &response->base);
+    reads_run_after(call, result, result->group_revision - 1, respond_state);
+}
+
+void serve_put(struct etcd_call *call)
+{
+    const Etcd__PutRequest *request = call->request;
+    enum etcd_status status = put_check(request);
+    if (status != ETCD_OK) {
+        call_fail(call, status);
+        return;
+    }
+    call->exchange->key = bytes_of_field(request->key);
+    if (!exchange_authorize_key(call->exchange, RIGHT_WRITE)) return;
+    if (request->ignore_value || request->ignore_lease) {
+        txn_put(call);
+        return;
+    }
+    struct command command = {
+        .type = COMMAND_PUT,
+        .key = bytes_of_field(request->key),
+        .value = bytes_of_field(request->value),
+        .is_timed = request->lease != 0,
+        .lease = (uint64_t)request->lease,
+    };
+    call_write(call, &command, on_put);
+}
+
+/* ---- DeleteRange: one entry after the other, each with a timeout of its own ---- */
+
+struct deletion {
+    Etcd__DeleteResponse response;
+    struct key_range rest;
+    bool is_last;
+    uint8_t next[2][KEY_BYTES_MAX]; /* the two bounds of a step take turns */
+    uint32_t steps_count;
+};
+
+static void on_step(struct etcd_call *call, const struct kv_result *result);
+
+static void start_step(struct etcd_call *call, uint64_t revision)
+{
+    struct deletion *deletion = call->state;
+    (void)revision;
+    if (deletion->is_last) {
+        call_respond(call, &deletion->response);
+        return;
+    }
+    struct command command = {
+        .type = COMMAND_DELETE_RANGE, .key = deletion->rest.start, .value = deletion->rest.end};
+    call->exchange->deadline_ns = 0;
+    call_write(call, &command, on_step);
+}
+
+static void on_step(struct etcd_call *call, const struct kv_result *result)
+{
+    const Etcd__DeleteRequest *request = call->request;
+    struct deletion *deletion = call->state;
+    struct key_range deleted = deletion->rest;
+    deletion->response.header = call_header(call, result->group_revision);
+    deletion->response.deleted += result->number;
+    deletion->is_last = result->results.count == 0;
+    if (!deletion->is_last) {
+        uint8_t *next = deletion->next[deletion->steps_count++ % 2];
+        memcpy(next, result->results.data, result->results.count);
+        deletion->rest.start = deleted.end = bytes_make(next, result->results.count);
+    }
+    if (!request->prev_kv || result->number == 0) {
+        start_step(call, 0);
+        return;
+    }
+    reads_begin(call, 1);
+    reads_add_previous(call, deleted, 0, &deletion->response.base);
+    reads_run_after(call, result, result->group_revision - 1, start_step);
+}
+
+void serve_delete(struct etcd_call *call)
+{
+    const Etcd__DeleteRequest *request = call->request;
+    if (request->key.len == 0) {
+        call_fail(call, ETCD_NO_KEY);
+        return;
+    }
+    struct deletion *deletion = exchange_alloc(call->exchange, sizeof *deletion);
+    *deletion = (struct deletion){
+        .response = ETCD__DELETE_RESPONSE__INIT,
+        .rest = key_range_make(call->exchange->pool, request->key, request->range_end),
+    };
+    call->state = deletion;
+    if (call_authorize(call, RIGHT_WRITE, deletion->rest)) start_step(call, 0);
+}
+
+/* ---- Compact ---- */
+
+static void on_compacted(struct etcd_call *call, const struct kv_result *result)
+{
+    const Etcd__CompactRequest *request = call->request;
+    if (result->status == KV_CONDITION_FAILED) {
+        call->has_written = false;
+        call_fail(call, (uint64_t)request->revision > result->group_revision ? ETCD_FUTURE
+                                                                             : ETCD_COMPACTED);
+        return;
+    }
+    Etcd__HeaderResponse response = ETCD__HEADER_RESPONSE__INIT;
+    response.header = call_header(call, result->group_revision);
+    call_respond(call, &response);
+}
+
+void serve_compact(struct etcd_call *call)
+{
+    const Etcd__CompactRequest *request = call->request;
+    const struct scan_range all_keys = {.is_reverse = false};
+    if (!exchange_authorize_range(call->exchange, RIGHT_WRITE, &all_keys)) return;
+    if (request->revision < 0) {
+        call_fail(call, ETCD_COMPACTED);
+        return;
+    }
+    struct command command = {
+        .type = COMMAND_COMPACT, .is_extended = true, .by = request->revision};
+    call_write(call, &command, on_compacted);
+}

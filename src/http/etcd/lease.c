@@ -1,0 +1,356 @@
+/* lease.c - the calls of leases. */
+
+#include <stdlib.h>
+
+#include "call.h"
+
+#define TTL_S_MIN 2
+#define RENEWALS_MAX 64u  /* of one stream, at the same time */
+#define SLICE_ITEMS 2048u /* a list looks at this many items in one turn */
+#define ROWS_BYTES 512u   /* the first capacity of call->rows */
+
+/* ---- LeaseGrant and LeaseRevoke ---- */
+
+static void on_granted(struct etcd_call *call, const struct kv_result *result)
+{
+    const Etcd__GrantRequest *request = call->request;
+    if (result->status != KV_CREATED) {
+        call_fail(call, ETCD_LEASE_EXISTS);
+        return;
+    }
+    Etcd__LeaseResponse response = ETCD__LEASE_RESPONSE__INIT;
+    response.header = call_header(call, result->group_revision);
+    response.id = result->number;
+    response.ttl = TL_MAX(request->ttl, TTL_S_MIN);
+    call_respond(call, &response);
+}
+
+void serve_grant(struct etcd_call *call)
+{
+    const Etcd__GrantRequest *request = call->request;
+    if (!exchange_authorize_leases(call->exchange)) return;
+    struct command command = {
+        .type = COMMAND_GRANT,
+        .is_timed = true,
+        .is_extended = true,
+        .ttl_s = (uint64_t)TL_MAX(request->ttl, TTL_S_MIN),
+        .lease = (uint64_t)request->id,
+    };
+    if (command.ttl_s > LEASE_TTL_S_MAX) {
+        call_fail(call, ETCD_TTL_LARGE);
+    } else {
+        call_write(call, &command, on_granted);
+    }
+}
+
+static void on_revoked(struct etcd_call *call, const struct kv_result *result)
+{
+    Etcd__HeaderResponse response = ETCD__HEADER_RESPONSE__INIT;
+    response.header = call_header(call, result->group_revision);
+    call_respond(call, &response);
+}
+
+void serve_revoke(struct etcd_call *call)
+{
+    const Etcd__LeaseId *request = call->request;
+    if (!exchange_authorize_leases(call->exchange)) return;
+    struct command command = {
+        .type = COMMAND_REVOKE, .is_timed = true, .lease = (uint64_t)request->id};
+    if (command.lease == 0) {
+        call_fail(call, ETCD_NO_LEASE);
+    } else {
+        call_write(call, &command, on_revoked);
+    }
+}
+
+/* ---- LeaseKeepAlive: the renewals run concurrently, and their responses are sent in order ---- */
+
+struct renewal {
+    struct node_write write; /* its context is the call */
+    h2o_linklist_t link;
+    int64_t id;
+    bool is_done;
+    int64_t ttl_s; /* 0: the lease does not exist */
+    uint64_t revision;
+};
+
+struct renewals {
+    struct call_stream stream;
+    h2o_linklist_t all;
+    uint32_t count;
+    size_t held_bytes;
+};
+
+static void destroy_renewal(struct etcd_call *call, struct renewal *renewal)
+{
+    struct renewals *renewals = call->state;
+    if (!renewal->is_done) node_write_cancel(call->exchange->server->node, &renewal->write);
+    h2o_linklist_unlink(&renewal->link);
+    free(renewal);
+    (void)call_hold(call, &renewals->held_bytes, --renewals->count * sizeof *renewal);
+}
+
+static struct renewal *first_renewal(const struct renewals *renewals)
+{
+    return renewals->count > 0 ? TL_CONTAINER_OF(renewals->all.next, struct renewal, link) : NULL;
+}
+
+static void on_stop(struct etcd_call *call)
+{
+    for (struct renewal *renewal; (renewal = first_renewal(call->state)) != NULL;)
+        destroy_renewal(call, renewal);
+}
+
+static void send_renewed(struct etcd_call *call)
+{
+    for (struct renewal *renewal;
+         (renewal = first_renewal(call->state)) != NULL && renewal->is_done;) {
+        Etcd__LeaseResponse response = ETCD__LEASE_RESPONSE__INIT;
+        response.header = call_header(call, renewal->revision);
+        response.id = renewal->id;
+        response.ttl = renewal->ttl_s;
+        destroy_renewal(call, renewal);
+        call_stream_send(call, &response);
+    }
+}
+
+static void proceed(struct etcd_call *call);
+
+/* A renewal may be repeated, so any error of the node sends the client to another one. */
+static void on_renewed(struct node_write *write, enum tl_err err, const struct kv_result *result)
+{
+    struct renewal *renewal = TL_CONTAINER_OF(write, struct renewal, write);
+    struct etcd_call *call = write->context;
+    renewal->is_done = true;
+    if (err != TL_OK || result->status == KV_NOT_OWNER) {
+        call_stream_end(call, err != TL_OK ? ETCD_NOT_EXECUTED : ETCD_DENIED);
+        return;
+    }
+    renewal->ttl_s = result->status == KV_REPLACED ? result->number : 0;
+    renewal->revision = result->group_revision;
+    proceed(call);
+}
+
+static void start_renewal(struct etcd_call *call, struct renewal *renewal)
+{
+    struct exchange *exchange = call->exchange;
+    struct http_server *server = exchange->server;
+    const struct command command = {
+        .type = COMMAND_RENEW,
+        .origin = node_self(server->node),
+        .is_timed = true,
+        .lease = (uint64_t)renewal->id,
+        .caller = exchange_caller_name(exchange),
+        .is_admin = exchange_is_admin(exchange),
+    };
+    renewal->write = (struct node_write){
+        .group = NODE_DATA_GROUP,
+        .entry = command_encode(&command),
+        .deadline_ns = http_now_ns() + server->options.request_timeout_ns,
+        .is_keyed = true,
+        .on_done = on_renewed,
+        .context = call,
+    };
+    if (node_write(server->node, &renewal->write) == TL_OK) {
+        renewal->is_done = false;
+        pump_wake(server->pump);
+    } else {
+        buf_release(renewal->write.entry);
+        call_stream_end(call, ETCD_NOT_EXECUTED);
+    }
+}
+
+static void add_renewal(struct etcd_call *call, int64_t id)
+{
+    struct renewals *renewals = call->state;
+    enum refusal refusal = exchange_check_again(call->exchange, NULL);
+    if (node_formats(call->exchange->server->node) < FORMATS_WATCH) refusal = REFUSAL_NOT_ENABLED;
+    if (refusal != REFUSAL_NONE) {
+        call_stream_fail(call, failure_of_refusal(refusal));
+        return;
+    }
+    if (!call_hold(call, &renewals->held_bytes, (renewals->count + 1) * sizeof(struct renewal))) {
+        call_stream_end(call, ETCD_NOT_EXECUTED);
+        return;
+    }
+    struct renewal *renewal = malloc(sizeof *renewal);
+    TL_ASSERT(renewal != NULL);
+    *renewal = (struct renewal){.id = id, .is_done = true, .revision = call_revision(call)};
+    h2o_linklist_insert(&renewals->all, &renewal->link);
+    renewals->count++;
+    if (id != 0) start_renewal(call, renewal);
+}
+
+static void proceed(struct etcd_call *call)
+{
+    struct renewals *renewals = call->state;
+    h2o_mem_pool_t pool;
+    h2o_mem_init_pool(&pool);
+    for (;;) {
+        send_renewed(call);
+        const Etcd__LeaseId *request =
+            renewals->count < RENEWALS_MAX ? call_stream_take(call, &pool) : NULL;
+        if (request != NULL) add_renewal(call, request->id);
+        h2o_mem_clear_pool(&pool);
+        if (request == NULL) break;
+    }
+    if (renewals->stream.has_input_ended && renewals->count == 0) call_stream_end(call, ETCD_OK);
+}
+
+void serve_keep_alive(struct etcd_call *call)
+{
+    if (!exchange_authorize_leases(call->exchange)) return;
+    struct renewals *renewals = exchange_alloc(call->exchange, sizeof *renewals);
+    *renewals = (struct renewals){.stream = {.proceed = proceed, .on_stop = on_stop}};
+    h2o_linklist_init_anchor(&renewals->all);
+    call->state = renewals;
+    call_stream_begin(call, &renewals->stream);
+}
+
+/* ---- LeaseTimeToLive and LeaseLeases: lists that are read in slices ---- */
+
+struct listing {
+    struct etcd_call *call;
+    ProtobufCMessage *response;
+    uint64_t id;          /* the lease whose keys are listed; 0: the leases are listed */
+    uint32_t items_count; /* in this slice */
+    bool is_cut;
+    bool is_damaged;
+    size_t next_bytes; /* 0: no slice has run */
+    uint8_t next[ENV_KEY_BYTES_MAX];
+};
+
+static bool may_see(const struct exchange *exchange, const struct lease *lease)
+{
+    return exchange_is_admin(exchange) || lease_is_owned_by(lease, exchange_caller_name(exchange));
+}
+
+static void add_lease(struct listing *listing, struct bytes env_key, struct bytes value)
+{
+    struct etcd_call *call = listing->call;
+    struct lease lease;
+    listing->is_damaged = lease_decode(env_key, value, &lease) != TL_OK;
+    if (listing->is_damaged || lease.deadline_us == 0 || !may_see(call->exchange, &lease)) return;
+    Etcd__LeaseId element = ETCD__LEASE_ID__INIT;
+    element.id = (int64_t)lease.id;
+    message_add_element(&call->rows, call->encoding, FIELD_LEASES, &element.base);
+}
+
+static bool on_item(void *context, struct bytes env_key, struct bytes value)
+{
+    struct listing *listing = context;
+    struct etcd_call *call = listing->call;
+    uint64_t id;
+    struct bytes key;
+    if (!lease_key_parse(env_key, &id, &key) || (listing->id != 0 && id != listing->id))
+        return false;
+    listing->is_cut = listing->items_count++ == SLICE_ITEMS;
+    if (listing->is_cut) {
+        memcpy(listing->next, env_key.data, env_key.count);
+        listing->next_bytes = env_key.count;
+        return false;
+    }
+    if (value.data == NULL) return true;
+    if (listing->id != 0 && key.count > 0)
+        message_add_bytes_element(&call->rows, call->encoding, FIELD_KEYS, key);
+    if (listing->id == 0 && key.count == 0) add_lease(listing, env_key, value);
+    return !listing->is_damaged;
+}
+
+static void list(struct etcd_call *call, struct view_reader *reader)
+{
+    struct exchange *exchange = call->exchange;
+    struct listing *listing = call->state;
+    uint8_t space[ENV_KEY_BYTES_MAX];
+    struct bytes start = lease_key_make(TL_MAX(listing->id, 1u), bytes_make(NULL, 0), space);
+    if (listing->next_bytes > 0)
+        start = bytes_make(memcpy(space, listing->next, listing->next_bytes), listing->next_bytes);
+    listing->items_count = 0;
+    listing->is_cut = false;
+    struct tl_fault fault = {.reason = "a lease is damaged", .group = exchange->group};
+    enum tl_err err = view_walk(reader, start, false, on_item, listing, &fault);
+    if (listing->is_damaged) err = TL_ERR_CORRUPT;
+    if (err != TL_OK) {
+        call_fail_with(call, exchange_view_failed(exchange, err, &fault));
+    } else if (call->rows.is_refused) {
+        call_fail(call, ETCD_OVERLOADED);
+    } else if (listing->is_cut) {
+        exchange_use_turn(exchange, HTTP_TURN_BYTES);
+        exchange_pause_view(exchange);
+    } else {
+        message_set_elements(exchange->pool, listing->response,
+                             listing->id != 0 ? FIELD_KEYS : FIELD_LEASES, text_bytes(&call->rows));
+        call_respond(call, listing->response);
+    }
+}
+
+/* Returns whether the keys of the lease are to be listed. Otherwise it responds. */
+static bool describe_lease(struct etcd_call *call, struct view_reader *reader)
+{
+    struct exchange *exchange = call->exchange;
+    const Etcd__TimeToLiveRequest *request = call->request;
+    struct listing *listing = call->state;
+    Etcd__TimeToLiveResponse *response = (Etcd__TimeToLiveResponse *)listing->response;
+    struct lease lease = {.deadline_us = 0};
+    struct tl_fault fault;
+    listing->id = (uint64_t)request->id;
+    enum tl_err err =
+        listing->id != 0 ? scan_get_lease(reader, listing->id, &lease, &fault) : TL_OK;
+    if (err != TL_OK && err != TL_ERR_NOT_FOUND) {
+        call_fail_with(call, exchange_view_failed(exchange, err, &fault));
+        return false;
+    }
+    response->id = request->id;
+    response->ttl = -1;
+    if (lease.deadline_us != 0 && !may_see(exchange, &lease)) {
+        call_fail(call, ETCD_DENIED);
+        return false;
+    }
+    if (lease.deadline_us != 0) {
+        uint64_t now_us = node_lease_time_us(exchange->server->node, NODE_DATA_GROUP);
+        response->ttl = (int64_t)TL_MIN(ttl_of_deadline(now_us, lease.deadline_us), lease.ttl_s) -
+                        1; /* etcd rounds down */
+        response->grantedttl = (int64_t)lease.ttl_s;
+        if (request->keys) return true;
+    }
+    call_respond(call, response);
+    return false;
+}
+
+static void on_view(struct exchange *exchange, enum tl_err err, struct view_reader *reader)
+{
+    struct etcd_call *call = exchange->etcd_call;
+    const struct listing *listing = call->state;
+    if (err != TL_OK) {
+        call_fail_with(call, err);
+        return;
+    }
+    (void)call_header(call, exchange->revision);
+    bool is_for_lease = call->request_type == &etcd__time_to_live_request__descriptor;
+    if (!is_for_lease || listing->next_bytes > 0 || describe_lease(call, reader))
+        list(call, reader);
+}
+
+static void start_listing(struct etcd_call *call, ProtobufCMessage *response)
+{
+    if (!exchange_authorize_leases(call->exchange)) return;
+    struct listing *listing = exchange_alloc(call->exchange, sizeof *listing);
+    *listing = (struct listing){.call = call, .response = response};
+    call->state = listing;
+    call->rows = respond_make_text(call->exchange, ROWS_BYTES);
+    exchange_view(call->exchange, on_view);
+}
+
+void serve_time_to_live(struct etcd_call *call)
+{
+    Etcd__TimeToLiveResponse *response = call_new(call, &etcd__time_to_live_response__descriptor);
+    response->header = &call->header;
+    start_listing(call, &response->base);
+}
+
+void serve_leases(struct etcd_call *call)
+{
+    Etcd__LeasesResponse *response = call_new(call, &etcd__leases_response__descriptor);
+    response->header = &call->header;
+    start_listing(call, &response->base);
+}

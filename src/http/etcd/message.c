@@ -1,0 +1,139 @@
+/* message.c - protobuf, and what the two encodings share.
+ *
+ * In both encodings an element begins with one byte that separates it from the previous one: the
+ * field's tag or a comma. message_set_elements() stores the elements without the first such byte as
+ * an unknown field, which protobuf-c writes after a tag.
+ */
+
+#include "message.h"
+
+#define SPLICED_BYTES_MIN 4096u /* a shorter range is copied */
+#define VARINT_BYTES_MAX 10u
+
+/* ---- decoding ---- */
+
+void *message_alloc(struct message_arena *arena, size_t bytes)
+{
+    arena->is_exhausted |=
+        arena->blocks_count == MESSAGE_BLOCKS_MAX || bytes > MESSAGE_BYTES_MAX - arena->bytes;
+    if (arena->is_exhausted) return NULL;
+    arena->blocks_count++;
+    arena->bytes += bytes;
+    return h2o_mem_alloc_pool(arena->pool, bytes);
+}
+
+static void *allocate(void *arena, size_t bytes)
+{
+    return message_alloc(arena, bytes);
+}
+
+static void release(void *arena, void *block)
+{
+    (void)arena;
+    (void)block; /* the pool frees the block */
+}
+
+ProtobufCMessage *message_decode(const ProtobufCMessageDescriptor *type, enum encoding encoding,
+                                 struct bytes source, struct message_arena *arena)
+{
+    if (encoding == ENCODING_JSON) return message_decode_json(type, source, arena);
+    ProtobufCAllocator allocator = {.alloc = allocate, .free = release, .allocator_data = arena};
+    return protobuf_c_message_unpack(type, &allocator, source.count, source.data);
+}
+
+/* ---- encoding ---- */
+
+void splices_add(struct splices *splices, struct text *text, struct bytes bytes)
+{
+    if (splices == NULL || splices->count == SPLICES_MAX || bytes.count < SPLICED_BYTES_MIN) {
+        text_add(text, bytes);
+    } else {
+        splices->all[splices->count++] = (struct splice){.at = text->count, .bytes = bytes};
+    }
+}
+
+struct output {
+    ProtobufCBuffer base;
+    struct text *text;
+    struct splices *splices;
+};
+
+/* protobuf-c passes a long range only if it is a field of the message, and so outlives the call. */
+static void append(ProtobufCBuffer *base, size_t count, const uint8_t *data)
+{
+    struct output *output = TL_CONTAINER_OF(base, struct output, base);
+    splices_add(output->splices, output->text, bytes_make(data, count));
+}
+
+static void add_packed(struct text *text, const ProtobufCMessage *message, size_t bytes)
+{
+    if (!text_reserve(text, bytes)) return;
+    text->count += protobuf_c_message_pack(message, (uint8_t *)text->data + text->count);
+}
+
+void message_add(struct text *text, enum encoding encoding, const ProtobufCMessage *message,
+                 struct splices *splices)
+{
+    if (encoding == ENCODING_JSON) {
+        message_add_json(text, message, splices);
+        return;
+    }
+    size_t bytes = protobuf_c_message_get_packed_size(message);
+    if (splices == NULL || bytes < SPLICED_BYTES_MIN) {
+        add_packed(text, message, bytes);
+        return;
+    }
+    struct output output = {.base.append = append, .text = text, .splices = splices};
+    (void)protobuf_c_message_pack_to_buffer(message, &output.base);
+}
+
+static void add_tag_and_length(struct text *text, uint32_t number, size_t length)
+{
+    TL_ASSERT(number < 16);
+    uint8_t head[1 + VARINT_BYTES_MAX] = {
+        (uint8_t)(number << 3 | PROTOBUF_C_WIRE_TYPE_LENGTH_PREFIXED)};
+    size_t count = 1;
+    for (; length >= 0x80; length >>= 7) head[count++] = (uint8_t)(length | 0x80);
+    head[count++] = (uint8_t)length;
+    text_add(text, bytes_make(head, count));
+}
+
+void message_add_element(struct text *text, enum encoding encoding, uint32_t number,
+                         const ProtobufCMessage *element)
+{
+    if (encoding == ENCODING_JSON) {
+        text_add_string(text, ",");
+        message_add_json(text, element, NULL);
+        return;
+    }
+    size_t bytes = protobuf_c_message_get_packed_size(element);
+    add_tag_and_length(text, number, bytes);
+    add_packed(text, element, bytes);
+}
+
+void message_add_bytes_element(struct text *text, enum encoding encoding, uint32_t number,
+                               struct bytes element)
+{
+    if (encoding == ENCODING_JSON) {
+        text_add_string(text, ",\"");
+        text_add_base64(text, element);
+        text_add_string(text, "\"");
+    } else {
+        add_tag_and_length(text, number, element.count);
+        text_add(text, element);
+    }
+}
+
+void message_set_elements(h2o_mem_pool_t *pool, ProtobufCMessage *message, uint32_t number,
+                          struct bytes elements)
+{
+    if (elements.count == 0) return;
+    message->n_unknown_fields = 1;
+    message->unknown_fields = h2o_mem_alloc_pool(pool, sizeof *message->unknown_fields);
+    *message->unknown_fields = (ProtobufCMessageUnknownField){
+        .tag = number,
+        .wire_type = PROTOBUF_C_WIRE_TYPE_LENGTH_PREFIXED,
+        .len = elements.count - 1,
+        .data = (uint8_t *)elements.data + 1,
+    };
+}

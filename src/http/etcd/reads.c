@@ -1,0 +1,404 @@
+/* reads.c - executes the reads of a call: a Range, the gets of a transaction, and previous rows.
+ *
+ * The state machine returns no rows. Instead each read is a scan at a revision, and the rows that a
+ * write has replaced are those of its range just before its events.
+ *
+ *   wait for the replica -> for each read: scan, then sort if requested -> attach the rows
+ *
+ * The work is done in slices. If memory is short, the reads free theirs and begin again when enough
+ * is available, so that no two calls wait for each other.
+ */
+
+#include <stdlib.h>
+
+#include "call.h"
+#include "sorter.h"
+#include "trilith/store/revision_scan.h"
+
+#define SLICE_NS 1000000u
+#define SLICE_BYTES (1024u * 1024u)
+#define STEPS_PER_LOOK 32u  /* between two readings of the clock */
+#define STEP_COST_BYTES 32u /* a step uses this much of the turn's budget */
+#define PAGE_BYTES_MAX (32u * 1024u * 1024u)
+#define RESPONSE_BYTES_MAX (128u * 1024u * 1024u)
+#define ROWS_BYTES 512u /* the first capacity of call->rows */
+
+struct read_state {
+    struct read read;
+    size_t rows_at; /* in call->rows */
+    size_t rows_end;
+};
+
+struct reads {
+    struct etcd_call *call;
+    struct read_state *all;
+    uint32_t capacity;
+    uint32_t count;
+    uint32_t done_count;
+    reads_on_done on_done;
+    uint64_t revision;   /* 0: the next view decides it */
+    bool follows_write;  /* the revision is that of a write, and cannot be chosen anew */
+    size_t first_at;     /* call->rows had this size before the reads */
+    size_t held_bytes;   /* the memory of the undo set and the sorter */
+    size_t wanted_bytes; /* the reads begin again when this much memory is available */
+    /* These fields belong to the present read. */
+    enum { READ_NEW, READ_SCANNING, READ_SORTING } stage;
+    struct revision_scan scan;
+    struct sorter sorter;   /* rows_max is 0 if the rows are not sorted */
+    uint64_t rows_count;    /* in the range */
+    uint64_t matched_count; /* rows that have passed the filters */
+    uint64_t added_count;   /* rows in the response */
+    /* These fields belong to the present slice. */
+    uint64_t limit_ns; /* 0: the clock has not been read yet */
+    uint32_t steps_count;
+    size_t slice_bytes;
+};
+
+static struct read_state *present(const struct reads *reads)
+{
+    return &reads->all[reads->done_count];
+}
+
+static bool is_time_up(void *context)
+{
+    struct reads *reads = context;
+    if (reads->slice_bytes >= SLICE_BYTES) return true;
+    if (++reads->steps_count % STEPS_PER_LOOK != 0) return false;
+    uint64_t now_ns = http_now_ns();
+    if (reads->limit_ns == 0) reads->limit_ns = now_ns + SLICE_NS;
+    if (now_ns >= reads->limit_ns) reads->slice_bytes = SLICE_BYTES;
+    return now_ns >= reads->limit_ns;
+}
+
+/* ---- rows ---- */
+
+static void add_row(struct reads *reads, Etcd__KeyValue *row)
+{
+    struct etcd_call *call = reads->call;
+    const struct read *read = &present(reads)->read;
+    if (read->request->keys_only) row->value.len = 0;
+    reads->wanted_bytes = TL_MAX(reads->wanted_bytes, call->rows.count + 2 * row->value.len);
+    message_add_element(&call->rows, call->encoding, read->field, &row->base);
+    reads->added_count++;
+}
+
+static bool is_within(uint64_t revision, int64_t min, int64_t max)
+{
+    return (int64_t)revision >= min && (max == 0 || (int64_t)revision <= max);
+}
+
+/* Returns whether a read in the order of the keys needs no more rows. */
+static bool is_page_full(const struct reads *reads)
+{
+    const struct read_state *state = present(reads);
+    int64_t limit = state->read.request->limit;
+    if (limit <= 0 || reads->sorter.rows_max > 0) return false;
+    return reads->added_count >= (uint64_t)limit ||
+           reads->call->rows.count >= state->rows_at + PAGE_BYTES_MAX;
+}
+
+static bool on_row(void *context, struct bytes key, struct bytes row)
+{
+    struct reads *reads = context;
+    const Etcd__RangeRequest *request = present(reads)->read.request;
+    reads->rows_count++;
+    bool has_more = reads->matched_count > reads->added_count && is_page_full(reads);
+    if (request->count_only || has_more) return true;
+    struct row_header header;
+    if (row_decode(row, true, &header) != TL_OK) return false;
+    if (!is_within(header.revision, request->min_mod_revision, request->max_mod_revision) ||
+        !is_within(header.create_revision, request->min_create_revision,
+                   request->max_create_revision)) {
+        return true;
+    }
+    reads->matched_count++;
+    if (is_page_full(reads)) return true;
+    Etcd__KeyValue message;
+    key_value_init(&message, key, row, &header);
+    if (request->keys_only && request->sort_target != ETCD__SORT_TARGET__VALUE) {
+        message.value.len = 0;
+    } else if (!row_value_is_right(row, &header)) {
+        return false;
+    }
+    reads->slice_bytes += message.value.len;
+    if (reads->sorter.rows_max > 0) {
+        sorter_add(&reads->sorter, &message);
+    } else {
+        add_row(reads, &message);
+    }
+    return true;
+}
+
+/* Returns whether all sorted rows have been added. */
+static bool add_sorted_rows(struct reads *reads)
+{
+    for (Etcd__KeyValue *row; sorter_step(&reads->sorter, &row);) {
+        if (row != NULL) {
+            reads->slice_bytes += row->value.len;
+            add_row(reads, row);
+            free(row);
+        }
+        if (is_time_up(reads)) return false;
+    }
+    return true;
+}
+
+/* ---- one read ---- */
+
+enum etcd_status reads_check_revision(const struct etcd_call *call, int64_t revision,
+                                      uint64_t present)
+{
+    const struct node *node = call->exchange->server->node;
+    if (revision <= 0) return ETCD_OK;
+    if ((uint64_t)revision > present) return ETCD_FUTURE;
+    bool is_compacted =
+        (uint64_t)revision < node_applied_state(node, NODE_DATA_GROUP)->compacted_revision ||
+        (uint64_t)revision + 1 < history_first(node_history(node, NODE_DATA_GROUP));
+    return is_compacted ? ETCD_COMPACTED : ETCD_OK;
+}
+
+static enum etcd_status begin_read(struct reads *reads)
+{
+    struct read_state *state = present(reads);
+    const struct read *read = &state->read;
+    const Etcd__RangeRequest *request = read->request;
+    bool has_revision = request->revision > 0;
+    state->rows_at = reads->call->rows.count;
+    reads->stage = READ_SCANNING;
+    reads->rows_count = reads->matched_count = reads->added_count = 0;
+    reads->scan = (struct revision_scan){
+        .start = read->range.start,
+        .end = read->range.end,
+        .is_single = read->range.is_single,
+        .revision = has_revision ? (uint64_t)request->revision : reads->revision,
+        .events_count = has_revision ? 0 : read->events_count,
+        .on_row = on_row,
+        .is_time_up = is_time_up,
+        .context = reads,
+    };
+    bool is_descending = request->sort_order == ETCD__SORT_ORDER__DESCEND;
+    if (is_descending || request->sort_target != ETCD__SORT_TARGET__KEY) {
+        reads->sorter = (struct sorter){
+            .target = request->sort_target,
+            .is_descending = is_descending,
+            .rows_max = request->limit > 0 ? (uint64_t)request->limit : UINT64_MAX,
+        };
+    }
+    return reads_check_revision(reads->call, request->revision, reads->revision);
+}
+
+static void free_read(void *memory)
+{
+    struct reads *reads = memory;
+    revision_scan_deinit(&reads->scan);
+    sorter_deinit(&reads->sorter);
+    reads->scan.revision = reads->scan.undone_count = 0;
+    reads->stage = READ_NEW;
+}
+
+static void end_read(struct reads *reads)
+{
+    struct read_state *state = present(reads);
+    state->rows_end = reads->call->rows.count;
+    if (state->read.response->descriptor == &etcd__range_response__descriptor) {
+        Etcd__RangeResponse *response = (Etcd__RangeResponse *)state->read.response;
+        response->count = (int64_t)reads->rows_count;
+        response->more = reads->matched_count > reads->added_count;
+    }
+    free_read(reads);
+    reads->done_count++;
+}
+
+/* Does a part of the present read. Sets *out_is_cut if the slice is over. */
+static enum etcd_status continue_read(struct reads *reads, struct view_reader *reader,
+                                      bool *out_is_cut)
+{
+    struct exchange *exchange = reads->call->exchange;
+    enum etcd_status status = reads->stage == READ_NEW ? begin_read(reads) : ETCD_OK;
+    if (status != ETCD_OK) return status;
+    if (reads->stage == READ_SCANNING) {
+        struct history *history = node_history(exchange->server->node, NODE_DATA_GROUP);
+        struct tl_fault fault;
+        bool is_done;
+        enum tl_err err =
+            revision_scan_run(&reads->scan, reader, history, exchange->revision, &is_done, &fault);
+        if (err == TL_ERR_COMPACTED) return ETCD_COMPACTED;
+        if (err != TL_OK) {
+            (void)exchange_view_failed(exchange, err, &fault);
+            return ETCD_NOT_EXECUTED;
+        }
+        if (is_done) reads->stage = READ_SORTING;
+    }
+    *out_is_cut = reads->stage == READ_SCANNING || !add_sorted_rows(reads);
+    if (!*out_is_cut) end_read(reads);
+    return ETCD_OK;
+}
+
+/* ---- all reads ---- */
+
+static enum etcd_status check_memory(struct reads *reads)
+{
+    struct etcd_call *call = reads->call;
+    size_t bytes = revision_scan_bytes(&reads->scan) + reads->sorter.bytes;
+    if (call->rows.count + reads->sorter.bytes > RESPONSE_BYTES_MAX) return ETCD_RESPONSE_LARGE;
+    reads->wanted_bytes = TL_MAX(reads->wanted_bytes, call->rows.count + bytes);
+    return !call->rows.is_refused && call_hold(call, &reads->held_bytes, bytes) ? ETCD_OK
+                                                                                : ETCD_OVERLOADED;
+}
+
+static void discard(struct reads *reads)
+{
+    free_read(reads);
+    (void)call_hold(reads->call, &reads->held_bytes, 0);
+    text_discard(&reads->call->rows);
+}
+
+static void restart(struct exchange *exchange)
+{
+    struct etcd_call *call = exchange->etcd_call;
+    struct reads *reads = call->reads;
+    if (http_now_ns() >= exchange_deadline(exchange) || exchange->server->state != SERVER_OPEN) {
+        call_fail(call, ETCD_OVERLOADED);
+    } else if (!exchange_reserve(exchange, reads->wanted_bytes)) {
+        exchange_sleep(exchange, restart);
+    } else {
+        call->rows = respond_make_text(exchange, ROWS_BYTES);
+        reads->done_count = 0;
+        if (!reads->follows_write) reads->revision = 0;
+        exchange_pause_view(exchange);
+    }
+}
+
+static void handle_error(struct reads *reads, enum etcd_status status)
+{
+    struct etcd_call *call = reads->call;
+    bool is_outdated = status == ETCD_COMPACTED && !reads->follows_write &&
+                       present(reads)->read.request->revision <= 0;
+    bool may_fit = status == ETCD_OVERLOADED && reads->first_at == 0 &&
+                   reads->wanted_bytes <= call->exchange->server->options.held_bytes_max;
+    discard(reads);
+    if (is_outdated || may_fit) {
+        exchange_sleep(call->exchange, restart);
+    } else if (status == ETCD_COMPACTED && present(reads)->read.request->revision <= 0) {
+        call_fail(call, ETCD_NOT_EXECUTED); /* the client has not named a revision */
+    } else {
+        call_fail(call, status);
+    }
+}
+
+/* The steps of a DeleteRange add their rows to the same response. */
+static void attach_rows(struct reads *reads)
+{
+    struct etcd_call *call = reads->call;
+    for (uint32_t i = 0; i < reads->count; i++) {
+        const struct read_state *state = &reads->all[i];
+        size_t at = i == 0 ? 0 : state->rows_at;
+        message_set_elements(call->exchange->pool, state->read.response, state->read.field,
+                             bytes_make(call->rows.data + at, state->rows_end - at));
+    }
+}
+
+static void on_view(struct exchange *exchange, enum tl_err err, struct view_reader *reader)
+{
+    struct etcd_call *call = exchange->etcd_call;
+    struct reads *reads = call->reads;
+    if (err != TL_OK) {
+        discard(reads);
+        call_fail_with(call, err);
+        return;
+    }
+    if (reads->revision == 0) reads->revision = exchange->revision;
+    reads->limit_ns = reads->slice_bytes = reads->steps_count = 0;
+    /* A replica may go back to an older table when it is repaired. */
+    bool is_behind = exchange->revision <
+                     TL_MAX(reads->revision, reads->scan.revision + reads->scan.undone_count);
+    enum etcd_status status = is_behind ? ETCD_NOT_EXECUTED : ETCD_OK;
+    bool is_cut = false;
+    while (status == ETCD_OK && !is_cut && reads->done_count < reads->count) {
+        status = continue_read(reads, reader, &is_cut);
+        if (status == ETCD_OK) status = check_memory(reads);
+        is_cut = is_cut || reads->slice_bytes >= SLICE_BYTES;
+    }
+    exchange_use_turn(exchange, TL_MIN(reads->slice_bytes + reads->steps_count * STEP_COST_BYTES,
+                                       HTTP_TURN_BYTES));
+    if (status != ETCD_OK) {
+        handle_error(reads, status);
+    } else if (reads->done_count < reads->count) {
+        exchange_pause_view(exchange);
+    } else {
+        attach_rows(reads);
+        reads->on_done(call, reads->revision);
+    }
+}
+
+void reads_begin(struct etcd_call *call, uint32_t count)
+{
+    struct exchange *exchange = call->exchange;
+    if (call->reads == NULL) {
+        call->reads = h2o_mem_alloc_shared(exchange->pool, sizeof *call->reads, free_read);
+        *call->reads = (struct reads){.call = call};
+        call->rows = respond_make_text(exchange, ROWS_BYTES);
+    }
+    struct reads *reads = call->reads;
+    if (count > reads->capacity) {
+        reads->all = exchange_alloc(exchange, count * sizeof reads->all[0]);
+        reads->capacity = count;
+    }
+    reads->count = reads->done_count = 0;
+    reads->first_at = call->rows.count;
+}
+
+void reads_add(struct etcd_call *call, struct read read)
+{
+    struct reads *reads = call->reads;
+    TL_ASSERT(reads->count < reads->capacity);
+    reads->all[reads->count++] = (struct read_state){.read = read};
+}
+
+void reads_add_previous(struct etcd_call *call, struct key_range range, uint32_t events_count,
+                        ProtobufCMessage *response)
+{
+    static const Etcd__RangeRequest all_rows = ETCD__RANGE_REQUEST__INIT;
+    bool is_put = response->descriptor == &etcd__put_response__descriptor;
+    reads_add(call, (struct read){.request = &all_rows,
+                                  .range = range,
+                                  .events_count = events_count,
+                                  .response = response,
+                                  .field = is_put ? FIELD_PREV_KV : FIELD_PREV_KVS});
+}
+
+/* Waits until this node has applied the entry with the given time. */
+static void view_after(struct exchange *exchange, uint64_t time_us)
+{
+    bool is_applied = node_applied_time_us(exchange->server->node, NODE_DATA_GROUP) >= time_us;
+    exchange->options.consistency = is_applied ? NODE_LOCAL : NODE_CAUSAL;
+    exchange->options.token_us = is_applied ? 0 : time_us;
+    exchange_view(exchange, on_view);
+}
+
+/* A follower usually responds to a write before it applies the write, whereas etcd applies it
+ * first. So a serializable read waits for the writes to which this node has responded. */
+void reads_run(struct etcd_call *call, bool is_serializable, reads_on_done on_done)
+{
+    call->reads->revision = 0;
+    call->reads->on_done = on_done;
+    if (is_serializable) {
+        view_after(call->exchange, call->exchange->server->written_time_us);
+    } else {
+        exchange_view(call->exchange, on_view);
+    }
+}
+
+void reads_run_after(struct etcd_call *call, const struct kv_result *result, uint64_t revision,
+                     reads_on_done on_done)
+{
+    call->reads->revision = revision;
+    call->reads->follows_write = true;
+    call->reads->on_done = on_done;
+    if (call->reads->count > 0) {
+        call->exchange->is_patient = true; /* an error would leave the outcome unknown */
+        view_after(call->exchange, result->time_us);
+    } else {
+        on_done(call, revision);
+    }
+}

@@ -1,0 +1,184 @@
+/* stream.c - the streams of Watch and LeaseKeepAlive.
+ *
+ * Encoded responses wait in exchange->kept until the last piece has been sent. A stream of the
+ * gateway has one request, which is the body.
+ */
+
+#include "call.h"
+
+#define QUEUE_FULL_BYTES (256u * 1024u)
+#define TEXT_BYTES 1000u /* the first capacity of a response; it fits into a chunk of a pool */
+#define REQUEST_COST_BYTES 512u /* a request uses this much of the turn's budget */
+
+/* ---- sending ---- */
+
+static void send_end(struct etcd_call *call)
+{
+    struct exchange *exchange = call->exchange;
+    struct etcd_error error = call->stream->end;
+    struct text text = text_make(exchange->pool, TEXT_BYTES);
+    exchange->trailers = call_conclude(exchange, error, &exchange->trailers_count);
+    if (call->encoding == ENCODING_JSON && error.code != GRPC_OK) {
+        int status = grpc_http_status(error.code);
+        text_printf(&text,
+                    "{\"error\":{\"grpc_code\":%d,\"http_code\":%d,\"message\":\"%s\",\"http_"
+                    "status\":\"%s\"}}\n",
+                    error.code, status, error.text, status_reason(status));
+    }
+    stream_send(exchange, text_bytes(&text), true);
+}
+
+/* The gateway sends each response as a piece of its own, because some clients parse each chunk. */
+static void flush(struct etcd_call *call)
+{
+    struct exchange *exchange = call->exchange;
+    struct buf *queue = exchange->kept;
+    if (stream_is_busy(exchange) || exchange->stream->is_stopped) return;
+    if (queue == NULL) {
+        if (call->stream->is_stopped) send_end(call);
+        return;
+    }
+    size_t count = queue->count;
+    if (call->encoding == ENCODING_JSON) {
+        count = (size_t)((uint8_t *)memchr(queue->data, '\n', count) - queue->data) + 1;
+    }
+    stream_send(exchange, bytes_make(queue->data, count), false);
+    queue->count -= (uint32_t)count;
+    memmove(queue->data, queue->data + count, queue->count);
+    if (queue->count == 0) exchange_keep(exchange, NULL);
+}
+
+static bool enqueue(struct exchange *exchange, struct bytes response)
+{
+    struct buf *queue = exchange->kept;
+    size_t queued_bytes = queue != NULL ? queue->count : 0;
+    if (queue == NULL || queue->capacity - queued_bytes < response.count) {
+        size_t capacity = response.count + queued_bytes + TL_MIN(queued_bytes, QUEUE_FULL_BYTES);
+        if (!exchange_reserve(exchange, capacity)) return false;
+        queue = buf_create(capacity);
+        if (queued_bytes > 0) write_bytes(queue, buf_bytes(exchange->kept));
+        exchange_keep(exchange, queue);
+    }
+    write_bytes(queue, response);
+    return true;
+}
+
+/* The text has a pool of its own, because that of the exchange lives as long as the stream. */
+void call_stream_send(struct etcd_call *call, const void *response)
+{
+    static const uint8_t prefix[GRPC_PREFIX_BYTES];
+    if (call->stream->is_stopped) return;
+    h2o_mem_pool_t pool;
+    h2o_mem_init_pool(&pool);
+    struct text text = text_make(&pool, TEXT_BYTES);
+    bool is_json = call->encoding == ENCODING_JSON;
+    text_add(&text, is_json ? bytes_of("{\"result\":") : bytes_make(prefix, sizeof prefix));
+    message_add(&text, call->encoding, response, NULL);
+    if (is_json) {
+        text_add_string(&text, "}\n");
+    } else {
+        put_u32_be((uint8_t *)text.data + 1, (uint32_t)(text.count - GRPC_PREFIX_BYTES));
+    }
+    /* After this error a client resumes on another connection, and loses nothing. */
+    if (!enqueue(call->exchange, text_bytes(&text))) call_stream_end(call, ETCD_NOT_EXECUTED);
+    h2o_mem_clear_pool(&pool);
+    flush(call);
+}
+
+bool call_stream_is_full(const struct etcd_call *call)
+{
+    const struct buf *queue = call->exchange->kept;
+    return queue != NULL && queue->count >= QUEUE_FULL_BYTES;
+}
+
+/* ---- ending ---- */
+
+static void stop(struct exchange *exchange)
+{
+    struct call_stream *stream = exchange->etcd_call->stream;
+    if (stream->is_stopped) return;
+    stream->is_stopped = true;
+    stream->on_stop(exchange->etcd_call);
+}
+
+static void end_with(struct etcd_call *call, struct etcd_error error)
+{
+    if (call->stream->is_stopped) return;
+    call->stream->end = error;
+    stop(call->exchange);
+    flush(call);
+}
+
+void call_stream_end(struct etcd_call *call, enum etcd_status status)
+{
+    end_with(call, etcd_error_of(call->exchange, status));
+}
+
+void call_stream_fail(struct etcd_call *call, const struct failure *failure)
+{
+    end_with(call, etcd_error_of_failure(call->exchange, failure));
+}
+
+/* ---- receiving ---- */
+
+static void proceed(struct exchange *exchange)
+{
+    struct etcd_call *call = exchange->etcd_call;
+    if (exchange->server->state != SERVER_OPEN) call_stream_end(call, ETCD_NOT_EXECUTED);
+    flush(call);
+    if (!call->stream->is_stopped) call->stream->proceed(call);
+}
+
+static void *refuse_input(struct etcd_call *call, enum etcd_status status)
+{
+    call_stream_end(call, status);
+    return NULL;
+}
+
+static void *take_grpc(struct etcd_call *call, h2o_mem_pool_t *pool)
+{
+    struct exchange *exchange = call->exchange;
+    bool has_ended;
+    struct bytes input = exchange->protocol->peek(exchange, &has_ended);
+    call->stream->has_input_ended = has_ended && input.count == 0;
+    size_t bytes = GRPC_PREFIX_BYTES;
+    if (input.count >= bytes) {
+        if (input.data[0] != 0) return refuse_input(call, ETCD_COMPRESSED);
+        bytes += get_u32_be(input.data + 1);
+    }
+    if (bytes > HTTP_STREAMED_BYTES) return refuse_input(call, ETCD_TOO_LARGE);
+    if (input.count < bytes) {
+        return has_ended && input.count > 0 ? refuse_input(call, ETCD_BAD_PROTOBUF) : NULL;
+    }
+    if (!http_turn_has_budget(exchange->server)) {
+        if (!stream_is_busy(exchange)) exchange_pause(exchange, proceed);
+        return NULL;
+    }
+    exchange_use_turn(exchange, REQUEST_COST_BYTES + bytes);
+    struct message_arena arena = {.pool = pool};
+    enum etcd_status status;
+    void *request =
+        call_decode(call, bytes_make(input.data + GRPC_PREFIX_BYTES, bytes - GRPC_PREFIX_BYTES),
+                    &arena, &status);
+    exchange->protocol->consume(exchange, bytes);
+    return request != NULL ? request : refuse_input(call, status);
+}
+
+void *call_stream_take(struct etcd_call *call, h2o_mem_pool_t *pool)
+{
+    if (call->stream->is_stopped || call_stream_is_full(call)) return NULL;
+    if (call->encoding == ENCODING_PROTOBUF) return take_grpc(call, pool);
+    call->stream->has_input_ended = true;
+    return TL_TAKE(&call->request);
+}
+
+void call_stream_begin(struct etcd_call *call, struct call_stream *stream)
+{
+    call->stream = stream;
+    stream->base = (struct stream){
+        .on_sent = proceed, .on_tick = proceed, .on_stop = stop, .on_input = proceed};
+    stream_begin(call->exchange, &stream->base,
+                 call->encoding == ENCODING_JSON ? "application/json" : "application/grpc");
+    stream_send(call->exchange, bytes_make(NULL, 0), false);
+    stream->proceed(call);
+}

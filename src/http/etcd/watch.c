@@ -1,0 +1,455 @@
+/* watch.c - the call Watch: a stream that carries many watches of the node.
+ *
+ * Requests are handled in order. A create waits for a read index, and later requests wait for the
+ * create. A client resumes after the last revision that it was told, so no message may have a
+ * revision above an event that is still to come, or below one that has been sent.
+ */
+
+#include <search.h>
+#include <stdlib.h>
+
+#include "call.h"
+
+#define NO_WATCH (-1)        /* the id in a response that concerns no single watch */
+#define NOTIFY_NS 900000000u /* a little less than the time between two ticks of a stream */
+#define TREE_NODE_BYTES 160u /* the memory of a watch in the tree of ids and in the node */
+
+struct watches;
+
+struct etcd_watch {
+    int64_t id;
+    struct watches *watches;
+    struct node_watch node_watch;
+    int64_t start; /* the first revision that the client wants */
+    uint64_t told; /* the revision of the last message */
+    bool has_id;
+    bool wants_progress;
+    bool skips[2]; /* by Etcd__Filter */
+    h2o_linklist_t link;
+    h2o_linklist_t blocked;
+    uint8_t bounds[];
+};
+
+struct watches {
+    struct call_stream stream;
+    struct etcd_call *call;
+    void *by_id; /* a tree of tsearch() */
+    h2o_linklist_t all;
+    h2o_linklist_t blocked; /* watches that wait until the stream is no longer full */
+    size_t held_bytes;
+    int64_t next_id;
+    struct etcd_watch *created; /* waits for `read`; NULL: none does */
+    struct node_read read;
+    uint64_t progress_revision; /* a progress_request waits for this revision; 0: none waits */
+    uint64_t notify_ns;
+};
+
+static struct node *node_of(const struct watches *watches)
+{
+    return watches->call->exchange->server->node;
+}
+
+static int compare_ids(const void *a, const void *b)
+{
+    int64_t left = *(const int64_t *)a;
+    int64_t right = *(const int64_t *)b;
+    return (left > right) - (left < right);
+}
+
+static struct etcd_watch *find_watch(const struct watches *watches, int64_t id)
+{
+    struct etcd_watch **found = tfind(&id, &watches->by_id, compare_ids);
+    return found != NULL ? *found : NULL;
+}
+
+static size_t bytes_of_watch(const struct event_filter *filter)
+{
+    return sizeof(struct etcd_watch) + TREE_NODE_BYTES + filter->start.count + filter->end.count;
+}
+
+static void destroy_watch(struct etcd_watch *watch)
+{
+    struct watches *watches = watch->watches;
+    if (h2o_linklist_is_linked(&watch->link)) {
+        h2o_linklist_unlink(&watch->link);
+        (void)tdelete(watch, &watches->by_id, compare_ids);
+    }
+    if (h2o_linklist_is_linked(&watch->blocked)) h2o_linklist_unlink(&watch->blocked);
+    node_watch_close(node_of(watches), &watch->node_watch);
+    (void)call_hold(watches->call, &watches->held_bytes,
+                    watches->held_bytes - bytes_of_watch(&watch->node_watch.filter));
+    free(watch);
+}
+
+static void on_stop(struct etcd_call *call)
+{
+    struct watches *watches = call->state;
+    if (watches->created != NULL) {
+        node_read_cancel(node_of(watches), &watches->read);
+        destroy_watch(TL_TAKE(&watches->created));
+    }
+    while (!h2o_linklist_is_empty(&watches->all)) {
+        destroy_watch(TL_CONTAINER_OF(watches->all.next, struct etcd_watch, link));
+    }
+}
+
+/* ---- responses; each of these functions may stop the stream, which destroys all watches ---- */
+
+static Etcd__WatchResponse make_response(struct watches *watches, int64_t id, uint64_t revision)
+{
+    Etcd__WatchResponse response = ETCD__WATCH_RESPONSE__INIT;
+    response.header = call_header(watches->call, revision);
+    response.watch_id = id;
+    return response;
+}
+
+/* The gateway has only one watch, and its clients notice only the end of the stream. */
+static void send_canceled(struct watches *watches, Etcd__WatchResponse *response)
+{
+    response->canceled = true;
+    call_stream_send(watches->call, response);
+    if (watches->call->encoding == ENCODING_JSON) call_stream_end(watches->call, ETCD_OK);
+}
+
+static void refuse_create(struct watches *watches, const char *reason)
+{
+    Etcd__WatchResponse response = make_response(watches, NO_WATCH, call_revision(watches->call));
+    response.created = true;
+    response.cancel_reason = (char *)reason;
+    send_canceled(watches, &response);
+}
+
+static void cancel_compacted(struct etcd_watch *watch, uint64_t first)
+{
+    struct watches *watches = watch->watches;
+    Etcd__WatchResponse response = make_response(watches, watch->id, 0);
+    response.compact_revision = (int64_t)TL_MAX(first, 1u);
+    destroy_watch(watch);
+    send_canceled(watches, &response);
+}
+
+/* ---- events ---- */
+
+static struct scan_range range_of(const struct etcd_watch *watch)
+{
+    return (struct scan_range){.start = watch->node_watch.filter.start,
+                               .end = watch->node_watch.filter.end};
+}
+
+/* Ends the stream and returns false if the caller's token has been removed or has lost its
+ * right. */
+static bool is_still_allowed(const struct etcd_watch *watch)
+{
+    struct etcd_call *call = watch->watches->call;
+    const struct scan_range range = range_of(watch);
+    enum refusal refusal = exchange_check_again(call->exchange, &range);
+    if (refusal != REFUSAL_NONE) call_stream_fail(call, failure_of_refusal(refusal));
+    return refusal == REFUSAL_NONE;
+}
+
+static void resume(struct etcd_watch *watch)
+{
+    struct http_server *server = watch->watches->call->exchange->server;
+    if (node_watch_resume(server->node, &watch->node_watch)) pump_wake(server->pump);
+}
+
+static void init_row(Etcd__KeyValue *out_message, struct bytes key, struct bytes row)
+{
+    struct row_header header;
+    enum tl_err err = row_decode(row, true, &header);
+    TL_ASSERT(err == TL_OK); /* the node has checked the event */
+    key_value_init(out_message, key, row, &header);
+}
+
+static void add_event(struct text *text, enum encoding encoding, const struct event *event)
+{
+    Etcd__KeyValue row = ETCD__KEY_VALUE__INIT;
+    Etcd__KeyValue previous;
+    Etcd__Event message = ETCD__EVENT__INIT;
+    message.kv = &row;
+    if (event->row.count > 0) {
+        init_row(&row, event->key, event->row);
+    } else {
+        message.type = ETCD__EVENT__TYPE__DELETE;
+        row.key = field_of_bytes(event->key);
+        row.mod_revision = (int64_t)event->revision;
+    }
+    if (event->previous.count > 0) {
+        init_row(&previous, event->key, event->previous);
+        message.prev_kv = &previous;
+    }
+    message_add_element(text, encoding, FIELD_EVENTS, &message.base);
+}
+
+static void on_events(struct node_watch *node_watch, uint32_t place, struct bytes events)
+{
+    struct etcd_watch *watch = TL_CONTAINER_OF(node_watch, struct etcd_watch, node_watch);
+    struct etcd_call *call = watch->watches->call;
+    (void)place;
+    if (!is_still_allowed(watch)) return;
+    h2o_mem_pool_t pool;
+    h2o_mem_init_pool(&pool);
+    struct text text = text_make(&pool, events.count);
+    struct reader reader = reader_make(events);
+    for (struct event event; event_next(&reader, &event);) {
+        if (watch->skips[event.row.count > 0 ? ETCD__FILTER__NOPUT : ETCD__FILTER__NODELETE])
+            continue;
+        add_event(&text, call->encoding, &event);
+        watch->told = event.revision;
+    }
+    resume(watch);
+    if (text.count > 0) {
+        Etcd__WatchResponse response = make_response(watch->watches, watch->id, watch->told);
+        message_set_elements(&pool, &response.base, FIELD_EVENTS, text_bytes(&text));
+        call_stream_send(call, &response);
+    }
+    h2o_mem_clear_pool(&pool);
+}
+
+static bool is_blocked(struct node_watch *node_watch)
+{
+    struct etcd_watch *watch = TL_CONTAINER_OF(node_watch, struct etcd_watch, node_watch);
+    if (!call_stream_is_full(watch->watches->call)) return false;
+    h2o_linklist_insert(&watch->watches->blocked, &watch->blocked);
+    return true;
+}
+
+static void on_end(struct node_watch *node_watch, enum tl_err err)
+{
+    struct etcd_watch *watch = TL_CONTAINER_OF(node_watch, struct etcd_watch, node_watch);
+    struct etcd_call *call = watch->watches->call;
+    if (err != TL_ERR_COMPACTED) {
+        call_stream_end(call, ETCD_NOT_EXECUTED);
+        return;
+    }
+    const struct history *history = node_history(node_of(watch->watches), NODE_DATA_GROUP);
+    uint64_t first = history != NULL ? history_first(history) : 0;
+    cancel_compacted(watch, TL_MAX(first, TL_MAX(watch->told, (uint64_t)watch->start) + 1));
+}
+
+/* ---- progress ---- */
+
+static uint64_t position_of(const struct etcd_watch *watch)
+{
+    return node_watch_position(node_of(watch->watches), &watch->node_watch, 0);
+}
+
+static void maybe_notify(struct watches *watches)
+{
+    uint64_t now_ns = http_now_ns();
+    if (now_ns < watches->notify_ns) return;
+    watches->notify_ns = now_ns + NOTIFY_NS;
+    for (h2o_linklist_t *link = watches->all.next; link != &watches->all; link = link->next) {
+        struct etcd_watch *watch = TL_CONTAINER_OF(link, struct etcd_watch, link);
+        uint64_t position = position_of(watch);
+        if (!is_still_allowed(watch) || call_stream_is_full(watches->call)) return;
+        if (!watch->wants_progress || position <= watch->told || position < (uint64_t)watch->start)
+            continue;
+        watch->told = position;
+        Etcd__WatchResponse response = make_response(watches, watch->id, position);
+        call_stream_send(watches->call, &response);
+        if (watches->stream.is_stopped) return;
+    }
+}
+
+/* A watch that starts beyond the next revision would lose its start, because the client moves all
+ * watches of the stream to the revision of the response. */
+static void maybe_respond_progress(struct watches *watches)
+{
+    if (watches->progress_revision == 0 || call_stream_is_full(watches->call)) return;
+    uint64_t applied = call_revision(watches->call);
+    uint64_t revision = applied;
+    uint64_t lowest = watches->progress_revision;
+    for (h2o_linklist_t *link = watches->all.next; link != &watches->all; link = link->next) {
+        const struct etcd_watch *watch = TL_CONTAINER_OF(link, struct etcd_watch, link);
+        revision = TL_MIN(revision, position_of(watch));
+        lowest = TL_MAX(lowest, TL_MAX(watch->told, (uint64_t)watch->start - 1));
+    }
+    if (revision < lowest) {
+        /* A watch may catch up without a message, after which nothing else would call this
+         * function. */
+        if (applied >= lowest) stream_tick_soon(watches->call->exchange);
+        return;
+    }
+    watches->progress_revision = 0;
+    for (h2o_linklist_t *link = watches->all.next; link != &watches->all; link = link->next) {
+        TL_CONTAINER_OF(link, struct etcd_watch, link)->told = revision;
+    }
+    Etcd__WatchResponse response = make_response(watches, NO_WATCH, revision);
+    call_stream_send(watches->call, &response);
+}
+
+/* ---- creating a watch ---- */
+
+static void proceed(struct etcd_call *call);
+
+static void open_watch(struct watches *watches, struct etcd_watch *watch)
+{
+    struct node *node = node_of(watches);
+    const struct group_state *state = node_applied_state(node, NODE_DATA_GROUP);
+    if (!watch->has_id) {
+        while (find_watch(watches, watches->next_id) != NULL) watches->next_id++;
+        watch->id = watches->next_id++;
+    }
+    void *inserted = tsearch(watch, &watches->by_id, compare_ids);
+    TL_ASSERT(inserted != NULL);
+    h2o_linklist_insert(&watches->all, &watch->link);
+    if (watch->start == 0) watch->start = (int64_t)state->revision + 1;
+    Etcd__WatchResponse response = make_response(watches, watch->id, state->revision);
+    response.created = true;
+    call_stream_send(watches->call, &response);
+    if (watches->stream.is_stopped) return;
+    if (watch->start < 0 || (uint64_t)watch->start < state->compacted_revision) {
+        cancel_compacted(watch, state->compacted_revision);
+        return;
+    }
+    uint64_t position = TL_MAX((uint64_t)watch->start - 1, 1u); /* revision 1 has no events */
+    if (node_watch_open(node, &watch->node_watch, &position) == TL_OK) {
+        resume(watch);
+    } else {
+        call_stream_end(watches->call, ETCD_NOT_EXECUTED);
+    }
+}
+
+static void on_read_ready(struct node_read *read, enum tl_err err)
+{
+    struct watches *watches = TL_CONTAINER_OF(read, struct watches, read);
+    struct etcd_watch *watch = TL_TAKE(&watches->created);
+    if (err != TL_OK || !node_read_is_valid(node_of(watches), read)) {
+        destroy_watch(watch);
+        call_stream_end(watches->call, ETCD_NOT_EXECUTED);
+        return;
+    }
+    open_watch(watches, watch);
+    if (!watches->stream.is_stopped) proceed(watches->call);
+}
+
+/* Returns NULL if memory is short. */
+static struct etcd_watch *create_watch(struct watches *watches, const Etcd__WatchCreate *request,
+                                       struct key_range range)
+{
+    struct event_filter filter = {
+        .start = range.start, .end = range.end, .has_previous = request->prev_kv};
+    if (!call_hold(watches->call, &watches->held_bytes,
+                   watches->held_bytes + bytes_of_watch(&filter)))
+        return NULL;
+    struct etcd_watch *watch = malloc(sizeof *watch + range.start.count + range.end.count);
+    TL_ASSERT(watch != NULL);
+    filter.start.data = watch->bounds;
+    filter.end.data = watch->bounds + range.start.count;
+    *watch = (struct etcd_watch){
+        .id = request->watch_id,
+        .watches = watches,
+        .node_watch = {.filter = filter,
+                       .first_group = NODE_DATA_GROUP,
+                       .groups_count = 1,
+                       .on_events = on_events,
+                       .is_blocked = is_blocked,
+                       .on_end = on_end},
+        .start = request->start_revision,
+        .has_id = request->watch_id != 0,
+        .wants_progress = request->progress_notify,
+    };
+    memcpy(watch->bounds, range.start.data, range.start.count);
+    if (range.end.count > 0)
+        memcpy(watch->bounds + range.start.count, range.end.data, range.end.count);
+    for (size_t i = 0; i < request->n_filters; i++) {
+        if ((unsigned)request->filters[i] < TL_COUNT_OF(watch->skips))
+            watch->skips[request->filters[i]] = true;
+    }
+    return watch;
+}
+
+/* Returns why the watch is refused, or NULL. */
+static const char *judge_create(const struct watches *watches, const Etcd__WatchCreate *request,
+                                struct bytes key, struct key_range range)
+{
+    struct exchange *exchange = watches->call->exchange;
+    if (exchange_check_again(exchange, &(struct scan_range){.start = range.start,
+                                                            .end = range.end}) != REFUSAL_NONE) {
+        return "rpc error: code = PermissionDenied desc = etcdserver: permission denied";
+    }
+    struct bytes end = bytes_of_field(request->range_end);
+    bool has_end = end.count > 1 || (end.count == 1 && end.data[0] != 0);
+    if (has_end && bytes_compare(key, end) >= 0) return "mvcc: watcher range is empty";
+    bool is_duplicate = request->watch_id != 0 && find_watch(watches, request->watch_id) != NULL;
+    return is_duplicate ? "mvcc: duplicate watch ID provided on the WatchStream" : NULL;
+}
+
+static void begin_create(struct watches *watches, const Etcd__WatchCreate *request,
+                         h2o_mem_pool_t *pool)
+{
+    struct http_server *server = watches->call->exchange->server;
+    struct bytes key = request->key.len > 0 ? bytes_of_field(request->key) : bytes_make("", 1);
+    struct key_range range = key_range_make(pool, field_of_bytes(key), request->range_end);
+    const char *reason = judge_create(watches, request, key, range);
+    if (reason != NULL) {
+        refuse_create(watches, reason);
+        return;
+    }
+    watches->read = (struct node_read){
+        .group = NODE_DATA_GROUP,
+        .deadline_ns = http_now_ns() + server->options.request_timeout_ns,
+        .on_ready = on_read_ready,
+    };
+    watches->created = create_watch(watches, request, range);
+    bool is_ready; /* a linearizable read never is */
+    if (watches->created == NULL || node_read(server->node, &watches->read, &is_ready) != TL_OK) {
+        call_stream_end(watches->call, ETCD_NOT_EXECUTED);
+    }
+    pump_wake(server->pump);
+}
+
+/* ---- requests ---- */
+
+static void cancel(struct watches *watches, int64_t id)
+{
+    struct etcd_watch *watch = find_watch(watches, id);
+    if (watch == NULL) return;
+    destroy_watch(watch);
+    Etcd__WatchResponse response = make_response(watches, id, call_revision(watches->call));
+    send_canceled(watches, &response);
+}
+
+/* Returns false if no request can be handled now. */
+static bool handle_next(struct watches *watches, h2o_mem_pool_t *pool)
+{
+    const Etcd__WatchRequest *request =
+        watches->created == NULL ? call_stream_take(watches->call, pool) : NULL;
+    if (request == NULL) return false;
+    if (request->is_case == ETCD__WATCH_REQUEST__IS_CREATE_REQUEST) {
+        begin_create(watches, request->create_request, pool);
+    } else if (request->is_case == ETCD__WATCH_REQUEST__IS_CANCEL_REQUEST) {
+        cancel(watches, request->cancel_request->watch_id);
+    } else if (request->is_case == ETCD__WATCH_REQUEST__IS_PROGRESS_REQUEST) {
+        watches->progress_revision = call_revision(watches->call);
+    }
+    return true;
+}
+
+static void proceed(struct etcd_call *call)
+{
+    struct watches *watches = call->state;
+    while (!h2o_linklist_is_empty(&watches->blocked) && !call_stream_is_full(call)) {
+        struct etcd_watch *watch =
+            TL_CONTAINER_OF(watches->blocked.next, struct etcd_watch, blocked);
+        h2o_linklist_unlink(&watch->blocked);
+        resume(watch);
+    }
+    h2o_mem_pool_t pool;
+    h2o_mem_init_pool(&pool);
+    while (handle_next(watches, &pool)) h2o_mem_clear_pool(&pool);
+    h2o_mem_clear_pool(&pool);
+    maybe_notify(watches);
+    maybe_respond_progress(watches);
+}
+
+void serve_watch(struct etcd_call *call)
+{
+    struct watches *watches = exchange_alloc(call->exchange, sizeof *watches);
+    *watches = (struct watches){.stream = {.proceed = proceed, .on_stop = on_stop}, .call = call};
+    h2o_linklist_init_anchor(&watches->all);
+    h2o_linklist_init_anchor(&watches->blocked);
+    call->state = watches;
+    call_stream_begin(call, &watches->stream);
+}
