@@ -44,7 +44,7 @@ EXTRA_DIST += docs/api.md docs/api_description.yml $(ui_files)
 nodist_libhttp_a_SOURCES = src/http/etcd/etcd.pb-c.c
 src/http/etcd/etcd.pb-c.c: src/http/etcd/etcd.proto
 	$(AM_V_GEN)$(MKDIR_P) $(@D) && $(PROTOC_C) --proto_path=$(top_srcdir)/src/http/etcd --c_out=$(@D) $<
-$(libhttp_a_OBJECTS) $(tests_unit_test_http_OBJECTS): | src/http/etcd/etcd.pb-c.c
+$(libhttp_a_OBJECTS) $(tests_unit_test_etcd_message_OBJECTS): | src/http/etcd/etcd.pb-c.c
 EXTRA_DIST += src/http/etcd/etcd.proto
 CLEANFILES += src/http/etcd/etcd.pb-c.c src/http/etcd/etcd.pb-c.h
 
@@ -77,17 +77,28 @@ tests_unit_test_http_SOURCES = $(key_files_sources) tests/unit/http/test_http_ac
     tests/unit/http/test_http_shards.c tests/unit/http/test_http_text.c \
     tests/unit/http/test_http_txn.c tests/unit/http/test_http_ui.c tests/fuzz/fuzz_http.h \
     tests/unit/http/test_http2.c \
+    tests/unit/http/test_http_etcd.c \
     tests/unit/http/test_http_watch.c tests/unit/http/fake_node.h tests/unit/http/http_client.h
 tests_unit_test_http_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir) $(H2O_CFLAGS) $(UV_CFLAGS) \
     $(NGHTTP2_CFLAGS) $(JANSSON_CFLAGS) $(CRITERION_CFLAGS) -DTL_SRCDIR='"$(abs_top_srcdir)"'
-tests_unit_test_http_LDADD = libhttp.a libnet.a libwire.a libsecurity.a libbase.a $(H2O_LIBS) $(UV_LIBS) \
-    $(NGHTTP2_LIBS) $(PROTOBUF_C_LIBS) $(JANSSON_LIBS) $(XXHASH_LIBS) $(CRITERION_LIBS)
+tests_unit_test_http_LDADD = libhttp.a libnet.a libstore.a libwire.a libsecurity.a libbase.a \
+    $(H2O_LIBS) $(UV_LIBS) $(NGHTTP2_LIBS) $(PROTOBUF_C_LIBS) $(JANSSON_LIBS) $(XXHASH_LIBS) $(CRITERION_LIBS)
+
+check_PROGRAMS += tests/unit/test_etcd_message
+tests_unit_test_etcd_message_SOURCES = tests/unit/http/test_etcd_message.c tests/fuzz/fuzz_etcd.c \
+    tests/fuzz/fuzz_etcd.h
+tests_unit_test_etcd_message_CPPFLAGS = $(tests_unit_test_http_CPPFLAGS)
+tests_unit_test_etcd_message_LDADD = $(tests_unit_test_http_LDADD)
 endif
 
 # As fuzz_wire: make fuzz && ./fuzz_http -max_total_time=60.
-fuzz: fuzz_http
+fuzz: fuzz_http fuzz_etcd
 fuzz_http: src/http/protocol/chunks.c src/http/protocol/head.c src/http/syntax/failure.c \
     src/http/syntax/parse.c $(libbase_a_SOURCES) tests/fuzz/fuzz_http.c tests/fuzz/fuzz_http.h
 	$(FUZZ_CC) -std=c11 -g -O1 -fsanitize=fuzzer,address,undefined $(DEFS) $(AM_CPPFLAGS) -I$(top_srcdir) \
 	    -o $@ $(filter %.c,$^)
-CLEANFILES += fuzz_http
+fuzz_etcd: $(etcd_message_sources) src/http/etcd/etcd.pb-c.c src/http/syntax/json_reader.c \
+    src/http/syntax/parse.c src/http/syntax/text.c $(libbase_a_SOURCES) tests/fuzz/fuzz_etcd.c
+	$(FUZZ_CC) -std=c11 -g -O1 -fsanitize=fuzzer,address,undefined $(DEFS) $(AM_CPPFLAGS) -I. \
+	    -I$(top_srcdir) -o $@ $(filter %.c,$^) $(H2O_LIBS) $(PROTOBUF_C_LIBS)
+CLEANFILES += fuzz_http fuzz_etcd

@@ -18,7 +18,7 @@ if HAVE_CRITERION
 check_PROGRAMS += tests/unit/test_memtable
 tests_unit_test_memtable_SOURCES = tests/lib/lmdb_fault.c tests/lib/rows.c tests/lib/sys_fault.c \
     tests/lib/tmpdir.c tests/unit/store/test_generation.c tests/unit/store/test_kv_table.c \
-    tests/unit/store/test_history.c \
+    tests/unit/store/test_history.c tests/unit/store/test_revision_scan.c \
     tests/unit/store/test_scan.c tests/unit/store/test_table.c tests/unit/store/test_view.c \
     tests/unit/store/test_view_install.c tests/lib/lmdb_fault.h tests/lib/rows.h \
     tests/lib/sys_fault.h tests/lib/tmpdir.h

@@ -1,9 +1,9 @@
 /* revision_scan.h - the rows of a range of keys as they were at one revision.
  *
- * Role:       A table has only the newest rows, and a long scan must not keep a view. So the scan runs
- *             in slices, each with a new view. Before each slice it reads the events that are newer
- *             than its revision. The previous row of a key's first such event goes into the undo
- *             set, which overrides the view.
+ * Role:       A table has only the newest rows, and a long scan must not keep a view. So the scan
+ *             runs in slices, each with a new view. Before each slice it reads the events that are
+ *             newer than its revision. The previous row of a key's first such event goes into the
+ *             undo set, which overrides the view.
  * Thread:     the loop thread, so that the view and the history have the same revision.
  * Ownership:  the bounds are borrowed until revision_scan_deinit().
  */

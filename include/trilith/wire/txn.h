@@ -48,7 +48,7 @@ struct txn_condition {
 /* Two types of operations are extended:
  *   DELETE_RANGE  deletes the keys in [key, value) that no earlier operation has deleted. An empty
  *                 value is no bound.
- *   TXN           has no key, and a transaction as its value. It is the only operation of its branch.
+ *   TXN           has no key, and a transaction as its value. It is alone in its branch.
  */
 struct txn_op {
     enum command_type type; /* PUT, DELETE, APPEND, INCR, GET, DELETE_RANGE, TXN */

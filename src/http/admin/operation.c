@@ -153,7 +153,7 @@ static void add_command(struct text *text, struct bytes payload)
     } else if (command.type == COMMAND_DELETE_RANGE) {
         add_range(text, command.key, command.value);
     } else if (command.type == COMMAND_COMPACT) {
-        item_add_number(text, ",\"revision\":", command.condition_revision);
+        item_add_number(text, ",\"revision\":", (uint64_t)command.by);
     } else if (command.key.count > 0) {
         text_add_string(text, ",");
         item_add_key(text, command.key);
