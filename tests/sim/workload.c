@@ -287,7 +287,7 @@ static void draw_txn(struct sim *sim, struct client *client, struct key_range ra
         txn.ops_count[branch] = draw_ops(sim, client, range, keys, txn.ops[branch]);
     }
     client->txn = txn_encode(&txn);
-    if (txn_is_timed(&txn)) make_timed(sim, command);
+    if (txn_traits(&txn).is_timed) make_timed(sim, command);
     command->type = COMMAND_TXN;
     command->key = bytes_make(NULL, 0);
     command->value = buf_bytes(client->txn);

@@ -669,6 +669,21 @@ uint64_t node_applied_revision(const struct node *node, raft_group group)
     return fake.applied_revision;
 }
 
+const struct group_state *node_applied_state(const struct node *node, raft_group group)
+{
+    static struct group_state state;
+    state.revision = node_applied_revision(node, group);
+    return &state;
+}
+
+/* The fake node has no events, so it can serve only reads at its present revision. */
+struct history *node_history(const struct node *node, raft_group group)
+{
+    (void)node;
+    (void)group;
+    return NULL;
+}
+
 uint64_t node_age_ms(const struct node *node, raft_group group)
 {
     (void)node;

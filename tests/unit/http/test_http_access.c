@@ -96,6 +96,10 @@ static bool is_denial(const struct answer *answer)
         cr_assert_str_eq(header(answer, "WWW-Authenticate"), "Bearer");
     } else if (strstr(body_of(answer), "\"code\":\"forbidden\"") != NULL) {
         cr_assert_eq(answer->status, 403);
+    } else if (strstr(body_of(answer), "etcdserver: invalid auth token") != NULL) {
+        cr_assert_eq(answer->status, 401);
+    } else if (strstr(body_of(answer), "etcdserver: permission denied") != NULL) {
+        cr_assert_eq(answer->status, 403);
     } else {
         return false;
     }
@@ -135,6 +139,9 @@ static void describe_route(const char *path, char *out_row, size_t row_bytes)
     }
     const char *read = probe("GET", sample.read_target, "", NULL);
     const char *write = probe(sample.method, sample.read_target, sample.headers, sample.body);
+    if (strncmp(path, "/v3", 3) == 0 || strcmp(path, ETCD_GRPC_PREFIX) == 0) {
+        write = "[depends on the call](etcd.md#secured-clusters)";
+    }
     char reading[64] = "";
     if (strcmp(path, "/v1/txn") == 0) {
         const char *body = "{\"if\":[{\"key\":\"k\",\"exists\":true}],"
@@ -163,12 +170,36 @@ Test(http_access, every_route_needs_what_the_document_says)
     cr_assert_str_eq(probe("GET", "/no/such/route", "", NULL), "`admin`");
 }
 
+Test(http_access, every_call_of_etcd_needs_what_the_document_says)
+{
+    const char *key = "{\"key\":\"aw==\"}";
+    const char *const calls[][3] = {
+        {"/v3/kv/range", key, "`read`"},
+        {"/v3/kv/put", key, "`write`"},
+        {"/v3/kv/deleterange", key, "`write`"},
+        {"/v3/kv/txn", "{\"compare\":[{\"key\":\"aw==\"}]}", "`read`"},
+        {"/v3/kv/txn", "{\"failure\":[{\"request_put\":{\"key\":\"aw==\"}}]}", "`write`"},
+        {"/v3/kv/compaction", "{}", "`admin`"}, /* no other token has all keys */
+        {"/v3/lease/grant", "{}", "`write`"},
+        {"/v3/lease/revoke", "{\"ID\":1}", "`write`"},
+        {"/v3/lease/timetolive", "{\"ID\":1}", "`write`"},
+        {"/v3/lease/leases", "{}", "`write`"},
+        {"/v3/maintenance/status", "{}", "any token"},
+        {"/v3/maintenance/alarm", "{}", "any token"},
+        {"/v3/cluster/member/list", "{}", "nothing"},
+    };
+    fake.write_err = TL_ERR_NO_QUORUM;
+    for (size_t i = 0; i < TL_COUNT_OF(calls); i++) {
+        cr_expect_str_eq(probe("POST", calls[i][0], "", calls[i][1]), calls[i][2], "%s",
+                         calls[i][0]);
+    }
+}
+
 /* ---- tokens ---- */
 
 Test(http_access, a_credential_must_be_one_bearer_token)
 {
     static const char *const wrong[] = {
-        "Authorization: " SECRET_A_ROOT "\r\n",
         "Authorization: Basic " SECRET_A_ROOT "\r\n",
         "Authorization: Bearer " SECRET_A_ROOT "0\r\n",
         "Authorization: Bearer\r\n",
@@ -180,6 +211,8 @@ Test(http_access, a_credential_must_be_one_bearer_token)
     }
     const char *right = "authorization: bEARER  " SECRET_A_ROOT " \r\n";
     cr_assert_eq(request("GET", "/v1/status", right, NULL)->status, 200);
+    const char *of_etcd = "Authorization: " SECRET_A_ROOT "\r\n";
+    cr_assert_eq(request("GET", "/v1/status", of_etcd, NULL)->status, 200);
 }
 
 Test(http_access, a_removed_token_is_refused_once_the_removal_is_applied)

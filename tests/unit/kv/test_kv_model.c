@@ -262,10 +262,9 @@ static bool model_txn_condition(const struct model *model, const struct txn_cond
         return condition->number == (row->is_there ? row->version : 0);
     case TXN_IF_EXISTS:
         return row->is_there == (condition->number == 1);
-    case TXN_IF_VALUE:
-        break;
+    default:
+        return row->is_there && bytes_equal(bytes_of(row->value), condition->value);
     }
-    return row->is_there && bytes_equal(bytes_of(row->value), condition->value);
 }
 
 /* Executes one operation on `after`; it reads the rows of `before`. */
@@ -477,7 +476,7 @@ static struct txn_condition random_condition(struct prng *prng, const struct mod
     case TXN_IF_EXISTS:
         condition.number = row->is_there == is_right;
         break;
-    case TXN_IF_VALUE:
+    default:
         (void)snprintf(compared, MODEL_VALUE_BYTES_MAX, "%s", is_right ? row->value : "another");
         condition.value = bytes_of(compared);
         break;

@@ -167,21 +167,21 @@ Test(kv_txn, every_condition_holds_and_fails)
         struct txn_condition condition;
         bool holds;
     } cases[] = {
-        {{TXN_IF_REVISION, 2, bytes_of("a"), {0}}, true},
-        {{TXN_IF_REVISION, 3, bytes_of("a"), {0}}, false},
-        {{TXN_IF_REVISION, 0, bytes_of("b"), {0}}, true},
-        {{TXN_IF_REVISION, 0, bytes_of("a"), {0}}, false},
-        {{TXN_IF_VERSION, 1, bytes_of("a"), {0}}, true},
-        {{TXN_IF_VERSION, 2, bytes_of("a"), {0}}, false},
-        {{TXN_IF_VERSION, 0, bytes_of("b"), {0}}, true},
-        {{TXN_IF_VALUE, 0, bytes_of("a"), bytes_of("one")}, true},
-        {{TXN_IF_VALUE, 0, bytes_of("a"), bytes_of("two")}, false},
-        {{TXN_IF_VALUE, 0, bytes_of("a"), bytes_of("on")}, false},
-        {{TXN_IF_VALUE, 0, bytes_of("b"), bytes_of("")}, false},
-        {{TXN_IF_EXISTS, 1, bytes_of("a"), {0}}, true},
-        {{TXN_IF_EXISTS, 0, bytes_of("a"), {0}}, false},
-        {{TXN_IF_EXISTS, 1, bytes_of("b"), {0}}, false},
-        {{TXN_IF_EXISTS, 0, bytes_of("b"), {0}}, true},
+        {{TXN_IF_REVISION, TXN_EQUAL, 2, bytes_of("a"), {0}}, true},
+        {{TXN_IF_REVISION, TXN_EQUAL, 3, bytes_of("a"), {0}}, false},
+        {{TXN_IF_REVISION, TXN_EQUAL, 0, bytes_of("b"), {0}}, true},
+        {{TXN_IF_REVISION, TXN_EQUAL, 0, bytes_of("a"), {0}}, false},
+        {{TXN_IF_VERSION, TXN_EQUAL, 1, bytes_of("a"), {0}}, true},
+        {{TXN_IF_VERSION, TXN_EQUAL, 2, bytes_of("a"), {0}}, false},
+        {{TXN_IF_VERSION, TXN_EQUAL, 0, bytes_of("b"), {0}}, true},
+        {{TXN_IF_VALUE, TXN_EQUAL, 0, bytes_of("a"), bytes_of("one")}, true},
+        {{TXN_IF_VALUE, TXN_EQUAL, 0, bytes_of("a"), bytes_of("two")}, false},
+        {{TXN_IF_VALUE, TXN_EQUAL, 0, bytes_of("a"), bytes_of("on")}, false},
+        {{TXN_IF_VALUE, TXN_EQUAL, 0, bytes_of("b"), bytes_of("")}, false},
+        {{TXN_IF_EXISTS, TXN_EQUAL, 1, bytes_of("a"), {0}}, true},
+        {{TXN_IF_EXISTS, TXN_EQUAL, 0, bytes_of("a"), {0}}, false},
+        {{TXN_IF_EXISTS, TXN_EQUAL, 1, bytes_of("b"), {0}}, false},
+        {{TXN_IF_EXISTS, TXN_EQUAL, 0, bytes_of("b"), {0}}, true},
     };
     for (size_t i = 0; i < TL_COUNT_OF(cases); i++) {
         txn.conditions_count = 1;

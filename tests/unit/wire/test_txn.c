@@ -77,8 +77,8 @@ Test(txn, values_that_mean_nothing_are_refused)
     const struct {
         size_t at;
         uint8_t value;
-    } bad[] = {{6, 1},  {8, 0},  {8, TXN_IF_EXISTS + 1}, {8, TXN_IF_EXISTS}, {9, 1},
-               {33, 1}, {45, 0}, {45, COMMAND_TXN},      {45, COMMAND_GET},  {46, 2},
+    } bad[] = {{6, 1},  {8, 0},  {8, TXN_IF_LEASE + 1}, {8, TXN_IF_EXISTS}, {9, TXN_NOT_EQUAL + 1},
+               {33, 1}, {45, 0}, {45, COMMAND_TXN},     {45, COMMAND_GET},  {46, 2},
                {51, 1}, {57, 1}};
     for (size_t i = 0; i < TL_COUNT_OF(bad); i++) {
         uint8_t good = buf->data[bad[i].at];
@@ -123,15 +123,15 @@ Test(txn, as_many_operations_as_there_may_be_are_accepted_and_no_more)
     free(txn);
 }
 
-Test(txn, what_is_over_a_mebibyte_is_not_encoded)
+Test(txn, a_transaction_over_the_limit_is_not_encoded)
 {
-    uint8_t *room = calloc(1, TXN_BYTES_MAX);
+    uint8_t *room = calloc(1, TXN_EXTENDED_BYTES_MAX);
     struct txn *txn = with_gets(1);
     txn->ops[TXN_THEN][0].type = COMMAND_PUT;
-    txn->ops[TXN_THEN][0].value = bytes_make(room, TXN_BYTES_MAX - 8 - 20 - 1);
+    txn->ops[TXN_THEN][0].value = bytes_make(room, TXN_EXTENDED_BYTES_MAX - 8 - 20 - 1);
     struct buf *buf = txn_encode(txn);
     cr_assert_not_null(buf);
-    cr_assert_eq(buf->count, TXN_BYTES_MAX);
+    cr_assert_eq(buf->count, TXN_EXTENDED_BYTES_MAX);
     cr_assert(accepts_txn(buf_bytes(buf)));
     buf_release(buf);
     txn->ops[TXN_THEN][0].value.count++;

@@ -1,0 +1,63 @@
+/* etcd's API tells a client truly whether its call may have had an effect. These tests use the JSON
+ * gateway, and errors that a real cluster gives rarely. */
+
+#include <criterion/criterion.h>
+
+#include "http_client.h"
+#include "trilith/wire/formats.h"
+
+#define PUT "{\"key\":\"YQ==\"}"
+#define PUT_WITH_PREVIOUS "{\"key\":\"YQ==\",\"prev_kv\":true}"
+
+TestSuite(http_etcd, .init = server_begin, .fini = server_end, .timeout = 600);
+
+static void expect_error(const char *path, const char *body, int status, const char *text)
+{
+    json_t *error = json_of(request("POST", path, "", body), status);
+    const char *found = json_string_value(json_object_get(error, "error"));
+    cr_assert(strstr(found, text) != NULL, "%s", found);
+    json_decref(error);
+}
+
+Test(http_etcd, only_a_write_that_was_not_executed_has_no_leader)
+{
+    fake.write_err = TL_ERR_NO_LEADER;
+    expect_error("/v3/kv/put", PUT, 503, "etcdserver: no leader");
+    fake.write_err = TL_ERR_UNKNOWN;
+    expect_error("/v3/kv/put", PUT, 503, "etcdserver: request timed out");
+}
+
+Test(http_etcd, a_failed_read_after_a_write_leaves_the_outcome_unknown)
+{
+    fake.result =
+        (struct kv_result){.status = KV_REPLACED, .group_revision = 5, .time_us = UINT64_MAX / 2};
+    fake.read_err = TL_ERR_NO_LEADER;
+    fake.read_is_ready = false;
+    expect_error("/v3/kv/put", PUT_WITH_PREVIOUS, 503, "etcdserver: request timed out");
+    cr_assert_eq(fake.writes_count, 1);
+}
+
+Test(http_etcd, a_damaged_row_is_reported_and_not_returned)
+{
+    fake_set_row("a", "", bytes_of("value"), 2);
+    fake.row->data[fake.row->count - 1] ^= 1;
+    expect_error("/v3/kv/range", PUT, 503, "etcdserver: no leader");
+    cr_assert(fake.is_damaged);
+}
+
+Test(http_etcd, extended_commands_wait_for_the_end_of_an_upgrade)
+{
+    fake.formats = FORMATS_WATCH;
+    expect_error("/v3/kv/compaction", "{\"revision\":1}", 412, "upgrade finish");
+    expect_error("/v3/lease/grant", "{\"TTL\":5}", 412, "upgrade finish");
+    expect_error("/v3/kv/txn", "{\"success\":[{\"request_put\":" PUT "}]}", 412, "upgrade finish");
+    expect_untouched();
+}
+
+Test(http_etcd, a_cluster_with_shards_refuses_every_call)
+{
+    fake_shard();
+    expect_error("/v3/kv/put", PUT, 501, "shards");
+    expect_error("/v3/watch", "{\"create_request\":" PUT "}", 501, "shards");
+    expect_untouched();
+}

@@ -1,0 +1,201 @@
+/* A scan at a revision returns the rows of that revision, while writes and flushes go on. */
+
+#include <criterion/criterion.h>
+#include <stdio.h>
+
+#include "rows.h"
+#include "tmpdir.h"
+#include "trilith/base/prng.h"
+#include "trilith/store/history.h"
+#include "trilith/store/revision_scan.h"
+
+#define KEYS_COUNT 40u
+#define KEY_BYTES 3u
+#define EVENTS_PER_REVISION 3u
+#define ROW_BYTES_MAX 128u
+
+static char dir[TMPDIR_PATH_BYTES_MAX];
+static struct table *table;
+static struct views *views;
+static struct view_reader *reader;
+static struct history_pool pool;
+static struct history *history;
+static struct tl_fault fault;
+static struct prng prng;
+
+/* A state has the revision of each key, or 0 if the key is absent. */
+struct state {
+    uint64_t revisions[KEYS_COUNT];
+};
+static struct state present;
+static struct state seen;
+static uint32_t next_seen; /* the lowest key that the scan may still return */
+
+static void begin(void)
+{
+    tmpdir_create(dir);
+    const struct table_options options = {
+        .dir = dir, .group = 1, .map_bytes = 64u * 1024u * 1024u, .readers_max = 4};
+    cr_assert_eq(table_open(&options, &table, &fault), TL_OK, "%s", fault.reason);
+    views = views_create(table);
+    cr_assert_eq(view_reader_create(views, &reader), TL_OK);
+    pool = (struct history_pool){.bytes_max = 64u << 20, .block_bytes = 4096};
+    history = history_create(&pool, 0);
+    prng_init(&prng, 1);
+}
+
+static void end(void)
+{
+    history_destroy(history);
+    view_reader_destroy(reader);
+    views_destroy(views);
+    table_close(table);
+    tmpdir_destroy(dir);
+}
+
+TestSuite(revision_scan, .init = begin, .fini = end, .timeout = 600);
+
+static struct bytes key_of(uint32_t number)
+{
+    static char keys[KEYS_COUNT + 1][KEY_BYTES + 1];
+    (void)snprintf(keys[number], sizeof keys[number], "k%02u", number % 100);
+    return bytes_of(keys[number]);
+}
+
+static struct bytes row_of(uint32_t number, uint8_t *out_row)
+{
+    if (present.revisions[number] == 0) return bytes_make(NULL, 0);
+    rows_fill(out_row, present.revisions[number], key_of(number));
+    return bytes_make(out_row, rows_bytes(key_of(number)));
+}
+
+static void change(uint32_t number, bool is_deletion, bool is_previous_dropped)
+{
+    uint8_t previous[ROW_BYTES_MAX], row[ROW_BYTES_MAX], space[ENV_KEY_BYTES_MAX];
+    struct event event = {.revision = views_applied(views) + 1,
+                          .key = key_of(number),
+                          .is_previous_dropped = is_previous_dropped};
+    if (!is_previous_dropped) event.previous = row_of(number, previous);
+    present.revisions[number] = is_deletion ? 0 : event.revision;
+    event.row = row_of(number, row);
+    history_add(history, &event);
+    uint8_t *stored = generation_put(views_active(views), event.revision,
+                                     env_key_make(ENV_KEY_ROW, event.key, space), event.row.count,
+                                     0, is_deletion);
+    if (!is_deletion) memcpy(stored, row, event.row.count);
+}
+
+static void publish(void)
+{
+    raft_index index = views_applied(views) + 1;
+    generation_publish(views_active(views), index);
+    views_publish(views, index);
+}
+
+/* Applies a random revision. Returns the state after its first `events_count` events. */
+static struct state apply_random(uint32_t events_count)
+{
+    struct state state = present;
+    uint32_t first = (uint32_t)prng_below(&prng, KEYS_COUNT);
+    for (uint32_t i = 0; i < EVENTS_PER_REVISION; i++) {
+        uint32_t number = (first + 7 * i) % KEYS_COUNT;
+        change(number, present.revisions[number] != 0 && prng_below(&prng, 2) == 0, false);
+        if (i < events_count) state = present;
+    }
+    publish();
+    if (prng_below(&prng, 200) == 0) {
+        struct group_state final = rows_final(views_applied(views));
+        views_freeze(views, &final, bytes_of("conf"));
+        cr_assert_eq(table_flush(table, views_oldest_frozen(views), &fault), TL_OK);
+        views_flushed(views);
+    }
+    return state;
+}
+
+static bool on_row(void *context, struct bytes key, struct bytes row)
+{
+    (void)context;
+    uint32_t number = (uint32_t)(key.data[1] - '0') * 10 + (uint32_t)(key.data[2] - '0');
+    cr_assert_geq(number, next_seen, "the keys rise");
+    next_seen = number + 1;
+    struct row_header header;
+    cr_assert_eq(row_decode(row, true, &header), TL_OK);
+    cr_assert(bytes_equal(row_value(row, &header), key));
+    seen.revisions[number] = header.revision;
+    return true;
+}
+
+static bool is_time_up(void *context)
+{
+    (void)context;
+    return prng_below(&prng, 8) == 0;
+}
+
+static struct revision_scan make_scan(uint32_t first, uint32_t limit)
+{
+    seen = (struct state){{0}};
+    next_seen = 0;
+    return (struct revision_scan){.start = key_of(first),
+                                  .end = limit < KEYS_COUNT ? key_of(limit) : bytes_make(NULL, 0),
+                                  .is_single = limit == first + 1,
+                                  .revision = views_applied(views),
+                                  .on_row = on_row,
+                                  .is_time_up = is_time_up};
+}
+
+static enum tl_err run_slice(struct revision_scan *scan, bool *out_is_done)
+{
+    raft_index applied;
+    cr_assert_eq(view_begin(reader, &applied, &fault), TL_OK);
+    enum tl_err err = revision_scan_run(scan, reader, history, applied, out_is_done, &fault);
+    view_end(reader);
+    return err;
+}
+
+Test(revision_scan, later_events_are_undone)
+{
+    for (uint32_t round = 0; round < 500; round++) {
+        (void)apply_random(0);
+        uint32_t first = (uint32_t)prng_below(&prng, KEYS_COUNT);
+        uint32_t limit =
+            round % 4 == 0 ? first + 1 : (uint32_t)prng_between(&prng, first + 1, KEYS_COUNT);
+        struct revision_scan scan = make_scan(first, limit);
+        scan.events_count = (uint32_t)prng_below(&prng, EVENTS_PER_REVISION + 1);
+        struct state expected = apply_random(scan.events_count);
+        for (uint64_t i = prng_below(&prng, 10); i > 0; i--) (void)apply_random(0);
+        for (bool is_done = false; !is_done; (void)apply_random(0)) {
+            cr_assert_eq(run_slice(&scan, &is_done), TL_OK);
+        }
+        revision_scan_deinit(&scan);
+        for (uint32_t i = 0; i < KEYS_COUNT; i++) {
+            uint64_t revision = i >= first && i < limit ? expected.revisions[i] : 0;
+            cr_assert_eq(seen.revisions[i], revision, "round %u, key %u", round, i);
+        }
+    }
+}
+
+Test(revision_scan, a_missing_event_is_compacted)
+{
+    (void)apply_random(0);
+    struct revision_scan scan = make_scan(0, KEYS_COUNT);
+    (void)apply_random(0);
+    history_skip(history, views_applied(views));
+    bool is_done;
+    cr_assert_eq(run_slice(&scan, &is_done), TL_ERR_COMPACTED);
+    revision_scan_deinit(&scan);
+}
+
+Test(revision_scan, a_dropped_previous_row_matters_only_within_the_range)
+{
+    change(5, false, false);
+    publish();
+    struct revision_scan outside = make_scan(6, 7);
+    struct revision_scan inside = make_scan(5, 6);
+    change(5, true, true);
+    publish();
+    bool is_done;
+    cr_assert_eq(run_slice(&outside, &is_done), TL_OK);
+    cr_assert_eq(run_slice(&inside, &is_done), TL_ERR_COMPACTED);
+    revision_scan_deinit(&outside);
+    revision_scan_deinit(&inside);
+}
