@@ -33,7 +33,7 @@ TESTS += tests/unit/no_criterion.sh
 endif
 EXTRA_DIST += tests/sim/coverage.py tests/sim/coverage.min tests/lint/tidy.sh \
     tests/lint/figures.py tests/lib/lsan.supp .clang-format
-EXTRA_DIST += docs/dashboard.png docs/examples.md docs/security.md docs/watches.md
+EXTRA_DIST += docs/dashboard.png docs/etcd.md docs/examples.md docs/security.md docs/watches.md
 EXTRA_DIST += examples/README.md examples/config_store.py examples/counter.py examples/lock.py \
     examples/trilith.py examples/work_queue.py
 

@@ -2763,7 +2763,7 @@ components:
         op:
           type: string
           enum: [put, delete, append, list_append, incr, txn, mark, load, seal, touch, grant, renew, revoke, tick, delete_range,
-                 genesis, configuration]
+                 compact, genesis, configuration]
         ttl: {$ref: '#/components/schemas/Ttl'}
         lease: {$ref: '#/components/schemas/LeaseId'}
         stamp_us: {type: integer, format: int64, description: The time of the lease clock}
@@ -2781,26 +2781,13 @@ components:
         if_none_match: {type: string, enum: ['*']}
         by: {type: integer, format: int64, description: Only for incr}
         formats: {type: integer, description: Only for mark}
+        revision: {type: integer, format: int64, description: Only for compact}
         value_bytes: {type: integer}
         content_type: {type: string}
         value: {type: string, description: Absent if the value is longer than 256 bytes}
         encoding: {type: string, enum: [base64]}
         idempotency_key_hash: {type: string}
-        if:
-          type: array
-          description: Conditions of a transaction
-          items:
-            type: object
-            required: [key]
-            properties:
-              key: {type: string}
-              key_encoding: {type: string, enum: [base64]}
-              revision: {type: integer, format: int64}
-              version: {type: integer, format: int64}
-              exists: {type: boolean}
-              value_bytes: {type: integer}
-              value: {type: string}
-              encoding: {type: string, enum: [base64]}
+        if: {type: array, items: {$ref: '#/components/schemas/LogTxnCondition'}}
         then: {type: array, items: {$ref: '#/components/schemas/LogTxnOperation'}}
         else: {type: array, items: {$ref: '#/components/schemas/LogTxnOperation'}}
         cluster_id: {type: string, description: Only for genesis}
@@ -2809,11 +2796,35 @@ components:
         voters: {type: array, description: Store ids; only for a configuration, items: {type: string}}
         learners: {type: array, description: Only for a configuration, items: {type: string}}
         outgoing: {type: array, description: Only for a configuration, items: {type: string}}
+    LogTxnCondition:
+      type: object
+      required: [key]
+      properties:
+        key: {type: string}
+        key_encoding: {type: string, enum: [base64]}
+        revision: {type: integer, format: int64}
+        version: {type: integer, format: int64}
+        create_revision: {type: integer, format: int64}
+        lease: {$ref: '#/components/schemas/LeaseId'}
+        exists: {type: boolean}
+        value_bytes: {type: integer}
+        value: {type: string}
+        encoding: {type: string, enum: [base64]}
+        comparison: {type: string, enum: ['>', '<', '!='], description: Absent for equality}
     LogTxnOperation:
       type: object
-      required: [op, key]
+      required: [op]
       properties:
-        op: {type: string, enum: [put, get, delete, append, incr]}
+        op: {type: string, enum: [put, get, delete, append, incr, delete_range, txn]}
+        start: {type: string}
+        start_encoding: {type: string, enum: [base64]}
+        end: {type: string}
+        end_encoding: {type: string, enum: [base64]}
+        if: {type: array, items: {$ref: '#/components/schemas/LogTxnCondition'}}
+        then: {type: array, items: {type: object}, description: The operations of a nested transaction}
+        else: {type: array, items: {type: object}}
+        keeps_value: {type: boolean}
+        keeps_expiry: {type: boolean}
         key: {type: string}
         key_encoding: {type: string, enum: [base64]}
         by: {type: integer, format: int64}
