@@ -13,6 +13,17 @@ static bool requires_leader(const struct exchange *exchange)
     return false;
 }
 
+/* A Go client that requires a leader gives up its watches and leases when it is told that there is
+ * none. So it is told only if that is the reason, and not by a node that starts, stops or lags. */
+static bool lacks_leader(const struct http_server *server)
+{
+    if (server->state != SERVER_OPEN || server->tokens.state == TOKENS_WAITING) return false;
+    if (node_applied_state(server->node, NODE_DATA_GROUP) == NULL) return false;
+    struct node_group_status status;
+    node_get_group_status(server->node, NODE_DATA_GROUP, &status);
+    return status.raft.leader == RAFT_ID_NONE;
+}
+
 /* Returns whether a client concludes from the error that its request had no effect. */
 static bool promises_no_effect(enum etcd_status status)
 {
@@ -30,7 +41,8 @@ struct etcd_error etcd_error_of(const struct exchange *exchange, enum etcd_statu
     const struct etcd_call *call = exchange->etcd_call;
     if (call != NULL && call->has_written && promises_no_effect(status)) status = ETCD_UNKNOWN;
     struct etcd_error error = errors[status];
-    if (status == ETCD_NOT_EXECUTED && etcd_is_grpc(exchange) && !requires_leader(exchange)) {
+    if (status == ETCD_NOT_EXECUTED && etcd_is_grpc(exchange) &&
+        !(requires_leader(exchange) && lacks_leader(exchange->server))) {
         error.text = RETRY_TEXT;
     }
     return error;

@@ -12,6 +12,9 @@
 
 #define NO_WATCH (-1)        /* the id in a response that concerns no single watch */
 #define NOTIFY_NS 900000000u /* a little less than the time between two ticks of a stream */
+/* A create waits this long for a leader, as an open watch does. A Go client gives up all watches of
+ * a stream that ends for lack of a leader, so an election must not end it. */
+#define LEADER_WAIT_NS 3000000000ull
 #define TREE_NODE_BYTES 160u /* the memory of a watch in the tree of ids and in the node */
 
 struct watches;
@@ -389,7 +392,8 @@ static void begin_create(struct watches *watches, const Etcd__WatchCreate *reque
     }
     watches->read = (struct node_read){
         .group = NODE_DATA_GROUP,
-        .deadline_ns = http_now_ns() + server->options.request_timeout_ns,
+        .deadline_ns = http_now_ns() + LEADER_WAIT_NS,
+        .is_patient = true,
         .on_ready = on_read_ready,
     };
     watches->created = create_watch(watches, request, range);
