@@ -43,11 +43,51 @@ void serve_grant(struct etcd_call *call)
     }
 }
 
-static void on_revoked(struct etcd_call *call, const struct kv_result *result)
+static void respond_revoked(struct etcd_call *call, uint64_t revision)
 {
     Etcd__HeaderResponse response = ETCD__HEADER_RESPONSE__INIT;
-    response.header = call_header(call, result->group_revision);
+    response.header = call_header(call, revision);
     call_respond(call, &response);
+}
+
+static void await_last_key(struct exchange *exchange);
+
+static void on_view_of_revoked(struct exchange *exchange, enum tl_err err,
+                               struct view_reader *reader)
+{
+    struct etcd_call *call = exchange->etcd_call;
+    const Etcd__LeaseId *request = call->request;
+    if (err != TL_OK) {
+        call_fail(call, ETCD_UNKNOWN);
+        return;
+    }
+    struct lease lease;
+    struct tl_fault fault;
+    err = scan_get_lease(reader, (uint64_t)request->id, &lease, &fault);
+    if (err != TL_OK && err != TL_ERR_NOT_FOUND) {
+        call_fail_with(call, exchange_view_failed(exchange, err, &fault));
+    } else if (err == TL_OK && lease.deadline_us == 0) {
+        exchange_sleep(exchange, await_last_key);
+    } else {
+        respond_revoked(call, exchange->revision);
+    }
+}
+
+/* The leader deletes the rest of a large lease's keys in further entries, but a client of etcd
+ * expects that all of them are gone. The request's deadline limits the wait. */
+static void await_last_key(struct exchange *exchange)
+{
+    exchange->is_patient = true;
+    exchange_view(exchange, on_view_of_revoked);
+}
+
+static void on_revoked(struct etcd_call *call, const struct kv_result *result)
+{
+    if (result->number == 0) {
+        respond_revoked(call, result->group_revision);
+    } else {
+        await_last_key(call->exchange);
+    }
 }
 
 void serve_revoke(struct etcd_call *call)
