@@ -30,6 +30,9 @@
 #define HTTP2_SESSION_WINDOW_BYTES (4u * 1024u * 1024u)
 /* A session with this much unsent starts no further request. */
 #define HTTP2_UNSENT_BYTES_MAX (4u * 1024u * 1024u)
+/* Calls that need at most this much together are counted, but never refused for lack of memory. So
+ * a client with few small requests is served while others use up the memory, as in HTTP/1.1. */
+#define HTTP2_ASSURED_BYTES (2u * HTTP_SMALL_BYTES)
 /* nghttp2 returns at most one frame at a time, with a payload of at most 16 KiB. */
 #define HTTP2_FRAME_BYTES_MAX (17u * 1024u)
 

@@ -15,9 +15,6 @@
 #include <stdlib.h>
 
 #define POOL_CHUNK_BYTES 4096u /* h2o allocates this much for the first use of a pool */
-/* Calls that need at most this much together are counted, but never refused for lack of memory. So
- * a client with few small requests is served while others use up the memory, as in HTTP/1.1. */
-#define ASSURED_BYTES (2u * HTTP_SMALL_BYTES)
 /* The calls of a connection on which no caller has been admitted may have this much. */
 #define STRANGER_BYTES_MAX (8u * HTTP_SMALL_BYTES)
 /* A refusal needs memory too. Beyond this number of them, requests get REFUSED_STREAM. */
@@ -100,7 +97,7 @@ static bool reserve(struct http2_call *call, size_t bytes)
 {
     struct http2_session *session = call->session;
     struct http_server *server = session->server;
-    if (session->calls_bytes + bytes <= ASSURED_BYTES) return true;
+    if (session->calls_bytes + bytes <= HTTP2_ASSURED_BYTES) return true;
     if (session->calls_bytes + bytes > STRANGER_BYTES_MAX && !session->has_admitted &&
         identify_caller(call) != REFUSAL_NONE) {
         return false;

@@ -198,6 +198,9 @@ static bool reserve_memory(const struct exchange *exchange, size_t old_bytes, si
     const struct http2_call *call = call_of(exchange);
     const struct connection *connection = call->session->connection;
     size_t counted_bytes = TL_MIN(old_bytes, call->held_bytes);
+    if (bytes <= HTTP_SMALL_BYTES &&
+        call->session->calls_bytes + bytes - counted_bytes <= HTTP2_ASSURED_BYTES)
+        return true;
     return !connection->is_given_up &&
            http_reserve_memory(exchange->server, bytes - counted_bytes, bytes_max) &&
            !connection->is_given_up;
