@@ -415,12 +415,23 @@ static void cancel(struct watches *watches, int64_t id)
     send_canceled(watches, &response);
 }
 
+/* Ends the stream and returns false if the caller's token has been removed. A stream without
+ * watches would otherwise go on telling the revision. */
+static bool check_caller(struct etcd_call *call)
+{
+    const struct claim claim = claim_of(&call->exchange->request);
+    struct stored_token *caller;
+    enum refusal refusal = access_identify(call->exchange->server, &claim, &caller);
+    if (refusal != REFUSAL_NONE) call_stream_fail(call, failure_of_refusal(refusal));
+    return refusal == REFUSAL_NONE;
+}
+
 /* Returns false if no request can be handled now. */
 static bool handle_next(struct watches *watches, h2o_mem_pool_t *pool)
 {
     const Etcd__WatchRequest *request =
         watches->created == NULL ? call_stream_take(watches->call, pool) : NULL;
-    if (request == NULL) return false;
+    if (request == NULL || !check_caller(watches->call)) return false;
     if (request->is_case == ETCD__WATCH_REQUEST__IS_CREATE_REQUEST) {
         begin_create(watches, request->create_request, pool);
     } else if (request->is_case == ETCD__WATCH_REQUEST__IS_CANCEL_REQUEST) {
