@@ -26,6 +26,7 @@ dist_check_SCRIPTS += tests/system/admin_commands.py \
     tests/system/causal.py tests/system/chain.py tests/system/clocks.py tests/system/completion.sh \
     tests/system/containers.py tests/system/crash.py tests/system/crash_points.py \
     tests/system/dashboard.py tests/system/demo.py tests/system/documents.py \
+    tests/system/etcd_clients.py tests/system/etcd_differential.py tests/system/etcd_hostile.py \
     tests/system/experiments.py tests/system/export.py \
     tests/system/failover.py tests/system/families.py tests/system/faults.py \
     tests/system/growth.py tests/system/image.py tests/system/set_aside.py \
@@ -39,7 +40,7 @@ dist_check_SCRIPTS += tests/system/admin_commands.py \
     tests/system/slow_flush.py tests/system/snapshot.py tests/system/soak.py tests/system/space.py \
     tests/system/synced.py tests/system/tentative.py tests/system/turns.py tests/system/upgrade.py \
     tests/system/watches.py
-EXTRA_DIST += tests/run tests/system/cluster.py tests/system/disk.py tests/system/load.py \
+EXTRA_DIST += tests/run tests/system/cluster.py tests/system/disk.py tests/system/etcd_api.py tests/system/load.py \
     tests/system/namespaces.py tests/system/needs.py tests/system/secured.py tests/system/shim.py
 
 system_test_environment = builddir='$(abs_builddir)' PYTHONDONTWRITEBYTECODE=1
@@ -51,11 +52,13 @@ system-test-needs: $(system_test_needs)
 # that `make -j` runs tests that wait beside tests that compute. The longest ones begin.
 SYSTEM_TESTS = resharding readiness members admin_commands alerts backup causal clocks crash demo documents experiments export failover \
     families growth handover hostile http2 image kvs lab locks names power_cut procedures quickstart repair rows secure_clients security security_hostile \
-    shards shards_shown slow_flush snapshot space synced tentative turns upgrade watches
+    shards shards_shown slow_flush snapshot space synced tentative turns upgrade watches \
+    etcd_clients etcd_differential etcd_hostile
 # These are not about disks. With the variable MEMORY_DIR, a directory of a tmpfs, they have their data there: their many nodes
 # would keep a disk busy, and a disk that hangs for all nodes at once causes elections and timeouts at any step.
 MEMORY_TESTS = admin_commands alerts backup causal documents experiments export failover families growth hostile http2 kvs locks members names \
-    procedures readiness repair resharding secure_clients security security_hostile shards shards_shown tentative watches
+    procedures readiness repair resharding secure_clients security security_hostile shards shards_shown tentative watches \
+    etcd_clients etcd_differential etcd_hostile
 $(MEMORY_TESTS:%=system-%): data_place = $${MEMORY_DIR:+TRILITH_TEST_DIR=$$MEMORY_DIR TRILITH_ALLOW_ANY_FS=yes}
 run_test = env $(data_place) $(system_test_environment) $(srcdir)/tests/run
 check-system: $(SYSTEM_TESTS:%=system-%) system-power-cut-planted

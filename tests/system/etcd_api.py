@@ -1,0 +1,298 @@
+"""What the tests of etcd's API share: a client of gRPC and a client of the JSON gateway, with the same interface.
+
+A message is a dict with the names of etcd.proto. Its values are int, bool, bytes, str (also for enums), dict and list.
+The encodings are written here, so that a test can break them and needs no generated code.
+"""
+
+import base64
+import json
+import os
+import re
+import time
+import urllib.parse
+
+from cluster import ROOT
+from http2 import DATA, END_STREAM, FRAME_BYTES, Client, fields_of, frame, u32
+from secured import PATIENCE, TIMEOUT
+
+INVALID, NOT_FOUND, DENIED, EXHAUSTED, PRECONDITION, OUT_OF_RANGE, UNIMPLEMENTED, UNAVAILABLE, UNAUTHENTICATED = (
+    3, 5, 7, 8, 9, 11, 12, 14, 16)
+NOT_EXECUTED = ("etcdserver: no leader", "there is no connection available")
+
+# Each call has its paths in gRPC and in the gateway, and the types of its request and its response.
+CALLS = {
+    "range": ("KV/Range", "kv/range", "RangeRequest", "RangeResponse"),
+    "put": ("KV/Put", "kv/put", "PutRequest", "PutResponse"),
+    "delete": ("KV/DeleteRange", "kv/deleterange", "DeleteRequest", "DeleteResponse"),
+    "txn": ("KV/Txn", "kv/txn", "TxnRequest", "TxnResponse"),
+    "compact": ("KV/Compact", "kv/compaction", "CompactRequest", "HeaderResponse"),
+    "watch": ("Watch/Watch", "watch", "WatchRequest", "WatchResponse"),
+    "grant": ("Lease/LeaseGrant", "lease/grant", "GrantRequest", "LeaseResponse"),
+    "keepalive": ("Lease/LeaseKeepAlive", "lease/keepalive", "LeaseId", "LeaseResponse"),
+    "revoke": ("Lease/LeaseRevoke", "lease/revoke", "LeaseId", "HeaderResponse"),
+    "timetolive": ("Lease/LeaseTimeToLive", "lease/timetolive", "TimeToLiveRequest", "TimeToLiveResponse"),
+    "leases": ("Lease/LeaseLeases", "lease/leases", "Empty", "LeasesResponse"),
+    "members": ("Cluster/MemberList", "cluster/member/list", "Empty", "MembersResponse"),
+    "status": ("Maintenance/Status", "maintenance/status", "Empty", "StatusResponse"),
+    "authenticate": ("Auth/Authenticate", "auth/authenticate", "AuthenticateRequest", "AuthenticateResponse"),
+}
+STREAMS = ("watch", "keepalive")
+
+
+def read_schema():
+    """Returns the names of each enum's values, and the type, number and repetition of each message's fields."""
+    with open(os.path.join(ROOT, "src/http/etcd/etcd.proto")) as file:
+        text = file.read()
+    enums = {name: re.findall(r"(\w+) = \d+", body) for name, body in re.findall(r"enum (\w+) \{(.*)\}", text)}
+    messages = {}
+    for part in re.sub(r"enum .*|//.*", "", text).split("message ")[1:]:
+        messages[part.split()[0]] = {name: (kind, int(number), bool(repeated)) for repeated, kind, name, number
+                                     in re.findall(r"(repeated )?(\w+) (\w+) = (\d+);", part)}
+    return enums, messages
+
+
+ENUMS, MESSAGES = read_schema()
+
+
+def prefix(key):
+    """Returns the fields of the range of all keys that begin with this one."""
+    return {"key": key, "range_end": key[:-1] + bytes([key[-1] + 1])}
+
+
+# ---- protobuf ----
+
+def varint(number):
+    number, data = number % 2**64, bytearray()
+    while number >= 0x80:
+        data.append(number & 0x7f | 0x80)
+        number >>= 7
+    return bytes(data) + bytes([number])
+
+
+def delimited(number, data):
+    return varint(number << 3 | 2) + varint(len(data)) + data
+
+
+def encode(kind, message):
+    parts = []
+    for name, values in message.items():
+        field_kind, number, is_repeated = MESSAGES[kind][name]
+        for value in values if is_repeated else [values]:
+            if field_kind in ENUMS and isinstance(value, str):
+                value = ENUMS[field_kind].index(value)
+            elif isinstance(value, (dict, str)):
+                value = encode(field_kind, value) if isinstance(value, dict) else value.encode()
+            parts.append(delimited(number, value) if isinstance(value, bytes) else varint(number << 3) + varint(value))
+    return b"".join(parts)
+
+
+def take_varint(data, at):
+    number = shift = 0
+    while True:
+        number, shift, at = number | (data[at] & 0x7f) << shift, shift + 7, at + 1
+        if data[at - 1] < 0x80:
+            return number, at
+
+
+def decode(kind, data):
+    """A field that etcd.proto lacks raises KeyError. The fields are returned in the order of their numbers."""
+    fields = {number: (name, field_kind, is_repeated) for name, (field_kind, number, is_repeated) in MESSAGES[kind].items()}
+    message, at = {}, 0
+    while at < len(data):
+        tag, at = take_varint(data, at)
+        value, at = take_varint(data, at)
+        name, field_kind, is_repeated = fields[tag >> 3]
+        if tag & 7 == 2:
+            value, at = data[at:at + value], at + value
+            assert at <= len(data)
+            if field_kind != "bytes":
+                value = value.decode() if field_kind == "string" else decode(field_kind, value)
+        elif field_kind in ENUMS:
+            value = ENUMS[field_kind][value]
+        elif field_kind == "bool":
+            value = bool(value)
+        elif field_kind == "int64" and value >= 2**63:
+            value -= 2**64
+        if is_repeated:
+            message.setdefault(name, []).append(value)
+        else:
+            message[name] = value
+    return {name: message[name] for name in MESSAGES[kind] if name in message}
+
+
+def framed(data):
+    return b"\0" + u32(len(data)) + data
+
+
+def message_of(name, request):
+    """Returns the bytes of a request in a stream of gRPC."""
+    return framed(encode(CALLS[name][2], request))
+
+
+# ---- JSON ----
+
+def to_json(request):
+    return json.dumps(request, default=lambda data: base64.b64encode(data).decode()).encode()
+
+
+def from_json(kind, value):
+    """The order of the fields, and fields with a default value, are kept."""
+    if isinstance(value, list):
+        return [from_json(kind, element) for element in value]
+    if kind in MESSAGES:
+        return {name: from_json(MESSAGES[kind][name][0], member) for name, member in value.items()}
+    assert isinstance(value, bool if kind == "bool" else str), (kind, value)
+    if kind == "bytes":
+        return base64.b64decode(value, validate=True)
+    return int(value) if kind.endswith("int64") else value
+
+
+# ---- clients ----
+
+def error_of(code, text):
+    return {"code": code, "error": text}
+
+
+class Calls:
+    """A call returns its response, or a dict with `code` and `error`. So does read() of a stream."""
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *_):
+        self.close()
+
+    def call(self, name, /, **request):
+        """Repeats a call that met an election and was not executed."""
+        end = time.monotonic() + PATIENCE
+        while (response := self.call_once(name, request)).get("error") in NOT_EXECUTED and time.monotonic() < end:
+            time.sleep(0.05)
+        return response
+
+    def must(self, name, /, **request):
+        response = self.call(name, **request)
+        assert "code" not in response, (name, response)
+        return response
+
+    def watch(self, **request):
+        """Returns a stream whose watch has been created."""
+        stream = self.open("watch", {"create_request": request})
+        stream.created = stream.read()
+        assert stream.created.get("created") and "canceled" not in stream.created, stream.created
+        return stream
+
+
+class GrpcStream:
+    def __init__(self, client, name, number):
+        self.client, self.name, self.number, self.response = client, name, number, client.responses[number]
+
+    def send(self, request):
+        self.client.send_data(self.number, message_of(self.name, request))
+
+    def has_message(self):
+        body = self.response.body
+        return len(body) >= 5 and len(body) >= 5 + int.from_bytes(body[1:5], "big")
+
+    def read(self):
+        """After the last message it returns the status, whose code may be 0."""
+        response = self.response
+        self.client.read_until(lambda: self.has_message() or response.has_ended)
+        if not self.has_message():
+            assert not response.body and "grpc-status" in response.headers, response
+            return error_of(int(response.headers["grpc-status"]), urllib.parse.unquote(response.headers.get("grpc-message", "")))
+        end = 5 + int.from_bytes(response.body[1:5], "big")
+        data = bytes(response.body[5:end])
+        del response.body[:end]
+        return decode(CALLS[self.name][3], data)
+
+    def result(self):
+        """Returns the only message of a call, or its error."""
+        first = self.read()
+        assert "code" in first or self.read() == error_of(0, ""), self.response
+        return first
+
+
+class Grpc(Calls, Client):
+    def __init__(self, node, token=None, tls=None, **options):
+        super().__init__(node, tls or node.cluster.tls, **options)
+        self.metadata = [("token", token)] if token else []
+
+    def close(self):
+        self.sock.close()
+
+    def fields(self, name):
+        return fields_of("POST", f"/etcdserverpb.{CALLS[name][0]}", ("content-type", "application/grpc"), ("te", "trailers"),
+                         *self.metadata)
+
+    def send_data(self, number, data):
+        return self.send(b"".join(frame(DATA, 0, number, data[at:at + FRAME_BYTES]) for at in range(0, len(data), FRAME_BYTES)))
+
+    def start(self, name, data, is_complete=True):
+        """The bytes need not be a message. A large body waits for the node, which then has reopened its windows."""
+        step = 16 * FRAME_BYTES
+        stream = GrpcStream(self, name, self.begin(self.fields(name), data[:step], is_complete and len(data) <= step))
+        if len(data) > step:
+            for at in range(step, len(data), step):
+                self.sync()
+                if stream.response.has_ended:
+                    return stream
+                self.send_data(stream.number, data[at:at + step])
+            if is_complete:
+                self.send(frame(DATA, END_STREAM, stream.number))
+        return stream
+
+    def open(self, name, *requests):
+        return self.start(name, b"".join(message_of(name, request) for request in requests), is_complete=False)
+
+    def call_once(self, name, request):
+        return self.start(name, message_of(name, request)).result()
+
+
+class GatewayStream:
+    def __init__(self, connection, name):
+        self.connection, self.name, self.response = connection, name, connection.getresponse()
+
+    def read(self):
+        line = self.response.readline()
+        if not line:
+            return error_of(0, "")
+        document = json.loads(line)
+        if "result" in document:
+            return from_json(CALLS[self.name][3], document["result"])
+        error = document["error"]
+        return error_of(document["code"], error) if "code" in document else error_of(error["grpc_code"], error["message"])
+
+
+class Gateway(Calls):
+    def __init__(self, node, token=None):
+        self.node, self.connections, self.status = node, [node.connection(TIMEOUT)], None
+        self.headers = {"Authorization": token} if token else {}
+
+    def close(self):
+        for connection in self.connections:
+            connection.close()
+
+    def post(self, name, body):
+        """The bytes need not be JSON. `status` gets the HTTP status."""
+        connection = self.connections[0]
+        connection.request("POST", f"/v3/{CALLS[name][1]}", body, self.headers)
+        response = connection.getresponse()
+        self.status, document = response.status, json.load(response)
+        if self.status != 200:
+            assert list(document) == ["error", "message", "code"] and document["error"] == document["message"], document
+            return error_of(document["code"], document["error"])
+        if name in STREAMS and "error" in document:
+            return error_of(document["error"]["grpc_code"], document["error"]["message"])
+        return from_json(CALLS[name][3], document["result"] if name in STREAMS else document)
+
+    def open(self, name, request):
+        self.connections.append(self.node.connection(TIMEOUT))
+        self.connections[-1].request("POST", f"/v3/{CALLS[name][1]}", to_json(request), self.headers)
+        return GatewayStream(self.connections[-1], name)
+
+    def call_once(self, name, request):
+        return self.post(name, to_json(request))
+
+
+def expect_error(response, code, text=""):
+    assert response.get("code") == code and text in response["error"], (str(response)[:500], code, text)

@@ -1,0 +1,364 @@
+#!/usr/bin/python3
+"""The same random requests go to etcd and to a cluster of three nodes, and the responses must be equal.
+
+Each request goes through gRPC or through the JSON gateway, and to any node. One watch that is open all the time, and
+watches from past revisions, must return the same events. The reference is etcd 3.4 of Debian 12. The functions
+under "differences" have all exceptions.
+"""
+# Debian's python3 and not the first one in PATH, which may lack hpack: scripts/install-packages has it.
+
+import argparse
+import collections
+import contextlib
+import os
+import random
+import re
+import subprocess
+
+from cluster import Cluster, Node, free_ports, wait_for
+from etcd_api import ENUMS, Gateway, Grpc
+from needs import need_programs
+from secured import stop
+
+KEYS = sorted([b"\0", b"\0\0", b"a", b"a\0", b"a/", b"a/1", b"a/2", b"a/3", b"a0", b"ab", b"b", b"b/{x}", b"c", b"c\xff", b"d d",
+               b"k" * 479, b"k" * 480, b"\xc3\xa4", b"\xff", b"\xff\xff", b"\xff" * 480])
+LONG_KEYS = [b"k" * 480 + b"\0", b"k" * 600, b"j" * 481, b"\xff" * 481]     # They can be bounds, but they cannot be stored.
+VALUES = [b"", b"\0", b"1", b"2", b"10", b"x", b"xy", b"\xff\xfe", b'"\\\n', b"v" * 5000]
+LEASES = [1, 2, 3, 2**63 - 1, -5]
+TTL_S = 10000                           # No lease expires during the test.
+EVERYTHING = {"key": b"\0", "range_end": b"\0"}
+
+
+@contextlib.contextmanager
+def running_etcd(cluster):
+    """Yields a Node that has etcd's address."""
+    etcd = Node(cluster, free_ports(1)[0])
+    client_url, peer_url = f"http://{etcd.address}", f"http://127.0.0.1:{etcd.port + 10000}"
+    environment = {name: value for name, value in os.environ.items() if not name.upper().endswith("_PROXY")}
+    with open(etcd.log, "wb") as log:
+        etcd.process = subprocess.Popen(
+            ["etcd", "--data-dir", etcd.dir, "--listen-client-urls", client_url, "--advertise-client-urls", client_url,
+             "--listen-peer-urls", peer_url, "--initial-advertise-peer-urls", peer_url, "--initial-cluster", f"default={peer_url}"],
+            stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=environment)
+
+    def is_healthy():
+        try:
+            return etcd.request("GET", "/health").status == 200
+        except OSError:
+            return False
+
+    try:
+        wait_for(is_healthy, 30, "etcd", etcd)
+        yield etcd
+    finally:
+        etcd.kill()
+
+
+# ---- requests ----
+
+class Generator(random.Random):
+    revision, compacted = 1, 0
+
+    def some(self, **choices):
+        """Each choice is a probability and a value."""
+        return {name: value for name, (probability, value) in choices.items() if self.random() < probability}
+
+    def key(self, may_be_long=True):
+        if self.random() < 0.005:
+            return b""
+        return self.choice(LONG_KEYS if may_be_long and self.random() < 0.04 else KEYS)
+
+    def keys(self, wide=0.6):
+        if self.random() > wide:
+            return {"key": self.key()}
+        start, end = sorted((self.key(), self.key()), reverse=self.random() < 0.1)
+        return self.choice([{"key": start, "range_end": end}] * 3 + [{"key": start, "range_end": b"\0"}, EVERYTHING])
+
+    def past(self):
+        return self.choice([self.revision - self.randrange(30)] * 6 + [self.randint(self.compacted, self.revision)] * 6 +
+                           [self.compacted, self.compacted - 1, self.revision, self.revision + 1, self.revision + 2, -1])
+
+    def lease(self):
+        return self.choice(LEASES + [0])
+
+    def range(self):
+        bounds = {f"{side}_{kind}_revision": (0.08, self.past()) for side in ("min", "max") for kind in ("mod", "create")}
+        return {**self.keys(0.8), **self.some(
+            limit=(0.4, self.randint(-1, 6)), revision=(0.3, self.past()), sort_order=(0.4, self.choice(ENUMS["SortOrder"])),
+            sort_target=(0.4, self.choice(ENUMS["SortTarget"])), serializable=(0.2, True), keys_only=(0.2, True),
+            count_only=(0.1, True), **bounds)}
+
+    def put(self):
+        request = {"key": self.key(False), **self.some(prev_kv=(0.4, True), ignore_value=(0.08, True), ignore_lease=(0.08, True))}
+        return {**request, **self.some(value=(0.1 if "ignore_value" in request else 0.95, self.choice(VALUES)),
+                                       lease=(0.05 if "ignore_lease" in request else 0.2, self.lease()))}
+
+    def delete(self):
+        return {**self.keys(0.2), **self.some(prev_kv=(0.5, True))}
+
+    def comparison(self):
+        operands = {"VERSION": {"version": self.randint(-1, 3)}, "CREATE": {"create_revision": self.choice([0, self.past()])},
+                    "MOD": {"mod_revision": self.choice([0, self.past()])}, "VALUE": {"value": self.choice(VALUES)},
+                    "LEASE": {"lease": self.lease()}}
+        target = self.choice(list(operands))
+        operand = operands[target] if self.random() < 0.9 else self.choice([{}, *operands.values()])
+        return {"result": self.choice(ENUMS["Result"]), "target": target, "key": self.key(), **operand}
+
+    def branch(self, depth, kinds):
+        if depth < 4 and self.random() < 0.15:
+            return [{"request_txn": self.txn(depth + 1)}]
+        makers = {"request_range": self.range, "request_put": self.put, "request_delete_range": self.delete}
+        return [{kind: makers[kind]()} if self.random() > 0.003 else {} for kind in self.choices(kinds, k=self.randint(0, 5))]
+
+    def txn(self, depth=1):
+        if self.random() < 0.01:
+            return {"success": [{"request_range": {"key": b"a"}}] * self.randint(126, 129)}
+        kinds = ["request_range"] * 3 + ([] if self.random() < 0.15 else ["request_put"] * 3 + ["request_delete_range"])
+        return {"compare": [self.comparison() for _ in range(self.choice([0, 1, 1, 1, 2, 3]))],
+                "success": self.branch(depth, kinds), "failure": self.branch(depth, kinds)}
+
+    def compact(self):
+        return {"revision": self.choice([self.compacted + self.randint(-1, 40)] * 4 + [self.revision + 1, 0, -1])}
+
+    def grant(self):
+        return {"ID": self.choice(LEASES), "TTL": self.choice([TTL_S] * 8 + [9 * 10**9, 9 * 10**9 + 1])}
+
+    def revoke(self):
+        return {"ID": self.lease()}
+
+    keepalive = revoke
+
+    def timetolive(self):
+        return {"ID": self.lease(), **self.some(keys=(0.7, True))}
+
+    def leases(self):
+        return {}
+
+    def request(self):
+        weights = {"range": 25, "put": 22, "delete": 5, "txn": 35, "compact": 1, "grant": 5, "revoke": 1.5, "keepalive": 1.5,
+                   "timetolive": 3, "leases": 1}
+        name, = self.choices(list(weights), weights.values())
+        return name, getattr(self, name)()
+
+    def watch(self):
+        start = self.choice([self.randint(self.compacted + 1, self.revision)] * 5 + [self.compacted - 1 or -1, -1])
+        return {**self.keys(), "start_revision": start, **self.some(
+            prev_kv=(0.5, True), filters=(0.4, [self.choice(ENUMS["Filter"])]), watch_id=(0.3, self.randint(1, 9)))}
+
+
+# ---- differences ----
+
+def branches_of(txn):
+    """Yields the branches of all levels."""
+    for branch in (txn.get("success", []), txn.get("failure", [])):
+        yield branch
+        for op in branch:
+            if "request_txn" in op:
+                yield from branches_of(op["request_txn"])
+
+
+def ops_of(branches, kind):
+    return [op[kind] for branch in branches for op in branch if kind in op]
+
+
+def is_sorted_wrongly(get):
+    """With a target and a limit, but no order, etcd sorts only the first keys of the range. Trilith sorts all of them."""
+    return get.get("limit", 0) > 0 and get.get("sort_target", "KEY") != "KEY" and get.get("sort_order", "NONE") == "NONE"
+
+
+def is_known_to_differ(name, request, generator):
+    """Such requests are not sent."""
+    if name == "compact":                            # etcd accepts the revision 0 only once. It has no effect.
+        return request["revision"] == 0 == generator.compacted
+    if name != "txn":
+        return name == "range" and is_sorted_wrongly(request)
+    branches = list(branches_of(request))
+    if any(is_sorted_wrongly(get) for get in ops_of(branches, "request_range")):
+        return True
+    revisions = [get.get("revision", 0) for get in ops_of(branches, "request_range")]
+    # A negative revision means the newest one. Within a transaction, etcd takes it for a compacted one.
+    if any(revision < 0 for revision in revisions):
+        return True
+    # Before a transaction that may write, Trilith checks the revisions of the gets in all branches.
+    if ops_of(branches, "request_put") or ops_of(branches, "request_delete_range"):
+        if any(revision > 0 and not generator.compacted <= revision <= generator.revision for revision in revisions):
+            return True
+    # etcd does not notice that a put is within a delete without an end. For Trilith that is a duplicate key.
+    return any(delete.get("range_end") == b"\0" and put["key"] >= delete["key"] for branch in branches
+               for delete in ops_of([branch], "request_delete_range") for put in ops_of([branch], "request_put"))
+
+
+def normalize(name, request, response):
+    """Removes from a response what may differ."""
+    for field in ("cluster_id", "member_id", "raft_term"):
+        if field in response.get("header", {}):
+            response["header"][field] = "any"
+    if name == "timetolive" and response.get("grantedTTL", 0) - 1000 < response.get("TTL", 0) <= response.get("grantedTTL", 0):
+        response["TTL"] = "nearly all"
+    # If both the key and the lease of such a put are missing, etcd reports the lease and Trilith the key.
+    if name == "put" and request.get("ignore_value") and request.get("lease") and "not found" in response.get("error", ""):
+        return {"error": "the key or the lease was not found"}
+    # No lease has the id 0. A node responds to its renewal alone, with the revision that it has applied.
+    if name == "keepalive" and request["ID"] == 0:
+        del response["header"]["revision"]
+    # etcd lists leases and their keys in no particular order.
+    response.get("keys", []).sort()
+    response.get("leases", []).sort(key=lambda lease: lease["ID"])
+    if name == "range":
+        hide_ties(request, response)
+    if name == "txn":
+        for op, result in zip(request.get("success" if response.get("succeeded") else "failure", []), response.get("responses", [])):
+            for kind in ("range", "txn"):
+                if f"request_{kind}" in op and f"response_{kind}" in result:
+                    normalize(kind, op[f"request_{kind}"], result[f"response_{kind}"])
+    return response
+
+
+def hide_ties(request, response):
+    """Rows that are equal in the sort target have no particular order in etcd. A limit may cut the last group of them."""
+    field = {"VERSION": "version", "CREATE": "create_revision", "MOD": "mod_revision", "VALUE": "value"}.get(request.get("sort_target"))
+    rows = response.get("kvs")
+    if not field or not rows:
+        return
+    if field == "value" and request.get("keys_only"):
+        response["kvs"] = len(rows) if response.get("more") else sorted(rows, key=lambda row: row["key"])
+        return
+    order = [row.get(field) for row in rows]
+    whole = [row for row in rows if not response.get("more") or row.get(field) != order[-1]]
+    response["kvs"] = order, sorted(whole, key=lambda row: row["key"])
+
+
+# ---- the comparison ----
+
+def compare(what, expected, actual):
+    """The order of the fields counts too."""
+    if repr(expected) != repr(actual):
+        texts = [re.sub(r"(.|\\x..)\1{9,}", lambda run: f"<{len(run[0]) // len(run[1])} * {run[1]}>", repr(part))
+                 for part in (what, expected, actual)]
+        raise AssertionError("the responses differ\n{}\netcd:\n{}\nTrilith:\n{}".format(*texts))
+
+
+def compare_calls(generator, count, reference, nodes):
+    outcomes, writer = collections.Counter(), nodes[0]
+    while outcomes.total() < count:
+        name, request = generator.request()
+        if is_known_to_differ(name, request, generator):
+            continue
+        transport, node = generator.choice([Gateway, Gateway, Grpc]), generator.choice(nodes)
+        if "serializable" in repr(request):          # Only the node that has responded to a write is sure to have it.
+            node = writer
+        expected, actual = (normalize(name, request, side[transport].call(name, **request)) for side in (reference, node))
+        what = outcomes.total(), transport.__name__, name, request
+        compare(what, expected, actual)
+        if transport is Gateway and "code" in expected:
+            compare(what, reference[Gateway].status, node[Gateway].status)
+        outcomes[name, expected.get("error")] += 1
+        revision = expected.get("header", {}).get("revision", 0)
+        if revision > generator.revision:
+            generator.revision, writer = revision, node
+        if name == "compact" and revision > 0:
+            generator.compacted, writer = request["revision"], node
+    return outcomes
+
+
+def read_watch(stream, request, last_revision):
+    """Returns the responses up to the event with the revision. How events are divided among responses may differ."""
+    responses, events = [], []
+    while not events or events[-1]["kv"]["mod_revision"] < last_revision:
+        response = normalize("watch", request, stream.read())
+        if "events" in response:
+            assert response.get("watch_id", 0) == request.get("watch_id", 0), response
+            assert not events or events[-1]["kv"]["mod_revision"] < response["events"][0]["kv"]["mod_revision"], "a split revision"
+            events += response["events"]
+            continue
+        responses.append(response)
+        if "canceled" in response or "code" in response:
+            break
+    return responses, events
+
+
+def compare_events(request, streams, last_revision):
+    """Returns the number of events."""
+    last_revision -= request.get("filters") == ["NODELETE"]
+    expected, actual = (read_watch(stream, request, last_revision) for stream in streams)
+    compare(request, expected[0], actual[0])
+    for pair in zip(expected[1], actual[1]):
+        compare(request, *pair)
+    compare(request, len(expected[1]), len(actual[1]))
+    return len(actual[1])
+
+
+def end_history(reference, node):
+    """The last two revisions write and delete every key, so that each watch has a last event. Returns the last revision."""
+    for side in (reference, node):
+        side[Grpc].must("txn", success=[{"request_put": {"key": key}} for key in KEYS])
+        last_revision = side[Grpc].must("delete", **EVERYTHING)["header"]["revision"]
+    return last_revision
+
+
+def compare_ids(generator, reference, node):
+    """Watches are created and canceled in one stream. Each cancel is followed by a create, because it may get no response."""
+    streams = [side[Grpc].open("watch") for side in (reference, node)]
+    for _ in range(60):
+        requests = [{"cancel_request": {"watch_id": generator.randint(-1, 20)}}] * generator.randrange(2)
+        requests.append({"create_request": {**generator.keys(), **generator.some(watch_id=(0.5, generator.randint(0, 20)))}})
+        sides = []
+        for stream in streams:
+            for request in requests:
+                stream.send(request)
+            sides.append([normalize("watch", None, stream.read())])
+            if "created" not in sides[-1][0]:
+                sides[-1].append(normalize("watch", None, stream.read()))
+        compare(requests, *sides)
+
+
+def compare_past_watches(generator, count, reference, nodes, last_revision):
+    events_count = 0
+    while count > 0:
+        request = generator.watch()
+        start, end = request["key"] or b"\0", request.get("range_end")
+        is_reversed = end and end != b"\0" and start >= end
+        if not is_reversed and not any(start <= key and (end == b"\0" or key < (end or start + b"\0")) for key in KEYS):
+            continue
+        transport, count = generator.choice([Gateway, Grpc]), count - 1
+        node = generator.choice(nodes)
+        node[Grpc].must("range", key=b"a")           # A refusal has the revision of the node, without a read index.
+        streams = [side[transport].open("watch", {"create_request": request}) for side in (reference, node)]
+        events_count += compare_events(request, streams, last_revision)
+    return events_count
+
+
+def run_seed(seed, requests_count):
+    print(f"seed {seed}", flush=True)
+    generator = Generator(seed)
+    with Cluster(3) as cluster, running_etcd(cluster) as etcd, contextlib.ExitStack() as stack:
+        reference, *nodes = ({transport: stack.enter_context(transport(node)) for transport in (Gateway, Grpc)}
+                             for node in (etcd, *cluster.nodes))
+        live = [side[Grpc].watch(**EVERYTHING) for side in (reference, generator.choice(nodes))]
+        outcomes = compare_calls(generator, requests_count, reference, nodes)
+        last_revision = end_history(reference, nodes[0])
+        events_count = compare_events(EVERYTHING, live, last_revision)
+        events_count += compare_past_watches(generator, 16, reference, nodes, last_revision)
+        compare_ids(generator, reference, nodes[0])
+        cluster.wait_equal()
+        stack.close()
+        stop(*cluster.nodes)
+    errors = [(error, count) for (_, error), count in outcomes.items() if error]
+    print(f"{outcomes.total()} responses are equal, with {sum(count for _, count in errors)} errors of {len(dict(errors))} kinds, "
+          f"and so are {events_count} events of {generator.revision} revisions")
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--seed", type=int, default=random.randrange(10**6), help="the first seed")
+    parser.add_argument("--seeds", type=int, default=1, help="the number of seeds")
+    parser.add_argument("--requests", type=int, default=2000)
+    args = parser.parse_args()
+    need_programs("etcd")
+    for seed in range(args.seed, args.seed + args.seeds):
+        run_seed(seed, args.requests)
+    print("etcd_differential: ok")
+
+
+if __name__ == "__main__":
+    main()
