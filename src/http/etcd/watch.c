@@ -150,6 +150,17 @@ static bool is_still_allowed(const struct etcd_watch *watch)
     return refusal == REFUSAL_NONE;
 }
 
+/* Ends the stream and returns false if the caller's token has been removed. Any token may learn
+ * the revision, so rights are checked only for events. */
+static bool check_caller(struct etcd_call *call)
+{
+    const struct claim claim = claim_of(&call->exchange->request);
+    struct stored_token *caller;
+    enum refusal refusal = access_identify(call->exchange->server, &claim, &caller);
+    if (refusal != REFUSAL_NONE) call_stream_fail(call, failure_of_refusal(refusal));
+    return refusal == REFUSAL_NONE;
+}
+
 static void resume(struct etcd_watch *watch)
 {
     struct http_server *server = watch->watches->call->exchange->server;
@@ -242,10 +253,11 @@ static void maybe_notify(struct watches *watches)
     uint64_t now_ns = http_now_ns();
     if (now_ns < watches->notify_ns) return;
     watches->notify_ns = now_ns + NOTIFY_NS;
+    if (!check_caller(watches->call)) return;
     for (h2o_linklist_t *link = watches->all.next; link != &watches->all; link = link->next) {
         struct etcd_watch *watch = TL_CONTAINER_OF(link, struct etcd_watch, link);
         uint64_t position = position_of(watch);
-        if (!is_still_allowed(watch) || call_stream_is_full(watches->call)) return;
+        if (call_stream_is_full(watches->call)) return;
         if (!watch->wants_progress || position <= watch->told || position < (uint64_t)watch->start)
             continue;
         watch->told = position;
@@ -413,17 +425,6 @@ static void cancel(struct watches *watches, int64_t id)
     destroy_watch(watch);
     Etcd__WatchResponse response = make_response(watches, id, call_revision(watches->call));
     send_canceled(watches, &response);
-}
-
-/* Ends the stream and returns false if the caller's token has been removed. A stream without
- * watches would otherwise go on telling the revision. */
-static bool check_caller(struct etcd_call *call)
-{
-    const struct claim claim = claim_of(&call->exchange->request);
-    struct stored_token *caller;
-    enum refusal refusal = access_identify(call->exchange->server, &claim, &caller);
-    if (refusal != REFUSAL_NONE) call_stream_fail(call, failure_of_refusal(refusal));
-    return refusal == REFUSAL_NONE;
 }
 
 /* Returns false if no request can be handled now. */
