@@ -71,7 +71,7 @@ class Generator(random.Random):
     def keys(self, wide=0.6):
         if self.random() > wide:
             return {"key": self.key()}
-        start, end = sorted((self.key(), self.key()), reverse=self.random() < 0.1)
+        start, end = sorted((self.key() or b"a", self.key() or b"b"), reverse=self.random() < 0.1)
         return self.choice([{"key": start, "range_end": end}] * 3 + [{"key": start, "range_end": b"\0"}, EVERYTHING])
 
     def past(self):

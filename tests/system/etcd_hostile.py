@@ -355,9 +355,25 @@ def check_snapshots(cluster, keys):
     assert reads[0][1] < reads[1][1] < reads[2][1] < max(states)
 
 
+def check_concurrent_transactions(cluster):
+    """A node reads the gets of a transaction when it has applied later ones too. They must show their own place."""
+    get = {"request_range": prefix(b"same")}
+    message = message_of("txn", {"success": [get, {"request_put": {"key": b"same", "prev_kv": True}}, get]})
+    with contextlib.ExitStack() as stack:
+        clients = [stack.enter_context(Grpc(node)) for node in cluster.nodes]
+        clients[0].must("put", key=b"same")
+        for call in [client.start("txn", message) for _ in range(200) for client in clients]:
+            response = call.result()
+            before, put, after = response["responses"]
+            (old,), (new,) = before["response_range"]["kvs"], after["response_range"]["kvs"]
+            assert put["response_put"]["prev_kv"] == old and new["version"] == old["version"] + 1, response
+            assert new["mod_revision"] == response["header"]["revision"] == old["mod_revision"] + 1, response
+
+
 def large_ranges():
     keys = [b"big/%05d" % i for i in range(3500)]
     with Cluster(3) as cluster:
+        check_concurrent_transactions(cluster)
         with Grpc(cluster.followers()[0]) as client:
             put_all(client, keys, VALUE[:10000])
             check_snapshots(cluster, keys)

@@ -17,6 +17,7 @@ without that revision, the test is skipped.
 
 import argparse
 import http.client
+import json
 import os
 import signal
 import subprocess
@@ -124,6 +125,20 @@ def formats_of(node):
     return {g["formats"] for g in node.request("GET", "/v1/status").json()["groups"]}
 
 
+def check_etcd(node, is_finished):
+    """Reads and plain puts of etcd's API work at once. Its other writes need the new formats."""
+    def call(path, request):
+        return node.request("POST", f"/v3/{path}", json.dumps(request)).json()
+
+    key = {"key": "ZXRjZA=="}
+    assert "header" in call("kv/put", {**key, "prev_kv": True})
+    assert int(call("kv/range", {"key": "AA==", "range_end": "AA==", "keys_only": True})["count"]) > 1
+    for path, request in (("kv/txn", {"success": [{"request_put": key}]}), ("lease/grant", {"TTL": 1000}),
+                          ("kv/compaction", {"revision": 1}), ("kv/deleterange", key)):
+        response = call(path, request)
+        assert "header" in response if is_finished else response["code"] == 9 and "upgrade finish" in response["error"], response
+
+
 def check_unfinished(c, versions):
     """All nodes run the new version before and after this check, and the upgrade remains unfinished."""
     first, last = c.nodes[0], c.nodes[-1]
@@ -132,6 +147,7 @@ def check_unfinished(c, versions):
     response = first.request("POST", "/v1/restore/begin", '{"backup":"%s"}' % ("ab" * 32))
     assert response.status == 503 and response.json()["error"]["code"] == "not_enabled", response
     assert first.put("brief?ttl=1", "").json()["error"]["code"] == "not_enabled"
+    check_etcd(first, False)
     assert last.kill(signal.SIGTERM) == 0
     wait_for(lambda: not all(m["live"] for m in first.request("GET", "/v1/cluster").json()["members"]), 10,
              "the loss of the connection")
@@ -157,6 +173,7 @@ def check_finished(c, versions):
     wait_for(lambda: all(0 not in formats_of(node) for node in c.nodes), 10, "the mark in every group")
     assert "upgrade" not in run_trilith(c.nodes, "status", text=True).stdout
     assert c.nodes[0].put("after", "the mark").status == 201
+    check_etcd(c.nodes[0], True)
     with watch:
         assert c.nodes[0].put("brief?ttl=1", "").status == 201
         assert [watch.events()[0]["op"] for _ in range(2)] == ["put", "delete"]
