@@ -115,7 +115,7 @@ static bool take_value(struct exchange *exchange, struct command *command)
     return command->value_is_json;
 }
 
-static void serve_put(struct exchange *exchange)
+static void serve_key_put(struct exchange *exchange)
 {
     struct params params;
     struct command command = {.type = COMMAND_PUT};
@@ -123,7 +123,7 @@ static void serve_put(struct exchange *exchange)
     start_write(exchange, &command);
 }
 
-static void serve_delete(struct exchange *exchange)
+static void serve_key_delete(struct exchange *exchange)
 {
     struct params params;
     struct command command = {.type = COMMAND_DELETE};
@@ -220,10 +220,10 @@ void kv_serve(struct exchange *exchange)
         serve_get(exchange);
         return;
     case METHOD_PUT:
-        serve_put(exchange);
+        serve_key_put(exchange);
         return;
     case METHOD_DELETE:
-        serve_delete(exchange);
+        serve_key_delete(exchange);
         return;
     case METHOD_POST:
         serve_post(exchange);
