@@ -7,9 +7,10 @@ A side is KIND[@PATH][,OPTION...]; the options are those of its program. Ratios 
   trilith[@BUILD]   three nodes; BUILD is the build directory of another version (this one)
   single[@BUILD]    one node: HTTP and log without replication
   secured[@BUILD]   three nodes with a secret: TLS on both ports, and a stored token
+  grpc[@BUILD]      three nodes, asked like etcd: by the same gRPC client
   etcd[@PROGRAM]    three nodes, asked by gRPC
   redis[@PROGRAM]   one server that flushes each write before it answers (appendfsync always)
-Without sides: trilith, single, and etcd and redis if they are in the PATH.
+Without sides: trilith, single, grpc, and etcd and redis if they are in the PATH.
 
 A load is put or get and a number of connections to the leader: put64, get64, put1. All servers run all the time, and one
 is asked at a time. Reads are linearizable. "CPU" is the processor time of all processes of a
@@ -88,6 +89,10 @@ class Trilith:
 
     def stop(self):
         self.cluster.__exit__(None, None, None)
+
+
+class Grpc(Trilith):
+    family = "etcd"
 
 
 class Other:
@@ -170,7 +175,7 @@ class Redis(Other):
 
 
 KINDS = {"trilith": Trilith, "single": lambda path, options: Trilith(path, options, 1),
-         "secured": lambda path, options: Trilith(path, options, secured=True), "etcd": Etcd, "redis": Redis}
+         "secured": lambda path, options: Trilith(path, options, secured=True), "grpc": Grpc, "etcd": Etcd, "redis": Redis}
 
 
 def make_side(text):
@@ -255,7 +260,8 @@ def main():
     if None in loads:
         parser.error("--loads: a load is put or get and a number of connections")
     keys = ("--keys", str(args.keys))
-    names = args.sides or ["trilith", "single"] + [k for k, p in (("etcd", "etcd"), ("redis", "redis-server")) if shutil.which(p)]
+    names = args.sides or ["trilith", "single", "grpc",
+                           *(k for k, p in (("etcd", "etcd"), ("redis", "redis-server")) if shutil.which(p))]
     sides = {}
     try:
         for name in names:
