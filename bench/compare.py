@@ -215,7 +215,7 @@ def ask(sides, *arguments):
     results = []
     for side, generator, cpu_before in zip(sides, generators, before):
         output, _ = generator.communicate()
-        assert generator.returncode == 0, generator
+        assert generator.returncode == 0, (generator.args, output)
         result = json.loads(output)
         assert result["failed"] == 0 and result["not_found"] == 0, (generator.args, result)
         side.settle()

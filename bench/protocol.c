@@ -198,13 +198,11 @@ static size_t write_etcd(struct answer *answer, char *out_request, const char *k
     return (size_t)(at - out_request);
 }
 
-/* A RangeResponse is a header (field 1, shorter than 128 bytes), and the row (field 2) if there is
- * one. */
+/* A RangeResponse begins with a header (field 1, shorter than 128 bytes). If the key exists, its
+ * row and a count follow in any order. */
 static bool has_row(const char *message, size_t count)
 {
-    if (count < 2 || message[0] != 0x0a) return false;
-    size_t row_at = 2 + (size_t)message[1];
-    return row_at < count && message[row_at] == 0x12;
+    return count >= 2 && message[0] == 0x0a && 2 + (size_t)message[1] < count;
 }
 
 /* Returns whether the answer ends with the frame in `head`. */
