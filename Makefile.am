@@ -86,7 +86,7 @@ figures: all
 check-fresh:
 	$(srcdir)/scripts/check-fresh
 clean-local:
-	rm -rf planted.build sim-coverage.build fresh-logs
+	rm -rf planted.build sim-coverage.build fresh-logs go-cache kubernetes
 .PHONY: check-fresh check-threads check-sim check-sim-first check-sim-long check-planted \
     check-sim-second figures sim-coverage
 

@@ -40,8 +40,10 @@ dist_check_SCRIPTS += tests/system/admin_commands.py \
     tests/system/slow_flush.py tests/system/snapshot.py tests/system/soak.py tests/system/space.py \
     tests/system/synced.py tests/system/tentative.py tests/system/turns.py tests/system/upgrade.py \
     tests/system/watches.py
+dist_check_SCRIPTS += tests/system/etcd_e2e.py tests/system/kubernetes.py tests/system/patroni.py
 EXTRA_DIST += tests/run tests/system/cluster.py tests/system/disk.py tests/system/etcd_api.py tests/system/load.py \
     tests/system/namespaces.py tests/system/needs.py tests/system/secured.py tests/system/shim.py
+EXTRA_DIST += tests/system/programs.py
 
 system_test_environment = builddir='$(abs_builddir)' PYTHONDONTWRITEBYTECODE=1
 system_test_needs = trilithd trilith trilith-bench tests/system/sync_shim.so \
@@ -134,6 +136,28 @@ check-soak: $(system_test_needs)
 	$(system_test_environment) $(srcdir)/tests/system/soak.py --minutes 10
 check-chain: $(system_test_needs)
 	$(system_test_environment) $(srcdir)/tests/system/chain.py --entries 1000000 --log-retain 1GiB
+
+# Programs that were written for etcd. These targets install what they need. Kubernetes comes from conda-forge, which needs
+# micromamba, unless KUBERNETES_BIN names a directory with its programs.
+install_packages = $(srcdir)/scripts/install-packages --no-tests python3 openssl
+KUBERNETES_BIN = kubernetes/bin
+kubernetes/bin/kube-apiserver:
+	@command -v micromamba >/dev/null || \
+	    { echo "Install micromamba, or set KUBERNETES_BIN to a directory with the programs of Kubernetes." >&2; exit 1; }
+	micromamba create -q -y -p '$(abs_builddir)/kubernetes' --override-channels -c conda-forge kubernetes-server=1.34 kubernetes-client=1.34
+check-kubernetes: trilithd trilith $(KUBERNETES_BIN)/kube-apiserver
+	$(install_packages)
+	$(system_test_environment) $(srcdir)/tests/system/kubernetes.py --bin '$(KUBERNETES_BIN)'
+compare-kubernetes: trilithd trilith $(KUBERNETES_BIN)/kube-apiserver
+	$(srcdir)/scripts/install-packages
+	$(system_test_environment) $(srcdir)/tests/system/kubernetes.py --bin '$(KUBERNETES_BIN)' --compare
+check-patroni: trilithd trilith
+	$(install_packages) patroni python3-etcd postgresql-15
+	$(system_test_environment) $(srcdir)/tests/system/patroni.py
+check-etcd-e2e: trilithd
+	$(install_packages) curl iproute2 etcd-client golang-go golang-etcd-server-dev
+	$(system_test_environment) $(srcdir)/tests/system/etcd_e2e.py
+.PHONY: check-etcd-e2e check-kubernetes check-patroni compare-kubernetes
 .PHONY: system-test-needs check-system check-backup check-chain check-clocks check-containers check-crash check-crash-points \
     check-dashboard check-failover check-handover check-hostile check-links check-members check-power-cut \
     check-repair check-resharding check-rows check-slow-flush check-snapshot check-soak check-space \

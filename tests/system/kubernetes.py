@@ -1,0 +1,432 @@
+#!/usr/bin/env python3
+"""Runs the control plane of Kubernetes on three nodes: API server, controller manager and scheduler.
+
+kubernetes.py [--bin DIRECTORY] [plain] [tls]
+kubernetes.py [--bin DIRECTORY] --compare
+
+With `tls` the cluster is secured, and the API server has a client certificate. No kubelet is needed, because the pods are only
+assigned to a node. --compare tests nothing, and prints figures of an API server on Trilith and on etcd.
+"""
+
+import argparse
+import concurrent.futures
+import http.client
+import itertools
+import json
+import os
+import re
+import statistics
+import subprocess
+import sys
+import threading
+import time
+
+from urllib.parse import quote
+
+from cluster import ROOT, Answer, Cluster, cpu_us, free_ports, run_trilith, trusting, wait_for
+from needs import need_programs
+from programs import Programs, restart_in_turn
+from secured import TIMEOUT, Certificate, add_token, bearer, expect, openssl, replace, wait_live
+
+sys.path.insert(0, os.path.join(ROOT, "bench"))
+import compare  # noqa: E402
+
+TOKEN = "administrator"
+CORE = "/api/v1/namespaces/default"
+DEPLOYMENTS = "/apis/apps/v1/namespaces/default/deployments"
+CONTROLLERS = ("kube-controller-manager", "kube-scheduler")
+EVENT_TTL_S = 10
+# With these options the API server uses more of the store. Lists and watches of secrets bypass its cache.
+DEMANDING = ("--watch-cache-sizes=secrets#0", "--etcd-compaction-interval=30s", f"--event-ttl={EVENT_TTL_S}s")
+KINDS = ("configmaps", "secrets")
+BROKEN = (OSError, http.client.HTTPException)
+
+
+class ControlPlane(Programs):
+    def __init__(self, directory):
+        super().__init__(directory)
+        self.port, self.local = free_ports(1)[0], threading.local()
+        self.ca = Certificate(directory, "kubernetes-ca")
+        self.tls = trusting(self.ca.file)
+
+    def start_api_server(self, urls, *options):
+        serving = Certificate(self.dir, "serving", self.ca)
+        openssl("genrsa", "-out", os.path.join(self.dir, "accounts.key"), "2048")
+        replace(os.path.join(self.dir, "tokens.csv"), f"{TOKEN},admin,1,system:masters")
+        # The advertised address must not be one of loopback. It is only stored, and nothing connects to it.
+        self.start("kube-apiserver", [
+            "kube-apiserver", f"--etcd-servers={','.join(urls)}", "--bind-address=127.0.0.1", f"--secure-port={self.port}",
+            "--advertise-address=192.0.2.1", "--service-cluster-ip-range=10.0.0.0/24", f"--tls-cert-file={serving.file}",
+            f"--tls-private-key-file={serving.key_file}", "--token-auth-file=tokens.csv", "--authorization-mode=RBAC",
+            "--service-account-issuer=https://kubernetes.invalid", "--service-account-key-file=accounts.key",
+            "--service-account-signing-key-file=accounts.key", *options])
+        self.wait_status("/readyz", 200)
+        self.wait_status(CORE, 200)
+
+    def start_controllers(self):
+        server = {"server": f"https://127.0.0.1:{self.port}", "certificate-authority": self.ca.file}
+        replace(os.path.join(self.dir, "config"), json.dumps({
+            "apiVersion": "v1", "kind": "Config", "current-context": "test", "clusters": [{"name": "test", "cluster": server}],
+            "users": [{"name": "test", "user": {"token": TOKEN}}],
+            "contexts": [{"name": "test", "context": {"cluster": "test", "user": "test"}}]}))
+        options = {"kube-controller-manager": [f"--flex-volume-plugin-dir={self.dir}/plugins"], "kube-scheduler": []}
+        for name in CONTROLLERS:
+            self.start(name, [name, "--kubeconfig=config", "--secure-port=0", *options[name]])
+
+    def connect(self):
+        return http.client.HTTPSConnection("127.0.0.1", self.port, timeout=2 * TIMEOUT, context=self.tls)
+
+    def request(self, method, path, document=None):
+        """Each thread keeps a connection of its own."""
+        if not hasattr(self.local, "connection"):
+            self.local.connection = self.connect()
+        kind = "application/merge-patch+json" if method == "PATCH" else "application/json"
+        try:
+            self.local.connection.request(method, path, document and json.dumps(document), {**bearer(TOKEN), "Content-Type": kind})
+            response = self.local.connection.getresponse()
+            return Answer(response.status, response.headers, response.read())
+        except BROKEN:
+            self.local.connection.close()
+            raise
+
+    def get(self, path):
+        return expect(self.request("GET", path), 200).json()
+
+    def create(self, path, name, **fields):
+        return expect(self.request("POST", path, {"metadata": {"name": name}, **fields}), 201).json()
+
+    def wait_status(self, path, status):
+        def has_status():
+            try:
+                return self.request("GET", path).status == status
+            except BROKEN:
+                return False
+
+        self.wait_for(paced(has_status), TIMEOUT, f"{status} from {path}")
+
+    def metric(self, name, *labels):
+        """Returns the sum of the series that have all of these labels."""
+        series = re.findall(rf"^{name}{{(.*)}} (\S+)$", expect(self.request("GET", "/metrics"), 200).body.decode(), re.MULTILINE)
+        return sum(float(value) for found, value in series if all(label in found for label in labels))
+
+
+def paced(condition):
+    """The API server needs much processor time for a request, so it is asked at most five times a second."""
+    return lambda: condition() or time.sleep(0.2)
+
+
+def versions(items):
+    return {item["metadata"]["name"]: item["metadata"]["resourceVersion"] for item in items}
+
+
+class Writers:
+    """with Writers(...) as writers: ... ; a thread for each entry of `kinds` creates objects, one after the other."""
+
+    def __init__(self, plane, prefix, kinds):
+        self.plane, self.prefix, self.kinds, self.numbers = plane, prefix, kinds, itertools.count()
+        self.created, self.times, self.failures, self.is_over = {kind: {} for kind in kinds}, [], [], False
+
+    def __enter__(self):
+        self.pool = concurrent.futures.ThreadPoolExecutor(len(self.kinds))
+        self.results = [self.pool.submit(self.write, kind) for kind in self.kinds]
+        return self
+
+    def __exit__(self, kind, *_):
+        self.is_over = True
+        self.pool.shutdown(wait=kind is None)
+        for result in self.results if kind is None else ():
+            result.result()
+
+    def write(self, kind):
+        while not self.is_over:
+            document = {"metadata": {"name": f"{self.prefix}-{next(self.numbers)}"}, "data": {"value": "AAAA" * 256}}
+            answer = self.plane.request("POST", f"{CORE}/{kind}", document)
+            if answer.status == 201:
+                self.created[kind].update(versions([answer.json()]))
+                self.times.append(time.monotonic())
+            else:
+                # 409 would mean that the store has executed a write which it reported as not executed.
+                assert answer.status == 429 or answer.status >= 500, answer
+                self.failures.append(answer)
+
+    def wait_progress(self, count=50):
+        wanted = {kind: len(created) + count for kind, created in self.created.items()}
+
+        def has_progressed():
+            for result in self.results:
+                if result.done():
+                    result.result()
+            return all(len(self.created[kind]) >= wanted[kind] for kind in wanted)
+
+        self.plane.wait_for(has_progressed, TIMEOUT, "new objects")
+
+
+# ---- the tests ----
+
+def wait_pods(plane, count):
+    def are_assigned():
+        return [pod["spec"].get("nodeName") for pod in plane.get(f"{CORE}/pods")["items"]] == ["worker"] * count
+
+    plane.wait_for(paced(are_assigned), TIMEOUT, f"{count} pods on the node")
+
+
+def scale(plane, count):
+    expect(plane.request("PATCH", f"{DEPLOYMENTS}/web", {"spec": {"replicas": count}}), 200)
+    wait_pods(plane, count)
+
+
+def check_deployment(plane, _):
+    plane.create("/api/v1/nodes", "worker", status={"capacity": {"cpu": "1", "memory": "1Gi", "pods": "100"}})
+    # The node never becomes ready, so the pods tolerate every taint.
+    pod = {"containers": [{"name": "web", "image": "none"}], "tolerations": [{"operator": "Exists"}]}
+    plane.create(DEPLOYMENTS, "web", spec={"replicas": 20, "selector": {"matchLabels": {"app": "web"}},
+                                           "template": {"metadata": {"labels": {"app": "web"}}, "spec": pod}})
+    wait_pods(plane, 20)
+
+
+def check_pages(plane, _):
+    """All pages show the moment of the first one, although objects of later pages change in between."""
+    for kind in KINDS:
+        path = f"{CORE}/{kind}"
+        for number in range(200):
+            plane.create(path, f"page-{number:03}")
+        wanted, listed, revisions, token = versions(plane.get(path)["items"]), [], set(), ""
+        lists_before = plane.metric("etcd_requests_total", 'operation="list"', f'resource="{kind}"')
+        for number in range(199, 0, -2):
+            page = plane.get(f"{path}?limit=30&continue={quote(token)}")
+            listed += page["items"]
+            revisions.add(page["metadata"]["resourceVersion"])
+            assert page["metadata"].get("remainingItemCount", 0) == len(wanted) - len(listed), page["metadata"]
+            if not (token := page["metadata"].get("continue")):
+                break
+            expect(plane.request("DELETE", f"{path}/page-{number:03}"), 200)
+            expect(plane.request("PATCH", f"{path}/page-{number - 1:03}", {"data": {"value": "AAAA"}}), 200)
+            plane.create(path, f"page-{number:03}-new")
+        assert len(listed) == len(wanted) and versions(listed) == wanted and len(revisions) == 1, (kind, revisions)
+        if kind == "secrets":
+            lists = plane.metric("etcd_requests_total", 'operation="list"', f'resource="{kind}"') - lists_before
+            assert lists >= len(wanted) / 30, "the pages did not come from the store"
+
+
+def check_expiry(plane, _):
+    """An event expires with its lease, and the token of a list expires when the API server compacts the history."""
+    token = plane.get(f"{CORE}/secrets?limit=1")["metadata"]["continue"]
+    began = time.monotonic()
+    plane.create(f"{CORE}/events", "brief", involvedObject={"namespace": "default"})
+    plane.wait_status(f"{CORE}/events/brief", 404)
+    assert time.monotonic() - began >= EVENT_TTL_S, "the event expired early"
+    plane.wait_status(f"{CORE}/secrets?limit=1&continue={quote(token)}", 410)
+
+
+def wait_caches(plane):
+    """Returns when every watch cache has reached the present revision, which shows that its watch works."""
+    revision = plane.get(f"{CORE}/secrets?limit=1")["metadata"]["resourceVersion"]
+    groups = ["/api/v1", *(f"/apis/{group['preferredVersion']['groupVersion']}" for group in plane.get("/apis")["groups"])]
+    paths = [f"{group}/{resource['name']}" for group in groups for resource in plane.get(group)["resources"]
+             if "watch" in resource["verbs"]]
+    query = f"?resourceVersion={revision}&resourceVersionMatch=NotOlderThan&labelSelector=absent"
+    with concurrent.futures.ThreadPoolExecutor(16) as pool:
+        list(pool.map(lambda path: plane.wait_status(path + query, 200), paths))
+
+
+def check_failures(plane, cluster):
+    wait_caches(plane)
+    initializations = plane.metric("apiserver_watch_cache_initializations_total")
+    assert initializations > 0
+    watch = plane.connect()
+    revision = plane.get(f"{CORE}/secrets?limit=1")["metadata"]["resourceVersion"]
+    watch.request("GET", f"{CORE}/secrets?watch=1&resourceVersion={revision}", headers=bearer(TOKEN))
+    pool = concurrent.futures.ThreadPoolExecutor(1)
+    watched = pool.submit(read_until_last, watch.getresponse())
+    pool.shutdown(wait=False)         # After a failure the thread ends with the API server.
+    with Writers(plane, "failure", KINDS * 2) as writers:
+        writers.wait_progress()
+        leader = cluster.leader()
+        leader.kill()
+        writers.wait_progress()
+        leader.start()
+        cluster.wait_ready()
+        failed = len(writers.failures)
+        restart_in_turn(cluster, writers.wait_progress)
+    plane.create(f"{CORE}/secrets", "last")
+    events = watched.result()
+    watch.close()
+    stored = {kind: {name: version for name, version in versions(plane.get(f"{CORE}/{kind}")["items"]).items()
+                     if name.startswith("failure-")} for kind in KINDS}
+    for kind in KINDS:
+        assert not (lost := writers.created[kind].items() - stored[kind].items()), lost
+    assert events == sorted(stored["secrets"].items(), key=lambda item: int(item[1])), "the watch differs from the list"
+    wait_caches(plane)
+    again = plane.metric("apiserver_watch_cache_initializations_total") - initializations
+    assert again == 0, f"{again:.0f} watch caches were initialized again"
+    scale(plane, 25)
+    cluster.wait_equal()
+    return (f"{len(writers.times)} objects were created and {initializations:.0f} caches were kept; {failed} requests failed at the "
+            f"leader's death, and {len(writers.failures) - failed} in the rolling restart")
+
+
+def read_until_last(stream):
+    """Returns the name and the version of each object that a watch reports before the object `last`."""
+    events = []
+    for event in map(json.loads, stream):
+        assert event["type"] == "ADDED", event
+        if event["object"]["metadata"]["name"] == "last":
+            return events
+        events += versions([event["object"]]).items()
+    raise AssertionError("the watch has ended")
+
+
+def check_restore(plane, cluster):
+    """The API server keeps running, so its caches have to notice that the store has gone back in time."""
+    def objects(query=""):
+        return [versions(plane.get(path + query)["items"]) for path in (f"{CORE}/configmaps", f"{CORE}/secrets", f"{CORE}/pods")]
+
+    def trilith(*words):
+        secret = ["--secret-file", cluster.keys.secret_file] if cluster.keys else []
+        done = run_trilith(cluster.nodes, *secret, *words)
+        assert done.returncode == 0, done
+
+    for name in CONTROLLERS:          # They would end by themselves if they could not renew their leases for 10 s.
+        plane.kill(name)
+    wanted, path = objects(), os.path.join(cluster.dir, "backup")
+    trilith("backup", path)
+    expect(plane.request("DELETE", f"{CORE}/configmaps/page-000"), 200)
+    later = plane.create(f"{CORE}/configmaps", "later")
+    for node in cluster.nodes:
+        node.kill()
+        node.empty()
+    for node in cluster.nodes:
+        wait_live(node.start(["--await-restore"]))
+    trilith("restore", path)
+    cluster.wait_ready()
+    plane.wait_status(f"{CORE}/configmaps/later", 404)
+    wait_caches(plane)
+    assert objects() == wanted and objects("?resourceVersion=0") == wanted
+    again = plane.create(f"{CORE}/configmaps", "later")
+    assert int(again["metadata"]["resourceVersion"]) > int(later["metadata"]["resourceVersion"])
+    plane.start_controllers()
+    scale(plane, 30)
+
+
+def test(name):
+    with Cluster(3, start=False, secured=name == "tls") as cluster, ControlPlane(cluster.dir) as plane:
+        if cluster.keys:
+            cluster.options += ["--tls-client-ca", plane.ca.file]
+        for node in cluster.nodes:
+            node.start()
+        cluster.wait_ready()
+        options = []
+        if cluster.keys:
+            client = Certificate(cluster.dir, "kubernetes", plane.ca, usage="clientAuth")
+            add_token(cluster.leader(), "kubernetes", certificate=True, write=[""])
+            options = [f"--etcd-cafile={cluster.keys.ca_file}", f"--etcd-certfile={client.file}", f"--etcd-keyfile={client.key_file}"]
+        plane.start_api_server([f"{'https' if cluster.keys else 'http'}://{node.address}" for node in cluster.nodes],
+                               *options, *DEMANDING)
+        plane.start_controllers()
+        for check in (check_deployment, check_pages, check_expiry, check_failures, check_restore):
+            began = time.monotonic()
+            remark = check(plane, cluster)
+            plane.check_running()
+            print(f"passed in {time.monotonic() - began:.0f} s: {name}, {check.__name__}{f': {remark}' if remark else ''}", flush=True)
+
+
+# ---- the comparison ----
+
+class Trilith(compare.Trilith):
+    def __init__(self):
+        super().__init__("", ())
+        self.dir, self.addresses = self.cluster.dir, [node.address for node in self.cluster.nodes]
+
+    def kill(self, index):
+        self.cluster.nodes[index].kill()
+
+    def start_again(self, index):
+        self.cluster.nodes[index].start()
+        self.cluster.wait_ready()
+
+
+class Etcd(compare.Etcd):
+    def __init__(self):
+        super().__init__("", ())
+
+    @property
+    def addresses(self):
+        return [f"127.0.0.1:{port}" for port in self.ports]
+
+    def kill(self, index):
+        self.processes[index].kill()
+        self.processes[index].wait()
+
+    def start_again(self, index):
+        self.run(self.processes[index].args)
+        self.processes[index] = self.processes.pop()
+        health = ["etcdctl", "--endpoints", ",".join(self.addresses), "endpoint", "health"]
+        wait_for(lambda: subprocess.run(health, capture_output=True, timeout=TIMEOUT).returncode == 0, 30, "etcd to be healthy")
+
+
+def memory_mb(pids, field):
+    total = 0
+    for pid in pids:
+        with open(f"/proc/{pid}/status") as file:
+            total += int(re.search(rf"^{field}:\s*(\d+)", file.read(), re.MULTILINE)[1])
+    return total * 1024 / 1e6
+
+
+def measure(store, objects, kills):
+    """Returns the cells of the store's row."""
+    with ControlPlane(store.dir) as plane:
+        plane.start_api_server([f"http://{address}" for address in store.addresses])
+        cpu_before, began = cpu_us(store.pids()), time.monotonic()
+        with Writers(plane, "rate", ["configmaps"] * 32) as writers:
+            writers.wait_progress(objects)
+        assert not writers.failures, writers.failures[0]
+        rate = len(writers.times) / (time.monotonic() - began)
+        store.settle()
+        cpu = (cpu_us(store.pids()) - cpu_before) / len(writers.times)
+        memory = [memory_mb(store.pids(), field) for field in ("VmRSS", "RssAnon")]
+        pauses = []
+        for number in range(kills):
+            with Writers(plane, f"pause-{number}", ["configmaps"]) as writers:
+                writers.wait_progress(200)
+                leader = store.addresses.index(store.leader())
+                store.kill(leader)
+                writers.wait_progress(200)
+            pauses.append(max(after - before for before, after in itertools.pairwise(writers.times)))
+            store.start_again(leader)
+    return [f"{rate:.0f}", f"{cpu:.0f}", f"{statistics.median(pauses):.2f}", f"{max(pauses):.2f}", *(f"{mb:.0f}" for mb in memory)]
+
+
+def print_comparison(objects, kills):
+    need_programs("etcd", "etcdctl")
+    print("| store | objects/s | store's CPU us per object | pause s, median | longest | resident MB | of it anonymous |")
+    print("|---|---|---|---|---|---|---|", flush=True)
+    for name, kind in (("Trilith", Trilith), ("etcd", Etcd)):
+        store = kind()
+        try:
+            store.start()
+            print("|", " | ".join((name, *measure(store, objects, kills))), "|", flush=True)
+        finally:
+            store.stop()
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("cases", nargs="*", choices=[[], "plain", "tls"])
+    parser.add_argument("--bin", help="the directory of Kubernetes' programs, if they are not in the PATH")
+    parser.add_argument("--compare", action="store_true")
+    parser.add_argument("--objects", type=int, default=10000, help="how many config maps of 1 KiB --compare creates, on 32 connections")
+    parser.add_argument("--kills", type=int, default=5, help="how often --compare kills the leader while one client creates objects")
+    args = parser.parse_args()
+    if args.bin:
+        os.environ["PATH"] = os.path.abspath(args.bin) + os.pathsep + os.environ["PATH"]
+    need_programs("kube-apiserver", *CONTROLLERS, "openssl")
+    if args.compare:
+        print_comparison(args.objects, args.kills)
+        return
+    for name in args.cases or ("plain", "tls"):
+        test(name)
+    print("kubernetes: ok")
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,62 @@
+"""The processes of other projects that a test runs on a cluster, and the failures of the cluster that they must survive."""
+
+import os
+import signal
+import subprocess
+import sys
+
+from cluster import wait_for
+
+
+class Programs:
+    """with Programs(directory) as programs: ... ; each one has a log there, and is killed at the end."""
+
+    def __init__(self, directory):
+        self.dir, self.processes = directory, {}
+        signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, kind, *_):
+        for name in list(self.processes):
+            self.kill(name)
+            if kind is not None and issubclass(kind, Exception):
+                print(f"--- {self.log(name)}", *(line[:300] for line in self.log_lines(name)[-15:]), sep="\n", flush=True)
+
+    def log(self, name):
+        return os.path.join(self.dir, f"{name}.log")
+
+    def log_lines(self, name):
+        """Leaves out the warning that etcd's Go client prints for each attempt while a node is down."""
+        with open(self.log(name), errors="replace") as file:
+            return [line.rstrip() for line in file if "retrying of unary invoker" not in line and "createTransport" not in line]
+
+    def start(self, name, command, **options):
+        assert name not in self.processes
+        with open(self.log(name), "ab") as log:
+            self.processes[name] = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, cwd=self.dir,
+                                                    **options)
+
+    def kill(self, name):
+        process = self.processes.pop(name)
+        process.kill()
+        process.wait()
+
+    def check_running(self):
+        for name, process in self.processes.items():
+            assert process.poll() is None, f"{name} ended with {process.returncode}"
+
+    def wait_for(self, condition, timeout, what):
+        """Fails at once if a program ends meanwhile."""
+        wait_for(lambda: self.check_running() or condition(), timeout, what)
+
+
+def restart_in_turn(cluster, wait_for_progress):
+    """Restarts each node as an operator does. The clients have to make progress while it is down, and when it is back."""
+    for node in cluster.nodes:
+        assert node.kill(signal.SIGTERM) == 0, node.log_text()[-3000:]
+        wait_for_progress()
+        node.start()
+        cluster.wait_ready()
+        wait_for_progress()
