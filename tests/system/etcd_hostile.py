@@ -487,6 +487,8 @@ def progress_and_cut_off():
             late = demanding.open("watch", create(b"a"))
             expect_error(client.call_once("put", {"key": b"refused"}), UNAVAILABLE, NOT_EXECUTED[1])
             expect_error(client.call_once("keepalive", {"ID": 1}), UNAVAILABLE, NOT_EXECUTED[1])
+            expect_error(gateway.call_once("keepalive", {"ID": 1}), UNAVAILABLE, NOT_EXECUTED[0])
+            assert gateway.status == 503, "Patroni takes 200 without a TTL for an expired lease"
             assert client.must("range", key=b"future", serializable=True)["count"] == 1
             expect_error(late.read(), UNAVAILABLE, NOT_EXECUTED[0])
             assert time.monotonic() - began > 2.9, "a new watch has to outlast an election too"

@@ -156,7 +156,9 @@ void call_respond(struct etcd_call *call, const void *response)
     struct splices splices;
     splices.count = 0;
     if (is_grpc) text_add(&text, bytes_make(prefix, sizeof prefix));
+    if (call->is_wrapped) text_add_string(&text, "{\"result\":");
     message_add(&text, call->encoding, response, &splices);
+    if (call->is_wrapped) text_add_string(&text, "}\n");
     size_t bytes = text.count;
     for (uint32_t i = 0; i < splices.count; i++) bytes += splices.all[i].bytes.count;
     if (is_grpc) put_u32_be((uint8_t *)text.data + 1, (uint32_t)(bytes - GRPC_PREFIX_BYTES));

@@ -108,6 +108,7 @@ struct etcd_call {
     void *request;          /* NULL for a stream of gRPC */
     Etcd__Header header;    /* of the response */
     bool has_written; /* a write may have had an effect, so a later error has no certain outcome */
+    bool is_wrapped;  /* the gateway's response looks like one of a stream */
     struct text rows; /* the encoded elements of the response, see message.h */
     struct reads *reads;
     struct call_stream *stream;

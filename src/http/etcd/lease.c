@@ -237,9 +237,50 @@ static void proceed(struct etcd_call *call)
     if (renewals->stream.has_input_ended && renewals->count == 0) call_stream_end(call, ETCD_OK);
 }
 
+static void respond_renewed(struct etcd_call *call, uint64_t revision, int64_t ttl_s)
+{
+    const Etcd__LeaseId *request = call->request;
+    Etcd__LeaseResponse response = ETCD__LEASE_RESPONSE__INIT;
+    response.header = call_header(call, revision);
+    response.id = request->id;
+    response.ttl = ttl_s;
+    call->is_wrapped = true;
+    call_respond(call, &response);
+}
+
+static void on_renewed_once(struct exchange *exchange, enum tl_err err,
+                            const struct kv_result *result)
+{
+    struct etcd_call *call = exchange->etcd_call;
+    if (err != TL_OK || result->status == KV_NOT_OWNER) {
+        call_fail(call, err != TL_OK ? ETCD_NOT_EXECUTED : ETCD_DENIED);
+    } else {
+        respond_renewed(call, result->group_revision,
+                        result->status == KV_REPLACED ? result->number : 0);
+    }
+}
+
+/* The gateway's one renewal is not a stream, because its error needs a status of HTTP. Patroni
+ * takes the status 200 without a TTL for an expired lease. */
+static void renew_once(struct etcd_call *call)
+{
+    const Etcd__LeaseId *request = call->request;
+    struct command command = {
+        .type = COMMAND_RENEW, .is_timed = true, .lease = (uint64_t)request->id};
+    if (command.lease == 0) {
+        respond_renewed(call, call_revision(call), 0);
+    } else {
+        exchange_write_in(call->exchange, NODE_DATA_GROUP, &command, on_renewed_once);
+    }
+}
+
 void serve_keep_alive(struct etcd_call *call)
 {
     if (!exchange_authorize_leases(call->exchange)) return;
+    if (call->encoding == ENCODING_JSON) {
+        renew_once(call);
+        return;
+    }
     struct renewals *renewals = exchange_alloc(call->exchange, sizeof *renewals);
     *renewals = (struct renewals){.stream = {.proceed = proceed, .on_stop = on_stop}};
     h2o_linklist_init_anchor(&renewals->all);
