@@ -180,9 +180,9 @@ def check_switchover(group):
 
 def check_rolling_restart(group):
     def state():
-        """A demotion restarts PostgreSQL, and a lost lease deletes the key."""
+        """A demotion restarts PostgreSQL, and Patroni replaces a lease that it believes to have expired."""
         primary = group.wait_primary(2)
-        return primary.name, primary.sql("select pg_postmaster_start_time()"), group.leader_row()["create_revision"]
+        return primary.name, primary.sql("select pg_postmaster_start_time()"), group.leader_row()["lease"]
 
     before = state()
     restart_in_turn(group.cluster, group.wait_progress)
