@@ -196,22 +196,11 @@ uint64_t call_revision(const struct etcd_call *call)
     return node_applied_revision(call->exchange->server->node, NODE_DATA_GROUP);
 }
 
-/* A connection of HTTP/2 may have thousands of streams, and one write may add to all of them. So
- * their memory is never too small to be refused. */
-bool call_reserve(const struct etcd_call *call, size_t old_bytes, size_t bytes)
-{
-    const struct exchange *exchange = call->exchange;
-    if (call->stream == NULL || exchange->protocol->peek == NULL || bytes <= old_bytes)
-        return exchange_reserve_growth(exchange, old_bytes, bytes);
-    return exchange->protocol->reserve(exchange, old_bytes, bytes,
-                                       exchange->server->options.held_bytes_max);
-}
-
 bool call_hold(struct etcd_call *call, size_t *counted_bytes, size_t bytes)
 {
     struct exchange *exchange = call->exchange;
     if (bytes == *counted_bytes) return true;
-    if (!call_reserve(call, *counted_bytes, bytes)) return false;
+    if (!exchange_reserve_growth(exchange, *counted_bytes, bytes)) return false;
     exchange->decoded_bytes = exchange->decoded_bytes - *counted_bytes + bytes;
     *counted_bytes = bytes;
     exchange->protocol->count(exchange);

@@ -125,8 +125,6 @@ uint64_t call_revision(const struct etcd_call *call);
 /* Decodes a request. Returns NULL with *out_status if it is invalid. */
 void *call_decode(const struct etcd_call *call, struct bytes source, struct message_arena *arena,
                   enum etcd_status *out_status);
-/* Returns whether --client-memory allows a block of the call to grow from old_bytes to `bytes`. */
-bool call_reserve(const struct etcd_call *call, size_t old_bytes, size_t bytes);
 /* Changes the memory that is counted in *counted_bytes. Returns false if --client-memory does not
  * allow that. */
 bool call_hold(struct etcd_call *call, size_t *counted_bytes, size_t bytes);

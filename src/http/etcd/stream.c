@@ -48,14 +48,13 @@ static void flush(struct etcd_call *call)
     if (queue->count == 0) exchange_keep(exchange, NULL);
 }
 
-static bool enqueue(struct etcd_call *call, struct bytes response)
+static bool enqueue(struct exchange *exchange, struct bytes response)
 {
-    struct exchange *exchange = call->exchange;
     struct buf *queue = exchange->kept;
     size_t queued_bytes = queue != NULL ? queue->count : 0;
     if (queue == NULL || queue->capacity - queued_bytes < response.count) {
         size_t capacity = response.count + queued_bytes + TL_MIN(queued_bytes, QUEUE_FULL_BYTES);
-        if (!call_reserve(call, 0, capacity)) return false;
+        if (!exchange_reserve(exchange, capacity)) return false;
         queue = buf_create(capacity);
         if (queued_bytes > 0) write_bytes(queue, buf_bytes(exchange->kept));
         exchange_keep(exchange, queue);
@@ -81,7 +80,7 @@ void call_stream_send(struct etcd_call *call, const void *response)
         put_u32_be((uint8_t *)text.data + 1, (uint32_t)(text.count - GRPC_PREFIX_BYTES));
     }
     /* After this error a client resumes on another connection, and loses nothing. */
-    if (!enqueue(call, text_bytes(&text))) call_stream_end(call, ETCD_NOT_EXECUTED);
+    if (!enqueue(call->exchange, text_bytes(&text))) call_stream_end(call, ETCD_NOT_EXECUTED);
     h2o_mem_clear_pool(&pool);
     flush(call);
 }

@@ -141,7 +141,10 @@ size_t exchange_held_bytes(const struct exchange *exchange)
 
 bool exchange_reserve_growth(const struct exchange *exchange, size_t old_bytes, size_t bytes)
 {
-    if (bytes <= HTTP_SMALL_BYTES || bytes <= old_bytes) return true;
+    /* A connection of HTTP/2 may have thousands of streams, and one write may add to all of them.
+     * So their memory is never too small to be refused. */
+    bool is_one_of_many = exchange->stream != NULL && exchange->protocol->peek != NULL;
+    if ((bytes <= HTTP_SMALL_BYTES && !is_one_of_many) || bytes <= old_bytes) return true;
     enum http_family family = exchange->family;
     size_t bytes_max = exchange->server->options.held_bytes_max;
     if (family == FAMILY_STATUS || family == FAMILY_CLUSTER || family == FAMILY_METRICS) {
