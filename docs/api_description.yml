@@ -6,6 +6,7 @@ info:
     A durable, replicated key/value database. docs/api.md is the reference manual for this API. Every
     response has the headers Trilith-Revision, Trilith-Token, Trilith-Node and Cache-Control: no-store.
     Every resource that supports GET also supports HEAD, except /v1/kv, /v1/watch and leases.
+    This file does not describe etcd's API, which the nodes also serve; see docs/etcd.md.
 
     A node with --secret-file needs TLS and an access token; docs/security.md lists the right that each
     path needs. A response that denies access has no Trilith- headers, and neither has such a node's

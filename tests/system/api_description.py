@@ -37,6 +37,7 @@ FORM = "application/x-www-form-urlencoded"
 VALUE_BYTES_MAX = 65536
 RESTORE_STEPS = ", ".join(f"post /v1/restore/{step}" for step in ("begin", "rows", "seal", "token", "end"))
 TOKEN_CHANGES = "post /v1/tokens, delete /v1/tokens/{name}"
+ETCD_ROUTES = ("ETCD_GRPC_PREFIX", "/v3/", "/v3beta/", "/v3alpha/", "/health", "/version")      # etcd defines them
 # (status, reason, operations)
 STATUSES_NOT_TRIED = (
     ("404", "the node would have to be a member of a sharded cluster, and of no shard", "get /kvs/get_partition_id"),
@@ -241,7 +242,7 @@ def operations(cluster, secured, isolated):
         "get /v1/log": [
             ask(200, "/v1/log"), ask(200, "/v1/log?group=0&from=1&limit=1000"), ask(400, "/v1/log?limit=0"),
             ask(404, "/v1/log?group=9"), lambda: compact(small), ask(410, "/v1/log?from=1", at=small),
-            ask(200, "/v1/log", at=empty), ask(503, "/v1/log", at=newborn)],
+            ask(200, "/v1/log", at=empty), lambda: write_as_etcd(one), ask(200, "/v1/log"), ask(503, "/v1/log", at=newborn)],
         "get /v1/log/verify": [
             ask(200, "/v1/log/verify?group=1"), ask(400, "/v1/log/verify?group=x"), ask(404, "/v1/log/verify?group=9"),
             ask(503, "/v1/log/verify", at=newborn)],
@@ -365,6 +366,16 @@ def kvs(unable, joining, newborn, small, full):
             ask(507, change, "type=add&ip_port=" + joining.address, full),
             ask(200, change, "type=add&ip_port=" + joining.address)],
     }
+
+
+def write_as_etcd(node):
+    """Adds entries with all the fields that only etcd's API uses. The keys are in base64."""
+    txn = {"compare": [{"key": "YQ==", "target": "LEASE", "lease": 7}, {"key": "YQ==", "target": "CREATE", "result": "LESS"}],
+           "success": [{"request_put": {"key": "YQ==", "ignore_value": True, "ignore_lease": True}}],
+           "failure": [{"request_delete_range": {"key": "/g==", "range_end": "/w=="}}]}
+    for path, body in (("txn", txn), ("txn", {"success": [{"request_txn": txn}]}), ("compaction", {"revision": 1})):
+        response = node.request("POST", "/v3/kv/" + path, body=json.dumps(body))
+        assert response.status == 200, response
 
 
 def maintenance(newborn, full):
@@ -798,6 +809,8 @@ def check_methods(description, table, node):
 def check_routes(description):
     paths = list(description.document["paths"])
     for route, is_prefix in routes():
+        if route in ETCD_ROUTES:
+            continue
         if not any(path.startswith(route) if is_prefix else path == route for path in paths):
             description.problems.append(f"{route}: the server has it, the file lacks it")
 
