@@ -538,7 +538,7 @@ static void add_etcd_calls(struct text *text, const struct http_counters *counte
     add_head(text, "etcd_calls_total", "counter",
              "Calls of etcd's API that have ended, by gRPC code.");
     for (size_t code = 0; code < GRPC_CODES_COUNT; code++) {
-        if (counters->etcd_calls[code] == 0) continue;
+        if (code > 0 && counters->etcd_calls[code] == 0) continue;
         char labels[LABELS_BYTES_MAX];
         (void)text_format(labels, sizeof labels, "code=\"%zu\"", code);
         add_line(text, "etcd_calls_total", labels, counters->etcd_calls[code]);
