@@ -4,6 +4,8 @@
 
 #include <stdlib.h>
 
+#define LOG_TAIL_BYTES (1024u * 1024u)
+
 /* ---- open and close ---- */
 
 void node_options_init(struct node_options *options)
@@ -108,6 +110,8 @@ static enum tl_err open_stores(struct node *node, struct tl_fault *out_fault)
         .map_headroom_bytes = options->map_headroom_bytes,
         .prefill_bytes = options->log_prefill_bytes,
         .retain_bytes = options->log_retain_bytes,
+        .tail_bytes = LOG_TAIL_BYTES,
+        .seed = node->self,
     };
     err = log_store_open(&log_options, &node->store.log, out_fault);
     return err == TL_OK ? delete_leftovers(node, out_fault) : err;

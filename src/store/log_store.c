@@ -20,7 +20,8 @@
 
 static void check_state(const struct log_state *state)
 {
-    TL_ASSERT(state->base.index <= state->last_index); /* I1 */
+    TL_ASSERT(state->base.index <= state->last_index);                     /* I1 */
+    TL_ASSERT(state->tail_count <= state->last_index - state->base.index); /* I8 */
     TL_ASSERT(state->base.term <= state->last_term);
     TL_ASSERT(state->hard_state.commit <= state->last_index);         /* I2 */
     TL_ASSERT(state->hard_state.term >= state->last_term);            /* I2 */
@@ -36,12 +37,15 @@ void log_store_check(const struct log_store *store)
     TL_ASSERT(store->page_bytes > 0);
     TL_ASSERT(log_store_used_bytes(store) == store->pages_count * store->page_bytes);
     TL_ASSERT(log_store_file_bytes(store) >= store->file_bytes_at_open);
-    uint64_t pages_count = 0;
+    uint64_t pages_count = store->tail.pages_count;
+    uint64_t tail_count = 0;
     for (uint32_t i = 0; i < groups_count; i++) {
         check_state(&store->groups[i].durable);
         pages_count += store->groups[i].durable.pages_count;
+        tail_count += store->groups[i].durable.tail_count;
     }
-    TL_ASSERT(store->pages_count == pages_count); /* I4 */
+    TL_ASSERT(store->is_salvaging || tail_count == store->tail.records_count); /* I8 */
+    TL_ASSERT(store->pages_count == pages_count);                              /* I4 */
 }
 
 struct log_group *log_store_find(struct log_store *store, raft_group group)
@@ -51,6 +55,14 @@ struct log_group *log_store_find(struct log_store *store, raft_group group)
         if (store->groups[i].group == group) {
             return &store->groups[i];
         }
+    }
+    return NULL;
+}
+
+struct log_group *log_store_find_pending(struct log_store *store, raft_group group)
+{
+    for (uint32_t i = 0; i < store->pending_groups_count; i++) {
+        if (store->groups[i].group == group) return &store->groups[i];
     }
     return NULL;
 }
@@ -90,30 +102,24 @@ enum tl_err log_store_publish(struct log_store *store, struct tl_fault *fault)
                           memory_order_relaxed);
     atomic_store_explicit(&store->used_bytes, store->pages_count * store->page_bytes,
                           memory_order_relaxed);
+    atomic_store_explicit(&store->has_tail, store->tail.exists, memory_order_release);
     atomic_store_explicit(&store->groups_count, store->pending_groups_count, memory_order_release);
     return TL_OK;
 }
 
-/* The loading of one group, inside a transaction. */
-struct load {
-    struct log_store *store;
-    MDB_txn *txn;
-    struct log_group *group;
-    struct tl_fault *fault;
-};
-
-static enum tl_err load_corrupt(const struct load *load, raft_index index, const char *reason)
+static enum tl_err load_corrupt(const struct log_access *load, raft_index index, const char *reason)
 {
     return log_store_corrupt(load->store, load->group->group, index, reason, load->fault);
 }
 
-static enum tl_err load_fail(const struct load *load, int rc, const char *call, raft_index index)
+static enum tl_err load_fail(const struct log_access *load, int rc, const char *call,
+                             raft_index index)
 {
     return log_store_fail(load->store, rc, call, load->group->group, index, load->fault);
 }
 
 /* Hard state and base. They exist, because they are written when the group is created. */
-static enum tl_err load_records(const struct load *load, struct log_state *state)
+static enum tl_err load_records(const struct log_access *load, struct log_state *state)
 {
     raft_group group = load->group->group;
     MDB_val key = {.mv_size = sizeof group, .mv_data = &group};
@@ -136,7 +142,7 @@ static enum tl_err load_records(const struct load *load, struct log_state *state
 }
 
 /* The group's record in a database that has one for some groups; no bytes: it has none. */
-static enum tl_err load_record(const struct load *load, MDB_dbi dbi, const char *what,
+static enum tl_err load_record(const struct log_access *load, MDB_dbi dbi, const char *what,
                                struct bytes *out_record)
 {
     raft_group group = load->group->group;
@@ -149,7 +155,7 @@ static enum tl_err load_record(const struct load *load, MDB_dbi dbi, const char 
 }
 
 /* The number of the group's table. Without a record it is 0, that of the first table. */
-static enum tl_err load_active(const struct load *load, struct log_state *state)
+static enum tl_err load_active(const struct log_access *load, struct log_state *state)
 {
     TL_ASSERT(state->table_number == 0);
     if (!load->store->has_active) return TL_OK;
@@ -164,7 +170,7 @@ static enum tl_err load_active(const struct load *load, struct log_state *state)
 }
 
 /* Without a record the group's replica is the first one. */
-static enum tl_err load_replica(const struct load *load, struct log_state *state)
+static enum tl_err load_replica(const struct log_access *load, struct log_state *state)
 {
     if (!load->store->has_replica) return TL_OK;
     struct bytes record;
@@ -178,7 +184,7 @@ static enum tl_err load_replica(const struct load *load, struct log_state *state
 }
 
 /* Reads the first and the last key, and checks by the count that there is no gap between them. */
-static enum tl_err load_range(const struct load *load, uint64_t entries_count,
+static enum tl_err load_range(const struct log_access *load, uint64_t entries_count,
                               struct log_state *state)
 {
     TL_ASSERT(entries_count > 0);
@@ -211,20 +217,34 @@ static enum tl_err load_range(const struct load *load, uint64_t entries_count,
     return TL_OK;
 }
 
-static enum tl_err load_last(const struct load *load, struct log_state *state)
+/* Counts the group's records in the tail, which follow state->last_index. */
+static enum tl_err load_tail(const struct log_access *load, struct log_state *state)
+{
+    struct log_walk walk = {.access = load, .index = state->last_index + 1};
+    struct bytes record;
+    enum tl_err err;
+    while ((err = log_walk_next(&walk, &record)) == TL_OK && record.data != NULL) {
+        state->last_index++;
+        state->tail_count++;
+        state->tail_bytes += record.count;
+    }
+    log_walk_end(&walk);
+    return err;
+}
+
+static enum tl_err load_last(const struct log_access *load, struct log_state *state)
 {
     TL_ASSERT(state->last_index > state->base.index);
     if (load->store->is_salvaging) return TL_OK;
     struct hash128 previous_hash;
-    enum tl_err err = log_entry_previous_hash(load->store, load->txn, load->group, &state->base,
-                                              state->last_index, &previous_hash, load->fault);
+    enum tl_err err =
+        log_entry_previous_hash(load, &state->base, state->last_index, &previous_hash);
     if (err != TL_OK) {
         return err;
     }
     struct bytes record;
     struct entry_header header;
-    err = log_entry_get(load->store, load->txn, load->group, state->last_index, &record, &header,
-                        load->fault);
+    err = log_entry_get(load, state->last_index, &record, &header);
     if (err != TL_OK) {
         return err;
     }
@@ -237,7 +257,7 @@ static enum tl_err load_last(const struct load *load, struct log_state *state)
 }
 
 /* Compares the newest configuration with its entry, if that is still in the log. */
-static enum tl_err load_conf_entry(const struct load *load, const struct log_state *state,
+static enum tl_err load_conf_entry(const struct log_access *load, const struct log_state *state,
                                    struct bytes payload)
 {
     TL_ASSERT(state->confs_count > 0);
@@ -249,8 +269,7 @@ static enum tl_err load_conf_entry(const struct load *load, const struct log_sta
     }
     struct bytes record;
     struct entry_header header;
-    enum tl_err err = log_entry_get(load->store, load->txn, load->group, state->conf_index, &record,
-                                    &header, load->fault);
+    enum tl_err err = log_entry_get(load, state->conf_index, &record, &header);
     if (err != TL_OK) {
         return err;
     }
@@ -265,7 +284,7 @@ static enum tl_err load_conf_entry(const struct load *load, const struct log_sta
 }
 
 /* Walks the group's configurations, newest first. *out_payload borrows from the transaction. */
-static enum tl_err load_confs_of(const struct load *load, MDB_cursor *cursor,
+static enum tl_err load_confs_of(const struct log_access *load, MDB_cursor *cursor,
                                  struct log_state *state, struct bytes *out_payload)
 {
     TL_ASSERT(state->confs_count == 0);
@@ -299,7 +318,7 @@ static enum tl_err load_confs_of(const struct load *load, MDB_cursor *cursor,
     return TL_OK;
 }
 
-static enum tl_err load_confs(const struct load *load, struct log_state *state,
+static enum tl_err load_confs(const struct log_access *load, struct log_state *state,
                               struct bytes *out_payload)
 {
     MDB_cursor *cursor = NULL;
@@ -314,7 +333,7 @@ static enum tl_err load_confs(const struct load *load, struct log_state *state,
 
 /* Reads and checks a whole group; *out_conf borrows the newest configuration's payload from the
  * transaction, data NULL when there is none. */
-static enum tl_err load_group(const struct load *load, struct log_state *out_state,
+static enum tl_err load_group(const struct log_access *load, struct log_state *out_state,
                               struct bytes *out_conf)
 {
     struct log_state state = {.last_index = 0};
@@ -334,10 +353,9 @@ static enum tl_err load_group(const struct load *load, struct log_state *out_sta
     state.last_index = state.base.index;
     state.last_term = state.base.term;
     state.last_hash = state.base.hash;
-    if (stat.ms_entries > 0) {
-        err = load_range(load, stat.ms_entries, &state);
-        if (err == TL_OK) err = load_last(load, &state);
-    }
+    if (stat.ms_entries > 0) err = load_range(load, stat.ms_entries, &state);
+    if (err == TL_OK && load->has_tail) err = load_tail(load, &state);
+    if (err == TL_OK && state.last_index > state.base.index) err = load_last(load, &state);
     if (err == TL_OK) err = load_confs(load, &state, out_conf);
     if (err == TL_OK && state.confs_count > 0 && !load->store->is_salvaging) {
         err = load_conf_entry(load, &state, *out_conf);
@@ -392,7 +410,8 @@ static enum tl_err open_group(struct log_store *store, MDB_txn *txn, raft_group 
     if (rc != MDB_SUCCESS) {
         return log_store_fail(store, rc, "opening the log", group, 0, fault);
     }
-    struct load load = {.store = store, .txn = txn, .group = slot, .fault = fault};
+    struct log_access load = {
+        .store = store, .txn = txn, .group = slot, .has_tail = store->tail.exists, .fault = fault};
     struct bytes conf;
     enum tl_err err = load_group(&load, &slot->durable, &conf);
     /* In a salvage the state stays empty, and log_store_recover() finds the damage again. */
@@ -427,7 +446,7 @@ static enum tl_err open_groups(struct log_store *store, MDB_txn *txn, MDB_dbi db
 }
 
 static enum tl_err check_format(const struct log_store *store, MDB_txn *txn, MDB_dbi dbi_main,
-                                struct tl_fault *fault)
+                                uint32_t *out_format, struct tl_fault *fault)
 {
     char name[] = LOG_STORE_NAME_FORMAT;
     MDB_val key = {.mv_size = strlen(name), .mv_data = name};
@@ -436,7 +455,7 @@ static enum tl_err check_format(const struct log_store *store, MDB_txn *txn, MDB
     if (rc != MDB_SUCCESS) {
         return log_store_fail(store, rc, "reading the format mark", UINT32_MAX, 0, fault);
     }
-    enum tl_err err = log_format_mark_decode(log_val_bytes(&value));
+    enum tl_err err = log_format_mark_decode(log_val_bytes(&value), out_format);
     if (err == TL_ERR_NEWER_FORMAT) {
         tl_fault_set(fault, store->path, UINT32_MAX, 0,
                      "the log was written by a newer version of trilithd");
@@ -446,6 +465,17 @@ static enum tl_err check_format(const struct log_store *store, MDB_txn *txn, MDB
     return err;
 }
 
+static enum tl_err check_tail(const struct log_store *store, struct tl_fault *fault)
+{
+    uint64_t count = 0;
+    for (uint32_t i = 0; i < store->pending_groups_count; i++) {
+        count += store->groups[i].durable.tail_count;
+    }
+    if (count == store->tail.records_count || store->is_salvaging) return TL_OK;
+    return log_store_corrupt(store, UINT32_MAX, 0, "the tail has records that continue no log",
+                             fault);
+}
+
 static enum tl_err load_env(struct log_store *store, MDB_txn *txn, struct tl_fault *fault)
 {
     MDB_dbi dbi_main;
@@ -453,7 +483,8 @@ static enum tl_err load_env(struct log_store *store, MDB_txn *txn, struct tl_fau
     if (rc != MDB_SUCCESS) {
         return log_store_fail(store, rc, "mdb_dbi_open", UINT32_MAX, 0, fault);
     }
-    enum tl_err err = check_format(store, txn, dbi_main, fault);
+    uint32_t format;
+    enum tl_err err = check_format(store, txn, dbi_main, &format, fault);
     if (err != TL_OK) {
         return err;
     }
@@ -477,10 +508,16 @@ static enum tl_err load_env(struct log_store *store, MDB_txn *txn, struct tl_fau
         store->has_outbox = rc == MDB_SUCCESS;
         if (rc == MDB_NOTFOUND) rc = MDB_SUCCESS;
     }
+    store->tail.exists = format == LOG_STORE_FORMAT_TAIL;
+    if (rc == MDB_SUCCESS && store->tail.exists) {
+        rc = mdb_dbi_open(txn, LOG_STORE_NAME_TAIL, 0, &store->tail.dbi);
+        if (rc == MDB_SUCCESS) rc = log_tail_count(store, txn);
+    }
     if (rc != MDB_SUCCESS) {
         return log_store_fail(store, rc, "opening a database", UINT32_MAX, 0, fault);
     }
-    return open_groups(store, txn, dbi_main, fault);
+    err = open_groups(store, txn, dbi_main, fault);
+    return err == TL_OK ? check_tail(store, fault) : err;
 }
 
 /* Reads the sizes of the mapped file that do not change. */
@@ -568,6 +605,9 @@ enum tl_err log_store_open(const struct log_store_options *options, struct log_s
     struct log_store *store = calloc(1, sizeof *store);
     TL_ASSERT(store != NULL);
     store->retain_bytes = options->retain_bytes;
+    store->tail.mean_bytes = options->tail_bytes;
+    prng_init(&store->tail.prng, options->seed);
+    log_tail_draw_limit(&store->tail);
     store->is_read_only = options->is_read_only;
     store->is_salvaging = options->is_salvaging;
     enum tl_err err = log_store_file_path(options->dir, "data.mdb", store->path, out_fault);
@@ -590,7 +630,7 @@ void log_store_close(struct log_store *store)
     free(store);
 }
 
-static enum tl_err recover_group(struct load *load, struct log_group_info *out_info)
+static enum tl_err recover_group(struct log_access *load, struct log_group_info *out_info)
 {
     int rc = mdb_txn_begin(load->store->env, NULL, MDB_RDONLY, &load->txn);
     if (rc != MDB_SUCCESS) {
@@ -617,7 +657,8 @@ static enum tl_err recover_group(struct load *load, struct log_group_info *out_i
     return err;
 }
 
-static enum tl_err read_base_conf(const struct load *load, raft_index base, struct buf **out_conf)
+static enum tl_err read_base_conf(const struct log_access *load, raft_index base,
+                                  struct buf **out_conf)
 {
     MDB_cursor *cursor = NULL;
     MDB_val key;
@@ -643,7 +684,8 @@ static enum tl_err read_base_conf(const struct load *load, raft_index base, stru
 enum tl_err log_store_base_conf(struct log_store *store, raft_group group, raft_index base,
                                 struct buf **out_conf, struct tl_fault *out_fault)
 {
-    struct load load = {.store = store, .group = log_store_find(store, group), .fault = out_fault};
+    struct log_access load = {
+        .store = store, .group = log_store_find(store, group), .fault = out_fault};
     TL_ASSERT(load.group != NULL);
     int rc = mdb_txn_begin(store->env, NULL, MDB_RDONLY, &load.txn);
     if (rc != MDB_SUCCESS) {
@@ -664,7 +706,10 @@ enum tl_err log_store_recover(struct log_store *store, raft_group group,
         *out_info = (struct log_group_info){.exists = false};
         return TL_OK;
     }
-    struct load load = {.store = store, .group = found, .fault = out_fault};
+    struct log_access load = {.store = store,
+                              .group = found,
+                              .has_tail = atomic_load(&store->has_tail),
+                              .fault = out_fault};
     return recover_group(&load, out_info);
 }
 
@@ -688,7 +733,8 @@ uint64_t log_store_used_bytes(const struct log_store *store)
 uint64_t log_store_group_bytes(struct log_store *store, raft_group group)
 {
     const struct log_group *found = log_store_find(store, group);
-    return found != NULL ? found->durable.pages_count * store->page_bytes : 0;
+    if (found == NULL) return 0;
+    return found->durable.pages_count * store->page_bytes + found->durable.tail_bytes;
 }
 
 uint64_t log_store_file_bytes(const struct log_store *store)

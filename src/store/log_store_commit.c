@@ -33,6 +33,15 @@ enum tl_err log_commit_fail(const struct log_commit *commit, int rc, const char 
     return log_store_fail(commit->store, rc, call, group, index, commit->fault);
 }
 
+enum tl_err log_commit_get(const struct log_commit *commit, raft_index index,
+                           struct bytes *out_record, struct entry_header *out_header)
+{
+    TL_ASSERT(commit->group->pending.tail_count == 0);
+    const struct log_access access = {
+        .store = commit->store, .txn = commit->txn, .group = commit->group, .fault = commit->fault};
+    return log_entry_get(&access, index, out_record, out_header);
+}
+
 /* Asserts that a transaction and a group's part of it are open. */
 static void log_commit_check(const struct log_commit *commit)
 {
@@ -141,14 +150,8 @@ static enum tl_err create_group(struct log_commit *commit, raft_group group)
 
 static enum tl_err find_group(struct log_commit *commit, raft_group group)
 {
-    struct log_store *store = commit->store;
-    for (uint32_t i = 0; i < store->pending_groups_count; i++) {
-        if (store->groups[i].group == group) {
-            commit->group = &store->groups[i];
-            return TL_OK;
-        }
-    }
-    return create_group(commit, group);
+    commit->group = log_store_find_pending(commit->store, group);
+    return commit->group != NULL ? TL_OK : create_group(commit, group);
 }
 
 /* Brings the count of used pages up to date with the group's database. */
@@ -302,8 +305,7 @@ static enum tl_err reload_last(const struct log_commit *commit)
     }
     struct bytes record;
     struct entry_header header;
-    enum tl_err err = log_entry_get(commit->store, commit->txn, commit->group, state->last_index,
-                                    &record, &header, commit->fault);
+    enum tl_err err = log_commit_get(commit, state->last_index, &record, &header);
     if (err != TL_OK) {
         return err;
     }
@@ -344,6 +346,16 @@ static enum tl_err truncate_log(const struct log_commit *commit, raft_index trun
     return err == TL_OK ? reload_last(commit) : err;
 }
 
+static enum tl_err append_to_group(const struct log_commit *commit, raft_index index,
+                                   struct bytes entry)
+{
+    TL_ASSERT(commit->group->pending.tail_count == 0); /* I8 */
+    MDB_val key = {.mv_size = sizeof index, .mv_data = &index};
+    MDB_val value = {.mv_size = entry.count, .mv_data = (void *)entry.data}; /* not written to */
+    int rc = mdb_cursor_put(commit->cursor, &key, &value, MDB_APPEND);
+    return rc == MDB_SUCCESS ? TL_OK : log_commit_fail(commit, rc, "appending to the log", index);
+}
+
 enum tl_err log_commit_append(const struct log_commit *commit, const struct buf *entry)
 {
     struct log_state *state = &commit->group->pending;
@@ -359,12 +371,9 @@ enum tl_err log_commit_append(const struct log_commit *commit, const struct buf 
     TL_ASSERT(entry_hash_is_right(bytes, state->last_hash));
 
     raft_index index = header.index;
-    MDB_val key = {.mv_size = sizeof index, .mv_data = &index};
-    MDB_val value = {.mv_size = bytes.count, .mv_data = (void *)bytes.data}; /* not written to */
-    int rc = mdb_cursor_put(commit->cursor, &key, &value, MDB_APPEND);
-    if (rc != MDB_SUCCESS) {
-        return log_commit_fail(commit, rc, "appending to the log", index);
-    }
+    enum tl_err err = commit->appends_to_tail ? log_tail_append(commit, index, bytes)
+                                              : append_to_group(commit, index, bytes);
+    if (err != TL_OK) return err;
     state->last_index = index;
     state->last_term = header.term;
     state->last_hash = header.hash;
@@ -444,6 +453,10 @@ static enum tl_err delete_old(const struct log_commit *commit, struct log_op *op
     if (!has_room_to_delete(commit->store, retain_bytes + piece_bytes, 0)) {
         return TL_OK;
     }
+    if (op->deletable > log_state_last_drained(state)) {
+        enum tl_err err = log_tail_drain(commit);
+        if (err != TL_OK) return err;
+    }
     uint64_t always_count = (uint64_t)op->entries_count + LOG_DELETE_EXTRA;
     uint64_t count = 0;
     uint64_t bytes = 0;
@@ -484,6 +497,26 @@ static enum tl_err change_log(struct log_commit *commit, struct log_op *op)
     return err;
 }
 
+static bool fits_tail(const struct log_op *op)
+{
+    for (uint32_t i = 0; i < op->entries_count; i++) {
+        if (op->entries[i]->count > LOG_TAIL_ENTRY_BYTES_MAX) return false;
+    }
+    return op->may_use_tail;
+}
+
+/* Decides where the op's entries go. Every change of a log but an append to the tail needs all of
+ * the group's entries in its own database. */
+static enum tl_err prepare_tail(struct log_commit *commit, const struct log_op *op)
+{
+    const struct log_state *state = &commit->group->pending;
+    commit->appends_to_tail = op->entries_count > 0 && fits_tail(op);
+    bool needs_drain = op->install != NULL || op->replica == LOG_REPLICA_DESTROYED ||
+                       (op->truncate_from > 0 && op->truncate_from <= state->last_index) ||
+                       (op->entries_count > 0 && !commit->appends_to_tail);
+    return needs_drain && state->tail_count > 0 ? log_tail_drain(commit) : TL_OK;
+}
+
 static enum tl_err apply_op(struct log_commit *commit, struct log_op *op)
 {
     op->out_has_base = false;
@@ -497,6 +530,8 @@ static enum tl_err apply_op(struct log_commit *commit, struct log_op *op)
         return err;
     }
     check_op(&commit->group->pending, op);
+    err = prepare_tail(commit, op);
+    if (err != TL_OK) return err;
     if (op->replica != LOG_REPLICA_STAYS) {
         return log_commit_replica(commit, op);
     }
@@ -548,15 +583,20 @@ static enum tl_err write_ops(struct log_store *store, struct log_op *ops, uint32
     }
     enum tl_err err = TL_OK;
     bool has_conf = false;
+    uint64_t drains_count = store->tail.drains_count;
     for (uint32_t i = 0; i < ops_count && err == TL_OK; i++) {
         err = apply_op(&commit, &ops[i]);
         has_conf = has_conf || (err == TL_OK && has_new_conf(commit.group, &ops[i]));
+    }
+    commit.group = NULL;
+    if (err == TL_OK && store->tail.pages_count * store->page_bytes > store->tail.limit_bytes) {
+        err = log_tail_drain(&commit);
     }
     if (err != TL_OK) {
         mdb_txn_abort(commit.txn);
         return err;
     }
-    commit.group = NULL;
+    bool has_drain = store->tail.drains_count > drains_count;
     bool has_install = false;
     for (uint32_t i = 0; i < ops_count; i++) has_install = has_install || ops[i].install != NULL;
     bool has_creation = has_replica_op(ops, ops_count, LOG_REPLICA_CREATED);
@@ -565,7 +605,9 @@ static enum tl_err write_ops(struct log_store *store, struct log_op *ops, uint32
     if (has_conf) CRASH_POINT("conf-before-commit");
     if (has_creation) CRASH_POINT("create-before-commit");
     if (has_destruction) CRASH_POINT("destroy-before-commit");
+    if (has_drain) CRASH_POINT("drain-before-commit");
     rc = mdb_txn_commit(commit.txn); /* frees the transaction also when it fails */
+    if (has_drain) CRASH_POINT("drain-after-commit");
     if (has_install) CRASH_POINT("switch-after-commit");
     if (has_conf) CRASH_POINT("conf-after-commit");
     if (has_creation) CRASH_POINT("create-after-commit");

@@ -74,7 +74,7 @@ static int put_format_mark(MDB_txn *txn)
         return rc;
     }
     uint8_t mark[LOG_FORMAT_MARK_BYTES];
-    log_format_mark_encode(mark);
+    log_format_mark_encode(LOG_STORE_FORMAT_FIRST, mark);
     char name[] = LOG_STORE_NAME_FORMAT;
     MDB_val key = {.mv_size = strlen(name), .mv_data = name};
     MDB_val value = {.mv_size = sizeof mark, .mv_data = mark};

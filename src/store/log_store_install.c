@@ -28,8 +28,7 @@ static enum tl_err check_base_entry(const struct log_commit *commit, const struc
     TL_ASSERT(base->index > commit->group->pending.base.index); /* so it has a record */
     struct bytes record;
     struct entry_header header;
-    enum tl_err err = log_entry_get(commit->store, commit->txn, commit->group, base->index, &record,
-                                    &header, commit->fault);
+    enum tl_err err = log_commit_get(commit, base->index, &record, &header);
     if (err != TL_OK) {
         return err;
     }
@@ -53,8 +52,7 @@ static enum tl_err suffix_load(const struct log_commit *commit, const struct raf
     for (raft_index i = base->index + 1; err == TL_OK && i <= state->last_index; i++) {
         struct bytes record;
         struct entry_header header;
-        err = log_entry_get(commit->store, commit->txn, commit->group, i, &record, &header,
-                            commit->fault);
+        err = log_commit_get(commit, i, &record, &header);
         if (err == TL_OK) {
             err = log_entry_check_chain(commit->store, commit->group->group, i, record, hash,
                                         &header, commit->fault);
@@ -71,6 +69,7 @@ enum tl_err log_commit_empty(const struct log_commit *commit, const struct raft_
 {
     TL_ASSERT(commit->cursor == NULL); /* none may be open on a database that is dropped */
     struct log_state *state = &commit->group->pending;
+    TL_ASSERT(state->tail_count == 0); /* I8 */
     int rc = mdb_drop(commit->txn, commit->group->dbi, 0);
     if (rc != MDB_SUCCESS) {
         return log_commit_fail(commit, rc, "emptying the log", 0);

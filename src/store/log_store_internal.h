@@ -2,17 +2,19 @@
  *
  * log_store.c open, checks at open, recover · log_store_file.c creation of the data file ·
  * log_store_record.c the small records · log_store_commit.c · log_store_install.c ·
- * log_store_replica.c · log_store_outbox.c ·
+ * log_store_replica.c · log_store_outbox.c · log_store_tail.c ·
  * log_store_read.c · log_store_verify.c
  *
  * Invariants, for every group:
  *   I1  the log has exactly the indexes base.index + 1 ... last_index
  *   I2  hard_state.commit <= last_index and hard_state.term >= last_term
  *   I3  conf_index <= last_index; confs_count is 0 exactly if conf_index is
- *   I4  the pages of all groups add up to pages_count
+ *   I4  the pages of all groups and of the tail add up to pages_count
  *   I5  `durable` changes only after a commit has succeeded
  *   I6  after a failed commit the store is never written again
  *   I7  table numbers rise
+ *   I8  the last tail_count entries are in the tail, and the others in the group's database; the
+ *       tail has no other records
  */
 
 #ifndef TL_STORE_LOG_STORE_INTERNAL_H
@@ -22,18 +24,21 @@
 #include <lmdb.h>
 #include <stdatomic.h>
 
+#include "trilith/base/prng.h"
 #include "trilith/store/log_store.h"
 
-#define LOG_STORE_FORMAT 1u
+#define LOG_STORE_FORMAT_FIRST 1u
+#define LOG_STORE_FORMAT_TAIL 2u /* the database `tail` exists */
 #define LOG_STORE_NAME_HARD_STATE "hard_state"
 #define LOG_STORE_NAME_BASE "base"
 #define LOG_STORE_NAME_CONF "conf"
 #define LOG_STORE_NAME_ACTIVE "active"
 #define LOG_STORE_NAME_REPLICA "replica"
 #define LOG_STORE_NAME_OUTBOX "outbox"
+#define LOG_STORE_NAME_TAIL "tail"
 #define LOG_STORE_NAME_FORMAT "format"
 #define LOG_STORE_NAME_LOG_PREFIX "log."
-#define LOG_STORE_DBS_MAX (6u + LOG_STORE_GROUPS_MAX)
+#define LOG_STORE_DBS_MAX (7u + LOG_STORE_GROUPS_MAX)
 #define LOG_STORE_READERS_MAX 64u
 #define LOG_STORE_ENV_FLAGS ((unsigned)MDB_NOTLS)
 #define LOG_STORE_FILE_MODE 0600
@@ -58,6 +63,26 @@ struct log_state {
     uint64_t pages_count;  /* of its log database */
     uint64_t table_number; /* in `active`; 0: none */
     struct log_replica replica;
+    uint64_t tail_count; /* its entries in the tail */
+    uint64_t tail_bytes;
+};
+
+static inline raft_index log_state_last_drained(const struct log_state *state)
+{
+    return state->last_index - state->tail_count;
+}
+
+/* The log writer thread owns the tail. Other threads read only `dbi`, after they have seen
+ * has_tail. */
+struct log_tail {
+    bool exists;
+    MDB_dbi dbi;
+    uint64_t records_count;
+    uint64_t pages_count;
+    uint64_t drains_count;
+    uint64_t mean_bytes;
+    uint64_t limit_bytes; /* a commit that leaves the tail larger drains it */
+    struct prng prng;
 };
 
 struct log_group {
@@ -93,12 +118,24 @@ struct log_store {
     MDB_dbi dbi_replica;
     bool has_outbox; /* and `outbox`: with the first write that is taken without a quorum */
     MDB_dbi dbi_outbox;
+    struct log_tail tail;
     struct log_group groups[LOG_STORE_GROUPS_MAX];
 
     /* Shared. Written by the log writer thread. */
     _Atomic uint32_t groups_count; /* released after the slot it publishes is filled */
+    _Atomic bool has_tail;         /* released after the commit that has created the tail */
     _Atomic uint64_t used_bytes;
     _Atomic uint64_t file_bytes;
+};
+
+/* One group's log within a transaction. */
+struct log_access {
+    const struct log_store *store;
+    MDB_txn *txn;
+    const struct log_group *group;
+    /* The tail is read, too. LMDB requires that it existed before the transaction began. */
+    bool has_tail;
+    struct tl_fault *fault;
 };
 
 /* ---- log_store.c ---- */
@@ -107,6 +144,9 @@ void log_store_check(const struct log_store *store);
 
 /* NULL: the group was never written. Any thread. */
 struct log_group *log_store_find(struct log_store *store, raft_group group);
+
+/* Also finds a group that the running commit has created. Log writer thread. */
+struct log_group *log_store_find_pending(struct log_store *store, raft_group group);
 
 /* Sets *fault and returns TL_ERR_CORRUPT. */
 enum tl_err log_store_corrupt(const struct log_store *store, raft_group group, raft_index index,
@@ -143,8 +183,8 @@ TL_MUST_CHECK int log_store_env_open(const char *path, unsigned flags, size_t ma
 #define LOG_CONF_KEY_BYTES 12u
 #define LOG_CONF_HEADER_BYTES 8u
 
-void log_format_mark_encode(uint8_t out_bytes[LOG_FORMAT_MARK_BYTES]);
-TL_MUST_CHECK enum tl_err log_format_mark_decode(struct bytes source);
+void log_format_mark_encode(uint32_t format, uint8_t out_bytes[LOG_FORMAT_MARK_BYTES]);
+TL_MUST_CHECK enum tl_err log_format_mark_decode(struct bytes source, uint32_t *out_format);
 
 void log_hard_state_encode(raft_group group, const struct raft_hard_state *hard_state,
                            uint8_t out_bytes[LOG_HARD_STATE_BYTES]);
@@ -197,16 +237,13 @@ TL_MUST_CHECK enum tl_err log_entry_check_chain(const struct log_store *store, r
 
 /* Finds a record that must exist, and checks it without its chain hash. *out_record borrows from
  * the transaction. */
-TL_MUST_CHECK enum tl_err log_entry_get(const struct log_store *store, MDB_txn *txn,
-                                        const struct log_group *group, raft_index index,
-                                        struct bytes *out_record, struct entry_header *out_header,
-                                        struct tl_fault *fault);
+TL_MUST_CHECK enum tl_err log_entry_get(const struct log_access *access, raft_index index,
+                                        struct bytes *out_record, struct entry_header *out_header);
 
 /* The chain hash before entry `index`: of the base or of the record before. */
-TL_MUST_CHECK enum tl_err log_entry_previous_hash(const struct log_store *store, MDB_txn *txn,
-                                                  const struct log_group *group,
+TL_MUST_CHECK enum tl_err log_entry_previous_hash(const struct log_access *access,
                                                   const struct raft_base *base, raft_index index,
-                                                  struct hash128 *out_hash, struct tl_fault *fault);
+                                                  struct hash128 *out_hash);
 
 /* ---- log_store_commit.c: parts that an install uses ---- */
 
@@ -215,9 +252,13 @@ struct log_commit {
     MDB_txn *txn;
     struct log_group *group; /* of the present op */
     MDB_cursor *cursor;      /* on its log database */
+    bool appends_to_tail;    /* in the present op */
     struct tl_fault *fault;
 };
 
+/* As log_entry_get(). The group has no entries in the tail. */
+TL_MUST_CHECK enum tl_err log_commit_get(const struct log_commit *commit, raft_index index,
+                                         struct bytes *out_record, struct entry_header *out_header);
 enum tl_err log_commit_fail(const struct log_commit *commit, int rc, const char *call,
                             raft_index index);
 enum tl_err log_commit_corrupt(const struct log_commit *commit, raft_index index,
@@ -235,15 +276,35 @@ TL_MUST_CHECK enum tl_err log_commit_append(const struct log_commit *commit,
                                             const struct buf *entry);
 TL_MUST_CHECK enum tl_err log_commit_count_pages(const struct log_commit *commit);
 
+/* ---- log_store_tail.c ---- */
+
+/* Reads a group's records in order. The caller sets `access` and `index`, and zeroes the rest. */
+struct log_walk {
+    const struct log_access *access;
+    raft_index index; /* of the next record; above the base */
+    MDB_cursor *cursor;
+    bool is_in_tail;
+};
+/* Returns the next record, of which only the key has been checked, and which borrows from the
+ * transaction. Its data is NULL at the end of the log; the walk must then be ended. */
+TL_MUST_CHECK enum tl_err log_walk_next(struct log_walk *walk, struct bytes *out_record);
+void log_walk_end(struct log_walk *walk);
+
+/* Reads the numbers of the tail's records and pages. Returns LMDB's code. */
+TL_MUST_CHECK int log_tail_count(struct log_store *store, MDB_txn *txn);
+void log_tail_draw_limit(struct log_tail *tail);
+/* Appends the next entry of the commit's group, and creates the tail if it does not exist. */
+TL_MUST_CHECK enum tl_err log_tail_append(const struct log_commit *commit, raft_index index,
+                                          struct bytes entry);
+/* Moves all records of the tail, which exists, to the databases of their groups. */
+TL_MUST_CHECK enum tl_err log_tail_drain(const struct log_commit *commit);
+
 /* ---- log_store_verify.c ---- */
 
 /* log_reader_verify() inside a transaction that sees this base. */
-TL_MUST_CHECK enum tl_err log_verify_run(const struct log_store *store, MDB_txn *txn,
-                                         const struct log_group *group,
-                                         const struct raft_base *base,
-                                         bool (*on_progress)(void *context, raft_index index,
-                                                             raft_index last),
-                                         void *context, struct tl_fault *fault);
+TL_MUST_CHECK enum tl_err log_verify_run(
+    const struct log_access *access, const struct raft_base *base,
+    bool (*on_progress)(void *context, raft_index index, raft_index last), void *context);
 
 /* ---- log_store_install.c ---- */
 

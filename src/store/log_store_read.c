@@ -50,9 +50,7 @@ void log_reader_destroy(struct log_reader *reader)
 
 /* One call of log_reader_read(). */
 struct read {
-    const struct log_store *store;
-    MDB_txn *txn;
-    const struct log_group *group;
+    struct log_access access;
     struct raft_base base;
     raft_index first;
     raft_index last;
@@ -61,47 +59,27 @@ struct read {
     struct buf **entries;         /* the caller's array */
     uint32_t count;               /* filled so far */
     struct hash128 previous_hash; /* of the entry before `first` */
-    struct tl_fault *fault;
 };
 
 static enum tl_err fail(const struct read *read, int rc, const char *call, raft_index index)
 {
-    return log_store_fail(read->store, rc, call, read->group->group, index, read->fault);
+    return log_store_fail(read->access.store, rc, call, read->access.group->group, index,
+                          read->access.fault);
 }
 
 static enum tl_err read_base(struct read *read)
 {
-    raft_group group = read->group->group;
+    raft_group group = read->access.group->group;
     MDB_val key = {.mv_size = sizeof group, .mv_data = &group};
     MDB_val value;
-    int rc = mdb_get(read->txn, read->store->dbi_base, &key, &value);
+    int rc = mdb_get(read->access.txn, read->access.store->dbi_base, &key, &value);
     if (rc != MDB_SUCCESS) {
         return fail(read, rc, "reading the base", 0);
     }
     if (log_base_decode(group, log_val_bytes(&value), &read->base) != TL_OK) {
-        return log_store_corrupt(read->store, group, 0, "the base fails its checksum", read->fault);
+        return log_store_corrupt(read->access.store, group, 0, "the base fails its checksum",
+                                 read->access.fault);
     }
-    return TL_OK;
-}
-
-/* Clips the range to the stored entries. Afterwards read->first > read->last if there is none. */
-static enum tl_err clip(struct read *read, MDB_cursor *cursor)
-{
-    MDB_val key;
-    int rc = mdb_cursor_get(cursor, &key, NULL, MDB_LAST);
-    if (rc == MDB_NOTFOUND) {
-        read->last = 0;
-        return TL_OK;
-    }
-    if (rc != MDB_SUCCESS) {
-        return fail(read, rc, "reading the log's end", 0);
-    }
-    raft_index last;
-    if (!log_key_index(&key, &last)) {
-        return log_store_corrupt(read->store, read->group->group, 0,
-                                 "a key of the log is not an index", read->fault);
-    }
-    read->last = TL_MIN(read->last, last);
     return TL_OK;
 }
 
@@ -110,72 +88,50 @@ static enum tl_err clip(struct read *read, MDB_cursor *cursor)
 static enum tl_err blame_previous(const struct read *read, raft_index index)
 {
     struct tl_fault fault;
+    struct log_access access = read->access;
+    access.fault = &fault;
     struct hash128 hash;
     struct bytes record;
     struct entry_header header;
-    if (index == 0 || index <= read->base.index ||
-        log_entry_previous_hash(read->store, read->txn, read->group, &read->base, index, &hash,
-                                &fault) != TL_OK ||
-        log_entry_get(read->store, read->txn, read->group, index, &record, &header, &fault) !=
-            TL_OK) {
+    if (index <= read->base.index ||
+        log_entry_previous_hash(&access, &read->base, index, &hash) != TL_OK ||
+        log_entry_get(&access, index, &record, &header) != TL_OK) {
         return TL_ERR_CORRUPT;
     }
     if (!entry_hash_is_right(record, hash)) {
-        return log_store_corrupt(read->store, read->group->group, index,
-                                 "a log record fails its chain hash", read->fault);
+        return log_store_corrupt(access.store, access.group->group, index,
+                                 "a log record fails its chain hash", read->access.fault);
     }
     return TL_ERR_CORRUPT;
 }
 
-static enum tl_err read_entries(struct read *read, MDB_cursor *cursor, struct hash128 hash)
+static enum tl_err read_entries(struct read *read, struct log_walk *walk)
 {
+    const struct log_access *access = &read->access;
     TL_ASSERT(read->first > read->base.index); /* (1) */
-    TL_ASSERT(read->first <= read->last);      /* (1) */
-    raft_index index = read->first;
+    struct hash128 hash;
     size_t bytes = 0;
-    MDB_val key = {.mv_size = sizeof index, .mv_data = &index};
-    MDB_val value;
-    int rc = mdb_cursor_get(cursor, &key, &value, MDB_SET_KEY);
-    for (;;) {
-        if (rc != MDB_SUCCESS) {
-            return fail(read, rc, "reading a log record", index);
-        }
-        raft_index found;
-        if (!log_key_index(&key, &found) || found != index) {
-            return log_store_corrupt(read->store, read->group->group, index,
-                                     "a log record is missing", read->fault);
-        }
-        if (read->count > 0 && bytes + value.mv_size > read->bytes_max) {
+    while (walk->index <= read->last && read->count < read->entries_max) {
+        raft_index index = walk->index;
+        struct bytes record;
+        enum tl_err err = log_walk_next(walk, &record);
+        if (err != TL_OK || record.data == NULL) return err;
+        bytes += record.count;
+        if (read->count == 0) {
+            err = log_entry_previous_hash(access, &read->base, index, &hash);
+            if (err != TL_OK) return err;
+            read->previous_hash = hash;
+        } else if (bytes > read->bytes_max) {
             return TL_OK;
         }
         struct entry_header header;
-        enum tl_err err = log_entry_check_chain(read->store, read->group->group, index,
-                                                log_val_bytes(&value), hash, &header, read->fault);
-        if (err != TL_OK) {
-            return index == read->first ? blame_previous(read, index - 1) : err;
-        }
+        err = log_entry_check_chain(access->store, access->group->group, index, record, hash,
+                                    &header, access->fault);
+        if (err != TL_OK) return read->count == 0 ? blame_previous(read, index - 1) : err;
         hash = header.hash;
-        bytes += value.mv_size;
-        read->entries[read->count++] = buf_copy(log_val_bytes(&value));
-        if (read->count == read->entries_max || index == read->last) {
-            return TL_OK;
-        }
-        index++;
-        rc = mdb_cursor_get(cursor, &key, &value, MDB_NEXT);
+        read->entries[read->count++] = buf_copy(record);
     }
-}
-
-static enum tl_err read_range(struct read *read, MDB_cursor *cursor)
-{
-    enum tl_err err = clip(read, cursor);
-    if (err != TL_OK || read->first > read->last) {
-        return err;
-    }
-    err = log_entry_previous_hash(read->store, read->txn, read->group, &read->base, read->first,
-                                  &read->previous_hash, read->fault);
-    if (err == TL_OK) err = read_entries(read, cursor, read->previous_hash);
-    TL_ASSERT(err != TL_OK || read->count > 0); /* (2): a reader makes progress */
-    return err;
+    return TL_OK;
 }
 
 static enum tl_err read_group(struct read *read)
@@ -188,14 +144,23 @@ static enum tl_err read_group(struct read *read)
     if (read->first <= read->base.index) {
         return TL_ERR_COMPACTED;
     }
-    MDB_cursor *cursor = NULL;
-    int rc = mdb_cursor_open(read->txn, read->group->dbi, &cursor);
-    if (rc != MDB_SUCCESS) {
-        return fail(read, rc, "mdb_cursor_open", 0);
-    }
-    err = read_range(read, cursor);
-    mdb_cursor_close(cursor);
+    struct log_walk walk = {.access = &read->access, .index = read->first};
+    err = read_entries(read, &walk);
+    log_walk_end(&walk);
     return err;
+}
+
+/* The reader's transaction has not begun yet. The group is NULL if it was never written. */
+static struct log_access make_access(const struct log_reader *reader, raft_group group,
+                                     struct tl_fault *fault)
+{
+    return (struct log_access){
+        .store = reader->store,
+        .txn = reader->txn,
+        .group = log_store_find(reader->store, group),
+        .has_tail = atomic_load_explicit(&reader->store->has_tail, memory_order_acquire),
+        .fault = fault,
+    };
 }
 
 enum tl_err log_reader_read(struct log_reader *reader, raft_group group, raft_index first,
@@ -210,17 +175,14 @@ enum tl_err log_reader_read(struct log_reader *reader, raft_group group, raft_in
     TL_ASSERT(out_count != NULL);
 
     struct read read = {
-        .store = reader->store,
-        .txn = reader->txn,
-        .group = log_store_find(reader->store, group),
+        .access = make_access(reader, group, out_fault),
         .first = first,
         .last = last,
         .entries_max = entries_max,
         .bytes_max = bytes_max,
         .entries = out_entries,
-        .fault = out_fault,
     };
-    if (read.group == NULL) {
+    if (read.access.group == NULL) {
         *out_count = 0;
         return TL_OK;
     }
@@ -250,13 +212,8 @@ enum tl_err log_reader_verify(struct log_reader *reader, raft_group group,
                               bool (*on_progress)(void *context, raft_index index, raft_index last),
                               void *context, struct tl_fault *out_fault)
 {
-    struct read read = {
-        .store = reader->store,
-        .txn = reader->txn,
-        .group = log_store_find(reader->store, group),
-        .fault = out_fault,
-    };
-    if (read.group == NULL) {
+    struct read read = {.access = make_access(reader, group, out_fault)};
+    if (read.access.group == NULL) {
         return TL_OK;
     }
     int rc = mdb_txn_renew(reader->txn);
@@ -265,8 +222,7 @@ enum tl_err log_reader_verify(struct log_reader *reader, raft_group group,
     }
     enum tl_err err = read_base(&read);
     if (err == TL_OK) {
-        err = log_verify_run(read.store, read.txn, read.group, &read.base, on_progress, context,
-                             out_fault);
+        err = log_verify_run(&read.access, &read.base, on_progress, context);
     }
     mdb_txn_reset(reader->txn);
     return err;

@@ -18,24 +18,25 @@ static uint64_t group_checksum(raft_group group, const uint8_t *fields, size_t f
     return hash_parts(parts, TL_COUNT_OF(parts)).low;
 }
 
-void log_format_mark_encode(uint8_t out_bytes[LOG_FORMAT_MARK_BYTES])
+void log_format_mark_encode(uint32_t format, uint8_t out_bytes[LOG_FORMAT_MARK_BYTES])
 {
     put_u32(out_bytes, FORMAT_MAGIC);
-    put_u32(out_bytes + 4, LOG_STORE_FORMAT);
+    put_u32(out_bytes + 4, format);
     put_u64(out_bytes + 8, hash_checksum(bytes_make(out_bytes, 8)));
 }
 
-enum tl_err log_format_mark_decode(struct bytes source)
+enum tl_err log_format_mark_decode(struct bytes source, uint32_t *out_format)
 {
     /* Magic and version are first in every future format; the rest may change. */
     if (source.count < 8 || get_u32(source.data) != FORMAT_MAGIC) {
         return TL_ERR_CORRUPT;
     }
-    if (get_u32(source.data + 4) > LOG_STORE_FORMAT) {
+    *out_format = get_u32(source.data + 4);
+    if (*out_format > LOG_STORE_FORMAT_TAIL) {
         return TL_ERR_NEWER_FORMAT;
     }
     uint8_t expected[LOG_FORMAT_MARK_BYTES];
-    log_format_mark_encode(expected);
+    log_format_mark_encode(*out_format, expected);
     return bytes_equal(source, bytes_make(expected, sizeof expected)) ? TL_OK : TL_ERR_CORRUPT;
 }
 
@@ -259,24 +260,23 @@ enum tl_err log_entry_check_chain(const struct log_store *store, raft_group grou
     return TL_OK;
 }
 
-enum tl_err log_entry_get(const struct log_store *store, MDB_txn *txn,
-                          const struct log_group *group, raft_index index, struct bytes *out_record,
-                          struct entry_header *out_header, struct tl_fault *fault)
+enum tl_err log_entry_get(const struct log_access *access, raft_index index,
+                          struct bytes *out_record, struct entry_header *out_header)
 {
-    MDB_val key = {.mv_size = sizeof index, .mv_data = &index};
-    MDB_val value;
-    int rc = mdb_get(txn, group->dbi, &key, &value);
-    if (rc != MDB_SUCCESS) {
-        return log_store_fail(store, rc, "reading a log record", group->group, index, fault);
+    raft_group group = access->group->group;
+    struct log_walk walk = {.access = access, .index = index};
+    enum tl_err err = log_walk_next(&walk, out_record);
+    log_walk_end(&walk);
+    if (err != TL_OK) return err;
+    if (out_record->data == NULL) {
+        return log_store_corrupt(access->store, group, index, "a log record is missing",
+                                 access->fault);
     }
-    *out_record = log_val_bytes(&value);
-    return log_entry_check(store, group->group, index, *out_record, out_header, fault);
+    return log_entry_check(access->store, group, index, *out_record, out_header, access->fault);
 }
 
-enum tl_err log_entry_previous_hash(const struct log_store *store, MDB_txn *txn,
-                                    const struct log_group *group, const struct raft_base *base,
-                                    raft_index index, struct hash128 *out_hash,
-                                    struct tl_fault *fault)
+enum tl_err log_entry_previous_hash(const struct log_access *access, const struct raft_base *base,
+                                    raft_index index, struct hash128 *out_hash)
 {
     TL_ASSERT(index > base->index);
     if (index == base->index + 1) {
@@ -285,7 +285,7 @@ enum tl_err log_entry_previous_hash(const struct log_store *store, MDB_txn *txn,
     }
     struct bytes record;
     struct entry_header header;
-    enum tl_err err = log_entry_get(store, txn, group, index - 1, &record, &header, fault);
+    enum tl_err err = log_entry_get(access, index - 1, &record, &header);
     if (err == TL_OK) *out_hash = header.hash;
     return err;
 }

@@ -4,41 +4,33 @@
 
 /* One walk through a group's log. */
 struct verify {
-    const struct log_store *store;
-    raft_group group;
-    struct raft_base base;
+    const struct log_access *access;
+    struct entry_header previous;
     raft_index last;
     bool (*on_progress)(void *context, raft_index index, raft_index last);
     void *context;
-    struct tl_fault *fault;
 };
 
 static enum tl_err corrupt(const struct verify *verify, raft_index index, const char *reason)
 {
-    return log_store_corrupt(verify->store, verify->group, index, reason, verify->fault);
+    const struct log_access *access = verify->access;
+    return log_store_corrupt(access->store, access->group->group, index, reason, access->fault);
 }
 
-static enum tl_err verify_record(const struct verify *verify, raft_index index, const MDB_val *key,
-                                 const MDB_val *value, struct entry_header *previous)
+static enum tl_err verify_record(struct verify *verify, raft_index index, struct bytes record)
 {
-    TL_ASSERT(index > verify->base.index);
-    TL_ASSERT(index <= verify->last);
-    raft_index found;
-    if (!log_key_index(key, &found) || found != index) {
-        return corrupt(verify, index, "a log record is missing");
-    }
+    const struct log_access *access = verify->access;
     struct entry_header header;
-    enum tl_err err =
-        log_entry_check_chain(verify->store, verify->group, index, log_val_bytes(value),
-                              previous->hash, &header, verify->fault);
+    enum tl_err err = log_entry_check_chain(access->store, access->group->group, index, record,
+                                            verify->previous.hash, &header, access->fault);
     if (err != TL_OK) {
         return err;
     }
-    if (header.term < previous->term || header.time_us <= previous->time_us) {
+    if (header.term < verify->previous.term || header.time_us <= verify->previous.time_us) {
         return corrupt(verify, index,
                        "a log record's term or time is below that of the one before");
     }
-    *previous = header;
+    verify->previous = header;
     return TL_OK;
 }
 
@@ -49,58 +41,44 @@ static bool goes_on(const struct verify *verify, raft_index index)
            verify->on_progress(verify->context, index, verify->last);
 }
 
-static enum tl_err verify_records(const struct verify *verify, MDB_cursor *cursor)
+static enum tl_err verify_records(struct verify *verify, struct log_walk *walk)
 {
-    TL_ASSERT(verify->last >= verify->base.index);
-    struct entry_header previous = {
-        .term = verify->base.term, .time_us = verify->base.time_us, .hash = verify->base.hash};
-    MDB_val key;
-    MDB_val value;
-    int rc = mdb_cursor_get(cursor, &key, &value, MDB_FIRST);
-    for (raft_index index = verify->base.index + 1; index <= verify->last; index++) {
-        if (rc != MDB_SUCCESS) {
-            return log_store_fail(verify->store, rc, "reading a log record", verify->group, index,
-                                  verify->fault);
+    for (;;) {
+        raft_index index = walk->index;
+        struct bytes record;
+        enum tl_err err = log_walk_next(walk, &record);
+        if (err != TL_OK) return err;
+        if (index > verify->last) {
+            return record.data == NULL
+                       ? TL_OK
+                       : corrupt(verify, index, "there are records after the log's end");
         }
-        enum tl_err err = verify_record(verify, index, &key, &value, &previous);
-        if (err != TL_OK) {
-            return err;
-        }
-        if (!goes_on(verify, index)) {
-            return TL_ERR_CANCELED;
-        }
-        rc = mdb_cursor_get(cursor, &key, &value, MDB_NEXT);
+        if (record.data == NULL) return corrupt(verify, index, "a log record is missing");
+        err = verify_record(verify, index, record);
+        if (err != TL_OK) return err;
+        if (!goes_on(verify, index)) return TL_ERR_CANCELED;
     }
-    if (rc == MDB_SUCCESS) {
-        return corrupt(verify, verify->last + 1, "there are records after the log's end");
-    }
-    return rc == MDB_NOTFOUND ? TL_OK
-                              : log_store_fail(verify->store, rc, "reading the log's end",
-                                               verify->group, verify->last, verify->fault);
 }
 
-enum tl_err log_verify_run(const struct log_store *store, MDB_txn *txn,
-                           const struct log_group *group, const struct raft_base *base,
+enum tl_err log_verify_run(const struct log_access *access, const struct raft_base *base,
                            bool (*on_progress)(void *context, raft_index index, raft_index last),
-                           void *context, struct tl_fault *fault)
+                           void *context)
 {
     MDB_stat stat;
-    MDB_cursor *cursor = NULL;
-    int rc = mdb_stat(txn, group->dbi, &stat);
-    if (rc == MDB_SUCCESS) rc = mdb_cursor_open(txn, group->dbi, &cursor);
+    int rc = mdb_stat(access->txn, access->group->dbi, &stat);
     if (rc != MDB_SUCCESS) {
-        return log_store_fail(store, rc, "mdb_cursor_open", group->group, 0, fault);
+        return log_store_fail(access->store, rc, "mdb_stat", access->group->group, 0,
+                              access->fault);
     }
-    const struct verify verify = {
-        .store = store,
-        .group = group->group,
-        .base = *base,
-        .last = base->index + stat.ms_entries,
+    struct verify verify = {
+        .access = access,
+        .previous = {.term = base->term, .time_us = base->time_us, .hash = base->hash},
+        .last = base->index + stat.ms_entries + access->group->durable.tail_count,
         .on_progress = on_progress,
         .context = context,
-        .fault = fault,
     };
-    enum tl_err err = verify_records(&verify, cursor);
-    mdb_cursor_close(cursor);
+    struct log_walk walk = {.access = access, .index = base->index + 1};
+    enum tl_err err = verify_records(&verify, &walk);
+    log_walk_end(&walk);
     return err;
 }

@@ -4,6 +4,7 @@ libstore_a_SOURCES += src/store/data_dir.c src/store/data_dir_mark.c src/store/d
     src/store/log_store.c src/store/log_store_commit.c src/store/log_store_file.c \
     src/store/log_store_install.c src/store/log_store_outbox.c src/store/log_store_read.c \
     src/store/log_store_record.c src/store/log_store_replica.c src/store/log_store_verify.c \
+    src/store/log_store_tail.c \
     src/store/outbox.c include/trilith/store/data_dir.h include/trilith/store/log_store.h \
     include/trilith/store/outbox.h src/store/log_store_internal.h
 EXTRA_DIST += src/store/FORMAT.md
@@ -14,6 +15,7 @@ tests_unit_test_log_store_SOURCES = tests/lib/lmdb_fault.c tests/lib/log_entries
     tests/lib/sys_fault.c tests/lib/tmpdir.c tests/unit/store/log_store_fixture.c \
     tests/unit/store/test_data_dir.c tests/unit/store/test_log_store.c \
     tests/unit/store/test_log_store_damage.c tests/unit/store/test_log_store_fault.c \
+    tests/unit/store/test_log_store_tail.c \
     tests/unit/store/test_log_store_install.c tests/unit/store/test_outbox.c \
     tests/lib/lmdb_fault.h tests/lib/log_entries.h tests/lib/sys_fault.h tests/lib/tmpdir.h \
     tests/unit/store/log_store_fixture.h

@@ -3,6 +3,7 @@
 
 Nodes are killed at every step of three procedures: a follower receives a snapshot; members are added and
 removed through joint configurations; tablets get replicas on further nodes, which are later removed again.
+They are also killed while they drain the shared tail of the log.
 After each kill, under load: the killed nodes become ready again, no acknowledged write is lost, digests are
 equal, no incomplete table is left, no configuration is joint, and the voters are the expected ones.
 
@@ -10,7 +11,9 @@ crash_points.py [--seed S]; of a build with --enable-verify
 """
 
 import argparse
+import contextlib
 import http.client
+import itertools
 import json
 import os
 import re
@@ -55,6 +58,7 @@ AT_RESHARDS = [
     (1, ("create-before-commit:3", "create-after-commit")),
     (2, ("destroy-after-commit", "destroy-after-commit:3")),
 ]
+AT_DRAINS = ["drain-before-commit", "drain-after-commit"]
 
 
 def refuse_other_builds():
@@ -283,11 +287,35 @@ def reshard(run, count, points):
     asked.join()
     cluster.wait_ready(timeout=30)
     ask_to_reshard(cluster, count)        # a node that was dead then may have been left out
+    check_tablets(run)
+
+
+def check_tablets(run):
+    cluster = run.cluster
     run.load.pause()
     cluster.nodes[0].patience = 20        # a tablet may have no leader for a moment
     run.load.check(cluster.nodes[0])
     wait_for(lambda: is_clean(cluster), 60, "replicas that are equal, and nothing else")
     run.load.resume()
+
+
+def drain(run):
+    """Nodes die in the commit that drains a full tail of the log."""
+    cluster = run.cluster
+    for node, point in zip(cluster.nodes, AT_DRAINS):
+        node.kill(signal.SIGTERM)
+        run.arm(node, "holder", point)
+        number = itertools.count()
+
+        def fill():
+            with contextlib.suppress(OSError, http.client.HTTPException):
+                for _ in range(20):
+                    cluster.nodes[-1].put(f"filler{next(number) % 100}", bytes(1800))
+            return run.revive()
+
+        wait_for(fill, 60, point)
+        cluster.wait_ready(timeout=30)
+    check_tablets(run)
 
 
 def ask_to_reshard(cluster, count):
@@ -342,6 +370,7 @@ def main():
         run = Run(cluster, load)
         for count, points in AT_RESHARDS:
             reshard(run, count, points)
+        drain(run)
     hits.update(run.hits)
     deaths = sum(len(roles) for roles in hits.values())
     missed = points_of_source() - {point.split(":")[0] for point in hits}

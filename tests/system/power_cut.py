@@ -7,6 +7,8 @@ followers brought back by snapshots and members coming and going meanwhile. Clie
 acknowledged (load.py, linear.py): puts, appends with Idempotency-Key, conditional puts, deletes, and
 values of 1 MiB, which also make the tables be flushed and the log be deleted all the time.
 
+The clusters of every third worker have tablets, so that the cuts meet the shared tail of the log and its draining.
+
 A failure names its life, W.L: --seed S --life W.L has the same plan again.
 
 power_cut.py [--cuts N] [--seed S] [--workers N] [--life W.L]
@@ -32,6 +34,7 @@ import disk
 import linear
 from cluster import BUILD, Cluster, program, wait_for
 from load import Client
+from shards import replicas
 from shim import Shim
 
 LIFE_CUTS = 30                            # of one cluster, about
@@ -251,7 +254,7 @@ def range_of(node):
 
 # ---- a life ----
 
-def plan_of(life, cuts):
+def plan_of(life, cuts, kinds):
     """Steps (kind, numbers in [0, 1) that choose): fixed by the life's name."""
     chooser = random.Random(life)
 
@@ -261,7 +264,7 @@ def plan_of(life, cuts):
     steps = [step("birth") for _ in range(chooser.choice((1, 2, 2, 3)))]
     count = len(steps)
     while count < cuts:
-        kind = chooser.choices(list(KINDS), [weight for weight, _ in KINDS.values()])[0]
+        kind = chooser.choices(kinds, [KINDS[kind][0] for kind in kinds])[0]
         steps.append(step(kind))
         count += KINDS[kind][1]
     return steps
@@ -424,7 +427,7 @@ class Life:
             self.load.check()
         except AssertionError as error:
             raise Loss(str(error)) from None
-        self.cluster.wait_equal(60)
+        wait_for(lambda: all(len(set(group)) == 1 for group in replicas(self.cluster).values()), 60, "equal replicas")
         for node in self.cluster.nodes:
             node.kill()
         self.cluster.inspect()
@@ -451,8 +454,9 @@ class Remover:
 def live(seed, name, cuts, directory):
     """One life; what it was like."""
     life_seed = f"{seed}.{name}"
-    plan = plan_of(life_seed, cuts)
-    with PowerCluster(3, directory) as cluster:
+    has_tablets = int(name.split(".")[0]) % 3 == 2
+    plan = plan_of(life_seed, cuts, ["one", "all", "two"] if has_tablets else list(KINDS))
+    with PowerCluster(3, directory, OPTIONS + (("--shards", "1") if has_tablets else ())) as cluster:
         load = Load(cluster, random.Random(life_seed).randrange(1 << 30))
         life = Life(cluster, load)
         try:

@@ -21,6 +21,7 @@
 #include "trilith/raft/raft.h"
 
 #define LOG_STORE_GROUPS_MAX 64u
+#define LOG_TAIL_ENTRY_BYTES_MAX 2000u /* a longer entry needs pages of its own anyway */
 
 struct log_store;
 struct log_reader;
@@ -33,6 +34,9 @@ struct log_store_options {
     size_t map_headroom_bytes;
     size_t prefill_bytes;  /* a new data file is filled to this size: overwriting flushes faster */
     uint64_t retain_bytes; /* keep at least this much of the log per node (--log-retain) */
+    /* The tail is drained at a random size between a half and one and a half times this. */
+    uint64_t tail_bytes;
+    uint64_t seed; /* of those sizes; it differs between nodes */
     /* For inspection: the log is not created, not written, and has no lock file. Only while the
      * data directory's lock is held; log_store_commit() is not called. */
     bool is_read_only;
@@ -69,6 +73,10 @@ struct log_op {
     raft_index truncate_from; /* delete entries >= this; 0: none */
     struct buf *const *entries;
     uint32_t entries_count;
+    /* Short entries may go to the tail that all groups share, which makes a commit for many groups
+     * write fewer pages. No other function behaves differently, but from then on only versions
+     * with FORMATS_TAIL can open the store. */
+    bool may_use_tail;
     const struct raft_hard_state *hard_state; /* NULL: unchanged */
     /* Entries <= this are covered by a durable table flush. They are deleted in pieces: see
      * log_piece_bytes(). 0: none. */

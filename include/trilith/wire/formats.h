@@ -15,7 +15,8 @@
 #define FORMATS_BACKUP 1u /* checksums of keys; the commands load and seal */
 #define FORMATS_WATCH 2u  /* the history in the table; deadlines, leases, deletion of ranges */
 #define FORMATS_ETCD 3u   /* the extended commands (command.h), which etcd's API needs */
-#define FORMATS_NEWEST FORMATS_ETCD
+#define FORMATS_TAIL 4u   /* the shared tail of the log (log_store.h) */
+#define FORMATS_NEWEST FORMATS_TAIL
 #define FORMATS_MAX 255u /* the limit of the encodings */
 
 /* Returns the number to which the entry raises `formats`; 0 for most entries. The number may be

@@ -76,12 +76,14 @@ enum hello_feature {
     HELLO_FEATURE_WATCH = 1 << 9,
     /* The node knows FORMATS_ETCD. */
     HELLO_FEATURE_ETCD = 1 << 10,
+    /* The node knows FORMATS_TAIL. */
+    HELLO_FEATURE_TAIL = 1 << 11,
 };
 /* The features of this version. */
 #define HELLO_FEATURES                                                   \
     ((uint32_t)HELLO_FEATURE_RELAY | (uint32_t)HELLO_FEATURE_RECORD |    \
      (uint32_t)HELLO_FEATURE_BACKUP | (uint32_t)HELLO_FEATURE_SECURITY | \
-     (uint32_t)HELLO_FEATURE_WATCH | (uint32_t)HELLO_FEATURE_ETCD)
+     (uint32_t)HELLO_FEATURE_WATCH | (uint32_t)HELLO_FEATURE_ETCD | (uint32_t)HELLO_FEATURE_TAIL)
 
 struct hello {
     enum peer_class class;

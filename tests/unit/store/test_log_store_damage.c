@@ -394,7 +394,7 @@ static void put_format(const uint8_t *mark, size_t mark_bytes)
 
 Test(log_store_damage, a_newer_format_is_refused_as_such)
 {
-    uint8_t mark[20] = {'T', 'L', 'L', 'G', 2, 0, 0, 0, 'o', 't', 'h', 'e', 'r'};
+    uint8_t mark[20] = {'T', 'L', 'L', 'G', 3, 0, 0, 0, 'o', 't', 'h', 'e', 'r'};
     put_format(mark, sizeof mark);
     cr_assert_eq(fixture_try_open(), TL_ERR_NEWER_FORMAT);
     cr_assert_not_null(strstr(fixture_fault.reason, "newer"));
