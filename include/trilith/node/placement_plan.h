@@ -79,8 +79,9 @@ bool placement_forget(struct placement *placement,
                                       const struct tablet_replica *replica),
                       const void *context);
 
-/* Returns the replica that should lead the tablet when possible. It is on a member of the tablet's
- * shard, chosen so that the shard's members lead equally many tablets. NULL: none. */
+/* Returns the replica that should lead the tablet when possible. It is on the first member of the
+ * tablet's shard that has one. With one leader for a shard, the writes of all its tablets share
+ * their frames and their log commits. NULL: none. */
 const struct tablet_replica *placement_preferred_leader(const struct placement *placement,
                                                         raft_group tablet);
 

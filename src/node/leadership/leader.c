@@ -7,7 +7,7 @@
  * the attempt has failed. A leader that is being removed transfers leadership before its
  * configuration changes.
  *
- * In a sharded cluster each tablet has a preferred leader, so that the leaders are spread evenly.
+ * In a sharded cluster each tablet has a preferred leader, which is the same for a whole shard.
  * Another leader transfers leadership to it when it has been connected for a while. Only one tablet
  * at a time does so, because a group accepts no proposals during a transfer.
  *

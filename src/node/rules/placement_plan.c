@@ -536,15 +536,11 @@ const struct tablet_replica *placement_preferred_leader(const struct placement *
 {
     TL_ASSERT(tablet >= 1 && tablet <= TABLETS_COUNT);
     const struct tablet *led = &placement->tablets[tablet - 1];
-    const struct tablet_replica *own[RAFT_MEMBERS_MAX];
-    uint32_t own_count = 0;
     for (uint32_t i = 0; i < placement->members_count; i++) {
         uint32_t at = find_replica(led, store_at(placement, i));
         bool is_own = placement->members[i].shard == led->shard && at < led->replicas_count &&
                       led->replicas[at].left == 0;
-        if (is_own) own[own_count++] = &led->replicas[at];
+        if (is_own) return &led->replicas[at];
     }
-    uint32_t number = 0; /* the tablet's position among those of its shard */
-    for (uint32_t i = 0; i < tablet - 1; i++) number += placement->tablets[i].shard == led->shard;
-    return own_count > 0 ? own[number % own_count] : NULL;
+    return NULL;
 }

@@ -541,9 +541,9 @@ Test(node_shards, a_paused_read_does_not_continue_on_a_new_replica)
 Test(node_shards, writes_go_around_a_broken_link)
 {
     struct cluster *cluster = form(5, 2, 0);
-    cluster_pass(cluster, 15 * CLUSTER_S); /* every member leads some tablets */
+    cluster_pass(cluster, 15 * CLUSTER_S); /* the first member of each shard leads */
     struct site *site = &cluster->sites[0];
-    cluster_cut(cluster, 0, 4);
+    cluster_cut(cluster, 0, 3);
     put_keys(site, "1");
     expect_keys(site, "1");
     struct node_readiness readiness;

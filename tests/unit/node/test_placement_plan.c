@@ -159,8 +159,8 @@ static void check_replicas(raft_group tablet)
     cr_assert(guests_count == 0 || (has_guests && holders_up_count <= 3));
 }
 
-/* The numbers of tablets of two shards differ by at most one, and so do the numbers of tablets that
- * the shard's members lead. */
+/* The numbers of tablets of two shards differ by at most one, and one member of a shard leads
+ * all of its tablets. */
 static void check_spread(uint32_t shard)
 {
     uint32_t tablets_count = 0;
@@ -182,10 +182,8 @@ static void check_spread(uint32_t shard)
     for (uint32_t i = 0; i < placement.members_count; i++) {
         const struct placement_member *member = &placement.members[i];
         uint32_t count = leads_counts[number_of(store_id_raft(&member->member.store_id))];
-        bool is_even = member->shard == shard ? count == tablets_count / own_count ||
-                                                    count == tablets_count / own_count + 1
-                                              : count == 0;
-        cr_assert(is_even, "a member of shard %u leads %u tablets", shard, count);
+        bool is_right = count == 0 || (member->shard == shard && count == tablets_count);
+        cr_assert(is_right, "a member of shard %u leads %u tablets", shard, count);
     }
 }
 
