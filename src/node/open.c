@@ -20,6 +20,7 @@ void node_options_init(struct node_options *options)
         .election_timeout_ns = 300000000,
         .heartbeat_interval_ns = 50000000,
         .generation_age_ns = 5000000000,
+        .flush_bytes = 256ull * 1024 * 1024,
         .digest_interval = 256,
         .history_bytes = (size_t)64 * 1024 * 1024,
         .scrub_interval_ns = 24ull * 3600 * 1000000000,

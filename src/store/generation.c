@@ -35,12 +35,11 @@
 
 /* LMDB 0.9 with pages of 4 KiB: a page holds at least two nodes, a larger one moves its value to
  * pages of its own (mdb.c, me_nodemax). A leaf that was split is half full. */
-#define PAGE_BYTES 4096u
 #define PAGE_HEADER_BYTES 16u
 #define PAGE_NODE_BYTES_MAX 2038u
 #define PAGE_NODE_HEADER_BYTES 8u
 #define PAGE_NODE_INDEX_BYTES 2u
-#define PAGE_FILL_BYTES (PAGE_BYTES / 2)
+#define PAGE_FILL_BYTES (GENERATION_PAGE_BYTES / 2)
 
 struct version {
     raft_index index;
@@ -308,7 +307,8 @@ static void count_pages(struct generation *generation, const struct node *node,
     }
     if (has_overflow_pages(node->key_bytes, version->value_bytes)) {
         uint64_t bytes = PAGE_HEADER_BYTES + (uint64_t)version->value_bytes;
-        generation->overflow_pages += unit * ((bytes + PAGE_BYTES - 1) / PAGE_BYTES);
+        generation->overflow_pages +=
+            unit * ((bytes + GENERATION_PAGE_BYTES - 1) / GENERATION_PAGE_BYTES);
     }
     uint64_t needed = leaf_bytes_of(node->key_bytes, version->value_bytes);
     uint64_t there =
@@ -625,6 +625,5 @@ bool generation_is_full(const struct generation *generation, uint32_t permille)
     TL_ASSERT(permille <= 1000);
     uint64_t scale = permille;
     return generation->keys_count >= GENERATION_ROWS_MAX * scale / 1000 ||
-           generation_bytes(generation) >= GENERATION_BYTES_MAX * scale / 1000 ||
-           generation_pages(generation) >= GENERATION_PAGES_MAX * scale / 1000;
+           generation_bytes(generation) >= GENERATION_BYTES_MAX * scale / 1000;
 }

@@ -17,6 +17,7 @@
 #include "trilith/wire/placement.h"
 #include "trilith/wire/restore.h"
 
+#define FLUSH_PAGES_MAX 16384u            /* LMDB keeps the pages of a flush in memory */
 #define READ_MAP_BYTES ((size_t)1 << 30)  /* LMDB enlarges the map to the size of the file. */
 #define WRITE_MAP_BYTES ((size_t)1 << 40) /* The map costs only address space. */
 #define READERS_MAX 8u
@@ -217,7 +218,9 @@ static enum tl_err apply_entry(struct replay *replay, const struct buf *entry)
         *replay->fault = *kv_table_fault(replay->rows);
         return err;
     }
-    return generation_is_full(views_active(replay->views), 1000) ? flush(replay) : TL_OK;
+    const struct generation *active = views_active(replay->views);
+    bool is_full = generation_is_full(active, 1000) || generation_pages(active) >= FLUSH_PAGES_MAX;
+    return is_full ? flush(replay) : TL_OK;
 }
 
 static enum tl_err apply_batch(struct replay *replay)

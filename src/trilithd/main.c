@@ -367,6 +367,7 @@ static enum tl_err open_pump(struct program *program, struct tl_fault *out_fault
     pump_options.node.idempotency_records = options->idempotency_records;
     pump_options.node.has_tentative_writes = options->has_tentative_writes;
     pump_options.node.awaits_restore = options->awaits_restore;
+    pump_options.node.flush_bytes = options->flush_bytes;
     pump_options.node.history_bytes = (size_t)options->history_bytes;
     pump_options.node.scrub_interval_ns = options->scrub_interval_ns;
     pump_options.node.log_retain_bytes = options->log_retain_bytes;

@@ -20,6 +20,9 @@
 #define IDEMPOTENCY_RECORDS_DEFAULT 262144u
 #define CLIENT_MEMORY_DEFAULT (256 * MIB)
 #define CLIENT_MEMORY_MIN (32 * MIB) /* the largest request and its answer have room */
+#define FLUSH_MEMORY_DEFAULT (256 * MIB)
+#define FLUSH_MEMORY_MIN (16 * MIB)
+#define FLUSH_MEMORY_MAX (384 * MIB) /* LMDB keeps at most 512 MiB of dirty pages */
 #define HISTORY_DEFAULT (64 * MIB)
 #define HISTORY_MIN (32 * MIB) /* two of the largest revisions fit */
 #define HISTORY_MAX (1024 * GIB)
@@ -604,6 +607,10 @@ static enum tl_err get_limits(struct settings *settings, struct options *options
     if (err == TL_OK) {
         err = get_size(settings, SETTING_HISTORY, HISTORY_DEFAULT, HISTORY_MIN, HISTORY_MAX,
                        &options->history_bytes);
+    }
+    if (err == TL_OK) {
+        err = get_size(settings, SETTING_FLUSH_MEMORY, FLUSH_MEMORY_DEFAULT, FLUSH_MEMORY_MIN,
+                       FLUSH_MEMORY_MAX, &options->flush_bytes);
     }
     if (err == TL_OK) {
         err = get_time(settings, SETTING_REQUEST_TIMEOUT, 5000000000u, 10000000u, 3600000000000u,

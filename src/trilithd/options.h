@@ -68,6 +68,7 @@ struct options {
     uint32_t idempotency_records;
     uint64_t client_memory_bytes;
     uint64_t history_bytes;
+    uint64_t flush_bytes;
 };
 
 /* Reads all sources, a later one winning over an earlier: file, other variables (SOCKET_ADDRESS and

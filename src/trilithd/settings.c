@@ -122,6 +122,11 @@ static const struct {
                          {NULL, NULL},
                          "Memory for the recent changes from which watches resume, at least 32MiB "
                          "(64MiB)"},
+    [SETTING_FLUSH_MEMORY] = {"flush-memory",
+                              "SIZE",
+                              {NULL, NULL},
+                              "Memory for the pages that flushes of the tables write, from 16MiB "
+                              "to 384MiB; large tables are faster with more (256MiB)"},
     [SETTING_IDEMPOTENCY_RECORDS] = {"idempotency-records",
                                      "N",
                                      {NULL, NULL},

@@ -179,7 +179,8 @@ struct node_options {
     size_t map_headroom_bytes;      /* each map exceeds its limit by this: 64 GiB */
     uint64_t election_timeout_ns;   /* 300 ms */
     uint64_t heartbeat_interval_ns; /* 50 ms */
-    uint64_t generation_age_ns;     /* freeze at most this long after the first entry: 5 s */
+    uint64_t generation_age_ns;     /* from first entry to freeze: 5 s; up to 6 times if busy */
+    uint64_t flush_bytes;           /* --flush-memory: 256 MiB */
     uint32_t digest_interval;       /* entries between two digests: 256; less in the simulator */
     uint32_t generation_rows_max;   /* 0: GENERATION_ROWS_MAX; smaller in the simulator */
     uint64_t log_cache_bytes;       /* 0: RAFT_CACHE_BYTES_MAX; smaller in the simulator */

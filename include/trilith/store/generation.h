@@ -17,7 +17,7 @@
 
 #define GENERATION_ROWS_MAX 65536u
 #define GENERATION_BYTES_MAX (32u * 1024u * 1024u)
-#define GENERATION_PAGES_MAX 16384u /* estimated LMDB pages that a flush may dirty */
+#define GENERATION_PAGE_BYTES 4096u /* the unit of generation_pages() */
 
 struct generation;
 

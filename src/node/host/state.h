@@ -674,6 +674,9 @@ struct node_flush {
     raft_index index;
     uint64_t began_ns;
     uint64_t freezes_count;
+    uint64_t measured_bytes; /* the bytes that had been appended to the log at measured_ns */
+    uint64_t measured_ns;
+    uint64_t busy_until_ns;     /* until then generations may grow older than usual */
     uint32_t busy_groups_count; /* at least 1; their generations share the memory of one */
     bool has_drain_index;       /* of a node that is being stopped: all drain_index are set */
 };

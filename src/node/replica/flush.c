@@ -15,13 +15,20 @@
 
 #include "replica.h"
 
-/* A flush allocates a new page for each one that it replaces, before it frees any: up to 64 MiB. So
- * generations are smaller when space is low. */
+/* A flush allocates a new page for each one that it replaces, before it frees any. So it may use
+ * only a share of the free space, and generations are even smaller when space is low. */
+#define FLUSH_SPACE_SHARE 4u
+#define FLUSH_SPACE_MIN (64u * 1024u * 1024u)
 #define LOW_SPACE_GENERATION_SHARE 8u
 #define IDLE_GENERATION_SHARE 64u /* of the largest size of a generation */
 /* The table of a replica that is being removed will be deleted, so a flush for its age would only
  * take the disk from the snapshots. The age still has a bound, because the removal may not end. */
 #define LEAVING_AGE_FACTOR 12u
+/* The more rows a flush has, the more of them share a page. So generations grow older on a node
+ * that appends BUSY_BYTES to its log in a fifth of the usual age. */
+#define BUSY_AGE_FACTOR 6u
+#define BUSY_BYTES (512u * 1024u)
+#define BUSY_AGE_SHARE 5u
 /* A table keeps this much of the history, so that watches can resume after a restart. */
 #define HISTORY_KEPT_BYTES (8u * 1024u * 1024u)
 #define TABLET_HISTORY_KEPT_BYTES (1024u * 1024u)
@@ -59,7 +66,10 @@ static uint64_t aged_ns(const struct node_group *group)
     if (node_is_sharded(group->node)) age_ns = age_ns / 1000 * group->flush.generation_permille;
     bool is_aged = group->node->now_ns >= group->flush.generation_began_ns + age_ns;
     if (is_aged && node_group_is_leaving(group)) age_ns *= LEAVING_AGE_FACTOR;
-    return group->flush.generation_began_ns + age_ns;
+    uint64_t began_ns = group->flush.generation_began_ns;
+    uint64_t quiet_ns =
+        TL_MIN(group->node->flush.busy_until_ns, began_ns + BUSY_AGE_FACTOR * age_ns);
+    return TL_MAX(began_ns + age_ns, quiet_ns);
 }
 
 uint64_t node_group_freeze_deadline(const struct node_group *group)
@@ -70,10 +80,22 @@ uint64_t node_group_freeze_deadline(const struct node_group *group)
     return aged_ns(group);
 }
 
+static void measure_load(struct node *node)
+{
+    uint64_t bytes = node->metrics.bytes_appended_count;
+    if (bytes - node->flush.measured_bytes < node_limit(node, BUSY_BYTES)) return;
+    uint64_t span_ns = node->options.generation_age_ns / BUSY_AGE_SHARE;
+    if (node->now_ns - node->flush.measured_ns <= span_ns)
+        node->flush.busy_until_ns = node->now_ns + span_ns;
+    node->flush.measured_bytes = bytes;
+    node->flush.measured_ns = node->now_ns;
+}
+
 /* Counts the groups that need memory. A generation below IDLE_GENERATION_SHARE leaves its share to
  * the others. */
 void node_share_generations(struct node *node)
 {
+    measure_load(node);
     uint32_t busy_count = 0;
     for (uint32_t i = 0; i < node->groups_count; i++) {
         TL_ASSERT(node->groups[i]->storage.views != NULL);
@@ -81,6 +103,19 @@ void node_share_generations(struct node *node)
         busy_count += bytes > node_limit(node, GENERATION_BYTES_MAX) / IDLE_GENERATION_SHARE;
     }
     node->flush.busy_groups_count = TL_MAX(busy_count, 1u);
+}
+
+/* LMDB keeps the buffers of a table's largest flush for ever. So all tablets have equal shares of
+ * the memory, whether they are busy or not. */
+static uint64_t flush_pages_max(const struct node_group *group)
+{
+    struct node *node = group->node;
+    uint64_t space_bytes =
+        TL_MAX(node_space_now(node)->free_bytes / FLUSH_SPACE_SHARE, FLUSH_SPACE_MIN);
+    uint64_t bytes =
+        TL_MIN(node->options.flush_bytes, space_bytes) / TL_MAX(node->groups_count - 1, 1u);
+    if (node_is_low_on_space(node)) bytes /= LOW_SPACE_GENERATION_SHARE;
+    return bytes / 1000 * group->flush.generation_permille / GENERATION_PAGE_BYTES;
 }
 
 bool node_group_is_generation_full(const struct node_group *group)
@@ -92,6 +127,7 @@ bool node_group_is_generation_full(const struct node_group *group)
         group->flush.generation_permille / TL_MAX(group->node->flush.busy_groups_count, 1u);
     if (node_is_low_on_space(group->node)) permille /= LOW_SPACE_GENERATION_SHARE;
     if (generation_is_full(active, permille)) return true;
+    if (generation_pages(active) > flush_pages_max(group)) return true;
     uint64_t bytes_max = node_limit(group->node, GENERATION_BYTES_MAX);
     if (generation_bytes(active) >= bytes_max * permille / 1000) return true;
     uint64_t rows_max = group->node->options.generation_rows_max;

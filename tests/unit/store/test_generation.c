@@ -379,9 +379,8 @@ Test(generation, pages_count_large_values_by_their_overflow_pages)
     put_numbered(12, 1, 8);
     cr_assert_eq(generation_pages(generation), 0, "overwritten by a small one");
     uint32_t number = 0;
-    while (!generation_is_full(generation, 1000)) put_numbered(13, number++, 2500);
-    cr_assert_lt(number, 16384);
-    cr_assert_gt(number, 8000);
+    while (number < 1000) put_numbered(13, number++, 2500);
+    cr_assert(generation_pages(generation) >= 1000 && generation_pages(generation) < 1100);
 }
 
 /* AddressSanitizer keeps up to 256 MiB of freed memory by default, which would count as in use. */
