@@ -1375,6 +1375,17 @@ paths:
                   answered_by: {type: string}
                   placement_epoch: {type: integer}
                   placement_applied: {type: boolean, description: Whether every member that is up knows placement_epoch}
+                  waiting_for:
+                    type: array
+                    description: The members that keep a move of tablets from finishing
+                    items:
+                      type: object
+                      required: [address, reason, replicas, missing_bytes]
+                      properties:
+                        address: {type: string}
+                        reason: {type: string, enum: [down, disk_full]}
+                        replicas: {type: integer, description: The replicas that the member has still to receive}
+                        missing_bytes: {type: integer, format: int64, description: The free space that it lacks for them}
                   mode:
                     type: string
                     enum: [unsharded, shards, replicas, null]
@@ -1578,7 +1589,23 @@ paths:
         '429': {$ref: '#/components/responses/Retry'}
         '503': {$ref: '#/components/responses/Retry'}
         '504': {$ref: '#/components/responses/Error'}
-        '507': {$ref: '#/components/responses/Error'}
+    put:
+      tags: [node]
+      summary: Cancels the removal of a node that still runs
+      parameters:
+        - $ref: '#/components/parameters/DryRun'
+      responses:
+        '200': {$ref: '#/components/responses/MemberChange'}
+        '202': {$ref: '#/components/responses/MemberChange'}
+        '400': {$ref: '#/components/responses/Error'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '409': {$ref: '#/components/responses/Error'}
+        '414': {$ref: '#/components/responses/Error'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
+        '429': {$ref: '#/components/responses/Retry'}
+        '503': {$ref: '#/components/responses/Retry'}
+        '504': {$ref: '#/components/responses/Error'}
   /v1/cluster/reshard:
     post:
       tags: [node]

@@ -16,6 +16,7 @@
 
 #include "table_internal.h"
 
+#include <fcntl.h>
 #include <errno.h>
 #include <limits.h>
 #include <stdatomic.h>
@@ -27,6 +28,8 @@
 #include "lmdb_env.h"
 #include "table_damage.h"
 
+#define GROUP_0_RESERVED_BYTES (1024 * 1024)
+#define RESERVED_BYTES (128 * 1024)
 #define FILE_MODE 0600
 #define FILE_NEW_NAME "new.mdb"
 #define PREFETCH_BYTES 4096u /* the smallest page of a machine */
@@ -397,6 +400,17 @@ struct table *table_open_stand_in(const struct table_options *options,
     return table;
 }
 
+/* Allocates blocks after the end of the file, whose size stays. A flush of a new placement or
+ * configuration then succeeds on a full file system, so the members can still be changed. A failure
+ * only means that there is no such reserve. */
+static void reserve_blocks(const struct table *table)
+{
+    mdb_filehandle_t fd;
+    if (table->is_read_only || mdb_env_get_fd(table->env, &fd) != MDB_SUCCESS) return;
+    (void)fallocate(fd, FALLOC_FL_KEEP_SIZE, (off_t)table_file_bytes(table),
+                    table->group == 0 ? GROUP_0_RESERVED_BYTES : RESERVED_BYTES);
+}
+
 enum tl_err table_open(const struct table_options *options, struct table **out_table,
                        struct tl_fault *out_fault)
 {
@@ -408,6 +422,7 @@ enum tl_err table_open(const struct table_options *options, struct table **out_t
         table_close(table);
         return err;
     }
+    reserve_blocks(table);
     *out_table = table;
     return TL_OK;
 }
@@ -604,6 +619,7 @@ enum tl_err table_flush(struct table *table, const struct generation *generation
         return table->latched;
     }
     table->state = *generation_final(generation);
+    reserve_blocks(table);
     return TL_OK;
 }
 

@@ -3,6 +3,8 @@
 #ifndef TRILITH_CLI_H
 #define TRILITH_CLI_H
 
+#include <stdio.h>
+
 #include "trilith/client.h"
 
 /* The last format is used by the shell, and only for scan. */
@@ -265,6 +267,8 @@ bool cli_is_full(const struct json_t *cluster);
 bool cli_is_sharded(const struct json_t *cluster);
 /* Prints a sentence for each shard without a quorum or a leader. */
 void cli_print_shard_problems(const struct json_t *cluster);
+/* Prints why a move waits, and the way out, for an element of the cluster's `waiting_for`. */
+void cli_print_obstacle(FILE *file, const struct json_t *obstacle);
 /* Prints which nodes are open, and which secrets the nodes have. */
 void cli_print_security(const struct cli_survey *survey);
 /* Returns whether the client's node responds, and says that it admits requests without a token. */

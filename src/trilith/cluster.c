@@ -208,6 +208,23 @@ static void print_lack(const json_t *shard, size_t count, const char *lack, cons
     (void)printf(": requests for %s keys %s.\n", count < tablets_count ? "their" : "its", effect);
 }
 
+void cli_print_obstacle(FILE *file, const json_t *obstacle)
+{
+    const char *address = cli_json_text(obstacle, "address");
+    unsigned long long count = cli_json_number(obstacle, "replicas");
+    (void)fprintf(file, "%llu replica%s cannot move to %s, which ", count, count == 1 ? "" : "s",
+                  address);
+    if (strcmp(cli_json_text(obstacle, "reason"), "down") == 0) {
+        (void)fprintf(file,
+                      "is down. Start it, plan without it with `trilith reshard`, or remove it.\n");
+    } else {
+        (void)fprintf(file,
+                      "lacks %llu MiB of free space. Enlarge its disk, or undo the change with "
+                      "`trilith reshard` or `trilith members keep`.\n",
+                      (cli_json_number(obstacle, "missing_bytes") + (1u << 20) - 1) >> 20);
+    }
+}
+
 void cli_print_shard_problems(const json_t *cluster)
 {
     size_t i;
@@ -223,6 +240,9 @@ void cli_print_shard_problems(const json_t *cluster)
             print_lack(shard, without_leader - without_quorum, "leader", "wait for an election");
         }
     }
+    json_t *obstacle;
+    json_array_foreach(json_object_get(cluster, "waiting_for"), i, obstacle)
+        cli_print_obstacle(stdout, obstacle);
 }
 
 /* Returns whether some element of one of the cluster's arrays lacks free space. */

@@ -62,6 +62,7 @@ static const char doc[] =
     "  members add ADDRESS   add the node that waits at ADDRESS\n"
     "  members remove ADDRESS\n"
     "                        remove a node; its data directory cannot be used again\n"
+    "  members keep ADDRESS  cancel a removal that is not complete\n"
     "  members can-stop ADDRESS\n"
     "                        exit with 0 if no group needs this node for its quorum\n"
     "  leader transfer [ADDRESS]\n"
@@ -165,7 +166,7 @@ static const struct argp_option options[] = {
     {"since", OPTION_SINCE, "POSITION", 0, "watch: continue after the line with this position", 0},
     {"previous", OPTION_PREVIOUS, NULL, 0, "watch: with the previous values", 0},
     {"dry-run", OPTION_DRY_RUN, NULL, 0,
-     "members add, members remove, leader transfer, reshard: say what would happen", 0},
+     "members add, remove and keep, leader transfer, reshard: say what would happen", 0},
     {"idempotency-key", OPTION_IDEMPOTENCY_KEY, "KEY", 0,
      "writes: this key instead of a random one", 0},
     {"group", OPTION_GROUP, "N", 0,

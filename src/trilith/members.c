@@ -1,4 +1,4 @@
-/* members.c - members list, add, remove: the members of the cluster. */
+/* members.c - members list, add, remove, keep: the members of the cluster. */
 
 #include <jansson.h>
 #include <stdio.h>
@@ -47,7 +47,7 @@ static int list(struct cli *cli)
     return code;
 }
 
-/* ---- add, remove ---- */
+/* ---- add, remove, keep ---- */
 
 static void print_change(const struct cli *cli, const json_t *root, const char *verb)
 {
@@ -120,7 +120,7 @@ static int add(struct cli *cli)
     return finish(cli, status, &answer, "added");
 }
 
-static int remove_member(struct cli *cli)
+static int change_member(struct cli *cli, const char *method, const char *verb)
 {
     char path[PATH_BYTES_MAX];
     if (!make_path(cli, cli->args[1], path)) {
@@ -128,8 +128,8 @@ static int remove_member(struct cli *cli)
     }
     struct trilith_answer answer;
     enum trilith_status status =
-        trilith_request(cli->client, "DELETE", path, NULL, 0, NULL, true, &answer);
-    return finish(cli, status, &answer, "removed");
+        trilith_request(cli->client, method, path, NULL, 0, NULL, true, &answer);
+    return finish(cli, status, &answer, verb);
 }
 
 int cli_members(struct cli *cli)
@@ -141,10 +141,12 @@ int cli_members(struct cli *cli)
     if (strcmp(verb, "add") == 0 && cli->args_count == 2) {
         return cli_check_endpoints(cli, "members") == TRILITH_OK ? add(cli) : TRILITH_ERROR;
     }
-    if (strcmp(verb, "remove") == 0 && cli->args_count == 2) {
-        return cli_check_endpoints(cli, "members") == TRILITH_OK ? remove_member(cli)
-                                                                 : TRILITH_ERROR;
+    bool is_removal = strcmp(verb, "remove") == 0;
+    if ((is_removal || strcmp(verb, "keep") == 0) && cli->args_count == 2) {
+        if (cli_check_endpoints(cli, "members") != TRILITH_OK) return TRILITH_ERROR;
+        return is_removal ? change_member(cli, "DELETE", "removed")
+                          : change_member(cli, "PUT", "kept");
     }
-    (void)fprintf(stderr, "trilith: members [list] | members add|remove|can-stop HOST:PORT\n");
+    (void)fprintf(stderr, "trilith: members [list] | members add|remove|keep|can-stop HOST:PORT\n");
     return TRILITH_USAGE;
 }

@@ -86,6 +86,36 @@ static void draw(struct progress *progress, const struct rest *rest, uint64_t *m
     (void)progress_draw(progress, *most - left, *most > 0 ? *most : 1);
 }
 
+/* Says once for each node and each shard why the change waits for it. `told` has their names. */
+static void explain_waiting(const json_t *cluster, struct progress *progress, json_t *told)
+{
+    char name[320];
+    size_t i;
+    json_t *item;
+    json_array_foreach(json_object_get(cluster, "waiting_for"), i, item)
+    {
+        (void)snprintf(name, sizeof name, "%.280s %.20s", cli_json_text(item, "address"),
+                       cli_json_text(item, "reason"));
+        if (json_object_get(told, name) != NULL) continue;
+        cli_json_put(told, name, json_true());
+        progress_clear(progress);
+        (void)fprintf(stderr, "trilith: reshard: ");
+        cli_print_obstacle(stderr, item);
+    }
+    json_array_foreach(json_object_get(cluster, "shards"), i, item)
+    {
+        (void)snprintf(name, sizeof name, "%lld", cli_json_integer(item, "id"));
+        if (json_array_size(json_object_get(item, "without_quorum")) == 0 ||
+            json_object_get(told, name) != NULL)
+            continue;
+        cli_json_put(told, name, json_true());
+        progress_clear(progress);
+        (void)fprintf(stderr,
+                      "trilith: reshard: Shard %s has no quorum. Start its nodes that are down.\n",
+                      name);
+    }
+}
+
 static uint64_t clock_ms(void)
 {
     struct timespec now;
@@ -94,7 +124,7 @@ static uint64_t clock_ms(void)
 }
 
 /* However long it takes, unless --timeout was given. */
-static int follow(struct cli *cli, long long epoch)
+static int follow(struct cli *cli, long long epoch, json_t *told)
 {
     static const struct timespec pause = {.tv_nsec = LOOK_MS * 1000000L};
     struct progress progress = progress_begin(0, "reshard");
@@ -105,6 +135,7 @@ static int follow(struct cli *cli, long long epoch)
         enum trilith_status status;
         json_t *cluster = cli_get_json(cli->client, "/v1/cluster", &answer, &status);
         struct rest rest = look(cluster, epoch);
+        explain_waiting(cluster, &progress, told);
         json_decref(cluster);
         if (cluster != NULL) draw(&progress, &rest, &most);
         bool is_over = cli->has_timeout && clock_ms() >= end_ms;
@@ -162,7 +193,10 @@ int cli_reshard(struct cli *cli)
     int code = cli_check_endpoints(cli, "reshard");
     if (code != TRILITH_OK) return code;
     json_t *report = ask(cli, count, &code);
-    if (report != NULL && !cli->is_dry_run) code = follow(cli, cli_json_integer(report, "epoch"));
+    json_t *told = json_object();
+    if (report != NULL && !cli->is_dry_run)
+        code = follow(cli, cli_json_integer(report, "epoch"), told);
+    json_decref(told);
     if (report == NULL || code != TRILITH_OK) {
         json_decref(report);
         return code;

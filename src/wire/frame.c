@@ -410,7 +410,7 @@ struct buf *report_encode(const struct report *report)
     TL_ASSERT(report->groups_count <= TABLETS_COUNT);
     uint32_t group_bytes = report_group_bytes(report);
     struct buf *frame = frame_begin(REPORT_HEAD_BYTES + (size_t)report->groups_count * group_bytes +
-                                    4 * sizeof(uint64_t));
+                                    6 * sizeof(uint64_t));
     write_u64(frame, report->placement_epoch);
     write_u32(frame, report->groups_count);
     write_u32(frame, group_bytes);
@@ -418,13 +418,18 @@ struct buf *report_encode(const struct report *report)
     for (uint32_t i = 0; i < report->groups_count; i++) {
         write_report_group(frame, &report->groups[i], group_bytes);
     }
-    bool has_tables = report->damaged != 0 || report->reusing != 0 || report->group_0_revision != 0;
+    bool has_revision = report->group_0_revision != 0 || report->has_space;
+    bool has_tables = report->damaged != 0 || report->reusing != 0 || has_revision;
     if (report->reached != 0 || has_tables) write_u64(frame, report->reached);
     if (has_tables) {
         write_u64(frame, report->damaged);
         write_u64(frame, report->reusing);
     }
-    if (report->group_0_revision != 0) write_u64(frame, report->group_0_revision);
+    if (has_revision) write_u64(frame, report->group_0_revision);
+    if (report->has_space) {
+        write_u64(frame, report->free_bytes);
+        write_u64(frame, report->map_free_bytes);
+    }
     frame_seal(frame, FRAME_REPORT);
     return frame;
 }
@@ -484,7 +489,12 @@ enum tl_err report_decode(struct bytes payload, struct report *out_report)
     }
     if (reader_left(&reader) > 0) {
         report.group_0_revision = read_u64(&reader);
-        if (report.group_0_revision == 0) return TL_ERR_INVALID;
+        if (report.group_0_revision == 0 && reader_left(&reader) == 0) return TL_ERR_INVALID;
+    }
+    report.has_space = reader_left(&reader) > 0;
+    if (report.has_space) {
+        report.free_bytes = read_u64(&reader);
+        report.map_free_bytes = read_u64(&reader);
     }
     if (!reader_is_done(&reader)) return TL_ERR_INVALID;
     *out_report = report;

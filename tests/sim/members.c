@@ -303,6 +303,7 @@ static const char *name_of(enum node_change_kind kind)
         [NODE_CHANGE_REMOVE] = "remove",
         [NODE_CHANGE_RESHARD] = "reshard, not",
         [NODE_CHANGE_ASSIGN] = "assign",
+        [NODE_CHANGE_KEEP] = "keep",
     };
     return names[kind];
 }
@@ -376,6 +377,7 @@ static void add(struct sim *sim, struct sim_node *node)
         if (!has_seat(sim, node)) ask_for(sim, NODE_CHANGE_ADD, node, 0);
         return;
     }
+    if (node->node != NULL) ask_for(sim, NODE_CHANGE_KEEP, node, 0); /* it is being removed */
     if (node->node != NULL || sim->stores_count == SIM_STORES_MAX) return;
     if (sim->ghosts[0].count == 0) return; /* there is no cluster to join yet */
     /* The others may need the data on its disk until its removal is complete. */

@@ -483,6 +483,17 @@ struct node_tablet_status {
 uint32_t node_get_tablets(const struct node *node,
                           struct node_tablet_status out_tablets[TABLETS_COUNT]);
 
+/* A member that keeps a move of tablets from finishing. */
+struct node_obstacle {
+    const struct member *member; /* borrowed until the node's next turn */
+    uint32_t replicas_count;     /* that it has still to receive */
+    bool is_down;
+    uint64_t missing_bytes; /* the free space that it lacks for them */
+};
+/* Lists the obstacles, and returns their number. Without shards: 0. */
+uint32_t node_get_obstacles(const struct node *node,
+                            struct node_obstacle out_obstacles[RAFT_MEMBERS_MAX]);
+
 /* ---- the membership ---- */
 
 enum node_change_kind {
@@ -490,6 +501,7 @@ enum node_change_kind {
     NODE_CHANGE_REMOVE = 2,
     NODE_CHANGE_RESHARD = 3, /* divides the members that are up into shards; also repairs shards */
     NODE_CHANGE_ASSIGN = 4,  /* moves a member to a shard */
+    NODE_CHANGE_KEEP = 5,    /* cancels the removal of a member that is up */
 };
 
 /* The result of a change, or of its dry run. */
@@ -501,7 +513,7 @@ struct node_change_report {
     int32_t can_lose_after;
     uint64_t bytes_to_move;   /* estimate of the data that new replicas receive */
     const char *refusal_code; /* static; NULL: not refused */
-    const char *refusal;      /* a sentence */
+    const char *refusal;      /* a sentence; valid as long as the node_change */
     uint32_t shard;           /* the shard that a refusal refers to; otherwise 0 */
     bool is_complete;         /* awaited changes only: all groups have carried out the change */
 };
@@ -534,6 +546,7 @@ struct node_change {
     uint32_t state;
     uint64_t retry_ns;
     uint64_t quorum_until_ns;
+    char refusal_text[ADDRESS_BYTES_MAX + 160];
     raft_id newcomer_id;
     uint32_t tablets; /* the changed ones: bit n - 1 is group n */
     struct node_read read;

@@ -63,6 +63,10 @@ enum placement_verdict placement_seat(struct placement *placement, raft_id id);
  * complete. */
 enum placement_verdict placement_remove(struct placement *placement, const char *address);
 
+/* Makes the leaving store `id` a voter again. It keeps its log and its votes, so a group that has
+ * left it out already adds it like any other member. PLACEMENT_SAME: its address has a voter. */
+enum placement_verdict placement_keep(struct placement *placement, raft_id id);
+
 /* Moves the leaving store `id` to the removed ones. PLACEMENT_UNKNOWN: it is not leaving, or a
  * tablet still lists a replica of it. When there are more than PLACEMENT_REMOVED_MAX removed
  * stores, the oldest is forgotten. Such a store no longer learns that it was removed, but it cannot

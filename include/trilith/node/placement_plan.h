@@ -12,6 +12,8 @@
  *              fewer than three of these members are up, members of other shards hold replicas as
  *              guests: those that are up and have the fewest replicas. A cluster with one replica
  *              for each shard has no guests.
+ *   Space      Where a plan has a choice, it takes members that have space for the replicas. It does
+ *              not refuse for lack of space; placement_missing_bytes() tells the caller about that.
  *
  * With --replicas the number of shards follows from the number of members: the smallest that can
  * hold all of them. With --shards an operator sets the number of shards, and a new member
@@ -23,12 +25,20 @@
 
 #include "trilith/wire/placement.h"
 
+/* A table may take this many times the bytes of its snapshot, because pages are not full. */
+#define SNAPSHOT_SPACE_FACTOR 2u
+
 /* What the planning node knows of the other members and of the tablets. */
 struct plan_outlook {
     bool (*is_up)(const void *context, raft_id store);
     /* The tablet has a leader that is in contact with a majority of the voters. */
     bool (*has_quorum)(const void *context, raft_group tablet);
+    /* The replica, which the present placement lists, has the tablet's data. */
+    bool (*is_filled)(const void *context, raft_group tablet, const struct tablet_replica *replica);
+    uint64_t (*free_bytes)(const void *context, raft_id store); /* UINT64_MAX: unknown */
     const void *context;
+    uint64_t tablet_bytes[TABLETS_COUNT]; /* that of group n is at n - 1 */
+    uint64_t free_bytes_min;              /* a member has to keep this much */
 };
 
 enum plan_verdict {
@@ -70,6 +80,15 @@ struct plan_result placement_plan_assign(struct placement *placement, const char
  * PLAN_LAST_MEMBER, which only a removal can cause, the caller must not write the placement. */
 struct plan_result placement_plan_members(struct placement *placement,
                                           const struct plan_outlook *outlook);
+
+/* Gives a member whose removal was canceled a shard: the smallest one of which it still has a
+ * replica. placement_plan_members() completes the change. */
+void placement_plan_return(struct placement *placement, raft_id store);
+
+/* Returns how much free space the store lacks for its wanted replicas that are not filled; 0: none.
+ * The replicas that it gives away do not count, because they may leave last. */
+uint64_t placement_missing_bytes(const struct placement *placement, raft_id store,
+                                 const struct plan_outlook *outlook);
 
 /* Deletes taken-away replicas from the lists once they are gone: the tablet has a committed
  * configuration without them that is not joint and whose epoch is not below `left`. Returns whether

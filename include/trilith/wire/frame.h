@@ -202,6 +202,10 @@ struct report {
     /* With HELLO_FEATURE_SECURITY: the revision of group 0 that the sender has applied. The field
      * is encoded only if it is not 0. */
     uint64_t group_0_revision;
+    /* With HELLO_FEATURE_TAIL: as in raft_batch_head, which not every pair of members exchanges. */
+    bool has_space;
+    uint64_t free_bytes;
+    uint64_t map_free_bytes;
     /* In a sharded cluster, these are the tablets that the sender leads. */
     uint32_t groups_count;
     struct report_group groups[TABLETS_COUNT];

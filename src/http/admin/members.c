@@ -1,4 +1,4 @@
-/* members.c - POST /v1/cluster/members, DELETE /v1/cluster/members/{address} and POST
+/* members.c - POST /v1/cluster/members, DELETE and PUT /v1/cluster/members/{address} and POST
  * /v1/cluster/reshard; and membership changes for API families that respond when the change is
  * complete. */
 
@@ -174,8 +174,8 @@ void members_serve(struct exchange *exchange)
 void member_serve(struct exchange *exchange)
 {
     bool is_dry_run = false;
-    if (exchange->method != METHOD_DELETE) {
-        respond_method(exchange, "DELETE");
+    if (exchange->method != METHOD_DELETE && exchange->method != METHOD_PUT) {
+        respond_method(exchange, "PUT, DELETE");
         return;
     }
     if (!exchange_take_dry_run(exchange, &is_dry_run)) return;
@@ -187,7 +187,8 @@ void member_serve(struct exchange *exchange)
         respond_failure(exchange, failure);
         return;
     }
-    start(exchange, NODE_CHANGE_REMOVE, exchange->key, is_dry_run);
+    start(exchange, exchange->method == METHOD_PUT ? NODE_CHANGE_KEEP : NODE_CHANGE_REMOVE,
+          exchange->key, is_dry_run);
 }
 
 /* ---- POST /v1/cluster/reshard ---- */

@@ -260,6 +260,20 @@ static void put_shards(json_t *root, const struct http_server *server,
     }
 }
 
+static void put_obstacles(json_t *root, const struct http_server *server)
+{
+    struct node_obstacle obstacles[RAFT_MEMBERS_MAX];
+    uint32_t count = node_get_obstacles(server->node, obstacles);
+    json_t *array = json_put_array(root, "waiting_for");
+    for (uint32_t i = 0; i < count; i++) {
+        json_t *object = json_add_object(array);
+        json_put_string(object, "address", obstacles[i].member->address);
+        json_put_string(object, "reason", obstacles[i].is_down ? "down" : "disk_full");
+        json_put_u64(object, "replicas", obstacles[i].replicas_count);
+        json_put_u64(object, "missing_bytes", obstacles[i].missing_bytes);
+    }
+}
+
 static const char *mode_of(const struct node_status *node)
 {
     if (!node->is_sharded) return "unsharded";
@@ -282,6 +296,7 @@ void cluster_serve(struct exchange *exchange)
     json_put_u64(root, "formats", node.formats);
     put_members(root, &node);
     put_shards(root, server, &node);
+    put_obstacles(root, server);
     json_put_tentative(root, server, &node);
     describe_transfers(server, root);
     json_t *groups = json_put_array(root, "groups");

@@ -178,6 +178,7 @@ static bool is_complete(const struct node_change *change)
         return is_gone(change);
     case NODE_CHANGE_RESHARD:
     case NODE_CHANGE_ASSIGN:
+    case NODE_CHANGE_KEEP:
         break;
     }
     return true;
@@ -381,20 +382,42 @@ static void write_change(struct node_change *change, const struct placement *nex
     if (err != TL_OK) finish(change, err);
 }
 
+/* Several stores may be leaving at one address, of which at most one still runs. */
+static enum placement_verdict keep_member(struct node_change *change, struct placement *next)
+{
+    enum placement_verdict verdict = PLACEMENT_UNKNOWN;
+    if (placement_holder(next, change->address) != NULL) return PLACEMENT_SAME;
+    refuse_by_plan(change, (struct plan_result){.verdict = PLAN_UNKNOWN_MEMBER});
+    for (uint32_t i = 0; i < next->members_count && verdict == PLACEMENT_UNKNOWN; i++) {
+        const struct member *member = &next->members[i].member;
+        raft_id id = store_id_raft(&member->store_id);
+        if (strcmp(member->address, change->address) != 0) continue;
+        refuse(change, "member_down", "the removal of a node that is down cannot be canceled");
+        if (!is_able(change, id)) continue;
+        change->report.refusal_code = change->report.refusal = NULL;
+        verdict = placement_keep(next, id);
+        if (verdict == PLACEMENT_CHANGED) placement_plan_return(next, id);
+    }
+    return verdict;
+}
+
 /* Changes the members in the placement. The shards are derived from them. */
 static enum placement_verdict plan_members(struct node_change *change, struct placement *next,
                                            const struct member *newcomer,
                                            const struct plan_outlook *outlook)
 {
     TL_ASSERT((newcomer != NULL) == (change->kind == NODE_CHANGE_ADD));
-    enum placement_verdict verdict =
-        newcomer != NULL ? placement_add(next, newcomer) : placement_remove(next, change->address);
+    enum placement_verdict verdict = change->kind == NODE_CHANGE_ADD ? placement_add(next, newcomer)
+                                     : change->kind == NODE_CHANGE_REMOVE
+                                         ? placement_remove(next, change->address)
+                                         : keep_member(change, next);
     if (verdict != PLACEMENT_CHANGED) {
         refuse_by_verdict(change, verdict);
         return verdict;
     }
     refuse_by_plan(change, placement_plan_members(next, outlook));
-    if (newcomer != NULL && node_member_is_surplus(change->node, change->address)) {
+    if (change->kind != NODE_CHANGE_REMOVE &&
+        node_member_is_surplus(change->node, change->address)) {
         refuse(change, "too_many_replicas",
                "without shards the cluster has no more nodes than --replicas");
     }
@@ -431,6 +454,36 @@ static bool lacks_quorum(const struct node_change *change)
     return code != NULL && strcmp(code, CHANGE_NO_QUORUM) == 0;
 }
 
+/* Returns whether the change gives the store a replica that it has to receive. */
+static bool gets_replica(const struct placement *next, raft_id store)
+{
+    for (raft_group tablet = 1; tablet <= TABLETS_COUNT; tablet++) {
+        const struct tablet_replica *replica = placement_replica(next, tablet, store);
+        if (replica != NULL && replica->joined == next->epoch) return true;
+    }
+    return false;
+}
+
+/* Refuses the change if it gives replicas to a member without space for them, and names the member
+ * that lacks the most. */
+static void check_space(struct node_change *change, const struct placement *next,
+                        const struct plan_outlook *outlook)
+{
+    uint64_t most_bytes = 0;
+    for (uint32_t i = 0; i < next->members_count; i++) {
+        const struct member *member = &next->members[i].member;
+        raft_id id = store_id_raft(&member->store_id);
+        uint64_t bytes = gets_replica(next, id) ? placement_missing_bytes(next, id, outlook) : 0;
+        if (bytes <= most_bytes) continue;
+        most_bytes = bytes;
+        (void)text_format(change->refusal_text, sizeof change->refusal_text,
+                          "%s lacks %llu bytes of free space for the replicas that it would get; "
+                          "enlarge its disk, or add nodes",
+                          member->address, (unsigned long long)bytes);
+        refuse(change, "disk_full", change->refusal_text);
+    }
+}
+
 /* Makes `next` the placement after the change, and fills the report: also with the reason if the
  * change is refused. */
 static enum placement_verdict plan_change(struct node_change *change, struct placement *next,
@@ -443,7 +496,7 @@ static enum placement_verdict plan_change(struct node_change *change, struct pla
     node_member_look(node, change->newcomer_id, &outlook);
     report->can_lose_before = placement_all_can_lose(next, is_able, change);
     bool takes_away = change->kind == NODE_CHANGE_REMOVE && is_holder_able(change);
-    bool is_of_members = change->kind == NODE_CHANGE_ADD || change->kind == NODE_CHANGE_REMOVE;
+    bool is_of_members = change->kind != NODE_CHANGE_RESHARD && change->kind != NODE_CHANGE_ASSIGN;
     enum placement_verdict verdict = is_of_members
                                          ? plan_members(change, next, newcomer, &outlook.plan)
                                          : plan_shards(change, next, &outlook.plan);
@@ -455,6 +508,7 @@ static enum placement_verdict plan_change(struct node_change *change, struct pla
         refuse(change, "would_lose_quorum",
                "the remaining voters that respond would not be a majority");
     }
+    if (report->is_changed && report->refusal == NULL) check_space(change, next, &outlook.plan);
     return verdict;
 }
 
@@ -471,17 +525,6 @@ static bool has_to_rest(struct node_change *change)
            (lacks_quorum(change) && rest_for_quorum(change));
 }
 
-/* A dry run writes nothing, so it has to predict that the leader of group 0 refuses the write. A
- * follower may know the free space only of itself and of the leader. */
-static void predict_full_disks(struct node_change *change)
-{
-    struct node *node = change->node;
-    const struct node_group *group = node_find_group(node, 0);
-    if (node_group_predict_space(group, false) == TL_OK) return;
-    refuse(change, "disk_full",
-           "the file system of the leader, or of too many voters, is nearly full");
-}
-
 /* Decides the change. The placement is the newest, and the store id of a node to add is known. */
 static void decide(struct node_change *change, const struct member *newcomer)
 {
@@ -493,9 +536,6 @@ static void decide(struct node_change *change, const struct member *newcomer)
         free(next);
         return;
     }
-    if (change->is_dry_run && report->is_changed && report->refusal == NULL) {
-        predict_full_disks(change);
-    }
     if (report->refusal != NULL) report->is_changed = false;
     if (report->is_changed) report->bytes_to_move = bytes_to_move(change, next);
     change->tablets = find_tablets(change, next);
@@ -504,7 +544,8 @@ static void decide(struct node_change *change, const struct member *newcomer)
     } else if (verdict == PLACEMENT_SAME && report->refusal == NULL) {
         end_or_follow(change);
     } else {
-        report->is_complete = verdict == PLACEMENT_UNKNOWN; /* a removal that has happened */
+        /* The removal may have happened already. */
+        report->is_complete = verdict == PLACEMENT_UNKNOWN && change->kind == NODE_CHANGE_REMOVE;
         finish(change, TL_OK);
     }
     free(next);

@@ -249,13 +249,72 @@ static bool has_quorum(const void *context, raft_group tablet)
     return node_tablet_report(outlook->node, tablet, &report) && report.can_lose >= 0;
 }
 
+/* A replica that was added in a plan that is not written yet is empty. */
+static bool is_filled(const void *context, raft_group tablet, const struct tablet_replica *replica)
+{
+    const struct node *node = ((const struct member_outlook *)context)->node;
+    return replica->joined <= node->placement->epoch &&
+           node_tablet_is_filled(node, tablet, replica);
+}
+
+static uint64_t free_bytes_of(const void *context, raft_id store)
+{
+    const struct member_outlook *outlook = context;
+    return node_space_of((struct node *)outlook->node, store)->free_bytes;
+}
+
 void node_member_look(const struct node *node, raft_id newcomer, struct member_outlook *out_outlook)
 {
     *out_outlook = (struct member_outlook){
-        .plan = {.is_up = is_up, .has_quorum = has_quorum, .context = out_outlook},
+        .plan = {.is_up = is_up,
+                 .has_quorum = has_quorum,
+                 .is_filled = is_filled,
+                 .free_bytes = free_bytes_of,
+                 .context = out_outlook,
+                 .free_bytes_min = node->options.free_bytes_min},
         .node = node,
         .newcomer = newcomer,
     };
+    for (raft_group tablet = 1; tablet <= TABLETS_COUNT && node_is_sharded(node); tablet++) {
+        struct report_group report;
+        (void)node_tablet_report(node, tablet, &report); /* an old size will do */
+        out_outlook->plan.tablet_bytes[tablet - 1] = report.bytes;
+    }
+}
+
+/* Counts the store's wanted replicas that are not filled, in tablets that wait for them. */
+static uint32_t count_awaited(const struct node *node, raft_id store)
+{
+    uint32_t count = 0;
+    for (raft_group tablet = 1; tablet <= TABLETS_COUNT; tablet++) {
+        const struct tablet_replica *replica = placement_replica(node->placement, tablet, store);
+        count += replica != NULL && replica->left == 0 &&
+                 !node_tablet_is_filled(node, tablet, replica) &&
+                 !node_tablet_is_settled(node, tablet);
+    }
+    return count;
+}
+
+uint32_t node_get_obstacles(const struct node *node,
+                            struct node_obstacle out_obstacles[RAFT_MEMBERS_MAX])
+{
+    if (node->groups_count == 0 || !node_is_sharded(node)) return 0;
+    struct member_outlook outlook;
+    node_member_look(node, RAFT_ID_NONE, &outlook);
+    uint32_t count = 0;
+    for (uint32_t i = 0; i < node->peers_count; i++) {
+        const struct node_peer *peer = &node->peers[i];
+        const struct node_obstacle obstacle = {
+            .member = &peer->member,
+            .replicas_count = count_awaited(node, peer->id),
+            .is_down = !node_peer_is_up(node, peer),
+            .missing_bytes = placement_missing_bytes(node->placement, peer->id, &outlook.plan),
+        };
+        if (obstacle.replicas_count > 0 && (obstacle.is_down || obstacle.missing_bytes > 0)) {
+            out_obstacles[count++] = obstacle;
+        }
+    }
+    return count;
 }
 
 /* ---- changes that the node itself decides ---- */

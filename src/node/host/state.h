@@ -224,7 +224,7 @@ struct node_snapshot_job {
     bool lacks_space;           /* CUT: that is the stop_reason */
     uint32_t number;
     uint32_t chunk_limit; /* CUT */
-    bool is_spooled;      /* CUT */
+    bool is_spooled;      /* CUT, SPOOL */
     struct buf *chunk;
     uint64_t free_bytes_min;          /* CUT: the cut ends when less space is left */
     uint64_t cut_ns_max;              /* CUT: the cut ends when it takes longer */
@@ -269,7 +269,8 @@ struct node_sending {
     uint32_t acked; /* chunks the receiver has stored */
     uint32_t sent;
     uint32_t offers_count;
-    uint32_t flushes_count; /* of the table, since the transfer began */
+    uint32_t flushes_count;    /* of the table, since the transfer began */
+    uint64_t table_file_bytes; /* when the transfer began */
     uint64_t began_ns;
     uint64_t cut_ns; /* how long the cut took */
     uint64_t progress_ns;

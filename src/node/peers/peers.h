@@ -75,6 +75,9 @@ bool node_group_serves(const struct node_group *group);
 /* Whether the tablet's voters are exactly the replicas in the placement. Replicas on members that
  * are not up may be missing. */
 bool node_tablet_is_settled(const struct node *node, raft_group tablet);
+/* Whether the replica votes, and so has the tablet's data. Also true if that is unknown. */
+bool node_tablet_is_filled(const struct node *node, raft_group tablet,
+                           const struct tablet_replica *replica);
 /* How many replicas are to vote and do not yet, but for those on members that are not up. */
 uint32_t node_tablet_count_filling(const struct node *node, raft_group tablet);
 TL_MUST_CHECK enum tl_err node_on_report(struct node *node, struct node_peer *peer,
@@ -108,8 +111,7 @@ enum tl_err node_space_lack(struct node *node, raft_id id);
 enum tl_err node_group_space_lack(const struct node_group *group, raft_id id);
 /* Whether the leader accepts a write: TL_OK, TL_ERR_NO_SPACE or TL_ERR_MAP_FULL. */
 enum tl_err node_group_space(const struct node_group *group, bool may_grow);
-/* Predicts the result of node_group_space() on any replica, from the space that it knows. */
-enum tl_err node_group_predict_space(const struct node_group *group, bool may_grow);
+bool node_command_is_placement(raft_group group, const struct command *command);
 bool node_command_may_grow(raft_group group, const struct command *command);
 /* The space that a member has left, as far as it is known; borrowed. */
 const struct node_space *node_space_of(struct node *node, raft_id id);

@@ -236,18 +236,24 @@ bool node_tablet_is_settled(const struct node *node, raft_group tablet)
     return voters_count == report.voters_count;
 }
 
-uint32_t node_tablet_count_filling(const struct node *node, raft_group tablet)
+bool node_tablet_is_filled(const struct node *node, raft_group tablet,
+                           const struct tablet_replica *replica)
 {
     TL_ASSERT(node_is_sharded(node));
     struct report_group report;
     (void)node_tablet_report(node, tablet, &report); /* an old one will do */
+    raft_id id = raft_id_of_replica(replica->store, replica->joined);
+    return report.voters_count == 0 || lists(&report, 0, report.voters_count, id);
+}
+
+uint32_t node_tablet_count_filling(const struct node *node, raft_group tablet)
+{
     const struct tablet *wanted = &node->placement->tablets[tablet - 1];
     uint32_t count = 0;
-    for (uint32_t i = 0; i < wanted->replicas_count && report.voters_count > 0; i++) {
+    for (uint32_t i = 0; i < wanted->replicas_count; i++) {
         const struct tablet_replica *replica = &wanted->replicas[i];
-        raft_id id = raft_id_of_replica(replica->store, replica->joined);
-        bool votes = lists(&report, 0, report.voters_count, id);
-        if (replica->left == 0 && !votes && is_store_up(node, replica->store)) count++;
+        count += replica->left == 0 && !node_tablet_is_filled(node, tablet, replica) &&
+                 is_store_up(node, replica->store);
     }
     return count;
 }
@@ -300,7 +306,9 @@ void node_reports_step(struct node *node)
     if (node->now_ns < node->reports.sent_ns + REPORT_EARLY_NS) return;
     log_presence(node);
     struct report report = {.placement_epoch = node->placement->epoch,
-                            .tentative_count = node->outbox.entries.count};
+                            .tentative_count = node->outbox.entries.count,
+                            .free_bytes = node_space_now(node)->free_bytes,
+                            .map_free_bytes = node_space_now(node)->map_free_bytes};
     report_tablets(node, &report);
     uint64_t reached = find_reached(node);
     uint64_t damaged = find_damaged(node);
@@ -317,6 +325,7 @@ void node_reports_step(struct node *node)
         report.reusing = has_tables ? node_space_now(node)->reusing : 0;
         bool has_tokens = (peer->features[PEER_CLASS_RAFT] & HELLO_FEATURE_SECURITY) != 0;
         report.group_0_revision = has_tokens ? node->groups[0]->state.group.revision : 0;
+        report.has_space = (peer->features[PEER_CLASS_RAFT] & HELLO_FEATURE_TAIL) != 0;
         /* A lost report is not sent again, because the next one replaces it. */
         (void)node->io.send_urgent(node->io.context, peer->id, report_encode(&report));
     }
@@ -335,6 +344,10 @@ enum tl_err node_on_report(struct node *node, struct node_peer *peer, struct byt
     peer->reached = report.reached;
     peer->damaged = report.damaged;
     peer->space.reusing = report.reusing;
+    if (report.has_space) {
+        peer->space.free_bytes = report.free_bytes;
+        peer->space.map_free_bytes = report.map_free_bytes;
+    }
     for (uint32_t i = 0; i < report.groups_count; i++) {
         hear_tablet(node, peer->id, &report.groups[i]);
     }

@@ -7,6 +7,8 @@
  *   reached its limit; - others, such as deletions: only below a last reserve, because they are the
  *   way to free space; - both also if no quorum has the space, because too few voters would be left
  *   when those without it fail.
+ * A change of the placement is never refused, because it may bring a node with more space. It has a
+ * reserve of its own: blocks that are allocated to the table of group 0 (store/table.c).
  * The free pages of a table count as free space for that table, within limits (host/host.c).
  * A silent voter counts as one without free space. host/host.c measures the space of this node. A
  * leader without free space transfers leadership to a voter that has some (leadership/leader.c).
@@ -106,16 +108,12 @@ enum tl_err node_group_space(const struct node_group *group, bool may_grow)
     return err != TL_OK ? err : node_group_quorum_space(group, may_grow);
 }
 
-enum tl_err node_group_predict_space(const struct node_group *group, bool may_grow)
+bool node_command_is_placement(raft_group group, const struct command *command)
 {
-    struct node *node = group->node;
-    raft_id leader = node_store_of(node, raft_leader(group->raft));
-    enum tl_err err = lack_in_group(group, leader, may_grow);
-    return err != TL_OK ? err : node_group_quorum_space(group, may_grow);
+    return group == 0 && bytes_equal(command->key, bytes_of(PLACEMENT_KEY));
 }
 
-/* Writes to group 0 are always accepted: it has only one row, and the change may add a node with
- * more space. */
+/* Group 0 has only a few small rows. */
 bool node_command_may_grow(raft_group group, const struct command *command)
 {
     if (group == 0) return false;

@@ -349,7 +349,7 @@ static void propose_one(struct node_group *group, struct node_write *write,
         group->writes.awaits_entry = true;
         return;
     }
-    if (proposing->space[1] != TL_OK) {
+    if (proposing->space[1] != TL_OK && !node_command_is_placement(group->id, &command)) {
         err = proposing->space[node_command_may_grow(group->id, &command) ? 1 : 0];
     }
     if (err != TL_OK) {

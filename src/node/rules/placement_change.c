@@ -177,6 +177,20 @@ enum placement_verdict placement_remove(struct placement *placement, const char 
     return changed(placement);
 }
 
+enum placement_verdict placement_keep(struct placement *placement, raft_id id)
+{
+    struct placement_member *member = find(placement, id);
+    if (member == NULL) return PLACEMENT_UNKNOWN;
+    if (placement_holder(placement, member->member.address) != NULL) return PLACEMENT_SAME;
+    if (member->role != MEMBER_LEAVING) return PLACEMENT_UNKNOWN;
+    if (genesis_is_sharded(&placement->genesis) &&
+        placement_voters_count(placement) == SHARDED_MEMBERS_MAX) {
+        return PLACEMENT_FULL;
+    }
+    member->role = MEMBER_VOTER;
+    return changed(placement);
+}
+
 static bool has_replica(const struct placement *placement, raft_id store)
 {
     for (raft_group tablet = 1; tablet <= TABLETS_COUNT; tablet++) {

@@ -26,7 +26,10 @@ struct plan {
     member_set own[TABLETS_COUNT + 1]; /* the members of each shard; own[0] is not used */
     uint32_t tablets[TABLETS_COUNT];   /* the shard of each */
     member_set guests[TABLETS_COUNT];
-    bool is_stuck[TABLETS_COUNT]; /* the tablet has no quorum, so its replicas cannot change */
+    bool is_stuck[TABLETS_COUNT];     /* the tablet has no quorum, so its replicas cannot change */
+    member_set filled[TABLETS_COUNT]; /* the members that have the tablet's data */
+    uint64_t tablet_bytes[TABLETS_COUNT];
+    uint64_t spare_bytes[RAFT_MEMBERS_MAX]; /* the free space above the minimum */
 };
 
 /* ---- sets ---- */
@@ -56,6 +59,32 @@ static uint32_t set_pick(member_set set, const uint32_t loads[RAFT_MEMBERS_MAX],
         if (is_better) picked = i;
     }
     return picked;
+}
+
+/* ---- space ---- */
+
+/* Returns the space that a member needs to receive the tablets; bit i is group i + 1. A receiver
+ * wants a margin for each snapshot, and the largest one may arrive last. */
+static uint64_t bytes_to_receive(const uint64_t tablet_bytes[TABLETS_COUNT], uint32_t tablets)
+{
+    uint64_t sum = 0;
+    uint64_t largest = 0;
+    for (uint32_t i = 0; i < TABLETS_COUNT; i++) {
+        if ((tablets >> i & 1) == 0) continue;
+        sum += tablet_bytes[i];
+        largest = TL_MAX(largest, tablet_bytes[i]);
+    }
+    return sum + (SNAPSHOT_SPACE_FACTOR - 1) * largest;
+}
+
+/* Returns whether the member has space for those of the tablets that it lacks. */
+static bool has_space(const struct plan *plan, uint32_t member, uint32_t tablets)
+{
+    for (uint32_t i = 0; i < TABLETS_COUNT; i++) {
+        if ((plan->filled[i] >> member & 1) != 0) tablets &= ~(1u << i);
+    }
+    return tablets == 0 ||
+           bytes_to_receive(plan->tablet_bytes, tablets) < plan->spare_bytes[member];
 }
 
 /* ---- shards ---- */
@@ -177,18 +206,31 @@ static void pack_members(struct plan *plan)
     plan_check(plan);
 }
 
-/* Returns a member that is up and that no shard needs; 0: there is none. A member without a shard
- * is preferred, and then one of the shard with the most members that are up. */
-static member_set find_spare(const struct plan *plan)
+/* Returns one of the candidates that no shard needs; 0: there is none. A member without a shard is
+ * preferred, and then one of the shard with the most members that are up. */
+static member_set find_spare(const struct plan *plan, member_set candidates)
 {
-    member_set spare = unassigned(plan) & plan->up;
+    member_set spare = unassigned(plan) & candidates;
     if (spare != 0) return set_first(spare, 1);
     member_set largest = 0;
     for (uint32_t shard = 1; shard <= TABLETS_COUNT; shard++) {
         member_set up = plan->own[shard] & plan->up;
-        if (set_count(up) > set_count(largest)) largest = up;
+        if ((up & candidates) != 0 && set_count(up) > set_count(largest)) largest = up;
     }
-    return set_first(largest & ~set_first(largest, SHARD_MEMBERS_MIN), 1);
+    if (set_count(largest) <= SHARD_MEMBERS_MIN) return 0;
+    member_set later = largest & ~set_first(largest, SHARD_MEMBERS_MIN) & candidates;
+    return set_first(later != 0 ? later : largest & candidates, 1);
+}
+
+static member_set find_space_for_shard(const struct plan *plan, uint32_t shard)
+{
+    uint32_t tablets = 0;
+    for (uint32_t i = 0; i < TABLETS_COUNT; i++)
+        tablets |= (uint32_t)(plan->tablets[i] == shard) << i;
+    member_set found = 0;
+    for (uint32_t i = 0; i < RAFT_MEMBERS_MAX; i++)
+        found |= (uint32_t)has_space(plan, i, tablets) << i;
+    return found;
 }
 
 /* Gives a spare member to each shard that has no member. */
@@ -196,7 +238,8 @@ static void fill_empty_shards(struct plan *plan)
 {
     for (uint32_t shard = 1; shard <= TABLETS_COUNT; shard++) {
         if (!has_shard(plan, shard) || plan->own[shard] != 0) continue;
-        member_set spare = find_spare(plan);
+        member_set spare = find_spare(plan, plan->up & find_space_for_shard(plan, shard));
+        if (spare == 0) spare = find_spare(plan, plan->up);
         for (uint32_t other = 1; other <= TABLETS_COUNT; other++) plan->own[other] &= ~spare;
         plan->own[shard] = spare;
     }
@@ -241,6 +284,27 @@ static member_set own_replicas(const struct plan *plan, uint32_t tablet)
     return set_first(plan->own[plan->tablets[tablet]], TABLET_REPLICAS_MAX);
 }
 
+/* Returns the members that have the tablet's data, or have space for it besides all other replicas
+ * that the plan gives them so far. */
+static member_set find_space_for_tablet(const struct plan *plan, uint32_t tablet)
+{
+    member_set found = plan->filled[tablet];
+    for (uint32_t member = 0; member < RAFT_MEMBERS_MAX; member++) {
+        uint32_t tablets = 1u << tablet;
+        for (uint32_t i = 0; i < TABLETS_COUNT; i++) {
+            tablets |= ((own_replicas(plan, i) | plan->guests[i]) >> member & 1) << i;
+        }
+        if (has_space(plan, member, tablets)) found |= 1u << member;
+    }
+    return found;
+}
+
+/* Returns the members that are in both sets, or the first set if there are none. */
+static member_set set_prefer(member_set set, member_set preferred)
+{
+    return (set & preferred) != 0 ? set & preferred : set;
+}
+
 /* Adds and removes guests: replicas on members of other shards, while too few of the tablet's own
  * are up. Needed guests are kept, so that no data is copied without need. */
 static void change_guests(struct plan *plan, uint32_t tablet, uint32_t loads[RAFT_MEMBERS_MAX])
@@ -254,14 +318,19 @@ static void change_guests(struct plan *plan, uint32_t tablet, uint32_t loads[RAF
         uint32_t room = TABLET_REPLICAS_MAX - set_count(own);
         wanted_count = TL_MIN(REPLICAS_UP_MIN - own_up_count, room);
     }
-    while (set_count(*guests) > wanted_count) {
-        uint32_t member = set_pick(*guests, loads, true);
+    member_set with_space = wanted_count > 0 ? find_space_for_tablet(plan, tablet) : 0;
+    /* A guest that waits for space is replaced if another member has space. */
+    while (set_count(*guests) > wanted_count ||
+           ((*guests & ~with_space) != 0 && (plan->up & with_space & ~own & ~*guests) != 0)) {
+        member_set candidates = set_prefer(set_prefer(*guests, ~with_space), ~plan->filled[tablet]);
+        uint32_t member = set_pick(candidates, loads, true);
         *guests &= ~(1u << member);
         TL_ASSERT(loads[member] > 0);
         loads[member]--;
     }
     while (set_count(*guests) < wanted_count) {
-        uint32_t member = set_pick(plan->up & ~own & ~*guests, loads, false);
+        uint32_t member =
+            set_pick(set_prefer(plan->up & ~own & ~*guests, with_space), loads, false);
         if (member == RAFT_MEMBERS_MAX) break;
         *guests |= 1u << member;
         loads[member]++;
@@ -319,6 +388,28 @@ static member_set holders_of(const struct placement *placement, const struct tab
     return holders;
 }
 
+static uint64_t spare_bytes_of(const struct plan_outlook *outlook, raft_id store)
+{
+    uint64_t free_bytes = outlook->free_bytes(outlook->context, store);
+    return free_bytes - TL_MIN(free_bytes, outlook->free_bytes_min);
+}
+
+static void note_space(struct plan *plan, const struct placement *placement,
+                       const struct plan_outlook *outlook)
+{
+    memcpy(plan->tablet_bytes, outlook->tablet_bytes, sizeof plan->tablet_bytes);
+    for (uint32_t member = 0; member < placement->members_count; member++) {
+        raft_id store = store_at(placement, member);
+        plan->spare_bytes[member] = spare_bytes_of(outlook, store);
+        for (uint32_t i = 0; i < TABLETS_COUNT; i++) {
+            const struct tablet_replica *replica = placement_replica(placement, i + 1, store);
+            bool is_filled =
+                replica != NULL && outlook->is_filled(outlook->context, i + 1, replica);
+            plan->filled[i] |= (uint32_t)is_filled << member;
+        }
+    }
+}
+
 /* outlook: NULL when all members are up and no tablet exists yet. */
 static struct plan plan_make(const struct placement *placement, const struct plan_outlook *outlook)
 {
@@ -343,6 +434,7 @@ static struct plan plan_make(const struct placement *placement, const struct pla
         plan.guests[i] &= ~own_replicas(&plan, i);
         plan.is_stuck[i] = outlook != NULL && !outlook->has_quorum(outlook->context, i + 1);
     }
+    if (outlook != NULL) note_space(&plan, placement, outlook);
     return plan;
 }
 
@@ -509,6 +601,44 @@ struct plan_result placement_plan_members(struct placement *placement,
         }
     }
     return plan_finish(&plan, placement, placement->epoch);
+}
+
+static uint32_t count_members(const struct placement *placement, uint32_t shard)
+{
+    uint32_t count = 0;
+    for (uint32_t i = 0; i < placement->members_count; i++)
+        count += placement->members[i].shard == shard;
+    return count;
+}
+
+void placement_plan_return(struct placement *placement, raft_id store)
+{
+    const struct genesis *genesis = &placement->genesis;
+    if (!genesis_is_sharded(genesis) || genesis->replicas_count > 0) return;
+    uint32_t smallest = 0;
+    for (raft_group tablet = 1; tablet <= TABLETS_COUNT; tablet++) {
+        uint32_t shard = placement->tablets[tablet - 1].shard;
+        if (placement_replica(placement, tablet, store) == NULL) continue;
+        if (smallest == 0 || count_members(placement, shard) < count_members(placement, smallest)) {
+            smallest = shard;
+        }
+    }
+    placement->members[placement_find(placement, store) - placement->members].shard = smallest;
+}
+
+uint64_t placement_missing_bytes(const struct placement *placement, raft_id store,
+                                 const struct plan_outlook *outlook)
+{
+    uint32_t tablets = 0;
+    for (raft_group tablet = 1; tablet <= TABLETS_COUNT; tablet++) {
+        const struct tablet_replica *replica = placement_replica(placement, tablet, store);
+        if (replica == NULL || replica->left != 0) continue;
+        if (!outlook->is_filled(outlook->context, tablet, replica)) tablets |= 1u << (tablet - 1);
+    }
+    if (tablets == 0) return 0;
+    uint64_t needed_bytes =
+        bytes_to_receive(outlook->tablet_bytes, tablets) + outlook->free_bytes_min;
+    return needed_bytes - TL_MIN(needed_bytes, outlook->free_bytes(outlook->context, store));
 }
 
 bool placement_forget(struct placement *placement,

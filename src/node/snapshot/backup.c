@@ -87,7 +87,6 @@ static void begin_cut(struct node_group *group, struct node_backup *backup)
     job->chunk_limit =
         (uint32_t)TL_MAX(node_limit(node, BACKUP_CHUNK_BYTES), SNAPSHOT_CHUNK_LIMIT_MIN);
     job->is_spooled = node_snapshot_has_spool_space(group);
-    if (!job->is_spooled) job->free_bytes_min = 0;
     backup->table_file_bytes = table_file_bytes(group->storage.table);
     backup->state = BACKUP_CUTTING;
     node_snapshot_give(node, job, SNAPSHOT_JOB_CUT);

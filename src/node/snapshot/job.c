@@ -105,9 +105,10 @@ static bool cut_is_stopped(void *context)
 {
     struct node_snapshot_job *job = context;
     uint64_t now_ns = job->io->now_ns(job->io->context);
+    bool is_writing = job->is_spooled || job->kind == SNAPSHOT_JOB_COPY;
     if (atomic_load(&job->is_canceled)) {
         job->stop_reason = "not wanted any more";
-    } else if (data_dir_free_bytes(job->data_dir) < job->free_bytes_min) {
+    } else if (is_writing && data_dir_free_bytes(job->data_dir) < job->free_bytes_min) {
         job->stop_reason = "too little space is left";
         job->lacks_space = true;
     } else if (now_ns > job->began_ns + job->cut_ns_max) {

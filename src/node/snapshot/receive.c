@@ -11,6 +11,8 @@
 
 #include "snapshot.h"
 
+#include "trilith/node/placement_plan.h"
+
 static const char *address_of(const struct node *node, raft_id id)
 {
     const struct member *member = node_member(node, id);
@@ -185,13 +187,17 @@ void node_receive_done(struct node *node, struct node_receiving *receiving, enum
 
 /* ---- frames of the sender ---- */
 
-/* Whether there is space for two copies of the table, while the log grows. If not, the sender keeps
- * its snapshot for a while, and offers it again. */
-static bool has_space(struct node *node, raft_id peer, const struct snapshot_info *info)
+/* A new replica must not make the node full. A voter may do so, because its group needs it, and
+ * because its old table is deleted afterwards. If the space is not enough, the sender keeps its
+ * snapshot for a while, and offers it again. */
+static bool has_space(const struct node_group *group, raft_id peer,
+                      const struct snapshot_info *info)
 {
-    uint64_t needed =
-        2 * info->bytes + node->options.log_retain_bytes + node->options.free_bytes_min;
-    if (node_free_bytes(node) > needed) return true;
+    struct node *node = group->node;
+    bool is_needed = group->id == 0 || node_group_votes(group);
+    uint64_t reserve_bytes =
+        is_needed ? node_last_reserve_bytes(node) : node->options.free_bytes_min;
+    if (node_free_bytes(node) >= SNAPSHOT_SPACE_FACTOR * info->bytes + reserve_bytes) return true;
     if (node->now_ns >= node->snapshots.refused_ns) {
         node->snapshots.refused_ns = node->now_ns + SNAPSHOT_REFUSED_NS;
         node_log(node, LOG_LEVEL_WARN, "snapshot_refused",
@@ -239,7 +245,7 @@ static enum tl_err begin(struct node_group *group, raft_id peer, const struct sn
     struct snapshot_ack ack = {.group = group->id, .answer = SNAPSHOT_ANSWER_BUSY, .id = info->id};
     if (!node_receive_is_wanted(group, info->state.index)) ack.answer = SNAPSHOT_ANSWER_STALE;
     bool is_free = find_free(node) != NULL && !node->is_draining;
-    if (ack.answer == SNAPSHOT_ANSWER_STALE || !is_free || !has_space(node, peer, info)) {
+    if (ack.answer == SNAPSHOT_ANSWER_STALE || !is_free || !has_space(group, peer, info)) {
         answer(node, peer, &ack);
         return TL_OK;
     }

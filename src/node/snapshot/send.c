@@ -204,15 +204,6 @@ static void begin(struct node_sending *sending, struct node_group *group, raft_i
     struct node *node = group->node;
     TL_ASSERT(sending->state == SENDING_IDLE);
     TL_ASSERT(peer != group->replica.id);
-    if (!node_snapshot_has_spool_space(group)) {
-        node->metrics.snapshots_failed_count++;
-        node_log(node, LOG_LEVEL_WARN, "snapshot_not_cut",
-                 "group=%u to=%s bytes=%llu reason=\"no space left for it\"", group->id,
-                 address_of(node, peer),
-                 (unsigned long long)table_data_bytes(group->storage.table));
-        put_off(node, group->id, peer, 0);
-        return;
-    }
     if (!node_snapshot_prepare_cut(group, &sending->job)) {
         group->snapshot.look_ns = node->now_ns + SNAPSHOT_RETRY_NS; /* no reader slot is free */
         return;
@@ -229,8 +220,10 @@ static void begin(struct node_sending *sending, struct node_group *group, raft_i
     sending->reached_ns = node->now_ns;
     sending->cut_ns = 0;
     sending->offer_ns = 0;
+    sending->table_file_bytes = table_file_bytes(group->storage.table);
     sending->job.is_spooled =
-        table_data_bytes(group->storage.table) > node_limit(node, SNAPSHOT_UNSPOOLED_BYTES_MAX);
+        table_data_bytes(group->storage.table) > node_limit(node, SNAPSHOT_UNSPOOLED_BYTES_MAX) &&
+        node_snapshot_has_spool_space(group);
     node_snapshot_give(node, &sending->job, SNAPSHOT_JOB_CUT);
 }
 
@@ -526,6 +519,16 @@ static const char *find_needless(const struct node_group *group, const struct no
     return NULL;
 }
 
+/* A node without space for a spool sends from its read transaction, so that it can always give
+ * replicas away. Flushes cannot reuse pages meanwhile, and must not take the last reserve. */
+static bool fills_disk(const struct node_group *group, const struct node_sending *sending)
+{
+    struct node *node = group->node;
+    return !sending->job.is_spooled &&
+           table_file_bytes(group->storage.table) > sending->table_file_bytes &&
+           node_space_now(node)->free_bytes < node_last_reserve_bytes(node);
+}
+
 static bool end_if_over(struct node *node, struct node_sending *sending)
 {
     const struct node_group *group = node_find_group(node, sending->group);
@@ -548,6 +551,8 @@ static bool end_if_over(struct node *node, struct node_sending *sending)
         end(node, sending, SEND_FAILED, "the log after it is deleted");
     } else if (is_cut && node->now_ns > sending->progress_ns + SNAPSHOT_PROGRESS_NS) {
         end(node, sending, SEND_FAILED, "no progress");
+    } else if (fills_disk(group, sending)) {
+        end(node, sending, SEND_FAILED, "the table grows, and the disk is nearly full");
     } else if (is_in_the_way(node, sending)) {
         end(node, sending, SEND_FAILED, "the peer does not take it, and another one waits");
     }
@@ -595,8 +600,11 @@ static bool has_chunk_to_send(const struct node_sending *sending)
 static void maybe_spool(struct node *node, struct node_sending *sending)
 {
     if (sending->job.is_out || sending->flushes_count < SNAPSHOT_UNSPOOLED_FLUSHES_MAX) return;
+    sending->flushes_count--; /* the free space is checked once after each further flush */
     TL_ASSERT(sending->snapshot != NULL); /* (1) */
-    if (snapshot_is_spooled(sending->snapshot)) return;
+    if (sending->job.is_spooled) return;
+    if (!node_snapshot_has_spool_space(node_find_group(node, sending->group))) return;
+    sending->job.is_spooled = true;
     sending->job.snapshot = TL_TAKE(&sending->snapshot);
     node_snapshot_give(node, &sending->job, SNAPSHOT_JOB_SPOOL);
 }

@@ -570,6 +570,14 @@ uint32_t node_get_tablets(const struct node *node,
     return TABLETS_COUNT;
 }
 
+uint32_t node_get_obstacles(const struct node *node,
+                            struct node_obstacle out_obstacles[RAFT_MEMBERS_MAX])
+{
+    (void)node;
+    (void)out_obstacles;
+    return 0;
+}
+
 bool node_serves(const struct node *node, raft_group group)
 {
     return node_views((struct node *)node, group) != NULL && !fake.is_damaged;

@@ -128,9 +128,9 @@ Test(http_members, other_methods_are_not_allowed)
     struct answer *answer = request("GET", MEMBERS, "", NULL);
     cr_assert_eq(answer->status, 405);
     cr_assert_str_eq(header(answer, "Allow"), "POST");
-    answer = request("PUT", MEMBERS "/n2:8082", "", "x");
+    answer = request("POST", MEMBERS "/n2:8082", "", "x");
     cr_assert_eq(answer->status, 405);
-    cr_assert_str_eq(header(answer, "Allow"), "DELETE");
+    cr_assert_str_eq(header(answer, "Allow"), "PUT, DELETE");
 }
 
 /* ---- another number of shards ---- */

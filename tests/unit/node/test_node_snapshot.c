@@ -606,7 +606,7 @@ Test(node_snapshot, a_receiver_that_was_busy_for_long_gets_the_next_offer_soon)
 {
     struct scene scene = isolate_and_compact();
     struct site *away = &scene.cluster->sites[scene.away];
-    away->free_bytes = away->options.free_bytes_min;
+    away->free_bytes = 1;
     cluster_heal(scene.cluster);
     cluster_pass(scene.cluster, 10 * CLUSTER_S);
     cr_assert_eq(metrics_of(&scene, scene.away)->snapshots_installed_count, 0);
@@ -617,22 +617,14 @@ Test(node_snapshot, a_receiver_that_was_busy_for_long_gets_the_next_offer_soon)
     cluster_destroy(scene.cluster);
 }
 
-Test(node_snapshot, a_sender_without_room_for_the_spool_does_not_begin_it)
+Test(node_snapshot, a_sender_without_free_space_sends_from_its_table)
 {
     struct scene scene = isolate_and_compact();
-    struct site *others[] = {&scene.cluster->sites[scene.leader],
-                             &scene.cluster->sites[scene.other]};
-    uint64_t free_bytes_min = others[0]->options.free_bytes_min;
-    for (uint32_t i = 0; i < 2; i++) restart_with_free_bytes_min(others[i], MORE_THAN_ANY_DISK);
-    (void)cluster_await_leader(scene.cluster);
+    scene.cluster->sites[scene.leader].free_bytes = 1;
+    scene.cluster->sites[scene.other].free_bytes = 1;
     cluster_heal(scene.cluster);
-    cluster_pass(scene.cluster, 10 * CLUSTER_S);
-    scene.leader = cluster_await_leader(scene.cluster);
-    cr_assert_geq(metrics_of(&scene, scene.leader)->snapshots_failed_count, 1);
-    cr_assert_eq(others[0]->cuts_count + others[1]->cuts_count, 0);
-    for (uint32_t i = 0; i < 2; i++) restart_with_free_bytes_min(others[i], free_bytes_min);
-    scene.leader = cluster_await_leader(scene.cluster);
     assert_level(&scene);
+    cr_assert_geq(metrics_of(&scene, scene.away)->snapshots_installed_count, 1);
     cluster_destroy(scene.cluster);
 }
 

@@ -350,24 +350,20 @@ Test(node_space, a_leader_logs_that_it_refuses_writes_for_the_disks_of_its_follo
     cluster_destroy(cluster);
 }
 
-Test(node_space, a_dry_run_reports_that_full_disks_would_refuse_the_change)
+Test(node_space, the_members_can_be_changed_without_free_space)
 {
     uint32_t leader;
     struct cluster *cluster = form_with(AMPLE, &leader);
-    for (uint32_t i = 0; i < CLUSTER_NODES; i++) cluster->sites[i].free_bytes = RESERVE;
+    for (uint32_t i = 0; i < CLUSTER_NODES; i++) cluster->sites[i].free_bytes = 1;
     pass(cluster);
     const struct node_change change = {.kind = NODE_CHANGE_REMOVE,
-                                       .is_dry_run = true,
                                        .deadline_ns = cluster->now_ns + 5 * CLUSTER_S};
-    for (uint32_t i = 0; i < CLUSTER_NODES; i++) {
-        struct request request;
-        cr_assert_eq(
-            request_change(&request, &cluster->sites[i], change, next_of(cluster, leader, 1)),
-            TL_OK);
-        cr_assert(cluster_run(cluster, 10 * CLUSTER_S, request_is_over, &request));
-        cr_assert_eq(request.err, TL_OK, "%s", tl_err_text(request.err));
-        cr_assert_not_null(request.change.report.refusal_code, "it is not refused");
-        cr_assert_str_eq(request.change.report.refusal_code, "disk_full");
-    }
+    struct request request;
+    cr_assert_eq(
+        request_change(&request, &cluster->sites[leader], change, next_of(cluster, leader, 1)),
+        TL_OK);
+    cr_assert(cluster_run(cluster, 10 * CLUSTER_S, request_is_over, &request));
+    cr_assert_eq(request.err, TL_OK, "%s", tl_err_text(request.err));
+    cr_assert(request.change.report.is_changed);
     cluster_destroy(cluster);
 }

@@ -16,7 +16,9 @@ static const char letters[] = "?abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUV
 
 static struct placement placement;
 static bool is_dead[MEMBERS_LAST + 1];
+static bool lacks_space[MEMBERS_LAST + 1];
 static bool is_stuck[TABLETS_COUNT + 1];
+static uint64_t first_unfilled_epoch = UINT64_MAX;
 
 static struct member make_member(uint32_t number)
 {
@@ -49,8 +51,25 @@ static bool has_quorum(const void *context, raft_group tablet)
     return !is_stuck[tablet];
 }
 
+static bool is_filled(const void *context, raft_group tablet, const struct tablet_replica *replica)
+{
+    (void)context;
+    (void)tablet;
+    return replica->joined < first_unfilled_epoch;
+}
+
+static uint64_t free_bytes(const void *context, raft_id store)
+{
+    (void)context;
+    return lacks_space[number_of(store)] ? 0 : UINT64_MAX;
+}
+
 static const struct plan_result no_change = {.verdict = PLAN_SAME};
-static const struct plan_outlook outlook = {.is_up = is_up, .has_quorum = has_quorum};
+static const struct plan_outlook outlook = {.is_up = is_up,
+                                            .has_quorum = has_quorum,
+                                            .is_filled = is_filled,
+                                            .free_bytes = free_bytes,
+                                            .free_bytes_min = 100};
 
 static void form(uint32_t members_count, uint32_t shards_count, uint32_t replicas_count)
 {
@@ -691,4 +710,78 @@ Test(placement_plan, keys_are_spread_over_the_shards)
     expect_counts(2, 226, 374);
     expect_counts(3, 151, 249);
     expect_counts(2, 226, 374);
+}
+
+/* ---- free space ---- */
+
+static void remove_unfilled(const char *address)
+{
+    first_unfilled_epoch = placement.epoch + 1;
+    cr_assert_eq(placement_remove(&placement, address), PLACEMENT_CHANGED);
+    cr_assert_eq(placement_plan_members(&placement, &outlook).verdict, PLAN_CHANGED);
+}
+
+static uint64_t missing_at(uint32_t number)
+{
+    return placement_missing_bytes(&placement, store_of(number), &outlook);
+}
+
+Test(placement_plan, guests_avoid_members_without_space)
+{
+    form(7, 2, 0);
+    lacks_space[1] = true;
+    remove_unfilled("g:1");
+    cr_assert_eq(missing_at(1), 0);
+}
+
+Test(placement_plan, a_guest_that_has_become_full_is_replaced_by_the_next_plan)
+{
+    form(6, 2, 0);
+    remove_unfilled("f:1");
+    lacks_space[1] = true;
+    cr_assert_eq(missing_at(1), 100);
+    cr_assert_eq(placement_plan_reshard(&placement, 2, &outlook).verdict, PLAN_CHANGED);
+    cr_assert_eq(missing_at(1), 0);
+}
+
+Test(placement_plan, full_members_keep_replicas_as_guests_of_a_new_shard)
+{
+    form(4, 2, 0);
+    for (uint32_t number = 1; number <= 4; number++) lacks_space[number] = true;
+    first_unfilled_epoch = 1;
+    for (uint32_t number = 5; number <= 6; number++) {
+        const struct member member = make_member(number);
+        cr_assert_eq(placement_add(&placement, &member), PLACEMENT_CHANGED);
+    }
+    cr_assert_eq(placement_plan_reshard(&placement, 3, &outlook).verdict, PLAN_CHANGED);
+    for (uint32_t number = 1; number <= 6; number++) cr_assert_eq(missing_at(number), 0);
+}
+
+Test(placement_plan, a_member_needs_space_for_all_new_replicas_and_a_margin)
+{
+    struct plan_outlook sized = outlook;
+    for (uint32_t i = 0; i < TABLETS_COUNT; i++) sized.tablet_bytes[i] = i == 20 ? 5000 : 1000;
+    form(6, 2, 0);
+    first_unfilled_epoch = 1;
+    lacks_space[1] = true;
+    cr_assert_eq(placement_plan_reshard(&placement, 1, &sized).verdict, PLAN_CHANGED);
+    cr_assert_eq(placement_missing_bytes(&placement, store_of(1), &sized),
+                 11 * 1000 + 2 * 5000 + 100);
+}
+
+Test(placement_plan, a_canceled_removal_restores_the_replicas)
+{
+    form(6, 2, 0);
+    remove_unfilled("f:1");
+    cr_assert_eq(placement_keep(&placement, store_of(6)), PLACEMENT_CHANGED);
+    placement_plan_return(&placement, store_of(6));
+    cr_assert_eq(placement_plan_members(&placement, &outlook).verdict, PLAN_CHANGED);
+    cr_assert_eq(placement_find(&placement, store_of(6))->shard, 2);
+    for (uint32_t i = 0; i < TABLETS_COUNT; i++) {
+        for (uint32_t k = 0; k < placement.tablets[i].replicas_count; k++) {
+            const struct tablet_replica *replica = &placement.tablets[i].replicas[k];
+            cr_assert_eq(replica->left == 0, replica->joined == 0);
+        }
+    }
+    cr_assert_eq(placement_keep(&placement, store_of(6)), PLACEMENT_SAME);
 }
