@@ -915,7 +915,6 @@ paths:
         '421': {$ref: '#/components/responses/UnknownHost'}
         '429': {$ref: '#/components/responses/StoreRetry'}
         '503': {$ref: '#/components/responses/StoreRetry'}
-        '507': {$ref: '#/components/responses/StoreError'}
     delete:
       tags: [key-value-store]
       summary: Removes a node, and responds when it is no longer a member
@@ -940,7 +939,6 @@ paths:
         '421': {$ref: '#/components/responses/UnknownHost'}
         '429': {$ref: '#/components/responses/StoreRetry'}
         '503': {$ref: '#/components/responses/StoreRetry'}
-        '507': {$ref: '#/components/responses/StoreError'}
 
   /kvs:
     get:
@@ -1169,7 +1167,6 @@ paths:
         '421': {$ref: '#/components/responses/UnknownHost'}
         '429': {$ref: '#/components/responses/KvsRetry'}
         '503': {$ref: '#/components/responses/KvsRetry'}
-        '507': {$ref: '#/components/responses/KvsError'}
 
   /livez:
     get:
@@ -1564,7 +1561,6 @@ paths:
         '429': {$ref: '#/components/responses/Retry'}
         '503': {$ref: '#/components/responses/Retry'}
         '504': {$ref: '#/components/responses/Error'}
-        '507': {$ref: '#/components/responses/Error'}
   /v1/cluster/members/{address}:
     parameters:
       - name: address

@@ -48,6 +48,7 @@ STATUSES_NOT_TRIED = (
      "put /key-value-store-view, delete /key-value-store-view, "
      "put /key-value-store-shard/reshard, get /v1/log, get /v1/log/verify, get /v1/debug/{name}, "
      "post /v1/cluster/leader, post /v1/cluster/members, delete /v1/cluster/members/{address}, "
+     "put /v1/cluster/members/{address}, "
      "post /v1/cluster/reshard, post /v1/cluster/upgrade, get /v1/snapshots/{id}/{number}, "
      f"{RESTORE_STEPS}, {TOKEN_CHANGES}"),
     ("410", "the history would have to overflow, as it does in watches.py", "get /v1/watch"),
@@ -58,18 +59,19 @@ STATUSES_NOT_TRIED = (
     ("200", "a sharded cluster would need a node to spare", "put /key-value-store-shard/add-member/{id}"),
     ("504", "the leader would have to be lost between two steps of the request",
      "post /v1/cluster/leader, post /v1/cluster/members, delete /v1/cluster/members/{address}, "
+     "put /v1/cluster/members/{address}, "
      f"post /v1/cluster/reshard, post /v1/cluster/upgrade, {RESTORE_STEPS}, {TOKEN_CHANGES}"),
     ("503", "the request would have to arrive while the node reads the tokens after a start", "get /v1/tokens"),
     ("409", "a member would have to run an older version", "post /v1/cluster/upgrade"),
     ("507", "an older version would have to form the cluster", "post /v1/cluster/upgrade"),
     ("503", "the cut would have to take longer than the request timeout", "get /v1/snapshots/{id}/{number}"),
     ("507", "the table would have to grow on a full disk", "get /v1/snapshots/{id}/{number}"),
-    ("507", "the cluster would have to lose its room after a second member has come",
-     "delete /v1/cluster/members/{address}, delete /key-value-store-view"),
+    ("202", "a removal would have to wait, as it does in moves.py", "put /v1/cluster/members/{address}"),
 )
 # A pattern of names, and the reason.
 FIELDS_NOT_SEEN = {
     "Transfer.*": "a snapshot is on its way for some milliseconds",
+    "get /v1/cluster 200.waiting_for.*": "a move would have to wait, as it does in moves.py",
     "*.differs_at": "replicas do not differ",
     "*.differing": "replicas do not differ",
     "*.outgoing": "voters are exchanged within milliseconds",
@@ -230,7 +232,7 @@ def operations(cluster, secured, isolated):
                         ask(503, "/readyz?verbose=", at=newborn), lambda: wait_unconfirmed(isolated),
                         ask(503, "/readyz?verbose=", at=isolated)],
         "get /metrics": [ask(200, "/metrics"), ask(200, "/metrics", at=newborn)],
-        **kvs(unable, joining, newborn, small, full),  # adds the node
+        **kvs(unable, joining, newborn, small),  # adds the node
         **maintenance(newborn, full),
         **snapshots(one, newborn),
         **restore(empty, newborn),
@@ -254,8 +256,12 @@ def operations(cluster, secured, isolated):
             ask(200, "/v1/cluster/leader?dry_run=1", {"group": 0, "address": joining.address}),
             ask(400, "/v1/cluster/leader", []), ask(404, "/v1/cluster/leader", {"group": 9}),
             ask(409, "/v1/cluster/leader", {"address": newborn.address}), ask(503, "/v1/cluster/leader", {}, newborn)],
-        **key_value_store_view(one, joining, newborn, small, full),
+        **key_value_store_view(one, joining, newborn, small),
         **faults(one, newborn, small),
+        "put /v1/cluster/members/{address}": [
+            ask(200, f"/v1/cluster/members/{one.address}"), ask(400, "/v1/cluster/members/nowhere"),
+            ask(409, "/v1/cluster/members/nowhere:1"), ask(414, f"/v1/cluster/members/{long_key}"),
+            ask(503, f"/v1/cluster/members/{one.address}", at=newborn)],
         "delete /v1/cluster/members/{address}": [
             ask(200, f"/v1/cluster/members/{joining.address}?dry_run=1"), ask(400, "/v1/cluster/members/nowhere"),
             ask(404, "/v1/cluster/members/nowhere:1"),
@@ -267,7 +273,6 @@ def operations(cluster, secured, isolated):
             ask(200, "/v1/cluster/members?dry_run=1", {"address": newborn.address}),
             ask(400, "/v1/cluster/members", {}), ask(409, "/v1/cluster/members", {"address": small.address}),
             ask(503, "/v1/cluster/members", {"address": one.address}, newborn),
-            ask(507, "/v1/cluster/members", {"address": newborn.address}, full),
             ask(202, "/v1/cluster/members", {"address": newborn.address})],  # from now on it has a cluster
     }
 
@@ -317,7 +322,7 @@ def key_value_store(unable, one, newborn, small):
     }
 
 
-def key_value_store_view(one, joining, newborn, small, full):
+def key_value_store_view(one, joining, newborn, small):
     """`joining` is a member, leaves, and comes again with an empty directory."""
     path = "/key-value-store-view"
 
@@ -333,11 +338,11 @@ def key_value_store_view(one, joining, newborn, small, full):
         "put /key-value-store-view": [
             ask(400, path, "{"), ask(404, path, change(one)), ask(409, path, change(small)),
             ask(413, path, "x" * 3 * VALUE_BYTES_MAX), ask(503, path, change(one), newborn),
-            ask(507, path, change(joining), full), ask(201, path, {"SA": joining.address})],
+            ask(201, path, {"SA": joining.address})],
     }
 
 
-def kvs(unable, joining, newborn, small, full):
+def kvs(unable, joining, newborn, small):
     written, key = "key=granite&value=hard", "/kvs?key=granite"
     change = "/kvs/view_update"
     return {
@@ -363,7 +368,6 @@ def kvs(unable, joining, newborn, small, full):
             ask(400, change, "type=add"), ask(404, change, "type=remove&ip_port=" + newborn.address),
             ask(409, change, "type=add&ip_port=" + small.address),
             ask(503, change, "type=add&ip_port=" + joining.address, newborn),
-            ask(507, change, "type=add&ip_port=" + joining.address, full),
             ask(200, change, "type=add&ip_port=" + joining.address)],
     }
 

@@ -87,7 +87,7 @@ own_options=$("$build_dir/trilith" --help | grep -o -e '^ *--[a-z-]*=\?' | grep 
 for words in 'get k' 'put k v' 'append k v' 'incr k' 'delete k' 'del k' 'scan p' 'ls p' help version 'txn {}' status shards 'reshard 2' 'export f' 'import f' \
     'log show' 'log verify' 'backup /nowhere/f' 'verify /nowhere' 'restore /nowhere' \
     'inspect /nowhere' shell demo bench members 'members list' 'members add a' 'members remove a' \
-    'members can-stop a' 'leader transfer' 'fault print' 'upgrade finish' scrub defrag 'init /nowhere/d' 'token add a' 'token list' \
+    'members keep a' 'members can-stop a' 'leader transfer' 'fault print' 'upgrade finish' scrub defrag 'init /nowhere/d' 'token add a' 'token list' \
     'token remove a' 'touch k' watch 'lease grant' 'lease renew 1' 'lease keep 1' 'lease show 1' 'lease revoke 1' 'lock k'; do
     taken=
     for option in $own_options; do
