@@ -1,4 +1,4 @@
-# A node of Trilith. Build it with: docker build -t trilith .
+# A node of Trilith. Build it with: docker build -t trilith --build-arg VERSION=$(scripts/version) .
 # The target "lab" adds iptables, for docker/partition.
 
 FROM debian:bookworm-slim AS build
@@ -6,7 +6,9 @@ WORKDIR /src
 COPY scripts/install-packages scripts/
 RUN scripts/install-packages --no-tests
 COPY . .
-RUN autoreconf -fi >/dev/null && ./configure -q && make -s -j"$(nproc)" trilithd trilith >/dev/null && \
+ARG VERSION
+RUN printf %s "${VERSION:-}" >.tarball-version && \
+    autoreconf -fi >/dev/null && ./configure -q && make -s -j"$(nproc)" trilithd trilith >/dev/null && \
     install -s -D -t /out/bin trilithd trilith
 # The packages that have the shared libraries which the programs need.
 RUN ldd /out/bin/* | awk '$2 == "=>" {print "*/" $1}' | sort -u | xargs dpkg -S | \

@@ -37,6 +37,17 @@ EXTRA_DIST += docs/dashboard.png docs/etcd.md docs/examples.md docs/security.md 
 EXTRA_DIST += examples/README.md examples/config_store.py examples/counter.py examples/lock.py \
     examples/trilith.py examples/work_queue.py
 
+# The header changes only when the version does, so that nothing is rebuilt without need.
+version.h: FORCE
+	@echo "#define TL_VERSION \"$$($(srcdir)/scripts/version)\"" >$@.$$$$ && \
+	    if cmp -s $@.$$$$ $@; then rm $@.$$$$; else mv $@.$$$$ $@; fi
+src/trilithd/trilithd-main.$(OBJEXT) src/trilith/trilith-main.$(OBJEXT): version.h
+FORCE:
+dist-hook:
+	$(srcdir)/scripts/version >$(distdir)/.tarball-version
+EXTRA_DIST += scripts/version
+CLEANFILES += version.h
+
 # One library per layer, lowest first: a layer that reaches upwards does not link.
 include src/base/local.mk
 include src/security/local.mk

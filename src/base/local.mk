@@ -2,6 +2,7 @@ noinst_LIBRARIES += libbase.a
 libbase_a_SOURCES = src/base/address.c src/base/assert.c src/base/buf.c src/base/codec.c \
     src/base/crash_point.c src/base/error.c src/base/fault_command.c src/base/hash.c \
     src/base/histogram.c src/base/log.c src/base/prng.c src/base/std_streams.c src/base/utf8.c \
+    src/base/variables.c include/trilith/base/variables.h \
     src/base/base64.c include/trilith/base/base64.h \
     include/trilith/base/address.h include/trilith/base/assert.h include/trilith/base/buf.h \
     include/trilith/base/codec.h include/trilith/base/crash_point.h include/trilith/base/error.h \

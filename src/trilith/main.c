@@ -11,6 +11,8 @@
 #include "load.h"
 
 #include "trilith/base/std_streams.h"
+#include "trilith/base/variables.h"
+#include "version.h"
 #include "trilith/wire/lease.h"
 
 #define LONG_TIMEOUT_MS 30000u
@@ -19,7 +21,7 @@
 #define BENCH_KEYS_DEFAULT 10000u
 #define BENCH_KEYS_MAX 1000000 /* each is written once and deleted */
 
-const char *argp_program_version = "trilith " PACKAGE_VERSION_TEXT;
+const char *argp_program_version = "trilith " TL_VERSION;
 
 static const char doc[] =
     "Reads and writes a Trilith cluster.\v"
@@ -752,9 +754,19 @@ static bool connect_endpoints(struct cli *cli, struct parse *parse)
     return true;
 }
 
+static void warn_of_unknown_variables(void)
+{
+    char *const *rest = environ;
+    for (struct bytes name; (name = variables_next_unknown(&rest)).count > 0;) {
+        (void)fprintf(stderr, "trilith: warning: the variable %.*s is unknown, and has no effect\n",
+                      (int)name.count, (const char *)name.data);
+    }
+}
+
 int main(int argc, char **argv)
 {
     if (std_streams_hold() != TL_OK) return TRILITH_ERROR;
+    warn_of_unknown_variables();
     const char *endpoints = getenv("TRILITH_ENDPOINTS");
     struct cli cli = {
         .endpoints = endpoints != NULL ? endpoints : "127.0.0.1:8081",

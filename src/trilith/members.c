@@ -12,23 +12,23 @@
 
 /* ---- list ---- */
 
-static void print_members(const json_t *cluster)
+static void print_members(const struct cli_survey *survey)
 {
-    static const char *const heads[] = {"ADDRESS", "ROLE", "LIVE", "STORE", "SHARD"};
+    const json_t *cluster = survey->cluster;
+    static const char *const heads[] = {"ADDRESS", "ROLE", "LIVE", "STORE", "VERSION", "SHARD"};
     static struct cli_table table;
     bool is_sharded = cli_is_sharded(cluster);
-    cli_table_begin(&table, heads, is_sharded ? 5 : 4);
-    size_t i;
-    json_t *member;
-    json_array_foreach(json_object_get(cluster, "members"), i, member)
-    {
+    cli_table_begin(&table, heads, is_sharded ? 6 : 5);
+    for (size_t i = 0; i < survey->members_count; i++) {
+        const json_t *member = survey->members[i].entry;
         uint32_t row = table.rows_count;
         bool is_live = json_is_true(json_object_get(member, "live"));
         cli_table_set(&table, row, 0, "%s", cli_json_text(member, "address"));
         cli_table_set(&table, row, 1, "%s", cli_json_text(member, "role"));
         cli_table_set(&table, row, 2, "%s", is_live ? "yes" : "no");
         cli_table_set(&table, row, 3, "%s", cli_json_text(member, "store_id"));
-        if (is_sharded) cli_table_set_shard(&table, row, 4, member);
+        cli_table_set(&table, row, 4, "%s", cli_json_text(survey->members[i].status, "version"));
+        if (is_sharded) cli_table_set_shard(&table, row, 5, member);
     }
     cli_table_print(&table);
 }
@@ -38,7 +38,7 @@ static int list(struct cli *cli)
     struct cli_survey survey;
     int code = cli_get_cluster(cli, "members", &survey);
     if (code == TRILITH_OK && cli->format == CLI_FORMAT_TABLE) {
-        print_members(survey.cluster);
+        print_members(&survey);
         cli_print_can_lose(survey.cluster);
     } else if (code == TRILITH_OK) {
         cli_print_json(survey.cluster);

@@ -104,10 +104,10 @@ static unsigned char on_complete(EditLine *edit, int key)
 
 /* ---- history ---- */
 
-/* TRILITH_HISTORY names the file; empty: there is none. */
+/* TRILITH_SHELL_HISTORY names the file; empty: there is none. */
 static void find_history(struct text *out_path)
 {
-    const char *path = getenv("TRILITH_HISTORY");
+    const char *path = getenv("TRILITH_SHELL_HISTORY");
     const char *home = getenv("HOME");
     if (path != NULL) {
         text_add(out_path, bytes_of(path));

@@ -161,6 +161,7 @@ static void add_groups(struct cli_table *table, struct notes *notes, const json_
     {
         if (only_group >= 0 && cli_json_integer(group, "group") != only_group) continue;
         add_row(table, address, group);
+        cli_table_set(table, table->rows_count - 1, 8, "%s", cli_json_text(root, "version"));
         note_damage(notes, address, group);
         note_digests(notes, address, group);
     }
@@ -226,6 +227,7 @@ static void add_summary(struct cli_table *table, struct notes *notes, const json
         cli_table_set(table, row, 3, "%u", (unsigned)summary.tablets_count);
         cli_table_set(table, row, 4, "%u", (unsigned)summary.led_count);
         cli_table_set(table, row, 5, "%llu", (unsigned long long)summary.lag);
+        cli_table_set(table, row, 6, "%s", cli_json_text(root, "version"));
     }
     cli_table_set_shard(table, row, 1, member);
 }
@@ -348,10 +350,10 @@ static void print_problems(const struct cli_survey *survey)
 static int print_table(const struct cli *cli, const struct cli_survey *survey)
 {
     const json_t *cluster = survey->cluster;
-    static const char *const heads[] = {"NODE",   "GROUP",   "ROLE",    "TERM",
-                                        "COMMIT", "APPLIED", "FLUSHED", "REVISION"};
-    static const char *const summary_heads[] = {"NODE",    "SHARD", "STATE",
-                                                "TABLETS", "LEADS", "BEHIND"};
+    static const char *const heads[] = {"NODE",    "GROUP",   "ROLE",     "TERM",   "COMMIT",
+                                        "APPLIED", "FLUSHED", "REVISION", "VERSION"};
+    static const char *const summary_heads[] = {"NODE",  "SHARD",  "STATE",  "TABLETS",
+                                                "LEADS", "BEHIND", "VERSION"};
     static struct cli_table table;
     bool is_summary = cli_is_sharded(cluster) && cli->group < 0;
     if (is_summary) {

@@ -2,12 +2,14 @@
  *
  *   start   options -> process -> pump_open (directory, recovery, peer port, threads)
  *           -> http_server_open -> loop
- *   stop    SIGTERM, SIGINT or SIGHUP -> the node transfers the leadership of its groups -> it
- *   refuses
- *           new requests, HTTP answers those in progress and closes -> the node drains and flushes
+ *   stop    SIGTERM or SIGINT -> the node transfers the leadership of its groups -> it refuses new
+ *           requests, HTTP answers those in progress and closes -> the node drains and flushes
  *           -> threads end -> exit 0. A second SIGINT ends the process at once.
+ *   SIGHUP  rereads the credential files. On a terminal it stops the node, because the terminal
+ *           was closed.
  */
 
+#include <argp.h>
 #include <errno.h>
 #include <malloc.h>
 #include <signal.h>
@@ -30,6 +32,8 @@
 #include "trilith/base/log.h"
 #include "trilith/net/log_relay.h"
 #include "trilith/base/std_streams.h"
+#include "trilith/base/variables.h"
+#include "version.h"
 
 #define PROGRAM_MAGIC 0x474f5250u
 /* These two limits and NODE_HAND_OVER_MAX_NS are together below the ten seconds after which Docker
@@ -52,7 +56,10 @@ enum exit_code {
     EXIT_STORAGE = 4
 };
 
+const char *argp_program_version = "trilithd " TL_VERSION;
+
 static const int stop_signals[] = {SIGTERM, SIGINT, SIGHUP};
+static bool is_on_terminal; /* is set before any handler of signals */
 
 struct program {
     uint32_t magic;
@@ -105,8 +112,7 @@ static void on_invalid_access(int number, siginfo_t *info, void *context)
  * not get the signal, and a start may wait for a minute. */
 static void on_early_signal(int number)
 {
-    (void)number;
-    _exit(EXIT_STOPPED);
+    if (number != SIGHUP || is_on_terminal) _exit(EXIT_STOPPED);
 }
 
 /* Addresses need no escapes in JSON. */
@@ -145,7 +151,9 @@ static void handle_signals(const struct options *options)
     TL_ASSERT(rc == 0);
     rc = sigaction(SIGSEGV, &access, &usual_sigsegv);
     TL_ASSERT(rc == 0);
-    struct sigaction early = {.sa_handler = on_early_signal};
+    is_on_terminal =
+        isatty(STDIN_FILENO) == 1 || isatty(STDOUT_FILENO) == 1 || isatty(STDERR_FILENO) == 1;
+    struct sigaction early = {.sa_handler = on_early_signal, .sa_flags = SA_RESTART};
     for (size_t i = 0; i < TL_COUNT_OF(stop_signals); i++) {
         rc = is_ignored(stop_signals[i]) ? 0 : sigaction(stop_signals[i], &early, NULL);
         TL_ASSERT(rc == 0);
@@ -294,6 +302,11 @@ static void on_handed_over(void *context)
 static void on_signal(uv_signal_t *handle, int number)
 {
     struct program *program = TL_CAST(program, handle->data, PROGRAM_MAGIC);
+    if (number == SIGHUP && !is_on_terminal) {
+        log_event(LOG_LEVEL_INFO, "reloading", "signal=%d", number);
+        security_reload(&program->security);
+        return;
+    }
     if (program->is_stopping) {
         if (number != SIGINT) return; /* timeout(1) sends SIGTERM twice */
         log_event(LOG_LEVEL_WARN, "stopped", "reason=\"second signal\"");
@@ -368,6 +381,7 @@ static enum tl_err open_pump(struct program *program, struct tl_fault *out_fault
     pump_options.node.has_tentative_writes = options->has_tentative_writes;
     pump_options.node.awaits_restore = options->awaits_restore;
     pump_options.node.flush_bytes = options->flush_bytes;
+    pump_options.node.election_timeout_ns = options->election_timeout_ns;
     pump_options.node.history_bytes = (size_t)options->history_bytes;
     pump_options.node.scrub_interval_ns = options->scrub_interval_ns;
     pump_options.node.log_retain_bytes = options->log_retain_bytes;
@@ -383,6 +397,7 @@ static enum tl_err open_http(struct program *program, struct tl_fault *out_fault
     struct http_server_options http_options = {.listen_host = options->listen.host,
                                                .listen_port = options->listen.port,
                                                .address = options->address,
+                                               .version = TL_VERSION,
                                                .request_timeout_ns = options->request_timeout_ns,
                                                .value_bytes_max = options->value_bytes_max,
                                                .idempotency_records = options->idempotency_records,
@@ -451,6 +466,15 @@ static void log_client_defaults(const struct options *options)
     log_event(LOG_LEVEL_INFO, "client_defaults", "variable=%s tentative_writes=%s list_format=%s",
               options->defaults_variable, options->has_tentative_writes ? "yes" : "no",
               options->has_string_lists ? "string" : "array");
+}
+
+static void warn_of_unknown_variables(void)
+{
+    char *const *rest = environ;
+    for (struct bytes name; (name = variables_next_unknown(&rest)).count > 0;) {
+        log_event(LOG_LEVEL_WARN, "unknown_variable", "name=\"%.*s\"", (int)name.count,
+                  (const char *)name.data);
+    }
 }
 
 static void offer_faults(const struct program *program)
@@ -563,7 +587,7 @@ static enum tl_err open_in_time(struct program *program, struct tl_fault *out_fa
 static int run(struct program *program)
 {
     struct tl_fault fault = {.group = UINT32_MAX};
-    log_event(LOG_LEVEL_INFO, "starting", "version=%s pid=%ld data_dir=\"%s\"", PACKAGE_VERSION,
+    log_event(LOG_LEVEL_INFO, "starting", "version=%s pid=%ld data_dir=\"%s\"", TL_VERSION,
               (long)getpid(), program->options.data_dir);
     log_client_defaults(&program->options);
     if (files_max() < FILES_MIN) { /* a node could fail later, at a flush or with many tablets */
@@ -627,7 +651,12 @@ int main(int argc, char **argv)
         (void)fputs("trilithd: TL_CRASH_POINT is not of the form NAME[:COUNT]\n", stderr);
         return EXIT_USAGE;
     }
-    log_configure(program.options.is_log_json, LOG_LEVEL_INFO, program.options.address);
+    log_configure(program.options.is_log_json, program.options.log_level, program.options.address);
+    warn_of_unknown_variables();
+    if (program.options.is_check_only) {
+        security_close(&program.security);
+        return puts("The configuration is valid.") >= 0 ? EXIT_STOPPED : EXIT_FAILED;
+    }
     handle_signals(&program.options);
     raise_files_limit();
     tune_malloc();

@@ -460,12 +460,23 @@ static enum tl_err get_data_dir(struct settings *settings, struct options *optio
 static enum tl_err get_flag(struct settings *settings, enum setting_id id, bool *out_is_set)
 {
     const struct setting *setting = &settings->all[id];
-    *out_is_set = setting->text != NULL && strcmp(setting->text, "yes") == 0;
-    if (setting->text != NULL && !*out_is_set && strcmp(setting->text, "no") != 0) {
-        return settings_refuse(settings, "%s: \"%s\" is neither yes nor no", setting->source,
-                               setting->text);
+    const char *text = setting->text != NULL ? setting->text : "no";
+    *out_is_set = strcmp(text, "yes") == 0 || strcmp(text, "true") == 0;
+    if (*out_is_set || strcmp(text, "no") == 0 || strcmp(text, "false") == 0) return TL_OK;
+    return settings_refuse(settings, "%s: \"%s\" is not yes, no, true or false", setting->source,
+                           text);
+}
+
+static enum tl_err get_log_level(struct settings *settings, enum log_level *out_level)
+{
+    static const char *const names[] = {
+        [LOG_LEVEL_INFO] = "info", [LOG_LEVEL_WARN] = "warn", [LOG_LEVEL_ERROR] = "error"};
+    const struct setting *setting = &settings->all[SETTING_LOG_LEVEL];
+    for (*out_level = LOG_LEVEL_INFO; *out_level <= LOG_LEVEL_ERROR; (*out_level)++) {
+        if (setting->text == NULL || strcmp(setting->text, names[*out_level]) == 0) return TL_OK;
     }
-    return TL_OK;
+    return settings_refuse(settings, "%s: \"%s\" is not info, warn or error", setting->source,
+                           setting->text);
 }
 
 /* The value is one of two words; the first is the default. */
@@ -488,6 +499,8 @@ static enum tl_err get_words(struct settings *settings, struct options *options)
         err =
             get_word(settings, SETTING_LIST_FORMAT, "array", "string", &options->has_string_lists);
     }
+    if (err == TL_OK) err = get_log_level(settings, &options->log_level);
+    if (err == TL_OK) err = get_flag(settings, SETTING_CHECK_CONFIG, &options->is_check_only);
     if (err == TL_OK) err = get_flag(settings, SETTING_ALLOW_ANY_FS, &options->allow_any_fs);
     if (err == TL_OK) err = get_flag(settings, SETTING_AWAIT_RESTORE, &options->awaits_restore);
     if (err == TL_OK) {
@@ -619,6 +632,10 @@ static enum tl_err get_limits(struct settings *settings, struct options *options
     if (err == TL_OK) {
         err = get_time(settings, SETTING_START_TIMEOUT, 60000000000u, 0, 3600000000000u,
                        &options->start_timeout_ns);
+    }
+    if (err == TL_OK) {
+        err = get_time(settings, SETTING_ELECTION_TIMEOUT, 300000000u, 300000000u, 5000000000u,
+                       &options->election_timeout_ns);
     }
     if (err == TL_OK) {
         err = get_time(settings, SETTING_SCRUB_INTERVAL, DAY_NS, 0, 365 * DAY_NS,

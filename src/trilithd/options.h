@@ -10,6 +10,7 @@
 #define TL_TRILITHD_OPTIONS_H
 
 #include "trilith/base/address.h"
+#include "trilith/base/log.h"
 #include "trilith/wire/genesis.h"
 
 #define OPTIONS_MESSAGE_BYTES 512u
@@ -58,12 +59,15 @@ struct options {
     uint64_t scrub_interval_ns;
     bool has_string_lists;
     bool is_log_json;
+    enum log_level log_level;
+    bool is_check_only; /* --check-config */
     uint64_t log_retain_bytes;
     size_t log_map_bytes;
     size_t table_map_bytes;
     size_t map_headroom_bytes; /* of each map, in addition to its limit */
     uint64_t request_timeout_ns;
     uint64_t start_timeout_ns;
+    uint64_t election_timeout_ns;
     uint32_t value_bytes_max;
     uint32_t idempotency_records;
     uint64_t client_memory_bytes;
@@ -77,8 +81,8 @@ struct options {
  * environment  NULL-terminated NAME=VALUE texts, borrowed.
  * out_message  on TL_ERR_INVALID: what is wrong, one line.
  *
- * --help and --version print and exit with 0; an option that does not exist prints and exits
- * with 2, as argp(3) does. */
+ * --help, and --version if argp_program_version is set, print and exit with 0; an option that does
+ * not exist prints and exits with 2, as argp(3) does. */
 TL_MUST_CHECK enum tl_err options_parse(int argc, char **argv, char *const *environment,
                                         struct options *out_options,
                                         char out_message[OPTIONS_MESSAGE_BYTES]);

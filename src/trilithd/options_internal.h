@@ -27,17 +27,20 @@ enum setting_id {
     SETTING_TLS_CLIENT_CA,
     SETTING_ALLOW_PLAIN_HTTP,
     SETTING_CONFIG,
+    SETTING_CHECK_CONFIG,
     SETTING_LOG_RETAIN,
     SETTING_MAP_SIZE,
     SETTING_SCRUB_INTERVAL,
     SETTING_REQUEST_TIMEOUT,
     SETTING_START_TIMEOUT,
+    SETTING_ELECTION_TIMEOUT,
     SETTING_MAX_VALUE_SIZE,
     SETTING_CLIENT_MEMORY,
     SETTING_HISTORY,
     SETTING_FLUSH_MEMORY,
     SETTING_IDEMPOTENCY_RECORDS,
     SETTING_LOG_FORMAT,
+    SETTING_LOG_LEVEL,
     SETTING_LIST_FORMAT,
     SETTING_TENTATIVE_WRITES,
     SETTING_ALLOW_ANY_FS,
@@ -63,6 +66,9 @@ struct settings {
 
 TL_MUST_CHECK enum tl_err settings_collect(struct settings *settings, int argc, char **argv,
                                            char *const *environment);
+#define SETTING_VARIABLE_BYTES 64u
+/* Returns the name of the setting's TRILITH_ variable. */
+void settings_name_variable(enum setting_id id, char out_variable[SETTING_VARIABLE_BYTES]);
 void settings_clear(struct settings *settings);
 
 /* Writes the message, unless there is one already, and returns TL_ERR_INVALID. */

@@ -88,9 +88,9 @@ static bool log_failure(struct security *security, enum credentials_part part)
     return false;
 }
 
-static void on_timer(uv_timer_t *timer)
+void security_reload(struct security *security)
 {
-    struct security *security = timer->data;
+    if (security->credentials == NULL) return;
     uint64_t generation = credentials_status(security->credentials)->generation;
     enum tl_err err = credentials_reload(security->credentials, NULL);
     (void)err; /* the failure of each part is logged below */
@@ -100,6 +100,11 @@ static void on_timer(uv_timer_t *timer)
     }
     if (is_changed) log_credentials(security->credentials);
     pump_apply_secrets(security->pump);
+}
+
+static void on_timer(uv_timer_t *timer)
+{
+    security_reload(timer->data);
 }
 
 enum tl_err security_start(struct security *security, uv_loop_t *loop, struct pump *pump,

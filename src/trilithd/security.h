@@ -31,6 +31,8 @@ bool security_open(struct security *security, const struct options *options,
  * not run yet. Errors are those of data_dir_mark_secured(). */
 TL_MUST_CHECK enum tl_err security_start(struct security *security, uv_loop_t *loop,
                                          struct pump *pump, struct tl_fault *out_fault);
+/* Reloads the files now, after security_start(). */
+void security_reload(struct security *security);
 /* The loop has stopped, and the pump is destroyed. */
 void security_close(struct security *security);
 

@@ -86,6 +86,11 @@ static const struct {
          {NULL, NULL},
          "Accept clients without TLS, such as a proxy; they still need tokens"},
     [SETTING_CONFIG] = {"config", "FILE", {NULL, NULL}, "INI file: lines of OPTION = VALUE"},
+    [SETTING_CHECK_CONFIG] =
+        {"check-config",
+         NULL,
+         {NULL, NULL},
+         "Check the options and the files that they name, and exit with 0 or 2"},
     [SETTING_LOG_RETAIN] = {"log-retain",
                             "SIZE",
                             {NULL, NULL},
@@ -108,6 +113,11 @@ static const struct {
                                {NULL, NULL},
                                "How long a start waits for its own name and address, its ports and "
                                "its data directory; 0s: not at all (60s)"},
+    [SETTING_ELECTION_TIMEOUT] = {"election-timeout",
+                                  "TIME",
+                                  {NULL, NULL},
+                                  "Silence of a leader after which the others elect a new one, "
+                                  "from 300ms to 5s; raise it on slow networks (300ms)"},
     [SETTING_MAX_VALUE_SIZE] = {"max-value-size",
                                 "SIZE",
                                 {NULL, NULL},
@@ -136,6 +146,10 @@ static const struct {
                             "text|json",
                             {NULL, NULL},
                             "Event lines on stderr (text)"},
+    [SETTING_LOG_LEVEL] = {"log-level",
+                           "info|warn|error",
+                           {NULL, NULL},
+                           "The least important events that are logged (info)"},
     [SETTING_LIST_FORMAT] = {"list-format",
                              "array|string",
                              {NULL, NULL},
@@ -237,7 +251,6 @@ static enum tl_err collect_arguments(struct settings *settings, int argc, char *
                "Sizes: 4096, 64KiB, 128MiB, 1GiB, 1TiB. Times: 500ms, 5s, 2m, 1h.\n"
                "Exit codes: 0 stopped, 1 failed, 2 wrong option, 3 data directory in use or not "
                "this node's, 4 storage failed."};
-    argp_program_version = "trilithd " PACKAGE_VERSION;
     argp_err_exit_status = 2;
     if (argp_parse(&argp, argc, argv, ARGP_IN_ORDER, NULL, settings) != 0) {
         return settings_refuse(settings, "the command line cannot be read");
@@ -247,9 +260,9 @@ static enum tl_err collect_arguments(struct settings *settings, int argc, char *
 
 /* ---- environment ---- */
 
-static void variable_name(const char *name, char out_variable[64])
+void settings_name_variable(enum setting_id id, char out_variable[SETTING_VARIABLE_BYTES])
 {
-    size_t count = text_format(out_variable, 64, "TRILITH_%s", name);
+    size_t count = text_format(out_variable, SETTING_VARIABLE_BYTES, "TRILITH_%s", table[id].name);
     for (size_t i = 0; i < count; i++) {
         char c = out_variable[i];
         out_variable[i] = c == '-' ? '_' : (char)(c >= 'a' && c <= 'z' ? c - 'a' + 'A' : c);
@@ -278,8 +291,8 @@ static void collect_environment(struct settings *settings, char *const *environm
                 set_borrowed(settings, i, SETTING_OTHER, text, "variable ", name);
             }
         }
-        char name[64];
-        variable_name(table[i].name, name);
+        char name[SETTING_VARIABLE_BYTES];
+        settings_name_variable((enum setting_id)i, name);
         const char *text = variable_find(environment, name);
         if (text != NULL) {
             set_borrowed(settings, i, SETTING_VARIABLE, text, "variable ", name);
@@ -330,7 +343,7 @@ static int on_pair(void *context, const char *section, const char *name, const c
     }
     size_t id = 0;
     while (id < SETTINGS_COUNT && strcmp(table[id].name, name) != 0) id++;
-    if (id == SETTINGS_COUNT || id == SETTING_CONFIG) {
+    if (id == SETTINGS_COUNT || id == SETTING_CONFIG || id == SETTING_CHECK_CONFIG) {
         (void)settings_refuse(settings, "%s:%u: unknown option \"%s\"", reading->path,
                               reading->line, name);
         return 0;

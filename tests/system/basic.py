@@ -665,7 +665,7 @@ def closed_streams(cluster):
         assert ask("get", "stone", stdout=None, preexec_fn=close_all).returncode == 1, "what could not be printed is an error"
         host, port = process.args[2].split(":")
         with socket.create_connection((host, port)):         # it is given time, so that the second signal finds the process
-            for number in (signal.SIGHUP, signal.SIGTERM):   # the second one changes nothing
+            for number in (signal.SIGTERM, signal.SIGTERM):  # the second one changes nothing
                 process.send_signal(number)
             assert process.wait(10) == 0
 

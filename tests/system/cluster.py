@@ -1,7 +1,7 @@
 """A cluster of real trilithd processes on loopback, for the system tests.
 
 Everything it starts it ends, by pid; ports are free ones of 127.0.0.1; data lives under a directory of
-its own that is removed unless TRILITH_KEEP is set.
+its own that is removed unless TRILITH_TEST_KEEP is set.
 """
 
 import hmac
@@ -395,7 +395,7 @@ class Cluster:
                     print(f"--- {node.log}")
                     print("".join(open(node.log, errors="replace").readlines()[-30:]))
             sys.stdout.flush()                  # the error itself comes last
-        if "TRILITH_KEEP" not in os.environ:
+        if "TRILITH_TEST_KEEP" not in os.environ:
             shutil.rmtree(self.dir, ignore_errors=True)
 
     def wait_ready(self, nodes=None, timeout=60):

@@ -17,7 +17,7 @@ import time
 
 from needs import SKIPPED
 
-FIGURES = "TRILITH_FIGURES"     # the file that collects the figures of a run, a JSON object a line
+FIGURES = "TRILITH_TEST_FIGURES"     # the file that collects the figures of a run, a JSON object a line
 
 # Each test and its arguments: long enough for a percentile to mean something.
 MEASURING = (

@@ -58,7 +58,7 @@ class Setting(Cluster):
         super().__init__(count, ["--enable-fault-injection", *options], **more)
         self.processes = []
         self.client_env = {name: value for name, value in os.environ.items() if not name.startswith("TRILITH_")}
-        self.client_env.update(TRILITH_ENDPOINTS=self.view, TRILITH_HISTORY="", PYTHONDONTWRITEBYTECODE="1")
+        self.client_env.update(TRILITH_ENDPOINTS=self.view, TRILITH_SHELL_HISTORY="", PYTHONDONTWRITEBYTECODE="1")
         if self.keys:
             self.client_env.update(TRILITH_CA=self.keys.ca_file, TRILITH_TOKEN_FILE=f"{self.dir}/keys/root.token")
 

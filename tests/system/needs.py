@@ -59,7 +59,7 @@ def need_root(purpose, arguments=None):
 
 
 def return_files(owner):
-    """Gives the user the directories that root has left, after an interruption or with TRILITH_KEEP."""
+    """Gives the user the directories that root has left, after an interruption or with TRILITH_TEST_KEEP."""
     for parent in {os.path.abspath(BUILD), base_directory()}:
         for pattern in ("trilith-system-*", "lab-test"):
             for path in glob.glob(os.path.join(glob.escape(parent), pattern)):

@@ -98,7 +98,7 @@ class Group(Programs):
         for member in self.members:
             member.kill()
         super().__exit__(*error)
-        if "TRILITH_KEEP" not in os.environ:
+        if "TRILITH_TEST_KEEP" not in os.environ:
             shutil.rmtree(self.dir, ignore_errors=True)
 
     def give(self, path):

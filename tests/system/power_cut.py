@@ -231,7 +231,7 @@ class PowerCluster(Cluster):
         for node in self.nodes + self.removed:
             node.kill()
         for d in self.disks.values():
-            if "TRILITH_KEEP" in os.environ:
+            if "TRILITH_TEST_KEEP" in os.environ:
                 d.unmount()
             else:
                 d.destroy()

@@ -267,7 +267,7 @@ class Terminal:
     """The command line on a terminal."""
 
     def __init__(self, history, *words):
-        environment = {**os.environ, "TERM": "xterm", "LC_ALL": "C", "TRILITH_HISTORY": history}
+        environment = {**os.environ, "TERM": "xterm", "LC_ALL": "C", "TRILITH_SHELL_HISTORY": history}
         self.shown = ""
         self.pid, self.fd = pty.fork()
         if self.pid == 0:

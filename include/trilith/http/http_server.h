@@ -21,6 +21,7 @@ struct http_server_options {
     const char *listen_host;      /* as in listen_sockets_open(); borrowed until open returns */
     uint16_t listen_port;         /* 0: any free one */
     const char *address;          /* this node's, for Trilith-Node; borrowed until destroy */
+    const char *version;          /* of the program; static, without quotes */
     uint64_t request_timeout_ns;  /* --request-timeout, 5 s */
     uint32_t value_bytes_max;     /* --max-value-size, 1 MiB */
     uint32_t idempotency_records; /* --idempotency-records, 262,144 */

@@ -644,7 +644,9 @@ static void add_process(struct text *text, const struct http_server *server)
     add_gauge(text, "uptime_seconds", "Since this server opened.",
               (http_now_ns() - server->opened_ns) / 1000000000u);
     add_head(text, "build_info", "gauge", "Version.");
-    add_line(text, "build_info", "version=\"" PACKAGE_VERSION "\"", 1);
+    char labels[LABELS_BYTES_MAX];
+    (void)text_format(labels, sizeof labels, "version=\"%.50s\"", server->options.version);
+    add_line(text, "build_info", labels, 1);
 }
 
 static void add_tentative(struct text *text, const struct node_metrics *metrics,

@@ -13,10 +13,6 @@
 #define PARTNER_LOST 0u
 #define CODE_VERSION 0u /* cluster-wide version of the replicated code; there is only one */
 
-#ifndef PACKAGE_VERSION
-#error "configure defines PACKAGE_VERSION"
-#endif
-
 static uint64_t uptime_s(const struct http_server *server)
 {
     return (http_now_ns() - server->opened_ns) / 1000000000u;
@@ -171,7 +167,7 @@ void status_serve(struct exchange *exchange)
     struct node_status node;
     node_get_status(server->node, &node);
     json_t *root = json_object();
-    json_put_string(root, "version", PACKAGE_VERSION);
+    json_put_string(root, "version", server->options.version);
     json_put_string(root, "address", server->options.address);
     json_put_string(root, "stage", describe_stage(node.stage));
     struct node_readiness readiness;
@@ -271,7 +267,7 @@ void admin_serve(struct exchange *exchange)
     (void)describe_group(server, &node, describe_data_group(&node), &group); /* or all zeros */
     const struct raft_status *raft = &group.raft;
     json_t *root = json_object();
-    json_put_string(root, "version", PACKAGE_VERSION);
+    json_put_string(root, "version", server->options.version);
     json_put_string(root, "revision", "deprecated");
     json_put_string(root, "self", server->options.address);
     json_put_u64(root, "state", state_number(raft->role));

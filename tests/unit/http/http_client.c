@@ -28,6 +28,7 @@ static void begin(bool has_fault_injection, bool has_string_lists,
     fake_reset();
     cr_assert_eq(uv_loop_init(&loop), 0);
     const struct http_server_options options = {
+        .version = "0.1.0",
         .listen_host = "127.0.0.1",
         .address = FAKE_ADDRESS,
         .request_timeout_ns = TEST_TIMEOUT_NS,

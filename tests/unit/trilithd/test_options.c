@@ -1,11 +1,13 @@
 /* options: the precedence of sources, the range of every value, and refusals of invalid ones. */
 
+#include <argp.h>
 #include <criterion/criterion.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <unistd.h>
 
-#include "options.h"
+#include "options_internal.h"
+#include "trilith/base/variables.h"
 
 #define ARGUMENTS_MAX 16
 
@@ -351,6 +353,7 @@ Test(options, help_exits_with_0, .exit_code = 0)
 
 Test(options, version_exits_with_0, .exit_code = 0)
 {
+    argp_program_version = "trilithd test";
     (void)!parse("--version");
     _exit(9);
 }
@@ -515,4 +518,34 @@ Test(options, an_address_that_is_every_address_is_no_identity)
     }
     cr_assert_eq(parse(A "--listen 0.0.0.0"), TL_OK, "%s", message);
     cr_assert(options.has_listen);
+}
+
+Test(options, flags_accept_true_and_false)
+{
+    cr_assert_eq(parse_in(A "--await-restore=true", "TRILITH_ALLOW_ANY_FS=false"), TL_OK, "%s",
+                 message);
+    cr_assert(options.awaits_restore && !options.allow_any_fs);
+}
+
+Test(options, the_log_level_and_the_election_timeout_have_ranges)
+{
+    cr_assert_eq(parse(A "--log-level error --election-timeout 2s"), TL_OK, "%s", message);
+    cr_assert(options.log_level == LOG_LEVEL_ERROR && options.election_timeout_ns == 2000000000);
+    cr_assert_eq(parse(A "--log-level loud"), TL_ERR_INVALID);
+    cr_assert_eq(parse(A "--election-timeout 299ms"), TL_ERR_INVALID);
+    cr_assert_eq(parse(A "--election-timeout 6s"), TL_ERR_INVALID);
+}
+
+Test(options, only_a_variable_of_no_setting_is_unknown)
+{
+    for (enum setting_id id = 0; id < SETTINGS_COUNT; id++) {
+        char name[SETTING_VARIABLE_BYTES];
+        settings_name_variable(id, name);
+        char *const environment[] = {name, "PATH=/", "TRILITH_ENDPOINTS=a", "TRILITH_ADRESS=a",
+                                     NULL};
+        char *const *rest = environment;
+        cr_assert(bytes_equal(variables_next_unknown(&rest), bytes_of("TRILITH_ADRESS")), "%s",
+                  name);
+        cr_assert_eq(variables_next_unknown(&rest).count, 0);
+    }
 }

@@ -1,0 +1,98 @@
+#!/usr/bin/env python3
+"""What a supervisor and its operator use: --check-config, --log-level, --election-timeout, SIGHUP, the warning of
+unknown variables, and the version."""
+
+import os
+import pty
+import signal
+import subprocess
+import time
+
+from cluster import ROOT, Cluster, free_ports, program, run_trilith, wait_for
+
+
+def check(*options, **variables):
+    return subprocess.run([program("trilithd"), "--check-config", *options], env={**os.environ, **variables},
+                          capture_output=True, text=True, timeout=60)
+
+
+def checks_the_configuration(cluster):
+    """The node of this configuration is running."""
+    node, path = cluster.nodes[0], os.path.join(cluster.dir, "node.conf")
+    with open(path, "w") as file:
+        file.write(f"address = {node.address}\ndata-dir = {node.dir}\nawait-restore = false\n")
+    done = check("--config", path)
+    assert (done.returncode, done.stdout, done.stderr) == (0, "The configuration is valid.\n", ""), done
+    done = check("--config", path, "--secret-file", path + ".absent")
+    assert done.returncode == 2 and ".absent" in done.stderr, done
+    unused = os.path.join(cluster.dir, "unused")
+    done = check("--config", path, "--data-dir", unused, TRILITH_LOG_RETIAN="1GiB", TRILITH_ENDPOINTS="a:1")
+    assert done.returncode == 0 and done.stderr.count("unknown_variable") == 1 and "TRILITH_LOG_RETIAN" in done.stderr, done
+    assert not os.path.exists(unused)
+    done = run_trilith([node], "put", "k", "v", env={**os.environ, "TRILITH_ENDPOINT": "a:1", "TRILITH_VIEW": "a:1"}, text=True)
+    assert done.returncode == 0 and done.stderr.count("warning") == 1 and "TRILITH_ENDPOINT " in done.stderr, done
+
+
+def shows_the_version(cluster):
+    version = subprocess.check_output([program("trilithd"), "--version"], text=True).split()[1]
+    assert version.startswith(subprocess.check_output([f"{ROOT}/scripts/version"], text=True).strip().split("~")[0])
+    assert version != "0.1.0~dev" or not os.path.exists(f"{ROOT}/.git")
+    for words, count in ((["status", "--group", "1"], 3), (["members"], 3)):
+        assert run_trilith(cluster.nodes, "-o", "table", *words, text=True).stdout.count(version) == count, words
+    assert cluster.nodes[0].metrics()[f'trilith_build_info{{version="{version}"}}'] == 1
+
+
+def waits_for_the_election_timeout(cluster):
+    """A stopped leader closes no connection, so only the timeout reveals its failure."""
+    leader = cluster.leader()
+    rest = [node for node in cluster.nodes if node is not leader]
+    assert leader.put("before", "x").status == 201
+    began = time.monotonic()
+    leader.process.send_signal(signal.SIGSTOP)
+    try:
+        wait_for(lambda: any(node.status()["leader"] == node.address for node in rest), 30, "another leader")
+        assert time.monotonic() - began > 1
+    finally:
+        leader.process.send_signal(signal.SIGCONT)
+
+
+def a_hangup_reloads():
+    with Cluster(1, secured=True) as cluster:
+        node = cluster.nodes[0]
+        node.process.send_signal(signal.SIGHUP)
+        wait_for(lambda: "event=reloading" in node.log_text(), 10, "the reload", node)
+        assert node.put("after", "x").status == 201 and "event=stopping" not in node.log_text()
+
+
+def a_hangup_on_a_terminal_stops(cluster):
+    master, terminal = pty.openpty()
+    address = f"127.0.0.1:{free_ports(1)[0]}"
+    process = subprocess.Popen([program("trilithd"), "--address", address, "--data-dir", os.path.join(cluster.dir, "terminal")],
+                               stdin=terminal, stderr=subprocess.DEVNULL, preexec_fn=lambda: signal.signal(signal.SIGHUP, signal.SIG_DFL))
+    try:
+        wait_for(lambda: subprocess.run([program("trilith"), "-e", address, "put", "k", "v"], capture_output=True).returncode == 0,
+                 30, "the node")
+        process.send_signal(signal.SIGHUP)
+        assert process.wait(30) == 0
+    finally:
+        process.kill()
+        process.wait()
+        os.close(master)
+        os.close(terminal)
+
+
+def main():
+    signal.signal(signal.SIGHUP, signal.SIG_DFL)        # under nohup the nodes would ignore it
+    with Cluster(3, ["--log-level", "warn", "--election-timeout", "2s"]) as cluster:
+        checks_the_configuration(cluster)
+        shows_the_version(cluster)
+        waits_for_the_election_timeout(cluster)
+        a_hangup_on_a_terminal_stops(cluster)
+        log = cluster.nodes[0].log_text()
+        assert "level=warn event=open" in log and "level=info" not in log, log
+    a_hangup_reloads()
+    print("service: ok")
+
+
+if __name__ == "__main__":
+    main()
