@@ -27,12 +27,15 @@ CLEANFILES =
 AM_TESTS_ENVIRONMENT = srcdir='$(srcdir)'; export srcdir; builddir='$(builddir)'; export builddir; \
     LSAN_OPTIONS='suppressions=$(abs_srcdir)/tests/lib/lsan.supp:print_suppressions=0'; \
     export LSAN_OPTIONS;
-TESTS = tests/lint/tidy.sh $(check_PROGRAMS)
+TESTS = tests/lint/tidy.sh tests/lint/links.py $(check_PROGRAMS)
 if !HAVE_CRITERION
 TESTS += tests/unit/no_criterion.sh
 endif
 EXTRA_DIST += tests/sim/coverage.py tests/sim/coverage.min tests/lint/tidy.sh \
     tests/lint/figures.py tests/lib/lsan.supp .clang-format
+EXTRA_DIST += docs/operations/backup.md docs/operations/capacity.md docs/operations/configure.md \
+    docs/operations/containers.md docs/operations/members.md docs/operations/monitor.md \
+    docs/operations/troubleshoot.md docs/operations/upgrade.md tests/lint/links.py
 EXTRA_DIST += docs/dashboard.png docs/etcd.md docs/examples.md docs/security.md docs/watches.md
 EXTRA_DIST += examples/README.md examples/config_store.py examples/counter.py examples/lock.py \
     examples/trilith.py examples/work_queue.py

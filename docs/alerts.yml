@@ -1,4 +1,4 @@
-# Alert rules for Prometheus. docs/operations.md describes how to use them.
+# Alert rules for Prometheus. docs/operations/monitor.md describes how to use them.
 #
 # critical: clients are not served, or the next failure may stop the cluster.
 # warning:  a node is down, slow or short of resources, and needs attention.
@@ -54,14 +54,14 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The state of {{ $labels.instance }} in group {{ $labels.group }} differs from that of other replicas"
-          description: "A memory error, a disk error or a bug has changed the data of a node. See `Replicas that are not alike` in docs/operations.md."
+          description: "A memory error, a disk error or a bug has changed the data of a node. See `Replicas that are not alike` in docs/operations/troubleshoot.md."
 
       - alert: TrilithStoreSetAside
         expr: trilith_set_aside > 0
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has replaced a damaged store"
-          description: "Check its disk, then delete the folder set-aside in its data directory. Until then it does not replace a store again. See `A damaged log` in docs/operations.md."
+          description: "Check its disk, then delete the folder set-aside in its data directory. Until then it does not replace a store again. See `A damaged log` in docs/operations/troubleshoot.md."
 
       - alert: TrilithTableDamaged
         # A repair can be faster than the scrape interval, so the rule uses the counter. The second term covers damage
@@ -80,7 +80,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has {{ $value }} damaged tables that are not repaired"
-          description: "No intact replica is connected, free space is low, or the snapshot is still being sent. See `A damaged table` in docs/operations.md."
+          description: "No intact replica is connected, free space is low, or the snapshot is still being sent. See `A damaged table` in docs/operations/troubleshoot.md."
 
       - alert: TrilithScrubTooOld
         # Three times the default of --scrub-interval. Adjust the limit if you change that option.
@@ -125,7 +125,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has no free space for new data"
-          description: "Enlarge the volume, or delete keys, or raise --map-size: see `Disk and memory` in docs/operations.md."
+          description: "Enlarge the volume, or delete keys, or raise --map-size: see `Disk and memory` in docs/operations/capacity.md."
 
       - alert: TrilithDiskFillsUp
         # A node with less than 128 MiB of free space accepts no new data.
@@ -161,7 +161,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} fails more than 1 % of the requests with 429 or 5xx"
-          description: "`What the errors mean` in docs/operations.md explains them. The label status of trilith_http_requests_total has the number."
+          description: "`What the errors mean` in docs/operations/troubleshoot.md explains them. The label status of trilith_http_requests_total has the number."
 
       - alert: TrilithClientsRefused
         expr: increase(trilith_http_connections_refused_total[5m]) + increase(trilith_http_given_up_total[5m]) > 10

@@ -1,5 +1,5 @@
 # Three secured nodes, at https://127.0.0.1:8080, :8081 and :8082. They need the file
-# private/keys/secret: see "Containers" in docs/operations.md.
+# private/keys/secret: see docs/operations/containers.md.
 
 x-node: &node
   image: trilith

@@ -126,7 +126,7 @@ def main():
     places = {"public headers": glob.glob(f"{ROOT}/include/trilith/**/*.h", recursive=True),
               "src": [p for layer in LAYERS for p in glob.glob(f"{ROOT}/src/{layer}/**/*.[ch]", recursive=True)],
               "tests": glob.glob(f"{ROOT}/tests/**/*.[ch]", recursive=True),
-              "documents": glob.glob(f"{ROOT}/*.md") + glob.glob(f"{ROOT}/docs/*") + glob.glob(f"{ROOT}/src/*/*.md")}
+              "documents": glob.glob(f"{ROOT}/*.md") + glob.glob(f"{ROOT}/docs/**/*.*", recursive=True) + glob.glob(f"{ROOT}/src/*/*.md")}
     for place, paths in places.items():
         counts = collections.Counter(w.lower() for p in paths for w in WORDS.findall(prose(p)))
         print(f"words in {place}: {sum(counts.values())}: "

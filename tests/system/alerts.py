@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""The alert rules of docs/alerts.yml and the PromQL of docs/operations.md, on the metrics of real nodes.
+"""The alert rules of docs/alerts.yml and the PromQL of docs/operations/monitor.md, on the metrics of real nodes.
 
 - Every metric that they and the other pages name exists.
 - A healthy cluster raises no alert; one that has lost its majority raises those that it should.
@@ -25,7 +25,7 @@ from needs import need_programs
 from secured import Certificate
 
 RULES = os.path.join(ROOT, "docs", "alerts.yml")
-PAGE = os.path.join(ROOT, "docs", "operations.md")
+PAGE = os.path.join(ROOT, "docs", "operations", "monitor.md")
 METRIC = re.compile(r"\btrilith_[a-z0-9_]+")
 STEP = "2m"                         # between two values of a series
 STEPS = 50                          # longer than any rule looks back and waits
@@ -195,7 +195,7 @@ def test_configuration(promtool, directory):
 def test_names(series):
     known = {s.split("{")[0] for s in series}
     known |= {re.sub("_bucket$", "", name) for name in known}         # the pages name histograms so
-    for page in [RULES, *glob.glob(os.path.join(ROOT, "docs", "*.md"))]:
+    for page in [RULES, *glob.glob(os.path.join(ROOT, "docs", "**", "*.md"), recursive=True)]:
         with open(page) as file:
             unknown = set(METRIC.findall(file.read())) - known
         assert not unknown, f"{page}: no node has {', '.join(sorted(unknown))}"

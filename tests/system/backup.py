@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Tests trilith backup, verify and restore with real clusters. documents.py runs the procedures of docs/operations.md.
+"""Tests trilith backup, verify and restore with real clusters. documents.py runs the procedures of docs/operations/backup.md.
 
 With `--rows 1000000 --only shapes` it is a benchmark: it prints the rates of both directions, the peak memory of the
 command line, and the rate of transactions before and during the backup.

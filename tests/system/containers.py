@@ -161,9 +161,9 @@ def check_secured(private):
 
 
 def secured(_):
-    """Runs the commands of docs/operations.md beside a copy of the compose file, so that a user's secret is not touched."""
-    with open(os.path.join(ROOT, "docs", "operations.md")) as file:
-        section = re.search(r"^## Containers\n(.*?)^#", file.read(), re.DOTALL | re.MULTILINE)[1]
+    """Runs the commands of containers.md beside a copy of the compose file, so that a user's secret is not touched."""
+    with open(os.path.join(ROOT, "docs", "operations", "containers.md")) as file:
+        section = re.search(r"^# Containers\n(.*?)^#", file.read(), re.DOTALL | re.MULTILINE)[1]
     commands = "".join(re.findall(r"^```sh\n(.*?)^```", section, re.DOTALL | re.MULTILINE))
     assert_names_are_free()
     with tempfile.TemporaryDirectory(prefix="trilith-system-", dir=base_directory()) as directory:

@@ -221,7 +221,7 @@ def main():
     for i in range(1, 7):
         run("ip", "address", "add", f"10.0.0.{i}/32", "dev", "lo")
     os.environ["PATH"] = f"{experiments.BUILD}:{os.environ['PATH']}"
-    pages = ["README.md", *sorted(glob.glob("docs/*.md", root_dir=ROOT))]
+    pages = ["README.md", *sorted(glob.glob("docs/**/*.md", root_dir=ROOT, recursive=True))]
     pages.remove(os.path.relpath(experiments.PAGE, ROOT))
     results = []
     with tempfile.TemporaryDirectory(prefix="trilith-system-", dir=base_directory()) as directory:

@@ -98,7 +98,7 @@ def ports_are_published_on_loopback():
     assert set(glob.glob("docker/*/compose.yml", root_dir=ROOT)) < set(COMPOSE_FILES)
     ports = [port for name in COMPOSE_FILES for service in yaml.safe_load(read(name))["services"].values()
              for port in service["ports"]]
-    for page in ("README.md", *glob.glob("docs/*.md", root_dir=ROOT)):
+    for page in ("README.md", *glob.glob("docs/**/*.md", root_dir=ROOT, recursive=True)):
         for command in re.findall(r"docker run .*", read(page).replace("\\\n", " ")):
             ports += re.findall(r" (?:-p|--publish)[ =](\S+)", command)
     assert all(port.startswith("127.0.0.1:") for port in ports), ports

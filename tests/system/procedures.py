@@ -106,7 +106,7 @@ class Operator:
         assert token and self.read("shop.token") == token
 
     def start_nodes(self, step):
-        """Starts or restarts the nodes with the further options of the step, by the procedure of docs/operations.md."""
+        """Starts or restarts the nodes with the further options of the step, by the procedure of docs/operations/upgrade.md."""
         self.options += re.search(r"`(--[^`]*/etc/trilith[^`]*)`", step)[1].split()
         is_restart = self.cluster.nodes[0].running
         for node in self.cluster.nodes:

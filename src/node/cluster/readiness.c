@@ -126,7 +126,7 @@ static const char *find_member_obstacle(const struct node *node,
     if (self->role == MEMBER_LEARNER && readiness->without_leader != 0) {
         return "replacing the previous store of this address, but some groups have no leader; if "
                "a majority of their replicas is lost, see \"After a lost majority\" in "
-               "operations.md";
+               "docs/operations/backup.md";
     }
     if (self->role == MEMBER_LEARNER) {
         return "replacing the previous store of this address, which must be silent for 10 s first";
