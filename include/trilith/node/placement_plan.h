@@ -12,8 +12,8 @@
  *              fewer than three of these members are up, members of other shards hold replicas as
  *              guests: those that are up and have the fewest replicas. A cluster with one replica
  *              for each shard has no guests.
- *   Space      Where a plan has a choice, it takes members that have space for the replicas. It does
- *              not refuse for lack of space; placement_missing_bytes() tells the caller about that.
+ *   Space      Where a plan has a choice, it takes members that have space for the replicas. It
+ *              does not refuse for lack of space; the caller asks placement_missing_bytes().
  *
  * With --replicas the number of shards follows from the number of members: the smallest that can
  * hold all of them. With --shards an operator sets the number of shards, and a new member
