@@ -53,6 +53,12 @@ raft_group node_group_of_key(const struct node *node, struct bytes key)
     return node_is_sharded(node) ? tablet_of_key(key) : NODE_DATA_GROUP;
 }
 
+raft_id node_tablet_leader(const struct node *node, raft_group tablet)
+{
+    const struct node_group *group = node_find_route(node, tablet);
+    return group != NULL ? group->leader.id : RAFT_ID_NONE;
+}
+
 const struct restore *node_get_restore(const struct node *node)
 {
     return &node->membership.restore;
@@ -92,6 +98,7 @@ uint32_t node_get_tablets(const struct node *node,
         bool is_fresh = node_tablet_report(node, group->id, &report);
         status->has_quorum = group->leader.id != RAFT_ID_NONE && is_fresh && report.can_lose >= 0;
         status->can_lose = report.can_lose;
+        node_tablet_sum_rates(node, status);
         /* The last report may be that of an earlier leader; then the local replica is newer. */
         bool is_own = !is_fresh && group->raft != NULL;
         status->has_sizes = is_own || is_fresh || group->report.from != RAFT_ID_NONE;

@@ -29,6 +29,7 @@ _Static_assert(AT_CHECKSUM + 8 == FRAME_HEADER_BYTES, "the layout fills the head
 #define SNAPSHOT_ACK_BYTES 32u
 #define REPORT_HEAD_BYTES 24u
 #define REPORT_GROUP_BYTES 56u /* and 8 for each replica */
+#define REPORT_RATES_BYTES (8u * TABLETS_COUNT)
 #define REPORT_FLAG_JOINT 1u
 #define REPORT_FLAG_REVISION 2u
 
@@ -405,12 +406,20 @@ static void write_report_group(struct buf *frame, const struct report_group *gro
     }
 }
 
+static bool report_has_rates(const struct report *report)
+{
+    for (uint32_t i = 0; i < TABLETS_COUNT; i++) {
+        if (report->rates[i].reads_per_s != 0 || report->rates[i].writes_per_s != 0) return true;
+    }
+    return false;
+}
+
 struct buf *report_encode(const struct report *report)
 {
     TL_ASSERT(report->groups_count <= TABLETS_COUNT);
     uint32_t group_bytes = report_group_bytes(report);
     struct buf *frame = frame_begin(REPORT_HEAD_BYTES + (size_t)report->groups_count * group_bytes +
-                                    6 * sizeof(uint64_t));
+                                    6 * sizeof(uint64_t) + REPORT_RATES_BYTES);
     write_u64(frame, report->placement_epoch);
     write_u32(frame, report->groups_count);
     write_u32(frame, group_bytes);
@@ -418,6 +427,7 @@ struct buf *report_encode(const struct report *report)
     for (uint32_t i = 0; i < report->groups_count; i++) {
         write_report_group(frame, &report->groups[i], group_bytes);
     }
+    bool has_rates = report->has_space && report_has_rates(report);
     bool has_revision = report->group_0_revision != 0 || report->has_space;
     bool has_tables = report->damaged != 0 || report->reusing != 0 || has_revision;
     if (report->reached != 0 || has_tables) write_u64(frame, report->reached);
@@ -429,6 +439,10 @@ struct buf *report_encode(const struct report *report)
     if (report->has_space) {
         write_u64(frame, report->free_bytes);
         write_u64(frame, report->map_free_bytes);
+    }
+    for (uint32_t i = 0; i < TABLETS_COUNT && has_rates; i++) {
+        write_u32(frame, report->rates[i].reads_per_s);
+        write_u32(frame, report->rates[i].writes_per_s);
     }
     frame_seal(frame, FRAME_REPORT);
     return frame;
@@ -495,6 +509,13 @@ enum tl_err report_decode(struct bytes payload, struct report *out_report)
     if (report.has_space) {
         report.free_bytes = read_u64(&reader);
         report.map_free_bytes = read_u64(&reader);
+    }
+    if (reader_left(&reader) > 0) {
+        for (uint32_t i = 0; i < TABLETS_COUNT; i++) {
+            report.rates[i].reads_per_s = read_u32(&reader);
+            report.rates[i].writes_per_s = read_u32(&reader);
+        }
+        if (!report_has_rates(&report)) return TL_ERR_INVALID;
     }
     if (!reader_is_done(&reader)) return TL_ERR_INVALID;
     *out_report = report;

@@ -471,6 +471,9 @@ struct node_tablet_status {
     bool has_sizes;  /* rows_count and bytes are known */
     uint32_t replicas_count;
     raft_id replicas[RAFT_MEMBERS_MAX]; /* stores with a wanted replica, guests included */
+    /* The sums of what node_count_request() has recently counted on the members that are heard. */
+    uint64_t reads_per_s;
+    uint64_t writes_per_s;
     uint64_t rows_count;
     uint64_t bytes;   /* size of the tablet's table */
     int32_t can_lose; /* voters that may still fail; negative: voters missing for a quorum */
@@ -482,6 +485,10 @@ struct node_tablet_status {
  * Without shards: 0. */
 uint32_t node_get_tablets(const struct node *node,
                           struct node_tablet_status out_tablets[TABLETS_COUNT]);
+/* Returns the store that leads the tablet, as far as this node knows, or RAFT_ID_NONE. */
+raft_id node_tablet_leader(const struct node *node, raft_group tablet);
+/* Counts a request that a client has sent to this node for keys of the tablet. */
+void node_count_request(struct node *node, raft_group tablet, bool is_write);
 
 /* A member that keeps a move of tablets from finishing. */
 struct node_obstacle {

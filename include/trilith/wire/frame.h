@@ -76,7 +76,7 @@ enum hello_feature {
     HELLO_FEATURE_WATCH = 1 << 9,
     /* The node knows FORMATS_ETCD. */
     HELLO_FEATURE_ETCD = 1 << 10,
-    /* The node knows FORMATS_TAIL. */
+    /* The node knows FORMATS_TAIL, and reports the rates of its clients' requests. */
     HELLO_FEATURE_TAIL = 1 << 11,
 };
 /* The features of this version. */
@@ -189,6 +189,12 @@ struct report_group {
     raft_id replicas[RAFT_MEMBERS_MAX]; /* the voters, then the learners */
 };
 
+/* The requests that clients send for the keys of a tablet. */
+struct request_rate {
+    uint32_t reads_per_s;
+    uint32_t writes_per_s;
+};
+
 /* Every member sends a report to all others several times a second. */
 struct report {
     uint64_t placement_epoch; /* epoch of the placement that the sender has applied */
@@ -206,6 +212,9 @@ struct report {
     bool has_space;
     uint64_t free_bytes;
     uint64_t map_free_bytes;
+    /* With has_space: what the sender receives from clients, from tablet 1 on. The field
+     * is encoded only if a rate is not 0. */
+    struct request_rate rates[TABLETS_COUNT];
     /* In a sharded cluster, these are the tablets that the sender leads. */
     uint32_t groups_count;
     struct report_group groups[TABLETS_COUNT];

@@ -389,6 +389,7 @@ struct node_peer {
     uint64_t reached;         /* the tablets whose leader it reaches, as last reported */
     uint64_t damaged;         /* the groups whose table is damaged there, as last reported */
     uint64_t digests_ns;      /* when digests were last sent to it */
+    struct request_rate rates[TABLETS_COUNT]; /* of its clients, as last reported; not of self */
     struct snapshot_attempts snapshots[NODE_GROUPS_MAX];
     struct node_promises promises[NODE_LIVES_MAX]; /* per process, the newest last */
     uint32_t promises_count;
@@ -755,6 +756,11 @@ struct node_space_log {
 struct node_reports {
     uint64_t sent_ns;     /* time of the last one; 0: report now */
     uint64_t deadline_ns; /* NODE_NEVER: no peer takes reports */
+    /* The requests of this node's clients, from tablet 1 on. */
+    uint64_t window_ns; /* the counts began at this time */
+    uint64_t reads_counts[TABLETS_COUNT];
+    uint64_t writes_counts[TABLETS_COUNT];
+    struct request_rate rates[TABLETS_COUNT]; /* in the window before */
 };
 
 /* The log reads (host/host.c). */

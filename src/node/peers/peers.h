@@ -80,6 +80,8 @@ bool node_tablet_is_filled(const struct node *node, raft_group tablet,
                            const struct tablet_replica *replica);
 /* How many replicas are to vote and do not yet, but for those on members that are not up. */
 uint32_t node_tablet_count_filling(const struct node *node, raft_group tablet);
+/* Sets the rates of the tablet status->group. */
+void node_tablet_sum_rates(const struct node *node, struct node_tablet_status *status);
 TL_MUST_CHECK enum tl_err node_on_report(struct node *node, struct node_peer *peer,
                                          struct bytes payload);
 /* Called when a frame of the peer has arrived. */

@@ -14,6 +14,8 @@
 
 #define REPORT_FRESH_NS 1000000000ull /* leaders report several times a second */
 
+#define RATE_WINDOW_MS 2000u
+
 /* A silent member counts as up for this time, because it may be paused, or its link slow. */
 #define UP_SILENT_NS 5000000000ull
 /* The same if it refuses connections: its process has ended, but may be restarting. */
@@ -258,6 +260,54 @@ uint32_t node_tablet_count_filling(const struct node *node, raft_group tablet)
     return count;
 }
 
+/* ---- the rates of requests ----
+ *
+ * A tablet's leader does not see the reads that other replicas serve. So each member counts the
+ * requests of its own clients, and the rate of a tablet is the sum over the members.
+ */
+
+void node_count_request(struct node *node, raft_group tablet, bool is_write)
+{
+    TL_ASSERT(tablet >= 1 && tablet <= TABLETS_COUNT);
+    uint64_t *counts = is_write ? node->reports.writes_counts : node->reports.reads_counts;
+    counts[tablet - 1]++;
+}
+
+/* The rate is rounded up, so that 0 means no request. */
+static uint32_t take_rate(uint64_t *count, uint64_t span_ms)
+{
+    uint64_t per_s = (*count * 1000 + span_ms - 1) / span_ms;
+    *count = 0;
+    return (uint32_t)TL_MIN(per_s, UINT32_MAX);
+}
+
+static void maybe_end_window(struct node *node)
+{
+    struct node_reports *reports = &node->reports;
+    uint64_t span_ms = (node->now_ns - reports->window_ns) / 1000000;
+    if (span_ms < RATE_WINDOW_MS) return;
+    reports->window_ns = node->now_ns;
+    for (uint32_t i = 0; i < TABLETS_COUNT; i++) {
+        reports->rates[i].reads_per_s = take_rate(&reports->reads_counts[i], span_ms);
+        reports->rates[i].writes_per_s = take_rate(&reports->writes_counts[i], span_ms);
+    }
+}
+
+void node_tablet_sum_rates(const struct node *node, struct node_tablet_status *status)
+{
+    uint32_t at = status->group - 1;
+    TL_ASSERT(at < TABLETS_COUNT);
+    status->reads_per_s = node->reports.rates[at].reads_per_s;
+    status->writes_per_s = node->reports.rates[at].writes_per_s;
+    uint64_t now_ns = node_monotonic_ns(node);
+    for (uint32_t i = 0; i < node->peers_count; i++) {
+        const struct node_peer *peer = &node->peers[i];
+        if (peer->id == node->self || now_ns >= peer->heard_ns + REPORT_FRESH_NS) continue;
+        status->reads_per_s += peer->rates[at].reads_per_s;
+        status->writes_per_s += peer->rates[at].writes_per_s;
+    }
+}
+
 /* ---- sending and receiving ---- */
 
 static void report_tablets(const struct node *node, struct report *report)
@@ -305,6 +355,7 @@ void node_reports_step(struct node *node)
     TL_ASSERT(node->placement != NULL);
     if (node->now_ns < node->reports.sent_ns + REPORT_EARLY_NS) return;
     log_presence(node);
+    maybe_end_window(node);
     struct report report = {.placement_epoch = node->placement->epoch,
                             .tentative_count = node->outbox.entries.count,
                             .free_bytes = node_space_now(node)->free_bytes,
@@ -326,6 +377,9 @@ void node_reports_step(struct node *node)
         bool has_tokens = (peer->features[PEER_CLASS_RAFT] & HELLO_FEATURE_SECURITY) != 0;
         report.group_0_revision = has_tokens ? node->groups[0]->state.group.revision : 0;
         report.has_space = (peer->features[PEER_CLASS_RAFT] & HELLO_FEATURE_TAIL) != 0;
+        for (uint32_t k = 0; k < TABLETS_COUNT; k++) {
+            report.rates[k] = report.has_space ? node->reports.rates[k] : (struct request_rate){0};
+        }
         /* A lost report is not sent again, because the next one replaces it. */
         (void)node->io.send_urgent(node->io.context, peer->id, report_encode(&report));
     }
@@ -348,6 +402,7 @@ enum tl_err node_on_report(struct node *node, struct node_peer *peer, struct byt
         peer->space.free_bytes = report.free_bytes;
         peer->space.map_free_bytes = report.map_free_bytes;
     }
+    memcpy(peer->rates, report.rates, sizeof peer->rates);
     for (uint32_t i = 0; i < report.groups_count; i++) {
         hear_tablet(node, peer->id, &report.groups[i]);
     }

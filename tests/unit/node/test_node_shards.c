@@ -575,6 +575,49 @@ Test(node_shards, no_write_is_relayed_through_an_earlier_version)
     cluster_destroy(cluster);
 }
 
+/* ---- rates ---- */
+
+/* Each site gets 100 reads and 10 writes a second for tablet 5. */
+static void count_requests(struct cluster *cluster, uint32_t sites_count)
+{
+    for (uint32_t step = 0; step < 50; step++) {
+        for (uint32_t i = 0; i < sites_count * 11; i++) {
+            node_count_request(cluster->sites[i / 11].node, 5, i % 11 == 0);
+        }
+        cluster_pass(cluster, CLUSTER_S / 10);
+    }
+}
+
+static void expect_rates(const struct site *site, uint64_t sites_count)
+{
+    struct node_tablet_status tablets[TABLETS_COUNT];
+    cr_assert_eq(node_get_tablets(site->node, tablets), TABLETS_COUNT);
+    uint64_t reads_per_s = tablets[4].reads_per_s;
+    uint64_t writes_per_s = tablets[4].writes_per_s;
+    cr_assert(reads_per_s >= 90 * sites_count && reads_per_s <= 110 * sites_count);
+    cr_assert(writes_per_s >= 9 * sites_count && writes_per_s <= 11 * sites_count);
+    cr_assert_eq(tablets[3].reads_per_s + tablets[5].writes_per_s, 0);
+}
+
+Test(node_shards, the_rates_of_a_tablet_are_the_sums_of_the_members_that_report_them)
+{
+    struct cluster *cluster = cluster_create(4);
+    for (uint32_t i = 0; i < 4; i++) cluster->sites[i].options.shards_count = 2;
+    cluster_form(cluster);
+    count_requests(cluster, 4);
+    for (uint32_t i = 0; i < 4; i++) expect_rates(&cluster->sites[i], 4);
+    node_find_peer(cluster->sites[1].node, node_self(cluster->sites[0].node))
+        ->features[PEER_CLASS_RAFT] &= ~(uint32_t)HELLO_FEATURE_TAIL;
+    count_requests(cluster, 4);
+    expect_rates(&cluster->sites[0], 3); /* an earlier version gets no rates */
+    cluster_isolate(cluster, 3);
+    count_requests(cluster, 4);
+    expect_rates(&cluster->sites[1], 3);
+    cluster_pass(cluster, 5 * CLUSTER_S);
+    expect_rates(&cluster->sites[1], 0);
+    cluster_destroy(cluster);
+}
+
 /* ---- tentative writes of tablets that have moved ---- */
 
 /* Cuts off the fourth site, which then accepts a write for each key of its shard. */

@@ -459,6 +459,21 @@ Test(report, reached_tablets_follow_the_groups_unless_there_are_none)
     buf_release(frame);
 }
 
+Test(report, rates_come_last_unless_all_are_zero)
+{
+    struct report report = {.rates[TABLETS_COUNT - 1] = {.reads_per_s = 7, .writes_per_s = 9}};
+    struct buf *frame = report_encode(&report);
+    cr_assert_eq(payload_of(frame).count, 24 + 4 * 8 + TABLETS_COUNT * 8);
+    struct report again;
+    cr_assert_eq(report_decode(payload_of(frame), &again), TL_OK);
+    cr_assert_arr_eq(again.rates, report.rates, sizeof report.rates);
+    assert_refuses_one_byte_more(payload_of(frame), accepts_report);
+    cr_assert_not(accepts_report(bytes_make(payload_of(frame).data, payload_of(frame).count - 4)));
+    memset(frame->data + frame->count - 8, 0, 8);
+    cr_assert_not(accepts_report(payload_of(frame)), "zeros are not encoded");
+    buf_release(frame);
+}
+
 Test(report, groups_are_read_back_and_have_to_end_with_the_frame)
 {
     struct report report = {.placement_epoch = 7, .groups_count = 2, .groups = {led[0], led[1]}};
