@@ -8,6 +8,10 @@ info:
     Every resource that supports GET also supports HEAD, except /v1/kv, /v1/watch and leases.
     This file does not describe etcd's API, which the nodes also serve; see docs/etcd.md.
 
+    In a cluster with shards, any response about one key, or to a transaction, may also have the header
+    Trilith-Leader. It has the address (HOST:PORT) of the node that leads the key's tablet, if that is
+    another node. A client saves a hop by sending the next keys of that tablet there; see /v1/tablets.
+
     A node with --secret-file needs TLS and an access token; docs/security.md lists the right that each
     path needs. A response that denies access has no Trilith- headers, and neither has such a node's
     response to a request without a valid token. For some seconds after its start, the node responds to
@@ -1356,6 +1360,41 @@ paths:
         '421': {$ref: '#/components/responses/UnknownHost'}
         '429': {$ref: '#/components/responses/Retry'}
         '503': {$ref: '#/components/responses/Retry'}
+  /v1/tablets:
+    get:
+      tags: [node]
+      summary: Returns the leader, the size and the load of each tablet, as known to this node
+      description: |
+        A key is in tablet 1 + floor(h * 24 / 2^64), where h is the low 64 bits of XXH3-128 of the key, or of
+        its tag. The tag is the text between the first { and the next }, if that text is not empty.
+        docs/api.md has test vectors. Any node accepts any key, so a stale map only costs a hop.
+      responses:
+        '200':
+          description: Tablets
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [cluster_id, tablets]
+                properties:
+                  cluster_id: {type: string}
+                  tablets:
+                    type: array
+                    description: Tablets 1 to 24 in order; empty without shards, and until the cluster has formed
+                    items:
+                      type: object
+                      required: [tablet, shard, leader, keys, bytes, reads_per_s, writes_per_s]
+                      properties:
+                        tablet: {type: integer}
+                        shard: {type: integer}
+                        leader: {type: string, nullable: true, description: HOST:PORT; null if no leader with a quorum is known}
+                        keys: {type: integer, format: int64, nullable: true}
+                        bytes: {type: integer, format: int64, nullable: true}
+                        reads_per_s: {type: integer, description: Recent reads of single keys on all nodes}
+                        writes_per_s: {type: integer, description: Recent writes of single keys and transactions on all nodes}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
   /v1/cluster:
     get:
       tags: [node]

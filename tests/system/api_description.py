@@ -31,6 +31,7 @@ METHODS = ("get", "head", "put", "post", "delete")
 # Of every answer; the description says so once, for all. The others are those of HTTP.
 POSITION_HEADERS = {"trilith-revision", "trilith-token", "trilith-node"}        # a denial has none of these
 COMMON_HEADERS = {"cache-control", *POSITION_HEADERS}
+OPTIONAL_HEADERS = {"trilith-leader"}         # the description has this once for all answers about a key
 HTTP_HEADERS = {"content-type", "content-length", "connection", "date", "server", "transfer-encoding"}
 
 FORM = "application/x-www-form-urlencoded"
@@ -237,6 +238,7 @@ def operations(cluster, secured, isolated):
         **snapshots(one, newborn),
         **restore(empty, newborn),
         **tokens(secured, isolated),
+        "get /v1/tablets": [ask(200, "/v1/tablets", at=node) for node in cluster.nodes],
         "get /v1/cluster": [ask(200, "/v1/cluster", at=node) for node in cluster.nodes],
         "get /v1/status": [ask(200, "/v1/status", at=node) for node in (*cluster.nodes, secured)] + [
             lambda: status_without_secret_file(isolated)],
@@ -675,7 +677,7 @@ class Description:
             name = name.lower()
             header = headers.get(name)
             if header is None:
-                if name not in COMMON_HEADERS | HTTP_HEADERS:
+                if name not in COMMON_HEADERS | OPTIONAL_HEADERS | HTTP_HEADERS:
                     yield f"the file has no header {name}"
                 continue
             self.seen.add((id(response), name))

@@ -346,6 +346,7 @@ struct exchange {
     struct bytes query;    /* a part of request.target, not decoded */
     struct bytes key;      /* decoded */
     raft_group group;      /* the group of the key; GROUP_NONE: no group, or several */
+    bool is_of_tablet;     /* see exchange_note_tablet() */
     struct request_options options;
 
     /* The caller, and the checks of access that the request has passed. */
@@ -656,6 +657,9 @@ const struct failure *exchange_take_options(struct exchange *exchange,
                                             const struct query_param *consistency);
 /* Adapts the options to a sharded cluster, in which tokens have no meaning. */
 void exchange_forget_token(struct exchange *exchange);
+/* Notes that the authorized request is for keys of this group only. If the group is a tablet, the
+ * request counts for its rates, and the response names its leader if that is another node. */
+void exchange_note_tablet(struct exchange *exchange, raft_group group, bool is_write);
 
 /* ---- write.c, read.c, control.c: operations of the node ----
  *

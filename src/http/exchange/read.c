@@ -377,6 +377,7 @@ void exchange_read(struct exchange *exchange, exchange_on_row on_row)
     if (!exchange_authorize_key(exchange, RIGHT_READ)) return;
     exchange->on_row = on_row;
     exchange->group = node_group_of_key(exchange->server->node, exchange->key);
+    exchange_note_tablet(exchange, exchange->group, false);
     exchange_forget_token(exchange);
     if (exchange_is_elsewhere(exchange)) {
         fetch_row(exchange);

@@ -215,3 +215,10 @@ void exchange_forget_token(struct exchange *exchange)
     options->token_us = 0;
     if (options->consistency == NODE_CAUSAL) options->consistency = NODE_LINEARIZABLE;
 }
+
+void exchange_note_tablet(struct exchange *exchange, raft_group group, bool is_write)
+{
+    if (!http_is_sharded(exchange->server) || exchange->is_of_tablet) return;
+    exchange->is_of_tablet = true;
+    node_count_request(exchange->server->node, group, is_write);
+}

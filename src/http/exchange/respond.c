@@ -81,6 +81,17 @@ void respond_write_headers(struct exchange *exchange, const struct kv_result *re
     if (is_replayed) respond_header(exchange, "Trilith-Replayed", bytes_of("true"));
 }
 
+/* The address is copied, because the member may be removed before the response is sent. */
+static void add_leader(struct exchange *exchange)
+{
+    const struct node *node = exchange->server->node;
+    raft_id leader = node_tablet_leader(node, exchange->group);
+    if (leader == RAFT_ID_NONE || leader == node_self(node)) return;
+    const struct member *member = node_member(node, leader);
+    if (member == NULL) return;
+    respond_header(exchange, "Trilith-Leader", respond_copy(exchange, bytes_of(member->address)));
+}
+
 static void add_position(struct exchange *exchange)
 {
     struct http_server *server = exchange->server;
@@ -94,6 +105,7 @@ static void add_position(struct exchange *exchange)
     respond_header(exchange, "Trilith-Node", bytes_of(server->options.address));
     bool is_local_read = exchange->applied > 0 && exchange->options.consistency == NODE_LOCAL;
     if (is_local_read) add_local(exchange);
+    if (exchange->is_of_tablet && !is_local_read) add_leader(exchange);
     if (exchange->is_tentative)
         respond_header(exchange, "Trilith-Durability", bytes_of("tentative"));
     if (exchange->is_without_quorum) {

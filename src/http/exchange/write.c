@@ -61,8 +61,9 @@ void exchange_write(struct exchange *exchange, struct command *command,
 {
     if (!exchange_authorize_key(exchange, RIGHT_WRITE)) return;
     command->key = exchange->key;
-    exchange_write_in(exchange, node_group_of_key(exchange->server->node, exchange->key), command,
-                      on_written);
+    raft_group group = node_group_of_key(exchange->server->node, exchange->key);
+    exchange_note_tablet(exchange, group, true);
+    exchange_write_in(exchange, group, command, on_written);
 }
 
 void exchange_write_in(struct exchange *exchange, raft_group group, struct command *command,

@@ -271,6 +271,7 @@ static void start_write(struct exchange *exchange)
     struct command command = {.type = COMMAND_TXN,
                               .value = buf_bytes(body),
                               .is_timed = txn_traits(exchange->txn).is_timed};
+    exchange_note_tablet(exchange, group, true);
     exchange_write_in(exchange, group, &command, on_written);
     buf_release(body);
 }

@@ -64,6 +64,7 @@ static const struct route routes[] = {
     {"/kvs", false, FAMILY_KVS, NEED_KEYS, kvs_serve},
     {"/kvs/", true, FAMILY_KVS, NEED_TOKEN, kvs_partition_serve},
     {"/v1/status", false, FAMILY_STATUS, NEED_TOKEN, status_serve},
+    {"/v1/tablets", false, FAMILY_CLUSTER, NEED_TOKEN, tablets_serve},
     {"/v1/cluster", false, FAMILY_CLUSTER, NEED_TOKEN, cluster_serve},
     {"/v1/cluster/leader", false, FAMILY_CLUSTER, NEED_ADMIN, leader_serve},
     {"/v1/cluster/members", false, FAMILY_CLUSTER, NEED_ADMIN, members_serve},

@@ -1,5 +1,5 @@
 /* cluster.c - GET /v1/cluster: the members, shards and groups known to this node, and the number of
- * nodes that may still fail. */
+ * nodes that may still fail. GET /v1/tablets: the leader and the load of each tablet. */
 
 #include "status.h"
 
@@ -308,6 +308,32 @@ void cluster_serve(struct exchange *exchange)
         json_put_i64(root, "can_lose", count);
     } else {
         json_put_string(root, "can_lose", NULL); /* there is no cluster yet */
+    }
+    respond_document(exchange, 200, root);
+}
+
+void tablets_serve(struct exchange *exchange)
+{
+    if (!exchange_take_get(exchange, NULL, 0)) return;
+    const struct http_server *server = exchange->server;
+    struct node_status node;
+    node_get_status(server->node, &node);
+    struct node_tablet_status tablets[TABLETS_COUNT];
+    uint32_t count = node_get_tablets(server->node, tablets);
+    json_t *root = json_object();
+    json_put_store_id(root, "cluster_id", &node.cluster_id);
+    json_t *array = json_put_array(root, "tablets");
+    for (uint32_t i = 0; i < count; i++) {
+        const struct node_tablet_status *tablet = &tablets[i];
+        json_t *object = json_add_object(array);
+        json_put_u64(object, "tablet", tablet->group);
+        json_put_u64(object, "shard", tablet->shard);
+        json_put_string(object, "leader",
+                        tablet->has_quorum ? describe_address(server, tablet->leader) : NULL);
+        json_put_known(object, "keys", tablet->has_sizes ? tablet->rows_count : UINT64_MAX);
+        json_put_known(object, "bytes", tablet->has_sizes ? tablet->bytes : UINT64_MAX);
+        json_put_u64(object, "reads_per_s", tablet->reads_per_s);
+        json_put_u64(object, "writes_per_s", tablet->writes_per_s);
     }
     respond_document(exchange, 200, root);
 }

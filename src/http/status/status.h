@@ -85,6 +85,7 @@ int64_t cluster_group_can_lose(const struct http_server *server, const struct no
 void status_serve(struct exchange *exchange);
 void admin_serve(struct exchange *exchange);
 void cluster_serve(struct exchange *exchange);
+void tablets_serve(struct exchange *exchange);
 void metrics_serve(struct exchange *exchange);
 void livez_serve(struct exchange *exchange);
 void readyz_serve(struct exchange *exchange);

@@ -578,6 +578,20 @@ uint32_t node_get_obstacles(const struct node *node,
     return 0;
 }
 
+raft_id node_tablet_leader(const struct node *node, raft_group tablet)
+{
+    (void)node;
+    return fake.tablets[tablet - 1].leader;
+}
+
+/* Each request adds 1 to a rate. */
+void node_count_request(struct node *node, raft_group tablet, bool is_write)
+{
+    (void)node;
+    struct node_tablet_status *status = &fake.tablets[tablet - 1];
+    *(is_write ? &status->writes_per_s : &status->reads_per_s) += 1;
+}
+
 bool node_serves(const struct node *node, raft_group group)
 {
     return node_views((struct node *)node, group) != NULL && !fake.is_damaged;

@@ -187,3 +187,58 @@ Test(http_shard_status, a_node_names_its_shard)
     fake.status.member_shards[0] = 0;
     expect(document("/v1/status"), "shard", "null");
 }
+
+/* ---- routing ---- */
+
+static const json_t *tablet_at(uint32_t number)
+{
+    return json_array_get(json_object_get(document("/v1/tablets"), "tablets"), number - 1);
+}
+
+Test(http_shard_status, each_tablet_has_its_leader_and_counts_each_request_once)
+{
+    fake_shard();
+    (void)request("PUT", "/v1/kv/stone", "", "v");
+    (void)request("GET", "/v1/kv/stone", "", NULL);
+    fake.write_err = TL_ERR_NO_LEADER; /* a request counts whatever its outcome is */
+    (void)request("POST", "/v1/txn", "", "{\"then\":[{\"op\":\"delete\",\"key\":\"{stone}1\"}]}");
+    (void)request("GET", "/v1/kv/a/b?consistency=local", "", NULL);
+    expect(tablet_at(10), "tablet", "10");
+    expect(tablet_at(10), "shard", "3");
+    expect(tablet_at(10), "leader", "\"two.test:8082\"");
+    expect(tablet_at(10), "keys", "10");
+    expect(tablet_at(10), "reads_per_s", "1");
+    expect(tablet_at(10), "writes_per_s", "2");
+    expect(tablet_at(7), "reads_per_s", "1");
+    fake.tablets[9].has_quorum = fake.tablets[9].has_sizes = false;
+    expect(tablet_at(10), "leader", "null");
+    expect(tablet_at(10), "keys", "null");
+}
+
+static const char *leader_of(const char *method, const char *target, const char *body)
+{
+    const char *leader = header(request(method, target, "", body), "Trilith-Leader");
+    return leader != NULL ? leader : "";
+}
+
+Test(http_shard_status, a_cluster_without_shards_has_no_tablets)
+{
+    expect(document("/v1/tablets"), "tablets", "[]");
+    cr_assert_str_eq(leader_of("PUT", "/v1/kv/stone", "v"), "");
+}
+
+/* "stone" is in tablet 10, which is elsewhere, and "a/b" in tablet 7. */
+Test(http_shard_status, a_response_names_the_leader_if_that_is_another_node)
+{
+    fake_shard();
+    cr_assert_str_eq(leader_of("PUT", "/v1/kv/stone", "v"), "two.test:8082");
+    cr_assert_str_eq(leader_of("GET", "/v1/kv/stone", NULL), "two.test:8082");
+    cr_assert_str_eq(leader_of("GET", "/keys/stone", NULL), "two.test:8082");
+    cr_assert_str_eq(leader_of("PUT", "/v1/kv/a/b", "v"), "");
+    cr_assert_str_eq(leader_of("GET", "/v1/kv", NULL), "");
+    fake.tablets[6].leader = fake.tablets[9].leader;
+    cr_assert_str_eq(leader_of("GET", "/v1/kv/a/b", NULL), "two.test:8082");
+    cr_assert_str_eq(leader_of("GET", "/v1/kv/a/b?consistency=local", NULL), "");
+    fake.tablets[9].leader = RAFT_ID_NONE;
+    cr_assert_str_eq(leader_of("PUT", "/v1/kv/stone", "v"), "");
+}

@@ -74,3 +74,25 @@ Test(tablet, keys_are_spread_evenly)
                   "tablet %u has %u keys", tablet, counts[tablet]);
     }
 }
+
+/* The rows of the table are: | `key` | `hashed text` | `h` | tablet | */
+Test(tablet, the_documented_vectors_are_right)
+{
+    FILE *file = fopen(TL_SRCDIR "/docs/api.md", "r");
+    cr_assert_not_null(file);
+    uint32_t count = 0;
+    for (char line[1024]; fgets(line, sizeof line, file) != NULL;) {
+        char key[64], hashed[64];
+        unsigned long long hash;
+        unsigned tablet;
+        if (sscanf(line, "| `%63[^`]` | `%63[^`]` | `0x%llx` | %u |", key, hashed, &hash,
+                   &tablet) != 4)
+            continue;
+        cr_assert_eq(hash_checksum(bytes_of(hashed)), hash, "%s", line);
+        cr_assert_eq(tablet_of(key), tablet, "%s", line);
+        cr_assert_eq(1 + hash / (UINT64_MAX / TABLETS_COUNT + 1), tablet, "%s", line);
+        count++;
+    }
+    (void)fclose(file);
+    cr_assert_eq(count, 11);
+}
