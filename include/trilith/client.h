@@ -4,6 +4,8 @@
  *             retries requests that were certainly not executed. The client adds an Idempotency-Key
  *             to writes: so it can repeat one whose response was lost, and the write still takes
  *             effect once.
+ * Routing:    in a cluster with shards, a client that makes more than a few requests sends each key
+ *             to the leader of its tablet: see trilith_client_set_routing().
  * Security:   trilith_client_set_credentials() gives a client TLS and a token. A client uses no
  *             proxy, follows no redirect, and puts no token into a message.
  * Linking:    cc program.c -ltrilith -lcurl -ljansson -lcrypto -lpthread
@@ -61,9 +63,10 @@ struct trilith_answer {
     uint32_t ttl_s;    /* about the seconds that the key has left, or a lease's TTL; 0: none */
     uint64_t lease;    /* the key's lease, or the lease that the request was about; 0: none */
     bool replayed;
-    char node[280]; /* Trilith-Node */
-    char token[64]; /* Trilith-Token */
-    char code[64];  /* the error code, if any */
+    char node[280];   /* Trilith-Node */
+    char leader[280]; /* Trilith-Leader; "": there was none */
+    char token[64];   /* Trilith-Token */
+    char code[64];    /* the error code, if any */
     /* Unless TRILITH_OK: the error message, or why no response arrived. */
     char message[TRILITH_MESSAGE_BYTES];
     uint32_t attempts_count;
@@ -118,6 +121,15 @@ void trilith_client_set_silence(struct trilith_client *client, uint32_t seconds)
  * 0, the default: the timeout includes the look-up. */
 void trilith_client_set_lookup(struct trilith_client *client, uint32_t seconds);
 
+/* Routing is on by default. After eight responses have named another node as the leader of a key,
+ * the client sends requests for single keys directly to the leaders, except for local reads. It
+ * first checks that the node at a leader's address is in the cluster of the endpoints. If a leader
+ * fails or cannot be reached, the request goes to the endpoints, and that address is left alone for
+ * up to ten minutes. A leader gets TLS if the endpoint does, and must then have a certificate for
+ * its address. A client that sends a token without TLS, or makes single attempts, does not
+ * route. */
+void trilith_client_set_routing(struct trilith_client *client, bool is_on);
+
 /* From now on each request is sent only once, to the endpoint that responded last, or to the first
  * one: for requests that must not happen twice and accept no Idempotency-Key. */
 void trilith_client_set_single_attempt(struct trilith_client *client);
@@ -171,6 +183,9 @@ struct trilith_write_options {
      * permanent, and append and incr keep its deadline. */
     uint32_t ttl_s; /* the key expires after this time */
     uint64_t lease; /* the key is deleted when this lease ends */
+    /* Only for a transaction: one of its keys, by which it is routed. NULL: it is not routed. */
+    const void *routing_key;
+    size_t routing_key_bytes;
 };
 enum trilith_status trilith_put(struct trilith_client *client, const void *key, size_t key_bytes,
                                 const void *value, size_t value_bytes,

@@ -12,6 +12,9 @@
  *
  * A certificate that fails the check, or a port without TLS, is an error of the configuration. The
  * next endpoint is tried, but the client does not wait when all endpoints have such an error.
+ *
+ * A request for a key may have one attempt at the leader of its tablet before all this. The
+ * endpoints get the request if that attempt fails in any way, so routing adds no errors.
  */
 
 #include <curl/curl.h>
@@ -36,6 +39,8 @@
 #define KEY_REMEMBERED_MS 60000u /* at least, however many keys there are (docs/api.md) */
 #define COMPARE_MS_MAX 500u      /* for the cluster id of an endpoint that is not needed yet */
 #define HURRIED_MS_MIN 500u      /* for an attempt to renew something, however short its TTL is */
+#define CHECK_MS_MAX 1000u       /* for the name and the cluster id of a leader */
+#define ROUTED_MS_MAX 2000u      /* for an attempt at a leader; the endpoints can wait longer */
 #define CLUSTER_ID_BYTES 40u
 #define BODY_BYTES_MAX (64u * 1024u * 1024u)
 
@@ -60,7 +65,10 @@ struct trilith_client {
     uint32_t trusted;    /* the endpoint that needs no check of its cluster; ENDPOINTS_MAX: none */
     uint32_t silent;     /* bit n is set if the last request to endpoint n got no response */
     uint32_t tls_failed; /* bit n is set if the last attempt at endpoint n had CLIENT_TLS_FAILED */
+    bool is_routing;
+    struct client_routes routes;
     /* The remaining fields describe the present transfer. */
+    bool is_routed;
     bool is_connected; /* libcurl has had a connection, so it may have sent the request */
     char error[CURL_ERROR_SIZE];
     struct client_stream *stream; /* NULL: the response is collected */
@@ -81,6 +89,8 @@ struct request {
     uint64_t begin_ms;
     uint64_t deadline_ms;         /* for a stream, only of its beginning */
     struct client_stream *stream; /* may be NULL */
+    uint32_t tablet;              /* of its keys; 0: the request is not routed */
+    bool is_routed;               /* this attempt goes to a leader, on the checked connection */
 };
 
 static uint64_t clock_ms(void)
@@ -131,6 +141,7 @@ struct trilith_client *trilith_client_create(const char *endpoints, uint32_t tim
         return NULL;
     }
     client->timeout_ms = timeout_ms;
+    client->is_routing = true;
     client->curl = curl_easy_init();
     if (client->curl == NULL || !parse_endpoints(client, endpoints)) {
         trilith_client_destroy(client);
@@ -151,6 +162,7 @@ void trilith_client_destroy(struct trilith_client *client)
     }
     curl_easy_cleanup(client->curl);
     client_names_destroy(client->names);
+    client_routes_clear(&client->routes);
     trilith_credentials_destroy(client->credentials);
     free(client);
 }
@@ -162,6 +174,7 @@ bool trilith_client_set_credentials(struct trilith_client *client,
     if (credentials != NULL && (copy = client_credentials_copy(credentials)) == NULL) return false;
     trilith_credentials_destroy(client->credentials);
     client->credentials = copy;
+    client_routes_clear(&client->routes); /* they may have come without TLS */
     client->tls_failed = 0;
     return true;
 }
@@ -179,6 +192,11 @@ void trilith_client_set_silence(struct trilith_client *client, uint32_t seconds)
 void trilith_client_set_lookup(struct trilith_client *client, uint32_t seconds)
 {
     client->lookup_s = seconds;
+}
+
+void trilith_client_set_routing(struct trilith_client *client, bool is_on)
+{
+    client->is_routing = is_on;
 }
 
 void trilith_client_set_single_attempt(struct trilith_client *client)
@@ -260,11 +278,13 @@ static int on_progress(void *context, curl_off_t download_bytes, curl_off_t down
     return is_silent || client_is_stopped(client);
 }
 
-/* A program that the caller starts must not inherit the connections. */
+/* A program that the caller starts must not inherit the connections. A routed request opens no
+ * connection, because another process may have taken the leader's address since it was checked. */
 static int on_socket(void *context, curl_socket_t fd, curlsocktype purpose)
 {
-    (void)context;
+    const struct trilith_client *client = context;
     (void)purpose;
+    if (client->is_routed) return CURL_SOCKOPT_ERROR;
     (void)fcntl(fd, F_SETFD, FD_CLOEXEC); /* cannot fail with an open descriptor */
     return CURL_SOCKOPT_OK;
 }
@@ -300,6 +320,7 @@ static size_t on_header(char *data, size_t size, size_t count, void *context)
     } else if (header_is(data, bytes, "Trilith-Lease", text, sizeof text)) {
         answer->lease = strtoull(text, NULL, 10);
     } else if (!header_is(data, bytes, "Trilith-Node", answer->node, sizeof answer->node) &&
+               !header_is(data, bytes, "Trilith-Leader", answer->leader, sizeof answer->leader) &&
                !header_is(data, bytes, "Trilith-Token", answer->token, sizeof answer->token)) {
         (void)header_is(data, bytes, "Content-Type", answer->content_type,
                         sizeof answer->content_type);
@@ -484,6 +505,9 @@ static void set_request(struct trilith_client *client, const struct request *req
     (void)curl_easy_setopt(curl, CURLOPT_PREREQFUNCTION, on_connected);
     (void)curl_easy_setopt(curl, CURLOPT_PREREQDATA, client);
     (void)curl_easy_setopt(curl, CURLOPT_SOCKOPTFUNCTION, on_socket);
+    (void)curl_easy_setopt(curl, CURLOPT_SOCKOPTDATA, client);
+    (void)curl_easy_setopt(curl, CURLOPT_MAXCONNECTS, (long)(ENDPOINTS_MAX + CLIENT_LEADERS_MAX));
+    client->is_routed = request->is_routed;
     client->stream = request->stream;
     if (client->stream != NULL || client->is_stopped != NULL) {
         (void)curl_easy_setopt(curl, CURLOPT_XFERINFOFUNCTION, on_progress);
@@ -524,8 +548,9 @@ static void set_request(struct trilith_client *client, const struct request *req
 }
 
 /* Sends the request once. `hint` is the result of client_names_await() for the endpoint. */
-static enum client_verdict send_to(struct trilith_client *client, uint32_t index, const char *hint,
-                                   const struct request *request, struct trilith_answer *answer)
+static enum client_verdict transfer(struct trilith_client *client, const char *endpoint,
+                                    const char *hint, const struct request *request,
+                                    struct trilith_answer *answer)
 {
     size_t url_bytes = strlen(request->path) + ENDPOINT_BYTES_MAX + sizeof CLIENT_SCHEME_TLS;
     char *url = malloc(url_bytes);
@@ -533,10 +558,9 @@ static enum client_verdict send_to(struct trilith_client *client, uint32_t index
         (void)snprintf(answer->message, sizeof answer->message, "out of memory");
         return CLIENT_NOT_EXECUTED;
     }
-    const char *endpoint = client->endpoints[index];
     bool uses_tls = client_uses_tls(endpoint, client->credentials);
     (void)snprintf(url, url_bytes, "%s%s%s", uses_tls ? CLIENT_SCHEME_TLS : CLIENT_SCHEME_PLAIN,
-                   client->addresses[index], request->path);
+                   endpoint + strlen(client_scheme_of(endpoint)), request->path);
     set_request(client, request, answer, url);
     struct curl_slist *hints = hint[0] != '\0' ? curl_slist_append(NULL, hint) : NULL;
     (void)curl_easy_setopt(client->curl, CURLOPT_RESOLVE, hints);
@@ -545,12 +569,7 @@ static enum client_verdict send_to(struct trilith_client *client, uint32_t index
     (void)curl_easy_setopt(client->curl, CURLOPT_RESOLVE, NULL);
     curl_slist_free_all(hints);
     free(url);
-    _Static_assert(ENDPOINTS_MAX <= 32, "a set of endpoints has 32 bits");
-    if (code != CURLE_OK) {
-        client->silent |= 1u << index;
-        return judge_transport(client, endpoint, code, answer);
-    }
-    client->silent &= ~(1u << index);
+    if (code != CURLE_OK) return judge_transport(client, endpoint, code, answer);
     long status = 0;
     (void)curl_easy_getinfo(client->curl, CURLINFO_RESPONSE_CODE, &status);
     answer->http_status = (int)status;
@@ -558,6 +577,27 @@ static enum client_verdict send_to(struct trilith_client *client, uint32_t index
     parse_error(answer, outcome, sizeof outcome);
     advise(client, endpoint, answer);
     return client_judge(answer->http_status, outcome);
+}
+
+static enum client_verdict send_to(struct trilith_client *client, uint32_t index, const char *hint,
+                                   const struct request *request, struct trilith_answer *answer)
+{
+    enum client_verdict verdict = transfer(client, client->endpoints[index], hint, request, answer);
+    _Static_assert(ENDPOINTS_MAX <= 32, "a set of endpoints has 32 bits");
+    client->silent &= ~(1u << index);
+    if (answer->http_status == 0) client->silent |= 1u << index;
+    return verdict;
+}
+
+/* Clears the response. The id is "" if the response has none, or the node has no cluster yet. */
+static void take_cluster_id(struct trilith_answer *answer, char out_id[CLUSTER_ID_BYTES])
+{
+    json_t *root = json_loadb((const char *)answer->body, answer->body_bytes, 0, NULL);
+    const char *id = json_string_value(json_object_get(root, "cluster_id"));
+    bool has_id = id != NULL && id[strspn(id, "0")] != '\0';
+    (void)snprintf(out_id, CLUSTER_ID_BYTES, "%s", has_id ? id : "");
+    json_decref(root);
+    trilith_answer_clear(answer);
 }
 
 /* Reads the id of the endpoint's cluster, which is "" if the node has no cluster yet. Unless the
@@ -574,12 +614,7 @@ static enum client_verdict read_cluster_id(struct trilith_client *client, uint32
     struct trilith_answer status = {.attempts_count = 0};
     enum client_verdict verdict = send_to(client, index, hint, &request, &status);
     if (verdict != CLIENT_FINAL) memcpy(answer->message, status.message, sizeof answer->message);
-    json_t *root = json_loadb((const char *)status.body, status.body_bytes, 0, NULL);
-    const char *id = json_string_value(json_object_get(root, "cluster_id"));
-    bool has_id = id != NULL && id[strspn(id, "0")] != '\0';
-    (void)snprintf(out_id, CLUSTER_ID_BYTES, "%s", has_id ? id : "");
-    json_decref(root);
-    trilith_answer_clear(&status);
+    take_cluster_id(&status, out_id);
     return verdict;
 }
 
@@ -660,6 +695,113 @@ static enum client_verdict attempt(struct trilith_client *client, const struct r
     return verdict;
 }
 
+/* ---- routing ---- */
+
+static bool uses_tls_now(const struct trilith_client *client)
+{
+    return client_uses_tls(client->endpoints[client->endpoint], client->credentials);
+}
+
+/* Without TLS, nothing shows that a leader's address is true, so it must not get a token. A renewal
+ * in a hurry has no time for an additional attempt. */
+static bool may_route(const struct trilith_client *client, const struct request *request)
+{
+    if (request->tablet == 0 || !client->is_routing) return false;
+    if (client->is_single_attempt || client->attempt_ms != 0) return false;
+    if (client->checks_cluster && client->endpoint != client->trusted) return false;
+    return uses_tls_now(client) || !has_token(client);
+}
+
+static void learn_leader(struct trilith_client *client, const struct request *request,
+                         const struct trilith_answer *answer)
+{
+    if (answer->leader[0] == '\0' || !may_route(client, request)) return;
+    client_routes_learn(&client->routes, request->tablet, answer->leader);
+}
+
+/* The id is "" after any failure. */
+static void ask_cluster_id(struct trilith_client *client, const char *endpoint, const char *hint,
+                           uint64_t deadline_ms, char out_id[CLUSTER_ID_BYTES])
+{
+    const struct request request = {.method = "GET",
+                                    .path = "/v1/tablets",
+                                    .silence_s_min = CLIENT_SILENCE_S_MIN,
+                                    .deadline_ms = deadline_ms};
+    struct trilith_answer answer = {.attempts_count = 0};
+    (void)transfer(client, endpoint, hint, &request, &answer);
+    take_cluster_id(&answer, out_id);
+}
+
+/* Returns whether the node at `endpoint` is in the cluster of the present endpoint. Where the
+ * client runs, a member's address may belong to a node of another cluster. */
+static bool is_in_cluster(struct trilith_client *client, const char *endpoint, const char *hint,
+                          uint64_t deadline_ms)
+{
+    char id[CLUSTER_ID_BYTES];
+    ask_cluster_id(client, endpoint, hint, deadline_ms, id);
+    if (id[0] == '\0') return false;
+    uint32_t own = client->endpoint;
+    char own_hint[CLIENT_HINT_BYTES];
+    char own_id[CLUSTER_ID_BYTES];
+    if (!client_names_await(client->names, &own, deadline_ms, own_hint)) return false;
+    if (own != client->endpoint) return false;
+    ask_cluster_id(client, client->endpoints[own], own_hint, deadline_ms, own_id);
+    return strcmp(id, own_id) == 0;
+}
+
+static enum client_verdict send_to_leader(struct trilith_client *client,
+                                          struct client_leader *leader,
+                                          const struct request *request,
+                                          struct trilith_answer *answer)
+{
+    char endpoint[sizeof CLIENT_SCHEME_TLS + ENDPOINT_BYTES_MAX];
+    (void)snprintf(endpoint, sizeof endpoint, "%s%s",
+                   uses_tls_now(client) ? CLIENT_SCHEME_TLS : CLIENT_SCHEME_PLAIN, leader->address);
+    uint64_t check_ms = clock_ms() + CHECK_MS_MAX;
+    if (check_ms > request->deadline_ms) check_ms = request->deadline_ms;
+    uint32_t place = 0;
+    char hint[CLIENT_HINT_BYTES];
+    if (!client_names_await(leader->names, &place, check_ms, hint)) return CLIENT_NOT_EXECUTED;
+    if (!leader->is_checked) leader->is_checked = is_in_cluster(client, endpoint, hint, check_ms);
+    if (!leader->is_checked) return CLIENT_NOT_EXECUTED;
+    answer_begin(answer);
+    return transfer(client, endpoint, hint, request, answer);
+}
+
+/* Tries the leader of the request's tablet, if one is known, for at most half of the time. Unless
+ * the verdict is CLIENT_FINAL, the request has to go to the endpoints. */
+static enum client_verdict attempt_routed(struct trilith_client *client,
+                                          const struct request *whole,
+                                          struct trilith_answer *answer)
+{
+    if (!may_route(client, whole)) return CLIENT_NOT_EXECUTED;
+    uint64_t begin_ms = clock_ms();
+    struct client_leader *leader = client_routes_find(&client->routes, whole->tablet, begin_ms);
+    if (leader == NULL) return CLIENT_NOT_EXECUTED;
+    uint64_t half_ms = client->timeout_ms / 2;
+    struct request request = *whole;
+    request.is_routed = true;
+    request.deadline_ms = begin_ms + (half_ms < ROUTED_MS_MAX ? half_ms : ROUTED_MS_MAX);
+    enum client_verdict verdict = send_to_leader(client, leader, &request, answer);
+    int status = answer->http_status;
+    if (status == 0) {
+        uint64_t now_ms = clock_ms();
+        client_routes_note_failure(&client->routes, leader, now_ms - begin_ms, now_ms);
+        return verdict == CLIENT_MAYBE_EXECUTED ? verdict : CLIENT_NOT_EXECUTED;
+    }
+    /* These refusals may be due to this node, for example if it does not know a new token yet. */
+    if (status == 401 || status == 403 || status == 421) verdict = CLIENT_NOT_EXECUTED;
+    if (verdict != CLIENT_FINAL) {
+        client->routes.of_tablets[whole->tablet - 1] = NULL;
+        return verdict;
+    }
+    client_routes_note_success(&client->routes, leader);
+    learn_leader(client, whole, answer);
+    return verdict;
+}
+
+/* ---- retries ---- */
+
 static enum trilith_status status_of_answer(const struct trilith_answer *answer)
 {
     if (answer->http_status >= 200 && answer->http_status < 300) {
@@ -730,8 +872,10 @@ static bool is_not_enabled(const struct trilith_client *client, const struct tri
 static enum trilith_status run(struct trilith_client *client, const struct request *request,
                                struct trilith_answer *answer)
 {
+    enum client_verdict routed = attempt_routed(client, request, answer);
+    if (routed == CLIENT_FINAL) return status_of_answer(answer);
     struct refusal refusal = {.waited_ms = 0};
-    bool is_unknown = false;
+    bool is_unknown = request->is_write && routed == CLIENT_MAYBE_EXECUTED;
     uint32_t pause = PAUSE_MS_MIN;
     char tls_failure[TRILITH_MESSAGE_BYTES] = "";
     if (!client->is_single_attempt) client->tls_failed = 0;
@@ -744,6 +888,7 @@ static enum trilith_status run(struct trilith_client *client, const struct reque
         }
         if (verdict == CLIENT_TLS_FAILED) memcpy(tls_failure, answer->message, sizeof tls_failure);
         if (verdict == CLIENT_FINAL) {
+            learn_leader(client, request, answer);
             /* A node checks the token before it looks for the result of an earlier attempt. */
             bool is_denied = answer->http_status == 401 || answer->http_status == 403;
             return is_unknown && is_denied ? TRILITH_UNKNOWN : status_of_answer(answer);
@@ -965,6 +1110,21 @@ enum trilith_status client_request(struct trilith_client *client, const char *me
                               .body_bytes = body_bytes,
                               .is_write = is_write,
                               .silence_s_min = silence_s_min};
+    return submit(client, &request, headers, out_answer);
+}
+
+enum trilith_status client_request_routed(struct trilith_client *client, uint32_t tablet,
+                                          const char *method, const char *path, const void *body,
+                                          size_t body_bytes, const struct trilith_header *headers,
+                                          bool is_write, struct trilith_answer *out_answer)
+{
+    struct request request = {.method = method,
+                              .path = path,
+                              .body = body,
+                              .body_bytes = body_bytes,
+                              .is_write = is_write,
+                              .silence_s_min = CLIENT_SILENCE_S_MIN,
+                              .tablet = tablet};
     return submit(client, &request, headers, out_answer);
 }
 

@@ -23,6 +23,12 @@ enum trilith_status client_request(struct trilith_client *client, const char *me
                                    const struct trilith_header *headers, bool is_write,
                                    uint32_t silence_s_min, struct trilith_answer *out_answer);
 
+/* Like trilith_request(), for a request that is best sent to the leader of `tablet` (0: none). */
+enum trilith_status client_request_routed(struct trilith_client *client, uint32_t tablet,
+                                          const char *method, const char *path, const void *body,
+                                          size_t body_bytes, const struct trilith_header *headers,
+                                          bool is_write, struct trilith_answer *out_answer);
+
 /* "/v1/watch?" and the options, with `since` in place of theirs ("": none). Malloced; NULL when out
  * of memory. */
 char *client_watch_path(const struct trilith_watch_options *options, const char *since);
@@ -85,6 +91,45 @@ void client_names_destroy(struct client_names *names); /* accepts NULL */
  * false: the name does not resolve, or not before the deadline. */
 bool client_names_await(struct client_names *names, uint32_t *endpoint, uint64_t deadline_ms,
                         char out_hint[CLIENT_HINT_BYTES]);
+
+/* ---- client_routes.c ---- */
+
+#define CLIENT_TABLETS_COUNT 24u
+#define CLIENT_LEADERS_MAX 16u /* the members of a cluster */
+#define CLIENT_HOPS_MIN 8u     /* for fewer, the check of a leader costs more than it saves */
+#define CLIENT_ROUTE_PAUSE_MS_MIN 1000u
+#define CLIENT_ROUTE_PAUSE_MS_MAX 600000u
+
+/* A node that a response has named as a leader. */
+struct client_leader {
+    char address[CLIENT_ENDPOINT_BYTES_MAX]; /* "": the place is free */
+    struct client_names *names;              /* owned; of the address */
+    bool is_checked;   /* the open connection leads to a node of the cluster */
+    uint64_t named_at; /* hops_count when a response last named it */
+    uint64_t pause_ms; /* after its last failure; 0: it has served since then */
+    uint64_t retry_ms; /* it is not used before this time */
+};
+
+/* All zeros is the initial state. */
+struct client_routes {
+    uint64_t hops_count; /* the responses that have named a leader */
+    bool has_reached;    /* some leader has served a request */
+    uint64_t retry_ms;   /* no leader is used before this time */
+    struct client_leader *of_tablets[CLIENT_TABLETS_COUNT]; /* in `leaders`; NULL: not known */
+    struct client_leader leaders[CLIENT_LEADERS_MAX];
+};
+
+uint32_t client_tablet_of_key(const void *key, size_t key_bytes); /* 1 to 24 */
+void client_routes_clear(struct client_routes *routes);
+/* Takes the Trilith-Leader of a response for a key of the tablet. A malformed one is ignored. */
+void client_routes_learn(struct client_routes *routes, uint32_t tablet, const char *address);
+/* Returns NULL if the request should go to the endpoints. */
+struct client_leader *client_routes_find(struct client_routes *routes, uint32_t tablet,
+                                         uint64_t now_ms);
+void client_routes_note_success(struct client_routes *routes, struct client_leader *leader);
+/* lost_ms is the time that the failed attempt has taken. */
+void client_routes_note_failure(struct client_routes *routes, struct client_leader *leader,
+                                uint64_t lost_ms, uint64_t now_ms);
 
 /* What the result of one attempt means for the request. */
 enum client_verdict {

@@ -45,6 +45,16 @@ char *client_kv_path(const void *key, size_t key_bytes, const char *suffix)
     return path;
 }
 
+/* A local read asks for the replica of the endpoint, so it is not routed. */
+static bool is_local_read(const struct trilith_header *headers)
+{
+    for (; headers->name != NULL; headers++) {
+        if (strcmp(headers->name, "Trilith-Consistency") != 0) continue;
+        return strcmp(headers->value, "local") == 0;
+    }
+    return false;
+}
+
 /* Sends a request for a key. */
 static enum trilith_status kv_request(struct trilith_client *client, const char *method,
                                       const void *key, size_t key_bytes, const char *suffix,
@@ -62,8 +72,9 @@ static enum trilith_status kv_request(struct trilith_client *client, const char 
         (void)snprintf(out_answer->message, sizeof out_answer->message, "out of memory");
         return TRILITH_ERROR;
     }
-    enum trilith_status status =
-        trilith_request(client, method, path, body, body_bytes, headers, is_write, out_answer);
+    uint32_t tablet = is_local_read(headers) ? 0 : client_tablet_of_key(key, key_bytes);
+    enum trilith_status status = client_request_routed(client, tablet, method, path, body,
+                                                       body_bytes, headers, is_write, out_answer);
     free(path);
     return status;
 }
@@ -381,8 +392,11 @@ enum trilith_status trilith_txn(struct trilith_client *client, const char *json,
     const struct trilith_header headers[] = {{"Content-Type", "application/json"},
                                              {key != NULL ? "Idempotency-Key" : NULL, key},
                                              {NULL, NULL}};
-    enum trilith_status status =
-        trilith_request(client, "POST", "/v1/txn", json, json_bytes, headers, true, out_answer);
+    uint32_t tablet = options != NULL && options->routing_key != NULL
+                          ? client_tablet_of_key(options->routing_key, options->routing_key_bytes)
+                          : 0;
+    enum trilith_status status = client_request_routed(client, tablet, "POST", "/v1/txn", json,
+                                                       json_bytes, headers, true, out_answer);
     if (status == TRILITH_OK && out_answer->body != NULL && has_failed_condition(out_answer)) {
         return TRILITH_CONDITION_FAILED;
     }

@@ -1,0 +1,107 @@
+/* client_routes.c - the leaders of the tablets, as far as responses have named them.
+ *
+ * The members' own addresses may be of no use to a client, for example behind a proxy. After a
+ * failure an address is therefore left alone for a thousand times as long as the attempt took, and
+ * twice as long as the time before. Until some leader has served, such a pause applies to all of
+ * them, because the others are probably out of reach as well.
+ */
+
+#include <stdio.h>
+#include <string.h>
+
+#define XXH_INLINE_ALL
+#include <xxhash.h>
+
+#include "client_internal.h"
+
+#define PAUSE_FACTOR 1000u
+#define ADDRESS_CHARACTERS "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789.-_:[]"
+
+/* This repeats src/wire/tablet.c, so that a program needs none of the server's libraries. The
+ * function can never change, and a test compares the two. */
+uint32_t client_tablet_of_key(const void *key, size_t key_bytes)
+{
+    const char *text = key;
+    const char *open = key_bytes > 0 ? memchr(text, '{', key_bytes) : NULL;
+    const char *close = open != NULL ? memchr(open, '}', key_bytes - (size_t)(open - text)) : NULL;
+    if (close != NULL && close > open + 1) {
+        text = open + 1;
+        key_bytes = (size_t)(close - text);
+    }
+    uint64_t hash = XXH3_128bits(text, key_bytes).low64;
+    uint64_t low = (hash & UINT32_MAX) * CLIENT_TABLETS_COUNT;
+    uint64_t high = (hash >> 32) * CLIENT_TABLETS_COUNT + (low >> 32);
+    return 1 + (uint32_t)(high >> 32);
+}
+
+void client_routes_clear(struct client_routes *routes)
+{
+    for (uint32_t i = 0; i < CLIENT_LEADERS_MAX; i++) {
+        client_names_destroy(routes->leaders[i].names);
+    }
+    *routes = (struct client_routes){.hops_count = 0};
+}
+
+static void forget_tablets(struct client_routes *routes, const struct client_leader *leader)
+{
+    for (uint32_t i = 0; i < CLIENT_TABLETS_COUNT; i++) {
+        if (routes->of_tablets[i] == leader) routes->of_tablets[i] = NULL;
+    }
+}
+
+/* A new address replaces the one that has not been named for the longest time. */
+static struct client_leader *take_place(struct client_routes *routes, const char *address)
+{
+    struct client_leader *oldest = &routes->leaders[0];
+    for (uint32_t i = 0; i < CLIENT_LEADERS_MAX; i++) {
+        struct client_leader *leader = &routes->leaders[i];
+        if (strcmp(leader->address, address) == 0) return leader;
+        if (leader->named_at < oldest->named_at) oldest = leader;
+    }
+    forget_tablets(routes, oldest);
+    client_names_destroy(oldest->names);
+    *oldest = (struct client_leader){.names = NULL};
+    (void)snprintf(oldest->address, sizeof oldest->address, "%s", address);
+    return oldest;
+}
+
+void client_routes_learn(struct client_routes *routes, uint32_t tablet, const char *address)
+{
+    /* With another character, the URL could have another host or path than it seems to. */
+    size_t count = strspn(address, ADDRESS_CHARACTERS);
+    if (address[count] != '\0' || count >= CLIENT_ENDPOINT_BYTES_MAX) return;
+    if (strchr(address, ':') == NULL) return;
+    struct client_leader *leader = take_place(routes, address);
+    leader->named_at = ++routes->hops_count;
+    routes->of_tablets[tablet - 1] = leader;
+}
+
+struct client_leader *client_routes_find(struct client_routes *routes, uint32_t tablet,
+                                         uint64_t now_ms)
+{
+    struct client_leader *leader = routes->of_tablets[tablet - 1];
+    if (leader == NULL || routes->hops_count < CLIENT_HOPS_MIN) return NULL;
+    if (now_ms < routes->retry_ms || now_ms < leader->retry_ms) return NULL;
+    if (leader->names == NULL) leader->names = client_names_create(&leader->address, 1);
+    return leader->names != NULL ? leader : NULL;
+}
+
+void client_routes_note_success(struct client_routes *routes, struct client_leader *leader)
+{
+    routes->has_reached = true;
+    leader->pause_ms = 0;
+}
+
+void client_routes_note_failure(struct client_routes *routes, struct client_leader *leader,
+                                uint64_t lost_ms, uint64_t now_ms)
+{
+    uint64_t pause_ms = lost_ms * PAUSE_FACTOR;
+    if (pause_ms < 2 * leader->pause_ms) pause_ms = 2 * leader->pause_ms;
+    if (pause_ms < CLIENT_ROUTE_PAUSE_MS_MIN) pause_ms = CLIENT_ROUTE_PAUSE_MS_MIN;
+    if (pause_ms > CLIENT_ROUTE_PAUSE_MS_MAX) pause_ms = CLIENT_ROUTE_PAUSE_MS_MAX;
+    leader->is_checked = false;
+    leader->pause_ms = pause_ms;
+    leader->retry_ms = now_ms + pause_ms;
+    if (!routes->has_reached) routes->retry_ms = leader->retry_ms;
+    forget_tablets(routes, leader);
+}

@@ -1,0 +1,100 @@
+/* routes: which leader a client uses, and when it leaves one alone. */
+
+#include <criterion/criterion.h>
+#include <stdio.h>
+
+#include "client_internal.h"
+#include "trilith/wire/tablet.h"
+
+static struct client_routes routes;
+
+static void end(void)
+{
+    client_routes_clear(&routes);
+}
+
+TestSuite(routes, .fini = end);
+
+/* Tablet 1 is at a:1, and tablet 2 at b:1. */
+static void learn_both(void)
+{
+    for (uint32_t i = 0; i < CLIENT_HOPS_MIN; i++) {
+        client_routes_learn(&routes, 1 + i % 2, i % 2 == 0 ? "a:1" : "b:1");
+    }
+}
+
+Test(routes, the_hash_is_that_of_the_server)
+{
+    cr_assert_eq(CLIENT_TABLETS_COUNT, TABLETS_COUNT);
+    char key[7];
+    for (size_t count = 0; count <= sizeof key; count++) {
+        for (uint32_t number = 0; number < 1u << 2 * count; number++) {
+            for (size_t i = 0; i < count; i++) key[i] = "{}a"[number >> 2 * i & 3];
+            cr_assert_eq(client_tablet_of_key(key, count), tablet_of_key(bytes_make(key, count)));
+        }
+    }
+}
+
+Test(routes, a_few_requests_are_not_routed)
+{
+    for (uint32_t i = 0; i < CLIENT_HOPS_MIN; i++) {
+        cr_assert_null(client_routes_find(&routes, 1, 0));
+        client_routes_learn(&routes, 1, "a:1");
+    }
+    cr_assert_str_eq(client_routes_find(&routes, 1, 0)->address, "a:1");
+    cr_assert_null(client_routes_find(&routes, 2, 0));
+    client_routes_learn(&routes, 1, "[::1]:1");
+    cr_assert_str_eq(client_routes_find(&routes, 1, 0)->address, "[::1]:1");
+}
+
+Test(routes, malformed_addresses_are_ignored)
+{
+    learn_both();
+    static const char *const addresses[] = {"", "c", "c:1/x", "a:1@c:1", "http://c:1", "c:1,d:1"};
+    for (size_t i = 0; i < TL_COUNT_OF(addresses); i++) {
+        client_routes_learn(&routes, 1, addresses[i]);
+        cr_assert_str_eq(client_routes_find(&routes, 1, 0)->address, "a:1");
+    }
+}
+
+Test(routes, a_failure_pauses_all_leaders_until_one_has_served)
+{
+    learn_both();
+    client_routes_note_failure(&routes, client_routes_find(&routes, 1, 0), 500, 0);
+    cr_assert_null(client_routes_find(&routes, 2, 499999));
+    client_routes_note_success(&routes, client_routes_find(&routes, 2, 500000));
+    cr_assert_null(client_routes_find(&routes, 1, 500000), "it has to be named again");
+    learn_both();
+    client_routes_note_failure(&routes, client_routes_find(&routes, 1, 500000), 500, 500000);
+    cr_assert_not_null(client_routes_find(&routes, 2, 500000));
+}
+
+Test(routes, the_pause_doubles_up_to_its_limit)
+{
+    uint64_t now_ms = 0;
+    uint64_t pause_ms = CLIENT_ROUTE_PAUSE_MS_MIN;
+    learn_both();
+    for (uint32_t i = 0; i < 12; i++) {
+        struct client_leader *leader = client_routes_find(&routes, 1, now_ms);
+        cr_assert_not_null(leader);
+        client_routes_note_failure(&routes, leader, 0, now_ms);
+        learn_both();
+        now_ms += pause_ms;
+        cr_assert_null(client_routes_find(&routes, 1, now_ms - 1));
+        pause_ms = TL_MIN(2 * pause_ms, CLIENT_ROUTE_PAUSE_MS_MAX);
+    }
+}
+
+Test(routes, a_new_leader_replaces_the_one_that_was_named_longest_ago)
+{
+    learn_both();
+    client_routes_find(&routes, 1, 0)->is_checked = true;
+    for (uint32_t i = 0; i < CLIENT_LEADERS_MAX - 1; i++) {
+        char address[16];
+        (void)snprintf(address, sizeof address, "c:%u", i);
+        client_routes_learn(&routes, 3, address);
+    }
+    cr_assert_null(client_routes_find(&routes, 1, 0));
+    cr_assert_not_null(client_routes_find(&routes, 2, 0));
+    cr_assert_not(client_routes_find(&routes, 3, 0)->is_checked);
+}
