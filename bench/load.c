@@ -2,6 +2,10 @@
  *
  * One thread, epoll. Every latency is kept, so that quantiles are exact. A request whose connection
  * breaks is sent again to the next node.
+ *
+ * With routing, the key is chosen first, so that the keys stay uniform however fast each leader is.
+ * If another node leads the key, the connection becomes idle, and an idle connection to that node,
+ * or a new one, takes over. So the number of busy connections does not change.
  */
 
 #include "load.h"
@@ -17,10 +21,12 @@
 #include <string.h>
 #include <strings.h>
 #include <sys/epoll.h>
+#include <sys/resource.h>
 #include <sys/socket.h>
 #include <time.h>
 #include <unistd.h>
 
+#include "leaders.h"
 #include "protocol.h"
 #include "trilith/base/assert.h"
 #include "trilith/base/prng.h"
@@ -28,6 +34,9 @@
 #include "trilith/security/tls.h"
 
 #define TARGETS_MAX 16u
+#define LEADERS_MAX 32u                             /* further addresses are not used */
+#define CONNECTIONS_MAX (8u * LOAD_CONNECTIONS_MAX) /* a cluster has at most 7 shards */
+#define OTHER_FILES_MAX 24u
 #define SECOND_NS 1000000000ull
 #define WARMUP_NS SECOND_NS
 #define SILENCE_NS 10000000000ull /* a node answers within its --request-timeout, 5 s */
@@ -36,11 +45,11 @@
 #define FAILURES_MAX 100000u
 
 const struct load_family load_families[] = {
-    {"kv", "/v1/kv/bench/", "", "", NULL},
-    {"key-value-store", "/key-value-store/bench-", "{\"value\":\"", "\"}", NULL},
-    {"kvs", "/kvs?key=bench_", "value=", "", NULL},
-    {"redis", "bench/", "", "", &redis_protocol},
-    {"etcd", "bench/", "", "", &etcd_protocol},
+    {"kv", "/v1/kv/bench/", "", "", NULL, "bench/"},
+    {"key-value-store", "/key-value-store/bench-", "{\"value\":\"", "\"}", NULL, "bench-"},
+    {"kvs", "/kvs?key=bench_", "value=", "", NULL, "bench_"},
+    {"redis", "bench/", "", "", &redis_protocol, NULL},
+    {"etcd", "bench/", "", "", &etcd_protocol, NULL},
     {.name = NULL},
 };
 
@@ -48,13 +57,22 @@ struct target {
     struct sockaddr_storage address;
     socklen_t address_bytes;
     bool uses_tls;
-    char host[256]; /* the certificate must be for this name or address */
-    char name[288]; /* as the user wrote it */
+    char host[256];          /* the certificate must be for this name or address */
+    char name[288];          /* as the user wrote it */
+    struct connection *idle; /* a stack; only with routing */
+};
+
+/* An address that the cluster has named. Leaders are kept from one load to the next. */
+struct leader {
+    char address[LEADERS_ADDRESS_BYTES];
+    enum { LEADER_UNCHECKED, LEADER_USABLE, LEADER_UNUSABLE } state;
+    struct target target;
 };
 
 struct connection {
-    int fd;
-    uint32_t target;
+    int fd; /* -1: an idle connection has been closed */
+    struct target *target;
+    struct connection *next_idle;
     uint32_t watched; /* events that epoll reports for it */
     uint64_t sent_ns;
     size_t request_bytes;
@@ -62,7 +80,8 @@ struct connection {
     bool is_busy;
     enum load_mode mode; /* of the present request; never mixed */
     uint64_t key;
-    char *request;
+    raft_group tablet;   /* of the key; only with routing */
+    char *request;       /* NULL: the connection is idle */
     struct tls *tls;     /* NULL: the connection is plain */
     struct buf *records; /* being sent, or NULL */
     size_t records_sent;
@@ -77,8 +96,15 @@ static struct {
     struct tls_trust *trust;                   /* NULL: no target uses TLS */
     char authorization[TOKEN_TEXT_BYTES + 32]; /* a line of the head, or "" */
     uint32_t targets_count;
-    struct connection connections[LOAD_CONNECTIONS_MAX];
-    char *body; /* of each put */
+    bool is_routing;
+    struct leaders map; /* at the beginning of the load */
+    struct leader leaders[LEADERS_MAX];
+    uint32_t leaders_count;
+    struct leader *routes[TABLETS_COUNT]; /* usable ones, from tablet 1 on; NULL: there is none */
+    struct connection *connections;       /* CONNECTIONS_MAX */
+    uint32_t connections_count;
+    uint32_t connections_max; /* by the limit of open files */
+    char *body;               /* of each put */
     size_t body_bytes;
     uint64_t start_ns;
     uint64_t end_ns;
@@ -108,35 +134,143 @@ static bool is_over(uint64_t now_ns)
     return !bench.settings->is_once && now_ns >= bench.end_ns;
 }
 
+/* The name has a colon. Returns the result of getaddrinfo(). */
+static int resolve_target(struct target *target, const char *name)
+{
+    target->uses_tls = client_uses_tls(name, bench.settings->credentials);
+    (void)snprintf(target->name, sizeof target->name, "%s", name);
+    const char *host = name + strlen(client_scheme_of(name));
+    const char *colon = strrchr(host, ':');
+    int brackets_count = host[0] == '[' && colon[-1] == ']' ? 1 : 0; /* an IPv6 address */
+    (void)snprintf(target->host, sizeof target->host, "%.*s",
+                   (int)(colon - host) - 2 * brackets_count, host + brackets_count);
+    const struct addrinfo hints = {.ai_family = AF_UNSPEC, .ai_socktype = SOCK_STREAM};
+    struct addrinfo *found = NULL;
+    int rc = getaddrinfo(target->host, colon + 1, &hints, &found);
+    if (rc != 0) return rc;
+    memcpy(&target->address, found->ai_addr, found->ai_addrlen);
+    target->address_bytes = found->ai_addrlen;
+    freeaddrinfo(found);
+    return 0;
+}
+
 static void resolve_targets(void)
 {
     char *list = strdup(bench.settings->targets);
     char *rest = list;
     for (char *name; (name = strsep(&rest, ",")) != NULL;) {
-        char *host = name + strlen(client_scheme_of(name));
-        char *colon = strrchr(host, ':');
-        if (colon == NULL || bench.targets_count == TARGETS_MAX) {
+        bool has_port = strchr(name + strlen(client_scheme_of(name)), ':') != NULL;
+        if (!has_port || bench.targets_count == TARGETS_MAX) {
             errx(2, "a load needs 1 to %u nodes, HOST:PORT,HOST:PORT,...", TARGETS_MAX);
         }
         struct target *target = &bench.targets[bench.targets_count++];
-        target->uses_tls = client_uses_tls(name, bench.settings->credentials);
-        (void)snprintf(target->name, sizeof target->name, "%s", name);
-        *colon = '\0';
-        if (host[0] == '[' && colon[-1] == ']') { /* an IPv6 address */
-            host++;
-            colon[-1] = '\0';
-        }
-        (void)snprintf(target->host, sizeof target->host, "%s", host);
-        const struct addrinfo hints = {.ai_family = AF_UNSPEC, .ai_socktype = SOCK_STREAM};
-        struct addrinfo *found = NULL;
-        int rc = getaddrinfo(host, colon + 1, &hints, &found);
-        if (rc != 0) errx(1, "%s: %s", host, gai_strerror(rc));
-        memcpy(&target->address, found->ai_addr, found->ai_addrlen);
-        target->address_bytes = found->ai_addrlen;
-        freeaddrinfo(found);
+        target->idle = NULL;
+        int rc = resolve_target(target, name);
+        if (rc != 0) errx(1, "%s: %s", target->host, gai_strerror(rc));
     }
     free(list);
 }
+
+/* ---- routing ---- */
+
+/* Returns NULL if the address is of no use. The load waits while an address is checked, so one that
+ * has failed is not checked again. */
+static struct leader *find_leader(const char *address)
+{
+    uint32_t at = 0;
+    while (at < bench.leaders_count && strcmp(bench.leaders[at].address, address) != 0) at++;
+    if (at == LEADERS_MAX || address[0] == '\0') return NULL;
+    struct leader *leader = &bench.leaders[at];
+    if (at == bench.leaders_count) {
+        bench.leaders_count++;
+        (void)snprintf(leader->address, sizeof leader->address, "%s", address);
+    }
+    if (leader->state == LEADER_UNCHECKED) {
+        char endpoint[LEADERS_ENDPOINT_BYTES];
+        bool is_usable = leaders_check(&bench.map, address, endpoint) &&
+                         resolve_target(&leader->target, endpoint) == 0;
+        leader->state = is_usable ? LEADER_USABLE : LEADER_UNUSABLE;
+    }
+    return leader->state == LEADER_USABLE ? leader : NULL;
+}
+
+/* A connection to the target has broken. If it is a leader, it is not used until it is named
+ * again. */
+static void forget_leader(const struct target *target)
+{
+    for (uint32_t i = 0; i < TABLETS_COUNT; i++) {
+        if (bench.routes[i] == NULL || &bench.routes[i]->target != target) continue;
+        bench.routes[i]->state = LEADER_UNCHECKED;
+        bench.routes[i] = NULL;
+    }
+}
+
+static void begin_routing(void)
+{
+    const struct load_settings *settings = bench.settings;
+    /* A local read asks for the replica of the target. */
+    bench.is_routing = !settings->is_unrouted && settings->family->key != NULL &&
+                       strstr(settings->query, "consistency=local") == NULL &&
+                       leaders_read(settings->targets, settings->credentials, &bench.map);
+    for (uint32_t i = 0; i < bench.leaders_count; i++) bench.leaders[i].target.idle = NULL;
+    for (uint32_t i = 0; i < TABLETS_COUNT; i++) {
+        bench.routes[i] = bench.is_routing ? find_leader(bench.map.addresses[i]) : NULL;
+    }
+    struct rlimit limit;
+    bench.connections_max = settings->connections_count;
+    if (!bench.is_routing || getrlimit(RLIMIT_NOFILE, &limit) != 0) return;
+    limit.rlim_cur = TL_MIN(limit.rlim_max, CONNECTIONS_MAX + OTHER_FILES_MAX);
+    if (limit.rlim_cur <= settings->connections_count + OTHER_FILES_MAX) return;
+    if (setrlimit(RLIMIT_NOFILE, &limit) != 0) return;
+    bench.connections_max = (uint32_t)limit.rlim_cur - OTHER_FILES_MAX;
+}
+
+/* Returns the target that follows the connection's own by `steps`, or any target for a leader. */
+static struct target *target_after(const struct connection *c, uint32_t steps)
+{
+    for (uint32_t i = 0; i < bench.targets_count; i++) {
+        if (c->target == &bench.targets[i])
+            return &bench.targets[(i + steps) % bench.targets_count];
+    }
+    return &bench.targets[c->key % bench.targets_count];
+}
+
+/* Sets the tablet of the connection's key. Returns the node that should get the request. */
+static struct target *choose_target(struct connection *c)
+{
+    if (!bench.is_routing) return c->target;
+    char key[128];
+    (void)snprintf(key, sizeof key, "%s%010" PRIu64, bench.settings->family->key, c->key);
+    c->tablet = tablet_of_key(bytes_of(key));
+    struct leader *leader = bench.routes[c->tablet - 1];
+    return leader != NULL ? &leader->target : target_after(c, 0);
+}
+
+/* Returns the connection that has taken over the request of `c`. That is `c` itself if no further
+ * connection can be opened, which costs a hop. */
+static struct connection *hand_over(struct connection *c, struct target *target)
+{
+    struct connection *next = target->idle;
+    if (next != NULL) {
+        target->idle = next->next_idle;
+    } else if (bench.connections_count < bench.connections_max) {
+        next = &bench.connections[bench.connections_count++];
+        *next = (struct connection){.fd = -1, .target = target};
+    } else {
+        return c;
+    }
+    next->is_busy = true;
+    next->mode = c->mode;
+    next->key = c->key;
+    next->tablet = c->tablet;
+    next->request = TL_TAKE(&c->request);
+    c->is_busy = false;
+    c->next_idle = c->target->idle;
+    c->target->idle = c;
+    return next;
+}
+
+/* ---- requests ---- */
 
 static void use_credentials(void)
 {
@@ -230,6 +364,7 @@ static void watch(struct connection *c, uint32_t events, int operation)
     }
 }
 
+static void connect_start(struct connection *c);
 static void connect_again(struct connection *c);
 
 /* Ends the load. Another attempt would fail in the same way, and would be measured as work. */
@@ -237,7 +372,7 @@ static void deny(const struct connection *c, const char *what, const char *reaso
                  const char *advice)
 {
     (void)snprintf(bench.result.denial, sizeof bench.result.denial, "%s: %s (%s); %s",
-                   bench.targets[c->target].name, what, reason, advice);
+                   c->target->name, what, reason, advice);
 }
 
 /* Sends what the session has produced, and the request as soon as the handshake is complete. */
@@ -293,7 +428,8 @@ static void send_request(struct connection *c)
 
 static void disconnect(struct connection *c)
 {
-    (void)close(c->fd);
+    if (c->fd >= 0) (void)close(c->fd);
+    c->fd = -1;
     tls_destroy(TL_TAKE(&c->tls));
     buf_release(TL_TAKE(&c->records));
     c->records_sent = 0;
@@ -312,13 +448,17 @@ static void next_request(struct connection *c)
         end_connection(c);
         return;
     }
+    struct target *target = choose_target(c);
+    if (target != c->target && c->fd < 0) c->target = target; /* its first request */
+    if (target != c->target) c = hand_over(c, target);
+    if (c->fd < 0) connect_start(c);
     write_request(c);
     send_request(c);
 }
 
 static void connect_start(struct connection *c)
 {
-    const struct target *target = &bench.targets[c->target];
+    const struct target *target = c->target;
     c->fd = socket(target->address.ss_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
     if (c->fd < 0) {
         err(1, "socket");
@@ -344,7 +484,8 @@ static void connect_again(struct connection *c)
         return;
     }
     disconnect(c);
-    c->target = (c->target + 1) % bench.targets_count;
+    forget_leader(c->target);
+    c->target = target_after(c, 1);
     connect_start(c);
     memset(&c->answer, 0, sizeof c->answer);
     write_request(c); /* sent when the socket is writable */
@@ -359,6 +500,21 @@ static void note_denial(const struct connection *c)
     } else {
         deny(c, "the request is forbidden", "HTTP 403", "use a token with the right to these keys");
     }
+}
+
+/* A node that is unavailable may be cut off or removed, so the leader that it names is ignored. */
+static void note_leader(const struct connection *c)
+{
+    bool is_unavailable = c->answer.status == 503 || c->answer.status == 504;
+    if (bench.is_routing && is_unavailable) bench.routes[c->tablet - 1] = NULL;
+    if (c->answer.leader_at == 0) return;
+    bench.result.forwarded_count++;
+    if (!bench.is_routing || is_unavailable) return;
+    const char *value = c->answer.head + c->answer.leader_at;
+    value += strspn(value, " ");
+    char address[LEADERS_ADDRESS_BYTES];
+    (void)snprintf(address, sizeof address, "%.*s", (int)strcspn(value, "\r"), value);
+    bench.routes[c->tablet - 1] = find_leader(address);
 }
 
 static void count_answer(struct connection *c)
@@ -391,10 +547,13 @@ static void parse_head(struct answer *answer, const char *head_end)
 {
     answer->status = 0;
     answer->body_left = 0;
+    answer->leader_at = 0;
     (void)sscanf(answer->head, "HTTP/1.1 %d", &answer->status); /* stays 0: counted as failed */
     for (const char *line = answer->head; line < head_end; line = strstr(line, "\r\n") + 2) {
         if (strncasecmp(line, "content-length:", 15) == 0) {
             answer->body_left = strtoull(line + 15, NULL, 10);
+        } else if (strncasecmp(line, "trilith-leader:", 15) == 0) {
+            answer->leader_at = (size_t)(line + 15 - answer->head);
         }
     }
     answer->is_head_done = true;
@@ -474,6 +633,7 @@ static void on_readable(struct connection *c)
                                       : take_records(c, bytes_make(data, (size_t)count));
     if (is_complete) {
         count_answer(c);
+        note_leader(c);
         next_request(c);
     }
 }
@@ -484,7 +644,7 @@ static void drop_silent(uint64_t now)
 {
     if (now < bench.checked_ns + SECOND_NS) return;
     bench.checked_ns = now;
-    for (uint32_t i = 0; i < bench.settings->connections_count; i++) {
+    for (uint32_t i = 0; i < bench.connections_count; i++) {
         struct connection *c = &bench.connections[i];
         if (c->is_busy && now > c->sent_ns + SILENCE_NS) connect_again(c);
     }
@@ -492,14 +652,16 @@ static void drop_silent(uint64_t now)
 
 static void begin_connections(void)
 {
+    bench.connections_count = bench.settings->connections_count;
     for (uint32_t i = 0; i < bench.settings->connections_count; i++) {
         struct connection *c = &bench.connections[i];
         char *request = malloc(bench.settings->value_bytes + REQUEST_HEAD_BYTES_MAX);
         if (request == NULL) err(1, "malloc");
-        *c = (struct connection){
-            .request = request, .target = i % bench.targets_count, .is_busy = true};
+        *c = (struct connection){.fd = -1,
+                                 .request = request,
+                                 .target = &bench.targets[i % bench.targets_count],
+                                 .is_busy = true};
         bench.busy_count++;
-        connect_start(c);
         next_request(c);
     }
 }
@@ -515,7 +677,9 @@ static bool run(void)
         int count = epoll_wait(bench.epoll, events, 256, 1000); /* -1: a signal */
         for (int i = 0; i < count; i++) {
             struct connection *c = events[i].data.ptr;
-            if ((events[i].events & (EPOLLIN | EPOLLHUP | EPOLLERR)) != 0) {
+            if (!c->is_busy) {
+                disconnect(c); /* the node has closed an idle connection */
+            } else if ((events[i].events & (EPOLLIN | EPOLLHUP | EPOLLERR)) != 0) {
                 on_readable(c);
             } else {
                 send_request(c);
@@ -561,11 +725,12 @@ static void sum_up(struct load_result *out_result)
 
 void load_print_json(const struct load_result *result)
 {
-    (void)printf(
-        "{\"ops_per_s\":%.0f,\"answers\":%" PRIu64 ",\"ok\":%" PRIu64 ",\"not_found\":%" PRIu64
-        ",\"failed\":%" PRIu64 ",\"seconds\":%.2f,\"p50_us\":%u,\"p99_us\":%u,\"max_us\":%u}\n",
-        result->ok_per_s, result->answers_count, result->ok_count, result->not_found_count,
-        result->failed_count, result->seconds, result->p50_us, result->p99_us, result->max_us);
+    (void)printf("{\"ops_per_s\":%.0f,\"answers\":%" PRIu64 ",\"ok\":%" PRIu64
+                 ",\"not_found\":%" PRIu64 ",\"failed\":%" PRIu64 ",\"forwarded\":%" PRIu64
+                 ",\"seconds\":%.2f,\"p50_us\":%u,\"p99_us\":%u,\"max_us\":%u}\n",
+                 result->ok_per_s, result->answers_count, result->ok_count, result->not_found_count,
+                 result->failed_count, result->forwarded_count, result->seconds, result->p50_us,
+                 result->p99_us, result->max_us);
 }
 
 /* A value of random letters and what the family writes around it. */
@@ -590,11 +755,13 @@ static void make_body(void)
 /* Of a load that was given up, connections are still open. */
 static void free_all(void)
 {
-    for (uint32_t i = 0; i < bench.settings->connections_count; i++) {
+    for (uint32_t i = 0; i < bench.connections_count; i++) {
         struct connection *c = &bench.connections[i];
         if (c->is_busy) end_connection(c);
+        disconnect(c);
         free(c->request);
     }
+    free(bench.connections);
     (void)close(bench.epoll);
     tls_trust_destroy(TL_TAKE(&bench.trust));
     free(bench.body);
@@ -616,13 +783,15 @@ bool load_run(const struct load_settings *settings, struct load_result *out_resu
         err(1, "epoll_create1");
     }
     make_body();
-    /* Untouched pages of it cost nothing. */
+    /* Untouched pages of these cost nothing. */
+    bench.connections = malloc(CONNECTIONS_MAX * sizeof *bench.connections);
     bench.latencies_us = malloc(SAMPLES_MAX * sizeof *bench.latencies_us);
-    if (bench.latencies_us == NULL) {
+    if (bench.connections == NULL || bench.latencies_us == NULL) {
         err(1, "malloc");
     }
     resolve_targets();
     use_credentials();
+    begin_routing();
     bool is_complete = run();
     sum_up(out_result);
     free_all();

@@ -1,7 +1,8 @@
 /* load.h - a closed-loop load generator: N keep-alive connections, one request at a time on each.
  *
  * Role:       A connection sends its next request when the answer to the last one has arrived, so
- *             the offered load follows the server.
+ *             the offered load follows the server. With shards each key goes to its leader.
+ *             There are then still N requests in flight, but up to N connections to each leader.
  * Thread:     one.
  * Blocking:   load_run(), until the load ends.
  */
@@ -30,6 +31,7 @@ struct load_family {
     const char *value_begin;
     const char *value_end;
     const struct protocol *protocol; /* NULL: HTTP/1.1 */
+    const char *key; /* the part of `path` that belongs to the key; NULL: keys are not routed */
 };
 extern const struct load_family load_families[]; /* ends with a name that is NULL */
 
@@ -44,6 +46,7 @@ struct load_settings {
     enum load_mode mode;
     const struct load_family *family;
     bool is_once;      /* each key in order, again if that failed; not random ones for some time */
+    bool is_unrouted;  /* all keys go to the targets */
     const char *query; /* appended to each path */
     uint64_t seed;
     const volatile sig_atomic_t *is_stopped; /* NULL, or becomes true when the load has to end */
@@ -59,6 +62,7 @@ struct load_result {
     uint64_t ok_count;
     uint64_t not_found_count;
     uint64_t failed_count;
+    uint64_t forwarded_count; /* answers that named another node as the leader */
     double seconds;
     double ok_per_s;
     uint32_t p50_us;

@@ -1,8 +1,9 @@
 # The load generator, and scripts that compare and soak.
 bin_PROGRAMS += trilith-bench
 # `trilith bench` has it too.
-load_sources = bench/load.c bench/load.h bench/protocol.c bench/protocol.h
+load_sources = bench/leaders.c bench/leaders.h bench/load.c bench/load.h bench/protocol.c bench/protocol.h
 trilith_bench_SOURCES = bench/trilith_bench.c $(load_sources)
-trilith_bench_CPPFLAGS = $(AM_CPPFLAGS) -DPACKAGE_VERSION_TEXT='"$(PACKAGE_VERSION)"'
-trilith_bench_LDADD = libtrilith.a libsecurity.a libbase.a $(OPENSSL_LIBS)
+trilith_bench_CPPFLAGS = $(AM_CPPFLAGS) $(JANSSON_CFLAGS) -DPACKAGE_VERSION_TEXT='"$(PACKAGE_VERSION)"'
+trilith_bench_LDADD = libtrilith.a libwire.a libsecurity.a libbase.a $(CURL_LIBS) $(JANSSON_LIBS) \
+    $(XXHASH_LIBS) $(OPENSSL_LIBS)
 EXTRA_DIST += bench/compare.py bench/watch.py bench/README.md

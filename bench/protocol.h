@@ -22,6 +22,7 @@ struct answer {
     int status; /* once it is complete, as of HTTP: 200, 201; 404: no such key; else: failed */
     size_t head_bytes; /* in `head` */
     size_t body_left;  /* valid once the head is complete */
+    size_t leader_at;  /* of the value of Trilith-Leader in `head`; 0: there is none */
     bool is_head_done;
     char head[ANSWER_HEAD_BYTES_MAX];
     /* HTTP/2 */

@@ -11,7 +11,7 @@
 
 const char *argp_program_version = "trilith-bench " PACKAGE_VERSION_TEXT;
 
-enum { OPTION_TOKEN_FILE = 256, OPTION_CA, OPTION_SECRET_FILE };
+enum { OPTION_TOKEN_FILE = 256, OPTION_CA, OPTION_SECRET_FILE, OPTION_NO_ROUTING };
 
 struct arguments {
     struct load_settings settings;
@@ -31,6 +31,8 @@ static const struct argp_option options[] = {
     {"fill", 'f', NULL, 0, "put every key once, in order, then end", 0},
     {"query", 'q', "QUERY", 0, "appended to each path, e.g. ?consistency=local", 0},
     {"seed", 'r', "N", 0, "of the key sequence (1)", 0},
+    {"no-routing", OPTION_NO_ROUTING, NULL, 0,
+     "with shards: send keys to the targets, not to their leaders", 0},
     {"token-file", OPTION_TOKEN_FILE, "FILE", 0, "send the token in this file", 0},
     {"ca", OPTION_CA, "FILE", 0, "trust only the CAs in this file (those of the system)", 0},
     {"secret-file", OPTION_SECRET_FILE, "FILE", 0,
@@ -80,6 +82,9 @@ static error_t parse_option(int key, char *text, struct argp_state *state)
         break;
     case OPTION_SECRET_FILE:
         arguments->credentials.secret_file = text;
+        break;
+    case OPTION_NO_ROUTING:
+        settings->is_unrouted = true;
         break;
     case 't':
         settings->targets = text;

@@ -112,11 +112,12 @@ int cli_bench(struct cli *cli)
     const char *prefix = path + strlen("/v1/kv/");
     (void)snprintf(path, sizeof path, "/v1/kv/trilith-bench/%016" PRIx64 "/", id);
     if (!check_rights(cli, prefix)) return TRILITH_ERROR;
-    const struct load_family family = {"kv", path, "", "", NULL};
+    const struct load_family family = {"kv", path, "", "", NULL, prefix};
     struct load_settings load = *cli->load;
     load.targets = cli->endpoints;
     load.credentials = cli->credentials;
     load.family = &family;
+    load.is_unrouted = cli->is_unrouted;
     load.is_stopped = &is_stopped;
     (void)fprintf(stderr, "Writes %u keys below %s, measures for %u s, and deletes the keys.\n",
                   load.keys_count, prefix, load.seconds);

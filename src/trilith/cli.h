@@ -68,6 +68,8 @@ struct cli {
     char *const *command; /* of lock; it ends with NULL */
     const char *dir;      /* NULL means that a backup reads from the cluster. */
     bool allows_missing;
+    bool is_unrouted; /* keys go to the endpoints, and not to their leaders */
+    bool shows_tablets;
     bool is_secure; /* of a demo */
     struct cli_rights rights;
     uint32_t nodes_count;             /* 0: not given */

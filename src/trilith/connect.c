@@ -18,7 +18,9 @@ struct trilith_client *cli_connect(const struct cli *cli, const char *endpoints,
                                    uint32_t timeout_ms)
 {
     struct trilith_client *client = trilith_client_create(endpoints, timeout_ms);
-    if (client == NULL || trilith_client_set_credentials(client, cli->credentials)) return client;
+    if (client == NULL) return NULL;
+    trilith_client_set_routing(client, !cli->is_unrouted);
+    if (trilith_client_set_credentials(client, cli->credentials)) return client;
     trilith_client_destroy(client);
     return NULL;
 }

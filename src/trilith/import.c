@@ -232,11 +232,13 @@ static enum trilith_status write_once(struct import *import, struct import_row *
                                       size_t rows_count, struct trilith_answer *answer)
 {
     import_row_make_txn(rows, rows_count, &import->body);
+    const struct trilith_write_options options = {.routing_key = rows[0].key.data,
+                                                  .routing_key_bytes = rows[0].key.count};
     const struct retry retry = retry_begin(import->cli->timeout_ms);
     enum trilith_status status;
     do {
         status = trilith_txn(import->cli->client, (const char *)import->body.data,
-                             import->body.count, NULL, answer);
+                             import->body.count, &options, answer);
     } while (retry_again(&retry, status, answer));
     if (status == TRILITH_CONDITION_FAILED) take_results(import, rows, rows_count, answer);
     for (size_t i = 0; i < rows_count && status == TRILITH_OK; i++) {

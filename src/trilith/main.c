@@ -135,6 +135,8 @@ enum {
     OPTION_ALL,
     OPTION_SINCE,
     OPTION_PREVIOUS,
+    OPTION_NO_ROUTING,
+    OPTION_TABLETS,
     OPTION_COUNT
 };
 _Static_assert(OPTION_COUNT - OPTION_TIMEOUT < 64, "a set of options has 64 bits");
@@ -198,6 +200,9 @@ static const struct argp_option options[] = {
      0},
     {"keys", OPTION_KEYS, "N", 0, "bench: how many to write (10000)", 0},
     {"value-bytes", OPTION_VALUE_BYTES, "N", 0, "bench: size of values (256)", 0},
+    {"no-routing", OPTION_NO_ROUTING, NULL, 0,
+     "bench, import: send keys to the endpoints, not to their leaders", 0},
+    {"tablets", OPTION_TABLETS, NULL, 0, "shards: the leader, keys and requests of each tablet", 0},
     {0},
 };
 
@@ -215,7 +220,7 @@ static const struct argp_option options[] = {
      BIT(OPTION_REVERSE) | BIT(OPTION_KEYS_ONLY) | BIT(OPTION_COUNT))
 #define OPTIONS_BENCH                                                                      \
     (BIT(OPTION_MODE) | BIT(OPTION_CONNECTIONS) | BIT(OPTION_SECONDS) | BIT(OPTION_KEYS) | \
-     BIT(OPTION_VALUE_BYTES))
+     BIT(OPTION_VALUE_BYTES) | BIT(OPTION_NO_ROUTING))
 #define OPTIONS_TOKEN_ADD \
     (BIT(OPTION_READ) | BIT(OPTION_WRITE) | BIT(OPTION_ADMIN) | BIT(OPTION_CERTIFICATE))
 #define OPTIONS_LOG_SHOW (BIT(OPTION_GROUP) | BIT(OPTION_FROM) | BIT(OPTION_LIMIT))
@@ -258,13 +263,13 @@ static const struct verb verbs[] = {
     {"lease", "revoke", cli_lease, 2, 2, BIT(OPTION_IDEMPOTENCY_KEY)},
     {"lock", NULL, cli_lock, 1, 1, BIT(OPTION_TTL)},
     {"status", NULL, cli_status, 0, 0, BIT(OPTION_GROUP)},
-    {"shards", NULL, cli_shards, 0, 0, 0},
+    {"shards", NULL, cli_shards, 0, 0, BIT(OPTION_TABLETS)},
     {"reshard", NULL, cli_reshard, 1, 1, BIT(OPTION_DRY_RUN)},
     {"backup", NULL, cli_backup, 1, 1, BIT(OPTION_DIR)},
     {"verify", NULL, cli_verify, 1, 1, 0},
     {"restore", NULL, cli_restore, 1, CLI_ARGS_MAX, BIT(OPTION_ALLOW_MISSING)},
     {"export", NULL, cli_export, 1, 1, BIT(OPTION_CONSISTENCY)},
-    {"import", NULL, cli_import, 1, 1, BIT(OPTION_IF_ABSENT)},
+    {"import", NULL, cli_import, 1, 1, BIT(OPTION_IF_ABSENT) | BIT(OPTION_NO_ROUTING)},
     {"log", NULL, cli_log, 1, 1, 0},
     {"log", "show", cli_log, 1, 1, OPTIONS_LOG_SHOW},
     {"log", "verify", cli_log, 1, 1, BIT(OPTION_GROUP) | BIT(OPTION_CLUSTER)},
@@ -471,6 +476,9 @@ static bool parse_list_option(struct argp_state *state, struct cli *cli, int key
     case OPTION_CLUSTER:
         cli->whole_cluster = true;
         break;
+    case OPTION_TABLETS:
+        cli->shows_tablets = true;
+        break;
     case OPTION_START:
         cli->scan.start = text;
         cli->scan.start_bytes = strlen(text);
@@ -513,6 +521,9 @@ static bool parse_size_option(struct argp_state *state, struct parse *parse, int
         break;
     case OPTION_MODE:
         load->mode = (enum load_mode)parse_one_of(state, "mode", modes, text);
+        break;
+    case OPTION_NO_ROUTING:
+        parse->cli->is_unrouted = true;
         break;
     case OPTION_CONNECTIONS:
         load->connections_count =

@@ -1,4 +1,5 @@
-/* shards.c - shards: the members, leaders, keys and bytes of each, and what is wrong. */
+/* shards.c - shards: the members, leaders, keys and bytes of each, and what is wrong. With
+ * --tablets: the leader, keys and requests of each tablet. */
 
 #include <jansson.h>
 #include <stdio.h>
@@ -117,8 +118,59 @@ static void print_table(const json_t *cluster)
     cli_print_shard_problems(cluster);
 }
 
+/* ---- tablets ---- */
+
+static void print_tablets(const json_t *tablets)
+{
+    static const char *const heads[] = {"TABLET", "SHARD",   "LEADER",  "KEYS",
+                                        "BYTES",  "READS/S", "WRITES/S"};
+    static const char *const fields[] = {"tablet", "shard",       "leader",      "keys",
+                                         "bytes",  "reads_per_s", "writes_per_s"};
+    static struct cli_table table;
+    const uint32_t columns_count = sizeof heads / sizeof heads[0];
+    cli_table_begin(&table, heads, columns_count);
+    size_t i;
+    json_t *tablet;
+    json_array_foreach(tablets, i, tablet)
+    {
+        uint32_t row = table.rows_count;
+        for (uint32_t column = 0; column < columns_count; column++) {
+            const json_t *value = json_object_get(tablet, fields[column]);
+            if (json_is_integer(value)) {
+                cli_table_set(&table, row, column, "%llu", cli_json_number(tablet, fields[column]));
+            } else {
+                cli_table_set(&table, row, column, "%s",
+                              json_is_string(value) ? json_string_value(value) : "?");
+            }
+        }
+    }
+    cli_table_print(&table);
+}
+
+static int show_tablets(struct cli *cli)
+{
+    if (cli_check_endpoints(cli, "shards") != TRILITH_OK) return TRILITH_ERROR;
+    struct trilith_answer answer;
+    enum trilith_status status;
+    json_t *root = cli_get_json(cli->client, "/v1/tablets", &answer, &status);
+    int code = root != NULL ? TRILITH_OK : cli_report(&answer, status, "shards");
+    trilith_answer_clear(&answer);
+    const json_t *tablets = json_object_get(root, "tablets");
+    if (root != NULL && json_array_size(tablets) == 0) {
+        (void)fprintf(stderr, "trilith: shards: the node is not in a cluster with shards\n");
+        code = TRILITH_ERROR;
+    } else if (root != NULL && cli->format == CLI_FORMAT_TABLE) {
+        print_tablets(tablets);
+    } else if (root != NULL) {
+        cli_print_json(tablets);
+    }
+    json_decref(root);
+    return code;
+}
+
 int cli_shards(struct cli *cli)
 {
+    if (cli->shows_tablets) return show_tablets(cli);
     struct cli_survey survey;
     int code = cli_get_cluster(cli, "shards", &survey);
     const json_t *cluster = code == TRILITH_OK ? survey.cluster : NULL;

@@ -348,7 +348,8 @@ int cli_shell(struct cli *cli)
 {
     struct shell shell = {.cli = *cli};
     if (!cli->has_timeout) shell.cli.timeout_ms = TIMEOUT_MS;
-    shell.cli.client = cli_connect(cli, cli->endpoints, shell.cli.timeout_ms);
+    shell.cli.is_unrouted = true; /* the shell tells its user which node it asks */
+    shell.cli.client = cli_connect(&shell.cli, cli->endpoints, shell.cli.timeout_ms);
     if (shell.cli.client == NULL) return TRILITH_ERROR;
     trilith_client_set_cluster(shell.cli.client, "");
     if (cli_check_endpoints(&shell.cli, "shell") != TRILITH_OK) {

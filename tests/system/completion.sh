@@ -83,7 +83,7 @@ takes()
 }
 own_options=$("$build_dir/trilith" --help | grep -o -e '^ *--[a-z-]*=\?' | grep -o -e '--.*' |
     grep -vx -e '--timeout=' -e '--usage' -e '--token-file=' -e '--ca=' -e '--secret-file=')
-[[ $(wc -w <<<"$own_options") == 36 ]] || { echo "options: $own_options"; failures=1; }
+[[ $(wc -w <<<"$own_options") == 38 ]] || { echo "options: $own_options"; failures=1; }
 for words in 'get k' 'put k v' 'append k v' 'incr k' 'delete k' 'del k' 'scan p' 'ls p' help version 'txn {}' status shards 'reshard 2' 'export f' 'import f' \
     'log show' 'log verify' 'backup /nowhere/f' 'verify /nowhere' 'restore /nowhere' \
     'inspect /nowhere' shell demo bench members 'members list' 'members add a' 'members remove a' \
