@@ -66,6 +66,8 @@ class Trilith:
         for node in self.cluster.nodes:
             node.start()
         self.cluster.wait_ready()
+        if "--shards" in self.cluster.options:
+            self.cluster.wait_preferred_leaders()
         if self.cluster.keys:
             token_file = os.path.join(self.cluster.dir, "bench.token")
             with open(token_file, "w") as file:
@@ -81,11 +83,7 @@ class Trilith:
 
     def settle(self):
         """Tables are flushed seconds after the last write, which would else slow down the next side."""
-        def is_flushed():
-            time.sleep(0.2)     # the answers cost CPU time, too
-            return all(g["flushed"] == g["applied"] for g in map(self.cluster.data_group, self.cluster.nodes))
-
-        wait_for(is_flushed, 30, "the tables to be flushed")
+        self.cluster.wait_flushed()
 
     def stop(self):
         self.cluster.__exit__(None, None, None)

@@ -421,6 +421,27 @@ class Cluster:
         wait_for(agreed, timeout, "one leader")
         return found[0]
 
+    def wait_preferred_leaders(self, timeout=60):
+        """Waits until the first member of each shard leads all its tablets, as every node sees it."""
+        def has_them(node):
+            shards = node.request("GET", "/v1/cluster").json()["shards"]
+            return all(s["leaders"] == [{"address": s["members"][0], "tablets": len(s["tablets"])}] for s in shards)
+
+        def have_them():
+            time.sleep(0.2)     # the answers cost CPU time
+            return all(map(has_them, self.nodes))
+
+        wait_for(have_them, timeout, "the preferred leaders")
+
+    def wait_flushed(self, timeout=60):
+        """Waits until all tables of keys are flushed, which happens up to 30 s after the last write."""
+        def is_flushed():
+            time.sleep(0.5)
+            groups = (g for node in self.nodes for g in node.request("GET", "/v1/status").json()["groups"])
+            return all(g["flushed"] == g["applied"] for g in groups if g["group"] > 0)
+
+        wait_for(is_flushed, timeout, "the tables to be flushed")
+
     def followers(self):
         leader = self.leader()
         return [n for n in self.nodes if n is not leader and n.running]

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Shards: what users of /kvs do with several of them, and six nodes that are killed under load.
 
-shards.py [--seed S] [--kills N] [--throughput SECONDS]
+shards.py [--seed S] [--kills N] [--throughput SECONDS [--shards N,...] [--keys N] [--no-routing]]
 
 Nodes whose links are cut have a network namespace of their own each.
 
@@ -16,7 +16,9 @@ Nodes whose links are cut have a network namespace of their own each.
 
 - Three nodes with K=2 have a replica of each tablet. What an idle one of them costs is measured.
 
-With --throughput the rates of one Raft group, of 2 and of 3 shards are measured instead, with trilith-bench.
+With --throughput, clusters with three nodes for each shard are measured instead, with trilith-bench and 512 requests in
+flight. The CPU time of the busiest node for a request predicts the rate on separate machines. It includes the flushes of the
+tables. Ratios are to the first row; 0 shards are three nodes with one Raft group.
 """
 
 import argparse
@@ -317,33 +319,39 @@ def idle():
 # ---- throughput ----
 
 def run_bench(cluster, *arguments):
-    command = [program("trilith-bench"), "--targets", ",".join(n.address for n in cluster.nodes), "--keys", "10000",
-               *map(str, arguments)]
+    command = [program("trilith-bench"), "--targets", ",".join(n.address for n in cluster.nodes), *map(str, arguments)]
     result = json.loads(subprocess.check_output(command))
     assert result["failed"] == 0, result
+    cluster.wait_flushed()
     return result
 
 
-def bench(cluster, mode, clients, seconds):
-    """The rate, the 99th percentile, and for each request the CPU time of all nodes and that of the busiest one."""
+def bench(cluster, *arguments):
+    """Adds to the generator's result the CPU time for a request, of all nodes and of the busiest one."""
+    if cluster.options:
+        cluster.wait_preferred_leaders()
     before = [cpu_us([node.process.pid]) for node in cluster.nodes]
-    result = run_bench(cluster, "--mode", mode, "--connections", clients, "--seconds", seconds)
+    result = run_bench(cluster, *arguments)
     spent = [(cpu_us([node.process.pid]) - start) / result["answers"] for node, start in zip(cluster.nodes, before)]
-    return [f"{result['ops_per_s']:.0f}", f"{result['p99_us'] / 1000:.0f} ms", f"{sum(spent):.0f} µs",
-            f"{max(spent):.0f} µs"]
+    return {**result, "all_us": sum(spent), "busiest_us": max(spent)}
 
 
-def measure(seconds):
-    head = ["clients", "shards of six nodes"]
-    for operation in ("put", "get"):
-        head += [f"{operation}s/s", "p99", f"CPU of all nodes for a {operation}", "of the busiest node"]
+def measure(args):
+    head = ["shards", "nodes"]
+    for mode in ("put", "get"):
+        head += [f"{mode}s/s", "forwarded", f"CPU of all nodes for a {mode}", "of the busiest node", "ratio"]
     print(f"| {' | '.join(head)} |\n{'|---' * len(head)}|")
-    for clients in (64, 512):
-        for shards in (1, 2, 3):
-            with Cluster(6, ["--shards", str(shards)] if shards > 1 else []) as cluster:
-                run_bench(cluster, "--fill")
-                cells = [cell for mode in ("put", "get") for cell in bench(cluster, mode, clients, seconds)]
-            print(f"| {clients} | {shards} | {' | '.join(cells)} |", flush=True)
+    options = ["--keys", args.keys, *(["--no-routing"] if args.no_routing else [])]
+    first = {}
+    for shards in map(int, args.shards.split(",")):
+        with Cluster(3 * max(shards, 1), ["--shards", str(shards)] if shards else []) as cluster:
+            run_bench(cluster, *options, "--fill")
+            cells = [str(shards or "none"), str(len(cluster.nodes))]
+            for mode in ("put", "get"):
+                r = bench(cluster, *options, "--mode", mode, "--connections", 512, "--seconds", args.throughput)
+                cells += [f"{r['ops_per_s']:.0f}", f"{100 * r['forwarded'] / r['answers']:.1f} %", f"{r['all_us']:.1f} µs",
+                          f"{r['busiest_us']:.1f} µs", f"{r['busiest_us'] / first.setdefault(mode, r['busiest_us']):.2f}"]
+        print(f"| {' | '.join(cells)} |", flush=True)
 
 
 def main():
@@ -351,9 +359,12 @@ def main():
     parser.add_argument("--seed", type=int, default=int(time.time()))
     parser.add_argument("--kills", type=int, default=12)
     parser.add_argument("--throughput", type=int, metavar="SECONDS", help="of each measurement")
+    parser.add_argument("--shards", default="1,2,3,5", metavar="N,...", help="with --throughput")
+    parser.add_argument("--keys", type=int, default=100000, help="with --throughput")
+    parser.add_argument("--no-routing", action="store_true", help="with --throughput")
     args = parser.parse_args()
     if args.throughput:
-        measure(args.throughput)
+        measure(args)
         return
     enter()
     print(f"shards: seed {args.seed}", flush=True)
