@@ -244,6 +244,6 @@ Test(kv_extended, the_compacted_revision_only_rises_and_is_not_in_the_future)
     cr_assert(compacts(revision - 1));
     cr_assert_not(compacts(revision - 1));
     cr_assert(compacts(revision));
-    cr_assert_eq(fixture.state.group.compacted_revision, revision);
-    cr_assert_eq(fixture.state.group.revision, revision);
+    cr_assert_eq(fixture.state.group.compacted_revision, (uint64_t)revision);
+    cr_assert_eq(fixture.state.group.revision, (uint64_t)revision);
 }
