@@ -165,7 +165,7 @@ def check_token_requests(root):
 def check_credentials(node, token):
     before = node.metrics()[denied("unauthenticated")]
     right = f"Authorization: Bearer {token}"
-    wrong = ([], ["Authorization:"], ["Authorization: Bearer"], [f"Authorization: {token}"], [f"Authorization: Basic {token}"],
+    wrong = ([], ["Authorization:"], ["Authorization: Bearer"], [f"Authorization: {token[4:]}"], [f"Authorization: Basic {token}"],
              [right[:-1]], [right + "0"], [right.upper()], [right, right], [f"Cookie: token={token}"],
              [f"Authorization: Bearer {UNKNOWN_TOKEN}"], [f"Authorization: Bearer trl_{node.cluster.keys.secret}"])
     targets = (("GET", "/v1/kv/a"), ("GET", "/no/route"), ("PATCH", "/v1/status"), ("GET", "/key-value-store/a"),

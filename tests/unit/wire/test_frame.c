@@ -461,11 +461,15 @@ Test(report, reached_tablets_follow_the_groups_unless_there_are_none)
 
 Test(report, rates_come_last_unless_all_are_zero)
 {
-    struct report report = {.rates[TABLETS_COUNT - 1] = {.reads_per_s = 7, .writes_per_s = 9}};
+    struct report report = {.has_space = true,
+                            .free_bytes = 5,
+                            .map_free_bytes = 6,
+                            .rates[TABLETS_COUNT - 1] = {.reads_per_s = 7, .writes_per_s = 9}};
     struct buf *frame = report_encode(&report);
-    cr_assert_eq(payload_of(frame).count, 24 + 4 * 8 + TABLETS_COUNT * 8);
+    cr_assert_eq(payload_of(frame).count, 24 + 6 * 8 + TABLETS_COUNT * 8);
     struct report again;
     cr_assert_eq(report_decode(payload_of(frame), &again), TL_OK);
+    cr_assert(again.has_space && again.free_bytes == 5 && again.map_free_bytes == 6);
     cr_assert_arr_eq(again.rates, report.rates, sizeof report.rates);
     assert_refuses_one_byte_more(payload_of(frame), accepts_report);
     cr_assert_not(accepts_report(bytes_make(payload_of(frame).data, payload_of(frame).count - 4)));
