@@ -38,7 +38,7 @@ EXTRA_DIST += docs/operations/backup.md docs/operations/capacity.md docs/operati
     docs/operations/troubleshoot.md docs/operations/upgrade.md tests/lint/links.py
 EXTRA_DIST += docs/dashboard.png docs/etcd.md docs/examples.md docs/security.md docs/watches.md
 EXTRA_DIST += examples/README.md examples/config_store.py examples/counter.py examples/lock.py \
-    examples/trilith.py examples/work_queue.py
+    examples/transfer.c examples/trilith.py examples/work_queue.py
 
 # The header changes only when the version does, so that nothing is rebuilt without need.
 version.h: FORCE

@@ -64,5 +64,5 @@ AS_IF([test "x$enable_sanitize" != x && test "x$enable_sanitize" != xno],
         [AC_SEARCH_LIBS([XXH3_128bits_dispatch], [xxhash], [TL_CFLAGS="$TL_CFLAGS -DTL_XXH_DISPATCH"])])])
 AC_SUBST([TL_CFLAGS])
 
-AC_CONFIG_FILES([Makefile])
+AC_CONFIG_FILES([Makefile src/client/trilith.pc])
 AC_OUTPUT

@@ -8,7 +8,7 @@
  *             to the leader of its tablet: see trilith_client_set_routing().
  * Security:   trilith_client_set_credentials() gives a client TLS and a token. A client uses no
  *             proxy, follows no redirect, and puts no token into a message.
- * Linking:    cc program.c -ltrilith -lcurl -ljansson -lcrypto -lpthread
+ * Linking:    cc program.c $(pkg-config --cflags --libs trilith)
  * Thread:     one thread per trilith_client; any number of clients.
  * Blocking:   every request, up to the timeout. A watch and the wait for a lock have no limit.
  * Ownership:  the caller owns what it passes in; responses are freed with trilith_answer_clear().
@@ -38,6 +38,7 @@ extern "C" {
 
 struct trilith_client;
 struct trilith_credentials;
+struct trilith_decoded;
 
 enum trilith_status {
     TRILITH_OK = 0,
@@ -70,6 +71,7 @@ struct trilith_answer {
     /* Unless TRILITH_OK: the error message, or why no response arrived. */
     char message[TRILITH_MESSAGE_BYTES];
     uint32_t attempts_count;
+    struct trilith_decoded *decoded; /* private */
 };
 
 /* Creates a client. `endpoints` is "HOST:PORT,HOST:PORT". An endpoint that begins with https://
@@ -198,6 +200,8 @@ enum trilith_status trilith_append(struct trilith_client *client, const void *ke
 enum trilith_status trilith_incr(struct trilith_client *client, const void *key, size_t key_bytes,
                                  int64_t by, const struct trilith_write_options *options,
                                  struct trilith_answer *out_answer);
+/* Returns the new value from the response of trilith_incr(), or false if the response has none. */
+bool trilith_incr_result(const struct trilith_answer *answer, int64_t *out_value);
 enum trilith_status trilith_delete(struct trilith_client *client, const void *key, size_t key_bytes,
                                    const struct trilith_write_options *options,
                                    struct trilith_answer *out_answer);
@@ -224,18 +228,121 @@ struct trilith_scan_options {
     uint32_t group;          /* scans only this tablet; 0: all tablets */
     const char *consistency; /* NULL: linearizable */
 };
-/* Reads one page; the response's body is its JSON. A page may have fewer rows than the limit, even
- * none. It is the last one when its `next` is null. */
+/* Reads one page, which trilith_scan_result() decodes. A page may have fewer items than the limit,
+ * or none, although more pages follow. */
 enum trilith_status trilith_scan(struct trilith_client *client,
                                  const struct trilith_scan_options *options,
                                  struct trilith_answer *out_answer);
 
+/* A key of a scan or a transaction. The key and the value may contain any bytes. Each is followed
+ * by a NUL, which its size does not count. */
+struct trilith_item {
+    const char *key;
+    size_t key_bytes;
+    const char *value; /* NULL: the response has no value */
+    size_t value_bytes;
+    const char *content_type; /* NULL: the response has none */
+    uint64_t revision;        /* 0: the key does not exist */
+    uint64_t version;
+    uint64_t ttl_s; /* in a scan, about the seconds that the key has left; 0: no TTL */
+    uint64_t lease; /* in a scan, the key's lease; 0: none */
+};
+
+struct trilith_page {
+    const struct trilith_item *items;
+    size_t items_count;
+    uint64_t keys_count; /* with count_only, the keys that were counted; otherwise items_count */
+    const char *next;    /* `after` for the next page; NULL: this is the last page */
+    size_t next_bytes;
+};
+
+/* Decodes the response of trilith_scan(). The page is valid until trilith_answer_clear(). Returns
+ * NULL if the response is not a page, or if memory is exhausted. */
+const struct trilith_page *trilith_scan_result(struct trilith_answer *answer);
+
+/* ---- transactions ---- */
+
+enum trilith_condition_kind {
+    TRILITH_IF_EXISTS,
+    TRILITH_IF_ABSENT,
+    TRILITH_IF_REVISION,
+    TRILITH_IF_VERSION,
+    TRILITH_IF_VALUE,
+};
+
+struct trilith_condition {
+    enum trilith_condition_kind kind;
+    const void *key;
+    size_t key_bytes;
+    uint64_t number;   /* the revision or the version; 0: the key does not exist */
+    const void *value; /* for TRILITH_IF_VALUE */
+    size_t value_bytes;
+};
+
+enum trilith_op_kind {
+    TRILITH_OP_GET,
+    TRILITH_OP_PUT,
+    TRILITH_OP_APPEND,
+    TRILITH_OP_INCR,
+    TRILITH_OP_DELETE,
+};
+
+struct trilith_op {
+    enum trilith_op_kind kind;
+    const void *key;
+    size_t key_bytes;
+    const void *value; /* for a put or an append */
+    size_t value_bytes;
+    const char *content_type; /* for a put or an append; may be NULL */
+    int64_t by;               /* for an incr */
+    uint32_t ttl_s;           /* as in trilith_write_options */
+    uint64_t lease;
+};
+
+/* Each array has at most 128 elements. A branch writes each key at most once. With shards, all keys
+ * are in one tablet. */
+struct trilith_transaction {
+    const struct trilith_condition *conditions;
+    size_t conditions_count;
+    const struct trilith_op *then_ops; /* executed if all conditions hold */
+    size_t then_ops_count;
+    const struct trilith_op *else_ops;
+    size_t else_ops_count;
+};
+
+/* Executes one branch atomically. TRILITH_CONDITION_FAILED means that it was the `else` branch. If
+ * `idempotency_key` is NULL, the client generates one. */
+enum trilith_status trilith_transact(struct trilith_client *client,
+                                     const struct trilith_transaction *txn,
+                                     const char *idempotency_key,
+                                     struct trilith_answer *out_answer);
 /* Executes a transaction {"if":[...],"then":[...],"else":[...]}. TRILITH_CONDITION_FAILED: the
  * `else` branch was executed. The response's body is JSON. Only the idempotency key of the options
  * is used; NULL: the client makes one. */
 enum trilith_status trilith_txn(struct trilith_client *client, const char *json, size_t json_bytes,
                                 const struct trilith_write_options *options,
                                 struct trilith_answer *out_answer);
+
+struct trilith_op_result {
+    struct trilith_item item; /* only a get has a value and a content type */
+    bool existed;             /* whether the key existed before the transaction */
+    int64_t number; /* the new value after an incr, or the new length after an append; else 0 */
+};
+
+struct trilith_txn_result {
+    bool succeeded; /* whether the `then` branch was executed */
+    uint64_t revision;
+    /* One result for each operation of the executed branch. It is NULL if the transaction took
+     * effect but its results are lost, which can happen to large results after a retry. */
+    const struct trilith_op_result *results;
+    size_t results_count;
+};
+
+/* Decodes the response of trilith_transact() or trilith_txn(). The result is valid until
+ * trilith_answer_clear(). Returns NULL if no branch was executed, or if memory is exhausted. */
+const struct trilith_txn_result *trilith_txn_result(struct trilith_answer *answer);
+
+/* ---- ranges ---- */
 
 /* The keys that meet all bounds. A bound of 0 bytes is absent. */
 struct trilith_range {

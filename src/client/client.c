@@ -1162,5 +1162,6 @@ enum trilith_status client_fail(struct trilith_answer *out_answer, enum trilith_
 void trilith_answer_clear(struct trilith_answer *answer)
 {
     free(answer->body);
+    free(answer->decoded);
     *answer = (struct trilith_answer){.http_status = 0};
 }

@@ -372,33 +372,3 @@ enum trilith_status trilith_lease_revoke(struct trilith_client *client, uint64_t
     return take_lease(
         write_plain(client, "DELETE", path, options, CLIENT_SILENCE_S_MIN, out_answer), out_answer);
 }
-
-/* ---- transactions ---- */
-
-static bool has_failed_condition(const struct trilith_answer *answer)
-{
-    /* What `else` read may have NUL bytes. */
-    json_t *root = json_loadb((const char *)answer->body, answer->body_bytes, JSON_ALLOW_NUL, NULL);
-    bool is_failed = json_is_false(json_object_get(root, "succeeded"));
-    json_decref(root);
-    return is_failed;
-}
-
-enum trilith_status trilith_txn(struct trilith_client *client, const char *json, size_t json_bytes,
-                                const struct trilith_write_options *options,
-                                struct trilith_answer *out_answer)
-{
-    const char *key = options != NULL ? options->idempotency_key : NULL;
-    const struct trilith_header headers[] = {{"Content-Type", "application/json"},
-                                             {key != NULL ? "Idempotency-Key" : NULL, key},
-                                             {NULL, NULL}};
-    uint32_t tablet = options != NULL && options->routing_key != NULL
-                          ? client_tablet_of_key(options->routing_key, options->routing_key_bytes)
-                          : 0;
-    enum trilith_status status = client_request_routed(client, tablet, "POST", "/v1/txn", json,
-                                                       json_bytes, headers, true, out_answer);
-    if (status == TRILITH_OK && out_answer->body != NULL && has_failed_condition(out_answer)) {
-        return TRILITH_CONDITION_FAILED;
-    }
-    return status;
-}

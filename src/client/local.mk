@@ -1,10 +1,30 @@
 lib_LIBRARIES += libtrilith.a
 libtrilith_a_SOURCES = src/client/client.c src/client/client_names.c src/client/client_ops.c \
     src/client/client_lock.c src/client/client_routes.c src/client/client_watch.c \
+    src/client/client_results.c src/client/client_txn.c src/base/base64.c \
     src/client/client_pool.c src/client/client_internal.h include/trilith/client_pool.h \
     src/client/client_credentials.c include/trilith/client_credentials.h $(secret_sources)
 libtrilith_a_CPPFLAGS = $(AM_CPPFLAGS) $(CURL_CFLAGS) $(JANSSON_CFLAGS) $(OPENSSL_CFLAGS)
+libtrilith_a_CFLAGS = $(AM_CFLAGS) -fPIC
 pkginclude_HEADERS += include/trilith/client.h
+
+# The shared library has the same objects. Its number increases with each release that changes a
+# struct or a function of client.h incompatibly.
+sharedlibdir = $(libdir)
+sharedlib_PROGRAMS = libtrilith.so.0
+libtrilith_so_0_SOURCES =
+libtrilith_so_0_DEPENDENCIES = libtrilith.a src/client/exports.map
+libtrilith_so_0_LDFLAGS = -shared -Wl,-soname,libtrilith.so.0 \
+    -Wl,--version-script=$(srcdir)/src/client/exports.map
+libtrilith_so_0_LDADD = $(libtrilith_a_OBJECTS) $(CURL_LIBS) $(JANSSON_LIBS) $(OPENSSL_LIBS)
+install-data-hook:
+	ln -sf libtrilith.so.0 '$(DESTDIR)$(libdir)/libtrilith.so'
+uninstall-local:
+	rm -f '$(DESTDIR)$(libdir)/libtrilith.so'
+
+pkgconfigdir = $(libdir)/pkgconfig
+pkgconfig_DATA = src/client/trilith.pc
+EXTRA_DIST += src/client/exports.map
 
 if HAVE_CRITERION
 check_PROGRAMS += tests/unit/test_client

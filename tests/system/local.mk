@@ -31,7 +31,7 @@ dist_check_SCRIPTS += tests/system/admin_commands.py \
     tests/system/failover.py tests/system/families.py tests/system/faults.py \
     tests/system/growth.py tests/system/image.py tests/system/set_aside.py \
     tests/system/handover.py tests/system/hostile.py tests/system/http2.py tests/system/kvs.py tests/system/lab.py \
-    tests/system/limits.py tests/system/linear.py tests/system/links.py tests/system/manual.sh \
+    tests/system/library.py tests/system/limits.py tests/system/linear.py tests/system/links.py tests/system/manual.sh \
     tests/system/members.py tests/system/moves.py tests/system/names.py tests/system/one_key_space.py \
     tests/system/power_cut.py tests/system/procedures.py tests/system/quickstart.py tests/system/readiness.py \
     tests/system/repair.py tests/system/resharding.py tests/system/security.py tests/system/security_hostile.py \
@@ -43,7 +43,7 @@ dist_check_SCRIPTS += tests/system/admin_commands.py \
 dist_check_SCRIPTS += tests/system/etcd_e2e.py tests/system/kubernetes.py tests/system/patroni.py
 EXTRA_DIST += tests/run tests/system/cluster.py tests/system/disk.py tests/system/etcd_api.py tests/system/load.py \
     tests/system/namespaces.py tests/system/needs.py tests/system/secured.py tests/system/shim.py
-EXTRA_DIST += tests/system/programs.py
+EXTRA_DIST += tests/system/library_types.c tests/system/programs.py
 
 system_test_environment = builddir='$(abs_builddir)' PYTHONDONTWRITEBYTECODE=1
 system_test_needs = trilithd trilith trilith-bench tests/system/sync_shim.so \
@@ -53,12 +53,12 @@ system-test-needs: $(system_test_needs)
 # What CI runs beyond `make check`, each test with the length that it has by itself. Each is a target of its own, so
 # that `make -j` runs tests that wait beside tests that compute. The longest ones begin.
 SYSTEM_TESTS = resharding readiness members admin_commands alerts backup causal clocks crash demo documents experiments export failover \
-    families growth handover hostile http2 image kvs lab locks moves names power_cut procedures quickstart repair routing rows secure_clients security security_hostile \
+    families growth handover hostile http2 image kvs lab library locks moves names power_cut procedures quickstart repair routing rows secure_clients security security_hostile \
     shards shards_shown slow_flush snapshot space synced tentative turns upgrade watches \
     service etcd_clients etcd_differential etcd_hostile
 # These are not about disks. With the variable MEMORY_DIR, a directory of a tmpfs, they have their data there: their many nodes
 # would keep a disk busy, and a disk that hangs for all nodes at once causes elections and timeouts at any step.
-MEMORY_TESTS = admin_commands alerts backup causal documents experiments export failover families growth hostile http2 kvs locks members names \
+MEMORY_TESTS = admin_commands alerts backup causal documents experiments export failover families growth hostile http2 kvs library locks members names \
     procedures readiness repair resharding routing secure_clients security security_hostile shards shards_shown tentative watches \
     etcd_clients etcd_differential etcd_hostile
 $(MEMORY_TESTS:%=system-%): data_place = $${MEMORY_DIR:+TRILITH_TEST_DIR=$$MEMORY_DIR TRILITH_ALLOW_ANY_FS=yes}
@@ -66,6 +66,7 @@ run_test = env $(data_place) $(system_test_environment) $(srcdir)/tests/run
 check-system: $(SYSTEM_TESTS:%=system-%) system-power-cut-planted
 $(SYSTEM_TESTS:%=system-%): $(system_test_needs)
 	@$(run_test) $(@:system-%=%) $(srcdir)/tests/system/$(@:system-%=%).py
+system-library: libtrilith.so.0
 system-experiments: system-lab # they use the same ports
 # That the power cuts find what they have to find. Needs root and loop devices, like power_cut.py itself.
 system-power-cut-planted: $(system_test_needs)

@@ -1,0 +1,163 @@
+/* client_results.c - decodes the JSON responses of incr, scans and transactions into structs. */
+
+#include <jansson.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include "client_internal.h"
+#include "trilith/base/base64.h"
+
+/* A decoded response is one block: this struct, an array, and then the keys and values. A string
+ * and its NUL never need more bytes than the string has in JSON, with its quotes. */
+struct trilith_decoded {
+    bool is_page;
+    struct trilith_page page;
+    struct trilith_txn_result txn;
+};
+
+struct decoder {
+    json_t *root;
+    struct trilith_decoded *block;
+    uint8_t *free_space; /* receives the next string */
+    bool is_malformed;
+};
+
+static json_t *parse_body(const struct trilith_answer *answer)
+{
+    if (answer->body == NULL || answer->http_status / 100 != 2) return NULL;
+    return json_loadb((const char *)answer->body, answer->body_bytes, JSON_ALLOW_NUL, NULL);
+}
+
+/* Allocates the block, and returns its zeroed array, or NULL if memory is exhausted. */
+static void *decoder_allocate(struct decoder *decoder, const struct trilith_answer *answer,
+                              size_t array_bytes)
+{
+    decoder->block = calloc(1, sizeof *decoder->block + array_bytes + answer->body_bytes);
+    if (decoder->block == NULL) return NULL;
+    decoder->free_space = (uint8_t *)(decoder->block + 1) + array_bytes;
+    return decoder->block + 1;
+}
+
+/* Gives the block to the response. Returns false if there is no complete block. */
+static bool decoder_finish(struct decoder *decoder, struct trilith_answer *answer)
+{
+    json_decref(decoder->root);
+    if (decoder->block == NULL || decoder->is_malformed) {
+        free(decoder->block);
+        return false;
+    }
+    answer->decoded = decoder->block;
+    return true;
+}
+
+/* Returns a copy of the member `name`, or NULL if that is not a string. The string is in base64 if
+ * the member `marker` says so. */
+static const char *decoder_take(struct decoder *decoder, const json_t *object, const char *name,
+                                const char *marker, size_t *out_bytes)
+{
+    const json_t *member = json_object_get(object, name);
+    *out_bytes = 0;
+    if (!json_is_string(member)) return NULL;
+    const struct bytes text = {(const uint8_t *)json_string_value(member),
+                               json_string_length(member)};
+    const char *encoding = marker != NULL ? json_string_value(json_object_get(object, marker)) : "";
+    uint8_t *copy = decoder->free_space;
+    if (encoding == NULL || strcmp(encoding, "base64") != 0) {
+        memcpy(copy, text.data, text.count);
+        *out_bytes = text.count;
+    } else if (!base64_decode(text, copy, out_bytes)) {
+        decoder->is_malformed = true;
+        *out_bytes = 0;
+    }
+    copy[*out_bytes] = '\0';
+    decoder->free_space += *out_bytes + 1;
+    return (const char *)copy;
+}
+
+static uint64_t number_of(const json_t *object, const char *name)
+{
+    return (uint64_t)json_integer_value(json_object_get(object, name));
+}
+
+static void decoder_take_item(struct decoder *decoder, const json_t *object,
+                              struct trilith_item *out_item)
+{
+    size_t type_bytes;
+    out_item->key = decoder_take(decoder, object, "key", "key_encoding", &out_item->key_bytes);
+    out_item->value = decoder_take(decoder, object, "value", "encoding", &out_item->value_bytes);
+    out_item->content_type = decoder_take(decoder, object, "content_type", NULL, &type_bytes);
+    out_item->revision = number_of(object, "revision");
+    out_item->version = number_of(object, "version");
+    out_item->ttl_s = number_of(object, "ttl");
+    const char *lease = json_string_value(json_object_get(object, "lease"));
+    out_item->lease = lease != NULL ? strtoull(lease, NULL, 10) : 0;
+    if (out_item->key == NULL) decoder->is_malformed = true;
+}
+
+bool trilith_incr_result(const struct trilith_answer *answer, int64_t *out_value)
+{
+    json_t *root = parse_body(answer);
+    const json_t *value = json_object_get(root, "value");
+    bool is_found = json_is_integer(value);
+    if (is_found) *out_value = json_integer_value(value);
+    json_decref(root);
+    return is_found;
+}
+
+const struct trilith_page *trilith_scan_result(struct trilith_answer *answer)
+{
+    if (answer->decoded != NULL) return answer->decoded->is_page ? &answer->decoded->page : NULL;
+    struct decoder decoder = {.root = parse_body(answer)};
+    const json_t *array = json_object_get(decoder.root, "items");
+    size_t count = json_array_size(array);
+    struct trilith_item *items = json_is_integer(json_object_get(decoder.root, "count"))
+                                     ? decoder_allocate(&decoder, answer, count * sizeof *items)
+                                     : NULL;
+    if (items != NULL) {
+        for (size_t i = 0; i < count; i++) {
+            decoder_take_item(&decoder, json_array_get(array, i), &items[i]);
+        }
+        decoder.block->is_page = true;
+        struct trilith_page *page = &decoder.block->page;
+        *page = (struct trilith_page){
+            .items = items, .items_count = count, .keys_count = number_of(decoder.root, "count")};
+        page->next =
+            decoder_take(&decoder, decoder.root, "next", "next_encoding", &page->next_bytes);
+    }
+    return decoder_finish(&decoder, answer) ? &answer->decoded->page : NULL;
+}
+
+static void decoder_take_result(struct decoder *decoder, const json_t *object,
+                                struct trilith_op_result *out_result)
+{
+    decoder_take_item(decoder, object, &out_result->item);
+    out_result->existed = json_is_true(json_object_get(object, "exists")) ||
+                          json_is_true(json_object_get(object, "replaced")) ||
+                          json_is_true(json_object_get(object, "deleted"));
+    const json_t *length = json_object_get(object, "length");
+    out_result->number =
+        json_integer_value(length != NULL ? length : json_object_get(object, "value"));
+}
+
+const struct trilith_txn_result *trilith_txn_result(struct trilith_answer *answer)
+{
+    if (answer->decoded != NULL) return answer->decoded->is_page ? NULL : &answer->decoded->txn;
+    struct decoder decoder = {.root = parse_body(answer)};
+    const json_t *array = json_object_get(decoder.root, "results");
+    const json_t *succeeded = json_object_get(decoder.root, "succeeded");
+    size_t count = json_array_size(array);
+    struct trilith_op_result *results =
+        json_is_boolean(succeeded) ? decoder_allocate(&decoder, answer, count * sizeof *results)
+                                   : NULL;
+    if (results != NULL) {
+        for (size_t i = 0; i < count; i++) {
+            decoder_take_result(&decoder, json_array_get(array, i), &results[i]);
+        }
+        decoder.block->txn =
+            (struct trilith_txn_result){.succeeded = json_is_true(succeeded),
+                                        .revision = number_of(decoder.root, "revision"),
+                                        .results = json_is_array(array) ? results : NULL,
+                                        .results_count = count};
+    }
+    return decoder_finish(&decoder, answer) ? &answer->decoded->txn : NULL;
+}
