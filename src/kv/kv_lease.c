@@ -14,8 +14,6 @@
 
 #include <stdlib.h>
 
-#define LEASE_ID_FIRST (UINT64_C(1) << 52)
-#define LEASE_ID_MASK ((UINT64_C(1) << 51) - 1)
 /* A tick passes at most this many deleted items in its search for the next deadline. */
 #define SKIPPED_MAX 1024u
 

@@ -18,6 +18,7 @@
 #include "progress.h"
 #include "retry.h"
 
+#include "trilith/wire/lease.h"
 #include "trilith/wire/tablet.h"
 
 #define PAGE_ROWS_MAX 1000u
@@ -33,8 +34,9 @@ struct export
     bool is_denied; /* A node has refused the token, and the others would do the same. */
     bool has_write_failed;
     uint64_t keys_count;
-    uint64_t keys_total; /* This is an estimate. */
-    json_t *missing;     /* This lists the tablets that could not be read to their end. */
+    uint64_t leased_count; /* This many of the keys have a lease. */
+    uint64_t keys_total;   /* This is an estimate. */
+    json_t *missing;       /* This lists the tablets that could not be read to their end. */
     struct progress progress;
 };
 
@@ -86,7 +88,11 @@ static bool write_items(struct export *export, const json_t *items)
         drop_default(item, "content_type", "application/octet-stream");
         (void)json_object_del(item, "revision");
         (void)json_object_del(item, "version");
-        (void)json_object_del(item, "lease");
+        export->leased_count += json_object_del(item, "lease") == 0 ? 1 : 0;
+        /* A lease of etcd's API may last longer than the longest TTL of a key. */
+        if (json_integer_value(json_object_get(item, "ttl")) > TTL_S_MAX) {
+            cli_json_put(item, "ttl", json_integer(TTL_S_MAX));
+        }
         if (!write_line(export, item)) return false;
         export->keys_count++;
     }
@@ -265,6 +271,12 @@ static bool write_end(struct export *export)
 
 static void print_summary(const struct export *export)
 {
+    if (export->leased_count > 0) {
+        (void)fprintf(stderr,
+                      "trilith: export: warning: keys that have a TTL in the file instead of their "
+                      "lease: %" PRIu64 "\n",
+                      export->leased_count);
+    }
     if (export->cli->format == CLI_FORMAT_JSON) {
         (void)fprintf(stderr, "{\"keys\":%" PRIu64 ",\"missing_tablets\":%zu}\n",
                       export->keys_count, json_array_size(export->missing));

@@ -121,6 +121,11 @@ static void settle_found(struct import *import, struct import_row *row, const ui
     } else if (import->cli->write.if_absent) {
         import->kept_count++;
         row->is_settled = true;
+    } else if (row->is_key_only && value_bytes > 0) {
+        refuse(import, row->position,
+               "the entry has no value, as with etcdctl get --keys-only, but the key has one; "
+               "delete the key first if the value is meant to be empty");
+        row->is_settled = true;
     }
 }
 

@@ -209,6 +209,7 @@ static enum import_step convert_entry(struct import_input *input, const json_t *
     enum import_kind kind = import_row_of_object(line, out_row, reason);
     json_decref(line);
     if (kind != IMPORT_ROW) return IMPORT_STEP_REFUSED;
+    out_row->is_key_only = value == NULL;
     input->leases_count += json_number_value(json_object_get(entry, "lease")) != 0;
     input->flags_count += json_number_value(json_object_get(entry, "flags")) != 0;
     return IMPORT_STEP_ROW;

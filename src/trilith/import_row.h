@@ -23,6 +23,7 @@ struct import_row {
     char *value_json;   /* likewise, of the value, its content type and its TTL */
     size_t json_bytes;  /* that it adds to a transaction, at most */
     uint64_t revision;  /* that the key is taken to have in the cluster; 0: it is absent */
+    bool is_key_only;   /* etcd gave no value: it is empty, or the output is of --keys-only */
     bool is_settled;    /* nothing is left to do */
 };
 

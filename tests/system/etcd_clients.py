@@ -383,6 +383,10 @@ def secured():
             check_strangers(node, transport, token)
             with transport(node, token) as client, transport(node, cluster.keys.root) as admin:
                 check_rights(client, admin)
+                ended = admin.must("grant", TTL=100)["ID"]
+                admin.must("revoke", ID=ended)
+                assert "lease already exists" in str(client.call("grant", TTL=100, ID=ended))
+        assert ask(node, {"Origin": "https://evil.example"}, "POST", "/v3/cluster/member/list", {}).status == 403
         check_removal(cluster, token)
         shop.fails("authentication failed", "get", "shop/a")
         stop(*cluster.nodes)
@@ -395,7 +399,8 @@ def sharded():
                 for name in CALLS:
                     expect_error(client.call(name), UNIMPLEMENTED, "shards")
         Etcdctl(cluster.nodes).fails("a cluster with shards", "put", "a", "1")
-        assert cluster.nodes[0].request("GET", "/health").status == 503
+        health = cluster.nodes[0].request("GET", "/health")
+        assert health.status == 503 and "/readyz" in health.json()["reason"]
 
 
 def main():

@@ -378,6 +378,8 @@ def large_ranges():
             put_all(client, keys, VALUE[:10000])
             check_snapshots(cluster, keys)
             expect_error(client.call("txn", success=[{"request_range": prefix(b"big/")}] * 4), EXHAUSTED, "128 MiB")
+            writing = [{"request_put": {"key": b"executed"}}, *[{"request_range": prefix(b"big/")}] * 4]
+            expect_error(client.call("txn", success=writing), EXHAUSTED, "the writes were executed")
             expect_error(client.call("txn", success=[{"request_delete_range": prefix(b"big/")}]), INVALID, "at most 1024 keys")
             rows = client.must("range", **prefix(b"big/"))["kvs"]
             deleted = client.must("delete", **prefix(b"big/"), prev_kv=True)

@@ -423,6 +423,8 @@ def other_stores(cluster):
         kvs = [{"key": encode(key), **({"value": encode(value)} if value else {})} for key, value in rows.items()]
         text = json.dumps({"header": {"cluster_id": 2**64 - 1}, "kvs": kvs, "count": len(kvs)}).encode()
     assert b"3 created" in trilith(cluster.nodes, "import", "-", text=text).stdout
+    keys_only = json.dumps({"header": {}, "kvs": [{"key": encode(key)} for key in rows], "count": 3}).encode()
+    assert trilith(cluster.nodes, "import", "-", text=keys_only, code=1).stderr.count(b"--keys-only") == 2
     consul = {b"consul/": b"", b"k" * 481: b"v", "consul/é".encode(): bytes(range(256))}
     entries = [{"key": key.decode(), "flags": len(value), "value": encode(value)} for key, value in consul.items()]
     done = trilith(cluster.nodes, "import", "-", text=json.dumps(entries, indent="\t").encode(), code=1)
@@ -440,6 +442,16 @@ def small_limit():
             row = json.dumps({"key": "k", "value": value, "content_type": "text/plain; charset=utf-8"})
             assert outcome in trilith(cluster.nodes, "import", "-", text=f'{row}\n{{"keys":1}}'.encode()).stdout
             assert cluster.nodes[0].get("k").body == value.encode()
+
+
+def long_lease():
+    """etcd's API grants leases that last longer than any TTL of a key."""
+    with Cluster(1) as cluster:
+        for path, body in (("lease/grant", {"TTL": 9000000000, "ID": 7}), ("kv/put", {"key": "aw==", "lease": 7})):
+            assert cluster.nodes[0].request("POST", f"/v3/{path}", json.dumps(body).encode()).status == 200
+        done = trilith(cluster.nodes, "export", "-")
+        assert b"instead of their lease: 1" in done.stderr, done
+        assert b"1 replaced" in trilith(cluster.nodes, "import", "-", text=done.stdout).stdout
 
 
 def main():
@@ -465,6 +477,7 @@ def main():
     lost_majority()
     lost_during_move()
     small_limit()
+    long_lease()
     resumption()
     choice_of_replica()
     print("export: ok")

@@ -51,6 +51,16 @@ struct bytes expiry_key_make(struct expiry expiry, struct bytes key,
 
 /* ---- leases ---- */
 
+/* An id that the client does not choose is the first free one from LEASE_ID_FIRST plus some bits of
+ * a hash. */
+#define LEASE_ID_FIRST (UINT64_C(1) << 52)
+#define LEASE_ID_MASK ((UINT64_C(1) << 51) - 1)
+
+static inline bool lease_id_is_generated(uint64_t id)
+{
+    return id >= LEASE_ID_FIRST && id < 2 * LEASE_ID_FIRST;
+}
+
 struct lease {
     uint64_t id;    /* not 0 */
     uint64_t ttl_s; /* 1 ... LEASE_TTL_S_MAX */

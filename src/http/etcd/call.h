@@ -78,6 +78,8 @@ struct etcd_error {
       "a transaction may delete at most 1024 keys, and delete or write at most 4 MiB")             \
     X(ETCD_RESPONSE_LARGE, GRPC_RESOURCE_EXHAUSTED,                                                \
       "the response would exceed 128 MiB; read the range in pages with a limit")                   \
+    X(ETCD_EXECUTED_LARGE, GRPC_RESOURCE_EXHAUSTED,                                                \
+      "the writes were executed, but the response would exceed 128 MiB")                           \
     X(ETCD_NO_CALL, GRPC_UNIMPLEMENTED, "Trilith does not implement this call; see docs/etcd.md")  \
     X(ETCD_NOT_GRPC, GRPC_UNIMPLEMENTED,                                                           \
       "this path needs gRPC over HTTP/2; the JSON gateway is under /v3")                           \

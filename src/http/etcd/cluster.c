@@ -141,7 +141,13 @@ void etcd_health_serve(struct exchange *exchange)
 {
     struct http_server *server = exchange->server;
     if (!take_get(exchange)) return;
-    if (!http_has_cluster(server) || http_is_sharded(server) || exchange_is_elsewhere(exchange) ||
+    if (http_has_cluster(server) && http_is_sharded(server)) {
+        respond_literal(exchange, 503,
+                        "{\"health\":\"false\",\"reason\":\"a cluster with shards does not have "
+                        "etcd's API; use /readyz\"}");
+        return;
+    }
+    if (!http_has_cluster(server) || exchange_is_elsewhere(exchange) ||
         node_is_restoring(server->node)) {
         on_health(exchange, TL_ERR_STARTING, NULL);
         return;

@@ -28,7 +28,7 @@ static bool lacks_leader(const struct http_server *server)
 static bool promises_no_effect(enum etcd_status status)
 {
     return status == ETCD_NOT_EXECUTED || status == ETCD_OVERLOADED || status == ETCD_NO_SPACE ||
-           status == ETCD_COMPACTED || status == ETCD_RESPONSE_LARGE;
+           status == ETCD_COMPACTED;
 }
 
 struct etcd_error etcd_error_of(const struct exchange *exchange, enum etcd_status status)
@@ -39,7 +39,9 @@ struct etcd_error etcd_error_of(const struct exchange *exchange, enum etcd_statu
 #undef ETCD_ERROR_ROW
     };
     const struct etcd_call *call = exchange->etcd_call;
-    if (call != NULL && call->has_written && promises_no_effect(status)) status = ETCD_UNKNOWN;
+    bool has_written = call != NULL && call->has_written;
+    if (has_written && promises_no_effect(status)) status = ETCD_UNKNOWN;
+    if (has_written && status == ETCD_RESPONSE_LARGE) status = ETCD_EXECUTED_LARGE;
     struct etcd_error error = errors[status];
     if (status == ETCD_NOT_EXECUTED && etcd_is_grpc(exchange) &&
         !(requires_leader(exchange) && lacks_leader(exchange->server))) {

@@ -38,6 +38,10 @@ void serve_grant(struct etcd_call *call)
     };
     if (command.ttl_s > LEASE_TTL_S_MAX) {
         call_fail(call, ETCD_TTL_LARGE);
+    } else if (lease_id_is_generated(command.lease) && !exchange_is_admin(call->exchange)) {
+        /* The id may be that of an admin's lease that has ended. Its holder would attach keys to
+         * the new lease, and the caller could list and delete them. */
+        call_fail(call, ETCD_LEASE_EXISTS);
     } else {
         call_write(call, &command, on_granted);
     }

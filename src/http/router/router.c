@@ -219,7 +219,9 @@ static enum refusal judge_access(struct exchange *exchange, enum need need)
     if (need == NEED_NONE) {
         /* A browser must not send a token from a page that it got without TLS. */
         bool needs_tls = refusal == REFUSAL_TLS_REQUIRED && exchange->family != FAMILY_HEALTH;
-        return needs_tls ? refusal : REFUSAL_NONE;
+        if (needs_tls) return refusal;
+        bool is_read = exchange->method == METHOD_GET || exchange->method == METHOD_HEAD;
+        return !is_read && browser_is_foreign(exchange) ? REFUSAL_FOREIGN_ORIGIN : REFUSAL_NONE;
     }
     if (refusal != REFUSAL_NONE) return refusal;
     /* A page cannot read the response to its GET, but it can tell 200 from 404. */
