@@ -13,6 +13,9 @@ libhttp_a_SOURCES = include/trilith/http/http_server.h src/http/server.c \
     src/http/status/metrics.c src/http/status/shard_status.c src/http/status/shard_status.h \
     src/http/status/shards.c src/http/status/shards.h src/http/status/status.c \
     src/http/status/status.h src/http/status/ui.c \
+    src/http/status/inquirer.c src/http/status/notices.c src/http/status/notices.h \
+    src/http/status/observer.c src/http/status/overview.c src/http/status/overview.h \
+    src/http/status/recorder.c \
     src/http/kv/delete_range.c src/http/kv/leases.c src/http/kv/params.c \
     src/http/kv/watch.c src/http/kv/watch_lines.c src/http/kv/watch_lines.h \
     src/http/exchange/stream.c src/http/kv/kv.c src/http/kv/kv.h src/http/kv/merge.c src/http/kv/merge.h src/http/kv/scan.c \

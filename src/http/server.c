@@ -12,6 +12,7 @@
  */
 
 #include "protocol/protocol.h"
+#include "status/overview.h"
 
 #include <errno.h>
 #include <stdio.h>
@@ -38,12 +39,43 @@ static void on_turn(uv_prepare_t *watch)
     http1_on_turn(server); /* the next pieces of large responses belong to the last turn */
     http2_end_writes(server);
     audit_maybe_end_interval(server);
+    observer_on_turn(server);
     bool has_ticks = exchanges_resume(server);
     bool has_frames = http2_on_turn(server); /* is last, so that it sends all output of the turn */
     bool has_paused = !h2o_linklist_is_empty(&server->paused_small) ||
                       !h2o_linklist_is_empty(&server->paused_large);
     if (has_ticks || has_frames || has_paused || http1_has_work(server)) return;
     int err = uv_idle_stop(&server->busy);
+    TL_ASSERT(err == 0);
+}
+
+/* ---- the overview ---- */
+
+static void on_sample_timer(uv_timer_t *timer)
+{
+    struct http_server *server = TL_CAST(http_server, timer->data, HTTP_SERVER_MAGIC);
+    recorder_sample(server);
+    observer_look(server);
+    inquirer_expire(server);
+}
+
+static struct buf *on_inquiry(void *context, const struct inquiry *inquiry)
+{
+    struct http_server *server = TL_CAST(http_server, context, HTTP_SERVER_MAGIC);
+    if (inquiry->kind == INQUIRY_FAULT) return faults_reply(server, inquiry->body);
+    return recorder_reply(server, inquiry->kind, inquiry->group);
+}
+
+static void open_overview(struct http_server *server)
+{
+    recorder_create(server);
+    observer_create(server);
+    inquirer_create(server);
+    const struct inquiry_handlers handlers = {
+        .context = server, .on_inquiry = on_inquiry, .on_end = inquirer_on_end};
+    inquiries_set_handlers(server->pump, &handlers);
+    int err = uv_timer_start(&server->sample_timer, on_sample_timer, SAMPLE_INTERVAL_MS,
+                             SAMPLE_INTERVAL_MS);
     TL_ASSERT(err == 0);
 }
 
@@ -153,14 +185,16 @@ enum tl_err http_server_open(const struct http_server_options *options, struct u
     }
     http1_create(server, maybe_closed);
     http2_create(server);
-    uv_timer_t *const timers[] = {&server->close_timer, &server->awaiting_timer,
-                                  &server->sleep_timer, &server->stream_timer};
+    uv_timer_t *const timers[] = {&server->close_timer,  &server->awaiting_timer,
+                                  &server->sleep_timer,  &server->stream_timer,
+                                  &server->sample_timer, &server->fail_timer};
     for (size_t i = 0; i < TL_COUNT_OF(timers); i++) {
         int err = uv_timer_init(loop, timers[i]);
         TL_ASSERT(err == 0);
         timers[i]->data = server;
     }
     token_cache_init(server);
+    open_overview(server);
     exchanges_wake_later(server);
     int err = uv_idle_init(loop, &server->busy);
     TL_ASSERT(err == 0);
@@ -222,10 +256,12 @@ static void maybe_closed(struct http_server *server)
     if (server->listeners_count > 0 || server->connections_count > 0) return;
     if (uv_is_closing((const uv_handle_t *)&server->close_timer)) return;
     uv_handle_t *const handles[] = {
-        (uv_handle_t *)&server->close_timer, (uv_handle_t *)&server->awaiting_timer,
-        (uv_handle_t *)&server->sleep_timer, (uv_handle_t *)&server->busy,
-        (uv_handle_t *)&server->turn_watch,  (uv_handle_t *)&server->stream_timer,
+        (uv_handle_t *)&server->close_timer,  (uv_handle_t *)&server->awaiting_timer,
+        (uv_handle_t *)&server->sleep_timer,  (uv_handle_t *)&server->busy,
+        (uv_handle_t *)&server->turn_watch,   (uv_handle_t *)&server->stream_timer,
+        (uv_handle_t *)&server->sample_timer, (uv_handle_t *)&server->fail_timer,
     };
+    inquiries_set_handlers(server->pump, NULL);
     server->closing_count = TL_COUNT_OF(handles);
     for (size_t i = 0; i < TL_COUNT_OF(handles); i++) uv_close(handles[i], on_handle_closed);
 }
@@ -261,6 +297,9 @@ void http_server_destroy(struct http_server *server)
     http2_destroy(server);
     http1_destroy(server);
     audit_maybe_end_interval(server);
+    inquirer_destroy(server);
+    observer_destroy(server);
+    recorder_destroy(server);
     token_cache_deinit(&server->tokens);
     server->magic = 0;
     free(server);

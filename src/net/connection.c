@@ -47,7 +47,7 @@ void connection_check(const struct connection *connection)
         TL_ASSERT(connection->probed == NULL);
         TL_ASSERT(!connection->is_dirty);
     }
-    if (connection->purpose != CONNECTION_ASK) {
+    if (connection->purpose != CONNECTION_ASK && connection->purpose != CONNECTION_INQUIRY) {
         TL_ASSERT(connection->greeting == NULL);
     }
 }
@@ -179,6 +179,8 @@ void connection_end(struct connection *connection, enum connection_end how)
     } else if (connection->purpose == CONNECTION_ASK) {
         (void)node_on_birth_reply(transport->node, connection->address, NULL); /* none answered */
         pump_wake(transport->pump);
+    } else if (connection->purpose == CONNECTION_INQUIRY) {
+        inquiry_on_lost(connection);
     }
 }
 
@@ -313,6 +315,7 @@ static enum tl_err frame_take(struct connection *connection, struct bytes left,
     }
     size_t payload_bytes_max = connection->state == CONNECTION_UP ? FRAME_PAYLOAD_BYTES_MAX
                                                                   : CONNECTION_STRANGER_BYTES_MAX;
+    if (connection->purpose == CONNECTION_INQUIRY) payload_bytes_max = INQUIRY_REPLY_BYTES_MAX;
     if (header.payload_bytes > payload_bytes_max) {
         return TL_ERR_INVALID;
     }
@@ -480,6 +483,7 @@ static void tcp_set_options(struct connection *connection)
 static uint64_t greeting_timeout_ms(const struct connection *connection)
 {
     if (connection->is_successor) return PUMP_SUCCESSION_TIMEOUT_MS;
+    if (connection->purpose == CONNECTION_INQUIRY) return INQUIRY_TIMEOUT_MS;
     return connection->purpose == CONNECTION_ASK ? PUMP_ASK_TIMEOUT_MS : PUMP_HELLO_TIMEOUT_MS;
 }
 
@@ -616,7 +620,8 @@ void connection_on_looked_up(struct connection *connection)
 void connection_start(struct connection *connection)
 {
     TL_ASSERT(connection->state == CONNECTION_RESOLVING);
-    if (link_is_broken(connection->transport, connection->address)) {
+    if (connection->purpose != CONNECTION_INQUIRY &&
+        link_is_broken(connection->transport, connection->address)) {
         connection_set_deadline(connection,
                                 PUMP_CONNECT_TIMEOUT_MS); /* as if no packet was answered */
         return;

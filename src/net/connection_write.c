@@ -125,11 +125,12 @@ static void cursor_pass(struct lane_cursor *cursor, const struct lane *lane, siz
     }
 }
 
-/* Parts cost a copy and two checksums, and no urgent frame waits for the chunks of a snapshot. */
+/* Parts cost a copy and two checksums, and no urgent frame waits for the chunks of a snapshot, or
+ * for the reply to an inquiry. */
 static bool goes_in_parts(const struct connection *connection, const struct buf *frame)
 {
-    bool is_bulk = connection->link != NULL && connection->link->class == PEER_CLASS_BULK;
-    return !is_bulk && frame->count > PART_BYTES;
+    const struct link *link = connection->link;
+    return link != NULL && link->class != PEER_CLASS_BULK && frame->count > PART_BYTES;
 }
 
 static struct piece piece_make(const struct connection *connection, enum connection_lane name,

@@ -4,7 +4,8 @@
  * peer would notice the latter earlier than it can notice a real partition. So the connections with
  * that node are silenced. A silenced connection drops all frames in both directions, and ends when
  * the kernel would have closed it. It is never used again, because its stream lacks frames. Once
- * the link is fixed, new connections replace it.
+ * the link is fixed, new connections replace it. Inquiries are not affected, so that an operator
+ * can see both sides of a partition, and can end it.
  */
 
 #include <signal.h>
@@ -84,6 +85,7 @@ static enum fault_link find(const struct transport *transport, const char *name,
 static bool is_with(const struct connection *connection, const struct member *member)
 {
     const struct link *link = connection->link;
+    if (connection->purpose == CONNECTION_INQUIRY) return false;
     return is_at(member, link != NULL ? link->peer->member.peer_address : connection->address);
 }
 

@@ -4,7 +4,7 @@
  * Nodes are identified by store ids, not by addresses: an address can be given to another machine,
  * and a node whose disk was emptied has a new id, so that it is not mistaken for the voter that has
  * acknowledged entries. A node without a cluster sends a birth note instead; after the answer the
- * connection is closed.
+ * connection is closed. So is the connection of an inquiry (inquiries.c).
  */
 
 #include "net_internal.h"
@@ -40,7 +40,7 @@ void handshake_begin(struct connection *connection)
     if (connection->purpose == CONNECTION_LINK) {
         say_hello(connection, connection->link, connection->is_successor);
         connection_flush(connection);
-    } else if (connection->purpose == CONNECTION_ASK) {
+    } else if (connection->greeting != NULL) {
         bool is_queued = connection_queue(connection, LANE_URGENT, TL_TAKE(&connection->greeting));
         TL_ASSERT(is_queued);
         connection_flush(connection);
@@ -101,6 +101,7 @@ static void on_hello(struct connection *connection, const struct hello *hello)
         refuse(connection, hello, is_foreign ? &metrics->foreign_cluster_count : NULL, objection);
         return;
     }
+    peer->lacks_inquiries = (hello->features & HELLO_FEATURE_INQUIRY) == 0;
     if (link_is_broken(transport, peer->member.peer_address)) {
         connection_silence(connection);
         return;
@@ -149,7 +150,17 @@ void handshake_on_frame(struct connection *connection, enum frame_type type, str
 {
     struct transport *transport = connection->transport;
     bool is_ask = connection->purpose == CONNECTION_ASK;
-    if (connection->state == CONNECTION_GREETING && type == FRAME_HELLO && !is_ask) {
+    if (connection->purpose == CONNECTION_INQUIRY) {
+        if (type == FRAME_INQUIRY_REPLY) {
+            inquiry_on_reply(connection, payload);
+            return;
+        }
+    } else if (connection->state == CONNECTION_GREETING && type == FRAME_INQUIRY) {
+        if (connection->purpose == CONNECTION_ACCEPTED) {
+            inquiry_on_frame(connection, payload);
+            return;
+        }
+    } else if (connection->state == CONNECTION_GREETING && type == FRAME_HELLO && !is_ask) {
         struct hello hello;
         enum tl_err err = hello_decode(payload, &hello);
         if (err == TL_OK && !hello.is_refused) {

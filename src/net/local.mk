@@ -2,6 +2,7 @@ noinst_LIBRARIES += libnet.a
 libnet_a_SOURCES = src/net/address_list.c src/net/admission.c include/trilith/net/admission.h \
     src/net/connection_tls.c src/net/background.c src/net/connection.c \
     src/net/connection_write.c src/net/faults.c src/net/flusher.c src/net/handshake.c \
+    src/net/inquiries.c include/trilith/net/inquiries.h \
     src/net/listener.c src/net/log_relay.c src/net/log_writer.c src/net/peer.c src/net/pump.c \
     src/net/pump_io.c src/net/resolver.c src/net/snapshots.c src/net/thread.c src/net/transport.c \
     src/net/turn.c src/net/worker.c include/trilith/net/faults.h include/trilith/net/listener.h \

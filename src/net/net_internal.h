@@ -12,6 +12,7 @@
  *             admission.c limits for connections before their handshake (admission.h)
  *             resolver.c, address_list.c   the addresses of the peers' names
  *             listener.c  sockets at every address of a host
+ *             inquiries.c connections for one inquiry (inquiries.h)
  *             faults.c    injected faults (faults.h)
  * Thread:     the loop thread, except where worker.c, resolver.c and the four thread files differ.
  *
@@ -30,6 +31,7 @@
 #include "trilith/base/address.h"
 #include "trilith/wire/frame_parts.h"
 #include "trilith/net/admission.h"
+#include "trilith/net/inquiries.h"
 #include "trilith/net/listener.h"
 #include "trilith/net/pump.h"
 
@@ -201,12 +203,13 @@ enum connection_purpose {
     CONNECTION_LINK,     /* opened by this node, for a link */
     CONNECTION_ASK,      /* opened by this node, for a birth note */
     CONNECTION_PROBE,    /* tests whether a process listens at the peer's address */
+    CONNECTION_INQUIRY,  /* opened by this node, for an inquiry */
 };
 
 /*
  *   RESOLVING --> CONNECTING --> GREETING --> UP
  *                                   ^  \        \          any --> CLOSING --> freed
- *                        accept ----'   `--> DRAINING: the answer to a birth note is sent
+ *                        accept ----'   `--> DRAINING: the reply to a birth note or inquiry is sent
  */
 enum connection_state {
     CONNECTION_RESOLVING,
@@ -274,8 +277,9 @@ struct connection {
     char address[ADDRESS_BYTES_MAX]; /* to connect to; ACCEPTED: of the other side */
     struct connection *next;         /* in transport->connections */
     struct connection *previous;
-    struct buf *greeting; /* ASK: the question, owned until it is queued */
-    uint32_t features;    /* UP: of both sides */
+    struct buf *greeting; /* ASK, INQUIRY: the question, owned until it is queued */
+    uint64_t inquiry_id;
+    uint32_t features; /* UP: of both sides */
     uint64_t up_since_ns;
     bool is_silenced;                /* its link is broken (faults.c): all frames are dropped */
     struct admission_entry stranger; /* ACCEPTED, until it is UP: in transport->strangers */
@@ -384,6 +388,12 @@ void handshake_on_frame(struct connection *connection, enum frame_type type, str
 /* Queues the hello that is the last frame of a connection with a successor. false: no room. */
 bool handshake_finish(struct connection *connection);
 
+/* inquiries.c. These functions handle an inquiry, its reply, and the end of a connection that has
+ * got no reply. */
+void inquiry_on_frame(struct connection *connection, struct bytes payload);
+void inquiry_on_reply(struct connection *connection, struct bytes payload);
+void inquiry_on_lost(const struct connection *connection);
+
 /* ---- peers (peer.c) ---- */
 
 /* When a connection that was up for at least this long is lost, the next attempt is made at once.
@@ -408,6 +418,7 @@ struct peer {
     raft_id id;
     bool is_connector; /* this node has the smaller store id, and opens the connections */
     bool is_removed;
+    bool lacks_inquiries; /* its last hello had no HELLO_FEATURE_INQUIRY */
     uint32_t timers_open_count;
     struct connection *probe;
     struct link links[PEER_CLASSES_COUNT];
@@ -471,6 +482,8 @@ struct transport {
 
     uint64_t refusal_logged_ns;
     uint64_t refusals_unlogged_count;
+
+    struct inquiry_handlers inquiries;
 
     struct broken_links broken;
     /* The nodes of --view and --join, which a fault can name before there are members. */

@@ -162,7 +162,8 @@ static void io_fail(void *context, int exit_code, const struct tl_fault *fault)
 static void io_log(void *context, enum log_level level, const char *event, const char *format,
                    va_list args)
 {
-    (void)context;
+    struct pump *pump = TL_CAST(pump, context, PUMP_MAGIC);
+    pump->metrics.node_events_count++;
     log_event_v(level, event, format, args);
 }
 

@@ -300,6 +300,8 @@ static enum tl_err frame_take(struct node *node, struct node_peer *peer, enum fr
     case FRAME_BIRTH:
     case FRAME_PART_FIRST:
     case FRAME_PART_NEXT:
+    case FRAME_INQUIRY:
+    case FRAME_INQUIRY_REPLY:
         break;
     }
     return TL_ERR_INVALID;

@@ -240,6 +240,7 @@ void node_get_group_status(const struct node *node, raft_group group,
         out_status->replay_left = found->apply.replay_target - found->state.group.index;
     }
     raft_get_status(found->raft, &out_status->raft);
+    raft_get_runs(found->raft, &out_status->runs);
     out_status->is_filled = !found->replica.is_muted && !found->repair.is_damaged &&
                             is_filled(found, &out_status->raft);
     out_status->raft.applied = TL_MIN(out_status->raft.applied, found->state.group.index);

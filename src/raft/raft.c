@@ -593,6 +593,37 @@ static void status_peers(const struct raft *raft, struct raft_status *out_status
     }
 }
 
+/* Returns the first index in memory that has the term of entry `last`. */
+static raft_index run_first(const struct raft_log *log, raft_index low, raft_index last)
+{
+    raft_term term = raft_log_term(log, last);
+    while (low < last) {
+        raft_index middle = low + (last - low) / 2;
+        if (raft_log_term(log, middle) == term) {
+            last = middle;
+        } else {
+            low = middle + 1;
+        }
+    }
+    return last;
+}
+
+void raft_get_runs(const struct raft *raft, struct raft_runs *out_runs)
+{
+    const struct raft_log *log = &raft->log;
+    raft_index low = TL_MAX(log->first, log->base.index + 1);
+    struct raft_run newest_first[RAFT_RUNS_MAX];
+    uint32_t count = 0;
+    for (raft_index last = log->last; last >= low && count < RAFT_RUNS_MAX; count++) {
+        raft_term term = raft_log_term(log, last);
+        raft_index first = term == log->base.term ? log->base.index + 1 : run_first(log, low, last);
+        newest_first[count] = (struct raft_run){.first = first, .term = term};
+        last = first - 1;
+    }
+    *out_runs = (struct raft_runs){.count = count};
+    for (uint32_t i = 0; i < count; i++) out_runs->all[i] = newest_first[count - 1 - i];
+}
+
 void raft_get_status(const struct raft *raft, struct raft_status *out_status)
 {
     *out_status = (struct raft_status){

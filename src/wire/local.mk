@@ -4,6 +4,7 @@ libwire_a_SOURCES = src/wire/command.c src/wire/conf_entry.c src/wire/digest_rep
     src/wire/genesis.c src/wire/restore.c include/trilith/wire/formats.h \
     include/trilith/wire/restore.h \
     src/wire/placement.c src/wire/raft_message.c src/wire/row.c src/wire/snapshot_chunk.c \
+    src/wire/inquiry.c include/trilith/wire/inquiry.h \
     src/wire/lease.c include/trilith/wire/lease.h \
     src/wire/event.c include/trilith/wire/event.h src/wire/token.c include/trilith/wire/token.h \
     src/wire/tablet.c src/wire/txn.c include/trilith/wire/command.h \

@@ -32,7 +32,7 @@ dist_check_SCRIPTS += tests/system/admin_commands.py \
     tests/system/growth.py tests/system/image.py tests/system/set_aside.py \
     tests/system/handover.py tests/system/hostile.py tests/system/http2.py tests/system/kvs.py tests/system/lab.py \
     tests/system/library.py tests/system/limits.py tests/system/linear.py tests/system/links.py tests/system/manual.sh \
-    tests/system/members.py tests/system/moves.py tests/system/names.py tests/system/one_key_space.py \
+    tests/system/members.py tests/system/moves.py tests/system/names.py tests/system/one_key_space.py tests/system/overview.py \
     tests/system/power_cut.py tests/system/procedures.py tests/system/quickstart.py tests/system/readiness.py \
     tests/system/repair.py tests/system/resharding.py tests/system/security.py tests/system/security_hostile.py \
     tests/system/locks.py tests/system/service.py tests/system/secure_clients.py \
@@ -53,13 +53,13 @@ system-test-needs: $(system_test_needs)
 # What CI runs beyond `make check`, each test with the length that it has by itself. Each is a target of its own, so
 # that `make -j` runs tests that wait beside tests that compute. The longest ones begin.
 SYSTEM_TESTS = resharding readiness members admin_commands alerts backup causal clocks crash demo documents experiments export failover \
-    families growth handover hostile http2 image kvs lab library locks moves names power_cut procedures quickstart repair routing rows secure_clients security security_hostile \
+    families growth handover hostile http2 image kvs lab library locks moves names overview power_cut procedures quickstart repair routing rows secure_clients security security_hostile \
     shards shards_shown slow_flush snapshot space synced tentative turns upgrade watches \
     service etcd_clients etcd_differential etcd_hostile
 # These are not about disks. With the variable MEMORY_DIR, a directory of a tmpfs, they have their data there: their many nodes
 # would keep a disk busy, and a disk that hangs for all nodes at once causes elections and timeouts at any step.
 MEMORY_TESTS = admin_commands alerts backup causal documents experiments export failover families growth hostile http2 kvs library locks members names \
-    procedures readiness repair resharding routing secure_clients security security_hostile shards shards_shown tentative watches \
+    overview procedures readiness repair resharding routing secure_clients security security_hostile shards shards_shown tentative watches \
     etcd_clients etcd_differential etcd_hostile
 $(MEMORY_TESTS:%=system-%): data_place = $${MEMORY_DIR:+TRILITH_TEST_DIR=$$MEMORY_DIR TRILITH_ALLOW_ANY_FS=yes}
 run_test = env $(data_place) $(system_test_environment) $(srcdir)/tests/run

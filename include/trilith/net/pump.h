@@ -65,6 +65,7 @@ struct pump_metrics {
     struct histogram loop_cpu_us;   /* thread CPU time of loop turns, poll included */
     struct histogram log_commit_us; /* log_store_commit() alone, without waiting for the writer */
     uint64_t log_queue_depth;       /* batches that wait for their commit */
+    uint64_t node_events_count;     /* events that the node has logged, at any level */
 };
 
 /* Opens the node, binds the peer port, starts the threads. The loop is borrowed; turns happen while

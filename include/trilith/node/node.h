@@ -814,6 +814,7 @@ struct node_group_status {
     bool is_damaged;        /* the table on this node is */
     bool has_sound_peer;    /* is_damaged: a connected member can replace the table */
     struct raft_status raft;
+    struct raft_runs runs;
     struct group_state state; /* as applied; digests included */
     raft_index flushed;
     uint64_t map_used_bytes; /* size of the table at its last flush */

@@ -400,6 +400,19 @@ struct raft_status {
 };
 
 void raft_get_status(const struct raft *raft, struct raft_status *out_status);
+
+/* The newest runs of entries with equal terms, oldest first. A run ends where the next begins. */
+#define RAFT_RUNS_MAX 8u
+struct raft_runs {
+    uint32_t count;
+    struct raft_run {
+        raft_index first;
+        raft_term term;
+    } all[RAFT_RUNS_MAX];
+};
+/* Only entries in memory are examined, so the oldest run may begin before its `first`. */
+void raft_get_runs(const struct raft *raft, struct raft_runs *out_runs);
+
 /* Returns the newest configuration in the log, borrowed until the next call. */
 const struct raft_conf *raft_newest_conf(const struct raft *raft);
 raft_id raft_transfer_target(const struct raft *raft); /* RAFT_ID_NONE: none is under way */

@@ -33,8 +33,10 @@ enum frame_type {
     FRAME_REPORT = 14,     /* struct report */
     FRAME_FETCH = 15,      /* a read that the receiver executes (fetch.h) */
     FRAME_FETCH_REPLY = 16,
-    FRAME_RELAY = 17,  /* like FRAME_FORWARD, but the receiver may forward it to the leader */
-    FRAME_REPAIR = 18, /* struct repair_request, and its confirmation */
+    FRAME_RELAY = 17,   /* like FRAME_FORWARD, but the receiver may forward it to the leader */
+    FRAME_REPAIR = 18,  /* struct repair_request, and its confirmation */
+    FRAME_INQUIRY = 19, /* struct inquiry, the only frame that its connection sends */
+    FRAME_INQUIRY_REPLY = 20,
 };
 /* Limit of a part's payload. Larger frames are sent in parts, except in PEER_CLASS_BULK. */
 #define FRAME_PART_BYTES_MAX (128u * 1024u)
@@ -78,12 +80,15 @@ enum hello_feature {
     HELLO_FEATURE_ETCD = 1 << 10,
     /* The node knows FORMATS_TAIL, and reports the rates of its clients' requests. */
     HELLO_FEATURE_TAIL = 1 << 11,
+    /* The node replies to FRAME_INQUIRY. */
+    HELLO_FEATURE_INQUIRY = 1 << 12,
 };
 /* The features of this version. */
-#define HELLO_FEATURES                                                   \
-    ((uint32_t)HELLO_FEATURE_RELAY | (uint32_t)HELLO_FEATURE_RECORD |    \
-     (uint32_t)HELLO_FEATURE_BACKUP | (uint32_t)HELLO_FEATURE_SECURITY | \
-     (uint32_t)HELLO_FEATURE_WATCH | (uint32_t)HELLO_FEATURE_ETCD | (uint32_t)HELLO_FEATURE_TAIL)
+#define HELLO_FEATURES                                                                             \
+    ((uint32_t)HELLO_FEATURE_RELAY | (uint32_t)HELLO_FEATURE_RECORD |                              \
+     (uint32_t)HELLO_FEATURE_BACKUP | (uint32_t)HELLO_FEATURE_SECURITY |                           \
+     (uint32_t)HELLO_FEATURE_WATCH | (uint32_t)HELLO_FEATURE_ETCD | (uint32_t)HELLO_FEATURE_TAIL | \
+     (uint32_t)HELLO_FEATURE_INQUIRY)
 
 struct hello {
     enum peer_class class;

@@ -68,6 +68,8 @@ void token_serve(struct exchange *exchange);
 void log_serve(struct exchange *exchange);
 void log_verify_serve(struct exchange *exchange);
 void faults_serve(struct exchange *exchange);
+/* Injects the fault in the body of an inquiry, and returns the payload of the reply. */
+struct buf *faults_reply(struct http_server *server, struct bytes body);
 void debug_serve(struct exchange *exchange);
 
 #endif

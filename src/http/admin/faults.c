@@ -6,24 +6,37 @@
 
 #include <jansson.h>
 
+#include "../status/overview.h"
 #include "trilith/base/address.h"
 
 #define LINE_BYTES (ADDRESS_BYTES_MAX + 64u)
+#define LINE_TYPE "text/plain; charset=utf-8"
 
 _Static_assert(FAULT_PAUSE_MS_MAX == 60000, "REFUSAL_FAULT_PAUSE names it");
 _Static_assert(FAULT_SLOW_DISK_MS_MAX == 5000, "REFUSAL_FAULT_SLOW names it");
 
-__attribute__((format(printf, 2, 3))) static void respond_line(struct exchange *exchange,
-                                                               const char *format, ...)
+/* A fault that a client or a peer has requested, and its outcome. */
+struct injection {
+    struct http_server *server;
+    enum refusal refusal;
+    char line[LINE_BYTES]; /* is the response unless there is a refusal */
+    bool is_fatal;         /* The caller has to end the process. */
+};
+
+__attribute__((format(printf, 2, 3))) static void set_line(struct injection *injection,
+                                                           const char *format, ...)
 {
-    char line[LINE_BYTES];
     va_list args;
     va_start(args, format);
-    (void)vsnprintf(line, sizeof line, format, args); /* the name of a known node always fits */
+    /* The name of a known node always fits. */
+    (void)vsnprintf(injection->line, sizeof injection->line, format, args);
     va_end(args);
-    log_event(LOG_LEVEL_WARN, "fault", "text=\"%s\"", line);
-    struct bytes body = respond_copy(exchange, bytes_of(line));
-    respond(exchange, 200, bytes_of("text/plain; charset=utf-8"), body);
+    log_event(LOG_LEVEL_WARN, "fault", "text=\"%s\"", injection->line);
+}
+
+static const char *own_address(const struct injection *injection)
+{
+    return injection->server->options.address;
 }
 
 /* ---- links ---- */
@@ -42,43 +55,51 @@ static bool take_name(const json_t *to, char out_name[ADDRESS_BYTES_MAX])
     return strlen(out_name) == count; /* a name cannot contain \u0000 */
 }
 
-static void respond_link(struct exchange *exchange, enum fault_link result, const char *name,
-                         const char *changed, const char *unchanged)
+static void set_link_line(struct injection *injection, enum fault_link result, const char *name,
+                          const char *changed, const char *unchanged)
 {
     switch (result) {
     case FAULT_LINK_CHANGED:
-        respond_line(exchange, "%s the link to %s", changed, name);
+        set_line(injection, "%s the link to %s", changed, name);
         return;
     case FAULT_LINK_UNCHANGED:
-        respond_line(exchange, "The link to %s is %s", name, unchanged);
+        set_line(injection, "The link to %s is %s", name, unchanged);
         return;
     case FAULT_LINK_UNKNOWN:
-        respond_refusal(exchange, REFUSAL_NODE_UNKNOWN);
+        injection->refusal = REFUSAL_NODE_UNKNOWN;
         return;
     case FAULT_LINK_AMBIGUOUS:
-        respond_refusal(exchange, REFUSAL_NODE_AMBIGUOUS);
+        injection->refusal = REFUSAL_NODE_AMBIGUOUS;
         return;
     case FAULT_LINK_TOO_MANY:
-        respond_refusal(exchange, REFUSAL_LINKS);
+        injection->refusal = REFUSAL_LINKS;
         return;
     }
 }
 
-static bool fail_link(struct exchange *exchange, const json_t *to)
+static bool fail_link(struct injection *injection, const json_t *to)
 {
     char name[ADDRESS_BYTES_MAX];
     if (!take_name(to, name)) return false;
-    enum fault_link result = fault_break_link(exchange->server->pump, name);
-    respond_link(exchange, result, name, "Broke", "already broken");
+    enum fault_link result = fault_break_link(injection->server->pump, name);
+    set_link_line(injection, result, name, "Broke", "already broken");
+    if (result == FAULT_LINK_CHANGED) {
+        observer_note_fault(injection->server, NOTICE_WARNING, "broke the link from %s to %s",
+                            own_address(injection), name);
+    }
     return true;
 }
 
-static bool fix_link(struct exchange *exchange, const json_t *to)
+static bool fix_link(struct injection *injection, const json_t *to)
 {
     char name[ADDRESS_BYTES_MAX];
     if (!take_name(to, name)) return false;
-    enum fault_link result = fault_fix_link(exchange->server->pump, name);
-    respond_link(exchange, result, name, "Fixed", "not broken");
+    enum fault_link result = fault_fix_link(injection->server->pump, name);
+    set_link_line(injection, result, name, "Fixed", "not broken");
+    if (result == FAULT_LINK_CHANGED) {
+        observer_note_fault(injection->server, NOTICE_INFO, "restored the link from %s to %s",
+                            own_address(injection), name);
+    }
     return true;
 }
 
@@ -93,41 +114,52 @@ static bool take_ms(const json_t *ms, uint32_t ms_max, uint32_t *out_ms)
 }
 
 /* The response is sent before the loop polls again, and so before the pause begins. */
-static bool pause_loop(struct exchange *exchange, const json_t *ms)
+static bool pause_loop(struct injection *injection, const json_t *ms)
 {
     uint32_t pause_ms;
     if (!take_ms(ms, FAULT_PAUSE_MS_MAX, &pause_ms)) return false;
-    fault_pause(exchange->server->pump, pause_ms);
-    respond_line(exchange, "Pausing for %u ms", (unsigned)pause_ms);
+    fault_pause(injection->server->pump, pause_ms);
+    set_line(injection, "Pausing for %u ms", (unsigned)pause_ms);
+    observer_note_fault(injection->server, NOTICE_WARNING, "paused %s for %u ms",
+                        own_address(injection), (unsigned)pause_ms);
     return true;
 }
 
-static bool slow_disk(struct exchange *exchange, const json_t *ms)
+static bool slow_disk(struct injection *injection, const json_t *ms)
 {
     uint32_t delay_ms;
     if (!take_ms(ms, FAULT_SLOW_DISK_MS_MAX, &delay_ms)) return false;
-    fault_slow_disk(exchange->server->pump, delay_ms);
+    fault_slow_disk(injection->server->pump, delay_ms);
     if (delay_ms > 0) {
-        respond_line(exchange, "Each log flush takes %u ms longer", (unsigned)delay_ms);
+        set_line(injection, "Each log flush takes %u ms longer", (unsigned)delay_ms);
+        observer_note_fault(injection->server, NOTICE_WARNING,
+                            "slowed each log flush of %s by %u ms", own_address(injection),
+                            (unsigned)delay_ms);
     } else {
-        respond_line(exchange, "Log flushes take no longer than they need");
+        set_line(injection, "Log flushes take no longer than they need");
+        observer_note_fault(injection->server, NOTICE_INFO, "stopped slowing the disk of %s",
+                            own_address(injection));
     }
     return true;
 }
 
-static bool full_disk(struct exchange *exchange, const json_t *on)
+static bool full_disk(struct injection *injection, const json_t *on)
 {
     if (!json_is_boolean(on)) return false;
-    node_set_disk_full(exchange->server->node, json_is_true(on));
-    respond_line(exchange, "The file system counts as %s", json_is_true(on) ? "full" : "it is");
+    node_set_disk_full(injection->server->node, json_is_true(on));
+    set_line(injection, "The file system counts as %s", json_is_true(on) ? "full" : "it is");
+    observer_note_fault(
+        injection->server, json_is_true(on) ? NOTICE_WARNING : NOTICE_INFO, "%s a full disk on %s",
+        json_is_true(on) ? "began to simulate" : "stopped simulating", own_address(injection));
     return true;
 }
 
-static bool fail_process(struct exchange *exchange, const json_t *nothing)
+static bool fail_process(struct injection *injection, const json_t *nothing)
 {
     (void)nothing;
-    log_event(LOG_LEVEL_WARN, "fault", "text=\"The process dies\"");
-    fault_fail_process(exchange->server->pump);
+    set_line(injection, "The process dies");
+    injection->is_fatal = true;
+    return true;
 }
 
 /* ---- /v1/faults ---- */
@@ -136,7 +168,8 @@ static const struct fault {
     const char *name;
     const char *argument; /* the body's only field; NULL: the request has no body */
     enum refusal refusal; /* the error for an invalid body */
-    bool (*inject)(struct exchange *exchange, const json_t *argument); /* false: invalid argument */
+    bool (*inject)(struct injection *injection,
+                   const json_t *argument); /* false: invalid argument */
 } faults[] = {
     {"fail-process", NULL, REFUSAL_BODY, fail_process},
     {"fail-link", "to", REFUSAL_FAULT_NODE, fail_link},
@@ -153,20 +186,130 @@ static struct bytes name_of(const struct exchange *exchange, const char *prefix)
     return bytes_make(exchange->path.data + count, exchange->path.count - count);
 }
 
-static void inject(struct exchange *exchange, const struct fault *fault)
+static const struct fault *find_fault(struct bytes name)
 {
+    for (size_t i = 0; i < TL_COUNT_OF(faults); i++) {
+        if (text_is(name, faults[i].name)) return &faults[i];
+    }
+    return NULL;
+}
+
+static void inject(struct injection *injection, const struct fault *fault, struct bytes body)
+{
+    inquirer_outdate(injection->server); /* The next overview shows the fault. */
     if (fault->argument == NULL) {
-        if (exchange->request.body.count > 0 || !fault->inject(exchange, NULL)) {
-            respond_refusal(exchange, fault->refusal);
-        }
+        if (body.count > 0 || !fault->inject(injection, NULL)) injection->refusal = fault->refusal;
         return;
     }
-    json_t *root = json_parse(exchange->request.body);
+    json_t *root = json_parse(body);
     const json_t *argument = json_object_get(root, fault->argument);
     bool is_alone = argument != NULL && json_object_size(root) == 1;
-    if (!is_alone || !fault->inject(exchange, argument)) respond_refusal(exchange, fault->refusal);
+    if (!is_alone || !fault->inject(injection, argument)) injection->refusal = fault->refusal;
     json_decref(root);
 }
+
+static void inject_here(struct exchange *exchange, const struct fault *fault)
+{
+    struct injection injection = {.server = exchange->server};
+    inject(&injection, fault, exchange->request.body);
+    if (injection.is_fatal) fault_fail_process(exchange->server->pump);
+    if (injection.refusal != REFUSAL_NONE) {
+        respond_refusal(exchange, injection.refusal);
+    } else {
+        respond(exchange, 200, bytes_of(LINE_TYPE),
+                respond_copy(exchange, bytes_of(injection.line)));
+    }
+}
+
+/* ---- faults on other members ---- */
+
+/* A reply names a refusal by its position in this list, which therefore only grows at its end. */
+static const enum refusal passed_refusals[] = {
+    REFUSAL_NONE,         REFUSAL_FAULTS_OFF,     REFUSAL_FAULT,      REFUSAL_BODY,
+    REFUSAL_FAULT_NODE,   REFUSAL_FAULT_PAUSE,    REFUSAL_FAULT_SLOW, REFUSAL_FAULT_FULL,
+    REFUSAL_NODE_UNKNOWN, REFUSAL_NODE_AMBIGUOUS, REFUSAL_LINKS,
+};
+
+static void on_fail_timer(uv_timer_t *timer)
+{
+    struct http_server *server = TL_CAST(http_server, timer->data, HTTP_SERVER_MAGIC);
+    fault_fail_process(server->pump);
+}
+
+struct buf *faults_reply(struct http_server *server, struct bytes body)
+{
+    struct reader reader = reader_make(body);
+    uint8_t name_bytes = read_u8(&reader);
+    const struct fault *fault = find_fault(read_bytes(&reader, name_bytes));
+    struct injection injection = {.server = server};
+    if (!server->options.has_fault_injection) {
+        injection.refusal = REFUSAL_FAULTS_OFF;
+    } else if (fault == NULL) {
+        injection.refusal = REFUSAL_FAULT;
+    } else {
+        inject(&injection, fault, read_bytes(&reader, reader_left(&reader)));
+    }
+    if (injection.is_fatal) {
+        int err = uv_timer_start(&server->fail_timer, on_fail_timer, 0, 0);
+        TL_ASSERT(err == 0);
+    }
+    uint8_t number = 0;
+    while (passed_refusals[number] != injection.refusal) {
+        number++;
+        TL_ASSERT(number < TL_COUNT_OF(passed_refusals));
+    }
+    struct buf *reply = buf_create(1 + strlen(injection.line));
+    write_u8(reply, number);
+    write_bytes(reply, bytes_of(injection.line));
+    return reply;
+}
+
+static void on_passed(struct exchange *exchange, const char *address, enum inquiry_end end,
+                      struct bytes reply)
+{
+    static const struct failure no_reply = {
+        .status = 504,
+        .code = "node_unreachable",
+        .message = "that member has not replied, and may have executed the request",
+        .is_unknown = true,
+    };
+    struct reader reader = reader_make(reply);
+    uint8_t number = read_u8(&reader);
+    struct bytes line = read_bytes(&reader, reader_left(&reader));
+    inquirer_outdate(exchange->server);
+    if (end == INQUIRY_UNREACHABLE || end == INQUIRY_OLD_VERSION) {
+        respond_refusal(exchange,
+                        end == INQUIRY_OLD_VERSION ? REFUSAL_NODE_OLD : REFUSAL_NODE_UNREACHABLE);
+    } else if (reader.failed || number >= TL_COUNT_OF(passed_refusals) || !utf8_is_valid(line)) {
+        respond_failure(exchange, &no_reply);
+    } else if (number != 0) {
+        respond_refusal(exchange, passed_refusals[number]);
+    } else {
+        /* The events of that member end with its process, so this node records the fault. */
+        if (find_fault(name_of(exchange, FAULTS_PREFIX))->inject == fail_process) {
+            observer_note_fault(exchange->server, NOTICE_WARNING, "killed %s", address);
+        }
+        respond_sandbox(exchange);
+        respond(exchange, 200, bytes_of(LINE_TYPE), respond_copy(exchange, line));
+    }
+}
+
+static void pass_on(struct exchange *exchange, const struct fault *fault, struct bytes address)
+{
+    size_t bytes = 1 + strlen(fault->name) + exchange->request.body.count;
+    if (bytes > INQUIRY_BODY_BYTES_MAX) {
+        respond_refusal(exchange, REFUSAL_BODY_LARGE);
+        return;
+    }
+    struct text body = text_make(exchange->pool, bytes);
+    const uint8_t name_bytes = (uint8_t)strlen(fault->name);
+    text_add(&body, bytes_make(&name_bytes, 1));
+    text_add_string(&body, fault->name);
+    text_add(&body, exchange->request.body);
+    inquirer_pass_fault(exchange, address, text_bytes(&body), on_passed);
+}
+
+/* ---- the handler ---- */
 
 static bool is_allowed(struct exchange *exchange)
 {
@@ -180,16 +323,18 @@ static bool is_allowed(struct exchange *exchange)
 void faults_serve(struct exchange *exchange)
 {
     if (!is_allowed(exchange)) return;
-    const struct fault *fault = NULL;
-    for (size_t i = 0; i < TL_COUNT_OF(faults); i++) {
-        if (text_is(name_of(exchange, FAULTS_PREFIX), faults[i].name)) fault = &faults[i];
-    }
+    const struct fault *fault = find_fault(name_of(exchange, FAULTS_PREFIX));
+    struct query_param node = {.name = "node"};
     if (fault == NULL) {
         respond_refusal(exchange, REFUSAL_FAULT);
     } else if (exchange->method != METHOD_POST) {
         respond_method(exchange, "POST");
-    } else if (exchange_take_query(exchange, NULL, 0)) {
-        inject(exchange, fault);
+    } else if (!exchange_take_query(exchange, &node, 1)) {
+        return;
+    } else if (!node.is_present || text_is(node.value, exchange->server->options.address)) {
+        inject_here(exchange, fault);
+    } else {
+        pass_on(exchange, fault, node.value);
     }
 }
 

@@ -92,6 +92,7 @@ const struct http_field *call_conclude(struct exchange *exchange, struct etcd_er
     exchange->server->counters.etcd_calls[error.code]++;
     *out_count = 0;
     if (!etcd_is_grpc(exchange)) return NULL;
+    respond_count_error(exchange, grpc_http_status(error.code)); /* The HTTP status is 200. */
     struct http_field *fields = exchange_alloc(exchange, 2 * sizeof *fields);
     fields[0] = (struct http_field){bytes_of("grpc-status"), bytes_of(codes[error.code])};
     fields[1] = (struct http_field){bytes_of("grpc-message"), bytes_of(error.text)};

@@ -91,6 +91,7 @@ void exchange_init(struct exchange *exchange, struct http_server *server,
     exchange->protocol = protocol;
     exchange->pool = pool;
     exchange->request = *request;
+    exchange->begun_ns = http_now_ns();
     exchange->is_position_hidden = !http_is_open(server); /* until the caller is admitted */
     exchange->group = http_is_sharded(server) ? GROUP_NONE : NODE_DATA_GROUP;
     check(exchange);

@@ -112,6 +112,14 @@ struct http_counters {
     uint64_t plain_count;       /* requests that need a token, and were admitted without TLS */
 };
 
+/* The requests for keys that have ended since the last sample (status/recorder.c). */
+struct http_traffic {
+    uint64_t reads_count;
+    uint64_t writes_count;
+    uint64_t errors_count;
+    struct histogram latency_us;
+};
+
 /* A token with its name. The cache and the exchanges of its caller hold references. */
 struct stored_token {
     uint32_t refs_count;
@@ -194,6 +202,12 @@ struct http_server {
     struct audit_limit audit;
     uint32_t closing_count; /* the timers and watchers that libuv has not closed yet */
     struct http_counters counters;
+    struct http_traffic traffic;
+    struct recorder *recorder; /* owned, like the next two; status/overview.h */
+    struct observer *observer;
+    struct inquirer *inquirer;
+    uv_timer_t sample_timer;
+    uv_timer_t fail_timer; /* ends the process after the reply to a peer's fail-process */
     enum { SERVER_OPEN, SERVER_CLOSING, SERVER_CLOSED } state;
     void (*on_closed)(void *context);
     void *on_closed_context;
@@ -398,6 +412,8 @@ struct exchange {
     struct kvs_value *kvs_value;
     struct restore_step *restore_step;
     struct token_change *token_change;
+    struct inquiring *inquiring;
+    uint64_t begun_ns;
     uint64_t deadline_ns;   /* shared by all operations; 0: none was started */
     uint64_t fetched_count; /* the keys in the tablets that have been counted so far */
     exchange_on_resume
@@ -427,7 +443,10 @@ struct exchange {
 
 /* ---- shared.c: what the exchanges of a server share ---- */
 
-uint64_t http_now_ns(void); /* reads the node's clock */
+uint64_t http_now_ns(void);   /* reads the node's clock */
+uint64_t http_clock_ms(void); /* reads the wall clock */
+/* Returns whether the requests of a family read or write keys. */
+bool http_family_uses_keys(enum http_family family);
 /* Returns a reader of the group, or NULL if this node has no replica of the group. */
 struct view_reader *http_server_reader(struct http_server *server, raft_group group);
 /* Destroys the readers of groups whose replica is being removed from this node. */
@@ -576,6 +595,8 @@ struct text respond_make_text(struct exchange *exchange, size_t expected_bytes);
 /* Copies bytes that are borrowed from a view into the pool. */
 struct bytes respond_copy(struct exchange *exchange, struct bytes bytes);
 
+/* Counts an error in server->traffic if the status shows a failure or overload of the node. */
+void respond_count_error(struct exchange *exchange, int status);
 /* Sends the status and the headers. Only respond.c and stream.c call this function. */
 void respond_begin(struct exchange *exchange, int status, size_t content_length);
 /* Sends the response. `body` is in the pool or static. For HEAD only its length is sent. */

@@ -113,11 +113,34 @@ static void add_position(struct exchange *exchange)
     }
 }
 
+void respond_count_error(struct exchange *exchange, int status)
+{
+    if (status >= 500 || status == 429) exchange->server->traffic.errors_count++;
+}
+
+/* A request is a read or write if it has started such an operation. Streams are not counted. */
+static void count_traffic(struct exchange *exchange, int status)
+{
+    struct http_traffic *traffic = &exchange->server->traffic;
+    respond_count_error(exchange, status);
+    if (exchange->stream != NULL || exchange->family == FAMILY_WATCH) return;
+    if (exchange->on_written != NULL) {
+        traffic->writes_count++;
+    } else if (exchange->on_view != NULL || exchange->on_row != NULL ||
+               exchange->on_fetched != NULL) {
+        traffic->reads_count++;
+    } else {
+        return;
+    }
+    histogram_add(&traffic->latency_us, (http_now_ns() - exchange->begun_ns) / 1000u);
+}
+
 static void count_response(struct exchange *exchange, int status)
 {
     TL_ASSERT(status >= STATUS_MIN);
     TL_ASSERT((uint32_t)(status - STATUS_MIN) < STATUSES_COUNT);
     exchange->server->counters.requests[exchange->family][exchange->method][status - STATUS_MIN]++;
+    if (http_family_uses_keys(exchange->family)) count_traffic(exchange, status);
 }
 
 /* Sends the next piece of a large body when the socket has accepted the previous one and the turn's

@@ -12,6 +12,21 @@ uint64_t http_now_ns(void)
     return (uint64_t)now.tv_sec * 1000000000u + (uint64_t)now.tv_nsec;
 }
 
+uint64_t http_clock_ms(void)
+{
+    struct timespec now;
+    int err = clock_gettime(CLOCK_REALTIME, &now);
+    TL_ASSERT(err == 0);
+    return (uint64_t)now.tv_sec * 1000u + (uint64_t)now.tv_nsec / 1000000u;
+}
+
+bool http_family_uses_keys(enum http_family family)
+{
+    return family == FAMILY_KV || family == FAMILY_SCAN || family == FAMILY_TXN ||
+           family == FAMILY_WATCH || family == FAMILY_LEASES || family == FAMILY_KEYS ||
+           family == FAMILY_KEY_VALUE_STORE || family == FAMILY_KVS || family == FAMILY_ETCD;
+}
+
 struct view_reader *http_server_reader(struct http_server *server, raft_group group)
 {
     TL_ASSERT(group < NODE_GROUPS_MAX);

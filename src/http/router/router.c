@@ -64,6 +64,9 @@ static const struct route routes[] = {
     {"/kvs", false, FAMILY_KVS, NEED_KEYS, kvs_serve},
     {"/kvs/", true, FAMILY_KVS, NEED_TOKEN, kvs_partition_serve},
     {"/v1/status", false, FAMILY_STATUS, NEED_TOKEN, status_serve},
+    {"/v1/overview", false, FAMILY_STATUS, NEED_TOKEN, overview_serve},
+    {"/v1/overview/history", false, FAMILY_STATUS, NEED_TOKEN, overview_history_serve},
+    {"/v1/events", false, FAMILY_STATUS, NEED_TOKEN, events_serve},
     {"/v1/tablets", false, FAMILY_CLUSTER, NEED_TOKEN, tablets_serve},
     {"/v1/cluster", false, FAMILY_CLUSTER, NEED_TOKEN, cluster_serve},
     {"/v1/cluster/leader", false, FAMILY_CLUSTER, NEED_ADMIN, leader_serve},
@@ -124,13 +127,6 @@ static size_t body_bytes_max(const struct http_server *server, enum http_family 
     default:
         return HTTP_BODY_OVERHEAD_BYTES;
     }
-}
-
-static bool uses_keys(enum http_family family)
-{
-    return family == FAMILY_KV || family == FAMILY_SCAN || family == FAMILY_TXN ||
-           family == FAMILY_WATCH || family == FAMILY_LEASES || family == FAMILY_KEYS ||
-           family == FAMILY_KEY_VALUE_STORE || family == FAMILY_KVS || family == FAMILY_ETCD;
 }
 
 size_t router_body_bytes_max(const struct http_server *server, struct bytes target)
@@ -260,7 +256,7 @@ void router_serve(struct exchange *exchange)
         respond_refusal(exchange, REFUSAL_ROUTE);
     } else if (exchange->request.body.count > body_bytes_max(server, route->family)) {
         respond_refusal(exchange, REFUSAL_BODY_LARGE);
-    } else if (uses_keys(route->family) && node_is_restoring(server->node)) {
+    } else if (http_family_uses_keys(route->family) && node_is_restoring(server->node)) {
         respond_refusal(exchange, REFUSAL_RESTORING);
     } else if (route->family == FAMILY_KEY_VALUE_STORE || route->family == FAMILY_KVS) {
         /* Scripts for these families start the nodes and send requests without a probe. */

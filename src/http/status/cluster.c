@@ -280,10 +280,8 @@ static const char *mode_of(const struct node_status *node)
     return node->shard_replicas_count > 0 ? "replicas" : "shards";
 }
 
-void cluster_serve(struct exchange *exchange)
+json_t *cluster_describe(const struct http_server *server)
 {
-    if (!exchange_take_get(exchange, NULL, 0)) return;
-    const struct http_server *server = exchange->server;
     struct node_status node;
     node_get_status(server->node, &node);
     json_t *root = json_object();
@@ -309,13 +307,17 @@ void cluster_serve(struct exchange *exchange)
     } else {
         json_put_string(root, "can_lose", NULL); /* there is no cluster yet */
     }
-    respond_document(exchange, 200, root);
+    return root;
 }
 
-void tablets_serve(struct exchange *exchange)
+void cluster_serve(struct exchange *exchange)
 {
     if (!exchange_take_get(exchange, NULL, 0)) return;
-    const struct http_server *server = exchange->server;
+    respond_document(exchange, 200, cluster_describe(exchange->server));
+}
+
+json_t *tablets_describe(const struct http_server *server)
+{
     struct node_status node;
     node_get_status(server->node, &node);
     struct node_tablet_status tablets[TABLETS_COUNT];
@@ -335,5 +337,11 @@ void tablets_serve(struct exchange *exchange)
         json_put_u64(object, "reads_per_s", tablet->reads_per_s);
         json_put_u64(object, "writes_per_s", tablet->writes_per_s);
     }
-    respond_document(exchange, 200, root);
+    return root;
+}
+
+void tablets_serve(struct exchange *exchange)
+{
+    if (!exchange_take_get(exchange, NULL, 0)) return;
+    respond_document(exchange, 200, tablets_describe(exchange->server));
 }

@@ -342,6 +342,12 @@ static int add_dumped(const char *data, size_t count, void *context)
     return text->is_refused ? -1 : 0;
 }
 
+void text_add_document(struct text *text, const struct json_t *json)
+{
+    int err = json_dump_callback(json, add_dumped, text, JSON_COMPACT);
+    TL_ASSERT(err == 0);
+}
+
 /* The report of a change is never refused, because 429 would mean that nothing was executed. */
 void respond_document(struct exchange *exchange, int status, struct json_t *json)
 {

@@ -87,10 +87,9 @@ static void put_hashes(json_t *group, const struct node_group_status *status)
     json_put_hash(group, "records_digest", status->state.records_digest);
 }
 
-static void put_group(json_t *array, const struct exchange *exchange,
+static void put_group(json_t *array, const struct http_server *server, bool has_hashes,
                       const struct node_group_status *status)
 {
-    const struct http_server *server = exchange->server;
     json_t *group = json_add_object(array);
     json_put_u64(group, "group", status->group);
     json_put_string(group, "role", describe_role(status->raft.role));
@@ -109,7 +108,7 @@ static void put_group(json_t *array, const struct exchange *exchange,
     json_put_u64(group, "disk_stalls", status->raft.disk_stalls_count);
     json_put_u64(group, "revision", status->state.revision);
     json_put_u64(group, "rows", status->state.rows_count);
-    if (exchange_is_admin(exchange)) put_hashes(group, status);
+    if (has_hashes) put_hashes(group, status);
     json_put_u64(group, "deadlines", status->state.deadlines_count);
     json_put_u64(group, "leases", status->state.leases_count);
     json_put_u64(group, "history_first", status->history_first);
@@ -160,10 +159,8 @@ static void put_security(json_t *root, const struct http_server *server)
     }
 }
 
-void status_serve(struct exchange *exchange)
+json_t *status_describe(struct http_server *server, bool has_hashes)
 {
-    if (!exchange_take_get(exchange, NULL, 0)) return;
-    const struct http_server *server = exchange->server;
     struct node_status node;
     node_get_status(server->node, &node);
     json_t *root = json_object();
@@ -181,7 +178,7 @@ void status_serve(struct exchange *exchange)
     if (node.waits_for[0] != '\0') json_put_string(root, "waits_for", node.waits_for);
     json_put_store_id(root, "store_id", &node.store_id);
     json_put_store_id(root, "cluster_id", &node.cluster_id);
-    json_put_shard(root, shard_of_node(exchange->server));
+    json_put_shard(root, shard_of_node(server));
     json_put_u64(root, "uptime_s", uptime_s(server));
     json_put_u64(root, "replayed", node.replayed_count);
     json_put_u64(root, "age_ms", node_age_ms(server->node, describe_data_group(&node)));
@@ -196,9 +193,15 @@ void status_serve(struct exchange *exchange)
     for (uint32_t i = 0; i < node.groups_count; i++) {
         struct node_group_status status;
         (void)describe_group(server, &node, node.groups[i], &status); /* the replica exists */
-        put_group(groups, exchange, &status);
+        put_group(groups, server, has_hashes, &status);
     }
-    respond_document(exchange, 200, root);
+    return root;
+}
+
+void status_serve(struct exchange *exchange)
+{
+    if (!exchange_take_get(exchange, NULL, 0)) return;
+    respond_document(exchange, 200, status_describe(exchange->server, exchange_is_admin(exchange)));
 }
 
 /* ---- /admin/status: a flat document about the first local data group ---- */

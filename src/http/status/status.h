@@ -67,6 +67,8 @@ struct json_t *json_add_object(struct json_t *array);
 /* Adds the addresses of these members; null for other ids. */
 void json_put_addresses(struct json_t *object, const char *name, const struct http_server *server,
                         const raft_id *ids, uint32_t ids_count);
+/* Appends a document without white space to a text that has no limit. */
+void text_add_document(struct text *text, const struct json_t *json);
 /* Responds with a JSON document, and takes the reference to `json`. */
 void respond_document(struct exchange *exchange, int status, struct json_t *json);
 
@@ -80,12 +82,21 @@ bool cluster_can_lose(const struct http_server *server, const struct node_status
 int64_t cluster_group_can_lose(const struct http_server *server, const struct node_status *node,
                                const struct node_group_status *group);
 
+/* ---- the documents of /v1/status, /v1/cluster and /v1/tablets; the caller releases them ---- */
+
+struct json_t *status_describe(struct http_server *server, bool has_hashes);
+struct json_t *cluster_describe(const struct http_server *server);
+struct json_t *tablets_describe(const struct http_server *server);
+
 /* ---- handlers: each responds to the exchange, now or later ---- */
 
 void status_serve(struct exchange *exchange);
 void admin_serve(struct exchange *exchange);
 void cluster_serve(struct exchange *exchange);
 void tablets_serve(struct exchange *exchange);
+void overview_serve(struct exchange *exchange);
+void overview_history_serve(struct exchange *exchange);
+void events_serve(struct exchange *exchange);
 void metrics_serve(struct exchange *exchange);
 void livez_serve(struct exchange *exchange);
 void readyz_serve(struct exchange *exchange);

@@ -308,6 +308,24 @@ bool node_is_disk_full(const struct node *node)
     return fake.is_disk_full;
 }
 
+/* ---- inquiries.h ---- */
+
+void inquiries_set_handlers(struct pump *pump, const struct inquiry_handlers *handlers)
+{
+    (void)pump;
+    fake.inquiries = handlers != NULL ? *handlers : (struct inquiry_handlers){0};
+}
+
+void inquiries_send(struct pump *pump, raft_id member, const struct inquiry *inquiry, uint64_t id)
+{
+    (void)pump;
+    (void)member;
+    (void)inquiry;
+    fake.inquiries_count++;
+    if (fake.are_peers_silent) return;
+    fake.inquiries.on_end(fake.inquiries.context, id, fake.inquiry_end, fake.inquiry_reply);
+}
+
 /* ---- pump.h ---- */
 
 struct node *pump_node(struct pump *pump)

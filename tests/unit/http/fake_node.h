@@ -10,6 +10,7 @@
 #define TL_FAKE_NODE_H
 
 #include "trilith/net/faults.h"
+#include "trilith/net/inquiries.h"
 #include "trilith/store/scan.h"
 
 #define FAKE_ADDRESS "one.test:8081"
@@ -91,6 +92,11 @@ struct fake_node {
     struct node_waiting_write waiting_writes[2];
     struct node_metrics metrics;
     struct pump_metrics pump_metrics;
+    struct inquiry_handlers inquiries;
+    uint32_t inquiries_count;
+    bool are_peers_silent; /* Otherwise every inquiry ends at once, as the next two fields say. */
+    enum inquiry_end inquiry_end;
+    struct bytes inquiry_reply;
     enum fault_link link_result; /* of breaking and fixing */
     uint32_t broken_links_count;
     struct member broken_links[2];

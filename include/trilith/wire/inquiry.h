@@ -1,0 +1,60 @@
+/* inquiry.h - what a node asks another one for an operator, and the notices in a reply.
+ *
+ * Role:       Encodes and decodes FRAME_INQUIRY and notices; src/wire/FORMAT.md 7. A notice is an
+ *             event of GET /v1/events. It has another name here because watches have events, too.
+ * Ownership:  decoded bytes are borrowed from the input.
+ * Thread:     pure.
+ */
+
+#ifndef TL_INQUIRY_H
+#define TL_INQUIRY_H
+
+#include "trilith/wire/frame.h"
+
+#define INQUIRY_BODY_BYTES_MAX 1024u
+#define INQUIRY_REPLY_BYTES_MAX (1024u * 1024u)
+
+/* These numbers are sent to peers. */
+enum inquiry_kind {
+    INQUIRY_REPORT = 1,
+    INQUIRY_HISTORY = 2,
+    INQUIRY_NOTICES = 3,
+    INQUIRY_FAULT = 4,
+};
+
+struct inquiry {
+    enum inquiry_kind kind;
+    raft_group group; /* is 0 except for INQUIRY_HISTORY */
+    struct store_id cluster_id;
+    struct store_id from;
+    struct store_id to;
+    struct bytes body; /* is empty except for INQUIRY_FAULT */
+};
+struct buf *inquiry_encode(const struct inquiry *inquiry); /* returns a sealed frame */
+TL_MUST_CHECK enum tl_err inquiry_decode(struct bytes payload, struct inquiry *out_inquiry);
+
+#define NOTICES_MAX 256u /* A node keeps this many notices, and a reply has no more. */
+#define NOTICE_KIND_BYTES_MAX 32u
+#define NOTICE_TEXT_BYTES_MAX 768u
+#define NOTICE_TIME_MS_MAX UINT64_C(253402300799999) /* The year 9999 ends at this time. */
+#define NOTICE_NO_GROUP UINT32_MAX
+#define NOTICE_WINDOW_UNLIMITED UINT32_MAX
+
+enum notice_level { NOTICE_INFO = 0, NOTICE_WARNING = 1, NOTICE_ERROR = 2 };
+
+struct notice {
+    uint64_t time_ms;
+    /* Notices of different nodes describe the same occurrence if they have the same key, which is
+     * not 0, and follow the first of them within window_ms. */
+    uint64_t key;
+    uint32_t window_ms;
+    raft_group group;
+    enum notice_level level;
+    struct bytes kind; /* consists of lower-case letters and underscores */
+    struct bytes text; /* is UTF-8 without control characters */
+};
+struct buf *notice_encode(const struct notice *notice);
+/* Decodes the next notice of a sequence. */
+TL_MUST_CHECK enum tl_err notice_decode(struct reader *reader, struct notice *out_notice);
+
+#endif

@@ -1,0 +1,376 @@
+/* inquirer.c - asks all members one question, and caches their replies.
+ *
+ * A request begins a round unless a recent one has the same question. So the number of clients does
+ * not affect the traffic between nodes, and there is none without clients.
+ *
+ * Invariants:
+ * (1) a round has at most one inquiry under way for each member
+ * (2) a cached reply has passed take_reply()
+ * (3) no inquiry refers to an exchange: waiting requests poll, so they may end at any time
+ */
+
+#include "overview.h"
+
+#include <stdlib.h>
+
+#include "../syntax/json_reader.h"
+
+#define NS_PER_MS UINT64_C(1000000)
+/* The first two rounds have reports and notices, and the others have the histories of groups. */
+#define ROUND_REPORTS 0u
+#define ROUND_NOTICES 1u
+#define ROUND_HISTORIES 2u
+#define ROUNDS_COUNT (ROUND_HISTORIES + 4u)
+#define HISTORY_KEPT_MS 5000u
+#define SLOW_FAILURE_MS 100u /* A refused connection fails sooner, so waiting for it is cheap. */
+#define SLOW_KEPT_MS 5000u
+#define REACHABLE_MS 2500u /* A member that has not replied for this long is unreachable. */
+#define PASSED_MAX 64u
+#define PASSED_REPLY_BYTES_MAX 1024u
+#define REQUEST_WAIT_MS (INQUIRY_TIMEOUT_MS + 1000u)
+
+/* A fault that was passed to another member. */
+struct passed {
+    uint64_t inquiry_id;
+    bool is_under_way;
+    enum inquiry_end end;
+    struct buf *reply; /* is owned, and may be NULL */
+};
+
+struct inquirer {
+    uint64_t last_id;
+    struct round rounds[ROUNDS_COUNT];
+    uint64_t passed_count;
+    struct passed passed[PASSED_MAX]; /* The oldest element is reused. */
+};
+
+/* The state of a request that waits. */
+struct inquiring {
+    enum inquiry_kind kind;
+    raft_group group;
+    const void *context;
+    inquirer_on_round on_round;
+    bool has_joined; /* A round that was recent at the time has had the request's question. */
+    const struct passed *passed;
+    uint64_t inquiry_id;
+    const char *address;
+    inquirer_on_passed on_passed;
+};
+
+static uint64_t ms_since(uint64_t time_ns)
+{
+    return (http_now_ns() - time_ns) / NS_PER_MS;
+}
+
+static void round_forget_merged(struct round *round)
+{
+    free(TL_TAKE(&round->merged));
+}
+
+static void round_clear(struct round *round)
+{
+    for (uint32_t i = 0; i < round->answers_count; i++) buf_release(round->answers[i].reply);
+    round_forget_merged(round);
+    round->answers_count = 0;
+    round->begun_ns = 0;
+}
+
+void inquirer_create(struct http_server *server)
+{
+    server->inquirer = calloc(1, sizeof *server->inquirer);
+    TL_ASSERT(server->inquirer != NULL);
+}
+
+void inquirer_destroy(struct http_server *server)
+{
+    struct inquirer *inquirer = server->inquirer;
+    for (uint32_t i = 0; i < ROUNDS_COUNT; i++) round_clear(&inquirer->rounds[i]);
+    for (uint32_t i = 0; i < PASSED_MAX; i++) buf_release(inquirer->passed[i].reply);
+    free(TL_TAKE(&server->inquirer));
+}
+
+void inquirer_outdate(struct http_server *server)
+{
+    server->inquirer->rounds[ROUND_REPORTS].is_outdated = true;
+    server->inquirer->rounds[ROUND_NOTICES].is_outdated = true;
+}
+
+/* The answers stay, because they know the inquiries that are under way (1). */
+static void round_drop_replies(struct round *round)
+{
+    for (uint32_t i = 0; i < round->answers_count; i++) {
+        buf_release(TL_TAKE(&round->answers[i].reply));
+    }
+}
+
+void inquirer_expire(struct http_server *server)
+{
+    for (uint32_t i = ROUND_HISTORIES; i < ROUNDS_COUNT; i++) {
+        struct round *round = &server->inquirer->rounds[i];
+        if (ms_since(round->begun_ns) > HISTORY_KEPT_MS) round_drop_replies(round);
+    }
+}
+
+/* ---- replies ---- */
+
+bool answer_is_reachable(const struct answer *answer)
+{
+    return answer->end == INQUIRY_REPLIED && answer->reply != NULL &&
+           ms_since(answer->replied_ns) < REACHABLE_MS;
+}
+
+/* Finds the two arrays that reports and histories have, in valid JSON. */
+static bool split_reply(struct bytes reply, struct bytes *out_samples, struct bytes *out_raft)
+{
+    struct json_reader reader = json_reader_make(reply);
+    *out_samples = *out_raft = bytes_make(NULL, 0);
+    if (json_reader_kind(&reader) != JSON_KIND_OBJECT) return false;
+    for (json_reader_enter(&reader); json_reader_more(&reader);) {
+        struct json_string name = json_reader_name(&reader);
+        bool is_array = json_reader_kind(&reader) == JSON_KIND_ARRAY;
+        struct bytes value = json_reader_value(&reader);
+        if (is_array && json_string_is(name, "samples")) *out_samples = value;
+        if (is_array && json_string_is(name, "raft")) *out_raft = value;
+    }
+    return out_samples->count > 0 && out_raft->count > 0;
+}
+
+static bool take_reply(enum inquiry_kind kind, struct bytes reply, struct bytes *out_samples,
+                       struct bytes *out_raft)
+{
+    if (kind == INQUIRY_NOTICES) return notices_are_valid(reply);
+    return json_is_valid(reply) && split_reply(reply, out_samples, out_raft);
+}
+
+/* Takes the reply, which is NULL unless `end` is INQUIRY_REPLIED. */
+static void answer_end(struct round *round, struct answer *answer, enum inquiry_end end,
+                       struct buf *reply)
+{
+    struct bytes samples = bytes_make(NULL, 0);
+    struct bytes raft = bytes_make(NULL, 0);
+    if (reply != NULL && (answer->group != round->group ||
+                          !take_reply(round->kind, buf_bytes(reply), &samples, &raft))) {
+        buf_release(TL_TAKE(&reply));
+        end = INQUIRY_LOST;
+    }
+    answer->inquiry_id = 0;
+    answer->end = end;
+    answer->is_slow =
+        ms_since(answer->asked_ns) > (reply != NULL ? ROUND_WAIT_MS : SLOW_FAILURE_MS);
+    if (reply == NULL) return;
+    round_forget_merged(round);
+    buf_release(answer->reply);
+    answer->reply = reply;
+    answer->samples = samples;
+    answer->raft = raft;
+    answer->replied_ns = http_now_ns();
+}
+
+static void passed_end(struct passed *passed, enum inquiry_end end, struct bytes reply)
+{
+    passed->is_under_way = false;
+    passed->end = end;
+    if (reply.count > 0 && reply.count <= PASSED_REPLY_BYTES_MAX) passed->reply = buf_copy(reply);
+}
+
+void inquirer_on_end(void *context, uint64_t id, enum inquiry_end end, struct bytes reply)
+{
+    struct http_server *server = TL_CAST(http_server, context, HTTP_SERVER_MAGIC);
+    struct inquirer *inquirer = server->inquirer;
+    for (uint32_t i = 0; i < PASSED_MAX; i++) {
+        if (inquirer->passed[i].inquiry_id == id) passed_end(&inquirer->passed[i], end, reply);
+    }
+    for (uint32_t i = 0; i < ROUNDS_COUNT; i++) {
+        struct round *round = &inquirer->rounds[i];
+        for (uint32_t k = 0; k < round->answers_count; k++) {
+            struct answer *answer = &round->answers[k];
+            if (answer->inquiry_id != id) continue;
+            answer_end(round, answer, end, end == INQUIRY_REPLIED ? buf_copy(reply) : NULL);
+        }
+    }
+}
+
+/* ---- rounds ---- */
+
+/* While a new store replaces that of an emptied disk, two members have the same address. Returns
+ * the position of the one that stands for the address, or members_count if none has it. */
+static uint32_t find_member(const struct node_status *node, struct bytes address)
+{
+    uint32_t found = node->members_count;
+    for (uint32_t i = 0; i < node->members_count; i++) {
+        if (!text_is(address, node->members[i].address)) continue;
+        if (found == node->members_count || !node->member_is_connected[found]) found = i;
+    }
+    return found;
+}
+
+/* Adds a member to a round, with the answer that it had in `before`. */
+static void round_add(struct round *round, struct round *before, raft_id id, const char *address)
+{
+    struct answer *answer = &round->answers[round->answers_count++];
+    *answer = (struct answer){.id = id, .end = INQUIRY_UNREACHABLE};
+    for (uint32_t i = 0; i < before->answers_count; i++) {
+        if (before->answers[i].id != id) continue;
+        *answer = before->answers[i];
+        before->answers[i].reply = NULL;
+    }
+    (void)text_format(answer->address, sizeof answer->address, "%s", address);
+}
+
+static void round_list_members(struct http_server *server, struct round *round)
+{
+    struct node_status node;
+    node_get_status(server->node, &node);
+    struct round before = *round;
+    round->merged = NULL;
+    round->answers_count = 0;
+    for (uint32_t i = 0; i < node.members_count; i++) {
+        const struct member *member = &node.members[i];
+        if (find_member(&node, bytes_of(member->address)) != i) continue;
+        round_add(round, &before, store_id_raft(&member->store_id), member->address);
+    }
+    if (node.members_count == 0) {
+        round_add(round, &before, node_self(server->node), server->options.address);
+    }
+    round_clear(&before);
+}
+
+static void round_begin(struct http_server *server, struct round *round,
+                        const struct inquiring *inquiring)
+{
+    if (round->group != inquiring->group) round_drop_replies(round);
+    round_list_members(server, round);
+    round->kind = inquiring->kind;
+    round->group = inquiring->group;
+    round->begun_ns = http_now_ns();
+    round->is_outdated = false;
+    /* A client that sees a higher events_count in a report must find the event. */
+    if (round->kind == INQUIRY_REPORT) server->inquirer->rounds[ROUND_NOTICES].is_outdated = true;
+    const struct inquiry inquiry = {.kind = round->kind, .group = round->group};
+    for (uint32_t i = 0; i < round->answers_count; i++) {
+        struct answer *answer = &round->answers[i];
+        if (answer->inquiry_id != 0) continue; /* (1) */
+        if (ms_since(answer->asked_ns) > SLOW_KEPT_MS) answer->is_slow = false;
+        answer->asked_ns = round->begun_ns;
+        answer->group = round->group;
+        if (answer->id == node_self(server->node)) {
+            answer_end(round, answer, INQUIRY_REPLIED,
+                       recorder_reply(server, round->kind, round->group));
+        } else {
+            answer->inquiry_id = ++server->inquirer->last_id;
+            inquiries_send(server->pump, answer->id, &inquiry, answer->inquiry_id);
+        }
+    }
+}
+
+static bool round_is_fresh(const struct round *round)
+{
+    return round->begun_ns != 0 && !round->is_outdated &&
+           ms_since(round->begun_ns) < ROUND_FRESH_MS;
+}
+
+static bool round_is_awaited(const struct round *round)
+{
+    for (uint32_t i = 0; i < round->answers_count; i++) {
+        const struct answer *answer = &round->answers[i];
+        if (answer->inquiry_id == 0 || answer->is_slow) continue;
+        if (ms_since(answer->asked_ns) < ROUND_WAIT_MS) return true;
+    }
+    return false;
+}
+
+/* Returns the round with the question, or else one that may be reused, or else NULL. */
+static struct round *round_find(struct inquirer *inquirer, const struct inquiring *inquiring)
+{
+    if (inquiring->kind == INQUIRY_REPORT) return &inquirer->rounds[ROUND_REPORTS];
+    if (inquiring->kind == INQUIRY_NOTICES) return &inquirer->rounds[ROUND_NOTICES];
+    struct round *oldest = &inquirer->rounds[ROUND_HISTORIES];
+    for (uint32_t i = ROUND_HISTORIES; i < ROUNDS_COUNT; i++) {
+        struct round *round = &inquirer->rounds[i];
+        if (round->group == inquiring->group) return round;
+        if (round->begun_ns < oldest->begun_ns) oldest = round;
+    }
+    return round_is_fresh(oldest) ? NULL : oldest;
+}
+
+static void poll_round(struct exchange *exchange)
+{
+    struct http_server *server = exchange->server;
+    struct inquiring *inquiring = exchange->inquiring;
+    struct round *round = round_find(server->inquirer, inquiring);
+    if (round == NULL && ms_since(exchange->begun_ns) >= REQUEST_WAIT_MS) {
+        respond_failure(exchange, failure_of_err(TL_ERR_FULL));
+        return;
+    }
+    if (round != NULL) {
+        bool is_usable =
+            round->group == inquiring->group && (inquiring->has_joined || round_is_fresh(round));
+        if (!is_usable) round_begin(server, round, inquiring);
+        inquiring->has_joined = true;
+    }
+    if (round == NULL || round_is_awaited(round)) {
+        exchange_sleep(exchange, poll_round);
+    } else if (!http_turn_has_budget(server)) {
+        exchange_pause(exchange, poll_round);
+    } else {
+        inquiring->on_round(exchange, round, inquiring->context);
+    }
+}
+
+void inquirer_ask(struct exchange *exchange, enum inquiry_kind kind, raft_group group,
+                  inquirer_on_round on_round, const void *context)
+{
+    exchange->inquiring = exchange_alloc(exchange, sizeof *exchange->inquiring);
+    *exchange->inquiring =
+        (struct inquiring){.kind = kind, .group = group, .on_round = on_round, .context = context};
+    poll_round(exchange);
+}
+
+/* ---- faults ---- */
+
+static void poll_passed(struct exchange *exchange)
+{
+    const struct inquiring *inquiring = exchange->inquiring;
+    const struct passed *passed = inquiring->passed;
+    bool is_own = passed->inquiry_id == inquiring->inquiry_id;
+    if (is_own && passed->is_under_way && ms_since(exchange->begun_ns) < REQUEST_WAIT_MS) {
+        exchange_sleep(exchange, poll_passed);
+        return;
+    }
+    bool has_reply = is_own && passed->reply != NULL;
+    inquiring->on_passed(exchange, inquiring->address, is_own ? passed->end : INQUIRY_LOST,
+                         has_reply ? buf_bytes(passed->reply) : bytes_make(NULL, 0));
+}
+
+void inquirer_pass_fault(struct exchange *exchange, struct bytes address, struct bytes body,
+                         inquirer_on_passed on_passed)
+{
+    struct http_server *server = exchange->server;
+    struct inquirer *inquirer = server->inquirer;
+    struct node_status node;
+    node_get_status(server->node, &node);
+    uint32_t at = find_member(&node, address);
+    struct passed *passed = &inquirer->passed[inquirer->passed_count++ % PASSED_MAX];
+    if (at == node.members_count) {
+        respond_refusal(exchange, REFUSAL_NO_MEMBER);
+        return;
+    }
+    if (passed->is_under_way) {
+        respond_failure(exchange, failure_of_err(TL_ERR_FULL));
+        return;
+    }
+    buf_release(passed->reply);
+    *passed = (struct passed){
+        .inquiry_id = ++inquirer->last_id, .is_under_way = true, .end = INQUIRY_LOST};
+    struct bytes copy =
+        respond_copy(exchange, bytes_make(node.members[at].address, address.count + 1));
+    exchange->inquiring = exchange_alloc(exchange, sizeof *exchange->inquiring);
+    *exchange->inquiring = (struct inquiring){.passed = passed,
+                                              .inquiry_id = passed->inquiry_id,
+                                              .address = (const char *)copy.data,
+                                              .on_passed = on_passed};
+    const struct inquiry inquiry = {.kind = INQUIRY_FAULT, .body = body};
+    inquiries_send(server->pump, store_id_raft(&node.members[at].store_id), &inquiry,
+                   passed->inquiry_id);
+    poll_passed(exchange);
+}

@@ -1,0 +1,114 @@
+/* notices.c - see notices.h. */
+
+#include "notices.h"
+
+#include <stdlib.h>
+
+static void ring_drop(struct notice_ring *ring)
+{
+    uint32_t counts[NOTICE_KINDS_MAX] = {0};
+    for (uint32_t i = 0; i < ring->count; i++) counts[ring->kinds[i]]++;
+    uint32_t at = 0;
+    for (uint32_t i = 1; i < ring->count; i++) {
+        if (counts[ring->kinds[i]] > counts[ring->kinds[at]]) at = i;
+    }
+    buf_release(ring->all[at]);
+    ring->count--;
+    memmove(&ring->all[at], &ring->all[at + 1], (ring->count - at) * sizeof ring->all[0]);
+    memmove(&ring->kinds[at], &ring->kinds[at + 1], ring->count - at);
+}
+
+void notice_ring_add(struct notice_ring *ring, uint32_t kind, const struct notice *notice)
+{
+    TL_ASSERT(kind < NOTICE_KINDS_MAX);
+    struct buf *encoded = notice_encode(notice);
+    if (!notices_are_valid(buf_bytes(encoded))) { /* A peer may have supplied an odd address. */
+        buf_release(encoded);
+        return;
+    }
+    if (ring->count == NOTICES_MAX) ring_drop(ring);
+    ring->all[ring->count] = encoded;
+    ring->kinds[ring->count++] = (uint8_t)kind;
+    ring->added_count++;
+}
+
+struct buf *notice_ring_encode(const struct notice_ring *ring)
+{
+    size_t bytes = 0;
+    for (uint32_t i = 0; i < ring->count; i++) bytes += ring->all[i]->count;
+    struct buf *reply = buf_create(bytes);
+    for (uint32_t i = 0; i < ring->count; i++) write_bytes(reply, buf_bytes(ring->all[i]));
+    return reply;
+}
+
+void notice_ring_deinit(struct notice_ring *ring)
+{
+    while (ring->count > 0) buf_release(ring->all[--ring->count]);
+}
+
+bool notices_are_valid(struct bytes reply)
+{
+    struct reader reader = reader_make(reply);
+    for (uint32_t count = 0; reader_left(&reader) > 0; count++) {
+        struct notice notice;
+        if (count == NOTICES_MAX || notice_decode(&reader, &notice) != TL_OK) return false;
+    }
+    return true;
+}
+
+static int compare(uint64_t a, uint64_t b)
+{
+    return (a > b) - (a < b);
+}
+
+static int compare_times(const void *left, const void *right)
+{
+    const struct merged_notice *a = left;
+    const struct merged_notice *b = right;
+    int order = compare(a->notice.time_ms, b->notice.time_ms);
+    if (order == 0) order = compare(a->source, b->source);
+    return order != 0 ? order : compare(a->position, b->position);
+}
+
+static int compare_keys(const void *left, const void *right)
+{
+    const struct merged_notice *a = left;
+    const struct merged_notice *b = right;
+    int order = compare(a->notice.key, b->notice.key);
+    return order != 0 ? order : compare_times(left, right);
+}
+
+/* A node notices an occurrence only once, so its second notice describes another one. */
+static bool is_repetition(const struct merged_notice *first, const struct merged_notice *next)
+{
+    if (first->notice.key == 0 || first->notice.key != next->notice.key) return false;
+    if (first->notice.window_ms == NOTICE_WINDOW_UNLIMITED) return true;
+    return (first->observers & next->observers) == 0 &&
+           next->notice.time_ms - first->notice.time_ms <= first->notice.window_ms;
+}
+
+uint32_t notices_merge(const struct bytes *replies, uint32_t replies_count,
+                       struct merged_notice *out_merged)
+{
+    TL_ASSERT(replies_count <= RAFT_MEMBERS_MAX);
+    uint32_t count = 0;
+    for (uint32_t source = 0; source < replies_count; source++) {
+        struct reader reader = reader_make(replies[source]);
+        struct merged_notice next = {.source = source, .observers = 1u << source};
+        while (next.position < NOTICES_MAX && notice_decode(&reader, &next.notice) == TL_OK) {
+            out_merged[count++] = next;
+            next.position++;
+        }
+    }
+    qsort(out_merged, count, sizeof *out_merged, compare_keys);
+    uint32_t kept_count = 0;
+    for (uint32_t i = 0; i < count; i++) {
+        if (kept_count > 0 && is_repetition(&out_merged[kept_count - 1], &out_merged[i])) {
+            out_merged[kept_count - 1].observers |= out_merged[i].observers;
+        } else {
+            out_merged[kept_count++] = out_merged[i];
+        }
+    }
+    qsort(out_merged, kept_count, sizeof *out_merged, compare_times);
+    return kept_count;
+}

@@ -1,0 +1,462 @@
+/* observer.c - records changes of the node's status as notices.
+ *
+ * The observer looks at the status after each turn in which the node has logged an event, and once
+ * a second. So the node needs no second way to report events, and a turn without them costs one
+ * comparison.
+ *
+ * Notices are lost when a process ends. Therefore every node records what it sees of the others,
+ * and gives these notices a key by which notices_merge() recognizes them. The same change in
+ * several groups is collected in a batch, which becomes one notice.
+ */
+
+#include "overview.h"
+
+#include <stdio.h>
+#include <stdlib.h>
+
+#define NS_PER_MS 1000000u
+#define BATCHES_MAX (RAFT_MEMBERS_MAX + 8u)
+/* Members notice the loss of a node between one and five seconds after it. */
+#define WINDOW_MS 6000u
+#define GROUPS_TEXT_BYTES 64u
+
+enum kind {
+    KIND_STARTED,
+    KIND_ELECTION,
+    KIND_LEADER_LOST,
+    KIND_MEMBER_DOWN,
+    KIND_MEMBER_UP,
+    KIND_MEMBER_ADDED,
+    KIND_MEMBER_REMOVED,
+    KIND_SNAPSHOT,
+    KIND_MOVE,
+    KIND_DISK_FULL,
+    KIND_DISK_OK,
+    KIND_DAMAGE,
+    KIND_REPAIR,
+    KIND_FAULT,
+    KINDS_COUNT
+};
+_Static_assert(KINDS_COUNT <= NOTICE_KINDS_MAX, "the ring counts every kind");
+
+/* A batch ends after quiet_ms without a further group, or after ten times as long. */
+static const struct {
+    const char *name;
+    enum notice_level level;
+    uint32_t quiet_ms;
+} kinds[KINDS_COUNT] = {
+    [KIND_STARTED] = {"started", NOTICE_INFO, 0},
+    [KIND_ELECTION] = {"election", NOTICE_INFO, 500},
+    [KIND_LEADER_LOST] = {"leader_lost", NOTICE_WARNING, 500},
+    [KIND_MEMBER_DOWN] = {"member_down", NOTICE_WARNING, 0},
+    [KIND_MEMBER_UP] = {"member_up", NOTICE_INFO, 0},
+    [KIND_MEMBER_ADDED] = {"member_added", NOTICE_INFO, 0},
+    [KIND_MEMBER_REMOVED] = {"member_removed", NOTICE_INFO, 0},
+    [KIND_SNAPSHOT] = {"snapshot", NOTICE_INFO, 2000},
+    [KIND_MOVE] = {"move", NOTICE_INFO, 0},
+    [KIND_DISK_FULL] = {"disk_full", NOTICE_ERROR, 0},
+    [KIND_DISK_OK] = {"disk_ok", NOTICE_INFO, 0},
+    [KIND_DAMAGE] = {"damage", NOTICE_ERROR, 500},
+    [KIND_REPAIR] = {"repair", NOTICE_INFO, 500},
+    [KIND_FAULT] = {"fault", NOTICE_WARNING, 0},
+};
+
+struct batch {
+    uint64_t groups; /* Bit n is group n. A batch without groups is free. */
+    enum kind kind;
+    raft_id subject;
+    char address[ADDRESS_BYTES_MAX]; /* is that of the subject */
+    raft_group group;                /* is the last data group that was added, or else 0 */
+    raft_term term;                  /* is the term of that group */
+    uint64_t time_ms;
+    uint64_t begun_ns;
+    uint64_t due_ns;
+};
+
+struct seen_replica {
+    enum raft_role role;
+    raft_term term;
+    raft_id leader;
+    raft_term elected_term; /* is the last term in which a leader was known */
+    uint64_t installs_count;
+    bool is_damaged;
+};
+
+struct observer {
+    struct notice_ring notices;
+    uint64_t node_events_count;
+    uint64_t due_ns; /* is when the next batch ends, or 0 if there is none */
+    struct batch batches[BATCHES_MAX];
+    /* A node that starts or joins applies old changes of the placement, which are not recorded. */
+    bool was_ready;
+    struct node_status node; /* is the status at the last look */
+    struct seen_replica replicas[NODE_GROUPS_MAX];
+    uint64_t wanted[TABLETS_COUNT]; /* has a checksum of each tablet's wanted replicas */
+    bool is_moving;
+};
+
+/* ---- notices ---- */
+
+static struct notice make_notice(enum kind kind)
+{
+    return (struct notice){.time_ms = http_clock_ms(),
+                           .group = NOTICE_NO_GROUP,
+                           .level = kinds[kind].level,
+                           .kind = bytes_of(kinds[kind].name)};
+}
+
+/* Returns a notice that other nodes record, too, with the same subject and detail. */
+static struct notice make_shared(enum kind kind, raft_id subject, uint64_t detail,
+                                 uint32_t window_ms)
+{
+    uint8_t bytes[24];
+    put_u64(bytes, hash_checksum(bytes_of(kinds[kind].name)));
+    put_u64(bytes + 8, subject);
+    put_u64(bytes + 16, detail);
+    struct notice notice = make_notice(kind);
+    notice.key = hash_checksum(bytes_make(bytes, sizeof bytes));
+    notice.window_ms = window_ms;
+    return notice;
+}
+
+__attribute__((format(printf, 4, 5))) static void record(struct observer *observer, enum kind kind,
+                                                         struct notice notice, const char *format,
+                                                         ...)
+{
+    char text[NOTICE_TEXT_BYTES_MAX];
+    va_list args;
+    va_start(args, format);
+    (void)vsnprintf(text, sizeof text, format, args); /* A sentence with two addresses fits. */
+    va_end(args);
+    notice.text = bytes_of(text);
+    notice_ring_add(&observer->notices, kind, &notice);
+}
+
+void observer_note_fault(struct http_server *server, enum notice_level level, const char *format,
+                         ...)
+{
+    char text[NOTICE_TEXT_BYTES_MAX];
+    va_list args;
+    va_start(args, format);
+    (void)vsnprintf(text, sizeof text, format, args);
+    va_end(args);
+    struct notice notice = make_notice(KIND_FAULT);
+    notice.level = level;
+    record(server->observer, KIND_FAULT, notice, "Fault injection %s.", text);
+}
+
+/* ---- batches ---- */
+
+static uint32_t count_data_groups(const struct batch *batch)
+{
+    return (uint32_t)__builtin_popcountll(batch->groups >> 1);
+}
+
+/* Names the groups as " of ...". The only data group of a cluster needs no name, and group 0 is
+ * named only if it is alone. */
+static void name_groups(const struct observer *observer, const struct batch *batch,
+                        char out_text[GROUPS_TEXT_BYTES])
+{
+    uint32_t count = count_data_groups(batch);
+    if (count == 0) {
+        (void)text_format(out_text, GROUPS_TEXT_BYTES, " of the membership group");
+    } else if (count > 1) {
+        (void)text_format(out_text, GROUPS_TEXT_BYTES, " of %u tablets", count);
+    } else if (observer->node.is_sharded) {
+        (void)text_format(out_text, GROUPS_TEXT_BYTES, " of tablet %u", batch->group);
+    } else {
+        out_text[0] = '\0';
+    }
+}
+
+static struct notice notice_of_batch(const struct batch *batch, bool is_own)
+{
+    struct notice notice = make_notice(batch->kind);
+    if (batch->kind == KIND_ELECTION && count_data_groups(batch) == 1) {
+        uint64_t detail = batch->term * NODE_GROUPS_MAX + batch->group;
+        notice = make_shared(batch->kind, batch->subject, detail, NOTICE_WINDOW_UNLIMITED);
+    } else if (batch->kind == KIND_LEADER_LOST && !is_own) {
+        notice = make_shared(batch->kind, batch->subject, 0, WINDOW_MS);
+    }
+    notice.time_ms = batch->time_ms;
+    if (count_data_groups(batch) <= 1) notice.group = batch->group;
+    return notice;
+}
+
+static void batch_end(struct http_server *server, struct batch *batch)
+{
+    struct observer *observer = server->observer;
+    enum kind kind = batch->kind;
+    bool is_own = batch->subject == node_self(server->node);
+    const struct notice notice = notice_of_batch(batch, is_own);
+    bool is_one = count_data_groups(batch) <= 1;
+    const char *who = batch->address;
+    char of[GROUPS_TEXT_BYTES];
+    name_groups(observer, batch, of);
+    batch->groups = 0;
+    if (kind == KIND_ELECTION && is_one) {
+        record(observer, kind, notice, "%s was elected leader%s in term %llu.", who, of,
+               (unsigned long long)batch->term);
+    } else if (kind == KIND_ELECTION) {
+        record(observer, kind, notice, "%s was elected leader%s.", who, of);
+    } else if (kind == KIND_LEADER_LOST && is_own) {
+        record(observer, kind, notice,
+               "%s lost contact with a majority and stepped down as leader%s.", who, of);
+    } else if (kind == KIND_LEADER_LOST) {
+        record(observer, kind, notice, "%s lost contact with %s, the leader%s.",
+               server->options.address, who, of);
+    } else if (kind == KIND_SNAPSHOT) {
+        record(observer, kind, notice, "%s installed %s%s.", who,
+               is_one ? "a snapshot" : "snapshots", of);
+    } else if (kind == KIND_DAMAGE) {
+        record(observer, kind, notice, "%s found damage in its %s%s.", who,
+               is_one ? "table" : "tables", of);
+    } else {
+        record(observer, kind, notice, "%s repaired its %s%s from another replica.", who,
+               is_one ? "table" : "tables", of);
+    }
+}
+
+/* Returns the batch for this kind and subject, or else a free one. */
+static struct batch *batch_find(struct http_server *server, enum kind kind, raft_id subject)
+{
+    struct batch *batches = server->observer->batches;
+    struct batch *spare = &batches[0];
+    for (uint32_t i = 0; i < BATCHES_MAX; i++) {
+        if (batches[i].groups == 0) {
+            spare = &batches[i];
+        } else if (batches[i].kind == kind && batches[i].subject == subject) {
+            return &batches[i];
+        }
+    }
+    if (spare->groups != 0) batch_end(server, spare);
+    return spare;
+}
+
+static void batch_add(struct http_server *server, enum kind kind, raft_id subject,
+                      const struct node_group_status *status)
+{
+    const char *address = describe_address(server, subject);
+    if (address == NULL) return;
+    struct batch *batch = batch_find(server, kind, subject);
+    uint64_t bit = UINT64_C(1) << status->group;
+    uint64_t now_ns = http_now_ns();
+    if ((batch->groups & bit) != 0) batch_end(server, batch); /* This is another occurrence. */
+    if (batch->groups == 0) {
+        *batch = (struct batch){
+            .kind = kind, .subject = subject, .time_ms = http_clock_ms(), .begun_ns = now_ns};
+        (void)text_format(batch->address, sizeof batch->address, "%s", address);
+    }
+    if (batch->groups == 0 || status->group != 0) {
+        batch->group = status->group;
+        batch->term = status->raft.term;
+    }
+    batch->groups |= bit;
+    uint64_t quiet_ns = (uint64_t)kinds[kind].quiet_ms * NS_PER_MS;
+    batch->due_ns = TL_MIN(now_ns + quiet_ns, batch->begun_ns + 10 * quiet_ns);
+}
+
+static void batches_end_due(struct http_server *server)
+{
+    struct observer *observer = server->observer;
+    uint64_t now_ns = http_now_ns();
+    observer->due_ns = 0;
+    for (uint32_t i = 0; i < BATCHES_MAX; i++) {
+        struct batch *batch = &observer->batches[i];
+        if (batch->groups == 0) continue;
+        if (batch->due_ns <= now_ns) {
+            batch_end(server, batch);
+        } else if (observer->due_ns == 0 || batch->due_ns < observer->due_ns) {
+            observer->due_ns = batch->due_ns;
+        }
+    }
+}
+
+/* ---- changes ---- */
+
+/* Returns the position of a member, or members_count. */
+static uint32_t find_member(const struct node_status *node, raft_id id)
+{
+    uint32_t at = 0;
+    while (at < node->members_count && store_id_raft(&node->members[at].store_id) != id) at++;
+    return at;
+}
+
+/* A transfer of leadership raises the term at once, while a replica that misses its leader keeps
+ * the term until it has won a pre-vote. */
+static bool has_lost_leader(const struct observer *observer, const struct seen_replica *seen,
+                            const struct raft_status *raft)
+{
+    const struct node_status *node = &observer->node;
+    uint32_t at = find_member(node, seen->leader);
+    if (raft->leader == seen->leader || at == node->members_count) return false;
+    if (!node->member_is_connected[at]) return true;
+    /* A replica also loses its leader when one of the two is removed from the group. */
+    bool is_changing = observer->is_moving || node->member_roles[at] == MEMBER_LEAVING;
+    return !is_changing && raft->term == seen->term && raft->leader == RAFT_ID_NONE;
+}
+
+static void look_at_replica(struct http_server *server, const struct node_status *node,
+                            raft_group group)
+{
+    struct observer *observer = server->observer;
+    struct seen_replica *seen = &observer->replicas[group];
+    struct node_group_status status;
+    node_get_group_status(server->node, group, &status);
+    const struct raft_status *raft = &status.raft;
+    raft_id self = node_self(server->node);
+    if (raft->role != seen->role || raft->term != seen->term || raft->leader != seen->leader) {
+        recorder_note_replica(server, &status);
+    }
+    if (group != 0 && has_lost_leader(observer, seen, raft)) {
+        batch_add(server, KIND_LEADER_LOST, seen->leader, &status);
+    }
+    if (raft->leader != RAFT_ID_NONE && raft->term != seen->elected_term) {
+        seen->elected_term = raft->term;
+        /* Nodes have different tablets, so their batches could not be merged. */
+        bool is_shared = !node->is_sharded && group == NODE_DATA_GROUP;
+        if (is_shared || raft->leader == self)
+            batch_add(server, KIND_ELECTION, raft->leader, &status);
+    }
+    if (status.is_damaged != seen->is_damaged) {
+        batch_add(server, status.is_damaged ? KIND_DAMAGE : KIND_REPAIR, self, &status);
+    } else if (raft->installs_count > seen->installs_count && !status.is_damaged) {
+        batch_add(server, KIND_SNAPSHOT, self, &status);
+    }
+    seen->role = raft->role;
+    seen->term = raft->term;
+    seen->leader = raft->leader;
+    seen->installs_count = raft->installs_count;
+    seen->is_damaged = status.is_damaged;
+}
+
+static void look_at_replicas(struct http_server *server, const struct node_status *node)
+{
+    uint64_t held = 0;
+    for (uint32_t i = 0; i < node->groups_count; i++) {
+        look_at_replica(server, node, node->groups[i]);
+        held |= UINT64_C(1) << node->groups[i];
+    }
+    for (raft_group group = 0; group < NODE_GROUPS_MAX; group++) {
+        if ((held >> group & 1) == 0) server->observer->replicas[group] = (struct seen_replica){0};
+    }
+}
+
+static void look_at_members(struct observer *observer, const struct node_status *node)
+{
+    const struct node_status *before = &observer->node;
+    for (uint32_t i = 0; i < node->members_count; i++) {
+        const char *address = node->members[i].address;
+        raft_id id = store_id_raft(&node->members[i].store_id);
+        uint32_t at = find_member(before, id);
+        if (at == before->members_count) {
+            if (!observer->was_ready) continue;
+            record(observer, KIND_MEMBER_ADDED,
+                   make_shared(KIND_MEMBER_ADDED, id, 0, NOTICE_WINDOW_UNLIMITED),
+                   "%s was added to the cluster.", address);
+        } else if (node->member_is_up[i] != before->member_is_up[at]) {
+            enum kind kind = node->member_is_up[i] ? KIND_MEMBER_UP : KIND_MEMBER_DOWN;
+            record(observer, kind, make_shared(kind, id, 0, WINDOW_MS), "%s %s.", address,
+                   node->member_is_up[i] ? "is responding again" : "stopped responding");
+        }
+    }
+    for (uint32_t i = 0; i < before->members_count && observer->was_ready; i++) {
+        raft_id id = store_id_raft(&before->members[i].store_id);
+        if (find_member(node, id) < node->members_count) continue;
+        record(observer, KIND_MEMBER_REMOVED,
+               make_shared(KIND_MEMBER_REMOVED, id, 0, NOTICE_WINDOW_UNLIMITED),
+               "%s was removed from the cluster.", before->members[i].address);
+    }
+}
+
+static void look_at_tablets(struct http_server *server, const struct node_status *node)
+{
+    struct observer *observer = server->observer;
+    struct node_tablet_status tablets[TABLETS_COUNT];
+    uint32_t count = node_get_tablets(server->node, tablets);
+    uint32_t changed_count = 0;
+    bool is_settled = true;
+    for (uint32_t i = 0; i < count; i++) {
+        uint64_t wanted = 0;
+        for (uint32_t k = 0; k < tablets[i].replicas_count; k++) wanted += tablets[i].replicas[k];
+        changed_count += wanted != observer->wanted[i];
+        observer->wanted[i] = wanted;
+        is_settled = is_settled && tablets[i].is_settled;
+    }
+    if (changed_count > 0 && observer->was_ready && !observer->is_moving) {
+        observer->is_moving = true;
+        record(observer, KIND_MOVE, make_shared(KIND_MOVE, RAFT_ID_NONE, 0, WINDOW_MS),
+               "Replicas of %u tablet%s began to move.", changed_count,
+               changed_count > 1 ? "s" : "");
+    } else if (changed_count == 0 && observer->is_moving && is_settled) {
+        observer->is_moving = false;
+        int shards_count = __builtin_popcount(node->shards);
+        record(observer, KIND_MOVE, make_shared(KIND_MOVE, RAFT_ID_NONE, 1, WINDOW_MS),
+               "The move of tablets finished, and the cluster has %d shard%s.", shards_count,
+               shards_count > 1 ? "s" : "");
+    }
+}
+
+static void look_at_store(struct http_server *server, const struct node_status *node)
+{
+    struct observer *observer = server->observer;
+    const char *address = server->options.address;
+    if (node->is_diverged && !observer->node.is_diverged) {
+        record(observer, KIND_DAMAGE, make_notice(KIND_DAMAGE),
+               "%s stopped serving, because its data differs from that of the other replicas.",
+               address);
+    }
+    if (node->space_lack == observer->node.space_lack) return;
+    if (node->space_lack == TL_OK) {
+        record(observer, KIND_DISK_OK, make_notice(KIND_DISK_OK), "%s has free space again.",
+               address);
+    } else {
+        record(observer, KIND_DISK_FULL, make_notice(KIND_DISK_FULL),
+               node->space_lack == TL_ERR_MAP_FULL ? "%s has reached the limit of --map-size."
+                                                   : "The disk of %s is full.",
+               address);
+    }
+}
+
+void observer_look(struct http_server *server)
+{
+    struct observer *observer = server->observer;
+    struct node_status node;
+    node_get_status(server->node, &node);
+    look_at_store(server, &node);
+    look_at_members(observer, &node);
+    look_at_tablets(server, &node);
+    observer->node = node;
+    look_at_replicas(server, &node);
+    observer->was_ready = observer->was_ready || node_is_ready(server->node);
+    batches_end_due(server);
+}
+
+void observer_on_turn(struct http_server *server)
+{
+    struct observer *observer = server->observer;
+    uint64_t count = pump_get_metrics(server->pump)->node_events_count;
+    bool is_due = observer->due_ns != 0 && observer->due_ns <= http_now_ns();
+    if (count == observer->node_events_count && !is_due) return;
+    observer->node_events_count = count;
+    observer_look(server);
+}
+
+void observer_create(struct http_server *server)
+{
+    server->observer = calloc(1, sizeof *server->observer);
+    TL_ASSERT(server->observer != NULL);
+    record(server->observer, KIND_STARTED, make_notice(KIND_STARTED), "%s started with version %s.",
+           server->options.address, server->options.version);
+}
+
+void observer_destroy(struct http_server *server)
+{
+    notice_ring_deinit(&server->observer->notices);
+    free(TL_TAKE(&server->observer));
+}
+
+const struct notice_ring *observer_notices(const struct http_server *server)
+{
+    return &server->observer->notices;
+}

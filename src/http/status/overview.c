@@ -1,0 +1,228 @@
+/* overview.c - GET /v1/overview, /v1/overview/history and /v1/events: the replies of all members in
+ * one response. */
+
+#include "overview.h"
+
+#include <stdlib.h>
+#include <time.h>
+
+#define NS_PER_MS 1000000u
+#define EVENTS_LIMIT_DEFAULT 100u
+#define EVENTS_LIMIT_MAX 1000u
+#define ANSWER_HEAD_BYTES 256u /* This much usually holds what surrounds a member's reply. */
+
+/* Reserves the memory at once, so that the replies are copied only once. */
+static struct text make_text(struct exchange *exchange, const struct round *round)
+{
+    size_t bytes = ANSWER_HEAD_BYTES;
+    for (uint32_t i = 0; i < round->answers_count; i++) {
+        const struct buf *reply = round->answers[i].reply;
+        bytes += ANSWER_HEAD_BYTES + (reply != NULL ? reply->count : 0);
+    }
+    struct text text = respond_make_text(exchange, ANSWER_HEAD_BYTES);
+    (void)text_reserve(&text, bytes); /* respond_json() handles a refusal. */
+    text_add_string(&text, "{\"answered_by\":");
+    text_add_address(&text, exchange->server->options.address);
+    item_add_number(&text, ",\"time_ms\":", http_clock_ms());
+    text_add_string(&text, ",\"nodes\":[");
+    return text;
+}
+
+static void add_answer_head(struct text *text, const struct answer *answer, bool is_first)
+{
+    text_add_string(text, is_first ? "{\"address\":" : ",{\"address\":");
+    text_add_address(text, answer->address);
+    if (answer_is_reachable(answer)) {
+        text_add_string(text, ",\"reachable\":true,\"reason\":null");
+    } else {
+        text_add_string(text, ",\"reachable\":false,\"reason\":");
+        text_add_string(text,
+                        answer->end == INQUIRY_OLD_VERSION ? "\"old_version\"" : "\"unreachable\"");
+    }
+}
+
+/* ---- /v1/overview ---- */
+
+static void on_reports(struct exchange *exchange, struct round *round, const void *context)
+{
+    (void)context;
+    struct text text = make_text(exchange, round);
+    for (uint32_t i = 0; i < round->answers_count; i++) {
+        const struct answer *answer = &round->answers[i];
+        add_answer_head(&text, answer, i == 0);
+        if (answer->reply == NULL) {
+            text_add_string(&text, ",\"age_ms\":null,\"report\":null}");
+            continue;
+        }
+        item_add_number(&text, ",\"age_ms\":", (http_now_ns() - answer->replied_ns) / NS_PER_MS);
+        text_add_string(&text, ",\"report\":");
+        text_add(&text, buf_bytes(answer->reply));
+        text_add_string(&text, "}");
+    }
+    text_add_string(&text, "]}");
+    respond_json(exchange, 200, &text);
+}
+
+void overview_serve(struct exchange *exchange)
+{
+    if (!exchange_take_get(exchange, NULL, 0)) return;
+    inquirer_ask(exchange, INQUIRY_REPORT, 0, on_reports, NULL);
+}
+
+/* ---- /v1/overview/history ---- */
+
+static void on_histories(struct exchange *exchange, struct round *round, const void *context)
+{
+    (void)context;
+    struct text text = make_text(exchange, round);
+    for (uint32_t i = 0; i < round->answers_count; i++) {
+        const struct answer *answer = &round->answers[i];
+        add_answer_head(&text, answer, i == 0);
+        text_add_string(&text, ",\"samples\":");
+        text_add(&text, answer->reply != NULL ? answer->samples : bytes_of("[]"));
+        text_add_string(&text, ",\"raft\":");
+        text_add(&text, answer->reply != NULL ? answer->raft : bytes_of("[]"));
+        text_add_string(&text, "}");
+    }
+    text_add_string(&text, "]}");
+    respond_json(exchange, 200, &text);
+}
+
+/* Parses an optional number. Responds with an error and returns false if it is out of range. */
+static bool take_number(struct exchange *exchange, const struct query_param *param, uint64_t min,
+                        uint64_t max, const char *expected, uint64_t *value)
+{
+    if (!param->is_present) return true;
+    if (parse_u64(param->value, value) && *value >= min && *value <= max) return true;
+    respond_failure(exchange, exchange_wrong_param(exchange, param->name, expected));
+    return false;
+}
+
+void overview_history_serve(struct exchange *exchange)
+{
+    _Static_assert(TABLETS_COUNT == 24, "the message names it");
+    struct query_param param = {.name = "group"};
+    uint64_t group = NODE_DATA_GROUP;
+    if (!exchange_take_get(exchange, &param, 1) ||
+        !take_number(exchange, &param, 0, TABLETS_COUNT, "a number from 0 to 24", &group)) {
+        return;
+    }
+    inquirer_ask(exchange, INQUIRY_HISTORY, (raft_group)group, on_histories, NULL);
+}
+
+/* ---- /v1/events ---- */
+
+struct events_query {
+    uint64_t since_ms;
+    uint64_t limit;
+};
+
+static void merge(struct round *round)
+{
+    struct bytes replies[RAFT_MEMBERS_MAX];
+    for (uint32_t i = 0; i < round->answers_count; i++) {
+        const struct buf *reply = round->answers[i].reply;
+        replies[i] = reply != NULL ? buf_bytes(reply) : bytes_make(NULL, 0);
+    }
+    round->merged = malloc((size_t)round->answers_count * NOTICES_MAX * sizeof *round->merged);
+    TL_ASSERT(round->merged != NULL);
+    round->merged_count = notices_merge(replies, round->answers_count, round->merged);
+}
+
+static void add_time(struct text *text, uint64_t time_ms)
+{
+    const time_t seconds = (time_t)(time_ms / 1000u);
+    struct tm utc = {0};
+    (void)gmtime_r(&seconds, &utc); /* It cannot fail up to NOTICE_TIME_MS_MAX. */
+    char stamp[sizeof "9999-12-31T23:59:59"];
+    text_add(text, bytes_make(stamp, strftime(stamp, sizeof stamp, "%Y-%m-%dT%H:%M:%S", &utc)));
+    text_printf(text, ".%03uZ", (unsigned)(time_ms % 1000u));
+}
+
+/* In a partition each side misses the other one, so the sentence has to say which side it is. */
+static void add_observers(struct text *text, const struct round *round,
+                          const struct merged_notice *merged)
+{
+    uint32_t left_count = (uint32_t)__builtin_popcount(merged->observers);
+    if (!text_is(merged->notice.kind, "member_down") &&
+        !text_is(merged->notice.kind, "member_up")) {
+        return;
+    }
+    if (left_count + 1 >= round->answers_count) return;
+    text_add_string(text, " This was noticed by ");
+    for (uint32_t i = 0; i < round->answers_count; i++) {
+        if ((merged->observers >> i & 1) == 0) continue;
+        struct bytes address = bytes_of(round->answers[i].address);
+        if (utf8_is_valid(address)) text_add_json(text, address);
+        left_count--;
+        text_add_string(text, left_count > 1 ? ", " : left_count == 1 ? " and " : ".");
+    }
+}
+
+static void add_event(struct text *text, const struct round *round,
+                      const struct merged_notice *merged)
+{
+    static const char *const levels[] = {
+        [NOTICE_INFO] = "info", [NOTICE_WARNING] = "warning", [NOTICE_ERROR] = "error"};
+    const struct notice *notice = &merged->notice;
+    text_add_string(text, "{\"time\":\"");
+    add_time(text, notice->time_ms);
+    item_add_number(text, "\",\"time_ms\":", notice->time_ms);
+    text_add_string(text, ",\"node\":");
+    text_add_address(text, round->answers[merged->source].address);
+    text_add_string(text, ",\"kind\":\"");
+    text_add(text, notice->kind);
+    text_add_string(text, "\",\"level\":\"");
+    text_add_string(text, levels[notice->level]);
+    if (notice->group == NOTICE_NO_GROUP) {
+        text_add_string(text, "\",\"group\":null");
+    } else {
+        item_add_number(text, "\",\"group\":", notice->group);
+    }
+    text_add_string(text, ",\"text\":\"");
+    text_add_json(text, notice->text);
+    add_observers(text, round, merged);
+    text_add_string(text, "\"}");
+}
+
+static void on_notices(struct exchange *exchange, struct round *round, const void *context)
+{
+    const struct events_query *query = context;
+    if (round->merged == NULL) merge(round);
+    uint32_t begin = round->merged_count;
+    while (begin > 0 && round->merged_count - begin < query->limit &&
+           round->merged[begin - 1].notice.time_ms >= query->since_ms) {
+        begin--;
+    }
+    struct text text = respond_make_text(exchange, HTTP_SMALL_BYTES);
+    text_add_string(&text, "{\"events\":[");
+    for (uint32_t i = begin; i < round->merged_count; i++) {
+        if (i > begin) text_add_string(&text, ",");
+        add_event(&text, round, &round->merged[i]);
+    }
+    text_add_string(&text, "],\"unreachable\":[");
+    const char *separator = "";
+    for (uint32_t i = 0; i < round->answers_count; i++) {
+        if (answer_is_reachable(&round->answers[i])) continue;
+        text_add_string(&text, separator);
+        text_add_address(&text, round->answers[i].address);
+        separator = ",";
+    }
+    text_add_string(&text, "]}");
+    respond_json(exchange, 200, &text);
+}
+
+void events_serve(struct exchange *exchange)
+{
+    struct query_param params[] = {{.name = "since"}, {.name = "limit"}};
+    struct events_query *query = exchange_alloc(exchange, sizeof *query);
+    *query = (struct events_query){.limit = EVENTS_LIMIT_DEFAULT};
+    if (!exchange_take_get(exchange, params, TL_COUNT_OF(params)) ||
+        !take_number(exchange, &params[0], 0, UINT64_MAX, "a time in milliseconds since 1970",
+                     &query->since_ms) ||
+        !take_number(exchange, &params[1], 1, EVENTS_LIMIT_MAX, "a number from 1 to 1000",
+                     &query->limit)) {
+        return;
+    }
+    inquirer_ask(exchange, INQUIRY_NOTICES, 0, on_notices, query);
+}

@@ -1,0 +1,341 @@
+/* recorder.c - the samples and the states of the replicas in the last ten minutes, and this node's
+ * replies to inquiries. */
+
+#include "overview.h"
+
+#include <jansson.h>
+#include <stdlib.h>
+
+#define NS_PER_MS 1000000u
+#define HISTORY_NS ((uint64_t)SAMPLES_MAX * SAMPLE_INTERVAL_MS * NS_PER_MS)
+/* A replica has a state for each sample, and further ones for elections. */
+#define STATES_MAX (SAMPLES_MAX + 120u)
+#define REPLY_BYTES 2048u /* A reply begins with this capacity. */
+#define NO_VALUE UINT64_MAX
+
+struct sample {
+    uint64_t time_ms;
+    uint64_t reads;
+    uint64_t writes;
+    uint64_t errors;
+    uint64_t p50_us;
+    uint64_t p99_us;
+    uint64_t commit_p50_us;
+    uint64_t commit_p99_us;
+    uint64_t free_bytes;
+    uint64_t data_bytes;
+    uint64_t memory_bytes;
+};
+
+struct replica_state {
+    uint64_t time_ms;
+    uint64_t noted_ns;
+    enum raft_role role;
+    raft_term term;
+    raft_id leader;
+    raft_index first;
+    raft_index last;
+    raft_index commit;
+    raft_index applied;
+    struct raft_runs runs;
+};
+
+/* Element n of a ring is at n modulo its capacity. */
+struct replica_ring {
+    uint64_t count;
+    struct replica_state states[STATES_MAX];
+};
+
+struct recorder {
+    uint64_t life;
+    uint64_t sampled_ns;
+    struct histogram commits_us; /* is the pump's histogram at the last sample */
+    uint64_t samples_count;
+    struct sample samples[SAMPLES_MAX];
+    struct replica_ring *replicas[NODE_GROUPS_MAX]; /* Each is created with its first state. */
+};
+
+void recorder_create(struct http_server *server)
+{
+    struct recorder *recorder = calloc(1, sizeof *recorder);
+    TL_ASSERT(recorder != NULL);
+    const uint64_t start[] = {http_clock_ms(), server->opened_ns};
+    recorder->life = hash_checksum(bytes_make(start, sizeof start));
+    recorder->sampled_ns = server->opened_ns;
+    server->recorder = recorder;
+}
+
+void recorder_destroy(struct http_server *server)
+{
+    for (uint32_t i = 0; i < NODE_GROUPS_MAX; i++) free(server->recorder->replicas[i]);
+    free(TL_TAKE(&server->recorder));
+}
+
+/* ---- replicas ---- */
+
+static const struct replica_state *newest_state(const struct recorder *recorder, raft_group group)
+{
+    const struct replica_ring *ring = recorder->replicas[group];
+    return ring != NULL ? &ring->states[(ring->count - 1) % STATES_MAX] : NULL;
+}
+
+/* The core knows only the terms of entries in memory. Two logs with an entry of the same term are
+ * equal up to the beginning of that term, so an earlier state supplies the runs before it. */
+static void extend_runs(struct replica_state *state, const struct raft_runs *earlier)
+{
+    if (state->runs.count == 0) return;
+    uint32_t at = 0;
+    while (at < earlier->count && earlier->all[at].term != state->runs.all[0].term) at++;
+    struct raft_runs *runs = &state->runs;
+    if (at == earlier->count || earlier->all[at].first > runs->all[0].first) return;
+    runs->all[0].first = TL_MAX(earlier->all[at].first, state->first);
+    while (at > 0 && runs->count < RAFT_RUNS_MAX && runs->all[0].first > state->first) {
+        memmove(&runs->all[1], &runs->all[0], runs->count++ * sizeof runs->all[0]);
+        runs->all[0] = earlier->all[--at];
+        runs->all[0].first = TL_MAX(runs->all[0].first, state->first);
+    }
+}
+
+static struct replica_state make_state(const struct recorder *recorder,
+                                       const struct node_group_status *status)
+{
+    const struct raft_status *raft = &status->raft;
+    struct replica_state state = {
+        .time_ms = http_clock_ms(),
+        .noted_ns = http_now_ns(),
+        .role = raft->role,
+        .term = raft->term,
+        .leader = raft->leader,
+        .first = raft->first,
+        .last = raft->last,
+        .commit = raft->commit,
+        .applied = raft->applied,
+        .runs = status->runs,
+    };
+    const struct replica_state *earlier = newest_state(recorder, status->group);
+    if (earlier != NULL) extend_runs(&state, &earlier->runs);
+    return state;
+}
+
+static bool is_same_state(const struct replica_state *a, const struct replica_state *b)
+{
+    return a->role == b->role && a->term == b->term && a->leader == b->leader &&
+           a->first == b->first && a->last == b->last && a->commit == b->commit &&
+           a->applied == b->applied && a->runs.count == b->runs.count &&
+           memcmp(a->runs.all, b->runs.all, a->runs.count * sizeof a->runs.all[0]) == 0;
+}
+
+void recorder_note_replica(struct http_server *server, const struct node_group_status *status)
+{
+    struct recorder *recorder = server->recorder;
+    const struct replica_state state = make_state(recorder, status);
+    const struct replica_state *earlier = newest_state(recorder, status->group);
+    if (earlier != NULL && is_same_state(earlier, &state)) return;
+    struct replica_ring **ring = &recorder->replicas[status->group];
+    if (*ring == NULL) *ring = calloc(1, sizeof **ring);
+    TL_ASSERT(*ring != NULL);
+    (*ring)->states[(*ring)->count++ % STATES_MAX] = state;
+}
+
+/* ---- samples ---- */
+
+static uint64_t quantile_us(const struct histogram *histogram, uint32_t permille)
+{
+    return histogram->count > 0 ? histogram_quantile_us(histogram, permille) : NO_VALUE;
+}
+
+/* The timer is late after a pause of the process. A single request must not be rounded to none. */
+static uint64_t rate_of(uint64_t count, uint64_t span_ms)
+{
+    return TL_MAX((count * 1000u + span_ms / 2) / span_ms, TL_MIN(count, 1u));
+}
+
+/* Returns the log commits since the last call. */
+static struct histogram take_commits(struct http_server *server)
+{
+    const struct histogram *all = &pump_get_metrics(server->pump)->log_commit_us;
+    struct histogram *earlier = &server->recorder->commits_us;
+    struct histogram recent = {.count = all->count - earlier->count, .max_us = all->max_us};
+    for (uint32_t i = 0; i < HISTOGRAM_BUCKETS_COUNT; i++) {
+        recent.counts[i] = all->counts[i] - earlier->counts[i];
+    }
+    *earlier = *all;
+    return recent;
+}
+
+void recorder_sample(struct http_server *server)
+{
+    struct recorder *recorder = server->recorder;
+    struct node_status node;
+    node_get_status(server->node, &node);
+    uint64_t data_bytes = node.log_used_bytes;
+    for (uint32_t i = 0; i < node.groups_count; i++) {
+        struct node_group_status group;
+        node_get_group_status(server->node, node.groups[i], &group);
+        data_bytes += group.map_used_bytes;
+        recorder_note_replica(server, &group);
+    }
+    size_t memory_bytes = 0;
+    (void)uv_resident_set_memory(&memory_bytes); /* It stays 0 if /proc is not mounted. */
+    uint64_t now_ns = http_now_ns();
+    uint64_t span_ms = TL_MAX((now_ns - recorder->sampled_ns) / NS_PER_MS, SAMPLE_INTERVAL_MS);
+    const struct http_traffic *traffic = &server->traffic;
+    const struct histogram commits_us = take_commits(server);
+    recorder->samples[recorder->samples_count++ % SAMPLES_MAX] = (struct sample){
+        .time_ms = http_clock_ms(),
+        .reads = rate_of(traffic->reads_count, span_ms),
+        .writes = rate_of(traffic->writes_count, span_ms),
+        .errors = rate_of(traffic->errors_count, span_ms),
+        .p50_us = quantile_us(&traffic->latency_us, 500),
+        .p99_us = quantile_us(&traffic->latency_us, 990),
+        .commit_p50_us = quantile_us(&commits_us, 500),
+        .commit_p99_us = quantile_us(&commits_us, 990),
+        .free_bytes = node.free_bytes,
+        .data_bytes = data_bytes,
+        .memory_bytes = memory_bytes,
+    };
+    recorder->sampled_ns = now_ns;
+    memset(&server->traffic, 0, sizeof server->traffic);
+}
+
+/* ---- replies ---- */
+
+void text_add_address(struct text *text, const char *address)
+{
+    if (address == NULL || !utf8_is_valid(bytes_of(address))) {
+        text_add_string(text, "null");
+        return;
+    }
+    text_add_string(text, "\"");
+    text_add_json(text, bytes_of(address));
+    text_add_string(text, "\"");
+}
+
+static void add_value(struct text *text, const char *prefix, uint64_t value)
+{
+    text_add_string(text, prefix);
+    if (value == NO_VALUE) {
+        text_add_string(text, "null");
+    } else {
+        text_add_u64(text, value);
+    }
+}
+
+static void add_samples(struct text *text, const struct recorder *recorder, uint64_t count_max)
+{
+    uint64_t begin = recorder->samples_count - TL_MIN(recorder->samples_count, count_max);
+    text_add_string(text, "\"samples\":[");
+    for (uint64_t i = begin; i < recorder->samples_count; i++) {
+        const struct sample *sample = &recorder->samples[i % SAMPLES_MAX];
+        if (i > begin) text_add_string(text, ",");
+        add_value(text, "{\"time_ms\":", sample->time_ms);
+        add_value(text, ",\"reads\":", sample->reads);
+        add_value(text, ",\"writes\":", sample->writes);
+        add_value(text, ",\"errors\":", sample->errors);
+        add_value(text, ",\"p50_us\":", sample->p50_us);
+        add_value(text, ",\"p99_us\":", sample->p99_us);
+        add_value(text, ",\"commit_p50_us\":", sample->commit_p50_us);
+        add_value(text, ",\"commit_p99_us\":", sample->commit_p99_us);
+        add_value(text, ",\"free_bytes\":", sample->free_bytes);
+        add_value(text, ",\"data_bytes\":", sample->data_bytes);
+        add_value(text, ",\"memory_bytes\":", sample->memory_bytes);
+        text_add_string(text, "}");
+    }
+    text_add_string(text, "]");
+}
+
+static void add_state(struct text *text, const struct http_server *server, raft_group group,
+                      const struct replica_state *state)
+{
+    add_value(text, "{\"time_ms\":", state->time_ms);
+    add_value(text, ",\"group\":", group);
+    text_add_string(text, ",\"role\":\"");
+    text_add_string(text, describe_role(state->role));
+    add_value(text, "\",\"term\":", state->term);
+    text_add_string(text, ",\"leader\":");
+    text_add_address(text, describe_address(server, state->leader));
+    add_value(text, ",\"first\":", state->first);
+    add_value(text, ",\"last\":", state->last);
+    add_value(text, ",\"commit\":", state->commit);
+    add_value(text, ",\"applied\":", state->applied);
+    text_add_string(text, ",\"terms\":[");
+    for (uint32_t i = 0; i < state->runs.count; i++) {
+        add_value(text, i > 0 ? ",[" : "[", state->runs.all[i].first);
+        add_value(text, ",", state->runs.all[i].term);
+        text_add_string(text, "]");
+    }
+    text_add_string(text, "]}");
+}
+
+/* The history begins with the state that the replica had ten minutes ago, however old it is. */
+static void add_history(struct text *text, const struct http_server *server, raft_group group)
+{
+    const struct replica_ring *ring = server->recorder->replicas[group];
+    uint64_t end = ring != NULL ? ring->count : 0;
+    uint64_t begin = end - TL_MIN(end, (uint64_t)STATES_MAX);
+    uint64_t now_ns = http_now_ns();
+    while (begin + 1 < end &&
+           now_ns - ring->states[(begin + 1) % STATES_MAX].noted_ns > HISTORY_NS) {
+        begin++;
+    }
+    text_add_string(text, "{");
+    add_samples(text, server->recorder, SAMPLES_MAX);
+    text_add_string(text, ",\"raft\":[");
+    for (uint64_t i = begin; i < end; i++) {
+        if (i > begin) text_add_string(text, ",");
+        add_state(text, server, group, &ring->states[i % STATES_MAX]);
+    }
+    text_add_string(text, "]}");
+}
+
+/* Adds the document, or only its member of this name, and releases the document. */
+static void add_document(struct text *text, const char *prefix, json_t *json, const char *name)
+{
+    text_add_string(text, prefix);
+    text_add_document(text, name != NULL ? json_object_get(json, name) : json);
+    json_decref(json);
+}
+
+static void add_report(struct text *text, struct http_server *server)
+{
+    add_value(text, "{\"time_ms\":", http_clock_ms());
+    text_printf(text, ",\"life\":\"%016llx\"", (unsigned long long)server->recorder->life);
+    add_document(text, ",\"status\":", status_describe(server, false), NULL);
+    add_document(text, ",\"cluster\":", cluster_describe(server), NULL);
+    add_document(text, ",\"tablets\":", tablets_describe(server), "tablets");
+    text_add_string(text, ",\"fault_injection\":");
+    text_add_string(text, server->options.has_fault_injection ? "true" : "false");
+    add_value(text, ",\"events_count\":", observer_notices(server)->added_count);
+    text_add_string(text, ",");
+    add_samples(text, server->recorder, REPORT_SAMPLES_COUNT);
+    text_add_string(text, ",\"raft\":[");
+    struct node_status node;
+    node_get_status(server->node, &node);
+    for (uint32_t i = 0; i < node.groups_count; i++) {
+        struct node_group_status group;
+        node_get_group_status(server->node, node.groups[i], &group);
+        const struct replica_state state = make_state(server->recorder, &group);
+        if (i > 0) text_add_string(text, ",");
+        add_state(text, server, group.group, &state);
+    }
+    text_add_string(text, "]}");
+}
+
+struct buf *recorder_reply(struct http_server *server, enum inquiry_kind kind, raft_group group)
+{
+    TL_ASSERT(kind != INQUIRY_FAULT && group < NODE_GROUPS_MAX);
+    if (kind == INQUIRY_NOTICES) return notice_ring_encode(observer_notices(server));
+    h2o_mem_pool_t pool;
+    h2o_mem_init_pool(&pool);
+    struct text text = text_make(&pool, REPLY_BYTES);
+    if (kind == INQUIRY_REPORT) {
+        add_report(&text, server);
+    } else {
+        add_history(&text, server, group);
+    }
+    struct buf *reply = buf_copy(text_bytes(&text));
+    h2o_mem_clear_pool(&pool);
+    return reply;
+}
+
+_Static_assert(GENESIS_GROUPS_MAX <= NODE_GROUPS_MAX, "an inquiry names no other group");

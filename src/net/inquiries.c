@@ -1,0 +1,89 @@
+/* inquiries.c - see inquiries.h. */
+
+#include "net_internal.h"
+
+void inquiries_set_handlers(struct pump *pump, const struct inquiry_handlers *handlers)
+{
+    pump->transport.inquiries = handlers != NULL ? *handlers : (struct inquiry_handlers){0};
+}
+
+static void notify(const struct transport *transport, uint64_t id, enum inquiry_end end,
+                   struct bytes reply)
+{
+    const struct inquiry_handlers *handlers = &transport->inquiries;
+    if (handlers->on_end != NULL) handlers->on_end(handlers->context, id, end, reply);
+}
+
+/* A member that has sent no hello yet is asked, too, because its link may have been broken since
+ * this process started. */
+void inquiries_send(struct pump *pump, raft_id member, const struct inquiry *inquiry, uint64_t id)
+{
+    struct transport *transport = &pump->transport;
+    const struct peer *peer = transport_find(transport, member);
+    if (peer == NULL || peer->lacks_inquiries) {
+        bool is_up = peer != NULL && peer->links[PEER_CLASS_RAFT].connection != NULL;
+        notify(transport, id, is_up ? INQUIRY_OLD_VERSION : INQUIRY_UNREACHABLE,
+               bytes_make(NULL, 0));
+        return;
+    }
+    struct inquiry addressed = *inquiry;
+    addressed.cluster_id = transport->cluster_id;
+    addressed.from = transport->self;
+    addressed.to = peer->member.store_id;
+    struct connection *connection =
+        connection_create(transport, CONNECTION_INQUIRY, peer->member.peer_address);
+    connection->greeting = inquiry_encode(&addressed);
+    connection->inquiry_id = id;
+    connection_start(connection);
+}
+
+void inquiry_on_lost(const struct connection *connection)
+{
+    notify(connection->transport, connection->inquiry_id,
+           connection->greeting != NULL ? INQUIRY_UNREACHABLE : INQUIRY_LOST, bytes_make(NULL, 0));
+}
+
+void inquiry_on_reply(struct connection *connection, struct bytes payload)
+{
+    connection_worked(connection);
+    connection_close(connection); /* The payload stays valid until the handles have closed. */
+    notify(connection->transport, connection->inquiry_id, INQUIRY_REPLIED, payload);
+}
+
+static bool is_from_member(struct transport *transport, const struct inquiry *inquiry)
+{
+    const struct peer *peer = transport_find(transport, store_id_raft(&inquiry->from));
+    return peer != NULL && store_id_equal(&peer->member.store_id, &inquiry->from) &&
+           store_id_equal(&inquiry->cluster_id, &transport->cluster_id) &&
+           store_id_equal(&inquiry->to, &transport->self);
+}
+
+/* The connection remains a stranger, so PUMP_STRANGERS_MAX bounds the replies that wait. */
+void inquiry_on_frame(struct connection *connection, struct bytes payload)
+{
+    struct transport *transport = connection->transport;
+    struct inquiry inquiry;
+    if (inquiry_decode(payload, &inquiry) != TL_OK) {
+        connection_reject(connection, &transport->pump->metrics.garbage_count, "invalid_inquiry");
+        return;
+    }
+    if (!is_from_member(transport, &inquiry)) {
+        connection_reject(connection, NULL, "inquiry_of_stranger");
+        return;
+    }
+    const struct inquiry_handlers *handlers = &transport->inquiries;
+    struct buf *reply =
+        handlers->on_inquiry != NULL ? handlers->on_inquiry(handlers->context, &inquiry) : NULL;
+    if (reply == NULL || reply->count > INQUIRY_REPLY_BYTES_MAX) {
+        buf_release(reply);
+        connection_end(connection, END_DONE);
+        return;
+    }
+    struct buf *frame = frame_create(FRAME_INQUIRY_REPLY, buf_bytes(reply));
+    buf_release(reply);
+    bool is_queued = connection_queue(connection, LANE_URGENT, frame);
+    TL_ASSERT(is_queued); /* It is the first frame of the connection. */
+    connection->state = CONNECTION_DRAINING;
+    connection_set_deadline(connection, INQUIRY_TIMEOUT_MS);
+    connection_flush(connection);
+}

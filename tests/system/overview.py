@@ -1,0 +1,259 @@
+#!/usr/bin/env python3
+"""Any node shows the whole cluster: /v1/overview, its history, /v1/events, and faults on other nodes.
+
+overview.py [PART...]
+overview.py --cost SECONDS    prints the CPU time of each node without dashboards and with 20
+"""
+
+import argparse
+import json
+import threading
+import time
+
+from cluster import Cluster, cpu_us, run_trilith, wait_for
+from secured import add_token, bearer
+
+ENABLED = ["--enable-fault-injection"]
+PATHS = ["/v1/overview", "/v1/overview/history?group=1", "/v1/events"]
+
+
+def get(node, path, **options):
+    response = node.request("GET", path, **options)
+    assert response.status == 200, (path, response)
+    return response.json()
+
+
+def overview(node):
+    return {each["address"]: each for each in get(node, "/v1/overview")["nodes"]}
+
+
+def events(node, kind, *words):
+    """Returns the events of a kind whose text has all the words."""
+    return [e for e in get(node, "/v1/events?limit=1000")["events"]
+            if e["kind"] == kind and all(word in e["text"] for word in words)]
+
+
+def wait_event(node, kind, *words):
+    wait_for(lambda: events(node, kind, *words), 20, f"the event {kind} {words}")
+    return events(node, kind, *words)
+
+
+def fault(via, node, name, **body):
+    return via.request("POST", f"/v1/faults/{name}?node={node.address}", json.dumps(body) if body else None)
+
+
+def expect_error(response, status, code):
+    assert (response.status, response.json()["error"]["code"]) == (status, code), response
+
+
+def replicas(node):
+    """Returns the state of each replica of group 1."""
+    return {address: next(r for r in each["report"]["raft"] if r["group"] == 1) for address, each in overview(node).items()}
+
+
+def total(node, name):
+    return sum(s[name] for each in get(node, PATHS[1])["nodes"] for s in each["samples"])
+
+
+def show_events(node):
+    for event in get(node, "/v1/events?limit=1000")["events"]:
+        print(" ", event["time"], event["kind"], event["text"])
+
+
+def failover():
+    """A follower shows the traffic of all nodes, the loss of the leader, a full disk and a new member."""
+    with Cluster(3, ENABLED) as cluster:
+        old = cluster.leader()
+        via, other = cluster.followers()
+        assert other.put("hidden-key", "hidden-value").status == 201
+        assert other.get("hidden-key").status == 200
+        assert other.request("POST", "/v3/kv/range", '{"key":"YQ=="}').status == 200
+        nodes = overview(via)
+        assert list(nodes) == [m["address"] for m in get(via, "/v1/cluster")["members"]]
+        for address, each in nodes.items():
+            assert each["reachable"] and each["reason"] is None and each["report"]["status"]["address"] == address, each
+        wait_for(lambda: (total(via, "reads"), total(via, "writes")) == (2, 1), 10, "the samples")
+        assert total(via, "errors") == 0
+        for path in PATHS:
+            body = via.request("GET", path).body
+            assert not any(word in body for word in (b"hidden", b"chain_hash", b"_digest")), body
+
+        # The number of requests does not affect the number of inquiries.
+        connects, began = via.metrics()["trilith_peer_connects_total"], time.monotonic()
+        for _ in range(100):
+            overview(via)
+        assert via.metrics()["trilith_peer_connects_total"] - connects <= 2 * ((time.monotonic() - began) / 0.9 + 1)
+
+        assert fault(via, other, "full-disk", on=True).body == b"The file system counts as full"
+        assert [e["level"] for e in wait_event(via, "disk_full", other.address)] == ["error"]
+        assert overview(via)[other.address]["report"]["status"]["disk"]["room"] == "disk_full"
+        assert fault(via, other, "full-disk", on=False).status == 200
+        wait_event(via, "disk_ok", other.address)
+        expect_error(fault(via, other, "pause", ms=-1), 400, "bad_request")
+        expect_error(via.request("POST", "/v1/faults/fail-process?node=nowhere:1"), 404, "unknown_member")
+
+        life = overview(via)[old.address]["report"]["life"]
+        assert fault(via, old, "fail-process").status == 200
+        assert old.wait() == -9
+        expect_error(fault(via, old, "fail-process"), 503, "node_unreachable")
+        lost = overview(via)[old.address]
+        assert not lost["reachable"] and lost["reason"] == "unreachable" and lost["report"]["life"] == life, lost
+        new = cluster.leader()
+        sentence = f"{new.address} was elected leader in term {cluster.data_group(new)['term']}."
+        for kind, words in ("election", sentence), ("leader_lost", old.address), ("member_down", old.address):
+            assert len(wait_event(via, kind, words)) == 1, events(via, kind)
+        assert get(via, "/v1/events")["unreachable"] == [old.address]
+        assert overview(via)[old.address]["age_ms"] > lost["age_ms"]
+
+        old.start()
+        cluster.wait_ready()
+        assert len(wait_event(via, "member_up", old.address)) == 1
+        wait_for(lambda: overview(via)[old.address]["report"]["life"] != life, 10, "the report after the restart")
+        added = cluster.add(via)
+        cluster.options = []
+        added.start()
+        cluster.wait_members(cluster.nodes)
+        expect_error(fault(via, added, "pause", ms=1), 403, "fault_injection_off")
+        expect_error(fault(added, via, "pause", ms=1), 403, "fault_injection_off")
+        assert len(wait_event(added, "member_added")) == 1
+        assert len(events(added, "election", sentence)) == 1
+
+        newest = get(via, "/v1/events?limit=2")["events"]
+        assert len(newest) == 2 and newest[0]["time_ms"] <= newest[1]["time_ms"]
+        assert all(e["time_ms"] >= newest[1]["time_ms"] for e in get(via, f"/v1/events?since={newest[1]['time_ms']}")["events"])
+        show_events(via)
+
+
+def partition():
+    """One node shows both sides of a partition with their different logs, and ends the partition."""
+    with Cluster(5, ENABLED) as cluster:
+        old = cluster.leader()
+        companion, *majority = cluster.followers()
+        via = majority[0]
+        links = [(a, b) for a in (companion, old) for b in majority]
+
+        def write():
+            while not done.is_set():
+                old.put("split", "minority")
+
+        # The leader steps down soon after its last link is broken, so writes must be under way by then.
+        done = threading.Event()
+        writer = threading.Thread(target=write)
+        writer.start()
+        try:
+            for a, b in links:
+                assert fault(via, a, "fail-link", to=b.address).status == 200
+            wait_for(lambda: any(cluster.data_group(n)["role"] == "leader" for n in majority), 20, "a new leader")
+        finally:
+            done.set()
+
+        def has_diverged():
+            logs = replicas(via)
+            ours, theirs = logs[old.address], logs[via.address]
+            return theirs["terms"][-1][1] > ours["terms"][-1][1] and ours["last"] >= theirs["terms"][-1][0]
+
+        wait_for(has_diverged, 10, "the diverged tail")
+        assert all(each["reachable"] for node in (via, old) for each in overview(node).values())
+        wait_event(via, "leader_lost", old.address, "stepped down")
+        wait_for(lambda: sum(m["live"] for m in overview(via)[old.address]["report"]["cluster"]["members"]) == 2, 10,
+                 "the broken links to be down")
+        tail = replicas(via)[old.address]
+        for a, b in links:
+            assert fault(via, a, "fix-link", to=b.address).status == 200
+        writer.join()
+        wait_for(lambda: len({(r["last"], str(r["terms"])) for r in replicas(via).values()}) == 1, 20, "equal logs")
+        wait_for(lambda: total(via, "errors") > 0, 10, "the failed write")
+        states = next(each["raft"] for each in get(via, PATHS[1])["nodes"] if each["address"] == old.address)
+        assert any((s["last"], s["terms"]) == (tail["last"], tail["terms"]) for s in states), (tail, states)
+        assert len(events(via, "fault")) == 2 * len(links)
+        show_events(via)
+
+
+def reshard():
+    """The elections and moves of 24 tablets make a few sentences."""
+    with Cluster(4, ["--shards", "1"]) as cluster:
+        via = cluster.nodes[3]
+        wait_event(via, "election", "tablets.")
+        result = run_trilith([via], "reshard", "2", text=True)
+        assert result.returncode == 0, result
+        assert len(wait_event(via, "move", "finished", "2 shards")) == 1
+        assert len(events(via, "move", "began")) == 1
+        assert all(len(each["report"]["tablets"]) == 24 for each in overview(via).values())
+        assert len(get(via, "/v1/events")["events"]) < 50
+        for group in range(0, 25, 4):
+            assert any(each["raft"] for each in get(via, f"/v1/overview/history?group={group}")["nodes"]), group
+        show_events(via)
+
+
+def secured():
+    """A token without rights sees the cluster, but no names of tokens, and cannot inject faults."""
+    with Cluster(3, ENABLED, secured=True) as cluster:
+        via, other, paused = cluster.nodes
+        headers = bearer(add_token(via, "hidden-name"))
+        for path in PATHS:
+            assert via.request("GET", path, headers={"Authorization": "Bearer wrong"}).status == 401
+            assert "hidden" not in json.dumps(get(via, path, headers=headers))
+        assert all(each["reachable"] for each in get(via, PATHS[0], headers=headers)["nodes"])
+        path = f"/v1/faults/slow-disk?node={other.address}"
+        assert via.request("POST", path, '{"ms":0}', headers).status == 403
+        assert via.request("POST", path, '{"ms":0}').status == 200
+
+        paused.pause()
+        wait_for(lambda: not overview(via)[paused.address]["reachable"], 10, "the paused node to be unreachable")
+        paused.resume()
+        wait_for(lambda: overview(via)[paused.address]["reachable"], 10, "the node to be reachable again")
+
+
+def poll(node, offset_s, end):
+    """Polls once a second on one connection, as a dashboard does."""
+    connection = node.connection(10)
+    time.sleep(offset_s)
+    while (began := time.monotonic()) < end:
+        connection.request("GET", "/v1/overview", headers=node.cluster.headers)
+        response = connection.getresponse()
+        assert response.read() and response.status == 200
+        time.sleep(max(0, began + 1 - time.monotonic()))
+    connection.close()
+
+
+def measure(cluster, polled, seconds):
+    """Returns each node's percentage of a core while there is a dashboard for each element of `polled`."""
+    began, before = time.monotonic(), [cpu_us([n.process.pid]) for n in cluster.nodes]
+    threads = [threading.Thread(target=poll, args=(node, i / len(polled), began + seconds)) for i, node in enumerate(polled)]
+    for thread in threads:
+        thread.start()
+    time.sleep(seconds)
+    used = [(cpu_us([n.process.pid]) - b) / (time.monotonic() - began) / 1e4 for n, b in zip(cluster.nodes, before)]
+    for thread in threads:
+        thread.join()
+    return used
+
+
+def cost(seconds):
+    for name, count, options, is_secured in ("3 nodes", 3, [], False), ("6 nodes, 2 shards, TLS", 6, ["--shards", "2"], True):
+        with Cluster(count, options, secured=is_secured) as cluster:
+            if options:
+                cluster.wait_preferred_leaders()
+            print(f"{name}: % of a core for each node; a response has {len(cluster.nodes[0].request('GET', PATHS[0]).body)} bytes")
+            for label, polled in (("no dashboard", []), ("20 on the first node", cluster.nodes[:1] * 20),
+                                  ("20 on all nodes", (cluster.nodes * 20)[:20])):
+                print(f"  {label:22}", *(f"{each:5.2f}" for each in measure(cluster, polled, seconds)), flush=True)
+
+
+def main():
+    parts = {part.__name__: part for part in (failover, partition, reshard, secured)}
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("parts", nargs="*", metavar="PART", help=", ".join(parts))
+    parser.add_argument("--cost", type=float, metavar="SECONDS")
+    arguments = parser.parse_args()
+    if arguments.cost:
+        cost(arguments.cost)
+        return
+    for name in arguments.parts or parts:
+        began = time.monotonic()
+        parts[name]()
+        print(f"{name}: ok in {time.monotonic() - began:.1f} s", flush=True)
+
+
+if __name__ == "__main__":
+    main()
