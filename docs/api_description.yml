@@ -1360,6 +1360,118 @@ paths:
         '421': {$ref: '#/components/responses/UnknownHost'}
         '429': {$ref: '#/components/responses/Retry'}
         '503': {$ref: '#/components/responses/Retry'}
+  /v1/overview:
+    get:
+      tags: [node]
+      summary: Returns a report of every member; does not need a quorum
+      responses:
+        '200':
+          description: The reports
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [answered_by, time_ms, nodes]
+                properties:
+                  answered_by: {type: string}
+                  time_ms: {type: integer, format: int64}
+                  nodes:
+                    type: array
+                    items:
+                      type: object
+                      required: [address, reachable, reason, age_ms, report]
+                      properties:
+                        address: {type: string}
+                        reachable: {type: boolean}
+                        reason: {type: string, nullable: true, enum: [unreachable, old_version, null]}
+                        age_ms: {type: integer, format: int64, nullable: true, description: The time since the report arrived}
+                        report:
+                          type: object
+                          nullable: true
+                          description: An unreachable member keeps its last report
+                          required: [time_ms, life, status, cluster, tablets, fault_injection, events_count, samples, raft]
+                          properties:
+                            time_ms: {type: integer, format: int64}
+                            life: {type: string, description: Changes at each restart}
+                            status: {type: object, description: The member's /v1/status without hashes}
+                            cluster: {type: object, description: The member's /v1/cluster}
+                            tablets: {type: array, items: {type: object}, description: The tablets of the member's /v1/tablets}
+                            fault_injection: {type: boolean}
+                            events_count: {type: integer, format: int64}
+                            samples: {type: array, maxItems: 5, items: {$ref: '#/components/schemas/Sample'}}
+                            raft: {type: array, items: {$ref: '#/components/schemas/ReplicaState'}}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
+        '429': {$ref: '#/components/responses/Retry'}
+  /v1/overview/history:
+    get:
+      tags: [node]
+      summary: Returns the samples of every member, and the states of one group's replicas, in the last ten minutes
+      parameters:
+        - {name: group, in: query, schema: {type: integer, minimum: 0, maximum: 24, default: 1}}
+      responses:
+        '200':
+          description: The histories
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [answered_by, time_ms, nodes]
+                properties:
+                  answered_by: {type: string}
+                  time_ms: {type: integer, format: int64}
+                  nodes:
+                    type: array
+                    items:
+                      type: object
+                      required: [address, reachable, reason, samples, raft]
+                      properties:
+                        address: {type: string}
+                        reachable: {type: boolean}
+                        reason: {type: string, nullable: true, enum: [unreachable, old_version, null]}
+                        samples: {type: array, maxItems: 600, items: {$ref: '#/components/schemas/Sample'}}
+                        raft: {type: array, items: {$ref: '#/components/schemas/ReplicaState'}}
+        '400': {$ref: '#/components/responses/Error'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
+        '429': {$ref: '#/components/responses/Retry'}
+  /v1/events:
+    get:
+      tags: [node]
+      summary: Returns the newest events of all members, oldest first; does not need a quorum
+      parameters:
+        - {name: since, in: query, description: Omits the events before this time_ms, schema: {type: integer, format: int64, minimum: 0}}
+        - {name: limit, in: query, schema: {type: integer, minimum: 1, maximum: 1000, default: 100}}
+      responses:
+        '200':
+          description: The events
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [events, unreachable]
+                properties:
+                  events:
+                    type: array
+                    items:
+                      type: object
+                      required: [time, time_ms, node, kind, level, group, text]
+                      properties:
+                        time: {type: string, format: date-time}
+                        time_ms: {type: integer, format: int64}
+                        node: {type: string, description: The member that recorded the event}
+                        kind: {type: string, description: docs/api.md lists the kinds}
+                        level: {type: string, enum: [info, warning, error]}
+                        group: {type: integer, nullable: true}
+                        text: {type: string}
+                  unreachable: {type: array, items: {type: string}, description: The members whose events may be missing}
+        '400': {$ref: '#/components/responses/Error'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
+        '429': {$ref: '#/components/responses/Retry'}
   /v1/tablets:
     get:
       tags: [node]
@@ -2053,6 +2165,7 @@ paths:
     post:
       tags: [faults]
       summary: Drops all peer traffic with a node, in both directions
+      parameters: [{$ref: '#/components/parameters/FaultNode'}]
       requestBody:
         required: true
         content:
@@ -2073,10 +2186,14 @@ paths:
         '404': {$ref: '#/components/responses/Error'}
         '409': {$ref: '#/components/responses/Error'}
         '421': {$ref: '#/components/responses/UnknownHost'}
+        '429': {$ref: '#/components/responses/Retry'}
+        '503': {$ref: '#/components/responses/Retry'}
+        '504': {$ref: '#/components/responses/Error'}
   /v1/faults/fix-link:
     post:
       tags: [faults]
       summary: Restores the peer traffic with a node
+      parameters: [{$ref: '#/components/parameters/FaultNode'}]
       requestBody:
         required: true
         content:
@@ -2097,10 +2214,14 @@ paths:
         '404': {$ref: '#/components/responses/Error'}
         '409': {$ref: '#/components/responses/Error'}
         '421': {$ref: '#/components/responses/UnknownHost'}
+        '429': {$ref: '#/components/responses/Retry'}
+        '503': {$ref: '#/components/responses/Retry'}
+        '504': {$ref: '#/components/responses/Error'}
   /v1/faults/pause:
     post:
       tags: [faults]
       summary: Makes the event loop sleep once for the given time
+      parameters: [{$ref: '#/components/parameters/FaultNode'}]
       requestBody:
         required: true
         content:
@@ -2116,11 +2237,17 @@ paths:
         '400': {$ref: '#/components/responses/Error'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
+        '404': {$ref: '#/components/responses/Error'}
+        '409': {$ref: '#/components/responses/Error'}
         '421': {$ref: '#/components/responses/UnknownHost'}
+        '429': {$ref: '#/components/responses/Retry'}
+        '503': {$ref: '#/components/responses/Retry'}
+        '504': {$ref: '#/components/responses/Error'}
   /v1/faults/slow-disk:
     post:
       tags: [faults]
       summary: Delays every log flush by the given time; 0 ends the fault
+      parameters: [{$ref: '#/components/parameters/FaultNode'}]
       requestBody:
         required: true
         content:
@@ -2136,11 +2263,17 @@ paths:
         '400': {$ref: '#/components/responses/Error'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
+        '404': {$ref: '#/components/responses/Error'}
+        '409': {$ref: '#/components/responses/Error'}
         '421': {$ref: '#/components/responses/UnknownHost'}
+        '429': {$ref: '#/components/responses/Retry'}
+        '503': {$ref: '#/components/responses/Retry'}
+        '504': {$ref: '#/components/responses/Error'}
   /v1/faults/full-disk:
     post:
       tags: [faults]
       summary: Treats the file system as full, or ends that fault
+      parameters: [{$ref: '#/components/parameters/FaultNode'}]
       requestBody:
         required: true
         content:
@@ -2156,16 +2289,28 @@ paths:
         '400': {$ref: '#/components/responses/Error'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
+        '404': {$ref: '#/components/responses/Error'}
+        '409': {$ref: '#/components/responses/Error'}
         '421': {$ref: '#/components/responses/UnknownHost'}
+        '429': {$ref: '#/components/responses/Retry'}
+        '503': {$ref: '#/components/responses/Retry'}
+        '504': {$ref: '#/components/responses/Error'}
   /v1/faults/fail-process:
     post:
       tags: [faults]
-      summary: Ends the process immediately, like SIGKILL, without a response
+      summary: Ends the process immediately, like SIGKILL; only another member responds
+      parameters: [{$ref: '#/components/parameters/FaultNode'}]
       responses:
+        '200': {$ref: '#/components/responses/Text'}
         '400': {$ref: '#/components/responses/Error'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
+        '404': {$ref: '#/components/responses/Error'}
+        '409': {$ref: '#/components/responses/Error'}
         '421': {$ref: '#/components/responses/UnknownHost'}
+        '429': {$ref: '#/components/responses/Retry'}
+        '503': {$ref: '#/components/responses/Retry'}
+        '504': {$ref: '#/components/responses/Error'}
   /v1/debug/{name}:
     get:
       tags: [faults]
@@ -2324,6 +2469,11 @@ components:
       required: true
       description: A data group of the new cluster
       schema: {type: integer, minimum: 1, maximum: 24}
+    FaultNode:
+      name: node
+      in: query
+      description: The address of the member that gets the fault; by default this node
+      schema: {type: string}
     DryRun:
       name: dry_run
       in: query
@@ -2726,6 +2876,39 @@ components:
         text/plain:
           schema: {type: string}
   schemas:
+    Sample:
+      type: object
+      required: [time_ms, reads, writes, errors, p50_us, p99_us, commit_p50_us, commit_p99_us, free_bytes, data_bytes, memory_bytes]
+      properties:
+        time_ms: {type: integer, format: int64}
+        reads: {type: integer, description: Per second}
+        writes: {type: integer, description: Per second}
+        errors: {type: integer, description: Per second}
+        p50_us: {type: integer, nullable: true}
+        p99_us: {type: integer, nullable: true}
+        commit_p50_us: {type: integer, nullable: true}
+        commit_p99_us: {type: integer, nullable: true}
+        free_bytes: {type: integer, format: int64}
+        data_bytes: {type: integer, format: int64}
+        memory_bytes: {type: integer, format: int64}
+    ReplicaState:
+      type: object
+      required: [time_ms, group, role, term, leader, first, last, commit, applied, terms]
+      properties:
+        time_ms: {type: integer, format: int64}
+        group: {type: integer}
+        role: {type: string, enum: [follower, precandidate, candidate, leader]}
+        term: {type: integer, format: int64}
+        leader: {type: string, nullable: true}
+        first: {type: integer, format: int64}
+        last: {type: integer, format: int64}
+        commit: {type: integer, format: int64}
+        applied: {type: integer, format: int64}
+        terms:
+          type: array
+          maxItems: 8
+          description: The newest runs of entries with equal terms, each as its first index and its term
+          items: {type: array, minItems: 2, maxItems: 2, items: {type: integer, format: int64}}
     Room:
       type: string
       enum: [ok, disk_full, map_full]

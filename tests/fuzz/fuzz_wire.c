@@ -14,6 +14,7 @@
 #include "trilith/wire/fetch.h"
 #include "trilith/wire/frame.h"
 #include "trilith/wire/frame_parts.h"
+#include "trilith/wire/inquiry.h"
 #include "trilith/wire/placement.h"
 #include "trilith/wire/raft_message.h"
 #include "trilith/wire/snapshot_chunk.h"
@@ -254,8 +255,25 @@ static void try_fetch(struct bytes source)
     }
 }
 
+static void try_inquiry(struct bytes source)
+{
+    struct inquiry inquiry;
+    if (inquiry_decode(source, &inquiry) == TL_OK) {
+        expect_frame_payload(source, inquiry_encode(&inquiry));
+    }
+    struct reader reader = reader_make(source);
+    struct notice notice;
+    if (notice_decode(&reader, &notice) == TL_OK) {
+        struct buf *encoded = notice_encode(&notice);
+        expect_same(bytes_make(source.data, source.count - reader_left(&reader)),
+                    buf_bytes(encoded));
+        buf_release(encoded);
+    }
+}
+
 static void try_frame_payloads(struct bytes source)
 {
+    try_inquiry(source);
     try_fetch(source);
     struct hello hello;
     if (hello_decode(source, &hello) == TL_OK) {

@@ -38,6 +38,8 @@ FORM = "application/x-www-form-urlencoded"
 VALUE_BYTES_MAX = 65536
 RESTORE_STEPS = ", ".join(f"post /v1/restore/{step}" for step in ("begin", "rows", "seal", "token", "end"))
 TOKEN_CHANGES = "post /v1/tokens, delete /v1/tokens/{name}"
+LINK_FAULTS = "post /v1/faults/fail-link, post /v1/faults/fix-link"
+OTHER_FAULTS = ", ".join(f"post /v1/faults/{name}" for name in ("pause", "slow-disk", "full-disk", "fail-process"))
 ETCD_ROUTES = ("ETCD_GRPC_PREFIX", "/v3/", "/v3beta/", "/v3alpha/", "/health", "/version")      # etcd defines them
 # (status, reason, operations)
 STATUSES_NOT_TRIED = (
@@ -52,6 +54,10 @@ STATUSES_NOT_TRIED = (
      "put /v1/cluster/members/{address}, "
      "post /v1/cluster/reshard, post /v1/cluster/upgrade, get /v1/snapshots/{id}/{number}, "
      f"{RESTORE_STEPS}, {TOKEN_CHANGES}"),
+    ("429", "the memory for clients would have to be used up", "get /v1/overview, get /v1/overview/history, get /v1/events"),
+    *((status, "another member would have to be down or silent", f"{LINK_FAULTS}, {OTHER_FAULTS}") for status in ("429", "503", "504")),
+    ("409", "another member would have to run an older version", OTHER_FAULTS),
+    ("200", "another member would have to end, as it does in overview.py", "post /v1/faults/fail-process"),
     ("410", "the history would have to overflow, as it does in watches.py", "get /v1/watch"),
     ("202", "tablets would have to move between several nodes", "post /v1/cluster/reshard"),
     ("500", "the log on the disk would have to be damaged", "get /v1/log, get /v1/debug/{name}"),
@@ -238,6 +244,10 @@ def operations(cluster, secured, isolated):
         **snapshots(one, newborn),
         **restore(empty, newborn),
         **tokens(secured, isolated),
+        "get /v1/overview": [ask(200, "/v1/overview", at=node) for node in cluster.nodes],
+        "get /v1/overview/history": [*(ask(200, "/v1/overview/history?group=1", at=node) for node in cluster.nodes),
+                                     ask(400, "/v1/overview/history?group=25")],
+        "get /v1/events": [ask(200, "/v1/events?since=1&limit=1000", at=sharded), ask(400, "/v1/events?limit=0")],
         "get /v1/tablets": [ask(200, "/v1/tablets", at=node) for node in cluster.nodes],
         "get /v1/cluster": [ask(200, "/v1/cluster", at=node) for node in cluster.nodes],
         "get /v1/status": [ask(200, "/v1/status", at=node) for node in (*cluster.nodes, secured)] + [
@@ -475,6 +485,8 @@ def faults(one, newborn, small):
     def fault(name, argument, right, wrong):
         path = "/v1/faults/" + name
         return [*(ask(200, path, {argument: value}, newborn) for value in right),
+                ask(200, f"{path}?node={newborn.address}", {argument: right[-1]}, newborn),
+                ask(404, path + "?node=nowhere:1", {argument: right[0]}, newborn),
                 ask(400, path, {argument: wrong}, newborn), ask(403, path, {argument: right[0]}, one)]
 
     def link(name):
@@ -490,6 +502,7 @@ def faults(one, newborn, small):
         "post /v1/faults/full-disk": fault("full-disk", "on", [True, False], "on"),
         # That the process dies without an answer is in faults.py.
         "post /v1/faults/fail-process": [ask(400, "/v1/faults/fail-process", {}, newborn),
+                                         ask(404, "/v1/faults/fail-process?node=nowhere:1", at=newborn),
                                          ask(403, "/v1/faults/fail-process", at=one)],
         "get /v1/debug/{name}": [
             *(ask(200, "/v1/debug/" + name, at=small) for names in c_table("admin/faults.c", "views") for name in names[:2]),

@@ -158,6 +158,8 @@ def check_unfinished(c, versions):
     wait_for(lambda: all(m["live"] for m in first.request("GET", "/v1/cluster").json()["members"]), 10, "the connection")
     expect(1, f"{last.address} runs an older one (old_version", [first], "upgrade", "finish")
     expect(1, f"{last.address} runs an older one", [last], "upgrade", "finish")
+    reasons = {each["address"]: each["reason"] for each in first.request("GET", "/v1/overview").json()["nodes"]}
+    assert reasons == {node.address: "old_version" if node is last else None for node in c.nodes}, reasons
     expect(1, f"{last.address}: not checked: the node runs an older version", c.nodes, "scrub")
     assert "upgrade" not in run_trilith(c.nodes, "status", text=True).stdout
     replace(c, last, versions["new"])

@@ -401,7 +401,7 @@ struct raft_status {
 
 void raft_get_status(const struct raft *raft, struct raft_status *out_status);
 
-/* The newest runs of entries with equal terms, oldest first. A run ends where the next begins. */
+/* A run consists of entries with equal terms, and ends where the next one begins. */
 #define RAFT_RUNS_MAX 8u
 struct raft_runs {
     uint32_t count;
@@ -410,7 +410,8 @@ struct raft_runs {
         raft_term term;
     } all[RAFT_RUNS_MAX];
 };
-/* Only entries in memory are examined, so the oldest run may begin before its `first`. */
+/* Lists the newest runs, oldest first. Only entries in memory are examined, so the oldest run may
+ * begin before its `first`. */
 void raft_get_runs(const struct raft *raft, struct raft_runs *out_runs);
 
 /* Returns the newest configuration in the log, borrowed until the next call. */

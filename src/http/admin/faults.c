@@ -15,7 +15,7 @@
 _Static_assert(FAULT_PAUSE_MS_MAX == 60000, "REFUSAL_FAULT_PAUSE names it");
 _Static_assert(FAULT_SLOW_DISK_MS_MAX == 5000, "REFUSAL_FAULT_SLOW names it");
 
-/* A fault that a client or a peer has requested, and its outcome. */
+/* An injection holds the outcome of a fault that a client or a peer has requested. */
 struct injection {
     struct http_server *server;
     enum refusal refusal;

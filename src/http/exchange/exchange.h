@@ -112,7 +112,7 @@ struct http_counters {
     uint64_t plain_count;       /* requests that need a token, and were admitted without TLS */
 };
 
-/* The requests for keys that have ended since the last sample (status/recorder.c). */
+/* These requests for keys have ended since the last sample (status/recorder.c). */
 struct http_traffic {
     uint64_t reads_count;
     uint64_t writes_count;

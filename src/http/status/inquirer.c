@@ -29,7 +29,7 @@
 #define PASSED_REPLY_BYTES_MAX 1024u
 #define REQUEST_WAIT_MS (INQUIRY_TIMEOUT_MS + 1000u)
 
-/* A fault that was passed to another member. */
+/* This fault was passed to another member. */
 struct passed {
     uint64_t inquiry_id;
     bool is_under_way;
@@ -44,7 +44,7 @@ struct inquirer {
     struct passed passed[PASSED_MAX]; /* The oldest element is reused. */
 };
 
-/* The state of a request that waits. */
+/* A request has this state while it waits. */
 struct inquiring {
     enum inquiry_kind kind;
     raft_group group;
@@ -69,9 +69,10 @@ static void round_forget_merged(struct round *round)
 
 static void round_clear(struct round *round)
 {
-    for (uint32_t i = 0; i < round->answers_count; i++) buf_release(round->answers[i].reply);
+    for (uint32_t i = 0; i < round->respondents_count; i++)
+        buf_release(round->respondents[i].reply);
     round_forget_merged(round);
-    round->answers_count = 0;
+    round->respondents_count = 0;
     round->begun_ns = 0;
 }
 
@@ -95,11 +96,11 @@ void inquirer_outdate(struct http_server *server)
     server->inquirer->rounds[ROUND_NOTICES].is_outdated = true;
 }
 
-/* The answers stay, because they know the inquiries that are under way (1). */
+/* The respondents stay, because they know the inquiries that are under way (1). */
 static void round_drop_replies(struct round *round)
 {
-    for (uint32_t i = 0; i < round->answers_count; i++) {
-        buf_release(TL_TAKE(&round->answers[i].reply));
+    for (uint32_t i = 0; i < round->respondents_count; i++) {
+        buf_release(TL_TAKE(&round->respondents[i].reply));
     }
 }
 
@@ -113,10 +114,10 @@ void inquirer_expire(struct http_server *server)
 
 /* ---- replies ---- */
 
-bool answer_is_reachable(const struct answer *answer)
+bool respondent_is_reachable(const struct respondent *respondent)
 {
-    return answer->end == INQUIRY_REPLIED && answer->reply != NULL &&
-           ms_since(answer->replied_ns) < REACHABLE_MS;
+    return respondent->end == INQUIRY_REPLIED && respondent->reply != NULL &&
+           ms_since(respondent->replied_ns) < REACHABLE_MS;
 }
 
 /* Finds the two arrays that reports and histories have, in valid JSON. */
@@ -143,27 +144,27 @@ static bool take_reply(enum inquiry_kind kind, struct bytes reply, struct bytes 
 }
 
 /* Takes the reply, which is NULL unless `end` is INQUIRY_REPLIED. */
-static void answer_end(struct round *round, struct answer *answer, enum inquiry_end end,
-                       struct buf *reply)
+static void respondent_end(struct round *round, struct respondent *respondent, enum inquiry_end end,
+                           struct buf *reply)
 {
     struct bytes samples = bytes_make(NULL, 0);
     struct bytes raft = bytes_make(NULL, 0);
-    if (reply != NULL && (answer->group != round->group ||
+    if (reply != NULL && (respondent->group != round->group ||
                           !take_reply(round->kind, buf_bytes(reply), &samples, &raft))) {
         buf_release(TL_TAKE(&reply));
         end = INQUIRY_LOST;
     }
-    answer->inquiry_id = 0;
-    answer->end = end;
-    answer->is_slow =
-        ms_since(answer->asked_ns) > (reply != NULL ? ROUND_WAIT_MS : SLOW_FAILURE_MS);
+    respondent->inquiry_id = 0;
+    respondent->end = end;
+    respondent->is_slow =
+        ms_since(respondent->asked_ns) > (reply != NULL ? ROUND_WAIT_MS : SLOW_FAILURE_MS);
     if (reply == NULL) return;
     round_forget_merged(round);
-    buf_release(answer->reply);
-    answer->reply = reply;
-    answer->samples = samples;
-    answer->raft = raft;
-    answer->replied_ns = http_now_ns();
+    buf_release(respondent->reply);
+    respondent->reply = reply;
+    respondent->samples = samples;
+    respondent->raft = raft;
+    respondent->replied_ns = http_now_ns();
 }
 
 static void passed_end(struct passed *passed, enum inquiry_end end, struct bytes reply)
@@ -182,10 +183,10 @@ void inquirer_on_end(void *context, uint64_t id, enum inquiry_end end, struct by
     }
     for (uint32_t i = 0; i < ROUNDS_COUNT; i++) {
         struct round *round = &inquirer->rounds[i];
-        for (uint32_t k = 0; k < round->answers_count; k++) {
-            struct answer *answer = &round->answers[k];
-            if (answer->inquiry_id != id) continue;
-            answer_end(round, answer, end, end == INQUIRY_REPLIED ? buf_copy(reply) : NULL);
+        for (uint32_t k = 0; k < round->respondents_count; k++) {
+            struct respondent *respondent = &round->respondents[k];
+            if (respondent->inquiry_id != id) continue;
+            respondent_end(round, respondent, end, end == INQUIRY_REPLIED ? buf_copy(reply) : NULL);
         }
     }
 }
@@ -204,17 +205,17 @@ static uint32_t find_member(const struct node_status *node, struct bytes address
     return found;
 }
 
-/* Adds a member to a round, with the answer that it had in `before`. */
+/* Adds a member to a round, with what `before` knows of it. */
 static void round_add(struct round *round, struct round *before, raft_id id, const char *address)
 {
-    struct answer *answer = &round->answers[round->answers_count++];
-    *answer = (struct answer){.id = id, .end = INQUIRY_UNREACHABLE};
-    for (uint32_t i = 0; i < before->answers_count; i++) {
-        if (before->answers[i].id != id) continue;
-        *answer = before->answers[i];
-        before->answers[i].reply = NULL;
+    struct respondent *respondent = &round->respondents[round->respondents_count++];
+    *respondent = (struct respondent){.id = id, .end = INQUIRY_UNREACHABLE};
+    for (uint32_t i = 0; i < before->respondents_count; i++) {
+        if (before->respondents[i].id != id) continue;
+        *respondent = before->respondents[i];
+        before->respondents[i].reply = NULL;
     }
-    (void)text_format(answer->address, sizeof answer->address, "%s", address);
+    (void)text_format(respondent->address, sizeof respondent->address, "%s", address);
 }
 
 static void round_list_members(struct http_server *server, struct round *round)
@@ -223,7 +224,7 @@ static void round_list_members(struct http_server *server, struct round *round)
     node_get_status(server->node, &node);
     struct round before = *round;
     round->merged = NULL;
-    round->answers_count = 0;
+    round->respondents_count = 0;
     for (uint32_t i = 0; i < node.members_count; i++) {
         const struct member *member = &node.members[i];
         if (find_member(&node, bytes_of(member->address)) != i) continue;
@@ -247,18 +248,18 @@ static void round_begin(struct http_server *server, struct round *round,
     /* A client that sees a higher events_count in a report must find the event. */
     if (round->kind == INQUIRY_REPORT) server->inquirer->rounds[ROUND_NOTICES].is_outdated = true;
     const struct inquiry inquiry = {.kind = round->kind, .group = round->group};
-    for (uint32_t i = 0; i < round->answers_count; i++) {
-        struct answer *answer = &round->answers[i];
-        if (answer->inquiry_id != 0) continue; /* (1) */
-        if (ms_since(answer->asked_ns) > SLOW_KEPT_MS) answer->is_slow = false;
-        answer->asked_ns = round->begun_ns;
-        answer->group = round->group;
-        if (answer->id == node_self(server->node)) {
-            answer_end(round, answer, INQUIRY_REPLIED,
-                       recorder_reply(server, round->kind, round->group));
+    for (uint32_t i = 0; i < round->respondents_count; i++) {
+        struct respondent *respondent = &round->respondents[i];
+        if (respondent->inquiry_id != 0) continue; /* (1) */
+        if (ms_since(respondent->asked_ns) > SLOW_KEPT_MS) respondent->is_slow = false;
+        respondent->asked_ns = round->begun_ns;
+        respondent->group = round->group;
+        if (respondent->id == node_self(server->node)) {
+            respondent_end(round, respondent, INQUIRY_REPLIED,
+                           recorder_reply(server, round->kind, round->group));
         } else {
-            answer->inquiry_id = ++server->inquirer->last_id;
-            inquiries_send(server->pump, answer->id, &inquiry, answer->inquiry_id);
+            respondent->inquiry_id = ++server->inquirer->last_id;
+            inquiries_send(server->pump, respondent->id, &inquiry, respondent->inquiry_id);
         }
     }
 }
@@ -271,10 +272,10 @@ static bool round_is_fresh(const struct round *round)
 
 static bool round_is_awaited(const struct round *round)
 {
-    for (uint32_t i = 0; i < round->answers_count; i++) {
-        const struct answer *answer = &round->answers[i];
-        if (answer->inquiry_id == 0 || answer->is_slow) continue;
-        if (ms_since(answer->asked_ns) < ROUND_WAIT_MS) return true;
+    for (uint32_t i = 0; i < round->respondents_count; i++) {
+        const struct respondent *respondent = &round->respondents[i];
+        if (respondent->inquiry_id == 0 || respondent->is_slow) continue;
+        if (ms_since(respondent->asked_ns) < ROUND_WAIT_MS) return true;
     }
     return false;
 }

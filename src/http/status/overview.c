@@ -9,17 +9,17 @@
 #define NS_PER_MS 1000000u
 #define EVENTS_LIMIT_DEFAULT 100u
 #define EVENTS_LIMIT_MAX 1000u
-#define ANSWER_HEAD_BYTES 256u /* This much usually holds what surrounds a member's reply. */
+#define RESPONDENT_HEAD_BYTES 256u /* This much usually holds what surrounds a member's reply. */
 
 /* Reserves the memory at once, so that the replies are copied only once. */
 static struct text make_text(struct exchange *exchange, const struct round *round)
 {
-    size_t bytes = ANSWER_HEAD_BYTES;
-    for (uint32_t i = 0; i < round->answers_count; i++) {
-        const struct buf *reply = round->answers[i].reply;
-        bytes += ANSWER_HEAD_BYTES + (reply != NULL ? reply->count : 0);
+    size_t bytes = RESPONDENT_HEAD_BYTES;
+    for (uint32_t i = 0; i < round->respondents_count; i++) {
+        const struct buf *reply = round->respondents[i].reply;
+        bytes += RESPONDENT_HEAD_BYTES + (reply != NULL ? reply->count : 0);
     }
-    struct text text = respond_make_text(exchange, ANSWER_HEAD_BYTES);
+    struct text text = respond_make_text(exchange, RESPONDENT_HEAD_BYTES);
     (void)text_reserve(&text, bytes); /* respond_json() handles a refusal. */
     text_add_string(&text, "{\"answered_by\":");
     text_add_address(&text, exchange->server->options.address);
@@ -28,16 +28,17 @@ static struct text make_text(struct exchange *exchange, const struct round *roun
     return text;
 }
 
-static void add_answer_head(struct text *text, const struct answer *answer, bool is_first)
+static void add_respondent_head(struct text *text, const struct respondent *respondent,
+                                bool is_first)
 {
     text_add_string(text, is_first ? "{\"address\":" : ",{\"address\":");
-    text_add_address(text, answer->address);
-    if (answer_is_reachable(answer)) {
+    text_add_address(text, respondent->address);
+    if (respondent_is_reachable(respondent)) {
         text_add_string(text, ",\"reachable\":true,\"reason\":null");
     } else {
         text_add_string(text, ",\"reachable\":false,\"reason\":");
-        text_add_string(text,
-                        answer->end == INQUIRY_OLD_VERSION ? "\"old_version\"" : "\"unreachable\"");
+        text_add_string(text, respondent->end == INQUIRY_OLD_VERSION ? "\"old_version\""
+                                                                     : "\"unreachable\"");
     }
 }
 
@@ -47,16 +48,17 @@ static void on_reports(struct exchange *exchange, struct round *round, const voi
 {
     (void)context;
     struct text text = make_text(exchange, round);
-    for (uint32_t i = 0; i < round->answers_count; i++) {
-        const struct answer *answer = &round->answers[i];
-        add_answer_head(&text, answer, i == 0);
-        if (answer->reply == NULL) {
+    for (uint32_t i = 0; i < round->respondents_count; i++) {
+        const struct respondent *respondent = &round->respondents[i];
+        add_respondent_head(&text, respondent, i == 0);
+        if (respondent->reply == NULL) {
             text_add_string(&text, ",\"age_ms\":null,\"report\":null}");
             continue;
         }
-        item_add_number(&text, ",\"age_ms\":", (http_now_ns() - answer->replied_ns) / NS_PER_MS);
+        item_add_number(&text,
+                        ",\"age_ms\":", (http_now_ns() - respondent->replied_ns) / NS_PER_MS);
         text_add_string(&text, ",\"report\":");
-        text_add(&text, buf_bytes(answer->reply));
+        text_add(&text, buf_bytes(respondent->reply));
         text_add_string(&text, "}");
     }
     text_add_string(&text, "]}");
@@ -75,13 +77,13 @@ static void on_histories(struct exchange *exchange, struct round *round, const v
 {
     (void)context;
     struct text text = make_text(exchange, round);
-    for (uint32_t i = 0; i < round->answers_count; i++) {
-        const struct answer *answer = &round->answers[i];
-        add_answer_head(&text, answer, i == 0);
+    for (uint32_t i = 0; i < round->respondents_count; i++) {
+        const struct respondent *respondent = &round->respondents[i];
+        add_respondent_head(&text, respondent, i == 0);
         text_add_string(&text, ",\"samples\":");
-        text_add(&text, answer->reply != NULL ? answer->samples : bytes_of("[]"));
+        text_add(&text, respondent->reply != NULL ? respondent->samples : bytes_of("[]"));
         text_add_string(&text, ",\"raft\":");
-        text_add(&text, answer->reply != NULL ? answer->raft : bytes_of("[]"));
+        text_add(&text, respondent->reply != NULL ? respondent->raft : bytes_of("[]"));
         text_add_string(&text, "}");
     }
     text_add_string(&text, "]}");
@@ -120,13 +122,13 @@ struct events_query {
 static void merge(struct round *round)
 {
     struct bytes replies[RAFT_MEMBERS_MAX];
-    for (uint32_t i = 0; i < round->answers_count; i++) {
-        const struct buf *reply = round->answers[i].reply;
+    for (uint32_t i = 0; i < round->respondents_count; i++) {
+        const struct buf *reply = round->respondents[i].reply;
         replies[i] = reply != NULL ? buf_bytes(reply) : bytes_make(NULL, 0);
     }
-    round->merged = malloc((size_t)round->answers_count * NOTICES_MAX * sizeof *round->merged);
+    round->merged = malloc((size_t)round->respondents_count * NOTICES_MAX * sizeof *round->merged);
     TL_ASSERT(round->merged != NULL);
-    round->merged_count = notices_merge(replies, round->answers_count, round->merged);
+    round->merged_count = notices_merge(replies, round->respondents_count, round->merged);
 }
 
 static void add_time(struct text *text, uint64_t time_ms)
@@ -148,11 +150,11 @@ static void add_observers(struct text *text, const struct round *round,
         !text_is(merged->notice.kind, "member_up")) {
         return;
     }
-    if (left_count + 1 >= round->answers_count) return;
+    if (left_count + 1 >= round->respondents_count) return;
     text_add_string(text, " This was noticed by ");
-    for (uint32_t i = 0; i < round->answers_count; i++) {
+    for (uint32_t i = 0; i < round->respondents_count; i++) {
         if ((merged->observers >> i & 1) == 0) continue;
-        struct bytes address = bytes_of(round->answers[i].address);
+        struct bytes address = bytes_of(round->respondents[i].address);
         if (utf8_is_valid(address)) text_add_json(text, address);
         left_count--;
         text_add_string(text, left_count > 1 ? ", " : left_count == 1 ? " and " : ".");
@@ -169,7 +171,7 @@ static void add_event(struct text *text, const struct round *round,
     add_time(text, notice->time_ms);
     item_add_number(text, "\",\"time_ms\":", notice->time_ms);
     text_add_string(text, ",\"node\":");
-    text_add_address(text, round->answers[merged->source].address);
+    text_add_address(text, round->respondents[merged->source].address);
     text_add_string(text, ",\"kind\":\"");
     text_add(text, notice->kind);
     text_add_string(text, "\",\"level\":\"");
@@ -202,10 +204,10 @@ static void on_notices(struct exchange *exchange, struct round *round, const voi
     }
     text_add_string(&text, "],\"unreachable\":[");
     const char *separator = "";
-    for (uint32_t i = 0; i < round->answers_count; i++) {
-        if (answer_is_reachable(&round->answers[i])) continue;
+    for (uint32_t i = 0; i < round->respondents_count; i++) {
+        if (respondent_is_reachable(&round->respondents[i])) continue;
         text_add_string(&text, separator);
-        text_add_address(&text, round->answers[i].address);
+        text_add_address(&text, round->respondents[i].address);
         separator = ",";
     }
     text_add_string(&text, "]}");

@@ -49,8 +49,8 @@ const struct notice_ring *observer_notices(const struct http_server *server);
 #define ROUND_FRESH_MS 900u /* A client that asks once a second always gets a new round. */
 #define ROUND_WAIT_MS 500u
 
-/* What is known of one member. */
-struct answer {
+/* A respondent is a member with its last reply. */
+struct respondent {
     raft_id id;
     char address[ADDRESS_BYTES_MAX];
     enum inquiry_end end; /* tells how the last inquiry has ended */
@@ -64,15 +64,15 @@ struct answer {
     bool is_slow;     /* Requests do not wait for the member, because it has just made them wait. */
 };
 
-/* The replies of all members to one question, in the order of the members. */
+/* A round has the replies of all members to one question, in the order of the members. */
 struct round {
     enum inquiry_kind kind;
     raft_group group;
     uint64_t begun_ns; /* is 0 while the round is unused */
     bool is_outdated;
-    uint32_t answers_count;
-    struct answer answers[RAFT_MEMBERS_MAX];
-    /* events_serve() keeps the merged notices here. They are freed when an answer changes. */
+    uint32_t respondents_count;
+    struct respondent respondents[RAFT_MEMBERS_MAX];
+    /* events_serve() keeps the merged notices here. They are freed when a reply arrives. */
     struct merged_notice *merged;
     uint32_t merged_count;
 };
@@ -100,6 +100,6 @@ void inquirer_outdate(struct http_server *server);
 void inquirer_expire(struct http_server *server);
 /* Is the on_end of struct inquiry_handlers; the context is the server. */
 void inquirer_on_end(void *context, uint64_t id, enum inquiry_end end, struct bytes reply);
-bool answer_is_reachable(const struct answer *answer);
+bool respondent_is_reachable(const struct respondent *respondent);
 
 #endif

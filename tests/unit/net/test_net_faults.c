@@ -6,6 +6,7 @@
 
 #include "net_world.h"
 #include "trilith/net/faults.h"
+#include "trilith/net/inquiries.h"
 #include "trilith/wire/genesis.h"
 
 /* Two pumps; "low" has the smaller store id and connects. */
@@ -280,4 +281,72 @@ Test(net_faults, loop_stands_still_once)
     pump_wake(low);
     (void)uv_run(&world_loop, UV_RUN_NOWAIT);
     cr_assert_gt(turns->count, count, "it goes on");
+}
+
+/* ---- inquiries ---- */
+
+static struct {
+    size_t reply_bytes; /* is the size of the next reply, and later that of the received one */
+    bool has_ended;
+    enum inquiry_end end;
+} inquired;
+
+static struct buf *on_inquiry(void *context, const struct inquiry *inquiry)
+{
+    (void)context;
+    cr_assert_eq(inquiry->kind, INQUIRY_REPORT);
+    struct buf *reply = buf_create(inquired.reply_bytes);
+    memset(reply->data, 'x', inquired.reply_bytes);
+    reply->count = (uint32_t)inquired.reply_bytes;
+    return reply;
+}
+
+static void on_inquiry_end(void *context, uint64_t id, enum inquiry_end end, struct bytes reply)
+{
+    (void)context;
+    cr_assert_eq(id, 7u);
+    inquired.has_ended = true;
+    inquired.end = end;
+    inquired.reply_bytes = reply.count;
+}
+
+static bool has_inquiry_ended(void *context)
+{
+    (void)context;
+    return inquired.has_ended;
+}
+
+static enum inquiry_end inquire(uint8_t to, size_t reply_bytes)
+{
+    const struct inquiry_handlers handlers = {.on_inquiry = on_inquiry, .on_end = on_inquiry_end};
+    inquiries_set_handlers(low, &handlers);
+    inquiries_set_handlers(high, &handlers);
+    const struct store_id id = world_id(to);
+    inquired.has_ended = false;
+    inquired.reply_bytes = reply_bytes;
+    inquiries_send(low, store_id_raft(&id), &(struct inquiry){.kind = INQUIRY_REPORT}, 7);
+    cr_assert(world_run(has_inquiry_ended, NULL, 20000));
+    return inquired.end;
+}
+
+Test(net_faults, an_inquiry_passes_a_broken_link_which_stays_down)
+{
+    join();
+    cr_assert_eq(fault_break_link(low, name_of(ports[1])), FAULT_LINK_CHANGED);
+    cr_assert_eq(fault_break_link(high, name_of(ports[0])), FAULT_LINK_CHANGED);
+    cr_assert(world_run(are_down, NULL, 20000));
+    cr_assert_eq(inquire(2, INQUIRY_REPLY_BYTES_MAX), INQUIRY_REPLIED);
+    cr_assert_eq(inquired.reply_bytes, INQUIRY_REPLY_BYTES_MAX);
+    cr_assert_eq(pump_node(high)->up_counts[PEER_CLASS_RAFT], 1u);
+    cr_assert_eq(pump_node(high)->frames_count, 0u);
+    cr_assert_eq(inquire(2, INQUIRY_REPLY_BYTES_MAX + 1), INQUIRY_LOST);
+}
+
+Test(net_faults, only_a_member_of_the_same_cluster_gets_a_reply)
+{
+    world_set_peers(low, 9, numbers, ports, 2);
+    world_set_peers(high, 8, numbers, ports, 2);
+    world_run_for(10);
+    cr_assert_eq(inquire(2, 1), INQUIRY_LOST);
+    cr_assert_eq(inquire(3, 1), INQUIRY_UNREACHABLE);
 }

@@ -115,3 +115,25 @@ Test(raft_restart, a_peer_below_the_base_is_asked_once_a_heartbeat)
     (void)cluster_deliver(c, 3, 1, UINT32_MAX);
     cr_assert_eq(cluster_count(c, RAFT_APPEND, 1, 3), 1);
 }
+
+Test(raft_restart, the_newest_runs_of_terms_are_listed)
+{
+    c = cluster_create(1, 0);
+    cluster_start_all(c);
+    raft_index firsts[RAFT_RUNS_MAX + 2];
+    for (uint32_t i = 0; i < TL_COUNT_OF(firsts); i++) {
+        if (i > 0) restart(1);
+        cluster_elect(c, 1);
+        firsts[i] = cluster_status(c, 1).last;
+        for (uint32_t k = 0; k < i; k++) cr_assert_eq(cluster_propose(c, 1, "entry"), TL_OK);
+        cluster_settle(c);
+    }
+    struct raft_runs runs;
+    raft_get_runs(cluster_at(c, 1)->raft, &runs);
+    cr_assert_geq(runs.count, 2u);
+    for (uint32_t i = 1; i < runs.count; i++) {
+        cr_assert_eq(runs.all[i].first, firsts[TL_COUNT_OF(firsts) - runs.count + i]);
+        cr_assert_gt(runs.all[i].term, runs.all[i - 1].term);
+    }
+    cr_assert_eq(runs.all[runs.count - 1].term, cluster_status(c, 1).term);
+}

@@ -43,6 +43,8 @@ static const sample_function samples[] = {
     sample_fetch,
     sample_fetch_page,
     sample_fetch_reply,
+    sample_inquiry,
+    sample_notice,
 };
 
 /* From an allocation of its own size, so that a sanitizer sees a read past the end. */

@@ -2,6 +2,8 @@
 
 #include "wire_samples.h"
 
+#include "trilith/wire/inquiry.h"
+
 #include <criterion/criterion.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -345,6 +347,32 @@ struct buf *sample_hello(void)
         .to = STORE_ID(2),
     };
     return hello_encode(&hello);
+}
+
+struct buf *sample_inquiry(void)
+{
+    const struct inquiry inquiry = {
+        .kind = INQUIRY_HISTORY,
+        .group = 3,
+        .cluster_id = CLUSTER_ID,
+        .from = STORE_ID(1),
+        .to = STORE_ID(2),
+    };
+    return inquiry_encode(&inquiry);
+}
+
+struct buf *sample_notice(void)
+{
+    const struct notice notice = {
+        .time_ms = 1700000000000,
+        .key = 7,
+        .window_ms = 6000,
+        .group = NOTICE_NO_GROUP,
+        .level = NOTICE_WARNING,
+        .kind = bytes_of("member_down"),
+        .text = bytes_of("a:1 stopped responding."),
+    };
+    return notice_encode(&notice);
 }
 
 struct buf *sample_raft_batch(void)

@@ -33,6 +33,8 @@ struct buf *sample_birth_note(void);
 struct buf *sample_placement(void);
 struct buf *sample_genesis_sharded(void); /* payload only */
 struct buf *sample_placement_sharded(void);
+struct buf *sample_inquiry(void);
+struct buf *sample_notice(void);
 struct buf *sample_hello(void); /* a frame, as the next ones */
 struct buf *sample_raft_batch(void);
 struct buf *sample_forward(void);

@@ -1,0 +1,146 @@
+/* overview: the rings, the cache, hostile and silent peers, and the sentences of events. */
+
+#include <criterion/criterion.h>
+#include <jansson.h>
+
+#include "http_client.h"
+#include "src/http/status/overview.h"
+
+TestSuite(http_overview, .init = server_begin_with_faults, .fini = server_end);
+
+#define PEERS_COUNT 2u
+#define GOOD_REPLY "{\"samples\":[],\"raft\":[]}"
+
+/* Returns whether the response contains the text. */
+static bool shows(const char *target, const char *text)
+{
+    struct answer *answer = request("GET", target, "", NULL);
+    json_decref(json_of(answer, 200));
+    return strstr(body_of(answer), text) != NULL;
+}
+
+static const json_t *node_at(const json_t *root, size_t at)
+{
+    return json_array_get(json_object_get(root, "nodes"), at);
+}
+
+Test(http_overview, the_rings_keep_the_newest_samples_and_only_changed_states)
+{
+    for (uint64_t i = 1; i <= SAMPLES_MAX + 10; i++) {
+        fake.status.free_bytes = i;
+        fake.group.raft.last = 100 + i / 100;
+        recorder_sample(server);
+    }
+    json_t *root = json_of(request("GET", "/v1/overview/history?group=1", "", NULL), 200);
+    const json_t *samples = json_object_get(node_at(root, 0), "samples");
+    cr_assert_eq(json_array_size(samples), SAMPLES_MAX);
+    cr_assert_geq(number(json_array_get(samples, 0), "free_bytes"), 11);
+    cr_assert_eq(number(json_array_get(samples, SAMPLES_MAX - 1), "free_bytes"), SAMPLES_MAX + 10);
+    cr_assert(json_is_null(json_object_get(json_array_get(samples, 0), "p50_us")));
+    cr_assert_eq(json_array_size(json_object_get(node_at(root, 0), "raft")), 7u);
+    json_decref(root);
+}
+
+Test(http_overview, terms_that_have_left_memory_are_remembered)
+{
+    fake.group.runs = (struct raft_runs){.count = 2, .all = {{1, 1}, {10, 3}}};
+    recorder_sample(server);
+    fake.group.runs = (struct raft_runs){.count = 2, .all = {{50, 3}, {70, 4}}};
+    fake.group.raft.first = 5;
+    cr_assert(shows("/v1/overview", "\"terms\":[[5,1],[10,3],[70,4]]"));
+}
+
+Test(http_overview, clients_share_one_round)
+{
+    fake.inquiry_reply = bytes_of(GOOD_REPLY);
+    server_turn();
+    cr_assert_eq(fake.inquiries_count, 0u);
+    uint64_t begun_ns = http_now_ns();
+    for (int i = 0; i < 10; i++) cr_assert(shows("/v1/overview", "\"report\":" GOOD_REPLY));
+    uint64_t rounds_count = 1 + (http_now_ns() - begun_ns) / 1000000u / ROUND_FRESH_MS;
+    cr_assert_leq(fake.inquiries_count, PEERS_COUNT * rounds_count);
+}
+
+Test(http_overview, an_invalid_reply_is_not_embedded)
+{
+    static const char *const replies[] = {
+        "", "[]", "{}", "{\"samples\":[],\"raft\":7}", GOOD_REPLY "}],\"x\":[{", "{\"\xff\":1}"};
+    for (size_t i = 0; i < TL_COUNT_OF(replies); i++) {
+        fake.inquiry_reply = bytes_of(replies[i]);
+        inquirer_outdate(server);
+        cr_assert(shows("/v1/overview", "\"reason\":\"unreachable\",\"age_ms\":null"), "%zu", i);
+    }
+    cr_assert(shows("/v1/events", "\"unreachable\":[\"two.test:8082\",\"three.test:8083\"]"));
+}
+
+Test(http_overview, an_old_member_is_named_as_such)
+{
+    fake.inquiry_end = INQUIRY_OLD_VERSION;
+    cr_assert(shows("/v1/overview", "\"reachable\":false,\"reason\":\"old_version\""));
+    expect_failure(request("POST", "/v1/faults/fail-process?node=two.test:8082", "", NULL), 409,
+                   "old_version");
+}
+
+Test(http_overview, a_silent_member_is_asked_only_once)
+{
+    fake.are_peers_silent = true;
+    for (int i = 0; i < 3; i++) {
+        inquirer_outdate(server);
+        cr_assert(shows("/v1/overview", "\"reachable\":false"));
+    }
+    cr_assert_eq(fake.inquiries_count, PEERS_COUNT);
+}
+
+Test(http_overview, a_fault_without_a_valid_reply_has_an_unknown_outcome)
+{
+    static const char target[] = "/v1/faults/pause?node=two.test:8082";
+    fake.inquiry_reply = bytes_of("\x7f");
+    expect_failure(request("POST", target, "", "{\"ms\":1}"), 504, "node_unreachable");
+    fake.inquiry_reply = bytes_of("\x01");
+    expect_failure(request("POST", target, "", "{\"ms\":1}"), 403, "fault_injection_off");
+}
+
+Test(http_overview, a_malformed_fault_of_a_peer_is_refused)
+{
+    static const char *const bodies[] = {"", "\xffpause", "\x05pause", "\x05pause{\"ms\":-1}"};
+    for (size_t i = 0; i < TL_COUNT_OF(bodies); i++) {
+        const struct inquiry inquiry = {.kind = INQUIRY_FAULT, .body = bytes_of(bodies[i])};
+        struct buf *reply = fake.inquiries.on_inquiry(fake.inquiries.context, &inquiry);
+        cr_assert(reply->count == 1 && reply->data[0] != 0, "%zu", i);
+        buf_release(reply);
+    }
+}
+
+static void expect_event(const char *sentence)
+{
+    uint64_t begun_ns = http_now_ns();
+    for (; !shows("/v1/events", sentence); inquirer_outdate(server)) {
+        cr_assert_lt(http_now_ns() - begun_ns, UINT64_C(20000000000), "%s", sentence);
+    }
+}
+
+Test(http_overview, damage_repair_snapshots_and_removals_are_described)
+{
+    observer_look(server);
+    fake.group.raft.installs_count++;
+    observer_look(server);
+    fake.group.is_damaged = true;
+    observer_look(server);
+    fake.group.is_damaged = false;
+    fake.status.members_count--;
+    observer_look(server);
+    expect_event(FAKE_ADDRESS " installed a snapshot.");
+    expect_event(FAKE_ADDRESS " found damage in its table.");
+    expect_event(FAKE_ADDRESS " repaired its table from another replica.");
+    expect_event("three.test:8083 was removed from the cluster.");
+}
+
+Test(http_overview, parameters_are_checked)
+{
+    static const char *const targets[] = {"/v1/overview?group=1", "/v1/overview/history?group=25",
+                                          "/v1/events?limit=0", "/v1/events?limit=1001",
+                                          "/v1/events?since=now"};
+    for (size_t i = 0; i < TL_COUNT_OF(targets); i++) {
+        expect_failure(request("GET", targets[i], "", NULL), 400, "bad_request");
+    }
+}

@@ -1,0 +1,63 @@
+/* inquiry: inquiries and notices have the documented bytes, and invalid ones are refused. */
+
+#include <criterion/criterion.h>
+
+#include "trilith/wire/inquiry.h"
+#include "wire_samples.h"
+
+static bool accepts_inquiry(struct bytes source)
+{
+    struct inquiry inquiry;
+    return inquiry_decode(source, &inquiry) == TL_OK;
+}
+
+static bool accepts_notice(struct bytes source)
+{
+    struct reader reader = reader_make(source);
+    struct notice notice;
+    return notice_decode(&reader, &notice) == TL_OK;
+}
+
+static bool accepts_changed(struct bytes good, size_t at, uint8_t value, accepts_function accepts)
+{
+    struct buf *copy = buf_copy(good);
+    copy->data[at] = value;
+    bool is_accepted = accepts(buf_bytes(copy));
+    buf_release(copy);
+    return is_accepted;
+}
+
+Test(inquiry, only_known_kinds_with_their_own_fields_are_accepted)
+{
+    struct buf *frame = sample_inquiry();
+    assert_is_format_example("inquiry", buf_bytes(frame));
+    struct bytes payload = bytes_skip(buf_bytes(frame), FRAME_HEADER_BYTES);
+    assert_refuses_prefixes(payload, accepts_inquiry);
+    assert_refuses_one_byte_more(payload, accepts_inquiry);
+    cr_assert_not(accepts_changed(payload, 0, 0, accepts_inquiry));
+    cr_assert_not(accepts_changed(payload, 0, INQUIRY_FAULT + 1, accepts_inquiry));
+    cr_assert_not(accepts_changed(payload, 0, INQUIRY_REPORT, accepts_inquiry));
+    cr_assert_not(accepts_changed(payload, 4, GENESIS_GROUPS_MAX, accepts_inquiry));
+    buf_release(frame);
+}
+
+Test(inquiry, the_body_of_a_fault_is_limited)
+{
+    static uint8_t payload[56 + INQUIRY_BODY_BYTES_MAX + 1] = {INQUIRY_FAULT};
+    cr_assert(accepts_inquiry(bytes_make(payload, sizeof payload - 1)));
+    cr_assert_not(accepts_inquiry(bytes_make(payload, sizeof payload)));
+}
+
+Test(inquiry, a_notice_is_safe_to_print)
+{
+    struct buf *notice = sample_notice();
+    struct bytes good = buf_bytes(notice);
+    assert_is_format_example("notice", good);
+    assert_refuses_prefixes(good, accepts_notice);
+    cr_assert_not(accepts_changed(good, 7, 1, accepts_notice), "a time after the year 9999");
+    cr_assert_not(accepts_changed(good, 24, NOTICE_ERROR + 1, accepts_notice));
+    cr_assert_not(accepts_changed(good, 28, '"', accepts_notice));
+    cr_assert_not(accepts_changed(good, good.count - 1, 0x1b, accepts_notice));
+    cr_assert_not(accepts_changed(good, good.count - 1, 0xff, accepts_notice));
+    buf_release(notice);
+}
