@@ -9,6 +9,7 @@ import glob
 import os
 import re
 import shutil
+import signal
 
 from cluster import Cluster, wait_for
 
@@ -61,7 +62,9 @@ def overwrite_head(path):
 
 def fail_by_check(node):
     """Damages the log of a running node, which then finds the damage and leaves the mark."""
+    node.process.send_signal(signal.SIGSTOP)  # A running node may reuse a page that has an old copy of a record.
     flip_records(node)
+    node.process.send_signal(signal.SIGCONT)
     try:
         node.request("GET", "/v1/log/verify?group=1")
     except OSError:
