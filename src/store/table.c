@@ -45,6 +45,7 @@ struct table {
 
     /* Owned by the flusher while it runs, otherwise by the owner. */
     struct group_state state;
+    mdb_filehandle_t fd; /* of the data file; the env owns it */
     uint64_t leaf_pages;
     _Atomic uint64_t data_bytes;
     _Atomic uint64_t file_bytes;
@@ -337,6 +338,7 @@ static enum tl_err table_load(struct table *table, struct tl_fault *out_fault)
     if (err == TL_OK) err = read_state(table, txn, &table->state, &conf, out_fault);
     if (err == TL_OK) {
         rc = find_map(table, txn, stat.ms_psize);
+        if (rc == MDB_SUCCESS) rc = mdb_env_get_fd(table->env, &table->fd);
         if (rc == MDB_SUCCESS) rc = note_sizes(table, &stat);
         if (rc != MDB_SUCCESS) err = table_fail(table, rc, "measuring the table", out_fault);
     }
@@ -405,9 +407,8 @@ struct table *table_open_stand_in(const struct table_options *options,
  * only means that there is no such reserve. */
 static void reserve_blocks(const struct table *table)
 {
-    mdb_filehandle_t fd;
-    if (table->is_read_only || mdb_env_get_fd(table->env, &fd) != MDB_SUCCESS) return;
-    (void)fallocate(fd, FALLOC_FL_KEEP_SIZE, (off_t)table_file_bytes(table),
+    if (table->is_read_only) return;
+    (void)fallocate(table->fd, FALLOC_FL_KEEP_SIZE, (off_t)table_file_bytes(table),
                     table->group == 0 ? GROUP_0_RESERVED_BYTES : RESERVED_BYTES);
 }
 

@@ -26,7 +26,7 @@ from secured import Certificate
 
 RULES = os.path.join(ROOT, "docs", "alerts.yml")
 PAGE = os.path.join(ROOT, "docs", "operations.md")
-METRIC = re.compile(r"\btrilith_[a-z0-9_]+")
+METRIC = re.compile(r"\btrilith_[a-z0-9_]+\b(?!\(\))")  # not the functions of libtrilith
 STEP = "2m"                         # between two values of a series
 STEPS = 50                          # longer than any rule looks back and waits
 RISES = f"0+100x{STEPS}"

@@ -27,7 +27,7 @@ import load
 from cluster import wait_for
 from load import NOT_SENT, Caller
 
-KEYS = ("shared/a", "shared/b", "shared/c")
+KEYS = ("{shared}/a", "{shared}/b", "{shared}/c")  # The tag puts them into one tablet, so that their revisions are comparable.
 NEVER = float("inf")
 
 
