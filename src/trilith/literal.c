@@ -22,6 +22,13 @@ bool literal_is_space(uint8_t c)
     return c == ' ' || (c >= '\t' && c <= '\r');
 }
 
+struct bytes literal_first_word(struct bytes text)
+{
+    size_t count = 0;
+    while (count < text.count && !literal_is_space(text.data[count])) count++;
+    return bytes_make(text.data, count);
+}
+
 bool literal_is_word(uint8_t c)
 {
     return (c >= '0' && c <= '9') || (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || c == '_' ||
@@ -60,17 +67,21 @@ static bool read_empty_set(struct literal_reader *reader, size_t at)
     return write_name(reader, "set()", NULL);
 }
 
+static bool is_name(const struct literal_reader *reader, struct bytes name, const char *python,
+                    const char *json)
+{
+    return (reader->dialect != LITERAL_OF_JSON && bytes_equal(name, bytes_of(python))) ||
+           (reader->dialect != LITERAL_PYTHON && bytes_equal(name, bytes_of(json)));
+}
+
 static bool read_name(struct literal_reader *reader)
 {
     size_t at = reader->at;
     while (literal_is_word(literal_peek(reader, 0))) reader->at++;
     struct bytes name = bytes_make(reader->source.data + at, reader->at - at);
-    bool is_json = reader->dialect == LITERAL_OF_JSON;
-    if (bytes_equal(name, bytes_of(is_json ? "true" : "True"))) return write_bool(reader, true);
-    if (bytes_equal(name, bytes_of(is_json ? "false" : "False"))) return write_bool(reader, false);
-    if (bytes_equal(name, bytes_of(is_json ? "null" : "None"))) {
-        return write_name(reader, "None", "null");
-    }
+    if (is_name(reader, name, "True", "true")) return write_bool(reader, true);
+    if (is_name(reader, name, "False", "false")) return write_bool(reader, false);
+    if (is_name(reader, name, "None", "null")) return write_name(reader, "None", "null");
     if (bytes_equal(name, bytes_of("set")) && literal_peek(reader, 0) == '(' &&
         literal_peek(reader, 1) == ')') {
         return read_empty_set(reader, at);
@@ -393,4 +404,34 @@ bool literal_translate(struct bytes source, enum literal_dialect dialect, enum l
     text_clear(&reader.equal);
     free(reader.elements);
     return is_ok;
+}
+
+/* ---- arguments of the shell ---- */
+
+static bool is_bare_word(struct bytes word)
+{
+    if (word.count == 0 || word.data[0] == '[' || word.data[0] == '(' || word.data[0] == '{') {
+        return false;
+    }
+    while (word.count > 0) {
+        uint32_t code;
+        size_t count = literal_decode(word, &code);
+        if (count == 0 || code == '\'' || code == '"') return false;
+        word = bytes_skip(word, count);
+    }
+    return true;
+}
+
+bool literal_read_argument(struct bytes source, struct text *out, size_t *out_end,
+                           struct literal_error *out_error)
+{
+    size_t out_count = out->count;
+    if (literal_translate(source, LITERAL_TYPED, LITERAL_STORED, out, out_end, out_error)) {
+        if (*out_end == source.count || literal_is_space(source.data[*out_end])) return true;
+        *out_error = (struct literal_error){*out_end, "white space separates two arguments"};
+        text_cut(out, out_count);
+    }
+    struct bytes word = literal_first_word(source);
+    *out_end = word.count;
+    return is_bare_word(word) && literal_write_string(word, false, LITERAL_STORED, out);
 }

@@ -23,7 +23,11 @@ enum literal_form {
     LITERAL_EQUAL,  /* only what is hashable: the same bytes for all that == calls equal */
 };
 
-enum literal_dialect { LITERAL_PYTHON, LITERAL_OF_JSON };
+enum literal_dialect {
+    LITERAL_PYTHON,
+    LITERAL_OF_JSON,
+    LITERAL_TYPED, /* Python's, and also true, false and null */
+};
 
 struct literal_error {
     size_t at; /* in the source */
@@ -38,7 +42,18 @@ struct literal_error {
 bool literal_translate(struct bytes source, enum literal_dialect dialect, enum literal_form form,
                        struct text *out, size_t *out_end, struct literal_error *out_error);
 
+/* Reads the argument of the shell that `source` begins with, and adds it to `out` as
+ * LITERAL_STORED. It is a literal of LITERAL_TYPED if white space or the end follows that literal.
+ * Otherwise it is the string of the characters up to the next white space, unless they contain a
+ * quote or begin with a bracket, which shows that a literal was meant.
+ *
+ * false: *out_error says why, and `out` is as it was. */
+bool literal_read_argument(struct bytes source, struct text *out, size_t *out_end,
+                           struct literal_error *out_error);
+
 bool literal_is_space(uint8_t c);
+/* Returns the bytes before the first white space. */
+struct bytes literal_first_word(struct bytes text);
 
 /* ---- keys and values (docs/api.md, "Python literals") ---- */
 

@@ -226,3 +226,53 @@ Test(literal, values_of_other_clients)
     expect_literal("[1", "text/x-python-literal", "'[1'");
     expect_literal("[1]", "application/jsonp", "'[1]'");
 }
+
+/* `literal` is NULL if the argument is refused, and `end` is then the place of the mistake. */
+static void expect_argument(const char *source, const char *literal, size_t end)
+{
+    struct text out = {.count = 0};
+    struct literal_error error;
+    size_t count;
+    bool is_ok = literal_read_argument(bytes_of(source), &out, &count, &error);
+    cr_assert_eq(is_ok, literal != NULL, "%s", source);
+    cr_assert_eq(is_ok ? count : error.at, end, "%s", source);
+    cr_assert(bytes_equal(text_bytes(&out), bytes_of(is_ok ? literal : "")), "%s", source);
+    text_clear(&out);
+}
+
+Test(literal, a_bare_word_is_a_string)
+{
+    expect_argument("foo bar", "'foo'", 3);
+    expect_argument("/a/{b}\\é", "'/a/{b}\\\\é'", 9);
+    expect_argument("10.0.0.1:80", "'10.0.0.1:80'", 11);
+    expect_argument("007", "'007'", 3);
+    expect_argument("-V", "'-V'", 2);
+    expect_argument("True-ish", "'True-ish'", 8);
+}
+
+Test(literal, a_word_that_is_a_literal_stays_one)
+{
+    expect_argument("1 2", "1", 1);
+    expect_argument("-0x10", "-16", 5);
+    expect_argument("None", "None", 4);
+    expect_argument("set()", "set()", 5);
+    expect_argument("b'a b' c", "b'a b'", 6);
+}
+
+Test(literal, a_broken_literal_is_no_bare_word)
+{
+    expect_argument("[1, oops]", NULL, 4);
+    expect_argument("{a}", NULL, 1);
+    expect_argument("(1)x", NULL, 3);
+    expect_argument("'a'b", NULL, 3);
+    expect_argument("f'a'", NULL, 0);
+    expect_argument("it's", NULL, 0);
+    expect_argument("a\xff", NULL, 0);
+}
+
+Test(literal, arguments_may_have_the_names_of_json)
+{
+    expect_argument("true", "True", 4);
+    expect_argument("{\"a\": [false, null, None]}", "{'a': [False, None, None]}", 26);
+    expect_error("true", 0); /* Stored literals remain those of Python. */
+}
