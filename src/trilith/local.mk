@@ -37,6 +37,12 @@ tests_unit_test_backup_file_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/src/trilit
     -I$(top_srcdir)/tests/lib $(OPENSSL_CFLAGS) $(CRITERION_CFLAGS)
 tests_unit_test_backup_file_LDADD = libstore.a libwire.a libbase.a $(XXHASH_LIBS) $(OPENSSL_LIBS) \
     $(CRITERION_LIBS)
+check_PROGRAMS += tests/unit/test_command_words
+tests_unit_test_command_words_SOURCES = src/trilith/endpoints.c src/trilith/endpoints.h \
+    src/trilith/spelling.c src/trilith/spelling.h src/trilith/text.c src/trilith/text.h \
+    tests/unit/trilith/test_endpoints.c tests/unit/trilith/test_spelling.c
+tests_unit_test_command_words_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/src/trilith $(CRITERION_CFLAGS)
+tests_unit_test_command_words_LDADD = libbase.a $(CRITERION_LIBS)
 check_PROGRAMS += tests/unit/test_import_row
 tests_unit_test_import_row_SOURCES = src/trilith/import_row.c src/trilith/items.c \
     src/trilith/output.c src/trilith/text.c tests/unit/trilith/test_import_row.c src/trilith/cli.h \
