@@ -7,7 +7,9 @@
 
 #include "trilith/client.h"
 
-/* The last format is used by the shell, and only for scan. */
+/* Every verb follows one rule: it prints JSON only in CLI_FORMAT_JSON. In CLI_FORMAT_RAW it prints
+ * its bare value, number or keys if it has such a result, and otherwise the same as in
+ * CLI_FORMAT_TABLE. The last format is used by the shell, and only for scan. */
 enum cli_format { CLI_FORMAT_TABLE, CLI_FORMAT_JSON, CLI_FORMAT_RAW, CLI_FORMAT_LITERAL };
 
 #define CLI_ARGS_MAX 32u  /* A restore takes one file from each surviving node. */
@@ -17,11 +19,6 @@ enum cli_format { CLI_FORMAT_TABLE, CLI_FORMAT_JSON, CLI_FORMAT_RAW, CLI_FORMAT_
 #define CLI_ID_BYTES 40u
 
 #define CLI_GRANTS_MAX 32u
-#define CLI_TOKEN_USAGE                                                                        \
-    "token add NAME [--read PREFIX]... [--write PREFIX]... [--admin] [--certificate] | token " \
-    "list | token remove NAME"
-
-#define CLI_LEASE_USAGE "lease grant --ttl SECONDS | lease renew|keep|show|revoke ID"
 
 struct load_settings;
 
@@ -81,7 +78,8 @@ struct cli {
     struct cli_identity identity;
 };
 
-/* Each verb returns the exit code of the process. */
+/* Each verb returns the exit code of the process. Its action and the number of its arguments have
+ * been checked against the table of verbs. */
 int cli_get(struct cli *cli);
 int cli_put(struct cli *cli);
 int cli_append(struct cli *cli);
@@ -116,6 +114,7 @@ int cli_demo(struct cli *cli); /* uses no client, and leaves the endpoints of th
 int cli_bench(struct cli *cli);
 int cli_init(struct cli *cli);
 int cli_token(struct cli *cli);
+int cli_help(struct cli *cli);
 
 /* These are for the shell, whose keys are not C strings. A watch without a key is for the range. */
 int cli_watch_key(struct cli *cli, const void *key, size_t key_bytes);
@@ -290,7 +289,10 @@ void cli_write_json(const char *text);
 /* Adds the value, which is taken. If there is no memory, the field is missing. */
 void cli_json_put(struct json_t *object, const char *name, struct json_t *value);
 
-/* Reads standard input to its end. false: it cannot be read or is over the limit. */
-bool cli_read_input(uint8_t **out_data, size_t *out_bytes);
+/* Flushes standard output. Returns `code`, or an error after it has reported one. */
+int cli_flush(int code);
+
+/* Reads a file to its end; "-" is standard input. false: it cannot be read or is over the limit. */
+bool cli_read_input(const char *path, uint8_t **out_data, size_t *out_bytes);
 
 #endif

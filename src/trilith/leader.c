@@ -151,10 +151,6 @@ static int connect_successor(struct cli *cli, const char *address,
 
 int cli_leader(struct cli *cli)
 {
-    if (strcmp(cli->args[0], "transfer") != 0) {
-        (void)fprintf(stderr, "trilith: leader transfer [HOST:PORT]\n");
-        return TRILITH_USAGE;
-    }
     struct trilith_client *client = NULL;
     int code = cli->args_count > 1 ? connect_successor(cli, cli->args[1], &client)
                                    : cli_check_endpoints(cli, "leader");

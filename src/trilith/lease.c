@@ -9,8 +9,6 @@
 
 #include "cli.h"
 
-#include "trilith/base/assert.h"
-
 #define PAUSE_MS 100u
 
 static void print_compact(const json_t *root)
@@ -169,25 +167,21 @@ static int show(struct cli *cli, uint64_t lease)
 
 int cli_lease(struct cli *cli)
 {
-    static const struct {
-        const char *name;
-        int (*run)(struct cli *cli, uint64_t lease);
-    } actions[] = {{"renew", renew}, {"keep", keep}, {"show", show}, {"revoke", revoke_lease}};
-    if (strcmp(cli->args[0], "grant") == 0 && cli->write.ttl_s != 0) {
+    const char *action = cli->args[0];
+    if (strcmp(action, "grant") == 0) {
         struct trilith_answer answer;
         enum trilith_status status =
             trilith_lease_grant(cli->client, cli->write.ttl_s, &cli->write, &answer);
         return finish(cli, status, &answer, "lease");
     }
-    for (size_t i = 0; i < TL_COUNT_OF(actions) && cli->args_count == 2; i++) {
-        if (strcmp(cli->args[0], actions[i].name) != 0) continue;
-        uint64_t lease;
-        if (cli_parse_positive(cli->args[1], INT64_MAX, &lease)) return actions[i].run(cli, lease);
+    uint64_t lease;
+    if (!cli_parse_positive(cli->args[1], INT64_MAX, &lease)) {
         (void)fprintf(stderr,
                       "trilith: lease: an id is a number from 1 to %" PRId64 ", not \"%s\"\n",
                       INT64_MAX, cli->args[1]);
         return TRILITH_USAGE;
     }
-    (void)fprintf(stderr, "trilith: usage: " CLI_LEASE_USAGE "\n");
-    return TRILITH_USAGE;
+    if (strcmp(action, "renew") == 0) return renew(cli, lease);
+    if (strcmp(action, "keep") == 0) return keep(cli, lease);
+    return strcmp(action, "show") == 0 ? show(cli, lease) : revoke_lease(cli, lease);
 }

@@ -18,9 +18,11 @@ trilith_SOURCES = src/trilith/bench.c src/trilith/can_stop.c src/trilith/cluster
     src/trilith/maintenance.c src/trilith/output_file.c src/trilith/output_file.h \
     src/trilith/import_input.c src/trilith/import_input.h src/trilith/retry.c src/trilith/retry.h \
     src/trilith/init.c src/trilith/init.h src/trilith/connect.c src/trilith/token.c \
-    src/trilith/shell_token.c src/trilith/status_security.c \
+    src/trilith/shell_child.c src/trilith/status_security.c \
     src/trilith/lease.c src/trilith/lock.c src/trilith/lock_guard.c src/trilith/lock_guard.h \
-    src/trilith/shell_options.c src/trilith/watch.c \
+    src/trilith/shell_line.c src/trilith/watch.c \
+    src/trilith/command.c src/trilith/command.h src/trilith/help.c src/trilith/verb_table.c \
+    src/trilith/endpoints.c src/trilith/endpoints.h src/trilith/spelling.c src/trilith/spelling.h \
     $(trilith_backup_sources) $(trilith_literal_sources) $(load_sources)
 trilith_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/bench $(JANSSON_CFLAGS) $(EDIT_CFLAGS) \
     $(OPENSSL_CFLAGS) -DPACKAGE_VERSION_TEXT='"$(PACKAGE_VERSION)"'

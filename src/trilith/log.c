@@ -390,9 +390,5 @@ int cli_log(struct cli *cli)
 {
     if (cli->group < 0) cli->group = 1;
     if (strcmp(cli->args[0], "show") == 0) return cli_log_show(cli);
-    if (strcmp(cli->args[0], "verify") == 0) {
-        return cli->whole_cluster ? verify_cluster(cli) : verify_one(cli);
-    }
-    (void)fprintf(stderr, "trilith: log show or log verify, not log %s\n", cli->args[0]);
-    return TRILITH_USAGE;
+    return cli->whole_cluster ? verify_cluster(cli) : verify_one(cli);
 }

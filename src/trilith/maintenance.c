@@ -44,10 +44,6 @@ static json_t *post(struct trilith_client *client, const char *path, const char 
 int cli_upgrade(struct cli *cli)
 {
     static const char verb[] = "upgrade finish";
-    if (strcmp(cli->args[0], "finish") != 0) {
-        (void)fprintf(stderr, "trilith: %s\n", verb);
-        return TRILITH_USAGE;
-    }
     int code = cli_check_endpoints(cli, verb);
     if (code != TRILITH_OK) return code;
     struct trilith_answer answer;

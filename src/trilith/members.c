@@ -134,19 +134,10 @@ static int change_member(struct cli *cli, const char *method, const char *verb)
 
 int cli_members(struct cli *cli)
 {
-    const char *verb = cli->args_count > 0 ? cli->args[0] : "list";
-    if (strcmp(verb, "list") == 0 && cli->args_count <= 1) {
-        return list(cli);
-    }
-    if (strcmp(verb, "add") == 0 && cli->args_count == 2) {
-        return cli_check_endpoints(cli, "members") == TRILITH_OK ? add(cli) : TRILITH_ERROR;
-    }
-    bool is_removal = strcmp(verb, "remove") == 0;
-    if ((is_removal || strcmp(verb, "keep") == 0) && cli->args_count == 2) {
-        if (cli_check_endpoints(cli, "members") != TRILITH_OK) return TRILITH_ERROR;
-        return is_removal ? change_member(cli, "DELETE", "removed")
-                          : change_member(cli, "PUT", "kept");
-    }
-    (void)fprintf(stderr, "trilith: members [list] | members add|remove|keep|can-stop HOST:PORT\n");
-    return TRILITH_USAGE;
+    const char *action = cli->args_count > 0 ? cli->args[0] : "list";
+    if (strcmp(action, "list") == 0) return list(cli);
+    if (cli_check_endpoints(cli, "members") != TRILITH_OK) return TRILITH_ERROR;
+    if (strcmp(action, "add") == 0) return add(cli);
+    return strcmp(action, "remove") == 0 ? change_member(cli, "DELETE", "removed")
+                                         : change_member(cli, "PUT", "kept");
 }

@@ -153,21 +153,41 @@ const char *cli_json_text(const json_t *object, const char *name)
     return value != NULL ? value : "-";
 }
 
-bool cli_read_input(uint8_t **out_data, size_t *out_bytes)
+int cli_flush(int code)
+{
+    if (fflush(stdout) == 0) return code;
+    (void)fprintf(stderr, "trilith: standard output: %s\n", strerror(errno));
+    return TRILITH_ERROR;
+}
+
+static bool read_file(FILE *file, const char *name, uint8_t **out_data, size_t *out_bytes)
 {
     uint8_t *data = malloc(INPUT_BYTES_MAX + 1);
     if (data == NULL) {
         (void)fprintf(stderr, "trilith: out of memory\n");
         return false;
     }
-    size_t count = fread(data, 1, INPUT_BYTES_MAX + 1, stdin);
-    if (ferror(stdin) != 0 || count > INPUT_BYTES_MAX) {
-        (void)fprintf(stderr, "trilith: standard input: %s\n",
-                      ferror(stdin) != 0 ? strerror(errno) : "too large for a value");
+    size_t count = fread(data, 1, INPUT_BYTES_MAX + 1, file);
+    if (ferror(file) != 0 || count > INPUT_BYTES_MAX) {
+        (void)fprintf(stderr, "trilith: %s: %s\n", name,
+                      ferror(file) != 0 ? strerror(errno) : "too large for a value");
         free(data);
         return false;
     }
     *out_data = data;
     *out_bytes = count;
     return true;
+}
+
+bool cli_read_input(const char *path, uint8_t **out_data, size_t *out_bytes)
+{
+    if (strcmp(path, "-") == 0) return read_file(stdin, "standard input", out_data, out_bytes);
+    FILE *file = fopen(path, "rbe");
+    if (file == NULL) {
+        (void)fprintf(stderr, "trilith: %s: %s\n", path, strerror(errno));
+        return false;
+    }
+    bool is_read = read_file(file, path, out_data, out_bytes);
+    (void)fclose(file); /* It was only read. */
+    return is_read;
 }

@@ -3,99 +3,70 @@
 #ifndef TRILITH_SHELL_H
 #define TRILITH_SHELL_H
 
-#include "cli.h"
+#include "command.h"
 #include "literal.h"
 
-#define SHELL_LITERALS_MAX 2u
-#define SHELL_LINE_BYTES_MAX (8u * 1024u * 1024u) /* a value with all its escapes */
+#define SHELL_LINE_BYTES_MAX (8u * 1024u * 1024u)       /* a value with all its escapes */
+#define SHELL_WORDS_MAX (CLI_ARGS_MAX + CLI_GRANTS_MAX) /* arguments and values of options */
 
-/* The kind of arguments after a verb. */
-enum shell_args {
-    SHELL_LITERALS, /* in `literals` of the shell */
-    SHELL_LINE,     /* the rest of the line, as cli->args[0] */
-    SHELL_WORDS,    /* cli->args: the words of the line, the verb first; of `failLink a:1` as of
-                     * `trilith fault failLink a:1` */
-};
-
-/* The options that may stand between the literals of a verb. */
-enum {
-    SHELL_TTL = 1 << 0,
-    SHELL_LEASE = 1 << 1,
-    SHELL_PREFIX = 1 << 2,
-    SHELL_ALL = 1 << 3,
-    SHELL_WATCH = 1 << 4,   /* --since, --previous, --keys-only and --limit */
-    SHELL_COMMAND = 1 << 5, /* "--" and the rest of the line */
-};
-
+/* How a verb of the command line differs in the shell. A verb without this runs as it is, in a
+ * process of its own. */
 struct shell_verb {
-    const char *name;
-    const char *usage; /* of its arguments */
-    const char *help;
-    enum shell_args args;
-    uint32_t args_min; /* without the verb */
-    uint32_t args_max;
-    int (*run)(struct cli *cli); /* the exit code, and the answer on stdout */
-    uint32_t options;
+    int (*original)(struct cli *cli);
+    int (*run)(struct cli *cli);
+    bool has_literals;     /* cli->args are literals, as LITERAL_STORED */
+    const char *arguments; /* NULL: this and the two counts are those of the command line */
+    int args_min;
+    int args_max;
+    uint64_t lacks; /* the options of the command line that it does not take */
 };
 
 struct shell {
-    struct cli cli;                           /* what verbs are given */
-    struct text literals[SHELL_LITERALS_MAX]; /* as LITERAL_STORED */
-    uint32_t literals_count;
-    struct text prefix; /* of the present line's --prefix */
-    struct text since;  /* of its --since */
-    char *command[4];   /* of its lock */
-    struct text line;   /* the present one, followed by a NUL */
-    char endpoint[280]; /* of the node that answered last */
+    struct cli session;                /* the client and the settings that every line begins with */
+    struct text nodes;                 /* the endpoints of that client */
+    char endpoint[CLI_ENDPOINT_BYTES]; /* of the node that answered last */
     bool knows_members;
-    bool is_over;
+    bool is_interactive;
+    struct text line; /* the present one, followed by a NUL */
 };
 
-static inline struct shell *shell_of(struct cli *cli)
-{
-    return TL_CONTAINER_OF(cli, struct shell, cli);
-}
+/* A line that has been parsed. */
+struct shell_line {
+    struct cli cli;
+    struct command command;
+    struct verb verb;             /* the command's verb as the shell has it */
+    const struct shell_verb *own; /* NULL: the verb runs as on the command line */
+    bool asks_for_help;
+    struct text words[SHELL_WORDS_MAX]; /* what `cli` borrows */
+    uint32_t words_count;
+    char *program[4]; /* the command of lock */
+};
+
+/* ---- shell_verbs.c ---- */
+
+/* Returns how the verb differs in the shell, or NULL. */
+const struct shell_verb *shell_find_own(const struct verb *verb);
+/* Returns the verb with the arguments and options that it has in the shell. */
+struct verb shell_adapt(const struct verb *verb);
+void shell_print_help(const struct command *topic);
+
+/* ---- shell_line.c ---- */
+
+/* Parses shell->line, which is not blank. Returns false after it has reported a mistake. The caller
+ * clears the result in both cases. */
+bool shell_line_parse(const struct shell *shell, struct shell_line *out_line);
+void shell_line_clear(struct shell_line *line);
+
+/* ---- shell_child.c ---- */
+
+/* Runs the command in a process of its own, and returns its exit code. */
+int shell_run_in_child(const struct shell *shell, struct command *command);
 
 /* ---- shell.c ---- */
 
-extern const struct shell_verb shell_verbs[];                /* ends with a name that is NULL */
-const struct shell_verb *shell_find_verb(struct bytes name); /* NULL: there is none */
-
-/* ---- shell_verbs.c: those that take literals ---- */
-
-int shell_get(struct cli *cli);
-int shell_put(struct cli *cli);
-int shell_append(struct cli *cli);
-int shell_incr(struct cli *cli);
-int shell_delete(struct cli *cli);
-int shell_scan(struct cli *cli);
-int shell_touch(struct cli *cli);
-int shell_watch(struct cli *cli);
-int shell_lock(struct cli *cli);
-int shell_lease(struct cli *cli); /* It takes words. */
-
-/* ---- shell_options.c ---- */
-
-struct shell_option {
-    const char *name;
-    uint32_t set; /* one of SHELL_TTL and the others */
-    /* Takes the argument at the beginning of `rest`, and sets its length. NULL: it is a flag. */
-    bool (*take)(struct shell *shell, struct bytes rest, size_t *out_count);
-    size_t flag_offset; /* of its bool in struct cli */
-};
-extern const struct shell_option shell_options[]; /* ends with a name that is NULL */
-
-/* Removes the options of the previous line from shell->cli. */
-void shell_options_reset(struct shell *shell);
-/* Returns whether an option begins at this place of the line. No literal begins like one. */
-bool shell_options_begin_at(const struct shell *shell, size_t at);
-/* Takes the option at *at into shell->cli, and moves *at behind it. Returns false if the verb does
- * not have the option, or if its argument is wrong. */
-bool shell_options_take(struct shell *shell, const struct shell_verb *verb, size_t *at);
-
-/* ---- shell_token.c ---- */
-
-int shell_token(struct cli *cli);
+/* Creates a client for shell->nodes that is bound to the shell's cluster. NULL: there is no memory.
+ */
+struct trilith_client *shell_connect(const struct shell *shell, uint32_t timeout_ms);
 
 /* ---- shell_editor.c: lines from a terminal, with history and completion ---- */
 

@@ -13,31 +13,48 @@ void shell_candidates_clear(struct shell_candidates *candidates)
     candidates->count = 0;
 }
 
-static void find_verbs(struct bytes word, struct shell_candidates *candidates)
+/* Adds the text if it begins with the word and is not among the candidates yet. */
+static void offer(const char *text, struct bytes word, struct shell_candidates *candidates)
 {
-    for (const struct shell_verb *verb = shell_verbs; verb->name != NULL; verb++) {
-        if (candidates->count == SHELL_CANDIDATES_MAX) return;
-        if (strncmp(verb->name, (const char *)word.data, word.count) != 0) continue;
-        text_add(&candidates->texts[candidates->count++], bytes_of(verb->name));
+    if (candidates->count == SHELL_CANDIDATES_MAX || !bytes_have_prefix(bytes_of(text), word))
+        return;
+    for (uint32_t i = 0; i < candidates->count; i++) {
+        if (strcmp((const char *)candidates->texts[i].data, text) == 0) return;
     }
+    text_add(&candidates->texts[candidates->count++], bytes_of(text));
 }
 
-/* Finds the actions of lease, or the options of the verb. Returns whether there are any. */
-static bool find_words(const struct shell_verb *verb, struct bytes word,
-                       struct shell_candidates *candidates)
+static void find_verbs(struct bytes word, struct shell_candidates *candidates)
 {
-    static const char *const actions[] = {"grant", "renew", "keep", "show", "revoke", "--ttl"};
-    const char *text = (const char *)word.data;
-    for (size_t i = 0; verb->run == shell_lease && i < TL_COUNT_OF(actions); i++) {
-        if (strncmp(actions[i], text, word.count) != 0) continue;
-        text_add(&candidates->texts[candidates->count++], bytes_of(actions[i]));
+    for (const struct verb *verb = verbs; verb->name != NULL; verb++) {
+        if (verb->run != cli_shell && verb->run != cli_demo) offer(verb->name, word, candidates);
+        if (verb->run == cli_fault) offer(verb->action, word, candidates);
     }
-    for (const struct shell_option *option = shell_options; option->name != NULL; option++) {
-        if ((verb->options & option->set) == 0 || word.count < 2) continue;
-        if (strncmp(option->name, text, word.count) != 0) continue;
-        text_add(&candidates->texts[candidates->count++], bytes_of(option->name));
+    offer("exit", word, candidates);
+    offer("quit", word, candidates);
+}
+
+/* Finds the actions and the options of the verbs of this name. Returns the first of these verbs,
+ * or NULL. */
+static const struct verb *find_words(struct bytes name, struct bytes word, bool is_first_word,
+                                     struct shell_candidates *candidates)
+{
+    const struct verb *first = NULL;
+    uint64_t options = 0;
+    for (const struct verb *verb = verbs; verb->name != NULL; verb++) {
+        if (!bytes_equal(name, bytes_of(verb->name))) continue;
+        if (first == NULL) first = verb;
+        if (is_first_word && verb->action != NULL) offer(verb->action, word, candidates);
+        options |= shell_adapt(verb).options;
     }
-    return candidates->count > 0;
+    for (const struct argp_option *option = command_options; option->name != NULL; option++) {
+        if (word.count < 2 || option->key <= OPTION_TIMEOUT || (options & BIT(option->key)) == 0)
+            continue;
+        char text[VERB_SYNOPSIS_BYTES];
+        (void)snprintf(text, sizeof text, "--%s", option->name);
+        offer(text, word, candidates);
+    }
+    return first;
 }
 
 /* Where the literal that is being typed begins. */
@@ -54,20 +71,20 @@ static size_t find_literal(struct bytes line, size_t at)
         struct text literal = {.count = 0};
         struct literal_error error;
         size_t count;
-        bool is_whole = literal_translate(bytes_make(line.data + at, line.count - at),
-                                          LITERAL_PYTHON, LITERAL_STORED, &literal, &count, &error);
+        bool is_whole = literal_read_argument(bytes_skip(line, at), &literal, &count, &error);
         text_clear(&literal);
         if (!is_whole || at + count == line.count) return at;
         at += count;
     }
 }
 
-/* The first bytes of the keys whose literals begin with `word`. false: there are none. */
-static bool find_prefix(struct bytes word, struct text *out_prefix)
+/* The first bytes of the keys whose literals begin with `word`, or with `is_bare` of the strings
+ * that begin with it. false: there are none. */
+static bool find_prefix(struct bytes word, bool is_bare, struct text *out_prefix)
 {
     uint8_t quote = word.count > 0 ? word.data[0] : '\'';
     if (quote != '\'' && quote != '"') {
-        text_add_byte(out_prefix, 0xff); /* as literal_to_key() has it */
+        if (!is_bare) text_add_byte(out_prefix, 0xff); /* as literal_to_key() has it */
         text_add(out_prefix, word);
         return true;
     }
@@ -92,13 +109,13 @@ static void add_keys(const json_t *page, struct shell_candidates *candidates)
     }
 }
 
-static void find_keys(const struct shell *shell, struct bytes word,
+static void find_keys(const struct shell *shell, struct bytes word, bool is_bare,
                       struct shell_candidates *candidates)
 {
     struct text prefix = {.count = 0};
     struct trilith_client *client =
-        cli_connect(&shell->cli, trilith_client_endpoint(shell->cli.client), TIMEOUT_MS);
-    if (client != NULL && find_prefix(word, &prefix)) {
+        cli_connect(&shell->session, trilith_client_endpoint(shell->session.client), TIMEOUT_MS);
+    if (client != NULL && find_prefix(word, is_bare, &prefix)) {
         const struct trilith_scan_options options = {.prefix = prefix.data,
                                                      .prefix_bytes = prefix.count,
                                                      .limit = SHELL_CANDIDATES_MAX,
@@ -130,16 +147,18 @@ void shell_complete(const struct shell *shell, struct bytes line,
         find_verbs(bytes_make(line.data + begin, end - begin), out_candidates);
         return;
     }
-    const struct shell_verb *verb = shell_find_verb(bytes_make(line.data + begin, end - begin));
     size_t last = line.count;
     while (!literal_is_space(line.data[last - 1])) last--;
-    struct bytes word = bytes_skip(line, last);
-    if (verb != NULL && find_words(verb, word, out_candidates)) {
-        out_candidates->word_at = last;
-        return;
-    }
-    if (verb == NULL || verb->args != SHELL_LITERALS) return;
-    size_t at = find_literal(line, end);
-    out_candidates->word_at = at;
-    find_keys(shell, bytes_make(line.data + at, line.count - at), out_candidates);
+    size_t second = end;
+    while (second < last && literal_is_space(line.data[second])) second++;
+    const struct verb *verb = find_words(bytes_make(line.data + begin, end - begin),
+                                         bytes_skip(line, last), second == last, out_candidates);
+    out_candidates->word_at = last;
+    const struct shell_verb *own = verb != NULL ? shell_find_own(verb) : NULL;
+    if (out_candidates->count > 0 || own == NULL || !own->has_literals) return;
+    out_candidates->word_at = find_literal(line, end);
+    struct bytes word = bytes_skip(line, out_candidates->word_at);
+    find_keys(shell, word, false, out_candidates);
+    bool may_be_bare = word.count > 0 && strchr("'\"[({", word.data[0]) == NULL;
+    if (out_candidates->count == 0 && may_be_bare) find_keys(shell, word, true, out_candidates);
 }

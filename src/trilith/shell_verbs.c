@@ -1,4 +1,4 @@
-/* shell_verbs.c - the verbs of the shell that take Python literals. */
+/* shell_verbs.c - the verbs that differ in the shell, mostly because they take Python literals. */
 
 #include <errno.h>
 #include <jansson.h>
@@ -8,14 +8,13 @@
 
 #include "shell.h"
 
-#include "trilith/wire/lease.h"
 #include "trilith/wire/row.h"
 
 #define LOOKS_MAX 100u /* at a key that others create and delete at the same time */
 
 /* One request about the first argument. */
 struct request {
-    struct shell *shell;
+    const struct cli *cli;
     const char *verb;
     struct text key;
     struct text value;
@@ -25,8 +24,8 @@ struct request {
 /* false: the key is too long, which has been reported. */
 static bool request_begin(struct request *request, struct cli *cli, const char *verb)
 {
-    *request = (struct request){.shell = shell_of(cli), .verb = verb};
-    literal_to_key(text_bytes(&request->shell->literals[0]), &request->key);
+    *request = (struct request){.cli = cli, .verb = verb};
+    literal_to_key(bytes_of(cli->args[0]), &request->key);
     if (request->key.count <= KEY_BYTES_MAX) return true;
     (void)fprintf(stderr, "trilith: %s: the key has %zu bytes, more than %u\n", verb,
                   request->key.count, KEY_BYTES_MAX);
@@ -54,8 +53,8 @@ static int request_end(struct request *request, enum trilith_status status, cons
 static enum trilith_status look(struct request *request)
 {
     trilith_answer_clear(&request->answer);
-    return trilith_get(request->shell->cli.client, request->key.data, request->key.count, NULL,
-                       &request->answer);
+    return trilith_get(request->cli->client, request->key.data, request->key.count,
+                       request->cli->consistency, &request->answer);
 }
 
 /* A node closes the connection of a larger request without an answer. */
@@ -70,16 +69,16 @@ static bool is_too_large(struct request *request)
 /* Stores request->value. */
 static enum trilith_status store(struct request *request, const char *content_type, bool if_absent)
 {
-    struct trilith_write_options options = request->shell->cli.write;
+    struct trilith_write_options options = request->cli->write;
     options.content_type = content_type;
-    options.if_absent = if_absent;
+    options.if_absent |= if_absent;
     trilith_answer_clear(&request->answer);
     if (is_too_large(request)) return TRILITH_USAGE;
-    return trilith_put(request->shell->cli.client, request->key.data, request->key.count,
+    return trilith_put(request->cli->client, request->key.data, request->key.count,
                        request->value.data, request->value.count, &options, &request->answer);
 }
 
-int shell_get(struct cli *cli)
+static int shell_get(struct cli *cli)
 {
     struct request request;
     if (!request_begin(&request, cli, "get")) return TRILITH_USAGE;
@@ -94,16 +93,15 @@ int shell_get(struct cli *cli)
     return code;
 }
 
-int shell_put(struct cli *cli)
+static int shell_put(struct cli *cli)
 {
     struct request request;
     if (!request_begin(&request, cli, "put")) return TRILITH_USAGE;
-    const char *content_type =
-        literal_to_value(text_bytes(&request.shell->literals[1]), &request.value);
+    const char *content_type = literal_to_value(bytes_of(cli->args[1]), &request.value);
     return request_end(&request, store(&request, content_type, false), "success");
 }
 
-int shell_touch(struct cli *cli)
+static int shell_touch(struct cli *cli)
 {
     struct request request;
     if (!request_begin(&request, cli, "touch")) return TRILITH_USAGE;
@@ -112,17 +110,13 @@ int shell_touch(struct cli *cli)
     return request_end(&request, status, "success");
 }
 
-int shell_delete(struct cli *cli)
+static int shell_delete(struct cli *cli)
 {
-    if (cli_has_range(cli)) {
-        struct cli command = *cli;
-        command.format = CLI_FORMAT_TABLE;
-        return cli_delete_range(&command);
-    }
+    if (cli_has_range(cli)) return cli_delete_range(cli);
     struct request request;
     if (!request_begin(&request, cli, "delete")) return TRILITH_USAGE;
-    enum trilith_status status =
-        trilith_delete(cli->client, request.key.data, request.key.count, NULL, &request.answer);
+    enum trilith_status status = trilith_delete(cli->client, request.key.data, request.key.count,
+                                                &cli->write, &request.answer);
     return request_end(&request, status, "success");
 }
 
@@ -131,6 +125,7 @@ int shell_delete(struct cli *cli)
  * The server increments and appends atomically. But if the key is absent, its new value would have
  * no content type that shows a number or a list, so the shell creates the key. If another client is
  * faster, it reads the value again. Each answer shows whether the request was executed.
+ * With --if-match the key must exist, so it is never created.
  */
 
 /* Stores `literal`. TRILITH_CONDITION_FAILED: the key exists by now. */
@@ -145,8 +140,8 @@ static enum trilith_status increment(struct request *request, long long by, stru
 {
     trilith_answer_clear(&request->answer);
     enum trilith_status status =
-        trilith_incr(request->shell->cli.client, request->key.data, request->key.count, by,
-                     &request->shell->cli.write, &request->answer);
+        trilith_incr(request->cli->client, request->key.data, request->key.count, by,
+                     &request->cli->write, &request->answer);
     if (status != TRILITH_OK) return status;
     json_t *root =
         json_loadb((const char *)request->answer.body, request->answer.body_bytes, 0, NULL);
@@ -155,10 +150,15 @@ static enum trilith_status increment(struct request *request, long long by, stru
     return status;
 }
 
-int shell_incr(struct cli *cli)
+static int shell_incr(struct cli *cli)
 {
-    const struct shell *shell = shell_of(cli);
-    const char *by_text = shell->literals_count > 1 ? (const char *)shell->literals[1].data : "1";
+    char option_text[sizeof "-9223372036854775808"];
+    (void)snprintf(option_text, sizeof option_text, "%lld", (long long)cli->by);
+    const char *by_text = cli->args_count > 1 ? cli->args[1] : option_text;
+    if (cli->args_count > 1 && cli->by != 1) {
+        (void)fprintf(stderr, "trilith: incr: N and --by exclude each other\n");
+        return TRILITH_USAGE;
+    }
     char *end;
     errno = 0;
     long long by = strtoll(by_text, &end, 10);
@@ -169,7 +169,7 @@ int shell_incr(struct cli *cli)
     struct request request;
     if (!request_begin(&request, cli, "incr")) return TRILITH_USAGE;
     struct text value = {.count = 0};
-    enum trilith_status status = look(&request);
+    enum trilith_status status = cli->write.if_match != 0 ? TRILITH_OK : look(&request);
     if (status == TRILITH_NOT_FOUND) {
         status = create(&request, bytes_of(by_text));
         if (status == TRILITH_OK) text_add(&value, bytes_of(by_text));
@@ -199,7 +199,7 @@ static enum trilith_status create_appended(struct request *request, struct bytes
 static enum trilith_status append(struct request *request, struct bytes literal)
 {
     text_cut(&request->value, 0);
-    struct trilith_write_options options = request->shell->cli.write;
+    struct trilith_write_options options = request->cli->write;
     options.content_type =
         literal_to_appended(literal, request->answer.content_type, &request->value);
     trilith_answer_clear(&request->answer);
@@ -209,21 +209,22 @@ static enum trilith_status append(struct request *request, struct bytes literal)
         return TRILITH_USAGE;
     }
     if (is_too_large(request)) return TRILITH_USAGE;
-    return trilith_append(request->shell->cli.client, request->key.data, request->key.count,
+    return trilith_append(request->cli->client, request->key.data, request->key.count,
                           request->value.data, request->value.count, &options, &request->answer);
 }
 
-int shell_append(struct cli *cli)
+static int shell_append(struct cli *cli)
 {
     struct request request;
     if (!request_begin(&request, cli, "append")) return TRILITH_USAGE;
-    struct bytes literal = text_bytes(&request.shell->literals[1]);
+    struct bytes literal = bytes_of(cli->args[1]);
     enum trilith_status status = TRILITH_CONDITION_FAILED;
-    for (uint32_t i = 0; i < LOOKS_MAX && status == TRILITH_CONDITION_FAILED; i++) {
+    uint32_t looks_max = cli->write.if_match != 0 || cli->write.if_absent ? 1 : LOOKS_MAX;
+    for (uint32_t i = 0; i < looks_max && status == TRILITH_CONDITION_FAILED; i++) {
         status = look(&request);
         if (status == TRILITH_OK) {
             status = append(&request, literal);
-        } else if (status == TRILITH_NOT_FOUND) {
+        } else if (status == TRILITH_NOT_FOUND && cli->write.if_match == 0) {
             status = create_appended(&request, literal);
         }
     }
@@ -232,15 +233,14 @@ int shell_append(struct cli *cli)
 
 /* ---- scan ---- */
 
-int shell_scan(struct cli *cli)
+static int shell_scan(struct cli *cli)
 {
-    const struct shell *shell = shell_of(cli);
     struct text prefix = {.count = 0};
     struct literal_error error;
-    if (shell->literals_count > 0 &&
-        !literal_translate(text_bytes(&shell->literals[0]), LITERAL_PYTHON, LITERAL_CHARS, &prefix,
-                           NULL, &error)) {
-        (void)fprintf(stderr, "trilith: scan: a prefix is a string\n");
+    if (cli->args_count > 0 && !literal_translate(bytes_of(cli->args[0]), LITERAL_PYTHON,
+                                                  LITERAL_CHARS, &prefix, NULL, &error)) {
+        (void)fprintf(stderr,
+                      "trilith: scan: a prefix is a string; quote one that looks like a number\n");
         return TRILITH_USAGE;
     }
     struct cli scan = *cli;
@@ -289,10 +289,10 @@ static void interrupt_end(struct cli *cli, const struct sigaction *previous)
     (void)sigaction(SIGINT, previous, NULL);
 }
 
-int shell_watch(struct cli *cli)
+static int shell_watch(struct cli *cli)
 {
     struct request request = {.verb = "watch"};
-    bool has_key = shell_of(cli)->literals_count > 0;
+    bool has_key = cli->args_count > 0;
     if (has_key && !request_begin(&request, cli, "watch")) return TRILITH_USAGE;
     struct sigaction previous;
     interrupt_begin(cli, &previous);
@@ -302,7 +302,7 @@ int shell_watch(struct cli *cli)
     return code;
 }
 
-int shell_lock(struct cli *cli)
+static int shell_lock(struct cli *cli)
 {
     struct request request;
     if (!request_begin(&request, cli, "lock")) return TRILITH_USAGE;
@@ -311,23 +311,80 @@ int shell_lock(struct cli *cli)
     return code;
 }
 
-int shell_lease(struct cli *cli)
+static int shell_lease(struct cli *cli)
 {
-    struct cli command = *cli;
-    uint64_t ttl_s = 0;
-    command.args[0] = cli->args[1];
-    command.args[1] = cli->args[2];
-    command.args_count = cli->args_count - 1;
-    if (command.args_count == 3 && strcmp(cli->args[2], "--ttl") == 0 &&
-        cli_parse_positive(cli->args[3], TTL_S_MAX, &ttl_s)) {
-        command.args_count = 1;
-        command.write.ttl_s = (uint32_t)ttl_s;
-    }
-    /* As for the other verbs of the shell, a pipe gets what a terminal gets. */
-    if (command.format == CLI_FORMAT_RAW) command.format = CLI_FORMAT_TABLE;
     struct sigaction previous;
-    interrupt_begin(&command, &previous);
-    int code = cli_lease(&command);
-    interrupt_end(&command, &previous);
+    interrupt_begin(cli, &previous);
+    int code = cli_lease(cli);
+    interrupt_end(cli, &previous);
     return code;
+}
+
+/* ---- the table, and the help ---- */
+
+static int shell_help(struct cli *cli)
+{
+    return help_run(cli, shell_print_help);
+}
+
+/* A literal determines its content type. incr and append may need several requests, which cannot
+ * share an idempotency key. */
+static const struct shell_verb own_verbs[] = {
+    {cli_get, shell_get, .has_literals = true},
+    {cli_put, shell_put, true, "KEY VALUE", 2, 2, BIT(OPTION_TYPE)},
+    {cli_append, shell_append, true, "KEY VALUE", 2, 2,
+     BIT(OPTION_TYPE) | BIT(OPTION_IDEMPOTENCY_KEY)},
+    {cli_incr, shell_incr, true, "KEY [N]", 1, 2, BIT(OPTION_IDEMPOTENCY_KEY)},
+    {cli_touch, shell_touch, .has_literals = true},
+    {cli_delete, shell_delete, .has_literals = true},
+    {cli_scan, shell_scan, .has_literals = true},
+    {cli_watch, shell_watch, .has_literals = true},
+    {cli_lock, shell_lock, .has_literals = true},
+    {cli_txn, cli_txn, false, "JSON|FILE", 1, 1, 0},
+    {cli_lease, shell_lease, .has_literals = false},
+    {cli_fault, cli_fault, .has_literals = false},
+    {cli_help, shell_help, .has_literals = false},
+};
+
+const struct shell_verb *shell_find_own(const struct verb *verb)
+{
+    for (size_t i = 0; i < TL_COUNT_OF(own_verbs); i++) {
+        if (own_verbs[i].original == verb->run) return &own_verbs[i];
+    }
+    return NULL;
+}
+
+struct verb shell_adapt(const struct verb *verb)
+{
+    const struct shell_verb *own = shell_find_own(verb);
+    struct verb adapted = *verb;
+    if (own == NULL || own->arguments == NULL) return adapted;
+    adapted.arguments = own->arguments;
+    adapted.args_min = own->args_min;
+    adapted.args_max = own->args_max;
+    adapted.options &= ~own->lacks;
+    return adapted;
+}
+
+void shell_print_help(const struct command *topic)
+{
+    uint64_t options = 0;
+    for (const struct verb *verb = verbs; verb->name != NULL; verb++) {
+        if (topic->verb == NULL && verb->heading != NULL) (void)printf("%s:\n", verb->heading);
+        if (!help_is_about(topic, verb) || verb->run == cli_shell || verb->run == cli_demo)
+            continue;
+        const struct verb adapted = shell_adapt(verb);
+        help_print_row(&adapted);
+        options |= adapted.options;
+    }
+    if (topic->verb != NULL) {
+        help_print_own_options(options);
+        return;
+    }
+    help_print_row(
+        &(struct verb){.name = "exit, quit", .arguments = "", .help = "leave the shell"});
+    (void)puts(
+        "\nKeys and values are bare words, which are strings, or literals of Python or JSON:\n"
+        "foo, 'a string', 1, 2.5, true, [1, 2], {'a': null}.\n"
+        "A fault is for the present node, and the word fault may be left out.");
 }

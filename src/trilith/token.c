@@ -194,12 +194,7 @@ static int list(const struct cli *cli)
 int cli_token(struct cli *cli)
 {
     const char *action = cli->args[0];
-    if (strcmp(action, "list") == 0 && cli->args_count == 1) return list(cli);
-    bool is_add = strcmp(action, "add") == 0;
-    if (cli->args_count != 2 || (!is_add && strcmp(action, "remove") != 0)) {
-        (void)fprintf(stderr, "trilith: usage: " CLI_TOKEN_USAGE "\n");
-        return TRILITH_USAGE;
-    }
+    if (strcmp(action, "list") == 0) return list(cli);
     const char *name = cli->args[1];
     /* The message does not quote the argument, which may be a token instead of its name. */
     if (!token_name_is_valid(bytes_of(name)) || strcmp(name, TOKEN_ROOT_NAME) == 0) {
@@ -210,5 +205,5 @@ int cli_token(struct cli *cli)
         return TRILITH_USAGE;
     }
     if (cli_check_endpoints(cli, "token") != TRILITH_OK) return TRILITH_ERROR;
-    return is_add ? add(cli, name) : remove_token(cli, name);
+    return strcmp(action, "add") == 0 ? add(cli, name) : remove_token(cli, name);
 }

@@ -1,6 +1,5 @@
 /* txn.c - the txn verb. */
 
-#include <errno.h>
 #include <jansson.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -87,11 +86,7 @@ static bool read_txn(const struct cli *cli, uint8_t **out_data, size_t *out_byte
         *out_data = (uint8_t *)strdup(argument);
         return *out_data != NULL;
     }
-    if (strcmp(argument, "-") != 0 && freopen(argument, "rb", stdin) == NULL) {
-        (void)fprintf(stderr, "trilith: %s: %s\n", argument, strerror(errno));
-        return false;
-    }
-    return cli_read_input(out_data, out_bytes);
+    return cli_read_input(argument, out_data, out_bytes);
 }
 
 int cli_txn(struct cli *cli)

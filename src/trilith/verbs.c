@@ -186,7 +186,7 @@ static int finish_write(const struct cli *cli, enum trilith_status status,
 static bool read_value(const struct cli *cli, uint8_t **out_data, size_t *out_bytes)
 {
     if (cli->args_count < 2 || strcmp(cli->args[1], "-") == 0) {
-        return cli_read_input(out_data, out_bytes);
+        return cli_read_input("-", out_data, out_bytes);
     }
     *out_bytes = strlen(cli->args[1]);
     *out_data = (uint8_t *)strdup(cli->args[1]);
@@ -231,10 +231,6 @@ int cli_incr(struct cli *cli)
 
 int cli_touch(struct cli *cli)
 {
-    if (cli->write.ttl_s == 0 && cli->write.lease == 0) {
-        (void)fprintf(stderr, "trilith: touch: --ttl or --lease is missing\n");
-        return TRILITH_USAGE;
-    }
     struct trilith_answer answer;
     enum trilith_status status =
         trilith_touch(cli->client, cli->args[0], strlen(cli->args[0]), &cli->write, &answer);

@@ -1,0 +1,427 @@
+/* command.c - the options, and the rules by which words and options form a command. */
+
+#include "command.h"
+
+#include <errno.h>
+#include <stdarg.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include "text.h"
+
+#include "trilith/base/assert.h"
+#include "trilith/wire/lease.h"
+
+#define TIMEOUT_S_MAX 1000000 /* in milliseconds it fits 32 bits */
+#define BENCH_KEYS_DEFAULT 10000u
+#define BENCH_KEYS_MAX 1000000 /* each is written once and deleted */
+
+const struct argp_option command_options[] = {
+    {"endpoints", OPTION_ENDPOINTS, "LIST", 0,
+     "the nodes to ask, separated by commas, each as HOST:PORT or as a URL with http:// or "
+     "https:// (127.0.0.1:8081)",
+     0},
+    {"output", OPTION_OUTPUT, "FORMAT", 0, "table (on a terminal), raw (in a pipe) or json", 0},
+    {"token-file", OPTION_TOKEN_FILE, "FILE", 0, "send the token in this file", 0},
+    {"ca", OPTION_CA, "FILE", 0, "trust only the CAs in this file (those of the system)", 0},
+    {"secret-file", OPTION_SECRET_FILE, "FILE", 0,
+     "derive the root token and the CAs from the nodes' secret file", 0},
+    {"timeout", OPTION_TIMEOUT, "SECONDS", 0,
+     "for the request and its retries (10, and more for verbs that take long)", 0},
+    {"help", OPTION_HELP, NULL, 0, "print the help of the program, or of the verb", 0},
+    {"usage", OPTION_USAGE, NULL, 0, "list the options of all verbs", 0},
+    {"version", OPTION_VERSION, NULL, 0, "print the version", 0},
+
+    {"consistency", OPTION_CONSISTENCY, "LEVEL", 0, "linearizable (the default), causal or local",
+     0},
+    {"type", OPTION_TYPE, "MEDIA-TYPE", 0, "the content type of the value", 0},
+    {"by", OPTION_BY, "N", 0, "what to add (1)", 0},
+    {"if-match", OPTION_IF_MATCH, "REVISION", 0, "only if the key has this revision", 0},
+    {"if-absent", OPTION_IF_ABSENT, NULL, 0, "only if the key is absent", 0},
+    {"ttl", OPTION_TTL, "SECONDS", 0, "the time to live (of a lock: 10)", 0},
+    {"lease", OPTION_LEASE, "ID", 0, "the key ends with this lease", 0},
+    {"prefix", OPTION_PREFIX, "PREFIX", 0, "the keys that begin with this", 0},
+    {"start", OPTION_START, "KEY", 0, "from this key on", 0},
+    {"end", OPTION_END, "KEY", 0, "up to this key, exclusive", 0},
+    {"all", OPTION_ALL, NULL, 0, "all keys", 0},
+    {"since", OPTION_SINCE, "POSITION", 0, "continue after the line with this position", 0},
+    {"previous", OPTION_PREVIOUS, NULL, 0, "with the previous values", 0},
+    {"dry-run", OPTION_DRY_RUN, NULL, 0,
+     "say what would happen; exits with 1 if it would be refused", 0},
+    {"idempotency-key", OPTION_IDEMPOTENCY_KEY, "KEY", 0,
+     "this Idempotency-Key instead of a random one", 0},
+    {"group", OPTION_GROUP, "N", 0, "only this Raft group (all; of the log: 1)", 0},
+    {"from", OPTION_FROM, "INDEX", 0, "the index of the first entry to show", 0},
+    {"cluster", OPTION_CLUSTER, NULL, 0, "verify the log of every member, and compare the logs", 0},
+    {"limit", OPTION_LIMIT, "N", 0,
+     "end after N keys, N lines with events, or N entries of the log (no limit; of the log: 20)",
+     0},
+    {"reverse", OPTION_REVERSE, NULL, 0, "from the last key to the first", 0},
+    {"keys-only", OPTION_KEYS_ONLY, NULL, 0, "without values", 0},
+    {"count", OPTION_COUNT, NULL, 0, "print only the number of keys", 0},
+    {"dir", OPTION_DIR, "DIR", 0, "read the data directory of a stopped node", 0},
+    {"allow-missing", OPTION_ALLOW_MISSING, NULL, 0,
+     "accept that some groups are in none of the backups", 0},
+    {"nodes", OPTION_NODES, "N", 0, "how many nodes to start (3 for each shard)", 0},
+    {"shards", OPTION_SHARDS, "N", 0, "form a cluster with N shards (none)", 0},
+    {"secure", OPTION_SECURE, NULL, 0, "make a secret, and require TLS and tokens", 0},
+    {"read", OPTION_READ, "PREFIX", 0, "the new token may read these keys; repeatable", 0},
+    {"write", OPTION_WRITE, "PREFIX", 0, "it may read and write these keys; repeatable", 0},
+    {"admin", OPTION_ADMIN, NULL, 0, "it may do everything", 0},
+    {"certificate", OPTION_CERTIFICATE, NULL, 0,
+     "it is for client certificates with NAME as their common name", 0},
+    {"mode", OPTION_MODE, "MODE", 0, "put (the default), get or mixed", 0},
+    {"connections", OPTION_CONNECTIONS, "N", 0, "each has one request at a time (64)", 0},
+    {"seconds", OPTION_SECONDS, "N", 0, "the measured time, after one second of warm-up (10)", 0},
+    {"keys", OPTION_KEYS, "N", 0, "how many keys to write (10000)", 0},
+    {"value-bytes", OPTION_VALUE_BYTES, "N", 0, "the size of the values (256)", 0},
+    {0},
+};
+
+void command_init(struct command *command, struct cli *cli)
+{
+    *command = (struct command){.cli = cli, .load = LOAD_SETTINGS_DEFAULT};
+    command->load.keys_count = BENCH_KEYS_DEFAULT;
+    cli->load = &command->load;
+    cli->by = 1;
+    cli->group = -1;
+}
+
+bool command_refuse(struct command *command, const char *format, ...)
+{
+    va_list args;
+    va_start(args, format);
+    (void)vsnprintf(command->error, sizeof command->error, format, args); /* It may be cut off. */
+    va_end(args);
+    return false;
+}
+
+/* ---- words ---- */
+
+static bool refuse_with_usage(struct command *command, const char *reason)
+{
+    char synopsis[VERB_SYNOPSIS_BYTES];
+    verb_format_synopsis(command->verb, synopsis);
+    return command_refuse(command, "%s; usage: %s", reason, synopsis);
+}
+
+/* The message does not quote the word, which may be a token. `typed` is NULL if it is missing. */
+static bool refuse_action(struct command *command, const char *typed)
+{
+    const char *name = command->verb->name;
+    const char *meant = typed != NULL ? verb_suggest_action(name, typed) : NULL;
+    if (meant != NULL) {
+        return command_refuse(command, "unknown action; did you mean \"%s %s\"?", name, meant);
+    }
+    struct text actions = {.count = 0};
+    for (const struct verb *verb = verbs; verb->name != NULL; verb++) {
+        if (verb->action == NULL || strcmp(verb->name, name) != 0) continue;
+        text_add_format(&actions, "%s%s", actions.count > 0 ? "|" : "", verb->action);
+    }
+    (void)command_refuse(command, "%s; usage: %s %s",
+                         typed != NULL ? "unknown action" : "the action is missing", name,
+                         (const char *)actions.data);
+    text_clear(&actions);
+    return false;
+}
+
+static bool set_verb(struct command *command, const char *word)
+{
+    command->verb = verb_find(word, NULL);
+    if (command->verb != NULL) return true;
+    const char *meant = verb_suggest(word);
+    if (meant == NULL) return command_refuse(command, "unknown verb \"%.60s\"", word);
+    return command_refuse(command, "unknown verb \"%s\"; did you mean \"%s\"?", word, meant);
+}
+
+bool command_add_word(struct command *command, char *word)
+{
+    struct cli *cli = command->cli;
+    if (command->verb == NULL) return set_verb(command, word);
+    if (cli->args_count == 0 && verb_has_actions(command->verb->name)) {
+        const struct verb *verb = verb_find(command->verb->name, word);
+        if (verb == NULL) return refuse_action(command, word);
+        command->verb = verb;
+    }
+    if (cli->args_count == command->verb->args_max) {
+        return refuse_with_usage(command, "too many arguments");
+    }
+    cli->args[cli->args_count++] = word;
+    return true;
+}
+
+/* ---- options ----
+ *
+ * The functions that parse a value return one in any case. They report a mistake in command->error.
+ */
+
+struct value {
+    struct command *command;
+    const char *option;
+    const char *text;
+};
+
+/* Returns the index of the value among the three names. */
+static int parse_one_of(const struct value *value, const char *const names[3])
+{
+    for (int i = 0; i < 3; i++) {
+        if (strcmp(value->text, names[i]) == 0) return i;
+    }
+    (void)command_refuse(value->command, "--%s is %s, %s or %s, not \"%s\"", value->option,
+                         names[0], names[1], names[2], value->text);
+    return 0;
+}
+
+static int64_t parse_number(const struct value *value, long long least, long long most)
+{
+    char *end;
+    errno = 0;
+    long long number = strtoll(value->text, &end, 10);
+    if (errno == 0 && end != value->text && *end == '\0' && number >= least && number <= most) {
+        return number;
+    }
+    (void)command_refuse(value->command, "--%s takes a whole number from %lld to %lld, not \"%s\"",
+                         value->option, least, most, value->text);
+    return least;
+}
+
+static const char *parse_path(const struct value *value)
+{
+    if (value->text[0] == '\0') {
+        (void)command_refuse(value->command, "--%s is empty; expected a path", value->option);
+    }
+    return value->text;
+}
+
+static void set_flag(struct cli *cli, int key)
+{
+    cli->write.if_absent |= key == OPTION_IF_ABSENT;
+    cli->is_all |= key == OPTION_ALL;
+    cli->has_previous |= key == OPTION_PREVIOUS;
+    cli->is_dry_run |= key == OPTION_DRY_RUN;
+    cli->whole_cluster |= key == OPTION_CLUSTER;
+    cli->scan.reverse |= key == OPTION_REVERSE;
+    cli->scan.keys_only |= key == OPTION_KEYS_ONLY;
+    cli->count |= key == OPTION_COUNT;
+    cli->allows_missing |= key == OPTION_ALLOW_MISSING;
+    cli->is_secure |= key == OPTION_SECURE;
+    cli->rights.is_admin |= key == OPTION_ADMIN;
+    cli->rights.is_certificate |= key == OPTION_CERTIFICATE;
+}
+
+/* These options name keys, which may contain any byte. Returns false for another option. */
+static bool set_key_option(struct command *command, int key, const char *text, size_t count)
+{
+    struct cli *cli = command->cli;
+    switch (key) {
+    case OPTION_PREFIX:
+        cli->scan.prefix = text;
+        cli->scan.prefix_bytes = count;
+        return true;
+    case OPTION_START:
+        cli->scan.start = text;
+        cli->scan.start_bytes = count;
+        return true;
+    case OPTION_END:
+        cli->scan.end = text;
+        cli->scan.end_bytes = count;
+        return true;
+    case OPTION_READ:
+    case OPTION_WRITE:
+        if (!cli_rights_add(&cli->rights, key == OPTION_WRITE, text, count)) {
+            (void)command_refuse(command, "a token has at most %u prefixes", CLI_GRANTS_MAX);
+        }
+        return true;
+    default:
+        return false;
+    }
+}
+
+static void set_common_option(struct command *command, int key, const struct value *value)
+{
+    static const char *const formats[] = {
+        [CLI_FORMAT_TABLE] = "table", [CLI_FORMAT_JSON] = "json", [CLI_FORMAT_RAW] = "raw"};
+    struct cli *cli = command->cli;
+    switch (key) {
+    case OPTION_ENDPOINTS:
+        cli->endpoints = value->text;
+        break;
+    case OPTION_OUTPUT:
+        cli->format = (enum cli_format)parse_one_of(value, formats);
+        break;
+    case OPTION_TOKEN_FILE:
+        command->credentials.token_file = parse_path(value);
+        break;
+    case OPTION_CA:
+        command->credentials.ca_file = parse_path(value);
+        break;
+    case OPTION_SECRET_FILE:
+        command->credentials.secret_file = parse_path(value);
+        break;
+    default:
+        TL_ASSERT(key == OPTION_TIMEOUT);
+        cli->timeout_ms = (uint32_t)parse_number(value, 1, TIMEOUT_S_MAX) * 1000u;
+        cli->has_timeout = true;
+    }
+}
+
+/* Sets the size of a demo, or the load of bench. */
+static void set_size_option(struct command *command, int key, const struct value *value)
+{
+    static const char *const modes[] = {
+        [LOAD_PUT] = "put", [LOAD_GET] = "get", [LOAD_MIXED] = "mixed"};
+    struct load_settings *load = &command->load;
+    switch (key) {
+    case OPTION_NODES:
+        command->cli->nodes_count = (uint32_t)parse_number(value, 1, CLI_NODES_MAX);
+        break;
+    case OPTION_SHARDS:
+        command->cli->shards_count = (uint32_t)parse_number(value, 1, CLI_NODES_MAX / 2);
+        break;
+    case OPTION_MODE:
+        load->mode = (enum load_mode)parse_one_of(value, modes);
+        break;
+    case OPTION_CONNECTIONS:
+        load->connections_count = (uint32_t)parse_number(value, 1, LOAD_CONNECTIONS_MAX);
+        break;
+    case OPTION_SECONDS:
+        load->seconds = (uint32_t)parse_number(value, 1, LOAD_SECONDS_MAX);
+        break;
+    case OPTION_KEYS:
+        load->keys_count = (uint32_t)parse_number(value, 1, BENCH_KEYS_MAX);
+        break;
+    default:
+        TL_ASSERT(key == OPTION_VALUE_BYTES);
+        load->value_bytes = (uint32_t)parse_number(value, 1, LOAD_VALUE_BYTES_MAX);
+    }
+}
+
+static void set_own_option(struct command *command, int key, const struct value *value)
+{
+    static const char *const levels[] = {"linearizable", "causal", "local"};
+    struct cli *cli = command->cli;
+    switch (key) {
+    case OPTION_CONSISTENCY:
+        cli->consistency = levels[parse_one_of(value, levels)];
+        break;
+    case OPTION_TYPE:
+        cli->write.content_type = value->text;
+        break;
+    case OPTION_BY:
+        cli->by = parse_number(value, INT64_MIN, INT64_MAX);
+        break;
+    case OPTION_IF_MATCH:
+        cli->write.if_match = (uint64_t)parse_number(value, 1, INT64_MAX);
+        break;
+    case OPTION_IDEMPOTENCY_KEY:
+        cli->write.idempotency_key = value->text;
+        break;
+    case OPTION_TTL:
+        cli->write.ttl_s = (uint32_t)parse_number(value, 1, TTL_S_MAX);
+        break;
+    case OPTION_LEASE:
+        cli->write.lease = (uint64_t)parse_number(value, 1, INT64_MAX);
+        break;
+    case OPTION_SINCE:
+        cli->since = value->text;
+        break;
+    case OPTION_GROUP:
+        cli->group = parse_number(value, 0, UINT32_MAX);
+        break;
+    case OPTION_FROM:
+        cli->from = (uint64_t)parse_number(value, 1, INT64_MAX);
+        break;
+    case OPTION_LIMIT:
+        cli->limit = (uint64_t)parse_number(value, 1, INT64_MAX);
+        break;
+    case OPTION_DIR:
+        cli->dir = parse_path(value);
+        break;
+    default:
+        set_size_option(command, key, value);
+    }
+}
+
+bool command_set_option(struct command *command, int key, const char *text, size_t count)
+{
+    const struct argp_option *option = command_options;
+    while (option->name != NULL && option->key != key) option++;
+    TL_ASSERT(option->name != NULL);
+    const struct value value = {command, option->name, text};
+    if (key > OPTION_TIMEOUT) command->given |= BIT(key);
+    if (text == NULL) {
+        set_flag(command->cli, key);
+    } else if (!set_key_option(command, key, text, count)) {
+        if (strlen(text) != count)
+            return command_refuse(command, "--%s contains a NUL", option->name);
+        (key > OPTION_TIMEOUT ? set_own_option : set_common_option)(command, key, &value);
+    }
+    return command->error[0] == '\0';
+}
+
+/* ---- the whole command ---- */
+
+/* An option without a meaning for the verb is refused, because the user expects an effect or has
+ * meant another verb. */
+static bool check_options(struct command *command)
+{
+    const struct verb *verb = command->verb;
+    const struct cli *cli = command->cli;
+    for (const struct argp_option *option = command_options; option->name != NULL; option++) {
+        if (option->key <= OPTION_TIMEOUT) continue;
+        if ((command->given & ~verb->options & BIT(option->key)) == 0) continue;
+        return command_refuse(command, "%s%s%s does not take --%s", verb->name,
+                              verb->action != NULL ? " " : "",
+                              verb->action != NULL ? verb->action : "", option->name);
+    }
+    if (cli->count && cli->limit != 0) {
+        return command_refuse(command, "--count and --limit exclude each other");
+    }
+    if (cli->write.if_match != 0 && cli->write.if_absent) {
+        return command_refuse(command, "--if-match and --if-absent exclude each other");
+    }
+    if (cli->write.ttl_s != 0 && cli->write.lease != 0) {
+        return command_refuse(command, "--ttl and --lease exclude each other");
+    }
+    return true;
+}
+
+/* Returns what is wrong with the arguments, or NULL. */
+static const char *check_arguments(const struct verb *verb, const struct cli *cli)
+{
+    bool has_key = cli->args_count > 0;
+    bool has_expiry = cli->write.ttl_s != 0 || cli->write.lease != 0;
+    if (cli->args_count < verb->args_min) return "an argument is missing";
+    if (has_key && cli->args[0][0] == '\0') return "an argument is empty";
+    if ((verb->options & BIT(OPTION_PREFIX)) != 0 && has_key && cli_has_range(cli)) {
+        return "a key and a range exclude each other";
+    }
+    if (verb->run == cli_delete && !has_key && !cli_has_range(cli)) {
+        return "a key, a range or --all is missing";
+    }
+    if (verb->run == cli_touch && !has_expiry) return "--ttl or --lease is missing";
+    if (verb == verb_find("lease", "grant") && !has_expiry) return "--ttl is missing";
+    if (verb->run == cli_lock && cli->command == NULL) return "the command after -- is missing";
+    return NULL;
+}
+
+bool command_check(struct command *command)
+{
+    if (command->verb == NULL) return command_refuse(command, "a verb is missing");
+    if (command->verb->action != NULL && command->cli->args_count == 0) {
+        return refuse_action(command, NULL);
+    }
+    if (!check_options(command)) return false;
+    const char *mistake = check_arguments(command->verb, command->cli);
+    return mistake == NULL || refuse_with_usage(command, mistake);
+}
+
+bool command_has_arguments(const struct command *command)
+{
+    return command->verb != NULL && command->cli->args_count > (command->verb->action != NULL);
+}
+
+bool command_is_offline(const struct command *command)
+{
+    return command->verb->is_offline || command->cli->dir != NULL;
+}

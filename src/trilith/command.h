@@ -1,0 +1,140 @@
+/* command.h - a command: its verb, arguments and options. The command line and the shell split
+ * their input in different ways, and both build a command from the words with these functions. */
+
+#ifndef TRILITH_COMMAND_H
+#define TRILITH_COMMAND_H
+
+#include <argp.h>
+
+#include "cli.h"
+#include "load.h"
+
+/* The keys of the options. Every verb takes those up to OPTION_TIMEOUT. */
+enum {
+    OPTION_HELP = '?',
+    OPTION_VERSION = 'V',
+    OPTION_ENDPOINTS = 'e',
+    OPTION_OUTPUT = 'o',
+    OPTION_USAGE = 256,
+    OPTION_TOKEN_FILE,
+    OPTION_CA,
+    OPTION_SECRET_FILE,
+    OPTION_TIMEOUT,
+    OPTION_BY,
+    OPTION_IF_MATCH,
+    OPTION_IF_ABSENT,
+    OPTION_TYPE,
+    OPTION_IDEMPOTENCY_KEY,
+    OPTION_CONSISTENCY,
+    OPTION_DRY_RUN,
+    OPTION_GROUP,
+    OPTION_FROM,
+    OPTION_LIMIT,
+    OPTION_CLUSTER,
+    OPTION_START,
+    OPTION_END,
+    OPTION_REVERSE,
+    OPTION_KEYS_ONLY,
+    OPTION_DIR,
+    OPTION_ALLOW_MISSING,
+    OPTION_NODES,
+    OPTION_SHARDS,
+    OPTION_MODE,
+    OPTION_CONNECTIONS,
+    OPTION_SECONDS,
+    OPTION_KEYS,
+    OPTION_VALUE_BYTES,
+    OPTION_SECURE,
+    OPTION_READ,
+    OPTION_WRITE,
+    OPTION_ADMIN,
+    OPTION_CERTIFICATE,
+    OPTION_TTL,
+    OPTION_LEASE,
+    OPTION_PREFIX,
+    OPTION_ALL,
+    OPTION_SINCE,
+    OPTION_PREVIOUS,
+    OPTION_COUNT
+};
+_Static_assert(OPTION_COUNT - OPTION_TIMEOUT < 64, "a set of options has 64 bits");
+
+/* Sets contain only the options after OPTION_TIMEOUT. */
+#define BIT(option) (UINT64_C(1) << ((option)-OPTION_TIMEOUT))
+
+/* ---- verb_table.c ---- */
+
+/* A verb with actions, such as `lease grant`, has one of these for each action. */
+struct verb {
+    const char *name;
+    const char *action;    /* NULL: it has none. Otherwise this is its first argument. */
+    const char *arguments; /* those after the action, as the help shows them */
+    const char *help;
+    int (*run)(struct cli *cli);
+    int args_min; /* with the action */
+    int args_max;
+    uint64_t options;    /* beside those of every verb; others are refused */
+    uint32_t timeout_ms; /* without --timeout; 0: the usual one */
+    bool is_offline;     /* it uses no client */
+    const char *heading; /* of the part of the help that begins with this verb, or NULL */
+};
+
+extern const struct verb verbs[]; /* ends with a name that is NULL */
+
+/* Returns the verb with this action, or without an action the first of the name. NULL: there is
+ * none. */
+const struct verb *verb_find(const char *name, const char *action);
+bool verb_has_actions(const char *name);
+/* These return what the user has probably meant, or NULL. */
+const char *verb_suggest(const char *typed);
+const char *verb_suggest_action(const char *name, const char *typed);
+
+/* ---- command.c ---- */
+
+#define COMMAND_ERROR_BYTES 256u
+
+struct command {
+    struct cli *cli;         /* gets the arguments and most options, and borrows their texts */
+    const struct verb *verb; /* NULL: it has not been named yet */
+    uint64_t given;          /* the set of options so far */
+    struct load_settings load;
+    struct trilith_credentials_options credentials;
+    char error[COMMAND_ERROR_BYTES]; /* why a function has returned false */
+};
+
+extern const struct argp_option command_options[]; /* ends with a name that is NULL */
+
+void command_init(struct command *command, struct cli *cli);
+/* Sets command->error, and returns false. */
+__attribute__((format(printf, 2, 3))) bool command_refuse(struct command *command,
+                                                          const char *format, ...);
+/* Takes the next word that is no option: the verb, its action, or an argument. */
+bool command_add_word(struct command *command, char *word);
+/* Takes an option that does not ask for help or the version. `text` is NULL for a flag. Otherwise
+ * it has `count` bytes and is followed by a NUL. */
+bool command_set_option(struct command *command, int key, const char *text, size_t count);
+/* Checks that the command is complete, and that its parts fit each other. */
+bool command_check(struct command *command);
+/* Returns whether the verb has arguments other than its action. */
+bool command_has_arguments(const struct command *command);
+bool command_is_offline(const struct command *command);
+
+/* ---- help.c ---- */
+
+#define VERB_SYNOPSIS_BYTES 96u
+
+/* Writes the name, the action and the arguments. */
+void verb_format_synopsis(const struct verb *verb, char out_text[VERB_SYNOPSIS_BYTES]);
+/* Returns whether help was asked for this row of the table: all rows if the topic has no verb, and
+ * all actions of its verb if it has no action. */
+bool help_is_about(const struct command *topic, const struct verb *verb);
+/* Prints the synopsis, and beside it what the verb does. */
+void help_print_row(const struct verb *verb);
+/* Prints the options of the set below a heading, or nothing if it is empty. */
+void help_print_own_options(uint64_t set);
+/* Prints the help of the topic's verb, or without one that of the program. */
+void help_print(const struct command *topic);
+/* Runs the verb `help`, which passes the topic of its arguments to `print`. */
+int help_run(const struct cli *cli, void (*print)(const struct command *topic));
+
+#endif

@@ -1,0 +1,204 @@
+/* verb_table.c - the table of verbs, from which the parser, the help, the suggestions and the shell
+ * all work. */
+
+#include <string.h>
+
+#include "command.h"
+#include "spelling.h"
+
+#include "trilith/base/assert.h"
+
+#define LONG_TIMEOUT_MS 30000u /* for verbs that must survive an election */
+
+#define OPTIONS_CONDITIONAL (BIT(OPTION_IF_MATCH) | BIT(OPTION_IF_ABSENT))
+#define OPTIONS_WRITE (OPTIONS_CONDITIONAL | BIT(OPTION_IDEMPOTENCY_KEY))
+#define OPTIONS_EXPIRING (OPTIONS_WRITE | BIT(OPTION_TTL) | BIT(OPTION_LEASE))
+#define OPTIONS_RANGE (BIT(OPTION_PREFIX) | BIT(OPTION_START) | BIT(OPTION_END))
+#define OPTIONS_DELETE (OPTIONS_WRITE | OPTIONS_RANGE | BIT(OPTION_ALL))
+#define OPTIONS_WATCH                                                                   \
+    (OPTIONS_RANGE | BIT(OPTION_SINCE) | BIT(OPTION_PREVIOUS) | BIT(OPTION_KEYS_ONLY) | \
+     BIT(OPTION_LIMIT))
+#define OPTIONS_SCAN                                                                     \
+    (BIT(OPTION_CONSISTENCY) | BIT(OPTION_START) | BIT(OPTION_END) | BIT(OPTION_LIMIT) | \
+     BIT(OPTION_REVERSE) | BIT(OPTION_KEYS_ONLY) | BIT(OPTION_COUNT))
+#define OPTIONS_BENCH                                                                      \
+    (BIT(OPTION_MODE) | BIT(OPTION_CONNECTIONS) | BIT(OPTION_SECONDS) | BIT(OPTION_KEYS) | \
+     BIT(OPTION_VALUE_BYTES))
+#define OPTIONS_TOKEN_ADD \
+    (BIT(OPTION_READ) | BIT(OPTION_WRITE) | BIT(OPTION_ADMIN) | BIT(OPTION_CERTIFICATE))
+#define OPTIONS_LOG_SHOW (BIT(OPTION_GROUP) | BIT(OPTION_FROM) | BIT(OPTION_LIMIT))
+
+static int run_version(struct cli *cli)
+{
+    (void)cli;
+    (void)puts(argp_program_version);
+    return TRILITH_OK;
+}
+
+/* The rows of one name are adjacent. A row without an action comes first among them. */
+const struct verb verbs[] = {
+    {"get", NULL, "KEY", "print a value", cli_get, 1, 1, .options = BIT(OPTION_CONSISTENCY),
+     .heading = "Keys"},
+    {"put", NULL, "KEY [VALUE|-]", "store a value", cli_put, 1, 2,
+     .options = OPTIONS_EXPIRING | BIT(OPTION_TYPE)},
+    {"append", NULL, "KEY [VALUE|-]", "append bytes, or an element to a JSON array", cli_append, 1,
+     2, .options = OPTIONS_EXPIRING | BIT(OPTION_TYPE)},
+    {"incr", NULL, "KEY", "add to an integer value", cli_incr, 1, 1,
+     .options = OPTIONS_EXPIRING | BIT(OPTION_BY)},
+    {"touch", NULL, "KEY", "give a key a new --ttl or --lease", cli_touch, 1, 1,
+     .options = OPTIONS_EXPIRING},
+    {"delete", NULL, "[KEY]", "delete a key, a range such as --prefix P, or --all", cli_delete, 0,
+     1, .options = OPTIONS_DELETE},
+    {"del", NULL, "[KEY]", "the same as delete", cli_delete, 0, 1, .options = OPTIONS_DELETE},
+    {"scan", NULL, "[PREFIX]", "list keys in order", cli_scan, 0, 1, .options = OPTIONS_SCAN},
+    {"ls", NULL, "[PREFIX]", "the same as scan", cli_scan, 0, 1, .options = OPTIONS_SCAN},
+    {"txn", NULL, "[JSON|FILE|-]", "execute a transaction", cli_txn, 0, 1,
+     .options = BIT(OPTION_IDEMPOTENCY_KEY)},
+    {"watch", NULL, "[KEY]", "print the changes of a key, of a range or of all keys", cli_watch, 0,
+     1, .options = OPTIONS_WATCH},
+
+    {"lease", "grant", "", "create a lease with --ttl, and print its id", cli_lease, 1, 1,
+     .options = BIT(OPTION_TTL) | BIT(OPTION_IDEMPOTENCY_KEY), .heading = "Leases and locks"},
+    {"lease", "renew", "ID", "start the time to live of a lease again", cli_lease, 2, 2,
+     .options = 0},
+    {"lease", "keep", "ID", "renew a lease until this command is ended", cli_lease, 2, 2,
+     .options = 0},
+    {"lease", "show", "ID", "print its time to live, the time left and its keys", cli_lease, 2, 2,
+     .options = 0},
+    {"lease", "revoke", "ID", "end a lease, and delete its keys", cli_lease, 2, 2,
+     .options = BIT(OPTION_IDEMPOTENCY_KEY)},
+    {"lock", NULL, "KEY -- COMMAND...",
+     "wait for a lock, run a command while holding it, and exit with its code", cli_lock, 1, 1,
+     .options = BIT(OPTION_TTL)},
+
+    {"backup", NULL, "FILE|-", "save all keys of the cluster, or of a stopped node", cli_backup, 1,
+     1, .options = BIT(OPTION_DIR), .timeout_ms = LONG_TIMEOUT_MS, .heading = "Copies"},
+    {"verify", NULL, "FILE|-", "check a backup; needs no cluster", cli_verify, 1, 1,
+     .is_offline = true},
+    {"restore", NULL, "FILE...|-", "load backups into a new cluster", cli_restore, 1, CLI_ARGS_MAX,
+     .options = BIT(OPTION_ALLOW_MISSING), .timeout_ms = LONG_TIMEOUT_MS},
+    {"export", NULL, "FILE|-", "write all keys to a file, as lines of JSON", cli_export, 1, 1,
+     .options = BIT(OPTION_CONSISTENCY), .timeout_ms = LONG_TIMEOUT_MS},
+    {"import", NULL, "FILE|-",
+     "write the keys of an export into the cluster; also reads etcdctl get -w json and consul kv "
+     "export",
+     cli_import, 1, 1, .options = BIT(OPTION_IF_ABSENT), .timeout_ms = LONG_TIMEOUT_MS},
+
+    {"status", NULL, "",
+     "show the nodes, and how many more may fail; exits with 5 while writes are refused",
+     cli_status, 0, 0, .options = BIT(OPTION_GROUP), .heading = "The cluster"},
+    {"shards", NULL, "", "show members, leaders, keys and bytes of each shard", cli_shards, 0, 0,
+     .options = 0},
+    {"reshard", NULL, "N", "divide the live nodes and the keys into N shards", cli_reshard, 1, 1,
+     .options = BIT(OPTION_DRY_RUN)},
+    {"members", NULL, "", "list the members of the cluster", cli_members, 0, 0, .options = 0},
+    {"members", "list", "", "the same as members", cli_members, 1, 1, .options = 0},
+    {"members", "add", "ADDRESS", "add the node that waits at ADDRESS", cli_members, 2, 2,
+     .options = BIT(OPTION_DRY_RUN)},
+    {"members", "remove", "ADDRESS", "remove a node; its data directory cannot be used again",
+     cli_members, 2, 2, .options = BIT(OPTION_DRY_RUN)},
+    {"members", "keep", "ADDRESS", "cancel a removal that is not complete", cli_members, 2, 2,
+     .options = BIT(OPTION_DRY_RUN)},
+    {"members", "can-stop", "ADDRESS", "exit with 0 if no group needs this node for its quorum",
+     cli_can_stop, 2, 2, .options = 0},
+    {"leader", "transfer", "[ADDRESS]", "transfer leadership to this node, or to the best one",
+     cli_leader, 1, 2, .options = BIT(OPTION_DRY_RUN) | BIT(OPTION_GROUP)},
+    {"upgrade", "finish", "",
+     "enable the new formats after all members were upgraded; older versions cannot be started "
+     "after it",
+     cli_upgrade, 1, 1, .options = 0},
+
+    {"init", NULL, "DIR",
+     "write a secret for the nodes, unless DIR has one, and its ca.pem and root.token for clients",
+     cli_init, 1, 1, .is_offline = true, .heading = "Security"},
+    {"token", "add", "NAME", "create a token with the given rights, and print it", cli_token, 2, 2,
+     .options = OPTIONS_TOKEN_ADD},
+    {"token", "list", "", "list the names and rights of all tokens", cli_token, 1, 1, .options = 0},
+    {"token", "remove", "NAME", "revoke a token; exits with 5 if a member is lagging", cli_token, 2,
+     2, .options = 0},
+
+    {"scrub", NULL, "", "check all stored data of all members now", cli_scrub, 0, 0,
+     .heading = "Storage"},
+    {"defrag", NULL, "",
+     "rewrite the tables, one replica at a time, to return their free space to the file system",
+     cli_defrag, 0, 0, .options = BIT(OPTION_GROUP)},
+    {"log", "show", "", "show the newest entries of the log, or those --from an index on", cli_log,
+     1, 1, .options = OPTIONS_LOG_SHOW},
+    {"log", "verify", "", "check the hash chain of a log; with --cluster, of all", cli_log, 1, 1,
+     .options = BIT(OPTION_GROUP) | BIT(OPTION_CLUSTER)},
+    {"inspect", NULL, "DIR", "check the data directory of a stopped node", cli_inspect, 1, 1,
+     .is_offline = true},
+
+    {"fault", "failProcess", "", "kill the node, as by SIGKILL", cli_fault, 1, 1,
+     .heading = "Faults, for a node with --enable-fault-injection"},
+    {"fault", "failLink", "ADDRESS|PORT", "drop all traffic with another node", cli_fault, 2, 2,
+     .options = 0},
+    {"fault", "fixLink", "ADDRESS|PORT", "restore the traffic with another node", cli_fault, 2, 2,
+     .options = 0},
+    {"fault", "pause", "MS", "stop the node's event loop for so long", cli_fault, 2, 2,
+     .options = 0},
+    {"fault", "slowDisk", "MS", "delay each log flush by so much; 0 ends it", cli_fault, 2, 2,
+     .options = 0},
+    {"fault", "fullDisk", "on|off", "treat the node's file system as full", cli_fault, 2, 2,
+     .options = 0},
+    {"fault", "print", "WHAT",
+     "print blockchain (bc), kvstore (kv), depth, requestQueue (rq), serverList (sl) or "
+     "brokenLinks (bl)",
+     cli_fault, 2, 2, .options = 0},
+
+    {"shell", NULL, "", "read verbs line by line", cli_shell, 0, 0, .heading = "Other verbs"},
+    {"demo", NULL, "", "start nodes here, and a shell; both end together", cli_demo, 0, 0,
+     .options = BIT(OPTION_NODES) | BIT(OPTION_SHARDS) | BIT(OPTION_SECURE), .is_offline = true},
+    {"bench", NULL, "", "measure the cluster with keys of its own", cli_bench, 0, 0,
+     .options = OPTIONS_BENCH},
+    {"help", NULL, "[VERB [ACTION]]", "list the verbs, or show the options of one", cli_help, 0, 2,
+     .is_offline = true},
+    {"version", NULL, "", "print the version", run_version, 0, 0, .is_offline = true},
+    {.name = NULL},
+};
+
+const struct verb *verb_find(const char *name, const char *action)
+{
+    for (const struct verb *verb = verbs; verb->name != NULL; verb++) {
+        if (strcmp(name, verb->name) != 0) continue;
+        if (action == NULL || (verb->action != NULL && strcmp(action, verb->action) == 0)) {
+            return verb;
+        }
+    }
+    return NULL;
+}
+
+bool verb_has_actions(const char *name)
+{
+    for (const struct verb *verb = verbs; verb->name != NULL; verb++) {
+        if (verb->action != NULL && strcmp(name, verb->name) == 0) return true;
+    }
+    return false;
+}
+
+const char *verb_suggest(const char *typed)
+{
+    /* These are the verbs of other programs. By its spelling, set would become get. */
+    static const struct {
+        const char *theirs, *ours;
+    } synonyms[] = {{"set", "put"}, {"rm", "delete"}, {"remove", "delete"}, {"list", "scan"}};
+    for (size_t i = 0; i < TL_COUNT_OF(synonyms); i++) {
+        if (strcmp(typed, synonyms[i].theirs) == 0) return synonyms[i].ours;
+    }
+    struct spelling spelling = {.typed = typed};
+    for (const struct verb *verb = verbs; verb->name != NULL; verb++) {
+        spelling_offer(&spelling, verb->name);
+    }
+    return spelling.best;
+}
+
+const char *verb_suggest_action(const char *name, const char *typed)
+{
+    struct spelling spelling = {.typed = typed};
+    for (const struct verb *verb = verbs; verb->name != NULL; verb++) {
+        if (verb->action != NULL && strcmp(name, verb->name) == 0) {
+            spelling_offer(&spelling, verb->action);
+        }
+    }
+    return spelling.best;
+}
