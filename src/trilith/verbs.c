@@ -13,13 +13,14 @@ static void print_raw(const void *data, size_t bytes)
     (void)fwrite(data, 1, bytes, stdout); /* main checks stdout once at the end */
 }
 
-/* In table format, with its lines. */
+/* Prints text for a terminal, and ends its last line. */
 static void print_plain(const uint8_t *data, size_t bytes)
 {
     for (size_t i = 0; i < bytes; i++) {
         bool is_blank = data[i] == '\n' || data[i] == '\t';
         (void)putchar(is_blank ? data[i] : cli_plain_byte(data, bytes, i));
     }
+    if (bytes == 0 || data[bytes - 1] != '\n') (void)putchar('\n');
 }
 
 static bool is_text(const uint8_t *data, size_t bytes)
@@ -93,29 +94,10 @@ static int print_value(const struct cli *cli, const char *key, const struct tril
                               is_plain ? "utf-8" : "base64", "revision",
                               (json_int_t)answer->revision, "content_type", answer->content_type)));
     }
-    static struct cli_table table;
-    uint32_t last = answer->ttl_s != 0 ? 4 : 3;
-    cli_table_set(&table, 0, 0, "KEY");
-    cli_table_set(&table, 0, 1, "REVISION");
-    cli_table_set(&table, 0, 2, "TYPE");
-    if (answer->ttl_s != 0) {
-        cli_table_set(&table, 0, 3, "TTL");
-        cli_table_set(&table, 1, 3, "%u", (unsigned)answer->ttl_s);
-    }
-    cli_table_set(&table, 0, last, "VALUE");
-    cli_table_set_bytes(&table, 1, 0, key, strlen(key));
-    cli_table_set(&table, 1, 1, "%llu", (unsigned long long)answer->revision);
-    cli_table_set(&table, 1, 2, "%s", answer->content_type);
-    cli_table_set(&table, 1, last, "%s", "");
-    if (!is_plain) {
-        cli_table_set(&table, 1, last, "(%zu bytes)", answer->body_bytes);
-    }
-    cli_table_print(&table);
     if (is_plain) {
-        /* A long value would not fit into the last column, so it has its own line after the table.
-         */
         print_plain(body, answer->body_bytes);
-        (void)printf("\n");
+    } else {
+        (void)printf("(%zu bytes that are not text; -o raw prints them)\n", answer->body_bytes);
     }
     return TRILITH_OK;
 }

@@ -114,7 +114,7 @@ def check_expiry(c):
     watch = c.start("watch", "--prefix", "e/", "--previous", "--limit", "3")
     first = json.loads(watch.line(0))
     c.run("put", "e/a", "1", "--ttl", "500")
-    assert 400 < c.json("get", "e/a")["ttl"] <= 500 and "TTL" in c.run("-o", "table", "get", "e/a")
+    assert 400 < c.json("get", "e/a")["ttl"] <= 500
     c.run("incr", "e/a", "--ttl", "900")
     assert c.json("get", "e/a")["ttl"] > 500
     c.run("touch", "e/a", "--ttl", "1", "--if-match", "1000", code=4)
