@@ -2,6 +2,7 @@
 
 #include "trilith/base/fault_command.h"
 
+#include <jansson.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -32,13 +33,19 @@ static struct trilith_client *connect_first(const struct cli *cli)
     return client;
 }
 
-static int finish(enum trilith_status status, const struct trilith_answer *answer, const char *word)
+/* A node responds with a sentence, or to `print` with JSON. */
+static void print_text(const struct cli *cli, const char *text)
 {
-    if (status != TRILITH_OK) return cli_report(answer, status, word);
-    const char *text = answer->body != NULL ? (const char *)answer->body : "";
-    size_t count = strlen(text);
-    (void)printf("%s%s", text, count > 0 && text[count - 1] == '\n' ? "" : "\n");
-    return TRILITH_OK;
+    int count = (int)strlen(text);
+    if (count > 0 && text[count - 1] == '\n') count--;
+    json_t *document = json_loads(text, JSON_DECODE_ANY | JSON_ALLOW_NUL, NULL);
+    if (cli->format == CLI_FORMAT_JSON && document == NULL) {
+        document = json_pack("{s:s#}", "message", text, count);
+        cli_print_json(document);
+    } else {
+        (void)printf("%.*s\n", count, text);
+    }
+    json_decref(document);
 }
 
 int cli_fault(struct cli *cli)
@@ -63,9 +70,11 @@ int cli_fault(struct cli *cli)
                       clock_ms() - begin_ms < cli->timeout_ms;
     int code = TRILITH_OK;
     if (command.ends_process && is_cut_off) {
-        (void)printf("The process died\n");
+        print_text(cli, "The process died");
+    } else if (status == TRILITH_OK) {
+        print_text(cli, answer.body != NULL ? (const char *)answer.body : "");
     } else {
-        code = finish(status, &answer, cli->args[0]);
+        code = cli_report(&answer, status, cli->args[0]);
     }
     trilith_answer_clear(&answer);
     trilith_client_destroy(client);

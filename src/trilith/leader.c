@@ -96,7 +96,7 @@ static int transfer(struct cli *cli, long long group)
         address = text(successor, "leader");
     }
     json_t *root = ask(cli, group, address, cli->is_dry_run, &code);
-    if (root != NULL && cli->format == CLI_FORMAT_TABLE) {
+    if (root != NULL && cli->format != CLI_FORMAT_JSON) {
         print_transfer(cli, group, root);
     } else if (root != NULL) {
         cli_print_json(root);

@@ -117,7 +117,7 @@ static int verify_one(struct cli *cli)
     int code = TRILITH_OK;
     if (result == NULL) {
         code = cli_report(&answer, status, "log verify");
-    } else if (cli->format == CLI_FORMAT_TABLE) {
+    } else if (cli->format != CLI_FORMAT_JSON) {
         struct checked node = {.client = NULL};
         (void)snprintf(node.address, sizeof node.address, "%s", answer.node);
         take_result(&node, result);
@@ -372,7 +372,7 @@ static int verify_cluster(struct cli *cli)
     }
     struct comparison comparison = {.first = 0};
     compare(cli, nodes, nodes_count, &comparison);
-    if (cli->format == CLI_FORMAT_TABLE) {
+    if (cli->format != CLI_FORMAT_JSON) {
         print_checked(nodes, nodes_count);
         print_sentences(cli, nodes, nodes_count, &comparison);
     } else {

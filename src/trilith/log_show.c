@@ -132,7 +132,7 @@ static void print_json_end(uint64_t next)
 /* The server cuts a page that gets large: what counts is what came. */
 static int show_pages(struct cli *cli, uint64_t from)
 {
-    bool is_table = cli->format == CLI_FORMAT_TABLE;
+    bool is_table = cli->format != CLI_FORMAT_JSON;
     uint64_t most = is_table ? PAGE_ENTRIES : PAGE_ENTRIES_MAX;
     uint64_t left = entries_wanted(cli);
     bool is_first = true;

@@ -37,7 +37,7 @@ static int list(struct cli *cli)
 {
     struct cli_survey survey;
     int code = cli_get_cluster(cli, "members", &survey);
-    if (code == TRILITH_OK && cli->format == CLI_FORMAT_TABLE) {
+    if (code == TRILITH_OK && cli->format != CLI_FORMAT_JSON) {
         print_members(survey.cluster);
         cli_print_can_lose(survey.cluster);
     } else if (code == TRILITH_OK) {
@@ -76,7 +76,7 @@ static int finish(const struct cli *cli, enum trilith_status status, struct tril
     } else if ((root = json_loads((const char *)answer->body, 0, NULL)) == NULL) {
         (void)fprintf(stderr, "trilith: %s: the response is not JSON\n", cli->args[1]);
         code = TRILITH_ERROR;
-    } else if (cli->format != CLI_FORMAT_TABLE) {
+    } else if (cli->format == CLI_FORMAT_JSON) {
         (void)printf("%s\n", (const char *)answer->body);
     } else {
         print_change(cli, root, verb);

@@ -126,7 +126,7 @@ int cli_shards(struct cli *cli)
     if (cluster != NULL && shards == NULL) {
         (void)fprintf(stderr, "trilith: shards: the response has no list of shards\n");
         code = TRILITH_ERROR;
-    } else if (cluster != NULL && cli->format == CLI_FORMAT_TABLE) {
+    } else if (cluster != NULL && cli->format != CLI_FORMAT_JSON) {
         print_table(cluster);
     } else if (cluster != NULL) {
         cli_print_json(shards);

@@ -402,7 +402,7 @@ int cli_status(struct cli *cli)
     int code = cli_get_cluster(cli, "status", &survey);
     if (code == TRILITH_OK && cli->format == CLI_FORMAT_JSON) {
         cli_print_json(survey.cluster);
-    } else if (code == TRILITH_OK) { /* in a pipe too: scripts search it */
+    } else if (code == TRILITH_OK) {
         code = print_table(cli, &survey);
     }
     if (code == TRILITH_OK && find_refusal(&survey) != WRITES_ACCEPTED) code = TRILITH_UNAVAILABLE;

@@ -180,7 +180,7 @@ static int list(const struct cli *cli)
     int code;
     json_t *root = take_document(&answer, status, "token list", &code);
     if (root == NULL) return code;
-    if (cli->format == CLI_FORMAT_TABLE) {
+    if (cli->format != CLI_FORMAT_JSON) {
         print_tokens(json_object_get(root, "tokens"));
     } else {
         cli_print_json(root);

@@ -62,7 +62,7 @@ static void print_table(const json_t *root)
 static int print_answer(const struct cli *cli, const struct trilith_answer *answer)
 {
     const char *body = answer->body != NULL ? (const char *)answer->body : "";
-    if (cli->format != CLI_FORMAT_TABLE) {
+    if (cli->format == CLI_FORMAT_JSON) {
         cli_write_json(body);
         (void)putchar('\n');
         return TRILITH_OK;

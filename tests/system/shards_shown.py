@@ -66,7 +66,7 @@ def write_all(nodes):
 def check_sound(nodes):
     a = nodes[0]
     first, second = shards(a)
-    assert json.loads(trilith(a, "shards")) == [first, second], "raw"
+    assert json.loads(trilith(a, "-o", "json", "shards")) == [first, second]
     assert (first["id"], second["id"]) == (1, 2)
     assert sorted(first["tablets"] + second["tablets"]) == list(range(1, 25))
     assert sorted(first["members"] + second["members"]) == sorted(n.address for n in nodes)
@@ -100,7 +100,7 @@ def check_groups(nodes, shard):
     """Verbs about one group find the nodes that have it."""
     group, to = shard["tablets"][0], shard["members"][1]
     other = next(n for n in nodes if all(g["group"] != group for g in n.request("GET", "/v1/status").json()["groups"]))
-    verified = json.loads(trilith(other, "log", "verify", "--cluster", "--group", str(group)))
+    verified = json.loads(trilith(other, "-o", "json", "log", "verify", "--cluster", "--group", str(group)))
     assert len(verified["nodes"]) == 3 and verified["agree"], verified
     assert "no node has a replica" in trilith(other, "log", "verify", "--cluster", "--group", "25", code=3)
     wait_for(lambda: run_trilith([other], "leader", "transfer", to, "--group", str(group)).returncode == 0, 30,
