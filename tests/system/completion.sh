@@ -32,7 +32,11 @@ expect 'trilith get ' ''
 expect 'trilith -o ' 'table json raw'
 expect 'trilith --output = ta' 'table'
 expect 'trilith --consistency =' 'linearizable causal local'
-expect 'trilith --if-a' '--if-absent'
+expect 'trilith --e' '--endpoints'
+expect 'trilith put --if-a' '--if-absent'
+expect 'trilith put -- --if-a' ''
+expect 'trilith help sta' 'status'
+expect 'trilith lease --timeout 5 re' 'renew revoke'
 expect 'trilith bench --mode ' 'put get mixed'
 expect 'trilith put k --idem' '--idempotency-key'
 expect 'trilith -e ' ''
@@ -81,26 +85,26 @@ takes()
     # A demo cannot start there.
     ! TMPDIR=/nowhere "$build_dir/trilith" -e nowhere "$@" "$option" 2>&1 | grep -q 'does not take'
 }
-own_options=$("$build_dir/trilith" --help | grep -o -e '^ *--[a-z-]*=\?' | grep -o -e '--.*' |
-    grep -vx -e '--timeout=' -e '--usage' -e '--token-file=' -e '--ca=' -e '--secret-file=')
+own_options=$("$build_dir/trilith" --usage | grep -o -e '--[a-z-]*=\?' | sort |
+    grep -vxE -e '--(timeout|token-file|ca|secret-file|endpoints|output)=|--(usage|help|version)')
 [[ $(wc -w <<<"$own_options") == 36 ]] || { echo "options: $own_options"; failures=1; }
 for words in 'get k' 'put k v' 'append k v' 'incr k' 'delete k' 'del k' 'scan p' 'ls p' help version 'txn {}' status shards 'reshard 2' 'export f' 'import f' \
     'log show' 'log verify' 'backup /nowhere/f' 'verify /nowhere' 'restore /nowhere' \
-    'inspect /nowhere' shell demo bench members 'members list' 'members add a' 'members remove a' \
+    'inspect /nowhere' shell demo bench 'members list' 'members add a' 'members remove a' \
     'members keep a' 'members can-stop a' 'leader transfer' 'fault print' 'upgrade finish' scrub defrag 'init /nowhere/d' 'token add a' 'token list' \
     'token remove a' 'touch k' watch 'lease grant' 'lease renew 1' 'lease keep 1' 'lease show 1' 'lease revoke 1' 'lock k'; do
     taken=
     for option in $own_options; do
-        takes "$option" $words && taken+="${option%=} "
+        takes "$option" $words && taken+="${option%=}"$'\n'
     done
     suggested=
     COMP_WORDS=(trilith $words --)
     COMP_CWORD=$((${#COMP_WORDS[@]} - 1))
     _trilith "$build_dir/trilith"
     for option in "${COMPREPLY[@]}"; do
-        grep -qx -e "$option=\?" <<<"$own_options" && suggested+="$option "
+        grep -qx -e "$option=\?" <<<"$own_options" && suggested+=$option$'\n'
     done
-    if [[ "$suggested" != "$taken" ]]; then
+    if [[ $(sort <<<"$suggested") != $(sort <<<"$taken") ]]; then
         echo "trilith $words: suggested '$suggested', taken '$taken'"
         failures=$((failures + 1))
     fi

@@ -5,8 +5,18 @@ source_dir=${srcdir:-.}/docs
 build_dir=${builddir:-.}
 failures=0
 
+# trilith shows the options of a verb only in the help of that verb.
+help_of()
+{
+    "$build_dir/$1" --help
+    [[ $1 == trilith ]] || return 0
+    for verb in $("$build_dir/$1" --help | sed -n 's/^  \([a-z]\+\).*/\1/p' | sort -u); do
+        "$build_dir/$1" "$verb" --help
+    done
+}
+
 for page in trilith.1 trilithd.8; do
-    known=$("$build_dir/${page%.*}" --help | sed -n 's/^ *\(-[a-zA-Z?], \)\?\(--[a-z-]*\).*/\2/p' | sort -u)
+    known=$(help_of "${page%.*}" | sed -n 's/^ \{1,6\}\(-[a-zA-Z?], \)\?\(--[a-z-]*\).*/\2/p' | sort -u)
     # The line after .TP is the head of a paragraph.
     described=$(grep -A1 -x '\.TP' "$source_dir/$page" | sed -n 's/\\-/-/g; /^\(\\fB-[a-z]\\fR, \)\?\\fB--/p' |
         grep -o -e '\\fB--[a-z-]*' | sed 's/^\\fB//' | sort)
