@@ -83,7 +83,7 @@ def refused(cluster):
     assert "no other node" in fault(node, "failLink", node.address, code=3)
     assert "Does not exist" in fault(node, "print", "nothing", code=3)
     assert "0 to 5000" in fault(node, "slowDisk", "5001", code=1)
-    assert "fixLink ADDRESS|PORT" in fault(node, "breakLink", "1", code=2)
+    assert "failLink|fixLink" in fault(node, "breakLink", "1", code=2)
     node.kill(signal.SIGTERM)
     enabled, cluster.options = cluster.options, []
     node.start()

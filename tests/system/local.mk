@@ -17,7 +17,7 @@ tests_system_client_load_LDADD = libtrilith.a libbase.a $(CURL_LIBS) $(JANSSON_L
 
 # CI runs the first ones with sanitizers, and the others in `make distcheck`.
 sanitized_system_tests = tests/system/basic.py tests/system/faults.py tests/system/security_hostile.py \
-    tests/system/shell.py
+    tests/system/shell.py tests/system/command_line.py
 release_system_tests = tests/system/api_description.py tests/system/chain.py tests/system/completion.sh \
     tests/system/linear.py tests/system/manual.sh tests/system/one_key_space.py tests/system/set_aside.py
 TESTS += $(sanitized_system_tests) $(release_system_tests)
@@ -35,7 +35,7 @@ dist_check_SCRIPTS += tests/system/admin_commands.py \
     tests/system/members.py tests/system/moves.py tests/system/names.py tests/system/one_key_space.py \
     tests/system/power_cut.py tests/system/procedures.py tests/system/quickstart.py tests/system/readiness.py \
     tests/system/repair.py tests/system/resharding.py tests/system/security.py tests/system/security_hostile.py \
-    tests/system/locks.py tests/system/secure_clients.py \
+    tests/system/locks.py tests/system/secure_clients.py tests/system/command_line.py \
     tests/system/rows.py tests/system/shards.py tests/system/shards_shown.py tests/system/shell.py \
     tests/system/slow_flush.py tests/system/snapshot.py tests/system/soak.py tests/system/space.py \
     tests/system/synced.py tests/system/tentative.py tests/system/turns.py tests/system/upgrade.py \

@@ -112,6 +112,8 @@ def check_ways_in(cluster, keys, other):
     get = ("get", "stone")
     files = ("--ca", keys.ca, "--token-file", keys.token)
     expect(0, "granite", *at(a, scheme="https://"), *files, *get)
+    expect(0, "granite", "-e", f"HTTPS://{a.address}/", *files, *get)
+    expect(1, "only over TLS", *at(a, scheme="http://"), *keys.root, *get)
     expect(0, "granite", "-e", f"localhost:{a.port}", *files, *get)
     expect(0, "granite", *at(a), *get, env={"TRILITH_SECRET_FILE": keys.secret})
     expect(0, "granite", *at(a), *get, env={"TRILITH_CA": keys.ca, "TRILITH_TOKEN_FILE": keys.token})
@@ -220,10 +222,10 @@ def check_tokens(cluster, keys):
                            (["list", "--admin"], "does not take")):
         expect(2, message, *root, "token", *words)
     lines = ("token add all --read '' --write 'a b' --admin\ntoken list\ntoken remove all --admin\ntoken remove all\nget 'stone'\n"
-             f"token add x{' --read p' * 33}\ntoken add x{' --admin' * 70}\ntoken add x --read\n")
+             f"token add x{' --read p' * 33}\ntoken add x{' --read p' * 70}\ntoken add x --read\n")
     done = run(*root, "shell", input=lines)
-    assert done.returncode == 2 and done.stderr.count("usage: token add") == 4 and TOKEN.match(done.stdout), done
-    assert 'admin, read "", write "a b"\n' in done.stdout and done.stdout.endswith("Removed all.\n'granite'\n"), done
+    assert done.returncode == 2 and done.stdout.count("Invalid command.") == 4 and TOKEN.match(done.stdout), done
+    assert 'admin, read "", write "a b"\n' in done.stdout and "Removed all.\n'granite'\n" in done.stdout, done
 
 
 def check_bench(cluster, keys, other):
@@ -298,7 +300,7 @@ def test_plain_members(scratch):
         a, b = cluster.nodes
         # Any TLS fails with the CA of another secret, so both nodes have got plain HTTP and the token.
         options = ("--token-file", keys.token, "--ca", Keys(scratch).ca)
-        expect(0, "Secrets of every node", *at(a, scheme="http://"), *options, "status")
+        expect(0, "Secrets of every node", *at(a, scheme="http://"), *options[:2], "status", env={"TRILITH_CA": options[3]})
         expect(0, f"The credentials fail at {b.address}", "-e", f"http://{a.address},{a.address}", *options, "status")
         expect(0, "Secrets of every node", *at(a, scheme="https://"), *keys.root, "status")
 

@@ -199,6 +199,55 @@ def test_answers(cluster):
     shell(cluster, ["get 'k'", "exit", "get 'absent'"])
 
 
+def test_bare_words(cluster):
+    answers, _ = shell(cluster, [
+        "put foo bar", "get 'foo'", "put bare/ip 10.0.0.1", "get bare/ip", "put bare/json {\"a\": [true, false, null]}",
+        "get bare/json", "put true 1", "get True", "put bare/dash -V", "get bare/dash", "put -- bare/dashes --help",
+        "get bare/dashes", "scan bare/ --limit 2 --reverse", "delete --prefix bare/"])
+    assert answers == ["success", "'bar'", "success", "'10.0.0.1'", "success", "{'a': [True, False, None]}", "success", "1",
+                       "success", "'-V'", "success", "'--help'", "'bare/json'", "'bare/ip'", "Deleted 4 keys."], answers
+    for line in ("put foo --help", "put foo a b", "put foo 1 --type a/b", "get foo -e a:1", "status -e a:1", "get foo --output json",
+                 "failLink", "shell", "demo", "import -", "txn", "exit now", "status -=", "scan --reverse=1", "inspect 'a\\0'"):
+        assert shell(cluster, [line, "get foo"], expect=2)[0] == ["Invalid command.", "'bar'"], line
+    assert 'did you mean "status"?' in shell(cluster, ["staus"], expect=2)[1]
+
+
+def test_options(cluster):
+    """The verbs for keys have the options of the command line."""
+    for line in ("put c 1 --if-absent", "incr c --by=2", "get c --consistency causal"):
+        shell(cluster, [line])
+    for verb in ("put c 9", "incr c", "append c x", "delete c"):
+        shell(cluster, [f"{verb} --if-match 1"], expect=4)
+    for verb in ("put c 9", "incr c", "append c x"):
+        shell(cluster, [f"{verb} --if-absent"], expect=4)
+    shell(cluster, ["incr absent --if-match 1"], expect=4)
+    shell(cluster, ["append absent x --if-match 1", "get absent"], expect=3)
+    assert shell(cluster, ["get c", "del c", "ls c --count"])[0] == ["3", "success", "0"]
+
+
+def test_every_verb(cluster):
+    """The lines come from a file, whose position the processes of the verbs share with the shell."""
+    base, address = cluster.dir, cluster.nodes[1].address
+    with open(f"{base}/txn", "w") as file:
+        file.write('{"then": [{"op": "put", "key": "from a file", "value": "1"}]}')
+    lines = {"members": "ADDRESS", "members -o json": '"members"', "shards": "SHARD", "status --group 1": "ROLE",
+             f"members remove {address} --dry-run": "would be removed", "log show --limit 1": "KEY", "log verify": "RESULT",
+             f"export '{base}/an export'": "", f"import '{base}/an export'": "Imported", f"backup {base}/backup": "",
+             f"verify {base}/backup": "key", f"txn {base}/txn": "All conditions hold", 'txn -o json {"if": []}': '"succeeded"',
+             f"init {base}/keys": "ca.pem", "scrub": address, "upgrade finish": "formats", "version": "trilith ",
+             "leader transfer --dry-run": "Group 1", "bench --seconds 1 --keys 5 --connections 1": "ANSWERS/S",
+             "help": "members add ADDRESS", "help incr": "incr KEY [N]", "backup --help": "--dir"}
+    with open(f"{base}/lines", "w+") as file:
+        file.writelines(f"{line}\nget foo\n" for line in lines)
+        file.seek(0)
+        done = run_trilith(cluster.nodes[:1], "shell", stdin=file, text=True)
+    *answers, rest = done.stdout.split("'bar'\n")
+    assert (done.returncode, len(answers), rest) == (0, len(lines), ""), done
+    for (line, wanted), answer in zip(lines.items(), answers):
+        assert wanted in answer, (line, answer)
+    shell(cluster, [f"inspect {base}/absent", "get foo"], expect=3)
+
+
 # ---- failures ----
 
 class Killer:
@@ -291,7 +340,7 @@ class Terminal:
         """Keys to complete a word with have to come in a moment, which a busy machine may not have: again, then."""
         for _ in range(20):
             self.type(line)
-            if "not closed" not in self.expect(answer + "|not closed"):
+            if re.fullmatch(answer, self.expect(answer + "|not closed|KEY_DOES_NOT_EXIST")):
                 return
             self.expect("trilith> ")
         raise AssertionError(f"{line!r} was not completed")
@@ -328,6 +377,16 @@ def test_terminal(cluster):
     terminal.expect("trilith> ")
     terminal.complete("get [1, 'ß\t\n", r"'straße'\r\n")
     terminal.expect("trilith> ")
+    terminal.complete("get termi\t\n", r"'seen'\r\n")
+    terminal.expect("trilith> ")
+    terminal.type("memb\tli\t\n")
+    terminal.expect("ADDRESS")
+    terminal.expect("trilith> ")
+    os.mkfifo(fifo := os.path.join(cluster.dir, "fifo"))
+    terminal.type(f"import {fifo}\n")
+    with open(fifo, "w"):  # The verb is running when this returns. Ctrl-C ends it, and not the shell.
+        terminal.type("\x03")
+        terminal.expect("trilith> ")
     terminal.type("put 'given up' 1\x03")
     terminal.expect("trilith> ")
     terminal.type("get 'given up'\n")
@@ -363,7 +422,8 @@ def test_control_characters(cluster):
             assert terminal.wait() == 0, terminal.shown
             shown = terminal.shown
             assert not re.search("[\0-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f]", shown), (words, shown)
-            assert shown_key in shown and shown.endswith("\r\n"), (words, shown)
+            has_key = (words[0], form) != ("get", "table")
+            assert (shown_key in shown) == has_key and shown.endswith("\r\n"), (words, shown)
             assert shown_value.lower() in shown.lower() or not has_value, (words, shown)
     for word in "status", "members":
         terminal = Terminal("", "-e", node.address, "-o", "json", word)
@@ -380,6 +440,9 @@ def main():
     print(f"seed {options.seed}")
     with Cluster(3) as cluster:
         test_answers(cluster)
+        test_bare_words(cluster)
+        test_options(cluster)
+        test_every_verb(cluster)
         test_v1(cluster)
         test_values(cluster, options.seed, options.literals)
         test_keys(cluster, options.seed, options.literals)

@@ -1,0 +1,122 @@
+#!/usr/bin/env python3
+"""How `trilith` reads its arguments, and which form its output has: help, suggestions, --, URLs and -o."""
+
+import json
+import re
+import subprocess
+
+from cluster import Cluster, program, run_trilith
+
+
+def offline(*words, code=0):
+    """Returns the output, or the message of a failure. No node listens at the endpoint."""
+    done = subprocess.run([program("trilith"), "-e", "127.0.0.1:1", *words], stdin=subprocess.DEVNULL, capture_output=True,
+                          text=True, timeout=60)
+    assert done.returncode == code and (code == 0 or done.stdout == ""), done
+    return done.stdout if code == 0 else done.stderr
+
+
+def online(node, *words, code=0):
+    done = run_trilith([node], *words, stdin=subprocess.DEVNULL, text=True)
+    assert done.returncode == code, done
+    return done.stdout
+
+
+def options_of(text):
+    return set(re.findall(r"^ {2,6}(?:-., )?(--[a-z-]+)", text, re.MULTILINE))
+
+
+def test_help():
+    text = offline("--help")
+    assert text == offline("help") == offline("-?")
+    assert text.index("  get KEY ") < text.index("  version ") < text.index("--endpoints"), text
+    assert "--ttl" not in options_of(text) and "--ttl" in offline("--usage")
+    for verb in set(re.findall(r"^  ([a-z]+)", text, re.MULTILINE)):
+        own = offline(verb, "--help")
+        assert own == offline("help", verb) and f"\n  {verb} " in own, own
+        assert max(map(len, (text + own).splitlines())) < 80, own
+    assert options_of(offline("get", "--help")) == {"--consistency"}
+    assert offline("--help", "put", "k") == offline("put", "--help")
+    assert options_of(offline("log", "--help")) == {"--group", "--from", "--limit", "--cluster"}
+    assert options_of(offline("log", "verify", "--help")) == options_of(offline("help", "log", "verify")) == {"--group", "--cluster"}
+    assert offline("version") == offline("--version") == offline("-V")
+
+
+def test_suggestions():
+    for words, meant in ((["stauts"], "status"), (["help", "delte"], "delete"), (["set", "k", "v"], "put"),
+                         (["members", "remvoe", "a:1"], "members remove"), (["fault", "faillink", "1"], "fault failLink")):
+        assert f'did you mean "{meant}"?' in offline(*words, code=2)
+    assert "did you mean" not in offline("fly", code=2)
+    assert "token add|list|remove" in offline("token", code=2)
+    assert "usage: members add ADDRESS" in offline("members", "add", code=2)
+
+
+def test_mistakes_in_endpoints():
+    for endpoints, reason in (("ftp://a:1", "scheme"), ("http://a:1/v1/kv", "path"), ("https://root:hidden@a:1", "password")):
+        message = offline("-e", endpoints, "get", "k", code=2)
+        assert reason in message and "hidden" not in message, message
+    assert "--ca would check nothing" in offline("-e", "http://a:1", "--ca", "ca.pem", "get", "k", code=2)
+
+
+def test_urls(node):
+    online(node, "-e", f"http://{node.address}/", "put", "url", "1")
+    assert online(node, "-e", f"http://127.0.0.1:1,HTTP://{node.address}", "get", "url") == "1"
+    assert "the node has no TLS" in offline("-e", f"https://{node.address}", "get", "url", code=5)
+
+
+def test_values_like_options(node):
+    for word in ("-V", "--version", "--help", "--he", "-?", "--usage", "--HANG=0", "--program-name=a", "-5"):
+        for words in (["put", "dash", word], ["append", "dash", word], ["put", word, "v"], ["put", "dash", "v", word]):
+            offline(*words, code=2)
+        online(node, "put", "--", word, word)
+        online(node, "append", "--", word, "--")
+        assert online(node, "get", "--", word) == f"{word}--"
+    assert "write -- before" in offline("put", "dash", "-V", code=2)
+    offline("delete", "-V", code=2)
+    online(node, "put", "dash", "--", "-V")
+    assert online(node, "get", "dash") == "-V"
+    for words in (["lock", "l", "--"], ["lock", "--", "-l", "--"]):
+        assert online(node, *words, "printf", "%s ", "--help", "--", "-V") == "--help -- -V "
+
+
+def test_get(node):
+    for value, shown in ((b"granite", "granite\n"), (b"a\nb\n", "a\nb\n"), (b"", "\n"),
+                         (b"\0\1", "(2 bytes that are not text; -o raw prints them)\n")):
+        node.put("value", value)
+        assert online(node, "-o", "table", "get", "value") == shown
+        assert online(node, "get", "value") == value.decode()
+
+
+def is_json(text):
+    try:
+        return isinstance(json.JSONDecoder().raw_decode(text)[0], (dict, list))
+    except ValueError:
+        return False
+
+
+def test_formats(node):
+    """A pipe gets JSON only with -o json. Otherwise it gets the bare result, or the table if there is none."""
+    lease = online(node, "lease", "grant", "--ttl", "600").strip()
+    for words in (["put", "n", "1", "--lease", lease], ["incr", "n"], ["get", "n"], ["scan", "n"], ["lease", "show", lease],
+                  ["lease", "renew", lease], ["delete", "--prefix", "absent"]):
+        assert is_json(online(node, "-o", "json", *words)), words
+        assert re.fullmatch(r"(n\t)?\d+\n?|n\n", online(node, *words)), words
+    for words in (["status"], ["members"], ["shards"], ["log", "show"], ["log", "verify"], ["log", "verify", "--cluster"],
+                  ["txn", "{}"], ["leader", "transfer", node.address], ["members", "keep", node.address, "--dry-run"], ["scrub"],
+                  ["upgrade", "finish"], ["fault", "slowDisk", "0"]):
+        assert is_json(online(node, "-o", "json", *words)), words
+        piped = online(node, *words)
+        assert not is_json(piped) and piped.split()[0] == online(node, "-o", "table", *words).split()[0], (words, piped)
+
+
+def main():
+    test_help()
+    test_suggestions()
+    test_mistakes_in_endpoints()
+    with Cluster(1, ["--enable-fault-injection"]) as cluster:
+        for test in (test_urls, test_values_like_options, test_get, test_formats):
+            test(cluster.nodes[0])
+
+
+if __name__ == "__main__":
+    main()
