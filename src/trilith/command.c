@@ -75,6 +75,9 @@ const struct argp_option command_options[] = {
     {"seconds", OPTION_SECONDS, "N", 0, "the measured time, after one second of warm-up (10)", 0},
     {"keys", OPTION_KEYS, "N", 0, "how many keys to write (10000)", 0},
     {"value-bytes", OPTION_VALUE_BYTES, "N", 0, "the size of the values (256)", 0},
+    {"no-routing", OPTION_NO_ROUTING, NULL, 0, "send keys to the endpoints, not to their leaders",
+     0},
+    {"tablets", OPTION_TABLETS, NULL, 0, "show the leader, keys and requests of each tablet", 0},
     {0},
 };
 
@@ -204,6 +207,8 @@ static void set_flag(struct cli *cli, int key)
     cli->scan.keys_only |= key == OPTION_KEYS_ONLY;
     cli->count |= key == OPTION_COUNT;
     cli->allows_missing |= key == OPTION_ALLOW_MISSING;
+    cli->is_unrouted |= key == OPTION_NO_ROUTING;
+    cli->shows_tablets |= key == OPTION_TABLETS;
     cli->is_secure |= key == OPTION_SECURE;
     cli->rights.is_admin |= key == OPTION_ADMIN;
     cli->rights.is_certificate |= key == OPTION_CERTIFICATE;

@@ -55,6 +55,8 @@ enum {
     OPTION_ALL,
     OPTION_SINCE,
     OPTION_PREVIOUS,
+    OPTION_NO_ROUTING,
+    OPTION_TABLETS,
     OPTION_COUNT
 };
 _Static_assert(OPTION_COUNT - OPTION_TIMEOUT < 64, "a set of options has 64 bits");

@@ -213,6 +213,7 @@ int cli_shell(struct cli *cli)
             .format = cli->format == CLI_FORMAT_JSON ? CLI_FORMAT_JSON : CLI_FORMAT_TABLE,
             .timeout_ms = cli->has_timeout ? cli->timeout_ms : TIMEOUT_MS,
             .has_timeout = cli->has_timeout,
+            .is_unrouted = true, /* The shell tells its user which node it asks. */
         }};
     text_add(&shell.nodes, bytes_of(cli->endpoints));
     shell.session.client = shell_connect(&shell, shell.session.timeout_ms);

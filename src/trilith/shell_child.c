@@ -33,6 +33,7 @@ _Noreturn static void run_child(const struct shell *shell, struct command *comma
     closefrom(STDERR_FILENO + 1); /* The nodes of a demo run as long as its socket is open. */
     cli->client = shell_connect(shell, cli->timeout_ms);
     if (cli->client == NULL) _exit(TRILITH_ERROR);
+    trilith_client_set_routing(cli->client, !cli->is_unrouted);
     _exit(cli_flush(command->verb->run(cli)));
 }
 

@@ -250,6 +250,7 @@ static void report_literal(const struct text *text, const struct literal_error *
 bool shell_line_parse(const struct shell *shell, struct shell_line *out_line)
 {
     *out_line = (struct shell_line){.cli = shell->session};
+    out_line->cli.is_unrouted = false; /* A verb with a client of its own may route. */
     command_init(&out_line->command, &out_line->cli);
     struct reader reader = {
         .text = &shell->line, .has_options = true, .line = out_line, .command = &out_line->command};

@@ -23,7 +23,7 @@
      BIT(OPTION_REVERSE) | BIT(OPTION_KEYS_ONLY) | BIT(OPTION_COUNT))
 #define OPTIONS_BENCH                                                                      \
     (BIT(OPTION_MODE) | BIT(OPTION_CONNECTIONS) | BIT(OPTION_SECONDS) | BIT(OPTION_KEYS) | \
-     BIT(OPTION_VALUE_BYTES))
+     BIT(OPTION_VALUE_BYTES) | BIT(OPTION_NO_ROUTING))
 #define OPTIONS_TOKEN_ADD \
     (BIT(OPTION_READ) | BIT(OPTION_WRITE) | BIT(OPTION_ADMIN) | BIT(OPTION_CERTIFICATE))
 #define OPTIONS_LOG_SHOW (BIT(OPTION_GROUP) | BIT(OPTION_FROM) | BIT(OPTION_LIMIT))
@@ -82,13 +82,14 @@ const struct verb verbs[] = {
     {"import", NULL, "FILE|-",
      "write the keys of an export into the cluster; also reads etcdctl get -w json and consul kv "
      "export",
-     cli_import, 1, 1, .options = BIT(OPTION_IF_ABSENT), .timeout_ms = LONG_TIMEOUT_MS},
+     cli_import, 1, 1, .options = BIT(OPTION_IF_ABSENT) | BIT(OPTION_NO_ROUTING),
+     .timeout_ms = LONG_TIMEOUT_MS},
 
     {"status", NULL, "",
      "show the nodes, and how many more may fail; exits with 5 while writes are refused",
      cli_status, 0, 0, .options = BIT(OPTION_GROUP), .heading = "The cluster"},
     {"shards", NULL, "", "show members, leaders, keys and bytes of each shard", cli_shards, 0, 0,
-     .options = 0},
+     .options = BIT(OPTION_TABLETS)},
     {"reshard", NULL, "N", "divide the live nodes and the keys into N shards", cli_reshard, 1, 1,
      .options = BIT(OPTION_DRY_RUN)},
     {"members", NULL, "", "list the members of the cluster", cli_members, 0, 0, .options = 0},

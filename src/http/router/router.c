@@ -64,6 +64,7 @@ static const struct route routes[] = {
     {"/kvs", false, FAMILY_KVS, NEED_KEYS, kvs_serve},
     {"/kvs/", true, FAMILY_KVS, NEED_TOKEN, kvs_partition_serve},
     {"/v1/status", false, FAMILY_STATUS, NEED_TOKEN, status_serve},
+    {"/v1/tablets", false, FAMILY_CLUSTER, NEED_TOKEN, tablets_serve},
     {"/v1/cluster", false, FAMILY_CLUSTER, NEED_TOKEN, cluster_serve},
     {"/v1/cluster/leader", false, FAMILY_CLUSTER, NEED_ADMIN, leader_serve},
     {"/v1/cluster/members", false, FAMILY_CLUSTER, NEED_ADMIN, members_serve},
@@ -218,7 +219,9 @@ static enum refusal judge_access(struct exchange *exchange, enum need need)
     if (need == NEED_NONE) {
         /* A browser must not send a token from a page that it got without TLS. */
         bool needs_tls = refusal == REFUSAL_TLS_REQUIRED && exchange->family != FAMILY_HEALTH;
-        return needs_tls ? refusal : REFUSAL_NONE;
+        if (needs_tls) return refusal;
+        bool is_read = exchange->method == METHOD_GET || exchange->method == METHOD_HEAD;
+        return !is_read && browser_is_foreign(exchange) ? REFUSAL_FOREIGN_ORIGIN : REFUSAL_NONE;
     }
     if (refusal != REFUSAL_NONE) return refusal;
     /* A page cannot read the response to its GET, but it can tell 200 from 404. */
