@@ -208,7 +208,7 @@ def a_differing_node_is_named():
     assert sum(len(n.asked) for n in nodes) < 100, "found by bisection"
     for node in nodes:                    # a long log: no answer for most of the time there is
         node.delay = 2
-    code, out, err = trilith("-e", ",".join(addresses), "--timeout", "3", "log", "verify")
+    code, out, err = trilith("-e", ",".join(addresses), "--timeout", "3", "-o", "json", "log", "verify")
     assert code == 0 and json.loads(out)["last"] == last, (code, out, err)
     for node in nodes:
         node.close()
