@@ -96,7 +96,7 @@ static int transfer(struct cli *cli, long long group)
         address = text(successor, "leader");
     }
     json_t *root = ask(cli, group, address, cli->is_dry_run, &code);
-    if (root != NULL && cli->format == CLI_FORMAT_TABLE) {
+    if (root != NULL && cli->format != CLI_FORMAT_JSON) {
         print_transfer(cli, group, root);
     } else if (root != NULL) {
         cli_print_json(root);
@@ -151,10 +151,6 @@ static int connect_successor(struct cli *cli, const char *address,
 
 int cli_leader(struct cli *cli)
 {
-    if (strcmp(cli->args[0], "transfer") != 0) {
-        (void)fprintf(stderr, "trilith: leader transfer [HOST:PORT]\n");
-        return TRILITH_USAGE;
-    }
     struct trilith_client *client = NULL;
     int code = cli->args_count > 1 ? connect_successor(cli, cli->args[1], &client)
                                    : cli_check_endpoints(cli, "leader");

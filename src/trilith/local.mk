@@ -18,9 +18,11 @@ trilith_SOURCES = src/trilith/bench.c src/trilith/can_stop.c src/trilith/cluster
     src/trilith/maintenance.c src/trilith/output_file.c src/trilith/output_file.h \
     src/trilith/import_input.c src/trilith/import_input.h src/trilith/retry.c src/trilith/retry.h \
     src/trilith/init.c src/trilith/init.h src/trilith/connect.c src/trilith/token.c \
-    src/trilith/shell_token.c src/trilith/status_security.c \
+    src/trilith/shell_child.c src/trilith/status_security.c \
     src/trilith/lease.c src/trilith/lock.c src/trilith/lock_guard.c src/trilith/lock_guard.h \
-    src/trilith/shell_options.c src/trilith/watch.c \
+    src/trilith/shell_line.c src/trilith/watch.c \
+    src/trilith/command.c src/trilith/command.h src/trilith/help.c src/trilith/verb_table.c \
+    src/trilith/endpoints.c src/trilith/endpoints.h src/trilith/spelling.c src/trilith/spelling.h \
     $(trilith_backup_sources) $(trilith_literal_sources) $(load_sources)
 trilith_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/bench $(JANSSON_CFLAGS) $(EDIT_CFLAGS) \
     $(OPENSSL_CFLAGS)
@@ -37,6 +39,12 @@ tests_unit_test_backup_file_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/src/trilit
     -I$(top_srcdir)/tests/lib $(OPENSSL_CFLAGS) $(CRITERION_CFLAGS)
 tests_unit_test_backup_file_LDADD = libstore.a libwire.a libbase.a $(XXHASH_LIBS) $(OPENSSL_LIBS) \
     $(CRITERION_LIBS)
+check_PROGRAMS += tests/unit/test_command_words
+tests_unit_test_command_words_SOURCES = src/trilith/endpoints.c src/trilith/endpoints.h \
+    src/trilith/spelling.c src/trilith/spelling.h src/trilith/text.c src/trilith/text.h \
+    tests/unit/trilith/test_endpoints.c tests/unit/trilith/test_spelling.c
+tests_unit_test_command_words_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/src/trilith $(CRITERION_CFLAGS)
+tests_unit_test_command_words_LDADD = libbase.a $(CRITERION_LIBS)
 check_PROGRAMS += tests/unit/test_import_row
 tests_unit_test_import_row_SOURCES = src/trilith/import_row.c src/trilith/items.c \
     src/trilith/output.c src/trilith/text.c tests/unit/trilith/test_import_row.c src/trilith/cli.h \
