@@ -5,6 +5,7 @@ trilithd_SOURCES = src/trilithd/main.c src/trilithd/options.c src/trilithd/setti
     src/trilithd/terminal.c src/trilithd/options.h src/trilithd/options_internal.h \
     src/trilithd/terminal.h src/trilithd/set_aside.c src/trilithd/set_aside.h \
     src/trilithd/dial.c src/trilithd/dial.h src/trilithd/security.c src/trilithd/security.h
+trilithd_SOURCES += src/trilithd/notify.c src/trilithd/notify.h
 trilithd_CPPFLAGS = $(AM_CPPFLAGS) $(UV_CFLAGS) $(INIH_CFLAGS)
 trilithd_LDADD = libhttp.a libnet.a libnode.a libkv.a libstore.a libraft.a libwire.a \
     libsecurity.a libbase.a $(OPENSSL_LIBS) \

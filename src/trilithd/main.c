@@ -21,6 +21,7 @@
 #include <unistd.h>
 #include <uv.h>
 
+#include "notify.h"
 #include "options.h"
 #include "security.h"
 #include "set_aside.h"
@@ -315,6 +316,7 @@ static void on_signal(uv_signal_t *handle, int number)
     }
     program->is_stopping = true;
     log_event(LOG_LEVEL_INFO, "stopping", "signal=%d", number);
+    notify_manager("STOPPING=1");
     pump_hand_over(program->pump, on_handed_over, program);
 }
 
@@ -612,6 +614,8 @@ static int run(struct program *program)
     watch_signals(program);
     watch_ready(program);
     log_listening(program);
+    /* This cannot wait for a quorum: the first node of a cluster would never finish starting. */
+    notify_manager("READY=1");
     offer_faults(program);
     (void)uv_run(&program->loop, UV_RUN_DEFAULT); /* open handles end with the process */
     if (program->is_http_closed) {                /* otherwise HTTP still reads the node's views */
