@@ -5,15 +5,18 @@
 - A healthy cluster raises no alert; one that has lost its majority raises those that it should.
 - Each alert is raised by its cause: values that are changed in the metrics of the healthy cluster.
 - Each query of the page has a result, and its example of a configuration is valid.
+- Each query of docs/grafana.json has a result, with the labels that its legend shows.
 
 promtool evaluates the rules. scripts/install-packages installs it; without it the test is skipped.
 """
 
 import glob
+import itertools
 import json
 import os
 import re
 import shutil
+import string
 import subprocess
 import sys
 import tempfile
@@ -26,6 +29,7 @@ from secured import Certificate
 
 RULES = os.path.join(ROOT, "docs", "alerts.yml")
 PAGE = os.path.join(ROOT, "docs", "operations", "monitor.md")
+DASHBOARD = os.path.join(ROOT, "docs", "grafana.json")
 METRIC = re.compile(r"\btrilith_[a-z0-9_]+")
 STEP = "2m"                         # between two values of a series
 STEPS = 50                          # longer than any rule looks back and waits
@@ -170,16 +174,48 @@ def fences(kind):
     return "".join(found)
 
 
-def test_queries(promtool, directory, healthy):
-    """A query is a line. As an alert it fires if it has a result."""
-    queries = [line for line in fences("promql").splitlines() if line and not line.startswith("#")]
+def expect_results(promtool, directory, healthy, queries):
+    """As an alert, a query fires if it has a result."""
     rules = os.path.join(directory, "queries.json")
-    alerts = [{"alert": f"line {i}: {query}", "expr": f"count({query}) > 0"} for i, query in enumerate(queries)]
+    alerts = [{"alert": f"query {i}: {query}".replace('"', "'"), "expr": f"count({query}) > 0"} for i, query in enumerate(queries)]
     with open(rules, "w") as file:
         json.dump({"groups": [{"name": "queries", "rules": alerts}]}, file)
-    metrics = set(METRIC.findall("\n".join(queries)))
+    metrics = {"up", *METRIC.findall("\n".join(queries))}
     test_rules(promtool, directory, rules, [case("queries", healthy, {}, [a["alert"] for a in alerts], metrics)])
     return len(queries)
+
+
+def test_queries(promtool, directory, healthy):
+    """A query is a line."""
+    return expect_results(promtool, directory, healthy,
+                          [line for line in fences("promql").splitlines() if line and not line.startswith("#")])
+
+
+def having_labels(query, labels):
+    """Returns a query for those results that have all of the labels. vector(1) matches the results that lack one."""
+    return f"({query})" + "".join(f" unless on ({label}) vector(1)" for label in labels)
+
+
+def test_dashboard(promtool, directory, healthy):
+    with open(DASHBOARD) as file:
+        dashboard = json.load(file)
+    source, *variables = dashboard["templating"]["list"]
+    values = {"job": "trilith", "instance": ".*", "__rate_interval": "10m"}
+    assert {variable["name"] for variable in variables} == {"job", "instance"}
+    queries, cells = [], []
+    for variable in variables:
+        series, label = re.fullmatch(r"label_values\((.*), (\w+)\)", variable["query"]).groups()
+        queries.append(having_labels(series, [label]))
+    for panel in dashboard["panels"]:
+        x, y, width, height = (panel["gridPos"][name] for name in "xywh")
+        cells += itertools.product(range(x, x + width), range(y, y + height))
+        if panel["type"] != "row":
+            assert panel["targets"] and panel["datasource"]["uid"] == f"${{{source['name']}}}", panel["title"]
+            for target in panel["targets"]:
+                assert all('job="$job"' in selector for selector in re.findall(r"\btrilith_\w+({.*?})?", target["expr"])), target
+                queries.append(having_labels(target["expr"], re.findall(r"{{(\w+)}}", target["legendFormat"])))
+    assert len(cells) == len(set(cells)), "panels overlap"
+    return expect_results(promtool, directory, healthy, [string.Template(query).substitute(values) for query in queries])
 
 
 def test_configuration(promtool, directory):
@@ -195,7 +231,9 @@ def test_configuration(promtool, directory):
 def test_names(series):
     known = {s.split("{")[0] for s in series}
     known |= {re.sub("_bucket$", "", name) for name in known}         # the pages name histograms so
-    for page in [RULES, *glob.glob(os.path.join(ROOT, "docs", "**", "*.md"), recursive=True)]:
+    with open(os.path.join(ROOT, "include", "trilith", "client.h")) as file:
+        known |= set(METRIC.findall(file.read()))                     # The library's names have the same prefix.
+    for page in [RULES, DASHBOARD, *glob.glob(os.path.join(ROOT, "docs", "**", "*.md"), recursive=True)]:
         with open(page) as file:
             unknown = set(METRIC.findall(file.read())) - known
         assert not unknown, f"{page}: no node has {', '.join(sorted(unknown))}"
@@ -210,6 +248,7 @@ def main():
         promtool, = need_programs("promtool")
         test_configuration(promtool, directory)
         queries = test_queries(promtool, directory, healthy)
+        queries += test_dashboard(promtool, directory, healthy)
         alerts = test_alerts(promtool, directory, healthy, lost)
     print(f"alerts: {alerts} alerts fire for their causes alone, {queries} queries have results")
 
