@@ -68,6 +68,21 @@ include tests/sim/local.mk
 include tests/system/local.mk
 include bench/local.mk
 
+# ---- the Debian package, and other files for deployments ----
+EXTRA_DIST += debian/changelog debian/control debian/copyright debian/rules debian/source/format \
+    debian/libtrilith-dev.install debian/libtrilith0.install \
+    debian/trilith.conf debian/trilith.docs debian/trilith.install debian/trilith.links \
+    debian/trilith.postinst debian/trilith.postrm debian/trilith.prerm \
+    debian/trilith.service debian/trilith.sysusers \
+    deploy/kubernetes.yml docs/grafana.json docs/operations/install.md \
+    docs/operations/kubernetes.md scripts/build-deb
+# The packages are built from the files of a release, and are left in the directory deb.
+deb:
+	$(srcdir)/scripts/install-packages --no-tests debhelper
+	$(MAKE) -s distdir distdir=deb.build
+	$(srcdir)/scripts/build-deb deb.build deb
+.PHONY: deb
+
 # ---- parts of `make check` that CI runs in other builds ----
 # Under ThreadSanitizer, what has threads in it.
 check-threads: tests/unit/test_view_threads trilithd trilith trilith-bench
@@ -100,7 +115,7 @@ figures: all
 check-fresh:
 	$(srcdir)/scripts/check-fresh
 clean-local:
-	rm -rf planted.build sim-coverage.build fresh-logs go-cache kubernetes
+	rm -rf planted.build sim-coverage.build fresh-logs go-cache kubernetes deb deb.build
 .PHONY: check-fresh check-threads check-sim check-sim-first check-sim-long check-planted \
     check-sim-second figures sim-coverage
 
