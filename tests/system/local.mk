@@ -41,6 +41,8 @@ dist_check_SCRIPTS += tests/system/admin_commands.py \
     tests/system/synced.py tests/system/tentative.py tests/system/turns.py tests/system/upgrade.py \
     tests/system/watches.py
 dist_check_SCRIPTS += tests/system/etcd_e2e.py tests/system/kubernetes.py tests/system/patroni.py
+dist_check_SCRIPTS += tests/system/deployment.py tests/system/package.py tests/system/statefulset.py
+EXTRA_DIST += tests/system/engine.py tests/system/package.Dockerfile
 EXTRA_DIST += tests/run tests/system/cluster.py tests/system/disk.py tests/system/etcd_api.py tests/system/load.py \
     tests/system/namespaces.py tests/system/needs.py tests/system/secured.py tests/system/shim.py
 EXTRA_DIST += tests/system/library_types.c tests/system/programs.py
@@ -56,11 +58,13 @@ SYSTEM_TESTS = resharding readiness members admin_commands alerts backup causal 
     families growth handover hostile http2 image kvs lab library locks moves names power_cut procedures quickstart repair routing rows secure_clients security security_hostile \
     shards shards_shown slow_flush snapshot space synced tentative turns upgrade watches \
     service etcd_clients etcd_differential etcd_hostile
+SYSTEM_TESTS += deployment
 # These are not about disks. With the variable MEMORY_DIR, a directory of a tmpfs, they have their data there: their many nodes
 # would keep a disk busy, and a disk that hangs for all nodes at once causes elections and timeouts at any step.
 MEMORY_TESTS = admin_commands alerts backup causal documents experiments export failover families growth hostile http2 kvs library locks members names \
     procedures readiness repair resharding routing secure_clients security security_hostile shards shards_shown tentative watches \
     etcd_clients etcd_differential etcd_hostile
+MEMORY_TESTS += deployment
 $(MEMORY_TESTS:%=system-%): data_place = $${MEMORY_DIR:+TRILITH_TEST_DIR=$$MEMORY_DIR TRILITH_ALLOW_ANY_FS=yes}
 run_test = env $(data_place) $(system_test_environment) $(srcdir)/tests/run
 check-system: $(SYSTEM_TESTS:%=system-%) system-power-cut-planted
@@ -158,6 +162,19 @@ check-patroni: trilithd trilith
 check-etcd-e2e: trilithd
 	$(install_packages) curl iproute2 etcd-client golang-go golang-etcd-server-dev
 	$(system_test_environment) $(srcdir)/tests/system/etcd_e2e.py
+
+# The package and the manifests, used as their documents say. Both targets need a Docker engine.
+check-package: deb
+	$(install_packages) lintian
+	lintian --fail-on error,warning deb/*.changes
+	$(MAKE) -s distdir distdir=deb.build
+	echo 0.0.1 >deb.build/.tarball-version
+	DEB_BUILD_OPTIONS=noopt $(srcdir)/scripts/build-deb deb.build deb/older
+	$(system_test_environment) $(srcdir)/tests/system/package.py deb/older deb
+check-statefulset: trilithd trilith $(KUBERNETES_BIN)/kube-apiserver
+	$(install_packages)
+	$(system_test_environment) $(srcdir)/tests/system/statefulset.py --bin '$(KUBERNETES_BIN)'
+.PHONY: check-package check-statefulset
 .PHONY: check-etcd-e2e check-kubernetes check-patroni compare-kubernetes
 .PHONY: system-test-needs check-system check-backup check-chain check-clocks check-containers check-crash check-crash-points \
     check-dashboard check-failover check-handover check-hostile check-links check-members check-power-cut \

@@ -1,0 +1,148 @@
+#!/usr/bin/env python3
+"""Quick checks of the files that deploy a node: the systemd unit, the package's configuration and the Kubernetes manifests.
+
+It also tests the notifications that the unit waits for. package.py and statefulset.py use these files in containers.
+"""
+
+import os
+import re
+import select
+import signal
+import socket
+import subprocess
+
+import yaml
+
+from cluster import ROOT, Cluster, program, wait_for
+from needs import need_programs
+
+TIMEOUT = 60
+# The package's file leaves out the options that cannot be in a file, and those for tests.
+NOT_IN_FILE = {"config", "check-config", "help", "usage", "version", "allow-any-fs", "enable-fault-injection"}
+
+
+def read(name):
+    with open(os.path.join(ROOT, name)) as file:
+        return file.read()
+
+
+def write(directory, name, text):
+    with open(os.path.join(directory, name), "w") as file:
+        file.write(text)
+    return file.name
+
+
+def run(*command, **options):
+    done = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=TIMEOUT, **options)
+    assert done.returncode == 0, (command, done.stdout)
+    return done.stdout
+
+
+def environment_of(container, pod, namespace):
+    """Returns the variables as the kubelet sets them: $(NAME) stands for an earlier variable."""
+    fields, variables = {"metadata.name": pod, "metadata.namespace": namespace}, {}
+    for entry in container["env"]:
+        variables[entry["name"]] = fields[entry["valueFrom"]["fieldRef"]["fieldPath"]] if "valueFrom" in entry \
+            else re.sub(r"\$\((\w+)\)", lambda found: variables[found[1]], entry["value"])
+    return variables
+
+
+def has_message(manager):
+    return bool(select.select([manager], [], [], 0)[0])
+
+
+def test_notifications(cluster):
+    """The node is the only one of three, so it has no quorum."""
+    node = cluster.nodes[0]
+    # The path of the directory itself may be too long for a socket.
+    path = f"/proc/{os.getpid()}/fd/{os.open(cluster.dir, os.O_RDONLY)}/notify"
+    for name in (path, f"@{os.path.basename(cluster.dir)}"):
+        with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:
+            manager.bind(name.replace("@", "\0"))
+            with socket.create_server((node.host, node.port + 10000)):
+                node.start(env={"NOTIFY_SOCKET": name})
+                wait_for(lambda: "event=start_waits" in node.log_text(), 20, "the node to wait for its peer port", node)
+                assert not has_message(manager)
+            manager.settimeout(TIMEOUT)
+            assert manager.recv(100) == b"READY=1"
+            socket.create_connection((node.host, node.port + 10000)).close()
+            assert node.request("GET", "/readyz").status == 503
+            assert node.kill(signal.SIGTERM) == 0
+            assert manager.recv(100) == b"STOPPING=1" and not has_message(manager)
+        os.unlink(node.log)
+    for name in (path + "-missing", "relative", "/" + "x" * 200):
+        node.start(env={"NOTIFY_SOCKET": name})
+        wait_for(lambda: "event=notify_failed" in node.log_text(), 20, "a warning", node)
+        assert node.request("GET", "/livez").status == 200 and node.kill(signal.SIGTERM) == 0
+        os.unlink(node.log)
+
+
+def test_configuration(cluster):
+    """The file has every option, is valid with all of its values, and shows the defaults that --help names."""
+    text, usage = read("debian/trilith.conf"), " ".join(run(program("trilithd"), "--help").split())
+    values = dict(re.findall(r"^#?([a-z-]+) = (.*)", text, re.MULTILINE))
+    options = set(re.findall(r"--([a-z-]+)", run(program("trilithd"), "--usage")))
+    assert set(values) == options - NOT_IN_FILE, set(values) ^ (options - NOT_IN_FILE)
+    for name, description in re.findall(r"--([a-z-]+)=(.*?)(?= --[a-z-]+\[?=|$)", usage):
+        if default := re.search(r"\((\w+)\)", description):
+            assert values[name] == default[1], (name, default[1])
+    assert re.findall(r"^([a-z-]+) =", text, re.MULTILINE) == ["data-dir", "secret-file"]
+    text = re.sub(r"^#(?!join|replicas|tls-)(?=[a-z])", "", text, flags=re.MULTILINE)
+    text = text.replace("/etc/trilith/secret", cluster.keys.secret_file).replace("/var/lib/trilith", cluster.nodes[1].dir)
+    run(program("trilithd"), "--check-config", "--config", write(cluster.dir, "trilith.conf", text))
+
+
+def test_build_dependencies():
+    installed = re.search(r'^packages="(.*?)"', read("scripts/install-packages"), re.DOTALL | re.MULTILINE)[1].split()
+    declared = re.findall(r"^ ([a-z0-9+.-]+),$", read("debian/control"), re.MULTILINE)
+    assert {name for name in installed if name.endswith("-dev")} == {name for name in declared if name.endswith("-dev")}
+
+
+def test_manifests(cluster):
+    objects = {(found["kind"], found["metadata"]["name"]): found["spec"] for found in yaml.safe_load_all(read("deploy/kubernetes.yml"))}
+    pods = objects["StatefulSet", "trilith"]
+    names, pod = objects["Service", pods["serviceName"]], pods["template"]["spec"]
+    [container] = pod["containers"]
+    assert pods["podManagementPolicy"] == "Parallel" and names["publishNotReadyAddresses"] and names["clusterIP"] == "None"
+    for spec in objects.values():
+        assert spec["selector"].get("matchLabels", spec["selector"]) == pods["template"]["metadata"]["labels"], spec
+    assert objects["PodDisruptionBudget", "trilith"]["maxUnavailable"] <= (pods["replicas"] - 1) // 2
+    assert "USER {runAsUser}:{runAsGroup}\n".format(**pod["securityContext"]) in read("Dockerfile")
+    assert not pod["enableServiceLinks"]
+
+    variables = environment_of(container, "trilith-0", "shop")
+    assert variables["TRILITH_VIEW"].split(",") == [f"trilith-{i}.{pods['serviceName']}.shop.svc:8080" for i in range(pods["replicas"])]
+    mounts = {mount["name"]: mount["mountPath"] for mount in container["volumeMounts"]}
+    assert os.path.dirname(variables["TRILITH_DATA_DIR"]) == mounts[pods["volumeClaimTemplates"][0]["metadata"]["name"]]
+    assert os.path.dirname(variables["TRILITH_SECRET_FILE"]) == mounts["secret"]
+    variables.update(TRILITH_DATA_DIR=cluster.nodes[1].dir, TRILITH_SECRET_FILE=cluster.keys.secret_file)
+    assert "unknown_variable" not in run(program("trilithd"), "--check-config", env=variables)
+
+    # The kubelet has no TLS and no token. A node without a quorum must be alive, and must not be ready.
+    node = cluster.nodes[0].start()
+    wait_for(lambda: "event=listening" in node.log_text(), 20, "the node to listen", node)
+    cluster.tls, cluster.headers = None, {}
+    for probe, status in (("startupProbe", 200), ("livenessProbe", 200), ("readinessProbe", 503)):
+        assert node.request("GET", container[probe]["httpGet"]["path"]).status == status, probe
+
+
+def test_unit(directory):
+    """Returns the rating of its sandbox. `verify` requires that the program exists, and only prints unknown settings."""
+    analyze, = need_programs("systemd-analyze")
+    unit = write(directory, "trilith.service", read("debian/trilith.service").replace("=/usr/bin/trilithd", "=/bin/true"))
+    assert "trilith.service" not in (output := run(analyze, "verify", "--man=no", unit)), output
+    return re.search(r"exposure level for trilith.service: (\S+)", run(analyze, "security", "--offline=yes", "--threshold=20", unit))[1]
+
+
+def main():
+    test_build_dependencies()
+    with Cluster(3, start=False, secured=True) as cluster:
+        test_notifications(cluster)
+        test_configuration(cluster)
+        test_manifests(cluster)
+        rating = test_unit(cluster.dir)
+    print(f"deployment: the notifications, the configuration and the manifests are right, and the unit has an exposure of {rating}")
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,54 @@
+"""Containers on a private network, and the commands of a page, for the tests of the package and of the manifests."""
+
+import os
+import re
+import secrets
+import signal
+import subprocess
+import sys
+
+from cluster import ROOT
+from needs import skip, succeeds
+
+
+def docker(*arguments, timeout=300, **options):
+    done = subprocess.run(["docker", *arguments], capture_output=True, text=True, timeout=timeout, **options)
+    assert done.returncode == 0, f"docker {' '.join(arguments)}:\n{done.stdout[-3000:]}{done.stderr[-3000:]}"
+    return done.stdout.strip()
+
+
+def need_engine():
+    if not succeeds("docker", "info"):
+        skip("there is no Docker engine")
+
+
+def commands_of(page):
+    """Returns the block of shell commands under each heading that has one."""
+    with open(os.path.join(ROOT, "docs", "operations", page)) as file:
+        parts = re.findall(r"^#+ ([^\n]*)$|^```sh\n(.*?)^```$", file.read(), re.DOTALL | re.MULTILINE)
+    blocks, heading = {}, None
+    for title, block in parts:
+        heading = title or heading
+        if block:
+            assert heading not in blocks, f"{page}: `{heading}` has two blocks"
+            blocks[heading] = block
+    return blocks
+
+
+class Network:
+    """with Network() as network: ... ; its containers reach only each other, and are removed with their volumes at the end."""
+
+    def __enter__(self):
+        signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))
+        self.name = f"trilith-test-{secrets.token_hex(4)}"
+        docker("network", "create", "--internal", self.name)
+        return self
+
+    def run(self, *arguments):
+        """Returns the id of the new container."""
+        return docker("run", "--detach", "--network", self.name, "--label", self.name, *arguments)
+
+    def __exit__(self, *_):
+        if containers := docker("ps", "--all", "--quiet", "--filter", f"label={self.name}").split():
+            docker("rm", "--force", "--volumes", *containers)
+        docker("network", "rm", self.name)
