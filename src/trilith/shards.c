@@ -159,7 +159,7 @@ static int show_tablets(struct cli *cli)
     if (root != NULL && json_array_size(tablets) == 0) {
         (void)fprintf(stderr, "trilith: shards: the node is not in a cluster with shards\n");
         code = TRILITH_ERROR;
-    } else if (root != NULL && cli->format == CLI_FORMAT_TABLE) {
+    } else if (root != NULL && cli->format != CLI_FORMAT_JSON) {
         print_tablets(tablets);
     } else if (root != NULL) {
         cli_print_json(tablets);
@@ -178,7 +178,7 @@ int cli_shards(struct cli *cli)
     if (cluster != NULL && shards == NULL) {
         (void)fprintf(stderr, "trilith: shards: the response has no list of shards\n");
         code = TRILITH_ERROR;
-    } else if (cluster != NULL && cli->format == CLI_FORMAT_TABLE) {
+    } else if (cluster != NULL && cli->format != CLI_FORMAT_JSON) {
         print_table(cluster);
     } else if (cluster != NULL) {
         cli_print_json(shards);
