@@ -94,6 +94,7 @@ int cli_lock(struct cli *cli);
 int cli_scan(struct cli *cli);
 int cli_txn(struct cli *cli);
 int cli_status(struct cli *cli);
+int cli_events(struct cli *cli);
 int cli_members(struct cli *cli);
 int cli_can_stop(struct cli *cli);
 int cli_shards(struct cli *cli);

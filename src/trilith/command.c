@@ -54,7 +54,8 @@ const struct argp_option command_options[] = {
     {"from", OPTION_FROM, "INDEX", 0, "the index of the first entry to show", 0},
     {"cluster", OPTION_CLUSTER, NULL, 0, "verify the log of every member, and compare the logs", 0},
     {"limit", OPTION_LIMIT, "N", 0,
-     "end after N keys, N lines with events, or N entries of the log (no limit; of the log: 20)",
+     "end after N keys or N lines of a watch (no limit), or show N entries of the log (20) or N "
+     "events of the cluster (100)",
      0},
     {"reverse", OPTION_REVERSE, NULL, 0, "from the last key to the first", 0},
     {"keys-only", OPTION_KEYS_ONLY, NULL, 0, "without values", 0},

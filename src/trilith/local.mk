@@ -7,7 +7,7 @@ trilith_backup_sources = src/trilith/backup.c src/trilith/backup_cluster.c src/t
 EXTRA_DIST += src/trilith/FORMAT.md
 bin_PROGRAMS += trilith
 trilith_SOURCES = src/trilith/bench.c src/trilith/can_stop.c src/trilith/cluster.c \
-    src/trilith/demo.c src/trilith/export.c src/trilith/fault.c src/trilith/import.c \
+    src/trilith/demo.c src/trilith/events.c src/trilith/export.c src/trilith/fault.c src/trilith/import.c \
     src/trilith/import_row.c src/trilith/inspect.c src/trilith/items.c src/trilith/leader.c \
     src/trilith/local_cluster.c src/trilith/log.c src/trilith/log_show.c src/trilith/main.c \
     src/trilith/members.c src/trilith/output.c src/trilith/progress.c src/trilith/reshard.c \

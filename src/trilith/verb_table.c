@@ -88,6 +88,8 @@ const struct verb verbs[] = {
     {"status", NULL, "",
      "show the nodes, and how many more may fail; exits with 5 while writes are refused",
      cli_status, 0, 0, .options = BIT(OPTION_GROUP), .heading = "The cluster"},
+    {"events", NULL, "", "list elections, lost members, moves, full disks and repairs", cli_events,
+     0, 0, .options = BIT(OPTION_LIMIT)},
     {"shards", NULL, "", "show members, leaders, keys and bytes of each shard", cli_shards, 0, 0,
      .options = BIT(OPTION_TABLETS)},
     {"reshard", NULL, "N", "divide the live nodes and the keys into N shards", cli_reshard, 1, 1,

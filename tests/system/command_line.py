@@ -103,7 +103,7 @@ def test_formats(node):
         assert re.fullmatch(r"(n\t)?\d+\n?|n\n", online(node, *words)), words
     for words in (["status"], ["members"], ["shards"], ["log", "show"], ["log", "verify"], ["log", "verify", "--cluster"],
                   ["txn", "{}"], ["leader", "transfer", node.address], ["members", "keep", node.address, "--dry-run"], ["scrub"],
-                  ["upgrade", "finish"], ["fault", "slowDisk", "0"]):
+                  ["upgrade", "finish"], ["fault", "slowDisk", "0"], ["events"]):
         assert is_json(online(node, "-o", "json", *words)), words
         piped = online(node, *words)
         assert not is_json(piped) and piped.split()[0] == online(node, "-o", "table", *words).split()[0], (words, piped)

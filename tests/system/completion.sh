@@ -25,6 +25,7 @@ complete -p trilith trilithd >/dev/null || failures=1
 
 expect 'trilith sta' 'status'
 expect 'trilith sha' 'shards'
+expect 'trilith ev' 'events'
 expect 'trilith im' 'import'
 expect 'trilith export ' ''
 expect 'trilith -o json ge' 'get'

@@ -55,11 +55,6 @@ def total(node, name):
     return sum(s[name] for each in get(node, PATHS[1])["nodes"] for s in each["samples"])
 
 
-def show_events(node):
-    for event in get(node, "/v1/events?limit=1000")["events"]:
-        print(" ", event["time"], event["kind"], event["text"])
-
-
 def failover():
     """A follower shows the traffic of all nodes, the loss of the leader, a full disk and a new member."""
     with Cluster(3, ENABLED) as cluster:
@@ -104,6 +99,9 @@ def failover():
             assert len(wait_event(via, kind, words)) == 1, events(via, kind)
         assert get(via, "/v1/events")["unreachable"] == [old.address]
         assert overview(via)[old.address]["age_ms"] > lost["age_ms"]
+        shown = run_trilith([via], "events", text=True)
+        assert shown.returncode == 0 and sentence in shown.stdout and old.address in shown.stderr, shown
+        assert len(json.loads(run_trilith([via], "events", "--limit", "3", "-o", "json").stdout)["events"]) == 3
 
         old.start()
         cluster.wait_ready()
@@ -121,7 +119,6 @@ def failover():
         newest = get(via, "/v1/events?limit=2")["events"]
         assert len(newest) == 2 and newest[0]["time_ms"] <= newest[1]["time_ms"]
         assert all(e["time_ms"] >= newest[1]["time_ms"] for e in get(via, f"/v1/events?since={newest[1]['time_ms']}")["events"])
-        show_events(via)
 
 
 def partition():
@@ -166,7 +163,6 @@ def partition():
         states = next(each["raft"] for each in get(via, PATHS[1])["nodes"] if each["address"] == old.address)
         assert any((s["last"], s["terms"]) == (tail["last"], tail["terms"]) for s in states), (tail, states)
         assert len(events(via, "fault")) == 2 * len(links)
-        show_events(via)
 
 
 def reshard():
@@ -182,7 +178,6 @@ def reshard():
         assert len(get(via, "/v1/events")["events"]) < 50
         for group in range(0, 25, 4):
             assert any(each["raft"] for each in get(via, f"/v1/overview/history?group={group}")["nodes"]), group
-        show_events(via)
 
 
 def secured():

@@ -231,6 +231,7 @@ def test_every_verb(cluster):
     with open(f"{base}/txn", "w") as file:
         file.write('{"then": [{"op": "put", "key": "from a file", "value": "1"}]}')
     lines = {"members": "ADDRESS", "members -o json": '"members"', "shards": "SHARD", "status --group 1": "ROLE",
+             "events --limit 50": "was elected",
              f"members remove {address} --dry-run": "would be removed", "log show --limit 1": "KEY", "log verify": "RESULT",
              f"export '{base}/an export'": "", f"import '{base}/an export'": "Imported", f"backup {base}/backup": "",
              f"verify {base}/backup": "key", f"txn {base}/txn": "All conditions hold", 'txn -o json {"if": []}': '"succeeded"',
