@@ -62,7 +62,7 @@ def failover():
         via, other = cluster.followers()
         assert other.put("hidden-key", "hidden-value").status == 201
         assert other.get("hidden-key").status == 200
-        assert other.request("POST", "/v3/kv/range", '{"key":"YQ=="}').status == 200
+        assert via.request("POST", "/v3/kv/range", '{"key":"YQ=="}').status == 200
         nodes = overview(via)
         assert list(nodes) == [m["address"] for m in get(via, "/v1/cluster")["members"]]
         for address, each in nodes.items():

@@ -18,6 +18,8 @@
 #define BATCHES_MAX (RAFT_MEMBERS_MAX + 8u)
 /* Members notice the loss of a node between one and five seconds after it. */
 #define WINDOW_MS 6000u
+/* A preferred leader gets its tablets back in steps, which are a second apart. */
+#define TABLET_ELECTIONS_QUIET_MS 1500u
 #define GROUPS_TEXT_BYTES 64u
 
 enum kind {
@@ -252,7 +254,8 @@ static void batch_add(struct http_server *server, enum kind kind, raft_id subjec
         batch->term = status->raft.term;
     }
     batch->groups |= bit;
-    uint64_t quiet_ns = (uint64_t)kinds[kind].quiet_ms * NS_PER_MS;
+    bool is_stepwise = kind == KIND_ELECTION && server->observer->node.is_sharded;
+    uint64_t quiet_ns = (uint64_t)(is_stepwise ? TABLET_ELECTIONS_QUIET_MS : kinds[kind].quiet_ms) * NS_PER_MS;
     batch->due_ns = TL_MIN(now_ns + quiet_ns, batch->begun_ns + 10 * quiet_ns);
 }
 
