@@ -255,7 +255,8 @@ static void batch_add(struct http_server *server, enum kind kind, raft_id subjec
     }
     batch->groups |= bit;
     bool is_stepwise = kind == KIND_ELECTION && server->observer->node.is_sharded;
-    uint64_t quiet_ns = (uint64_t)(is_stepwise ? TABLET_ELECTIONS_QUIET_MS : kinds[kind].quiet_ms) * NS_PER_MS;
+    uint64_t quiet_ms = is_stepwise ? TABLET_ELECTIONS_QUIET_MS : kinds[kind].quiet_ms;
+    uint64_t quiet_ns = quiet_ms * NS_PER_MS;
     batch->due_ns = TL_MIN(now_ns + quiet_ns, batch->begun_ns + 10 * quiet_ns);
 }
 
