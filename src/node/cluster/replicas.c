@@ -26,7 +26,7 @@
 
 #include "trilith/base/crash_point.h"
 
-#define TURNOVER_RETRY_NS 1000000000ull /* after a table could not be created */
+#define TURNOVER_RETRY_NS 1000000000ull /* after a table could not be created, or lacked space */
 #define TURNOVER_LOOK_NS 5000000ull /* while jobs or requests of a muted replica are outstanding */
 
 void node_replicas_wake(struct node *node)
@@ -294,7 +294,12 @@ void node_replicas_step(struct node *node)
         const struct tablet_replica *missing =
             placement_missing(node->placement, group->id, node->self, &group->replica.past);
         if (missing == NULL) continue;
-        begin_creating(group, missing->joined);
+        /* The leader may fill the replica from its log, and appends are not refused for space. */
+        if (node_space_lack(node, node->self) == TL_ERR_NO_SPACE) {
+            turnover->check_ns = node->now_ns + TURNOVER_RETRY_NS;
+        } else {
+            begin_creating(group, missing->joined);
+        }
         return;
     }
 }

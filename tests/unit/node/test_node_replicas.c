@@ -176,6 +176,25 @@ Test(node_replicas, a_tablet_moves_to_a_store_that_never_had_it)
     cluster_destroy(cluster);
 }
 
+Test(node_replicas, a_store_without_free_space_creates_no_replica)
+{
+    struct cluster *cluster = form(2);
+    struct site *after = &cluster->sites[1 - holder(cluster)->place];
+    put_rows(cluster, "1");
+    uint64_t free_bytes = after->free_bytes;
+    after->free_bytes = 1;
+    after->node->options.free_bytes_min = 2;
+    after->node->store.space_read_ns = 0;
+    struct await await = {.cluster = cluster, .places = bit(after)};
+    plan(cluster, await.places);
+    cr_assert_not(cluster_run(cluster, 5 * CLUSTER_S, is_followed, &await));
+    cr_assert_not(holds(after));
+    after->free_bytes = free_bytes;
+    cr_assert(cluster_run(cluster, 30 * CLUSTER_S, is_followed, &await));
+    assert_rows(after, "1");
+    cluster_destroy(cluster);
+}
+
 Test(node_replicas, a_restarted_store_knows_its_replicas_and_their_ids)
 {
     struct cluster *cluster = form(2);
