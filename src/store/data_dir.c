@@ -14,6 +14,7 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <inttypes.h>
+#include <libgen.h>
 #include <limits.h>
 #include <linux/magic.h>
 #include <stdio.h>
@@ -227,24 +228,40 @@ static const struct fs_kind *find_fs(const struct fs_kind *kinds, size_t count, 
     return NULL;
 }
 
-static enum tl_err check_fs(struct data_dir *dir, struct tl_fault *fault)
+static enum tl_err check_fs(const char *path, uint32_t *out_unknown_fs, struct tl_fault *fault)
 {
     struct statfs status;
-    if (statfs(dir->path, &status) != 0) {
-        return fail(dir->path, "statfs", errno, fault);
+    if (statfs(path, &status) != 0) {
+        return fail(path, "statfs", errno, fault);
     }
     uint32_t magic = (uint32_t)status.f_type;
     const struct fs_kind *refused = find_fs(refused_fs, TL_COUNT_OF(refused_fs), magic);
     if (refused != NULL) {
-        tl_fault_set(fault, dir->path, UINT32_MAX, 0,
+        tl_fault_set(fault, path, UINT32_MAX, 0,
                      "on %s a flush does not make data durable on a device of this machine; use a "
                      "local disk or volume, or allow any file system",
                      refused->name);
         return TL_ERR_DENIED;
     }
     bool is_known = find_fs(known_fs, TL_COUNT_OF(known_fs), magic) != NULL;
-    dir->unknown_fs = is_known ? 0 : magic;
+    *out_unknown_fs = is_known ? 0 : magic;
     return TL_OK;
+}
+
+enum tl_err data_dir_check_path(const char *path, bool allow_any_fs, struct tl_fault *out_fault)
+{
+    char copy[PATH_MAX];
+    (void)snprintf(copy, sizeof copy, "%s", path);
+    char *nearest = copy;
+    struct stat status;
+    while (stat(nearest, &status) != 0) {
+        bool is_top = strcmp(nearest, ".") == 0 || strcmp(nearest, "/") == 0;
+        if (errno != ENOENT || is_top) return fail(nearest, "stat", errno, out_fault);
+        nearest = dirname(nearest);
+    }
+    if (!S_ISDIR(status.st_mode)) return fail(nearest, "stat", ENOTDIR, out_fault);
+    uint32_t unknown_fs;
+    return allow_any_fs ? TL_OK : check_fs(nearest, &unknown_fs, out_fault);
 }
 
 /* ---- contents of the directory ---- */
@@ -624,7 +641,7 @@ static enum tl_err open_locked(struct data_dir *dir, const char *address, bool a
     bool is_made = false;
     enum tl_err err = find_identity(dir->path, &is_made, fault);
     if (err == TL_OK) err = make_path(dir->path, !is_made, fault);
-    if (err == TL_OK && !allow_any_fs) err = check_fs(dir, fault);
+    if (err == TL_OK && !allow_any_fs) err = check_fs(dir->path, &dir->unknown_fs, fault);
     if (err == TL_OK) err = check_ours(dir->path, fault);
     if (err == TL_OK) err = lock(dir, fault);
     if (err == TL_OK) err = data_dir_finish_move(dir, fault);

@@ -639,6 +639,17 @@ static bool arm_crash_point(void)
 #endif
 }
 
+/* Completes --check-config, and returns the exit code. */
+static int finish_check(const struct options *options)
+{
+    struct tl_fault fault;
+    if (data_dir_check_path(options->data_dir, options->allow_any_fs, &fault) != TL_OK) {
+        (void)fprintf(stderr, "trilithd: --data-dir: %s: %s\n", fault.file, fault.reason);
+        return EXIT_USAGE;
+    }
+    return puts("The configuration is valid.") >= 0 ? EXIT_STOPPED : EXIT_FAILED;
+}
+
 int main(int argc, char **argv)
 {
     static struct program program = {.magic = PROGRAM_MAGIC};
@@ -659,7 +670,7 @@ int main(int argc, char **argv)
     warn_of_unknown_variables();
     if (program.options.is_check_only) {
         security_close(&program.security);
-        return puts("The configuration is valid.") >= 0 ? EXIT_STOPPED : EXIT_FAILED;
+        return finish_check(&program.options);
     }
     handle_signals(&program.options);
     raise_files_limit();

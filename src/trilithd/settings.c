@@ -307,6 +307,7 @@ struct file_reading {
     FILE *file;
     const char *path;
     unsigned line;
+    unsigned value_line; /* the last line that had an option or a continuation */
     bool is_indented; /* a continuation: inih gives it under the name of the line before */
     bool is_cut;      /* a line longer than inih takes */
     bool was_seen[SETTINGS_COUNT];
@@ -332,6 +333,13 @@ static char *read_line(char *out_text, int text_bytes, void *context)
     return text;
 }
 
+/* Returns whether the text has the form of "name = value". */
+static bool is_option(const char *text)
+{
+    size_t count = strspn(text, "abcdefghijklmnopqrstuvwxyz-");
+    return count > 0 && text[count + strspn(text + count, " \t")] == '=';
+}
+
 static int on_pair(void *context, const char *section, const char *name, const char *text)
 {
     struct file_reading *reading = context;
@@ -353,6 +361,15 @@ static int on_pair(void *context, const char *section, const char *name, const c
                               name);
         return 0;
     }
+    /* An option that is indented by mistake would silently become a part of an earlier value. */
+    if (reading->was_seen[id] && (reading->value_line + 1 != reading->line || is_option(text))) {
+        (void)settings_refuse(settings,
+                              "%s:%u: this indented line would continue \"%s\"; an option begins in "
+                              "the first column, and a continuation directly follows its option",
+                              reading->path, reading->line, name);
+        return 0;
+    }
+    reading->value_line = reading->line;
     const char *before = reading->was_seen[id] ? settings->all[id].owned : NULL;
     reading->was_seen[id] = true;
     if (settings->all[id].rank > SETTING_FILE) {

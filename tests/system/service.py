@@ -25,6 +25,9 @@ def checks_the_configuration(cluster):
     assert (done.returncode, done.stdout, done.stderr) == (0, "The configuration is valid.\n", ""), done
     done = check("--config", path, "--secret-file", path + ".absent")
     assert done.returncode == 2 and ".absent" in done.stderr, done
+    for directory, reason in ((f"{path}/data", "Not a directory"), ("/dev/shm/absent/data", "tmpfs")):
+        done = check("--config", path, "--data-dir", directory, TRILITH_ALLOW_ANY_FS="no")
+        assert done.returncode == 2 and reason in done.stderr, done
     unused = os.path.join(cluster.dir, "unused")
     done = check("--config", path, "--data-dir", unused, TRILITH_LOG_RETIAN="1GiB", TRILITH_ENDPOINTS="a:1")
     assert done.returncode == 0 and done.stderr.count("unknown_variable") == 1 and "TRILITH_LOG_RETIAN" in done.stderr, done

@@ -39,6 +39,10 @@ TL_MUST_CHECK enum tl_err data_dir_open(const char *path, const char *address, b
 /* Returns false if there is no identity, so that data_dir_open() would create one. Returns true if
  * there is one, or if that is unknown. */
 bool data_dir_is_made(const char *path);
+/* Checks that the path is a directory, or can become one, on a file system that data_dir_open()
+ * accepts. It changes nothing, and does not read the directory. */
+TL_MUST_CHECK enum tl_err data_dir_check_path(const char *path, bool allow_any_fs,
+                                              struct tl_fault *out_fault);
 /* Returns whether the directory contains a table that only a sharded cluster has. Takes no lock.
  * Returns false if the directory cannot be read. */
 bool data_dir_has_tablets(const char *path);

@@ -476,6 +476,8 @@ Test(options, mistakes_in_the_file_are_refused_with_their_line)
         {"address = a:1\nnonsense\n", ":2: not a line"},
         {"address = a:1\nlog-retain = much\n", ":2: log-retain: \"much\""},
         {"address = nowhere\n", ":1: address"},
+        {"data-dir = d\n secret-file = s\n", ":2: this indented line would continue \"data-dir\""},
+        {"view = a:1,\n# comment\n  b:2\n", ":3: this indented line"},
     };
     for (size_t i = 0; i < TL_COUNT_OF(cases); i++) {
         cr_expect_eq(parse_file("", "", cases[i].text), TL_ERR_INVALID, "%s", cases[i].text);
