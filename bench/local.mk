@@ -3,7 +3,8 @@ bin_PROGRAMS += trilith-bench
 # `trilith bench` has it too.
 load_sources = bench/leaders.c bench/leaders.h bench/load.c bench/load.h bench/protocol.c bench/protocol.h
 trilith_bench_SOURCES = bench/trilith_bench.c $(load_sources)
-trilith_bench_CPPFLAGS = $(AM_CPPFLAGS) $(JANSSON_CFLAGS) -DPACKAGE_VERSION_TEXT='"$(PACKAGE_VERSION)"'
+trilith_bench_CPPFLAGS = $(AM_CPPFLAGS) $(JANSSON_CFLAGS)
+bench/trilith_bench-trilith_bench.$(OBJEXT): version.h
 trilith_bench_LDADD = libtrilith.a libwire.a libsecurity.a libbase.a $(CURL_LIBS) $(JANSSON_LIBS) \
     $(XXHASH_LIBS) $(OPENSSL_LIBS)
 EXTRA_DIST += bench/compare.py bench/watch.py bench/README.md

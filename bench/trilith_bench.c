@@ -7,9 +7,10 @@
 #include <string.h>
 
 #include "load.h"
+#include "version.h"
 #include "protocol.h"
 
-const char *argp_program_version = "trilith-bench " PACKAGE_VERSION_TEXT;
+const char *argp_program_version = "trilith-bench " TL_VERSION;
 
 enum { OPTION_TOKEN_FILE = 256, OPTION_CA, OPTION_SECRET_FILE, OPTION_NO_ROUTING };
 

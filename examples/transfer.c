@@ -68,7 +68,9 @@ static void list_accounts(struct trilith_client *client)
         const struct trilith_page *page = trilith_scan_result(&answer);
         if (page == NULL) fail("the response is not a page");
         for (size_t i = 0; i < page->items_count; i++) {
-            printf("%s %s\n", page->items[i].key + strlen(ACCOUNTS), page->items[i].value);
+            const struct trilith_item *item = &page->items[i];
+            if (item->key_bytes < strlen(ACCOUNTS) || item->value == NULL) fail("invalid account");
+            printf("%s %s\n", item->key + strlen(ACCOUNTS), item->value);
         }
         /* `next` belongs to this response, which is therefore kept for the next request. */
         options.after = page->next;

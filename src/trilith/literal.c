@@ -408,11 +408,19 @@ bool literal_translate(struct bytes source, enum literal_dialect dialect, enum l
 
 /* ---- arguments of the shell ---- */
 
+/* Returns whether the word is a key with a tag, such as {user7}/mail, and not a broken set. */
+static bool has_tag(struct bytes word)
+{
+    for (size_t i = 1; i < word.count && strchr("{[(,:", word.data[i]) == NULL; i++) {
+        if (word.data[i] == '}') return i > 1 && i + 1 < word.count;
+    }
+    return false;
+}
+
 static bool is_bare_word(struct bytes word)
 {
-    if (word.count == 0 || word.data[0] == '[' || word.data[0] == '(' || word.data[0] == '{') {
-        return false;
-    }
+    if (word.count == 0 || word.data[0] == '[' || word.data[0] == '(') return false;
+    if (word.data[0] == '{' && !has_tag(word)) return false;
     while (word.count > 0) {
         uint32_t code;
         size_t count = literal_decode(word, &code);

@@ -288,9 +288,9 @@ static void print_sentences(const struct cli *cli, const struct checked *nodes,
     } else if (!comparison->is_complete) {
         (void)printf("Not every node returned its hash at index %" PRIu64 ".\n", comparison->last);
     } else if (!comparison->has_differing) {
-        (void)printf("The chains of %" PRIu32 " nodes are whole and agree up to index %" PRIu64
-                     ".\n",
-                     comparison->nodes_count, comparison->last);
+        (void)printf("In group %" PRId64 ", the chains of %" PRIu32
+                     " nodes are whole and agree up to index %" PRIu64 ".\n",
+                     cli->group, comparison->nodes_count, comparison->last);
     }
 }
 

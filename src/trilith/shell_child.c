@@ -59,6 +59,8 @@ int shell_run_in_child(const struct shell *shell, struct command *command)
     if (child == 0) {
         (void)sigaction(SIGINT, &previous, NULL);
         remove_handlers();
+        /* The shell responds to Ctrl-C even if it was started with SIGINT ignored. */
+        if (shell->is_interactive) (void)signal(SIGINT, SIG_DFL);
         if (prctl(PR_SET_PDEATHSIG, SIGTERM) != 0 || getppid() != parent) _exit(TRILITH_ERROR);
         run_child(shell, command);
     }

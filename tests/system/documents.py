@@ -210,7 +210,7 @@ def check_page(page):
                     results.append(experiments.check(*part, normal=compared))
             if kind == "" and can_run(setting, page, body):
                 results.append(check_fence(body, answer))
-    if DIRECTIVE.search(text) and not results:
+    if not results and any(not words.startswith("elsewhere") for words in DIRECTIVE.findall(text)):
         sys.exit(f"{page}: it has directives for tests/system/documents.py, but no command that was run")
     return results
 

@@ -272,7 +272,7 @@ def reuse():
                 image.leave(100 * MIB)
         wait_for(lambda: set(rooms_by(cluster.leader()).values()) == {"disk_full"}, 10, "the leader to know of all")
         expect_refused(cluster, "disk_full")
-        done = run_trilith(cluster.nodes, "defrag", text=True)
+        done = run_trilith(cluster.nodes, "defrag", "--timeout", "60", text=True)
         assert done.returncode == 1 and done.stdout.count("does not fit on this node's disk (disk_full)") == 3, done
         for number in range(4, count):
             assert cluster.nodes[number % 3].request("DELETE", f"/v1/kv/big{number}").status == 200

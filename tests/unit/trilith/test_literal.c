@@ -245,6 +245,8 @@ Test(literal, a_bare_word_is_a_string)
     expect_argument("foo bar", "'foo'", 3);
     expect_argument("/a/{b}\\é", "'/a/{b}\\\\é'", 9);
     expect_argument("10.0.0.1:80", "'10.0.0.1:80'", 11);
+    expect_argument("{user7}/x 1", "'{user7}/x'", 9);
+    expect_argument("{7}/x", "'{7}/x'", 5);
     expect_argument("007", "'007'", 3);
     expect_argument("-V", "'-V'", 2);
     expect_argument("True-ish", "'True-ish'", 8);
