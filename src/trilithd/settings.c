@@ -364,8 +364,8 @@ static int on_pair(void *context, const char *section, const char *name, const c
     /* An option that is indented by mistake would silently become a part of an earlier value. */
     if (reading->was_seen[id] && (reading->value_line + 1 != reading->line || is_option(text))) {
         (void)settings_refuse(settings,
-                              "%s:%u: this indented line would continue \"%s\"; an option begins in "
-                              "the first column, and a continuation directly follows its option",
+                              "%s:%u: this indented line would continue \"%s\"; an option begins "
+                              "in column 1, and a continuation directly follows its option",
                               reading->path, reading->line, name);
         return 0;
     }
