@@ -96,6 +96,9 @@ check-sim-second: trilith-sim
 	./trilith-sim --seed 141 --seeds 110
 	for profile in watches expiry restarts; do \
 	    ./trilith-sim --seed 1 --seeds 30 --profile $$profile || exit 1; done
+# This shows that the fuzz targets build and run. It is too short to find much.
+check-fuzz: fuzz
+	for name in etcd http security wire; do ./fuzz_$$name -runs=2000 -seed=1 -verbosity=0 || exit 1; done
 # Checks that the tests detect the planted bugs, in a copy of the sources. PLANTED has arguments for
 # tests/planted/run.py; without any, all bugs are planted.
 check-planted:
@@ -116,7 +119,7 @@ check-fresh:
 	$(srcdir)/scripts/check-fresh
 clean-local:
 	rm -rf planted.build sim-coverage.build fresh-logs go-cache kubernetes deb deb.build
-.PHONY: check-fresh check-threads check-sim check-sim-first check-sim-long check-planted \
+.PHONY: check-fresh check-fuzz check-threads check-sim check-sim-first check-sim-long check-planted \
     check-sim-second figures sim-coverage
 
 # A test that ends by an assertion, as it should, cannot remove its directory.
