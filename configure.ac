@@ -25,6 +25,10 @@ AC_CHECK_LIB([nghttp2], [nghttp2_option_set_max_continuations], [:],
 PKG_CHECK_MODULES([PROTOBUF_C], [libprotobuf-c >= 1.4])
 AC_PATH_PROG([PROTOC_C], [protoc-c])
 AS_IF([test -z "$PROTOC_C"], [AC_MSG_ERROR([protoc-c is missing; install protobuf-c-compiler])])
+AC_ARG_VAR([CHART_JS_DIR], [directory with chart.min.js of Chart.js 3, for the dashboard])
+: "${CHART_JS_DIR:=/usr/share/javascript/chart.js}"
+AS_IF([test ! -f "$CHART_JS_DIR/chart.min.js"],
+    [AC_MSG_ERROR([Chart.js is missing; install libjs-chart.js, or set CHART_JS_DIR])])
 PKG_CHECK_MODULES([INIH], [inih])
 PKG_CHECK_MODULES([EDIT], [libedit])
 AC_CHECK_LIB([unistring], [uc_is_general_category_withtable], [AC_SUBST([UNISTRING_LIBS], [-lunistring])],

@@ -2279,7 +2279,7 @@ paths:
       tags: [node]
       summary: Returns a file that the dashboard uses
       parameters:
-        - {name: file, in: path, required: true, schema: {type: string, enum: [style.css, app.js, icon.svg]}}
+        - {name: file, in: path, required: true, schema: {type: string, pattern: '^[a-z.]+\.(css|js|svg)$'}}
       security: []
       responses:
         '200': {$ref: '#/components/responses/DashboardFile'}

@@ -6,35 +6,46 @@
 
 #include "status.h"
 
-#include "src/http/ui_files.inc" /* made of src/http/ui/ by local.mk: an array for each file */
-
 #define CONTENT_POLICY \
     "default-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
+#define PAGE_NAME "index.html"
 
-static const struct page {
+struct ui_file {
     const char *name;
-    const char *content_type;
     struct bytes bytes;
-} pages[] = {
-    {"", "text/html; charset=utf-8", {index_html, sizeof index_html}},
-    {"style.css", "text/css; charset=utf-8", {style_css, sizeof style_css}},
-    {"app.js", "text/javascript; charset=utf-8", {app_js, sizeof app_js}},
-    {"icon.svg", "image/svg+xml", {icon_svg, sizeof icon_svg}},
 };
+
+#include "src/http/ui_files.inc" /* local.mk generates ui_files[] from src/http/ui/ and Chart.js */
+
+static const char *content_type_of(const struct ui_file *file)
+{
+    const char *extension = strrchr(file->name, '.');
+    if (strcmp(extension, ".js") == 0) return "text/javascript; charset=utf-8";
+    if (strcmp(extension, ".css") == 0) return "text/css; charset=utf-8";
+    if (strcmp(extension, ".svg") == 0) return "image/svg+xml";
+    TL_ASSERT(strcmp(extension, ".html") == 0);
+    return "text/html; charset=utf-8";
+}
+
+/* Returns NULL if there is no such file. The page itself has the empty name. */
+static const struct ui_file *find_file(struct bytes name)
+{
+    for (size_t i = 0; i < TL_COUNT_OF(ui_files); i++) {
+        const struct ui_file *file = &ui_files[i];
+        if (text_is(name, strcmp(file->name, PAGE_NAME) == 0 ? "" : file->name)) return file;
+    }
+    return NULL;
+}
 
 void ui_serve(struct exchange *exchange)
 {
-    struct bytes name = bytes_skip(exchange->path, strlen(UI_PREFIX));
-    const struct page *page = NULL;
-    for (size_t i = 0; i < TL_COUNT_OF(pages); i++) {
-        if (text_is(name, pages[i].name)) page = &pages[i];
-    }
-    if (page == NULL) {
+    const struct ui_file *file = find_file(bytes_skip(exchange->path, strlen(UI_PREFIX)));
+    if (file == NULL) {
         respond_refusal(exchange, REFUSAL_ROUTE);
     } else if (exchange_take_get(exchange, NULL, 0)) {
         respond_header(exchange, "Content-Security-Policy", bytes_of(CONTENT_POLICY));
         respond_header(exchange, "X-Content-Type-Options", bytes_of("nosniff"));
-        respond(exchange, 200, bytes_of(page->content_type), page->bytes);
+        respond(exchange, 200, bytes_of(content_type_of(file)), file->bytes);
     }
 }
 

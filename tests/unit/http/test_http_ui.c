@@ -39,7 +39,7 @@ static const struct {
 } files[] = {
     {"/ui/", "text/html; charset=utf-8", "<script type=\"module\" src=\"app.js\">"},
     {"/ui/style.css", "text/css; charset=utf-8", "prefers-color-scheme: dark"},
-    {"/ui/app.js", "text/javascript; charset=utf-8", "fetch("},
+    {"/ui/app.js", "text/javascript; charset=utf-8", "/v1/overview"},
     {"/ui/icon.svg", "image/svg+xml", "</svg>"},
 };
 

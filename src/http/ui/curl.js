@@ -1,0 +1,27 @@
+/* curl.js - writes a request as a command for a POSIX shell. */
+
+import {bytesOfRaw, printable, textOf} from "./bytes.js";
+
+const quoted = text => `'${text.replaceAll("'", "'\\''")}'`;
+
+/* Returns a format for printf that has only printable ASCII. A shell cannot pass a zero byte in an
+ * argument, and a terminal would act on control characters in a pasted command. */
+function printfFormat(raw) {
+    const octal = character => `\\${bytesOfRaw(character)[0].toString(8).padStart(3, "0")}`;
+    return raw.replace(/^-|[^ -~]|[\\%]/g, character => character === "\n" ? "\\n" : octal(character));
+}
+
+/* `body` is a raw string. The command takes the token from the environment, so that it can be
+ * shared. */
+export function curlCommand({url, method, headers = {}, body, needsToken}) {
+    const isPlain = body === undefined || printable(body) === textOf(body);
+    return [
+        !isPlain && `printf ${quoted(printfFormat(body))} |`,
+        "curl",
+        method && `-X ${method}`,
+        needsToken && '-H "Authorization: Bearer $TRILITH_TOKEN"',
+        ...Object.entries(headers).map(([name, value]) => `-H ${quoted(`${name}: ${value}`)}`),
+        body !== undefined && (isPlain ? `--data-raw ${quoted(textOf(body))}` : "--data-binary @-"),
+        quoted(url),
+    ].filter(Boolean).join(" ");
+}

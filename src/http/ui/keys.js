@@ -1,0 +1,189 @@
+/* keys.js - lists keys in folders, and keeps the list current through a watch.
+ *
+ * A browser has only six connections to a node, and a watch occupies one. So the watch runs only
+ * while the view is visible. All keys and prefixes here are raw strings (see bytes.js).
+ */
+
+import {explainRead, requestJson, sleep, watch} from "./api.js";
+import {keyOf, percentEncoded, printable, rawOfJson, rawOfText, textOf} from "./bytes.js";
+import {$, badge, html, say, update} from "./dom.js";
+import {editor, newKey, noteChange, openKey, openedKey} from "./editor.js";
+import {count, duration} from "./format.js";
+
+const ROWS_MAX = 25;
+const SCAN_KEYS_MAX = 100;
+const RELIST_MS = 500;
+const RETRY_MS = 2000;
+
+let prefix = "";
+let starts = [""]; // These are the first keys of the pages up to the one that is shown.
+let page = {rows: [], next: null};
+let isOutdated = false;
+let following = null; // This controller ends the watch and the listing.
+
+/* Returns the folder directly below the prefix that contains the key, or null. */
+function folderOf(key) {
+    const slash = key.indexOf("/", prefix.length);
+    return slash < 0 ? null : key.slice(0, slash + 1);
+}
+
+/* Returns the first key after all keys of a folder; "0" is the character after "/". */
+const endOf = folder => `${folder.slice(0, -1)}0`;
+
+/* The API has no folders, so a scan that ends inside a folder continues after that folder. */
+async function readPage(start, signal) {
+    const rows = [];
+    let from = start === "" ? "" : `&start=${percentEncoded(start)}`;
+    while (from !== null && rows.length <= ROWS_MAX) {
+        const scan = await requestJson(
+            `kv?keys_only&limit=${SCAN_KEYS_MAX}&prefix=${percentEncoded(prefix)}${from}`, {signal});
+        signal.throwIfAborted();
+        for (const item of scan.items) {
+            const folder = folderOf(keyOf(item));
+            const expiresMs = item.ttl === undefined ? null : performance.now() + item.ttl * 1000;
+            if (folder === null) rows.push({path: keyOf(item), revision: item.revision, expiresMs});
+            else if (folder !== rows.at(-1)?.path) rows.push({path: folder, isFolder: true});
+        }
+        const next = scan.next === null ? null : rawOfJson(scan.next, scan.next_encoding);
+        const last = rows.at(-1);
+        if (next === null) from = null;
+        else if (last?.isFolder && next.startsWith(last.path)) from = `&start=${percentEncoded(endOf(last.path))}`;
+        else from = `&after=${percentEncoded(next)}`;
+    }
+    return {rows: rows.slice(0, ROWS_MAX), next: rows[ROWS_MAX]?.path ?? null};
+}
+
+/* A write into a folder that is listed changes nothing here, so a busy folder causes no scans. */
+function changesPage(event) {
+    const key = keyOf(event);
+    if (key < starts.at(-1) || (page.next !== null && key > page.next)) return false;
+    return event.op === "delete" || !page.rows.some(row => row.isFolder && key.startsWith(row.path));
+}
+
+// ---- the list ----
+
+function keyRow({path, isFolder, revision, expiresMs}) {
+    const name = printable(path.slice(prefix.lastIndexOf("/") + 1) || path);
+    const open = () => {
+        openKey(path);
+        $("opened").scrollIntoView({block: "nearest"}); // On a phone, the editor is below the list.
+    };
+    return html("li", {key: path}, html("button", {
+        type: "button",
+        class: isFolder ? "folder" : "key",
+        "aria-current": String(!isFolder && path === openedKey()),
+        onclick: isFolder ? () => enter(path) : open,
+    },
+    html("span", {class: "bytes clipped"}, name),
+    expiresMs && badge("warn", `expires in ${duration(expiresMs - performance.now())}`),
+    !isFolder && html("small", {}, `revision ${count(revision)}`)));
+}
+
+function crumbs() {
+    const parts = prefix.match(/[^/]*\/|[^/]+/g) ?? [];
+    const crumb = (path, label) => html("button", {type: "button", onclick: () => enter(path)},
+        html("span", {class: "bytes clipped"}, label));
+    return [crumb("", "All keys"),
+        parts.map((part, i) => crumb(parts.slice(0, i + 1).join(""), printable(part)))];
+}
+
+function showList() {
+    update($("crumbs"), crumbs());
+    update($("key-list"), page.rows.map(keyRow));
+    $("pages").hidden = starts.length === 1 && page.next === null;
+    $("previous").disabled = starts.length === 1;
+    $("next").disabled = page.next === null;
+}
+
+// ---- following changes ----
+
+async function keepListed(signal) {
+    while (!signal.aborted) {
+        if (isOutdated) {
+            isOutdated = false;
+            page = await readPage(starts.at(-1), signal);
+            say($("found"), "note", page.rows.length === 0 ? "There are no keys here."
+                : "The list follows changes as they happen.");
+            showList();
+        }
+        await sleep(RELIST_MS);
+    }
+}
+
+/* The list is read after the first line of the watch, so that no change falls between the two. */
+async function followOnce(signal) {
+    const lines = watch(`keys_only&prefix=${percentEncoded(prefix)}`, signal);
+    await lines.next();
+    isOutdated = true;
+    const readChanges = async () => {
+        for await (const events of lines) {
+            isOutdated ||= events.some(changesPage);
+            for (const event of events) noteChange(keyOf(event), event);
+        }
+    };
+    await Promise.all([keepListed(signal), readChanges()]);
+}
+
+async function follow(signal) {
+    while (!signal.aborted) {
+        const attempt = new AbortController();
+        try {
+            await followOnce(AbortSignal.any([signal, attempt.signal]));
+        } catch (error) {
+            if (signal.aborted) return;
+            if (error.code === "forbidden") {
+                say($("found"), "note", "This token may not list these keys. Enter a prefix that it may read.");
+                return;
+            }
+            say($("found"), "warn", `${explainRead(error)} The list may be out of date.`);
+        } finally {
+            attempt.abort();
+        }
+        await sleep(RETRY_MS);
+    }
+}
+
+function restart() {
+    following?.abort();
+    following = new AbortController();
+    follow(following.signal);
+}
+
+function enter(path) {
+    const hadFocus = $("key-list").contains(document.activeElement);
+    prefix = path;
+    starts = [""];
+    page = {rows: [], next: null};
+    $("browse").elements.prefix.value = textOf(path) ?? "";
+    say($("found"), "note", "Reading…");
+    showList();
+    if (hadFocus) $("crumbs").lastElementChild.focus(); // The button of the folder is gone.
+    restart();
+}
+
+$("browse").onsubmit = event => {
+    event.preventDefault();
+    enter(rawOfText(event.target.elements.prefix.value));
+};
+$("previous").onclick = () => {
+    if (starts.length > 1) starts.pop();
+    restart();
+};
+$("next").onclick = () => {
+    if (starts.at(-1) !== page.next) starts.push(page.next);
+    restart();
+};
+$("new-key").onclick = () => newKey(textOf(prefix) ?? "");
+editor.addEventListener("open", showList);
+
+export function showKeys() {
+    if (following === null) restart();
+    // A renewal is not an event of a watch, so a key that should have expired is read again.
+    isOutdated ||= page.rows.some(({expiresMs}) => expiresMs && expiresMs < performance.now());
+    showList();
+}
+
+export function hideKeys() {
+    following?.abort();
+    following = null;
+}

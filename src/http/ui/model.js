@@ -1,0 +1,186 @@
+/* model.js - combines the reports of /v1/overview into one description of the cluster.
+ *
+ * Each report is true for one instant, but the instants differ, and in a partition the nodes
+ * contradict each other. So each fact is taken from the node that knows it best, which for a group
+ * is its leader. This module does not touch the page.
+ */
+
+export const MEMBERS_GROUP = 0;
+export const DATA_GROUP = 1;
+
+const REPORT_AGE_MS_MAX = 5000; // A node with an older report counts as unreachable.
+const SKEW_MS_MIN = 250; // A smaller difference between two clocks may be the delay of the report.
+
+export const sum = values => values.reduce((total, value) => total + (value ?? 0), 0);
+export const majorityOf = count => Math.floor(count / 2) + 1;
+export const addressesOf = nodes => nodes.map(node => node.address);
+
+/* Returns the largest value that is known, or null. */
+export function largest(values) {
+    const known = values.filter(value => value !== null && value !== undefined);
+    return known.length === 0 ? null : Math.max(...known);
+}
+
+/* Returns the first item with the highest rank. Ranks are arrays, and are compared in order. */
+export function best(items, rankOf) {
+    const compare = (a, b) => a.map((part, i) => part - b[i]).find(difference => difference) ?? 0;
+    return [...items].sort((a, b) => compare(rankOf(b), rankOf(a)))[0];
+}
+
+// ---- nodes and links ----
+
+/* Returns the host or the port, if that alone tells the address from the others. */
+function shortName(address, addresses) {
+    const host = each => each.slice(0, each.lastIndexOf(":"));
+    const port = each => each.slice(each.lastIndexOf(":"));
+    const part = [host, port].find(of => new Set(addresses.map(of)).size === addresses.length);
+    return part?.(address) ?? address;
+}
+
+function describeNode({address, reachable, reason, age_ms: ageMs, report}, overview) {
+    const skewMs = report ? overview.time_ms - ageMs - report.time_ms : 0;
+    const isOld = report !== null && ageMs > REPORT_AGE_MS_MAX;
+    const hasOldVersion = reason === "old_version";
+    const isReporting = reachable && report !== null && !isOld;
+    return {
+        address,
+        name: shortName(address, addressesOf(overview.nodes)),
+        isSelf: address === overview.answered_by,
+        isReporting,
+        isUnreachable: (!reachable || isOld) && !hasOldVersion,
+        hasOldVersion,
+        report, // The last report stays when the node becomes unreachable.
+        sample: isReporting ? report.samples.at(-1) : undefined,
+        reportedMs: report && overview.time_ms - ageMs,
+        skewMs: Math.abs(skewMs) < SKEW_MS_MIN ? 0 : skewMs,
+    };
+}
+
+/* Returns whether the first node has a fault that breaks its link to the second. */
+export function hasBroken(node, other) {
+    return node.isReporting && !!node.report.status.faults?.broken_links.includes(other.address);
+}
+
+function hears(node, other) {
+    return node.report.cluster.members.some(({address, live}) => live && address === other.address);
+}
+
+/* Returns whether two nodes exchange Raft messages, as far as either of them reports. */
+export function isLinked(a, b) {
+    if (a === b) return true;
+    if (hasBroken(a, b) || hasBroken(b, a)) return false;
+    return (a.isReporting || b.isReporting)
+        && (!a.isReporting || hears(a, b)) && (!b.isReporting || hears(b, a));
+}
+
+export const pairsOf = nodes => nodes.flatMap((a, i) => nodes.slice(i + 1).map(b => [a, b]));
+
+/* Divides the nodes into sets that have no link to each other. The smallest set comes first. */
+function sidesOf(nodes) {
+    let sides = [];
+    for (const node of nodes) {
+        const joined = sides.filter(side => side.some(other => isLinked(node, other)));
+        sides = [...sides.filter(side => !joined.includes(side)), [...joined.flat(), node]];
+    }
+    return sides.sort((a, b) => a.length - b.length);
+}
+
+// ---- groups ----
+
+/* Returns what the node has reported about its replica of a group, or undefined. */
+export function replicaOf(node, id) {
+    const isOfGroup = ({group}) => group === id;
+    const state = node.report?.cluster.groups.find(isOfGroup);
+    return state && {...node.report.status.groups.find(isOfGroup), ...state, node};
+}
+
+/* The state of a group is "led", "electing" (a majority is connected but has no leader yet) or
+ * "lost". `tablet` is the element of /v1/tablets, which stands in if no replica reports. */
+function describeGroup(id, nodes, tablet) {
+    const nodeAt = address => nodes.find(node => node.address === address);
+    const replicas = nodes.filter(node => node.isReporting).map(node => replicaOf(node, id))
+        .filter(Boolean);
+    // A follower names a dead leader until its election timeout has passed.
+    const isLed = ({leader, has_quorum: hasQuorum}) =>
+        hasQuorum && nodeAt(leader) !== undefined
+        && nodes.some(other => other.isReporting && isLinked(other, nodeAt(leader)));
+    const witness = best(replicas,
+        replica => [isLed(replica), replica.term, replica.role === "leader", replica.last]);
+    const voters = witness?.voters ?? [];
+    const canWin = ({node}) => voters.map(nodeAt).filter(voter => voter && isLinked(node, voter))
+        .length >= majorityOf(voters.length);
+    const leader = (witness ? isLed(witness) && witness.leader : tablet?.leader) || null;
+    return {
+        id,
+        state: leader ? "led" : replicas.some(canWin) ? "electing" : "lost",
+        leader,
+        term: witness?.term,
+        voters,
+        outgoing: witness?.outgoing ?? [],
+        learners: witness?.learners ?? [],
+        peers: witness?.peers ?? [],
+        canLose: witness?.can_lose,
+        refusesData: (witness?.room ?? "ok") !== "ok",
+        replicas,
+        shard: tablet?.shard,
+        keys: tablet ? tablet.keys : witness?.rows,
+        bytes: tablet ? tablet.bytes : witness?.map_used_bytes,
+        reads: tablet?.reads_per_s,
+        writes: tablet?.writes_per_s,
+    };
+}
+
+// ---- the cluster ----
+
+/* Returns the report that describes the placement best: the newest one from the largest side. */
+function referenceOf(nodes) {
+    return best(nodes.filter(node => node.isReporting), ({report: {cluster}, isSelf}) => [
+        cluster.can_lose !== null,
+        cluster.placement_epoch,
+        cluster.members.filter(member => member.live).length,
+        isSelf,
+    ]).report;
+}
+
+export function describeCluster(overview) {
+    const nodes = overview.nodes.map(node => describeNode(node, overview));
+    const reporting = nodes.filter(node => node.isReporting);
+    const {cluster, tablets} = referenceOf(nodes);
+    const isFormed = cluster.can_lose !== null;
+    const isSharded = isFormed && cluster.mode !== "unsharded";
+    const dataIds = isSharded ? tablets.map(({tablet}) => tablet) : [DATA_GROUP];
+    const groups = (isFormed ? [MEMBERS_GROUP, ...dataIds] : [])
+        .map(id => describeGroup(id, nodes, tablets.find(({tablet}) => tablet === id)));
+    for (const node of nodes) {
+        node.member = cluster.members.find(({address}) => address === node.address);
+    }
+    return {
+        timeMs: overview.time_ms,
+        nodes,
+        reporting,
+        self: nodes.find(node => node.isSelf),
+        sides: sidesOf(reporting),
+        isFormed,
+        isSharded,
+        groups,
+        dataGroups: groups.filter(({id}) => id !== MEMBERS_GROUP),
+        shards: cluster.shards,
+        canLose: isFormed ? Math.min(...groups.map(group => group.canLose ?? cluster.can_lose)) : null,
+        isMoving: cluster.shards.some(shard => !shard.settled),
+        replicasToFill: sum(cluster.shards.map(shard => shard.replicas_to_fill)),
+        bytesToFill: sum(cluster.shards.map(shard => shard.bytes_to_fill)),
+        obstacles: cluster.waiting_for,
+    };
+}
+
+/* Returns the snapshots that the node is receiving, each with `group` and `percent`. */
+export function incomingOf(node) {
+    const transfers = node.isReporting ? node.report.cluster.transfers : [];
+    return transfers.filter(transfer => "from" in transfer).map(({group, bytes, bytes_done: done}) =>
+        ({group, percent: Math.min(100, Math.floor(100 * done / Math.max(1, bytes)))}));
+}
+
+export function groupName(cluster, id) {
+    if (id === MEMBERS_GROUP) return "the members group";
+    return cluster.isSharded ? `tablet ${id}` : "the data group";
+}

@@ -1,0 +1,76 @@
+/* nodes.js - the top of the overview: the figures of the whole cluster, and a row for each node. */
+
+import {$, badge, classes, html, update} from "./dom.js";
+import {age, count, duration, latency, plural, size} from "./format.js";
+import {DATA_GROUP, incomingOf, largest, replicaOf, sum} from "./model.js";
+
+/* Returns the kind and the name of the node's condition, and possibly an explanation. */
+function conditionOf(node, {sides}) {
+    if (node.isUnreachable) return ["bad", "unreachable"];
+    if (node.hasOldVersion) return ["note", "older version"];
+    if (!node.isReporting) return ["note", "no report yet"];
+    const {status} = node.report;
+    const [incoming] = incomingOf(node);
+    if (status.groups.some(group => group.digests === "diverged")) return ["bad", "diverged"];
+    if (status.groups.some(group => group.table !== "ok")) return ["bad", "damaged table"];
+    if (status.disk.room === "disk_full") return ["bad", "disk full"];
+    if (status.disk.room === "map_full") return ["bad", "map full"];
+    if (!sides.at(-1).includes(node)) return ["warn", "cut off"];
+    if (incoming) return ["busy", `copying, ${incoming.percent} %`];
+    if (!status.ready) return ["warn", "not ready", status.reason];
+    if (status.disk.log_commit_slow || status.faults?.slow_disk_ms) return ["warn", "slow disk"];
+    if (node.member?.role === "leaving") return ["busy", "leaving"];
+    if (node.member?.role === "learner") return ["busy", "joining"];
+    return ["good", "up", status.warning];
+}
+
+function roleOf(node, {isSharded, dataGroups}) {
+    if (!node.isReporting) return "–";
+    if (!isSharded) {
+        const replica = replicaOf(node, DATA_GROUP);
+        if (replica === undefined) return "no replica yet";
+        return html("span", {class: classes(replica.role === "leader" && "strong")},
+            `${replica.role}, term ${replica.term}`);
+    }
+    const stored = dataGroups.filter(group => group.voters.includes(node.address));
+    const led = dataGroups.filter(group => group.leader === node.address);
+    const shard = node.member?.shard ? `shard ${node.member.shard}` : "no shard";
+    return stored.length === 0 ? shard : `${shard}, leads ${led.length} of ${stored.length}`;
+}
+
+function nodeRow(node, {cluster, nowMs}) {
+    const [kind, condition, explanation] = conditionOf(node, cluster);
+    const {sample = {}} = node;
+    const status = node.isReporting ? node.report.status : undefined;
+    const figures = [count(sample.reads), count(sample.writes), latency(sample.p99_us),
+        size(sample.data_bytes), size(sample.free_bytes), size(sample.memory_bytes),
+        duration(status && status.uptime_s * 1000), node.report?.status.version ?? "–",
+        node.report ? age(nowMs - node.reportedMs) : "never"];
+    return html("tr", {key: node.address},
+        html("th", {scope: "row"}, node.address),
+        html("td", {}, badge(kind, condition), explanation && html("p", {class: "why"}, explanation)),
+        html("td", {}, roleOf(node, cluster)),
+        figures.map(figure => html("td", {class: "number"}, figure)));
+}
+
+function tiles({nodes, reporting, dataGroups, canLose}) {
+    const samples = reporting.map(node => node.sample).filter(Boolean);
+    const total = name => samples.length === 0 ? null : sum(samples.map(sample => sample[name]));
+    const stored = name => dataGroups.some(group => (group[name] ?? null) === null) ? null
+        : sum(dataGroups.map(group => group[name]));
+    const reachable = nodes.filter(node => !node.isUnreachable);
+    return [
+        ["Nodes reachable", `${reachable.length} of ${nodes.length}`],
+        ["Can lose", canLose === null ? "–" : plural(Math.max(0, canLose), "node")],
+        ["Reads per second", count(total("reads"))],
+        ["Writes per second", count(total("writes"))],
+        ["Latency, p99", latency(largest(samples.map(sample => sample.p99_us)))],
+        ["Keys", count(stored("keys"))],
+    ];
+}
+
+export function showNodes(state) {
+    update($("tiles"), tiles(state.cluster).map(([name, value]) =>
+        html("div", {class: "card"}, html("dt", {}, name), html("dd", {}, value))));
+    update($("nodes"), state.cluster.nodes.map(node => nodeRow(node, state)));
+}

@@ -1,0 +1,176 @@
+/* summary.js - says in one sentence what an operator should know first, and then the details.
+ *
+ * Each check returns findings, which are pairs of a kind and a sentence. The most severe finding
+ * is the headline; among findings of one kind, that of the earliest check wins.
+ */
+
+import {$, html, update} from "./dom.js";
+import {clock, duration, list, plural, size, subject} from "./format.js";
+import {MEMBERS_GROUP, addressesOf, groupName, isLinked, pairsOf} from "./model.js";
+
+const KINDS = ["bad", "warn", "busy", "good", "note"];
+const RECENT_ELECTION_MS = 120000;
+const HANDOVER_MS_MAX = 3000; // A move changes leaders, so a group may lack one for a moment.
+
+let electingSince = new Map(); // It maps each group without a leader to when that was first seen.
+
+const idsOf = groups => groups.map(group => group.id);
+const nodesWhere = (cluster, test) => addressesOf(cluster.reporting.filter(test));
+const tablets = groups => `${groups.length === 1 ? "tablet" : "tablets"} ${list(idsOf(groups))}`;
+
+function checkQuorum(cluster) {
+    const lost = cluster.dataGroups.filter(group => group.state === "lost");
+    if (lost.length === 0) {
+        return cluster.groups[MEMBERS_GROUP].state !== "lost" ? []
+            : [["warn", "The members group has no quorum, so members and shards cannot be changed."]];
+    }
+    // Nodes that this node cannot reach may have a quorum among themselves.
+    const where = cluster.nodes.some(node => node.isUnreachable) ? " through this node" : "";
+    return [["bad", lost.length === cluster.dataGroups.length
+        ? `No quorum: keys cannot be read or written${where}.`
+        : `No quorum for ${lost.length} of ${cluster.dataGroups.length} tablets: their keys cannot `
+            + `be read or written${where}.`]];
+}
+
+function checkSpace(cluster) {
+    const lacking = code => nodesWhere(cluster, node => node.report.status.disk.room === code);
+    const causes = [["disk_full", "the disk is full on"], ["map_full", "--map-size is reached on"]]
+        .filter(([code]) => lacking(code).length > 0)
+        .map(([code, words]) => `${words} ${list(lacking(code))}`).join(", and ");
+    if (causes === "") return [];
+    const refusing = cluster.dataGroups.filter(group => group.refusesData);
+    if (refusing.length === 0) return [["warn", `Free space is needed: ${causes}.`]];
+    const scope = refusing.length < cluster.dataGroups.length ? ` for ${tablets(refusing)}` : "";
+    return [["bad", `New data is refused${scope}, because ${causes}.`], ["note", "Reads continue."]];
+}
+
+function checkReplicas(cluster) {
+    const having = test => nodesWhere(cluster, node => node.report.status.groups.some(test));
+    return [
+        ["bad", having(group => group.digests === "diverged"), "diverged from the other replicas"],
+        ["bad", having(group => group.table === "damaged"), "a damaged table"],
+        ["warn", having(group => group.table === "repairing"), "a damaged table that is being repaired"],
+        ["warn", having(group => group.digests === "differ"), "found a replica with different data"],
+    ].filter(([, nodes]) => nodes.length > 0)
+        .map(([kind, nodes, words]) => [kind, `${subject(nodes, "has", "have")} ${words}.`]);
+}
+
+function checkLinks({sides, reporting, dataGroups}) {
+    if (sides.length > 1) {
+        const cutOff = addressesOf(sides.slice(0, -1).flat());
+        const isServing = side => dataGroups.every(group => addressesOf(side).includes(group.leader));
+        return [
+            ["warn", `The network is partitioned ${sides.map(side => side.length).join(" | ")}: `
+                + `${subject(cutOff, "is", "are")} cut off from the other nodes.`],
+            isServing(sides.at(-1)) && ["note", "Only the larger side serves clients."],
+        ];
+    }
+    const broken = pairsOf(reporting).filter(pair => !isLinked(...pair));
+    if (broken.length === 0) return [];
+    return [["warn", broken.length === 1
+        ? `The link between ${list(addressesOf(broken[0]))} is down.`
+        : `${broken.length} links between nodes are down.`]];
+}
+
+function checkReach({nodes, reporting}) {
+    const lost = nodes.filter(node => node.isUnreachable);
+    const heard = lost.filter(node => reporting.some(other => !other.isSelf && isLinked(other, node)));
+    const old = nodes.filter(node => node.hasOldVersion);
+    const oldAndDown = old.filter(node => !node.member?.live);
+    const names = addressesOf([...lost, ...oldAndDown]);
+    return [
+        names.length > 0 && ["warn", `${names.length} of ${plural(nodes.length, "node")} `
+            + `${names.length === 1 ? "is" : "are"} unreachable: ${list(names)}.`],
+        heard.length > 0 && ["note", `Other nodes still hear ${list(addressesOf(heard))}.`],
+        old.length > 0 && ["note",
+            `${subject(addressesOf(old), "runs", "run")} an older version, which sends no reports.`],
+    ];
+}
+
+function checkLeaders(cluster) {
+    const electing = cluster.dataGroups.filter(group => group.state === "electing");
+    electingSince = new Map(electing.map(({id}) => [id, electingSince.get(id) ?? cluster.timeMs]));
+    const late = electing.filter(({id}) =>
+        !cluster.isMoving || cluster.timeMs - electingSince.get(id) > HANDOVER_MS_MAX);
+    if (late.length === 0) return [];
+    const scope = cluster.isSharded ? ` for ${tablets(late)}` : "";
+    return [["warn", `There is no leader${scope}: requests wait for an election.`]];
+}
+
+function checkDisks(cluster) {
+    const slow = nodesWhere(cluster, ({report: {status}}) =>
+        status.disk.log_commit_slow || status.faults?.slow_disk_ms > 0);
+    return slow.length === 0 ? [] : [["warn", `The disk is slow on ${list(slow)}.`]];
+}
+
+function checkMoves(cluster) {
+    const waits = cluster.obstacles.map(({address, reason, replicas, missing_bytes: missing}) =>
+        ["warn", `${plural(replicas, "replica")} cannot move to ${address}, which `
+            + (reason === "down" ? "is down." : `lacks ${size(missing)} of free space.`)]);
+    if (!cluster.isMoving) return waits;
+    return [
+        ...waits,
+        ["busy", cluster.isSharded ? "Tablets are moving between nodes." : "The members are changing."],
+        cluster.replicasToFill > 0 && ["note", `${plural(cluster.replicasToFill, "replica")} with `
+            + `${size(cluster.bytesToFill)} must still be copied.`],
+    ];
+}
+
+/* A cause that another check has found usually makes nodes unready too, so this one comes last. */
+function checkReadiness(cluster) {
+    const unready = cluster.reporting.filter(node => !node.report.status.ready);
+    if (unready.length === 0 || cluster.isMoving) return [];
+    return [["warn", `${subject(addressesOf(unready), "is", "are")} not ready.`]];
+}
+
+function describeTolerance({canLose, dataGroups, isMoving}, isTroubled) {
+    if (isMoving && !isTroubled) return ["note", "All nodes are up, and requests are served."];
+    if (dataGroups.some(group => group.state !== "led" || group.refusesData)) return null;
+    const margin = canLose > 0 ? `can lose ${plural(canLose, isTroubled ? "more node" : "node")}`
+        : `cannot lose ${isTroubled ? "another" : "a"} node`;
+    if (isTroubled) return ["note", `The cluster ${margin}.`];
+    return canLose > 0 ? ["good", `All nodes are up, and the cluster ${margin}.`]
+        : ["warn", `All nodes are up, but the cluster ${margin}.`];
+}
+
+function describeElections(cluster, elections) {
+    const recent = elections.filter(event => cluster.timeMs - event.time_ms < RECENT_ELECTION_MS);
+    const groups = cluster.dataGroups.filter(({id, leader}) =>
+        recent.some(event => event.group === id && event.node === leader));
+    if (groups.length === 0) return null;
+    if (groups.length > 1) {
+        return ["note", `${groups.length} tablets have elected a leader in the last two minutes.`];
+    }
+    const [{id, leader, term}] = groups;
+    const {time_ms: timeMs} = recent.findLast(event => event.group === id && event.node === leader);
+    return ["note", `${leader} was elected leader of ${groupName(cluster, id)} at ${clock(timeMs)}`
+        + `${term ? `, in term ${term}` : ""}.`];
+}
+
+function judge(cluster, elections) {
+    if (!cluster.isFormed) {
+        const {waits_for: waitsFor} = cluster.self.report.status;
+        return [["warn", `This node has no cluster yet${waitsFor ? `: ${waitsFor}` : "."}`]];
+    }
+    const findings = [checkQuorum, checkSpace, checkReplicas, checkLinks, checkReach, checkLeaders,
+        checkDisks, checkMoves].flatMap(check => check(cluster)).filter(Boolean);
+    const isTroubled = () => findings.some(([kind]) => kind === "bad" || kind === "warn");
+    if (!isTroubled()) findings.push(...checkReadiness(cluster));
+    findings.push(describeTolerance(cluster, isTroubled()), describeElections(cluster, elections));
+    return findings.filter(Boolean).sort(([a], [b]) => KINDS.indexOf(a) - KINDS.indexOf(b));
+}
+
+function show([[kind, headline], ...details]) {
+    $("summary").className = kind;
+    update($("health"), headline);
+    update($("details"), details.map(([, text]) => html("span", {}, `${text} `)));
+    const mark = {bad: "✕ ", warn: "! "}[kind] ?? "";
+    document.title = `${mark}Trilith`;
+}
+
+export function showSummary({cluster, elections, failure, nowMs}) {
+    if (failure === null) return show(judge(cluster, elections));
+    const age = cluster && `The page shows what it reported ${duration(nowMs - cluster.timeMs)} ago,`
+        + " and continues when it responds again.";
+    show([["bad", failure], ["note", age ?? ""]]);
+}
