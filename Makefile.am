@@ -36,7 +36,8 @@ EXTRA_DIST += tests/sim/coverage.py tests/sim/coverage.min tests/lint/tidy.sh \
 EXTRA_DIST += docs/operations/backup.md docs/operations/capacity.md docs/operations/configure.md \
     docs/operations/containers.md docs/operations/members.md docs/operations/monitor.md \
     docs/operations/troubleshoot.md docs/operations/upgrade.md tests/lint/links.py
-EXTRA_DIST += docs/dashboard.png docs/etcd.md docs/examples.md docs/security.md docs/watches.md
+EXTRA_DIST += docs/dashboard.png docs/dashboard-partition.png docs/dashboard-shards.png
+EXTRA_DIST += docs/etcd.md docs/examples.md docs/security.md docs/watches.md
 EXTRA_DIST += examples/README.md examples/config_store.py examples/counter.py examples/lock.py \
     examples/transfer.c examples/trilith.py examples/work_queue.py
 

@@ -1,28 +1,31 @@
 #!/usr/bin/python3
-"""The dashboard in a browser: what it shows of a healthy cluster, without a node and without a quorum; keys are read,
-written and deleted; a key, a value and a content type that are markup remain text; the leadership is moved. The
-editor also works behind a proxy that compresses responses. A secured node asks for a token, and shows what the token may
-see. A page of another origin can neither change nor read anything, on an open node and on a secured one.
+"""The dashboard in Chromium. The test asserts what the page says of a cluster that is healthy, is under load, loses its leader,
+is partitioned during a write, heals, is resharded, has full disks and loses its quorum. Each of these states has no console
+error and no accessibility violation, in light and dark, and fits a phone.
 
-Needs Chromium and its driver (Debian: chromium, chromium-driver), and is skipped without them.
+Keys are listed, followed, edited and copied as commands, also behind a proxy, and hostile ones remain text. A secured node asks
+for a token, and shows what the token may see. A page of another origin can neither change nor read anything.
+
+With TRILITH_TEST_PICTURES, the name of a directory, the test saves screenshots of each state there.
 """
 import gzip
-import http.client
 import http.server
 import json
 import os
+import re
 import subprocess
 import threading
+import time
+from urllib.parse import quote
 
-from cluster import Cluster, run_trilith, wait_for
-from needs import need_programs
+from browser import DESKTOP, ENTER, HOME, PHONE, Browser, fetch_axe
+from cluster import Cluster, program, wait_for
+from needs import skip
 
+# A write must reach a leader that is cut off before it steps down, also on a busy machine.
+NODE_OPTIONS = ["--enable-fault-injection", "--election-timeout", "1s", "--request-timeout", "3s"]
 MARKUP = "<img src=x onerror=alert(1)>"
-# Nothing but the nodes is asked.
-OPTIONS = ("--headless", "--disable-gpu", "--disable-quic", "--no-first-run", "--disable-background-networking",
-           "--disable-component-update", "--disable-sync", "--no-proxy-server",
-           "--host-resolver-rules=MAP hostile.example 127.0.0.1")
-ENTER = "\ue007"                    # the key, in WebDriver
+NO_CONNECTION = "net::ERR_"
 # Values that a browser would run or show: their types and bodies.
 VALUES = {
     "script": ("text/javascript", "window.stolen = 'granite';"),
@@ -55,172 +58,387 @@ document.body.innerHTML = '<iframe name="sink"></iframe><form method="post" enct
 document.forms[0].action = url;
 document.forms[0].submit();
 """
+# Returns the violations of the rules. The two color schemes differ only in their colors.
+AXE = """
+const options = {resultTypes: ["violations"], ...(arguments[0] === "dark" && {runOnly: ["cat.color"]})};
+return axe.run(options).then(({violations}) => violations.map(({id, nodes}) => [id, nodes[0].html, nodes[0].failureSummary]));
+"""
+# Collects each summary that the page shows from now on in window.summaries.
+RECORD_SUMMARIES = """
+const summary = document.getElementById("summary");
+window.summaries = [];
+new MutationObserver(() => summaries.push([summary.className, summary.innerText]))
+    .observe(summary, {subtree: true, childList: true, characterData: true});
+"""
 
 
-class Browser:
-    """A session of WebDriver (w3.org/TR/webdriver2), in which a user's steps are requests."""
+class Dashboard(Browser):
+    axe = None
 
-    def __init__(self, programs, directory):
-        chromium, driver = programs
-        self.process = subprocess.Popen([driver, "--port=0"], stdout=subprocess.PIPE, stderr=subprocess.DEVNULL,
-                                        text=True)
-        line = next(line for line in self.process.stdout if "successfully on port" in line)
-        self.port = int(line.split()[-1].strip("."))
-        arguments = [*OPTIONS, f"--user-data-dir={directory}", *["--no-sandbox"] * (os.geteuid() == 0)]
-        self.path = "/session"
-        options = {"goog:chromeOptions": {"binary": chromium, "args": arguments}, "acceptInsecureCerts": True}
-        self.path += "/" + self.call("", {"capabilities": {"alwaysMatch": options}})["sessionId"]
+    def visit(self, url):
+        self.open("about:blank")
+        self.console_errors()
+        self.open(url)
 
-    def call(self, command, body=None, method="POST"):
-        connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=60)
+    def wait_summary(self, kind, *parts):
+        self.wait(f"#summary.{kind}", *parts)
+
+    def wait_healthy(self):
+        self.wait_summary("good", "All nodes are up")
+
+    def inspect(self, name, failures=()):
+        """Checks what must hold in every state. `failures` are patterns for the requests that the scenario makes fail."""
+        if self.axe and not self.run("return 'axe' in window"):
+            self.run(self.axe)
+        for scheme in ("dark", "light"):
+            self.set_scheme(scheme)
+            violations = self.run(AXE, scheme) if self.axe else []
+            assert violations == [], (name, scheme, violations)
+            self.save(f"{name}-{scheme}")
+        self.resize(*PHONE)
+        self.save(f"{name}-phone")
+        wait_for(lambda: self.run("return document.documentElement.scrollWidth <= innerWidth"), 5, f"{name} to fit a phone")
+        self.resize(*DESKTOP)
+        errors = [error for error in self.console_errors()
+                  if error["source"] != "network" or not any(re.search(f, error["message"]) for f in failures)]
+        assert errors == [], (name, errors)
+
+    def save(self, name):
+        if directory := os.environ.get("TRILITH_TEST_PICTURES"):
+            time.sleep(1.2)             # The page adapts its charts and columns with the next report.
+            self.photograph(os.path.join(directory, name + ".png"))
+
+    def press(self, selector):
+        """Clicks an element when it is shown and enabled."""
+        self.wait(selector + ":enabled")
+        self.click(selector)
+
+
+# ---- the cluster ----
+
+def check_healthy(browser, cluster):
+    leader = cluster.leader()
+    browser.wait_summary("good", "All nodes are up, and the cluster can lose 2 nodes.")
+    assert browser.run("return location.pathname") == "/ui/"
+    assert "This node is open" in browser.text("#open") and not browser.text("#login") and not browser.text("#sign-out")
+    browser.wait_until("#nodes tr", lambda rows: len(rows) == 5 and all(
+        re.search(r"up(leader|follower), term \d.*MiB.* s ago$", row) for row in rows), "the figures of every node")
+    browser.wait("#nodes tr:has(.strong)", leader.address)
+    assert browser.run("return [...document.links].every(link => link.origin === location.origin)")
+    browser.inspect("healthy")
+
+
+def check_load(browser, cluster):
+    """Reports from different instants differ most under load, and must still make a possible picture."""
+    command = [program("trilith-bench"), "-t", cluster.view, "-m", "mixed", "-c", "2", "-k", "500", "-s", "600"]
+    with subprocess.Popen(command, stdout=subprocess.DEVNULL) as load:
         try:
-            connection.request(method, self.path + command, json.dumps(body or {}) if method == "POST" else None)
-            answer = connection.getresponse()
-            value = json.loads(answer.read())["value"]
+            browser.wait_until("#charts .legend", lambda legends: re.fullmatch(r"reads [1-9].*writes [1-9].*", legends[0])
+                               and re.fullmatch(r"p50 .*s ?p99 .*s", legends[1]), "requests and latencies")
+            browser.save("load")
+            browser.show("raft")
+            browser.run("document.getElementById('earlier').focus(); getSelection().selectAllChildren("
+                        "document.querySelector('#logs tbody .wide-only'))")
+            seen = None
+            for _ in range(3):
+                seen = browser.wait_until("#logs td.number", lambda texts: len(texts) == 20 and texts != seen, "new indexes")
+                numbers = [int(text.replace(",", "")) for text in seen]
+                assert max(numbers[2::4]) <= sorted(numbers[1::4])[2], f"a commit index exceeds the majority: {numbers}"
+            focus, selection = browser.run("return [document.activeElement.id, String(getSelection())]")
+            assert focus == "earlier" and selection in cluster.view.split(","), (focus, selection)
+            browser.save("load-raft")
         finally:
-            connection.close()
-        assert answer.status == 200, (command, body, value)
-        return value
+            load.terminate()
+    browser.show("overview")
+    browser.inspect("after-load")
 
-    def close(self):
-        self.call("", method="DELETE")
-        self.process.terminate()
-        self.process.wait()
 
-    def run(self, script, *arguments):
-        return self.call("/execute/sync", {"script": script, "args": arguments})
+def check_reconciliation(browser):
+    """The first log is reported later than the others, so its commit index is ahead of them."""
+    script = """
+        const log = (address, role, last, commit) =>
+            ({node: {address}, role, term: 2, last, commit, applied: commit, terms: [[1, 2]], isCurrent: true});
+        const logs = [log("a", "leader", 900, 890), log("b", "follower", 500, 490), log("c", "follower", 400, 390)];
+        return import("./logs.js").then(({reconcile}) => reconcile(logs, 3, arguments[0]).map(l => [l.last, l.commit]));
+    """
+    assert browser.run(script, []) == [[900, 500], [500, 490], [400, 390]]
+    assert browser.run(script, [{"address": "c", "match": 890, "active": True}]) == [[900, 890], [500, 490], [890, 390]]
 
-    def open(self, url):
-        self.call("/url", {"url": url})
 
-    def element(self, selector):
-        (identifier,) = self.call("/element", {"using": "css selector", "value": selector}).values()
-        return "/element/" + identifier
+def check_killed_leader(browser, cluster):
+    own = cluster.nodes[0]
+    victim = next(node for node in cluster.followers() if node is not own)
+    browser.show("raft")
+    browser.press(f'#successors [value="{victim.address}"]')
+    browser.click("#yes")
+    browser.wait("#moved", f"was moved to {victim.address}")
+    browser.wait("#raft-state", f"{victim.address} leads")
+    browser.show("faults")
+    browser.press(f'[value="Kill {victim.address}"]')
+    browser.click("#yes")
+    victim.wait()
+    browser.show("overview")
+    browser.wait_summary("warn", f"1 of 5 nodes is unreachable: {victim.address}.", "can lose 1 more node",
+                         f"{cluster.leader().address} was elected leader")
+    browser.wait("#nodes tr:has(.bad)", victim.address, "unreachable", " s ago")
+    browser.inspect("leader-killed", ["fail-process"])
+    browser.show("events")
+    browser.type("[name=words]", "elected")
+    browser.wait_until("#event-list li", lambda items: all("elected" in item for item in items)
+                       and any(cluster.leader().address in item for item in items), "the election")
+    browser.type("[name=words]", " ")
+    browser.inspect("events")
+    victim.start()
+    browser.wait_healthy()
 
-    def click(self, selector):
-        self.call(self.element(selector) + "/click")
 
-    def type(self, selector, text):
-        element = self.element(selector)
-        self.call(element + "/clear")
-        self.call(element + "/value", {"text": text})
+def check_partition(browser, cluster):
+    own = cluster.nodes[0]
+    browser.show("faults")
+    browser.press("#strand")
+    browser.wait_summary("warn", "The network is partitioned 2 | 3", own.address, "Only the larger side serves clients.")
+    browser.wait("#raft-state", "have a diverged tail", "will be replaced", own.address)
+    browser.wait_count("#logs .diverged", 2)
+    browser.wait_count("#links .link[aria-pressed=true]", 12)
+    browser.wait("#fault-result", "The outcome is unknown")
+    browser.inspect("partition", ["kv/stranded"])
+    browser.show("raft")
+    browser.wait("#entries tr:first-child", "pending", "stranded")
 
-    def text(self, selector):
-        """Returns "" for an element that is not shown, also while the page is loading."""
-        return self.run("const e = document.querySelector(arguments[0]); return e?.checkVisibility() ? e.textContent : ''",
-                        selector)
+    browser.show("faults")
+    browser.press("#end-faults")
+    browser.wait_healthy()
+    browser.show("raft")
+    browser.wait("#raft-state", "All logs agree")
+    assert not browser.texts("#logs .diverged") and own.get("stranded").status == 404
+    browser.wait_until("#entries", lambda texts: texts and "stranded" not in texts[0], "the replacement")
+    browser.inspect("healed")
 
-    def wait(self, selector, text):
-        seen = []
+    def shows_the_tail():
+        browser.click("#earlier")
+        return len(browser.texts("#logs .diverged")) == 2
 
-        def is_shown():
-            seen[:] = [self.text(selector)]
-            return text in seen[0]
+    wait_for(shows_the_tail, 20, "the diverged tail in the past")
+    browser.wait("#shown-time", " ago")
+    browser.inspect("past")
+    shown = browser.text("#shown-time")
+    browser.call(browser.element("#slider") + "/value", {"text": HOME})
+    assert browser.text("#shown-time") != shown and not browser.texts("#logs .diverged")
+    browser.click("#live")
+    browser.wait("#raft-state", "All logs agree")
 
-        try:
-            wait_for(is_shown, 20, f"{text!r} in {selector}")
-        except AssertionError as error:
-            raise AssertionError(f"{error}: {seen}") from None
+
+def check_link(browser, cluster):
+    one, two = (node.address for node in cluster.nodes[1:3])
+    browser.show("faults")
+    browser.press(f'.link[value="{one} {two}"]')
+    browser.wait_summary("warn", "The link between", one, two)
+    browser.press(f'.link[value="{two} {one}"][aria-pressed=true]')
+    browser.wait_healthy()
+
+
+def check_full_disks(browser, cluster):
+    first, *others = cluster.followers() + [cluster.leader()]
+    browser.press(f'[value="Full disk {first.address}"]')
+    browser.wait_summary("warn", f"the disk is full on {first.address}.", "can lose 1 more node")
+    for node in others:
+        browser.press(f'[value="Full disk {node.address}"]')
+    browser.show("overview")
+    browser.wait_summary("bad", "New data is refused, because the disk is full on", "Reads continue.")
+    browser.wait_count("#nodes .bad", 5)
+    assert "quorum" not in browser.text("#summary")
+    browser.inspect("full-disk")
+    browser.show("faults")
+    browser.press("#end-faults")
+    browser.wait_healthy()
+
+
+def check_own_node_restarts(browser, cluster):
+    own = cluster.nodes[0]
+    browser.show("keys")
+    browser.wait("#found", "follows changes")
+    own.kill()
+    browser.wait_summary("bad", "This node does not respond.", "what it reported")
+    browser.inspect("own-node-down", [NO_CONNECTION])
+    own.start()
+    browser.wait_healthy()
+    assert own.put("returned", "yes").status == 201
+    browser.wait("#key-list", "returned")
+    browser.show("overview")
+    browser.console_errors()            # The watch has failed until the node had a leader.
+
+
+def check_lost_quorum(browser, cluster):
+    for node in cluster.nodes[2:]:
+        node.kill()
+    browser.wait_summary("bad", "No quorum", "3 of 5 nodes are unreachable")
+    browser.show("raft")
+    browser.wait("#raft-state", "No replica that reports is the leader.")
+    browser.inspect("no-quorum")
+
+
+def check_reshard(browser, cluster):
+    fill = [program("trilith-bench"), "-t", cluster.view, "--fill", "-k", "2000", "-c", "16"]
+    subprocess.run(fill, check=True, stdout=subprocess.DEVNULL)
+    browser.visit(f"http://{cluster.nodes[0].address}/ui/#shards")
+    browser.wait_healthy()
+    browser.wait("#shard-list", "24 tablets, 2,000 keys")
+    browser.run(RECORD_SUMMARIES)
+    with subprocess.Popen([program("trilith"), "-e", cluster.view, "reshard", "2"], stdout=subprocess.DEVNULL) as reshard:
+        browser.wait_summary("busy", "Tablets are moving")
+        browser.wait("#moves", "Moves")
+        browser.save("resharding")
+    assert reshard.returncode == 0
+    browser.wait_healthy()
+    # On a busy machine, a node or its disk can really be late.
+    alarms = [text for kind, text in browser.run("return summaries")
+              if kind in ("warn", "bad") and not re.search("unreachable|slow|not respond", text)]
+    assert alarms == [], alarms
+    browser.wait_count("#shard-list li", 2)
+    browser.wait_count("#map .leader", 24)
+    browser.wait_count("#map .member", 24)
+    browser.wait_count("#map .guest", 24)
+    browser.inspect("shards")
+    browser.click('#map [href="#raft/24"]')
+    browser.wait_count("#logs tbody tr", 3)
+    assert browser.value("#group") == "24"
+    browser.show("overview")
+    browser.wait_until("#nodes tr", lambda rows: len(rows) == 4 and all("leads" in row for row in rows), "the roles")
+    browser.save("overview-shards")
+
+
+# ---- keys ----
+
+def read_key(browser, key, result):
+    browser.type("[name=key]", key + ENTER)
+    browser.wait("#result", result)
+
+
+def check_folders(browser, node):
+    """The folder of the load has more keys than one scan returns."""
+    browser.show("keys")
+    for key in ("stones/hard/granite", "stones/chalk", "stones/lava?ttl=600", *(f"many/{i:02}" for i in range(30))):
+        assert node.put(key, "grey").status == 201
+    browser.wait("#key-list .folder", "many/", "stones/")
+    browser.type("[name=prefix]", "many/" + ENTER)
+    browser.wait_count("#key-list .key", 25)
+    browser.click("#next")
+    browser.wait_count("#key-list .key", 5)
+    browser.type("[name=prefix]", "stones/" + ENTER)
+    browser.wait("#key-list", "chalk", "hard/", "expires in")
+    browser.click("#key-list .folder")
+    browser.wait("#key-list", "granite")
+    browser.click("#crumbs :nth-child(2)")
+    browser.wait("#key-list", "chalk")
+    assert node.request("DELETE", "/v1/kv/stones/chalk").status == 200
+    browser.wait_count("#key-list li", 2)
+    browser.click("#key-list .key")
+    browser.wait("#result", "4 bytes")
+    browser.click("#write")
+    browser.wait("#result", "Replaced")
+    assert "Trilith-TTL" in node.get("stones/lava").headers, "the key has become permanent"
+
+
+def check_conflict(browser, node):
+    browser.click("#new-key")
+    browser.type("[name=key]", "stones/stone")
+    browser.type("textarea", "granite")
+    browser.click("#write")
+    browser.wait("#result", "Created")
+    assert node.put("stones/stone", "slate").status == 200
+    browser.wait("#result", "5 bytes")          # The user has not edited the value, so it follows.
+    browser.type("textarea", "marble")
+    assert node.put("stones/stone", "flint").status == 200
+    browser.wait("#conflict", "Another client has written this key")
+    browser.click("#write")
+    browser.wait("#result", "Nothing was changed")
+    assert node.get("stones/stone").body == b"flint" and browser.value("textarea") == "marble"
+    browser.inspect("conflict", ["412"])
+    browser.click("#overwrite")
+    browser.wait("#result", "Replaced")
+    assert node.get("stones/stone").body == b"marble"
+    browser.click("#delete")
+    browser.click("#yes")
+    browser.wait("#result", "Deleted")
+    assert node.get("stones/stone").status == 404
+
+
+def run_copied(browser, button, **environment):
+    browser.click(button)
+    command = browser.wait("#command", "curl")[0]
+    assert command.isprintable(), command
+    return subprocess.run(["sh", "-c", command], capture_output=True, check=True, timeout=60,
+                          env={**os.environ, "no_proxy": "*", **environment}).stdout
+
+
+def check_hostile_keys(browser, node):
+    """Each key is shown as text, and the commands that the page writes for it read and write exactly its bytes."""
+    hostile = [(MARKUP.encode(), MARKUP.encode(), MARKUP),
+               (b"'$(exit 1)`x`{a,b}", b"@'; exit 1; '$x\\", "'$(exit 1)`x`{a,b}"),
+               ("\u202etxt\n".encode(), b"-%s\\n\x1b[2J\r\nend\r\n", r"\xe2\x80\xaetxt\x0a"),
+               (b"\xff\0", b"\xff\0", r"\xff\x00")]
+    for number, (key, value, name) in enumerate(hostile):
+        path = quote(b"hostile/../%d/%s" % (number, key), safe="")
+        assert node.put(path, value, {"Content-Type": "text/html; a='$b'"}).status == 201
+        browser.type("[name=prefix]", f"hostile/../{number}/" + ENTER)
+        browser.wait("#key-list", name)
+        browser.click("#key-list .key")
+        browser.wait("#result", f"{len(value)} bytes")
+        assert run_copied(browser, "#curl-read") == value
+        assert json.loads(run_copied(browser, "#curl-write"))["version"] == 2
+        stored = node.get(path)
+        assert (stored.body, stored.headers["Content-Type"]) == (value, "text/html; a='$b'"), stored
+        browser.wait("#result", f"Revision {stored.revision:,}")
+    assert browser.value("textarea") == "ff 00" and browser.texts("#write:disabled")
+    browser.click("#curl-write")
+    browser.inspect("hostile")
+    browser.show("raft")
+    browser.wait("#entries", MARKUP)
+    assert browser.run("return document.querySelectorAll('main img').length") == 0
 
 
 class Proxy(http.server.BaseHTTPRequestHandler):
-    """Passes requests to server.node. Like nginx, it compresses responses, weakens their ETag and sends no length."""
+    """Serves server.node below /below. Like nginx, it compresses responses, weakens their ETag and sends no length. It passes
+    no watches, and puts markup in place of the strings of reports."""
 
     def serve(self):
         body = self.rfile.read(int(self.headers.get("Content-Length") or 0))
-        response = self.server.node.request(self.command, self.path, body, dict(self.headers))
+        if not self.path.startswith("/below/") or "/v1/watch" in self.path:
+            self.send_response_only(404)
+            self.end_headers()
+            return
+        response = self.server.node.request(self.command, self.path.removeprefix("/below"), body, dict(self.headers))
         self.send_response_only(response.status)
         for name, value in response.headers.items():
             if name not in ("Content-Length", "Connection"):
                 self.send_header(name, "W/" + value if name == "ETag" else value)
         self.send_header("Content-Encoding", "gzip")
         self.end_headers()
-        self.wfile.write(gzip.compress(response.body))
+        self.wfile.write(gzip.compress(response.body.replace(b"127.0.0.1", MARKUP.encode()), 1))
 
     do_GET = do_PUT = do_DELETE = serve
 
 
-def check_editor_works_behind_a_compressing_proxy(browser, node, address):
-    assert node.put("proxied", "granite " * 10, {"Content-Type": "text/plain"}).status == 201
-    browser.open(f"http://{address}/")
-    browser.wait("#health", "All nodes are up")
-    browser.type("[name=key]", "proxied")
-    browser.click("#reader button")
-    browser.wait("#result", f"Revision {node.get('proxied').revision}, 80 bytes")
-    browser.type("textarea", "marble")
-    browser.click("#write")
-    browser.wait("#result", "Replaced")
-    assert node.get("proxied").body == b"marble"
-    browser.click("#delete")
-    browser.click("#yes")
-    browser.wait("#result", "Deleted")
-
-
 def check_proxy(browser, node):
+    assert node.put("proxied", "granite " * 10, {"Content-Type": "text/plain"}).status == 201
     with http.server.ThreadingHTTPServer(("127.0.0.1", 0), Proxy) as proxy:
-        proxy.node = node
+        proxy.node, proxy.handle_error = node, lambda *_: None      # The browser leaves during a request.
         threading.Thread(target=proxy.serve_forever, daemon=True).start()
-        check_editor_works_behind_a_compressing_proxy(browser, node, f"127.0.0.1:{proxy.server_port}")
+        browser.visit(f"http://127.0.0.1:{proxy.server_port}/below/")
+        browser.wait_healthy()
+        for view, selector in (("overview", "#nodes"), ("faults", "#logs"), ("events", "#event-list")):
+            browser.show(view)
+            browser.wait(selector, MARKUP)
+        assert browser.run("return document.querySelectorAll('main img').length") == 0
+        browser.show("keys")
+        browser.wait("#key-list", "proxied")
+        read_key(browser, "proxied", f"Revision {node.get('proxied').revision:,}, 80 bytes")
+        browser.type("textarea", "marble")
+        browser.click("#write")
+        browser.wait("#result", "Replaced")
+        assert node.get("proxied").body == b"marble"
         browser.open("about:blank")
         proxy.shutdown()
-
-
-def check_keys(browser, node):
-    """Nothing is overwritten that was not read, and nothing that is stored becomes markup."""
-    assert node.request("PUT", "/v1/kv/%3Cimg%20src%3Dx%20onerror%3Dalert(1)%3E", MARKUP,
-                        {"Content-Type": "text/html"}).status == 201
-    assert node.put("binary", b"\xff\0").status == 201
-    browser.click("#browse button")
-    browser.wait("#keys", MARKUP)
-    browser.click("#keys li:first-child button")
-    browser.wait("#result", f"{len(MARKUP)} bytes")
-    assert browser.run("return document.querySelector('textarea').value") == MARKUP
-    browser.wait("#log", MARKUP)
-    assert browser.run("return document.querySelectorAll('main img').length") == 0
-
-    browser.type("[name=key]", "binary")
-    browser.click("#reader button")
-    browser.wait("#result", "binary")
-    assert browser.run("return document.querySelector('textarea').value") == "ff 00"
-    assert browser.run("return document.getElementById('write').disabled")
-
-    browser.type("[name=key]", "stone")
-    browser.type("textarea", "granite")
-    browser.click("#write")
-    browser.wait("#result", "Created")
-    assert node.get("stone").body == b"granite"
-    assert node.put("stone", "slate").status == 200      # by another client
-    browser.type("textarea", "marble")
-    browser.click("#write")
-    browser.wait("#result", "has changed")
-    assert node.get("stone").body == b"slate"
-    browser.click("#reader button")
-    browser.wait("#result", "5 bytes")
-    browser.click("#delete")
-    browser.click("#yes")
-    browser.wait("#result", "Deleted")
-    assert node.get("stone").status == 404
-
-
-def check_leadership(browser, cluster):
-    leader = cluster.leader()
-    browser.wait("#nodes .good", leader.address)
-    browser.click("#nodes button:not([hidden])")
-    browser.click("#yes")
-    browser.wait("#moved", "was moved to")
-    assert cluster.leader() is not leader
-
-
-def full_disks_are_not_shown_as_a_lost_quorum(browser, cluster):
-    def set_full(is_full):
-        for node in cluster.nodes:
-            assert run_trilith([node], "fault", "fullDisk", "on" if is_full else "off").returncode == 0
-
-    set_full(True)
-    browser.wait("#health", "New data is refused")
-    browser.wait("#health", "Disk full on ")
-    set_full(False)
-    browser.wait("#health", "All nodes are up. Can lose 1 more node.")
 
 
 # ---- pages of other origins ----
@@ -295,12 +513,12 @@ def enter_token(browser, token):
 
 def sign_in(browser, token):
     enter_token(browser, token)
-    browser.wait("#health", "All nodes are up")
+    browser.wait_healthy()
     assert not browser.text("#login") and not browser.text("#open")
 
 
-def check_login(browser, node, root):
-    browser.open(f"https://{node.address}/")
+def check_login(browser, node, keys):
+    browser.visit(f"https://{node.address}/")
     history = browser.run("return history.length")
     enter_token(browser, "gränite")
     browser.wait("#refused", "64 hex digits")
@@ -308,68 +526,73 @@ def check_login(browser, node, root):
     browser.wait("#refused", "the token is unknown")
     assert not browser.text("#health") and browser.run("return sessionStorage.length") == 0
     assert browser.call(browser.element("#token") + "/computedlabel", method="GET").strip() == "Token"
-    sign_in(browser, root)
+    browser.inspect("login", ["401"])
+    sign_in(browser, keys.root)
     assert browser.run("return [location.href, history.length, document.cookie, localStorage.length]") == \
         [f"https://{node.address}/ui/", history, "", 0]
-    assert browser.run("return [...document.querySelectorAll('#nodes a')].map(a => a.protocol)") == ["https:"] * 3
     browser.call("/refresh")
-    browser.wait("#health", "All nodes are up")
-    check_keys(browser, node)
+    browser.wait_healthy()
+    assert node.put("secret", "granite").status == 201
+    browser.show("keys")
+    read_key(browser, "secret", "7 bytes")
+    assert run_copied(browser, "#curl-read", TRILITH_TOKEN=keys.root, CURL_CA_BUNDLE=keys.ca_file) == b"granite"
+    assert keys.root not in browser.text("#command")
 
 
 def check_sign_out(browser, node):
-    browser.open(f"https://{node.address}/")
-    browser.wait("#keys", "binary")
+    browser.visit(f"https://{node.address}/ui/#keys")
+    browser.wait("#key-list", "secret")
     browser.click("#sign-out")
     browser.wait("#login", "Sign in")
-    assert browser.run("return [sessionStorage.length, document.getElementById('keys').textContent]") == [0, ""]
+    assert browser.run("return [sessionStorage.length, document.getElementById('key-list').textContent]") == [0, ""]
 
 
 def check_limited_token(browser, node):
     assert node.put("shop/stone", "granite").status == 201
     sign_in(browser, add_token(node, "shop", read=["shop/"]))
-    browser.wait("#log-forbidden", "admin")
     browser.wait("#found", "may not list")
-    wait_for(lambda: browser.run("return !document.querySelector('#nodes button:not([hidden])')"), 20, "no Make leader")
-    assert browser.run("return document.querySelectorAll('.bad, .stale').length") == 0, "a false alarm"
     browser.type("[name=prefix]", "shop/" + ENTER)
-    browser.wait("#keys", "shop/stone")
-    browser.click("#keys button")
-    browser.wait("#result", "7 bytes")
+    browser.wait("#key-list", "stone")
+    assert node.put("shop/pebble", "flint").status == 201
+    browser.wait("#key-list", "pebble")
+    browser.click("#key-list button")
+    browser.wait("#result", "5 bytes")
     browser.click("#write")
     browser.wait("#result", "may not write")
+    browser.show("raft")
+    browser.wait("#entries-note", "admin")
+    assert not browser.texts("#successors button, #faults-link") and "secret" not in browser.text("main")
+    refused = [error["message"] for error in browser.console_errors() if "401" not in error["message"].split()]
+    assert len(refused) == 2, f"only the first listing and the write may fail: {refused}"
+    browser.inspect("limited-token")
     assert node.request("DELETE", "/v1/tokens/shop").status == 200
     browser.wait("#refused", "no longer accepts")
-    assert not browser.text("#keys") and browser.run("return sessionStorage.length") == 0
+    assert not browser.text("#logs") and browser.run("return sessionStorage.length") == 0
 
+
+# ---- the clusters ----
 
 def check_open_cluster(browser, cluster):
-    one, two, three = cluster.nodes
-    check_proxy(browser, one)
-    browser.open(f"http://{one.address}/")
-    browser.wait("#health", "All nodes are up. Can lose 1 more node.")
-    assert browser.run("return location.pathname") == "/ui/"
-    assert "This node is open" in browser.text("#open") and not browser.text("#login") and not browser.text("#sign-out")
-    check_keys(browser, one)
-    check_leadership(browser, cluster)
-    check_other_origins(browser, one, "http", "foreign_origin")
-    check_stored_page_does_not_run(browser, one)
-    check_rebinding(browser, one, "http", 421)
+    node = cluster.nodes[0]
+    browser.visit(f"http://{node.address}/")
+    for check in (check_healthy, check_load, check_killed_leader, check_partition, check_link, check_full_disks,
+                  check_own_node_restarts):
+        check(browser, cluster)
+    check_reconciliation(browser)
+    for check in (check_folders, check_conflict, check_hostile_keys, check_proxy):
+        check(browser, node)
+    check_other_origins(browser, node, "http", "foreign_origin")
+    check_stored_page_does_not_run(browser, node)
+    check_rebinding(browser, node, "http", 421)
     browser.wait("#health", "add the name to --alias")
-    browser.open(f"http://{one.address}/")
-    full_disks_are_not_shown_as_a_lost_quorum(browser, cluster)
-    two.kill()
-    browser.wait("#health", "1 node is down. Cannot lose another node.")
-    three.kill()
-    browser.wait("#health", "No quorum")
-    one.kill()
-    browser.wait("#health", "does not answer")
+    browser.visit(f"http://{node.address}/")
+    check_lost_quorum(browser, cluster)
 
 
 def check_secured_cluster(browser, cluster):
     """The hostile pages are opened in the tab in which the operator has signed in."""
     node = cluster.nodes[0]
-    check_login(browser, node, cluster.keys.root)
+    check_login(browser, node, cluster.keys)
     check_other_origins(browser, node, "https", "unauthenticated")
     check_rebinding(browser, node, "https", 401)
     check_sign_out(browser, node)
@@ -377,15 +600,18 @@ def check_secured_cluster(browser, cluster):
 
 
 def main():
-    programs = need_programs("chromium", "chromedriver")
-    for check, secured in ((check_open_cluster, False), (check_secured_cluster, True)):
-        with Cluster(3, options=["--enable-fault-injection"], secured=secured) as cluster:
-            browser = Browser(programs, os.path.join(cluster.dir, "browser"))
-            try:
+    with Dashboard() as browser:
+        browser.axe = fetch_axe()
+        for check, count, options, secured in ((check_open_cluster, 5, [], False), (check_reshard, 4, ["--shards", "1"], False),
+                                               (check_secured_cluster, 3, [], True)):
+            with Cluster(count, options=NODE_OPTIONS + options, secured=secured) as cluster:
+                for node in cluster.nodes:
+                    node.patience = 30
                 check(browser, cluster)
-            finally:
-                browser.close()
-    print("dashboard: keys, leadership and lost nodes are shown as they are; tokens work; other origins achieve nothing")
+                browser.open("about:blank")
+    print("dashboard: failures, moves and keys are shown as they are; tokens work; other origins achieve nothing")
+    if browser.axe is None:
+        skip("the accessibility checks need axe-core, and npm is missing or could not get it")
 
 
 if __name__ == "__main__":

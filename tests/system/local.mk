@@ -44,6 +44,8 @@ dist_check_SCRIPTS += tests/system/etcd_e2e.py tests/system/kubernetes.py tests/
 EXTRA_DIST += tests/run tests/system/cluster.py tests/system/disk.py tests/system/etcd_api.py tests/system/load.py \
     tests/system/namespaces.py tests/system/needs.py tests/system/secured.py tests/system/shim.py
 EXTRA_DIST += tests/system/library_types.c tests/system/programs.py
+EXTRA_DIST += tests/system/browser.py tests/system/screenshots.py
+DISTCLEANFILES += axe-core-*.tgz
 
 system_test_environment = builddir='$(abs_builddir)' PYTHONDONTWRITEBYTECODE=1
 system_test_needs = trilithd trilith trilith-bench tests/system/sync_shim.so \
@@ -52,13 +54,13 @@ system-test-needs: $(system_test_needs)
 
 # What CI runs beyond `make check`, each test with the length that it has by itself. Each is a target of its own, so
 # that `make -j` runs tests that wait beside tests that compute. The longest ones begin.
-SYSTEM_TESTS = resharding readiness members admin_commands alerts backup causal clocks crash demo documents experiments export failover \
+SYSTEM_TESTS = resharding readiness dashboard members admin_commands alerts backup causal clocks crash demo documents experiments export failover \
     families growth handover hostile http2 image kvs lab library locks moves names power_cut procedures quickstart repair routing rows secure_clients security security_hostile \
     shards shards_shown slow_flush snapshot space synced tentative turns upgrade watches \
     service etcd_clients etcd_differential etcd_hostile
 # These are not about disks. With the variable MEMORY_DIR, a directory of a tmpfs, they have their data there: their many nodes
 # would keep a disk busy, and a disk that hangs for all nodes at once causes elections and timeouts at any step.
-MEMORY_TESTS = admin_commands alerts backup causal documents experiments export failover families growth hostile http2 kvs library locks members names \
+MEMORY_TESTS = admin_commands alerts backup causal dashboard documents experiments export failover families growth hostile http2 kvs library locks members names \
     procedures readiness repair resharding routing secure_clients security security_hostile shards shards_shown tentative watches \
     etcd_clients etcd_differential etcd_hostile
 $(MEMORY_TESTS:%=system-%): data_place = $${MEMORY_DIR:+TRILITH_TEST_DIR=$$MEMORY_DIR TRILITH_ALLOW_ANY_FS=yes}
@@ -91,9 +93,6 @@ check-crash-points: $(system_test_needs)
 # Needs a Docker engine with Compose, and the ports 8080 to 8086.
 check-containers: $(system_test_needs)
 	$(system_test_environment) srcdir=$(srcdir) $(srcdir)/tests/system/containers.py
-# Needs Chromium and chromedriver.
-check-dashboard: $(system_test_needs)
-	$(system_test_environment) $(srcdir)/tests/system/dashboard.py
 check-failover: $(system_test_needs)
 	$(system_test_environment) $(srcdir)/tests/system/failover.py --tries 20
 check-handover: $(system_test_needs)
@@ -158,9 +157,14 @@ check-patroni: trilithd trilith
 check-etcd-e2e: trilithd
 	$(install_packages) curl iproute2 etcd-client golang-go golang-etcd-server-dev
 	$(system_test_environment) $(srcdir)/tests/system/etcd_e2e.py
-.PHONY: check-etcd-e2e check-kubernetes check-patroni compare-kubernetes
+
+# This target replaces the pictures of the dashboard in docs/.
+screenshots: trilithd trilith trilith-bench
+	$(install_packages) chromium chromium-driver fonts-inter pngquant
+	$(system_test_environment) $(srcdir)/tests/system/screenshots.py $(srcdir)/docs
+.PHONY: screenshots check-etcd-e2e check-kubernetes check-patroni compare-kubernetes
 .PHONY: system-test-needs check-system check-backup check-chain check-clocks check-containers check-crash check-crash-points \
-    check-dashboard check-failover check-handover check-hostile check-links check-members check-power-cut \
+    check-failover check-handover check-hostile check-links check-members check-power-cut \
     check-repair check-resharding check-rows check-slow-flush check-snapshot check-soak check-space \
     check-tentative check-timing check-turns check-upgrade soak-power-cut \
     $(SYSTEM_TESTS:%=system-%) system-power-cut-planted

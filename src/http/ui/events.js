@@ -10,7 +10,8 @@ const RECENT_MAX = 6;
 const ELECTION_KIND = "leader_elected";
 const LEVEL_KINDS = {info: "note", warning: "warn", error: "bad"};
 
-let loadedVersion = null;
+let seenVersion = null;
+let loadsLeft = 0;
 let isLoading = false;
 let unreachable = []; // The events of these nodes are missing.
 
@@ -18,13 +19,16 @@ let unreachable = []; // The events of these nodes are missing.
 export async function loadEvents(state) {
     const version = state.cluster.reporting.map(({report}) => [report.life, report.events_count])
         .join();
-    if (isLoading || version === loadedVersion) return false;
+    // The first response may come from a cache that is older than the reports.
+    if (version !== seenVersion) loadsLeft = 2;
+    seenVersion = version;
+    if (isLoading || loadsLeft === 0) return false;
     isLoading = true;
     try {
         ({events: state.events, unreachable} = await requestJson(`events?limit=${EVENTS_MAX}`));
         state.elections = state.events.filter(({kind, group}) =>
             kind === ELECTION_KIND && group !== MEMBERS_GROUP);
-        loadedVersion = version;
+        if (version === seenVersion) loadsLeft--;
         return true;
     } catch {
         return false; // The next poll tries again.

@@ -14,6 +14,7 @@ const ROWS_MAX = 25;
 const SCAN_KEYS_MAX = 100;
 const RELIST_MS = 500;
 const RETRY_MS = 2000;
+const FORBIDDEN = "This token may not list these keys. Enter a prefix that it may read.";
 
 let prefix = "";
 let starts = [""]; // These are the first keys of the pages up to the one that is shown.
@@ -97,15 +98,17 @@ function showList() {
 
 // ---- following changes ----
 
+async function relist(signal) {
+    isOutdated = false;
+    page = await readPage(starts.at(-1), signal);
+    showList();
+}
+
 async function keepListed(signal) {
     while (!signal.aborted) {
-        if (isOutdated) {
-            isOutdated = false;
-            page = await readPage(starts.at(-1), signal);
-            say($("found"), "note", page.rows.length === 0 ? "There are no keys here."
-                : "The list follows changes as they happen.");
-            showList();
-        }
+        if (isOutdated) await relist(signal);
+        say($("found"), "note",
+            page.rows.length === 0 ? "There are no keys here." : "The list follows changes as they happen.");
         await sleep(RELIST_MS);
     }
 }
@@ -113,7 +116,10 @@ async function keepListed(signal) {
 /* The list is read after the first line of the watch, so that no change falls between the two. */
 async function followOnce(signal) {
     const lines = watch(`keys_only&prefix=${percentEncoded(prefix)}`, signal);
-    await lines.next();
+    const firstLine = lines.next();
+    const isLate = await Promise.race([firstLine.then(() => false), sleep(RETRY_MS).then(() => true)]);
+    if (isLate) await relist(signal); // A proxy that buffers responses holds back the watch.
+    await firstLine;
     isOutdated = true;
     const readChanges = async () => {
         for await (const events of lines) {
@@ -131,11 +137,10 @@ async function follow(signal) {
             await followOnce(AbortSignal.any([signal, attempt.signal]));
         } catch (error) {
             if (signal.aborted) return;
-            if (error.code === "forbidden") {
-                say($("found"), "note", "This token may not list these keys. Enter a prefix that it may read.");
-                return;
-            }
+            if (error.code === "forbidden") return say($("found"), "note", FORBIDDEN);
             say($("found"), "warn", `${explainRead(error)} The list may be out of date.`);
+            // An error without a code comes from a proxy, which may still pass scans.
+            if (error.status !== undefined && !error.code) await relist(signal).catch(() => {});
         } finally {
             attempt.abort();
         }

@@ -1,0 +1,163 @@
+"""Chromium under the control of WebDriver, for the tests and the screenshots of the dashboard."""
+import base64
+import hashlib
+import http.client
+import json
+import os
+import shutil
+import subprocess
+import tarfile
+import tempfile
+import time
+
+from cluster import BUILD, base_directory, wait_for
+from needs import need_programs
+
+# The browser connects only to the nodes.
+OPTIONS = ("--headless", "--disable-gpu", "--disable-quic", "--no-first-run", "--disable-background-networking",
+           "--disable-component-update", "--disable-sync", "--no-proxy-server", "--disable-dev-shm-usage",
+           "--hide-scrollbars", "--host-resolver-rules=MAP hostile.example 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1")
+ENTER, HOME = "\ue007", "\ue011"    # These are keys in WebDriver.
+DESKTOP, PHONE = (1200, 900), (375, 740)
+AXE_VERSION = "4.10.3"
+AXE_SHA256 = "0f2b4d7dcdf7d1219df8d1959ad68e565f51d14c3f0d88bb71cd59abeb956292"
+
+
+def fetch_axe():
+    """Returns the source of the accessibility checker axe-core, or None if npm cannot get it. Debian has no package of it."""
+    name = f"axe-core-{AXE_VERSION}.tgz"
+    path = os.path.join(BUILD, name)
+    if not os.path.exists(path):
+        with tempfile.TemporaryDirectory(dir=BUILD) as directory:
+            try:
+                subprocess.run(["npm", "pack", "--ignore-scripts", "--fetch-retries=1", f"axe-core@{AXE_VERSION}"],
+                               cwd=directory, capture_output=True, check=True, timeout=120)
+            except (OSError, subprocess.SubprocessError):
+                return None
+            os.rename(os.path.join(directory, name), path)
+    with open(path, "rb") as file:
+        assert hashlib.file_digest(file, "sha256").hexdigest() == AXE_SHA256, f"{path} has the wrong checksum"
+    with tarfile.open(path) as archive:
+        return archive.extractfile("package/axe.min.js").read().decode()
+
+
+class Browser:
+    """with Browser() as browser: ... is a session of WebDriver, in which a user's steps are requests."""
+
+    def __enter__(self):
+        chromium, driver = need_programs("chromium", "chromedriver")
+        self.dir = tempfile.mkdtemp(prefix="trilith-system-", dir=base_directory())
+        self.process = subprocess.Popen([driver, "--port=0"], stdout=subprocess.PIPE, stderr=subprocess.DEVNULL,
+                                        text=True)
+        self.path = "/session"
+        try:
+            line = next(line for line in self.process.stdout if "successfully on port" in line)
+            self.port = int(line.split()[-1].strip("."))
+            arguments = [*OPTIONS, f"--user-data-dir={self.dir}", *["--no-sandbox"] * (os.geteuid() == 0)]
+            options = {"goog:chromeOptions": {"binary": chromium, "args": arguments}, "acceptInsecureCerts": True,
+                       "goog:loggingPrefs": {"browser": "SEVERE"}, "timeouts": {"script": 120000}}
+            self.path += "/" + self.call("", {"capabilities": {"alwaysMatch": options}})["sessionId"]
+            self.resize(*DESKTOP)
+        except BaseException:
+            self.__exit__()
+            raise
+        return self
+
+    def __exit__(self, *_):
+        try:
+            if self.path != "/session":
+                self.call("", method="DELETE")
+        finally:
+            self.process.terminate()
+            self.process.wait()
+            shutil.rmtree(self.dir, ignore_errors=True)
+
+    def call(self, command, body=None, method="POST"):
+        connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=180)
+        try:
+            connection.request(method, self.path + command, json.dumps(body or {}) if method == "POST" else None)
+            response = connection.getresponse()
+            value = json.loads(response.read())["value"]
+        finally:
+            connection.close()
+        assert response.status == 200, (command, body, value)
+        return value
+
+    def run(self, script, *arguments):
+        return self.call("/execute/sync", {"script": script, "args": arguments})
+
+    def open(self, url):
+        self.call("/url", {"url": url})
+
+    def element(self, selector):
+        (identifier,) = self.call("/element", {"using": "css selector", "value": selector}).values()
+        return "/element/" + identifier
+
+    def click(self, selector):
+        self.call(self.element(selector) + "/click")
+
+    def type(self, selector, text):
+        element = self.element(selector)
+        self.call(element + "/clear")
+        self.call(element + "/value", {"text": text})
+
+    def devtools(self, command, **parameters):
+        return self.call("/goog/cdp/execute", {"cmd": command, "params": parameters})
+
+    def resize(self, width, height):
+        self.devtools("Emulation.setDeviceMetricsOverride", width=width, height=height, deviceScaleFactor=1, mobile=False)
+
+    def set_scheme(self, scheme):
+        self.devtools("Emulation.setEmulatedMedia", features=[{"name": "prefers-color-scheme", "value": scheme}])
+
+    def console_errors(self):
+        """Returns those since the last call."""
+        return self.call("/se/log", {"type": "browser"})
+
+    def photograph(self, path, bottom="body"):
+        """Saves the page, down to the end of an element, as a PNG file."""
+        width, height = self.run("return [innerWidth, document.querySelector(arguments[0]).getBoundingClientRect().bottom"
+                                 " + scrollY + 10]", bottom)
+        clip = {"x": 0, "y": 0, "width": width, "height": int(height), "scale": 1}
+        with open(path, "wb") as file:
+            file.write(base64.b64decode(self.devtools("Page.captureScreenshot", clip=clip, captureBeyondViewport=True)["data"]))
+
+    def texts(self, selector):
+        """Returns the texts of the elements that are shown."""
+        return self.run("return [...document.querySelectorAll(arguments[0])].filter(e => e.checkVisibility())"
+                        ".map(e => e.textContent)", selector)
+
+    def text(self, selector):
+        return "\n".join(self.texts(selector))
+
+    def value(self, selector):
+        return self.run("return document.querySelector(arguments[0]).value", selector)
+
+    def wait_until(self, selector, holds, what):
+        """Waits until the texts of the elements satisfy a condition, and returns them."""
+        seen = []
+
+        def is_shown():
+            seen[:] = self.texts(selector)
+            return holds(seen) or time.sleep(0.1)   # Each look costs CPU time in three processes.
+
+        try:
+            wait_for(is_shown, 20, f"{what} in {selector}")
+        except AssertionError as error:
+            raise AssertionError(f"{error}: {seen}; the summary: {self.text('#summary').split()}; "
+                                 f"the console: {self.console_errors()}") from None
+        return seen
+
+    def wait(self, selector, *parts):
+        """Waits until the elements together contain all these texts."""
+        return self.wait_until(selector, lambda texts: texts and all(p in "\n".join(texts) for p in parts), parts)
+
+    def wait_count(self, selector, count):
+        return self.wait_until(selector, lambda texts: len(texts) == count, f"{count} elements")
+
+    def show(self, view):
+        """Goes to a view of the dashboard."""
+        link = f'#views [href="#{view}"]'
+        self.wait(link)
+        self.click(link)
+        self.wait(link + "[aria-current=page]")
