@@ -45,7 +45,7 @@ EXTRA_DIST += tests/run tests/system/cluster.py tests/system/disk.py tests/syste
     tests/system/namespaces.py tests/system/needs.py tests/system/secured.py tests/system/shim.py
 EXTRA_DIST += tests/system/library_types.c tests/system/programs.py
 EXTRA_DIST += tests/system/browser.py tests/system/screenshots.py
-DISTCLEANFILES += axe-core-*.tgz
+CLEANFILES += axe-core-*.tgz
 
 system_test_environment = builddir='$(abs_builddir)' PYTHONDONTWRITEBYTECODE=1
 system_test_needs = trilithd trilith trilith-bench tests/system/sync_shim.so \

@@ -7,7 +7,7 @@ import {MEMBERS_GROUP} from "./model.js";
 
 const EVENTS_MAX = 300;
 const RECENT_MAX = 6;
-const ELECTION_KIND = "leader_elected";
+const ELECTION_KIND = "election";
 const LEVEL_KINDS = {info: "note", warning: "warn", error: "bad"};
 
 let seenVersion = null;

@@ -6,7 +6,7 @@
 
 import {$, html, update} from "./dom.js";
 import {clock, duration, list, plural, size, subject} from "./format.js";
-import {MEMBERS_GROUP, addressesOf, groupName, isLinked, pairsOf} from "./model.js";
+import {MEMBERS_GROUP, addressesOf, isLinked, pairsOf} from "./model.js";
 
 const KINDS = ["bad", "warn", "busy", "good", "note"];
 const RECENT_ELECTION_MS = 120000;
@@ -133,18 +133,10 @@ function describeTolerance({canLose, dataGroups, isMoving}, isTroubled) {
         : ["warn", `All nodes are up, but the cluster ${margin}.`];
 }
 
-function describeElections(cluster, elections) {
-    const recent = elections.filter(event => cluster.timeMs - event.time_ms < RECENT_ELECTION_MS);
-    const groups = cluster.dataGroups.filter(({id, leader}) =>
-        recent.some(event => event.group === id && event.node === leader));
-    if (groups.length === 0) return null;
-    if (groups.length > 1) {
-        return ["note", `${groups.length} tablets have elected a leader in the last two minutes.`];
-    }
-    const [{id, leader, term}] = groups;
-    const {time_ms: timeMs} = recent.findLast(event => event.group === id && event.node === leader);
-    return ["note", `${leader} was elected leader of ${groupName(cluster, id)} at ${clock(timeMs)}`
-        + `${term ? `, in term ${term}` : ""}.`];
+function describeElection(cluster, elections) {
+    const last = elections.at(-1);
+    const isRecent = last !== undefined && cluster.timeMs - last.time_ms < RECENT_ELECTION_MS;
+    return isRecent && !cluster.isMoving && ["note", `At ${clock(last.time_ms)}, ${last.text}`];
 }
 
 function judge(cluster, elections) {
@@ -156,7 +148,7 @@ function judge(cluster, elections) {
         checkDisks, checkMoves].flatMap(check => check(cluster)).filter(Boolean);
     const isTroubled = () => findings.some(([kind]) => kind === "bad" || kind === "warn");
     if (!isTroubled()) findings.push(...checkReadiness(cluster));
-    findings.push(describeTolerance(cluster, isTroubled()), describeElections(cluster, elections));
+    findings.push(describeTolerance(cluster, isTroubled()), describeElection(cluster, elections));
     return findings.filter(Boolean).sort(([a], [b]) => KINDS.indexOf(a) - KINDS.indexOf(b));
 }
 
