@@ -10,8 +10,7 @@ const RECENT_MAX = 6;
 const ELECTION_KIND = "election";
 const LEVEL_KINDS = {info: "note", warning: "warn", error: "bad"};
 
-let seenVersion = null;
-let loadsLeft = 0;
+let loadedVersion = null;
 let isLoading = false;
 let unreachable = []; // The events of these nodes are missing.
 
@@ -19,16 +18,13 @@ let unreachable = []; // The events of these nodes are missing.
 export async function loadEvents(state) {
     const version = state.cluster.reporting.map(({report}) => [report.life, report.events_count])
         .join();
-    // The first response may come from a cache that is older than the reports.
-    if (version !== seenVersion) loadsLeft = 2;
-    seenVersion = version;
-    if (isLoading || loadsLeft === 0) return false;
+    if (isLoading || version === loadedVersion) return false;
     isLoading = true;
     try {
         ({events: state.events, unreachable} = await requestJson(`events?limit=${EVENTS_MAX}`));
         state.elections = state.events.filter(({kind, group}) =>
             kind === ELECTION_KIND && group !== MEMBERS_GROUP);
-        if (version === seenVersion) loadsLeft--;
+        loadedVersion = version;
         return true;
     } catch {
         return false; // The next poll tries again.

@@ -181,6 +181,6 @@ export function incomingOf(node) {
 }
 
 export function groupName(cluster, id) {
-    if (id === MEMBERS_GROUP) return "the members group";
+    if (id === MEMBERS_GROUP) return "the membership group";
     return cluster.isSharded ? `tablet ${id}` : "the data group";
 }

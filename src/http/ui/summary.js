@@ -22,7 +22,7 @@ function checkQuorum(cluster) {
     const lost = cluster.dataGroups.filter(group => group.state === "lost");
     if (lost.length === 0) {
         return cluster.groups[MEMBERS_GROUP].state !== "lost" ? []
-            : [["warn", "The members group has no quorum, so members and shards cannot be changed."]];
+            : [["warn", "The membership group has no quorum, so members and shards cannot be changed."]];
     }
     // Nodes that this node cannot reach may have a quorum among themselves.
     const where = cluster.nodes.some(node => node.isUnreachable) ? " through this node" : "";
