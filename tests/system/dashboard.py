@@ -10,6 +10,7 @@ With TRILITH_TEST_PICTURES, the name of a directory, the test saves screenshots 
 """
 import gzip
 import http.server
+import itertools
 import json
 import os
 import re
@@ -19,8 +20,8 @@ import time
 from urllib.parse import quote
 
 from browser import DESKTOP, ENTER, HOME, PHONE, Browser, fetch_axe
-from cluster import Cluster, program, wait_for
-from needs import skip
+from cluster import Cluster, program, run_trilith, wait_for
+from needs import skip, succeeds
 
 # A write must reach a leader that is cut off before it steps down, also on a busy machine.
 NODE_OPTIONS = ["--enable-fault-injection", "--election-timeout", "1s", "--request-timeout", "3s"]
@@ -60,14 +61,15 @@ document.forms[0].submit();
 """
 # Returns the violations of the rules. The two color schemes differ only in their colors.
 AXE = """
-const options = {resultTypes: ["violations"], ...(arguments[0] === "dark" && {runOnly: ["cat.color"]})};
+const options = {resultTypes: ["violations"]};
+if (arguments[0] === "dark") options.runOnly = ["color-contrast", "link-in-text-block"];
 return axe.run(options).then(({violations}) => violations.map(({id, nodes}) => [id, nodes[0].html, nodes[0].failureSummary]));
 """
 # Collects each summary that the page shows from now on in window.summaries.
 RECORD_SUMMARIES = """
-const summary = document.getElementById("summary");
+const summary = document.getElementById("summary"), moves = document.getElementById("moves-bar");
 window.summaries = [];
-new MutationObserver(() => summaries.push([summary.className, summary.innerText]))
+new MutationObserver(() => summaries.push([summary.className, summary.innerText, moves.checkVisibility()]))
     .observe(summary, {subtree: true, childList: true, characterData: true});
 """
 
@@ -282,29 +284,36 @@ def check_reshard(browser, cluster):
     subprocess.run(fill, check=True, stdout=subprocess.DEVNULL)
     browser.visit(f"http://{cluster.nodes[0].address}/ui/#shards")
     browser.wait_healthy()
-    browser.wait("#shard-list", "24 tablets, 2,000 keys")
-    browser.run(RECORD_SUMMARIES)
-    with subprocess.Popen([program("trilith"), "-e", cluster.view, "reshard", "2"], stdout=subprocess.DEVNULL) as reshard:
-        browser.wait_summary("busy", "Tablets are moving")
-        browser.wait("#moves", "Moves")
-        browser.save("resharding")
-    assert reshard.returncode == 0
-    browser.wait_healthy()
-    # On a busy machine, a node or its disk can really be late.
-    alarms = [text for kind, text in browser.run("return summaries")
-              if kind in ("warn", "bad") and not re.search("unreachable|slow|not respond", text)]
-    assert alarms == [], alarms
-    browser.wait_count("#shard-list li", 2)
+    browser.wait("#shard-list", "12 tablets", "can lose 1 node")
     browser.wait_count("#map .leader", 24)
     browser.wait_count("#map .member", 24)
     browser.wait_count("#map .guest", 24)
     browser.inspect("shards")
+
+    browser.run(RECORD_SUMMARIES)
+    counts = itertools.cycle((1, 2))
+
+    def shows_a_move():
+        """A move can begin and end between two reports."""
+        count = next(counts)
+        assert run_trilith(cluster.nodes, "reshard", str(count)).returncode == 0
+        browser.wait_count("#shard-list li", count)
+        browser.wait_healthy()
+        return any(kind == "busy" and "Tablets are moving" in text and has_progress
+                   for kind, text, has_progress in browser.run("return summaries"))
+
+    wait_for(shows_a_move, 60, "a move in progress")
+    # On a busy machine, a node or its disk can really be late.
+    alarms = [text for kind, text, _ in browser.run("return summaries")
+              if kind in ("warn", "bad") and not re.search("unreachable|slow|not respond", text)]
+    assert alarms == [], alarms
     browser.click('#map [href="#raft/24"]')
-    browser.wait_count("#logs tbody tr", 3)
+    browser.wait("#raft-state", "leads in term", "All logs agree")
     assert browser.value("#group") == "24"
     browser.show("overview")
     browser.wait_until("#nodes tr", lambda rows: len(rows) == 4 and all("leads" in row for row in rows), "the roles")
-    browser.save("overview-shards")
+    browser.wait("#tiles", "Keys2,000")
+    browser.inspect("overview-shards")
 
 
 # ---- keys ----
@@ -572,6 +581,22 @@ def check_limited_token(browser, node):
 
 # ---- the clusters ----
 
+def check_new_cluster(browser):
+    with Cluster(3, start=False) as cluster:
+        node = cluster.nodes[0].start()
+        wait_for(lambda: succeeds("curl", "-f", "--noproxy", "*", f"http://{node.address}/livez"), 20, "the node", node)
+        browser.visit(f"http://{node.address}/ui/#raft")
+        browser.wait_summary("warn", "This node has no cluster yet")
+        browser.show("overview")
+        browser.inspect("no-cluster")
+        for other in cluster.nodes[1:]:
+            other.start()
+        browser.wait_healthy()
+        browser.show("raft")
+        browser.wait("#entries", "genesis")
+        browser.open("about:blank")
+
+
 def check_open_cluster(browser, cluster):
     node = cluster.nodes[0]
     browser.visit(f"http://{node.address}/")
@@ -602,7 +627,8 @@ def check_secured_cluster(browser, cluster):
 def main():
     with Dashboard() as browser:
         browser.axe = fetch_axe()
-        for check, count, options, secured in ((check_open_cluster, 5, [], False), (check_reshard, 4, ["--shards", "1"], False),
+        check_new_cluster(browser)
+        for check, count, options, secured in ((check_open_cluster, 5, [], False), (check_reshard, 4, ["--shards", "2"], False),
                                                (check_secured_cluster, 3, [], True)):
             with Cluster(count, options=NODE_OPTIONS + options, secured=secured) as cluster:
                 for node in cluster.nodes:

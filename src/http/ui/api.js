@@ -26,8 +26,9 @@ export class Refusal extends Error {
         this.status = status;
         this.code = error.code;
         // After a proxy's 502 or 504, the node may have received the request.
-        this.isUnknown = error.outcome === "unknown"
-            || (error.outcome === undefined && (status === 502 || status === 504));
+        this.isUnknown =
+            error.outcome === "unknown" ||
+            (error.outcome === undefined && (status === 502 || status === 504));
     }
 }
 
@@ -37,11 +38,15 @@ export const urlOf = path => new URL("../v1/", location.href) + path;
 /* Takes the options of fetch(), and `token`. Throws a Refusal unless the request succeeds. */
 export async function request(path, {token = storedToken(), ...options} = {}) {
     const headers = {...options.headers, ...(token && {Authorization: `Bearer ${token}`})};
-    const response = await fetch(urlOf(path),
-        {signal: AbortSignal.timeout(RESPONSE_MS_MAX), ...options, headers});
+    const response = await fetch(urlOf(path), {
+        signal: AbortSignal.timeout(RESPONSE_MS_MAX),
+        ...options,
+        headers,
+    });
     if (response.ok) return response;
-    const {error = {message: `HTTP status ${response.status}`}} =
-        await response.json().catch(() => ({}));
+    const {error = {message: `HTTP status ${response.status}`}} = await response
+        .json()
+        .catch(() => ({}));
     if (error.code === "unauthenticated") session.dispatchEvent(new Event("unauthenticated"));
     throw new Refusal(response.status, error);
 }
@@ -82,5 +87,5 @@ export function explainRead(error) {
 
 export function explainChange(error) {
     if (error instanceof Refusal && !error.isUnknown) return explainRead(error);
-    return "The outcome is unknown: the request may have been executed, or may still be.";
+    return "The outcome is unknown: the request may still take effect, or may have done so.";
 }

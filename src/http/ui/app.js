@@ -35,10 +35,10 @@ const VIEWS = new Map([
 const state = {
     view: "overview",
     group: DATA_GROUP, // The Raft view shows this group.
-    cluster: null,     // model.js makes it from the last overview.
-    failure: null,     // It says why the last poll has failed.
-    nowMs: 0,          // It is the time on the node's clock.
-    isAdmin: null,     // It is null until the node has shown what the token may do.
+    cluster: null, // model.js makes it from the last overview.
+    failure: null, // It says why the last poll has failed.
+    nowMs: 0, // It is the time on the node's clock.
+    isAdmin: null, // It is null until the node has shown what the token may do.
     events: [],
     elections: [],
 };
@@ -56,8 +56,8 @@ function showFrame({cluster, view}) {
     update($("self"), `Served by ${cluster.self.address}`);
     $("open").hidden = !cluster.self.report.status.security.open;
     $("shards-link").hidden = !cluster.isSharded;
-    $("faults-link").hidden = !state.isAdmin
-        || !cluster.nodes.some(node => node.report?.fault_injection);
+    $("faults-link").hidden =
+        !state.isAdmin || !cluster.nodes.some(node => node.report?.fault_injection);
 }
 
 function render() {
@@ -71,7 +71,7 @@ function render() {
     if (state.cluster !== null) VIEWS.get(state.view).forEach(show => show(state));
 }
 
-/* Only an admin gets the hashes of /v1/status, so the page need not provoke a refusal to find out. */
+/* Only an admin gets the hashes of /v1/status, so no request has to be refused to find out. */
 async function readIsAdmin(options) {
     const {groups} = await requestJson("status", options);
     return groups.length === 0 ? null : "chain_hash" in groups[0];

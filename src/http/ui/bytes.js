@@ -4,7 +4,7 @@
  * order of the database, and can be searched and sliced.
  */
 
-/* These characters are invisible or change the direction of the text, so they can disguise a key. */
+/* These characters are invisible or reorder the text, so they can disguise a key. */
 const DECEPTIVE = /[\p{Cc}\p{Bidi_Control}\u200b\u2028\u2029\ufeff]/gu;
 
 export const hex = character => character.charCodeAt(0).toString(16).padStart(2, "0");
@@ -14,7 +14,7 @@ export const bytesOfRaw = raw => Uint8Array.from(raw, character => character.cha
 export const rawOfText = text => rawOfBytes(new TextEncoder().encode(text));
 
 /* JSON responses use base64 for bytes that are not UTF-8. */
-export const rawOfJson = (text, encoding) => encoding === "base64" ? atob(text) : rawOfText(text);
+export const rawOfJson = (text, encoding) => (encoding === "base64" ? atob(text) : rawOfText(text));
 export const keyOf = item => rawOfJson(item.key, item.key_encoding);
 
 /* Returns null if the bytes are not UTF-8. */
@@ -29,8 +29,10 @@ export function textOf(raw) {
 /* Returns the bytes as one line of text, with escapes for those that cannot be shown. */
 export function printable(raw) {
     const escape = part => Array.from(part, character => `\\x${hex(character)}`).join("");
-    return textOf(raw)?.replace(DECEPTIVE, character => escape(rawOfText(character)))
-        ?? raw.replace(/[^ -~]/g, escape);
+    return (
+        textOf(raw)?.replace(DECEPTIVE, character => escape(rawOfText(character))) ??
+        raw.replace(/[^ -~]/g, escape)
+    );
 }
 
 export const percentEncoded = raw => raw.replace(/[^\w.~-]/g, character => `%${hex(character)}`);

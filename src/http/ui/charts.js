@@ -14,24 +14,47 @@ const COLORS_COUNT = 8; // style.css defines --color-0 to --color-7.
 const TICK_STEPS_MS = [15000, 30000, 60000, 120000, 300000];
 const TICK_PIXELS_MIN = 95;
 
-/* A series has a label, a color, and a function from the nodes' samples of one second to a value. */
+/* A series has a label, a color, and a function that makes a value of one second's samples. */
 function combined(label, color, field, combine) {
-    return {label, color, valueOf: samples => {
-        const known = samples.filter(Boolean);
-        return known.length === 0 ? null : combine(known.map(sample => sample[field]));
-    }};
+    return {
+        label,
+        color,
+        valueOf: samples => {
+            const known = samples.filter(Boolean);
+            return known.length === 0 ? null : combine(known.map(sample => sample[field]));
+        },
+    };
 }
 
-const perNode = field => nodes => nodes.map((node, i) =>
-    ({label: node.name, color: i % COLORS_COUNT, valueOf: samples => samples[i]?.[field] ?? null}));
+const perNode = field => nodes =>
+    nodes.map((node, i) => ({
+        label: node.name,
+        color: i % COLORS_COUNT,
+        valueOf: samples => samples[i]?.[field] ?? null,
+    }));
 
 const CHARTS = [
-    {title: "Requests per second", format: count, top: 4,
-        series: () => [combined("reads", 0, "reads", sum), combined("writes", 1, "writes", sum)]},
-    {title: "Latency on the slowest node", format: latency, top: 1000,
-        series: () => [combined("p50", 0, "p50_us", largest), combined("p99", 1, "p99_us", largest)]},
-    {title: "Errors per second", format: count, top: 4,
-        series: () => [combined("errors", 3, "errors", sum)]},
+    {
+        title: "Requests per second",
+        format: count,
+        top: 4,
+        series: () => [combined("reads", 0, "reads", sum), combined("writes", 1, "writes", sum)],
+    },
+    {
+        title: "Latency on the slowest node",
+        format: latency,
+        top: 1000,
+        series: () => [
+            combined("p50", 0, "p50_us", largest),
+            combined("p99", 1, "p99_us", largest),
+        ],
+    },
+    {
+        title: "Errors per second",
+        format: count,
+        top: 4,
+        series: () => [combined("errors", 3, "errors", sum)],
+    },
     {title: "Log commit time, p99", format: latency, top: 1000, series: perNode("commit_p99_us")},
     {title: "Data on disk", format: size, isBinary: true, series: perNode("data_bytes")},
     {title: "Memory", format: size, isBinary: true, series: perNode("memory_bytes")},
@@ -58,7 +81,7 @@ const electionMarks = {
 
 /* Puts the ticks at round times. Chart.js would need a date library for that. */
 function placeTimeTicks(axis) {
-    const fits = stepMs => axis.chart.width * stepMs / (axis.max - axis.min) >= TICK_PIXELS_MIN;
+    const fits = stepMs => (axis.chart.width * stepMs) / (axis.max - axis.min) >= TICK_PIXELS_MIN;
     const stepMs = TICK_STEPS_MS.find(fits) ?? TICK_STEPS_MS.at(-1);
     axis.ticks = [];
     for (let value = Math.ceil(axis.min / stepMs) * stepMs; value < axis.max; value += stepMs) {
@@ -69,48 +92,78 @@ function placeTimeTicks(axis) {
 function createChart({title, format, top}) {
     const canvas = html("canvas", {role: "img", "aria-label": `${title}, over time`});
     const legend = html("ul", {class: "legend"});
-    $("charts").append(html("div", {class: "card"},
-        html("h3", {}, title), html("div", {class: "plot"}, canvas), legend));
+    $("charts").append(
+        html(
+            "div",
+            {class: "card"},
+            html("h3", {}, title),
+            html("div", {class: "plot"}, canvas),
+            legend,
+        ),
+    );
     const color = () => cssColor("muted");
-    const chart = new Chart(canvas, {type: "line", plugins: [electionMarks], options: {
-        animation: false,
-        parsing: false,
-        maintainAspectRatio: false,
-        font: {family: getComputedStyle(canvas).fontFamily},
-        interaction: {mode: "index", intersect: false},
-        elements: {line: {borderWidth: 1.5, borderJoinStyle: "round"}},
-        scales: {
-            x: {type: "linear", grid: {display: false, drawBorder: false},
-                afterBuildTicks: placeTimeTicks,
-                ticks: {color, callback: clock, maxRotation: 0, align: "inner"}},
-            y: {beginAtZero: true, suggestedMax: top, afterFit: axis => { axis.width = 64; },
-                grid: {color: () => cssColor("line"), drawBorder: false, drawTicks: false},
-                ticks: {color, callback: format, maxTicksLimit: 5, precision: 0, padding: 6}},
+    const chart = new Chart(canvas, {
+        type: "line",
+        plugins: [electionMarks],
+        options: {
+            animation: false,
+            parsing: false,
+            maintainAspectRatio: false,
+            interaction: {mode: "index", intersect: false},
+            elements: {line: {borderWidth: 1.5, borderJoinStyle: "round"}},
+            scales: {
+                x: {
+                    type: "linear",
+                    grid: {display: false, drawBorder: false},
+                    afterBuildTicks: placeTimeTicks,
+                    ticks: {color, callback: clock, maxRotation: 0, align: "inner"},
+                },
+                y: {
+                    beginAtZero: true,
+                    suggestedMax: top,
+                    afterFit: axis => {
+                        axis.width = 56;
+                    },
+                    grid: {color: () => cssColor("line"), drawBorder: false, drawTicks: false},
+                    ticks: {color, callback: format, maxTicksLimit: 5, precision: 0, padding: 6},
+                },
+            },
+            plugins: {
+                legend: {display: false},
+                elections: {},
+                tooltip: {
+                    callbacks: {
+                        title: ([item]) => clock(item.parsed.x),
+                        label: item => `${item.dataset.label}: ${format(item.parsed.y)}`,
+                    },
+                },
+            },
         },
-        plugins: {
-            legend: {display: false},
-            elections: {},
-            tooltip: {callbacks: {
-                title: ([item]) => clock(item.parsed.x),
-                label: item => `${item.dataset.label}: ${format(item.parsed.y)}`,
-            }},
-        },
-    }});
+    });
     return {chart, legend};
 }
 
 /* A value without neighbors is drawn as a dot, because it is part of no line. */
 function radiusOf(points) {
     const isGap = i => (points[i]?.y ?? null) === null;
-    return points.map((_, i) => !isGap(i) && isGap(i - 1) && isGap(i + 1) ? 1.5 : 0);
+    return points.map((_, i) => (!isGap(i) && isGap(i - 1) && isGap(i + 1) ? 1.5 : 0));
 }
 
 function drawChart({chart, legend}, {series, format, isBinary}, {nodes, seconds, electionTimes}) {
-    const lines = series(nodes).map(({label, color, valueOf}) => ({label, color,
-        data: seconds.map(({timeMs, samples}) => ({x: timeMs, y: valueOf(samples)}))}));
+    const lines = series(nodes).map(({label, color, valueOf}) => ({
+        label,
+        color,
+        data: seconds.map(({timeMs, samples}) => ({x: timeMs, y: valueOf(samples)})),
+    }));
     chart.data.datasets = lines.map(({label, color, data}, i) =>
-        Object.assign(chart.data.datasets[i] ?? {}, {label, data, pointRadius: radiusOf(data),
-            borderColor: cssColor(`color-${color}`), backgroundColor: cssColor(`color-${color}`)}));
+        Object.assign(chart.data.datasets[i] ?? {}, {
+            label,
+            data,
+            pointRadius: radiusOf(data),
+            borderColor: cssColor(`color-${color}`),
+            backgroundColor: cssColor(`color-${color}`),
+        }),
+    );
     const {scales, plugins} = chart.options;
     scales.x.min = seconds[0].timeMs;
     scales.x.max = seconds.at(-1).timeMs;
@@ -120,9 +173,21 @@ function drawChart({chart, legend}, {series, format, isBinary}, {nodes, seconds,
     }
     plugins.elections.times = electionTimes;
     chart.update();
-    update(legend, lines.map(({label, color, data}) => html("li", {class: `color-${color}`},
-        `${label} `, html("b", {}, format(data.at(-1).y)))));
+    update(
+        legend,
+        lines.map(({label, color, data}) =>
+            html(
+                "li",
+                {class: `color-${color}`},
+                `${label} `,
+                html("b", {}, format(data.at(-1).y)),
+            ),
+        ),
+    );
 }
+
+Chart.defaults.font.family = getComputedStyle(document.body).fontFamily;
+Chart.defaults.font.size = 11;
 
 let charts = null;
 
@@ -134,6 +199,10 @@ export function showCharts({cluster, elections}) {
     for (let timeMs = endMs - Math.floor(spanMs / 1000) * 1000; timeMs <= endMs; timeMs += 1000) {
         seconds.push({timeMs, samples: cluster.nodes.map(node => sampleAt(node, timeMs))});
     }
-    const data = {nodes: cluster.nodes, seconds, electionTimes: elections.map(each => each.time_ms)};
+    const data = {
+        nodes: cluster.nodes,
+        seconds,
+        electionTimes: elections.map(each => each.time_ms),
+    };
     charts.forEach((chart, i) => drawChart(chart, CHARTS[i], data));
 }

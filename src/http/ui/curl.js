@@ -8,7 +8,9 @@ const quoted = text => `'${text.replaceAll("'", "'\\''")}'`;
  * argument, and a terminal would act on control characters in a pasted command. */
 function printfFormat(raw) {
     const octal = character => `\\${bytesOfRaw(character)[0].toString(8).padStart(3, "0")}`;
-    return raw.replace(/^-|[^ -~]|[\\%]/g, character => character === "\n" ? "\\n" : octal(character));
+    return raw.replace(/^-|[^ -~]|[\\%]/g, character =>
+        character === "\n" ? "\\n" : octal(character),
+    );
 }
 
 /* `body` is a raw string. The command takes the token from the environment, so that it can be
@@ -23,5 +25,7 @@ export function curlCommand({url, method, headers = {}, body, needsToken}) {
         ...Object.entries(headers).map(([name, value]) => `-H ${quoted(`${name}: ${value}`)}`),
         body !== undefined && (isPlain ? `--data-raw ${quoted(textOf(body))}` : "--data-binary @-"),
         quoted(url),
-    ].filter(Boolean).join(" ");
+    ]
+        .filter(Boolean)
+        .join(" ");
 }

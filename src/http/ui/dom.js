@@ -11,8 +11,10 @@ export const $ = id => document.getElementById(id);
 const isAbsent = value => value === null || value === undefined || value === false;
 
 function nodesOf(children) {
-    return children.flat(Infinity).filter(child => !isAbsent(child) && child !== "")
-        .map(child => child instanceof Node ? child : new Text(child));
+    return children
+        .flat(Infinity)
+        .filter(child => !isAbsent(child) && child !== "")
+        .map(child => (child instanceof Node ? child : new Text(child)));
 }
 
 function fill(element, {key, onclick, ...attributes}, children) {
@@ -54,12 +56,13 @@ function assimilate(node, wanted) {
 }
 
 /* Gives the parent these children. Nodes that it already has are changed and not replaced, so they
- * keep the focus, the selection and the scroll position, and a screen reader does not repeat them. */
+ * keep the focus, the selection and the scroll position. */
 export function update(parent, ...children) {
     const unused = [...parent.childNodes];
     const nodes = nodesOf(children).map(wanted => {
-        const at = unused.findIndex(node => node.nodeName === wanted.nodeName
-            && node.key === wanted.key);
+        const at = unused.findIndex(
+            node => node.nodeName === wanted.nodeName && node.key === wanted.key,
+        );
         if (at < 0) return wanted;
         const [node] = unused.splice(at, 1);
         assimilate(node, wanted);
@@ -67,7 +70,8 @@ export function update(parent, ...children) {
     });
     for (const node of unused) node.remove();
     nodes.forEach((node, at) => {
-        if (parent.childNodes[at] !== node) parent.insertBefore(node, parent.childNodes[at] ?? null);
+        if (parent.childNodes[at] !== node)
+            parent.insertBefore(node, parent.childNodes[at] ?? null);
     });
 }
 

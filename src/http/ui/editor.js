@@ -5,7 +5,15 @@
  */
 
 import {Refusal, explainChange, explainRead, request, storedToken, urlOf} from "./api.js";
-import {bytesOfRaw, hex, percentEncoded, printable, rawOfBytes, rawOfText, textOf} from "./bytes.js";
+import {
+    bytesOfRaw,
+    hex,
+    percentEncoded,
+    printable,
+    rawOfBytes,
+    rawOfText,
+    textOf,
+} from "./bytes.js";
 import {curlCommand} from "./curl.js";
 import {$, confirmed, say, update} from "./dom.js";
 import {count, plural} from "./format.js";
@@ -70,14 +78,18 @@ function showValue(key, raw, response) {
     const lease = response.headers.get("Trilith-Lease");
     const ttl = response.headers.get("Trilith-TTL");
     setOpened({key, revision: revisionOf(response), lineEnd, binary: isText ? null : raw, lease});
-    fields.value.value = isText ? text : Array.from(raw.slice(0, BINARY_BYTES_SHOWN), hex).join(" ")
-        + (raw.length > BINARY_BYTES_SHOWN ? " …" : "");
+    fields.value.value = isText
+        ? text
+        : Array.from(raw.slice(0, BINARY_BYTES_SHOWN), hex).join(" ") +
+          (raw.length > BINARY_BYTES_SHOWN ? " …" : "");
     fields.type.value = response.headers.get("Content-Type");
     fields.ttl.value = ttl === null || lease !== null ? "" : Math.max(1, ttl);
     isEdited = false;
-    return `Revision ${count(opened.revision)}, ${plural(raw.length, "byte")}`
-        + (lease === null ? "" : `, with lease ${lease}`)
-        + (isText ? "." : ". The value is binary: it is shown in hexadecimal, and cannot be edited.");
+    return (
+        `Revision ${count(opened.revision)}, ${plural(raw.length, "byte")}` +
+        (lease === null ? "" : `, with lease ${lease}`) +
+        (isText ? "." : ". The value is binary: it is shown in hexadecimal, and cannot be edited.")
+    );
 }
 
 /* Reads the opened key. `done` says what has happened to it. With `isQuiet`, the result is dropped
@@ -119,15 +131,23 @@ export function newKey(prefix) {
 function showConflict(revision) {
     theirRevision = revision;
     $("conflict").hidden = false;
-    update($("conflict-text"), revision === ABSENT
-        ? "Another client has deleted this key since you read it."
-        : `Another client has written this key, which now has revision ${count(revision)}.`);
+    update(
+        $("conflict-text"),
+        revision === ABSENT
+            ? "Another client has deleted this key since you read it."
+            : `Another client has written this key, which now has revision ${count(revision)}.`,
+    );
 }
 
 async function findConflict(key) {
-    say($("result"), "bad", "Nothing was changed: the key is not as you read it.");
-    const revision = await request(pathOf(key), {method: "HEAD"})
-        .then(revisionOf, error => error.status === 404 ? ABSENT : null);
+    say(
+        $("result"),
+        "bad",
+        "Nothing was changed: the key exists already, or has changed since you read it.",
+    );
+    const revision = await request(pathOf(key), {method: "HEAD"}).then(revisionOf, error =>
+        error.status === 404 ? ABSENT : null,
+    );
     if (revision !== null && target().key === key) showConflict(revision);
 }
 
@@ -174,7 +194,7 @@ async function write(description) {
 }
 
 async function remove({key, revision}) {
-    if (!await confirmed(`Delete ${printable(key)}?`, "Delete")) return;
+    if (!(await confirmed(`Delete ${printable(key)}?`, "Delete"))) return;
     say($("result"), "note", "Deleting…");
     await request(pathOf(key), {method: "DELETE", headers: conditionOf(revision)});
     if (target().key === key) setOpened(unread(key));
@@ -219,7 +239,9 @@ $("reader").onsubmit = event => {
     event.preventDefault();
     openKey(target().key);
 };
-$("editor").oninput = () => { isEdited = true; };
+$("editor").oninput = () => {
+    isEdited = true;
+};
 $("editor").onsubmit = event => {
     event.preventDefault();
     change(write, target());

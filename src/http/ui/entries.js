@@ -15,7 +15,8 @@ let isLoading = false;
 function detailOf(operation) {
     const {op, value, value_bytes: bytes, encoding} = operation;
     if (op === "txn") {
-        return operation.then.map(step => "key" in step ? `${step.op} ${printable(keyOf(step))}` : step.op)
+        return operation.then
+            .map(step => ("key" in step ? `${step.op} ${printable(keyOf(step))}` : step.op))
             .join(", ");
     }
     if (op === "incr") return `by ${operation.by}`;
@@ -34,16 +35,24 @@ function conditionOf({if_match: match, if_none_match: noneMatch}) {
 function entryRow(entry) {
     const operation = entry.operation ?? {op: entry.type};
     const clipped = text => html("td", {}, html("span", {class: "bytes clipped"}, text));
-    return html("tr", {key: entry.index},
+    return html(
+        "tr",
+        {key: entry.index},
         html("th", {scope: "row", class: "number"}, count(entry.index)),
         html("td", {class: "number"}, entry.term),
-        html("td", {}, entry.status === "decided" ? badge("good", "committed") : badge("warn", "pending")),
+        html(
+            "td",
+            {},
+            entry.status === "decided" ? badge("good", "committed") : badge("warn", "pending"),
+        ),
         html("td", {}, operation.op, conditionOf(operation)),
         clipped("key" in operation && printable(keyOf(operation))),
         clipped(detailOf(operation)),
         html("td", {}, clock(new Date(entry.time))),
         [entry.hash, entry.previous_hash].map(hash =>
-            html("td", {}, html("code", {}, hash.slice(0, HASH_DIGITS)))));
+            html("td", {}, html("code", {}, hash.slice(0, HASH_DIGITS))),
+        ),
+    );
 }
 
 function showInstead(reason) {

@@ -16,14 +16,16 @@ let unreachable = []; // The events of these nodes are missing.
 
 /* Stores the events in the state if a node has new ones. Resolves to whether it has done so. */
 export async function loadEvents(state) {
-    const version = state.cluster.reporting.map(({report}) => [report.life, report.events_count])
+    const version = state.cluster.reporting
+        .map(({report}) => [report.life, report.events_count])
         .join();
     if (isLoading || version === loadedVersion) return false;
     isLoading = true;
     try {
         ({events: state.events, unreachable} = await requestJson(`events?limit=${EVENTS_MAX}`));
-        state.elections = state.events.filter(({kind, group}) =>
-            kind === ELECTION_KIND && group !== MEMBERS_GROUP);
+        state.elections = state.events.filter(
+            ({kind, group}) => kind === ELECTION_KIND && group !== MEMBERS_GROUP,
+        );
         loadedVersion = version;
         return true;
     } catch {
@@ -36,10 +38,14 @@ export async function loadEvents(state) {
 /* Shows the events in a list, the newest one first. */
 export function listEvents(element, events, nowMs) {
     const items = events.map(({time_ms: timeMs, time, node, kind, group, level, text}) =>
-        html("li", {key: [timeMs, node, kind, group].join()},
+        html(
+            "li",
+            {key: [timeMs, node, kind, group].join()},
             html("time", {datetime: time, title: time}, moment(timeMs, nowMs)),
             badge(LEVEL_KINDS[level] ?? "note", level),
-            html("span", {}, text)));
+            html("span", {}, text),
+        ),
+    );
     update(element, items.length > 0 ? items.reverse() : html("li", {class: "note"}, "No events."));
 }
 
@@ -49,11 +55,14 @@ export function showRecentEvents({events, nowMs}) {
 
 export function showEvents(state) {
     const {words, problems} = $("event-filter").elements;
-    const isWanted = ({level, text}) => (level !== "info" || !problems.checked)
-        && text.toLowerCase().includes(words.value.trim().toLowerCase());
+    const isWanted = ({level, text}) =>
+        (level !== "info" || !problems.checked) &&
+        text.toLowerCase().includes(words.value.trim().toLowerCase());
     listEvents($("event-list"), state.events.filter(isWanted), state.nowMs);
-    update($("events-missing"), unreachable.length > 0
-        && `The events that only ${list(unreachable)} recorded are missing.`);
+    update(
+        $("events-missing"),
+        unreachable.length > 0 && `The events that only ${list(unreachable)} recorded are missing.`,
+    );
     $("event-filter").oninput = () => showEvents(state);
 }
 

@@ -22,7 +22,7 @@ function inject(node, name, body) {
 async function perform(action) {
     say($("fault-result"), "note", "Working…");
     try {
-        say($("fault-result"), "good", await action());
+        say($("fault-result"), "note", await action());
     } catch (error) {
         say($("fault-result"), "bad", explainChange(error));
     }
@@ -38,8 +38,14 @@ function breakLink(a, b) {
 
 /* Either end may have broken the link, also after its last report. */
 function restoreLink(a, b) {
-    return Promise.all([[a, b], [b, a]].filter(([from]) => acceptsFaults(from))
-        .map(([from, to]) => inject(from, "fix-link", {to: to.address})));
+    return Promise.all(
+        [
+            [a, b],
+            [b, a],
+        ]
+            .filter(([from]) => acceptsFaults(from))
+            .map(([from, to]) => inject(from, "fix-link", {to: to.address})),
+    );
 }
 
 async function toggleLink(a, b) {
@@ -51,7 +57,10 @@ async function toggleLink(a, b) {
 const cutOff = (node, others) => Promise.all(others.map(other => breakLink(node, other)));
 
 async function isolate(node) {
-    await cutOff(node, shown.cluster.nodes.filter(other => other !== node));
+    await cutOff(
+        node,
+        shown.cluster.nodes.filter(other => other !== node),
+    );
     return `All links of ${node.address} are broken.`;
 }
 
@@ -71,7 +80,7 @@ async function strandWrite() {
         await request(`kv/${STRANDED_KEY}`, {method: "PUT", body: "minority"});
         return `${done} The write was committed after all.`;
     } catch (error) {
-        return `${done} The write has failed. ${explainChange(error)}`;
+        return `${done} The write was not acknowledged. ${explainChange(error)}`;
     }
 }
 
@@ -89,24 +98,38 @@ async function endFaults() {
 
 function linkCell(a, b) {
     if (a === b) return html("td", {class: "place"});
-    const [kind, symbol] = isBroken(a, b) ? ["bad", "✕"] : isLinked(a, b) ? ["good", "✓"] : ["warn", "?"];
-    return html("td", {class: "place"}, html("button", {
-        type: "button",
-        class: classes("link", kind),
-        value: `${a.address} ${b.address}`,
-        title: {bad: "Restore this link", good: "Break this link", warn: "Not connected"}[kind],
-        "aria-label": `Break the link between ${a.address} and ${b.address}`,
-        "aria-pressed": String(isBroken(a, b)),
-        disabled: !acceptsFaults(a) && !acceptsFaults(b),
-        onclick: () => perform(() => toggleLink(a, b)),
-    }, symbol));
+    const [kind, symbol] = isBroken(a, b)
+        ? ["bad", "✕"]
+        : isLinked(a, b)
+          ? ["good", "✓"]
+          : ["warn", "?"];
+    return html(
+        "td",
+        {class: "place"},
+        html(
+            "button",
+            {
+                type: "button",
+                class: classes("link", kind),
+                value: `${a.address} ${b.address}`,
+                title: {bad: "Restore this link", good: "Break this link", warn: "Not connected"}[
+                    kind
+                ],
+                "aria-label": `Break the link between ${a.address} and ${b.address}`,
+                "aria-pressed": String(isBroken(a, b)),
+                disabled: !acceptsFaults(a) && !acceptsFaults(b),
+                onclick: () => perform(() => toggleLink(a, b)),
+            },
+            symbol,
+        ),
+    );
 }
 
 // ---- disks and processes ----
 
 async function kill(node) {
     const question = `Kill ${node.address}? This page cannot start it again.`;
-    if (!await confirmed(question, "Kill")) return "";
+    if (!(await confirmed(question, "Kill"))) return "";
     try {
         await inject(node, "fail-process");
     } catch (error) {
@@ -117,17 +140,24 @@ async function kill(node) {
 }
 
 function faultButtons(node) {
-    const {slow_disk_ms: slowMs = 0, full_disk: isFull = false} =
-        acceptsFaults(node) ? node.report.status.faults : {};
+    const {slow_disk_ms: slowMs = 0, full_disk: isFull = false} = acceptsFaults(node)
+        ? node.report.status.faults
+        : {};
     const send = (name, body) => async () =>
         `${node.address}: ${(await (await inject(node, name, body)).text()).trim()}.`;
-    const button = (label, action, isOn) => html("button", {
-        type: "button",
-        value: `${label} ${node.address}`,
-        "aria-pressed": isOn?.toString(),
-        disabled: !acceptsFaults(node),
-        onclick: () => perform(action),
-    }, label, spoken(` ${node.address}`));
+    const button = (label, action, isOn) =>
+        html(
+            "button",
+            {
+                type: "button",
+                value: `${label} ${node.address}`,
+                "aria-pressed": isOn?.toString(),
+                disabled: !acceptsFaults(node),
+                onclick: () => perform(action),
+            },
+            label,
+            spoken(` ${node.address}`),
+        );
     return [
         button("Isolate", () => isolate(node)),
         button("Pause", send("pause", {ms: PAUSE_MS})),
@@ -144,13 +174,36 @@ export function showFaults(state) {
     shown = state;
     const {nodes, isSharded} = state.cluster;
     $("strand").hidden = isSharded || nodes.length < 3 || !nodes.every(acceptsFaults);
-    update($("links"),
-        html("thead", {}, html("tr", {}, html("th", {scope: "col"}, "Link from, to"),
-            nodes.map(node => html("th", {scope: "col", class: "place"}, node.name)),
-            html("th", {scope: "col"}, "Other faults"))),
-        html("tbody", {}, nodes.map(node => html("tr", {key: node.address},
-            html("th", {scope: "row"}, html("span", {class: "wide-only"}, node.address),
-                html("span", {class: "narrow-only"}, node.name)),
-            nodes.map(other => linkCell(node, other)),
-            html("td", {}, html("div", {class: "buttons"}, faultButtons(node)))))));
+    update(
+        $("links"),
+        html(
+            "thead",
+            {},
+            html(
+                "tr",
+                {},
+                html("th", {scope: "col"}, "Links"),
+                nodes.map(node => html("th", {scope: "col", class: "place"}, node.name)),
+                html("th", {scope: "col"}, "Other faults"),
+            ),
+        ),
+        html(
+            "tbody",
+            {},
+            nodes.map(node =>
+                html(
+                    "tr",
+                    {key: node.address},
+                    html(
+                        "th",
+                        {scope: "row"},
+                        html("span", {class: "wide-only"}, node.address),
+                        html("span", {class: "narrow-only"}, node.name),
+                    ),
+                    nodes.map(other => linkCell(node, other)),
+                    html("td", {}, html("div", {class: "buttons"}, faultButtons(node))),
+                ),
+            ),
+        ),
+    );
 }

@@ -10,7 +10,8 @@ const timeOfDay = new Intl.DateTimeFormat("en", {timeStyle: "medium", hourCycle:
 const dayOfYear = new Intl.DateTimeFormat("en", {month: "short", day: "numeric"});
 const conjunction = new Intl.ListFormat("en-GB");
 
-const orUnknown = format => value => value === null || value === undefined ? UNKNOWN : format(value);
+const orUnknown = format => value =>
+    value === null || value === undefined ? UNKNOWN : format(value);
 
 export const count = orUnknown(whole.format);
 
@@ -21,7 +22,8 @@ export const size = orUnknown(bytes => {
 });
 
 export const latency = orUnknown(us =>
-    us < 1e6 ? `${short.format(us / 1e3)} ms` : `${short.format(us / 1e6)} s`);
+    us < 1e6 ? `${short.format(us / 1e3)} ms` : `${short.format(us / 1e6)} s`,
+);
 
 export const duration = orUnknown(ms => {
     const seconds = Math.max(0, Math.round(ms / 1000));
@@ -32,7 +34,8 @@ export const duration = orUnknown(ms => {
 });
 
 export const age = orUnknown(ms =>
-    ms < 9950 ? `${(Math.max(0, ms) / 1000).toFixed(1)} s ago` : `${duration(ms)} ago`);
+    ms < 9950 ? `${(Math.max(0, ms) / 1000).toFixed(1)} s ago` : `${duration(ms)} ago`,
+);
 
 export const clock = timeMs => timeOfDay.format(timeMs);
 

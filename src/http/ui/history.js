@@ -1,8 +1,8 @@
 /* history.js - keeps each node's samples and Raft states of the last ten minutes.
  *
  * The nodes have their own history, which is loaded once. The reports of each second extend it, so
- * the page also keeps what a node has lost in a restart. Times are stored as the node measured them,
- * and are converted to the clock of the page's node when they are read.
+ * the page also keeps what a node has lost in a restart. Times are stored as the node measured
+ * them, and are converted to the clock of the page's node when they are read.
  */
 
 import {requestJson} from "./api.js";
@@ -28,14 +28,18 @@ function merge(known, added) {
 }
 
 function isSameState(a, b) {
-    return ["role", "term", "leader", "last", "commit", "applied"].every(name => a[name] === b[name]);
+    return ["role", "term", "leader", "last", "commit", "applied"].every(
+        name => a[name] === b[name],
+    );
 }
 
 function add(address, samples, states) {
     const track = trackOf(address);
     track.samples = merge(track.samples, samples);
-    track.states = merge(track.states, states.filter(({group}) => group === trackedGroup))
-        .filter((state, i, all) => i === 0 || !isSameState(state, all[i - 1]));
+    track.states = merge(
+        track.states,
+        states.filter(({group}) => group === trackedGroup),
+    ).filter((state, i, all) => i === 0 || !isSameState(state, all[i - 1]));
 }
 
 /* Chooses the group whose Raft states are kept. */
@@ -51,8 +55,10 @@ export function record(cluster) {
         const newestMs = trackOf(address).samples.at(-1)?.time_ms ?? -Infinity;
         if (report.samples[0]?.time_ms > newestMs + SAMPLE_GAP_MS_MAX) needsLoad = true;
         // A state without a role marks the time from which the node has no replica.
-        const state = report.raft.find(({group}) => group === trackedGroup)
-            ?? {time_ms: report.time_ms, group: trackedGroup};
+        const state = report.raft.find(({group}) => group === trackedGroup) ?? {
+            time_ms: report.time_ms,
+            group: trackedGroup,
+        };
         add(address, report.samples, [state]);
     }
 }
@@ -75,10 +81,12 @@ export const loadIfIncomplete = async () => needsLoad && load();
 
 /* Returns the last item at or before the time, by binary search. */
 function itemAt(items, timeMs) {
-    let low = 0, high = items.length;
+    let low = 0,
+        high = items.length;
     while (low < high) {
         const middle = (low + high) >> 1;
-        if (items[middle].time_ms <= timeMs) low = middle + 1; else high = middle;
+        if (items[middle].time_ms <= timeMs) low = middle + 1;
+        else high = middle;
     }
     return items[low - 1];
 }
@@ -100,14 +108,20 @@ export function stateAt(node, timeMs) {
 
 /* Returns the times at which the state of any replica changed, in ascending order. */
 export function changeTimes(cluster) {
-    return cluster.nodes.flatMap(node => trackOf(node.address).states
-        .filter(state => state.role !== undefined).map(state => state.time_ms + node.skewMs))
-        .filter(timeMs => timeMs >= cluster.timeMs - HISTORY_MS).sort((a, b) => a - b);
+    return cluster.nodes
+        .flatMap(node =>
+            trackOf(node.address)
+                .states.filter(state => state.role !== undefined)
+                .map(state => state.time_ms + node.skewMs),
+        )
+        .filter(timeMs => timeMs >= cluster.timeMs - HISTORY_MS)
+        .sort((a, b) => a - b);
 }
 
 /* Returns the time at which the history begins. */
 export function beginningOf(cluster) {
-    const firsts = cluster.nodes.map(node =>
-        (trackOf(node.address).samples[0]?.time_ms ?? Infinity) + node.skewMs);
+    const firsts = cluster.nodes.map(
+        node => (trackOf(node.address).samples[0]?.time_ms ?? Infinity) + node.skewMs,
+    );
     return Math.max(cluster.timeMs - HISTORY_MS, Math.min(cluster.timeMs, ...firsts));
 }

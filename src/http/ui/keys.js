@@ -37,7 +37,9 @@ async function readPage(start, signal) {
     let from = start === "" ? "" : `&start=${percentEncoded(start)}`;
     while (from !== null && rows.length <= ROWS_MAX) {
         const scan = await requestJson(
-            `kv?keys_only&limit=${SCAN_KEYS_MAX}&prefix=${percentEncoded(prefix)}${from}`, {signal});
+            `kv?keys_only&limit=${SCAN_KEYS_MAX}&prefix=${percentEncoded(prefix)}${from}`,
+            {signal},
+        );
         signal.throwIfAborted();
         for (const item of scan.items) {
             const folder = folderOf(keyOf(item));
@@ -48,7 +50,8 @@ async function readPage(start, signal) {
         const next = scan.next === null ? null : rawOfJson(scan.next, scan.next_encoding);
         const last = rows.at(-1);
         if (next === null) from = null;
-        else if (last?.isFolder && next.startsWith(last.path)) from = `&start=${percentEncoded(endOf(last.path))}`;
+        else if (last?.isFolder && next.startsWith(last.path))
+            from = `&start=${percentEncoded(endOf(last.path))}`;
         else from = `&after=${percentEncoded(next)}`;
     }
     return {rows: rows.slice(0, ROWS_MAX), next: rows[ROWS_MAX]?.path ?? null};
@@ -58,7 +61,9 @@ async function readPage(start, signal) {
 function changesPage(event) {
     const key = keyOf(event);
     if (key < starts.at(-1) || (page.next !== null && key > page.next)) return false;
-    return event.op === "delete" || !page.rows.some(row => row.isFolder && key.startsWith(row.path));
+    return (
+        event.op === "delete" || !page.rows.some(row => row.isFolder && key.startsWith(row.path))
+    );
 }
 
 // ---- the list ----
@@ -69,23 +74,36 @@ function keyRow({path, isFolder, revision, expiresMs}) {
         openKey(path);
         $("opened").scrollIntoView({block: "nearest"}); // On a phone, the editor is below the list.
     };
-    return html("li", {key: path}, html("button", {
-        type: "button",
-        class: isFolder ? "folder" : "key",
-        "aria-current": String(!isFolder && path === openedKey()),
-        onclick: isFolder ? () => enter(path) : open,
-    },
-    html("span", {class: "bytes clipped"}, name),
-    expiresMs && badge("warn", `expires in ${duration(expiresMs - performance.now())}`),
-    !isFolder && html("small", {}, `revision ${count(revision)}`)));
+    return html(
+        "li",
+        {key: path},
+        html(
+            "button",
+            {
+                type: "button",
+                class: isFolder ? "folder" : "key",
+                "aria-current": String(!isFolder && path === openedKey()),
+                onclick: isFolder ? () => enter(path) : open,
+            },
+            html("span", {class: "bytes clipped"}, name),
+            expiresMs && badge("warn", `expires in ${duration(expiresMs - performance.now())}`),
+            !isFolder && html("small", {}, `revision ${count(revision)}`),
+        ),
+    );
 }
 
 function crumbs() {
     const parts = prefix.match(/[^/]*\/|[^/]+/g) ?? [];
-    const crumb = (path, label) => html("button", {type: "button", onclick: () => enter(path)},
-        html("span", {class: "bytes clipped"}, label));
-    return [crumb("", "All keys"),
-        parts.map((part, i) => crumb(parts.slice(0, i + 1).join(""), printable(part)))];
+    const crumb = (path, label) =>
+        html(
+            "button",
+            {type: "button", onclick: () => enter(path)},
+            html("span", {class: "bytes clipped"}, label),
+        );
+    return [
+        crumb("", "All keys"),
+        parts.map((part, i) => crumb(parts.slice(0, i + 1).join(""), printable(part))),
+    ];
 }
 
 function showList() {
@@ -107,8 +125,13 @@ async function relist(signal) {
 async function keepListed(signal) {
     while (!signal.aborted) {
         if (isOutdated) await relist(signal);
-        say($("found"), "note",
-            page.rows.length === 0 ? "There are no keys here." : "The list follows changes as they happen.");
+        say(
+            $("found"),
+            "note",
+            page.rows.length === 0
+                ? "There are no keys here."
+                : "The list follows changes as they happen.",
+        );
         await sleep(RELIST_MS);
     }
 }
@@ -117,7 +140,10 @@ async function keepListed(signal) {
 async function followOnce(signal) {
     const lines = watch(`keys_only&prefix=${percentEncoded(prefix)}`, signal);
     const firstLine = lines.next();
-    const isLate = await Promise.race([firstLine.then(() => false), sleep(RETRY_MS).then(() => true)]);
+    const isLate = await Promise.race([
+        firstLine.then(() => false),
+        sleep(RETRY_MS).then(() => true),
+    ]);
     if (isLate) await relist(signal); // A proxy that buffers responses holds back the watch.
     await firstLine;
     isOutdated = true;

@@ -13,6 +13,18 @@ export function termAt(log, index) {
 
 const lastTermOf = log => termAt(log, log.last) ?? 0;
 
+/* A node that has restarted reports only its newest terms. A log that has the same term at the
+ * first of these indexes has the same entries before it (Raft, section 5.3). */
+function completeTerms(log, logs) {
+    const [first, term] = log.terms[0] ?? [];
+    const sources = logs.filter(other => first !== undefined && termAt(other, first) === term);
+    const earlier = best(sources, other => [-other.terms[0][0]])?.terms ?? [];
+    const own = earlier.some(run => run[0] < first && run[1] === term)
+        ? log.terms.slice(1)
+        : log.terms;
+    return {...log, terms: [...earlier.filter(([index]) => index < first), ...own]};
+}
+
 /* The leader may know of entries that a follower has stored after its own report. */
 function extendByMatch(log, leader, peers) {
     const peer = peers.find(({address}) => address === log.node.address);
@@ -21,8 +33,8 @@ function extendByMatch(log, leader, peers) {
     return {...log, last: peer.match, terms: leader.terms.filter(([first]) => first <= peer.match)};
 }
 
-/* Returns the first index from which the log conflicts with a log that is more up to date, or
- * undefined. Two logs that agree at an index also agree before it (Raft, section 5.3). */
+/* Returns the first index from which the log conflicts with a log that is more up to date. The
+ * result is undefined if there is no conflict. */
 function conflictOf(log, newest) {
     if (lastTermOf(log) === lastTermOf(newest)) return undefined;
     const starts = [...log.terms, ...newest.terms].map(([first]) => first).sort((a, b) => a - b);
@@ -37,7 +49,7 @@ function conflictOf(log, newest) {
 function commitLimitOf(logs, votersCount) {
     const majority = majorityOf(votersCount);
     if (logs.filter(log => log.isCurrent).length < majority) return Infinity;
-    const ends = logs.map(log => log.conflict === undefined ? log.last : log.conflict - 1);
+    const ends = logs.map(log => (log.conflict === undefined ? log.last : log.conflict - 1));
     return ends.sort((a, b) => b - a)[majority - 1];
 }
 
@@ -46,23 +58,32 @@ function commitLimitOf(logs, votersCount) {
  * A commit index that is newer than the other logs is lowered, to a value that it had before. */
 export function reconcile(reported, votersCount, peers = []) {
     const leader = leaderOf(reported);
-    const extended = reported.map(log => extendByMatch(log, leader, peers));
+    const extended = reported.map(log =>
+        extendByMatch(completeTerms(log, reported), leader, peers),
+    );
     const newest = best(extended, log => [lastTermOf(log), log.last]);
     const logs = extended.map(log => ({...log, conflict: conflictOf(log, newest)}));
     const limit = commitLimitOf(logs, votersCount);
-    return logs.map(log =>
-        ({...log, commit: Math.min(log.commit, limit), applied: Math.min(log.applied, limit)}));
+    return logs.map(log => ({
+        ...log,
+        commit: Math.min(log.commit, limit),
+        applied: Math.min(log.applied, limit),
+    }));
 }
 
 /* Returns the leader of the highest term. A leader that is cut off may not know of that term. */
 export function leaderOf(logs) {
-    return best(logs.filter(log => log.isCurrent && log.role === "leader"), log => [log.term]);
+    return best(
+        logs.filter(log => log.isCurrent && log.role === "leader"),
+        log => [log.term],
+    );
 }
 
 /* Returns the indexes in ascending order, with null in place of each omitted range. */
 function withGaps(indexes) {
-    return [...indexes].sort((a, b) => a - b)
-        .flatMap((index, i, all) => i > 0 && index > all[i - 1] + 1 ? [null, index] : [index]);
+    return [...indexes]
+        .sort((a, b) => a - b)
+        .flatMap((index, i, all) => (i > 0 && index > all[i - 1] + 1 ? [null, index] : [index]));
 }
 
 /* Chooses at most countMax columns: first the indexes at which the logs differ, then the entries
@@ -71,7 +92,7 @@ export function chooseColumns(logs, countMax) {
     const ends = logs.map(log => log.last).sort((a, b) => b - a);
     const marks = [
         ends[0],
-        ...logs.flatMap(({conflict}) => conflict === undefined ? [] : [conflict, conflict - 1]),
+        ...logs.flatMap(({conflict}) => (conflict === undefined ? [] : [conflict, conflict - 1])),
         ...ends,
         ...logs.map(log => log.commit),
         ...logs.map(log => log.applied),
@@ -79,7 +100,8 @@ export function chooseColumns(logs, countMax) {
     ];
     const chosen = new Set();
     const offer = index => {
-        if (index >= 1 && withGaps(new Set([...chosen, index])).length <= countMax) chosen.add(index);
+        if (index >= 1 && withGaps(new Set([...chosen, index])).length <= countMax)
+            chosen.add(index);
     };
     marks.forEach(offer);
     for (let distance = 1; distance < countMax; distance++) {

@@ -69,8 +69,11 @@ function hears(node, other) {
 export function isLinked(a, b) {
     if (a === b) return true;
     if (hasBroken(a, b) || hasBroken(b, a)) return false;
-    return (a.isReporting || b.isReporting)
-        && (!a.isReporting || hears(a, b)) && (!b.isReporting || hears(b, a));
+    return (
+        (a.isReporting || b.isReporting) &&
+        (!a.isReporting || hears(a, b)) &&
+        (!b.isReporting || hears(b, a))
+    );
 }
 
 export const pairsOf = nodes => nodes.flatMap((a, i) => nodes.slice(i + 1).map(b => [a, b]));
@@ -98,17 +101,25 @@ export function replicaOf(node, id) {
  * "lost". `tablet` is the element of /v1/tablets, which stands in if no replica reports. */
 function describeGroup(id, nodes, tablet) {
     const nodeAt = address => nodes.find(node => node.address === address);
-    const replicas = nodes.filter(node => node.isReporting).map(node => replicaOf(node, id))
+    const replicas = nodes
+        .filter(node => node.isReporting)
+        .map(node => replicaOf(node, id))
         .filter(Boolean);
     // A follower names a dead leader until its election timeout has passed.
     const isLed = ({leader, has_quorum: hasQuorum}) =>
-        hasQuorum && nodeAt(leader) !== undefined
-        && nodes.some(other => other.isReporting && isLinked(other, nodeAt(leader)));
-    const witness = best(replicas,
-        replica => [isLed(replica), replica.term, replica.role === "leader", replica.last]);
+        hasQuorum &&
+        nodeAt(leader) !== undefined &&
+        nodes.some(other => other.isReporting && isLinked(other, nodeAt(leader)));
+    const witness = best(replicas, replica => [
+        isLed(replica),
+        replica.term,
+        replica.role === "leader",
+        replica.last,
+    ]);
     const voters = witness?.voters ?? [];
-    const canWin = ({node}) => voters.map(nodeAt).filter(voter => voter && isLinked(node, voter))
-        .length >= majorityOf(voters.length);
+    const canWin = ({node}) =>
+        voters.map(nodeAt).filter(voter => voter && isLinked(node, voter)).length >=
+        majorityOf(voters.length);
     const leader = (witness ? isLed(witness) && witness.leader : tablet?.leader) || null;
     return {
         id,
@@ -134,12 +145,15 @@ function describeGroup(id, nodes, tablet) {
 
 /* Returns the report that describes the placement best: the newest one from the largest side. */
 function referenceOf(nodes) {
-    return best(nodes.filter(node => node.isReporting), ({report: {cluster}, isSelf}) => [
-        cluster.can_lose !== null,
-        cluster.placement_epoch,
-        cluster.members.filter(member => member.live).length,
-        isSelf,
-    ]).report;
+    return best(
+        nodes.filter(node => node.isReporting),
+        ({report: {cluster}, isSelf}) => [
+            cluster.can_lose !== null,
+            cluster.placement_epoch,
+            cluster.members.filter(member => member.live).length,
+            isSelf,
+        ],
+    ).report;
 }
 
 export function describeCluster(overview) {
@@ -149,8 +163,13 @@ export function describeCluster(overview) {
     const isFormed = cluster.can_lose !== null;
     const isSharded = isFormed && cluster.mode !== "unsharded";
     const dataIds = isSharded ? tablets.map(({tablet}) => tablet) : [DATA_GROUP];
-    const groups = (isFormed ? [MEMBERS_GROUP, ...dataIds] : [])
-        .map(id => describeGroup(id, nodes, tablets.find(({tablet}) => tablet === id)));
+    const groups = (isFormed ? [MEMBERS_GROUP, ...dataIds] : []).map(id =>
+        describeGroup(
+            id,
+            nodes,
+            tablets.find(({tablet}) => tablet === id),
+        ),
+    );
     for (const node of nodes) {
         node.member = cluster.members.find(({address}) => address === node.address);
     }
@@ -165,7 +184,9 @@ export function describeCluster(overview) {
         groups,
         dataGroups: groups.filter(({id}) => id !== MEMBERS_GROUP),
         shards: cluster.shards,
-        canLose: isFormed ? Math.min(...groups.map(group => group.canLose ?? cluster.can_lose)) : null,
+        canLose: isFormed
+            ? Math.min(...groups.map(group => group.canLose ?? cluster.can_lose))
+            : null,
         isMoving: cluster.shards.some(shard => !shard.settled),
         replicasToFill: sum(cluster.shards.map(shard => shard.replicas_to_fill)),
         bytesToFill: sum(cluster.shards.map(shard => shard.bytes_to_fill)),
@@ -176,8 +197,12 @@ export function describeCluster(overview) {
 /* Returns the snapshots that the node is receiving, each with `group` and `percent`. */
 export function incomingOf(node) {
     const transfers = node.isReporting ? node.report.cluster.transfers : [];
-    return transfers.filter(transfer => "from" in transfer).map(({group, bytes, bytes_done: done}) =>
-        ({group, percent: Math.min(100, Math.floor(100 * done / Math.max(1, bytes)))}));
+    return transfers
+        .filter(transfer => "from" in transfer)
+        .map(({group, bytes, bytes_done: done}) => ({
+            group,
+            percent: Math.min(100, Math.floor((100 * done) / Math.max(1, bytes))),
+        }));
 }
 
 export function groupName(cluster, id) {

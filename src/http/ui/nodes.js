@@ -29,8 +29,11 @@ function roleOf(node, {isSharded, dataGroups}) {
     if (!isSharded) {
         const replica = replicaOf(node, DATA_GROUP);
         if (replica === undefined) return "no replica yet";
-        return html("span", {class: classes(replica.role === "leader" && "strong")},
-            `${replica.role}, term ${replica.term}`);
+        return html(
+            "span",
+            {class: classes(replica.role === "leader" && "strong")},
+            `${replica.role}, term ${replica.term}`,
+        );
     }
     const stored = dataGroups.filter(group => group.voters.includes(node.address));
     const led = dataGroups.filter(group => group.leader === node.address);
@@ -42,22 +45,39 @@ function nodeRow(node, {cluster, nowMs}) {
     const [kind, condition, explanation] = conditionOf(node, cluster);
     const {sample = {}} = node;
     const status = node.isReporting ? node.report.status : undefined;
-    const figures = [count(sample.reads), count(sample.writes), latency(sample.p99_us),
-        size(sample.data_bytes), size(sample.free_bytes), size(sample.memory_bytes),
-        duration(status && status.uptime_s * 1000), node.report?.status.version ?? "–",
-        node.report ? age(nowMs - node.reportedMs) : "never"];
-    return html("tr", {key: node.address},
+    const figures = [
+        count(sample.reads),
+        count(sample.writes),
+        latency(sample.p99_us),
+        size(sample.data_bytes),
+        size(sample.free_bytes),
+        size(sample.memory_bytes),
+        duration(status && status.uptime_s * 1000),
+        node.report?.status.version ?? "–",
+        node.report ? age(nowMs - node.reportedMs) : "never",
+    ];
+    return html(
+        "tr",
+        {key: node.address},
         html("th", {scope: "row"}, node.address),
-        html("td", {}, badge(kind, condition), explanation && html("p", {class: "why"}, explanation)),
+        html(
+            "td",
+            {},
+            badge(kind, condition),
+            explanation && html("p", {class: "why"}, explanation),
+        ),
         html("td", {}, roleOf(node, cluster)),
-        figures.map(figure => html("td", {class: "number"}, figure)));
+        figures.map(figure => html("td", {class: "number"}, figure)),
+    );
 }
 
 function tiles({nodes, reporting, dataGroups, canLose}) {
     const samples = reporting.map(node => node.sample).filter(Boolean);
-    const total = name => samples.length === 0 ? null : sum(samples.map(sample => sample[name]));
-    const stored = name => dataGroups.some(group => (group[name] ?? null) === null) ? null
-        : sum(dataGroups.map(group => group[name]));
+    const total = name => (samples.length === 0 ? null : sum(samples.map(sample => sample[name])));
+    const stored = name =>
+        dataGroups.some(group => (group[name] ?? null) === null)
+            ? null
+            : sum(dataGroups.map(group => group[name]));
     const reachable = nodes.filter(node => !node.isUnreachable);
     return [
         ["Nodes reachable", `${reachable.length} of ${nodes.length}`],
@@ -70,7 +90,14 @@ function tiles({nodes, reporting, dataGroups, canLose}) {
 }
 
 export function showNodes(state) {
-    update($("tiles"), tiles(state.cluster).map(([name, value]) =>
-        html("div", {class: "card"}, html("dt", {}, name), html("dd", {}, value))));
-    update($("nodes"), state.cluster.nodes.map(node => nodeRow(node, state)));
+    update(
+        $("tiles"),
+        tiles(state.cluster).map(([name, value]) =>
+            html("div", {class: "card"}, html("dt", {}, name), html("dd", {}, value)),
+        ),
+    );
+    update(
+        $("nodes"),
+        state.cluster.nodes.map(node => nodeRow(node, state)),
+    );
 }

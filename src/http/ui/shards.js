@@ -11,18 +11,33 @@ function judgeShard(shard, groups) {
     if (having("lost") > 0) return ["bad", `${plural(having("lost"), "tablet")} without a quorum`];
     if (groups.some(group => group.refusesData)) return ["bad", "refuses new data"];
     if (!shard.settled) return ["busy", "tablets are moving"];
-    if (having("electing") > 0) return ["warn", `${plural(having("electing"), "tablet")} without a leader`];
+    if (having("electing") > 0)
+        return ["warn", `${plural(having("electing"), "tablet")} without a leader`];
     const canLose = Math.min(...groups.map(group => group.canLose ?? shard.can_lose));
-    return canLose > 0 ? ["good", `can lose ${plural(canLose, "node")}`] : ["warn", "cannot lose a node"];
+    return canLose > 0
+        ? ["good", `can lose ${plural(canLose, "node")}`]
+        : ["warn", "cannot lose a node"];
 }
 
 function shardCard(shard, {dataGroups}) {
     const groups = dataGroups.filter(group => shard.tablets.includes(group.id));
-    return html("li", {key: shard.id, class: "card"},
-        html("header", {}, html("h3", {}, `Shard ${shard.id}`), badge(...judgeShard(shard, groups))),
-        html("p", {}, `${plural(shard.tablets.length, "tablet")}, ${plural(shard.keys, "key")}, `,
-            size(shard.bytes)),
-        html("p", {class: "note"}, list(shard.members.map(address => address ?? "a removed node"))));
+    return html(
+        "li",
+        {key: shard.id, class: "card"},
+        html(
+            "header",
+            {},
+            html("h3", {}, `Shard ${shard.id}`),
+            badge(...judgeShard(shard, groups)),
+        ),
+        html(
+            "p",
+            {},
+            `${plural(shard.tablets.length, "tablet")}, ${plural(shard.keys, "key")}, `,
+            size(shard.bytes),
+        ),
+        html("p", {class: "note"}, list(shard.members.map(address => address ?? "a removed node"))),
+    );
 }
 
 /* Returns the class, the label and the description of a node's replica, or null if it has none. */
@@ -39,27 +54,49 @@ function replicaMark(node, group) {
         return replicaOf(node, group.id) ? ["leaving", "old", "about to be deleted"] : null;
     }
     if (group.leader === address) return ["leader", "L", "leader"];
-    return node.member?.shard === group.shard ? ["member", "F", "follower"]
+    return node.member?.shard === group.shard
+        ? ["member", "F", "follower"]
         : ["guest", "G", "guest from outside the shard"];
 }
 
 function replicaCell(node, group) {
     const [name, label, description] = replicaMark(node, group) ?? [];
-    return html("td", {class: "place"}, name && html("span", {class: `replica ${name}`, title: description},
-        html("span", {"aria-hidden": "true"}, label), spoken(description)));
+    return html(
+        "td",
+        {class: "place"},
+        name &&
+            html(
+                "span",
+                {class: `replica ${name}`, title: description},
+                html("span", {"aria-hidden": "true"}, label),
+                spoken(description),
+            ),
+    );
 }
 
 function tabletRow(group, nodes, bytesMax, isFirstOfShard) {
-    return html("tr", {key: group.id, class: classes(isFirstOfShard && "divider")},
-        html("th", {scope: "row"}, html("a", {href: `#raft/${group.id}`}, `Tablet ${group.id}`),
-            group.state === "lost" && [" ", badge("bad", "no quorum")]),
+    return html(
+        "tr",
+        {key: group.id, class: classes(isFirstOfShard && "divider")},
+        html(
+            "th",
+            {scope: "row"},
+            html("a", {href: `#raft/${group.id}`}, `Tablet ${group.id}`),
+            group.state === "lost" && [" ", badge("bad", "no quorum")],
+        ),
         html("td", {class: "number"}, group.shard),
         nodes.map(node => replicaCell(node, group)),
         html("td", {class: "number"}, count(group.keys)),
-        html("td", {class: "number"}, size(group.bytes), " ",
-            html("progress", {max: bytesMax, value: group.bytes ?? 0, "aria-hidden": "true"})),
+        html(
+            "td",
+            {class: "number"},
+            size(group.bytes),
+            " ",
+            html("progress", {max: bytesMax, value: group.bytes ?? 0, "aria-hidden": "true"}),
+        ),
         html("td", {class: "number"}, count(group.reads)),
-        html("td", {class: "number"}, count(group.writes)));
+        html("td", {class: "number"}, count(group.writes)),
+    );
 }
 
 function showMap({nodes: members, dataGroups}) {
@@ -68,25 +105,58 @@ function showMap({nodes: members, dataGroups}) {
     const groups = [...dataGroups].sort((a, b) => a.shard - b.shard);
     const bytesMax = largest(groups.map(group => group.bytes)) || 1;
     const figure = name => html("th", {scope: "col", class: "number"}, name);
-    update($("map"),
-        html("thead", {}, html("tr", {}, html("th", {scope: "col"}, "Tablet"), figure("Shard"),
-            nodes.map(node => html("th", {scope: "col", class: "place", title: node.address}, node.name,
-                html("p", {}, node.member?.shard ? `shard ${node.member.shard}` : "no shard"))),
-            ["Keys", "Size", "Reads/s", "Writes/s"].map(figure))),
-        html("tbody", {}, groups.map((group, i) =>
-            tabletRow(group, nodes, bytesMax, i > 0 && group.shard !== groups[i - 1].shard))));
+    update(
+        $("map"),
+        html(
+            "thead",
+            {},
+            html(
+                "tr",
+                {},
+                html("th", {scope: "col"}, "Tablet"),
+                figure("Shard"),
+                nodes.map(node =>
+                    html(
+                        "th",
+                        {scope: "col", class: "place", title: node.address},
+                        node.name,
+                        html(
+                            "p",
+                            {},
+                            node.member?.shard ? `shard ${node.member.shard}` : "no shard",
+                        ),
+                    ),
+                ),
+                ["Keys", "Size", "Reads/s", "Writes/s"].map(figure),
+            ),
+        ),
+        html(
+            "tbody",
+            {},
+            groups.map((group, i) =>
+                tabletRow(group, nodes, bytesMax, i > 0 && group.shard !== groups[i - 1].shard),
+            ),
+        ),
+    );
 }
 
 function showProgress({isMoving, replicasToFill, bytesToFill}) {
     replicasToFillMax = isMoving ? Math.max(replicasToFillMax, replicasToFill) : 0;
     $("moves").hidden = !isMoving;
     $("moves-bar").value = replicasToFillMax === 0 ? 1 : 1 - replicasToFill / replicasToFillMax;
-    update($("moves-left"), replicasToFill === 0 ? "All copies are complete; the old replicas leave."
-        : `${plural(replicasToFill, "replica")} with ${size(bytesToFill)} must still be copied.`);
+    update(
+        $("moves-left"),
+        replicasToFill === 0
+            ? "All copies are complete; the old replicas leave."
+            : `${plural(replicasToFill, "replica")} with ${size(bytesToFill)} must still be copied.`,
+    );
 }
 
 export function showShards({cluster}) {
     showProgress(cluster);
-    update($("shard-list"), cluster.shards.map(shard => shardCard(shard, cluster)));
+    update(
+        $("shard-list"),
+        cluster.shards.map(shard => shardCard(shard, cluster)),
+    );
     showMap(cluster);
 }

@@ -21,27 +21,49 @@ const tablets = groups => `${groups.length === 1 ? "tablet" : "tablets"} ${list(
 function checkQuorum(cluster) {
     const lost = cluster.dataGroups.filter(group => group.state === "lost");
     if (lost.length === 0) {
-        return cluster.groups[MEMBERS_GROUP].state !== "lost" ? []
-            : [["warn", "The membership group has no quorum, so members and shards cannot be changed."]];
+        return cluster.groups[MEMBERS_GROUP].state !== "lost"
+            ? []
+            : [
+                  [
+                      "warn",
+                      "The membership group has no quorum, so members and shards cannot be changed.",
+                  ],
+              ];
     }
     // Nodes that this node cannot reach may have a quorum among themselves.
     const where = cluster.nodes.some(node => node.isUnreachable) ? " through this node" : "";
-    return [["bad", lost.length === cluster.dataGroups.length
-        ? `No quorum: keys cannot be read or written${where}.`
-        : `No quorum for ${lost.length} of ${cluster.dataGroups.length} tablets: their keys cannot `
-            + `be read or written${where}.`]];
+    return [
+        [
+            "bad",
+            lost.length === cluster.dataGroups.length
+                ? `No quorum: keys cannot be read or written${where}.`
+                : `No quorum for ${lost.length} of ${cluster.dataGroups.length} tablets: their keys cannot ` +
+                  `be read or written${where}.`,
+        ],
+    ];
 }
 
 function checkSpace(cluster) {
     const lacking = code => nodesWhere(cluster, node => node.report.status.disk.room === code);
-    const causes = [["disk_full", "the disk is full on"], ["map_full", "--map-size is reached on"]]
+    const namesOf = addresses =>
+        addresses.length > 1 && addresses.length === cluster.nodes.length
+            ? "all nodes"
+            : list(addresses);
+    const causes = [
+        ["disk_full", "the disk is full on"],
+        ["map_full", "--map-size is reached on"],
+    ]
         .filter(([code]) => lacking(code).length > 0)
-        .map(([code, words]) => `${words} ${list(lacking(code))}`).join(", and ");
+        .map(([code, words]) => `${words} ${namesOf(lacking(code))}`)
+        .join(", and ");
     if (causes === "") return [];
     const refusing = cluster.dataGroups.filter(group => group.refusesData);
     if (refusing.length === 0) return [["warn", `Free space is needed: ${causes}.`]];
     const scope = refusing.length < cluster.dataGroups.length ? ` for ${tablets(refusing)}` : "";
-    return [["bad", `New data is refused${scope}, because ${causes}.`], ["note", "Reads continue."]];
+    return [
+        ["bad", `New data is refused${scope}, because ${causes}.`],
+        ["note", "Reads continue."],
+    ];
 }
 
 function checkReplicas(cluster) {
@@ -49,70 +71,106 @@ function checkReplicas(cluster) {
     return [
         ["bad", having(group => group.digests === "diverged"), "diverged from the other replicas"],
         ["bad", having(group => group.table === "damaged"), "a damaged table"],
-        ["warn", having(group => group.table === "repairing"), "a damaged table that is being repaired"],
-        ["warn", having(group => group.digests === "differ"), "found a replica with different data"],
-    ].filter(([, nodes]) => nodes.length > 0)
+        [
+            "warn",
+            having(group => group.table === "repairing"),
+            "a damaged table that is being repaired",
+        ],
+        [
+            "warn",
+            having(group => group.digests === "differ"),
+            "found a replica with different data",
+        ],
+    ]
+        .filter(([, nodes]) => nodes.length > 0)
         .map(([kind, nodes, words]) => [kind, `${subject(nodes, "has", "have")} ${words}.`]);
 }
 
 function checkLinks({sides, reporting, dataGroups}) {
     if (sides.length > 1) {
         const cutOff = addressesOf(sides.slice(0, -1).flat());
-        const isServing = side => dataGroups.every(group => addressesOf(side).includes(group.leader));
+        const isServing = side =>
+            dataGroups.every(group => addressesOf(side).includes(group.leader));
         return [
-            ["warn", `The network is partitioned ${sides.map(side => side.length).join(" | ")}: `
-                + `${subject(cutOff, "is", "are")} cut off from the other nodes.`],
+            [
+                "warn",
+                `The network is partitioned ${sides.map(side => side.length).join(" | ")}: ` +
+                    `${subject(cutOff, "is", "are")} cut off from the other nodes.`,
+            ],
             isServing(sides.at(-1)) && ["note", "Only the larger side serves clients."],
         ];
     }
     const broken = pairsOf(reporting).filter(pair => !isLinked(...pair));
     if (broken.length === 0) return [];
-    return [["warn", broken.length === 1
-        ? `The link between ${list(addressesOf(broken[0]))} is down.`
-        : `${broken.length} links between nodes are down.`]];
+    return [
+        [
+            "warn",
+            broken.length === 1
+                ? `The link between ${list(addressesOf(broken[0]))} is down.`
+                : `${broken.length} links between nodes are down.`,
+        ],
+    ];
 }
 
 function checkReach({nodes, reporting}) {
     const lost = nodes.filter(node => node.isUnreachable);
-    const heard = lost.filter(node => reporting.some(other => !other.isSelf && isLinked(other, node)));
+    const heard = lost.filter(node =>
+        reporting.some(other => !other.isSelf && isLinked(other, node)),
+    );
     const old = nodes.filter(node => node.hasOldVersion);
     const oldAndDown = old.filter(node => !node.member?.live);
     const names = addressesOf([...lost, ...oldAndDown]);
     return [
-        names.length > 0 && ["warn", `${names.length} of ${plural(nodes.length, "node")} `
-            + `${names.length === 1 ? "is" : "are"} unreachable: ${list(names)}.`],
+        names.length > 0 && [
+            "warn",
+            `${names.length} of ${plural(nodes.length, "node")} ` +
+                `${names.length === 1 ? "is" : "are"} unreachable: ${list(names)}.`,
+        ],
         heard.length > 0 && ["note", `Other nodes still hear ${list(addressesOf(heard))}.`],
-        old.length > 0 && ["note",
-            `${subject(addressesOf(old), "runs", "run")} an older version, which sends no reports.`],
+        old.length > 0 && [
+            "note",
+            `${subject(addressesOf(old), "runs", "run")} an older version, which sends no reports.`,
+        ],
     ];
 }
 
 function checkLeaders(cluster) {
     const electing = cluster.dataGroups.filter(group => group.state === "electing");
     electingSince = new Map(electing.map(({id}) => [id, electingSince.get(id) ?? cluster.timeMs]));
-    const late = electing.filter(({id}) =>
-        !cluster.isMoving || cluster.timeMs - electingSince.get(id) > HANDOVER_MS_MAX);
+    const late = electing.filter(
+        ({id}) => !cluster.isMoving || cluster.timeMs - electingSince.get(id) > HANDOVER_MS_MAX,
+    );
     if (late.length === 0) return [];
     const scope = cluster.isSharded ? ` for ${tablets(late)}` : "";
     return [["warn", `There is no leader${scope}: requests wait for an election.`]];
 }
 
 function checkDisks(cluster) {
-    const slow = nodesWhere(cluster, ({report: {status}}) =>
-        status.disk.log_commit_slow || status.faults?.slow_disk_ms > 0);
+    const slow = nodesWhere(
+        cluster,
+        ({report: {status}}) => status.disk.log_commit_slow || status.faults?.slow_disk_ms > 0,
+    );
     return slow.length === 0 ? [] : [["warn", `The disk is slow on ${list(slow)}.`]];
 }
 
 function checkMoves(cluster) {
-    const waits = cluster.obstacles.map(({address, reason, replicas, missing_bytes: missing}) =>
-        ["warn", `${plural(replicas, "replica")} cannot move to ${address}, which `
-            + (reason === "down" ? "is down." : `lacks ${size(missing)} of free space.`)]);
+    const waits = cluster.obstacles.map(({address, reason, replicas, missing_bytes: missing}) => [
+        "warn",
+        `${plural(replicas, "replica")} cannot move to ${address}, which ` +
+            (reason === "down" ? "is down." : `lacks ${size(missing)} of free space.`),
+    ]);
     if (!cluster.isMoving) return waits;
     return [
         ...waits,
-        ["busy", cluster.isSharded ? "Tablets are moving between nodes." : "The members are changing."],
-        cluster.replicasToFill > 0 && ["note", `${plural(cluster.replicasToFill, "replica")} with `
-            + `${size(cluster.bytesToFill)} must still be copied.`],
+        [
+            "busy",
+            cluster.isSharded ? "Tablets are moving between nodes." : "The members are changing.",
+        ],
+        cluster.replicasToFill > 0 && [
+            "note",
+            `${plural(cluster.replicasToFill, "replica")} with ` +
+                `${size(cluster.bytesToFill)} must still be copied.`,
+        ],
     ];
 }
 
@@ -126,17 +184,21 @@ function checkReadiness(cluster) {
 function describeTolerance({canLose, dataGroups, isMoving}, isTroubled) {
     if (isMoving && !isTroubled) return ["note", "All nodes are up, and requests are served."];
     if (dataGroups.some(group => group.state !== "led" || group.refusesData)) return null;
-    const margin = canLose > 0 ? `can lose ${plural(canLose, isTroubled ? "more node" : "node")}`
-        : `cannot lose ${isTroubled ? "another" : "a"} node`;
+    const margin =
+        canLose > 0
+            ? `can lose ${plural(canLose, isTroubled ? "more node" : "node")}`
+            : `cannot lose ${isTroubled ? "another" : "a"} node`;
     if (isTroubled) return ["note", `The cluster ${margin}.`];
-    return canLose > 0 ? ["good", `All nodes are up, and the cluster ${margin}.`]
+    return canLose > 0
+        ? ["good", `All nodes are up, and the cluster ${margin}.`]
         : ["warn", `All nodes are up, but the cluster ${margin}.`];
 }
 
 function describeElection(cluster, elections) {
     const last = elections.at(-1);
     const isRecent = last !== undefined && cluster.timeMs - last.time_ms < RECENT_ELECTION_MS;
-    return isRecent && !cluster.isMoving && ["note", `At ${clock(last.time_ms)}, ${last.text}`];
+    const isSettled = !cluster.isMoving && cluster.dataGroups.every(group => group.state === "led");
+    return isRecent && isSettled && ["note", `At ${clock(last.time_ms)}, ${last.text}`];
 }
 
 function judge(cluster, elections) {
@@ -144,8 +206,18 @@ function judge(cluster, elections) {
         const {waits_for: waitsFor} = cluster.self.report.status;
         return [["warn", `This node has no cluster yet${waitsFor ? `: ${waitsFor}` : "."}`]];
     }
-    const findings = [checkQuorum, checkSpace, checkReplicas, checkLinks, checkReach, checkLeaders,
-        checkDisks, checkMoves].flatMap(check => check(cluster)).filter(Boolean);
+    const findings = [
+        checkQuorum,
+        checkSpace,
+        checkReplicas,
+        checkLinks,
+        checkReach,
+        checkLeaders,
+        checkDisks,
+        checkMoves,
+    ]
+        .flatMap(check => check(cluster))
+        .filter(Boolean);
     const isTroubled = () => findings.some(([kind]) => kind === "bad" || kind === "warn");
     if (!isTroubled()) findings.push(...checkReadiness(cluster));
     findings.push(describeTolerance(cluster, isTroubled()), describeElection(cluster, elections));
@@ -155,14 +227,22 @@ function judge(cluster, elections) {
 function show([[kind, headline], ...details]) {
     $("summary").className = kind;
     update($("health"), headline);
-    update($("details"), details.map(([, text]) => html("span", {}, `${text} `)));
+    update(
+        $("details"),
+        details.map(([, text]) => html("span", {}, `${text} `)),
+    );
     const mark = {bad: "✕ ", warn: "! "}[kind] ?? "";
     document.title = `${mark}Trilith`;
 }
 
 export function showSummary({cluster, elections, failure, nowMs}) {
     if (failure === null) return show(judge(cluster, elections));
-    const age = cluster && `The page shows what it reported ${duration(nowMs - cluster.timeMs)} ago,`
-        + " and continues when it responds again.";
-    show([["bad", failure], ["note", age ?? ""]]);
+    const age =
+        cluster &&
+        `The page shows what it reported ${duration(nowMs - cluster.timeMs)} ago,` +
+            " and continues when it responds again.";
+    show([
+        ["bad", failure],
+        ["note", age ?? ""],
+    ]);
 }
