@@ -5,31 +5,39 @@
  */
 
 import {explainRead, requestJson, sleep} from "./api.js";
-import {showCharts} from "./charts.js";
 import {$, update} from "./dom.js";
-import {showEntries} from "./entries.js";
-import {loadEvents, showEvents, showRecentEvents} from "./events.js";
-import {showFaults} from "./faults.js";
 import * as history from "./history.js";
-import {hideKeys, showKeys} from "./keys.js";
 import {isSigningIn} from "./login.js";
 import {DATA_GROUP, describeCluster} from "./model.js";
-import {showNodes} from "./nodes.js";
-import {showRaft} from "./raft.js";
-import {showShards} from "./shards.js";
 import {showSummary} from "./summary.js";
+
+/* Modules are requested without a token, and a secured node accepts only about a dozen such
+ * requests at a time on a connection. So the views are loaded in two more steps. */
+const importAll = (...names) => Promise.all(names.map(name => import(name)));
+const [nodes, charts, events, raft] = await importAll(
+    "./nodes.js",
+    "./charts.js",
+    "./events.js",
+    "./raft.js",
+);
+const [entries, shards, keys, faults] = await importAll(
+    "./entries.js",
+    "./shards.js",
+    "./keys.js",
+    "./faults.js",
+);
 
 const POLL_MS = 1000;
 const POLL_MS_MAX = 4000;
 
 /* The faults are shown together with the logs, in which their effects appear. */
 const VIEWS = new Map([
-    ["overview", [showNodes, showCharts, showRecentEvents]],
-    ["raft", [showRaft, showEntries]],
-    ["shards", [showShards]],
-    ["events", [showEvents]],
-    ["keys", [showKeys]],
-    ["faults", [showFaults, showRaft]],
+    ["overview", [nodes.showNodes, charts.showCharts, events.showRecentEvents]],
+    ["raft", [raft.showRaft, entries.showEntries]],
+    ["shards", [shards.showShards]],
+    ["events", [events.showEvents]],
+    ["keys", [keys.showKeys]],
+    ["faults", [faults.showFaults, raft.showRaft]],
 ]);
 
 const state = {
@@ -62,7 +70,7 @@ function showFrame({cluster, view}) {
 
 function render() {
     const isVisible = !document.hidden && !isSigningIn();
-    if (!isVisible || state.view !== "keys") hideKeys();
+    if (!isVisible || state.view !== "keys") keys.hideKeys();
     if (!isVisible) return;
     state.nowMs = state.cluster?.timeMs + performance.now() - receivedMs;
     document.body.classList.toggle("stale", state.failure !== null);
@@ -80,7 +88,7 @@ async function readIsAdmin(options) {
 /* Events and history need responses from all nodes, so the poll does not wait for them. */
 function loadDetails() {
     history.loadIfIncomplete().then(isLoaded => isLoaded && render());
-    loadEvents(state).then(isLoaded => isLoaded && render());
+    events.loadEvents(state).then(isLoaded => isLoaded && render());
 }
 
 async function poll() {
@@ -91,6 +99,10 @@ async function poll() {
         overview = await requestJson("overview", options);
     } catch (error) {
         state.failure = explainRead(error);
+        return;
+    }
+    if (!overview.nodes.some(node => node.address === overview.answered_by && node.reachable)) {
+        state.failure = "This node is not a member of the cluster. Open the page of a member.";
         return;
     }
     receivedMs = performance.now();

@@ -2,7 +2,7 @@
 
 import {Refusal, explainChange, post, request} from "./api.js";
 import {$, classes, confirmed, html, say, spoken, update} from "./dom.js";
-import {list} from "./format.js";
+import {subject} from "./format.js";
 import {DATA_GROUP, addressesOf, hasBroken, isLinked, majorityOf, pairsOf} from "./model.js";
 
 const PAUSE_MS = 3000;
@@ -51,7 +51,8 @@ function restoreLink(a, b) {
 async function toggleLink(a, b) {
     const wasBroken = isBroken(a, b);
     await (wasBroken ? restoreLink(a, b) : breakLink(a, b));
-    return `The link between ${a.address} and ${b.address} is ${wasBroken ? "restored" : "broken"}.`;
+    const now = wasBroken ? "restored" : "broken";
+    return `The link between ${a.address} and ${b.address} is ${now}.`;
 }
 
 const cutOff = (node, others) => Promise.all(others.map(other => breakLink(node, other)));
@@ -74,7 +75,7 @@ async function strandWrite() {
     await post("cluster/leader", {group: DATA_GROUP, address: self.address});
     await Promise.all(companions.map(node => cutOff(node, majority)));
     await cutOff(self, majority);
-    const done = `The links of ${list(addressesOf([self, ...companions]))} to the others are broken.`;
+    const done = `${subject(addressesOf([self, ...companions]), "was", "were")} cut off.`;
     say($("fault-result"), "note", `${done} The write waits for a majority…`);
     try {
         await request(`kv/${STRANDED_KEY}`, {method: "PUT", body: "minority"});

@@ -51,9 +51,10 @@ function describe(logs) {
     const diverged = logs.filter(log => log.conflict !== undefined);
     if (diverged.length > 0) {
         const first = Math.min(...diverged.map(log => log.conflict));
+        const owners = subject(addressesOf(diverged), "has", "have");
         const isDecided = logs.some(log => log.commit >= first);
         sentences.push(
-            `${subject(addressesOf(diverged), "has", "have")} a diverged tail from index ${count(first)}.`,
+            `${owners} a diverged tail from index ${count(first)}.`,
             `It was never committed, and ${isDecided ? "will" : "may"} be replaced.`,
         );
     } else if (logs.length > 1 && logs.every(log => log.last === logs[0].last)) {
@@ -88,25 +89,14 @@ function entryCell(log, index, nextIndex) {
     if (index > log.last) return html("td", {class: "slot"});
     const term = termAt(log, index);
     const fate = index >= log.conflict ? "diverged" : index <= log.commit ? "committed" : "pending";
-    const place = index < log.first ? ", now only in the table" : "";
+    const place = index < log.first ? ", no longer in the log" : "";
+    const title = `Index ${count(index)}, term ${term ?? "unknown"}: ${fate}${place}`;
+    const marks = [index === log.commit && "commit-mark", index === log.applied && "applied-mark"];
+    const box = {class: `entry ${fate} ${termClass(term)}`, title};
     return html(
         "td",
-        {
-            class: classes(
-                "slot",
-                index === log.commit && "commit-mark",
-                index === log.applied && "applied-mark",
-            ),
-        },
-        html(
-            "span",
-            {
-                class: `entry ${fate} ${termClass(term)}`,
-                title: `Index ${count(index)}, term ${term ?? "unknown"}: ${fate}${place}`,
-            },
-            term ?? "·",
-            spoken(` ${fate}`),
-        ),
+        {class: classes("slot", ...marks)},
+        html("span", box, term ?? "·", spoken(` ${fate}`)),
     );
 }
 

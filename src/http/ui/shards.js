@@ -148,7 +148,7 @@ function showProgress({isMoving, replicasToFill, bytesToFill}) {
         $("moves-left"),
         replicasToFill === 0
             ? "All copies are complete; the old replicas leave."
-            : `${plural(replicasToFill, "replica")} with ${size(bytesToFill)} must still be copied.`,
+            : `${plural(replicasToFill, "replica")} (${size(bytesToFill)}) must still be copied.`,
     );
 }
 

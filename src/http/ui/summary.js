@@ -23,12 +23,7 @@ function checkQuorum(cluster) {
     if (lost.length === 0) {
         return cluster.groups[MEMBERS_GROUP].state !== "lost"
             ? []
-            : [
-                  [
-                      "warn",
-                      "The membership group has no quorum, so members and shards cannot be changed.",
-                  ],
-              ];
+            : [["warn", "The membership group has no quorum, so members cannot be changed."]];
     }
     // Nodes that this node cannot reach may have a quorum among themselves.
     const where = cluster.nodes.some(node => node.isUnreachable) ? " through this node" : "";
@@ -37,7 +32,7 @@ function checkQuorum(cluster) {
             "bad",
             lost.length === cluster.dataGroups.length
                 ? `No quorum: keys cannot be read or written${where}.`
-                : `No quorum for ${lost.length} of ${cluster.dataGroups.length} tablets: their keys cannot ` +
+                : `No quorum for ${plural(lost.length, "tablet")}: some keys cannot ` +
                   `be read or written${where}.`,
         ],
     ];
