@@ -6,7 +6,8 @@ error and no accessibility violation, in light and dark, and fits a phone.
 Keys are listed, followed, edited and copied as commands, also behind a proxy, and hostile ones remain text. A secured node asks
 for a token, and shows what the token may see. A page of another origin can neither change nor read anything.
 
-With TRILITH_TEST_PICTURES, the name of a directory, the test saves screenshots of each state there.
+Arguments choose among the clusters new, open, sharded and secured. With TRILITH_TEST_PICTURES, the name of a directory, the test
+saves screenshots of each state there.
 """
 import gzip
 import http.server
@@ -15,6 +16,7 @@ import json
 import os
 import re
 import subprocess
+import sys
 import threading
 import time
 from urllib.parse import quote
@@ -119,13 +121,12 @@ class Dashboard(Browser):
 # ---- the cluster ----
 
 def check_healthy(browser, cluster):
-    leader = cluster.leader()
     browser.wait_summary("good", "All nodes are up, and the cluster can lose 2 nodes.")
     assert browser.run("return location.pathname") == "/ui/"
     assert "This node is open" in browser.text("#open") and not browser.text("#login") and not browser.text("#sign-out")
     browser.wait_until("#nodes tr", lambda rows: len(rows) == 5 and all(
         re.search(r"up(leader|follower), term \d.*MiB.* s ago$", row) for row in rows), "the figures of every node")
-    browser.wait("#nodes tr:has(.strong)", leader.address)
+    browser.wait_until("#nodes tr:has(.strong) th", lambda names: names == [cluster.leader().address], "the leader")
     assert browser.run("return [...document.links].every(link => link.origin === location.origin)")
     browser.inspect("healthy")
 
@@ -180,8 +181,8 @@ def check_killed_leader(browser, cluster):
     browser.click("#yes")
     victim.wait()
     browser.show("overview")
-    browser.wait_summary("warn", f"1 of 5 nodes is unreachable: {victim.address}.", "can lose 1 more node",
-                         f"{cluster.leader().address} was elected leader")
+    browser.wait_summary("warn", f"1 of 5 nodes is unreachable: {victim.address}.", "can lose 1 more node")
+    browser.wait_until("#details", lambda texts: f"{cluster.leader().address} was elected leader" in texts[0], "the election")
     browser.wait("#nodes tr:has(.bad)", victim.address, "unreachable", " s ago")
     browser.inspect("leader-killed", ["fail-process"])
     browser.show("events")
@@ -197,13 +198,23 @@ def check_killed_leader(browser, cluster):
 def check_partition(browser, cluster):
     own = cluster.nodes[0]
     browser.show("faults")
-    browser.press("#strand")
+
+    def strands_a_write():
+        """On a busy machine the write can come after the leader has stepped down."""
+        browser.press("#strand")
+        (result,) = browser.wait_until("#fault-result", lambda texts: texts and texts[0].endswith("."), "the result")
+        if "The write was not acknowledged. The outcome is unknown" in result:
+            return True
+        browser.press("#end-faults")
+        browser.wait_healthy()
+        return False
+
+    wait_for(strands_a_write, 40, "a write on the small side")
     browser.wait_summary("warn", "The network is partitioned 2 | 3", own.address, "Only the larger side serves clients.")
     browser.wait("#raft-state", "have a diverged tail", "will be replaced", own.address)
     browser.wait_count("#logs .diverged", 2)
     browser.wait_count("#links .link[aria-pressed=true]", 12)
-    browser.wait("#fault-result", "The outcome is unknown")
-    browser.inspect("partition", ["kv/stranded"])
+    browser.inspect("partition", ["kv/stranded", "cluster/leader"])
     browser.show("raft")
     browser.wait("#entries tr:first-child", "pending", "stranded")
 
@@ -402,6 +413,7 @@ def check_hostile_keys(browser, node):
     browser.click("#curl-write")
     browser.inspect("hostile")
     browser.show("raft")
+    assert node.put(quote(MARKUP), MARKUP).status == 201
     browser.wait("#entries", MARKUP)
     assert browser.run("return document.querySelectorAll('main img').length") == 0
 
@@ -581,20 +593,20 @@ def check_limited_token(browser, node):
 
 # ---- the clusters ----
 
-def check_new_cluster(browser):
-    with Cluster(3, start=False) as cluster:
-        node = cluster.nodes[0].start()
-        wait_for(lambda: succeeds("curl", "-f", "--noproxy", "*", f"http://{node.address}/livez"), 20, "the node", node)
-        browser.visit(f"http://{node.address}/ui/#raft")
-        browser.wait_summary("warn", "This node has no cluster yet")
-        browser.show("overview")
-        browser.inspect("no-cluster")
-        for other in cluster.nodes[1:]:
-            other.start()
-        browser.wait_healthy()
-        browser.show("raft")
-        browser.wait("#entries", "genesis")
-        browser.open("about:blank")
+def check_new_cluster(browser, cluster):
+    node = cluster.nodes[0].start()
+    wait_for(lambda: succeeds("curl", "-f", "--noproxy", "*", f"http://{node.address}/livez"), 20, "the node", node)
+    browser.visit(f"http://{node.address}/ui/#raft")
+    browser.wait_summary("warn", "This node has no cluster yet")
+    browser.show("overview")
+    browser.inspect("no-cluster")
+    for other in cluster.nodes[1:]:
+        other.start()
+    browser.wait_healthy()
+    browser.show("raft")
+    browser.wait("#entries", "genesis")
+    cluster.nodes[1].pause()            # Its connections stay open.
+    browser.wait_summary("warn", f"1 of 3 nodes is unreachable: {cluster.nodes[1].address}.", "cannot lose another node")
 
 
 def check_open_cluster(browser, cluster):
@@ -624,13 +636,20 @@ def check_secured_cluster(browser, cluster):
     check_limited_token(browser, node)
 
 
+CLUSTERS = {
+    "new": (check_new_cluster, {"count": 3, "start": False}),
+    "open": (check_open_cluster, {"count": 5, "options": NODE_OPTIONS}),
+    "sharded": (check_reshard, {"count": 4, "options": [*NODE_OPTIONS, "--shards", "2"]}),
+    "secured": (check_secured_cluster, {"count": 3, "options": NODE_OPTIONS, "secured": True}),
+}
+
+
 def main():
     with Dashboard() as browser:
         browser.axe = fetch_axe()
-        check_new_cluster(browser)
-        for check, count, options, secured in ((check_open_cluster, 5, [], False), (check_reshard, 4, ["--shards", "2"], False),
-                                               (check_secured_cluster, 3, [], True)):
-            with Cluster(count, options=NODE_OPTIONS + options, secured=secured) as cluster:
+        for name in sys.argv[1:] or CLUSTERS:
+            check, options = CLUSTERS[name]
+            with Cluster(**options) as cluster:
                 for node in cluster.nodes:
                     node.patience = 30
                 check(browser, cluster)

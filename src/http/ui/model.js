@@ -34,20 +34,21 @@ function shortName(address, addresses) {
     const host = each => each.slice(0, each.lastIndexOf(":"));
     const port = each => each.slice(each.lastIndexOf(":"));
     const part = [host, port].find(of => new Set(addresses.map(of)).size === addresses.length);
-    return part?.(address) ?? address;
+    return addresses.length > 1 && part ? part(address) : address;
 }
 
 function describeNode({address, reachable, reason, age_ms: ageMs, report}, overview) {
     const skewMs = report ? overview.time_ms - ageMs - report.time_ms : 0;
+    const isSelf = address === overview.answered_by;
     const isOld = report !== null && ageMs > REPORT_AGE_MS_MAX;
     const hasOldVersion = reason === "old_version";
-    const isReporting = reachable && report !== null && !isOld;
+    const isReporting = report !== null && (isSelf || (reachable && !isOld));
     return {
         address,
         name: shortName(address, addressesOf(overview.nodes)),
-        isSelf: address === overview.answered_by,
+        isSelf,
         isReporting,
-        isUnreachable: (!reachable || isOld) && !hasOldVersion,
+        isUnreachable: !isReporting && !hasOldVersion,
         hasOldVersion,
         report, // The last report stays when the node becomes unreachable.
         sample: isReporting ? report.samples.at(-1) : undefined,

@@ -8,7 +8,6 @@ import {DATA_GROUP, incomingOf, largest, replicaOf, sum} from "./model.js";
 function conditionOf(node, {sides}) {
     if (node.isUnreachable) return ["bad", "unreachable"];
     if (node.hasOldVersion) return ["note", "older version"];
-    if (!node.isReporting) return ["note", "no report yet"];
     const {status} = node.report;
     const [incoming] = incomingOf(node);
     if (status.groups.some(group => group.digests === "diverged")) return ["bad", "diverged"];
@@ -71,7 +70,7 @@ function nodeRow(node, {cluster, nowMs}) {
     );
 }
 
-function tiles({nodes, reporting, dataGroups, canLose}) {
+function tiles({nodes, reporting, dataGroups, canLose, isFormed}) {
     const samples = reporting.map(node => node.sample).filter(Boolean);
     const total = name => (samples.length === 0 ? null : sum(samples.map(sample => sample[name])));
     const stored = name =>
@@ -80,12 +79,12 @@ function tiles({nodes, reporting, dataGroups, canLose}) {
             : sum(dataGroups.map(group => group[name]));
     const reachable = nodes.filter(node => !node.isUnreachable);
     return [
-        ["Nodes reachable", `${reachable.length} of ${nodes.length}`],
+        ["Nodes reachable", isFormed ? `${reachable.length} of ${nodes.length}` : "–"],
         ["Can lose", canLose === null ? "–" : plural(Math.max(0, canLose), "node")],
         ["Reads per second", count(total("reads"))],
         ["Writes per second", count(total("writes"))],
         ["Latency, p99", latency(largest(samples.map(sample => sample.p99_us)))],
-        ["Keys", count(stored("keys"))],
+        ["Keys", count(isFormed ? stored("keys") : null)],
     ];
 }
 
