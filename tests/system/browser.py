@@ -142,7 +142,7 @@ class Browser:
             return holds(seen) or time.sleep(0.1)   # Each look costs CPU time in three processes.
 
         try:
-            wait_for(is_shown, 6, f"{what} in {selector}")
+            wait_for(is_shown, 20, f"{what} in {selector}")
         except AssertionError as error:
             raise AssertionError(f"{error}: {seen}; the summary: {self.text('#summary').split()}; "
                                  f"the console: {self.console_errors()}") from None

@@ -325,6 +325,12 @@ def check_reshard(browser, cluster):
     browser.wait_until("#nodes tr", lambda rows: len(rows) == 4 and all("leads" in row for row in rows), "the roles")
     browser.wait("#tiles", "Keys2,000")
     browser.inspect("overview-shards")
+    for node in cluster.nodes[2:]:
+        node.kill()
+    browser.show("shards")
+    browser.wait_summary("bad", "No quorum", "2 of 4 nodes are unreachable")
+    browser.wait("#shard-list", "without a quorum")
+    assert "moving" not in browser.text("#content") and browser.texts("#map .lost")
 
 
 # ---- keys ----

@@ -59,12 +59,12 @@ def take_partition(browser):
 
 def take_shards(browser):
     with Lab(6, options=["--shards", "2"]) as cluster:
-        start_load(cluster.nodes, "--fill", "-k", "50000", "-v", "1000").wait()
+        start_load(cluster.nodes, "--fill", "-k", "100000", "-v", "1000").wait()
         browser.open(f"http://{cluster.nodes[0].address}/ui/#shards")
         browser.wait("#summary.good")
         with subprocess.Popen([program("trilith"), "-e", cluster.view, "reshard", "3"], stdout=subprocess.DEVNULL):
             browser.wait('#moves:has(progress:not([value="0"]))', "must still be copied")
-            save(browser, "dashboard-shards.png", "#map tbody tr:nth-child(16)")
+            save(browser, "dashboard-shards.png", "#map")
 
 
 def main():

@@ -107,7 +107,7 @@ async function poll() {
     }
     receivedMs = performance.now();
     state.failure = null;
-    state.cluster = describeCluster(overview);
+    state.cluster = describeCluster(overview, state.cluster);
     history.record(state.cluster);
     loadDetails();
 }

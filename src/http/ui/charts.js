@@ -193,12 +193,16 @@ let charts = null;
 
 export function showCharts({cluster, elections}) {
     charts ??= CHARTS.map(createChart);
-    const endMs = Math.floor(cluster.timeMs / 1000) * 1000;
-    const spanMs = Math.max(SPAN_MS_MIN, endMs - beginningOf(cluster));
-    const seconds = [];
-    for (let timeMs = endMs - Math.floor(spanMs / 1000) * 1000; timeMs <= endMs; timeMs += 1000) {
-        seconds.push({timeMs, samples: cluster.nodes.map(node => sampleAt(node, timeMs))});
+    const beginMs = Math.min(beginningOf(cluster), cluster.timeMs - SPAN_MS_MIN);
+    const times = [];
+    for (let second = Math.ceil(beginMs / 1000); second * 1000 < cluster.timeMs; second++) {
+        times.push(second * 1000);
     }
+    // The last point has the newest samples, so the legends agree with the table of nodes.
+    const seconds = [...times, cluster.timeMs].map(timeMs => ({
+        timeMs,
+        samples: cluster.nodes.map(node => sampleAt(node, timeMs)),
+    }));
     const data = {
         nodes: cluster.nodes,
         seconds,

@@ -157,7 +157,21 @@ function referenceOf(nodes) {
     ).report;
 }
 
-export function describeCluster(overview) {
+/* A shard whose leaders are silent is not `settled` either, so a move needs a further sign. */
+function isMoving(report, groups, previous) {
+    if (report.shards.every(shard => shard.settled)) return false;
+    return (
+        (previous !== null &&
+            (previous.isMoving ||
+                (previous.isFormed && previous.epoch < report.placement_epoch))) ||
+        report.waiting_for.length > 0 ||
+        report.shards.some(shard => shard.replicas_to_fill > 0) ||
+        groups.some(group => group.learners.length + group.outgoing.length > 0)
+    );
+}
+
+/* `previous` is the last result of this function, or null. */
+export function describeCluster(overview, previous) {
     const nodes = overview.nodes.map(node => describeNode(node, overview));
     const reporting = nodes.filter(node => node.isReporting);
     const {cluster, tablets} = referenceOf(nodes);
@@ -188,7 +202,8 @@ export function describeCluster(overview) {
         canLose: isFormed
             ? Math.min(...groups.map(group => group.canLose ?? cluster.can_lose))
             : null,
-        isMoving: cluster.shards.some(shard => !shard.settled),
+        epoch: cluster.placement_epoch,
+        isMoving: isMoving(cluster, groups, previous),
         replicasToFill: sum(cluster.shards.map(shard => shard.replicas_to_fill)),
         bytesToFill: sum(cluster.shards.map(shard => shard.bytes_to_fill)),
         obstacles: cluster.waiting_for,

@@ -6,11 +6,11 @@ import {incomingOf, largest, replicaOf} from "./model.js";
 
 let replicasToFillMax = 0; // The progress bar begins at the most that the page has seen.
 
-function judgeShard(shard, groups) {
+function judgeShard(shard, groups, isMoving) {
     const having = state => groups.filter(group => group.state === state).length;
     if (having("lost") > 0) return ["bad", `${plural(having("lost"), "tablet")} without a quorum`];
     if (groups.some(group => group.refusesData)) return ["bad", "refuses new data"];
-    if (!shard.settled) return ["busy", "tablets are moving"];
+    if (isMoving && !shard.settled) return ["busy", "tablets are moving"];
     if (having("electing") > 0)
         return ["warn", `${plural(having("electing"), "tablet")} without a leader`];
     const canLose = Math.min(...groups.map(group => group.canLose ?? shard.can_lose));
@@ -19,7 +19,7 @@ function judgeShard(shard, groups) {
         : ["warn", "cannot lose a node"];
 }
 
-function shardCard(shard, {dataGroups}) {
+function shardCard(shard, {dataGroups, isMoving}) {
     const groups = dataGroups.filter(group => shard.tablets.includes(group.id));
     return html(
         "li",
@@ -28,7 +28,7 @@ function shardCard(shard, {dataGroups}) {
             "header",
             {},
             html("h3", {}, `Shard ${shard.id}`),
-            badge(...judgeShard(shard, groups)),
+            badge(...judgeShard(shard, groups, isMoving)),
         ),
         html(
             "p",
