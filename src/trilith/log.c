@@ -117,7 +117,7 @@ static int verify_one(struct cli *cli)
     int code = TRILITH_OK;
     if (result == NULL) {
         code = cli_report(&answer, status, "log verify");
-    } else if (cli->format == CLI_FORMAT_TABLE) {
+    } else if (cli->format != CLI_FORMAT_JSON) {
         struct checked node = {.client = NULL};
         (void)snprintf(node.address, sizeof node.address, "%s", answer.node);
         take_result(&node, result);
@@ -372,7 +372,7 @@ static int verify_cluster(struct cli *cli)
     }
     struct comparison comparison = {.first = 0};
     compare(cli, nodes, nodes_count, &comparison);
-    if (cli->format == CLI_FORMAT_TABLE) {
+    if (cli->format != CLI_FORMAT_JSON) {
         print_checked(nodes, nodes_count);
         print_sentences(cli, nodes, nodes_count, &comparison);
     } else {
@@ -390,9 +390,5 @@ int cli_log(struct cli *cli)
 {
     if (cli->group < 0) cli->group = 1;
     if (strcmp(cli->args[0], "show") == 0) return cli_log_show(cli);
-    if (strcmp(cli->args[0], "verify") == 0) {
-        return cli->whole_cluster ? verify_cluster(cli) : verify_one(cli);
-    }
-    (void)fprintf(stderr, "trilith: log show or log verify, not log %s\n", cli->args[0]);
-    return TRILITH_USAGE;
+    return cli->whole_cluster ? verify_cluster(cli) : verify_one(cli);
 }
