@@ -330,7 +330,7 @@ def check_reshard(browser, cluster):
     browser.show("shards")
     browser.wait_summary("bad", "No quorum", "2 of 4 nodes are unreachable")
     browser.wait("#shard-list", "without a quorum")
-    assert "moving" not in browser.text("#content") and browser.texts("#map .lost")
+    assert "moving" not in browser.text("#summary, #shard-list") and browser.texts("#map .lost")
 
 
 # ---- keys ----

@@ -351,10 +351,12 @@ export function showRaft(state) {
         pastMs === null
             ? presentLogs(cluster, group)
             : reconcile(statesAt(cluster, pastMs), group.voters.length);
+    const silent = group.voters.filter(address => address && !addressesOf(logs).includes(address));
     update(
         $("raft-state"),
         pastMs !== null && [badge("warn", `At ${clock(pastMs)}`), " "],
         logs.length > 0 ? describe(logs) : "No replica has reported its log.",
+        pastMs === null && silent.length > 0 && ` No log is known of ${list(silent)}.`,
     );
     showLogs(logs, group);
     showRing(logs);
