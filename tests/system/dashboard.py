@@ -11,7 +11,6 @@ saves screenshots of each state there.
 """
 import gzip
 import http.server
-import itertools
 import json
 import os
 import re
@@ -302,18 +301,17 @@ def check_reshard(browser, cluster):
     browser.inspect("shards")
 
     browser.run(RECORD_SUMMARIES)
-    counts = itertools.cycle((1, 2))
 
     def shows_a_move():
-        """A move can begin and end between two reports."""
-        count = next(counts)
-        assert run_trilith(cluster.nodes, "reshard", str(count)).returncode == 0
-        browser.wait_count("#shard-list li", count)
-        browser.wait_healthy()
+        """A move can begin and end between two reports, so the next one follows at once."""
+        for count in ("1", "2"):
+            assert run_trilith(cluster.nodes, "reshard", count).returncode == 0
         return any(kind == "busy" and "Tablets are moving" in text and has_progress
                    for kind, text, has_progress in browser.run("return summaries"))
 
-    wait_for(shows_a_move, 60, "a move in progress")
+    wait_for(shows_a_move, 40, "a move in progress")
+    browser.wait_healthy()
+    browser.wait_count("#shard-list li", 2)
     # On a busy machine, a node or its disk can really be late.
     alarms = [text for kind, text, _ in browser.run("return summaries")
               if kind in ("warn", "bad") and not re.search("unreachable|slow|not respond", text)]
