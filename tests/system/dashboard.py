@@ -419,6 +419,7 @@ def check_hostile_keys(browser, node):
     browser.show("raft")
     assert node.put(quote(MARKUP), MARKUP).status == 201
     browser.wait("#entries", MARKUP)
+    wait_for(lambda: node.metrics()["trilith_watches"] == 0, 20, "the watch to end with its view")
     assert browser.run("return document.querySelectorAll('main img').length") == 0
 
 
