@@ -7,6 +7,7 @@ overview.py --cost SECONDS    prints the CPU time of each node without dashboard
 
 import argparse
 import json
+import signal
 import threading
 import time
 
@@ -119,6 +120,27 @@ def failover():
         newest = get(via, "/v1/events?limit=2")["events"]
         assert len(newest) == 2 and newest[0]["time_ms"] <= newest[1]["time_ms"]
         assert all(e["time_ms"] >= newest[1]["time_ms"] for e in get(via, f"/v1/events?since={newest[1]['time_ms']}")["events"])
+
+
+def pause():
+    """Stopped processes keep their connections. After they continue, they do not blame the node that was running."""
+    with Cluster(3) as cluster:
+        running = cluster.followers()[0]
+        stopped = [node for node in cluster.nodes if node is not running]
+        try:
+            for node in stopped:
+                node.process.send_signal(signal.SIGSTOP)
+            wait_for(lambda: get(running, "/v1/cluster")["can_lose"] == -1, 30, "the lost quorum")
+            assert [member["address"] for member in get(running, "/v1/cluster")["members"] if member["live"]] == [running.address]
+            for node in stopped:
+                wait_event(running, "member_down", node.address)
+        finally:
+            for node in stopped:
+                node.process.send_signal(signal.SIGCONT)
+        cluster.wait_ready()
+        for node in stopped:
+            wait_event(running, "member_up", node.address)
+        assert not events(running, "member_down", f"{running.address} stopped")
 
 
 def partition():
@@ -236,7 +258,7 @@ def cost(seconds):
 
 
 def main():
-    parts = {part.__name__: part for part in (failover, partition, reshard, secured)}
+    parts = {part.__name__: part for part in (failover, pause, partition, reshard, secured)}
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("parts", nargs="*", metavar="PART", help=", ".join(parts))
     parser.add_argument("--cost", type=float, metavar="SECONDS")

@@ -368,7 +368,7 @@ struct exchange {
     bool is_admitted;            /* the caller has a token, or the node is open */
     bool is_authorized;          /* the caller has all rights that the request needs */
     bool is_audited;             /* the outcome is still to be logged */
-    const char *audited_name;    /* the token that the request changes; NULL: none */
+    const char *audited_name;    /* the token or member that the request changes; NULL: none */
 
     /* A handler sets these fields before it parses the options or starts an operation. */
     bool ignores_content_headers; /* Content-Type and Content-Encoding have no effect */

@@ -20,11 +20,11 @@ struct knowledge {
     raft_id self;
 };
 
-static bool is_connected(const struct node_status *node, raft_id id)
+static bool is_live(const struct node_status *node, raft_id id)
 {
     for (uint32_t i = 0; i < node->members_count; i++) {
         if (!shard_is_of_store(node, id, store_id_raft(&node->members[i].store_id))) continue;
-        return node->member_is_connected[i];
+        return describe_is_live(node, i);
     }
     return false;
 }
@@ -82,12 +82,12 @@ static bool is_able(const struct knowledge *knowledge, raft_id id)
     if (shard_is_of_store(knowledge->node, id, knowledge->self)) {
         return !raft->is_installing && raft->last + CAUGHT_UP_ENTRIES_MAX >= raft->leader_commit;
     }
-    if (raft->role != RAFT_LEADER) return is_connected(knowledge->node, id);
+    if (raft->role != RAFT_LEADER) return is_live(knowledge->node, id);
     for (uint32_t i = 0; i < raft->peers_count; i++) {
         const struct raft_peer_status *peer = &raft->peers[i];
         if (peer->id != id) continue;
         /* A new leader has no acknowledgements yet. It probes where it expects the log to end. */
-        if (peer->is_awaited) return is_connected(knowledge->node, id);
+        if (peer->is_awaited) return is_live(knowledge->node, id);
         raft_index last = peer->state == RAFT_PROBE ? peer->next - 1 : peer->match;
         return peer->is_recently_active && peer->state != RAFT_NEEDS_SNAPSHOT &&
                last + CAUGHT_UP_ENTRIES_MAX >= raft->commit;
@@ -153,7 +153,7 @@ static void put_members(json_t *root, const struct node_status *node)
         json_put_store_id(member, "store_id", &node->members[i].store_id);
         json_put_string(member, "role", describe_member_role(node->member_roles[i]));
         json_put_shard(member, node->groups_count > 0 ? node->member_shards[i] : SHARD_NONE);
-        json_put_bool(member, "live", node->member_is_connected[i]);
+        json_put_bool(member, "live", describe_is_live(node, i));
         json_put_known(member, "formats",
                        node->member_is_connected[i] ? node->member_formats[i] : UINT64_MAX);
         json_put_string(member, "room", describe_room(node->member_space_lack[i]));

@@ -62,6 +62,11 @@ raft_group describe_data_group(const struct node_status *node)
     return node->groups_count > 1 ? node->groups[1] : NODE_DATA_GROUP;
 }
 
+bool describe_is_live(const struct node_status *node, uint32_t at)
+{
+    return node->member_is_connected[at] && node->member_is_up[at];
+}
+
 const char *describe_role(enum raft_role role)
 {
     switch (role) {

@@ -365,6 +365,7 @@ void inquirer_pass_fault(struct exchange *exchange, struct bytes address, struct
         .inquiry_id = ++inquirer->last_id, .is_under_way = true, .end = INQUIRY_LOST};
     struct bytes copy =
         respond_copy(exchange, bytes_make(node.members[at].address, address.count + 1));
+    exchange->audited_name = (const char *)copy.data;
     exchange->inquiring = exchange_alloc(exchange, sizeof *exchange->inquiring);
     *exchange->inquiring = (struct inquiring){.passed = passed,
                                               .inquiry_id = passed->inquiry_id,

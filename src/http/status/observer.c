@@ -87,6 +87,8 @@ struct seen_replica {
 struct observer {
     struct notice_ring notices;
     uint64_t node_events_count;
+    uint64_t looked_ns;
+    uint64_t resumed_ns; /* is when this node continued after a pause */
     uint64_t due_ns; /* is when the next batch ends, or 0 if there is none */
     struct batch batches[BATCHES_MAX];
     /* A node that starts or joins applies old changes of the placement, which are not recorded. */
@@ -422,11 +424,26 @@ static void look_at_store(struct http_server *server, const struct node_status *
     }
 }
 
+/* After a pause of this node, all members seem silent until their messages have been read. */
+static void excuse_silence(struct observer *observer, struct node_status *node)
+{
+    const uint64_t pause_ns = UINT64_C(2000000) * SAMPLE_INTERVAL_MS; /* is two intervals */
+    uint64_t now_ns = http_now_ns();
+    if (now_ns - observer->looked_ns > pause_ns) observer->resumed_ns = now_ns;
+    observer->looked_ns = now_ns;
+    for (uint32_t i = 0; now_ns - observer->resumed_ns < pause_ns && i < node->members_count; i++) {
+        uint32_t at = find_member(&observer->node, store_id_raft(&node->members[i].store_id));
+        if (at == observer->node.members_count) continue;
+        node->member_is_up[i] |= observer->node.member_is_up[at];
+    }
+}
+
 void observer_look(struct http_server *server)
 {
     struct observer *observer = server->observer;
     struct node_status node;
     node_get_status(server->node, &node);
+    excuse_silence(observer, &node);
     look_at_store(server, &node);
     look_at_members(observer, &node);
     look_at_tablets(server, &node);
@@ -450,6 +467,7 @@ void observer_create(struct http_server *server)
 {
     server->observer = calloc(1, sizeof *server->observer);
     TL_ASSERT(server->observer != NULL);
+    server->observer->looked_ns = http_now_ns();
     record(server->observer, KIND_STARTED, make_notice(KIND_STARTED), "%s started with version %s.",
            server->options.address, server->options.version);
 }

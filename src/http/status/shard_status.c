@@ -22,7 +22,7 @@ static int64_t count_spare(const struct node_status *node, const struct node_tab
     for (uint32_t i = 0; i < tablet->replicas_count; i++) {
         uint32_t at = member_at(node, tablet->replicas[i]);
         if (at == node->members_count) continue;
-        if (is_connected && !node->member_is_connected[at]) continue;
+        if (is_connected && !describe_is_live(node, at)) continue;
         if (has_room && node->member_space_lack[at] != TL_OK) continue;
         count++;
     }

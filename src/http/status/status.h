@@ -26,6 +26,9 @@ bool describe_group(const struct http_server *server, const struct node_status *
 /* Returns the first group with clients' keys and a replica on this node; NODE_DATA_GROUP without
  * shards. */
 raft_group describe_data_group(const struct node_status *node);
+/* Returns whether the member at this position is connected and sends messages. The connections of a
+ * process that hangs stay open. */
+bool describe_is_live(const struct node_status *node, uint32_t at);
 const char *describe_role(enum raft_role role);
 const char *describe_op(enum command_type type);
 const char *describe_member_role(enum member_role role);
