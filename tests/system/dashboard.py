@@ -358,9 +358,10 @@ def check_folders(browser, node):
     browser.wait_count("#key-list li", 2)
     browser.click("#key-list .key")
     browser.wait("#result", "4 bytes")
+    assert node.request("POST", "/v1/kv/stones/lava?op=touch&ttl=9000").status == 200
     browser.click("#write")
     browser.wait("#result", "Replaced")
-    assert "Trilith-TTL" in node.get("stones/lava").headers, "the key has become permanent"
+    assert int(node.get("stones/lava").headers["Trilith-TTL"]) > 8000, "the write has changed the expiry"
 
 
 def check_conflict(browser, node):
@@ -416,6 +417,8 @@ def check_hostile_keys(browser, node):
     assert browser.value("textarea") == "ff 00" and browser.texts("#write:disabled")
     browser.click("#curl-write")
     browser.inspect("hostile")
+    browser.type("[name=key]", "copy")
+    assert browser.value("textarea") == "", "the hexadecimal digits would be written as the value"
     browser.show("raft")
     assert node.put(quote(MARKUP), MARKUP).status == 201
     browser.wait("#entries", MARKUP)

@@ -15,8 +15,9 @@
 #include <stdlib.h>
 
 #define POOL_CHUNK_BYTES 4096u /* h2o allocates this much for the first use of a pool */
-/* The calls of a connection on which no caller has been admitted may have this much. */
-#define STRANGER_BYTES_MAX (8u * HTTP_SMALL_BYTES)
+/* The calls of a connection on which no caller has been admitted may have this much. A browser
+ * requests all files of the dashboard at once, and without a token. */
+#define STRANGER_BYTES_MAX (16u * HTTP_SMALL_BYTES)
 /* A refusal needs memory too. Beyond this number of them, requests get REFUSED_STREAM. */
 #define OVERDRAWN_CALLS_MAX 4u
 #define START_COST_BYTES 512u /* a request uses this much of the turn's budget, and its body */

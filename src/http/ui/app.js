@@ -5,27 +5,19 @@
  */
 
 import {explainRead, requestJson, sleep} from "./api.js";
+import * as charts from "./charts.js";
 import {$, update} from "./dom.js";
+import * as entries from "./entries.js";
+import * as events from "./events.js";
+import * as faults from "./faults.js";
 import * as history from "./history.js";
+import * as keys from "./keys.js";
 import {isSigningIn} from "./login.js";
 import {DATA_GROUP, describeCluster} from "./model.js";
+import * as nodes from "./nodes.js";
+import * as raft from "./raft.js";
+import * as shards from "./shards.js";
 import {showSummary} from "./summary.js";
-
-/* Modules are requested without a token, and a secured node accepts only about a dozen such
- * requests at a time on a connection. So the views are loaded in two more steps. */
-const importAll = (...names) => Promise.all(names.map(name => import(name)));
-const [nodes, charts, events, raft] = await importAll(
-    "./nodes.js",
-    "./charts.js",
-    "./events.js",
-    "./raft.js",
-);
-const [entries, shards, keys, faults] = await importAll(
-    "./entries.js",
-    "./shards.js",
-    "./keys.js",
-    "./faults.js",
-);
 
 const POLL_MS = 1000;
 const POLL_MS_MAX = 4000;

@@ -2,6 +2,8 @@
 
 import {bytesOfRaw, printable, textOf} from "./bytes.js";
 
+const ARGUMENT_BYTES_MAX = 4096; // The system limits the arguments of curl, but not of printf.
+
 const quoted = text => `'${text.replaceAll("'", "'\\''")}'`;
 
 /* Returns a format for printf that has only printable ASCII. A shell cannot pass a zero byte in an
@@ -16,7 +18,9 @@ function printfFormat(raw) {
 /* `body` is a raw string. The command takes the token from the environment, so that it can be
  * shared. */
 export function curlCommand({url, method, headers = {}, body, needsToken}) {
-    const isPlain = body === undefined || printable(body) === textOf(body);
+    const isPlain =
+        body === undefined ||
+        (body.length <= ARGUMENT_BYTES_MAX && printable(body) === textOf(body));
     return [
         !isPlain && `printf ${quoted(printfFormat(body))} |`,
         "curl",

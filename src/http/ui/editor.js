@@ -28,17 +28,18 @@ export const editor = new EventTarget();
 const keyField = $("reader").elements.key;
 const fields = $("editor").elements;
 
-/* This describes the key that was read, or is null. `binary` is a value that cannot be edited, and
- * `lineEnd` is that of a text, because a text field changes it to "\n". */
+/* This describes the key that was read, or is null. `binary` is a value that cannot be edited. */
 let opened = null;
+let lineEnd = "\n"; // This is the line end of the value, because a text field changes it to "\n".
 let isEdited = false;
+let isTtlEdited = false;
 let isChanging = false;
 let theirRevision = null; // This is the revision that conflicts with the user's text.
 let rereadTimer = null;
 
 export const openedKey = () => opened?.key;
 
-const unread = key => ({key, revision: ABSENT, lineEnd: "\n", binary: null, lease: null});
+const unread = key => ({key, revision: ABSENT, binary: null, lease: null});
 const target = () => opened ?? unread(rawOfText(keyField.value));
 
 /* Browsers and proxies would resolve "//" and "/../" in a path, so such slashes stay escaped. */
@@ -50,7 +51,13 @@ function pathOf(key) {
     return `kv/${parts.join(parts.some(part => /^\.{0,2}$/.test(part)) ? "%2f" : "/")}`;
 }
 
+function clearValue() {
+    fields.value.value = "";
+    lineEnd = "\n";
+}
+
 function setOpened(description) {
+    if (opened?.binary) clearValue(); // The field has hexadecimal digits, and not the value.
     opened = description;
     theirRevision = null;
     fields.value.readOnly = $("write").disabled = (opened?.binary ?? null) !== null;
@@ -70,20 +77,28 @@ function revisionOf(response) {
     return Number(digits);
 }
 
+/* Shows the TTL of a response, and returns its lease or null. */
+function showExpiry(response) {
+    const lease = response.headers.get("Trilith-Lease");
+    const ttl = response.headers.get("Trilith-TTL");
+    fields.ttl.value = ttl === null || lease !== null ? "" : Math.max(1, ttl);
+    isTtlEdited = false;
+    return lease;
+}
+
 /* A value is binary if the text field would change its bytes. */
 function showValue(key, raw, response) {
     const text = textOf(raw);
-    const lineEnd = text?.includes("\r\n") ? "\r\n" : "\n";
-    const isText = text !== null && text === text.replace(/\r\n?|\n/g, lineEnd);
-    const lease = response.headers.get("Trilith-Lease");
-    const ttl = response.headers.get("Trilith-TTL");
-    setOpened({key, revision: revisionOf(response), lineEnd, binary: isText ? null : raw, lease});
+    const foundEnd = text?.includes("\r\n") ? "\r\n" : "\n";
+    const isText = text !== null && text === text.replace(/\r\n?|\n/g, foundEnd);
+    const lease = showExpiry(response);
+    setOpened({key, revision: revisionOf(response), binary: isText ? null : raw, lease});
+    lineEnd = foundEnd;
     fields.value.value = isText
         ? text
         : Array.from(raw.slice(0, BINARY_BYTES_SHOWN), hex).join(" ") +
           (raw.length > BINARY_BYTES_SHOWN ? " …" : "");
     fields.type.value = response.headers.get("Content-Type");
-    fields.ttl.value = ttl === null || lease !== null ? "" : Math.max(1, ttl);
     isEdited = false;
     return (
         `Revision ${count(opened.revision)}, ${plural(raw.length, "byte")}` +
@@ -111,7 +126,10 @@ async function read(done = "", isQuiet = false) {
 }
 
 export function openKey(key) {
-    if (opened !== null && opened.revision !== ABSENT) fields.value.value = fields.ttl.value = "";
+    if (opened !== null && opened.revision !== ABSENT) {
+        clearValue();
+        fields.ttl.value = "";
+    }
     keyField.value = printable(key);
     setOpened(unread(key));
     say($("result"), "note", "Reading…");
@@ -121,6 +139,7 @@ export function openKey(key) {
 export function newKey(prefix) {
     setOpened(null);
     $("editor").reset();
+    clearValue();
     keyField.value = prefix;
     keyField.focus();
     say($("result"), "note", "");
@@ -172,7 +191,7 @@ function conditionOf(revision) {
 }
 
 /* A write without a TTL or a lease would make the key permanent, so the key keeps its lease. */
-function writeRequest({key, revision, lineEnd, binary, lease}) {
+function writeRequest({key, revision, binary, lease}) {
     const ttl = fields.ttl.valueAsNumber;
     const query = ttl ? `?ttl=${ttl}` : lease ? `?lease=${encodeURIComponent(lease)}` : "";
     return {
@@ -183,10 +202,25 @@ function writeRequest({key, revision, lineEnd, binary, lease}) {
     };
 }
 
+/* A key's expiry changes without a new revision, so the condition of a write does not protect it.
+ * If the key is gone, the write reports the conflict. */
+async function withPresentExpiry(description) {
+    if (isTtlEdited || description.revision === ABSENT) return description;
+    try {
+        const response = await request(pathOf(description.key), {method: "HEAD"});
+        return isTtlEdited ? description : {...description, lease: showExpiry(response)};
+    } catch (error) {
+        if (error.status === 404) return description;
+        throw error;
+    }
+}
+
 /* The key is read afterwards, so that the text and the revision belong together. */
 async function write(description) {
-    const {path, body, ...options} = writeRequest(description);
     say($("result"), "note", "Writing…");
+    const present = await withPresentExpiry(description);
+    if (target().key !== description.key) return; // The fields now belong to another key.
+    const {path, body, ...options} = writeRequest(present);
     const {status} = await request(path, {...options, body: bytesOfRaw(body)});
     if (target().key !== description.key) return;
     opened = description;
@@ -239,8 +273,9 @@ $("reader").onsubmit = event => {
     event.preventDefault();
     openKey(target().key);
 };
-$("editor").oninput = () => {
+$("editor").oninput = event => {
     isEdited = true;
+    isTtlEdited ||= event.target === fields.ttl;
 };
 $("editor").onsubmit = event => {
     event.preventDefault();
