@@ -91,6 +91,25 @@ static void fail(struct job *job, const char *reason)
     (void)snprintf(job->error, sizeof job->error, "%s", reason);
 }
 
+/* Like post(), but a lack of free space is final. The library would retry that refusal until the
+ * timeout, because it expects another leader. */
+static json_t *post_to_member(const struct cli *cli, const char *endpoint, const char *path,
+                              const char *body, struct trilith_answer *answer)
+{
+    *answer = (struct trilith_answer){.message = "out of memory"};
+    struct trilith_client *client = cli_connect(cli, endpoint, cli->timeout_ms);
+    if (client == NULL) return NULL;
+    trilith_client_set_single_attempt(client);
+    const struct retry retry = retry_begin(cli->timeout_ms);
+    enum trilith_status status;
+    json_t *root;
+    do {
+        root = post(client, path, body, answer, &status);
+    } while (answer->http_status != 507 && retry_again(&retry, status, answer));
+    trilith_client_destroy(client);
+    return root;
+}
+
 /* Starts the job. The caller ends it in any case. */
 static void job_begin(const struct cli *cli, const struct cli_member *member, const char *path,
                       const char *body, struct job *out_job)
@@ -108,8 +127,7 @@ static void job_begin(const struct cli *cli, const struct cli_member *member, co
         return;
     }
     struct trilith_answer answer;
-    enum trilith_status status;
-    json_t *root = post(out_job->client, path, body, &answer, &status);
+    json_t *root = post_to_member(cli, member->endpoint, path, body, &answer);
     out_job->number = cli_json_number(root, "number");
     if (root == NULL && answer.code[0] != '\0') {
         (void)snprintf(out_job->error, sizeof out_job->error, "%s (%s)", answer.message,
