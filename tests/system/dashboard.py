@@ -445,7 +445,7 @@ class Proxy(http.server.BaseHTTPRequestHandler):
         self.end_headers()
         self.wfile.write(gzip.compress(response.body.replace(b"127.0.0.1", MARKUP.encode()), 1))
 
-    do_GET = do_PUT = do_DELETE = serve
+    do_GET = do_HEAD = do_PUT = do_DELETE = serve
 
 
 def check_proxy(browser, node):

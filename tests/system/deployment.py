@@ -115,7 +115,7 @@ def test_manifests(cluster):
     mounts = {mount["name"]: mount["mountPath"] for mount in container["volumeMounts"]}
     assert os.path.dirname(variables["TRILITH_DATA_DIR"]) == mounts[pods["volumeClaimTemplates"][0]["metadata"]["name"]]
     assert os.path.dirname(variables["TRILITH_SECRET_FILE"]) == mounts["secret"]
-    variables.update(TRILITH_DATA_DIR=cluster.nodes[1].dir, TRILITH_SECRET_FILE=cluster.keys.secret_file)
+    variables.update(TRILITH_DATA_DIR=cluster.nodes[1].dir, TRILITH_SECRET_FILE=cluster.keys.secret_file, TRILITH_ALLOW_ANY_FS="yes")
     assert "unknown_variable" not in run(program("trilithd"), "--check-config", env=variables)
 
     # The kubelet has no TLS and no token. A node without a quorum must be alive, and must not be ready.
