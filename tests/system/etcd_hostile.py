@@ -288,6 +288,24 @@ def unread_gets():
     stall("gets of the gateway", gateway_calls("range", {"key": b"large"}, 15))
 
 
+def unread_ranges():
+    """Responses that grow side by side fragment the heap. That shows only with a limit well above what malloc() keeps anyway."""
+    with Cluster(1, ["--client-memory", "256MiB"]) as cluster, contextlib.ExitStack() as stack:
+        node = cluster.nodes[0]
+        put_all(stack.enter_context(Grpc(node)), (b"k%04d" % i for i in range(3000)), VALUE[:1000])
+        before = node.rss_anon()
+        for _ in range(30):
+            grpc_calls("range", [prefix(b"k")], 50)(node, stack)
+
+        def has_given_up():
+            check_growth(node, before, "ranges", (256 + 64) * MIB)
+            return node.metrics()["trilith_http_given_up_total"] > 0
+
+        wait_for(has_given_up, 30, "a slow client to be disconnected", node)
+        stack.close()
+        end(node)
+
+
 def unread_watches():
     def put(key, size):
         return lambda client: client.call("put", key=key, value=VALUE[:size])
@@ -502,8 +520,8 @@ def progress_and_cut_off():
 
 
 def main():
-    run("etcd_hostile", __doc__, (unread_gets, unread_watches, unread_streams, progress_and_cut_off, large_ranges, small_memory,
-                                  bad_protobuf, bad_json, pieces_and_resets))
+    run("etcd_hostile", __doc__, (unread_gets, unread_ranges, unread_watches, unread_streams, progress_and_cut_off, large_ranges,
+                                  small_memory, bad_protobuf, bad_json, pieces_and_resets))
 
 
 if __name__ == "__main__":

@@ -398,10 +398,10 @@ def floods():
         finish(node)
 
 
-def check_growth(node, before, name):
+def check_growth(node, before, name, growth_max=CLIENT_MEMORY + MALLOC_KEEPS):
     growth = node.rss_anon() - before
     is_sanitized = b"__asan_init" in open(node.program, "rb").read()
-    assert is_sanitized or growth <= CLIENT_MEMORY + MALLOC_KEEPS, f"{name}: the memory grew by {growth // MIB} MiB"
+    assert is_sanitized or growth <= growth_max, f"{name}: the memory grew by {growth // MIB} MiB"
 
 
 def stall(name, window, attack):

@@ -15,6 +15,7 @@
 #include "protocol.h"
 
 #include <fcntl.h>
+#include <malloc.h>
 #include <netinet/tcp.h>
 #include <stdlib.h>
 #include <sys/socket.h>
@@ -23,6 +24,7 @@
 #define GIVE_UP_LOOKS_MAX 64u        /* connections that one search for slow clients examines */
 #define UNREADABLE_ANSWER_BYTES 119u /* size of h2o's response to input that is not HTTP/1 */
 #define REFUSAL_BYTES_MAX 1024u
+#define TRIM_INTERVAL_BYTES (16u * 1024u * 1024u)
 
 struct connection *http_connection_of_tcp(void *tcp)
 {
@@ -78,12 +80,25 @@ static void list_http2(struct connection *connection)
     }
 }
 
+/* Buffers that grow side by side leave gaps in the heap, which can be as large as the buffers
+ * together and stay resident. So while more than half of the limit is held, the free pages are
+ * returned to the kernel from time to time. Below that, keeping them saves page faults. */
+static void maybe_trim_heap(struct http_server *server, size_t added_bytes)
+{
+    if (server->held_bytes <= server->options.held_bytes_max / 2) return;
+    server->http1->untrimmed_bytes += added_bytes;
+    if (server->http1->untrimmed_bytes < TRIM_INTERVAL_BYTES) return;
+    server->http1->untrimmed_bytes = 0;
+    (void)malloc_trim(0);
+}
+
 void http_connection_count(struct connection *connection)
 {
     struct http_server *server = connection->server;
     size_t bytes = held_bytes_of(connection);
     TL_ASSERT(server->held_bytes >= connection->held_bytes);
     server->held_bytes = server->held_bytes - connection->held_bytes + bytes;
+    if (bytes > connection->held_bytes) maybe_trim_heap(server, bytes - connection->held_bytes);
     connection->held_bytes = bytes;
     if (bytes == 0) {
         unlink_if_linked(&connection->holding);

@@ -36,6 +36,7 @@ struct http1 {
     h2o_linklist_t holding;     /* connections that hold memory, the longest waiting first */
     h2o_linklist_t written;     /* connections whose completed write h2o does not know yet */
     uint64_t unparsed_count;    /* inputs that h2o has refused without counting them */
+    size_t untrimmed_bytes;     /* growth of the held memory since the heap was last trimmed */
     struct admission handshakes;
     h2o_timeout_t handshake_timeout;
     h2o_timeout_t session_timeout; /* HTTP2_CHECK_MS */
