@@ -144,6 +144,7 @@ class Setting:
         while self.clusters:
             cluster = self.clusters.pop()
             cluster.kill(range(len(cluster.addresses)))
+            shutil.rmtree(cluster.directory)        # The nodes of all pages together would need 12 GB.
 
     def __enter__(self):
         return self
