@@ -270,7 +270,9 @@ def reuse():
         for image in images:                  # The disks become equally full, whichever node has refused first.
             if image.free() > 100 * MIB:
                 image.leave(100 * MIB)
-        wait_for(lambda: set(rooms_by(cluster.leader()).values()) == {"disk_full"}, 10, "the leader to know of all")
+        # With an earlier measurement just below the limit, the few free pages of a table would still allow writes.
+        wait_for(lambda: all(member["free_bytes"] < 102 * MIB for node in cluster.nodes
+                             for member in node.request("GET", "/v1/cluster").json()["members"]), 10, "all to know of the full disks")
         expect_refused(cluster, "disk_full")
         done = run_trilith(cluster.nodes, "defrag", "--timeout", "60", text=True)
         assert done.returncode == 1 and done.stdout.count("does not fit on this node's disk (disk_full)") == 3, done
