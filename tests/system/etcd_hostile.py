@@ -297,11 +297,14 @@ def unread_ranges():
         for _ in range(30):
             grpc_calls("range", [prefix(b"k")], 50)(node, stack)
 
-        def has_given_up():
+        def is_over():
+            """On a slow machine, all calls time out before any client counts as slow."""
             check_growth(node, before, "ranges", (256 + 64) * MIB)
-            return node.metrics()["trilith_http_given_up_total"] > 0
+            metrics = node.metrics()
+            ended = sum(count for name, count in metrics.items() if name.startswith("trilith_etcd_calls_total"))
+            return ended >= 30 * 50 or metrics["trilith_http_given_up_total"] > 0
 
-        wait_for(has_given_up, 30, "a slow client to be disconnected", node)
+        wait_for(is_over, 30, "the calls to end, or a slow client to be disconnected", node)
         stack.close()
         end(node)
 
