@@ -13,16 +13,16 @@ static uint32_t member_at(const struct node_status *node, raft_id id)
     return at;
 }
 
-/* Returns the number of the tablet's replicas minus a majority. is_connected, has_room: counts only
+/* Returns the number of the tablet's replicas minus a majority. is_live, has_room: counts only
  * replicas for which that is true. */
 static int64_t count_spare(const struct node_status *node, const struct node_tablet_status *tablet,
-                           bool is_connected, bool has_room)
+                           bool is_live, bool has_room)
 {
     int64_t count = 0;
     for (uint32_t i = 0; i < tablet->replicas_count; i++) {
         uint32_t at = member_at(node, tablet->replicas[i]);
         if (at == node->members_count) continue;
-        if (is_connected && !describe_is_live(node, at)) continue;
+        if (is_live && !describe_is_live(node, at)) continue;
         if (has_room && node->member_space_lack[at] != TL_OK) continue;
         count++;
     }
