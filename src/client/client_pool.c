@@ -14,10 +14,11 @@ struct pool_thread {
 struct client_pool {
     void (*run)(void *context, struct trilith_client *client, void *job);
     void *context;
-    pthread_mutex_t mutex; /* It protects `job` and `is_ending`. */
+    pthread_mutex_t mutex; /* It protects `job`, `jobs_count` and `is_ending`. */
     pthread_cond_t has_job;
-    pthread_cond_t has_space;
+    pthread_cond_t has_progress; /* A thread has taken a job, or has finished a job. */
     void *job;
+    uint32_t jobs_count; /* These jobs have been submitted, and have not finished. */
     bool is_ending;
     uint32_t threads_count;
     struct pool_thread threads[];
@@ -32,16 +33,27 @@ static void *take_job(struct client_pool *pool)
     }
     void *job = pool->job;
     pool->job = NULL;
-    (void)pthread_cond_signal(&pool->has_space);
+    (void)pthread_cond_signal(&pool->has_progress);
     (void)pthread_mutex_unlock(&pool->mutex);
     return job;
+}
+
+static void finish_job(struct client_pool *pool)
+{
+    (void)pthread_mutex_lock(&pool->mutex);
+    pool->jobs_count--;
+    (void)pthread_cond_signal(&pool->has_progress);
+    (void)pthread_mutex_unlock(&pool->mutex);
 }
 
 static void *run_thread(void *argument)
 {
     const struct pool_thread *thread = argument;
     struct client_pool *pool = thread->pool;
-    for (void *job; (job = take_job(pool)) != NULL;) pool->run(pool->context, thread->client, job);
+    for (void *job; (job = take_job(pool)) != NULL;) {
+        pool->run(pool->context, thread->client, job);
+        finish_job(pool);
+    }
     return NULL;
 }
 
@@ -55,7 +67,7 @@ struct client_pool *client_pool_create(
     pool->context = context;
     (void)pthread_mutex_init(&pool->mutex, NULL);
     (void)pthread_cond_init(&pool->has_job, NULL);
-    (void)pthread_cond_init(&pool->has_space, NULL);
+    (void)pthread_cond_init(&pool->has_progress, NULL);
     for (; pool->threads_count < clients_count; pool->threads_count++) {
         struct pool_thread *thread = &pool->threads[pool->threads_count];
         *thread = (struct pool_thread){.pool = pool, .client = clients[pool->threads_count]};
@@ -70,9 +82,17 @@ struct client_pool *client_pool_create(
 void client_pool_submit(struct client_pool *pool, void *job)
 {
     (void)pthread_mutex_lock(&pool->mutex);
-    while (pool->job != NULL) (void)pthread_cond_wait(&pool->has_space, &pool->mutex);
+    while (pool->job != NULL) (void)pthread_cond_wait(&pool->has_progress, &pool->mutex);
     pool->job = job;
+    pool->jobs_count++;
     (void)pthread_cond_signal(&pool->has_job);
+    (void)pthread_mutex_unlock(&pool->mutex);
+}
+
+void client_pool_wait(struct client_pool *pool)
+{
+    (void)pthread_mutex_lock(&pool->mutex);
+    while (pool->jobs_count > 0) (void)pthread_cond_wait(&pool->has_progress, &pool->mutex);
     (void)pthread_mutex_unlock(&pool->mutex);
 }
 
@@ -87,7 +107,7 @@ void client_pool_destroy(struct client_pool *pool)
         (void)pthread_join(pool->threads[i].id, NULL);
     }
     (void)pthread_cond_destroy(&pool->has_job);
-    (void)pthread_cond_destroy(&pool->has_space);
+    (void)pthread_cond_destroy(&pool->has_progress);
     (void)pthread_mutex_destroy(&pool->mutex);
     free(pool);
 }

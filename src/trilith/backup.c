@@ -7,6 +7,7 @@
 #include <libgen.h>
 #include <limits.h>
 #include <signal.h>
+#include <stdatomic.h>
 #include <stdlib.h>
 #include <time.h>
 #include <unistd.h>
@@ -15,7 +16,7 @@
 
 static const int signals[] = {SIGINT, SIGTERM, SIGHUP};
 static struct sigaction previous_actions[TL_COUNT_OF(signals)];
-static volatile sig_atomic_t caught_signal;
+static atomic_int caught_signal;
 
 /* ---- signals ---- */
 
@@ -111,6 +112,7 @@ enum tl_err backup_output_add(struct backup_output *output, struct bytes chunk)
         progress_clear(&output->progress);
         output_file_report(&output->file);
     } else if (err == TL_OK) {
+        output_file_begin_flush(&output->file);
         const struct backup_summary *summary = backup_writer_summary(output->writer);
         progress_draw_bytes(&output->progress, summary->bytes, backup_estimate_bytes(summary));
     }

@@ -1,7 +1,7 @@
 /* backup.h - the parts that backup, verify and restore share.
  *
  * Errors:     A function that returns false has printed the reason on standard error.
- * Thread:     one, except for the functions of time.
+ * Thread:     one, except for backup_is_interrupted() and the functions of time.
  */
 
 #ifndef TRILITH_BACKUP_H

@@ -2,7 +2,8 @@
  *
  * A snapshot exists on one node only, so each member has a client of its own that never fails over.
  * After a failure the group starts again on the best remaining member. The snapshot of the next
- * group is requested early, so that its node cuts it while the present one is read.
+ * group is requested early, so that its node cuts it while the present one is read. A second thread
+ * likewise requests the next chunk while the present chunk is checked and written.
  */
 
 #include <inttypes.h>
@@ -10,6 +11,7 @@
 #include <stdlib.h>
 
 #include "backup.h"
+#include "trilith/client_pool.h"
 
 #define REQUEST_TIMEOUT_MS_MIN 7000u /* A node waits 5 s for a cut before it responds. */
 #define REQUEST_TIMEOUT_SHARE 3u     /* A node that hangs leaves time for others. */
@@ -30,6 +32,15 @@ struct source {
 struct held {
     struct source *source; /* NULL means that there is none. */
     char id[SNAPSHOT_ID_BYTES + 1];
+};
+
+/* This is a request for a chunk, with its result. */
+struct chunk_request {
+    const struct held *held;
+    uint32_t number;
+    struct trilith_answer answer;
+    bool is_ok;
+    uint64_t busy_ms; /* The node has last shown at this time that it is cutting, or 0. */
 };
 
 struct fetch {
@@ -189,31 +200,33 @@ static void release(struct held *held)
 }
 
 /* Gets a chunk, and waits as long as the node is cutting. The first `busy` is no progress, because
- * the node may still be waiting for a quorum. The caller clears the response in any case. */
-static bool get_chunk(struct fetch *fetch, const struct held *held, uint32_t number,
-                      struct trilith_answer *out_answer)
+ * the node may still be waiting for a quorum. A thread of the pool runs this function. */
+static void get_chunk(void *context, struct trilith_client *client, void *job)
 {
+    (void)context;
+    struct chunk_request *get = job;
+    struct source *source = get->held->source;
+    TL_ASSERT(client == source->client);
     char path[PATH_BYTES];
-    (void)snprintf(path, sizeof path, "/v1/snapshots/%s/%" PRIu32, held->id, number);
+    (void)snprintf(path, sizeof path, "/v1/snapshots/%s/%" PRIu32, get->held->id, get->number);
     uint32_t repeats_count = 0;
     for (bool was_busy = false;;) {
         uint64_t begun_ms = backup_clock_ms();
-        if (request(held->source, "GET", path, NULL, out_answer)) {
-            held->source->is_checked = true; /* Only the same process knows the snapshot. */
-            return true;
+        get->is_ok = request(source, "GET", path, NULL, &get->answer);
+        if (get->is_ok) {
+            source->is_checked = true; /* Only the same process knows the snapshot. */
+            return;
         }
         uint64_t now_ms = backup_clock_ms();
-        bool is_busy = strcmp(out_answer->code, "busy") == 0;
-        if (is_busy && was_busy) fetch->progress_ms = now_ms;
+        bool is_busy = strcmp(get->answer.code, "busy") == 0;
+        if (is_busy && was_busy) get->busy_ms = now_ms;
         was_busy = is_busy;
-        bool is_repeated = out_answer->http_status == 0 && now_ms - begun_ms < QUICK_FAILURE_MS &&
+        bool is_repeated = get->answer.http_status == 0 && now_ms - begun_ms < QUICK_FAILURE_MS &&
                            repeats_count++ < REPEATS_MAX;
-        if (backup_is_interrupted() || (!is_busy && !is_repeated)) break;
-        trilith_answer_clear(out_answer);
+        if (backup_is_interrupted() || (!is_busy && !is_repeated)) return;
+        trilith_answer_clear(&get->answer);
         backup_pause();
     }
-    note_failure(fetch, held->source, out_answer);
-    return false;
 }
 
 /* ---- one group ---- */
@@ -260,22 +273,59 @@ static enum outcome take_first_chunk(struct fetch *fetch, const struct held *hel
     return write_chunk(fetch, held, chunk);
 }
 
+/* Writes the chunk that a finished request has brought, or notes why the request has failed. */
+static enum outcome take_chunk(struct fetch *fetch, const struct chunk_request *get,
+                               uint32_t *chunks_count)
+{
+    fetch->progress_ms = TL_MAX(fetch->progress_ms, get->busy_ms);
+    if (!get->is_ok) {
+        note_failure(fetch, get->held->source, &get->answer);
+        return OUTCOME_RETRY;
+    }
+    struct bytes chunk = bytes_make(get->answer.body, get->answer.body_bytes);
+    return get->number == 0 ? take_first_chunk(fetch, get->held, chunk, chunks_count)
+                            : write_chunk(fetch, get->held, chunk);
+}
+
+/* Chunk 0 decides with which chunk the group continues, so no request overlaps its processing. */
+static enum outcome read_chunks(struct fetch *fetch, const struct held *held,
+                                struct client_pool *pool)
+{
+    struct chunk_request next = {.held = held};
+    uint32_t chunks_count = 1;
+    enum outcome outcome = OUTCOME_DONE;
+    bool is_requested = false;
+    for (uint32_t number = 0; number < chunks_count && outcome == OUTCOME_DONE;
+         number = fetch->written_count) {
+        if (!is_requested) {
+            next.number = number;
+            client_pool_submit(pool, &next);
+        }
+        client_pool_wait(pool);
+        struct chunk_request present = next;
+        next = (struct chunk_request){.held = held, .number = number + 1};
+        is_requested = present.is_ok && next.number < chunks_count;
+        if (is_requested) client_pool_submit(pool, &next);
+        outcome = take_chunk(fetch, &present, &chunks_count);
+        trilith_answer_clear(&present.answer);
+        if (backup_is_interrupted()) outcome = OUTCOME_FATAL;
+    }
+    client_pool_wait(pool);
+    trilith_answer_clear(&next.answer);
+    return outcome;
+}
+
 static enum outcome read_snapshot(struct fetch *fetch, const struct held *held)
 {
-    uint32_t chunks_count = 1;
-    for (uint32_t number = 0; number < chunks_count; number = fetch->written_count) {
-        struct trilith_answer answer;
-        enum outcome outcome = OUTCOME_RETRY;
-        if (get_chunk(fetch, held, number, &answer)) {
-            struct bytes chunk = bytes_make(answer.body, answer.body_bytes);
-            outcome = number == 0 ? take_first_chunk(fetch, held, chunk, &chunks_count)
-                                  : write_chunk(fetch, held, chunk);
-        }
-        trilith_answer_clear(&answer);
-        if (backup_is_interrupted()) return OUTCOME_FATAL;
-        if (outcome != OUTCOME_DONE) return outcome;
+    struct client_pool *pool = client_pool_create(&held->source->client, 1, get_chunk, NULL);
+    if (pool == NULL) {
+        progress_clear(&fetch->output->progress);
+        (void)fprintf(stderr, "trilith: backup: a thread cannot be created\n");
+        return OUTCOME_FATAL;
     }
-    return OUTCOME_DONE;
+    enum outcome outcome = read_chunks(fetch, held, pool);
+    client_pool_destroy(pool);
+    return outcome;
 }
 
 /* If the early request fails, the group is requested again in its turn. */

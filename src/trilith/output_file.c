@@ -157,6 +157,11 @@ bool output_file_open(struct output_file *out_file, const char *verb, const char
 
 /* ---- closing ---- */
 
+void output_file_begin_flush(const struct output_file *file)
+{
+    if (!file->is_stream) (void)sync_file_range(fileno(file->out), 0, 0, SYNC_FILE_RANGE_WRITE);
+}
+
 static bool flush_and_close(struct output_file *file)
 {
     FILE *out = file->out;

@@ -26,6 +26,10 @@ struct output_file {
 /* Opens the output. After a success, the caller must commit or discard it. */
 bool output_file_open(struct output_file *out_file, const char *verb, const char *path);
 
+/* Starts to write the file's data to disk without waiting, so that the commit has less to flush.
+ * The commit reports any error. */
+void output_file_begin_flush(const struct output_file *file);
+
 /* Flushes the file to disk, gives it its name, and flushes the directory. It fails if any earlier
  * write has failed. The file is closed in any case, and no temporary file remains. */
 bool output_file_commit(struct output_file *file);
