@@ -58,12 +58,10 @@ struct backup_input {
 /* Opens a path or "-", and reads the head. The caller closes the input in any case. */
 bool backup_input_open(struct backup_input *out_input, const char *verb, const char *path);
 void backup_input_close(struct backup_input *input);
-/* Starts a regular file again, and reads the head. */
-bool backup_input_rewind(struct backup_input *input);
-/* Reads to the end, with a progress bar. If on_chunk is not NULL, it gets each chunk after its
+/* Reads to the end, with a progress bar. If on_item is not NULL, it gets each item after its
  * check. When it returns false, so does this function, without a message. */
 bool backup_input_read(struct backup_input *input, const char *what,
-                       bool (*on_chunk)(void *context, const struct snapshot_chunk *chunk),
+                       bool (*on_item)(void *context, const struct backup_item *item),
                        void *context);
 
 #endif

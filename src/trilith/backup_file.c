@@ -35,7 +35,7 @@ struct position {
 /* The writer and the reader have this part in common. */
 struct stream {
     FILE *file;
-    EVP_MD_CTX *hash;
+    EVP_MD_CTX *hash; /* It is NULL while a reader merges. */
     struct position position;
     struct backup_summary summary;
 };
@@ -46,9 +46,27 @@ struct backup_writer {
     uint64_t mark_bytes;
 };
 
+/* The first pass notes where a group begins, and the merge continues the group from there. */
+struct run {
+    uint64_t
+        offset; /* The group's next chunk is so many bytes after the beginning of the backup. */
+    struct hash128 id;
+    struct position position;
+    struct buf *chunk;
+    struct reader items; /* These items of the chunk follow `item`. */
+    struct backup_item item;
+};
+
 struct backup_reader {
     struct stream stream;
-    struct buf *chunk;
+    struct run runs[BACKUP_GROUPS_MAX];
+    struct buf *chunk;   /* The first pass uses this buffer for all groups. */
+    struct reader items; /* These items of that chunk have not been returned yet. */
+    raft_group items_group;
+    bool is_merging;
+    off_t start;
+    uint32_t open_runs;  /* Bit n is set if the run of group n has not ended. */
+    uint32_t spent_runs; /* Bit n is set if the run of group n has to move to its next item. */
 };
 
 /* ---- SHA-256 ---- */
@@ -329,6 +347,7 @@ void backup_reader_destroy(struct backup_reader *reader)
     if (reader == NULL) return;
     EVP_MD_CTX_free(reader->stream.hash);
     buf_release(reader->chunk);
+    for (size_t i = 0; i < TL_COUNT_OF(reader->runs); i++) buf_release(reader->runs[i].chunk);
     free(reader);
 }
 
@@ -352,7 +371,7 @@ static enum tl_err read_plain(struct stream *stream, uint8_t *at, size_t count)
 static enum tl_err read_hashed(struct stream *stream, uint8_t *at, size_t count)
 {
     enum tl_err err = read_plain(stream, at, count);
-    if (err == TL_OK) sha_add(stream->hash, bytes_make(at, count));
+    if (err == TL_OK && stream->hash != NULL) sha_add(stream->hash, bytes_make(at, count));
     return err;
 }
 
@@ -406,21 +425,130 @@ static enum tl_err read_end(struct stream *stream)
     return ferror(stream->file) != 0 ? fail(stream, TL_ERR_IO, "%s", strerror(errno)) : TL_OK;
 }
 
-enum tl_err backup_reader_next(struct backup_reader *reader, struct snapshot_chunk *out_chunk,
-                               bool *out_is_end)
+static enum tl_err read_chunk(struct stream *stream, struct buf *space,
+                              struct snapshot_chunk *out_chunk)
 {
-    struct stream *stream = &reader->stream;
-    TL_ASSERT(stream->summary.head.groups != 0);
-    *out_is_end = stream->position.group == BACKUP_GROUPS_MAX;
-    if (*out_is_end) return read_end(stream);
     uint8_t length[LENGTH_BYTES];
     enum tl_err err = read_hashed(stream, length, sizeof length);
     if (err != TL_OK) return err;
     uint32_t count = get_u32(length);
-    if (count > reader->chunk->capacity) {
+    if (count > space->capacity) {
         return fail_chunk(stream, TL_ERR_INVALID, "its length exceeds the limit");
     }
-    err = read_hashed(stream, reader->chunk->data, count);
+    err = read_hashed(stream, space->data, count);
     if (err != TL_OK) return err;
-    return take_chunk(stream, bytes_make(reader->chunk->data, count), out_chunk);
+    return take_chunk(stream, bytes_make(space->data, count), out_chunk);
+}
+
+/* Chunk 0 has no items. */
+static struct reader items_of(const struct snapshot_chunk *chunk)
+{
+    return reader_make(chunk->number > 0 ? chunk->payload : bytes_make(NULL, 0));
+}
+
+static void take_item(struct reader *items, raft_group group, struct backup_item *out_item)
+{
+    out_item->group = group;
+    bool is_item = snapshot_item_read(items, &out_item->env_key, &out_item->value);
+    TL_ASSERT(is_item); /* take_chunk() has checked the items. */
+}
+
+static enum tl_err next_in_file(struct backup_reader *reader, struct backup_item *out_item,
+                                bool *out_is_end)
+{
+    struct stream *stream = &reader->stream;
+    while (reader_left(&reader->items) == 0) {
+        *out_is_end = stream->position.group == BACKUP_GROUPS_MAX;
+        if (*out_is_end) return read_end(stream);
+        uint64_t offset = stream->summary.bytes;
+        struct snapshot_chunk chunk;
+        enum tl_err err = read_chunk(stream, reader->chunk, &chunk);
+        if (err != TL_OK) return err;
+        if (chunk.number == 0) {
+            reader->runs[chunk.group] =
+                (struct run){.offset = offset, .id = chunk.id, .position = {.group = chunk.group}};
+        }
+        reader->items = items_of(&chunk);
+        reader->items_group = chunk.group;
+    }
+    take_item(&reader->items, reader->items_group, out_item);
+    return TL_OK;
+}
+
+/* The id of a snapshot covers the digests of its items, and take_chunk() compares these digests
+ * with the items. So a group that passes is the group that the first pass has seen. */
+static enum tl_err read_run(struct backup_reader *reader, struct run *run)
+{
+    struct stream *stream = &reader->stream;
+    if (fseeko(stream->file, reader->start + (off_t)run->offset, SEEK_SET) != 0) {
+        return fail(stream, TL_ERR_IO, "%s", strerror(errno));
+    }
+    if (run->chunk == NULL) run->chunk = buf_create(SNAPSHOT_CHUNK_BYTES_MAX);
+    uint64_t bytes_before = stream->summary.bytes;
+    stream->position = run->position;
+    struct snapshot_chunk chunk;
+    enum tl_err err = read_chunk(stream, run->chunk, &chunk);
+    if (err == TL_ERR_IO) return err;
+    if (err != TL_OK || !hash_equal(chunk.id, run->id)) {
+        return fail(stream, TL_ERR_INVALID, "the file has changed since it was verified");
+    }
+    run->offset += stream->summary.bytes - bytes_before;
+    run->position = stream->position;
+    run->items = items_of(&chunk);
+    return TL_OK;
+}
+
+/* Moves a run to its next item, or ends the run. */
+static enum tl_err advance_run(struct backup_reader *reader, raft_group group)
+{
+    struct run *run = &reader->runs[group];
+    while (reader_left(&run->items) == 0) {
+        if (run->position.group != group) {
+            reader->open_runs &= ~(1u << group);
+            return TL_OK;
+        }
+        enum tl_err err = read_run(reader, run);
+        if (err != TL_OK) return err;
+    }
+    take_item(&run->items, group, &run->item);
+    return TL_OK;
+}
+
+static enum tl_err next_by_key(struct backup_reader *reader, struct backup_item *out_item,
+                               bool *out_is_end)
+{
+    const struct backup_item *least = NULL;
+    for (raft_group group = 0; group < BACKUP_GROUPS_MAX; group++) {
+        enum tl_err err =
+            (reader->spent_runs >> group & 1) != 0 ? advance_run(reader, group) : TL_OK;
+        if (err != TL_OK) return err;
+        if ((reader->open_runs >> group & 1) == 0) continue;
+        const struct backup_item *item = &reader->runs[group].item;
+        if (least == NULL || bytes_compare(item->env_key, least->env_key) < 0) least = item;
+    }
+    *out_is_end = least == NULL;
+    reader->spent_runs = least != NULL ? 1u << least->group : 0;
+    if (least != NULL) *out_item = *least;
+    return TL_OK;
+}
+
+enum tl_err backup_reader_next(struct backup_reader *reader, struct backup_item *out_item,
+                               bool *out_is_end)
+{
+    TL_ASSERT(reader->stream.summary.head.groups != 0);
+    *out_is_end = false;
+    return reader->is_merging ? next_by_key(reader, out_item, out_is_end)
+                              : next_in_file(reader, out_item, out_is_end);
+}
+
+void backup_reader_begin_merge(struct backup_reader *reader, off_t start, uint32_t groups)
+{
+    struct stream *stream = &reader->stream;
+    TL_ASSERT(!reader->is_merging && stream->position.group == BACKUP_GROUPS_MAX);
+    TL_ASSERT((groups & ~stream->summary.head.groups) == 0);
+    EVP_MD_CTX_free(TL_TAKE(&stream->hash));
+    stream->summary.bytes = 0;
+    reader->is_merging = true;
+    reader->start = start;
+    reader->open_runs = reader->spent_runs = groups;
 }

@@ -11,6 +11,7 @@
 #define TRILITH_BACKUP_FILE_H
 
 #include <stdio.h>
+#include <sys/types.h>
 
 #include "trilith/wire/genesis.h"
 #include "trilith/wire/snapshot_chunk.h"
@@ -92,9 +93,24 @@ const struct backup_summary *backup_reader_summary(const struct backup_reader *r
  * TL_ERR_NEWER_FORMAT, TL_ERR_IO */
 TL_MUST_CHECK enum tl_err backup_reader_begin(struct backup_reader *reader);
 
-/* Reads and checks the next chunk, which is borrowed until the next call. Chunk 0 has no items.
- * At the end it sets *out_is_end instead; only then is the whole file known to be intact. */
+/* This is an item of a group's table. Its bytes are borrowed until the next call of the reader. */
+struct backup_item {
+    raft_group group;
+    struct bytes env_key;
+    struct bytes value;
+};
+
+/* Returns the next item, whose chunk has been checked. At the end it sets *out_is_end instead; only
+ * then is the whole file known to be intact. */
 TL_MUST_CHECK enum tl_err backup_reader_next(struct backup_reader *reader,
-                                             struct snapshot_chunk *out_chunk, bool *out_is_end);
+                                             struct backup_item *out_item, bool *out_is_end);
+
+/* Starts a second pass over the set `groups`, after the first pass has reached the end without an
+ * error. The input is a regular file, in which the backup begins at the offset `start`.
+ *
+ * The items of all these groups then come in key order. Every tablet has keys from the whole range,
+ * so a table that receives all tablets would otherwise write each page once for each tablet. The
+ * reader holds one chunk of each group, and TL_ERR_INVALID means that the file has changed. */
+void backup_reader_begin_merge(struct backup_reader *reader, off_t start, uint32_t groups);
 
 #endif

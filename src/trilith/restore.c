@@ -370,42 +370,27 @@ static bool maybe_save_token(struct restore *restore, struct bytes key, struct b
     return true;
 }
 
-static bool add_chunk(void *context, const struct snapshot_chunk *chunk)
+static bool take_item(void *context, const struct backup_item *item)
 {
     struct restore *restore = context;
-    if ((restore->chosen[restore->present] >> chunk->group & 1) == 0) return true;
-    uint64_t lease_time_us = state_of(restore, restore->present, chunk->group)->lease_time_us;
-    struct reader reader = reader_make(chunk->payload);
-    for (uint32_t i = 0; i < chunk->items_count; i++) {
-        struct bytes env_key, value;
-        bool is_item = snapshot_item_read(&reader, &env_key, &value);
-        TL_ASSERT(is_item); /* The reader of the backup has checked the chunk. */
-        if (env_key.data[0] == ENV_KEY_LEASE)
-            maybe_add_lease(restore, env_key, value, lease_time_us);
-        if (env_key.data[0] != ENV_KEY_ROW) continue;
-        if (chunk->group != 0) {
-            add_row(restore, env_key, value, lease_time_us);
-        } else if (!maybe_save_token(restore, bytes_skip(env_key, 1), value)) {
-            return false;
-        }
+    uint64_t lease_time_us = state_of(restore, restore->present, item->group)->lease_time_us;
+    uint8_t kind = item->env_key.data[0];
+    if (kind == ENV_KEY_ROW && item->group == 0) {
+        return maybe_save_token(restore, bytes_skip(item->env_key, 1), item->value);
     }
+    if (kind == ENV_KEY_ROW) add_row(restore, item->env_key, item->value, lease_time_us);
+    if (kind == ENV_KEY_LEASE) maybe_add_lease(restore, item->env_key, item->value, lease_time_us);
     return !atomic_load(&restore->is_failed);
 }
 
-/* A file is checked again, because it may have been overwritten since it was verified. */
 static bool send_input(struct restore *restore, uint32_t index)
 {
     struct backup_input *input = &restore->inputs[index];
-    if (input->is_file && restore->chosen[index] == 0) return true;
-    if (input->is_file && !backup_input_rewind(input)) return false;
-    const struct backup_head *head = &backup_reader_summary(input->reader)->head;
-    if (memcmp(head, &restore->heads[index], sizeof *head) != 0) {
-        (void)fprintf(stderr, "trilith: restore: %s: the file has changed since it was verified\n",
-                      input->name);
-        return false;
+    if (input->is_file) {
+        backup_reader_begin_merge(input->reader, input->start, restore->chosen[index]);
     }
     restore->present = index;
-    if (!backup_input_read(input, "restore", add_chunk, restore)) return false;
+    if (!backup_input_read(input, "restore", take_item, restore)) return false;
     note_revisions(restore, index);
     return true;
 }

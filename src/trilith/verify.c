@@ -16,14 +16,6 @@ static bool fail(const struct backup_input *input, const char *reason)
     return false;
 }
 
-static bool read_head(struct backup_input *input)
-{
-    backup_reader_destroy(input->reader);
-    input->reader = backup_reader_create(input->in);
-    if (backup_reader_begin(input->reader) == TL_OK) return true;
-    return fail(input, backup_reader_summary(input->reader)->reason);
-}
-
 bool backup_input_open(struct backup_input *out_input, const char *verb, const char *path)
 {
     bool is_stdin = strcmp(path, "-") == 0;
@@ -39,7 +31,9 @@ bool backup_input_open(struct backup_input *out_input, const char *verb, const c
     if (out_input->is_file && status.st_size > out_input->start) {
         out_input->bytes = (uint64_t)(status.st_size - out_input->start);
     }
-    return read_head(out_input);
+    out_input->reader = backup_reader_create(out_input->in);
+    if (backup_reader_begin(out_input->reader) == TL_OK) return true;
+    return fail(out_input, backup_reader_summary(out_input->reader)->reason);
 }
 
 void backup_input_close(struct backup_input *input)
@@ -49,24 +43,20 @@ void backup_input_close(struct backup_input *input)
     *input = (struct backup_input){.in = NULL};
 }
 
-bool backup_input_rewind(struct backup_input *input)
-{
-    TL_ASSERT(input->is_file);
-    if (fseeko(input->in, input->start, SEEK_SET) != 0) return fail(input, strerror(errno));
-    return read_head(input);
-}
-
 bool backup_input_read(struct backup_input *input, const char *what,
-                       bool (*on_chunk)(void *context, const struct snapshot_chunk *chunk),
+                       bool (*on_item)(void *context, const struct backup_item *item),
                        void *context)
 {
     const struct backup_summary *summary = backup_reader_summary(input->reader);
     struct progress progress = progress_begin(0, "%s", what);
-    struct snapshot_chunk chunk;
+    struct backup_item item;
     bool is_end = false;
+    uint64_t drawn_bytes = 0;
     enum tl_err err;
-    while ((err = backup_reader_next(input->reader, &chunk, &is_end)) == TL_OK && !is_end) {
-        if (on_chunk != NULL && !on_chunk(context, &chunk)) break;
+    while ((err = backup_reader_next(input->reader, &item, &is_end)) == TL_OK && !is_end) {
+        if (on_item != NULL && !on_item(context, &item)) break;
+        if (summary->bytes == drawn_bytes) continue;
+        drawn_bytes = summary->bytes;
         progress_draw_bytes(&progress, summary->bytes,
                             input->is_file ? input->bytes : backup_estimate_bytes(summary));
     }

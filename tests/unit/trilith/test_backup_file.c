@@ -3,6 +3,7 @@
 #include <criterion/criterion.h>
 #include <openssl/evp.h>
 #include <stdlib.h>
+#include <unistd.h>
 
 #include "backup_file.h"
 #include "rows.h"
@@ -111,9 +112,9 @@ static enum tl_err read_image(struct image *image)
         image->count > 0 ? fmemopen(image->data, image->count, "r") : fopen("/dev/null", "r");
     struct backup_reader *reader = backup_reader_create(file);
     enum tl_err err = backup_reader_begin(reader);
-    struct snapshot_chunk chunk;
+    struct backup_item item;
     for (bool is_end = false; err == TL_OK && !is_end;) {
-        err = backup_reader_next(reader, &chunk, &is_end);
+        err = backup_reader_next(reader, &item, &is_end);
     }
     summary = *backup_reader_summary(reader);
     backup_reader_destroy(reader);
@@ -144,6 +145,65 @@ Test(backup_file, a_written_file_is_read_and_has_the_documented_layout)
     struct image sealed = image;
     seal_image(&sealed);
     cr_assert_arr_eq(sealed.data, image.data, image.count);
+}
+
+/* Verifies `first`, replaces the content of the file with `second`, and reads the groups again.
+ * out_order receives the group and the key of each item. */
+static enum tl_err read_twice(const struct image *first, const struct image *second,
+                              uint32_t groups, char out_order[64])
+{
+    static const char before[] = "the backup need not be at the beginning of its file";
+    FILE *file = tmpfile();
+    cr_assert_eq(setvbuf(file, NULL, _IONBF, 0), 0);
+    cr_assert_eq(fwrite(before, sizeof before, 1, file), 1);
+    cr_assert_eq(pwrite(fileno(file), first->data, first->count, sizeof before), first->count);
+    struct backup_reader *reader = backup_reader_create(file);
+    cr_assert_eq(backup_reader_begin(reader), TL_OK);
+    struct backup_item item;
+    bool is_end = false;
+    while (!is_end) cr_assert_eq(backup_reader_next(reader, &item, &is_end), TL_OK);
+    cr_assert_eq(ftruncate(fileno(file), sizeof before), 0);
+    cr_assert_eq(pwrite(fileno(file), second->data, second->count, sizeof before), second->count);
+    backup_reader_begin_merge(reader, sizeof before, groups);
+    enum tl_err err;
+    int count = 0;
+    while ((err = backup_reader_next(reader, &item, &is_end)) == TL_OK && !is_end) {
+        count += snprintf(out_order + count, 8, "%u.%u ", item.group, item.env_key.data[1]);
+    }
+    summary = *backup_reader_summary(reader);
+    backup_reader_destroy(reader);
+    cr_assert_eq(fclose(file), 0);
+    return err;
+}
+
+Test(backup_file, the_merge_returns_the_items_of_the_chosen_groups_in_key_order)
+{
+    struct image image = make_image();
+    char order[64];
+    cr_assert_eq(read_twice(&image, &image, head.groups, order), TL_OK, "%s", summary.reason);
+    cr_assert_str_eq(order, "0.1 7.1 0.2 7.2 0.3 7.3 ");
+    cr_assert_eq(read_twice(&image, &image, 1u << 7, order), TL_OK, "%s", summary.reason);
+    cr_assert_str_eq(order, "7.1 7.2 7.3 ");
+}
+
+Test(backup_file, the_merge_refuses_chunks_that_have_changed)
+{
+    struct image image = make_image();
+    char order[64];
+    for (size_t i = BACKUP_HEAD_BYTES; i < image.count - BACKUP_HASH_BYTES; i++) {
+        struct image changed = image;
+        changed.data[i] ^= 1;
+        cr_assert_eq(read_twice(&image, &changed, head.groups, order), TL_ERR_INVALID, "%zu", i);
+        changed.count = i;
+        cr_assert_eq(read_twice(&image, &changed, head.groups, order), TL_ERR_INVALID, "%zu", i);
+    }
+    FILE *file = tmpfile();
+    struct backup_writer *writer = backup_writer_create(file, &head);
+    add_group(writer, 0, 5, CHUNKS_COUNT);
+    add_group(writer, 7, 10, CHUNKS_COUNT);
+    struct image other = finish(writer, file); /* This is a valid backup of the same size. */
+    cr_assert_eq(read_twice(&image, &other, head.groups, order), TL_ERR_INVALID);
+    cr_assert_str_eq(summary.reason, "the file has changed since it was verified");
 }
 
 Test(backup_file, every_flipped_bit_is_found)
