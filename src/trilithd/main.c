@@ -337,11 +337,13 @@ static void watch_signals(struct program *program)
     }
 }
 
-/* Changes the threshold of malloc when the node is ready for the first time (tune_malloc()). */
+/* Changes the threshold of malloc when the node is ready for the first time (tune_malloc()), or
+ * when a restore begins, because a node is not ready before the end of a restore. */
 static void on_ready_watch(uv_check_t *handle)
 {
     struct program *program = TL_CAST(program, handle->data, PROGRAM_MAGIC);
-    if (node_is_ready(pump_node(program->pump))) {
+    const struct node *node = pump_node(program->pump);
+    if (node_is_ready(node) || node_get_restore(node)->stage != RESTORE_NONE) {
         (void)mallopt(M_MMAP_THRESHOLD, MMAP_THRESHOLD_SERVING);
         uv_close((uv_handle_t *)handle, NULL);
     }
