@@ -299,6 +299,7 @@ void etcd_serve(struct exchange *exchange)
     };
     exchange->etcd_call = call;
     exchange->is_position_hidden = true;
+    exchange->is_head_minimal = call->encoding == ENCODING_PROTOBUF;
     enum etcd_status status = admit(exchange, method);
     if (status == ETCD_OK) {
         call->request_type = method->request_type;

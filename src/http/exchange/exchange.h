@@ -383,6 +383,7 @@ struct exchange {
     /* The response. */
     bool has_responded;
     bool is_position_hidden;            /* the response has no Trilith- headers and no timing */
+    bool is_head_minimal;               /* the response has only the fields that gRPC needs */
     struct http_field *response_fields; /* the names are spelled as in the documentation */
     uint32_t response_fields_count;
     const struct http_field *trailers; /* only if the protocol has peek() */

@@ -178,9 +178,11 @@ void respond_begin(struct exchange *exchange, int status, size_t content_length)
     exchange->has_responded = true;
     count_response(exchange, status);
     exchange_audit(exchange, status);
-    respond_header(exchange, "Server", bytes_of("trilith"));
-    /* Without this header a cache might serve a key that has been deleted. */
-    respond_header(exchange, "Cache-Control", bytes_of("no-store"));
+    if (!exchange->is_head_minimal) {
+        respond_header(exchange, "Server", bytes_of("trilith"));
+        /* Without this header a cache might serve a key that has been deleted. */
+        respond_header(exchange, "Cache-Control", bytes_of("no-store"));
+    }
     if (!exchange->is_position_hidden) add_position(exchange);
     if (exchange->protocol->has_next(exchange)) exchange_use_turn(exchange, HTTP_AHEAD_BYTES);
     exchange->response_bytes = TL_MAX(exchange->response_bytes, exchange->unsent.count);

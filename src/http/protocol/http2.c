@@ -11,7 +11,6 @@
 
 #include "http2.h"
 
-#include <malloc.h>
 #include <stdlib.h>
 #include <sys/socket.h>
 
@@ -27,42 +26,6 @@
 /* nghttp2's limit on resets lies beyond that of http2_request.c, and is never reached. */
 #define LIBRARY_RESETS_BURST 1000000u
 #define LIBRARY_RESETS_PER_S 1000000u
-
-/* ---- the memory of nghttp2 ---- */
-
-static void *count_block(void *block, void *context)
-{
-    TL_CAST(http2_session, context, HTTP2_SESSION_MAGIC)->library_bytes +=
-        malloc_usable_size(block);
-    return block;
-}
-
-static void *library_malloc(size_t bytes, void *context)
-{
-    return count_block(malloc(bytes), context);
-}
-
-static void *library_calloc(size_t count, size_t bytes, void *context)
-{
-    return count_block(calloc(count, bytes), context);
-}
-
-static void library_free(void *block, void *context)
-{
-    if (block == NULL) return;
-    TL_CAST(http2_session, context, HTTP2_SESSION_MAGIC)->library_bytes -=
-        malloc_usable_size(block);
-    free(block);
-}
-
-static void *library_realloc(void *block, size_t bytes, void *context)
-{
-    size_t old_bytes = malloc_usable_size(block);
-    void *moved = realloc(block, TL_MAX(bytes, (size_t)1));
-    if (moved == NULL) return NULL;
-    TL_CAST(http2_session, context, HTTP2_SESSION_MAGIC)->library_bytes -= old_bytes;
-    return count_block(moved, context);
-}
 
 /* ---- what connection.c needs to know ---- */
 
@@ -233,7 +196,7 @@ void http2_session_open(struct connection *connection, struct bytes received)
     h2o_linklist_t *const lists[] = {&session->calls, &session->queued, &session->has_input,
                                      &session->has_sent, &session->waiting};
     for (size_t i = 0; i < TL_COUNT_OF(lists); i++) h2o_linklist_init_anchor(lists[i]);
-    nghttp2_mem memory = {session, library_malloc, library_free, library_calloc, library_realloc};
+    nghttp2_mem memory = http2_memory_of(session);
     int err = nghttp2_session_server_new3(&session->frames, server->http2->callbacks, session,
                                           server->http2->option, &memory);
     TL_ASSERT(err == 0); /* only an allocation can fail */
@@ -379,5 +342,6 @@ void http2_destroy(struct http_server *server)
     TL_ASSERT(h2o_linklist_is_empty(&http2->active));
     nghttp2_session_callbacks_del(http2->callbacks);
     nghttp2_option_del(http2->option);
+    http2_memory_free_spares(http2);
     free(http2);
 }

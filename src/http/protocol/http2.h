@@ -35,12 +35,17 @@
 #define HTTP2_ASSURED_BYTES (2u * HTTP_SMALL_BYTES)
 /* nghttp2 returns at most one frame at a time, with a payload of at most 16 KiB. */
 #define HTTP2_FRAME_BYTES_MAX (17u * 1024u)
+#define HTTP2_SPARE_LISTS 33u
+#define HTTP2_SPARE_STEP_BYTES 32u
 
 /* The state of a server that belongs to this protocol. */
 struct http2 {
     nghttp2_session_callbacks *callbacks;
     nghttp2_option *option;
     h2o_linklist_t active; /* sessions that have work for the next turn */
+    /* List n has free blocks of at least n * HTTP2_SPARE_STEP_BYTES (http2_memory.c). */
+    struct http2_spare *spares[HTTP2_SPARE_LISTS];
+    size_t spare_bytes;
     /* All sessions share these buffers, which keep nothing between two callbacks. */
     uint8_t input[HTTP_PIECE_BYTES];
     uint8_t output[HTTP_TURN_BYTES + HTTP2_FRAME_BYTES_MAX];
@@ -133,6 +138,12 @@ struct http2_call {
 void http2_session_wake(struct http2_session *session);
 /* Gives up a session because of its client's input. The client gets a GOAWAY with the code. */
 void http2_session_fail(struct http2_session *session, uint32_t code);
+
+/* ---- http2_memory.c ---- */
+
+/* Returns the allocator for the session's nghttp2_session. It updates session->library_bytes. */
+nghttp2_mem http2_memory_of(struct http2_session *session);
+void http2_memory_free_spares(struct http2 *http2);
 
 /* ---- http2_socket.c: the bytes of a session ---- */
 

@@ -46,15 +46,17 @@ static int submit_head(struct http2_call *call, const nghttp2_data_provider *bod
     const struct exchange *exchange = &call->exchange;
     uint8_t status[STATUS_DIGITS];
     uint8_t length[LENGTH_DIGITS_MAX];
-    h2o_timestamp_t now;
-    h2o_get_timestamp(&exchange->server->http1->context, &call->pool, &now);
     nghttp2_nv *fields = exchange_alloc(
         exchange, (OWN_FIELDS_MAX + exchange->response_fields_count) * sizeof *fields);
     size_t count = 0;
     fields[count++] =
         field_make(bytes_of(":status"), digits_of((uint64_t)call->status, status + sizeof status));
-    fields[count++] = field_make(bytes_of("date"), bytes_of(now.str->rfc1123));
-    if (call->content_length != SIZE_MAX) {
+    if (!exchange->is_head_minimal) {
+        h2o_timestamp_t now;
+        h2o_get_timestamp(&exchange->server->http1->context, &call->pool, &now);
+        fields[count++] = field_make(bytes_of("date"), bytes_of(now.str->rfc1123));
+    }
+    if (!exchange->is_head_minimal && call->content_length != SIZE_MAX) {
         fields[count++] = field_make(bytes_of("content-length"),
                                      digits_of(call->content_length, length + sizeof length));
     }
