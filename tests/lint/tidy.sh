@@ -110,7 +110,6 @@ for point in $points; do
     grep -q "^| \`$point\` |" docs/correctness.md ||
         errors="$errors
 docs/correctness.md: crash point $point is not listed"
-    case $point in drain-*) continue ;; esac # the simulator's log has no tail
     grep -q "X(at_$(echo "$point" | tr - _))" tests/sim/sim.h ||
         errors="$errors
 tests/sim/sim.h: crash point $point has no counter"

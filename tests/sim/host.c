@@ -428,7 +428,10 @@ static void on_crash_point(const char *name)
     struct sim *sim = sim_of;
     struct sim_node *node = sim->at_disk;
     if (node == NULL || node->disk->is_cut_off || sim_is_quiet(sim)) return;
-    if (!prng_chance(&sim->disk_random, sim->swarm.crash_at_point_ppm)) return;
+    bool is_chosen = mirror_is_drain_point(name)
+                         ? prng_chance(&sim->drain_random, sim->swarm.crash_in_drain_ppm)
+                         : prng_chance(&sim->disk_random, sim->swarm.crash_at_point_ppm);
+    if (!is_chosen) return;
     node->disk->is_cut_off = true;
     node->is_crashing = true;
     count_point(sim, name);

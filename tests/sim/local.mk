@@ -9,7 +9,8 @@ libsim_a_SOURCES = tests/sim/bandwidth.c tests/sim/clocks.c tests/sim/deposal.c 
     tests/sim/network.c tests/sim/oracle.c tests/sim/oracle_ack.c tests/sim/oracle_conf.c \
     tests/sim/reading.c tests/sim/rollback.c tests/sim/rot.c tests/sim/sim.c tests/sim/sim.h \
     tests/sim/sim_internal.h tests/sim/swarm.c tests/sim/tablets.c tests/sim/tentative.c \
-    tests/sim/expiry.c tests/sim/upgrade.c tests/sim/watchers.c \
+    tests/sim/expiry.c tests/sim/upgrade.c tests/sim/watchers.c tests/sim/mirror_log.c \
+    tests/sim/mirror_log.h tests/lib/tmpdir.c tests/lib/tmpdir.h \
     tests/sim/workload.c src/store/arena.c src/store/arena.h src/store/generation.c \
     src/store/generation_internal.h src/store/kv_table.c src/store/outbox.c src/store/scan.c \
     src/store/snapshot_cut.c src/store/snapshot_stage.c src/store/spool.h \
@@ -17,7 +18,17 @@ libsim_a_SOURCES = tests/sim/bandwidth.c tests/sim/clocks.c tests/sim/deposal.c 
     src/store/history.c src/store/history_table.c src/store/history_table.h \
     src/store/table_verify.c src/store/view.c src/store/view_internal.h src/store/view_walk.c
 libsim_a_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir) $(LMDB_CFLAGS)
-SIM_LIBS = libsim.a libnode.a libkv.a libsim.a libraft.a libwire.a libbase.a $(XXHASH_LIBS)
+
+# This library is the LMDB log store under other names, so that it can run beside the memory model.
+check_LIBRARIES += libsimlog.a
+libsimlog_a_SOURCES = tests/sim/mirror_store.h src/store/lmdb_env.c src/store/log_store.c \
+    src/store/log_store_commit.c src/store/log_store_file.c src/store/log_store_install.c \
+    src/store/log_store_outbox.c src/store/log_store_read.c src/store/log_store_record.c \
+    src/store/log_store_replica.c src/store/log_store_tail.c src/store/log_store_verify.c
+libsimlog_a_CPPFLAGS = $(AM_CPPFLAGS) $(LMDB_CFLAGS) -include $(top_srcdir)/tests/sim/mirror_store.h
+
+SIM_LIBS = libsim.a libnode.a libkv.a libsim.a libsimlog.a libraft.a libwire.a libbase.a \
+    $(XXHASH_LIBS) $(LMDB_LIBS)
 
 noinst_PROGRAMS += trilith-sim
 trilith_sim_SOURCES = tests/sim/main.c
@@ -29,5 +40,6 @@ tests_unit_test_mem_disk_SOURCES = tests/unit/sim/test_mem_disk.c tests/lib/full
     tests/lib/full_table.h tests/lib/log_entries.c tests/lib/log_entries.h
 tests_unit_test_mem_disk_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir) -I$(top_srcdir)/tests/lib \
     $(CRITERION_CFLAGS)
-tests_unit_test_mem_disk_LDADD = libsim.a libwire.a libbase.a $(XXHASH_LIBS) $(CRITERION_LIBS)
+tests_unit_test_mem_disk_LDADD = libsim.a libsimlog.a libwire.a libbase.a $(XXHASH_LIBS) \
+    $(LMDB_LIBS) $(CRITERION_LIBS)
 endif

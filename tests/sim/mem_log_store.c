@@ -3,12 +3,14 @@
 #include <stdlib.h>
 
 #include "mem_disk.h"
+#include "mirror_log.h"
 #include "trilith/base/crash_point.h"
 #include "trilith/wire/formats.h"
 
 struct log_store {
     struct mem_disk *disk;
     uint64_t retain_bytes;
+    struct mirror_log *mirror; /* NULL in a run without mirrors */
 };
 
 struct log_reader {
@@ -300,12 +302,14 @@ enum tl_err log_store_open(const struct log_store_options *options, struct log_s
     TL_ASSERT(store != NULL);
     store->disk = mem_disk_at(options->dir);
     store->retain_bytes = options->retain_bytes;
+    store->mirror = mirror_log_open(store->disk);
     *out_store = store;
     return TL_OK;
 }
 
 void log_store_close(struct log_store *store)
 {
+    if (store != NULL) mirror_log_close(store->mirror);
     free(store);
 }
 
@@ -365,6 +369,7 @@ enum tl_err log_store_recover(struct log_store *store, raft_group group,
 {
     *out_info = (struct log_group_info){0};
     if (group >= MEM_DISK_GROUPS_MAX) return TL_OK;
+    mirror_log_compare_state(store->mirror, group);
     struct mem_log *log = &store->disk->logs[group];
     out_info->joined = log->joined;
     out_info->has_destroyed = log->has_destroyed;
@@ -425,7 +430,7 @@ enum tl_err log_store_commit(struct log_store *store, struct log_op *ops, uint32
     for (uint32_t i = 0; i < ops_count; i++) {
         has_install = has_install || ops[i].install != NULL;
         has_conf = has_conf || op_has_conf(&ops[i]);
-        /* The tail is not simulated, because only an older version could notice it. */
+        /* An older version cannot open a log that has a tail. */
         TL_ASSERT(!ops[i].may_use_tail || store->disk->formats >= FORMATS_TAIL);
     }
     if (has_install) CRASH_POINT("switch-before-commit");
@@ -436,6 +441,9 @@ enum tl_err log_store_commit(struct log_store *store, struct log_op *ops, uint32
     if (has_destruction) CRASH_POINT("destroy-before-commit");
     enum tl_err err = mem_disk_may_write(store->disk, out_fault);
     if (err != TL_OK) return err;
+    if (!mirror_log_commit(store->mirror, ops, ops_count)) {
+        return mem_disk_may_write(store->disk, out_fault);
+    }
     for (uint32_t i = 0; i < ops_count; i++) {
         mem_log_apply(store->disk, &ops[i], store->retain_bytes);
     }
@@ -482,10 +490,10 @@ void log_reader_destroy(struct log_reader *reader)
     free(reader);
 }
 
-enum tl_err log_reader_read(struct log_reader *reader, raft_group group, raft_index first,
-                            raft_index last, uint32_t entries_max, size_t bytes_max,
-                            struct buf **out_entries, uint32_t *out_count,
-                            struct tl_fault *out_fault)
+static enum tl_err read_entries(struct log_reader *reader, raft_group group, raft_index first,
+                                raft_index last, uint32_t entries_max, size_t bytes_max,
+                                struct buf **out_entries, uint32_t *out_count,
+                                struct tl_fault *out_fault)
 {
     TL_ASSERT(group < MEM_DISK_GROUPS_MAX);
     TL_ASSERT(first > 0);
@@ -511,6 +519,18 @@ enum tl_err log_reader_read(struct log_reader *reader, raft_group group, raft_in
     return err;
 }
 
+enum tl_err log_reader_read(struct log_reader *reader, raft_group group, raft_index first,
+                            raft_index last, uint32_t entries_max, size_t bytes_max,
+                            struct buf **out_entries, uint32_t *out_count,
+                            struct tl_fault *out_fault)
+{
+    enum tl_err err = read_entries(reader, group, first, last, entries_max, bytes_max, out_entries,
+                                   out_count, out_fault);
+    const struct mirror_read read = {group, first, last, entries_max, bytes_max};
+    if (err == TL_OK) mirror_log_compare_read(reader->store->mirror, &read, *out_count);
+    return err;
+}
+
 struct hash128 log_reader_previous_hash(const struct log_reader *reader)
 {
     return reader->previous_hash;
@@ -528,6 +548,7 @@ enum tl_err log_reader_verify(struct log_reader *reader, raft_group group,
         enum tl_err err = check_record(disk, group, i, &hash, &hash, out_fault);
         if (err != TL_OK) return err;
     }
+    mirror_log_compare_entries(reader->store->mirror, group);
     if (on_progress != NULL && log->last > log->base.index) {
         return on_progress(context, log->last, log->last) ? TL_OK : TL_ERR_CANCELED;
     }

@@ -144,6 +144,27 @@ static void drop_events(struct sim *sim)
     event_heap_deinit(&sim->heap);
 }
 
+static void on_mirror_difference(void *context, const char *text)
+{
+    struct sim *sim = context;
+    /* The last comparison takes place when the nodes are closed, after the last event. */
+    sim->is_over = sim->result->is_violated;
+    sim_fail(sim, "%s", text);
+}
+
+static void maybe_begin_mirrors(struct sim *sim)
+{
+    if (sim->swarm.mirror_tail_bytes == 0) return;
+    const struct mirror_options options = {
+        .tail_bytes = sim->swarm.mirror_tail_bytes,
+        .seed = sim->options.seed ^ 0x6c696d6974,
+        .counters = &sim->result->counters,
+        .on_difference = on_mirror_difference,
+        .context = sim,
+    };
+    mirror_logs_begin(&options);
+}
+
 static void run(struct sim *sim)
 {
     event_heap_init(&sim->heap);
@@ -154,7 +175,9 @@ static void run(struct sim *sim)
     prng_init(&sim->work_random, sim->options.seed ^ 0x776f726b);
     prng_init(&sim->more_random, sim->options.seed ^ 0x6d6f7265);
     prng_init(&sim->timed_random, sim->options.seed ^ 0x74696d6564);
+    prng_init(&sim->drain_random, sim->options.seed ^ 0x647261696e);
     mem_disks_reset(sim->options.seed ^ 0x73746f7265);
+    maybe_begin_mirrors(sim);
     oracle_init(sim);
     host_init(sim);
     clocks_init(sim);
@@ -204,6 +227,7 @@ void sim_run(const struct sim_options *options, struct sim_result *out_result)
         sim_fail(sim, "an assertion of the code under test failed");
     }
     (void)sigaction(SIGABRT, &before, NULL);
+    mirror_logs_end();
 }
 
 void sim_counters_add(struct sim_counters *sum, const struct sim_counters *added)

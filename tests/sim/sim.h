@@ -154,6 +154,17 @@
     X(watch_messages_full)      \
     X(watch_events)             \
     X(watch_events_expired)     \
+    X(mirrored_runs)            \
+    X(tail_appends)             \
+    X(tail_drains)              \
+    X(tail_opens)               \
+    X(tail_reads)               \
+    X(tail_truncations)         \
+    X(tail_installs)            \
+    X(tail_destructions)        \
+    X(tail_deletions)           \
+    X(at_drain_before_commit)   \
+    X(at_drain_after_commit)    \
     X(at_stage_begun)           \
     X(at_stage_chunk)           \
     X(at_stage_before_sync)     \

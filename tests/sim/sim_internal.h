@@ -18,6 +18,7 @@
 
 #include "event_heap.h"
 #include "mem_disk.h"
+#include "mirror_log.h"
 #include "model.h"
 #include "sim.h"
 #include "trilith/node/node.h"
@@ -169,6 +170,8 @@ struct swarm {
     uint32_t crash_in_commit_ppm; /* per commit */
     uint32_t crash_in_flush_ppm;
     uint32_t crash_at_point_ppm; /* per CRASH_POINT */
+    uint32_t crash_in_drain_ppm; /* per CRASH_POINT in a drain of the tail */
+    uint64_t mirror_tail_bytes;  /* 0: the disks have no mirrors (mirror_log.h) */
     uint64_t down_mean_ns;
     uint64_t partition_mean_ns;
     uint64_t pause_mean_ns;
@@ -597,6 +600,7 @@ struct sim {
     struct prng work_random;
     struct prng more_random; /* of what came later: the seeds of what was there stay as they were */
     struct prng timed_random; /* of formats, watches and expiry */
+    struct prng drain_random; /* of crashes in drains of the tail */
 
     struct sim_node nodes[SIM_NODES_MAX];
     struct sim_node *at_disk; /* the node that may crash at a crash point now; NULL: none */

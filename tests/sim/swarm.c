@@ -702,6 +702,7 @@ static void profile_calm(struct swarm *swarm)
 #define SHARDS_PPM 500000u
 #define PROFILES_TIMED 3u /* the last ones of the list */
 #define TIMED_PPM 120000u
+#define MIRROR_PPM 500000u /* of the seeds with tablets */
 
 static const struct profile {
     const char *name;
@@ -748,6 +749,21 @@ static void maybe_shard(struct swarm *swarm, uint64_t seed)
     applied[prng_below(&draw.prng, TL_COUNT_OF(applied))](swarm);
 }
 
+/* Only tablets use the shared tail of the log. A small tail is drained often. In a large one,
+ * entries stay until a truncation, an install or the retention needs them in their group. */
+static void maybe_mirror(struct swarm *swarm, uint64_t seed)
+{
+    bool has_tablets = swarm->shards_count > 0 || swarm->replicas_count > 0;
+    bool changes_disks = swarm->rot_weight > 0 || swarm->rollback_weight > 0;
+    struct draw draw;
+    prng_init(&draw.prng, seed ^ 0x6d6972726f72);
+    if (!has_tablets || changes_disks || !prng_chance(&draw.prng, MIRROR_PPM)) return;
+    swarm->mirror_tail_bytes = PICK(&draw, 8192, 16384, 65536, 1048576);
+    if (swarm->crash_at_point_ppm > 0) {
+        swarm->crash_in_drain_ppm = (uint32_t)PICK(&draw, 5000, 20000, 50000);
+    }
+}
+
 void swarm_draw(struct swarm *swarm, uint64_t seed, const char *profile)
 {
     struct draw draw;
@@ -784,4 +800,5 @@ void swarm_draw(struct swarm *swarm, uint64_t seed, const char *profile)
     if (swarm->rot_weight == 0) swarm->alter_ppm = 0;
     if (swarm->rollback_weight > 0 || swarm->wipes_most) swarm->full_weight = 0;
     if (swarm->full_weight > 0) swarm->free_bytes_min = 16u << 20;
+    maybe_mirror(swarm, seed);
 }
