@@ -3,6 +3,7 @@
 #include "trilith/client_pool.h"
 
 #include <pthread.h>
+#include <signal.h>
 #include <stdlib.h>
 
 struct pool_thread {
@@ -57,6 +58,17 @@ static void *run_thread(void *argument)
     return NULL;
 }
 
+/* The thread blocks all signals, so that a signal interrupts the system calls of the caller. */
+static bool start_thread(struct pool_thread *thread)
+{
+    sigset_t all, previous;
+    (void)sigfillset(&all);
+    (void)pthread_sigmask(SIG_SETMASK, &all, &previous);
+    int rc = pthread_create(&thread->id, NULL, run_thread, thread);
+    (void)pthread_sigmask(SIG_SETMASK, &previous, NULL);
+    return rc == 0;
+}
+
 struct client_pool *client_pool_create(
     struct trilith_client *const *clients, uint32_t clients_count,
     void (*run)(void *context, struct trilith_client *client, void *job), void *context)
@@ -71,7 +83,7 @@ struct client_pool *client_pool_create(
     for (; pool->threads_count < clients_count; pool->threads_count++) {
         struct pool_thread *thread = &pool->threads[pool->threads_count];
         *thread = (struct pool_thread){.pool = pool, .client = clients[pool->threads_count]};
-        if (pthread_create(&thread->id, NULL, run_thread, thread) != 0) {
+        if (!start_thread(thread)) {
             client_pool_destroy(pool);
             return NULL;
         }

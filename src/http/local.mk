@@ -35,9 +35,9 @@ libhttp_a_SOURCES = include/trilith/http/http_server.h src/http/server.c \
     src/http/router/browser.c src/http/router/router.c src/http/router/router.h \
     src/http/protocol/chunks.c src/http/protocol/chunks.h src/http/protocol/connection.c \
     src/http/protocol/head.c src/http/protocol/head.h src/http/protocol/http1.c \
-    src/http/protocol/http2.c src/http/protocol/http2.h src/http/protocol/http2_memory.c \
-    src/http/protocol/http2_head.c \
-    src/http/protocol/http2_head.h src/http/protocol/http2_request.c \
+    src/http/protocol/http2.c src/http/protocol/http2.h src/http/protocol/http2_head.c \
+    src/http/protocol/http2_head.h src/http/protocol/http2_memory.c \
+    src/http/protocol/http2_request.c \
     src/http/protocol/http2_response.c src/http/protocol/http2_socket.c \
     src/http/protocol/protocol.h src/http/protocol/socket.c src/http/protocol/tls.c
 libhttp_a_CPPFLAGS = $(AM_CPPFLAGS) $(H2O_CFLAGS) $(UV_CFLAGS) $(JANSSON_CFLAGS) $(NGHTTP2_CFLAGS) \

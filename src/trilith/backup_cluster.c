@@ -8,6 +8,7 @@
 
 #include <inttypes.h>
 #include <jansson.h>
+#include <stdatomic.h>
 #include <stdlib.h>
 
 #include "backup.h"
@@ -56,6 +57,8 @@ struct fetch {
     uint32_t written_count;
     uint64_t progress_ms; /* The present attempt has last advanced at this time, or 0. */
     bool is_denied;       /* A node has refused the token. */
+    /* The present attempt has ended. The thread of the pool reads only this field. */
+    atomic_bool is_abandoned;
     char error[1024];
 };
 
@@ -203,7 +206,7 @@ static void release(struct held *held)
  * the node may still be waiting for a quorum. A thread of the pool runs this function. */
 static void get_chunk(void *context, struct trilith_client *client, void *job)
 {
-    (void)context;
+    const struct fetch *fetch = context;
     struct chunk_request *get = job;
     struct source *source = get->held->source;
     TL_ASSERT(client == source->client);
@@ -223,7 +226,8 @@ static void get_chunk(void *context, struct trilith_client *client, void *job)
         was_busy = is_busy;
         bool is_repeated = get->answer.http_status == 0 && now_ms - begun_ms < QUICK_FAILURE_MS &&
                            repeats_count++ < REPEATS_MAX;
-        if (backup_is_interrupted() || (!is_busy && !is_repeated)) return;
+        bool is_wanted = !backup_is_interrupted() && !atomic_load(&fetch->is_abandoned);
+        if (!is_wanted || (!is_busy && !is_repeated)) return;
         trilith_answer_clear(&get->answer);
         backup_pause();
     }
@@ -304,12 +308,13 @@ static enum outcome read_chunks(struct fetch *fetch, const struct held *held,
         client_pool_wait(pool);
         struct chunk_request present = next;
         next = (struct chunk_request){.held = held, .number = number + 1};
-        is_requested = present.is_ok && next.number < chunks_count;
+        is_requested = present.is_ok && next.number < chunks_count && !backup_is_interrupted();
         if (is_requested) client_pool_submit(pool, &next);
         outcome = take_chunk(fetch, &present, &chunks_count);
         trilith_answer_clear(&present.answer);
         if (backup_is_interrupted()) outcome = OUTCOME_FATAL;
     }
+    atomic_store(&fetch->is_abandoned, true);
     client_pool_wait(pool);
     trilith_answer_clear(&next.answer);
     return outcome;
@@ -317,7 +322,8 @@ static enum outcome read_chunks(struct fetch *fetch, const struct held *held,
 
 static enum outcome read_snapshot(struct fetch *fetch, const struct held *held)
 {
-    struct client_pool *pool = client_pool_create(&held->source->client, 1, get_chunk, NULL);
+    atomic_store(&fetch->is_abandoned, false);
+    struct client_pool *pool = client_pool_create(&held->source->client, 1, get_chunk, fetch);
     if (pool == NULL) {
         progress_clear(&fetch->output->progress);
         (void)fprintf(stderr, "trilith: backup: a thread cannot be created\n");

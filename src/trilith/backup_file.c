@@ -48,8 +48,8 @@ struct backup_writer {
 
 /* The first pass notes where a group begins, and the merge continues the group from there. */
 struct run {
-    uint64_t
-        offset; /* The group's next chunk is so many bytes after the beginning of the backup. */
+    /* The group's next chunk is so many bytes after the beginning of the backup. */
+    uint64_t offset;
     struct hash128 id;
     struct position position;
     struct buf *chunk;
@@ -446,7 +446,7 @@ static struct reader items_of(const struct snapshot_chunk *chunk)
     return reader_make(chunk->number > 0 ? chunk->payload : bytes_make(NULL, 0));
 }
 
-static void take_item(struct reader *items, raft_group group, struct backup_item *out_item)
+static void read_item(struct reader *items, raft_group group, struct backup_item *out_item)
 {
     out_item->group = group;
     bool is_item = snapshot_item_read(items, &out_item->env_key, &out_item->value);
@@ -471,12 +471,13 @@ static enum tl_err next_in_file(struct backup_reader *reader, struct backup_item
         reader->items = items_of(&chunk);
         reader->items_group = chunk.group;
     }
-    take_item(&reader->items, reader->items_group, out_item);
+    read_item(&reader->items, reader->items_group, out_item);
     return TL_OK;
 }
 
 /* The id of a snapshot covers the digests of its items, and take_chunk() compares these digests
- * with the items. So a group that passes is the group that the first pass has seen. */
+ * with the items. So a file that was damaged or replaced since the first pass is refused, at the
+ * latest with the last chunk of the group. */
 static enum tl_err read_run(struct backup_reader *reader, struct run *run)
 {
     struct stream *stream = &reader->stream;
@@ -510,7 +511,7 @@ static enum tl_err advance_run(struct backup_reader *reader, raft_group group)
         enum tl_err err = read_run(reader, run);
         if (err != TL_OK) return err;
     }
-    take_item(&run->items, group, &run->item);
+    read_item(&run->items, group, &run->item);
     return TL_OK;
 }
 

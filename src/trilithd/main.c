@@ -343,7 +343,7 @@ static void on_ready_watch(uv_check_t *handle)
 {
     struct program *program = TL_CAST(program, handle->data, PROGRAM_MAGIC);
     const struct node *node = pump_node(program->pump);
-    if (node_is_ready(node) || node_get_restore(node)->stage != RESTORE_NONE) {
+    if (node_is_ready(node) || node_get_restore(node)->stage == RESTORE_RUNNING) {
         (void)mallopt(M_MMAP_THRESHOLD, MMAP_THRESHOLD_SERVING);
         uv_close((uv_handle_t *)handle, NULL);
     }

@@ -45,7 +45,7 @@ struct http2 {
     h2o_linklist_t active; /* sessions that have work for the next turn */
     /* List n has free blocks of at least n * HTTP2_SPARE_STEP_BYTES (http2_memory.c). */
     struct http2_spare *spares[HTTP2_SPARE_LISTS];
-    size_t spare_bytes;
+    uint32_t spares_counts[HTTP2_SPARE_LISTS];
     /* All sessions share these buffers, which keep nothing between two callbacks. */
     uint8_t input[HTTP_PIECE_BYTES];
     uint8_t output[HTTP_TURN_BYTES + HTTP2_FRAME_BYTES_MAX];

@@ -10,11 +10,12 @@
 #include <malloc.h>
 #include <stdlib.h>
 
-/* Sanitizer builds keep no blocks, so that they detect a use after a free. */
+/* This is the limit of each list. Sanitizer builds keep no blocks and do not round sizes up, so
+ * that they detect a use after a free and every overrun. */
 #ifdef TL_SMALL_MAPS
-static const size_t spare_bytes_max = 0;
+static const uint32_t spares_count_max = 0;
 #else
-static const size_t spare_bytes_max = 1024u * 1024u;
+static const uint32_t spares_count_max = 256;
 #endif
 
 struct http2_spare {
@@ -28,12 +29,14 @@ static struct http2_session *session_of(void *context)
 
 static void *take_block(struct http2 *http2, size_t bytes)
 {
-    if (bytes > (HTTP2_SPARE_LISTS - 1) * HTTP2_SPARE_STEP_BYTES) return malloc(bytes);
+    if (spares_count_max == 0 || bytes > (HTTP2_SPARE_LISTS - 1) * HTTP2_SPARE_STEP_BYTES) {
+        return malloc(bytes);
+    }
     size_t list = TL_MAX((bytes + HTTP2_SPARE_STEP_BYTES - 1) / HTTP2_SPARE_STEP_BYTES, 1u);
     struct http2_spare *spare = http2->spares[list];
     if (spare == NULL) return malloc(list * HTTP2_SPARE_STEP_BYTES);
     http2->spares[list] = spare->next;
-    http2->spare_bytes -= list * HTTP2_SPARE_STEP_BYTES;
+    http2->spares_counts[list]--;
     return spare;
 }
 
@@ -61,14 +64,14 @@ static void library_free(void *block, void *context)
     size_t bytes = malloc_usable_size(block);
     session->library_bytes -= bytes;
     size_t list = bytes / HTTP2_SPARE_STEP_BYTES;
-    if (list == 0 || list >= HTTP2_SPARE_LISTS || http2->spare_bytes + bytes > spare_bytes_max) {
+    if (list == 0 || list >= HTTP2_SPARE_LISTS || http2->spares_counts[list] == spares_count_max) {
         free(block);
         return;
     }
     struct http2_spare *spare = block;
     spare->next = http2->spares[list];
     http2->spares[list] = spare;
-    http2->spare_bytes += list * HTTP2_SPARE_STEP_BYTES;
+    http2->spares_counts[list]++;
 }
 
 static void *library_realloc(void *block, size_t bytes, void *context)
@@ -92,6 +95,6 @@ void http2_memory_free_spares(struct http2 *http2)
         for (struct http2_spare *spare; (spare = http2->spares[list]) != NULL; free(spare)) {
             http2->spares[list] = spare->next;
         }
+        http2->spares_counts[list] = 0;
     }
-    http2->spare_bytes = 0;
 }
