@@ -156,14 +156,16 @@ static enum tl_err read_twice(const struct image *first, const struct image *sec
     FILE *file = tmpfile();
     cr_assert_eq(setvbuf(file, NULL, _IONBF, 0), 0);
     cr_assert_eq(fwrite(before, sizeof before, 1, file), 1);
-    cr_assert_eq(pwrite(fileno(file), first->data, first->count, sizeof before), first->count);
+    cr_assert_eq(pwrite(fileno(file), first->data, first->count, sizeof before),
+                 (ssize_t)first->count);
     struct backup_reader *reader = backup_reader_create(file);
     cr_assert_eq(backup_reader_begin(reader), TL_OK);
     struct backup_item item;
     bool is_end = false;
     while (!is_end) cr_assert_eq(backup_reader_next(reader, &item, &is_end), TL_OK);
     cr_assert_eq(ftruncate(fileno(file), sizeof before), 0);
-    cr_assert_eq(pwrite(fileno(file), second->data, second->count, sizeof before), second->count);
+    cr_assert_eq(pwrite(fileno(file), second->data, second->count, sizeof before),
+                 (ssize_t)second->count);
     backup_reader_begin_merge(reader, sizeof before, groups);
     enum tl_err err;
     int count = 0;
