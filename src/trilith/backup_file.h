@@ -2,7 +2,7 @@
  *
  * Role:       A backup is a head, the chunks of one snapshot for each group, and a SHA-256 hash.
  *             The writer and the reader make the same checks, so a file that could be written can
- *             be read. Both need constant memory and work on pipes.
+ *             be read. Both need constant memory. They work on pipes, except for the merge.
  * Errors:     After an error, the field `reason` of the summary describes it.
  * Thread:     one at a time per object.
  */

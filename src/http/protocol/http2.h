@@ -134,6 +134,12 @@ struct http2_call {
 
 /* ---- http2.c: sessions ---- */
 
+/* Returns the session that nghttp2 passes to its callbacks. */
+static inline struct http2_session *http2_session_of(void *context)
+{
+    return TL_CAST(http2_session, context, HTTP2_SESSION_MAGIC);
+}
+
 /* Makes the next turn visit the session. */
 void http2_session_wake(struct http2_session *session);
 /* Gives up a session because of its client's input. The client gets a GOAWAY with the code. */

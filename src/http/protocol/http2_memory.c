@@ -22,11 +22,6 @@ struct http2_spare {
     struct http2_spare *next;
 };
 
-static struct http2_session *session_of(void *context)
-{
-    return TL_CAST(http2_session, context, HTTP2_SESSION_MAGIC);
-}
-
 static void *take_block(struct http2 *http2, size_t bytes)
 {
     if (spares_count_max == 0 || bytes > (HTTP2_SPARE_LISTS - 1) * HTTP2_SPARE_STEP_BYTES) {
@@ -42,7 +37,7 @@ static void *take_block(struct http2 *http2, size_t bytes)
 
 static void *library_malloc(size_t bytes, void *context)
 {
-    struct http2_session *session = session_of(context);
+    struct http2_session *session = http2_session_of(context);
     void *block = take_block(session->server->http2, bytes);
     session->library_bytes += malloc_usable_size(block);
     return block;
@@ -59,7 +54,7 @@ static void *library_calloc(size_t count, size_t bytes, void *context)
 static void library_free(void *block, void *context)
 {
     if (block == NULL) return;
-    struct http2_session *session = session_of(context);
+    struct http2_session *session = http2_session_of(context);
     struct http2 *http2 = session->server->http2;
     size_t bytes = malloc_usable_size(block);
     session->library_bytes -= bytes;
@@ -76,7 +71,7 @@ static void library_free(void *block, void *context)
 
 static void *library_realloc(void *block, size_t bytes, void *context)
 {
-    struct http2_session *session = session_of(context);
+    struct http2_session *session = http2_session_of(context);
     size_t old_bytes = malloc_usable_size(block);
     void *moved = realloc(block, TL_MAX(bytes, (size_t)1));
     if (moved == NULL) return NULL;

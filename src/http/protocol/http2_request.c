@@ -25,11 +25,6 @@
  */
 #define WASTE_BURST 10000u
 
-static struct http2_session *session_of(void *context)
-{
-    return TL_CAST(http2_session, context, HTTP2_SESSION_MAGIC);
-}
-
 struct http2_call *http2_call_of(const struct http2_session *session, int32_t id)
 {
     void *call = nghttp2_session_get_stream_user_data(session->frames, id);
@@ -292,7 +287,7 @@ static bool end_head(struct http2_call *call, bool has_body)
 static int on_begin_frame(nghttp2_session *frames, const nghttp2_frame_hd *header, void *context)
 {
     (void)frames;
-    struct http2_session *session = session_of(context);
+    struct http2_session *session = http2_session_of(context);
     bool is_empty = header->type == NGHTTP2_DATA && header->length == 0 &&
                     (header->flags & NGHTTP2_FLAG_END_STREAM) == 0;
     if (!is_empty && header->type != NGHTTP2_RST_STREAM) return 0;
@@ -310,7 +305,7 @@ static int on_begin_frame(nghttp2_session *frames, const nghttp2_frame_hd *heade
 
 static int on_begin_headers(nghttp2_session *frames, const nghttp2_frame *frame, void *context)
 {
-    struct http2_session *session = session_of(context);
+    struct http2_session *session = http2_session_of(context);
     int32_t id = frame->hd.stream_id;
     if (frame->headers.cat != NGHTTP2_HCAT_REQUEST) return 0;
     if (!session->is_ending && !session->connection->is_given_up) {
@@ -328,7 +323,7 @@ static int on_header(nghttp2_session *frames, const nghttp2_frame *frame, const 
 {
     (void)frames;
     (void)flags;
-    struct http2_call *call = http2_call_of(session_of(context), frame->hd.stream_id);
+    struct http2_call *call = http2_call_of(http2_session_of(context), frame->hd.stream_id);
     if (call == NULL || call->state != CALL_HEAD) return 0;
     const struct http_field field = {bytes_make(name, name_bytes), bytes_make(value, value_bytes)};
     http2_head_add(&call->head, &call->pool, field);
@@ -339,7 +334,7 @@ static int on_data(nghttp2_session *frames, uint8_t flags, int32_t id, const uin
                    size_t count, void *context)
 {
     (void)flags;
-    struct http2_session *session = session_of(context);
+    struct http2_session *session = http2_session_of(context);
     if (nghttp2_session_consume_connection(frames, count) != 0) return NGHTTP2_ERR_CALLBACK_FAILURE;
     struct http2_call *call = http2_call_of(session, id);
     if (call == NULL || call->head.failure != NULL || call->has_ended || count == 0) return 0;
@@ -350,7 +345,7 @@ static int on_data(nghttp2_session *frames, uint8_t flags, int32_t id, const uin
 static int on_frame(nghttp2_session *frames, const nghttp2_frame *frame, void *context)
 {
     (void)frames;
-    struct http2_session *session = session_of(context);
+    struct http2_session *session = http2_session_of(context);
     if (frame->hd.type == NGHTTP2_PING) http2_response_on_ping(session, &frame->ping);
     if (frame->hd.type != NGHTTP2_HEADERS && frame->hd.type != NGHTTP2_DATA) return 0;
     struct http2_call *call = http2_call_of(session, frame->hd.stream_id);
@@ -370,7 +365,7 @@ static int on_stream_close(nghttp2_session *frames, int32_t id, uint32_t code, v
 {
     (void)frames;
     (void)code;
-    struct http2_call *call = http2_call_of(session_of(context), id);
+    struct http2_call *call = http2_call_of(http2_session_of(context), id);
     if (call != NULL) http2_call_destroy(call);
     return 0;
 }

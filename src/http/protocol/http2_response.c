@@ -93,7 +93,7 @@ static ssize_t read_piece(nghttp2_session *frames, int32_t id, uint8_t *out_byte
 {
     (void)frames;
     (void)source;
-    struct http2_session *session = TL_CAST(http2_session, context, HTTP2_SESSION_MAGIC);
+    struct http2_session *session = http2_session_of(context);
     struct http2_call *call = http2_call_of(session, id);
     if (call == NULL || !call->has_piece) return NGHTTP2_ERR_DEFERRED;
     size_t count = TL_MIN(capacity, call->piece.count);
@@ -121,7 +121,7 @@ static int on_frame_sent(nghttp2_session *frames, const nghttp2_frame *frame, vo
 {
     if (frame->hd.type != NGHTTP2_HEADERS && frame->hd.type != NGHTTP2_DATA) return 0;
     if ((frame->hd.flags & NGHTTP2_FLAG_END_STREAM) == 0) return 0;
-    struct http2_session *session = TL_CAST(http2_session, context, HTTP2_SESSION_MAGIC);
+    struct http2_session *session = http2_session_of(context);
     struct http2_call *call = http2_call_of(session, frame->hd.stream_id);
     if (call == NULL || call->has_ended) return 0;
     uint8_t payload[PING_BYTES] = {0};

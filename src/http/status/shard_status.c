@@ -29,8 +29,8 @@ static int64_t count_spare(const struct node_status *node, const struct node_tab
     return count - (int64_t)(tablet->replicas_count / 2 + 1);
 }
 
-/* Only a tablet's leader knows which voters are active. Without a recent report, this node's
- * connections are used. */
+/* Only a tablet's leader knows which voters are active. Without a recent report, the members that
+ * this node considers live are counted. */
 static int64_t tablet_can_lose(const struct http_server *server, const struct node_status *node,
                                const struct node_tablet_status *tablet)
 {
