@@ -27,7 +27,7 @@ CLEANFILES =
 AM_TESTS_ENVIRONMENT = srcdir='$(srcdir)'; export srcdir; builddir='$(builddir)'; export builddir; \
     LSAN_OPTIONS='suppressions=$(abs_srcdir)/tests/lib/lsan.supp:print_suppressions=0'; \
     export LSAN_OPTIONS;
-TESTS = tests/lint/tidy.sh tests/lint/links.py $(check_PROGRAMS)
+TESTS = tests/lint/tidy.sh tests/lint/links.py tests/lint/constants.py $(check_PROGRAMS)
 if !HAVE_CRITERION
 TESTS += tests/unit/no_criterion.sh
 endif
@@ -38,6 +38,7 @@ EXTRA_DIST += docs/operations/backup.md docs/operations/capacity.md docs/operati
     docs/operations/troubleshoot.md docs/operations/upgrade.md tests/lint/links.py
 EXTRA_DIST += docs/dashboard.png docs/dashboard-partition.png docs/dashboard-shards.png
 EXTRA_DIST += docs/etcd.md docs/examples.md docs/security.md docs/watches.md
+EXTRA_DIST += docs/compatibility.md docs/limits.md docs/operations/hardware.md tests/lint/constants.py
 EXTRA_DIST += examples/README.md examples/config_store.py examples/counter.py examples/lock.py \
     examples/transfer.c examples/trilith.py examples/work_queue.py
 

@@ -3,7 +3,8 @@ info:
   title: Trilith
   version: 0.1.0
   description: |
-    A durable, replicated key/value database. docs/api.md is the reference manual for this API. Every
+    A durable, replicated key/value database. docs/api.md is the reference manual for this API, and
+    docs/compatibility.md for /keys, /key-value-store* and /kvs. Every
     response has the headers Trilith-Revision, Trilith-Token, Trilith-Node and Cache-Control: no-store.
     Every resource that supports GET also supports HEAD, except /v1/kv, /v1/watch and leases.
     This file does not describe etcd's API, which the nodes also serve; see docs/etcd.md.

@@ -246,6 +246,7 @@ static enum tl_err collect_arguments(struct settings *settings, int argc, char *
                "ip_port, VIEW, SHARD_COUNT and K, and those over the file.\n"
                "Without --shards and --replicas a cluster is one Raft group: every node has every "
                "key, a transaction may use any keys, and the cluster cannot be resharded.\n"
+               "With either option a cluster has neither etcd's API nor leases.\n"
                "If the address comes from SOCKET_ADDRESS or ip_port, --tentative-writes is the "
                "default; with SOCKET_ADDRESS on port 8080, so is --list-format string.\n"
                "Sizes: 4096, 64KiB, 128MiB, 1GiB, 1TiB. Times: 500ms, 5s, 2m, 1h.\n"

@@ -270,7 +270,7 @@ struct node_write {
     bool is_patient;      /* waits for a leader up to its deadline */
     /* Set for a put or delete of /key-value-store or /kvs without condition and Idempotency-Key.
      * Without a quorum this node may store the write and send it later, if the client has seen
-     * nothing newer than this node has (docs/guarantees.md). */
+     * nothing newer than this node has (docs/compatibility.md). */
     bool may_be_tentative;
     uint64_t seen_us; /* the latest time that the client has seen */
     void (*on_done)(struct node_write *write, enum tl_err err, const struct kv_result *result);
