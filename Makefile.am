@@ -22,7 +22,18 @@ EXTRA_DIST = README.md LICENSE docs/guarantees.md docs/operations.md docs/correc
     docker/partition/partition.sh docker/partition/reconnect.sh docker/partition/start-node
 EXTRA_DIST += docker/secure/compose.yml
 EXTRA_DIST += docs/README.md scripts/check-fresh tests/planted tests/unit/no_criterion.sh
+EXTRA_DIST += docs/operations/platforms.md scripts/build-archive scripts/build-h2o scripts/debian-mirror \
+    scripts/h2o-probe.c
 CLEANFILES =
+
+AM_DISTCHECK_CONFIGURE_FLAGS = --with-h2o='$(H2O_DIR)'
+# trilithd contains a private libh2o, so its license notices are installed too.
+if PRIVATE_H2O
+doc_DATA = copyright.h2o
+copyright.h2o:
+	$(AM_V_GEN)cp '$(H2O_DIR)/copyright' $@
+CLEANFILES += copyright.h2o
+endif
 
 AM_TESTS_ENVIRONMENT = srcdir='$(srcdir)'; export srcdir; builddir='$(builddir)'; export builddir; \
     LSAN_OPTIONS='suppressions=$(abs_srcdir)/tests/lib/lsan.supp:print_suppressions=0'; \
@@ -105,20 +116,21 @@ check-fuzz: fuzz
 # tests/planted/run.py; without any, all bugs are planted.
 check-planted:
 	$(MAKE) -s distdir distdir=planted.build
-	$(srcdir)/tests/planted/run.py planted.build $(PLANTED)
+	$(srcdir)/tests/planted/run.py --with-h2o='$(H2O_DIR)' planted.build $(PLANTED)
 # In so many seeds each counter must have counted something.
 check-sim-long: trilith-sim
 	./trilith-sim --seed 1 --seeds 2000
 # Which branches of the core and its host simulation alone takes, in a build of its own; fails below
 # tests/sim/coverage.min.
 sim-coverage:
-	$(srcdir)/tests/sim/coverage.py $(abs_srcdir) sim-coverage.build
+	$(srcdir)/tests/sim/coverage.py $(abs_srcdir) sim-coverage.build --with-h2o='$(H2O_DIR)'
 # Files, fields, circles of calls, asserts and words, before and after a change of structure.
 figures: all
 	$(srcdir)/tests/lint/figures.py $(abs_builddir)
-# This runs the commands of README.md on a newly bootstrapped Debian 12. It needs root or sudo.
+# This runs the commands of README.md on a newly bootstrapped Debian. It needs root or sudo. RELEASE is 12 or
+# 13, and by default that of this machine.
 check-fresh:
-	$(srcdir)/scripts/check-fresh
+	RELEASE='$(RELEASE)' $(srcdir)/scripts/check-fresh
 clean-local:
 	rm -rf planted.build sim-coverage.build fresh-logs go-cache kubernetes deb deb.build
 .PHONY: check-fresh check-fuzz check-threads check-sim check-sim-first check-sim-long check-planted \

@@ -36,11 +36,33 @@ AC_CHECK_LIB([unistring], [uc_is_general_category_withtable], [AC_SUBST([UNISTRI
 PKG_CHECK_MODULES([CRITERION], [criterion >= 2.4], [have_criterion=yes], [have_criterion=no])
 AM_CONDITIONAL([HAVE_CRITERION], [test "x$have_criterion" = xyes])
 
+AC_ARG_WITH([h2o],
+    [AS_HELP_STRING([--with-h2o=DIR], [use the libh2o that scripts/build-h2o has built in DIR @<:@system@:>@])],
+    [], [with_h2o=system])
 dnl libh2o.so is the libuv flavour; libh2o.pc names the evloop one in some releases, so link by name.
-AC_CHECK_HEADER([h2o.h], [], [AC_MSG_ERROR([h2o.h not found: install libh2o-dev])],
-    [#define H2O_USE_LIBUV 1])
+H2O_DIR=system
 H2O_CFLAGS="-DH2O_USE_LIBUV=1"
-H2O_LIBS="-lh2o -luv -lssl -lcrypto -lz"
+H2O_LIBS=-lh2o
+h2o_advice="run scripts/build-h2o, and pass the directory that it prints as --with-h2o=DIR"
+AS_IF([test "x$with_h2o" != xsystem],
+    [AS_IF([test ! -f "$with_h2o/lib/libh2o.a"], [AC_MSG_ERROR([$with_h2o/lib/libh2o.a is missing; $h2o_advice])])
+     H2O_DIR=$(cd "$with_h2o" && pwd)
+     H2O_CFLAGS="$H2O_CFLAGS -isystem $H2O_DIR/include"
+     H2O_LIBS=$H2O_DIR/lib/libh2o.a])
+H2O_LIBS="$H2O_LIBS -luv -lssl -lcrypto -lz -lm"
+saved_CPPFLAGS=$CPPFLAGS saved_LIBS=$LIBS
+CPPFLAGS="$H2O_CFLAGS $UV_CFLAGS $OPENSSL_CFLAGS -I$srcdir/scripts $CPPFLAGS"
+LIBS="$H2O_LIBS $UV_LIBS $OPENSSL_LIBS $LIBS"
+AC_MSG_CHECKING([for libh2o])
+AC_LINK_IFELSE([AC_LANG_SOURCE([[#include "h2o-probe.c"]])], [AC_MSG_RESULT([$H2O_DIR])],
+    [AC_MSG_ERROR([libh2o 2.2 is missing or does not link; install libh2o-dev, or $h2o_advice])])
+AC_MSG_CHECKING([whether the socket functions of libh2o can be replaced])
+AC_RUN_IFELSE([AC_LANG_SOURCE([[#include "h2o-probe.c"]])], [AC_MSG_RESULT([yes])],
+    [AC_MSG_ERROR([libh2o ignores replacements of its functions, as with -Bsymbolic-functions; $h2o_advice])],
+    [AC_MSG_RESULT([unknown when cross-compiling; trilithd checks this when it starts])])
+CPPFLAGS=$saved_CPPFLAGS LIBS=$saved_LIBS
+AM_CONDITIONAL([PRIVATE_H2O], [test "x$H2O_DIR" != xsystem])
+AC_SUBST([H2O_DIR])
 AC_SUBST([H2O_CFLAGS])
 AC_SUBST([H2O_LIBS])
 

@@ -118,6 +118,6 @@ fuzz_http: src/http/protocol/chunks.c src/http/protocol/head.c src/http/syntax/f
 fuzz_etcd: $(etcd_message_sources) src/http/etcd/etcd.pb-c.c src/http/syntax/json_reader.c \
     src/http/syntax/json.c src/http/syntax/parse.c src/http/syntax/text.c $(libbase_a_SOURCES) \
     tests/fuzz/fuzz_etcd.c
-	$(FUZZ_CC) -std=c11 -g -O1 -fsanitize=fuzzer,address,undefined $(DEFS) $(AM_CPPFLAGS) -I. \
+	$(FUZZ_CC) -std=c11 -g -O1 -fsanitize=fuzzer,address,undefined $(DEFS) $(AM_CPPFLAGS) $(H2O_CFLAGS) -I. \
 	    -I$(top_srcdir) -o $@ $(filter %.c,$^) $(H2O_LIBS) $(JANSSON_LIBS) $(PROTOBUF_C_LIBS)
 CLEANFILES += fuzz_http fuzz_etcd

@@ -73,6 +73,7 @@ def main():
     parser.add_argument("tree", help="a copy of the sources from `make distdir`, which is changed and built in")
     parser.add_argument("names", nargs="*", help="the bugs to plant, without .patch (default: all)")
     parser.add_argument("--sample", type=int, metavar="COUNT", help="plant only this many bugs")
+    parser.add_argument("--with-h2o", default="system", metavar="DIR", help="the option of configure")
     options = parser.parse_args()
     patches = sorted(HERE.glob("*.patch"))
     for patch in patches:
@@ -83,7 +84,7 @@ def main():
     if options.sample is not None:
         chosen = sample_of(chosen, min(options.sample, len(chosen)))
     if not pathlib.Path(options.tree, "Makefile").exists():
-        require(options.tree, "./configure", "CFLAGS=-O1")
+        require(options.tree, "./configure", "CFLAGS=-O1", f"--with-h2o={options.with_h2o}")
     missed = [patch.stem for patch in chosen if not plant(options.tree, patch)]
     if missed:
         sys.exit(f"planted: not detected; to repeat: make check-planted PLANTED='{' '.join(missed)}'")

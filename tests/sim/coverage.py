@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """coverage.py - branch coverage of the core and its host by simulation alone.
 
-Usage: coverage.py SOURCE-DIRECTORY BUILD-DIRECTORY [--missed]
+Usage: coverage.py SOURCE-DIRECTORY BUILD-DIRECTORY [--with-h2o=DIR] [--missed]
 
 Builds the simulator with --coverage in BUILD-DIRECTORY, runs SEEDS seeds of mixtures and
 SEEDS_PER_PROFILE of each profile, and prints for each file of src/raft and src/node how many of
@@ -33,11 +33,11 @@ def files_in(directory, folder, ending):
     return sorted(os.path.relpath(path, directory) for path in paths if path.endswith(ending))
 
 
-def build(source, directory):
+def build(source, directory, options):
     os.makedirs(directory, exist_ok=True)
     if not os.path.exists(os.path.join(directory, "Makefile")):
         flags = "CFLAGS=-g -O1 --coverage"
-        run([os.path.join(source, "configure"), "-q", flags], directory)
+        run([os.path.join(source, "configure"), "-q", flags, *options], directory)
     run(["make", "-s", "-j2", "trilith-sim"], directory)
     for folder in DIRECTORIES:
         for path in files_in(directory, folder, ".gcda"):
@@ -123,7 +123,7 @@ def measure(source, directory, is_detailed):
 
 def main():
     source, directory = (os.path.realpath(path) for path in sys.argv[1:3])
-    build(source, directory)
+    build(source, directory, [word for word in sys.argv if word.startswith("--with-h2o=")])
     simulate(source, directory)
     totals = measure(source, directory, "--missed" in sys.argv)
     is_kept = True

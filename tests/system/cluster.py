@@ -34,6 +34,13 @@ def program(name):
     return path
 
 
+def h2o_directory():
+    """Returns the directory of the private libh2o that this build uses, or None if it uses the system's."""
+    with open(os.path.join(BUILD, "Makefile")) as file:
+        [value] = [line.split("=", 1)[1].strip() for line in file if line.startswith("H2O_DIR =")]
+    return None if value == "system" else value
+
+
 def run_trilith(nodes, *words, timeout=120, **options):
     """The command line with these nodes as its endpoints: what subprocess.run() returns."""
     return subprocess.run([program("trilith"), "-e", ",".join(n.address for n in nodes), *words], capture_output=True,

@@ -15,7 +15,7 @@ import tempfile
 
 import yaml
 
-from cluster import ROOT, Cluster, base_directory
+from cluster import ROOT, Cluster, base_directory, h2o_directory
 
 COMPOSE_FILES = ("compose.yml", "docker/partition/compose.yml", "docker/secure/compose.yml", "docker/shards/compose.yml")
 
@@ -61,6 +61,8 @@ def the_context_builds(directory):
             for source in words[:-1]:
                 assert os.path.exists(os.path.join(context, source)), f"COPY: .dockerignore hides {source}"
     [build] = [command for command in instructions("RUN") if "./configure" in command]
+    if h2o := h2o_directory():          # The image's Debian has a libh2o that works, but this machine may not.
+        build = build.replace("./configure", f"./configure --with-h2o={h2o}")
     # Without optimization the build takes a third of the time. The image's build has no variables of make.
     subprocess.run(["sh", "-ec", build.replace("/out/", f"{out}/")], cwd=context, check=True,
                    env={"PATH": os.environ["PATH"], "CFLAGS": "-O0"})

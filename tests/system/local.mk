@@ -42,6 +42,7 @@ dist_check_SCRIPTS += tests/system/admin_commands.py \
     tests/system/watches.py
 dist_check_SCRIPTS += tests/system/etcd_e2e.py tests/system/kubernetes.py tests/system/patroni.py
 dist_check_SCRIPTS += tests/system/deployment.py tests/system/package.py tests/system/statefulset.py
+dist_check_SCRIPTS += tests/system/archive.py tests/system/h2o.py tests/system/symbolic.sh
 EXTRA_DIST += tests/system/engine.py tests/system/package.Dockerfile
 EXTRA_DIST += tests/run tests/system/cluster.py tests/system/disk.py tests/system/etcd_api.py tests/system/load.py \
     tests/system/namespaces.py tests/system/needs.py tests/system/secured.py tests/system/shim.py
@@ -61,6 +62,7 @@ SYSTEM_TESTS = resharding readiness dashboard members admin_commands alerts back
     shards shards_shown slow_flush snapshot space synced tentative turns upgrade watches \
     service etcd_clients etcd_differential etcd_hostile
 SYSTEM_TESTS += deployment
+SYSTEM_TESTS += archive h2o
 # These are not about disks. With the variable MEMORY_DIR, a directory of a tmpfs, they have their data there: their many nodes
 # would keep a disk busy, and a disk that hangs for all nodes at once causes elections and timeouts at any step.
 MEMORY_TESTS = admin_commands alerts backup causal dashboard documents experiments export failover families growth hostile http2 kvs library locks members names \
@@ -156,11 +158,20 @@ compare-kubernetes: trilithd trilith $(KUBERNETES_BIN)/kube-apiserver
 	$(srcdir)/scripts/install-packages
 	$(system_test_environment) $(srcdir)/tests/system/kubernetes.py --bin '$(KUBERNETES_BIN)' --compare
 check-patroni: trilithd trilith
-	$(install_packages) patroni python3-etcd postgresql-15
+	$(install_packages) patroni python3-etcd postgresql
 	$(system_test_environment) $(srcdir)/tests/system/patroni.py
 check-etcd-e2e: trilithd
 	$(install_packages) curl iproute2 etcd-client golang-go golang-etcd-server-dev
 	$(system_test_environment) $(srcdir)/tests/system/etcd_e2e.py
+
+# The relocatable archive on a minimal Debian 13. This target needs a Docker engine.
+check-archive: trilithd trilith
+	$(install_packages) patchelf
+	$(system_test_environment) $(srcdir)/tests/system/archive.py --image debian:trixie-slim
+# scripts/quickstart with a libh2o like Ubuntu's, on the system of check-fresh.
+check-symbolic:
+	RELEASE='$(RELEASE)' $(srcdir)/scripts/check-fresh tests/system/symbolic.sh
+.PHONY: check-archive check-symbolic
 
 # This target replaces the pictures of the dashboard in docs/.
 screenshots: trilithd trilith trilith-bench

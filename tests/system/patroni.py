@@ -8,6 +8,7 @@ the user nobody. Their files are in the temporary directory, which that user can
 import argparse
 import base64
 import contextlib
+import glob
 import json
 import os
 import pwd
@@ -23,7 +24,7 @@ from needs import need_programs
 from programs import Programs, restart_in_turn
 from secured import TIMEOUT, add_token, expect, read, replace
 
-POSTGRESQL = "/usr/lib/postgresql/15/bin"
+POSTGRESQL = max(glob.glob("/usr/lib/postgresql/[1-9][0-9]/bin"), default="/usr/lib/postgresql/VERSION/bin")
 SCOPE = "test"
 LEADER_KEY = f"/service/{SCOPE}/leader"
 

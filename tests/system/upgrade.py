@@ -57,7 +57,9 @@ def build_old(revision):
     run("tar", "-xf", archive, "-C", target)
     if not os.path.exists(os.path.join(target, "configure")):
         run("autoreconf", "-i", cwd=target)
-    run("../configure", "CFLAGS=-O0", cwd=build)
+    h2o = cluster.h2o_directory()       # The old version has no --with-h2o.
+    flags = [f"CPPFLAGS=-isystem {h2o}/include", f"LDFLAGS=-L{h2o}/lib", "LIBS=-lm"] if h2o else []
+    run("../configure", "CFLAGS=-O0", *flags, cwd=build)
     run("make", "-s", "-j2", "trilithd", cwd=build)
     return build
 

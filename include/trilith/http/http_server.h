@@ -3,7 +3,7 @@
  * Role:       Listens, routes, and serves the API families (docs/api.md). The handlers are in
  *             src/http. Talks to the node by node_write, node_read and views.
  * Thread:     the loop thread. The program ignores SIGPIPE.
- * Errors:     http_server_open(): as listen_sockets_open(); TL_ERR_FULL also if libh2o is linked
+ * Errors:     http_server_open(): as listen_sockets_open(); TL_ERR_INVALID also if libh2o is linked
  *             with -Bsymbolic. A read that finds a damaged table reports that to the node, and is
  *             repeated on another replica.
  */

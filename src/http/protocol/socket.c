@@ -2,8 +2,9 @@
  *
  * libh2o 2.2.5 reads requests itself and has no hook for a body that arrives. So this file replaces
  * its h2o_socket_read_start(), h2o_socket_read_stop() and h2o_socket_write(): the dynamic linker
- * prefers a program's definitions to those of a shared library. All bytes from clients arrive in
- * on_input(), which has them checked before h2o sees them, and counted.
+ * prefers a program's definitions to those of a shared library, and they are weak symbols in the
+ * static library of scripts/build-h2o. All bytes from clients arrive in on_input(), which has them
+ * checked before h2o sees them, and counted.
  *
  * These functions also save system calls. libh2o stops reading while it handles a request. libuv
  * 1.44 then forgets that epoll watches the socket, and adds it again for the next request, which
@@ -294,7 +295,7 @@ enum tl_err http_socket_try(struct http_server *server, struct tl_fault *out_fau
     TL_ASSERT(err == 0);
     if (connection.socket != NULL) return TL_OK;
     tl_fault_set(out_fault, "", UINT32_MAX, 0,
-                 "libh2o calls its own h2o_socket_read_start(), not that of this program: it was "
-                 "linked with -Bsymbolic");
-    return TL_ERR_FULL;
+                 "libh2o was linked with -Bsymbolic-functions; rebuild trilithd with the library "
+                 "from scripts/build-h2o");
+    return TL_ERR_INVALID;
 }
