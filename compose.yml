@@ -1,5 +1,5 @@
 # Three open nodes for trying things, at http://127.0.0.1:8080, :8081 and :8082:
-# docker compose up --build -d
+# docker compose up --build -d --wait
 #
 # For real data, use docker/secure/compose.yml.
 

@@ -1,5 +1,5 @@
 # The partition lab: five nodes, at http://127.0.0.1:8080 to :8084. From the repository's root:
-# docker compose -f docker/partition/compose.yml up --build -d
+# docker compose -f docker/partition/compose.yml up --build -d --wait
 
 x-node: &node
   image: trilith-lab

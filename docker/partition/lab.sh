@@ -18,7 +18,7 @@ load_rules() { # file node is-running
 apply() {
     local lab node source running address directory pid pids=() has_failed=
     declare -A addresses is_running
-    lab=$(look_at_lab) || fail 1 "start the lab first: docker compose -f docker/partition/compose.yml up --build -d"
+    lab=$(look_at_lab) || fail 1 "start the lab first: docker compose -f docker/partition/compose.yml up --build -d --wait"
     while read -r node running address; do
         [[ -n $address ]] || fail 1 "$node is another cluster's: end that one, and start the lab"
         addresses[$node]=$address is_running[$node]=$running

@@ -4,6 +4,7 @@
 x-node: &node
   image: trilith
   build: {context: ../.., target: trilith}
+  restart: unless-stopped
   stop_grace_period: 15s
 x-environment: &environment
   TRILITH_VIEW: node1:8080,node2:8080,node3:8080

@@ -1,5 +1,5 @@
 # Six nodes in two shards, at http://127.0.0.1:8080 to :8085. From the repository's root:
-# docker compose -f docker/shards/compose.yml up --build -d
+# docker compose -f docker/shards/compose.yml up --build -d --wait
 #
 # With --profile spare, a seventh node at :8086 joins the cluster and belongs to no shard.
 

@@ -75,7 +75,7 @@ class Containers:
         docker(*self.compose, *args)
 
     def up(self):
-        self.run("up", "-d", *self.build)
+        self.run("up", "-d", "--wait", *self.build)
         self.build = ["--no-build"]
         wait_ready(self.nodes)
 
@@ -213,7 +213,7 @@ def shards(build):
 
         assert c.nodes[0].put("stone", "granite").status == 201
         assert shard_sizes() == [3, 3]
-        c.run("--profile", "spare", "up", "-d")
+        c.run("--profile", "spare", "up", "-d", "--wait")
         spare = published(7)[6]
         wait_ready([spare])
         assert spare.request("GET", "/key-value-store-shard/node-shard-id").json()["shard-id"] == "None"

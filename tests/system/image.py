@@ -114,6 +114,18 @@ def the_directory_of_the_secret_is_mounted():
         assert mount["read_only"], service
 
 
+def the_examples_wait_for_the_nodes():
+    """Without --wait, the command returns before the cluster has formed."""
+    names = ("README.md", "docker/partition/lab.sh", *COMPOSE_FILES, *glob.glob("docs/**/*.md", root_dir=ROOT, recursive=True))
+    commands = [command for name in names for command in re.findall(r"docker compose [^`\n]*\bup\b[^`\n]*", read(name))]
+    assert commands and all("--wait" in command for command in commands), commands
+
+
+def the_nodes_for_real_data_restart():
+    for service in yaml.safe_load(read("docker/secure/compose.yml"))["services"].values():
+        assert service["restart"] == "unless-stopped", service
+
+
 def main():
     with tempfile.TemporaryDirectory(prefix="trilith-system-", dir=base_directory()) as directory:
         the_context_builds(directory)
@@ -122,6 +134,8 @@ def main():
     the_compose_files_name_the_image()
     ports_are_published_on_loopback()
     the_directory_of_the_secret_is_mounted()
+    the_examples_wait_for_the_nodes()
+    the_nodes_for_real_data_restart()
     print("image: the files that .dockerignore admits build, and the health check works")
 
 
