@@ -315,7 +315,7 @@ paths:
       tags: [leases]
       summary: Grants a lease
       parameters:
-        - {name: ttl, in: query, required: true, schema: {$ref: '#/components/schemas/Ttl'}}
+        - {name: ttl, in: query, required: true, schema: {$ref: '#/components/schemas/QueryTtl'}}
         - $ref: '#/components/parameters/IdempotencyKey'
       responses:
         '201':
@@ -2516,7 +2516,7 @@ components:
       in: header
       description: A list of ETags, or *
       schema: {type: string}
-    Ttl: {name: ttl, in: query, schema: {$ref: '#/components/schemas/Ttl'}}
+    Ttl: {name: ttl, in: query, schema: {$ref: '#/components/schemas/QueryTtl'}}
     Lease: {name: lease, in: query, description: Attaches the key to a lease; not with ttl, schema: {$ref: '#/components/schemas/LeaseId'}}
     IdempotencyKey:
       name: Idempotency-Key
@@ -3082,6 +3082,7 @@ components:
         ttl: {$ref: '#/components/schemas/Ttl'}
         lease: {$ref: '#/components/schemas/LeaseId'}
     Ttl: {type: integer, minimum: 1, maximum: 1000000000, description: A time to live in seconds}
+    QueryTtl: {type: string, pattern: '^[0-9]+(ms|s|m|h)?$', description: 'A time to live of 1 to 1000000000 whole seconds; the default unit is s'}
     LeaseId: {type: string, pattern: '^[0-9]+$'}
     Position: {type: string, pattern: '^[0-9]+(\.[0-9]+)*$', description: 'A revision; for a range with shards, one for each tablet'}
     WatchLine:

@@ -5,6 +5,7 @@
 #include <string.h>
 
 #include "trilith/base/assert.h"
+#include "trilith/base/duration.h"
 #include "trilith/base/log.h"
 
 #define WORD_BYTES_MAX 290u /* HOST:PORT */
@@ -19,8 +20,8 @@ const char fault_command_usage[] =
     "failProcess               the process dies at once\n"
     "failLink ADDRESS|PORT     drop all traffic with that node\n"
     "fixLink ADDRESS|PORT      restore the traffic with that node\n"
-    "pause MS                  the event loop sleeps once for that time\n"
-    "slowDisk MS               delay each log flush by that time; 0 ends it\n"
+    "pause TIME                the event loop sleeps once for that time (500ms, 2s)\n"
+    "slowDisk TIME             delay each log flush by that time; 0 ends it\n"
     "fullDisk on|off           the file system counts as full\n"
     "print WHAT                blockchain (bc), kvstore (kv), depth, requestQueue (rq),\n"
     "                          serverList (sl), brokenLinks (bl)\n";
@@ -56,16 +57,11 @@ static bool is_made_of(const char *word, const char *characters)
     return count > 0 && count <= WORD_BYTES_MAX && strspn(word, characters) == count;
 }
 
-/* Whether the word is a number in the form of JSON. */
-static bool is_number(const char *word)
-{
-    return is_made_of(word, DIGITS) && (word[0] != '0' || word[1] == '\0');
-}
-
 static bool take_argument(enum argument argument, const char *word, struct fault_command *command)
 {
     size_t path_count = strlen(command->path);
     bool is_on = strcmp(word, "on") == 0;
+    uint64_t ms;
     switch (argument) {
     case ARGUMENT_NONE:
         return false;
@@ -73,8 +69,10 @@ static bool take_argument(enum argument argument, const char *word, struct fault
         (void)text_format(command->body, sizeof command->body, "{\"to\":\"%s\"}", word);
         return is_made_of(word, ADDRESS_CHARACTERS);
     case ARGUMENT_MS:
-        (void)text_format(command->body, sizeof command->body, "{\"ms\":%s}", word);
-        return is_number(word);
+        if (!duration_parse_ms(bytes_of(word), &ms)) return false;
+        (void)text_format(command->body, sizeof command->body, "{\"ms\":%llu}",
+                          (unsigned long long)ms);
+        return true;
     case ARGUMENT_SWITCH:
         (void)text_format(command->body, sizeof command->body, "{\"on\":%s}",
                           is_on ? "true" : "false");

@@ -373,8 +373,8 @@ static int report_group(const struct fetch *fetch, enum outcome outcome)
                       fetch->group, fetch->error);
     } else {
         (void)fprintf(stderr,
-                      "trilith: backup: group %" PRIu32 " made no progress for %" PRIu32 " s: %s\n",
-                      fetch->group, fetch->cli->timeout_ms / 1000, fetch->error);
+                      "trilith: backup: group %" PRIu32 " made no progress for %.7g s: %s\n",
+                      fetch->group, fetch->cli->timeout_ms / 1000.0, fetch->error);
     }
     return TRILITH_UNAVAILABLE;
 }

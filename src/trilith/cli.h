@@ -44,7 +44,7 @@ struct cli_identity {
 
 /* The parsed command line. All strings are borrowed from argv or the environment. */
 struct cli {
-    const char *endpoints;
+    const char *endpoints; /* NULL until main() has chosen them, unless the user has named some */
     struct trilith_credentials *credentials; /* NULL: there are none; main() destroys them */
     enum cli_format format;
     uint32_t timeout_ms;
@@ -60,6 +60,7 @@ struct cli {
     uint64_t limit;                   /* 0: not given */
     bool count;
     bool is_all;       /* --all was given */
+    bool is_confirmed; /* --yes was given */
     const char *since; /* NULL: not given */
     bool has_previous;
     char *const *command; /* of lock; it ends with NULL */
@@ -117,6 +118,7 @@ int cli_demo(struct cli *cli); /* uses no client, and leaves the endpoints of th
 int cli_bench(struct cli *cli);
 int cli_init(struct cli *cli);
 int cli_token(struct cli *cli);
+int cli_secret_wait(struct cli *cli);
 int cli_help(struct cli *cli);
 
 /* These are for the shell, whose keys are not C strings. A watch without a key is for the range. */

@@ -10,6 +10,7 @@
 #include "text.h"
 
 #include "trilith/base/assert.h"
+#include "trilith/base/duration.h"
 #include "trilith/wire/lease.h"
 
 #define TIMEOUT_S_MAX 1000000 /* in milliseconds it fits 32 bits */
@@ -19,15 +20,17 @@
 const struct argp_option command_options[] = {
     {"endpoints", OPTION_ENDPOINTS, "LIST", 0,
      "the nodes to ask, separated by commas, each as HOST:PORT or as a URL with http:// or "
-     "https:// (127.0.0.1:8081)",
+     "https://",
      0},
+    {"config", OPTION_CONFIG, "FILE", 0,
+     "take the nodes and the credentials from this configuration file of a node", 0},
     {"output", OPTION_OUTPUT, "FORMAT", 0, "table (on a terminal), raw (in a pipe) or json", 0},
     {"token-file", OPTION_TOKEN_FILE, "FILE", 0, "send the token in this file", 0},
     {"ca", OPTION_CA, "FILE", 0, "trust only the CAs in this file (those of the system)", 0},
     {"secret-file", OPTION_SECRET_FILE, "FILE", 0,
      "derive the root token and the CAs from the nodes' secret file", 0},
-    {"timeout", OPTION_TIMEOUT, "SECONDS", 0,
-     "for the request and its retries (10, and more for verbs that take long)", 0},
+    {"timeout", OPTION_TIMEOUT, "TIME", 0,
+     "for the request and its retries (10s, and more for verbs that take long)", 0},
     {"help", OPTION_HELP, NULL, 0, "print the help of the program, or of the verb", 0},
     {"usage", OPTION_USAGE, NULL, 0, "list the options of all verbs", 0},
     {"version", OPTION_VERSION, NULL, 0, "print the version", 0},
@@ -38,12 +41,13 @@ const struct argp_option command_options[] = {
     {"by", OPTION_BY, "N", 0, "what to add (1)", 0},
     {"if-match", OPTION_IF_MATCH, "REVISION", 0, "only if the key has this revision", 0},
     {"if-absent", OPTION_IF_ABSENT, NULL, 0, "only if the key is absent", 0},
-    {"ttl", OPTION_TTL, "SECONDS", 0, "the time to live (of a lock: 10)", 0},
+    {"ttl", OPTION_TTL, "TIME", 0, "the time to live (of a lock: 10s)", 0},
     {"lease", OPTION_LEASE, "ID", 0, "the key ends with this lease", 0},
     {"prefix", OPTION_PREFIX, "PREFIX", 0, "the keys that begin with this", 0},
     {"start", OPTION_START, "KEY", 0, "from this key on", 0},
     {"end", OPTION_END, "KEY", 0, "up to this key, exclusive", 0},
     {"all", OPTION_ALL, NULL, 0, "all keys", 0},
+    {"yes", OPTION_YES, NULL, 0, "with --all: do not ask for confirmation on a terminal", 0},
     {"since", OPTION_SINCE, "POSITION", 0, "continue after the line with this position", 0},
     {"previous", OPTION_PREVIOUS, NULL, 0, "with the previous values", 0},
     {"dry-run", OPTION_DRY_RUN, NULL, 0,
@@ -73,7 +77,8 @@ const struct argp_option command_options[] = {
      "it is for client certificates with NAME as their common name", 0},
     {"mode", OPTION_MODE, "MODE", 0, "put (the default), get or mixed", 0},
     {"connections", OPTION_CONNECTIONS, "N", 0, "each has one request at a time (64)", 0},
-    {"seconds", OPTION_SECONDS, "N", 0, "the measured time, after one second of warm-up (10)", 0},
+    {"seconds", OPTION_SECONDS, "TIME", 0, "the measured time, after one second of warm-up (10s)",
+     0},
     {"keys", OPTION_KEYS, "N", 0, "how many keys to write (10000)", 0},
     {"value-bytes", OPTION_VALUE_BYTES, "N", 0, "the size of the values (256)", 0},
     {"no-routing", OPTION_NO_ROUTING, NULL, 0, "send keys to the endpoints, not to their leaders",
@@ -189,6 +194,29 @@ static int64_t parse_number(const struct value *value, long long least, long lon
     return least;
 }
 
+static uint32_t parse_seconds(const struct value *value, uint32_t most_s)
+{
+    uint64_t seconds;
+    if (duration_parse_s(bytes_of(value->text), most_s, &seconds)) return (uint32_t)seconds;
+    (void)command_refuse(value->command,
+                         "--%s takes whole seconds from 1s to %us, such as 30s or 5m, not \"%s\"",
+                         value->option, most_s, value->text);
+    return 1;
+}
+
+static uint32_t parse_timeout_ms(const struct value *value)
+{
+    uint64_t ms;
+    if (duration_parse_s_as_ms(bytes_of(value->text), &ms) && ms > 0 &&
+        ms <= TIMEOUT_S_MAX * 1000u) {
+        return (uint32_t)ms;
+    }
+    (void)command_refuse(value->command,
+                         "--%s takes a time from 1ms to %ds, such as 500ms, 5s or 2m, not \"%s\"",
+                         value->option, TIMEOUT_S_MAX, value->text);
+    return 1;
+}
+
 static const char *parse_path(const struct value *value)
 {
     if (value->text[0] == '\0') {
@@ -201,6 +229,7 @@ static void set_flag(struct cli *cli, int key)
 {
     cli->write.if_absent |= key == OPTION_IF_ABSENT;
     cli->is_all |= key == OPTION_ALL;
+    cli->is_confirmed |= key == OPTION_YES;
     cli->has_previous |= key == OPTION_PREVIOUS;
     cli->is_dry_run |= key == OPTION_DRY_RUN;
     cli->whole_cluster |= key == OPTION_CLUSTER;
@@ -252,6 +281,9 @@ static void set_common_option(struct command *command, int key, const struct val
     case OPTION_ENDPOINTS:
         cli->endpoints = value->text;
         break;
+    case OPTION_CONFIG:
+        command->config_file = parse_path(value);
+        break;
     case OPTION_OUTPUT:
         cli->format = (enum cli_format)parse_one_of(value, formats);
         break;
@@ -266,7 +298,7 @@ static void set_common_option(struct command *command, int key, const struct val
         break;
     default:
         TL_ASSERT(key == OPTION_TIMEOUT);
-        cli->timeout_ms = (uint32_t)parse_number(value, 1, TIMEOUT_S_MAX) * 1000u;
+        cli->timeout_ms = parse_timeout_ms(value);
         cli->has_timeout = true;
     }
 }
@@ -291,7 +323,7 @@ static void set_size_option(struct command *command, int key, const struct value
         load->connections_count = (uint32_t)parse_number(value, 1, LOAD_CONNECTIONS_MAX);
         break;
     case OPTION_SECONDS:
-        load->seconds = (uint32_t)parse_number(value, 1, LOAD_SECONDS_MAX);
+        load->seconds = parse_seconds(value, LOAD_SECONDS_MAX);
         break;
     case OPTION_KEYS:
         load->keys_count = (uint32_t)parse_number(value, 1, BENCH_KEYS_MAX);
@@ -323,7 +355,7 @@ static void set_own_option(struct command *command, int key, const struct value 
         cli->write.idempotency_key = value->text;
         break;
     case OPTION_TTL:
-        cli->write.ttl_s = (uint32_t)parse_number(value, 1, TTL_S_MAX);
+        cli->write.ttl_s = parse_seconds(value, TTL_S_MAX);
         break;
     case OPTION_LEASE:
         cli->write.lease = (uint64_t)parse_number(value, 1, INT64_MAX);
@@ -380,6 +412,10 @@ static bool check_options(struct command *command)
                               verb->action != NULL ? " " : "",
                               verb->action != NULL ? verb->action : "", option->name);
     }
+    if (command->config_file != NULL && cli->endpoints != NULL) {
+        return command_refuse(command, "--config and --endpoints exclude each other");
+    }
+    if (cli->is_confirmed && !cli->is_all) return command_refuse(command, "--yes requires --all");
     if (cli->count && cli->limit != 0) {
         return command_refuse(command, "--count and --limit exclude each other");
     }
@@ -399,6 +435,10 @@ static const char *check_arguments(const struct verb *verb, const struct cli *cl
     bool has_expiry = cli->write.ttl_s != 0 || cli->write.lease != 0;
     if (cli->args_count < verb->args_min) return "an argument is missing";
     if (has_key && cli->args[0][0] == '\0') return "an argument is empty";
+    if (verb->run == cli_scan) {
+        return has_key && cli->scan.prefix != NULL ? "PREFIX and --prefix exclude each other"
+                                                   : NULL;
+    }
     if ((verb->options & BIT(OPTION_PREFIX)) != 0 && has_key && cli_has_range(cli)) {
         return "a key and a range exclude each other";
     }

@@ -16,6 +16,7 @@ enum {
     OPTION_ENDPOINTS = 'e',
     OPTION_OUTPUT = 'o',
     OPTION_USAGE = 256,
+    OPTION_CONFIG,
     OPTION_TOKEN_FILE,
     OPTION_CA,
     OPTION_SECRET_FILE,
@@ -53,6 +54,7 @@ enum {
     OPTION_LEASE,
     OPTION_PREFIX,
     OPTION_ALL,
+    OPTION_YES,
     OPTION_SINCE,
     OPTION_PREVIOUS,
     OPTION_NO_ROUTING,
@@ -101,6 +103,7 @@ struct command {
     uint64_t given;          /* the set of options so far */
     struct load_settings load;
     struct trilith_credentials_options credentials;
+    const char *config_file;         /* NULL: not given */
     char error[COMMAND_ERROR_BYTES]; /* why a function has returned false */
 };
 

@@ -3,6 +3,7 @@
 #include <string.h>
 
 #include "command.h"
+#include "node_config.h"
 
 #define TEXT_COLUMN 26 /* where the description of a verb or an option begins */
 #define LINE_COLUMNS 79
@@ -17,7 +18,12 @@ static const char epilogue[] =
     "\n"
     "Endpoints also come from TRILITH_ENDPOINTS, and credentials from\n"
     "TRILITH_TOKEN_FILE, TRILITH_CA and TRILITH_SECRET_FILE. With credentials,\n"
-    "every endpoint gets TLS unless it begins with http://.\n"
+    "every endpoint gets TLS unless it begins with http://. Without endpoints,\n"
+    "the nodes and the credentials come from " NODE_CONFIG_PATH " if it\n"
+    "can be read and has an address. Otherwise the endpoint is 127.0.0.1:8081.\n"
+    "\n"
+    "A TIME is a whole number with a unit: 500ms, 30s, 5m or 2h. Without a unit it\n"
+    "counts seconds, or milliseconds in a fault.\n"
     "\n"
     "Exit codes: 0 ok, 1 error, 2 usage, 3 not found, 4 condition failed,\n"
     "5 unavailable, 6 outcome unknown.";

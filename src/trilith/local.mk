@@ -20,14 +20,15 @@ trilith_SOURCES = src/trilith/bench.c src/trilith/can_stop.c src/trilith/cluster
     src/trilith/init.c src/trilith/init.h src/trilith/connect.c src/trilith/token.c \
     src/trilith/shell_child.c src/trilith/status_security.c \
     src/trilith/lease.c src/trilith/lock.c src/trilith/lock_guard.c src/trilith/lock_guard.h \
-    src/trilith/shell_line.c src/trilith/watch.c \
+    src/trilith/shell_line.c src/trilith/watch.c src/trilith/node_config.c src/trilith/node_config.h \
     src/trilith/command.c src/trilith/command.h src/trilith/help.c src/trilith/verb_table.c \
     src/trilith/endpoints.c src/trilith/endpoints.h src/trilith/spelling.c src/trilith/spelling.h \
     $(trilith_backup_sources) $(trilith_literal_sources) $(load_sources)
 trilith_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/bench $(JANSSON_CFLAGS) $(EDIT_CFLAGS) \
-    $(OPENSSL_CFLAGS)
+    $(INIH_CFLAGS) $(OPENSSL_CFLAGS)
 trilith_LDADD = libtrilith.a libkv.a libstore.a libwire.a libsecurity.a libbase.a $(CURL_LIBS) \
-    $(JANSSON_LIBS) $(LMDB_LIBS) $(XXHASH_LIBS) $(EDIT_LIBS) $(UNISTRING_LIBS) $(OPENSSL_LIBS) -lm
+    $(JANSSON_LIBS) $(LMDB_LIBS) $(XXHASH_LIBS) $(EDIT_LIBS) $(UNISTRING_LIBS) $(INIH_LIBS) \
+    $(OPENSSL_LIBS) -lm
 dist_man_MANS += docs/trilith.1
 dist_bashcompletion_DATA += scripts/completions/trilith
 

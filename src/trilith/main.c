@@ -8,11 +8,13 @@
 
 #include "command.h"
 #include "endpoints.h"
+#include "node_config.h"
 #include "version.h"
 
 #include "trilith/base/std_streams.h"
 #include "trilith/base/variables.h"
 
+#define DEFAULT_ENDPOINT "127.0.0.1:8081"
 #define RANGE_TIMEOUT_MS 60000u /* the nodes remember the steps of a deletion for so long */
 
 const char *argp_program_version = "trilith " TL_VERSION;
@@ -85,11 +87,40 @@ static int answer_question(const struct parse *parse)
     return TRILITH_OK;
 }
 
-/* Creates cli->client, whose endpoints are kept in `endpoints`. Returns false after it has printed
- * an error. */
-static bool connect_endpoints(struct command *command, struct text *endpoints)
+/* Sets cli->endpoints. The configuration file is not even read if the user has named endpoints, so
+ * its credentials cannot reach them. */
+static bool choose_endpoints(struct command *command, struct node_config *config)
 {
     struct cli *cli = command->cli;
+    if (cli->endpoints == NULL && command->config_file == NULL) {
+        cli->endpoints = getenv("TRILITH_ENDPOINTS");
+    }
+    if (cli->endpoints != NULL) return true;
+    if (!node_config_read(command->config_file, config)) return false;
+    cli->endpoints =
+        config->endpoints.count > 0 ? (const char *)config->endpoints.data : DEFAULT_ENDPOINT;
+    return true;
+}
+
+/* A token or a secret of the user takes precedence over the secret of the configuration file. */
+static bool load_credentials(struct command *command, const struct node_config *config)
+{
+    struct trilith_credentials_options *options = &command->credentials;
+    bool has_any = trilith_credentials_complete(options);
+    if (config->endpoints.count > 0 && options->token_file == NULL &&
+        options->secret_file == NULL) {
+        return node_config_load_credentials(config, options->ca_file, command->cli);
+    }
+    return !has_any || cli_load_credentials(command->cli, options);
+}
+
+/* Creates cli->client, whose endpoints are kept in `endpoints`. Returns false after it has printed
+ * an error. */
+static bool connect_endpoints(struct command *command, struct node_config *config,
+                              struct text *endpoints)
+{
+    struct cli *cli = command->cli;
+    if (!choose_endpoints(command, config)) return false;
     /* TRILITH_CA does not count, because it may be set for other commands. */
     bool has_ca = command->credentials.ca_file != NULL;
     const char *mistake = endpoints_parse(cli->endpoints, has_ca, endpoints);
@@ -98,10 +129,7 @@ static bool connect_endpoints(struct command *command, struct text *endpoints)
         return false;
     }
     cli->endpoints = (const char *)endpoints->data;
-    if (trilith_credentials_complete(&command->credentials) &&
-        !cli_load_credentials(cli, &command->credentials)) {
-        return false;
-    }
+    if (!load_credentials(command, config)) return false;
     cli->client = cli_connect(cli, cli->endpoints, cli->timeout_ms);
     if (cli->client == NULL) {
         (void)fprintf(stderr, "trilith: endpoints: there are too many, or one is too long\n");
@@ -120,7 +148,9 @@ static int run_verb(struct command *command)
     bool is_range = verb->run == cli_delete && cli_has_range(cli);
     if (!cli->has_timeout && is_range) cli->timeout_ms = RANGE_TIMEOUT_MS;
     struct text endpoints = {.count = 0};
-    bool is_ready = command_is_offline(command) || connect_endpoints(command, &endpoints);
+    struct node_config config = {.path = NULL};
+    bool is_ready = command_is_offline(command) || connect_endpoints(command, &config, &endpoints);
+    node_config_clear(&config);
     int code = is_ready ? verb->run(cli) : TRILITH_USAGE;
     trilith_client_destroy(cli->client);
     trilith_credentials_destroy(cli->credentials);
@@ -141,9 +171,7 @@ int main(int argc, char **argv)
 {
     if (std_streams_hold() != TL_OK) return TRILITH_ERROR;
     warn_of_unknown_variables();
-    const char *endpoints = getenv("TRILITH_ENDPOINTS");
     struct cli cli = {
-        .endpoints = endpoints != NULL ? endpoints : "127.0.0.1:8081",
         .format = isatty(STDOUT_FILENO) != 0 ? CLI_FORMAT_TABLE : CLI_FORMAT_RAW,
         .timeout_ms = 10000,
     };

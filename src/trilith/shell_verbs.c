@@ -247,8 +247,10 @@ static int shell_scan(struct cli *cli)
     scan.args_count = 0;
     scan.format = CLI_FORMAT_LITERAL;
     scan.scan.keys_only = true;
-    scan.scan.prefix = prefix.data;
-    scan.scan.prefix_bytes = prefix.count;
+    if (cli->args_count > 0) {
+        scan.scan.prefix = prefix.data;
+        scan.scan.prefix_bytes = prefix.count;
+    }
     int code = cli_scan(&scan);
     text_clear(&prefix);
     return code;

@@ -14,13 +14,13 @@
 #define OPTIONS_WRITE (OPTIONS_CONDITIONAL | BIT(OPTION_IDEMPOTENCY_KEY))
 #define OPTIONS_EXPIRING (OPTIONS_WRITE | BIT(OPTION_TTL) | BIT(OPTION_LEASE))
 #define OPTIONS_RANGE (BIT(OPTION_PREFIX) | BIT(OPTION_START) | BIT(OPTION_END))
-#define OPTIONS_DELETE (OPTIONS_WRITE | OPTIONS_RANGE | BIT(OPTION_ALL))
+#define OPTIONS_DELETE (OPTIONS_WRITE | OPTIONS_RANGE | BIT(OPTION_ALL) | BIT(OPTION_YES))
 #define OPTIONS_WATCH                                                                   \
     (OPTIONS_RANGE | BIT(OPTION_SINCE) | BIT(OPTION_PREVIOUS) | BIT(OPTION_KEYS_ONLY) | \
      BIT(OPTION_LIMIT))
 #define OPTIONS_SCAN                                                                     \
-    (BIT(OPTION_CONSISTENCY) | BIT(OPTION_START) | BIT(OPTION_END) | BIT(OPTION_LIMIT) | \
-     BIT(OPTION_REVERSE) | BIT(OPTION_KEYS_ONLY) | BIT(OPTION_COUNT))
+    (BIT(OPTION_CONSISTENCY) | OPTIONS_RANGE | BIT(OPTION_LIMIT) | BIT(OPTION_REVERSE) | \
+     BIT(OPTION_KEYS_ONLY) | BIT(OPTION_COUNT))
 #define OPTIONS_BENCH                                                                      \
     (BIT(OPTION_MODE) | BIT(OPTION_CONNECTIONS) | BIT(OPTION_SECONDS) | BIT(OPTION_KEYS) | \
      BIT(OPTION_VALUE_BYTES) | BIT(OPTION_NO_ROUTING))
@@ -114,6 +114,10 @@ const struct verb verbs[] = {
     {"init", NULL, "DIR",
      "write a secret for the nodes, unless DIR has one, and its ca.pem and root.token for clients",
      cli_init, 1, 1, .is_offline = true, .heading = "Security"},
+    {"secret", "wait", "FILE",
+     "wait until every member uses the first line of this secret file, accepts exactly its lines, "
+     "and has no outdated connection",
+     cli_secret_wait, 2, 2, .options = 0},
     {"token", "add", "NAME", "create a token with the given rights, and print it", cli_token, 2, 2,
      .options = OPTIONS_TOKEN_ADD},
     {"token", "list", "", "list the names and rights of all tokens", cli_token, 1, 1, .options = 0},
@@ -138,9 +142,9 @@ const struct verb verbs[] = {
      .options = 0},
     {"fault", "fixLink", "ADDRESS|PORT", "restore the traffic with another node", cli_fault, 2, 2,
      .options = 0},
-    {"fault", "pause", "MS", "stop the node's event loop for so long", cli_fault, 2, 2,
+    {"fault", "pause", "TIME", "stop the node's event loop for so long", cli_fault, 2, 2,
      .options = 0},
-    {"fault", "slowDisk", "MS", "delay each log flush by so much; 0 ends it", cli_fault, 2, 2,
+    {"fault", "slowDisk", "TIME", "delay each log flush by so much; 0 ends it", cli_fault, 2, 2,
      .options = 0},
     {"fault", "fullDisk", "on|off", "treat the node's file system as full", cli_fault, 2, 2,
      .options = 0},

@@ -4,6 +4,8 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <strings.h>
+#include <unistd.h>
 
 #include "cli.h"
 #include "trilith/base/base64.h"
@@ -241,6 +243,23 @@ static const char *check_range(const struct cli *cli, const struct trilith_range
     return has_bound || cli->is_all ? NULL : "this would delete all keys, which requires --all";
 }
 
+/* Asks only on a terminal. It reads single bytes, so that the next line remains for the shell. */
+static bool confirm_all(const struct cli *cli)
+{
+    if (cli->is_confirmed || isatty(STDIN_FILENO) == 0 || isatty(STDERR_FILENO) == 0) return true;
+    (void)fprintf(stderr, "Delete all keys of the cluster at %s? [y/N] ",
+                  trilith_client_endpoint(cli->client));
+    char reply[sizeof "yes" + 1] = ""; /* A longer reply is cut off, and then matches nothing. */
+    size_t count = 0;
+    char c = '\0';
+    while (read(STDIN_FILENO, &c, 1) == 1 && c != '\n') {
+        if (count < sizeof reply - 1) reply[count++] = c;
+    }
+    if (c == '\n' && (strcasecmp(reply, "y") == 0 || strcasecmp(reply, "yes") == 0)) return true;
+    (void)fprintf(stderr, "%strilith: delete: nothing was deleted\n", c == '\n' ? "" : "\n");
+    return false;
+}
+
 int cli_delete_range(struct cli *cli)
 {
     const struct trilith_range range = cli_range(cli);
@@ -249,6 +268,7 @@ int cli_delete_range(struct cli *cli)
         (void)fprintf(stderr, "trilith: delete: %s\n", mistake);
         return TRILITH_USAGE;
     }
+    if (cli->is_all && !confirm_all(cli)) return TRILITH_ERROR;
     struct trilith_answer answer;
     enum trilith_status status =
         trilith_delete_range(cli->client, cli->is_all ? NULL : &range, &cli->write, &answer);

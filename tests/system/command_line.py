@@ -4,8 +4,10 @@
 import json
 import re
 import subprocess
+import time
 
 from cluster import Cluster, program, run_trilith
+from shell import Terminal
 
 
 def offline(*words, code=0):
@@ -109,12 +111,67 @@ def test_formats(node):
         assert not is_json(piped) and piped.split()[0] == online(node, "-o", "table", *words).split()[0], (words, piped)
 
 
+def test_durations(node):
+    for text, seconds in (("90", 90), ("90s", 90), ("2m", 120), ("1h", 3600), ("90000ms", 90)):
+        assert json.loads(online(node, "-o", "json", "lease", "grant", "--ttl", text, "--timeout", text))["ttl"] == seconds
+        assert node.request("POST", f"/v1/leases?ttl={text}").json()["ttl"] == seconds
+    assert node.put("expiring?ttl=1h", "v").status == 201 and int(node.get("expiring").headers["Trilith-TTL"]) > 3000
+    assert run_trilith([node], "shell", input="put expiring v --ttl 2h\n", text=True).stdout == "success\n"
+    assert int(node.get("expiring").headers["Trilith-TTL"]) > 7000
+    online(node, "fault", "pause", "5ms")
+    online(node, "fault", "pause", "2m", code=1)        # The node accepts at most a minute.
+    for text in ("0s", "1500ms", "1.5s", "1d", "s", "-1", "1000000001"):
+        assert "--ttl takes whole seconds" in offline("put", "k", "v", f"--ttl={text}", code=2)
+    for text in ("0", "5 s", "278h"):
+        assert "--timeout takes a time" in offline("get", "k", "--timeout", text, code=2)
+    offline("bench", "--seconds", "1m", code=5)
+    online(node, "put", "held", "v")
+    begin = time.monotonic()
+    online(node, "lock", "held", "--timeout", "1500ms", "--", "true", code=4)
+    assert 1.4 < time.monotonic() - begin < 60
+
+
+def test_scan_prefix(node):
+    for key in ("p/1", "p/2", "q"):
+        node.put(key, "v")
+    assert online(node, "scan", "--prefix", "p/") == online(node, "scan", "p/") == "p/1\tv\np/2\tv\n"
+    assert online(node, "scan", "--prefix", "p/", "--start", "p/2") == online(node, "scan", "p/", "--start", "p/2") == "p/2\tv\n"
+    assert run_trilith([node], "shell", input="scan --prefix p/\n", text=True).stdout == "'p/1'\n'p/2'\n"
+    assert "exclude each other" in offline("scan", "p", "--prefix", "q", code=2)
+
+
+def test_delete_all(node):
+    question = rf"Delete all keys of the cluster at {node.address}\? \[y/N\] "
+    for reply, code in (("\n", 1), ("n\n", 1), ("yesterday\n", 1), ("\4", 1), ("y\n", 0), ("YES\n", 0)):
+        node.put("doomed", "v")
+        terminal = Terminal("", "-e", node.address, "delete", "--all")
+        terminal.expect(question)
+        terminal.type(reply)
+        assert terminal.wait() == code and node.get("doomed").status == (200 if code else 404), reply
+    node.put("doomed", "v")
+    assert Terminal("", "-e", node.address, "delete", "--all", "--yes").wait() == 0 and node.get("doomed").status == 404
+    node.put("doomed", "v")
+    assert online(node, "delete", "--all") == "1\n"
+    assert "--yes requires --all" in offline("delete", "k", "--yes", code=2)
+    node.put("doomed", "v")
+    terminal = Terminal("", "-e", node.address, "shell")
+    for reply, result in (("n", "nothing was deleted"), ("y", "Deleted 1 key")):
+        terminal.expect("trilith> ")
+        terminal.type("delete --all\r")
+        terminal.expect(question)
+        terminal.type(f"{reply}\r")
+        terminal.expect(result)
+    terminal.expect("trilith> ")
+    terminal.type("exit\r")
+    assert terminal.wait() == 0
+
+
 def main():
     test_help()
     test_suggestions()
     test_mistakes_in_endpoints()
     with Cluster(1, ["--enable-fault-injection"]) as cluster:
-        for test in (test_urls, test_values_like_options, test_get, test_formats):
+        for test in (test_urls, test_values_like_options, test_get, test_formats, test_durations, test_scan_prefix, test_delete_all):
             test(cluster.nodes[0])
 
 

@@ -26,6 +26,7 @@ complete -p trilith trilithd >/dev/null || failures=1
 expect 'trilith sta' 'status'
 expect 'trilith sha' 'shards'
 expect 'trilith ev' 'events'
+expect 'trilith secret ' 'wait'
 expect 'trilith im' 'import'
 expect 'trilith export ' ''
 expect 'trilith -o json ge' 'get'
@@ -87,13 +88,13 @@ takes()
     ! TMPDIR=/nowhere "$build_dir/trilith" -e nowhere "$@" "$option" 2>&1 | grep -q 'does not take'
 }
 own_options=$("$build_dir/trilith" --usage | grep -o -e '--[a-z-]*=\?' | sort |
-    grep -vxE -e '--(timeout|token-file|ca|secret-file|endpoints|output)=|--(usage|help|version)')
-[[ $(wc -w <<<"$own_options") == 38 ]] || { echo "options: $own_options"; failures=1; }
+    grep -vxE -e '--(timeout|config|token-file|ca|secret-file|endpoints|output)=|--(usage|help|version)')
+[[ $(wc -w <<<"$own_options") == 39 ]] || { echo "options: $own_options"; failures=1; }
 for words in 'get k' 'put k v' 'append k v' 'incr k' 'delete k' 'del k' 'scan p' 'ls p' help version 'txn {}' status shards 'reshard 2' 'export f' 'import f' \
     'log show' 'log verify' 'backup /nowhere/f' 'verify /nowhere' 'restore /nowhere' \
     'inspect /nowhere' shell demo bench 'members list' 'members add a' 'members remove a' \
     'members keep a' 'members can-stop a' 'leader transfer' 'fault print' 'upgrade finish' scrub defrag 'init /nowhere/d' 'token add a' 'token list' \
-    'token remove a' 'touch k' watch 'lease grant' 'lease renew 1' 'lease keep 1' 'lease show 1' 'lease revoke 1' 'lock k'; do
+    'token remove a' 'secret wait /nowhere' 'touch k' watch 'lease grant' 'lease renew 1' 'lease keep 1' 'lease show 1' 'lease revoke 1' 'lock k'; do
     taken=
     for option in $own_options; do
         takes "$option" $words && taken+="${option%=}"$'\n'

@@ -189,7 +189,7 @@ def terminal(cluster):
     typed.type(f"fixLink {other.port}", f"Fixed the link to {other.port}\r\n")
     typed.type("print bc", '"blocks":')
     typed.type("print nothing", "Does not exist\r\n")
-    typed.type("pause 1 2", r"No such command[^$]*slowDisk MS")
+    typed.type("pause 1 2", r"No such command[^$]*slowDisk TIME")
     typed.type("", "\r\n")
     os.write(typed.fd, b"\x04")                   # end of input
     wait_for(lambda: "event=terminal_closed" in node.log_text(), 20, "the end of the terminal", node)

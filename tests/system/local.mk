@@ -40,6 +40,7 @@ dist_check_SCRIPTS += tests/system/admin_commands.py \
     tests/system/slow_flush.py tests/system/snapshot.py tests/system/soak.py tests/system/space.py \
     tests/system/synced.py tests/system/tentative.py tests/system/turns.py tests/system/upgrade.py \
     tests/system/watches.py
+dist_check_SCRIPTS += tests/system/node_config.py
 dist_check_SCRIPTS += tests/system/etcd_e2e.py tests/system/kubernetes.py tests/system/patroni.py
 dist_check_SCRIPTS += tests/system/deployment.py tests/system/package.py tests/system/statefulset.py
 dist_check_SCRIPTS += tests/system/archive.py tests/system/h2o.py tests/system/symbolic.sh
@@ -63,12 +64,14 @@ SYSTEM_TESTS = resharding readiness dashboard members admin_commands alerts back
     service etcd_clients etcd_differential etcd_hostile
 SYSTEM_TESTS += deployment
 SYSTEM_TESTS += archive h2o
+SYSTEM_TESTS += node_config
 # These are not about disks. With the variable MEMORY_DIR, a directory of a tmpfs, they have their data there: their many nodes
 # would keep a disk busy, and a disk that hangs for all nodes at once causes elections and timeouts at any step.
 MEMORY_TESTS = admin_commands alerts backup causal dashboard documents experiments export failover families growth hostile http2 kvs library locks members names \
     overview procedures readiness repair resharding routing secure_clients security security_hostile shards shards_shown tentative watches \
     etcd_clients etcd_differential etcd_hostile
 MEMORY_TESTS += deployment
+MEMORY_TESTS += node_config
 $(MEMORY_TESTS:%=system-%): data_place = $${MEMORY_DIR:+TRILITH_TEST_DIR=$$MEMORY_DIR TRILITH_ALLOW_ANY_FS=yes}
 run_test = env $(data_place) $(system_test_environment) $(srcdir)/tests/run
 check-system: $(SYSTEM_TESTS:%=system-%) system-power-cut-planted

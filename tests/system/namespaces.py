@@ -10,10 +10,12 @@ INSIDE = "TRILITH_TEST_INSIDE"
 
 
 def enter():
-    """Runs this program again in a user, a mount and a network namespace of its own; does nothing there. Where user
-    namespaces are not permitted, root makes the other two. If that fails too, the test is skipped."""
+    """Runs this program again in a user, a mount and a network namespace of its own, without an installed
+    /etc/trilith. Where user namespaces are not permitted, root makes the other two. If that fails too, the test is skipped."""
     if INSIDE in os.environ:
         need_root("namespaces")         # The process is root by now; under sudo this arranges for its files to be returned.
+        if os.path.isdir("/etc/trilith"):       # A command without endpoints would use the configuration of an installed node.
+            run("mount", "-t", "tmpfs", "-o", "mode=755", "empty", "/etc/trilith")
         return
     command = ["unshare", "--mount", "--net", "--propagation", "private"]
     user = ["--user", "--map-root-user"]

@@ -243,18 +243,45 @@ def rotation(operator):
     shop = operator.add_writer("shop/rotation", operator.client("keys/ca.pem", "shop.token"))
     root = operator.add_writer("rotation", operator.client("keys/ca.pem", "keys/root.token"))
     operator.follow(add)
+    _, new_id = root.nodes[0].request("GET", "/v1/status").json()["security"]["secrets"]
     shop.move(operator.client("keys/ca.pem", "shop.token"))
     root.move(operator.client("keys/ca.pem", "old-keys/root.token"))
     operator.follow(swap)
     root.move(operator.client("keys/ca.pem", "keys/root.token"))
     for node in root.nodes:
         security = node.request("GET", "/v1/status").json()["security"]
-        assert security["uses"].startswith(operator.execute("echo $new")) and security["outdated_connections"] == 0, security
+        assert security["uses"] == new_id and security["outdated_connections"] == 0, security
     operator.follow(delete)
     shop.move(operator.client("keys/ca.pem", "shop.token"))
     assert statuses(operator.client("keys/ca.pem", "old-keys/root.token")) == {401}
     assert is_distrusted(operator.client("old-keys/ca.pem"))
     assert operator.read("old-keys/ca.pem") not in operator.read("keys/ca.pem")
+
+
+def waiting(operator):
+    """`trilith secret wait` succeeds only when every member responds and has exactly the file's lines."""
+    def wait(name, code):
+        output = operator.execute(f"trilith secret wait {name} --timeout 600ms 2>&1 || echo code $?")
+        assert output.endswith(f"code {code}"), output
+        return output
+
+    def copy_to(hosts, name):
+        operator.execute("\n".join(f"cp {name} {host}/new; mv {host}/new {host}/secret" for host in hosts))
+
+    operator.execute("trilith init other; cat keys/secret other/secret > both; echo wrong > wrong")
+    assert wait("other/secret", 5).count("Waiting for") == len(HOSTS) and "line 1" in wait("wrong", 2)
+    copy_to(HOSTS[:2], "both")
+    wait_for(lambda: wait("both", 5).endswith(f"passed\n  {HOSTS[2]}:8080: it does not accept exactly the file's lines\ncode 5"), 10,
+             "two nodes to reload")
+    assert f"Waiting for {HOSTS[0]}:8080: it does not accept exactly" in wait("keys/secret", 5)
+    copy_to(HOSTS[:2], "keys/secret")
+    copy_to(HOSTS[2:], "wrong")
+    wait_for(lambda: operator.client("keys/ca.pem", "shop.token")[2].metrics()["trilith_reload_failed"], 10, "the failed reload")
+    assert f"Waiting for {HOSTS[2]}:8080: it cannot reload" in wait("keys/secret", 5)
+    copy_to(HOSTS[2:], "keys/secret")
+    assert '"uses"' in operator.execute("trilith -o json secret wait keys/secret")
+    operator.cluster.nodes[2].kill()
+    assert f"Waiting for {HOSTS[2]}:8080: it does not respond" in wait("keys/secret", 5)
 
 
 def own_certificates(operator):
@@ -285,13 +312,13 @@ def own_certificates(operator):
 
 
 def main():
-    need_programs("curl", "jq", "openssl")
+    need_programs("curl", "openssl")
     enter()
     run("ip", "link", "set", "lo", "up")
     for host in HOSTS:
         run("ip", "address", "add", f"{host}/32", "dev", "lo")
     page = Page()
-    for procedures in ((new_cluster, own_certificates), (closing, rotation)):
+    for procedures in ((new_cluster, own_certificates), (closing, rotation, waiting)):
         with Nodes(start=False) as cluster, contextlib.closing(Operator(page, cluster)) as operator:
             for procedure in procedures:
                 procedure(operator)

@@ -1,10 +1,10 @@
 /* fault_command.h - the commands of fault injection, and the HTTP requests that they send.
  *
  * Role:       One grammar for the command line, the shell and the server's terminal:
- *               failProcess | failLink NODE | fixLink NODE | print WHAT | pause MS | slowDisk MS |
- *               fullDisk on|off
- *             NODE is an address or a port. The server checks that the node exists and that values
- *             are in range.
+ *               failProcess | failLink NODE | fixLink NODE | print WHAT | pause TIME |
+ *               slowDisk TIME | fullDisk on|off
+ *             NODE is an address or a port. A TIME without a unit counts milliseconds. The server
+ *             checks that the node exists and that values are in range.
  * Thread:     pure.
  */
 

@@ -4,6 +4,7 @@
 
 #include <strings.h>
 
+#include "trilith/base/duration.h"
 #include "trilith/base/codec.h"
 
 /* Uses a table, because the hex digits in a large form value are random, and branches on them would
@@ -206,22 +207,17 @@ bool etags_have(struct bytes text, uint64_t revision)
     return false;
 }
 
-static bool parse_positive(struct bytes text, uint64_t value_max, uint64_t *out_value)
-{
-    uint64_t value;
-    if (!parse_u64(text, &value) || value == 0 || value > value_max) return false;
-    *out_value = value;
-    return true;
-}
-
 bool parse_ttl(struct bytes text, uint64_t *out_ttl_s)
 {
-    return parse_positive(text, TTL_S_MAX, out_ttl_s);
+    return duration_parse_s(text, TTL_S_MAX, out_ttl_s);
 }
 
 bool parse_lease(struct bytes text, uint64_t *out_id)
 {
-    return parse_positive(text, INT64_MAX, out_id);
+    uint64_t id;
+    if (!parse_u64(text, &id) || id == 0 || id > INT64_MAX) return false;
+    *out_id = id;
+    return true;
 }
 
 bool parse_consistency(struct bytes text, enum node_consistency *out_consistency)

@@ -54,7 +54,8 @@ bool form_decode(struct form_value *value, size_t bytes_max);
 bool parse_u64(struct bytes text, uint64_t *out_value);
 bool parse_i64(struct bytes text, int64_t *out_value);
 
-/* These functions parse a time to live, 1 ... TTL_S_MAX, and the id of a lease, 1 ... INT64_MAX. */
+/* These functions parse a time to live, 1 ... TTL_S_MAX seconds with an optional unit, and the id
+ * of a lease, 1 ... INT64_MAX. */
 bool parse_ttl(struct bytes text, uint64_t *out_ttl_s);
 bool parse_lease(struct bytes text, uint64_t *out_id);
 

@@ -29,6 +29,7 @@ Test(fault_command, each_command_is_a_request)
         {"failLink 8081", "POST", "/v1/faults/fail-link", "{\"to\":\"8081\"}"},
         {"fixLink [::1]:8081", "POST", "/v1/faults/fix-link", "{\"to\":\"[::1]:8081\"}"},
         {"pause 250", "POST", "/v1/faults/pause", "{\"ms\":250}"},
+        {"pause 2s", "POST", "/v1/faults/pause", "{\"ms\":2000}"},
         {"slowDisk 0", "POST", "/v1/faults/slow-disk", "{\"ms\":0}"},
         {"fullDisk on", "POST", "/v1/faults/full-disk", "{\"on\":true}"},
         {"fullDisk off", "POST", "/v1/faults/full-disk", "{\"on\":false}"},
@@ -52,7 +53,7 @@ Test(fault_command, what_is_no_command_is_refused)
 {
     static const char *const lines[] = {
         "",          "fail",       "faillink 8081", "failLink",  "failLink 1 2",    "failLink /",
-        "pause",     "pause -1",   "pause 1.5",     "pause 01",  "pause 1e3",       "slowDisk x",
+        "pause",     "pause -1",   "pause 1.5",     "pause 1d",  "pause 1e3",       "slowDisk x",
         "fullDisk",  "print",      "fullDisk true", "print a/b", "failLink a\"b",   "print ?a",
         "print a b", "fullDisk 1", "Print bc",      "bc",        "failProcess now",
     };

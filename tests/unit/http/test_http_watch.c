@@ -33,6 +33,7 @@ Test(http_watch, invalid_requests_do_not_reach_the_node)
         {"PUT", "/v1/kv/a?ttl=-1"},
         {"PUT", "/v1/kv/a?ttl=1000000001"},
         {"PUT", "/v1/kv/a?ttl=1.5"},
+        {"PUT", "/v1/kv/a?ttl=1500ms"},
         {"PUT", "/v1/kv/a?ttl"},
         {"PUT", "/v1/kv/a?ttl=1&lease=1"},
         {"PUT", "/v1/kv/a?lease=0"},

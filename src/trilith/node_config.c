@@ -1,0 +1,247 @@
+/* node_config.c - see node_config.h.
+ *
+ * The file belongs to trilithd, which checks all of it. Settings that do not concern a client are
+ * ignored here, so that the command line also works with the file of another version.
+ */
+
+#include "node_config.h"
+
+#include <arpa/inet.h>
+#include <errno.h>
+#include <ini.h>
+#include <stdarg.h>
+#include <stdlib.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+#include "trilith/base/address.h"
+#include "trilith/base/assert.h"
+#include "trilith/client_credentials.h"
+
+__attribute__((format(printf, 2, 3))) static bool refuse(const struct node_config *config,
+                                                         const char *format, ...)
+{
+    va_list args;
+    va_start(args, format);
+    (void)fprintf(stderr, "trilith: %s: ", config->path);
+    (void)vfprintf(stderr, format, args);
+    (void)fputc('\n', stderr);
+    va_end(args);
+    return false;
+}
+
+static const char *string_of(const struct text *text)
+{
+    return (const char *)text->data;
+}
+
+/* ---- the file ---- */
+
+struct reading {
+    struct node_config *config;
+    FILE *file;
+    bool is_indented; /* inih passes such a line under the name of the previous setting */
+    bool is_cut;      /* a line is longer than inih accepts */
+};
+
+static char *read_line(char *out_text, int text_bytes, void *context)
+{
+    struct reading *reading = context;
+    if (fgets(out_text, text_bytes, reading->file) == NULL) return NULL;
+    reading->is_indented = out_text[0] == ' ' || out_text[0] == '\t';
+    reading->is_cut = strchr(out_text, '\n') == NULL && !feof(reading->file);
+    return reading->is_cut ? NULL : out_text;
+}
+
+static int on_pair(void *context, const char *section, const char *name, const char *value)
+{
+    const struct reading *reading = context;
+    struct node_config *config = reading->config;
+    const struct {
+        const char *name;
+        struct text *text;
+    } settings[] = {{"address", &config->address},
+                    {"listen", &config->listen},
+                    {"view", &config->view},
+                    {"join", &config->join},
+                    {"secret-file", &config->secret_file},
+                    {"tls-cert", &config->certificate_file}};
+    if (section[0] != '\0' && strcmp(section, "trilithd") != 0) return 0;
+    /* An option that is indented by mistake may be secret-file, and must not be overlooked. */
+    if (reading->is_indented && strchr(value, '=') != NULL) return 0;
+    for (size_t i = 0; i < TL_COUNT_OF(settings); i++) {
+        if (strcmp(name, settings[i].name) != 0) continue;
+        if (settings[i].text->data != NULL && !reading->is_indented) return 0;
+        text_add(settings[i].text, bytes_of(value));
+    }
+    return 1;
+}
+
+static bool parse_file(struct node_config *config, FILE *file)
+{
+    struct reading reading = {.config = config, .file = file};
+    int line = ini_parse_stream(read_line, &reading, on_pair, &reading);
+    if (ferror(file) != 0) return refuse(config, "%s", strerror(errno));
+    if (reading.is_cut) return refuse(config, "a line is too long; continue it in an indented one");
+    return line == 0 ||
+           refuse(config, "line %d is not valid; `trilithd --config %s --check-config` says why",
+                  line, config->path);
+}
+
+/* Whoever can write the file chooses a secret file and the hosts that get its token. */
+static bool check_owner(const struct node_config *config, FILE *file)
+{
+    struct stat status;
+    if (fstat(fileno(file), &status) != 0) return refuse(config, "%s", strerror(errno));
+    bool has_trusted_owner = status.st_uid == 0 || status.st_uid == geteuid();
+    return (has_trusted_owner && (status.st_mode & (S_IWGRP | S_IWOTH)) == 0) ||
+           refuse(config, "another user can change the file; let only root write it, or name it "
+                          "with --config, or name the nodes with -e");
+}
+
+/* ---- endpoints ---- */
+
+static void add_endpoint(struct text *list, struct bytes endpoint)
+{
+    for (size_t at = 0, count; at < list->count; at += count + 1) {
+        count = strcspn(string_of(list) + at, ",");
+        if (bytes_equal(bytes_make(list->data + at, count), endpoint)) return;
+    }
+    if (list->count > 0) text_add_byte(list, ',');
+    text_add(list, endpoint);
+}
+
+/* The parser refuses URLs, so the file cannot turn TLS off with http://. */
+static bool add_nodes(struct node_config *config, const char *name, const struct text *nodes)
+{
+    for (const char *at = string_of(nodes); at != NULL;) {
+        at += strspn(at, " ");
+        struct bytes node = bytes_make(at, strcspn(at, ","));
+        at = at[node.count] == ',' ? at + node.count + 1 : NULL;
+        while (node.count > 0 && node.data[node.count - 1] == ' ') node.count--;
+        char address[CLI_ENDPOINT_BYTES], peer_address[CLI_ENDPOINT_BYTES];
+        if (address_parse_node(node, address, peer_address, sizeof address) != TL_OK) {
+            return refuse(config, "%s: \"%.*s\" is not the HOST:PORT of a node", name,
+                          (int)node.count, (const char *)node.data);
+        }
+        add_endpoint(&config->endpoints, bytes_of(address));
+    }
+    return true;
+}
+
+/* Behind NAT, a machine may not reach its own address. The place where the node listens is then
+ * used, unless the node's certificate lacks that name. */
+static bool add_listener(struct node_config *config)
+{
+    const char *text = string_of(&config->listen);
+    if (text == NULL) return true;
+    struct address listener;
+    struct in6_addr ip;
+    bool is_ip = inet_pton(AF_INET, text, &ip) == 1 || inet_pton(AF_INET6, text, &ip) == 1;
+    if (address_parse(text_bytes(is_ip ? &config->address : &config->listen), &listener) != TL_OK) {
+        return refuse(config, "listen: \"%s\" is neither a HOST:PORT nor an IP address", text);
+    }
+    if (is_ip) (void)snprintf(listener.host, sizeof listener.host, "%s", text);
+    bool is_ipv6 = strchr(listener.host, ':') != NULL;
+    const char *loopback = is_ipv6 ? "::1" : "127.0.0.1";
+    const char *host = address_is_wildcard(&listener) ? loopback : listener.host;
+    bool is_in_certificate = config->certificate_file.data == NULL &&
+                             (strcmp(host, loopback) == 0 || strcmp(host, "localhost") == 0);
+    if (config->secret_file.data != NULL && !is_in_certificate) return true;
+    char endpoint[CLI_ENDPOINT_BYTES];
+    (void)snprintf(endpoint, sizeof endpoint, is_ipv6 ? "[%s]:%u" : "%s:%u", host,
+                   (unsigned)listener.port);
+    add_endpoint(&config->endpoints, bytes_of(endpoint));
+    return true;
+}
+
+bool node_config_read(const char *path, struct node_config *out_config)
+{
+    struct node_config *config = out_config;
+    *config = (struct node_config){.path = path != NULL ? path : NODE_CONFIG_PATH};
+    FILE *file = fopen(config->path, "re");
+    if (file == NULL) return path == NULL || refuse(config, "%s", strerror(errno));
+    bool is_ok = parse_file(config, file);
+    bool has_address = config->address.data != NULL;
+    if (is_ok && has_address && path == NULL) is_ok = check_owner(config, file);
+    (void)fclose(file); /* The file was only read. */
+    if (!is_ok) return false;
+    if (!has_address) return path == NULL || refuse(config, "the file has no address");
+    return add_nodes(config, "address", &config->address) && add_listener(config) &&
+           add_nodes(config, "view", &config->view) && add_nodes(config, "join", &config->join);
+}
+
+void node_config_clear(struct node_config *config)
+{
+    text_clear(&config->endpoints);
+    text_clear(&config->address);
+    text_clear(&config->listen);
+    text_clear(&config->view);
+    text_clear(&config->join);
+    text_clear(&config->secret_file);
+    text_clear(&config->certificate_file);
+}
+
+/* ---- credentials ---- */
+
+/* A relative path would let the files of the working directory decide whom the client trusts. */
+static bool check_path(const struct node_config *config, const char *name, const struct text *path)
+{
+    return path->data == NULL || path->data[0] == '/' ||
+           refuse(config, "%s must be an absolute path", name);
+}
+
+/* While the first line is `open`, all members admit plain requests, and some may have no TLS. */
+static bool read_is_open(const struct node_config *config, bool *out_is_open)
+{
+    const char *path = string_of(&config->secret_file);
+    char reason[SECRET_MESSAGE_BYTES];
+    struct secrets secrets;
+    bool is_read = secrets_read(path, &secrets, reason);
+    *out_is_open = is_read && secrets.is_open_first;
+    explicit_bzero(&secrets, sizeof secrets);
+    if (is_read) return true;
+    bool is_denied = access(path, R_OK) != 0 && errno == EACCES;
+    return refuse(config, "the secret file %s: %s; %sgive --token-file and --ca", path, reason,
+                  is_denied ? "run the command with sudo, or " : "provide the file, or ");
+}
+
+/* A node with tls-cert presents that chain, so its certificates are trusted beside the secret's
+ * CAs. Without the chain, the other members may still be reached. */
+static void trust_certificates(const struct node_config *config, struct cli *cli)
+{
+    const struct trilith_credentials_options options = {.ca_file =
+                                                            string_of(&config->certificate_file)};
+    char message[TRILITH_MESSAGE_BYTES];
+    struct trilith_credentials *chain = trilith_credentials_create(&options, message);
+    if (chain == NULL) {
+        (void)fprintf(stderr, "trilith: warning: %s: tls-cert: %s\n", config->path, message);
+        return;
+    }
+    size_t own_bytes = strlen(cli->credentials->authorities);
+    size_t chain_bytes = strlen(chain->authorities) + 1;
+    struct trilith_credentials *both = malloc(sizeof *both + own_bytes + chain_bytes);
+    if (both == NULL) abort();
+    memcpy(both, cli->credentials, sizeof *both + own_bytes);
+    memcpy(both->authorities + own_bytes, chain->authorities, chain_bytes);
+    trilith_credentials_destroy(chain);
+    trilith_credentials_destroy(cli->credentials);
+    cli->credentials = both;
+}
+
+bool node_config_load_credentials(const struct node_config *config, const char *ca_file,
+                                  struct cli *cli)
+{
+    struct trilith_credentials_options options = {.ca_file = ca_file};
+    bool is_open = true;
+    if (!check_path(config, "secret-file", &config->secret_file) ||
+        !check_path(config, "tls-cert", &config->certificate_file) ||
+        (config->secret_file.data != NULL && !read_is_open(config, &is_open))) {
+        return false;
+    }
+    if (is_open) return ca_file == NULL || cli_load_credentials(cli, &options);
+    options.secret_file = string_of(&config->secret_file);
+    if (!cli_load_credentials(cli, &options)) return false;
+    if (ca_file == NULL && config->certificate_file.data != NULL) trust_certificates(config, cli);
+    return true;
+}

@@ -1,0 +1,34 @@
+/* node_config.h - takes endpoints and credentials from the configuration file of a node. */
+
+#ifndef TRILITH_NODE_CONFIG_H
+#define TRILITH_NODE_CONFIG_H
+
+#include "cli.h"
+#include "text.h"
+
+#define NODE_CONFIG_PATH "/etc/trilith/trilith.conf"
+
+/* The settings that concern a client. A text without data is a setting that the file lacks. */
+struct node_config {
+    const char *path;      /* borrowed */
+    struct text endpoints; /* each as HOST:PORT; the node itself comes first */
+    struct text address;
+    struct text listen;
+    struct text view;
+    struct text join;
+    struct text secret_file;
+    struct text certificate_file;
+};
+
+/* Reads the file, or NODE_CONFIG_PATH if `path` is NULL. The latter yields no endpoints if it
+ * cannot be opened or has no address. Returns false after it has printed an error. The caller
+ * clears the result in both cases. */
+bool node_config_read(const char *path, struct node_config *out_config);
+/* Sets cli->credentials from the file's secret, unless the node is open. `ca_file` may be NULL, and
+ * otherwise replaces the file's CAs. The credentials are only for config->endpoints. Returns false
+ * after it has printed an error. */
+bool node_config_load_credentials(const struct node_config *config, const char *ca_file,
+                                  struct cli *cli);
+void node_config_clear(struct node_config *config);
+
+#endif
