@@ -49,7 +49,7 @@ EXTRA_DIST += docs/operations/backup.md docs/operations/capacity.md docs/operati
     docs/operations/troubleshoot.md docs/operations/upgrade.md tests/lint/links.py
 EXTRA_DIST += docs/dashboard.png docs/dashboard-partition.png docs/dashboard-shards.png
 EXTRA_DIST += docs/etcd.md docs/examples.md docs/security.md docs/watches.md
-EXTRA_DIST += docs/compatibility.md docs/limits.md docs/operations/hardware.md tests/lint/constants.py
+EXTRA_DIST += docs/older-apis.md docs/limits.md docs/operations/hardware.md tests/lint/constants.py
 EXTRA_DIST += examples/README.md examples/config_store.py examples/counter.py examples/lock.py \
     examples/transfer.c examples/trilith.py examples/work_queue.py
 

@@ -210,7 +210,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} cannot use its secret file or a TLS file"
-          description: "The node uses the earlier content, but would not start again. The event reload_failed in its log has the file and the reason."
+          description: "The node uses the earlier content, if it has any. The event reload_failed in its log has the file and the reason."
 
       - alert: TrilithCertificateExpires
         expr: trilith_certificate_expiry_timestamp_seconds - time() < 14 * 86400

@@ -4,7 +4,7 @@ info:
   version: 0.1.0
   description: |
     A durable, replicated key/value database. docs/api.md is the reference manual for this API, and
-    docs/compatibility.md for /keys, /key-value-store* and /kvs. Every
+    docs/older-apis.md for /keys, /key-value-store* and /kvs. Every
     response has the headers Trilith-Revision, Trilith-Token, Trilith-Node and Cache-Control: no-store.
     Every resource that supports GET also supports HEAD, except /v1/kv, /v1/watch and leases.
     This file does not describe etcd's API, which the nodes also serve; see docs/etcd.md.
@@ -1281,7 +1281,7 @@ paths:
                       secrets: {type: array, items: {type: string}, description: The public ids of the accepted secrets}
                       uses: {type: string, description: 'The id of the first line of the secret file, or open'}
                       outdated_connections: {type: integer, description: Connections to peers that do not use the first line}
-                      reload_failed: {type: boolean, description: 'A file is wrong, so the node uses its earlier content'}
+                      reload_failed: {type: boolean, description: 'A file is missing or wrong, or the certificate is not valid now'}
                       not_reloaded:
                         type: array
                         description: The options whose files are wrong; only if reload_failed is true

@@ -106,7 +106,7 @@ enum tl_err listen_sockets_open(const char *host, uint16_t port, struct listen_s
         tl_fault_set(out_fault, name, UINT32_MAX, 0, "cannot listen on %s port %u: %s", name,
                      (unsigned)port, strerror(reason));
         if (is_of_no_use(reason)) return TL_ERR_NOT_FOUND;
-        if (reason == EACCES || reason == EPERM) return TL_ERR_DENIED;
+        if (reason == EACCES || reason == EPERM) return TL_ERR_INVALID;
         return reason == EADDRINUSE ? TL_ERR_IN_USE : TL_ERR_FULL;
     }
     *out_sockets = sockets;

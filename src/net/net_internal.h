@@ -532,6 +532,7 @@ struct pump {
     enum pump_stage stage;
     uv_loop_t *loop; /* the caller's */
     struct node *node;
+    void (*on_storage_failure)(void); /* may be NULL */
 
     /* Turns. */
     uv_check_t check;     /* after the poll: runs a turn for its events */

@@ -190,8 +190,7 @@ static enum tl_err bind_peers(const struct pump_options *options, const char *pe
     }
     const char *host = options->peer_listen_host != NULL ? options->peer_listen_host : own.host;
     uint16_t port = options->peer_listen_port != 0 ? options->peer_listen_port : own.port;
-    enum tl_err err = listen_sockets_open(host, port, out_sockets, out_fault);
-    return err == TL_ERR_IN_USE ? TL_ERR_NOT_FOUND : err; /* in use is said of the directory */
+    return listen_sockets_open(host, port, out_sockets, out_fault);
 }
 
 static void note_view(struct transport *transport, const struct node_options *options)
@@ -207,6 +206,7 @@ enum tl_err pump_open(const struct pump_options *options, struct uv_loop_s *loop
                       struct pump **out_pump, struct tl_fault *out_fault)
 {
     struct pump *pump = pump_create(loop);
+    pump->on_storage_failure = options->on_storage_failure;
     struct node_io io = pump_io(pump);
     /* The directory is opened before the port: a second process of the same node then reports that
      * the directory is in use, which is the actual problem. */

@@ -153,9 +153,11 @@ static void io_set_timer(void *context, uint64_t deadline_ns)
  * could send an acknowledgement of data that the failed storage does not have. */
 static void io_fail(void *context, int exit_code, const struct tl_fault *fault)
 {
-    (void)context;
-    log_fault(exit_code == 4 ? "storage_failed" : "refused", fault);
+    const struct pump *pump = TL_CAST(pump, context, PUMP_MAGIC);
+    bool is_storage = exit_code == 4;
+    log_fault(is_storage ? "storage_failed" : "refused", fault);
     log_flush();
+    if (is_storage && pump->on_storage_failure != NULL) pump->on_storage_failure();
     _exit(exit_code);
 }
 

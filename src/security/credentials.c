@@ -20,7 +20,7 @@ static const enum file_kind first_files[CREDENTIALS_PARTS_COUNT + 1] = {
 
 struct file {
     const char *path; /* NULL: the option is not set */
-    char *text;       /* owned */
+    char *text;       /* owned; NULL: the file has never been usable */
     size_t bytes;
 };
 
@@ -31,6 +31,7 @@ struct credentials {
     struct tl_fault faults[CREDENTIALS_PARTS_COUNT]; /* of the last reload; zeros: none */
     SSL_CTX *peers;                                  /* the callbacks look up the present secrets */
     SSL_CTX *clients;                                /* NULL: the node has no certificate */
+    struct validity validity;                        /* of the --tls-cert in use; zeros: none */
 };
 
 /* ---- digests ---- */
@@ -165,6 +166,34 @@ enum credentials_line credentials_line_of(const struct credentials *credentials,
     return is_first ? CREDENTIALS_LINE_FIRST : CREDENTIALS_LINE_LATER;
 }
 
+/* ---- dates of certificates ---- */
+
+static int64_t unix_time_of(const ASN1_TIME *date, int64_t unreadable_s)
+{
+    struct tm parts;
+    return ASN1_TIME_to_tm(date, &parts) == 1 ? (int64_t)timegm(&parts) : unreadable_s;
+}
+
+/* Returns the validity of a chain. A chain with an unreadable date is never valid. */
+static struct validity validity_of(const STACK_OF(X509) * chain)
+{
+    struct validity validity = {.begin_s = INT64_MIN, .end_s = INT64_MAX};
+    for (int i = 0; i < sk_X509_num(chain); i++) {
+        const X509 *certificate = sk_X509_value(chain, i);
+        int64_t begin_s = unix_time_of(X509_get0_notBefore(certificate), INT64_MAX);
+        int64_t end_s = unix_time_of(X509_get0_notAfter(certificate), 0);
+        validity.begin_s = TL_MAX(validity.begin_s, begin_s);
+        validity.end_s = TL_MIN(validity.end_s, end_s);
+    }
+    return validity;
+}
+
+static enum validity_phase validity_phase_at(struct validity validity, time_t now_s)
+{
+    if (now_s >= validity.end_s) return VALIDITY_EXPIRED;
+    return now_s >= validity.begin_s ? VALIDITY_CURRENT : VALIDITY_NOT_BEGUN;
+}
+
 /* ---- clients ---- */
 
 struct tls *credentials_accept_client(const struct credentials *credentials)
@@ -172,16 +201,21 @@ struct tls *credentials_accept_client(const struct credentials *credentials)
     return credentials->clients != NULL ? tls_create(credentials->clients, true) : NULL;
 }
 
-static bool verify_client(const struct credentials *credentials, const SSL *ssl, X509 *certificate)
+/* Returns whether the client's chain is valid at `now_s`, and records its validity. */
+static bool verify_client(const struct credentials *credentials, struct tls *tls, time_t now_s)
 {
     X509_STORE_CTX *check = X509_STORE_CTX_new();
     bool is_verified = check != NULL &&
                        X509_STORE_CTX_init(check, SSL_CTX_get_cert_store(credentials->clients),
-                                           certificate, SSL_get_peer_cert_chain(ssl)) == 1 &&
+                                           SSL_get0_peer_certificate(tls->ssl),
+                                           SSL_get_peer_cert_chain(tls->ssl)) == 1 &&
                        X509_STORE_CTX_set_default(check, "ssl_client") == 1;
     if (is_verified) {
         X509_VERIFY_PARAM_set_auth_level(X509_STORE_CTX_get0_param(check), 2); /* 112 bits */
+        X509_STORE_CTX_set_time(check, 0, now_s);
         is_verified = X509_verify_cert(check) == 1;
+        tls->client_validity = validity_of(X509_STORE_CTX_get0_chain(check));
+        is_verified &= validity_phase_at(tls->client_validity, now_s) == VALIDITY_CURRENT;
     }
     X509_STORE_CTX_free(check);
     return is_verified;
@@ -205,24 +239,35 @@ static void copy_common_name(const X509 *certificate, char out_name[CREDENTIALS_
 }
 
 /* The handshake has shown that the client owns the certificate's key. The chain is verified here,
- * and again after each reload, so that the removal of a CA also affects open connections. */
+ * again after each reload, and again when its validity begins or ends. So the removal of a CA and
+ * the expiry of a certificate also affect open connections. */
 const char *credentials_client_name(const struct credentials *credentials, struct tls *tls)
 {
     X509 *certificate = SSL_get0_peer_certificate(tls->ssl);
     if (certificate == NULL) return NULL;
-    if (tls->verified_generation == credentials->status.generation) return tls->client_name;
-    tls->verified_generation = credentials->status.generation;
+    time_t now_s = time(NULL);
+    if (tls->verified_generation == credentials->status.generation &&
+        tls->verified_phase == validity_phase_at(tls->client_validity, now_s)) {
+        return tls->client_name;
+    }
     tls->client_name[0] = '\0';
-    if (credentials->clients != NULL && verify_client(credentials, tls->ssl, certificate)) {
+    if (credentials->clients != NULL && verify_client(credentials, tls, now_s)) {
         copy_common_name(certificate, tls->client_name);
     }
     ERR_clear_error();
+    tls->verified_generation = credentials->status.generation;
+    tls->verified_phase = validity_phase_at(tls->client_validity, now_s);
     return tls->client_name;
+}
+
+bool credentials_has_client_expired(const struct tls *tls)
+{
+    return tls != NULL && tls->verified_phase == VALIDITY_EXPIRED;
 }
 
 struct tls_trust *credentials_trust_self(const struct credentials *credentials)
 {
-    if (credentials->options.certificate_file == NULL) {
+    if (credentials->files[FILE_CERTIFICATE].text == NULL) {
         char *pem = secrets_authorities_pem(&credentials->status.secrets);
         struct tls_trust *trust = pem != NULL ? tls_trust_create(pem) : NULL;
         free(pem);
@@ -295,21 +340,16 @@ static bool issue_certificate(SSL_CTX *context, const struct credentials_options
     return is_used;
 }
 
-/* Returns NULL, or why a certificate of the chain is not valid now. */
-static const char *check_dates(const STACK_OF(X509) * chain, int64_t *out_expiry_s)
+/* Fails unless the phase of the file's chain is VALIDITY_CURRENT. */
+static enum tl_err check_phase(const struct file *chain_file, enum validity_phase phase,
+                               struct tl_fault *out_fault)
 {
-    const char *reason = NULL;
-    *out_expiry_s = INT64_MAX;
-    for (int i = 0; i < sk_X509_num(chain); i++) {
-        const X509 *certificate = sk_X509_value(chain, i);
-        struct tm end = {.tm_year = 70, .tm_mday = 1}; /* an unreadable date counts as past */
-        (void)ASN1_TIME_to_tm(X509_get0_notAfter(certificate), &end);
-        *out_expiry_s = TL_MIN(*out_expiry_s, (int64_t)timegm(&end));
-        if (X509_cmp_current_time(X509_get0_notBefore(certificate)) >= 0) {
-            reason = "a certificate is not valid yet";
-        }
-    }
-    return *out_expiry_s <= time(NULL) ? "a certificate has expired" : reason;
+    if (phase == VALIDITY_CURRENT) return TL_OK;
+    return refuse(chain_file,
+                  phase == VALIDITY_EXPIRED
+                      ? "a certificate has expired"
+                      : "a certificate is not valid yet, or this machine's clock is wrong",
+                  out_fault);
 }
 
 static EVP_PKEY *parse_key(const char *pem)
@@ -322,22 +362,25 @@ static EVP_PKEY *parse_key(const char *pem)
     return key;
 }
 
-/* A certificate that is in use is accepted again even if it has expired meanwhile. Otherwise it
- * would block every other change, such as the removal of a stolen secret. */
-static enum tl_err use_certificate(SSL_CTX *context, const SSL_CTX *present,
-                                   const struct file *files, int64_t *out_expiry_s,
+/* A chain that is not valid now never replaces a valid chain. It is used if there is no valid
+ * chain, because this machine's clock may be wrong, and because an expired chain must not block
+ * other changes, such as the removal of a stolen secret. */
+static enum tl_err use_certificate(SSL_CTX *context, const struct credentials *credentials,
+                                   const struct file *files, struct validity *out_validity,
                                    struct tl_fault *out_fault)
 {
     const struct file *chain_file = &files[FILE_CERTIFICATE];
     STACK_OF(X509) *chain = tls_parse_certificates(chain_file->text);
     if (chain == NULL) return refuse(chain_file, "the file must have PEM certificates", out_fault);
-    const char *wrong_date = check_dates(chain, out_expiry_s);
+    *out_validity = validity_of(chain);
+    time_t now_s = time(NULL);
+    enum validity_phase phase = validity_phase_at(*out_validity, now_s);
     X509 *leaf = sk_X509_shift(chain);
     EVP_PKEY *key = parse_key(files[FILE_KEY].text);
     enum tl_err err = TL_OK;
-    bool is_in_use = present != NULL && X509_cmp(leaf, SSL_CTX_get0_certificate(present)) == 0;
-    if (wrong_date != NULL && !is_in_use) {
-        err = refuse(chain_file, wrong_date, out_fault);
+    if (phase != VALIDITY_CURRENT &&
+        validity_phase_at(credentials->validity, now_s) == VALIDITY_CURRENT) {
+        err = check_phase(chain_file, phase, out_fault);
     } else if (key == NULL) {
         err = refuse(&files[FILE_KEY], "the file must have an unencrypted PEM key", out_fault);
     } else if (X509_check_private_key(leaf, key) != 1) {
@@ -352,47 +395,50 @@ static enum tl_err use_certificate(SSL_CTX *context, const SSL_CTX *present,
 }
 
 static enum tl_err configure_clients(SSL_CTX *context, const struct credentials *credentials,
-                                     const struct file *files, struct credentials_status *status,
-                                     struct tl_fault *out_fault)
+                                     const struct file *files, const struct secret *first_secret,
+                                     struct validity *out_validity, struct tl_fault *out_fault)
 {
-    const struct credentials_options *options = &credentials->options;
     /* An idle connection keeps no buffers, and the node sends only its own chain. */
     (void)SSL_CTX_set_mode(context, SSL_MODE_RELEASE_BUFFERS | SSL_MODE_NO_AUTO_CHAIN);
     SSL_CTX_set_alpn_select_cb(context, choose_protocol, NULL);
     const struct file *client_ca = &files[FILE_CLIENT_CA];
     if (client_ca->path != NULL) {
-        if (!tls_store_add(SSL_CTX_get_cert_store(context), client_ca->text)) {
+        if (client_ca->text != NULL &&
+            !tls_store_add(SSL_CTX_get_cert_store(context), client_ca->text)) {
             return refuse(client_ca, "the file must have PEM certificates", out_fault);
         }
         SSL_CTX_set_verify(context, SSL_VERIFY_PEER, NULL);
         SSL_CTX_set_cert_verify_callback(context, accept_any_chain, NULL);
     }
-    if (options->certificate_file != NULL) {
-        return use_certificate(context, credentials->clients, files, &status->expiry_s, out_fault);
+    if (files[FILE_CERTIFICATE].text != NULL) {
+        return use_certificate(context, credentials, files, out_validity, out_fault);
     }
-    if (issue_certificate(context, options, &status->secrets.all[0])) return TL_OK;
+    if (issue_certificate(context, &credentials->options, first_secret)) return TL_OK;
     return refuse(&files[FILE_SECRET], "OpenSSL cannot sign a certificate", out_fault);
 }
 
 static enum tl_err use_files(struct credentials *credentials, const struct file *files,
                              struct tl_fault *out_fault)
 {
-    const struct credentials_options *options = &credentials->options;
     const struct file *secret = &files[FILE_SECRET];
     struct credentials_status status = {.generation = credentials->status.generation + 1};
     char message[SECRET_MESSAGE_BYTES];
     SSL_CTX *clients = NULL;
+    struct validity validity = {0};
     enum tl_err err = TL_OK;
     if (!secrets_parse(secret->text, secret->bytes, &status.secrets, message)) {
         err = refuse(secret, message, out_fault);
-    } else if (status.secrets.count > 0 || options->certificate_file != NULL) {
+    } else if (status.secrets.count > 0 || files[FILE_CERTIFICATE].text != NULL) {
         clients = tls_context_create(TLS1_2_VERSION);
-        err = configure_clients(clients, credentials, files, &status, out_fault);
+        err = configure_clients(clients, credentials, files, &status.secrets.all[0], &validity,
+                                out_fault);
     }
     if (err == TL_OK) {
         SSL_CTX_free(credentials->clients); /* sessions have their own references */
         credentials->clients = TL_TAKE(&clients);
+        credentials->validity = validity;
         credentials->status = status;
+        credentials->status.expiry_s = validity.end_s;
     }
     SSL_CTX_free(clients);
     OPENSSL_cleanse(&status, sizeof status);
@@ -443,11 +489,19 @@ enum tl_err credentials_reload(struct credentials *credentials, struct tl_fault 
         struct tl_fault *fault = &credentials->faults[part];
         *fault = (struct tl_fault){.reason = ""};
         enum tl_err err = load_files(credentials, first_files[part], first_files[part + 1], fault);
+        const struct file *chain_file = &credentials->files[FILE_CERTIFICATE];
+        if (err == TL_OK && part == CREDENTIALS_PART_CERTIFICATE && chain_file->text != NULL) {
+            err = check_phase(chain_file, validity_phase_at(credentials->validity, time(NULL)),
+                              fault);
+        }
         if (err == TL_OK || first_err != TL_OK) continue;
         first_err = err;
         if (out_fault != NULL) *out_fault = *fault;
     }
     credentials->status.is_reload_failing = first_err != TL_OK;
+    credentials->status.lacks_certificate =
+        credentials->options.certificate_file != NULL &&
+        validity_phase_at(credentials->validity, time(NULL)) != VALIDITY_CURRENT;
     return first_err;
 }
 
@@ -474,10 +528,13 @@ enum tl_err credentials_open(const struct credentials_options *options,
     credentials->files[FILE_CERTIFICATE].path = options->certificate_file;
     credentials->files[FILE_KEY].path = options->key_file;
     credentials->files[FILE_CLIENT_CA].path = options->client_ca_file;
-    enum tl_err err = load_files(credentials, FILE_SECRET, FILES_COUNT, out_fault);
-    if (err == TL_OK) *out_credentials = TL_TAKE(&credentials);
-    credentials_close(credentials);
-    return err;
+    enum tl_err err = credentials_reload(credentials, out_fault);
+    if (credentials_fault(credentials, CREDENTIALS_PART_SECRET) != NULL) {
+        credentials_close(credentials);
+        return err;
+    }
+    *out_credentials = credentials;
+    return TL_OK;
 }
 
 void credentials_close(struct credentials *credentials)

@@ -20,6 +20,14 @@ struct tls_framing {
     uint32_t left_bytes;   /* of the present item's body */
 };
 
+/* The period in which all certificates of a chain are valid, in Unix time. */
+struct validity {
+    int64_t begin_s;
+    int64_t end_s; /* exclusive */
+};
+
+enum validity_phase { VALIDITY_NOT_BEGUN, VALIDITY_CURRENT, VALIDITY_EXPIRED };
+
 struct tls {
     SSL *ssl; /* its application data is this struct */
     enum tls_state state;
@@ -42,6 +50,8 @@ struct tls {
 
     /* These fields are used by the server's side of a client's session. */
     uint64_t verified_generation; /* the credentials that client_name was verified with; 0: none */
+    struct validity client_validity;    /* of the chain that was verified */
+    enum validity_phase verified_phase; /* the phase of client_validity at the verification */
     char client_name[CREDENTIALS_NAME_BYTES];
 };
 

@@ -64,7 +64,7 @@ static enum tl_err fail(const char *path, const char *call, int error, struct tl
 {
     TL_ASSERT(error != 0);
     tl_fault_set(fault, path, UINT32_MAX, 0, "%s: %s", call, strerror(error));
-    return lmdb_env_error(error);
+    return error == ENOTDIR ? TL_ERR_INVALID : lmdb_env_error(error);
 }
 
 /* Of a directory that cannot be reached or made: the operator's path leads nowhere, or to a file
@@ -241,7 +241,7 @@ static enum tl_err check_fs(const char *path, uint32_t *out_unknown_fs, struct t
                      "on %s a flush does not make data durable on a device of this machine; use a "
                      "local disk or volume, or allow any file system",
                      refused->name);
-        return TL_ERR_DENIED;
+        return TL_ERR_INVALID;
     }
     bool is_known = find_fs(known_fs, TL_COUNT_OF(known_fs), magic) != NULL;
     *out_unknown_fs = is_known ? 0 : magic;

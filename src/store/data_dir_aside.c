@@ -21,8 +21,10 @@
 
 bool data_dir_is_store_file(const char *name)
 {
-    static const char *const others[] = {
-        ".", "..", NAME_LOCK, NAME_LOST_FOUND, NAME_ASIDE, NAME_ASIDE_PART, NAME_SECURED};
+    static const char *const others[] = {".",          "..",
+                                         NAME_LOCK,    NAME_LOST_FOUND,
+                                         NAME_ASIDE,   NAME_ASIDE_PART,
+                                         NAME_SECURED, DATA_DIR_FAILURES_NAME};
     for (size_t i = 0; i < TL_COUNT_OF(others); i++) {
         if (strcmp(name, others[i]) == 0) return false;
     }

@@ -16,7 +16,7 @@
 #define KEY_TIMES 3u
 #define FIXED_BYTES 128u
 
-/* docs/compatibility.md specifies these properties of /kvs. */
+/* docs/older-apis.md specifies these properties of /kvs. */
 #define KVS_KEY_BYTES_MAX 250u
 #define KVS_KEY_CHARACTERS "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_"
 #define KVS_VALUE_BYTES_MAX (1536u * 1024u)

@@ -55,7 +55,7 @@ bool literal_is_space(uint8_t c);
 /* Returns the bytes before the first white space. */
 struct bytes literal_first_word(struct bytes text);
 
-/* ---- keys and values (docs/compatibility.md, "Python literals") ---- */
+/* ---- keys and values (docs/older-apis.md, "Python literals") ---- */
 
 /* The key of the store that a literal names. `literal` is valid. */
 void literal_to_key(struct bytes literal, struct text *out_key);

@@ -19,7 +19,9 @@
 
 #define FLUSH_PAGES_MAX 16384u            /* LMDB keeps the pages of a flush in memory */
 #define READ_MAP_BYTES ((size_t)1 << 30)  /* LMDB enlarges the map to the size of the file. */
-#define WRITE_MAP_BYTES ((size_t)1 << 40) /* The map costs only address space. */
+/* The address space for the growth of a copy while the log is applied. */
+#define COPY_HEADROOM_BYTES ((size_t)16 << 30)
+#define COPY_EXPANSION 3u /* the size of a table's pages, at most, over that of its snapshot */
 #define READERS_MAX 8u
 #define CHUNK_LIMIT (1024u * 1024u)
 #define READ_ENTRIES_MAX 1024u
@@ -61,7 +63,8 @@ enum tl_err replay_open_table(const char *path, raft_group group, bool is_read_o
     const struct table_options options = {
         .dir = path,
         .group = group,
-        .map_bytes = is_read_only ? READ_MAP_BYTES : WRITE_MAP_BYTES,
+        .map_bytes = READ_MAP_BYTES,
+        .map_headroom_bytes = is_read_only ? 0 : COPY_HEADROOM_BYTES,
         .readers_max = READERS_MAX,
         .is_read_only = is_read_only,
     };
@@ -143,9 +146,11 @@ static void read_group_0(const struct replay *replay)
 static enum tl_err stage_chunks(const struct replay *replay, struct snapshot *snapshot,
                                 const char *copy_dir)
 {
-    const struct snapshot_stage_options options = {
-        .dir = copy_dir, .group = replay->group, .map_bytes = WRITE_MAP_BYTES};
     const struct snapshot_info *info = snapshot_get_info(snapshot);
+    const struct snapshot_stage_options options = {.dir = copy_dir,
+                                                   .group = replay->group,
+                                                   .map_bytes = COPY_EXPANSION * info->bytes +
+                                                                COPY_HEADROOM_BYTES};
     struct progress progress = progress_begin(0, "table %" PRIu32, replay->group);
     struct snapshot_stage *stage = NULL;
     enum tl_err err = TL_OK;

@@ -99,8 +99,7 @@ static void print_reload_failures(const struct cli_member *member)
     json_array_foreach(json_object_get(security_of(member), "not_reloaded"), i, option)
     {
         if (!json_is_string(option)) continue;
-        (void)printf("%s cannot reload %s, and keeps the previous content; see reload_failed in "
-                     "its log.\n",
+        (void)printf("%s cannot use the file of %s; see reload_failed in its log.\n",
                      member->address, json_string_value(option));
     }
 }

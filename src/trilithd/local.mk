@@ -5,7 +5,8 @@ trilithd_SOURCES = src/trilithd/main.c src/trilithd/options.c src/trilithd/setti
     src/trilithd/terminal.c src/trilithd/options.h src/trilithd/options_internal.h \
     src/trilithd/terminal.h src/trilithd/set_aside.c src/trilithd/set_aside.h \
     src/trilithd/dial.c src/trilithd/dial.h src/trilithd/security.c src/trilithd/security.h
-trilithd_SOURCES += src/trilithd/notify.c src/trilithd/notify.h
+trilithd_SOURCES += src/trilithd/notify.c src/trilithd/notify.h src/trilithd/backoff.c \
+    src/trilithd/backoff.h src/trilithd/machine.c src/trilithd/machine.h
 trilithd_CPPFLAGS = $(AM_CPPFLAGS) $(UV_CFLAGS) $(INIH_CFLAGS)
 trilithd_LDADD = libhttp.a libnet.a libnode.a libkv.a libstore.a libraft.a libwire.a \
     libsecurity.a libbase.a $(OPENSSL_LIBS) \
@@ -19,4 +20,10 @@ tests_unit_test_options_SOURCES = src/trilithd/options.c src/trilithd/settings.c
 tests_unit_test_options_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/src/trilithd \
     $(INIH_CFLAGS) $(CRITERION_CFLAGS)
 tests_unit_test_options_LDADD = libbase.a $(INIH_LIBS) $(XXHASH_LIBS) $(CRITERION_LIBS)
+check_PROGRAMS += tests/unit/test_machine
+tests_unit_test_machine_SOURCES = src/trilithd/backoff.c src/trilithd/machine.c \
+    tests/unit/trilithd/test_machine.c tests/lib/tmpdir.c
+tests_unit_test_machine_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/src/trilithd \
+    -I$(top_srcdir)/tests/lib $(CRITERION_CFLAGS)
+tests_unit_test_machine_LDADD = libbase.a $(XXHASH_LIBS) $(CRITERION_LIBS)
 endif

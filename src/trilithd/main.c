@@ -1,7 +1,7 @@
 /* main.c - the server: options, process settings, node and HTTP on one loop, and its end.
  *
- *   start   options -> process -> pump_open (directory, recovery, peer port, threads)
- *           -> http_server_open -> loop
+ *   start   options -> process -> pause after storage failures -> secret -> pump_open (directory,
+ *           recovery, peer port, threads) -> http_server_open -> loop
  *   stop    SIGTERM or SIGINT -> the node transfers the leadership of its groups -> it refuses new
  *           requests, HTTP answers those in progress and closes -> the node drains and flushes
  *           -> threads end -> exit 0. A second SIGINT ends the process at once.
@@ -16,11 +16,12 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
-#include <sys/mman.h>
 #include <sys/resource.h>
 #include <unistd.h>
 #include <uv.h>
 
+#include "backoff.h"
+#include "machine.h"
 #include "notify.h"
 #include "options.h"
 #include "security.h"
@@ -48,7 +49,10 @@
 
 #define MMAP_THRESHOLD_OPENING (128 * 1024) /* see tune_malloc() */
 #define MMAP_THRESHOLD_SERVING (16 * 1024 * 1024)
+#define TRIM_THRESHOLD (64 * 1024 * 1024)
 
+/* A supervisor restarts the node after every code except EXIT_USAGE and EXIT_DIR. So these two are
+ * only for causes that cannot pass without an operator (docs/operations/upgrade.md). */
 enum exit_code {
     EXIT_STOPPED = 0,
     EXIT_FAILED = 1,
@@ -95,6 +99,7 @@ static struct sigaction usual_sigsegv;
 static _Noreturn void exit_with(const struct prepared_line *line)
 {
     (void)!write(STDERR_FILENO, line->text, line->count);
+    backoff_count_failure();
     _exit(EXIT_STORAGE);
 }
 
@@ -113,7 +118,9 @@ static void on_invalid_access(int number, siginfo_t *info, void *context)
  * not get the signal, and a start may wait for a minute. */
 static void on_early_signal(int number)
 {
-    if (number != SIGHUP || is_on_terminal) _exit(EXIT_STOPPED);
+    if (number == SIGHUP && !is_on_terminal) return;
+    backoff_reset();
+    _exit(EXIT_STOPPED);
 }
 
 /* Addresses need no escapes in JSON. */
@@ -191,20 +198,18 @@ static uint32_t files_max(void)
  *
  * While groups are being opened, large blocks are mapped instead, because LMDB and the core
  * allocate a few megabytes of zeros for each group, most of which an idle group never uses. */
-static void tune_malloc(void)
+static void tune_malloc(const struct options *options)
 {
     (void)mallopt(M_ARENA_MAX, 2); /* fails with another malloc, which is not tuned */
     (void)mallopt(M_MMAP_THRESHOLD, MMAP_THRESHOLD_OPENING);
-    (void)mallopt(M_TRIM_THRESHOLD, 64 * 1024 * 1024);
+    (void)mallopt(M_TRIM_THRESHOLD, TRIM_THRESHOLD / (int)options->memory_divisor);
 }
 
 static int exit_code_of(enum tl_err err)
 {
     switch (err) {
     case TL_ERR_INVALID:
-    case TL_ERR_DENIED:
         return EXIT_USAGE;
-    case TL_ERR_IN_USE:
     case TL_ERR_FOREIGN:
     case TL_ERR_NEWER_FORMAT:
         return EXIT_DIR;
@@ -217,18 +222,21 @@ static int exit_code_of(enum tl_err err)
     }
 }
 
-/* The option, or the limit, that helps. NULL: none does. */
-static const char *remedy_of(enum tl_err err, const struct tl_fault *fault)
+/* Returns the options or limits that may fix a failed start, or NULL. */
+static const char *remedy_of(const struct options *options, enum tl_err err,
+                             const struct tl_fault *fault)
 {
     if (err == TL_ERR_NO_MEMORY) return "--map-size, ulimit -v";
     if (err == TL_ERR_FULL) return "--map-size, ulimit -n, ulimit -u";
-    if (err != TL_ERR_DENIED) return NULL;
-    return strchr(fault->file, '/') != NULL ? "--data-dir" : "--address, --listen, --peer-listen";
+    if ((err != TL_ERR_DENIED && err != TL_ERR_INVALID) || fault->file[0] == '\0') return NULL;
+    bool is_path = strchr(fault->file, '/') != NULL || strcmp(fault->file, options->data_dir) == 0;
+    return is_path ? "--data-dir" : "--address, --listen, --peer-listen";
 }
 
-static void log_start_failed(enum tl_err err, const struct tl_fault *fault)
+static void log_start_failed(const struct options *options, enum tl_err err,
+                             const struct tl_fault *fault)
 {
-    const char *remedy = remedy_of(err, fault);
+    const char *remedy = remedy_of(options, err, fault);
     if (remedy != NULL) {
         log_event(LOG_LEVEL_ERROR, "start_failed",
                   "error=\"%s\" file=\"%s\" reason=\"%s\" see=\"%s\"", tl_err_text(err),
@@ -344,7 +352,8 @@ static void on_ready_watch(uv_check_t *handle)
     struct program *program = TL_CAST(program, handle->data, PROGRAM_MAGIC);
     const struct node *node = pump_node(program->pump);
     if (node_is_ready(node) || node_get_restore(node)->stage == RESTORE_RUNNING) {
-        (void)mallopt(M_MMAP_THRESHOLD, MMAP_THRESHOLD_SERVING);
+        (void)mallopt(M_MMAP_THRESHOLD,
+                      MMAP_THRESHOLD_SERVING / (int)program->options.memory_divisor);
         uv_close((uv_handle_t *)handle, NULL);
     }
 }
@@ -362,7 +371,8 @@ static enum tl_err open_pump(struct program *program, struct tl_fault *out_fault
 {
     const struct options *options = &program->options;
     struct pump_options pump_options = {.peer_listen_port = options->peer_listen.port,
-                                        .credentials = program->security.credentials};
+                                        .credentials = program->security.credentials,
+                                        .on_storage_failure = backoff_count_failure};
     if (options->peer_listen.host[0] != '\0') {
         pump_options.peer_listen_host = options->peer_listen.host;
     }
@@ -389,9 +399,10 @@ static enum tl_err open_pump(struct program *program, struct tl_fault *out_fault
     pump_options.node.history_bytes = (size_t)options->history_bytes;
     pump_options.node.scrub_interval_ns = options->scrub_interval_ns;
     pump_options.node.log_retain_bytes = options->log_retain_bytes;
-    pump_options.node.log_map_bytes = options->log_map_bytes;
-    pump_options.node.table_map_bytes = options->table_map_bytes;
-    pump_options.node.map_headroom_bytes = options->map_headroom_bytes;
+    pump_options.node.log_map_bytes = options->maps.log_bytes;
+    pump_options.node.table_map_bytes = options->maps.table_bytes;
+    pump_options.node.map_headroom_bytes = options->maps.headroom_bytes;
+    pump_options.node.limits_divisor = options->memory_divisor;
     return pump_open(&pump_options, &program->loop, &program->pump, out_fault);
 }
 
@@ -432,36 +443,35 @@ static bool may_open(const struct options *options, char out_message[OPTIONS_MES
     return false;
 }
 
-/* Checks that all maps that may be open at the same time fit into the address space. Otherwise the
- * node could fail later, for example while it receives a snapshot. */
-static bool has_address_space(const struct options *options,
-                              char out_message[OPTIONS_MESSAGE_BYTES])
+static bool is_sharded(const struct options *options)
 {
-    struct {
-        void *at;
-        size_t bytes;
-    } maps[OPTIONS_SHARDED_TABLE_MAPS_MAX + 1];
-    bool is_sharded = options->shards_count > 0 || options->replicas_count > 0;
-    if (data_dir_is_made(options->data_dir)) is_sharded = data_dir_has_tablets(options->data_dir);
-    uint32_t tables_count = is_sharded ? OPTIONS_SHARDED_TABLE_MAPS_MAX : OPTIONS_TABLE_MAPS_MAX;
-    bool has_room = true;
-    for (size_t i = 0; i <= tables_count; i++) {
-        maps[i].bytes = i == 0 ? options->log_map_bytes : options->table_map_bytes;
-        maps[i].bytes += options->map_headroom_bytes;
-        maps[i].at = mmap(NULL, maps[i].bytes, PROT_NONE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
-        if (maps[i].at == MAP_FAILED) has_room = false;
+    if (data_dir_is_made(options->data_dir)) return data_dir_has_tablets(options->data_dir);
+    return options->shards_count > 0 || options->replicas_count > 0;
+}
+
+/* Logs the sizes that were reduced for a small machine, and warns if the memory is too small. */
+static void log_sizes(const struct options *options)
+{
+    const struct map_sizes *maps = &options->maps;
+    if (options->has_reduced_maps) {
+        log_event(LOG_LEVEL_WARN, "small_address_space",
+                  "map_size=%zuMiB log_limit=%zuMiB headroom=%zuMiB", maps->table_bytes >> 20,
+                  maps->log_bytes >> 20, maps->headroom_bytes >> 20);
     }
-    for (size_t i = 0; i <= tables_count; i++) {
-        if (maps[i].at == MAP_FAILED) continue;
-        int rc = munmap(maps[i].at, maps[i].bytes);
-        TL_ASSERT(rc == 0);
+    unsigned long long memory_mib = options->memory_bytes >> 20;
+    if (options->memory_bytes < OPTIONS_MEMORY_AMPLE_BYTES) {
+        log_event(LOG_LEVEL_INFO, "small_memory",
+                  "limit=%lluMiB client_memory=%lluMiB flush_memory=%lluMiB history=%lluMiB",
+                  memory_mib, (unsigned long long)options->client_memory_bytes >> 20,
+                  (unsigned long long)options->flush_bytes >> 20,
+                  (unsigned long long)options->history_bytes >> 20);
     }
-    if (has_room) return true;
-    (void)text_format(out_message, OPTIONS_MESSAGE_BYTES,
-                      "--map-size: this process has no address space for %u tables of up to %zu "
-                      "bytes each (%zu more are mapped for each); take less, or raise ulimit -v",
-                      tables_count, options->table_map_bytes, options->map_headroom_bytes);
-    return false;
+    uint64_t needed_bytes = options_memory_needed_bytes(options, is_sharded(options));
+    if (options->memory_bytes >= needed_bytes) return;
+    log_event(LOG_LEVEL_WARN, "memory_too_small",
+              "limit=%lluMiB needed=%lluMiB reason=\"the kernel may kill this node under load; "
+              "raise the limit, or lower --client-memory, --flush-memory or --history\"",
+              memory_mib, (unsigned long long)needed_bytes >> 20);
 }
 
 static void log_client_defaults(const struct options *options)
@@ -510,7 +520,7 @@ static void widen_listeners(struct options *options)
     }
 }
 
-/* Whether both ports could be listened on now. In use is said of the data directory alone. */
+/* Checks that both ports can be listened on now. */
 static enum tl_err try_ports(const struct options *options, struct tl_fault *out_fault)
 {
     struct address peers = options->peer_listen;
@@ -529,7 +539,7 @@ static enum tl_err try_ports(const struct options *options, struct tl_fault *out
         listen_sockets_close(&http);
     }
     listen_sockets_close(&of_peers);
-    return err == TL_ERR_IN_USE ? TL_ERR_NOT_FOUND : err;
+    return err;
 }
 
 /* Sets a damaged store aside first, if that is possible. An open that finds damage leaves the mark,
@@ -557,7 +567,7 @@ static enum tl_err open_both(struct program *program, struct tl_fault *out_fault
     err = open_http(program, out_fault);
     if (err == TL_OK) return TL_OK;
     pump_abandon(TL_TAKE(&program->pump));
-    return err == TL_ERR_IN_USE ? TL_ERR_NOT_FOUND : err; /* as try_ports() */
+    return err;
 }
 
 static bool may_pass(enum tl_err err)
@@ -565,27 +575,42 @@ static bool may_pass(enum tl_err err)
     return err == TL_ERR_IN_USE || err == TL_ERR_NOT_FOUND;
 }
 
-/* The process before this one may still be dying, and a name, an address or a network may come a
- * little later than this process. At the end a node that has data says itself what is in its way:
- * of two processes started on one directory, the second says so. */
+/* Retries what may pass: the previous process may still be ending, and the secret file, a name, an
+ * address or a network may arrive after this process has started. No port is open before the secret
+ * is loaded. In the last attempt a node with data opens its directory before its ports, so that a
+ * second process on one directory reports the directory as the problem. */
 static enum tl_err open_in_time(struct program *program, struct tl_fault *out_fault)
 {
     struct options *options = &program->options;
     uint64_t deadline_ns = uv_hrtime() + options->start_timeout_ns;
-    char said[sizeof out_fault->reason] = "";
+    char logged[sizeof out_fault->reason] = "";
     for (;;) {
         bool is_last = uv_hrtime() >= deadline_ns;
         bool has_data = data_dir_is_made(options->data_dir);
         widen_listeners(options);
-        enum tl_err err = is_last && has_data ? TL_OK : try_ports(options, out_fault);
+        enum tl_err err = security_open(&program->security, options, out_fault);
+        if (err == TL_OK && !(is_last && has_data)) err = try_ports(options, out_fault);
         if (err == TL_OK) err = open_both(program, out_fault);
         if (is_last || !may_pass(err)) return err;
-        if (strcmp(said, out_fault->reason) != 0) {
-            log_event(LOG_LEVEL_WARN, "start_waits", "reason=\"%s\"", out_fault->reason);
-            memcpy(said, out_fault->reason, sizeof said);
+        if (strcmp(logged, out_fault->reason) != 0) {
+            log_event(LOG_LEVEL_WARN, "start_waits", "file=\"%s\" reason=\"%s\"", out_fault->file,
+                      out_fault->reason);
+            memcpy(logged, out_fault->reason, sizeof logged);
         }
         (void)usleep(START_RETRY_US); /* waking early is harmless */
     }
+}
+
+static void pause_after_storage_failures(const struct options *options)
+{
+    uint32_t failures_count;
+    uint32_t delay_s =
+        backoff_delay_s((uint32_t)(options->start_timeout_ns / 1000000000u), &failures_count);
+    if (delay_s == 0) return;
+    log_event(LOG_LEVEL_WARN, "start_paused",
+              "storage_failures=%u seconds=%u reason=\"the storage has failed repeatedly\"",
+              failures_count, delay_s);
+    while (delay_s > 0) delay_s = sleep(delay_s);
 }
 
 static int run(struct program *program)
@@ -594,23 +619,25 @@ static int run(struct program *program)
     log_event(LOG_LEVEL_INFO, "starting", "version=%s pid=%ld data_dir=\"%s\"", TL_VERSION,
               (long)getpid(), program->options.data_dir);
     log_client_defaults(&program->options);
+    log_sizes(&program->options);
     if (files_max() < FILES_MIN) { /* a node could fail later, at a flush or with many tablets */
         tl_fault_set(&fault, "", UINT32_MAX, 0, "it may open %u files, and needs %u", files_max(),
                      FILES_MIN);
-        log_start_failed(TL_ERR_FULL, &fault);
+        log_start_failed(&program->options, TL_ERR_FULL, &fault);
         return EXIT_FAILED;
     }
     int rc = uv_loop_init(&program->loop);
     if (rc != 0) {
         tl_fault_set(&fault, "", UINT32_MAX, 0, "no event loop: %s", uv_strerror(rc));
-        log_start_failed(TL_ERR_FULL, &fault);
+        log_start_failed(&program->options, TL_ERR_FULL, &fault);
         return EXIT_FAILED;
     }
+    pause_after_storage_failures(&program->options);
     enum tl_err err = open_in_time(program, &fault);
     if (err == TL_OK)
         err = security_start(&program->security, &program->loop, program->pump, &fault);
     if (err != TL_OK) {
-        log_start_failed(err, &fault);
+        log_start_failed(&program->options, err, &fault);
         return exit_code_of(err);
     }
     watch_signals(program);
@@ -645,40 +672,47 @@ static bool arm_crash_point(void)
 static int finish_check(const struct options *options)
 {
     struct tl_fault fault;
+    if (security_check(options, &fault) != TL_OK) {
+        (void)fprintf(stderr, "trilithd: %s%s%s\n", fault.file, fault.file[0] != '\0' ? ": " : "",
+                      fault.reason);
+        return EXIT_USAGE;
+    }
     if (data_dir_check_path(options->data_dir, options->allow_any_fs, &fault) != TL_OK) {
         (void)fprintf(stderr, "trilithd: --data-dir: %s: %s\n", fault.file, fault.reason);
         return EXIT_USAGE;
     }
+    log_sizes(options);
     return puts("The configuration is valid.") >= 0 ? EXIT_STOPPED : EXIT_FAILED;
 }
 
 int main(int argc, char **argv)
 {
     static struct program program = {.magic = PROGRAM_MAGIC};
+    struct options *options = &program.options;
     char message[OPTIONS_MESSAGE_BYTES];
     if (std_streams_hold() != TL_OK) return EXIT_FAILED;
-    if (options_parse(argc, argv, environ, &program.options, message) != TL_OK ||
-        !may_open(&program.options, message) || !has_address_space(&program.options, message) ||
-        !security_open(&program.security, &program.options, message)) {
+    enum tl_err err = options_parse(argc, argv, environ, machine_memory_bytes(), options, message);
+    if (err != TL_OK || !may_open(options, message) ||
+        !machine_fit_maps(options, is_sharded(options), message)) {
         (void)fprintf(stderr, "trilithd: %s\nTry `trilithd --help' for more information.\n",
                       message);
-        return EXIT_USAGE;
+        return err == TL_ERR_NOT_FOUND ? EXIT_FAILED : EXIT_USAGE;
     }
     if (!arm_crash_point()) {
         (void)fputs("trilithd: TL_CRASH_POINT is not of the form NAME[:COUNT]\n", stderr);
         return EXIT_USAGE;
     }
-    log_configure(program.options.is_log_json, program.options.log_level, program.options.address);
+    log_configure(options->is_log_json, options->log_level, options->address);
     warn_of_unknown_variables();
-    if (program.options.is_check_only) {
-        security_close(&program.security);
-        return finish_check(&program.options);
-    }
-    handle_signals(&program.options);
+    if (options->is_check_only) return finish_check(options);
+    backoff_init(options->data_dir);
+    handle_signals(options);
     raise_files_limit();
-    tune_malloc();
+    tune_malloc(options);
     if (log_relay_start() != TL_OK) log_event(LOG_LEVEL_WARN, "no_log_relay", NULL);
     int code = run(&program);
+    if (code == EXIT_STORAGE) backoff_count_failure();
+    if (code == EXIT_STOPPED) backoff_reset();
     log_flush();
     return code;
 }

@@ -6,6 +6,7 @@
 #include <stdarg.h>
 #include <stdio.h>
 
+#include "trilith/base/duration.h"
 #include "trilith/base/log.h"
 
 #define KIB ((uint64_t)1024)
@@ -24,7 +25,7 @@
 #define FLUSH_MEMORY_MIN (16 * MIB)
 #define FLUSH_MEMORY_MAX (384 * MIB) /* LMDB keeps at most 512 MiB of dirty pages */
 #define HISTORY_DEFAULT (64 * MIB)
-#define HISTORY_MIN (32 * MIB) /* two of the largest revisions fit */
+#define HISTORY_MIN (16 * MIB) /* the largest revision fits */
 #define HISTORY_MAX (1024 * GIB)
 #define CLIENT_MEMORY_MAX (1024 * GIB)
 #define IDEMPOTENCY_RECORDS_MAX (16u * 1024u * 1024u)
@@ -40,12 +41,23 @@
  * table is being copied. It costs address space only. */
 #define MAP_HEADROOM_BYTES (64 * GIB)
 #endif
-/* OPTIONS_TABLE_MAPS_MAX of them fit into the 128 TiB of a process, whatever lies between them. */
+/* A small address space reduces the headroom, the log's limit and the default of --map-size down to
+ * this size. */
+#define REDUCED_MAP_MIN (1 * GIB)
+/* Six tables of this size fit into the 128 TiB of a process, whatever lies between them. */
 #define TABLE_MAP_MAX (16 * TIB)
 /* A record, its place in the queue, and the share of pages that are not full. */
 #define IDEMPOTENCY_RECORD_BYTES 256u
 /* A slow follower may need four times the retained log, and freed pages come back late. */
-#define LOG_RETAIN_MAX (LOG_MAP_BYTES / 8)
+#define LOG_MAP_FACTOR 8u
+#define LOG_RETAIN_MAX (LOG_MAP_BYTES / LOG_MAP_FACTOR)
+/* With this divisor the queues still hold the largest entry. */
+#define MEMORY_DIVISOR_MAX 8u
+/* The memory that has no option: a part that is constant, and the memtables and queues. */
+#define MEMORY_CONSTANT_BYTES (32 * MIB)
+#define MEMORY_DIVIDED_BYTES (256 * MIB)
+/* However low its limits are, a tablet may hold a value in each memtable, and one in its log. */
+#define TABLET_VALUES_IN_MEMORY 4u
 
 struct unit {
     const char *name;
@@ -53,8 +65,6 @@ struct unit {
 };
 static const struct unit size_units[] = {
     {"", 1}, {"KiB", KIB}, {"MiB", MIB}, {"GiB", GIB}, {"TiB", TIB}};
-static const struct unit time_units[] = {
-    {"ms", 1000000u}, {"s", 1000000000u}, {"m", 60000000000u}, {"h", 3600000000000u}};
 static const struct unit plain_units[] = {{"", 1}};
 
 /* Digits and a unit, nothing else: no sign, no space, no fraction. */
@@ -103,7 +113,7 @@ static enum tl_err get_size(struct settings *settings, enum setting_id id, uint6
 static enum tl_err check_records(struct settings *settings, const struct options *options)
 {
     uint64_t bytes = (uint64_t)options->idempotency_records * IDEMPOTENCY_RECORD_BYTES;
-    if (bytes <= options->table_map_bytes) {
+    if (bytes <= options->maps.table_bytes) {
         return TL_OK;
     }
     const struct setting *records = &settings->all[SETTING_IDEMPOTENCY_RECORDS];
@@ -113,7 +123,7 @@ static enum tl_err check_records(struct settings *settings, const struct options
                            "%zu (%s)",
                            records->text != NULL ? records->source : "--idempotency-records",
                            (unsigned long)options->idempotency_records, (unsigned long long)bytes,
-                           options->table_map_bytes,
+                           options->maps.table_bytes,
                            map->text != NULL ? map->source : "--map-size");
 }
 
@@ -123,10 +133,14 @@ static enum tl_err get_time(struct settings *settings, enum setting_id id,
 {
     const struct setting *setting = &settings->all[id];
     uint64_t value_ns = value_default_ns;
-    if (setting->text != NULL &&
-        !parse_quantity(setting->text, time_units, TL_COUNT_OF(time_units), &value_ns)) {
-        return settings_refuse(settings, "%s: \"%s\" is not a time (500ms, 5s, 2m)",
-                               setting->source, setting->text);
+    if (setting->text != NULL) {
+        uint64_t ms;
+        bool has_unit = setting->text[strspn(setting->text, "0123456789")] != '\0';
+        if (!has_unit || !duration_parse_ms(bytes_of(setting->text), &ms) ||
+            __builtin_mul_overflow(ms, 1000000u, &value_ns)) {
+            return settings_refuse(settings, "%s: \"%s\" is not a time (500ms, 5s, 2m)",
+                                   setting->source, setting->text);
+        }
     }
     if (value_ns < low_ns || value_ns > high_ns) {
         return settings_refuse(settings, "%s: %s is not between %llu and %llu ms", setting->source,
@@ -599,31 +613,62 @@ static void set_client_defaults(const struct settings *settings, struct options 
     }
 }
 
-static enum tl_err get_limits(struct settings *settings, struct options *options)
+/* With less than ample memory, each default keeps its share of the memory. Together they take less
+ * than half of it, which leaves the rest to the page cache. */
+static enum tl_err get_memory(struct settings *settings, struct options *options)
 {
-    uint64_t table_map_bytes = 0;
-    uint64_t value_bytes_max = 0;
+    const struct {
+        enum setting_id id;
+        uint64_t ample_default, low, high;
+        uint64_t *out_bytes;
+    } sizes[] = {
+        {SETTING_CLIENT_MEMORY, CLIENT_MEMORY_DEFAULT, CLIENT_MEMORY_MIN, CLIENT_MEMORY_MAX,
+         &options->client_memory_bytes},
+        {SETTING_HISTORY, HISTORY_DEFAULT, HISTORY_MIN, HISTORY_MAX, &options->history_bytes},
+        {SETTING_FLUSH_MEMORY, FLUSH_MEMORY_DEFAULT, FLUSH_MEMORY_MIN, FLUSH_MEMORY_MAX,
+         &options->flush_bytes},
+    };
+    uint64_t bytes = TL_MAX(TL_MIN(options->memory_bytes, OPTIONS_MEMORY_AMPLE_BYTES), MIB);
+    options->memory_divisor =
+        (uint32_t)TL_MIN((OPTIONS_MEMORY_AMPLE_BYTES + bytes / 2) / bytes, MEMORY_DIVISOR_MAX);
+    enum tl_err err = TL_OK;
+    for (size_t i = 0; i < TL_COUNT_OF(sizes) && err == TL_OK; i++) {
+        uint64_t share = sizes[i].ample_default * bytes / OPTIONS_MEMORY_AMPLE_BYTES / MIB * MIB;
+        err = get_size(settings, sizes[i].id, TL_MAX(share, sizes[i].low), sizes[i].low,
+                       sizes[i].high, sizes[i].out_bytes);
+    }
+    return err;
+}
+
+static enum tl_err get_maps(struct settings *settings, struct options *options)
+{
+    uint64_t table_bytes = 0;
     enum tl_err err = get_size(settings, SETTING_LOG_RETAIN, LOG_RETAIN_DEFAULT, 0, LOG_RETAIN_MAX,
                                &options->log_retain_bytes);
     if (err == TL_OK) {
         err = get_size(settings, SETTING_MAP_SIZE, TABLE_MAP_DEFAULT, TABLE_MAP_MIN, TABLE_MAP_MAX,
-                       &table_map_bytes);
+                       &table_bytes);
     }
+    table_bytes &= ~(uint64_t)0xffff; /* whole pages of any machine */
+    options->maps = (struct map_sizes){.table_bytes = table_bytes,
+                                       .log_bytes = LOG_MAP_BYTES,
+                                       .headroom_bytes = MAP_HEADROOM_BYTES};
+    bool is_given = settings->all[SETTING_MAP_SIZE].text != NULL;
+    options->maps_min = (struct map_sizes){
+        .table_bytes = is_given ? table_bytes : REDUCED_MAP_MIN,
+        .log_bytes = TL_MAX(options->log_retain_bytes * LOG_MAP_FACTOR, REDUCED_MAP_MIN),
+        .headroom_bytes = REDUCED_MAP_MIN};
+    return err;
+}
+
+static enum tl_err get_limits(struct settings *settings, struct options *options)
+{
+    uint64_t value_bytes_max = 0;
+    enum tl_err err = get_maps(settings, options);
+    if (err == TL_OK) err = get_memory(settings, options);
     if (err == TL_OK) {
         err = get_size(settings, SETTING_MAX_VALUE_SIZE, MIB, 1, OPTIONS_VALUE_BYTES_MAX,
                        &value_bytes_max);
-    }
-    if (err == TL_OK) {
-        err = get_size(settings, SETTING_CLIENT_MEMORY, CLIENT_MEMORY_DEFAULT, CLIENT_MEMORY_MIN,
-                       CLIENT_MEMORY_MAX, &options->client_memory_bytes);
-    }
-    if (err == TL_OK) {
-        err = get_size(settings, SETTING_HISTORY, HISTORY_DEFAULT, HISTORY_MIN, HISTORY_MAX,
-                       &options->history_bytes);
-    }
-    if (err == TL_OK) {
-        err = get_size(settings, SETTING_FLUSH_MEMORY, FLUSH_MEMORY_DEFAULT, FLUSH_MEMORY_MIN,
-                       FLUSH_MEMORY_MAX, &options->flush_bytes);
     }
     if (err == TL_OK) {
         err = get_time(settings, SETTING_REQUEST_TIMEOUT, 5000000000u, 10000000u, 3600000000000u,
@@ -645,18 +690,15 @@ static enum tl_err get_limits(struct settings *settings, struct options *options
         err = get_count(settings, SETTING_IDEMPOTENCY_RECORDS, IDEMPOTENCY_RECORDS_DEFAULT, 1,
                         IDEMPOTENCY_RECORDS_MAX, &options->idempotency_records);
     }
-    options->log_map_bytes = LOG_MAP_BYTES;
-    options->table_map_bytes = table_map_bytes & ~(size_t)0xffff; /* whole pages of any machine */
-    options->map_headroom_bytes = MAP_HEADROOM_BYTES;
     options->value_bytes_max = (uint32_t)value_bytes_max;
     return err == TL_OK ? check_records(settings, options) : err;
 }
 
-enum tl_err options_parse(int argc, char **argv, char *const *environment,
+enum tl_err options_parse(int argc, char **argv, char *const *environment, uint64_t memory_bytes,
                           struct options *out_options, char out_message[OPTIONS_MESSAGE_BYTES])
 {
     struct settings settings = {.message = out_message};
-    struct options options = {.view_count = 0};
+    struct options options = {.memory_bytes = memory_bytes};
     out_message[0] = '\0';
     enum tl_err err = settings_collect(&settings, argc, argv, environment);
     if (err == TL_OK) {
@@ -687,4 +729,12 @@ enum tl_err options_parse(int argc, char **argv, char *const *environment,
         *out_options = options;
     }
     return err;
+}
+
+uint64_t options_memory_needed_bytes(const struct options *options, bool is_sharded)
+{
+    uint64_t values_count = is_sharded ? TABLETS_COUNT * TABLET_VALUES_IN_MEMORY : 0;
+    return MEMORY_CONSTANT_BYTES + values_count * options->value_bytes_max +
+           MEMORY_DIVIDED_BYTES / options->memory_divisor + options->client_memory_bytes +
+           options->flush_bytes + options->history_bytes;
 }

@@ -3,7 +3,7 @@
  * Role:       The only module that contains names, defaults and ranges of options. It opens only
  *             the file named by --config, and resolves no names.
  * Thread:     the main thread, before anything else runs.
- * Errors:     a sentence that names the source of the wrong value; the process then exits with 2.
+ * Errors:     a sentence that names the source of the wrong value.
  */
 
 #ifndef TL_TRILITHD_OPTIONS_H
@@ -17,10 +17,15 @@
 #define OPTIONS_PATH_BYTES 1024u
 #define OPTIONS_VALUE_BYTES_MAX (2u * 1024u * 1024u)
 #define OPTIONS_ALIASES_MAX 16u
-/* Tables that may be mapped at once: those of the groups, two that are being received, and two that
- * were replaced and still have readers. */
-#define OPTIONS_TABLE_MAPS_MAX 6u
-#define OPTIONS_SHARDED_TABLE_MAPS_MAX (1u + TABLETS_COUNT + 4u)
+/* The memory for which the defaults are made, and below which they are reduced. */
+#define OPTIONS_MEMORY_AMPLE_BYTES ((uint64_t)2 << 30)
+
+/* The sizes of LMDB's maps. */
+struct map_sizes {
+    size_t table_bytes;    /* the limit of each table */
+    size_t log_bytes;      /* the limit of the log */
+    size_t headroom_bytes; /* the size of each map beyond its limit */
+};
 
 struct options {
     char address[ADDRESS_BYTES_MAX];      /* the address that clients and peers use */
@@ -62,9 +67,9 @@ struct options {
     enum log_level log_level;
     bool is_check_only; /* --check-config */
     uint64_t log_retain_bytes;
-    size_t log_map_bytes;
-    size_t table_map_bytes;
-    size_t map_headroom_bytes; /* of each map, in addition to its limit */
+    struct map_sizes maps;
+    struct map_sizes maps_min; /* the sizes down to which machine_fit_maps() may reduce `maps` */
+    bool has_reduced_maps;
     uint64_t request_timeout_ns;
     uint64_t start_timeout_ns;
     uint64_t election_timeout_ns;
@@ -73,18 +78,26 @@ struct options {
     uint64_t client_memory_bytes;
     uint64_t history_bytes;
     uint64_t flush_bytes;
+    uint64_t memory_bytes;   /* the memory that the process may use */
+    uint32_t memory_divisor; /* the divisor of the limits that have no option; 1 to 8 */
 };
 
 /* Reads all sources, a later one winning over an earlier: file, other variables (SOCKET_ADDRESS and
  * the like), TRILITH_ variables, command line. An empty variable counts as not set.
  *
- * environment  NULL-terminated NAME=VALUE texts, borrowed.
- * out_message  on TL_ERR_INVALID: what is wrong, one line.
+ * environment   NULL-terminated NAME=VALUE texts, borrowed.
+ * memory_bytes  the memory that the process may use, from which some defaults follow.
+ * out_message   on an error: what is wrong, one line.
+ *
+ * TL_ERR_NOT_FOUND  the file of --config cannot be read, which may pass. Not with --check-config.
+ * TL_ERR_INVALID    a value is wrong.
  *
  * --help, and --version if argp_program_version is set, print and exit with 0; an option that does
  * not exist prints and exits with 2, as argp(3) does. */
 TL_MUST_CHECK enum tl_err options_parse(int argc, char **argv, char *const *environment,
-                                        struct options *out_options,
+                                        uint64_t memory_bytes, struct options *out_options,
                                         char out_message[OPTIONS_MESSAGE_BYTES]);
+/* Returns the memory that a node with these options may use under load, without the page cache. */
+uint64_t options_memory_needed_bytes(const struct options *options, bool is_sharded);
 
 #endif

@@ -34,22 +34,29 @@ static void describe_files(struct security *security)
     }
 }
 
-bool security_open(struct security *security, const struct options *options,
-                   char out_message[OPTIONS_MESSAGE_BYTES])
+enum tl_err security_open(struct security *security, const struct options *options,
+                          struct tl_fault *out_fault)
 {
+    if (security->credentials != NULL) return TL_OK;
     security->options = options;
     describe_files(security);
-    if (security->files.secret_file == NULL) {
-        if (!data_dir_is_secured(options->data_dir)) return true;
-        (void)text_format(out_message, OPTIONS_MESSAGE_BYTES,
-                          "--secret-file is missing, but the data directory %s was used with one",
-                          options->data_dir);
-        return false;
+    if (security->files.secret_file != NULL) {
+        enum tl_err err = credentials_open(&security->files, &security->credentials, out_fault);
+        return err == TL_OK ? TL_OK : TL_ERR_NOT_FOUND;
     }
-    struct tl_fault fault;
-    if (credentials_open(&security->files, &security->credentials, &fault) == TL_OK) return true;
-    (void)text_format(out_message, OPTIONS_MESSAGE_BYTES, "%s: %s", fault.file, fault.reason);
-    return false;
+    if (!data_dir_is_secured(options->data_dir)) return TL_OK;
+    tl_fault_set(out_fault, "", UINT32_MAX, 0,
+                 "--secret-file is missing, but the data directory was used with a secret");
+    return TL_ERR_INVALID;
+}
+
+enum tl_err security_check(const struct options *options, struct tl_fault *out_fault)
+{
+    struct security security = {.credentials = NULL};
+    enum tl_err err = security_open(&security, options, out_fault);
+    if (security.credentials != NULL) err = credentials_reload(security.credentials, out_fault);
+    security_close(&security);
+    return err;
 }
 
 static void log_open(const char *cause)
@@ -117,6 +124,9 @@ enum tl_err security_start(struct security *security, uv_loop_t *loop, struct pu
     enum tl_err err = data_dir_mark_secured(security->options->data_dir, out_fault);
     if (err != TL_OK) return err;
     log_credentials(security->credentials);
+    for (enum credentials_part part = 0; part < CREDENTIALS_PARTS_COUNT; part++) {
+        (void)log_failure(security, part); /* no earlier failure can have ended */
+    }
     security->pump = pump;
     int rc = uv_timer_init(loop, &security->timer);
     TL_ASSERT(rc == 0);

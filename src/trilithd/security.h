@@ -23,10 +23,15 @@ struct security {
     struct tl_fault logged_faults[CREDENTIALS_PARTS_COUNT];
 };
 
-/* Loads the files. Returns false if one is wrong, or if the data directory needs a secret and the
- * options have none. The options are borrowed until security_close(). */
-bool security_open(struct security *security, const struct options *options,
-                   char out_message[OPTIONS_MESSAGE_BYTES]);
+/* Loads the files, unless an earlier call has done so. The options are borrowed until
+ * security_close(). A wrong TLS file is no error, because the node can vote without it.
+ *
+ * TL_ERR_NOT_FOUND  the secret file is missing or wrong; a later call may succeed.
+ * TL_ERR_INVALID    the data directory needs a secret, and the options have none. */
+TL_MUST_CHECK enum tl_err security_open(struct security *security, const struct options *options,
+                                        struct tl_fault *out_fault);
+/* Checks for --check-config that all files can be used now. */
+TL_MUST_CHECK enum tl_err security_check(const struct options *options, struct tl_fault *out_fault);
 /* Marks the data directory, logs the state and starts to reload. The pump is open, and the loop has
  * not run yet. Errors are those of data_dir_mark_secured(). */
 TL_MUST_CHECK enum tl_err security_start(struct security *security, uv_loop_t *loop,

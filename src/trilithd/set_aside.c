@@ -158,7 +158,7 @@ static void count_tentative(const struct options *options, char *out_text, size_
     char path[PATH_MAX];
     (void)snprintf(path, sizeof path, "%s/log", options->data_dir);
     const struct log_store_options log_options = {.dir = path,
-                                                  .map_bytes = options->log_map_bytes,
+                                                  .map_bytes = options->maps.log_bytes,
                                                   .is_read_only = true,
                                                   .is_salvaging = true};
     struct log_store *log = NULL;

@@ -98,7 +98,8 @@ static const struct {
     [SETTING_MAP_SIZE] = {"map-size",
                           "SIZE",
                           {NULL, NULL},
-                          "What the table may hold, at most 16TiB (1TiB)"},
+                          "What each table may hold, at most 16TiB (1TiB, or what fits into the "
+                          "address space)"},
     [SETTING_SCRUB_INTERVAL] = {"scrub-interval",
                                 "TIME",
                                 {NULL, NULL},
@@ -108,11 +109,13 @@ static const struct {
                                  "TIME",
                                  {NULL, NULL},
                                  "Every request gets a response within this time (5s)"},
-    [SETTING_START_TIMEOUT] = {"start-timeout",
-                               "TIME",
-                               {NULL, NULL},
-                               "How long a start waits for its own name and address, its ports and "
-                               "its data directory; 0s: not at all (60s)"},
+    [SETTING_START_TIMEOUT] =
+        {"start-timeout",
+         "TIME",
+         {NULL, NULL},
+         "How long a start waits for its secret file, its own name and address, "
+         "its ports and its data directory, and the longest delay after "
+         "repeated storage failures; 0s: not at all (60s)"},
     [SETTING_ELECTION_TIMEOUT] = {"election-timeout",
                                   "TIME",
                                   {NULL, NULL},
@@ -130,7 +133,7 @@ static const struct {
     [SETTING_HISTORY] = {"history",
                          "SIZE",
                          {NULL, NULL},
-                         "Memory for the recent changes from which watches resume, at least 32MiB "
+                         "Memory for the recent changes from which watches resume, at least 16MiB "
                          "(64MiB)"},
     [SETTING_FLUSH_MEMORY] = {"flush-memory",
                               "SIZE",
@@ -250,8 +253,10 @@ static enum tl_err collect_arguments(struct settings *settings, int argc, char *
                "If the address comes from SOCKET_ADDRESS or ip_port, --tentative-writes is the "
                "default; with SOCKET_ADDRESS on port 8080, so is --list-format string.\n"
                "Sizes: 4096, 64KiB, 128MiB, 1GiB, 1TiB. Times: 500ms, 5s, 2m, 1h.\n"
-               "Exit codes: 0 stopped, 1 failed, 2 wrong option, 3 data directory in use or not "
-               "this node's, 4 storage failed."};
+               "With less than 2GiB of memory, in the machine or in its cgroup, the defaults of "
+               "--client-memory, --flush-memory and --history are smaller.\n"
+               "Exit codes: 0 stopped, 1 failed to start, 2 wrong option, 3 data directory that "
+               "this node must not use, 4 storage failed. A restart cannot help after 2 and 3."};
     argp_err_exit_status = 2;
     if (argp_parse(&argp, argc, argv, ARGP_IN_ORDER, NULL, settings) != 0) {
         return settings_refuse(settings, "the command line cannot be read");
@@ -388,6 +393,15 @@ static int on_pair(void *context, const char *section, const char *name, const c
     return 1;
 }
 
+/* The file may still arrive, so only --check-config treats its absence as a wrong option. */
+static enum tl_err refuse_unreadable(struct settings *settings, int error)
+{
+    const struct setting *config = &settings->all[SETTING_CONFIG];
+    enum tl_err err = settings_refuse(settings, "%s: cannot read \"%s\": %s", config->source,
+                                      config->text, strerror(error));
+    return settings->all[SETTING_CHECK_CONFIG].text != NULL ? err : TL_ERR_NOT_FOUND;
+}
+
 static enum tl_err collect_file(struct settings *settings)
 {
     const struct setting *config = &settings->all[SETTING_CONFIG];
@@ -397,14 +411,13 @@ static enum tl_err collect_file(struct settings *settings)
     struct file_reading reading = {.settings = settings, .path = config->text};
     reading.file = fopen(config->text, "re");
     if (reading.file == NULL) {
-        return settings_refuse(settings, "%s: cannot open \"%s\": %s", config->source, config->text,
-                               strerror(errno));
+        return refuse_unreadable(settings, errno);
     }
     int rc = ini_parse_stream(read_line, &reading, on_pair, &reading);
-    bool is_read = ferror(reading.file) == 0;
+    int error = ferror(reading.file) != 0 ? errno : 0;
     (void)fclose(reading.file); /* was only read */
-    if (!is_read) {
-        return settings_refuse(settings, "%s: cannot read \"%s\"", config->source, config->text);
+    if (error != 0) {
+        return refuse_unreadable(settings, error);
     }
     if (rc != 0) {
         return settings_refuse(settings, "%s:%d: not a line of OPTION = VALUE", config->text, rc);

@@ -507,7 +507,7 @@ def second_process(cluster):
     node = cluster.nodes[0]
     r = subprocess.run([program("trilithd"), "--address", node.address, "--view", cluster.view,
                         "--data-dir", node.dir, "--start-timeout", "0s"], stderr=subprocess.PIPE, timeout=10)
-    assert r.returncode == 3, r
+    assert r.returncode == 1, r
     assert b"in use" in r.stderr, r.stderr
     foreign = os.path.join(cluster.dir, "foreign")
     os.mkdir(foreign)
@@ -582,6 +582,8 @@ def a_start_that_fails_names_what_helps(cluster):
         r = subprocess.run([*wrapper, program("trilithd"), *where, path, "--start-timeout", timeout],
                            stderr=subprocess.PIPE, timeout=20)
         assert r.returncode == code and word in r.stderr, (code, word, r)
+        if code == 4:
+            os.remove(os.path.join(path, "storage-failures"))
         if os.path.isdir(path):
             os.rmdir(path)                # it is empty
 
@@ -597,7 +599,7 @@ def a_start_that_fails_names_what_helps(cluster):
         fails(1, b"ulimit -n", directory, "prlimit", f"--nofile={files}")
     os.mkdir(directory, 0o500)
     # Permissions do not apply to root, so root starts the node as another user.
-    fails(2, b'see="--data-dir"', directory, *(["setpriv", "--reuid=65534", "--clear-groups"] if os.geteuid() == 0 else []))
+    fails(1, b'see="--data-dir"', directory, *(["setpriv", "--reuid=65534", "--clear-groups"] if os.geteuid() == 0 else []))
 
 
 def a_port_that_is_taken_during_the_start_leaves_nothing(cluster):

@@ -130,6 +130,7 @@ def test_unit(directory):
     """Returns the rating of its sandbox. `verify` requires that the program exists, and only prints unknown settings."""
     analyze, = need_programs("systemd-analyze")
     unit = write(directory, "trilith.service", read("debian/trilith.service").replace("=/usr/bin/trilithd", "=/bin/true"))
+    assert {"StartLimitIntervalSec=0", "Restart=always", "RestartPreventExitStatus=2 3"} <= set(read(unit).splitlines())
     assert "trilith.service" not in (output := run(analyze, "verify", "--man=no", unit)), output
     return re.search(r"exposure level for trilith.service: (\S+)", run(analyze, "security", "--offline=yes", "--threshold=20", unit))[1]
 

@@ -43,7 +43,7 @@ dist_check_SCRIPTS += tests/system/admin_commands.py \
 dist_check_SCRIPTS += tests/system/node_config.py
 dist_check_SCRIPTS += tests/system/etcd_e2e.py tests/system/kubernetes.py tests/system/patroni.py
 dist_check_SCRIPTS += tests/system/deployment.py tests/system/package.py tests/system/statefulset.py
-dist_check_SCRIPTS += tests/system/archive.py tests/system/h2o.py tests/system/symbolic.sh
+dist_check_SCRIPTS += tests/system/archive.py tests/system/h2o.py tests/system/symbolic.sh tests/system/small_machines.py
 EXTRA_DIST += tests/system/engine.py tests/system/package.Dockerfile
 EXTRA_DIST += tests/run tests/system/cluster.py tests/system/disk.py tests/system/etcd_api.py tests/system/load.py \
     tests/system/namespaces.py tests/system/needs.py tests/system/secured.py tests/system/shim.py
@@ -62,9 +62,7 @@ SYSTEM_TESTS = resharding readiness dashboard members admin_commands alerts back
     families growth handover hostile http2 image kvs lab library locks moves names overview power_cut procedures quickstart repair routing rows secure_clients security security_hostile \
     shards shards_shown slow_flush snapshot space synced tentative turns upgrade watches \
     service etcd_clients etcd_differential etcd_hostile
-SYSTEM_TESTS += deployment
-SYSTEM_TESTS += archive h2o
-SYSTEM_TESTS += node_config
+SYSTEM_TESTS += archive deployment h2o node_config small_machines
 # These are not about disks. With the variable MEMORY_DIR, a directory of a tmpfs, they have their data there: their many nodes
 # would keep a disk busy, and a disk that hangs for all nodes at once causes elections and timeouts at any step.
 MEMORY_TESTS = admin_commands alerts backup causal dashboard documents experiments export failover families growth hostile http2 kvs library locks members names \

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""The table "One key space" of docs/compatibility.md, carried out on a node: each value is written as its row says and read as its
+"""The table "One key space" of docs/older-apis.md, carried out on a node: each value is written as its row says and read as its
 columns say, and the answers have to be those of the cells.
 
 A cell is a status, unless it is 200, and in code spans the body, or the member `"value":…` of a larger one, and the
@@ -12,7 +12,7 @@ import urllib.parse
 
 from cluster import ROOT, Cluster
 
-PAGE = os.path.join(ROOT, "docs", "compatibility.md")
+PAGE = os.path.join(ROOT, "docs", "older-apis.md")
 
 
 def read_table():

@@ -332,7 +332,7 @@ def test_status(scratch):
         step([], f"every node: uses open, accepts {o} open, 0 outdated", "The cluster is open")
         step([old.line + "open\n"] * 2, f"every node: uses {o}, accepts {o} open, 0 outdated")
         step([old.line + new.line], f"{a.address}: uses {o}, accepts {o} {n}, 0 outdated", "differ in their secrets", f"{b.address} is open")
-        step([old.line + new.line, "wrong\n"], f"{b.address} cannot reload --secret-file")
+        step([old.line + new.line, "wrong\n"], f"{b.address} cannot use the file of --secret-file")
         step([old.line + new.line] * 2, f"every node: uses {o}, accepts {o} {n}, 0 outdated")
 
 

@@ -9,6 +9,7 @@ import re
 import signal
 import socket
 import subprocess
+import tempfile
 import time
 
 from cluster import Answer, wait_for
@@ -181,20 +182,35 @@ def openssl(*words):
 
 
 class Certificate:
-    """A key and its certificate in files. Without an issuer it is a CA. With negative days it has expired."""
+    """A key and its certificate in files. Without an issuer it is a CA. With negative days it has expired.
+    `period` replaces `days` by the Unix times of the beginning and the end. `key_file` names an existing key."""
 
     def __init__(self, directory, name, issuer=None, subject=None, days=30, usage="serverAuth,clientAuth",
-                 hosts=("127.0.0.1",)):
+                 hosts=("127.0.0.1",), period=None, key_file=None):
         self.file, self.key_file = (os.path.join(directory, name + ending) for ending in (".pem", ".key"))
-        request = ["req", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-keyout", self.key_file,
-                   "-subj", subject or f"/CN={name}", "-out", self.file]
+        key = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-keyout", self.key_file]
+        request = ["req", *(["-new", "-key", key_file] if key_file else key), "-subj", subject or f"/CN={name}", "-out", self.file]
         if issuer is None:
             openssl(*request, "-x509", "-days", str(days))
             return
         names = ",".join(f"IP:{host}" for host in hosts)
         openssl(*request, "-addext", f"subjectAltName={names}", "-addext", f"extendedKeyUsage={usage}")
+        if period:
+            self.sign_for(issuer, *(time.strftime("%Y%m%d%H%M%SZ", time.gmtime(moment)) for moment in period))
+            return
         openssl("x509", "-req", "-in", self.file, "-CA", issuer.file, "-CAkey", issuer.key_file, "-days", str(days),
                 "-copy_extensions", "copy", "-out", self.file)
+
+    def sign_for(self, issuer, begin, end):
+        """In OpenSSL 3.0 only the command `ca` accepts dates."""
+        with tempfile.TemporaryDirectory() as directory:
+            replace(f"{directory}/index")
+            replace(f"{directory}/conf", "[ca]", "default_ca = own", "[own]", f"database = {directory}/index", "policy = names",
+                    f"serial = {directory}/serial", "copy_extensions = copy", "[names]", "commonName = supplied")
+            openssl("ca", "-batch", "-notext", "-config", f"{directory}/conf", "-outdir", directory, "-rand_serial", "-md", "sha256",
+                    "-cert", issuer.file, "-keyfile", issuer.key_file, "-startdate", begin, "-enddate", end,
+                    "-in", self.file, "-out", f"{directory}/signed")
+            replace(self.file, read(f"{directory}/signed"))
 
 
 # ---- the runner ----

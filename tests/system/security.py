@@ -1,4 +1,4 @@
-#!/usr/bin/env python3
+#!/usr/bin/python3
 """A cluster with a secret: tokens, TLS for clients, certificate files, browser rules, and changes of the secret under load.
 
 security.py [CASE...]
@@ -20,6 +20,7 @@ import faults
 import set_aside
 
 from cluster import Cluster, Keys, trusting, wait_for
+from etcd_api import Grpc, expect_error
 from load import Load
 from needs import need_programs
 from secured import (MIB, PATIENCE, SECRET_REFUSALS, TIMEOUT, Certificate, Session, add_token, ask, bearer, connect,
@@ -483,9 +484,9 @@ def tls():
 
 # ---- files ----
 
-def fails_to_start(node, options, text, env=None):
+def fails_to_start(node, options, text, env=None, code=2):
     since = len(node.log_text()) if os.path.exists(node.log) else 0
-    assert node.start(options, env).wait(TIMEOUT) == 2 and text in node.log_text()[since:], (options, node.log_text()[since:])
+    assert node.start(options, env).wait(TIMEOUT) == code and text in node.log_text()[since:], (options, node.log_text()[since:])
 
 
 def spoil(path, content):
@@ -505,12 +506,19 @@ def symlink_loop(path):
 
 
 def check_bad_files(cluster, options, cases):
-    """Each case is a path, its bad content, and a part of the message. It is tried at a start, then on a running node."""
+    """Each case is a path, its bad content, and a part of the message. It is tried by --check-config and at a start,
+    then on a running node. Only a bad secret keeps a node from starting."""
     node = cluster.nodes[0]
     for path, content, text in cases:
         good = read(path)
         spoil(path, content)
-        fails_to_start(node, options, text)
+        fails_to_start(node, [*options, "--check-config"], text)
+        if path == cluster.keys.secret_file:
+            fails_to_start(node, [*options, "--start-timeout", "0s"], text, code=1)
+        else:
+            since = len(node.log_text())
+            wait_logged(node.start(options), f"(?s)event=reload_failed [^\\n]*{text}.*event=ready", since)
+            stop(node)
         replace(path, good)
     cluster.wait_ready([node.start(options)])
     with Session(node, cluster.tls, cluster.headers) as session:
@@ -548,7 +556,8 @@ def own_certificate():
         node = cluster.nodes[0]
         ca, next_ca = Certificate(cluster.dir, "ca"), Certificate(cluster.dir, "next-ca", days=60)
         own, following = Certificate(cluster.dir, "own", ca), Certificate(cluster.dir, "next", next_ca, days=60)
-        expired, encrypted = Certificate(cluster.dir, "expired", ca, days=-1), os.path.join(cluster.dir, "encrypted.key")
+        expired = Certificate(cluster.dir, "expired", ca, days=-1, key_file=own.key_file)
+        encrypted = os.path.join(cluster.dir, "encrypted.key")
         openssl("pkey", "-in", own.key_file, "-aes128", "-passout", "pass:word", "-out", encrypted)
         clients = shutil.copy(ca.file, os.path.join(cluster.dir, "clients.pem"))
         cluster.tls = trusting(ca.file)
@@ -612,6 +621,78 @@ def client_certificates():
                 wait_for(lambda: session.request("GET", "/v1/status").status == status, 20, "the changed CAs", node)
             expect(node.request("DELETE", "/v1/tokens/app"), 200)
             expect_denial(session.request("GET", "/v1/status"), 401, "unauthenticated")
+        stop(node)
+
+
+def late_secret():
+    with Cluster(1, secured=True, start=False) as cluster:
+        node, path = cluster.nodes[0], cluster.keys.secret_file
+        os.remove(path)
+        node.start()
+        for content, text in ((cluster.keys.secret[:30], "No such file"), (cluster.keys.secret, "64 hex digits")):
+            wait_logged(node, f"event=start_waits .*{text}")
+            for port in (node.port, node.port + 10000):
+                with socket.socket() as probe:
+                    assert probe.connect_ex((node.host, port)) != 0
+            assert not os.path.exists(node.dir)
+            replace(path, content)
+        cluster.wait_ready()
+        expect_denial(ask(node, {}, "GET", "/v1/status"), 401, "unauthenticated")
+        assert "event=open" not in node.log_text()
+        stop(node)
+
+
+def late_certificates():
+    """One node has a certificate that is not valid yet, and the other node has none. The cluster needs both votes."""
+    with Cluster(2, secured=True, start=False) as cluster:
+        ca, now = Certificate(cluster.dir, "ca"), time.time()
+        early, right = Certificate(cluster.dir, "early", ca, period=(now + 10, now + 86400)), Certificate(cluster.dir, "right", ca)
+        missing, clients = os.path.join(cluster.dir, "missing.pem"), os.path.join(cluster.dir, "clients.pem")
+        first, second = cluster.nodes
+        first.start(["--tls-cert", early.file, "--tls-key", early.key_file])
+        second.start(["--tls-cert", missing, "--tls-key", right.key_file, "--tls-client-ca", clients])
+        cluster.wait_ready([second])        # The secret has signed its certificate.
+        assert "valid yet" in first.log_text() or time.time() > now + 10, first.log_text()
+        expect(ask(second, cluster.headers, "POST", "/v1/tokens", {"name": "right", "certificate": True}), 201)
+        assert b"--tls-cert" in expect(ask(second, {}, "GET", "/readyz", tls=None), 200).body
+        assert security_of(second)["not_reloaded"] == ["--tls-cert", "--tls-client-ca"]
+        context = trusting(ca.file, cluster.keys.ca_file)
+        context.load_cert_chain(right.file, right.key_file)
+        expect_denial(ask(second, {}, "GET", "/v1/status", tls=context), 401, "unauthenticated")
+        replace(missing, read(right.file))
+        replace(clients, read(ca.file))
+        cluster.tls = trusting(ca.file)
+        for node in cluster.nodes:
+            wait_for(lambda: node.ready() and not security_of(node)["reload_failed"], 30, "the certificate", node)
+            assert b"--tls-cert" not in node.request("GET", "/readyz").body
+        expect(ask(second, {}, "GET", "/v1/status", tls=context), 200)
+        stop(first, second)
+
+
+def expiring_client_certificate():
+    """The connections are opened before the certificate is valid, and used until it has expired."""
+    with Cluster(1, secured=True, start=False) as cluster:
+        node, ca = cluster.nodes[0], Certificate(cluster.dir, "ca")
+        cluster.wait_ready([node.start(["--tls-client-ca", ca.file])])
+        add_token(node, "app", write=[""], certificate=True)
+        end, context = int(time.time()) + 15, trusting(cluster.keys.ca_file)
+        certificate = Certificate(cluster.dir, "app", ca, period=(end - 13, end))
+        context.load_cert_chain(certificate.file, certificate.key_file)
+        with Session(node, context) as session, Session(node, context) as watcher, Grpc(node, tls=context) as grpc:
+            wait_for(lambda: session.request("GET", "/v1/status").status == 200, 20, "the certificate to be valid", node)
+            grpc.must("put", key=b"a", value=b"1")
+            watcher.sock.sendall(head("GET", "/v1/watch?prefix="))
+            while (response := session.request("GET", "/v1/status")).status == 200:
+                assert time.time() < end + TIMEOUT
+                time.sleep(0.1)
+            assert time.time() >= end
+            expect_denial(response, 401, "unauthenticated")
+            assert read_to_end(session.sock) == b""
+            watched = read_to_end(watcher.sock)
+            assert watched.startswith(b"HTTP/1.1 200") and b"certificate is not accepted" in watched, watched
+            expect_error(grpc.call("put", key=b"a", value=b"2"), 16)
+            read_to_end(grpc.sock)
+        assert node.get("a").body == b"1"
         stop(node)
 
 
@@ -945,7 +1026,7 @@ def main():
     run("security", __doc__,
         (revocation, secret_files, own_certificate, rotation_with_a_crash, joining_by_snapshot, damaged_log, deleted_line,
          at_most_1000_tokens, client_certificates, rights, rights_with_shards, tokens, tls, plain_http, terminal, open_node,
-         line_open),
+         line_open, late_secret, late_certificates, expiring_client_certificate),
         (rotation, closing_with_shards), (rotation_with_shards, closing))
 
 

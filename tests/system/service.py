@@ -1,9 +1,10 @@
 #!/usr/bin/env python3
 """What a supervisor and its operator use: --check-config, --log-level, --election-timeout, SIGHUP, the warning of
-unknown variables, and the version."""
+unknown variables, the version, and the pause after storage failures."""
 
 import os
 import pty
+import shutil
 import signal
 import subprocess
 import time
@@ -84,16 +85,46 @@ def a_hangup_on_a_terminal_stops(cluster):
         os.close(terminal)
 
 
+def pauses_after_storage_failures():
+    """Every start fails, because the process may not write a file of the log's size."""
+    with Cluster(1, start=False) as cluster:
+        node = cluster.nodes[0]
+        node.wrapper = ["prlimit", "--fsize=100000"]
+        for _ in range(3):
+            assert node.start().wait() == 4 and "event=start_paused" not in node.log_text()
+        node.wrapper = []
+        node.start()
+        wait_for(lambda: "event=start_paused" in node.log_text(), 20, "the pause", node)
+        assert "storage_failures=3 " in node.log_text()
+        cluster.wait_ready()
+        shutil.rmtree(os.path.join(node.dir, "log"))
+        try:
+            node.put("a", "1")
+        except OSError:
+            pass
+        assert node.wait() == 4
+        node.start()
+        wait_for(lambda: "storage_failures=4 " in node.log_text(), 20, "the longer pause", node)
+        assert node.kill(signal.SIGTERM) == 0 and "storage-failures" not in os.listdir(node.dir)
+
+
+def a_missing_configuration_may_arrive(cluster):
+    command = [program("trilithd"), "--config", os.path.join(cluster.dir, "absent.conf")]
+    assert [subprocess.run(words, capture_output=True).returncode for words in (command, [*command, "--check-config"])] == [1, 2]
+
+
 def main():
     signal.signal(signal.SIGHUP, signal.SIG_DFL)        # under nohup the nodes would ignore it
     with Cluster(3, ["--log-level", "warn", "--election-timeout", "2s"]) as cluster:
         checks_the_configuration(cluster)
+        a_missing_configuration_may_arrive(cluster)
         shows_the_version(cluster)
         waits_for_the_election_timeout(cluster)
         a_hangup_on_a_terminal_stops(cluster)
         log = cluster.nodes[0].log_text()
         assert "level=warn event=open" in log and "level=info" not in log, log
     a_hangup_reloads()
+    pauses_after_storage_failures()
     print("service: ok")
 
 

@@ -165,12 +165,12 @@ def test_keys(cluster, seed, count):
 def test_v1(cluster):
     """What the shell writes, others read, and the other way round."""
     shell(cluster, ["put 'dir/stone é' 'granite\\n'", "put 'list' ['cat', 'dog']", "put 'number' 41",
-                    "put 'tuple' (1, 2)", "put [1, '\\xe9'] 'of docs/compatibility.md'"])
+                    "put 'tuple' (1, 2)", "put [1, '\\xe9'] 'of docs/older-apis.md'"])
     node = cluster.nodes[2]
     stone = node.get(urllib.parse.quote("dir/stone é"))
     assert stone.body == b"granite\n" and stone.headers["Content-Type"].startswith("text/plain"), stone
     assert node.request("GET", "/keys/list").json() == ["cat", "dog"]
-    assert node.get("%FF%5B1%2C%20%27%C3%A9%27%5D").body == b"of docs/compatibility.md"
+    assert node.get("%FF%5B1%2C%20%27%C3%A9%27%5D").body == b"of docs/older-apis.md"
     assert node.get("tuple").headers["Content-Type"] == "text/x-python-literal"
     assert node.request("POST", "/v1/kv/number?op=incr").json()["value"] == 42
     node.request("POST", "/keys/list", '{"type":"APPEND","value":"eel"}', {"Content-Type": "application/json"})

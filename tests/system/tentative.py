@@ -7,7 +7,7 @@ tentative.py [--rounds N] [--seed S]
 
 - Two of three nodes are cut off: the third one takes a write. Of two nodes with K=2 one is cut off: the other one takes a
   write, and the first one has it after the heal.
-- Each row of the table in docs/compatibility.md: both sides write a key, one deletes it, both create it; the node that was
+- Each row of the table in docs/older-apis.md: both sides write a key, one deletes it, both create it; the node that was
   alone is started again, loses its disk, is removed.
 - The node that was alone is killed before, while and after it sends its writes, N times: each that was acknowledged is
   committed exactly once, or dropped because a quorum had written its key.

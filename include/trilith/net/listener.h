@@ -30,7 +30,7 @@ struct listen_sockets {
  *
  * TL_ERR_NOT_FOUND  the host does not resolve, or this machine has none of its addresses.
  * TL_ERR_IN_USE     the port is in use at one of the addresses: nothing is left open.
- * TL_ERR_DENIED     this process may not have the port, one below 1024 for instance.
+ * TL_ERR_INVALID    this process may not have the port, one below 1024 for instance.
  * TL_ERR_FULL       anything else: no descriptor is left, say. *out_fault says what. */
 TL_MUST_CHECK enum tl_err listen_sockets_open(const char *host, uint16_t port,
                                               struct listen_sockets *out_sockets,

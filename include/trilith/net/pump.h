@@ -5,10 +5,8 @@
  *             and a timer. Runs node_turn() once in each turn of the loop. No lower layer uses
  *             threads or locks.
  * Thread:     the loop thread (the one that runs the uv loop).
- * Errors:     pump_open(): message in *out_fault; the exit code to end with is the caller's to
- *             derive (TL_ERR_INVALID, DENIED: 2 · IN_USE, FOREIGN, NEWER_FORMAT: 3 · IO, CORRUPT,
- *             NO_SPACE: 4 · others: 1). TL_ERR_NOT_FOUND: the peer address cannot be resolved or
- *             bound. Later storage errors end the process with exit code 4 (node_io.fail).
+ * Errors:     pump_open() returns those of node_open() and listen_sockets_open(), with a message in
+ *             *out_fault. Later storage errors end the process with exit code 4 (node_io.fail).
  * Limits:     the constants below.
  */
 
@@ -45,6 +43,8 @@ struct pump_options {
     const char *peer_listen_host; /* as listen_sockets_open(); NULL: host of the peer address */
     uint16_t peer_listen_port;    /* 0: port of the peer address */
     const struct credentials *credentials; /* borrowed until pump_destroy(); NULL: no TLS */
+    /* A function that is called just before a storage failure ends the process; may be NULL. */
+    void (*on_storage_failure)(void);
 };
 
 /* Counters of the transport, for /metrics. */

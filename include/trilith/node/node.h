@@ -184,7 +184,7 @@ struct node_options {
     uint32_t digest_interval;       /* entries between two digests: 256; less in the simulator */
     uint32_t generation_rows_max;   /* 0: GENERATION_ROWS_MAX; smaller in the simulator */
     uint64_t log_cache_bytes;       /* 0: RAFT_CACHE_BYTES_MAX; smaller in the simulator */
-    uint32_t limits_divisor;        /* divides all byte limits in the simulator; 0, 1: no effect */
+    uint32_t limits_divisor;        /* of byte limits, for small machines and tests; 0, 1: none */
     uint32_t snapshot_chunk_bytes;  /* 0: SNAPSHOT_CHUNK_LIMIT_DEFAULT; smaller in the simulator */
     uint32_t idempotency_records;   /* --idempotency-records; 0: as each command says */
     bool has_tentative_writes;      /* --tentative-writes */
@@ -270,7 +270,7 @@ struct node_write {
     bool is_patient;      /* waits for a leader up to its deadline */
     /* Set for a put or delete of /key-value-store or /kvs without condition and Idempotency-Key.
      * Without a quorum this node may store the write and send it later, if the client has seen
-     * nothing newer than this node has (docs/compatibility.md). */
+     * nothing newer than this node has (docs/older-apis.md). */
     bool may_be_tentative;
     uint64_t seen_us; /* the latest time that the client has seen */
     void (*on_done)(struct node_write *write, enum tl_err err, const struct kv_result *result);

@@ -33,13 +33,16 @@ struct credentials_options {
     uint32_t hosts_count;
 };
 
+/* Fails only if the secret file cannot be used; credentials_fault() reports the other files. Until
+ * these are usable, the secret signs the node's certificate, and no client CA is trusted. */
 TL_MUST_CHECK enum tl_err credentials_open(const struct credentials_options *options,
                                            struct credentials **out_credentials,
                                            struct tl_fault *out_fault);
 /* Accepts NULL. All sessions between peers have been destroyed before. */
 void credentials_close(struct credentials *credentials);
 /* Reads the files again. New sessions use the new content. A part that is wrong keeps its earlier
- * content, and does not hold back the others. The error is that of the first such part. */
+ * content, and does not hold back the others. A certificate in use that is not valid now is wrong,
+ * too. The error is that of the first wrong part. */
 TL_MUST_CHECK enum tl_err credentials_reload(struct credentials *credentials,
                                              struct tl_fault *out_fault);
 
@@ -58,6 +61,7 @@ struct credentials_status {
     struct secrets secrets;
     uint64_t generation;    /* rises with each change of the content in use; at least 1 */
     bool is_reload_failing; /* the last credentials_reload() has failed for some part */
+    bool lacks_certificate; /* there is a --tls-cert, but no chain in use that is valid now */
     int64_t expiry_s;       /* the Unix time at which the chain of --tls-cert expires; 0: none */
 };
 /* The result is borrowed, and changes in credentials_reload(). */
@@ -81,9 +85,12 @@ enum credentials_line credentials_line_of(const struct credentials *credentials,
 /* Returns a session, or NULL if the node has neither a secret nor a certificate. */
 struct tls *credentials_accept_client(const struct credentials *credentials);
 /* Returns the only common name of the client's certificate, if the certificate verifies against the
- * present client CAs; otherwise "", or NULL if the client has sent no certificate. The text is
- * borrowed from the session. */
+ * present client CAs and the present time; otherwise "", or NULL if the client has sent no
+ * certificate. The text is borrowed from the session. */
 const char *credentials_client_name(const struct credentials *credentials, struct tls *tls);
+/* Returns whether credentials_client_name() has found the client's chain expired. The connection
+ * should then be closed, because only a handshake can present a new certificate. Accepts NULL. */
+bool credentials_has_client_expired(const struct tls *tls);
 /* Returns the trust of a client that accepts the node's present certificate, or NULL if the node
  * has none. */
 struct tls_trust *credentials_trust_self(const struct credentials *credentials);

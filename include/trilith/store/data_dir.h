@@ -15,6 +15,8 @@
 
 /* The format in the identity file is this number plus the `formats` that the store may contain. */
 #define DATA_DIR_FORMAT_FIRST 1u
+/* The file in which the server counts storage failures. It is no part of the store. */
+#define DATA_DIR_FAILURES_NAME "storage-failures"
 
 struct data_dir;
 
@@ -26,10 +28,10 @@ struct data_dir;
  * TL_ERR_FOREIGN       not empty and without our identity file, or of another address.
  * TL_ERR_NEWER_FORMAT  written by a newer version.
  * TL_ERR_CORRUPT       the identity fails its checksum.
- * TL_ERR_DENIED        no permission, a file in its place, a path that is too long or leads
- *                      nowhere; also on file systems where a flush does not make data durable on a
- *                      device of this machine (in memory, of other machines, overlay, FUSE), unless
- *                      `allow_any_fs`.
+ * TL_ERR_DENIED        no permission, or a path that is too long or leads nowhere.
+ * TL_ERR_INVALID       a file in the place of a directory; or, unless `allow_any_fs`, a file system
+ *                      where a flush does not make data durable on a device of this machine (in
+ *                      memory, of other machines, overlay, FUSE).
  * TL_ERR_FULL          the process may not open more files.
  * TL_ERR_IO, TL_ERR_NO_SPACE  the directory cannot be created, read or flushed.
  * *out_fault carries the sentence for the user.

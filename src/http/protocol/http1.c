@@ -63,6 +63,7 @@ static void begin_response(struct exchange *exchange, int status, size_t content
     /* h2o decides this when it has read the head of a request, which may be before the server began
      * to close. */
     if (exchange->server->state != SERVER_OPEN) req->http1_is_persistent = 0;
+    if (credentials_has_client_expired(http1->connection->tls)) req->http1_is_persistent = 0;
     if (exchange->stream != NULL) {
         req->http1_is_persistent = 0;
         http_connection_begin_stream(http1->connection);

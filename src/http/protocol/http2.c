@@ -250,6 +250,7 @@ static bool run_session(struct http2_session *session, size_t *budget_bytes)
 {
     struct connection *connection = session->connection;
     http2_requests_serve(session);
+    if (credentials_has_client_expired(connection->tls)) http2_stop(session);
     if (session->is_ending && !connection->is_given_up) end_streams(session);
     bool is_small = session->unsent_bytes <= HTTP_SMALL_BYTES;
     size_t bytes_max = is_small ? HTTP_TURN_BYTES : *budget_bytes;

@@ -156,14 +156,17 @@ const char *describe_stage(enum node_stage stage)
     return "unknown";
 }
 
-const char *describe_secret_warning(const struct http_server *server,
-                                    const struct node_status *node)
+const char *describe_security_warning(const struct http_server *server,
+                                      const struct node_status *node)
 {
-    if (node->stage != NODE_STAGE_BIRTH || pump_get_metrics(server->pump)->secret_count == 0) {
-        return NULL;
+    if (node->stage == NODE_STAGE_BIRTH && pump_get_metrics(server->pump)->secret_count > 0) {
+        return "connections with peers have failed because of the secret; all nodes need the same "
+               "--secret-file";
     }
-    return "connections with peers have failed because of the secret; all nodes need the same "
-           "--secret-file";
+    const struct credentials *credentials = server->options.credentials;
+    if (credentials == NULL || !credentials_status(credentials)->lacks_certificate) return NULL;
+    return "--tls-cert is expired, not valid yet or unusable, so clients may be unable to "
+           "connect; see reload_failed in the log";
 }
 
 /* Takes ownership of `value`. Names are literals, and values are built from numbers and checked

@@ -42,7 +42,7 @@ static const char *find_warning(const struct http_server *server, const struct n
     if (node->groups_count > 0 && node->space_lack != TL_OK) {
         return "no free space for new data: the file system is nearly full";
     }
-    return node->warning[0] != '\0' ? node->warning : describe_secret_warning(server, node);
+    return node->warning[0] != '\0' ? node->warning : describe_security_warning(server, node);
 }
 
 /* Adds the state of the group that the reason names, or else of the first data group. */
@@ -118,7 +118,7 @@ void readyz_serve(struct exchange *exchange)
         add_groups(&text, "groups whose replica here lags or does not vote:",
                    readiness->catching_up | readiness->not_voting);
     } else {
-        const char *warning = describe_secret_warning(exchange->server, &health.node);
+        const char *warning = describe_security_warning(exchange->server, &health.node);
         text_printf(&text, "not ready: %s\n", readiness->reason);
         if (warning != NULL) text_printf(&text, "%s\n", warning);
     }

@@ -173,7 +173,7 @@ json_t *status_describe(struct http_server *server, bool has_hashes)
     if (!readiness.is_ready) json_put_string(root, "reason", readiness.reason);
     json_put_groups(root, "without_leader", readiness.without_leader);
     const char *warning =
-        node.warning[0] != '\0' ? node.warning : describe_secret_warning(server, &node);
+        node.warning[0] != '\0' ? node.warning : describe_security_warning(server, &node);
     if (warning != NULL) json_put_string(root, "warning", warning);
     if (node.waits_for[0] != '\0') json_put_string(root, "waits_for", node.waits_for);
     json_put_store_id(root, "store_id", &node.store_id);

@@ -35,10 +35,10 @@ const char *describe_member_role(enum member_role role);
 /* Adds the snapshots that this node is sending or receiving, as array `transfers`. */
 void describe_transfers(const struct http_server *server, struct json_t *root);
 const char *describe_stage(enum node_stage stage);
-/* Returns a sentence if the node has no cluster yet and has refused peers for their secret, or
- * NULL. The node itself only sees that these peers do not answer. */
-const char *describe_secret_warning(const struct http_server *server,
-                                    const struct node_status *node);
+/* Returns a sentence if the node has no cluster yet and has refused peers for their secret, or if
+ * it has no valid --tls-cert. Otherwise returns NULL. */
+const char *describe_security_warning(const struct http_server *server,
+                                      const struct node_status *node);
 /* Adds the addresses of the nodes whose links are broken by fault injection, as array `name`. */
 void describe_broken_links(const struct http_server *server, struct json_t *root, const char *name);
 /* Adds the numbers of waiting requests and log batches, as object `name`. */

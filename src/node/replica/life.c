@@ -90,9 +90,8 @@ static enum tl_err read_entries(struct log_reader *reader, raft_group group, raf
 static uint64_t cache_bytes_max(const struct node_group *group)
 {
     uint64_t bytes = group->node->options.log_cache_bytes;
-    bool is_tablet = group->id > 0 && node_is_sharded(group->node);
-    if (!is_tablet) return bytes;
-    bytes = (bytes > 0 ? bytes : RAFT_CACHE_BYTES_MAX) / TABLETS_CACHE_SHARE;
+    if (bytes == 0) bytes = node_limit(group->node, RAFT_CACHE_BYTES_MAX);
+    if (group->id > 0 && node_is_sharded(group->node)) bytes /= TABLETS_CACHE_SHARE;
     return TL_MAX(bytes, 1u); /* 0 would be the default */
 }
 

@@ -129,10 +129,15 @@ Test(secret, an_expired_certificate_does_not_block_a_new_secret)
         .secret_file = files.path, .certificate_file = path, .key_file = path};
     cr_assert_eq(credentials_open(&options, &files.credentials, NULL), TL_OK);
     time_offset_s = (time_t)9000 * 365 * 86400;
-    cr_assert_eq(key_files_change(&files, SECRET_B), TL_OK);
+    cr_assert_eq(key_files_change(&files, SECRET_B), TL_ERR_INVALID);
+    cr_assert_null(credentials_fault(files.credentials, CREDENTIALS_PART_SECRET));
+    cr_assert(credentials_status(files.credentials)->lacks_certificate);
     cr_assert_not(credentials_is_root(files.credentials, bytes_of(SECRET_A_ROOT)));
     write_certificate(path);
     cr_assert_eq(credentials_reload(files.credentials, NULL), TL_ERR_INVALID);
+    time_offset_s = 0;
+    cr_assert_eq(credentials_reload(files.credentials, NULL), TL_OK);
+    cr_assert_not(credentials_status(files.credentials)->lacks_certificate);
     key_files_close(&files);
 }
 
@@ -153,20 +158,21 @@ Test(secret, a_wrong_file_does_not_hold_back_the_others)
                                                 .client_ca_file = ca_path};
     cr_assert_eq(credentials_open(&options, &files.credentials, NULL), TL_OK);
     const struct credentials_status *status = credentials_status(files.credentials);
+    uint64_t first = status->generation;
 
     cr_assert_eq(remove(path), 0);
     cr_assert_eq(key_files_change(&files, SECRET_B), TL_ERR_INVALID);
     cr_assert_not(credentials_is_root(files.credentials, bytes_of(SECRET_A_ROOT)));
-    cr_assert(status->is_reload_failing && status->generation == 2);
+    cr_assert(status->is_reload_failing && status->generation == first + 1);
     cr_assert_null(credentials_fault(files.credentials, CREDENTIALS_PART_SECRET));
     cr_assert_not_null(credentials_fault(files.credentials, CREDENTIALS_PART_CERTIFICATE));
 
     write_certificate(ca_path);
     cr_assert_eq(key_files_change(&files, "wrong"), TL_ERR_INVALID);
-    cr_assert_eq(status->generation, 3);
+    cr_assert_eq(status->generation, first + 2);
     write_certificate(path);
     cr_assert_eq(credentials_reload(files.credentials, NULL), TL_ERR_INVALID);
-    cr_assert(status->is_reload_failing && status->generation == 4);
+    cr_assert(status->is_reload_failing && status->generation == first + 3);
     cr_assert_not_null(credentials_fault(files.credentials, CREDENTIALS_PART_SECRET));
     cr_assert_null(credentials_fault(files.credentials, CREDENTIALS_PART_CERTIFICATE));
     key_files_close(&files);

@@ -321,7 +321,7 @@ Test(data_dir, a_file_in_its_place_is_refused)
     FILE *file = fopen(path, "w");
     cr_assert_not_null(file);
     (void)fclose(file);
-    cr_assert_eq(try_open(ADDRESS), TL_ERR_DENIED);
+    cr_assert_eq(try_open(ADDRESS), TL_ERR_INVALID);
     cr_assert_gt(strlen(fault.reason), 0);
 }
 
@@ -426,7 +426,7 @@ Test(data_dir, a_file_system_in_memory_is_refused_unless_allowed)
     enum tl_err refused = data_dir_open(path, ADDRESS, false, &dir, &fault);
     enum tl_err allowed = data_dir_open(path, ADDRESS, true, &dir, NULL);
     tmpdir_destroy(shm);
-    cr_assert_eq(refused, TL_ERR_DENIED);
+    cr_assert_eq(refused, TL_ERR_INVALID);
     cr_assert_not_null(strstr(fault.reason, "tmpfs"));
     cr_assert_eq(allowed, TL_OK);
 }
@@ -451,7 +451,7 @@ Test(data_dir, a_file_system_whose_flush_reaches_no_device_of_this_machine_is_re
     for (size_t i = 0; i < TL_COUNT_OF(refused); i++) {
         sys_fault_statfs_type(refused[i].type);
         enum tl_err err = data_dir_open(path, ADDRESS, false, &dir, &fault);
-        cr_assert_eq(err, TL_ERR_DENIED, "%s", refused[i].name);
+        cr_assert_eq(err, TL_ERR_INVALID, "%s", refused[i].name);
         cr_assert_not_null(strstr(fault.reason, refused[i].name), "%s: %s", refused[i].name,
                            fault.reason);
         cr_assert_neq(access(in_dir("lock"), F_OK), 0, "%s", refused[i].name);

@@ -12,6 +12,7 @@
 #define ARGUMENTS_MAX 16
 
 static char *no_environment[] = {NULL};
+static uint64_t memory_bytes = UINT64_MAX;
 static struct options options;
 static char message[OPTIONS_MESSAGE_BYTES];
 
@@ -36,7 +37,7 @@ static enum tl_err parse_in(const char *arguments, const char *environment)
     int argc = 1 + split(arguments, argument_words, argv + 1);
     (void)split(environment, variable_words, variables);
     memset(&options, 0, sizeof options);
-    return options_parse(argc, argv, variables, &options, message);
+    return options_parse(argc, argv, variables, memory_bytes, &options, message);
 }
 
 static enum tl_err parse(const char *arguments)
@@ -69,11 +70,11 @@ Test(options, address_alone_is_a_one_node_cluster_with_all_defaults)
     cr_assert_eq(options.idempotency_records, 262144);
     cr_assert_eq(options.client_memory_bytes, 256u << 20);
 #ifdef TL_SMALL_MAPS
-    cr_assert_eq(options.table_map_bytes, (size_t)4 << 30);
-    cr_assert_eq(options.log_map_bytes, (size_t)4 << 30);
+    cr_assert_eq(options.maps.table_bytes, (size_t)4 << 30);
+    cr_assert_eq(options.maps.log_bytes, (size_t)4 << 30);
 #else
-    cr_assert_eq(options.table_map_bytes, (size_t)1 << 40);
-    cr_assert_eq(options.log_map_bytes, (size_t)64 << 30);
+    cr_assert_eq(options.maps.table_bytes, (size_t)1 << 40);
+    cr_assert_eq(options.maps.log_bytes, (size_t)64 << 30);
 #endif
 }
 
@@ -138,7 +139,7 @@ Test(options, values_are_read)
                  TL_OK, "%s", message);
     cr_assert_str_eq(options.data_dir, "/d");
     cr_assert_eq(options.log_retain_bytes, 256u << 20);
-    cr_assert_eq(options.table_map_bytes, 64u << 20);
+    cr_assert_eq(options.maps.table_bytes, 64u << 20);
     cr_assert_eq(options.request_timeout_ns, 500000000u);
     cr_assert_eq(options.start_timeout_ns, 0);
     cr_assert_eq(options.value_bytes_max, 4096);
@@ -212,7 +213,7 @@ static const struct {
     {A "--replicas 0", "--replicas"},
     {A "--replicas three", "--replicas"},
     {A "--join a", "--join"},
-    {A "--config /no/such/file", "/no/such/file"},
+    {A "--check-config --config /no/such/file", "/no/such/file"},
 };
 
 /* A node that has data starts with them. */
@@ -501,7 +502,8 @@ Test(options, config_file_may_be_named_by_its_variable)
 Test(options, nothing_set_at_all_is_refused)
 {
     char *argv[] = {"trilithd", NULL};
-    cr_assert_eq(options_parse(1, argv, no_environment, &options, message), TL_ERR_INVALID);
+    cr_assert_eq(options_parse(1, argv, no_environment, memory_bytes, &options, message),
+                 TL_ERR_INVALID);
     cr_assert_neq(message[0], '\0');
 }
 
@@ -550,4 +552,23 @@ Test(options, only_a_variable_of_no_setting_is_unknown)
                   name);
         cr_assert_eq(variables_next_unknown(&rest).count, 0);
     }
+}
+
+Test(options, the_defaults_follow_the_memory_and_fit_into_it)
+{
+    cr_assert_eq(parse(A), TL_OK);
+    cr_assert_eq(options.memory_divisor, 1);
+    for (uint64_t mib = 128; mib <= 4096; mib++) {
+        memory_bytes = mib << 20;
+        cr_assert_eq(parse(A), TL_OK);
+        cr_assert_leq(options_memory_needed_bytes(&options, mib >= 256), memory_bytes);
+    }
+    memory_bytes = 1u << 30;
+    cr_assert_eq(parse(A "--history 1GiB"), TL_OK);
+    cr_assert(options.client_memory_bytes == 128u << 20 && options.flush_bytes == 128u << 20);
+    cr_assert(options.history_bytes == 1u << 30 && options.memory_divisor == 2);
+    cr_assert_gt(options_memory_needed_bytes(&options, false), memory_bytes);
+    memory_bytes = 0;
+    cr_assert_eq(parse(A), TL_OK);
+    cr_assert(options.client_memory_bytes == 32u << 20 && options.memory_divisor == 8);
 }
