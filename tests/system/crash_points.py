@@ -119,8 +119,12 @@ class Run:
         """Checks the conditions that hold after any crash."""
         nodes = self.cluster.nodes
         self.cluster.wait_members(nodes)
-        self.cluster.wait_ready(timeout=120)
+        # The nodes retain no log, so on a busy machine the writes can outrun every snapshot.
+        outdated = outdated_snapshots(self.cluster)
+        wait_for(lambda: all(node.ready() for node in nodes) or not all(node.running for node in nodes)
+                 or outdated_snapshots(self.cluster) > outdated, 120, "the nodes to be ready")
         self.load.pause()
+        self.cluster.wait_ready(timeout=120)
         self.load.check()
         self.cluster.wait_equal()
         for node in nodes:

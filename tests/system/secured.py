@@ -195,6 +195,8 @@ class Certificate:
             return
         names = ",".join(f"IP:{host}" for host in hosts)
         openssl(*request, "-addext", f"subjectAltName={names}", "-addext", f"extendedKeyUsage={usage}")
+        if days < 0:                    # OpenSSL 3.5 rejects a negative -days.
+            period = (time.time() + (days - 1) * 86400, time.time() + days * 86400)
         if period:
             self.sign_for(issuer, *(time.strftime("%Y%m%d%H%M%SZ", time.gmtime(moment)) for moment in period))
             return
