@@ -26,7 +26,7 @@ import yaml
 
 from cluster import ROOT, Answer, Cluster, Node, free_ports, wait_for
 
-OPENAPI_SCHEMA = "/usr/share/openapi-specification/schemas/v3.0/schema.json"
+OPENAPI_SCHEMA = "/usr/share/openapi-specification/schemas/v3.0/schema.yaml"
 METHODS = ("get", "head", "put", "post", "delete")
 # Of every answer; the description says so once, for all. The others are those of HTTP.
 POSITION_HEADERS = {"trilith-revision", "trilith-token", "trilith-node"}        # a denial has none of these
@@ -596,7 +596,7 @@ class Description:
         with open(path) as file:
             self.document = yaml.load(file, Loader)
         with open(OPENAPI_SCHEMA) as file:
-            errors = list(jsonschema.Draft4Validator(json.load(file)).iter_errors(self.document))
+            errors = list(jsonschema.Draft4Validator(yaml.safe_load(file)).iter_errors(self.document))
         self.problems = [self.describe(error) for error in errors]
         self.parts = {}                   # what has to be seen: (id of its owner, its name) -> its full name
         self.seen = set()

@@ -272,6 +272,10 @@ class Gateway(Calls):
         for connection in self.connections:
             connection.close()
 
+    def error_in(self, document):
+        assert list(document) == ["error", "message", "code"] and document["error"] == document["message"], document
+        return error_of(document["code"], document["error"])
+
     def post(self, name, body):
         """The bytes need not be JSON. `status` gets the HTTP status."""
         connection = self.connections[0]
@@ -279,8 +283,7 @@ class Gateway(Calls):
         response = connection.getresponse()
         self.status, document = response.status, json.load(response)
         if self.status != 200:
-            assert list(document) == ["error", "message", "code"] and document["error"] == document["message"], document
-            return error_of(document["code"], document["error"])
+            return self.error_in(document)
         if name in STREAMS and "error" in document:
             return error_of(document["error"]["grpc_code"], document["error"]["message"])
         return from_json(CALLS[name][3], document["result"] if name in STREAMS else document)

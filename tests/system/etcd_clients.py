@@ -10,6 +10,7 @@ import importlib.util
 import json
 import os
 import queue
+import re
 import signal
 import subprocess
 import sys
@@ -218,7 +219,9 @@ def etcd3gw():
     with Cluster(3) as cluster:
         done = subprocess.run([sys.executable, "-c", ETCD3GW, str(cluster.followers()[0].port)], capture_output=True, text=True,
                               env=ENVIRONMENT, timeout=10 * TIMEOUT)
-        assert done.stdout.split()[-3:] == ["27", "0", "True"], done.stdout[-500:] + done.stderr[-5000:]
+        # Debian 12's version has 27 tests, and Debian 13's has 38.
+        summary = re.search(r"\b(\d+) 0 True\n\Z", done.stdout)
+        assert summary and int(summary[1]) >= 27, done.stdout[-500:] + done.stderr[-5000:]
         stop(*cluster.nodes)
 
 

@@ -2,7 +2,7 @@
 """The same random requests go to etcd and to a cluster of three nodes, and the responses must be equal.
 
 Each request goes through gRPC or through the JSON gateway, and to any node. One watch that is open all the time, and
-watches from past revisions, must return the same events. The reference is etcd 3.4 of Debian 12. The functions
+watches from past revisions, must return the same events. The reference is Debian's etcd, 3.4 or 3.5. The functions
 under "differences" have all exceptions.
 """
 # Debian's python3 and not the first one in PATH, which may lack hpack: scripts/install-packages has it.
@@ -16,7 +16,7 @@ import re
 import subprocess
 
 from cluster import Cluster, Node, free_ports, wait_for
-from etcd_api import ENUMS, Gateway, Grpc
+from etcd_api import ENUMS, PRECONDITION, Gateway, Grpc, error_of
 from needs import need_programs
 from secured import stop
 
@@ -147,6 +147,18 @@ class Generator(random.Random):
 
 
 # ---- differences ----
+
+class EtcdGateway(Gateway):
+    """Trilith's gateway follows Debian 12's etcd. In Debian 13's, an error has no field `error`, and a failed precondition has
+    the status 400."""
+
+    def error_in(self, document):
+        if "error" in document:
+            return super().error_in(document)
+        if (document["code"], self.status) == (PRECONDITION, 400):
+            self.status = 412
+        return error_of(document["code"], document["message"])
+
 
 def branches_of(txn):
     """Yields the branches of all levels."""
@@ -332,8 +344,8 @@ def run_seed(seed, requests_count):
     print(f"seed {seed}", flush=True)
     generator = Generator(seed)
     with Cluster(3) as cluster, running_etcd(cluster) as etcd, contextlib.ExitStack() as stack:
-        reference, *nodes = ({transport: stack.enter_context(transport(node)) for transport in (Gateway, Grpc)}
-                             for node in (etcd, *cluster.nodes))
+        reference = {Gateway: stack.enter_context(EtcdGateway(etcd)), Grpc: stack.enter_context(Grpc(etcd))}
+        nodes = [{transport: stack.enter_context(transport(node)) for transport in (Gateway, Grpc)} for node in cluster.nodes]
         live = [side[Grpc].watch(**EVERYTHING) for side in (reference, generator.choice(nodes))]
         outcomes = compare_calls(generator, requests_count, reference, nodes)
         last_revision = end_history(reference, nodes[0])
