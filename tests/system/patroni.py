@@ -171,8 +171,9 @@ def check_bootstrap(group):
 def check_switchover(group):
     old = group.wait_primary(1)
     new = next(member for member in group.members if member is not old)
-    group.wait_for(lambda: [member["state"] for member in old.api("/cluster").get("members", [])] == ["running"] * 3, TIMEOUT,
-                   "all members to be registered")
+    # Debian 13's Patroni reports a replica as streaming.
+    group.wait_for(lambda: sum(member["state"] in ("running", "streaming") for member in old.api("/cluster").get("members", [])) == 3,
+                   TIMEOUT, "all members to be registered")
     done = subprocess.run(["/usr/bin/patronictl", "-c", old.file, "switchover", "--leader", old.name, "--candidate", new.name, "--force"],
                           capture_output=True, text=True, timeout=2 * TIMEOUT)
     assert done.returncode == 0 and "Switchover failed" not in done.stdout, done
