@@ -2,9 +2,13 @@
 """The commands of README.md and of the pages in docs/, taken from the text and run, and their answers compared with the
 pages, in a network namespace of its own. docs/experiments.md has its own test.
 
+documents.py [PAGE...]
+
 A page says in comments what its commands need, <!-- test: DIRECTIVE ARGUMENT... -->: the directives are the methods of
 Setting. A command that nothing is said about fails the test. Each command line of `trilithd` is run, too: its nodes have to
 form a cluster.
+
+Blocks of the kind `sh` are for an installed node, and package.py runs them. The directive `block` runs such a block here too.
 
 Numbers may differ, and which node has a role. Those of exports, imports, restores and requests with an Idempotency-Key may not.
 """
@@ -29,8 +33,9 @@ from namespaces import enter, run
 DATA = "/var/lib"                     # below it the pages have their directories
 DIRECTIVE = re.compile(r"<!-- test: (.*) -->")
 EXACT = re.compile(r"trilith .*\b(export|import|restore)\b|^tail |Idempotency-Key")
-# Commands without a prompt, and the JSON of the answer, where the next fence has it.
-FENCE = re.compile(r"^```(\w*)\n(.*?)^```\n(?:(?=```json\n(.*?)^```))?", re.DOTALL | re.MULTILINE)
+# Commands without a prompt, and their output if the next fence has it.
+FENCE = re.compile(r"^```(\w*)\n(.*?)^```\n(?:(?=```(?:json|text)\n(.*?)^```))?", re.DOTALL | re.MULTILINE)
+SUDO = 'sudo() { if [ "$1" = -u ]; then shift 2; fi; "$@"; }'
 
 
 def addresses_of(view):
@@ -85,7 +90,7 @@ class Setting:
     """What the commands of a page find. Its methods are the directives; nodes are counted from 1."""
 
     def __init__(self):
-        self.clusters, self.is_elsewhere = [], False
+        self.clusters, self.is_elsewhere, self.block_port = [], False, None
 
     def nodes(self, port, count, *options):
         """A new cluster on loopback, at this port and the following ones, in place of all others."""
@@ -133,6 +138,10 @@ class Setting:
     def leader(self, number):
         command = ["trilith", "leader", "transfer", self.clusters[0].addresses[int(number) - 1]]
         wait_for(lambda: subprocess.run(command, check=False).returncode == 0, 30, "a transfer")
+
+    def block(self, port):
+        """Runs the next `sh` block without sudo, and with the node at this port in place of the installed one."""
+        self.block_port = port
 
     def elsewhere(self, test):
         """The commands up to the next heading need what is not here: this test does the same."""
@@ -195,6 +204,18 @@ def check_fence(body, wanted):
     return is_right
 
 
+def comparison_for(command):
+    return list if EXACT.search(command) else experiments.shape
+
+
+def check_block(setting, body, wanted):
+    command = f"set -e; {SUDO}; export TRILITH_ENDPOINTS=127.0.0.1:{setting.block_port}\n{body}"
+    setting.block_port = None
+    if wanted:
+        return experiments.check(command, wanted.splitlines(), normal=comparison_for(body))
+    return check_fence(command, None)
+
+
 def check_page(page):
     """Returns for each of its commands whether its answer is right."""
     with open(os.path.join(ROOT, page)) as file:
@@ -207,10 +228,13 @@ def check_page(page):
                 if isinstance(part, str):
                     read_line(setting, page, part)
                 elif can_run(setting, page, part[0]):
-                    compared = list if EXACT.search(part[0]) else experiments.shape
-                    results.append(experiments.check(*part, normal=compared))
+                    results.append(experiments.check(*part, normal=comparison_for(part[0])))
+            if kind == "sh" and setting.block_port:
+                results.append(check_block(setting, body, answer))
             if kind == "" and can_run(setting, page, body):
                 results.append(check_fence(body, answer))
+        if setting.block_port:
+            sys.exit(f"{page}: no unindented `sh` block follows the directive `block`")
     if not results and any(not words.startswith("elsewhere") for words in DIRECTIVE.findall(text)):
         sys.exit(f"{page}: it has directives for tests/system/documents.py, but no command that was run")
     return results
@@ -229,7 +253,7 @@ def main():
         run("mount", "--bind", directory, DATA)
         os.chdir(DATA)                  # some commands write files
         try:
-            for page in pages:
+            for page in sys.argv[1:] or pages:
                 results += check_page(page)
         finally:
             os.chdir("/")

@@ -6,6 +6,7 @@ import secrets
 import signal
 import subprocess
 import sys
+import textwrap
 
 from cluster import ROOT
 from needs import skip, succeeds
@@ -22,17 +23,21 @@ def need_engine():
         skip("there is no Docker engine")
 
 
-def commands_of(page):
-    """Returns the block of shell commands under each heading that has one."""
+def blocks_of(page):
+    """Returns the blocks of shell commands under each heading that has some. The page's path is relative to docs/operations."""
     with open(os.path.join(ROOT, "docs", "operations", page)) as file:
-        parts = re.findall(r"^#+ ([^\n]*)$|^```sh\n(.*?)^```$", file.read(), re.DOTALL | re.MULTILINE)
+        parts = re.findall(r"^#+ ([^\n]*)$|^ *```(\w*)\n(.*?)^ *```$", file.read(), re.DOTALL | re.MULTILINE)
     blocks, heading = {}, None
-    for title, block in parts:
+    for title, kind, block in parts:
         heading = title or heading
-        if block:
-            assert heading not in blocks, f"{page}: `{heading}` has two blocks"
-            blocks[heading] = block
+        if kind == "sh":
+            blocks.setdefault(heading, []).append(textwrap.dedent(block))
     return blocks
+
+
+def commands_of(page):
+    """Like blocks_of(), for a page with at most one block under each heading."""
+    return {heading: block for heading, [block] in blocks_of(page).items()}
 
 
 class Network:

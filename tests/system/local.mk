@@ -44,7 +44,8 @@ dist_check_SCRIPTS += tests/system/node_config.py
 dist_check_SCRIPTS += tests/system/etcd_e2e.py tests/system/kubernetes.py tests/system/patroni.py
 dist_check_SCRIPTS += tests/system/deployment.py tests/system/package.py tests/system/statefulset.py
 dist_check_SCRIPTS += tests/system/archive.py tests/system/h2o.py tests/system/symbolic.sh tests/system/small_machines.py
-EXTRA_DIST += tests/system/engine.py tests/system/package.Dockerfile
+EXTRA_DIST += tests/system/engine.py tests/system/package.Dockerfile tests/system/package_machine.py \
+    tests/system/package_unit.py
 EXTRA_DIST += tests/run tests/system/cluster.py tests/system/disk.py tests/system/etcd_api.py tests/system/load.py \
     tests/system/namespaces.py tests/system/needs.py tests/system/secured.py tests/system/shim.py
 EXTRA_DIST += tests/system/library_types.c tests/system/programs.py
@@ -180,14 +181,11 @@ screenshots: trilithd trilith trilith-bench
 	$(system_test_environment) $(srcdir)/tests/system/screenshots.py $(srcdir)/docs
 .PHONY: screenshots
 
-# The package and the manifests, used as their documents say. Both targets need a Docker engine.
-check-package: deb
-	$(install_packages) lintian
-	lintian --fail-on error,warning deb/*.changes
-	$(MAKE) -s distdir distdir=deb.build
-	echo 0.0.1 >deb.build/.tarball-version
-	DEB_BUILD_OPTIONS=noopt $(srcdir)/scripts/build-deb deb.build deb/older
-	$(system_test_environment) $(srcdir)/tests/system/package.py deb/older deb
+# The package and the manifests, used as their documents say. Both targets need a Docker engine. RELEASE is 12 or 13, and
+# by default that of this machine.
+check-package:
+	$(install_packages) git
+	$(system_test_environment) RELEASE='$(RELEASE)' $(srcdir)/tests/system/package.py
 check-statefulset: trilithd trilith $(KUBERNETES_BIN)/kube-apiserver
 	$(install_packages)
 	$(system_test_environment) $(srcdir)/tests/system/statefulset.py --bin '$(KUBERNETES_BIN)'

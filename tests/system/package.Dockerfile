@@ -1,17 +1,25 @@
-# A minimal Debian 12 machine with systemd, ssh and an administrator, for package.py.
-FROM debian:bookworm-slim
+# The systems of package.py. SUITE is bookworm or trixie.
+ARG SUITE=bookworm
+
+# A minimal Debian with an administrator.
+FROM debian:$SUITE-slim AS minimal
 # These files make the image differ from a machine: they drop documents, keep services from starting, and empty apt's cache.
 RUN rm -f /etc/dpkg/dpkg.cfg.d/docker* /usr/sbin/policy-rc.d /etc/apt/apt.conf.d/docker-clean && \
     echo 'APT::Install-Recommends "false";' >/etc/apt/apt.conf.d/no-recommends && \
     apt-get update -qq && \
-    DEBIAN_FRONTEND=noninteractive apt-get install -y -qq systemd dbus sudo curl openssh-server >/dev/null && \
+    DEBIAN_FRONTEND=noninteractive apt-get install -y -qq sudo git >/dev/null && \
     useradd --create-home --shell /bin/bash admin && \
-    echo 'admin ALL=(ALL:ALL) NOPASSWD: ALL' >/etc/sudoers.d/admin && \
+    echo 'admin ALL=(ALL:ALL) NOPASSWD: ALL' >/etc/sudoers.d/admin
+
+# A machine of the cluster, with systemd and ssh.
+FROM minimal AS machine
+RUN apt-get update -qq && \
+    DEBIAN_FRONTEND=noninteractive apt-get install -y -qq systemd dbus curl openssh-server >/dev/null && \
     runuser -l admin -c 'ssh-keygen -q -t ed25519 -N "" -f ~/.ssh/id_ed25519 && cp .ssh/id_ed25519.pub .ssh/authorized_keys' && \
     echo "db? $(cat /etc/ssh/ssh_host_ed25519_key.pub)" >/etc/ssh/ssh_known_hosts
 # The machines cannot reach a mirror, so the dependencies wait in apt's cache. They are not installed.
 ARG DEPENDS
-RUN apt-get satisfy -y -qq --download-only "$DEPENDS"
+RUN apt-get update -qq && apt-get satisfy -y -qq --download-only "$DEPENDS"
 STOPSIGNAL SIGRTMIN+3
 # systemd needs a writable hierarchy. In the container's cgroup namespace, the new mount shows only its own part.
 CMD ["sh", "-ec", "umount -R /sys/fs/cgroup; mount -t cgroup2 cgroup2 /sys/fs/cgroup; exec /lib/systemd/systemd"]

@@ -1,28 +1,43 @@
 #!/usr/bin/env python3
-"""Runs the commands of docs/operations/install.md on three fresh Debian 12 machines, which are containers with systemd.
+"""Builds the Debian packages, and runs the commands of docs/operations on fresh machines, which are containers with systemd.
 
-package.py OLDER NEWER
-
-The arguments are directories with the packages of two versions; `make check-package` builds them. The test keeps the image
-trilith-test-machine, which has nothing of Trilith.
+The variable RELEASE is 12 or 13, and by default the release of this machine. The packages are built from the committed HEAD. The test
+keeps the images trilith-test-minimal and trilith-test-machine, which have nothing of Trilith.
 """
 
+import argparse
 import concurrent.futures
 import glob
 import os
+import platform
 import re
+import signal
 import subprocess
 import sys
+import tempfile
 
-from cluster import ROOT, wait_for
-from engine import Network, commands_of, docker, need_engine
+import package_unit
+from cluster import ROOT
+from engine import Network, blocks_of, docker, need_engine
+from needs import skip
+from package_machine import Container, Machine
 
-IMAGE = "trilith-test-machine"
+SUITES = {"12": "bookworm", "13": "trixie"}
 COMPILER = "gcc libc6-dev pkg-config"
+SESSION_TOOLS = "python3 iproute2"
 FILES = ("/usr/share/man/man1/trilith.1.gz", "/usr/share/man/man8/trilithd.8.gz", "/usr/share/trilith/alerts.yml",
          "/usr/share/bash-completion/completions/trilith", "/usr/share/bash-completion/completions/trilithd",
          "/usr/share/doc/trilith/docs/grafana.json", "/usr/share/doc/trilith/docs/operations/install.md")
+# The other pages describe installations without the package.
+PAGES = sorted(set(glob.glob("*.md", root_dir=f"{ROOT}/docs/operations")) - {"containers.md", "kubernetes.md", "platforms.md"})
 
+
+def in_parallel(function, items):
+    with concurrent.futures.ThreadPoolExecutor(len(items)) as pool:
+        return list(pool.map(function, items))
+
+
+# ---- the packages ----
 
 def field(package, name):
     return subprocess.run(["dpkg-deb", "--field", package, name], check=True, capture_output=True, text=True).stdout.strip()
@@ -33,181 +48,306 @@ def find_package(directory, name):
     return path
 
 
-def build_image(packages):
-    depends = {entry for package in packages for entry in field(package, "Depends").split(", ") if "trilith" not in entry}
+def build_image(stage, suite, depends=()):
+    image = f"trilith-test-{stage}:{suite}"
     with open(os.path.join(ROOT, "tests", "system", "package.Dockerfile")) as file:
-        docker("build", "-t", IMAGE, "--build-arg", f"DEPENDS={', '.join(sorted(depends) + COMPILER.split())}", "-",
-               stdin=file, timeout=1800)
+        docker("build", "--tag", image, "--target", stage, "--build-arg", f"SUITE={suite}",
+               "--build-arg", f"DEPENDS={', '.join(sorted(depends))}", "-", stdin=file, timeout=1800)
+    return image
 
 
-class Machine:
-    def __init__(self, network, name):
-        # systemd needs to mount file systems. The data needs a volume, because a node refuses the container's own file system.
-        self.name, self.id = name, network.run(
-            "--hostname", name, "--network-alias", name, "--cap-add", "SYS_ADMIN", "--security-opt", "apparmor=unconfined",
-            "--cgroupns", "private", "--env", "container=docker", "--tmpfs", "/run", "--volume", "/var/lib/trilith", IMAGE)
-
-    def wait_booted(self):
-        command = ["docker", "exec", self.id, "systemctl", "is-active", "--quiet", "multi-user.target"]
-        wait_for(lambda: subprocess.run(command, capture_output=True).returncode == 0, 30, f"{self.name} to boot")
-
-    def run(self, commands):
-        return docker("exec", "--user", "admin", "--workdir", "/home/admin", self.id, "bash", "-ec", commands)
-
-    def receive(self, *packages):
-        self.run("rm -f *.deb")
-        for package in packages:
-            docker("cp", package, f"{self.id}:/home/admin/")
-
-    def service(self, name):
-        return self.run(f"systemctl show --value --property {name} trilith")
-
-    def wait_service(self, name, value):
-        wait_for(lambda: self.service(name) == value, 30, f"{name}={value} on {self.name}")
-
-    def log(self):
-        return docker("exec", self.id, "journalctl", "--unit", "trilith", "--output", "cat")
+def build_packages(suite, commands, directory):
+    """Runs the commands in a clone on a minimal system, which reaches the mirror, and returns the directory of the packages."""
+    subprocess.run(["git", "-c", "advice.detachedHead=false", "clone", "-q", "--no-local", "--single-branch", ROOT,
+                    f"{directory}/trilith"], check=True)
+    builder = Container(docker("run", "--detach", "--init", build_image("minimal", suite), "sleep", "infinity"))
+    try:
+        builder.receive(f"{directory}/trilith")
+        builder.run(f"cd trilith\n{commands}", timeout=3600)
+        print("ok Building the packages", flush=True)
+        builder.run("cd trilith; scripts/install-packages --no-tests lintian; lintian --fail-on error,warning build/deb/*.changes",
+                    timeout=1800)
+        print("ok lintian", flush=True)
+        docker("cp", f"{builder.id}:/home/admin/trilith/build/deb", directory)
+    finally:
+        docker("rm", "--force", builder.id)
+    return f"{directory}/deb"
 
 
-class Page:
-    def __init__(self, machines):
-        self.machines, self.blocks = machines, commands_of("install.md")
-        del self.blocks["Building the packages"]
-        self.settings = self.blocks.pop("Prepare your shell")
+def make_older(package, directory):
+    """Returns a copy of the package that has a lower version, also in its programs. upgrade.py tests really older programs."""
+    version = field(package, "Version")
+    lower = re.sub(r"\d", "0", version)
+    tree, older = f"{directory}/older", f"{directory}/trilith_{lower}_{field(package, 'Architecture')}.deb"
+    subprocess.run(["dpkg-deb", "--raw-extract", package, tree], check=True)
+    for name in ("DEBIAN/control", "usr/bin/trilithd", "usr/bin/trilith"):
+        with open(f"{tree}/{name}", "r+b") as file:
+            content, count = re.subn(rb"(?<![\d_.])" + re.escape(version.encode()), lower.encode(), file.read())
+            assert count > 0, f"{name} does not contain the version {version}"
+            file.seek(0)
+            file.write(content)
+    os.remove(f"{tree}/DEBIAN/md5sums")
+    subprocess.run(["dpkg-deb", "--root-owner-group", "-Zgzip", "--build", tree, older], check=True, stdout=subprocess.DEVNULL)
+    return older
 
-    def operate(self, commands):
-        return self.machines[0].run(self.settings + commands)
 
-    def follow(self, heading):
-        """Runs the commands under the heading where their first line says, and returns the output of each machine."""
-        block = self.blocks.pop(heading)
-        if block.startswith("# On db1\n"):
-            outputs = [self.operate(block)]
-        else:
-            assert block.startswith("# On each machine\n"), block
-            with concurrent.futures.ThreadPoolExecutor() as pool:
-                outputs = list(pool.map(lambda machine: machine.run(block), self.machines))
-        print(f"ok {heading}", flush=True)
-        return outputs
+# ---- the manual ----
+
+class Manual:
+    def __init__(self):
+        self.blocks = {(page, heading): blocks for page in PAGES for heading, blocks in blocks_of(page).items()}
+        self.unused = {(*section, number) for section, blocks in self.blocks.items() for number in range(1, len(blocks) + 1)}
+        self.settings = self.take("install.md", "Prepare your shell", 1)
+        self.machines, self.cluster = {}, []
+
+    def take(self, page, heading, number):
+        self.unused.discard((page, heading, number))
+        return self.blocks[page, heading][number - 1]
+
+    def follow(self, page, heading, *numbers, settings="", each=None):
+        """Runs all blocks under the heading, or those with these numbers, where their first lines say. Each has a new shell.
+        Returns the output of the last block, from all of its machines."""
+        for number in numbers or range(1, len(self.blocks[page, heading]) + 1):
+            block = self.take(page, heading, number)
+            place = re.match(r"# On (each machine|db\d)\n", block)
+            assert place, f"{page}: the first line does not say where to run the block:\n{block}"
+            machines = (each or self.cluster) if place[1] == "each machine" else [self.machines[place[1]]]
+            outputs = in_parallel(lambda machine, block=block: machine.run(settings + block), machines)
+        print(f"ok {page}: {heading}", *numbers, flush=True)
+        return "\n".join(outputs)
+
+    def trilith(self, words):
+        return self.cluster[0].run(f"sudo trilith {words}")
 
     def each(self, name):
-        return [machine.service(name) for machine in self.machines]
+        return [machine.service(name) for machine in self.cluster]
 
     def expect_version(self, package):
-        members = self.operate("trilith -o table members")
-        assert members.count(field(package, "Version")) == len(self.machines), members
+        members = self.trilith("members")
+        assert members.count(field(package, "Version")) == len(self.cluster), members
+
+    def wait_voters(self, *addresses):
+        voters = "trilith members | awk '/^db/ { print $1, /voter/ }' | sort | xargs"
+        self.cluster[0].wait(f"test \"$({voters})\" = '{' '.join(f'{address} 1' for address in addresses)}'")
 
 
-def install(page, package):
-    first = page.machines[0]
-    for machine in page.machines:
-        machine.wait_booted()
-        machine.receive(package)
-    page.follow("Install")
+def install(manual, package):
+    first = manual.cluster[0]
     assert (first.service("ActiveState"), first.service("UnitFileState")) == ("inactive", "disabled")
     first.run(f"ls -L {' '.join(FILES)}")
     assert first.run("systemd-analyze verify --man=no trilith.service 2>&1") == ""
     print(first.run("systemd-analyze security --offline=yes --threshold=20 /lib/systemd/system/trilith.service | tail -n 1"))
-    page.follow("Create the secret")
-    page.follow("Configure and start")
-    page.follow("Write")
-    page.expect_version(package)
+    manual.follow("install.md", "Create the secret", settings=manual.settings)
+    manual.follow("install.md", "Configure and start")
+    manual.follow("install.md", "Write", settings=manual.settings)
+    manual.expect_version(package)
     assert first.run("stat -c '%U %G %a' /var/lib/trilith /etc/trilith/secret") == "trilith trilith 700\nroot trilith 640"
     assert first.run(f"ps -o user= {first.service('MainPID')}") == "trilith"
 
 
-def use_the_service(page):
-    """A reload keeps the process, the sandbox allows the background work, and the node returns after a crash and a boot."""
-    _, second, third = page.machines
-    pid = second.service("MainPID")
+def use_the_service(manual):
+    """A reload keeps the process, the sandbox allows the background work, and the node returns after a boot."""
+    _, second, third = manual.cluster
+    pids = manual.each("MainPID")
     second.run("sudo systemctl reload trilith")
-    wait_for(lambda: "event=reloading" in second.log(), 30, "the reload")
-    page.operate("trilith scrub; trilith defrag; trilith backup saved; trilith verify saved")
-    assert second.service("MainPID") == pid
-    second.run(f"sudo kill -KILL {pid}")
-    second.wait_service("NRestarts", "1")
-    second.wait_service("ActiveState", "active")
+    second.wait_log("event=reloading")
+    manual.follow("troubleshoot.md", "Scrubbing")
+    second.wait_log("event=scrubbed")
+    manual.follow("capacity.md", "Returning free space")
+    second.wait_log("event=defragmented")
+    assert manual.each("MainPID") == pids
     docker("restart", "--time", "60", third.id)
     third.wait_booted()
     assert third.service("ActiveState") == "active"
-    print("ok reload, crash and boot", flush=True)
+    print("ok reload and boot", flush=True)
 
 
-def upgrade(page, package):
-    pids = page.each("MainPID")
-    for machine in page.machines:
+def upgrade(manual, package):
+    pids = manual.each("MainPID")
+    manual.follow("configure.md", "Configuration")
+    for machine in manual.cluster:
         machine.receive(package)
-    assert all("keeps running its previous version" in output for output in page.follow("Install the newer package"))
-    assert page.each("MainPID") == pids and set(page.each("UnitFileState")) == {"enabled"}
-    [output] = page.follow("Restart the nodes")
+    output = manual.follow("install.md", "Install the newer package")
+    assert output.count("keeps running its previous version") == len(manual.cluster), output
+    assert manual.each("MainPID") == pids and set(manual.each("UnitFileState")) == {"enabled"}
+    assert field(package, "Version") not in manual.trilith("members")
+    manual.cluster[0].run("grep -x 'log-retain = 256MiB' /etc/trilith/trilith.conf")
+    output = manual.follow("install.md", "Restart the nodes")
     assert output.endswith("granite"), output
-    page.expect_version(package)
-    page.follow("Finish the upgrade")
+    manual.expect_version(package)
+    manual.follow("install.md", "Finish the upgrade")
 
 
-def check_restarts(machine):
-    """A shell takes the place of the node, so that it can exit with each code. It counts its starts in a file."""
-    directory = "/run/systemd/system/trilith.service.d"
-    for code, starts in ((1, 3), (2, 1), (3, 1), (4, 3)):
-        command = f"/bin/sh -c 'echo {code} >>/var/lib/trilith/starts; exit {code}'"
-        machine.run(f"""sudo systemctl stop trilith
-            sudo mkdir -p {directory}
-            printf '%s\\n' [Service] RestartSec=0 ExecStart= "ExecStart={command}" | sudo tee {directory}/test.conf
-            sudo systemctl daemon-reload
-            sudo systemctl reset-failed trilith
-            ! sudo systemctl start trilith""")
-        machine.wait_service("ActiveState", "failed")
-        assert machine.run(f"sudo grep -c {code} /var/lib/trilith/starts") == str(starts), code
-    machine.run(f"""sudo rm -r {directory} /var/lib/trilith/starts
-        sudo systemctl daemon-reload; sudo systemctl reset-failed trilith; sudo systemctl start trilith""")
-    print("ok restarts", flush=True)
+def observe(manual):
+    manual.follow("monitor.md", "Monitoring")
+    assert "\ntrilith_can_lose" in manual.follow("monitor.md", "Prometheus")
+    assert "event=" in manual.follow("troubleshoot.md", "Troubleshooting")
+    manual.follow("upgrade.md", "Checking whether a node can be stopped")
+    assert "db2:8080" in manual.follow("upgrade.md", "Stopping and restarting")
+    manual.follow("troubleshoot.md", "Damaged data", 2)
+    manual.follow("troubleshoot.md", "Damaged data", 1)
+    third = manual.cluster[2]
+    assert third.run("sudo find /var/lib/trilith ! -user trilith") == ""
+    third.run("sudo systemctl start trilith")
+    third.wait("curl -f http://db3:8080/readyz")
 
 
-def use_the_library(page, packages):
-    page.machines[0].receive(*packages)
-    page.operate(f"sudo apt-get install -y ./lib*.deb {COMPILER}")
-    for source in page.operate("ls /usr/share/doc/trilith/examples/*.c").split():
-        page.operate(f"gcc -o example {source} $(pkg-config --cflags --libs trilith); ldd example | grep 'libtrilith.so.0 => /'")
+def replace_the_secret(manual):
+    first, pids = manual.cluster[0], manual.each("MainPID")
+    old = first.run("cp keys/root.token old.token; cat keys/secret")
+    first.run("".join([manual.settings, *blocks_of("../security.md")["Replacing the secret"]]))
+    new = first.run("cat keys/secret")
+    assert len(new) == len(old) and new != old and manual.each("MainPID") == pids
+    assert {machine.run("sudo cat /etc/trilith/secret") for machine in manual.cluster} == {new}
+    assert first.run("trilith --ca keys/ca.pem --token-file shop.token get shop/stone") == "granite"
+    assert "unauthenticated" in first.run("! trilith --ca keys/ca.pem --token-file old.token get shop/stone 2>&1")
+    print("ok security.md: Replacing the secret", flush=True)
+
+
+def back_up_and_restore(manual):
+    first = manual.cluster[0]
+    manual.follow("backup.md", "Backups")
+    manual.follow("backup.md", "Backups on a schedule")
+    first.run("""sudo touch -d '16 days ago' /var/lib/trilith-backups/old.backup
+        sudo run-parts --exit-on-error --regex trilith /etc/cron.daily""")
+    assert re.fullmatch(r"(\d+T\d+Z\.backup\s*)+", first.run("sudo ls /var/lib/trilith-backups"))
+    manual.trilith("put shop/stone basalt")
+    manual.follow("backup.md", "Restoring a backup")
+    assert first.run("trilith --ca keys/ca.pem --token-file shop.token get shop/stone") == "granite"
+
+    manual.trilith("put shop/stone marble")
+    first.wait("trilith -e db1:8080 --secret-file /etc/trilith/secret get --consistency local shop/stone | grep marble")
+    for machine in manual.cluster[1:]:
+        machine.run("sudo systemctl stop trilith; sudo find /var/lib/trilith -mindepth 1 -delete")
+    manual.follow("backup.md", "After a lost majority", 1, 2)
+    assert first.run("sudo find /var/lib/trilith ! -user trilith; stat -c %a survivor.backup") == "600"
+    manual.follow("backup.md", "Restoring a backup", 1, 2)
+    manual.follow("backup.md", "After a lost majority", 3)
+    assert manual.trilith("get shop/stone") == "marble"
+
+
+def change_members(manual):
+    third, fourth = manual.machines["db3"], manual.machines["db4"]
+    manual.follow("members.md", "Adding a node")
+    manual.wait_voters("db1:8080", "db2:8080", "db3:8080", "db4:8080")
+    manual.follow("members.md", "Removing a node")
+    assert fourth.service("ExecMainStatus") == "3"
+    manual.wait_voters("db1:8080", "db2:8080", "db3:8080")
+    identity = third.run("sudo sha256sum /var/lib/trilith/identity")
+    manual.follow("members.md", "Replacing a disk")
+    assert third.run("sudo sha256sum /var/lib/trilith/identity") != identity
+    manual.follow("members.md", "Replacing a disk", 1, 2)
+    manual.follow("members.md", "Changing a node's address")
+    manual.wait_voters("db1:8080", "db2:8080", "db3:8090")
+    assert third.run("sudo trilith get --consistency local shop/stone") == "marble"
+
+
+def can_limit_memory():
+    return docker("info", "--format", "{{.MemoryLimit}}") == "true"
+
+
+def limit_the_memory(manual):
+    third = manual.machines["db3"]
+    assert "event=small_memory" not in third.log()
+    manual.follow("capacity.md", "Machines with little memory")
+    if can_limit_memory():
+        third.wait_log("event=small_memory")
+        print("ok the node notices MemoryMax", flush=True)
+
+
+def use_the_library(machine, packages):
+    machine.receive(*packages)
+    machine.run(f"sudo apt-get install -y ./lib*.deb {COMPILER}")
+    for source in machine.run("ls /usr/share/doc/trilith/examples/*.c").split():
+        machine.run(f"gcc -o example {source} $(pkg-config --cflags --libs trilith); ldd example | grep 'libtrilith.so.0 => /'")
     print("ok library", flush=True)
 
 
-def remove(page):
-    first = page.machines[0]
-    page.follow("Remove the package")
-    assert set(page.each("ActiveState")) == {"inactive"}
+def run_the_sessions(machine):
+    """Runs the examples that need other kinds of clusters, with the installed programs."""
+    machine.receive(f"{ROOT}/tests", f"{ROOT}/docs", f"{ROOT}/README.md")
+    machine.run(f"sudo apt-get install -y {SESSION_TOOLS}; sudo chown admin: /srv")
+    pages = " ".join(f"docs/operations/{page}" for page in PAGES)
+    output = machine.run(f"builddir=/usr/bin TRILITH_TEST_DIR=/srv tests/system/documents.py {pages}", timeout=900)
+    print("ok", output.splitlines()[-1], flush=True)
+
+
+def remove(manual):
+    first = manual.cluster[0]
+    manual.follow("install.md", "Remove the package")
+    assert set(manual.each("ActiveState")) == {"inactive"}
     assert re.findall(r"event=(\w+)", first.log())[-1] == "stopped"
     first.run("test ! -e /usr/bin/trilithd; grep ^address /etc/trilith/trilith.conf")
     sums = "sudo find /var/lib/trilith /etc/trilith/secret -type f -exec sha256sum {} + | sort"
     kept = first.run(sums)
-    for output in page.follow("Purge the package"):
-        assert "/var/lib/trilith was kept" in output and "/etc/trilith/secret was kept" in output, output
+    output = manual.follow("install.md", "Purge the package")
+    for path in ("/var/lib/trilith", "/etc/trilith/secret"):
+        assert output.count(f"{path} was kept") == len(manual.cluster), output
     assert first.run(sums) == kept and "data.mdb" in kept
     assert first.run("ls /etc/trilith; find /etc/systemd -name 'trilith*'") == "secret"
-    page.follow("Delete the data")
+    manual.follow("install.md", "Delete the data")
+
+
+def operate(manual, older, newer):
+    install(manual, older)
+    use_the_service(manual)
+    upgrade(manual, newer)
+    observe(manual)
+    replace_the_secret(manual)
+    back_up_and_restore(manual)
+    change_members(manual)
+    limit_the_memory(manual)
+    remove(manual)
+
+
+def check(manual, suite, older, newer, libraries):
+    depends = {entry for package in (newer, *libraries) for entry in field(package, "Depends").split(", ") if "trilith" not in entry}
+    image = build_image("machine", suite, depends | {*COMPILER.split(), *SESSION_TOOLS.split()})
+    with Network() as network:
+        machines = [Machine(network, image, name, limits_memory=name == "db3")
+                    for name in ("db1", "db2", "db3", "db4", "single1", "single2")]
+        manual.machines, manual.cluster = {machine.name: machine for machine in machines}, machines[:3]
+        first_single, second_single = machines[4:]
+        try:
+            for machine in machines:
+                machine.wait_booted()
+                machine.receive(older if machine in manual.cluster else newer)
+            manual.follow("install.md", "Install", each=machines)
+            # The checks of the unit mostly wait for its restarts.
+            in_parallel(lambda task: task(), [lambda: operate(manual, older, newer),
+                                              lambda: package_unit.check_failures_and_signals(first_single),
+                                              lambda: package_unit.check_late_files_and_mistakes(second_single)])
+            use_the_library(first_single, libraries)
+            run_the_sessions(second_single)
+        except Exception:
+            for machine in machines:
+                print(f"--- {machine.name}", *machine.log().splitlines()[-15:], sep="\n", flush=True)
+            raise
 
 
 def main():
-    if len(sys.argv) != 3:
-        sys.exit(__doc__)
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--packages", metavar="DIRECTORY", help="test these packages of the release instead of building them")
+    packages = parser.parse_args().packages
+    release = os.environ.get("RELEASE") or platform.freedesktop_os_release().get("VERSION_ID", "")
+    if release not in SUITES:
+        sys.exit(f"package: RELEASE is '{release}', but must be 12 or 13")
+    if not packages and not os.path.exists(f"{ROOT}/.git"):
+        sys.exit("package: the packages are built from a clone, so the sources must be a Git checkout")
     need_engine()
-    older, newer = (find_package(directory, "trilith") for directory in sys.argv[1:])
-    libraries = [find_package(sys.argv[2], name) for name in ("libtrilith0", "libtrilith-dev")]
-    build_image([older, newer, *libraries])
-    with Network() as network:
-        page = Page([Machine(network, f"db{number}") for number in (1, 2, 3)])
-        try:
-            install(page, older)
-            use_the_service(page)
-            upgrade(page, newer)
-            check_restarts(page.machines[2])
-            use_the_library(page, libraries)
-            remove(page)
-        except Exception:
-            for machine in page.machines:
-                print(f"--- {machine.name}", *machine.log().splitlines()[-15:], sep="\n", flush=True)
-            raise
-    assert not page.blocks, f"commands that were not run: {list(page.blocks)}"
-    print(f"package: installed {field(older, 'Version')}, upgraded to {field(newer, 'Version')}, and purged")
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))
+    manual = Manual()
+    with tempfile.TemporaryDirectory(prefix="trilith-package-") as directory:
+        build_commands = manual.take("install.md", "Building the packages", 1)
+        packages = packages or build_packages(SUITES[release], build_commands, directory)
+        newer, *libraries = (find_package(packages, name) for name in ("trilith", "libtrilith0", "libtrilith-dev"))
+        older = make_older(newer, directory)
+        check(manual, SUITES[release], older, newer, libraries)
+        assert not manual.unused, f"blocks that were not run: {sorted(manual.unused)}"
+        print(f"package: Debian {release}: installed {field(older, 'Version')}, upgraded to {field(newer, 'Version')}, "
+              f"ran the {sum(map(len, manual.blocks.values()))} blocks of {len(PAGES)} pages, and purged")
+    if not can_limit_memory():
+        skip("the engine cannot limit memory, so the effect of MemoryMax was not checked")
 
 
 if __name__ == "__main__":

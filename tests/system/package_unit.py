@@ -1,0 +1,124 @@
+"""The restarts of the package's service, with the installed unit and node. Each check has a machine with a cluster of one node."""
+
+import tempfile
+import time
+
+from package_machine import CONFIG
+from secured import Certificate
+
+MANY = 11
+DROP_IN = "/run/systemd/system/trilith.service.d"
+
+
+def configure(machine, **options):
+    for name, value in options.items():
+        name = name.replace("_", "-")
+        machine.run(f"sudo sed -i '/^{name} /d' {CONFIG}" + (f"; echo '{name} = {value}' | sudo tee -a {CONFIG}" if value else ""))
+
+
+def prepare(machine):
+    configure(machine, address="127.0.0.1:8080")
+    machine.run("trilith init keys")
+
+
+def deliver(machine, *files):
+    machine.run(f"sudo install -g trilith -m 640 {' '.join(files)} /etc/trilith/")
+
+
+def expect_serving(machine):
+    machine.wait("trilith --timeout 2s incr counter")
+
+
+def expect_restarts(machine, code):
+    """The start does not block, because some versions of systemd let it wait through all restarts."""
+    machine.run("sudo systemctl start --no-block trilith")
+    machine.wait_log(f"Main process exited, code=exited, status={code}/", MANY + 1, timeout=90)
+    print(f"ok {MANY} restarts after exit code {code}", flush=True)
+
+
+def expect_no_restart(machine, code):
+    """A service that waits for its restart has the state `auto-restart`."""
+    machine.run("sudo systemctl restart --no-block trilith")
+    machine.wait_log(f"Main process exited, code=exited, status={code}/")
+    machine.wait_service("SubState", "failed")
+    assert machine.log().count(f"status={code}/") == 1 and machine.service("ExecMainStatus") == str(code)
+    print(f"ok no restart after exit code {code}", flush=True)
+
+
+def check_signals(machine):
+    machine.run(f"for i in $(seq {MANY}); do sudo systemctl restart trilith; done")
+    expect_serving(machine)
+    for count, signal in enumerate(["KILL"] * MANY + ["TERM"], 1):
+        machine.run(f"sudo kill -{signal} {machine.service('MainPID')}")
+        machine.wait_service("NRestarts", count)
+        machine.wait_service("ActiveState", "active")
+    expect_serving(machine)
+    print(f"ok {MANY} quick restarts, {MANY} times SIGKILL, and SIGTERM", flush=True)
+
+
+def check_storage_failures(machine):
+    """Every start fails, because the process may not write a file of the log's size. `start-timeout` limits the pause."""
+    configure(machine, start_timeout="1s")
+    machine.run(f"""sudo mkdir {DROP_IN}
+        printf '%s\\n' [Service] LimitFSIZE=100000 | sudo tee {DROP_IN}/test.conf
+        sudo systemctl daemon-reload""")
+    expect_restarts(machine, 4)
+    assert int(machine.run("sudo stat -c %s /run/trilith/storage-failures")) >= MANY
+    assert not machine.succeeds("test -e /var/lib/trilith/storage-failures")
+    configure(machine, start_timeout="5m")
+    machine.wait_log("event=start_paused")
+    machine.run(f"sudo rm -r {DROP_IN}; sudo systemctl daemon-reload")
+    assert machine.service("ActiveState") == "activating"
+    machine.run("sudo systemctl restart trilith", timeout=120)
+    expect_serving(machine)
+    assert machine.log().count("event=start_paused") == 1 and not machine.succeeds("test -e /run/trilith/storage-failures")
+    print("ok a pause after storage failures, which a restart ends", flush=True)
+
+
+def check_late_secret(machine):
+    """The secret is missing first for longer than `start-timeout`, and then arrives while the node waits."""
+    configure(machine, start_timeout="1s")
+    expect_restarts(machine, 1)
+    configure(machine, start_timeout="5m")
+    machine.run("sudo systemctl stop trilith")
+    waits = machine.log().count("event=start_waits")
+    machine.run("sudo systemctl start --no-block trilith")
+    machine.wait_log("event=start_waits", waits + 1)
+    pid = machine.service("MainPID")
+    assert not machine.succeeds("curl http://127.0.0.1:8080/livez")
+    deliver(machine, "keys/secret")
+    expect_serving(machine)
+    assert machine.service("MainPID") == pid
+    print("ok a late secret", flush=True)
+
+
+def check_early_certificate(machine):
+    configure(machine, tls_cert="/etc/trilith/tls.pem", tls_key="/etc/trilith/tls.key")
+    with tempfile.TemporaryDirectory() as directory:
+        ca, now = Certificate(directory, "ca"), time.time()
+        own = Certificate(directory, "tls", ca, period=(now + 30, now + 86400))
+        machine.receive(ca.file, own.file, own.key_file)
+    deliver(machine, "tls.pem", "tls.key")
+    machine.run("sudo systemctl restart trilith")
+    pid = machine.service("MainPID")
+    machine.wait_log("event=reload_failed")
+    machine.wait("trilith --ca /home/admin/ca.pem --timeout 2s incr counter")
+    assert machine.service("MainPID") == pid
+    print("ok a certificate that is not valid yet", flush=True)
+
+
+def check_failures_and_signals(machine):
+    prepare(machine)
+    deliver(machine, "keys/secret")
+    check_storage_failures(machine)
+    check_signals(machine)
+
+
+def check_late_files_and_mistakes(machine):
+    prepare(machine)
+    check_late_secret(machine)
+    check_early_certificate(machine)
+    configure(machine, log_retain="much")
+    expect_no_restart(machine, 2)
+    configure(machine, log_retain=None, address="127.0.0.1:8090")
+    expect_no_restart(machine, 3)
