@@ -11,6 +11,7 @@ import contextlib
 import itertools
 import json
 import random
+import re
 import socket
 import threading
 import time
@@ -20,7 +21,7 @@ from etcd_api import (CALLS, EXHAUSTED, INVALID, NOT_EXECUTED, OUT_OF_RANGE, STR
                       GrpcStream, delimited, error_of, expect_error, framed, message_of, prefix, to_json, varint)
 from http2 import (CANCEL, CLIENT_MEMORY, DATA, END_STREAM, HELD, LARGEST, RST_STREAM, VALUE, check_growth, fields_of, finish,
                    frame, single, u32)
-from secured import MIB, connect, expect, head, read_answer, run
+from secured import MIB, connect, expect, head, read_answer, run, stop
 
 REQUEST_BYTES = 1536 * 1024
 WATCHES = "trilith_watches"
@@ -522,9 +523,30 @@ def progress_and_cut_off():
         end(node)
 
 
+def gateway_watch_keeps_connection():
+    """Patroni cannot interrupt a watch whose response has `Connection: close`. Input from the client ends the watch."""
+    body = b'{"create_request":{"key":"YQ=="}}'
+    with Cluster(1) as cluster, Gateway(cluster.nodes[0]) as gateway:
+        node, watch = cluster.nodes[0], gateway.open("watch", {"create_request": {"key": b"a"}})
+        assert watch.read()["created"] and watch.connection.sock is not None
+        with connect(node) as sock, sock.makefile("rb") as stream:
+            for _ in range(3):
+                sock.sendall(head("POST", "/v3/watch", f"Content-Length: {len(body)}") + body)
+                while b"created" not in (line := stream.readline()):
+                    assert line
+            sock.sendall(head("GET", "/livez", "Connection: close"))
+            assert re.search(rb"\r\n0\r\n\r\nHTTP/1.1 200 .*ok\n$", stream.read(), re.DOTALL)
+        with connect(node) as sock:
+            sock.sendall(b"POST /v3/watch HTTP/1.0\r\nConnection: keep-alive\r\nContent-Length: %d\r\n\r\n%s" % (len(body), body))
+            assert b"connection: close" in sock.recv(4096).lower()
+        wait_for(lambda: node.metrics()[WATCHES] == 1, 20, "the watches of closed connections to end", node)
+        stop(node)
+        assert "http_close_timeout" not in node.log_text()
+
+
 def main():
     run("etcd_hostile", __doc__, (unread_gets, unread_ranges, unread_watches, unread_streams, progress_and_cut_off, large_ranges,
-                                  small_memory, bad_protobuf, bad_json, pieces_and_resets))
+                                  small_memory, bad_protobuf, bad_json, pieces_and_resets, gateway_watch_keeps_connection))
 
 
 if __name__ == "__main__":

@@ -19,7 +19,7 @@ import tempfile
 import time
 import urllib.request
 
-from cluster import Cluster, free_ports, wait_for
+from cluster import Cluster, free_ports, run_trilith, wait_for
 from needs import need_programs
 from programs import Programs, restart_in_turn
 from secured import TIMEOUT, add_token, expect, read, replace
@@ -191,6 +191,17 @@ def check_rolling_restart(group):
     assert state() == before
 
 
+def check_new_terms(group):
+    """When Patroni 4 sees a higher term than its watch has reported, it interrupts the watch and opens another."""
+    before = group.wait_primary(2)
+    for _ in range(5):
+        done = run_trilith(group.cluster.nodes, *(["--secret-file", group.cluster.keys.secret_file] if group.cluster.keys else []),
+                           "leader", "transfer")
+        assert done.returncode == 0, done
+        group.wait_progress()
+    assert group.wait_primary(2) is before
+
+
 def check_failover(group):
     old, leader = group.wait_primary(2), group.cluster.leader()
     leader.process.kill()
@@ -212,7 +223,7 @@ def main():
     need_programs("/usr/bin/patroni", f"{POSTGRESQL}/postgres")
     for name in names:
         with Cluster(3, secured=name == "tls") as cluster, Group(cluster) as group:
-            for check in (check_bootstrap, check_switchover, check_rolling_restart, check_failover):
+            for check in (check_bootstrap, check_switchover, check_rolling_restart, check_new_terms, check_failover):
                 began = time.monotonic()
                 check(group)
                 print(f"passed in {time.monotonic() - began:.0f} s: {name}, {check.__name__}", flush=True)

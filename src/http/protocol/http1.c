@@ -8,6 +8,7 @@
 
 #include <stdlib.h>
 
+#define HTTP_VERSION_1_1 0x101
 #define KEPT_BUFFERS_MAX 128u /* input buffers of 8 KiB that h2o keeps for the next requests */
 
 struct http1_exchange {
@@ -52,6 +53,14 @@ static void on_proceed(h2o_generator_t *generator, h2o_req_t *req)
     respond_on_sent(&TL_CONTAINER_OF(generator, struct http1_exchange, generator)->exchange);
 }
 
+/* Returns whether the connection may serve further requests after a stream. Patroni interrupts a
+ * watch by shutting down its socket, and Python's HTTP client hides the socket of a response that
+ * has "Connection: close". HTTP/1.0 has no chunks, so there the close ends the body. */
+static bool stream_keeps_connection(const struct http1_exchange *http1)
+{
+    return http1->exchange.family == FAMILY_ETCD && http1->req->version == HTTP_VERSION_1_1;
+}
+
 static void begin_response(struct exchange *exchange, int status, size_t content_length)
 {
     struct http1_exchange *http1 = http1_of(exchange);
@@ -60,12 +69,8 @@ static void begin_response(struct exchange *exchange, int status, size_t content
     req->res.reason = status_reason(status);
     req->res.content_length = content_length;
     copy_fields(exchange, &req->res.headers);
-    /* h2o decides this when it has read the head of a request, which may be before the server began
-     * to close. */
-    if (exchange->server->state != SERVER_OPEN) req->http1_is_persistent = 0;
-    if (credentials_has_client_expired(http1->connection->tls)) req->http1_is_persistent = 0;
     if (exchange->stream != NULL) {
-        req->http1_is_persistent = 0;
+        if (!stream_keeps_connection(http1)) req->http1_is_persistent = 0;
         http_connection_begin_stream(http1->connection);
     }
     http_connection_wait(http1->connection);
@@ -75,9 +80,16 @@ static void begin_response(struct exchange *exchange, int status, size_t content
 
 static void send_piece(struct exchange *exchange, struct bytes piece, bool is_last)
 {
+    struct http1_exchange *http1 = http1_of(exchange);
     h2o_iovec_t part = h2o_iovec_init(piece.data, piece.count);
-    if (exchange->stream != NULL) http_connection_wait(http1_of(exchange)->connection);
-    h2o_send(http1_of(exchange)->req, &part, piece.count > 0 ? 1 : 0,
+    /* h2o has decided this when it read the head of the request. It reads the field again when it
+     * sends the head of the response with the first piece, and after the last piece. */
+    if (exchange->server->state != SERVER_OPEN ||
+        credentials_has_client_expired(http1->connection->tls)) {
+        http1->req->http1_is_persistent = 0;
+    }
+    if (exchange->stream != NULL) http_connection_wait(http1->connection);
+    h2o_send(http1->req, &part, piece.count > 0 ? 1 : 0,
              is_last ? H2O_SEND_STATE_FINAL : H2O_SEND_STATE_IN_PROGRESS);
 }
 
