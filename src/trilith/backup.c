@@ -135,12 +135,13 @@ static void print_summary(const struct cli *cli, const struct backup_output *out
     char groups[BACKUP_GROUPS_TEXT_BYTES] = "";
     bool is_whole = summary->head.groups == backup_all_groups(&summary->head);
     if (!is_whole) backup_format_groups(summary->head.groups, groups);
-    progress_clear(&output->progress); /* A restore in the same pipeline draws on this line, too. */
+    /* A restore in the same pipeline draws on this line too, so one write clears and fills it. */
+    const char *clear = output->progress.is_terminal ? "\r\033[K" : "";
     if (cli->format == CLI_FORMAT_JSON) {
-        (void)fprintf(stderr, "{\"keys\":%" PRIu64 ",\"bytes\":%" PRIu64 "}\n", keys_count,
+        (void)fprintf(stderr, "%s{\"keys\":%" PRIu64 ",\"bytes\":%" PRIu64 "}\n", clear, keys_count,
                       summary->bytes);
     } else {
-        (void)fprintf(stderr, "Saved %" PRIu64 " key%s%s%s (%.1f MB).\n", keys_count,
+        (void)fprintf(stderr, "%sSaved %" PRIu64 " key%s%s%s (%.1f MB).\n", clear, keys_count,
                       keys_count == 1 ? "" : "s", is_whole ? "" : " of ", groups,
                       (double)summary->bytes / 1e6);
     }
