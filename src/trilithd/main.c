@@ -46,6 +46,7 @@
 #define START_RETRY_US 200000u
 #define FILES_RESERVED 256u /* for storage and peers: clients must not use these up */
 #define FILES_MIN (2 * FILES_RESERVED)
+#define MEMORY_PER_CONNECTION_BYTES (128u * 1024u) /* a small request holds about a seventh */
 
 #define MMAP_THRESHOLD_OPENING (128 * 1024) /* see tune_malloc() */
 #define MMAP_THRESHOLD_SERVING (16 * 1024 * 1024)
@@ -184,6 +185,14 @@ static uint32_t files_max(void)
     int rc = getrlimit(RLIMIT_NOFILE, &limit);
     TL_ASSERT(rc == 0);
     return (uint32_t)TL_MIN(limit.rlim_cur, FILES_MAX);
+}
+
+/* --client-memory does not count small requests, so their number must be limited by the memory. */
+static uint32_t connections_max(const struct options *options)
+{
+    uint32_t descriptors_count = TL_MAX(files_max(), FILES_MIN) - FILES_RESERVED;
+    uint64_t affordable_count = TL_MAX(options->memory_bytes / MEMORY_PER_CONNECTION_BYTES, 1u);
+    return (uint32_t)TL_MIN(affordable_count, descriptors_count);
 }
 
 /* Keeps the resident memory constant under steady load, and large values cheap.
@@ -416,7 +425,7 @@ static enum tl_err open_http(struct program *program, struct tl_fault *out_fault
                                                .request_timeout_ns = options->request_timeout_ns,
                                                .value_bytes_max = options->value_bytes_max,
                                                .idempotency_records = options->idempotency_records,
-                                               .connections_max = files_max() - FILES_RESERVED,
+                                               .connections_max = connections_max(options),
                                                .held_bytes_max = options->client_memory_bytes,
                                                .has_fault_injection = options->has_fault_injection,
                                                .has_string_lists = options->has_string_lists,
@@ -461,16 +470,17 @@ static void log_sizes(const struct options *options)
     unsigned long long memory_mib = options->memory_bytes >> 20;
     if (options->memory_bytes < OPTIONS_MEMORY_AMPLE_BYTES) {
         log_event(LOG_LEVEL_INFO, "small_memory",
-                  "limit=%lluMiB client_memory=%lluMiB flush_memory=%lluMiB history=%lluMiB",
+                  "limit=%lluMiB client_memory=%lluMiB flush_memory=%lluMiB history=%lluMiB "
+                  "connections=%u",
                   memory_mib, (unsigned long long)options->client_memory_bytes >> 20,
                   (unsigned long long)options->flush_bytes >> 20,
-                  (unsigned long long)options->history_bytes >> 20);
+                  (unsigned long long)options->history_bytes >> 20, connections_max(options));
     }
     uint64_t needed_bytes = options_memory_needed_bytes(options, is_sharded(options));
     if (options->memory_bytes >= needed_bytes) return;
     log_event(LOG_LEVEL_WARN, "memory_too_small",
               "limit=%lluMiB needed=%lluMiB reason=\"the kernel may kill this node under load; "
-              "raise the limit, or lower --client-memory, --flush-memory or --history\"",
+              "raise the limit, or remove options that enlarge its buffers\"",
               memory_mib, (unsigned long long)needed_bytes >> 20);
 }
 
@@ -703,11 +713,11 @@ int main(int argc, char **argv)
         return EXIT_USAGE;
     }
     log_configure(options->is_log_json, options->log_level, options->address);
+    raise_files_limit();
     warn_of_unknown_variables();
     if (options->is_check_only) return finish_check(options);
     backoff_init(options->data_dir);
     handle_signals(options);
-    raise_files_limit();
     tune_malloc(options);
     if (log_relay_start() != TL_OK) log_event(LOG_LEVEL_WARN, "no_log_relay", NULL);
     int code = run(&program);

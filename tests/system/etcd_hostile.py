@@ -450,7 +450,8 @@ def small_memory():
             assert [(event["kv"]["key"], event["kv"]["value"]) for event in events] == [(b"m%02d" % i, VALUE) for i in range(40)]
             for more in ({}, {"sort_order": "DESCEND"}):
                 expect_error(client.call("range", **prefix(b"m"), **more), EXHAUSTED)
-            assert [row["key"] for row in read_pages(client, prefix(b"m"), 8)[0]] == [b"m%02d" % i for i in range(40)]
+            for limit in (8, 500):
+                assert [row["key"] for row in read_pages(client, prefix(b"m"), limit)[0]] == [b"m%02d" % i for i in range(40)]
             slow.close()
             check_lost_history(client)
         end(node)

@@ -11,6 +11,7 @@ import contextlib
 import json
 import os
 import re
+import resource
 import signal
 import socket
 import subprocess
@@ -120,6 +121,17 @@ def unread_responses(node, count):
     return sockets
 
 
+def unfinished_requests(node, count):
+    """Sends requests that are too small to count against --client-memory, and leaves them unfinished."""
+    resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
+    with contextlib.ExitStack() as stack:
+        for _ in range(min(count, resource.getrlimit(resource.RLIMIT_NOFILE)[0] - 100)):
+            sock = stack.enter_context(socket.create_connection((node.host, node.port)))
+            with contextlib.suppress(ConnectionError):
+                sock.sendall(b"GET /livez HTTP/1.1\r\nX: " + b"a" * 15000)
+    wait_for(node.ready, 30, "the node to serve again", node)
+
+
 def small_memory(limit, seconds, *options):
     """Returns the most anonymous memory that a node had after a phase."""
     peak = 0
@@ -144,6 +156,7 @@ def small_memory(limit, seconds, *options):
             for sock in unread_responses(nodes[0], 200):
                 stack.enter_context(sock)
             load(nodes, "--seconds", seconds, "--keys", "100", "--value-bytes", str(MIB), "--mode", "mixed")
+        unfinished_requests(nodes[1], 8000)
         for words in (["backup", os.path.join(cluster.dir, "saved")], ["scrub"], ["defrag"]):
             done = run_trilith(nodes, *words, timeout=600)
             assert done.returncode == 0, done

@@ -20,6 +20,7 @@
 #define STEPS_PER_LOOK 32u  /* between two readings of the clock */
 #define STEP_COST_BYTES 32u /* a step uses this much of the turn's budget */
 #define PAGE_BYTES_MAX (32u * 1024u * 1024u)
+#define PAGE_MEMORY_SHARE 8u /* of --client-memory; a page that can never fit would always fail */
 #define RESPONSE_BYTES_MAX (128u * 1024u * 1024u)
 #define ROWS_BYTES 512u /* the first capacity of call->rows */
 
@@ -93,8 +94,10 @@ static bool is_page_full(const struct reads *reads)
     const struct read_state *state = present(reads);
     int64_t limit = state->read.request->limit;
     if (limit <= 0 || reads->sorter.rows_max > 0) return false;
+    size_t memory_bytes = reads->call->exchange->server->options.held_bytes_max;
+    size_t page_bytes = TL_MIN(memory_bytes / PAGE_MEMORY_SHARE, PAGE_BYTES_MAX);
     return reads->added_count >= (uint64_t)limit ||
-           reads->call->rows.count >= state->rows_at + PAGE_BYTES_MAX;
+           reads->call->rows.count >= state->rows_at + page_bytes;
 }
 
 static bool on_row(void *context, struct bytes key, struct bytes row)
