@@ -87,7 +87,8 @@ static void maybe_trim_heap(struct http_server *server, size_t added_bytes)
 {
     if (server->held_bytes <= server->options.held_bytes_max / 2) return;
     server->http1->untrimmed_bytes += added_bytes;
-    if (server->http1->untrimmed_bytes < TRIM_INTERVAL_BYTES) return;
+    size_t interval_bytes = TL_MIN(server->options.held_bytes_max / 8, TRIM_INTERVAL_BYTES);
+    if (server->http1->untrimmed_bytes < interval_bytes) return;
     server->http1->untrimmed_bytes = 0;
     (void)malloc_trim(0);
 }
