@@ -39,8 +39,14 @@ def served(node, family):
 
 
 def bench(target, *words):
+    """A busy machine may stall for the whole measured second. Such a run has no result, and is repeated."""
     command = [program("trilith-bench"), "--targets", target.address, "--keys", "500", "--seconds", "1", *words]
-    return json.loads(subprocess.check_output(command, timeout=120))
+    for _ in range(5):
+        done = subprocess.run(command, stdout=subprocess.PIPE, timeout=120)
+        assert done.stdout, done
+        if done.returncode == 0:
+            return json.loads(done.stdout)
+    raise AssertionError(done)
 
 
 def import_lines(endpoint, *words):

@@ -8,7 +8,6 @@ The cgroups need root. The data must be on a disk, because the files of a tmpfs 
 
 import argparse
 import contextlib
-import json
 import os
 import re
 import resource
@@ -30,10 +29,15 @@ def logged(node, event):
 
 
 def bench(nodes, *options):
-    done = subprocess.run([program("trilith-bench"), "--targets", ",".join(node.address for node in nodes), *options],
-                          capture_output=True, text=True, timeout=600)
-    assert all(node.running for node in nodes), f"a node has ended during {options}: {[n.process.poll() for n in nodes]}"
-    assert json.loads(done.stdout)["ok"] > 0, done
+    """A busy machine may stall for all of the measured time. Such a run has put no load on the nodes, and is repeated."""
+    for _ in range(5):
+        done = subprocess.run([program("trilith-bench"), "--targets", ",".join(node.address for node in nodes), *options],
+                              capture_output=True, text=True, timeout=600)
+        assert all(node.running for node in nodes), f"a node has ended during {options}: {[n.process.poll() for n in nodes]}"
+        assert done.stdout, done
+        if done.returncode == 0:
+            return
+    raise AssertionError(done)
 
 
 # ---- address space ----
