@@ -36,7 +36,7 @@ import time
 import urllib.request
 
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "../tests/system"))
-from cluster import Cluster, cpu_us, free_ports, program, wait_for  # noqa: E402
+from lib.cluster import Cluster, cpu_us, free_ports, program, wait_for  # noqa: E402
 
 SLICE_S = 0.025
 INSTALL = {"etcd": "apt-get install etcd-server, or conda-forge's package etcd",

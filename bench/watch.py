@@ -19,7 +19,7 @@ import statistics
 import time
 
 from compare import Etcd, Trilith
-from cluster import cpu_us
+from lib.cluster import cpu_us
 
 
 def encoded(key):

@@ -5,7 +5,7 @@ the cluster's network, broken links, full disks, and the exit codes of status an
 import json
 import subprocess
 
-from cluster import Cluster, Fake, program, run_trilith, wait_for
+from lib.cluster import Cluster, Fake, program, run_trilith, wait_for
 
 FAULTS = ["--enable-fault-injection"]
 

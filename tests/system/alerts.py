@@ -23,9 +23,9 @@ import tempfile
 
 import yaml
 
-from cluster import BUILD, ROOT, Cluster, trusting, wait_for
-from needs import need_programs
-from secured import Certificate
+from lib.cluster import BUILD, ROOT, Cluster, trusting, wait_for
+from lib.needs import need_programs
+from lib.secured import Certificate
 
 RULES = os.path.join(ROOT, "docs", "alerts.yml")
 PAGE = os.path.join(ROOT, "docs", "operations", "monitor.md")

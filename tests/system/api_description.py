@@ -24,7 +24,7 @@ import urllib.parse
 import jsonschema
 import yaml
 
-from cluster import ROOT, Answer, Cluster, Node, free_ports, wait_for
+from lib.cluster import ROOT, Answer, Cluster, Node, free_ports, wait_for
 
 OPENAPI_SCHEMA = "/usr/share/openapi-specification/schemas/v3.0/schema.yaml"
 METHODS = ("get", "head", "put", "post", "delete")

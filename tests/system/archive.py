@@ -11,9 +11,9 @@ import re
 import subprocess
 import tempfile
 
-from cluster import BUILD, ROOT, base_directory, free_ports
-from engine import docker, need_engine
-from needs import need_programs
+from lib.cluster import BUILD, ROOT, base_directory, free_ports
+from lib.engine import docker, need_engine
+from lib.needs import need_programs
 
 GLIBC = re.compile(r"lib(c|m|dl|rt|pthread|resolv)\.so\.\d+")
 

@@ -25,8 +25,8 @@ import time
 
 from urllib.parse import quote
 
-from cluster import Cluster, Fake, program, run_on_terminal, wait_for
-from load import Caller, Load
+from lib.cluster import Cluster, Fake, program, run_on_terminal, wait_for
+from lib.load import Caller, Load
 
 ACCOUNTS = 48
 RSS_BYTES_MAX = 100 << 20

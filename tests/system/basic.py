@@ -16,9 +16,9 @@ import time
 
 from urllib.parse import quote
 
-from cluster import Cluster, Fake, free_ports, program, run_trilith, wait_for
+from lib.cluster import Cluster, Fake, free_ports, program, run_trilith, wait_for
+from lib.needs import skip
 from limits import at_most
-from needs import skip
 
 omitted = []                              # This has the reason for each part that could not be run.
 
@@ -753,7 +753,6 @@ def without_quorum(cluster):
     for node in cluster.nodes:
         if node is not survivor:
             node.kill()
-    start = time.monotonic()
     r = survivor.put("lonely", "x", timeout=8)
     assert r.status in (503, 504), r
     assert r.json()["error"]["outcome"] in ("not_executed", "unknown")

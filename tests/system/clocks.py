@@ -17,8 +17,8 @@ import struct
 import threading
 import time
 
-import cluster as cluster_module
-from cluster import Cluster, program, wait_for
+from lib import cluster as cluster_module
+from lib.cluster import Cluster, program, wait_for
 
 FACTOR = 10
 WINDOW = 60                 # seconds of the nodes' time

@@ -6,7 +6,7 @@ import re
 import subprocess
 import time
 
-from cluster import Cluster, program, run_trilith
+from lib.cluster import Cluster, program, run_trilith
 from shell import Terminal
 
 

@@ -18,8 +18,8 @@ import subprocess
 import tempfile
 import types
 
-from cluster import Node, base_directory, trusting, wait_for
-from needs import skip
+from lib.cluster import Node, base_directory, trusting, wait_for
+from lib.needs import skip
 
 ROOT = os.path.abspath(os.environ.get("srcdir", "."))
 LAB = os.path.join(ROOT, "docker", "partition")

@@ -8,7 +8,7 @@ import argparse
 import random
 import time
 
-from cluster import Cluster, wait_for
+from lib.cluster import Cluster, wait_for
 from linear import Load
 
 

@@ -22,9 +22,9 @@ import subprocess
 import threading
 import time
 
-import disk
-from cluster import Cluster, program, wait_for
-from load import Load
+from lib import disk
+from lib.cluster import Cluster, program, wait_for
+from lib.load import Load
 from shards import replicas
 
 SOURCE = os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "..", "src")

@@ -20,9 +20,9 @@ import threading
 import time
 from urllib.parse import quote
 
-from browser import DESKTOP, ENTER, HOME, PHONE, Browser, fetch_axe
-from cluster import Cluster, program, run_trilith, wait_for
-from needs import skip, succeeds
+from lib.browser import DESKTOP, ENTER, HOME, PHONE, Browser, fetch_axe
+from lib.cluster import Cluster, program, run_trilith, wait_for
+from lib.needs import skip, succeeds
 
 # A write must reach a leader that is cut off before it steps down, also on a busy machine.
 NODE_OPTIONS = ["--enable-fault-injection", "--election-timeout", "1s", "--request-timeout", "3s"]

@@ -13,8 +13,8 @@ import socket
 import subprocess
 import tempfile
 
-from cluster import base_directory, program, wait_for
-from namespaces import enter, run
+from lib.cluster import base_directory, program, wait_for
+from lib.namespaces import enter, run
 from shell import Terminal
 
 NODES = "127.0.0.1:8081,127.0.0.1:8082,127.0.0.1:8083"

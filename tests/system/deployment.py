@@ -13,8 +13,8 @@ import subprocess
 
 import yaml
 
-from cluster import ROOT, Cluster, program, wait_for
-from needs import need_programs
+from lib.cluster import ROOT, Cluster, program, wait_for
+from lib.needs import need_programs
 
 TIMEOUT = 60
 # The package's file leaves out the options that cannot be in a file, and those for tests.

@@ -27,8 +27,8 @@ import sys
 import tempfile
 
 import experiments
-from cluster import ROOT, base_directory, wait_for
-from namespaces import enter, run
+from lib.cluster import ROOT, base_directory, wait_for
+from lib.namespaces import enter, run
 
 DATA = "/var/lib"                     # below it the pages have their directories
 DIRECTIVE = re.compile(r"<!-- test: (.*) -->")

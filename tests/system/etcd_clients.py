@@ -17,12 +17,12 @@ import sys
 import tempfile
 import threading
 
-from cluster import Cluster, wait_for
-from etcd_api import (CALLS, DENIED, INVALID, NOT_EXECUTED, PRECONDITION, UNAUTHENTICATED, UNAVAILABLE, UNIMPLEMENTED, Gateway,
-                      Grpc, expect_error, message_of, prefix)
 from http2 import DATA, END_STREAM, frame
-from needs import need_programs, skip
-from secured import PATIENCE, TIMEOUT, Certificate, add_token, ask, run, stop
+from lib.cluster import Cluster, wait_for
+from lib.etcd_api import (CALLS, DENIED, INVALID, NOT_EXECUTED, PRECONDITION, UNAUTHENTICATED, UNAVAILABLE, UNIMPLEMENTED, Gateway,
+                          Grpc, expect_error, message_of, prefix)
+from lib.needs import need_programs, skip
+from lib.secured import PATIENCE, TIMEOUT, Certificate, add_token, ask, run, stop
 
 ENVIRONMENT = {name: value for name, value in os.environ.items()
                if not name.upper().endswith("_PROXY") and not name.startswith("ETCDCTL_")}

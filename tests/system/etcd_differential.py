@@ -15,10 +15,10 @@ import random
 import re
 import subprocess
 
-from cluster import Cluster, Node, free_ports, wait_for
-from etcd_api import ENUMS, PRECONDITION, Gateway, Grpc, error_of
-from needs import need_programs
-from secured import stop
+from lib.cluster import Cluster, Node, free_ports, wait_for
+from lib.etcd_api import ENUMS, PRECONDITION, Gateway, Grpc, error_of
+from lib.needs import need_programs
+from lib.secured import stop
 
 KEYS = sorted([b"\0", b"\0\0", b"a", b"a\0", b"a/", b"a/1", b"a/2", b"a/3", b"a0", b"ab", b"b", b"b/{x}", b"c", b"c\xff", b"d d",
                b"k" * 479, b"k" * 480, b"\xc3\xa4", b"\xff", b"\xff\xff", b"\xff" * 480])

@@ -11,11 +11,11 @@ import subprocess
 import sys
 import tempfile
 
-import namespaces
+from lib import namespaces
 
-from cluster import BUILD, base_directory, program
-from needs import need_programs, skip
-from secured import replace
+from lib.cluster import BUILD, base_directory, program
+from lib.needs import need_programs, skip
+from lib.secured import replace
 
 GOPATH = "/usr/share/gocode"
 SOURCE = f"{GOPATH}/src/go.etcd.io/etcd/tests/e2e"

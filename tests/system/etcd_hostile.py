@@ -16,12 +16,12 @@ import socket
 import threading
 import time
 
-from cluster import Cluster, wait_for
-from etcd_api import (CALLS, EXHAUSTED, INVALID, NOT_EXECUTED, OUT_OF_RANGE, STREAMS, UNAVAILABLE, UNIMPLEMENTED, Gateway, Grpc,
-                      GrpcStream, delimited, error_of, expect_error, framed, message_of, prefix, to_json, varint)
 from http2 import (CANCEL, CLIENT_MEMORY, DATA, END_STREAM, HELD, LARGEST, RST_STREAM, VALUE, check_growth, fields_of, finish,
                    frame, single, u32)
-from secured import MIB, connect, expect, head, read_answer, run, stop
+from lib.cluster import Cluster, wait_for
+from lib.etcd_api import (CALLS, EXHAUSTED, INVALID, NOT_EXECUTED, OUT_OF_RANGE, STREAMS, UNAVAILABLE, UNIMPLEMENTED, Gateway, Grpc,
+                          GrpcStream, delimited, error_of, expect_error, framed, message_of, prefix, to_json, varint)
+from lib.secured import MIB, connect, expect, head, read_answer, run, stop
 
 REQUEST_BYTES = 1536 * 1024
 WATCHES = "trilith_watches"

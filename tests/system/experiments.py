@@ -18,7 +18,7 @@ import sys
 import tempfile
 import time
 
-from cluster import ROOT, names_dashboard
+from lib.cluster import ROOT, names_dashboard
 
 BUILD = os.path.abspath(os.environ.get("builddir", os.path.join(ROOT, "build")))
 PAGE = os.path.join(ROOT, "docs", "experiments.md")

@@ -23,7 +23,7 @@ import time
 from urllib.parse import parse_qs, quote, urlsplit
 
 import shards
-from cluster import Cluster, Fake, free_ports, program, run_on_terminal, run_trilith, wait_for
+from lib.cluster import Cluster, Fake, free_ports, program, run_on_terminal, run_trilith, wait_for
 
 ROWS = 6000
 ROWS_BEFORE_KILL = 4500         # more than a transaction holds, in each tablet

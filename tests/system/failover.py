@@ -9,7 +9,7 @@ import json
 import subprocess
 import time
 
-from cluster import Cluster, program, wait_for
+from lib.cluster import Cluster, program, wait_for
 from limits import at_most
 
 

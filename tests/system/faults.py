@@ -15,7 +15,7 @@ import signal
 import subprocess
 import time
 
-from cluster import Cluster, run_trilith, wait_for
+from lib.cluster import Cluster, run_trilith, wait_for
 from limits import at_most
 
 ENABLED = ["--enable-fault-injection"]

@@ -10,7 +10,7 @@ import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from cluster import Cluster, Node, free_ports, run_trilith, wait_for
+from lib.cluster import Cluster, Node, free_ports, run_trilith, wait_for
 
 KEYS = 48
 SHARD = "/key-value-store-shard"

@@ -14,8 +14,8 @@ import struct
 import subprocess
 import tempfile
 
-from cluster import ROOT, base_directory, h2o_directory, program
-from needs import need_programs
+from lib.cluster import ROOT, base_directory, h2o_directory, program
+from lib.needs import need_programs
 
 DT_FLAGS, DF_SYMBOLIC = 30, 2
 

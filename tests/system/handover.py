@@ -13,9 +13,9 @@ import subprocess
 import threading
 import time
 
-from cluster import Cluster, program, run_trilith, wait_for
+from lib.cluster import Cluster, program, run_trilith, wait_for
+from lib.shim import Shim
 from limits import at_least, at_most
-from shim import Shim
 
 INTERVAL = 0.005      # of the open-loop writer
 WORKERS = 24

@@ -29,10 +29,10 @@ import sys
 import threading
 import time
 
-from cluster import Cluster, wait_for
+from lib.cluster import Cluster, wait_for
+from lib.load import Caller
 from limits import at_most
 from linear import Load
-from load import Caller
 
 MIB = 1 << 20
 CLIENT_MEMORY = 32 * MIB         # of each node: the attacks are several times as large

@@ -17,9 +17,9 @@ import subprocess
 
 import hpack
 
-from cluster import Cluster, trusting, wait_for
-from needs import need_programs
-from secured import MIB, TIMEOUT, Certificate, add_token, connect, run, stop
+from lib.cluster import Cluster, trusting, wait_for
+from lib.needs import need_programs
+from lib.secured import MIB, TIMEOUT, Certificate, add_token, connect, run, stop
 
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 DATA, HEADERS, PRIORITY, RST_STREAM, SETTINGS, _, PING, GOAWAY, WINDOW_UPDATE, CONTINUATION = range(10)

@@ -15,7 +15,7 @@ import tempfile
 
 import yaml
 
-from cluster import ROOT, Cluster, base_directory, h2o_directory
+from lib.cluster import ROOT, Cluster, base_directory, h2o_directory
 
 COMPOSE_FILES = ("compose.yml", "docker/partition/compose.yml", "docker/secure/compose.yml", "docker/shards/compose.yml")
 

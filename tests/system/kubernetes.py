@@ -23,10 +23,10 @@ import time
 
 from urllib.parse import quote
 
-from cluster import ROOT, Answer, Cluster, cpu_us, free_ports, run_trilith, trusting, wait_for
-from needs import need_programs
-from programs import Programs, restart_in_turn
-from secured import TIMEOUT, Certificate, add_token, bearer, expect, openssl, replace, wait_live
+from lib.cluster import ROOT, Answer, Cluster, cpu_us, free_ports, run_trilith, trusting, wait_for
+from lib.needs import need_programs
+from lib.programs import Programs, restart_in_turn
+from lib.secured import TIMEOUT, Certificate, add_token, bearer, expect, openssl, replace, wait_live
 
 sys.path.insert(0, os.path.join(ROOT, "bench"))
 import compare  # noqa: E402

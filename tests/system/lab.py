@@ -14,10 +14,10 @@ import subprocess
 import time
 import types
 
-import cluster
-from cluster import ROOT, Cluster, Node, wait_for
+from lib import cluster
+from lib.cluster import ROOT, Cluster, Node, wait_for
+from lib.needs import need_root, skip, succeeds
 from limits import at_most
-from needs import need_root, skip, succeeds
 
 NAMES = [f"node{i}" for i in range(1, 6)]
 

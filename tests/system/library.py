@@ -7,7 +7,7 @@ import re
 import shlex
 import subprocess
 
-from cluster import ROOT, Cluster, program
+from lib.cluster import ROOT, Cluster, program
 
 
 def output(*command, **variables):

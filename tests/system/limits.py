@@ -15,7 +15,7 @@ import subprocess
 import sys
 import time
 
-from needs import SKIPPED
+from lib.needs import SKIPPED
 
 FIGURES = "TRILITH_TEST_FIGURES"     # the file that collects the figures of a run, a JSON object a line
 
@@ -26,15 +26,15 @@ MEASURING = (
     ("handover", "--tries", "20"),
     ("hostile", "--seconds", "10"),
     ("security_hostile", "floods"),
-    ("turns", "--seconds", "20"),
-    ("rows", "--rows", "1000000"),
+    ("loop_latency", "--seconds", "20"),
+    ("large_restart", "--rows", "1000000"),
     ("snapshot", "--rows", "400000", "--kills", "0"),
     ("slow_flush", "--seconds", "30", "--roles", "follower,leader"),
-    ("chain", "--entries", "200000", "--log-retain", "1GiB"),
-    ("causal", "--rounds", "5", "--seconds", "2"),
-    ("names",),
-    ("kvs",),
-    ("families",),
+    ("log_verify", "--entries", "200000", "--log-retain", "1GiB"),
+    ("compat_causal", "--rounds", "5", "--seconds", "2"),
+    ("dns_names",),
+    ("compat_kvs",),
+    ("compat_key_value_store",),
     ("shards",),
     ("resharding", "--kills", "15"),
     ("resharding", "--rows", "1000000"),

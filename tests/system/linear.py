@@ -23,9 +23,9 @@ from bisect import bisect_right
 from collections import defaultdict
 from dataclasses import dataclass, replace
 
-import load
-from cluster import wait_for
-from load import NOT_SENT, Caller
+from lib import load
+from lib.cluster import wait_for
+from lib.load import NOT_SENT, Caller
 
 KEYS = ("{shared}/a", "{shared}/b", "{shared}/c")  # The tag puts them into one tablet, so that their revisions are comparable.
 NEVER = float("inf")
@@ -247,7 +247,7 @@ class Sharer(Caller):
 
 
 class Load(load.Load):
-    """The clients of load.py, and some that share keys, whose history is judged."""
+    """The clients of lib/load.py, and some that share keys, whose history is judged."""
 
     def __init__(self, cluster, clients=8, sharers=4, seed=1):
         super().__init__(cluster, clients, seed)

@@ -30,10 +30,10 @@ import sys
 import threading
 import time
 
-import cluster
-from cluster import Cluster, Node, wait_for
+from lib import cluster
+from lib.cluster import Cluster, Node, wait_for
+from lib.needs import need_root
 from limits import at_most
-from needs import need_root
 
 MIB = 1024 * 1024
 MISSED_VALUES = 15

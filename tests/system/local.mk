@@ -18,38 +18,38 @@ tests_system_client_load_LDADD = libtrilith.a libbase.a $(CURL_LIBS) $(JANSSON_L
 # CI runs the first ones with sanitizers, and the others in `make distcheck`.
 sanitized_system_tests = tests/system/basic.py tests/system/faults.py tests/system/security_hostile.py \
     tests/system/shell.py tests/system/command_line.py
-release_system_tests = tests/system/api_description.py tests/system/chain.py tests/system/completion.sh \
+release_system_tests = tests/system/api_description.py tests/system/log_verify.py tests/system/completion.sh \
     tests/system/linear.py tests/system/manual.sh tests/system/one_key_space.py tests/system/set_aside.py
 TESTS += $(sanitized_system_tests) $(release_system_tests)
 dist_check_SCRIPTS += tests/system/admin_commands.py \
     tests/system/alerts.py tests/system/api_description.py tests/system/backup.py tests/system/basic.py \
-    tests/system/causal.py tests/system/chain.py tests/system/clocks.py tests/system/completion.sh \
+    tests/system/compat_causal.py tests/system/log_verify.py tests/system/clocks.py tests/system/completion.sh \
     tests/system/containers.py tests/system/crash.py tests/system/crash_points.py \
     tests/system/dashboard.py tests/system/demo.py tests/system/documents.py \
     tests/system/etcd_clients.py tests/system/etcd_differential.py tests/system/etcd_hostile.py \
     tests/system/experiments.py tests/system/export.py \
-    tests/system/failover.py tests/system/families.py tests/system/faults.py \
+    tests/system/failover.py tests/system/compat_key_value_store.py tests/system/faults.py \
     tests/system/growth.py tests/system/image.py tests/system/set_aside.py \
-    tests/system/handover.py tests/system/hostile.py tests/system/http2.py tests/system/kvs.py tests/system/lab.py \
+    tests/system/handover.py tests/system/hostile.py tests/system/http2.py tests/system/compat_kvs.py tests/system/lab.py \
     tests/system/library.py tests/system/limits.py tests/system/linear.py tests/system/links.py tests/system/manual.sh \
-    tests/system/members.py tests/system/moves.py tests/system/names.py tests/system/one_key_space.py tests/system/overview.py \
-    tests/system/power_cut.py tests/system/procedures.py tests/system/quickstart.py tests/system/readiness.py \
+    tests/system/members.py tests/system/moves.py tests/system/dns_names.py tests/system/one_key_space.py tests/system/overview.py \
+    tests/system/power_cut.py tests/system/security_procedures.py tests/system/quickstart.py tests/system/readiness.py \
     tests/system/repair.py tests/system/resharding.py tests/system/security.py tests/system/security_hostile.py \
-    tests/system/command_line.py tests/system/locks.py tests/system/service.py tests/system/secure_clients.py \
-    tests/system/routing.py tests/system/rows.py tests/system/shards.py tests/system/shards_shown.py tests/system/shell.py \
+    tests/system/command_line.py tests/system/locks.py tests/system/service.py tests/system/security_clients.py \
+    tests/system/routing.py tests/system/large_restart.py tests/system/shards.py tests/system/shards_status.py tests/system/shell.py \
     tests/system/slow_flush.py tests/system/snapshot.py tests/system/soak.py tests/system/space.py \
-    tests/system/synced.py tests/system/tentative.py tests/system/turns.py tests/system/upgrade.py \
+    tests/system/fsync.py tests/system/tentative.py tests/system/loop_latency.py tests/system/upgrade.py \
     tests/system/watches.py
 dist_check_SCRIPTS += tests/system/node_config.py
 dist_check_SCRIPTS += tests/system/etcd_e2e.py tests/system/kubernetes.py tests/system/patroni.py
 dist_check_SCRIPTS += tests/system/deployment.py tests/system/package.py tests/system/statefulset.py
 dist_check_SCRIPTS += tests/system/archive.py tests/system/h2o.py tests/system/symbolic.sh tests/system/small_machines.py
-EXTRA_DIST += tests/system/engine.py tests/system/package.Dockerfile tests/system/package_machine.py \
-    tests/system/package_unit.py
-EXTRA_DIST += tests/run tests/system/cluster.py tests/system/disk.py tests/system/etcd_api.py tests/system/load.py \
-    tests/system/namespaces.py tests/system/needs.py tests/system/secured.py tests/system/shim.py
-EXTRA_DIST += tests/system/library_types.c tests/system/programs.py
-EXTRA_DIST += tests/system/browser.py tests/system/screenshots.py
+EXTRA_DIST += tests/system/lib/engine.py tests/system/package.Dockerfile tests/system/lib/package_machine.py \
+    tests/system/lib/package_unit.py
+EXTRA_DIST += tests/run tests/system/lib/__init__.py tests/system/lib/cluster.py tests/system/lib/disk.py tests/system/lib/etcd_api.py tests/system/lib/load.py \
+    tests/system/lib/namespaces.py tests/system/lib/needs.py tests/system/lib/secured.py tests/system/lib/shim.py
+EXTRA_DIST += tests/system/library_types.c tests/system/lib/programs.py
+EXTRA_DIST += tests/system/lib/browser.py tests/system/screenshots.py
 CLEANFILES += axe-core-*.tgz
 
 system_test_environment = builddir='$(abs_builddir)' PYTHONDONTWRITEBYTECODE=1
@@ -59,15 +59,15 @@ system-test-needs: $(system_test_needs)
 
 # What CI runs beyond `make check`, each test with the length that it has by itself. Each is a target of its own, so
 # that `make -j` runs tests that wait beside tests that compute. The longest ones begin.
-SYSTEM_TESTS = resharding readiness dashboard members admin_commands alerts backup causal clocks crash demo documents experiments export failover \
-    families growth handover hostile http2 image kvs lab library locks moves names overview power_cut procedures quickstart repair routing rows secure_clients security security_hostile \
-    shards shards_shown slow_flush snapshot space synced tentative turns upgrade watches \
+SYSTEM_TESTS = resharding readiness dashboard members admin_commands alerts backup compat_causal clocks crash demo documents experiments export failover \
+    compat_key_value_store growth handover hostile http2 image compat_kvs lab library locks moves dns_names overview power_cut security_procedures quickstart repair routing large_restart security_clients security security_hostile \
+    shards shards_status slow_flush snapshot space fsync tentative loop_latency upgrade watches \
     service etcd_clients etcd_differential etcd_hostile
 SYSTEM_TESTS += archive deployment h2o node_config small_machines
 # These are not about disks. With the variable MEMORY_DIR, a directory of a tmpfs, they have their data there: their many nodes
 # would keep a disk busy, and a disk that hangs for all nodes at once causes elections and timeouts at any step.
-MEMORY_TESTS = admin_commands alerts backup causal dashboard documents experiments export failover families growth hostile http2 kvs library locks members names \
-    overview procedures readiness repair resharding routing secure_clients security security_hostile shards shards_shown tentative watches \
+MEMORY_TESTS = admin_commands alerts backup compat_causal dashboard documents experiments export failover compat_key_value_store growth hostile http2 compat_kvs library locks members dns_names \
+    overview security_procedures readiness repair resharding routing security_clients security security_hostile shards shards_status tentative watches \
     etcd_clients etcd_differential etcd_hostile
 MEMORY_TESTS += deployment
 MEMORY_TESTS += node_config
@@ -114,7 +114,7 @@ check-hostile: $(system_test_needs)
 check-tentative: $(system_test_needs)
 	$(system_test_environment) $(srcdir)/tests/system/tentative.py --rounds 30
 check-turns: $(system_test_needs)
-	$(system_test_environment) $(srcdir)/tests/system/turns.py --seconds 20
+	$(system_test_environment) $(srcdir)/tests/system/loop_latency.py --seconds 20
 check-upgrade: $(system_test_needs)
 	$(system_test_environment) $(srcdir)/tests/system/upgrade.py --rounds 5
 check-members: $(system_test_needs)
@@ -129,7 +129,7 @@ check-repair: $(system_test_needs)
 check-resharding: $(system_test_needs)
 	$(system_test_environment) $(srcdir)/tests/system/resharding.py --rows 1000000
 check-rows: $(system_test_needs)
-	$(system_test_environment) $(srcdir)/tests/system/rows.py --rows 1000000
+	$(system_test_environment) $(srcdir)/tests/system/large_restart.py --rows 1000000
 # 13 GB of disk; about eleven minutes.
 check-slow-flush: $(system_test_needs)
 	$(system_test_environment) $(srcdir)/tests/system/slow_flush.py --seconds 300 \
@@ -143,7 +143,7 @@ check-space: $(system_test_needs)
 check-soak: $(system_test_needs)
 	$(system_test_environment) $(srcdir)/tests/system/soak.py --minutes 10
 check-chain: $(system_test_needs)
-	$(system_test_environment) $(srcdir)/tests/system/chain.py --entries 1000000 --log-retain 1GiB
+	$(system_test_environment) $(srcdir)/tests/system/log_verify.py --entries 1000000 --log-retain 1GiB
 
 # Programs that were written for etcd. These targets install what they need. Kubernetes comes from conda-forge, which needs
 # micromamba, unless KUBERNETES_BIN names a directory with its programs.

@@ -14,7 +14,7 @@ import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from cluster import ROOT, Cluster, program, run_trilith, wait_for
+from lib.cluster import ROOT, Cluster, program, run_trilith, wait_for
 
 SLEEPER = ("sh", "-c", "sleep 600 & echo $$ $! $TRILITH_FENCE; wait")
 STUBBORN = ("sh", "-c", "trap 'echo term' TERM; echo $$; while :; do sleep 0.05; done 2>/dev/null")

@@ -17,7 +17,7 @@ import subprocess
 import threading
 import time
 
-from cluster import Cluster, program, run_trilith, wait_for
+from lib.cluster import Cluster, program, run_trilith, wait_for
 from linear import Load
 
 

@@ -16,8 +16,8 @@ import json
 import os
 import re
 
-import disk
-from cluster import Cluster, run_trilith, wait_for
+from lib import disk
+from lib.cluster import Cluster, run_trilith, wait_for
 from shards import replicas
 from space import MIB, Image
 

@@ -7,10 +7,10 @@ import shutil
 import signal
 import subprocess
 
-from cluster import BUILD, Cluster, Fake, trusting, wait_for
-from namespaces import enter, run
-from needs import need_programs
-from secured import Certificate, replace
+from lib.cluster import BUILD, Cluster, Fake, trusting, wait_for
+from lib.namespaces import enter, run
+from lib.needs import need_programs
+from lib.secured import Certificate, replace
 
 CONFIG, SECRET = "/etc/trilith/trilith.conf", "/etc/trilith/secret"
 SECURED = f"secret-file = {SECRET}"

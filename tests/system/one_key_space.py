@@ -10,7 +10,7 @@ import os
 import re
 import urllib.parse
 
-from cluster import ROOT, Cluster
+from lib.cluster import ROOT, Cluster
 
 PAGE = os.path.join(ROOT, "docs", "older-apis.md")
 

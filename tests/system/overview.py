@@ -11,8 +11,8 @@ import signal
 import threading
 import time
 
-from cluster import Cluster, cpu_us, run_trilith, wait_for
-from secured import add_token, bearer
+from lib.cluster import Cluster, cpu_us, run_trilith, wait_for
+from lib.secured import add_token, bearer
 
 ENABLED = ["--enable-fault-injection"]
 PATHS = ["/v1/overview", "/v1/overview/history?group=1", "/v1/events"]

@@ -16,11 +16,11 @@ import subprocess
 import sys
 import tempfile
 
-import package_unit
-from cluster import ROOT
-from engine import Network, blocks_of, docker, need_engine
-from needs import skip
-from package_machine import Container, Machine
+from lib import package_unit
+from lib.cluster import ROOT
+from lib.engine import Network, blocks_of, docker, need_engine
+from lib.needs import skip
+from lib.package_machine import Container, Machine
 
 SUITES = {"12": "bookworm", "13": "trixie"}
 COMPILER = "gcc libc6-dev pkg-config"

@@ -19,10 +19,10 @@ import tempfile
 import time
 import urllib.request
 
-from cluster import Cluster, free_ports, run_trilith, wait_for
-from needs import need_programs
-from programs import Programs, restart_in_turn
-from secured import TIMEOUT, add_token, expect, read, replace
+from lib.cluster import Cluster, free_ports, run_trilith, wait_for
+from lib.needs import need_programs
+from lib.programs import Programs, restart_in_turn
+from lib.secured import TIMEOUT, add_token, expect, read, replace
 
 POSTGRESQL = max(glob.glob("/usr/lib/postgresql/[1-9][0-9]/bin"), default="/usr/lib/postgresql/VERSION/bin")
 SCOPE = "test"

@@ -4,7 +4,7 @@ was acknowledged may be lost, and whatever a cut leaves, the next start goes on 
 
 Clusters live one after the other, several at a time: each is cut in its birth, then under load, with
 followers brought back by snapshots and members coming and going meanwhile. Clients outside know what was
-acknowledged (load.py, linear.py): puts, appends with Idempotency-Key, conditional puts, deletes, and
+acknowledged (lib/load.py, linear.py): puts, appends with Idempotency-Key, conditional puts, deletes, and
 values of 1 MiB, which also make the tables be flushed and the log be deleted all the time.
 
 The clusters of every third worker have tablets, so that the cuts meet the shared tail of the log and its draining.
@@ -30,12 +30,12 @@ import threading
 import time
 import traceback
 
-import disk
 import linear
-from cluster import BUILD, Cluster, program, wait_for
-from load import Client
+from lib import disk
+from lib.cluster import BUILD, Cluster, program, wait_for
+from lib.load import Client
+from lib.shim import Shim
 from shards import replicas
-from shim import Shim
 
 LIFE_CUTS = 30                            # of one cluster, about
 LARGE_KEYS = 16

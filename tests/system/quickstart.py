@@ -13,8 +13,8 @@ import socket
 import subprocess
 import tempfile
 
-from cluster import ROOT, base_directory, names_dashboard, program, wait_for
-from namespaces import enter, run
+from lib.cluster import ROOT, base_directory, names_dashboard, program, wait_for
+from lib.namespaces import enter, run
 
 
 def make_checkout(directory):

@@ -10,8 +10,8 @@ import json
 import sys
 from concurrent.futures import ThreadPoolExecutor
 
-from cluster import Cluster, run_trilith, wait_for
-from load import Load
+from lib.cluster import Cluster, run_trilith, wait_for
+from lib.load import Load
 
 KEYS = 96
 

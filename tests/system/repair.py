@@ -24,8 +24,8 @@ import random
 import signal
 import struct
 
-from cluster import Cluster, run_trilith, wait_for
-from load import Caller, Load
+from lib.cluster import Cluster, run_trilith, wait_for
+from lib.load import Caller, Load
 
 ROW_HEADER_BYTES = 96
 NODE_HEADER_BYTES = 8

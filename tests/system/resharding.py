@@ -30,12 +30,12 @@ import time
 from collections import Counter, defaultdict
 
 import shards
-from cluster import Cluster, wait_for
-from families import DIALECTS, Store, await_view
-from kvs import SUCCESS, waits
+from compat_key_value_store import DIALECTS, Store, await_view
+from compat_kvs import SUCCESS, waits
+from lib.cluster import Cluster, wait_for
+from lib.load import Caller
+from lib.namespaces import Network, enter
 from limits import at_least, at_most
-from load import Caller
-from namespaces import Network, enter
 from snapshot import Load as Bench, fill
 
 WRITES = 600

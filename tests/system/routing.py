@@ -13,7 +13,7 @@ import json
 import subprocess
 import threading
 
-from cluster import Cluster, Fake, program, run_trilith, wait_for
+from lib.cluster import Cluster, Fake, program, run_trilith, wait_for
 
 WRITES = 60
 # A transaction writes a key only once, so each of these lines is at least one request.

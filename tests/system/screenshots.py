@@ -5,9 +5,9 @@ import subprocess
 import sys
 import time
 
-from browser import Browser
-from cluster import Cluster, Node, program
-from needs import need_programs
+from lib.browser import Browser
+from lib.cluster import Cluster, Node, program
+from lib.needs import need_programs
 
 FIRST_PORT = 8080                       # The lab has the same ports.
 LOAD_S = 25

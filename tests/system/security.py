@@ -19,13 +19,13 @@ from urllib.parse import quote, unquote
 import faults
 import set_aside
 
-from cluster import Cluster, Keys, trusting, wait_for
-from etcd_api import Grpc, expect_error
-from load import Load
-from needs import need_programs
-from secured import (MIB, PATIENCE, SECRET_REFUSALS, TIMEOUT, Certificate, Session, add_token, ask, bearer, connect,
-                     denied, elections_of, expect, expect_denial, handshakes, head, openssl, read, read_answer,
-                     read_to_end, replace, run, security_of, stop, token_names, wait_live, wait_logged, wait_metric)
+from lib.cluster import Cluster, Keys, trusting, wait_for
+from lib.etcd_api import Grpc, expect_error
+from lib.load import Load
+from lib.needs import need_programs
+from lib.secured import (MIB, PATIENCE, SECRET_REFUSALS, TIMEOUT, Certificate, Session, add_token, ask, bearer, connect,
+                         denied, elections_of, expect, expect_denial, handshakes, head, openssl, read, read_answer,
+                         read_to_end, replace, run, security_of, stop, token_names, wait_live, wait_logged, wait_metric)
 
 JSON = {"Content-Type": "application/json"}
 FORM = {"Content-Type": "application/x-www-form-urlencoded"}

@@ -16,13 +16,13 @@ import ssl
 import struct
 import subprocess
 
-from cluster import ROOT, Cluster, Keys, Node, free_ports, trusting, wait_for
+from lib.cluster import ROOT, Cluster, Keys, Node, free_ports, trusting, wait_for
+from lib.load import Load
+from lib.needs import need_programs
+from lib.secured import (MIB, PATIENCE, SECRET_REFUSALS, TIMEOUT, Certificate, Session, connect, denied, elections_of, expect,
+                         expect_denial, handshakes, head, read, read_answer, read_to_end, run, stop, wait_live, wait_logged,
+                         wait_metric)
 from limits import at_most
-from load import Load
-from needs import need_programs
-from secured import (MIB, PATIENCE, SECRET_REFUSALS, TIMEOUT, Certificate, Session, connect, denied, elections_of, expect,
-                     expect_denial, handshakes, head, read, read_answer, read_to_end, run, stop, wait_live, wait_logged,
-                     wait_metric)
 
 PEER_PORT_OFFSET = 10000
 FRAME_MAGIC = b"TRL1"

@@ -9,7 +9,7 @@ import signal
 import subprocess
 import time
 
-from cluster import ROOT, Cluster, free_ports, program, run_trilith, wait_for
+from lib.cluster import ROOT, Cluster, free_ports, program, run_trilith, wait_for
 
 
 def check(*options, **variables):

@@ -11,7 +11,7 @@ import re
 import shutil
 import signal
 
-from cluster import Cluster, wait_for
+from lib.cluster import Cluster, wait_for
 
 KEYS = 40
 MARKER = b"flipped-by-the-test"

@@ -30,11 +30,11 @@ from collections import defaultdict
 from urllib.parse import quote
 
 import linear
-from cluster import Cluster, cpu_us, program, wait_for
-from families import STRICT, FormMember, Store
+from compat_key_value_store import STRICT, FormMember, Store
+from lib.cluster import Cluster, cpu_us, program, wait_for
+from lib.load import Caller
+from lib.namespaces import Network, enter
 from limits import at_most
-from load import Caller
-from namespaces import Network, enter
 
 KVS_KEYS = 60
 TABLETS = 24

@@ -19,7 +19,7 @@ import threading
 import time
 import urllib.parse
 
-from cluster import Cluster, program, run_trilith
+from lib.cluster import Cluster, program, run_trilith
 
 SEED = 20240607
 

@@ -13,10 +13,10 @@ import os
 import threading
 import time
 
-from cluster import Cluster
+from lib.cluster import Cluster
+from lib.load import Caller, Load
+from lib.shim import Shim
 from limits import at_least, at_most
-from load import Caller, Load
-from shim import Shim
 
 MB = 1000 * 1000
 RSS_ANON_MAX = 300 * MB

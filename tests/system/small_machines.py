@@ -15,8 +15,8 @@ import signal
 import socket
 import subprocess
 
-from cluster import Cluster, program, run_trilith, wait_for
-from needs import need_root, skip
+from lib.cluster import Cluster, program, run_trilith, wait_for
+from lib.needs import need_root, skip
 
 MIB, GIB = 1 << 20, 1 << 30
 SMALL_ADDRESS_SPACE = ["prlimit", f"--as={512 * GIB}"]

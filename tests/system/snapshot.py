@@ -14,7 +14,7 @@ import re
 import subprocess
 import time
 
-from cluster import Cluster, program, wait_for
+from lib.cluster import Cluster, program, wait_for
 from limits import at_least
 
 

@@ -9,7 +9,7 @@ import json
 import subprocess
 import time
 
-from cluster import Cluster, program
+from lib.cluster import Cluster, program
 
 
 def main():

@@ -19,8 +19,8 @@ import resource
 import subprocess
 import time
 
-import disk
-from cluster import Cluster, program, run_trilith, wait_for
+from lib import disk
+from lib.cluster import Cluster, program, run_trilith, wait_for
 from limits import at_most
 
 MIB = 1024 * 1024

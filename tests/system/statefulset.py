@@ -15,12 +15,12 @@ import os
 import subprocess
 import threading
 
-from cluster import BUILD, ROOT, Cluster
 from deployment import environment_of
-from engine import Network, commands_of, docker, need_engine
 from kubernetes import ControlPlane, paced
-from needs import need_programs, succeeds
-from secured import expect
+from lib.cluster import BUILD, ROOT, Cluster
+from lib.engine import Network, commands_of, docker, need_engine
+from lib.needs import need_programs, succeeds
+from lib.secured import expect
 
 NAMESPACE = "trilith"
 CORE = f"/api/v1/namespaces/{NAMESPACE}"

@@ -24,10 +24,10 @@ import subprocess
 import threading
 import time
 
-import cluster
-from cluster import Cluster, run_trilith, wait_for
+from lib import cluster
+from lib.cluster import Cluster, run_trilith, wait_for
+from lib.needs import need_programs, skip, succeeds
 from limits import at_most
-from needs import need_programs, skip, succeeds
 from watches import Watch
 
 REVISION = "41d977d"            # the oldest version from which a rolling upgrade is supported

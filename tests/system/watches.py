@@ -20,7 +20,7 @@ import threading
 import time
 import uuid
 
-from cluster import Cluster, run_trilith, wait_for
+from lib.cluster import Cluster, run_trilith, wait_for
 from limits import at_most
 
 MIB = 1 << 20

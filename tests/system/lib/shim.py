@@ -4,7 +4,7 @@ import mmap
 import os
 import struct
 
-from cluster import program
+from lib.cluster import program
 
 FIELDS = ("commits", "syncs", "hold", "delay_us", "fail", "lose", "table_delay_us")
 

@@ -3,8 +3,8 @@
 import tempfile
 import time
 
-from package_machine import CONFIG
-from secured import Certificate
+from lib.package_machine import CONFIG
+from lib.secured import Certificate
 
 MANY = 11
 DROP_IN = "/run/systemd/system/trilith.service.d"

@@ -4,7 +4,7 @@ import os
 import subprocess
 import sys
 
-from needs import need_root, skip, succeeds
+from lib.needs import need_root, skip, succeeds
 
 INSIDE = "TRILITH_TEST_INSIDE"
 

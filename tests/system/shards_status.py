@@ -7,7 +7,7 @@ import json
 import re
 import time
 
-from cluster import Cluster, program, run_on_terminal, run_trilith, wait_for
+from lib.cluster import Cluster, program, run_on_terminal, run_trilith, wait_for
 
 KEYS = 60
 
@@ -196,7 +196,7 @@ def main():
         repeated(check_groups, cluster.nodes, second)
         check_losses(cluster.nodes, first, second)
         check_reshard(cluster.nodes)
-    print("shards_shown: ok")
+    print("shards_status: ok")
 
 
 if __name__ == "__main__":

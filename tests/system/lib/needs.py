@@ -12,7 +12,7 @@ import signal
 import subprocess
 import sys
 
-from cluster import BUILD, base_directory
+from lib.cluster import BUILD, base_directory
 
 SKIPPED = 77                            # Automake and tests/run count this exit code as a skip.
 OWNER = "TRILITH_TEST_OWNER"            # This is UID:GID of the user for whom the test runs under sudo.

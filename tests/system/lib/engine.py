@@ -8,8 +8,8 @@ import subprocess
 import sys
 import textwrap
 
-from cluster import ROOT
-from needs import skip, succeeds
+from lib.cluster import ROOT
+from lib.needs import skip, succeeds
 
 
 def docker(*arguments, timeout=300, **options):

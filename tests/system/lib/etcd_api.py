@@ -11,9 +11,9 @@ import re
 import time
 import urllib.parse
 
-from cluster import ROOT
 from http2 import DATA, END_STREAM, FRAME_BYTES, Client, fields_of, frame, u32
-from secured import PATIENCE, TIMEOUT
+from lib.cluster import ROOT
+from lib.secured import PATIENCE, TIMEOUT
 
 INVALID, NOT_FOUND, DENIED, EXHAUSTED, PRECONDITION, OUT_OF_RANGE, UNIMPLEMENTED, UNAVAILABLE, UNAUTHENTICATED = (
     3, 5, 7, 8, 9, 11, 12, 14, 16)

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """What a turn of a node's loop costs in CPU time while requests are large, and that no leader loses its place by it.
 
-turns.py [--seconds N] [--only LOAD] [--connections N]
+loop_latency.py [--seconds N] [--only LOAD] [--connections N]
 
 txn    250 connections with transactions of nothing but three gets of 1 MB
 put    16 connections with puts of 1 MiB
@@ -20,7 +20,7 @@ import socket
 import subprocess
 import time
 
-from cluster import Cluster, program
+from lib.cluster import Cluster, program
 from limits import at_most
 
 MB = 1000 * 1000
@@ -156,7 +156,7 @@ def run(cluster, name, load, args):
     slow = [1000 * quantile(b, a, 0.999) for b, a in zip(before, after)]
     count = sum(a[-1][1] - b[-1][1] for b, a in zip(before, after))
     at = cluster.nodes.index(leader)
-    print(f"turns: {name}: " + ", ".join(f"{n} x {s}" for s, n in sorted(statuses.items())) +
+    print(f"loop_latency: {name}: " + ", ".join(f"{n} x {s}" for s, n in sorted(statuses.items())) +
           f"; {elections} elections; CPU time of {count:.0f} turns, p99.9: leader {slow[at]:.2f} ms, others "
           + " ".join(f"{s:.2f}" for i, s in enumerate(slow) if i != at) + " ms", flush=True)
     assert statuses and set(statuses) <= {200, 201, 429, 503, 504}, statuses

@@ -10,8 +10,8 @@ import tarfile
 import tempfile
 import time
 
-from cluster import BUILD, base_directory, wait_for
-from needs import need_programs
+from lib.cluster import BUILD, base_directory, wait_for
+from lib.needs import need_programs
 
 # The browser connects only to the nodes.
 OPTIONS = ("--headless", "--disable-gpu", "--disable-quic", "--no-first-run", "--disable-background-networking",

@@ -19,10 +19,10 @@ import textwrap
 import threading
 import types
 
-from cluster import BUILD, ROOT, Cluster, Node, trusting, wait_for
-from namespaces import enter, run
-from needs import need_programs
-from secured import Certificate
+from lib.cluster import BUILD, ROOT, Cluster, Node, trusting, wait_for
+from lib.namespaces import enter, run
+from lib.needs import need_programs
+from lib.secured import Certificate
 
 HOSTS = [f"10.0.0.{i}" for i in (1, 2, 3)]
 COMMANDS_S_MAX = 180
@@ -185,7 +185,7 @@ class Writer:
         self.wait_for_writes()
         self.stop()
         assert not self.failure, self.failure
-        print(f"procedures: {self.count} writes of {self.key}, none failed", flush=True)
+        print(f"security_procedures: {self.count} writes of {self.key}, none failed", flush=True)
 
 
 def statuses(nodes, key="shop/stone"):
@@ -324,7 +324,7 @@ def main():
                 procedure(operator)
                 operator.finish_writers()
     assert not page.commands_left, f"commands that were not run: {page.commands_left}"
-    print("procedures: a new cluster, own certificates, closing and rotation work as docs/security.md says")
+    print("security_procedures: a new cluster, own certificates, closing and rotation work as docs/security.md says")
 
 
 if __name__ == "__main__":

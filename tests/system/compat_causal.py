@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """The family /key-value-store on three nodes: a first session, and what it costs beside /v1/kv.
 
-causal.py [--rounds N] [--seconds N]
+compat_causal.py [--rounds N] [--seconds N]
 
 session  the answers of each request, also without a quorum
 chain    600 writes, one node after the other, each with the metadata of the answer before it; each value is read
@@ -19,7 +19,7 @@ import statistics
 import subprocess
 import time
 
-from cluster import Cluster, cpu_us, program
+from lib.cluster import Cluster, cpu_us, program
 from limits import at_least, at_most
 
 WRITES = 600
@@ -149,7 +149,7 @@ def chain(client):
         with_metadata += times
         without += write_chain(client, "plain", first, None)[0]
     ratio = statistics.median(with_metadata) / statistics.median(without)
-    print(f"causal: {WRITES} writes in a chain, median {statistics.median(with_metadata) * 1000:.2f} ms, slowest "
+    print(f"compat_causal: {WRITES} writes in a chain, median {statistics.median(with_metadata) * 1000:.2f} ms, slowest "
           f"{max(with_metadata) * 1000:.1f} ms; without metadata {statistics.median(without) * 1000:.2f} ms")
     at_most("/key-value-store: a write with metadata / one without", ratio, CHAIN_RATIO_MAX)
 
@@ -178,7 +178,7 @@ def load(cluster, rounds, seconds):
                     bench(family, "--fill")      # each one reads what it has written
                 measured[family].append(bench(family, "--mode", mode, "--seconds", str(seconds)))
         medians = {family: [statistics.median(values) for values in zip(*each)] for family, each in measured.items()}
-        print(f"causal: {mode}s a second, 64 connections, and CPU time of one: " + ", ".join(
+        print(f"compat_causal: {mode}s a second, 64 connections, and CPU time of one: " + ", ".join(
             f"{family} {rate:.0f}, {cpu:.0f} us" for family, (rate, cpu) in medians.items()))
         for family in families[1:]:
             rate, cpu = (value / of_kv for value, of_kv in zip(medians[family], medians["kv"]))
@@ -203,7 +203,7 @@ def main():
         client.close()
         load(cluster, args.rounds, args.seconds)
     without_quorum()
-    print("causal: ok")
+    print("compat_causal: ok")
 
 
 if __name__ == "__main__":

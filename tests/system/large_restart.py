@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Many rows, kill -9 of all, restart: ready soon, replaying only what was not flushed.
 
-rows.py [--rows N]
+large_restart.py [--rows N]
 """
 
 import argparse
@@ -10,7 +10,7 @@ import re
 import subprocess
 import time
 
-from cluster import Cluster, program
+from lib.cluster import Cluster, program
 from limits import at_most
 
 
@@ -24,7 +24,7 @@ def main():
                                        "--fill", "--keys", str(args.rows), "--value-bytes", "256"])
         result = json.loads(out)
         assert result["ok"] == args.rows, result
-        print(f"rows: {args.rows} rows written in {time.monotonic() - start:.0f} s", flush=True)
+        print(f"large_restart: {args.rows} rows written in {time.monotonic() - start:.0f} s", flush=True)
         for node in cluster.nodes:
             node.process.kill()
         for node in cluster.nodes:
@@ -37,7 +37,7 @@ def main():
         replayed = [int(re.findall(r"event=recovered .*group=1 .*replay=(\d+)", n.log_text())[-1])
                     for n in cluster.nodes]
         rows = cluster.wait_equal()[2]
-        print(f"rows: all three ready {elapsed:.2f} s after the restart, replayed {replayed} entries; "
+        print(f"large_restart: all three ready {elapsed:.2f} s after the restart, replayed {replayed} entries; "
               f"{rows} rows, equal digests")
         assert rows == args.rows
         at_most(f"restart of all three with {rows} rows: until they are ready", elapsed, 2, " s")

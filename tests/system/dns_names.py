@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Names: a cluster whose nodes know each other by names, with the first name server dead.
+"""A cluster whose nodes know each other by names, with the first name server dead.
 
 Runs in namespaces of its own (user, mount, network), with its own resolv.conf, hosts and name servers on
 loopback: the first answers until the test stops it, the second always. A resolver then asks the second one
@@ -25,9 +25,9 @@ import threading
 import time
 import types
 
-from cluster import Cluster, run_trilith, wait_for
+from lib.cluster import Cluster, run_trilith, wait_for
+from lib.namespaces import enter, run
 from limits import at_most
-from namespaces import enter, run
 
 DOMAIN = "trilith.test"
 SERVERS = ("127.0.0.10", "127.0.0.11")
@@ -145,7 +145,7 @@ def rolling_restart(first):
         at_most("first name server dead: longest time without a write", writer.longest_s, 5, " s")
         cluster.wait_equal()
         command_line(cluster)
-        print(f"names: rolling restart with the first name server dead: {writer.written} writes, at most {writer.longest_s:.2f} s apart")
+        print(f"dns_names: rolling restart with the first name server dead: {writer.written} writes, at most {writer.longest_s:.2f} s apart")
         first.is_dead = False
 
 
@@ -178,7 +178,7 @@ def two_families():
             for host in ("127.0.0.1", "::1"):
                 assert connects(host, node.port + 10000), f"no listener for peers on {host}"
                 assert is_served(host, node.port), f"no HTTP on {host}"
-        print("names: localhost: both listeners on both families")
+        print("dns_names: localhost: both listeners on both families")
 
 
 def own_name_on_loopback():
@@ -197,7 +197,7 @@ def own_name_on_loopback():
             assert node.kill(15) == 0
             node.empty()
             os.remove(node.log)
-        print("names: an own name on loopback: all addresses where there are others")
+        print("dns_names: an own name on loopback: all addresses where there are others")
 
 
 def what_comes_later():
@@ -221,7 +221,7 @@ def what_comes_later():
             assert node.kill(15) == 0
             node.empty()
             os.remove(node.log)
-        print("names: a start waits for its name and its address")
+        print("dns_names: a start waits for its name and its address")
 
 
 def port_that_is_not_permitted():

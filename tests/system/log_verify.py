@@ -2,7 +2,7 @@
 """The log as a chain of blocks: looked at, verified on all nodes, over what retention has deleted;
 and one flipped byte named by index, by `trilith inspect` and by the node at its start.
 
-chain.py [--entries N] [--log-retain SIZE]
+log_verify.py [--entries N] [--log-retain SIZE]
 """
 
 import argparse
@@ -14,7 +14,7 @@ import threading
 import time
 import urllib.parse
 
-from cluster import Cluster, Fake, program, wait_for
+from lib.cluster import Cluster, Fake, program, wait_for
 from limits import at_most
 
 
@@ -85,7 +85,7 @@ def verified_everywhere(cluster):
     code, out, _ = trilith(*on(cluster), "-o", "table", "log", "verify", "--cluster")
     assert code == 0 and "are whole and agree up to index" in out, out
     latencies.sort()
-    print(f"chain: {counts} entries verified on three nodes in {spent:.2f} s; {len(latencies)} writes beside it, "
+    print(f"log_verify: {counts} entries verified on three nodes in {spent:.2f} s; {len(latencies)} writes beside it, "
           f"p99 {latencies[int(len(latencies) * 0.99)] * 1000:.1f} ms", flush=True)
 
 
@@ -225,7 +225,7 @@ def main():
         for part in (blocks_are_a_chain, verified_everywhere, shown_on_the_command_line,
                      shown_whatever_bytes_a_key_has, shown_over_pages_that_are_cut, a_flipped_byte_is_named):
             part(cluster)
-    print("chain: ok")
+    print("log_verify: ok")
 
 
 if __name__ == "__main__":

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Families: what users of /key-value-store do with three nodes, each in a network namespace of its own.
+"""What users of /key-value-store do with three nodes, each in a network namespace of its own.
 
 The nodes are started with the variables that these users know, and with nothing else.
 
@@ -17,10 +17,10 @@ import shutil
 import subprocess
 import time
 
-import kvs
-from cluster import Cluster, Node, wait_for
+import compat_kvs
+from lib.cluster import Cluster, Node, wait_for
+from lib.namespaces import Network, enter
 from limits import at_most
-from namespaces import Network, enter
 
 PORT = 8085
 KEYS = 30
@@ -78,9 +78,9 @@ class Member(Node):
         return self.ask("GET", "/key-value-store-view")[1].get("view")
 
 
-class FormMember(Member, kvs.Member):
+class FormMember(Member, compat_kvs.Member):
     """Is asked with forms; a request is repeated while a tablet has no leader."""
-    ask = kvs.Member.ask
+    ask = compat_kvs.Member.ask
 
 
 class Client:
@@ -229,10 +229,10 @@ def main():
             for node in store.nodes:
                 cut_off(store, client, node)
             add_and_delete(store, client)
-        print(f"families: lists as {dialect}: a disk replaced, each node cut off, one added and deleted", flush=True)
+        print(f"compat_key_value_store: lists as {dialect}: a disk replaced, each node cut off, one added and deleted", flush=True)
     with Store(network, "ip_port") as store:
         replace_disk(store, started(store))
-    print("families: ip_port for SOCKET_ADDRESS: a disk replaced")
+    print("compat_key_value_store: ip_port for SOCKET_ADDRESS: a disk replaced")
     network.close()
 
 

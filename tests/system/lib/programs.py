@@ -5,7 +5,7 @@ import signal
 import subprocess
 import sys
 
-from cluster import wait_for
+from lib.cluster import wait_for
 
 
 class Programs:

@@ -2,8 +2,8 @@
 
 import subprocess
 
-from cluster import wait_for
-from engine import docker
+from lib.cluster import wait_for
+from lib.engine import docker
 
 CONFIG = "/etc/trilith/trilith.conf"
 # If the engine uses version 1 of cgroups, the kernel offers the memory controller only in that version.

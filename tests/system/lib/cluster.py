@@ -24,7 +24,7 @@ import time
 from urllib.parse import quote
 
 BUILD = os.environ.get("builddir", ".")
-ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
+ROOT = os.path.normpath(os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "..", ".."))
 
 
 def program(name):

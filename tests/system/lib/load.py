@@ -10,7 +10,7 @@ import random
 import threading
 import time
 
-from cluster import Answer
+from lib.cluster import Answer
 
 REGISTERS = 5
 NO_ANSWER = Answer(None, {}, b"")

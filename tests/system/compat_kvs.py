@@ -13,7 +13,7 @@ import time
 import uuid
 from urllib.parse import urlencode
 
-from cluster import Cluster, Node, free_ports, wait_for
+from lib.cluster import Cluster, Node, free_ports, wait_for
 from limits import at_most
 
 K = 3
@@ -133,7 +133,7 @@ def use_large_values(store):
         payload = put(a, "large", value, payload)
         middle = time.monotonic()
         expect_value(b, "large", value, payload)
-        print(f"kvs: 1.5 MiB of {text!r}: put {(middle - began) * 1000:.0f} ms, "
+        print(f"compat_kvs: 1.5 MiB of {text!r}: put {(middle - began) * 1000:.0f} ms, "
               f"get {(time.monotonic() - middle) * 1000:.0f} ms")
         assert a.ask("PUT", "/kvs", key="large", value=value + "v") == (400, error("value too long"))
     assert b.ask("DELETE", "/kvs", key="large") == (200, SUCCESS)
@@ -204,7 +204,7 @@ def main():
     with Store(K - 1) as store:
         add_and_remove(store)
         lose_quorum(store)
-    print("kvs: ok")
+    print("compat_kvs: ok")
 
 
 if __name__ == "__main__":

@@ -5,8 +5,8 @@ import os
 import threading
 import time
 
-from cluster import Cluster, wait_for
-from shim import Shim
+from lib.cluster import Cluster, wait_for
+from lib.shim import Shim
 
 
 def counted(cluster, shims, writes=200):
@@ -17,7 +17,7 @@ def counted(cluster, shims, writes=200):
         assert leader.put("counted", str(number)).status in (200, 201)
         flushed = sum(s.get("commits") > b for s, b in zip(shims, before))
         assert flushed >= 2, f"write {number} was acknowledged with {flushed} flushes"
-    print(f"synced: {writes} writes, each acknowledged after a flush on a majority")
+    print(f"fsync: {writes} writes, each acknowledged after a flush on a majority")
 
 
 def one_held(leader, shim):
@@ -64,7 +64,7 @@ def main():
         leader = cluster.leader()
         i = cluster.nodes.index(leader)
         two_held(leader, [shims[i], shims[i - 1]])
-        print("synced: one flush held up: acknowledged; two held up: not acknowledged until released")
+        print("fsync: one flush held up: acknowledged; two held up: not acknowledged until released")
         fail_one(cluster, shims)
 
 
@@ -86,7 +86,7 @@ def fail_one(cluster, shims):
     cluster.wait_ready()
     cluster.wait_equal()
     assert cluster.nodes[0].get("failed").body == b"y"
-    print("synced: a failed flush ended the process with exit code 4; it came back and caught up")
+    print("fsync: a failed flush ended the process with exit code 4; it came back and caught up")
 
 
 if __name__ == "__main__":

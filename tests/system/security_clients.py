@@ -21,10 +21,10 @@ import time
 
 from concurrent.futures import ThreadPoolExecutor
 
-from cluster import Cluster, Fake, base_directory, free_ports, program, wait_for
-from namespaces import enter
-from needs import need_programs, skip
-from secured import Certificate
+from lib.cluster import Cluster, Fake, base_directory, free_ports, program, wait_for
+from lib.namespaces import enter
+from lib.needs import need_programs, skip
+from lib.secured import Certificate
 
 TOKEN = re.compile(r"trl_[0-9a-f]{64}")
 # With this timeout, a command that retries until its time is over fails the test.

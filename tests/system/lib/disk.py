@@ -17,7 +17,7 @@ import struct
 import subprocess
 import time
 
-from needs import need_programs, need_root, skip, succeeds
+from lib.needs import need_programs, need_root, skip, succeeds
 
 SHUTDOWN = 0x8004587D                     # EXT4_IOC_SHUTDOWN
 NO_LOG_FLUSH = 2

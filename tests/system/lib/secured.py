@@ -12,7 +12,7 @@ import subprocess
 import tempfile
 import time
 
-from cluster import Answer, wait_for
+from lib.cluster import Answer, wait_for
 
 TIMEOUT = 60                            # Seconds after which a missing response counts as a hang.
 PATIENCE = 30                           # Seconds for which a request is repeated during an election.

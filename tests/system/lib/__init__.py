@@ -1,0 +1,1 @@
+"""The modules that the system tests and the benchmarks share."""
