@@ -12,19 +12,25 @@ dist_man_MANS =
 # Where bash-completion looks for the prefixes in XDG_DATA_DIRS.
 bashcompletiondir = $(datadir)/bash-completion/completions
 dist_bashcompletion_DATA =
-dist_check_SCRIPTS =
 ARFLAGS = cr
-EXTRA_DIST = README.md LICENSE docs/guarantees.md docs/operations.md docs/correctness.md \
-    docs/alerts.yml docs/architecture.md docs/experiments.md docs/performance.md docs/sharding.md \
-    docs/style.md CHANGELOG.md CONTRIBUTING.md scripts/build scripts/install-packages scripts/lab \
-    scripts/quickstart scripts/test .dockerignore compose.yml Dockerfile docker/shards/compose.yml \
-    docker/partition/compose.yml docker/partition/groups.sh docker/partition/lab.sh \
-    docker/partition/partition.sh docker/partition/reconnect.sh docker/partition/start-node
-EXTRA_DIST += docker/secure/compose.yml
-EXTRA_DIST += docs/README.md scripts/check-fresh tests/planted tests/unit/no_criterion.sh
-EXTRA_DIST += docs/operations/platforms.md scripts/build-archive scripts/build-h2o scripts/debian-mirror \
-    scripts/h2o-probe.c
 CLEANFILES =
+
+# A directory is distributed with all its files. debian and docker are listed by file, because a package build leaves
+# its output in the first, and docker/secure/private has secrets.
+EXTRA_DIST = .clang-format .dockerignore CHANGELOG.md CONTRIBUTING.md Dockerfile LICENSE README.md compose.yml \
+    deploy docs examples scripts
+EXTRA_DIST += debian/changelog debian/control debian/copyright debian/libtrilith-dev.install \
+    debian/libtrilith0.install debian/rules debian/source/format debian/trilith.conf debian/trilith.docs \
+    debian/trilith.install debian/trilith.links debian/trilith.postinst debian/trilith.postrm debian/trilith.prerm \
+    debian/trilith.service debian/trilith.sysusers
+EXTRA_DIST += docker/partition/compose.yml docker/partition/groups.sh docker/partition/lab.sh \
+    docker/partition/partition.sh docker/partition/reconnect.sh docker/partition/start-node \
+    docker/secure/compose.yml docker/shards/compose.yml
+EXTRA_DIST += $(lint_tests) tests/lib/lsan.supp tests/planted tests/run tests/sim/coverage.min tests/sim/coverage.py \
+    tests/unit/no_criterion.sh
+dist-hook:
+	find $(distdir) -name __pycache__ -prune -exec rm -rf {} +
+	$(srcdir)/scripts/version >$(distdir)/.tarball-version
 
 AM_DISTCHECK_CONFIGURE_FLAGS = --with-h2o='$(H2O_DIR)'
 # trilithd contains a private libh2o, so its license notices are installed too.
@@ -38,20 +44,11 @@ endif
 AM_TESTS_ENVIRONMENT = srcdir='$(srcdir)'; export srcdir; builddir='$(builddir)'; export builddir; \
     LSAN_OPTIONS='suppressions=$(abs_srcdir)/tests/lib/lsan.supp:print_suppressions=0'; \
     export LSAN_OPTIONS;
-TESTS = tests/lint/tidy.sh tests/lint/links.py tests/lint/constants.py $(check_PROGRAMS)
+lint_tests = tests/lint/constants.py tests/lint/links.py tests/lint/targets.py tests/lint/tidy.sh
+TESTS = $(lint_tests) $(check_PROGRAMS)
 if !HAVE_CRITERION
 TESTS += tests/unit/no_criterion.sh
 endif
-EXTRA_DIST += tests/sim/coverage.py tests/sim/coverage.min tests/lint/tidy.sh \
-    tests/lint/figures.py tests/lib/lsan.supp .clang-format
-EXTRA_DIST += docs/operations/backup.md docs/operations/capacity.md docs/operations/configure.md \
-    docs/operations/containers.md docs/operations/members.md docs/operations/monitor.md \
-    docs/operations/troubleshoot.md docs/operations/upgrade.md tests/lint/links.py
-EXTRA_DIST += docs/dashboard.png docs/dashboard-partition.png docs/dashboard-shards.png
-EXTRA_DIST += docs/etcd.md docs/examples.md docs/security.md docs/watches.md
-EXTRA_DIST += docs/older-apis.md docs/limits.md docs/operations/hardware.md tests/lint/constants.py
-EXTRA_DIST += examples/README.md examples/config_store.py examples/counter.py examples/lock.py \
-    examples/transfer.c examples/trilith.py examples/work_queue.py
 
 # The header changes only when the version does, so that nothing is rebuilt without need.
 version.h: FORCE
@@ -59,12 +56,9 @@ version.h: FORCE
 	    if cmp -s $@.$$$$ $@; then rm $@.$$$$; else mv $@.$$$$ $@; fi
 src/trilithd/trilithd-main.$(OBJEXT) src/trilith/trilith-main.$(OBJEXT): version.h
 FORCE:
-dist-hook:
-	$(srcdir)/scripts/version >$(distdir)/.tarball-version
-EXTRA_DIST += scripts/version
 CLEANFILES += version.h
 
-# One library per layer, lowest first: a layer that reaches upwards does not link.
+# Each layer is a library. The lowest comes first, and a layer that calls a higher one does not link.
 include src/base/local.mk
 include src/security/local.mk
 include src/wire/local.mk
@@ -81,27 +75,31 @@ include tests/sim/local.mk
 include tests/system/local.mk
 include bench/local.mk
 
-# ---- the Debian package, and other files for deployments ----
-EXTRA_DIST += debian/changelog debian/control debian/copyright debian/rules debian/source/format \
-    debian/libtrilith-dev.install debian/libtrilith0.install \
-    debian/trilith.conf debian/trilith.docs debian/trilith.install debian/trilith.links \
-    debian/trilith.postinst debian/trilith.postrm debian/trilith.prerm \
-    debian/trilith.service debian/trilith.sysusers \
-    deploy/kubernetes.yml docs/grafana.json docs/operations/install.md \
-    docs/operations/kubernetes.md scripts/build-deb
-# The packages are built from the files of a release, and are left in the directory deb.
+help:
+	@cat $(srcdir)/scripts/make-help.txt
+	@echo 'Names for system-NAME:'
+	@printf '%s\n' $(SYSTEM_TESTS) | sort | xargs | fold -s -w 78 | sed 's/^/  /'
+	@echo 'Names for long-NAME:'
+	@echo $(LONG_TESTS) | fold -s -w 78 | sed 's/^/  /'
+.PHONY: help
+
+# ---- the Debian packages ----
+# They are built from the files of a release.
 deb:
 	$(srcdir)/scripts/install-packages --no-tests debhelper
 	$(MAKE) -s distdir distdir=deb.build
 	$(srcdir)/scripts/build-deb deb.build deb
 .PHONY: deb
 
-# ---- parts of `make check` that CI runs in other builds ----
-# Under ThreadSanitizer, what has threads in it.
+# ---- tests; the system tests are in tests/system/local.mk ----
+# Unlike `make check`, this target builds nothing. A test that exits with 77 was skipped.
+lint:
+	@status=0; for test in $(lint_tests); do \
+	    srcdir='$(srcdir)' builddir=. $(srcdir)/$$test || test $$? -eq 77 || status=1; done; exit $$status
 check-threads: tests/unit/test_view_threads trilithd trilith trilith-bench
 	tests/unit/test_view_threads
 	$(system_test_environment) $(LOG_COMPILER) $(srcdir)/tests/system/basic.py || test $$? -eq 77
-# The simulator over 250 seeds, in two batches that take equally long with `make -j2`.
+# The two batches take equally long with `make -j2`.
 check-sim: check-sim-first check-sim-second
 check-sim-first: trilith-sim
 	./trilith-sim --seed 1 --seeds 140
@@ -109,33 +107,24 @@ check-sim-second: trilith-sim
 	./trilith-sim --seed 141 --seeds 110
 	for profile in watches expiry restarts; do \
 	    ./trilith-sim --seed 1 --seeds 30 --profile $$profile || exit 1; done
+# With this many seeds, the simulator fails if one of its counters is still zero.
+check-sim-long: trilith-sim
+	./trilith-sim --seed 1 --seeds 2000
 # This shows that the fuzz targets build and run. It is too short to find much.
 check-fuzz: fuzz
 	for name in etcd http security wire; do ./fuzz_$$name -runs=2000 -seed=1 -verbosity=0 || exit 1; done
-# Checks that the tests detect the planted bugs, in a copy of the sources. PLANTED has arguments for
-# tests/planted/run.py; without any, all bugs are planted.
+# The bugs are planted in a copy of the sources. PLANTED has the arguments of tests/planted/run.py.
 check-planted:
 	$(MAKE) -s distdir distdir=planted.build
 	$(srcdir)/tests/planted/run.py --with-h2o='$(H2O_DIR)' planted.build $(PLANTED)
-# In so many seeds each counter must have counted something.
-check-sim-long: trilith-sim
-	./trilith-sim --seed 1 --seeds 2000
-# Which branches of the core and its host simulation alone takes, in a build of its own; fails below
-# tests/sim/coverage.min.
+# This target makes a build of its own, and fails if the coverage is below tests/sim/coverage.min.
 sim-coverage:
 	$(srcdir)/tests/sim/coverage.py $(abs_srcdir) sim-coverage.build --with-h2o='$(H2O_DIR)'
-# Files, fields, circles of calls, asserts and words, before and after a change of structure.
-figures: all
-	$(srcdir)/tests/lint/figures.py $(abs_builddir)
-# This runs the commands of README.md on a newly bootstrapped Debian. It needs root or sudo. RELEASE is 12 or
-# 13, and by default that of this machine.
-check-fresh:
-	RELEASE='$(RELEASE)' $(srcdir)/scripts/check-fresh
-clean-local:
-	rm -rf planted.build sim-coverage.build fresh-logs go-cache kubernetes deb deb.build
-.PHONY: check-fresh check-fuzz check-threads check-sim check-sim-first check-sim-long check-planted \
-    check-sim-second figures sim-coverage
+.PHONY: check-fuzz check-planted check-sim check-sim-first check-sim-long check-sim-second check-threads lint \
+    sim-coverage
 
-# A test that ends by an assertion, as it should, cannot remove its directory.
+clean-local:
+	rm -rf deb deb.build fresh-logs go-cache kubernetes planted.build sim-coverage.build
+# Tests that expect an assertion to fail cannot remove their directories. upgrade.py keeps its builds in old-*.
 mostlyclean-local:
 	rm -rf tmpdir.* old-*
