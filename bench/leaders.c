@@ -6,7 +6,7 @@
 #include <stdio.h>
 #include <string.h>
 
-#include "trilith/client_credentials.h"
+#include "trilith/client/client_credentials.h"
 
 #define TIMEOUT_MS 1000u
 

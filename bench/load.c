@@ -30,7 +30,7 @@
 #include "protocol.h"
 #include "trilith/base/assert.h"
 #include "trilith/base/prng.h"
-#include "trilith/client_credentials.h"
+#include "trilith/client/client_credentials.h"
 #include "trilith/security/tls.h"
 
 #define TARGETS_MAX 16u

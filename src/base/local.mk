@@ -15,8 +15,9 @@ if HAVE_CRITERION
 check_PROGRAMS += tests/unit/test_base
 tests_unit_test_base_SOURCES = tests/unit/base/test_address.c tests/unit/base/test_buf.c \
     tests/unit/base/test_codec.c tests/unit/base/test_crash_point.c tests/unit/base/test_error.c \
-    tests/unit/base/test_duration.c tests/unit/base/test_fault_command.c tests/unit/base/test_hash.c \
-    tests/unit/base/test_histogram.c tests/unit/base/test_log.c tests/unit/base/test_std_streams.c
+    tests/unit/base/test_duration.c tests/unit/base/test_fault_command.c \
+    tests/unit/base/test_hash.c tests/unit/base/test_histogram.c tests/unit/base/test_log.c \
+    tests/unit/base/test_std_streams.c
 tests_unit_test_base_CPPFLAGS = $(AM_CPPFLAGS) $(CRITERION_CFLAGS)
 tests_unit_test_base_LDADD = libbase.a $(CRITERION_LIBS)
 endif

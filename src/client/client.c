@@ -27,7 +27,7 @@
 #include <time.h>
 
 #include "client_internal.h"
-#include "trilith/client_credentials.h"
+#include "trilith/client/client_credentials.h"
 
 #define ENDPOINTS_MAX CLIENT_ENDPOINTS_MAX
 #define ENDPOINT_BYTES_MAX CLIENT_ENDPOINT_BYTES_MAX

@@ -1,6 +1,6 @@
 /* client_credentials.c - reads the token and the CAs of a client. */
 
-#include "trilith/client_credentials.h"
+#include "trilith/client/client_credentials.h"
 
 #include <openssl/err.h>
 #include <openssl/pem.h>

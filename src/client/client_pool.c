@@ -1,6 +1,6 @@
 /* client_pool.c - see client_pool.h. */
 
-#include "trilith/client_pool.h"
+#include "trilith/client/client_pool.h"
 
 #include <pthread.h>
 #include <signal.h>

@@ -12,7 +12,7 @@
  */
 
 #include "protocol/protocol.h"
-#include "status/overview.h"
+#include "overview/overview.h"
 
 #include <errno.h>
 #include <stdio.h>

@@ -6,6 +6,7 @@
  */
 
 #include "net_internal.h"
+#include "trilith/node/status.h"
 
 #include <string.h>
 

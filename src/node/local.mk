@@ -17,7 +17,8 @@ libnode_a_SOURCES = src/node/cluster/birth.c src/node/cluster/change.c src/node/
     src/node/snapshot/scrub.c src/node/peers/formats.c src/node/fetch/watch.c \
     src/node/requests/expiry.c src/node/rules/lease_clock.c src/node/rules/lease_clock.h \
     src/node/rules/interval_tree.c src/node/rules/interval_tree.h \
-    include/trilith/node/node.h include/trilith/node/placement_change.h \
+    include/trilith/node/admin.h include/trilith/node/node.h include/trilith/node/requests.h \
+    include/trilith/node/status.h include/trilith/node/placement_change.h \
     include/trilith/node/placement_plan.h src/node/cluster/cluster.h src/node/fetch/fetch.h \
     src/node/host/host.h src/node/host/state.h src/node/leadership/leadership.h \
     src/node/outbox/outbox.h src/node/peers/peers.h src/node/replica/replica.h \

@@ -7,7 +7,8 @@ libsecurity_a_SOURCES = $(secret_sources) src/security/credentials.c src/securit
     include/trilith/security/tls.h
 libsecurity_a_CPPFLAGS = $(AM_CPPFLAGS) $(OPENSSL_CFLAGS)
 
-key_files_sources = tests/lib/key_files.c tests/lib/key_files.h tests/lib/tmpdir.c tests/lib/tmpdir.h
+key_files_sources = tests/lib/key_files.c tests/lib/key_files.h tests/lib/tmpdir.c \
+    tests/lib/tmpdir.h
 
 if HAVE_CRITERION
 check_PROGRAMS += tests/unit/test_security

@@ -27,7 +27,7 @@
 #include <unistd.h>
 
 #include "data_dir_aside.h"
-#include "lmdb_env.h"
+#include "env/lmdb_env.h"
 #include "trilith/base/hash.h"
 #include "trilith/store/table.h"
 #include "trilith/wire/formats.h"

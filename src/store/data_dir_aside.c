@@ -14,7 +14,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-#include "lmdb_env.h"
+#include "env/lmdb_env.h"
 
 #define NAME_LOST_FOUND "lost+found" /* the root of a mounted file system has it */
 #define DIRECTORY_MODE 0700

@@ -12,7 +12,7 @@
 #include <unistd.h>
 
 #include "data_dir_aside.h"
-#include "lmdb_env.h"
+#include "env/lmdb_env.h"
 #include "trilith/base/address.h"
 #include "trilith/store/data_dir.h"
 

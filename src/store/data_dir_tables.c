@@ -9,7 +9,7 @@
 #include <limits.h>
 #include <stdio.h>
 
-#include "lmdb_env.h"
+#include "env/lmdb_env.h"
 #include "trilith/store/table.h"
 
 #define TABLES_MAX 1024u

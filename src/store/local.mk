@@ -1,11 +1,91 @@
 noinst_LIBRARIES += libstore.a
 libstore_a_CPPFLAGS = $(AM_CPPFLAGS) $(LMDB_CFLAGS)
-libstore_a_SOURCES = src/store/history.c include/trilith/store/history.h \
-    src/store/revision_scan.c include/trilith/store/revision_scan.h \
-    src/store/history_table.c src/store/history_table.h \
-    src/store/lmdb_env.c src/store/lmdb_env.h
+libstore_a_SOURCES = include/trilith/store/data_dir.h include/trilith/store/generation.h \
+    include/trilith/store/history.h include/trilith/store/kv_table.h \
+    include/trilith/store/log_store.h include/trilith/store/outbox.h \
+    include/trilith/store/revision_scan.h include/trilith/store/scan.h \
+    include/trilith/store/snapshot.h include/trilith/store/table.h \
+    include/trilith/store/table_sums.h include/trilith/store/view.h src/store/data_dir.c \
+    src/store/data_dir_aside.c src/store/data_dir_aside.h src/store/data_dir_mark.c \
+    src/store/data_dir_tables.c
+libstore_a_SOURCES += src/store/env/lmdb_env.c src/store/env/lmdb_env.h
+libstore_a_SOURCES += src/store/log/log_store.c src/store/log/log_store_commit.c \
+    src/store/log/log_store_file.c src/store/log/log_store_install.c \
+    src/store/log/log_store_internal.h src/store/log/log_store_outbox.c \
+    src/store/log/log_store_read.c src/store/log/log_store_record.c \
+    src/store/log/log_store_replica.c src/store/log/log_store_tail.c \
+    src/store/log/log_store_verify.c src/store/log/outbox.c
+libstore_a_SOURCES += src/store/memtable/arena.c src/store/memtable/arena.h \
+    src/store/memtable/generation.c src/store/memtable/generation_internal.h \
+    src/store/memtable/history.c
+libstore_a_SOURCES += src/store/table/history_table.c src/store/table/history_table.h \
+    src/store/table/snapshot_cut.c src/store/table/snapshot_stage.c src/store/table/spool.c \
+    src/store/table/spool.h src/store/table/table.c src/store/table/table_builder.c \
+    src/store/table/table_builder.h src/store/table/table_damage.c src/store/table/table_damage.h \
+    src/store/table/table_delete.c src/store/table/table_internal.h src/store/table/table_sums.c \
+    src/store/table/table_verify.c
+libstore_a_SOURCES += src/store/view/kv_table.c src/store/view/revision_scan.c \
+    src/store/view/scan.c src/store/view/view.c src/store/view/view_internal.h \
+    src/store/view/view_walk.c
+EXTRA_DIST += src/store/FORMAT.md
 
 include tests/lib/local.mk
-include src/store/logstore.mk
-include src/store/memtable.mk
-include src/store/snapshot.mk
+
+check_PROGRAMS += tests/unit/test_view_threads
+tests_unit_test_view_threads_SOURCES = tests/lib/rows.c tests/lib/tmpdir.c \
+    tests/unit/store/test_view_threads.c tests/lib/rows.h tests/lib/tmpdir.h
+tests_unit_test_view_threads_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/tests/lib
+tests_unit_test_view_threads_LDADD = libstore.a libwire.a libbase.a $(LMDB_LIBS) $(XXHASH_LIBS)
+
+if HAVE_CRITERION
+check_PROGRAMS += tests/unit/test_log_store
+tests_unit_test_log_store_SOURCES = tests/lib/lmdb_fault.c tests/lib/log_entries.c \
+    tests/lib/sys_fault.c tests/lib/tmpdir.c tests/unit/store/log_store_fixture.c \
+    tests/unit/store/test_data_dir.c tests/unit/store/test_log_store.c \
+    tests/unit/store/test_log_store_damage.c tests/unit/store/test_log_store_fault.c \
+    tests/unit/store/test_log_store_tail.c \
+    tests/unit/store/test_log_store_install.c tests/unit/store/test_outbox.c \
+    tests/lib/lmdb_fault.h tests/lib/log_entries.h tests/lib/sys_fault.h tests/lib/tmpdir.h \
+    tests/unit/store/log_store_fixture.h
+tests_unit_test_log_store_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/tests/lib $(LMDB_CFLAGS) \
+    $(CRITERION_CFLAGS)
+tests_unit_test_log_store_LDADD = libstore.a libwire.a libbase.a $(LMDB_LIBS) $(CRITERION_LIBS)
+tests_unit_test_log_store_LDFLAGS = $(LMDB_FAULT_WRAPS) $(SYS_FAULT_WRAPS)
+
+check_PROGRAMS += tests/unit/test_memtable
+tests_unit_test_memtable_SOURCES = tests/lib/lmdb_fault.c tests/lib/rows.c tests/lib/sys_fault.c \
+    tests/lib/tmpdir.c tests/unit/store/test_generation.c tests/unit/store/test_kv_table.c \
+    tests/unit/store/test_history.c tests/unit/store/test_revision_scan.c \
+    tests/unit/store/test_scan.c tests/unit/store/test_table.c tests/unit/store/test_view.c \
+    tests/unit/store/test_view_install.c tests/lib/lmdb_fault.h tests/lib/rows.h \
+    tests/lib/sys_fault.h tests/lib/tmpdir.h
+tests_unit_test_memtable_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/tests/lib -I$(top_srcdir) \
+    $(LMDB_CFLAGS) $(CRITERION_CFLAGS)
+tests_unit_test_memtable_LDADD = libstore.a libwire.a libbase.a $(LMDB_LIBS) $(XXHASH_LIBS) \
+    $(CRITERION_LIBS)
+tests_unit_test_memtable_LDFLAGS = $(LMDB_FAULT_WRAPS) $(SYS_FAULT_WRAPS)
+
+check_PROGRAMS += tests/unit/test_snapshot
+tests_unit_test_snapshot_SOURCES = tests/lib/full_table.c tests/lib/lmdb_fault.c \
+    tests/lib/sys_fault.c tests/lib/tmpdir.c tests/unit/store/test_snapshot.c \
+    tests/unit/store/test_table_verify.c tests/lib/full_table.h tests/lib/lmdb_fault.h \
+    tests/lib/sys_fault.h tests/lib/tmpdir.h
+tests_unit_test_snapshot_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/tests/lib -I$(top_srcdir) \
+    $(LMDB_CFLAGS) $(CRITERION_CFLAGS)
+tests_unit_test_snapshot_LDADD = libstore.a libwire.a libbase.a $(LMDB_LIBS) $(XXHASH_LIBS) \
+    $(CRITERION_LIBS)
+tests_unit_test_snapshot_LDFLAGS = $(LMDB_FAULT_WRAPS) $(SYS_FAULT_WRAPS)
+
+check_PROGRAMS += tests/unit/test_store_durable
+tests_unit_test_store_durable_SOURCES = tests/lib/full_table.c tests/lib/log_entries.c \
+    tests/lib/rows.c tests/lib/sync_trace.c tests/lib/tmpdir.c \
+    tests/unit/store/log_store_fixture.c tests/unit/store/test_store_durable.c \
+    tests/lib/full_table.h tests/lib/log_entries.h tests/lib/rows.h tests/lib/sync_trace.h \
+    tests/lib/tmpdir.h tests/unit/store/log_store_fixture.h
+tests_unit_test_store_durable_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/tests/lib $(LMDB_CFLAGS) \
+    $(CRITERION_CFLAGS)
+# sync_trace.c defines functions of the C library: no prototype of it is in force for open().
+tests_unit_test_store_durable_CFLAGS = $(AM_CFLAGS) -Wno-missing-prototypes -Wno-pedantic
+tests_unit_test_store_durable_LDADD = libstore.a libwire.a libbase.a $(LMDB_LIBS) $(XXHASH_LIBS) \
+    $(CRITERION_LIBS) -ldl
+endif

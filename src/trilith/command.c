@@ -7,7 +7,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "text.h"
+#include "common/text.h"
 
 #include "trilith/base/assert.h"
 #include "trilith/base/duration.h"

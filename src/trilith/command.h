@@ -6,7 +6,7 @@
 
 #include <argp.h>
 
-#include "cli.h"
+#include "common/cli.h"
 #include "load.h"
 
 /* The keys of the options. Every verb takes those up to OPTION_TIMEOUT. */

@@ -1,29 +1,41 @@
-trilith_literal_sources = src/trilith/literal.c src/trilith/literal_number.c \
-    src/trilith/literal_store.c src/trilith/literal_string.c \
-    src/trilith/text.c src/trilith/literal.h src/trilith/literal_internal.h src/trilith/text.h
-trilith_backup_sources = src/trilith/backup.c src/trilith/backup_cluster.c src/trilith/backup_dir.c \
-    src/trilith/backup_file.c src/trilith/replay.c src/trilith/restore.c src/trilith/verify.c \
-    src/trilith/backup.h src/trilith/backup_file.h src/trilith/replay.h
-EXTRA_DIST += src/trilith/FORMAT.md
+trilith_literal_sources = src/trilith/literal/literal.c src/trilith/literal/literal.h \
+    src/trilith/literal/literal_internal.h src/trilith/literal/literal_number.c \
+    src/trilith/literal/literal_store.c src/trilith/literal/literal_string.c \
+    src/trilith/common/text.c src/trilith/common/text.h
+EXTRA_DIST += src/trilith/backup/FORMAT.md
 bin_PROGRAMS += trilith
-trilith_SOURCES = src/trilith/bench.c src/trilith/can_stop.c src/trilith/cluster.c \
-    src/trilith/demo.c src/trilith/events.c src/trilith/export.c src/trilith/fault.c src/trilith/import.c \
-    src/trilith/import_row.c src/trilith/inspect.c src/trilith/items.c src/trilith/leader.c \
-    src/trilith/local_cluster.c src/trilith/log.c src/trilith/log_show.c src/trilith/main.c \
-    src/trilith/members.c src/trilith/output.c src/trilith/progress.c src/trilith/reshard.c \
-    src/trilith/scan.c src/trilith/shards.c src/trilith/shell.c src/trilith/shell_complete.c \
-    src/trilith/shell_editor.c src/trilith/shell_verbs.c src/trilith/status.c src/trilith/survey.c \
-    src/trilith/txn.c src/trilith/verbs.c src/trilith/cli.h src/trilith/import_row.h \
-    src/trilith/local_cluster.h src/trilith/progress.h src/trilith/shell.h \
-    src/trilith/maintenance.c src/trilith/output_file.c src/trilith/output_file.h \
-    src/trilith/import_input.c src/trilith/import_input.h src/trilith/retry.c src/trilith/retry.h \
-    src/trilith/init.c src/trilith/init.h src/trilith/connect.c src/trilith/token.c \
-    src/trilith/shell_child.c src/trilith/status_security.c \
-    src/trilith/lease.c src/trilith/lock.c src/trilith/lock_guard.c src/trilith/lock_guard.h \
-    src/trilith/shell_line.c src/trilith/watch.c src/trilith/node_config.c src/trilith/node_config.h \
-    src/trilith/command.c src/trilith/command.h src/trilith/help.c src/trilith/verb_table.c \
-    src/trilith/endpoints.c src/trilith/endpoints.h src/trilith/spelling.c src/trilith/spelling.h \
-    $(trilith_backup_sources) $(trilith_literal_sources) $(load_sources)
+trilith_SOURCES = src/trilith/command.c src/trilith/command.h src/trilith/help.c \
+    src/trilith/main.c src/trilith/node_config.c src/trilith/node_config.h \
+    src/trilith/verb_table.c $(trilith_literal_sources) $(load_sources)
+trilith_SOURCES += src/trilith/common/cli.h src/trilith/common/connect.c \
+    src/trilith/common/endpoints.c src/trilith/common/endpoints.h src/trilith/common/items.c \
+    src/trilith/common/output.c src/trilith/common/output_file.c src/trilith/common/output_file.h \
+    src/trilith/common/progress.c src/trilith/common/progress.h src/trilith/common/retry.c \
+    src/trilith/common/retry.h src/trilith/common/spelling.c src/trilith/common/spelling.h
+trilith_SOURCES += src/trilith/keys/kv.c src/trilith/keys/lease.c src/trilith/keys/lock.c \
+    src/trilith/keys/lock_guard.c src/trilith/keys/lock_guard.h src/trilith/keys/scan.c \
+    src/trilith/keys/txn.c src/trilith/keys/watch.c
+trilith_SOURCES += src/trilith/cluster/can_stop.c src/trilith/cluster/cluster.c \
+    src/trilith/cluster/cluster.h src/trilith/cluster/events.c src/trilith/cluster/leader.c \
+    src/trilith/cluster/members.c src/trilith/cluster/reshard.c src/trilith/cluster/shards.c \
+    src/trilith/cluster/status.c src/trilith/cluster/status_security.c \
+    src/trilith/cluster/survey.c
+trilith_SOURCES += src/trilith/admin/bench.c src/trilith/admin/fault.c src/trilith/admin/init.c \
+    src/trilith/admin/init.h src/trilith/admin/log.c src/trilith/admin/log_show.c \
+    src/trilith/admin/maintenance.c src/trilith/admin/token.c
+trilith_SOURCES += src/trilith/backup/backup.c src/trilith/backup/backup.h \
+    src/trilith/backup/backup_cluster.c src/trilith/backup/backup_dir.c \
+    src/trilith/backup/backup_file.c src/trilith/backup/backup_file.h src/trilith/backup/inspect.c \
+    src/trilith/backup/replay.c src/trilith/backup/replay.h src/trilith/backup/restore.c \
+    src/trilith/backup/verify.c
+trilith_SOURCES += src/trilith/export/export.c src/trilith/export/import.c \
+    src/trilith/export/import_input.c src/trilith/export/import_input.h \
+    src/trilith/export/import_row.c src/trilith/export/import_row.h
+trilith_SOURCES += src/trilith/shell/demo.c src/trilith/shell/local_cluster.c \
+    src/trilith/shell/local_cluster.h src/trilith/shell/shell.c src/trilith/shell/shell.h \
+    src/trilith/shell/shell_child.c src/trilith/shell/shell_complete.c \
+    src/trilith/shell/shell_editor.c src/trilith/shell/shell_line.c \
+    src/trilith/shell/shell_verbs.c
 trilith_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/bench $(JANSSON_CFLAGS) $(EDIT_CFLAGS) \
     $(INIH_CFLAGS) $(OPENSSL_CFLAGS)
 trilith_LDADD = libtrilith.a libkv.a libstore.a libwire.a libsecurity.a libbase.a $(CURL_LIBS) \
@@ -34,23 +46,26 @@ dist_bashcompletion_DATA += scripts/completions/trilith
 
 if HAVE_CRITERION
 check_PROGRAMS += tests/unit/test_backup_file
-tests_unit_test_backup_file_SOURCES = src/trilith/backup_file.c src/trilith/backup_file.h \
-    tests/lib/rows.c tests/lib/rows.h tests/unit/trilith/test_backup_file.c
+tests_unit_test_backup_file_SOURCES = src/trilith/backup/backup_file.c \
+    src/trilith/backup/backup_file.h tests/lib/rows.c tests/lib/rows.h \
+    tests/unit/trilith/test_backup_file.c
 tests_unit_test_backup_file_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/src/trilith \
     -I$(top_srcdir)/tests/lib $(OPENSSL_CFLAGS) $(CRITERION_CFLAGS)
 tests_unit_test_backup_file_LDADD = libstore.a libwire.a libbase.a $(XXHASH_LIBS) $(OPENSSL_LIBS) \
     $(CRITERION_LIBS)
 check_PROGRAMS += tests/unit/test_command_words
-tests_unit_test_command_words_SOURCES = src/trilith/endpoints.c src/trilith/endpoints.h \
-    src/trilith/spelling.c src/trilith/spelling.h src/trilith/text.c src/trilith/text.h \
-    tests/unit/trilith/test_endpoints.c tests/unit/trilith/test_spelling.c
+tests_unit_test_command_words_SOURCES = src/trilith/common/endpoints.c \
+    src/trilith/common/endpoints.h src/trilith/common/spelling.c src/trilith/common/spelling.h \
+    src/trilith/common/text.c src/trilith/common/text.h tests/unit/trilith/test_endpoints.c \
+    tests/unit/trilith/test_spelling.c
 tests_unit_test_command_words_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/src/trilith $(CRITERION_CFLAGS)
 tests_unit_test_command_words_LDADD = libbase.a $(CRITERION_LIBS)
 check_PROGRAMS += tests/unit/test_import_row
-tests_unit_test_import_row_SOURCES = src/trilith/import_row.c src/trilith/items.c \
-    src/trilith/output.c src/trilith/text.c tests/unit/trilith/test_import_row.c src/trilith/cli.h \
-    src/trilith/import_row.h src/trilith/text.h src/trilith/import_input.c \
-    src/trilith/import_input.h tests/unit/trilith/test_import_input.c
+tests_unit_test_import_row_SOURCES = src/trilith/export/import_row.c src/trilith/common/items.c \
+    src/trilith/common/output.c src/trilith/common/text.c tests/unit/trilith/test_import_row.c \
+    src/trilith/common/cli.h src/trilith/export/import_row.h src/trilith/common/text.h \
+    src/trilith/export/import_input.c src/trilith/export/import_input.h \
+    tests/unit/trilith/test_import_input.c
 tests_unit_test_import_row_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/src/trilith $(JANSSON_CFLAGS) \
     $(CRITERION_CFLAGS)
 tests_unit_test_import_row_LDADD = libtrilith.a libbase.a $(CURL_LIBS) $(JANSSON_LIBS) \
@@ -60,8 +75,8 @@ tests_unit_test_literal_SOURCES = tests/unit/trilith/test_literal.c $(trilith_li
 tests_unit_test_literal_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/src/trilith $(CRITERION_CFLAGS)
 tests_unit_test_literal_LDADD = libbase.a $(CRITERION_LIBS) $(UNISTRING_LIBS) -lm
 check_PROGRAMS += tests/unit/test_output_file
-tests_unit_test_output_file_SOURCES = src/trilith/output_file.c src/trilith/output_file.h \
-    tests/unit/trilith/test_output_file.c
+tests_unit_test_output_file_SOURCES = src/trilith/common/output_file.c \
+    src/trilith/common/output_file.h tests/unit/trilith/test_output_file.c
 tests_unit_test_output_file_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/src/trilith $(CRITERION_CFLAGS)
 tests_unit_test_output_file_LDADD = libbase.a $(CRITERION_LIBS)
 endif

@@ -7,7 +7,7 @@
 #include <unistd.h>
 
 #include "command.h"
-#include "endpoints.h"
+#include "common/endpoints.h"
 #include "node_config.h"
 #include "version.h"
 

@@ -16,7 +16,7 @@
 
 #include "trilith/base/address.h"
 #include "trilith/base/assert.h"
-#include "trilith/client_credentials.h"
+#include "trilith/client/client_credentials.h"
 
 __attribute__((format(printf, 2, 3))) static bool refuse(const struct node_config *config,
                                                          const char *format, ...)

@@ -3,8 +3,8 @@
 #ifndef TRILITH_NODE_CONFIG_H
 #define TRILITH_NODE_CONFIG_H
 
-#include "cli.h"
-#include "text.h"
+#include "common/cli.h"
+#include "common/text.h"
 
 #define NODE_CONFIG_PATH "/etc/trilith/trilith.conf"
 

@@ -4,7 +4,7 @@
 #include <string.h>
 
 #include "command.h"
-#include "spelling.h"
+#include "common/spelling.h"
 
 #include "trilith/base/assert.h"
 

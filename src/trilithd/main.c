@@ -33,6 +33,8 @@
 #include "trilith/net/listener.h"
 #include "trilith/base/log.h"
 #include "trilith/net/log_relay.h"
+#include "trilith/node/admin.h"
+#include "trilith/node/status.h"
 #include "trilith/base/std_streams.h"
 #include "trilith/base/variables.h"
 #include "version.h"

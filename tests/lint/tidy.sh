@@ -1,44 +1,50 @@
 #!/bin/sh
 # tidy.sh - the rules of the code base that a machine can check. Run by `make check`.
 #
-# Checks: layering of includes, calls into higher rooms of src/node and src/http, lines > 100 columns, functions >
+# Checks: layering of includes, calls into higher folders, lines > 100 columns, functions >
 # 70 lines, files > 1,200 lines, banned calls, head comment and thread line of headers, unfinished
 # marks, skipped tests, commented-out assertions, crash points that are not counted or documented.
 set -eu
 cd "${srcdir:-.}"
 sources=$(find src include tests bench -name '*.[ch]' | sort)
-# The rooms of src/node and src/http, from the lowest up.
-node_rooms="rules host peers requests fetch outbox replica snapshot leadership cluster"
-http_rooms="syntax exchange status kv admin compat etcd router protocol"
+# The folders of the larger layers, from the lowest up.
+node_folders="rules host peers requests fetch outbox replica snapshot leadership cluster"
+http_folders="syntax exchange status overview kv admin compat etcd router protocol"
+store_folders="env log memtable table view"
+trilith_folders="common literal keys cluster admin backup export shell"
 
-# A room includes and calls only its own room and lower ones. Calls are checked besides includes, because
-# the public header of a layer declares functions of all its rooms. The first pass finds the functions.
-check_rooms() { # layer rooms
+# A folder includes and calls only its own folder and lower ones. Calls are checked besides includes, because
+# the public header of a layer declares functions of all its folders. The first pass finds the functions.
+check_folders() { # layer folders [a folder that may also use the files at the top]
     files=$(find "src/$1" -name '*.[ch]' | sort)
-    awk -v rooms="$2" '
+    awk -v folders="$2" -v top="${3:-}" '
         BEGIN {
-            n = split(rooms, r, " ")
-            for (i = 1; i <= n; i++) room[r[i]] = i
+            n = split(folders, r, " ")
+            for (i = 1; i <= n; i++) folder[r[i]] = i
+            if (top != "") folder[top] = n + 1
         }
         FNR == 1 {
             split(FILENAME, path, "/")
-            own = path[4] == "" ? n + 1 : room[path[3]]
+            own = path[4] == "" ? n + 1 : folder[path[3]]
             if (FILENAME == first) is_second = 1
             if (first == "") first = FILENAME
-            if (is_second && own == "") print FILENAME ": the folder is not a room, name it in tidy.sh"
+            if (is_second && own == "") print FILENAME ": the folder is not listed; add it in tidy.sh"
         }
-        !is_second && FILENAME ~ /c$/ && /^[a-z_A-Z].*\(/ && !/^static/ && match($0, /[a-z][a-z0-9_]+\(/) {
-            home[substr($0, RSTART, RLENGTH)] = own
+        !is_second && FILENAME ~ /c$/ && /^[a-z_A-Z].*\(/ && match($0, /[a-z][a-z0-9_]+\(/) {
+            name = substr($0, RSTART, RLENGTH)
+            if (/^static/) is_static[FILENAME, name] = 1
+            else home[name] = own
         }
         is_second && /^#include "\.\.\// {
             split($2, part, "/")
-            if (room[part[2]] == "" || room[part[2]] > own) print FILENAME ":" FNR ": an include of a higher room: " $2
+            if ((part[3] == "" ? n + 1 : folder[part[2]]) > own) print FILENAME ":" FNR ": an include of a higher folder: " $2
         }
         is_second && /^ / && !/^ \*/ {
             gsub(/\/\*.*/, "")
             while (match($0, /[a-z][a-z0-9_]+\(/)) {
                 name = substr($0, RSTART, RLENGTH)
-                if (home[name] > own) print FILENAME ":" FNR ": a call into a higher room: " name ")"
+                if (home[name] > own && !is_static[FILENAME, name])
+                    print FILENAME ":" FNR ": a call into a higher folder: " name ")"
                 $0 = substr($0, RSTART + RLENGTH)
             }
         }
@@ -75,8 +81,12 @@ errors=$(
                 print where "layering: " module " may not include " name
         }
     ' $sources
-    check_rooms node "$node_rooms"
-    check_rooms http "$http_rooms"
+    check_folders node "$node_folders"
+    check_folders http "$http_folders"
+    check_folders store "$store_folders"
+    check_folders trilith "$trilith_folders" shell
+    find src -name '*.[ch]' -o -name '*.js' | sed 's,/[^/]*$,,' | sort | uniq -c |
+        awk '$1 > 25 { print $2 ": folder has more than 25 source files" }'
     awk '
         function report(text) { print FILENAME ":" FNR ": " text }
         function file_end() {

@@ -10,21 +10,24 @@ libsim_a_SOURCES = tests/sim/bandwidth.c tests/sim/clocks.c tests/sim/deposal.c 
     tests/sim/reading.c tests/sim/rollback.c tests/sim/rot.c tests/sim/sim.c tests/sim/sim.h \
     tests/sim/sim_internal.h tests/sim/swarm.c tests/sim/tablets.c tests/sim/tentative.c \
     tests/sim/expiry.c tests/sim/upgrade.c tests/sim/watchers.c tests/sim/mirror_log.c \
-    tests/sim/mirror_log.h tests/lib/tmpdir.c tests/lib/tmpdir.h \
-    tests/sim/workload.c src/store/arena.c src/store/arena.h src/store/generation.c \
-    src/store/generation_internal.h src/store/kv_table.c src/store/outbox.c src/store/scan.c \
-    src/store/snapshot_cut.c src/store/snapshot_stage.c src/store/spool.h \
-    src/store/table_builder.h src/store/table_sums.c \
-    src/store/history.c src/store/history_table.c src/store/history_table.h \
-    src/store/table_verify.c src/store/view.c src/store/view_internal.h src/store/view_walk.c
+    tests/sim/mirror_log.h tests/lib/tmpdir.c tests/lib/tmpdir.h tests/sim/workload.c \
+    src/store/memtable/arena.c src/store/memtable/arena.h src/store/memtable/generation.c \
+    src/store/memtable/generation_internal.h src/store/view/kv_table.c src/store/log/outbox.c \
+    src/store/view/scan.c src/store/table/snapshot_cut.c src/store/table/snapshot_stage.c \
+    src/store/table/spool.h src/store/table/table_builder.h src/store/table/table_sums.c \
+    src/store/memtable/history.c src/store/table/history_table.c src/store/table/history_table.h \
+    src/store/table/table_verify.c src/store/view/view.c src/store/view/view_internal.h \
+    src/store/view/view_walk.c
 libsim_a_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir) $(LMDB_CFLAGS)
 
 # This library is the LMDB log store under other names, so that it can run beside the memory model.
 check_LIBRARIES += libsimlog.a
-libsimlog_a_SOURCES = tests/sim/mirror_store.h src/store/lmdb_env.c src/store/log_store.c \
-    src/store/log_store_commit.c src/store/log_store_file.c src/store/log_store_install.c \
-    src/store/log_store_outbox.c src/store/log_store_read.c src/store/log_store_record.c \
-    src/store/log_store_replica.c src/store/log_store_tail.c src/store/log_store_verify.c
+libsimlog_a_SOURCES = tests/sim/mirror_store.h src/store/env/lmdb_env.c src/store/log/log_store.c \
+    src/store/log/log_store_commit.c src/store/log/log_store_file.c \
+    src/store/log/log_store_install.c src/store/log/log_store_outbox.c \
+    src/store/log/log_store_read.c src/store/log/log_store_record.c \
+    src/store/log/log_store_replica.c src/store/log/log_store_tail.c \
+    src/store/log/log_store_verify.c
 libsimlog_a_CPPFLAGS = $(AM_CPPFLAGS) $(LMDB_CFLAGS) -include $(top_srcdir)/tests/sim/mirror_store.h
 
 SIM_LIBS = libsim.a libnode.a libkv.a libsim.a libsimlog.a libraft.a libwire.a libbase.a \

@@ -4,8 +4,8 @@
 #include <stdlib.h>
 
 #include "mem_disk.h"
-#include "src/store/spool.h"
-#include "src/store/table_builder.h"
+#include "src/store/table/spool.h"
+#include "src/store/table/table_builder.h"
 #include "trilith/base/crash_point.h"
 
 struct spool {

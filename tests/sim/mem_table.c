@@ -5,8 +5,8 @@
 #include <stdlib.h>
 
 #include "mem_disk.h"
-#include "src/store/history_table.h"
-#include "src/store/table_internal.h"
+#include "src/store/table/history_table.h"
+#include "src/store/table/table_internal.h"
 #include "trilith/base/crash_point.h"
 
 struct table {

@@ -18,7 +18,7 @@
 #include <stdlib.h>
 #include <sys/stat.h>
 
-#include "src/store/log_store_internal.h"
+#include "src/store/log/log_store_internal.h"
 #include "tests/lib/tmpdir.h"
 
 #define MAP_BYTES (256u * 1024u * 1024u)

@@ -166,7 +166,7 @@ def flip(data, at):
 
 
 def rows_of_file(path, groups=range(1, 25)):
-    """Yields (key, value, content type, revision, version). It follows src/trilith/FORMAT.md, and not the C code."""
+    """Yields (key, value, content type, revision, version). It follows src/trilith/backup/FORMAT.md, and not the C code."""
     with open(path, "rb") as file:
         digest, end = hashlib.sha256(file.read(64)), os.path.getsize(path) - 32
         while file.tell() < end:

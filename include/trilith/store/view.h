@@ -9,7 +9,7 @@
  *
  * The order of a read: pin the view; take R = applied; check that the view is still current; begin
  * the table's transaction and read its index F; check F <= R. If a check fails, start over. Any
- * other order loses rows; src/store/view.c has the reasons.
+ * other order loses rows; src/store/view/view.c has the reasons.
  */
 
 #ifndef TL_VIEW_H

@@ -6,7 +6,7 @@
 
 #include <jansson.h>
 
-#include "../status/overview.h"
+#include "../overview/overview.h"
 #include "trilith/base/address.h"
 
 #define LINE_BYTES (ADDRESS_BYTES_MAX + 64u)

@@ -19,6 +19,8 @@
 #include "trilith/net/faults.h"
 #include "trilith/http/http_server.h"
 #include "trilith/net/listener.h"
+#include "trilith/node/admin.h"
+#include "trilith/node/status.h"
 #include "trilith/store/scan.h"
 #include "trilith/wire/token.h"
 #include "trilith/wire/txn.h"
@@ -203,7 +205,7 @@ struct http_server {
     uint32_t closing_count; /* the timers and watchers that libuv has not closed yet */
     struct http_counters counters;
     struct http_traffic traffic;
-    struct recorder *recorder; /* owned, like the next two; status/overview.h */
+    struct recorder *recorder; /* owned, like the next two; overview/overview.h */
     struct observer *observer;
     struct inquirer *inquirer;
     uv_timer_t sample_timer;

@@ -9,6 +9,7 @@
 #define TL_HTTP_ROUTER_H
 
 #include "../etcd/etcd.h"
+#include "../overview/overview.h"
 
 /* Serves an exchange after exchange_init(). The response follows now or later. */
 void router_serve(struct exchange *exchange);

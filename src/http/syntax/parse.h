@@ -8,7 +8,7 @@
 #ifndef TL_HTTP_PARSE_H
 #define TL_HTTP_PARSE_H
 
-#include "trilith/node/node.h"
+#include "trilith/node/requests.h"
 #include "trilith/base/base64.h"
 #include "trilith/base/utf8.h"
 

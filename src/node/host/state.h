@@ -24,7 +24,8 @@
 #include "../rules/log_time.h"
 #include "../rules/send_rate.h"
 #include "trilith/wire/conf_entry.h"
-#include "trilith/node/node.h"
+#include "trilith/node/admin.h"
+#include "trilith/node/status.h"
 #include "trilith/base/prng.h"
 #include "trilith/store/snapshot.h"
 

@@ -1,7 +1,7 @@
 /* requests.h - writes, reads and log queries, from their arrival to their outcome. */
 
-#ifndef TL_NODE_REQUESTS_H
-#define TL_NODE_REQUESTS_H
+#ifndef TL_NODE_REQUESTS_INTERNAL_H
+#define TL_NODE_REQUESTS_INTERNAL_H
 
 #include "../peers/peers.h"
 

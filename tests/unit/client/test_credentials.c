@@ -6,7 +6,7 @@
 #include <sys/mman.h>
 #include <unistd.h>
 
-#include "trilith/client_credentials.h"
+#include "trilith/client/client_credentials.h"
 
 #define DIGITS "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef"
 #define OTHER_DIGITS "ffffffffffffffffffffffffffffffffffffffffffffffffffffffffffffffff"

@@ -2,7 +2,7 @@
 
 #include <criterion/criterion.h>
 
-#include "src/http/status/notices.h"
+#include "src/http/overview/notices.h"
 
 static struct notice_ring rings[3];
 static struct buf *replies[3];

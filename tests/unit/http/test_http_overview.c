@@ -4,7 +4,7 @@
 #include <jansson.h>
 
 #include "http_client.h"
-#include "src/http/status/overview.h"
+#include "src/http/overview/overview.h"
 
 TestSuite(http_overview, .init = server_begin_with_faults, .fini = server_end);
 

@@ -14,6 +14,7 @@
 
 #include "trilith/base/prng.h"
 #include "trilith/store/table.h"
+#include "trilith/node/status.h"
 
 uv_loop_t world_loop;
 

@@ -12,7 +12,8 @@
 #define TL_TESTS_NODE_CLUSTER_H
 
 #include "tmpdir.h"
-#include "trilith/node/node.h"
+#include "trilith/node/admin.h"
+#include "trilith/node/status.h"
 
 #define CLUSTER_NODES 3u /* the usual size of a view */
 #define CLUSTER_SITES 5u

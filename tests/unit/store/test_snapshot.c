@@ -12,8 +12,8 @@
 
 #include "full_table.h"
 #include "lmdb_fault.h"
-#include "src/store/lmdb_env.h"
-#include "src/store/table_internal.h"
+#include "src/store/env/lmdb_env.h"
+#include "src/store/table/table_internal.h"
 #include "sys_fault.h"
 #include "tmpdir.h"
 #include "trilith/base/crash_point.h"

@@ -15,7 +15,7 @@
 
 #include "lmdb_fault.h"
 #include "rows.h"
-#include "src/store/table_internal.h"
+#include "src/store/table/table_internal.h"
 #include "sys_fault.h"
 #include "tmpdir.h"
 #include "trilith/base/prng.h"

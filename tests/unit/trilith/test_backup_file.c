@@ -5,7 +5,7 @@
 #include <stdlib.h>
 #include <unistd.h>
 
-#include "backup_file.h"
+#include "backup/backup_file.h"
 #include "rows.h"
 
 #define ROWS_COUNT 3u

@@ -2,7 +2,7 @@
 
 #include <criterion/criterion.h>
 
-#include "endpoints.h"
+#include "common/endpoints.h"
 
 static void expect_list(const char *list, bool has_ca, const char *wanted)
 {

@@ -3,7 +3,7 @@
 #include <criterion/criterion.h>
 #include <stdlib.h>
 
-#include "import_input.h"
+#include "export/import_input.h"
 
 /* etcdctl 3.4.23 has printed this. */
 static const char etcd[] =

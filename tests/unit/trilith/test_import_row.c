@@ -4,7 +4,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-#include "import_row.h"
+#include "export/import_row.h"
 
 static enum import_kind parse(const char *line, size_t line_bytes, struct import_row *out_row)
 {

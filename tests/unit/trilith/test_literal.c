@@ -3,7 +3,7 @@
 #include <criterion/criterion.h>
 #include <stdlib.h>
 
-#include "literal.h"
+#include "literal/literal.h"
 
 /* The other form as a string that lives until the next call; NULL: it is refused. */
 static const char *translate(const char *source, enum literal_form form)

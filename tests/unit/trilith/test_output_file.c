@@ -11,7 +11,7 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
-#include "output_file.h"
+#include "common/output_file.h"
 
 static char directory[] = "/tmp/trilith-output-XXXXXX";
 

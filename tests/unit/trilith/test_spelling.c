@@ -2,7 +2,7 @@
 
 #include <criterion/criterion.h>
 
-#include "spelling.h"
+#include "common/spelling.h"
 
 static const char *suggest(const char *typed)
 {

@@ -1,0 +1,886 @@
+/* table.c - the kv env: src/store/FORMAT.md 3.
+ *
+ * All keys are in LMDB's unnamed database; the row ENV_KEY_META has the index of their state. It is
+ * written in every write transaction, so each read transaction sees exactly the state at that
+ * index.
+ *
+ * After a failed fsync it is unknown which pages reached the disk, but LMDB would begin the next
+ * transaction as if it had succeeded. So an error of a flush is latched.
+ *
+ * Invariants:
+ * (1) `state` is that of the last flush that has succeeded, and its index rises
+ * (2) after a failed flush the table is never written again
+ * (3) values are borrowed from a reader's transaction, so they are read inside begin/end only
+ * (4) the table is open as long as a reader exists
+ */
+
+#include "table_internal.h"
+
+#include <fcntl.h>
+#include <errno.h>
+#include <limits.h>
+#include <stdatomic.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <unistd.h>
+
+#include "history_table.h"
+#include "../env/lmdb_env.h"
+#include "table_damage.h"
+
+#define GROUP_0_RESERVED_BYTES (1024 * 1024)
+#define RESERVED_BYTES (128 * 1024)
+#define FILE_MODE 0600
+#define FILE_NEW_NAME "new.mdb"
+#define PREFETCH_BYTES 4096u /* the smallest page of a machine */
+
+struct table {
+    /* Constant after open. */
+    char *dir;
+    raft_group group;
+    bool is_read_only;
+    MDB_env *env; /* NULL in a stand-in */
+    MDB_dbi dbi;
+    struct table_map map;
+
+    /* Owned by the flusher while it runs, otherwise by the owner. */
+    struct group_state state;
+    mdb_filehandle_t fd; /* of the data file; the env owns it */
+    uint64_t leaf_pages;
+    _Atomic uint64_t data_bytes;
+    _Atomic uint64_t file_bytes;
+    enum tl_err latched;
+
+    /* Shared. */
+    atomic_uint readers_count;
+};
+
+struct table_reader {
+    struct table *table;
+    MDB_txn *txn;       /* NULL for a stand-in */
+    MDB_cursor *cursor; /* for lookups */
+    bool is_begun;
+    raft_index index; /* of the state that the transaction sees */
+};
+
+static const uint8_t meta_key[] = {ENV_KEY_META};
+
+static MDB_val val_of(struct bytes bytes)
+{
+    return (MDB_val){.mv_size = bytes.count, .mv_data = (void *)(uintptr_t)bytes.data};
+}
+
+static struct bytes bytes_of_val(const MDB_val *val)
+{
+    return bytes_make(val->mv_data, val->mv_size);
+}
+
+static enum tl_err table_fail(const struct table *table, int rc, const char *call,
+                              struct tl_fault *fault)
+{
+    TL_ASSERT(rc != MDB_SUCCESS);
+    return lmdb_env_fail(rc, call, table->dir, table->group, fault);
+}
+
+enum tl_err table_corrupt(const struct table *table, raft_index index, const char *reason,
+                          struct tl_fault *fault)
+{
+    TL_ASSERT(reason != NULL);
+    tl_fault_set(fault, table->dir, table->group, index, "%s", reason);
+    return TL_ERR_CORRUPT;
+}
+
+/* ---- Checked lookups ----------------------------------------------------------------------- */
+
+/* Damaged flags of a node make LMDB follow a null pointer, so the address of that crash does not
+ * identify the table. All reads of pages therefore use these two functions. */
+static int cursor_get(const struct table *table, MDB_cursor *cursor, MDB_val *key, MDB_val *value,
+                      MDB_cursor_op op)
+{
+    const struct table_map *outer = table_map_set_current(&table->map);
+    int rc = mdb_cursor_get(cursor, key, value, op);
+    (void)table_map_set_current(outer);
+    return rc;
+}
+
+static int get(const struct table *table, MDB_txn *txn, MDB_val *key, MDB_val *value)
+{
+    const struct table_map *outer = table_map_set_current(&table->map);
+    int rc = mdb_get(txn, table->dbi, key, value);
+    (void)table_map_set_current(outer);
+    return rc;
+}
+
+static enum tl_err check_key(const struct table *table, const MDB_val *key, const MDB_val *value,
+                             struct tl_fault *fault)
+{
+    if (env_key_is_right(bytes_of_val(key), bytes_of_val(value))) return TL_OK;
+    return table_corrupt(table, 0, "a key fails its checksum, or is of no known kind", fault);
+}
+
+/* A damaged key length shifts the row, so that its key checksum may read as 0, which means "none".
+ * The header checksum reveals that. */
+static enum tl_err check_neighbour(const struct table *table, const MDB_val *key,
+                                   const MDB_val *value, struct tl_fault *fault)
+{
+    enum tl_err err = check_key(table, key, value, fault);
+    if (err != TL_OK || bytes_of_val(key).data[0] != ENV_KEY_ROW) return err;
+    struct row_header header;
+    if (row_decode(bytes_of_val(value), true, &header) == TL_OK) return TL_OK;
+    return table_corrupt(table, 0, "the row next to an absent key has a damaged header", fault);
+}
+
+/* Moves the cursor to `env_key` and returns its value. One damaged key can lead a binary search to
+ * the wrong place, but the search then ends next to that key, or between keys that do not enclose
+ * `env_key`. So TL_ERR_NOT_FOUND is returned only after both neighbours were checked. */
+static enum tl_err seek(const struct table *table, MDB_cursor *cursor, struct bytes env_key,
+                        struct bytes *out_value, struct tl_fault *fault)
+{
+    MDB_val key = val_of(env_key);
+    MDB_val value;
+    int rc = cursor_get(table, cursor, &key, &value, MDB_SET_RANGE);
+    if (rc != MDB_SUCCESS && rc != MDB_NOTFOUND) return table_fail(table, rc, "a lookup", fault);
+    bool is_enclosed = true;
+    if (rc == MDB_SUCCESS) {
+        int order = bytes_compare(env_key, bytes_of_val(&key));
+        *out_value = bytes_of_val(&value);
+        if (order == 0) return check_key(table, &key, &value, fault);
+        enum tl_err err = check_neighbour(table, &key, &value, fault);
+        if (err != TL_OK) return err;
+        is_enclosed = order < 0;
+    }
+    rc = cursor_get(table, cursor, &key, &value, rc == MDB_SUCCESS ? MDB_PREV : MDB_LAST);
+    if (rc != MDB_SUCCESS && rc != MDB_NOTFOUND) return table_fail(table, rc, "a lookup", fault);
+    if (rc == MDB_SUCCESS) {
+        enum tl_err err = check_neighbour(table, &key, &value, fault);
+        if (err != TL_OK) return err;
+        is_enclosed = is_enclosed && bytes_compare(bytes_of_val(&key), env_key) < 0;
+    }
+    if (is_enclosed) return TL_ERR_NOT_FOUND;
+    return table_corrupt(table, 0, "a lookup has ended between the wrong keys", fault);
+}
+
+/* ---- Opening ------------------------------------------------------------------------------- */
+
+static int env_open(const struct table_options *options, const char *path, unsigned flags,
+                    MDB_env **out_env)
+{
+    TL_ASSERT((flags & LMDB_ENV_UNSAFE_FLAGS) == 0);
+    MDB_env *env = NULL;
+    int rc = mdb_env_create(&env);
+    if (rc != MDB_SUCCESS) {
+        return rc;
+    }
+    rc = mdb_env_set_mapsize(
+        env, lmdb_env_map_bytes(options->dir, options->map_bytes, options->map_headroom_bytes));
+    if (rc == MDB_SUCCESS) rc = mdb_env_set_maxreaders(env, options->readers_max);
+    /* NOTLS: a reader's slot belongs to its transaction, not to its thread. */
+    if (rc == MDB_SUCCESS) rc = mdb_env_open(env, path, flags | MDB_NOTLS, FILE_MODE);
+    if (rc != MDB_SUCCESS) {
+        mdb_env_close(env);
+        return rc;
+    }
+    *out_env = env;
+    return MDB_SUCCESS;
+}
+
+static int put_state(MDB_txn *txn, MDB_dbi dbi, const struct group_state *state, struct bytes conf)
+{
+    TL_ASSERT(state->records_first <= state->records_next); /* otherwise it would not decode */
+    uint8_t bytes[GROUP_STATE_BYTES_MAX];
+    size_t count = group_state_encode(state, conf, bytes);
+    TL_ASSERT(count <= sizeof bytes);
+    MDB_val key = val_of(bytes_make(meta_key, sizeof meta_key));
+    MDB_val value = val_of(bytes_make(bytes, count));
+    return mdb_put(txn, dbi, &key, &value, 0);
+}
+
+/* Writes the state before the first entry into an empty env, synced. */
+static int env_init(MDB_env *env)
+{
+    MDB_txn *txn = NULL;
+    MDB_dbi dbi;
+    int rc = mdb_txn_begin(env, NULL, 0, &txn);
+    if (rc != MDB_SUCCESS) {
+        return rc;
+    }
+    rc = mdb_dbi_open(txn, NULL, 0, &dbi);
+    const struct group_state zero = {0};
+    if (rc == MDB_SUCCESS) rc = put_state(txn, dbi, &zero, bytes_make(NULL, 0));
+    if (rc != MDB_SUCCESS) {
+        mdb_txn_abort(txn);
+        return rc;
+    }
+    return mdb_txn_commit(txn);
+}
+
+static bool path_join(char path[PATH_MAX], const char *dir, const char *name)
+{
+    TL_ASSERT(strchr(name, '/') == NULL);
+    int length = snprintf(path, PATH_MAX, "%s/%s", dir, name);
+    return length > 0 && length < PATH_MAX;
+}
+
+/* Builds the file under another name and renames it. Otherwise a power cut during creation could
+ * leave a file without some of its pages, which looks like damage. */
+static enum tl_err table_create(struct table *table, const struct table_options *options,
+                                struct tl_fault *out_fault)
+{
+    TL_ASSERT(!table->is_read_only);
+    char path_new[PATH_MAX];
+    char path_lock[PATH_MAX];
+    char path[PATH_MAX];
+    if (!path_join(path_new, table->dir, FILE_NEW_NAME) ||
+        !path_join(path_lock, table->dir, FILE_NEW_NAME "-lock") ||
+        !path_join(path, table->dir, "data.mdb")) {
+        return table_fail(table, ENAMETOOLONG, "creating the table", out_fault);
+    }
+    if (unlink(path_new) != 0 && errno != ENOENT) { /* left by an interrupted start */
+        return table_fail(table, errno, "unlink of " FILE_NEW_NAME, out_fault);
+    }
+    MDB_env *env = NULL;
+    int rc = env_open(options, path_new, MDB_NOSUBDIR, &env);
+    if (rc != MDB_SUCCESS) {
+        return table_fail(table, rc, "mdb_env_open of " FILE_NEW_NAME, out_fault);
+    }
+    rc = env_init(env);
+    mdb_env_close(env);
+    if (rc != MDB_SUCCESS) {
+        return table_fail(table, rc, "writing " FILE_NEW_NAME, out_fault);
+    }
+    if (unlink(path_lock) != 0) {
+        return table_fail(table, errno, "unlink of the lock of " FILE_NEW_NAME, out_fault);
+    }
+    if (rename(path_new, path) != 0) {
+        return table_fail(table, errno, "rename of " FILE_NEW_NAME, out_fault);
+    }
+    return lmdb_env_sync_dir(table->dir, table->group, out_fault);
+}
+
+/* *out_conf borrows from the transaction. */
+static enum tl_err read_state(const struct table *table, MDB_txn *txn,
+                              struct group_state *out_state, struct bytes *out_conf,
+                              struct tl_fault *out_fault)
+{
+    MDB_val key = val_of(bytes_make(meta_key, sizeof meta_key));
+    MDB_val value;
+    int rc = get(table, txn, &key, &value);
+    if (rc == MDB_NOTFOUND) {
+        return table_corrupt(table, 0, "the state row is missing", out_fault);
+    }
+    if (rc != MDB_SUCCESS) {
+        return table_fail(table, rc, "mdb_get of the state row", out_fault);
+    }
+    enum tl_err err = group_state_decode(bytes_of_val(&value), out_state, out_conf);
+    if (err != TL_OK) {
+        tl_fault_set(out_fault, table->dir, table->group, 0, "the state row: %s", tl_err_text(err));
+    }
+    return err;
+}
+
+static uint64_t bytes_of_pages(const MDB_stat *stat)
+{
+    return (stat->ms_branch_pages + stat->ms_leaf_pages + stat->ms_overflow_pages) * stat->ms_psize;
+}
+
+/* Records the sizes of the table after a commit, or at open. */
+static int note_sizes(struct table *table, const MDB_stat *stat)
+{
+    MDB_envinfo info;
+    int rc = mdb_env_info(table->env, &info);
+    if (rc != MDB_SUCCESS) return rc;
+    table->leaf_pages = stat->ms_leaf_pages;
+    table->data_bytes = bytes_of_pages(stat);
+    table->file_bytes = ((uint64_t)info.me_last_pgno + 1) * stat->ms_psize;
+    return MDB_SUCCESS;
+}
+
+/* LMDB does not reveal the address of its map. But the first key is in the map, and each page
+ * begins with its number. */
+static int find_map(struct table *table, MDB_txn *txn, size_t page_bytes)
+{
+    MDB_envinfo info;
+    MDB_cursor *cursor = NULL;
+    int rc = mdb_env_info(table->env, &info);
+    if (rc == MDB_SUCCESS) rc = mdb_cursor_open(txn, table->dbi, &cursor);
+    if (rc != MDB_SUCCESS) return rc;
+    MDB_val key;
+    MDB_val value;
+    rc = mdb_cursor_get(cursor, &key, &value, MDB_FIRST);
+    mdb_cursor_close(cursor);
+    if (rc != MDB_SUCCESS) return rc;
+    const uint8_t *page = (const uint8_t *)key.mv_data - (uintptr_t)key.mv_data % page_bytes;
+    size_t number;
+    memcpy(&number, page, sizeof number);
+    table->map.begin = (uintptr_t)page - number * page_bytes;
+    table->map.bytes = info.me_mapsize;
+    return MDB_SUCCESS;
+}
+
+/* Checks the content of the env and loads its state. */
+static enum tl_err table_load(struct table *table, struct tl_fault *out_fault)
+{
+    TL_ASSERT(table->env != NULL);
+    TL_ASSERT(atomic_load(&table->readers_count) == 0);
+    MDB_txn *txn = NULL;
+    int rc = mdb_txn_begin(table->env, NULL, MDB_RDONLY, &txn);
+    if (rc != MDB_SUCCESS) {
+        return table_fail(table, rc, "mdb_txn_begin", out_fault);
+    }
+    enum tl_err err = lmdb_env_check_tail(txn, table->dir, table->group, out_fault);
+    MDB_stat stat = {0};
+    if (err == TL_OK) {
+        rc = mdb_dbi_open(txn, NULL, 0, &table->dbi);
+        if (rc == MDB_SUCCESS) rc = mdb_stat(txn, table->dbi, &stat);
+        if (rc != MDB_SUCCESS) err = table_fail(table, rc, "mdb_dbi_open", out_fault);
+    }
+    struct bytes conf;
+    if (err == TL_OK) err = read_state(table, txn, &table->state, &conf, out_fault);
+    if (err == TL_OK) {
+        rc = find_map(table, txn, stat.ms_psize);
+        if (rc == MDB_SUCCESS) rc = mdb_env_get_fd(table->env, &table->fd);
+        if (rc == MDB_SUCCESS) rc = note_sizes(table, &stat);
+        if (rc != MDB_SUCCESS) err = table_fail(table, rc, "measuring the table", out_fault);
+    }
+    mdb_txn_abort(txn); /* the unnamed database's handle stays valid */
+    return err;
+}
+
+static enum tl_err open_steps(struct table *table, const struct table_options *options,
+                              struct tl_fault *out_fault)
+{
+    bool exists = false;
+    enum tl_err err = lmdb_env_check_file(table->dir, table->group, &exists, out_fault);
+    if (err == TL_OK && !exists && options->is_read_only) {
+        tl_fault_set(out_fault, table->dir, table->group, 0, "there is no table");
+        err = TL_ERR_NOT_FOUND;
+    }
+    if (err == TL_OK && !exists) {
+        err = table_create(table, options, out_fault);
+    } else if (err == TL_OK && !options->is_read_only) {
+        err = lmdb_env_settle(table->dir, table->group, out_fault);
+    }
+    if (err != TL_OK) {
+        return err;
+    }
+    TL_ASSERT(table->env == NULL);
+    /* For reading only, the data directory's lock replaces LMDB's. */
+    unsigned flags = options->is_read_only ? MDB_RDONLY | MDB_NOLOCK : 0u;
+    int rc = env_open(options, table->dir, flags, &table->env);
+    if (rc != MDB_SUCCESS) {
+        return table_fail(table, rc, "mdb_env_open", out_fault);
+    }
+    if (options->is_read_only) return table_load(table, out_fault);
+    rc = mdb_env_set_userctx(table->env, &table->map);
+    if (rc == MDB_SUCCESS) rc = mdb_env_set_assert(table->env, table_map_on_assertion);
+    TL_ASSERT(rc == MDB_SUCCESS);             /* both fail only for a null pointer */
+    (void)table_map_set_current(&table->map); /* the address of the map is not known yet */
+    err = table_load(table, out_fault);
+    (void)table_map_set_current(NULL);
+    if (err == TL_OK) table_map_watch(&table->map);
+    return err;
+}
+
+static struct table *table_allocate(const struct table_options *options)
+{
+    TL_ASSERT(options->dir != NULL);
+    struct table *table = calloc(1, sizeof *table);
+    TL_ASSERT(table != NULL);
+    table->dir = strdup(options->dir);
+    TL_ASSERT(table->dir != NULL);
+    table->map.dir = table->dir;
+    table->group = options->group;
+    table->is_read_only = options->is_read_only;
+    return table;
+}
+
+struct table *table_open_stand_in(const struct table_options *options,
+                                  const struct group_state *state)
+{
+    struct table *table = table_allocate(options);
+    table->state = *state;
+    return table;
+}
+
+/* Allocates blocks after the end of the file, whose size stays. A flush of a new placement or
+ * configuration then succeeds on a full file system, so the members can still be changed. A failure
+ * only means that there is no such reserve. */
+static void reserve_blocks(const struct table *table)
+{
+    if (table->is_read_only) return;
+    (void)fallocate(table->fd, FALLOC_FL_KEEP_SIZE, (off_t)table_file_bytes(table),
+                    table->group == 0 ? GROUP_0_RESERVED_BYTES : RESERVED_BYTES);
+}
+
+enum tl_err table_open(const struct table_options *options, struct table **out_table,
+                       struct tl_fault *out_fault)
+{
+    TL_ASSERT(options->map_bytes > 0);
+    TL_ASSERT(options->readers_max > 0);
+    struct table *table = table_allocate(options);
+    enum tl_err err = open_steps(table, options, out_fault);
+    if (err != TL_OK) {
+        table_close(table);
+        return err;
+    }
+    reserve_blocks(table);
+    *out_table = table;
+    return TL_OK;
+}
+
+void table_close(struct table *table)
+{
+    if (table == NULL) {
+        return;
+    }
+    TL_ASSERT(atomic_load(&table->readers_count) == 0); /* (4) */
+    table_map_unwatch(&table->map);
+    if (table->env != NULL) mdb_env_close(table->env);
+    free(table->dir);
+    free(table);
+}
+
+const char *table_dir(const struct table *table)
+{
+    return table->dir;
+}
+
+raft_group table_group(const struct table *table)
+{
+    return table->group;
+}
+
+const struct group_state *table_state(const struct table *table)
+{
+    return &table->state;
+}
+
+uint64_t table_leaf_pages(const struct table *table)
+{
+    return table->leaf_pages;
+}
+
+uint64_t table_data_bytes(const struct table *table)
+{
+    return table->data_bytes;
+}
+
+uint64_t table_file_bytes(const struct table *table)
+{
+    return table->file_bytes;
+}
+
+/* ---- Flushing ------------------------------------------------------------------------------ */
+
+struct flush {
+    struct table *table;
+    MDB_txn *txn;
+    MDB_cursor *cursor;
+    enum tl_err err;
+    struct tl_fault *fault;
+};
+
+/* Rows are written in key order, so that the cursor mostly stays on its leaf instead of descending
+ * from the root. Deletions use a cursor of LMDB, which adjusts ours.
+ *
+ * The place of each key is checked first. A key that was damaged after apply had read it would
+ * otherwise make LMDB store a row in the wrong place, where its correct checksums would hide that.
+ */
+static bool flush_row(void *context, struct bytes env_key, const struct generation_version *version)
+{
+    struct flush *flush = context;
+    TL_ASSERT(env_key.data[0] != ENV_KEY_META); /* put_state() writes it */
+    TL_ASSERT(flush->err == TL_OK);             /* the first error ends the walk */
+    struct bytes old;
+    enum tl_err err = seek(flush->table, flush->cursor, env_key, &old, flush->fault);
+    if (err != TL_OK && err != TL_ERR_NOT_FOUND) {
+        flush->err = err;
+        return false;
+    }
+    MDB_val key = val_of(env_key);
+    MDB_val value = val_of(version->value);
+    int rc = MDB_SUCCESS;
+    if (version->value.data != NULL) {
+        rc = mdb_cursor_put(flush->cursor, &key, &value, 0);
+    } else if (err == TL_OK) { /* otherwise the key was put and deleted in this generation */
+        rc = mdb_del(flush->txn, flush->table->dbi, &key, NULL);
+        if (rc == MDB_NOTFOUND) rc = MDB_CORRUPTED; /* a key of a branch page is wrong */
+    }
+    if (rc != MDB_SUCCESS) {
+        flush->err = table_fail(flush->table, rc, "writing a generation", flush->fault);
+    }
+    return flush->err == TL_OK;
+}
+
+static bool flush_history_item(void *context, struct bytes env_key, struct bytes item)
+{
+    struct flush *flush = context;
+    MDB_val key = val_of(env_key);
+    MDB_val value = val_of(item);
+    int rc = mdb_cursor_put(flush->cursor, &key, &value, MDB_APPEND);
+    if (rc == MDB_KEYEXIST) rc = MDB_CORRUPTED; /* the last key of the table is damaged */
+    if (rc != MDB_SUCCESS)
+        flush->err = table_fail(flush->table, rc, "writing events", flush->fault);
+    return rc == MDB_SUCCESS;
+}
+
+/* Each key is checked before it is deleted, because it may be the damaged key of another item. */
+static enum tl_err trim_history(const struct flush *flush, const struct history_tail *tail)
+{
+    static const uint8_t kind = ENV_KEY_HISTORY;
+    const struct table *table = flush->table;
+    struct history_trim trim = history_trim_begin(tail);
+    MDB_val key;
+    MDB_val value;
+    int rc = cursor_get(table, flush->cursor, &key, &value, MDB_LAST);
+    while (rc == MDB_SUCCESS && history_trim_add(&trim, bytes_of_val(&key), value.mv_size)) {
+        rc = cursor_get(table, flush->cursor, &key, &value, MDB_PREV);
+    }
+    while (rc == MDB_SUCCESS) {
+        key = val_of(bytes_make(&kind, 1));
+        rc = cursor_get(table, flush->cursor, &key, &value, MDB_SET_RANGE);
+        if (rc != MDB_SUCCESS || !history_trim_drops(&trim, bytes_of_val(&key))) break;
+        enum tl_err err = check_key(table, &key, &value, flush->fault);
+        if (err != TL_OK) return err;
+        rc = mdb_cursor_del(flush->cursor, 0);
+    }
+    if (rc == MDB_SUCCESS || rc == MDB_NOTFOUND) return TL_OK;
+    return table_fail(table, rc, "deleting events", flush->fault);
+}
+
+static void flush_history(struct flush *flush, const struct history_tail *tail)
+{
+    if (tail == NULL || flush->err != TL_OK) return;
+    flush->err = trim_history(flush, tail);
+    if (flush->err == TL_OK) (void)history_tail_write(tail, flush_history_item, flush);
+}
+
+/* Writes the rows, the events and the state. The cursor is closed on return, as it must be before
+ * the write transaction ends. */
+static enum tl_err flush_rows(struct flush *flush, const struct generation *generation,
+                              MDB_stat *out_stat)
+{
+    const struct table *table = flush->table;
+    const struct group_state *final = generation_final(generation);
+    TL_ASSERT(final->index == generation_last(generation)); /* so all versions are written */
+    int rc = mdb_cursor_open(flush->txn, table->dbi, &flush->cursor);
+    if (rc == MDB_SUCCESS) {
+        generation_walk(generation, bytes_make(NULL, 0), final->index, flush_row, flush);
+        flush_history(flush, generation_history(generation));
+        mdb_cursor_close(flush->cursor);
+        if (flush->err != TL_OK) return flush->err;
+        rc = put_state(flush->txn, table->dbi, final, generation_conf(generation));
+    }
+    if (rc == MDB_SUCCESS) rc = mdb_stat(flush->txn, table->dbi, out_stat);
+    return rc == MDB_SUCCESS ? TL_OK : table_fail(table, rc, "writing a generation", flush->fault);
+}
+
+static enum tl_err flush_steps(struct table *table, const struct generation *generation,
+                               struct tl_fault *out_fault)
+{
+    struct flush flush = {.table = table, .fault = out_fault};
+    int rc = mdb_txn_begin(table->env, NULL, 0, &flush.txn);
+    if (rc != MDB_SUCCESS) {
+        return table_fail(table, rc, "mdb_txn_begin", out_fault);
+    }
+    MDB_stat stat;
+    enum tl_err err = flush_rows(&flush, generation, &stat);
+    if (err != TL_OK) {
+        mdb_txn_abort(flush.txn);
+        return err;
+    }
+    /* The durability point. */
+    rc = mdb_txn_commit(flush.txn);
+    if (rc != MDB_SUCCESS) {
+        return table_fail(table, rc, "mdb_txn_commit", out_fault);
+    }
+    rc = note_sizes(table, &stat);
+    if (rc != MDB_SUCCESS) {
+        return table_fail(table, rc, "measuring the table", out_fault);
+    }
+    return lmdb_env_check_named(table->env, table->dir, table->group, out_fault);
+}
+
+enum tl_err table_flush(struct table *table, const struct generation *generation,
+                        struct tl_fault *out_fault)
+{
+    TL_ASSERT(table->env != NULL);
+    TL_ASSERT(!table->is_read_only);
+    TL_ASSERT(generation_is_frozen(generation));
+    TL_ASSERT(generation_first(generation) == table->state.index);
+    TL_ASSERT(generation_final(generation)->index > table->state.index); /* (1) */
+    if (table->latched != TL_OK) {                                       /* (2) */
+        tl_fault_set(out_fault, table->dir, table->group, 0, "an earlier flush failed");
+        return table->latched;
+    }
+    (void)table_map_set_current(&table->map);
+    table->latched = flush_steps(table, generation, out_fault);
+    (void)table_map_set_current(NULL);
+    if (table->latched != TL_OK) {
+        return table->latched;
+    }
+    table->state = *generation_final(generation);
+    reserve_blocks(table);
+    return TL_OK;
+}
+
+/* ---- Reading ------------------------------------------------------------------------------- */
+
+static int open_transaction(struct table_reader *reader)
+{
+    int rc = mdb_txn_begin(reader->table->env, NULL, MDB_RDONLY, &reader->txn);
+    if (rc != MDB_SUCCESS) {
+        return rc;
+    }
+    rc = mdb_cursor_open(reader->txn, reader->table->dbi, &reader->cursor);
+    if (rc != MDB_SUCCESS) {
+        mdb_txn_abort(reader->txn);
+        return rc;
+    }
+    mdb_txn_reset(reader->txn); /* keeps the slot, holds no pages */
+    return MDB_SUCCESS;
+}
+
+enum tl_err table_reader_create(struct table *table, struct table_reader **out_reader)
+{
+    struct table_reader *reader = calloc(1, sizeof *reader);
+    TL_ASSERT(reader != NULL);
+    reader->table = table;
+    int rc = table->env != NULL ? open_transaction(reader) : MDB_SUCCESS;
+    if (rc != MDB_SUCCESS) {
+        free(reader);
+        return lmdb_env_error(rc);
+    }
+    atomic_fetch_add(&table->readers_count, 1);
+    *out_reader = reader;
+    return TL_OK;
+}
+
+void table_reader_destroy(struct table_reader *reader)
+{
+    if (reader == NULL) {
+        return;
+    }
+    if (reader->txn != NULL) {
+        mdb_cursor_close(reader->cursor);
+        mdb_txn_abort(reader->txn);
+    }
+    TL_ASSERT(atomic_load(&reader->table->readers_count) > 0); /* (4) */
+    /* This is the last access to the table: the owner may close it when the count is 0. */
+    atomic_fetch_sub(&reader->table->readers_count, 1);
+    free(reader);
+}
+
+struct table *table_reader_table(const struct table_reader *reader)
+{
+    return reader->table;
+}
+
+uint32_t table_readers_count(const struct table *table)
+{
+    return atomic_load(&table->readers_count);
+}
+
+enum tl_err table_reader_begin(struct table_reader *reader, raft_index *out_index,
+                               struct tl_fault *out_fault)
+{
+    if (reader->txn == NULL) {
+        return table_corrupt(reader->table, 0, "the table is marked as damaged", out_fault);
+    }
+    table_reader_end(reader);
+    int rc = mdb_txn_renew(reader->txn);
+    if (rc != MDB_SUCCESS) {
+        return table_fail(reader->table, rc, "mdb_txn_renew", out_fault);
+    }
+    reader->is_begun = true;
+    rc = mdb_cursor_renew(reader->txn, reader->cursor);
+    if (rc != MDB_SUCCESS) {
+        table_reader_end(reader);
+        return table_fail(reader->table, rc, "mdb_cursor_renew", out_fault);
+    }
+    /* The index cannot be cached under mdb_txn_id(). mdb_txn_renew() takes the id first and copies
+     * the meta page afterwards, so a thread that is preempted in between for two commits sees the
+     * later data under the earlier id. */
+    struct group_state state;
+    struct bytes conf;
+    enum tl_err err = read_state(reader->table, reader->txn, &state, &conf, out_fault);
+    if (err != TL_OK) {
+        table_reader_end(reader);
+        return err;
+    }
+    reader->index = state.index;
+    *out_index = state.index;
+    return TL_OK;
+}
+
+enum tl_err table_reader_state(struct table_reader *reader, struct group_state *out_state,
+                               uint8_t *out_conf, uint32_t *out_conf_bytes,
+                               struct tl_fault *out_fault)
+{
+    TL_ASSERT(reader->is_begun); /* (3) */
+    struct bytes conf;
+    enum tl_err err = read_state(reader->table, reader->txn, out_state, &conf, out_fault);
+    if (err != TL_OK) {
+        return err;
+    }
+    TL_ASSERT(conf.count <= GROUP_STATE_CONF_BYTES_MAX); /* group_state_decode() has checked it */
+    if (conf.count > 0) memcpy(out_conf, conf.data, conf.count);
+    *out_conf_bytes = (uint32_t)conf.count;
+    return TL_OK;
+}
+
+enum tl_err table_items_count(struct table_reader *reader, uint64_t *out_count,
+                              struct tl_fault *out_fault)
+{
+    TL_ASSERT(reader->is_begun); /* (3) */
+    MDB_stat stat;
+    int rc = mdb_stat(reader->txn, reader->table->dbi, &stat);
+    if (rc != MDB_SUCCESS) {
+        return table_fail(reader->table, rc, "mdb_stat", out_fault);
+    }
+    *out_count = stat.ms_entries - 1; /* without the state row, which table_reader_begin() read */
+    return TL_OK;
+}
+
+void table_reader_end(struct table_reader *reader)
+{
+    if (reader->is_begun) mdb_txn_reset(reader->txn);
+    reader->is_begun = false;
+}
+
+/* Checks rows only: read_state() checks the meta row, and the callers decode the other items. */
+static enum tl_err check_row(const struct table_reader *reader, struct bytes env_key,
+                             struct bytes value, bool is_whole, struct tl_fault *out_fault)
+{
+    if (env_key.data[0] != ENV_KEY_ROW) {
+        return TL_OK;
+    }
+    struct row_header header;
+    enum tl_err err = row_decode(value, true, &header);
+    if (err == TL_OK && is_whole && !row_value_is_right(value, &header)) err = TL_ERR_CORRUPT;
+    if (err != TL_OK) {
+        tl_fault_set(out_fault, reader->table->dir, reader->table->group, reader->index,
+                     "the row of a key of %zu bytes (checksum %016llx): %s", env_key.count - 1,
+                     (unsigned long long)hash_checksum(env_key), tl_err_text(err));
+    }
+    return err;
+}
+
+static enum tl_err get_checked(struct table_reader *reader, struct bytes env_key, bool is_whole,
+                               struct bytes *out_value, struct tl_fault *out_fault)
+{
+    TL_ASSERT(reader->is_begun); /* (3) */
+    TL_ASSERT(env_key.count > 0);
+    TL_ASSERT(env_key.count <= ENV_KEY_BYTES_MAX);
+    struct bytes value;
+    enum tl_err err = seek(reader->table, reader->cursor, env_key, &value, out_fault);
+    if (err == TL_OK) err = check_row(reader, env_key, value, is_whole, out_fault);
+    if (err == TL_OK) *out_value = value;
+    return err;
+}
+
+enum tl_err table_get(struct table_reader *reader, struct bytes env_key, struct bytes *out_value,
+                      struct tl_fault *out_fault)
+{
+    return get_checked(reader, env_key, false, out_value, out_fault);
+}
+
+enum tl_err table_get_whole(struct table_reader *reader, struct bytes env_key,
+                            struct bytes *out_value, struct tl_fault *out_fault)
+{
+    return get_checked(reader, env_key, true, out_value, out_fault);
+}
+
+/* ---- Walking ------------------------------------------------------------------------------- */
+
+/* Requests the whole page of a key from memory when the cursor enters it. LMDB stores the rows of a
+ * page in any order, so the processor does not predict the next one, and would wait for each. */
+static void prefetch_page(const void *key, const void *key_before)
+{
+    const uint8_t *page = (const uint8_t *)key - (uintptr_t)key % PREFETCH_BYTES;
+    if ((uintptr_t)key_before - (uintptr_t)page < PREFETCH_BYTES) return;
+    for (size_t at = 0; at < PREFETCH_BYTES; at += CACHE_LINE_BYTES) __builtin_prefetch(page + at);
+}
+
+static enum tl_err cursor_move(struct table_cursor *cursor, MDB_val key, MDB_cursor_op op,
+                               struct tl_fault *out_fault)
+{
+    TL_ASSERT(cursor->cursor != NULL);
+    TL_ASSERT(cursor->reader->is_begun); /* (3) */
+    MDB_val value;
+    int rc = cursor_get(cursor->reader->table, cursor->cursor, &key, &value, op);
+    cursor->is_there = rc == MDB_SUCCESS;
+    if (rc == MDB_NOTFOUND) {
+        return TL_OK;
+    }
+    if (rc != MDB_SUCCESS) {
+        return table_fail(cursor->reader->table, rc, "mdb_cursor_get", out_fault);
+    }
+    prefetch_page(key.mv_data, cursor->env_key.data);
+    cursor->env_key = bytes_of_val(&key);
+    cursor->value = bytes_of_val(&value);
+    if (cursor->is_unchecked && key.mv_size > 0) return TL_OK;
+    enum tl_err err = check_key(cursor->reader->table, &key, &value, out_fault);
+    if (err != TL_OK) return err;
+    return check_row(cursor->reader, cursor->env_key, cursor->value, false, out_fault);
+}
+
+/* The step from the place that SET_RANGE finds, a key >= start or the end, to the key before it. */
+static MDB_cursor_op op_before(struct table_cursor *cursor, struct bytes start)
+{
+    TL_ASSERT(start.count > 0); /* LMDB has no empty key */
+    MDB_val key = val_of(start);
+    MDB_val value;
+    int rc = cursor_get(cursor->reader->table, cursor->cursor, &key, &value, MDB_SET_RANGE);
+    return rc == MDB_NOTFOUND ? MDB_LAST : MDB_PREV; /* the next call reports any other error */
+}
+
+enum tl_err table_cursor_open(struct table_cursor *cursor, struct table_reader *reader,
+                              struct bytes start, bool is_reverse, struct tl_fault *out_fault)
+{
+    TL_ASSERT(reader->is_begun);
+    TL_ASSERT(!is_reverse || start.count > 0);
+    if (start.count > 0) { /* a damaged key next to `start` could make the cursor skip rows */
+        struct bytes value;
+        enum tl_err err = seek(reader->table, reader->cursor, start, &value, out_fault);
+        if (err != TL_OK && err != TL_ERR_NOT_FOUND) return err;
+    }
+    *cursor = (struct table_cursor){.reader = reader, .is_reverse = is_reverse};
+    int rc = mdb_cursor_open(reader->txn, reader->table->dbi, &cursor->cursor);
+    if (rc != MDB_SUCCESS) {
+        return table_fail(reader->table, rc, "mdb_cursor_open", out_fault);
+    }
+    MDB_cursor_op op = start.count == 0 ? MDB_FIRST : MDB_SET_RANGE; /* no empty key in LMDB */
+    if (is_reverse) op = op_before(cursor, start);
+    enum tl_err err = cursor_move(cursor, val_of(start), op, out_fault);
+    if (err != TL_OK) table_cursor_close(cursor);
+    return err;
+}
+
+enum tl_err table_cursor_next(struct table_cursor *cursor, struct tl_fault *out_fault)
+{
+    TL_ASSERT(cursor->is_there);
+    MDB_cursor_op op = cursor->is_reverse ? MDB_PREV : MDB_NEXT;
+    return cursor_move(cursor, val_of(cursor->env_key), op, out_fault);
+}
+
+enum tl_err table_cursor_check_lookup(const struct table_cursor *cursor, struct tl_fault *out_fault)
+{
+    TL_ASSERT(cursor->is_there);
+    MDB_val key = val_of(cursor->env_key);
+    MDB_val value;
+    int rc = get(cursor->reader->table, cursor->reader->txn, &key, &value);
+    const struct table_reader *reader = cursor->reader;
+    if (rc == MDB_SUCCESS && value.mv_data == cursor->value.data) return TL_OK;
+    if (rc != MDB_SUCCESS && rc != MDB_NOTFOUND) {
+        return table_fail(reader->table, rc, "mdb_get", out_fault);
+    }
+    return table_corrupt(reader->table, reader->index, "a lookup does not find an item", out_fault);
+}
+
+void table_cursor_close(struct table_cursor *cursor)
+{
+    TL_ASSERT(cursor->cursor != NULL); /* closed once */
+    mdb_cursor_close(cursor->cursor);
+    cursor->cursor = NULL;
+}

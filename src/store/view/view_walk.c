@@ -1,0 +1,99 @@
+/* view_walk.c - the keys of a view in order: generations and table merged.
+ *
+ * There is a cursor in each of them. The next key is the smallest one at a cursor, or the largest
+ * one when walking backwards. If several cursors are at it, the newest generation's version counts,
+ * and all of them advance.
+ */
+
+#include "view_internal.h"
+
+#include "../memtable/generation_internal.h"
+#include "../table/table_internal.h"
+
+struct walk {
+    bool is_reverse;
+    uint32_t generations_count;
+    struct generation_cursor generations[VIEW_GENERATIONS_MAX]; /* newest first */
+    bool is_there[VIEW_GENERATIONS_MAX];
+    struct table_cursor table;
+};
+
+/* Whether `key` comes before `other` on this walk. */
+static bool comes_before(const struct walk *walk, struct bytes key, struct bytes other)
+{
+    int order = bytes_compare(key, other);
+    return walk->is_reverse ? order > 0 : order < 0;
+}
+
+/* The next key at any cursor. false: all cursors are at their end. */
+static bool next_key(const struct walk *walk, struct bytes *out_key)
+{
+    bool is_any = walk->table.is_there;
+    if (is_any) *out_key = walk->table.env_key;
+    for (uint32_t i = 0; i < walk->generations_count; i++) {
+        const struct generation_cursor *cursor = &walk->generations[i];
+        if (walk->is_there[i] && (!is_any || comes_before(walk, cursor->env_key, *out_key))) {
+            *out_key = cursor->env_key;
+            is_any = true;
+        }
+    }
+    return is_any;
+}
+
+/* Takes the value of `key`, which is at a cursor, and advances all cursors that are at it.
+ * *out_value has no data when the key is deleted. It stays valid, because generations and the map
+ * do not move in memory. */
+static enum tl_err take_key(struct walk *walk, struct bytes key, struct bytes *out_value,
+                            struct tl_fault *out_fault)
+{
+    bool is_taken = false;
+    for (uint32_t i = 0; i < walk->generations_count; i++) {
+        struct generation_cursor *cursor = &walk->generations[i];
+        if (!walk->is_there[i] || !bytes_equal(cursor->env_key, key)) {
+            continue;
+        }
+        if (!is_taken) *out_value = cursor->version.value;
+        is_taken = true;
+        walk->is_there[i] = generation_cursor_next(cursor);
+    }
+    if (!walk->table.is_there || !bytes_equal(walk->table.env_key, key)) {
+        TL_ASSERT(is_taken); /* next_key() has found it at a cursor */
+        return TL_OK;
+    }
+    if (!is_taken) *out_value = walk->table.value;
+    return table_cursor_next(&walk->table, out_fault);
+}
+
+enum tl_err view_walk_at(const struct view *view, struct table_reader *table, raft_index at,
+                         struct bytes start, bool is_reverse, view_on_item on_item, void *context,
+                         struct tl_fault *out_fault)
+{
+    TL_ASSERT(!is_reverse || start.count > 0); /* no key is before the empty one */
+    TL_ASSERT(view->generations_count <= VIEW_GENERATIONS_MAX);
+    struct walk walk = {.is_reverse = is_reverse, .generations_count = view->generations_count};
+    enum tl_err err = table_cursor_open(&walk.table, table, start, is_reverse, out_fault);
+    if (err != TL_OK) {
+        return err;
+    }
+    for (uint32_t i = 0; i < view->generations_count; i++) {
+        walk.is_there[i] = generation_cursor_seek(&walk.generations[i], view->generations[i], start,
+                                                  is_reverse, at);
+    }
+    struct bytes key;
+    bool is_wanted = true;
+    while (err == TL_OK && is_wanted && next_key(&walk, &key)) {
+        struct bytes value;
+        err = take_key(&walk, key, &value, out_fault);
+        if (err == TL_OK) is_wanted = on_item(context, key, value);
+    }
+    table_cursor_close(&walk.table);
+    return err;
+}
+
+enum tl_err view_walk(struct view_reader *reader, struct bytes start, bool is_reverse,
+                      view_on_item on_item, void *context, struct tl_fault *out_fault)
+{
+    return view_walk_at(view_reader_view(reader), view_reader_table(reader),
+                        view_reader_applied(reader), start, is_reverse, on_item, context,
+                        out_fault);
+}

@@ -1,0 +1,82 @@
+/* fault.c - fault ...: fault injection. */
+
+#include "trilith/base/fault_command.h"
+
+#include <jansson.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <time.h>
+
+#include "../common/cli.h"
+
+static uint64_t clock_ms(void)
+{
+    struct timespec now;
+    (void)clock_gettime(CLOCK_MONOTONIC, &now); /* cannot fail with a valid clock and pointer */
+    return (uint64_t)now.tv_sec * 1000u + (uint64_t)now.tv_nsec / 1000000u;
+}
+
+/* Uses only the first endpoint, because the others are other nodes, which must not get the fault
+ * instead. */
+static struct trilith_client *connect_first(const struct cli *cli)
+{
+    char *endpoint = strndup(cli->endpoints, strcspn(cli->endpoints, ","));
+    if (endpoint == NULL) return NULL;
+    struct trilith_client *client = cli_connect(cli, endpoint, cli->timeout_ms);
+    if (client == NULL) {
+        (void)fprintf(stderr, "trilith: \"%s\" is not a HOST:PORT\n", endpoint);
+    } else {
+        trilith_client_set_single_attempt(client);
+    }
+    free(endpoint);
+    return client;
+}
+
+/* A node responds with a sentence, or to `print` with JSON. */
+static void print_text(const struct cli *cli, const char *text)
+{
+    int count = (int)strlen(text);
+    if (count > 0 && text[count - 1] == '\n') count--;
+    json_t *document = json_loads(text, JSON_DECODE_ANY | JSON_ALLOW_NUL, NULL);
+    if (cli->format == CLI_FORMAT_JSON && document == NULL) {
+        document = json_pack("{s:s#}", "message", text, count);
+        cli_print_json(document);
+    } else {
+        (void)printf("%.*s\n", count, text);
+    }
+    json_decref(document);
+}
+
+int cli_fault(struct cli *cli)
+{
+    static const struct trilith_header headers[] = {{"Content-Type", "application/json"},
+                                                    {NULL, NULL}};
+    struct fault_command command;
+    if (!fault_command_parse(cli->args_count, cli->args, &command)) {
+        (void)fprintf(stderr, "trilith: the commands of fault injection are\n%s",
+                      fault_command_usage);
+        return TRILITH_USAGE;
+    }
+    struct trilith_client *client = connect_first(cli);
+    if (client == NULL) return TRILITH_USAGE;
+    const void *body = command.body[0] != '\0' ? command.body : NULL;
+    bool is_write = strcmp(command.method, "GET") != 0;
+    uint64_t begin_ms = clock_ms();
+    struct trilith_answer answer;
+    enum trilith_status status = trilith_request(client, command.method, command.path, body,
+                                                 strlen(command.body), headers, is_write, &answer);
+    bool is_cut_off = status == TRILITH_UNKNOWN && answer.http_status == 0 &&
+                      clock_ms() - begin_ms < cli->timeout_ms;
+    int code = TRILITH_OK;
+    if (command.ends_process && is_cut_off) {
+        print_text(cli, "The process died");
+    } else if (status == TRILITH_OK) {
+        print_text(cli, answer.body != NULL ? (const char *)answer.body : "");
+    } else {
+        code = cli_report(&answer, status, cli->args[0]);
+    }
+    trilith_answer_clear(&answer);
+    trilith_client_destroy(client);
+    return code;
+}

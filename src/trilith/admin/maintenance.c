@@ -1,0 +1,395 @@
+/* maintenance.c - upgrade finish, scrub and defrag.
+ *
+ * A scrub or a rewrite runs in one node, and its number is valid only in that process. So each
+ * member has a client of its own, and a restart of the node ends the wait with an error.
+ */
+
+#include <jansson.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <time.h>
+
+#include "../cluster/cluster.h"
+#include "../common/retry.h"
+
+#define POLL_NS 50000000L
+#define ERROR_BYTES 640u
+#define MIB (1024.0 * 1024.0)
+
+static void pause_between_polls(void)
+{
+    static const struct timespec pause = {.tv_nsec = POLL_NS};
+    (void)nanosleep(&pause, NULL); /* Waking early is harmless. */
+}
+
+/* Returns the JSON of the response, or NULL. All three requests may be repeated without harm. */
+static json_t *post(struct trilith_client *client, const char *path, const char *body,
+                    struct trilith_answer *answer, enum trilith_status *out_status)
+{
+    static const struct trilith_header headers[] = {{"Content-Type", "application/json"},
+                                                    {NULL, NULL}};
+    *out_status = trilith_request(client, "POST", path, body, strlen(body), headers, false, answer);
+    if (*out_status != TRILITH_OK) return NULL;
+    json_t *root = json_loadb((const char *)answer->body, answer->body_bytes, 0, NULL);
+    if (root == NULL) {
+        *out_status = TRILITH_ERROR;
+        (void)snprintf(answer->message, sizeof answer->message, "the response is not JSON");
+    }
+    return root;
+}
+
+/* ---- upgrade finish ---- */
+
+int cli_upgrade(struct cli *cli)
+{
+    static const char verb[] = "upgrade finish";
+    int code = cli_check_endpoints(cli, verb);
+    if (code != TRILITH_OK) return code;
+    struct trilith_answer answer;
+    enum trilith_status status;
+    json_t *root = post(cli->client, "/v1/cluster/upgrade", "{}", &answer, &status);
+    if (root == NULL && answer.http_status == 404) {
+        (void)fprintf(stderr,
+                      "trilith: %s: every member must run the new version, but %s runs an older "
+                      "one\n",
+                      verb, trilith_client_endpoint(cli->client));
+        code = TRILITH_ERROR;
+    } else if (root == NULL) {
+        code = cli_report(&answer, answer.http_status == 409 ? TRILITH_ERROR : status, verb);
+    } else if (cli->format == CLI_FORMAT_JSON) {
+        cli_print_json(root);
+    } else if (json_is_true(json_object_get(root, "changed"))) {
+        (void)printf("The upgrade is finished: the cluster uses formats %llu. Older versions can "
+                     "no longer be started.\n",
+                     cli_json_number(root, "formats"));
+    } else {
+        (void)printf("The cluster already uses formats %llu.\n", cli_json_number(root, "formats"));
+    }
+    json_decref(root);
+    trilith_answer_clear(&answer);
+    return code;
+}
+
+/* ---- a job that runs in one member ---- */
+
+struct job {
+    const struct cli_member *member;
+    struct trilith_client *client;
+    unsigned long long number; /* The node has given this number to the job. */
+    json_t *status;            /* This is the newest /v1/status of the node. */
+    char error[ERROR_BYTES];   /* It is empty unless the job has failed. */
+};
+
+static bool has_failed(const struct job *job)
+{
+    return job->error[0] != '\0';
+}
+
+static void fail(struct job *job, const char *reason)
+{
+    (void)snprintf(job->error, sizeof job->error, "%s", reason);
+}
+
+/* Like post(), but a lack of free space is final. The library would retry that refusal until the
+ * timeout, because it expects another leader. */
+static json_t *post_to_member(const struct cli *cli, const char *endpoint, const char *path,
+                              const char *body, struct trilith_answer *answer)
+{
+    *answer = (struct trilith_answer){.message = "out of memory"};
+    struct trilith_client *client = cli_connect(cli, endpoint, cli->timeout_ms);
+    if (client == NULL) return NULL;
+    trilith_client_set_single_attempt(client);
+    const struct retry retry = retry_begin(cli->timeout_ms);
+    enum trilith_status status;
+    json_t *root;
+    do {
+        root = post(client, path, body, answer, &status);
+    } while (answer->http_status != 507 && retry_again(&retry, status, answer));
+    trilith_client_destroy(client);
+    return root;
+}
+
+/* Starts the job. The caller ends it in any case. */
+static void job_begin(const struct cli *cli, const struct cli_member *member, const char *path,
+                      const char *body, struct job *out_job)
+{
+    *out_job = (struct job){.member = member, .status = json_incref(member->status)};
+    if (member->status != NULL)
+        out_job->client = cli_connect(cli, member->endpoint, cli->timeout_ms);
+    if (out_job->client == NULL) {
+        const char *denial = json_string_value(member->denial);
+        fail(out_job, denial != NULL ? denial : "the node does not respond");
+        return;
+    }
+    if (json_object_get(member->status, "scrub") == NULL) {
+        fail(out_job, "the node runs an older version");
+        return;
+    }
+    struct trilith_answer answer;
+    json_t *root = post_to_member(cli, member->endpoint, path, body, &answer);
+    out_job->number = cli_json_number(root, "number");
+    if (root == NULL && answer.code[0] != '\0') {
+        (void)snprintf(out_job->error, sizeof out_job->error, "%s (%s)", answer.message,
+                       answer.code);
+    } else if (root == NULL) {
+        fail(out_job, answer.message);
+    }
+    json_decref(root);
+    trilith_answer_clear(&answer);
+}
+
+/* Reads the node's status again, and returns whether the job has not failed. */
+static bool job_poll(struct job *job)
+{
+    if (has_failed(job)) return false;
+    struct trilith_answer answer;
+    enum trilith_status status;
+    json_t *root = cli_get_json(job->client, "/v1/status", &answer, &status);
+    const char *stopped = "the node has stopped responding; its log says whether it found damage";
+    if (root == NULL) fail(job, cli_is_denied(&answer) ? answer.message : stopped);
+    trilith_answer_clear(&answer);
+    if (root == NULL) return false;
+    if (cli_json_number(root, "uptime_s") < cli_json_number(job->status, "uptime_s"))
+        fail(job, "the node has restarted");
+    json_decref(job->status);
+    job->status = root;
+    return !has_failed(job);
+}
+
+static void job_end(struct job *job)
+{
+    trilith_client_destroy(job->client);
+    json_decref(job->status);
+}
+
+/* Finds the members. The caller ends the survey in any case. */
+static int find_members(struct cli *cli, const char *verb, struct cli_survey *out_survey)
+{
+    int code = cli_survey_begin(cli, verb, out_survey);
+    if (code == TRILITH_OK) code = cli_survey_check(cli, verb, out_survey);
+    if (code != TRILITH_OK || out_survey->members_count > 0) return code;
+    (void)fprintf(stderr, "trilith: %s: there is no cluster yet\n", verb);
+    return TRILITH_UNAVAILABLE;
+}
+
+/* ---- scrub ---- */
+
+static bool is_scrub_over(struct job *job)
+{
+    const json_t *scrub = json_object_get(job->status, "scrub");
+    if (has_failed(job) || cli_json_number(scrub, "completed") >= job->number) return true;
+    if (!job_poll(job)) return true;
+    scrub = json_object_get(job->status, "scrub");
+    if (cli_json_number(scrub, "completed") >= job->number) return true;
+    if (json_is_false(json_object_get(scrub, "running"))) fail(job, "the node has restarted");
+    return has_failed(job);
+}
+
+static long long count_since_start(const struct job *job, const char *name)
+{
+    long long count =
+        cli_json_integer(job->status, name) - cli_json_integer(job->member->status, name);
+    return count > 0 ? count : 0; /* A restart resets the counters. */
+}
+
+/* Adds the member's result to the array, or prints it. Returns whether the member is sound. */
+static bool report_scrub(const struct cli *cli, const struct job *job, json_t *results)
+{
+    const char *address = job->member->address;
+    long long found = count_since_start(job, "tables_damaged");
+    long long repaired = count_since_start(job, "tables_repaired");
+    uint64_t repairing = cli_groups_with_table(job->status, "repairing");
+    uint64_t waiting = cli_groups_with_table(job->status, "damaged");
+    bool is_sound = !has_failed(job) && found == 0 && (repairing | waiting) == 0;
+    if (cli->format == CLI_FORMAT_JSON) {
+        (void)json_array_append_new(
+            results,
+            json_pack("{s:s, s:b, s:I, s:I, s:o, s:o, s:s?}", "address", address, "ok", is_sound,
+                      "found", (json_int_t)found, "repaired", (json_int_t)repaired, "repairing",
+                      cli_group_array(repairing), "without_sound_peer", cli_group_array(waiting),
+                      "error", has_failed(job) ? job->error : NULL));
+    } else if (has_failed(job)) {
+        (void)printf("%s: not checked: %s.\n", address, job->error);
+    } else if (is_sound) {
+        (void)printf("%s: no damage.\n", address);
+    } else {
+        (void)printf("%s: %lld damaged table%s found, %lld repaired, %d being repaired, %d waiting "
+                     "without a sound peer.\n",
+                     address, found, found == 1 ? "" : "s", repaired,
+                     __builtin_popcountll(repairing), __builtin_popcountll(waiting));
+    }
+    return is_sound;
+}
+
+static int scrub_members(const struct cli *cli, const struct cli_survey *survey)
+{
+    size_t count = survey->members_count;
+    struct job *jobs = calloc(count, sizeof *jobs);
+    if (jobs == NULL) abort();
+    for (size_t i = 0; i < count; i++)
+        job_begin(cli, &survey->members[i], "/v1/scrub", "{}", &jobs[i]);
+    for (size_t over_count = 0; over_count < count;) {
+        pause_between_polls();
+        over_count = 0;
+        for (size_t i = 0; i < count; i++) over_count += is_scrub_over(&jobs[i]);
+    }
+    int code = TRILITH_OK;
+    json_t *results = json_array();
+    for (size_t i = 0; i < count; i++) {
+        (void)job_poll(&jobs[i]); /* A repair may have ended while other members were checked. */
+        if (!report_scrub(cli, &jobs[i], results)) code = TRILITH_ERROR;
+        job_end(&jobs[i]);
+    }
+    if (cli->format == CLI_FORMAT_JSON) cli_print_json(results);
+    json_decref(results);
+    free(jobs);
+    return code;
+}
+
+int cli_scrub(struct cli *cli)
+{
+    struct cli_survey survey;
+    int code = find_members(cli, "scrub", &survey);
+    if (code == TRILITH_OK) code = scrub_members(cli, &survey);
+    cli_survey_end(&survey);
+    return code;
+}
+
+/* ---- defrag ---- */
+
+struct defrag {
+    const struct cli *cli;
+    json_t *results;
+    bool has_failure;
+    bool is_stopped; /* A replica may be out of service, so no other one is rewritten. */
+};
+
+/* Waits until the replica has applied what was committed when its rewrite ended. The timeout begins
+ * again whenever the replica makes progress. */
+static void await_catch_up(const struct cli *cli, struct job *job, long long id)
+{
+    const json_t *group = cli_find_group(job->status, id);
+    unsigned long long wanted = cli_json_number(group, "leader_commit");
+    if (cli_json_number(group, "commit") > wanted) wanted = cli_json_number(group, "commit");
+    unsigned long long applied = cli_json_number(group, "applied");
+    struct retry retry = retry_begin(cli->timeout_ms);
+    while (applied < wanted) {
+        if (!retry_pause(&retry)) fail(job, "the replica does not catch up");
+        if (!job_poll(job)) return;
+        group = cli_find_group(job->status, id);
+        if (group == NULL) return; /* The replica has moved to another node. */
+        if (cli_json_number(group, "applied") != applied) retry = retry_begin(cli->timeout_ms);
+        applied = cli_json_number(group, "applied");
+    }
+}
+
+/* Returns the node's report of the finished rewrite, or NULL if the job has failed. The caller owns
+ * the report. */
+static json_t *await_rewrite(struct job *job)
+{
+    while (job_poll(job)) {
+        json_t *report = json_object_get(job->status, "defrag");
+        if (cli_json_number(report, "number") != job->number) {
+            fail(job, "the node has restarted, or another defrag is running");
+        } else if (!json_is_true(json_object_get(report, "running"))) {
+            return json_incref(report);
+        }
+        pause_between_polls();
+    }
+    return NULL;
+}
+
+/* `id` is negative if the groups of the member are not known. */
+static void report_defrag(struct defrag *defrag, const struct job *job, long long id,
+                          const json_t *report)
+{
+    const char *address = job->member->address;
+    json_t *result = json_pack("{s:s, s:o?, s:O?, s:O?, s:s?}", "address", address, "group",
+                               id >= 0 ? json_integer(id) : NULL, "bytes_before",
+                               json_object_get(report, "bytes_before"), "bytes_after",
+                               json_object_get(report, "bytes_after"), "error",
+                               has_failed(job) ? job->error : NULL);
+    (void)json_array_append_new(defrag->results, result);
+    if (has_failed(job)) defrag->has_failure = true;
+    if (defrag->cli->format == CLI_FORMAT_JSON) return;
+    (void)printf("%s", address);
+    if (id >= 0) (void)printf(", group %lld", id);
+    if (has_failed(job)) {
+        (void)printf(": failed: %s.\n", job->error);
+    } else {
+        (void)printf(": %.1f MiB before, %.1f MiB after.\n",
+                     (double)cli_json_number(report, "bytes_before") / MIB,
+                     (double)cli_json_number(report, "bytes_after") / MIB);
+    }
+    (void)fflush(stdout); /* main checks stdout at the end. */
+}
+
+static void defrag_replica(struct defrag *defrag, const struct cli_member *member, long long id)
+{
+    char body[48];
+    (void)snprintf(body, sizeof body, "{\"group\":%lld}", id);
+    struct job job;
+    job_begin(defrag->cli, member, "/v1/defrag", body, &job);
+    json_t *report = NULL;
+    if (!has_failed(&job)) {
+        report = await_rewrite(&job);
+        const char *error = json_string_value(json_object_get(report, "error"));
+        if (report != NULL && error == NULL) await_catch_up(defrag->cli, &job, id);
+        defrag->is_stopped = has_failed(&job);
+        if (error != NULL) fail(&job, error);
+    }
+    report_defrag(defrag, &job, id, report);
+    json_decref(report);
+    job_end(&job);
+}
+
+static void defrag_member(struct defrag *defrag, const struct cli_member *member)
+{
+    if (member->status == NULL) {
+        struct job job = {.member = member, .error = "the node does not respond"};
+        report_defrag(defrag, &job, -1, NULL);
+    }
+    size_t i;
+    json_t *group;
+    json_array_foreach(json_object_get(member->status, "groups"), i, group)
+    {
+        long long id = cli_json_integer(group, "group");
+        bool is_wanted = defrag->cli->group < 0 ? id > 0 : id == defrag->cli->group;
+        if (is_wanted && !defrag->is_stopped) defrag_replica(defrag, member, id);
+    }
+}
+
+static int defrag_members(const struct cli *cli, const struct cli_survey *survey)
+{
+    struct defrag defrag = {.cli = cli, .results = json_array()};
+    for (size_t i = 0; i < survey->members_count && !defrag.is_stopped; i++)
+        defrag_member(&defrag, &survey->members[i]);
+    int code = defrag.has_failure ? TRILITH_ERROR : TRILITH_OK;
+    if (cli->group >= 0 && json_array_size(defrag.results) == 0) {
+        (void)fprintf(stderr, "trilith: defrag: no node has a replica of group %lld\n",
+                      (long long)cli->group);
+        code = TRILITH_NOT_FOUND;
+    } else if (cli->format == CLI_FORMAT_JSON) {
+        cli_print_json(defrag.results);
+    }
+    if (defrag.is_stopped) {
+        (void)fprintf(stderr, "trilith: defrag: stopped, because the last replica may be out of "
+                              "service; check `trilith status` and repeat the command\n");
+    }
+    json_decref(defrag.results);
+    return code;
+}
+
+int cli_defrag(struct cli *cli)
+{
+    if (cli->group == 0) {
+        (void)fprintf(stderr, "trilith: defrag: group 0 has no keys; data groups begin at 1\n");
+        return TRILITH_USAGE;
+    }
+    struct cli_survey survey;
+    int code = find_members(cli, "defrag", &survey);
+    if (code == TRILITH_OK) code = defrag_members(cli, &survey);
+    cli_survey_end(&survey);
+    return code;
+}

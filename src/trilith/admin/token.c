@@ -1,0 +1,209 @@
+/* token.c - the verbs token add, token list and token remove. */
+
+#include <jansson.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include "../cluster/cluster.h"
+#include "trilith/security/secret.h"
+#include "trilith/wire/token.h"
+
+#define PATH "/v1/tokens"
+
+_Static_assert(CLI_GRANTS_MAX == TOKEN_GRANTS_MAX, "the command line takes what a token can have");
+
+bool cli_rights_add(struct cli_rights *rights, bool is_write, const char *prefix, size_t bytes)
+{
+    if (rights->grants_count == CLI_GRANTS_MAX) return false;
+    rights->grants[rights->grants_count++] = (struct cli_grant){is_write, prefix, bytes};
+    return true;
+}
+
+/* Returns the document of a response, and clears the response. After an error it returns NULL. */
+static json_t *take_document(struct trilith_answer *answer, enum trilith_status status,
+                             const char *verb, int *out_code)
+{
+    json_t *root = NULL;
+    if (status == TRILITH_OK) {
+        root = json_loadb((const char *)answer->body, answer->body_bytes, JSON_ALLOW_NUL, NULL);
+        (void)snprintf(answer->message, sizeof answer->message, "the response is not JSON");
+        status = TRILITH_ERROR;
+    }
+    *out_code = root != NULL ? TRILITH_OK : cli_report(answer, status, verb);
+    trilith_answer_clear(answer);
+    return root;
+}
+
+/* Returns whether some members have not confirmed the change, and prints them. */
+static bool report_lagging(const json_t *root, const char *verb, const char *effect)
+{
+    const json_t *lagging = json_object_get(root, "lagging");
+    if (json_array_size(lagging) == 0) return false;
+    (void)fprintf(stderr,
+                  "trilith: %s: these members are lagging, and may %s until they catch up:", verb,
+                  effect);
+    size_t i;
+    json_t *address;
+    json_array_foreach(lagging, i, address)
+    {
+        (void)fprintf(stderr, " %s", json_is_string(address) ? json_string_value(address) : "-");
+    }
+    (void)fprintf(stderr, "\n");
+    return true;
+}
+
+/* ---- add ---- */
+
+/* Returns the body of the request, which the caller frees, or NULL if a prefix is not UTF-8. */
+static char *describe_token(const char *name, const struct cli_rights *rights)
+{
+    json_t *root = json_pack("{s:s, s:[], s:[], s:b, s:b}", "name", name, "read", "write", "admin",
+                             rights->is_admin, "certificate", rights->is_certificate);
+    bool is_ok = root != NULL;
+    for (uint32_t i = 0; i < rights->grants_count && is_ok; i++) {
+        const struct cli_grant *grant = &rights->grants[i];
+        is_ok = json_array_append_new(json_object_get(root, grant->is_write ? "write" : "read"),
+                                      json_stringn(grant->prefix, grant->prefix_bytes)) == 0;
+    }
+    char *body = is_ok ? json_dumps(root, JSON_COMPACT) : NULL;
+    json_decref(root);
+    return body;
+}
+
+static int add(const struct cli *cli, const char *name)
+{
+    static const struct trilith_header headers[] = {{"Content-Type", "application/json"}, {0}};
+    char *body = describe_token(name, &cli->rights);
+    if (body == NULL) {
+        (void)fprintf(stderr, "trilith: token add: a prefix must be text in UTF-8\n");
+        return TRILITH_USAGE;
+    }
+    struct trilith_answer answer;
+    enum trilith_status status =
+        trilith_request_once(cli->client, "POST", PATH, body, strlen(body), headers, &answer);
+    free(body);
+    int code;
+    json_t *root = take_document(&answer, status, "token add", &code);
+    if (code == TRILITH_UNKNOWN) {
+        (void)fprintf(stderr,
+                      "trilith: token add: if `trilith token list` shows %s, remove it and add it "
+                      "again, because the text of a token is shown only once\n",
+                      name);
+    }
+    if (root == NULL) return code;
+    if (cli->format == CLI_FORMAT_JSON) {
+        cli_print_json(root);
+    } else if (!cli->rights.is_certificate) {
+        (void)puts(cli_json_text(root, "token"));
+    } else {
+        (void)fprintf(stderr, "Added %s, for client certificates with this common name.\n", name);
+    }
+    (void)report_lagging(root, "token add", "refuse the token");
+    json_decref(root);
+    return TRILITH_OK;
+}
+
+/* ---- remove ---- */
+
+static int remove_token(const struct cli *cli, const char *name)
+{
+    char path[sizeof PATH + 1 + TOKEN_NAME_BYTES_MAX];
+    (void)snprintf(path, sizeof path, PATH "/%s", name); /* A valid name needs no escapes. */
+    struct trilith_answer answer;
+    enum trilith_status status =
+        trilith_request_once(cli->client, "DELETE", path, NULL, 0, NULL, &answer);
+    int code;
+    json_t *root = take_document(&answer, status, "token remove", &code);
+    if (code == TRILITH_UNKNOWN) {
+        (void)fprintf(stderr, "trilith: token remove: the token may still be valid; repeat the "
+                              "command until it exits with 0 or with 3 (not found)\n");
+    }
+    if (root == NULL) return code;
+    if (cli->format == CLI_FORMAT_JSON) {
+        cli_print_json(root);
+    } else {
+        (void)printf("Removed %s.\n", name);
+    }
+    if (report_lagging(root, "token remove", "accept the token")) code = TRILITH_UNAVAILABLE;
+    json_decref(root);
+    return code;
+}
+
+/* ---- list ---- */
+
+/* The prefixes are JSON strings, so that the empty one and control characters are visible. */
+static void print_prefixes(const json_t *token, const char *right, const char **separator)
+{
+    size_t i;
+    json_t *prefix;
+    json_array_foreach(json_object_get(token, right), i, prefix)
+    {
+        char *text = json_dumps(prefix, JSON_ENCODE_ANY);
+        if (text == NULL) abort();
+        (void)printf("%s%s ", *separator, right);
+        cli_write_json(text);
+        free(text);
+        *separator = ", ";
+    }
+}
+
+/* A struct cli_table would cut off both the rows and the prefixes. */
+static void print_tokens(const json_t *tokens)
+{
+    size_t width = strlen("NAME");
+    size_t i;
+    json_t *token;
+    json_array_foreach(tokens, i, token)
+    {
+        width = TL_MAX(width, strlen(cli_json_text(token, "name")));
+    }
+    (void)printf("%-*s  %-11s  RIGHTS\n", (int)width, "NAME", "KIND");
+    json_array_foreach(tokens, i, token)
+    {
+        bool is_admin = json_is_true(json_object_get(token, "admin"));
+        bool is_certificate = json_is_true(json_object_get(token, "certificate"));
+        (void)printf("%-*s  %-11s  %s", (int)width, cli_json_text(token, "name"),
+                     is_certificate ? "certificate" : "bearer", is_admin ? "admin" : "");
+        const char *separator = is_admin ? ", " : "";
+        print_prefixes(token, "read", &separator);
+        print_prefixes(token, "write", &separator);
+        (void)puts(separator[0] == '\0' ? "status only" : "");
+    }
+}
+
+static int list(const struct cli *cli)
+{
+    struct trilith_answer answer;
+    enum trilith_status status =
+        trilith_request(cli->client, "GET", PATH, NULL, 0, NULL, false, &answer);
+    int code;
+    json_t *root = take_document(&answer, status, "token list", &code);
+    if (root == NULL) return code;
+    if (cli->format != CLI_FORMAT_JSON) {
+        print_tokens(json_object_get(root, "tokens"));
+    } else {
+        cli_print_json(root);
+    }
+    json_decref(root);
+    return TRILITH_OK;
+}
+
+/* ---- the verb ---- */
+
+int cli_token(struct cli *cli)
+{
+    const char *action = cli->args[0];
+    if (strcmp(action, "list") == 0) return list(cli);
+    const char *name = cli->args[1];
+    /* The message does not quote the argument, which may be a token instead of its name. */
+    if (!token_name_is_valid(bytes_of(name)) || strcmp(name, TOKEN_ROOT_NAME) == 0) {
+        (void)fprintf(stderr,
+                      "trilith: token %s: a name must have 1 to %u of the characters "
+                      "A-Za-z0-9._:@- and not be " TOKEN_ROOT_NAME "\n",
+                      action, TOKEN_NAME_BYTES_MAX);
+        return TRILITH_USAGE;
+    }
+    if (cli_check_endpoints(cli, "token") != TRILITH_OK) return TRILITH_ERROR;
+    return strcmp(action, "add") == 0 ? add(cli, name) : remove_token(cli, name);
+}

@@ -1,0 +1,67 @@
+/* backup.h - the parts that backup, verify and restore share.
+ *
+ * Errors:     A function that returns false has printed the reason on standard error.
+ * Thread:     one, except for backup_is_interrupted() and the functions of time.
+ */
+
+#ifndef TRILITH_BACKUP_H
+#define TRILITH_BACKUP_H
+
+#include "backup_file.h"
+#include "../common/cli.h"
+#include "../common/output_file.h"
+#include "../common/progress.h"
+
+/* ---- backup.c ---- */
+
+struct backup_output {
+    struct output_file file;
+    struct backup_writer *writer; /* It is NULL before backup_output_begin(). */
+    struct progress progress;
+};
+
+/* Creates the writer. The time of the head is set here. */
+void backup_output_begin(struct backup_output *output, struct backup_head head);
+/* Adds a chunk like backup_writer_add(), and draws the progress bar. It reports TL_ERR_IO. */
+TL_MUST_CHECK enum tl_err backup_output_add(struct backup_output *output, struct bytes chunk);
+/* Returns whether a signal has asked the backup to release its resources and end. */
+bool backup_is_interrupted(void);
+
+uint64_t backup_clock_ms(void);
+void backup_pause(void); /* It waits between two attempts of a request. */
+
+#define BACKUP_GROUPS_TEXT_BYTES 96u
+/* Writes a set that is not empty as "group 3" or "groups 1, 13-24". */
+void backup_format_groups(uint32_t groups, char out_text[BACKUP_GROUPS_TEXT_BYTES]);
+/* Returns the numbers of a set as a new JSON array. */
+struct json_t *backup_groups_json(uint32_t groups);
+
+/* ---- backup_cluster.c and backup_dir.c ---- */
+
+/* Both functions add all chunks to the open output, and return an exit code. If the second one has
+ * to leave out damaged groups, it succeeds and sets *out_is_partial. */
+int backup_from_cluster(struct cli *cli, struct backup_output *output);
+int backup_from_dir(const char *path, struct backup_output *output, bool *out_is_partial);
+
+/* ---- verify.c ---- */
+
+struct backup_input {
+    const char *verb;
+    const char *name; /* Messages use this name. */
+    FILE *in;
+    bool is_file; /* The input is a regular file, so it can be read again. */
+    off_t start;  /* The backup begins at this offset of a regular file. */
+    uint64_t bytes;
+    struct backup_reader *reader;
+};
+
+/* Opens a path or "-", and reads the head. The caller closes the input in any case. */
+bool backup_input_open(struct backup_input *out_input, const char *verb, const char *path);
+void backup_input_close(struct backup_input *input);
+/* Reads to the end, with a progress bar. If on_item is not NULL, it gets each item after its
+ * check. When it returns false, so does this function, without a message. */
+bool backup_input_read(struct backup_input *input, const char *what,
+                       bool (*on_item)(void *context, const struct backup_item *item),
+                       void *context);
+
+#endif

@@ -1,0 +1,465 @@
+/* backup_cluster.c - fetches a snapshot of each group from a running cluster.
+ *
+ * A snapshot exists on one node only, so each member has a client of its own that never fails over.
+ * After a failure the group starts again on the best remaining member. The snapshot of the next
+ * group is requested early, so that its node cuts it while the present one is read. A second thread
+ * likewise requests the next chunk while the present chunk is checked and written.
+ */
+
+#include <inttypes.h>
+#include <jansson.h>
+#include <stdatomic.h>
+#include <stdlib.h>
+
+#include "backup.h"
+#include "../cluster/cluster.h"
+#include "trilith/client/client_pool.h"
+
+#define REQUEST_TIMEOUT_MS_MIN 7000u /* A node waits 5 s for a cut before it responds. */
+#define REQUEST_TIMEOUT_SHARE 3u     /* A node that hangs leaves time for others. */
+#define QUICK_FAILURE_MS 1000u
+#define REPEATS_MAX 2u  /* A request is repeated so often after a lost connection. */
+#define RENEWALS_MAX 8u /* So many failed snapshots of a group can count as progress. */
+#define SNAPSHOT_ID_BYTES 16u
+#define PATH_BYTES 64u
+
+struct source {
+    const struct cli_member *member;
+    struct trilith_client *client; /* It is created at the first use. */
+    bool is_checked;               /* The node has named our cluster and has responded since. */
+    uint32_t failures_count;       /* This counts the failures in the present group. */
+};
+
+/* This is a snapshot that a node holds for this command. */
+struct held {
+    struct source *source; /* NULL means that there is none. */
+    char id[SNAPSHOT_ID_BYTES + 1];
+};
+
+/* This is a request for a chunk, with its result. */
+struct chunk_request {
+    const struct held *held;
+    uint32_t number;
+    struct trilith_answer answer;
+    bool is_ok;
+    uint64_t busy_ms; /* The node has last shown at this time that it is cutting, or 0. */
+};
+
+struct fetch {
+    struct cli *cli;
+    struct backup_output *output;
+    struct source *sources;
+    size_t sources_count;
+    raft_group last_group;
+    struct held ahead; /* This is the snapshot of the next group. */
+    /* The remaining fields describe the present group. */
+    raft_group group;
+    struct hash128 written_id; /* The output has chunks of this snapshot. */
+    uint32_t written_count;
+    uint64_t progress_ms; /* The present attempt has last advanced at this time, or 0. */
+    bool is_denied;       /* A node has refused the token. */
+    /* The present attempt has ended. The thread of the pool reads only this field. */
+    atomic_bool is_abandoned;
+    char error[1024];
+};
+
+enum outcome {
+    OUTCOME_DONE,
+    OUTCOME_RETRY,  /* The snapshot has failed, and fetch->error has the reason. */
+    OUTCOME_BROKEN, /* The group would have to start again, but the output is a pipe. */
+    OUTCOME_FATAL,  /* The output has failed, or a signal has arrived. */
+};
+
+/* ---- requests ---- */
+
+static void set_error(struct fetch *fetch, const struct source *source, const char *reason)
+{
+    (void)snprintf(fetch->error, sizeof fetch->error, "%s: %s", source->member->endpoint, reason);
+}
+
+/* A member without a replica says nothing about the cause, so it does not replace an error. */
+static void note_failure(struct fetch *fetch, const struct source *source,
+                         const struct trilith_answer *answer)
+{
+    if (strcmp(answer->code, "no_group") == 0 && fetch->error[0] != '\0') return;
+    fetch->is_denied |= answer->http_status == 401 || answer->http_status == 403;
+    if (answer->http_status == 0) {
+        (void)snprintf(fetch->error, sizeof fetch->error, "%s", answer->message);
+    } else if (answer->code[0] == '\0') {
+        set_error(fetch, source, answer->message);
+    } else {
+        (void)snprintf(fetch->error, sizeof fetch->error, "%s: %s (%s, HTTP %d)",
+                       source->member->endpoint, answer->message, answer->code,
+                       answer->http_status);
+    }
+}
+
+/* Sends a request once. The caller clears the response in any case. */
+static bool request(struct source *source, const char *method, const char *path, const char *json,
+                    struct trilith_answer *out_answer)
+{
+    static const struct trilith_header headers[] = {{"Content-Type", "application/json"}, {0}};
+    enum trilith_status status =
+        trilith_request(source->client, method, path, json, json != NULL ? strlen(json) : 0,
+                        headers, false, out_answer);
+    if (out_answer->http_status == 0) source->is_checked = false;
+    return status == TRILITH_OK;
+}
+
+/* Returns the JSON of a successful response, or NULL. */
+static json_t *request_json(struct fetch *fetch, struct source *source, const char *method,
+                            const char *path, const char *json)
+{
+    struct trilith_answer answer;
+    json_t *root = NULL;
+    if (request(source, method, path, json, &answer)) {
+        root = json_loadb((const char *)answer.body, answer.body_bytes, 0, NULL);
+        if (root == NULL) set_error(fetch, source, "the response is not JSON");
+    } else {
+        note_failure(fetch, source, &answer);
+    }
+    trilith_answer_clear(&answer);
+    return root;
+}
+
+/* After a lost connection, a node of another cluster may have the member's address. */
+static bool connect_source(struct fetch *fetch, struct source *source)
+{
+    if (source->client == NULL) {
+        uint32_t timeout_ms =
+            TL_MAX(fetch->cli->timeout_ms / REQUEST_TIMEOUT_SHARE, REQUEST_TIMEOUT_MS_MIN);
+        source->client = cli_connect(fetch->cli, source->member->endpoint, timeout_ms);
+        if (source->client == NULL) {
+            set_error(fetch, source, "the address is not of the form HOST:PORT");
+            return false;
+        }
+        trilith_client_set_single_attempt(source->client);
+    }
+    if (source->is_checked) return true;
+    json_t *status = request_json(fetch, source, "GET", "/v1/status", NULL);
+    if (status == NULL) return false;
+    const char *id = cli_json_text(status, "cluster_id");
+    source->is_checked = strcmp(id, fetch->cli->identity.cluster_id) == 0;
+    if (!source->is_checked) set_error(fetch, source, "the node is not in this cluster");
+    json_decref(status);
+    return source->is_checked;
+}
+
+/* ---- snapshots ---- */
+
+/* A lower rank is better. Followers come first, because a leader has more work. */
+static uint64_t rank_source(const struct source *source, raft_group group, bool is_ahead)
+{
+    const json_t *replica = cli_find_group(source->member->status, group);
+    bool is_leader = strcmp(cli_json_text(replica, "role"), "leader") == 0;
+    uint64_t rank = is_ahead ? 0 : source->failures_count;
+    rank = 2 * rank + !source->is_checked;
+    rank = 2 * rank + (replica == NULL);
+    rank = 2 * rank + !source->member->is_endpoint;
+    return 2 * rank + is_leader;
+}
+
+static struct source *choose_source(const struct fetch *fetch, raft_group group)
+{
+    bool is_ahead = group != fetch->group;
+    struct source *best = &fetch->sources[0];
+    for (size_t i = 1; i < fetch->sources_count; i++) {
+        struct source *source = &fetch->sources[i];
+        if (rank_source(source, group, is_ahead) < rank_source(best, group, is_ahead)) {
+            best = source;
+        }
+    }
+    return best;
+}
+
+static struct held hold(struct fetch *fetch, struct source *source, raft_group group)
+{
+    struct held held = {.source = NULL};
+    if (!connect_source(fetch, source)) return held;
+    char body[32];
+    (void)snprintf(body, sizeof body, "{\"group\":%" PRIu32 "}", group);
+    json_t *root = request_json(fetch, source, "POST", "/v1/snapshots", body);
+    if (root == NULL) return held;
+    const char *id = cli_json_text(root, "id");
+    if (strspn(id, "0123456789abcdef") == SNAPSHOT_ID_BYTES && id[SNAPSHOT_ID_BYTES] == '\0') {
+        held.source = source;
+        memcpy(held.id, id, sizeof held.id);
+    } else {
+        set_error(fetch, source, "the response has no snapshot id");
+    }
+    json_decref(root);
+    return held;
+}
+
+/* A node that does not respond is not asked. It drops the snapshot after a minute. */
+static void release(struct held *held)
+{
+    struct source *source = TL_TAKE(&held->source);
+    if (source == NULL || !source->is_checked) return;
+    char path[PATH_BYTES];
+    (void)snprintf(path, sizeof path, "/v1/snapshots/%s", held->id);
+    struct trilith_answer answer;
+    (void)request(source, "DELETE", path, NULL, &answer);
+    trilith_answer_clear(&answer);
+}
+
+/* Gets a chunk, and waits as long as the node is cutting. The first `busy` is no progress, because
+ * the node may still be waiting for a quorum. A thread of the pool runs this function. */
+static void get_chunk(void *context, struct trilith_client *client, void *job)
+{
+    const struct fetch *fetch = context;
+    struct chunk_request *get = job;
+    struct source *source = get->held->source;
+    TL_ASSERT(client == source->client);
+    char path[PATH_BYTES];
+    (void)snprintf(path, sizeof path, "/v1/snapshots/%s/%" PRIu32, get->held->id, get->number);
+    uint32_t repeats_count = 0;
+    for (bool was_busy = false;;) {
+        uint64_t begun_ms = backup_clock_ms();
+        get->is_ok = request(source, "GET", path, NULL, &get->answer);
+        if (get->is_ok) {
+            source->is_checked = true; /* Only the same process knows the snapshot. */
+            return;
+        }
+        uint64_t now_ms = backup_clock_ms();
+        bool is_busy = strcmp(get->answer.code, "busy") == 0;
+        if (is_busy && was_busy) get->busy_ms = now_ms;
+        was_busy = is_busy;
+        bool is_repeated = get->answer.http_status == 0 && now_ms - begun_ms < QUICK_FAILURE_MS &&
+                           repeats_count++ < REPEATS_MAX;
+        bool is_wanted = !backup_is_interrupted() && !atomic_load(&fetch->is_abandoned);
+        if (!is_wanted || (!is_busy && !is_repeated)) return;
+        trilith_answer_clear(&get->answer);
+        backup_pause();
+    }
+}
+
+/* ---- one group ---- */
+
+static enum outcome write_chunk(struct fetch *fetch, const struct held *held, struct bytes chunk)
+{
+    enum tl_err err = backup_output_add(fetch->output, chunk);
+    if (err == TL_ERR_IO) return OUTCOME_FATAL;
+    if (err != TL_OK) {
+        set_error(fetch, held->source, backup_writer_summary(fetch->output->writer)->reason);
+        return OUTCOME_RETRY;
+    }
+    fetch->written_count++;
+    fetch->progress_ms = backup_clock_ms();
+    return OUTCOME_DONE;
+}
+
+/* Snapshots with equal ids have the same chunks, so a group that has not changed can continue. */
+static enum outcome take_first_chunk(struct fetch *fetch, const struct held *held,
+                                     struct bytes chunk, uint32_t *out_chunks_count)
+{
+    struct snapshot_info info;
+    enum tl_err err = snapshot_info_decode(chunk, &info);
+    if (err != TL_OK) {
+        set_error(fetch, held->source,
+                  err == TL_ERR_NEWER_FORMAT ? "the snapshot needs a newer version of trilith"
+                                             : "the first chunk of the snapshot is damaged");
+        return OUTCOME_RETRY;
+    }
+    *out_chunks_count = info.chunks_count;
+    if (fetch->written_count > 0) {
+        if (hash_equal(info.id, fetch->written_id) && fetch->written_count < info.chunks_count) {
+            return OUTCOME_DONE;
+        }
+        if (fetch->output->file.is_stream) return OUTCOME_BROKEN;
+        if (backup_writer_rewind(fetch->output->writer) != TL_OK) {
+            progress_clear(&fetch->output->progress);
+            output_file_report(&fetch->output->file);
+            return OUTCOME_FATAL;
+        }
+        fetch->written_count = 0;
+    }
+    fetch->written_id = info.id;
+    return write_chunk(fetch, held, chunk);
+}
+
+/* Writes the chunk that a finished request has brought, or notes why the request has failed. */
+static enum outcome take_chunk(struct fetch *fetch, const struct chunk_request *get,
+                               uint32_t *chunks_count)
+{
+    fetch->progress_ms = TL_MAX(fetch->progress_ms, get->busy_ms);
+    if (!get->is_ok) {
+        note_failure(fetch, get->held->source, &get->answer);
+        return OUTCOME_RETRY;
+    }
+    struct bytes chunk = bytes_make(get->answer.body, get->answer.body_bytes);
+    return get->number == 0 ? take_first_chunk(fetch, get->held, chunk, chunks_count)
+                            : write_chunk(fetch, get->held, chunk);
+}
+
+/* Chunk 0 decides with which chunk the group continues, so no request overlaps its processing. */
+static enum outcome read_chunks(struct fetch *fetch, const struct held *held,
+                                struct client_pool *pool)
+{
+    struct chunk_request next = {.held = held};
+    uint32_t chunks_count = 1;
+    enum outcome outcome = OUTCOME_DONE;
+    bool is_requested = false;
+    for (uint32_t number = 0; number < chunks_count && outcome == OUTCOME_DONE;
+         number = fetch->written_count) {
+        if (!is_requested) {
+            next.number = number;
+            client_pool_submit(pool, &next);
+        }
+        client_pool_wait(pool);
+        struct chunk_request present = next;
+        next = (struct chunk_request){.held = held, .number = number + 1};
+        is_requested = present.is_ok && next.number < chunks_count && !backup_is_interrupted();
+        if (is_requested) client_pool_submit(pool, &next);
+        outcome = take_chunk(fetch, &present, &chunks_count);
+        trilith_answer_clear(&present.answer);
+        if (backup_is_interrupted()) outcome = OUTCOME_FATAL;
+    }
+    atomic_store(&fetch->is_abandoned, true);
+    client_pool_wait(pool);
+    trilith_answer_clear(&next.answer);
+    return outcome;
+}
+
+static enum outcome read_snapshot(struct fetch *fetch, const struct held *held)
+{
+    atomic_store(&fetch->is_abandoned, false);
+    struct client_pool *pool = client_pool_create(&held->source->client, 1, get_chunk, fetch);
+    if (pool == NULL) {
+        progress_clear(&fetch->output->progress);
+        (void)fprintf(stderr, "trilith: backup: a thread cannot be created\n");
+        return OUTCOME_FATAL;
+    }
+    enum outcome outcome = read_chunks(fetch, held, pool);
+    client_pool_destroy(pool);
+    return outcome;
+}
+
+/* If the early request fails, the group is requested again in its turn. */
+static void hold_ahead(struct fetch *fetch)
+{
+    if (fetch->group == fetch->last_group || fetch->ahead.source != NULL) return;
+    struct source *source = choose_source(fetch, fetch->group + 1);
+    if (source->is_checked) fetch->ahead = hold(fetch, source, fetch->group + 1);
+}
+
+/* Reads the held snapshot, or a new one if there is none, and releases it. */
+static enum outcome attempt(struct fetch *fetch, struct held *held)
+{
+    bool is_new = held->source == NULL;
+    struct source *source = is_new ? choose_source(fetch, fetch->group) : held->source;
+    if (source->failures_count > 0) backup_pause();
+    if (is_new) *held = hold(fetch, source, fetch->group);
+    enum outcome outcome = OUTCOME_RETRY;
+    if (held->source != NULL) {
+        if (source->failures_count == 0) hold_ahead(fetch);
+        outcome = read_snapshot(fetch, held);
+        release(held);
+    }
+    if (outcome == OUTCOME_RETRY) {
+        /* A snapshot that was requested early may just have expired. */
+        if (is_new) source->failures_count++;
+        release(&fetch->ahead); /* Its place on the node may be needed. */
+    }
+    return backup_is_interrupted() ? OUTCOME_FATAL : outcome;
+}
+
+static int report_group(const struct fetch *fetch, enum outcome outcome)
+{
+    progress_clear(&fetch->output->progress);
+    if (outcome == OUTCOME_BROKEN) {
+        (void)fprintf(stderr,
+                      "trilith: backup: the snapshot of group %" PRIu32 " failed after a part of "
+                      "it was written, and a pipe cannot be rewound; repeat the backup: %s\n",
+                      fetch->group, fetch->error);
+    } else {
+        (void)fprintf(stderr,
+                      "trilith: backup: group %" PRIu32 " made no progress for %.7g s: %s\n",
+                      fetch->group, fetch->cli->timeout_ms / 1000.0, fetch->error);
+    }
+    return TRILITH_UNAVAILABLE;
+}
+
+static int fetch_group(struct fetch *fetch, raft_group group)
+{
+    fetch->group = group;
+    fetch->written_count = 0;
+    fetch->error[0] = '\0';
+    for (size_t i = 0; i < fetch->sources_count; i++) fetch->sources[i].failures_count = 0;
+    struct held held = fetch->ahead;
+    fetch->ahead.source = NULL;
+    if (held.source != NULL && !held.source->is_checked) held.source = NULL;
+    uint64_t deadline_ms = backup_clock_ms() + fetch->cli->timeout_ms;
+    for (uint32_t renewals_count = 0;;) {
+        fetch->progress_ms = 0;
+        enum outcome outcome = attempt(fetch, &held);
+        if (outcome == OUTCOME_DONE) return TRILITH_OK;
+        if (outcome == OUTCOME_FATAL) return TRILITH_ERROR;
+        if (fetch->is_denied) {
+            progress_clear(&fetch->output->progress);
+            (void)fprintf(stderr, "trilith: backup: %s\n", fetch->error);
+            return TRILITH_ERROR;
+        }
+        if (fetch->progress_ms != 0 && renewals_count++ < RENEWALS_MAX) {
+            deadline_ms = fetch->progress_ms + fetch->cli->timeout_ms;
+        }
+        if (outcome == OUTCOME_BROKEN || backup_clock_ms() >= deadline_ms) {
+            return report_group(fetch, outcome);
+        }
+    }
+}
+
+/* ---- all groups ---- */
+
+static bool parse_cluster_id(const char *text, struct store_id *out_id)
+{
+    if (strspn(text, "0123456789abcdef") != 2 * sizeof out_id->bytes) return false;
+    for (size_t i = 0; i < sizeof out_id->bytes; i++) {
+        const char digits[] = {text[2 * i], text[2 * i + 1], '\0'};
+        out_id->bytes[i] = (uint8_t)strtoul(digits, NULL, 16);
+    }
+    return true;
+}
+
+static int fetch_groups(struct cli *cli, const struct cli_survey *survey,
+                        struct backup_output *output)
+{
+    struct backup_head head = {.data_groups_count =
+                                   cli_is_sharded(survey->cluster) ? TABLETS_COUNT : 1};
+    head.groups = backup_all_groups(&head);
+    if (survey->members_count == 0 ||
+        !parse_cluster_id(cli->identity.cluster_id, &head.cluster_id)) {
+        (void)fprintf(stderr, "trilith: backup: the nodes have not formed a cluster yet\n");
+        return TRILITH_UNAVAILABLE;
+    }
+    backup_output_begin(output, head);
+    struct fetch fetch = {.cli = cli,
+                          .output = output,
+                          .sources = calloc(survey->members_count, sizeof *fetch.sources),
+                          .sources_count = survey->members_count,
+                          .last_group = head.data_groups_count};
+    TL_ASSERT(fetch.sources != NULL);
+    for (size_t i = 0; i < fetch.sources_count; i++) {
+        const struct cli_member *member = &survey->members[i];
+        fetch.sources[i] = (struct source){.member = member, .is_checked = member->status != NULL};
+    }
+    int code = TRILITH_OK;
+    for (raft_group group = 0; group <= fetch.last_group && code == TRILITH_OK; group++) {
+        code = fetch_group(&fetch, group);
+    }
+    release(&fetch.ahead);
+    for (size_t i = 0; i < fetch.sources_count; i++) {
+        trilith_client_destroy(fetch.sources[i].client);
+    }
+    free(fetch.sources);
+    return code;
+}
+
+int backup_from_cluster(struct cli *cli, struct backup_output *output)
+{
+    struct cli_survey survey;
+    int code = cli_survey_begin(cli, "backup", &survey);
+    if (code == TRILITH_OK) code = fetch_groups(cli, &survey, output);
+    cli_survey_end(&survey);
+    return code;
+}

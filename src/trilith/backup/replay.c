@@ -1,0 +1,346 @@
+/* replay.c - see replay.h.
+ *
+ * The table is copied as a snapshot and not as a file. That checks every item, and no page of the
+ * original is ever written to.
+ */
+
+#include "replay.h"
+
+#include <inttypes.h>
+#include <limits.h>
+#include <stdio.h>
+#include <stdlib.h>
+
+#include "../common/progress.h"
+#include "trilith/kv/kv_state.h"
+#include "trilith/store/log_store.h"
+#include "trilith/wire/placement.h"
+#include "trilith/wire/restore.h"
+
+#define FLUSH_PAGES_MAX 16384u            /* LMDB keeps the pages of a flush in memory */
+#define READ_MAP_BYTES ((size_t)1 << 30)  /* LMDB enlarges the map to the size of the file. */
+/* The address space for the growth of a copy while the log is applied. */
+#define COPY_HEADROOM_BYTES ((size_t)16 << 30)
+#define COPY_EXPANSION 3u /* the size of a table's pages, at most, over that of its snapshot */
+#define READERS_MAX 8u
+#define CHUNK_LIMIT (1024u * 1024u)
+#define READ_ENTRIES_MAX 1024u
+#define READ_BYTES_MAX (4u * 1024u * 1024u)
+
+struct replay {
+    raft_group group;
+    struct replay_result *result;
+    struct tl_fault *fault;
+    char log_dir[PATH_MAX];
+    char table_dir[PATH_MAX]; /* This is the directory of the original. */
+    struct log_store *log;
+    struct log_reader *reader;
+    struct log_group_info info;
+    struct table *copy;
+    struct views *views;
+    struct kv_table *rows;
+    struct kv_state state;
+    uint32_t batch_max; /* This many entries are read at a time. */
+};
+
+static enum tl_err fail(const struct replay *replay, const char *file, raft_index index,
+                        const char *reason)
+{
+    tl_fault_set(replay->fault, file, replay->group, index, "%s", reason);
+    return TL_ERR_CORRUPT;
+}
+
+static enum tl_err fail_reader(const char *file, raft_group group, enum tl_err err,
+                               struct tl_fault *out_fault)
+{
+    tl_fault_set(out_fault, file, group, 0, "a reader cannot be created: %s", tl_err_text(err));
+    return err;
+}
+
+enum tl_err replay_open_table(const char *path, raft_group group, bool is_read_only,
+                              struct table **out_table, struct tl_fault *out_fault)
+{
+    const struct table_options options = {
+        .dir = path,
+        .group = group,
+        .map_bytes = READ_MAP_BYTES,
+        .map_headroom_bytes = is_read_only ? 0 : COPY_HEADROOM_BYTES,
+        .readers_max = READERS_MAX,
+        .is_read_only = is_read_only,
+    };
+    return table_open(&options, out_table, out_fault);
+}
+
+enum tl_err replay_cut(struct table *table, raft_group group, struct snapshot **out_snapshot,
+                       struct tl_fault *out_fault)
+{
+    struct table_reader *reader = NULL;
+    enum tl_err err = table_reader_create(table, &reader);
+    if (err != TL_OK) return fail_reader(table_dir(table), group, err, out_fault);
+    const struct snapshot_cut_options options = {
+        .dir = table_dir(table), .group = group, .chunk_limit = CHUNK_LIMIT, .omits_history = true};
+    return snapshot_cut(&options, reader, out_snapshot, out_fault);
+}
+
+/* ---- the identity of the cluster ---- */
+
+static void note_genesis(struct replay_result *result, const struct genesis *genesis)
+{
+    result->cluster_id = genesis->cluster_id;
+    result->is_sharded = genesis_is_sharded(genesis);
+    result->has_genesis = true;
+}
+
+/* The genesis is the first entry and the first configuration of each group except the tablets. */
+static void find_genesis(const struct replay *replay)
+{
+    struct genesis genesis;
+    struct buf *entry = NULL;
+    uint32_t count = 0;
+    struct tl_fault ignored;
+    const struct buf *conf = replay->info.conf;
+    if (conf != NULL && genesis_decode(buf_bytes(conf), &genesis) == TL_OK) {
+        note_genesis(replay->result, &genesis);
+    } else if (log_reader_read(replay->reader, replay->group, 1, 1, 1, 1, &entry, &count,
+                               &ignored) == TL_OK &&
+               count == 1) {
+        if (genesis_decode(entry_payload(entry), &genesis) == TL_OK) {
+            note_genesis(replay->result, &genesis);
+        }
+        buf_release(entry);
+    }
+}
+
+/* Returns the value of a key, or an empty one if the key cannot be read. */
+static struct bytes read_value(const struct replay *replay, const char *key)
+{
+    uint8_t key_bytes[ENV_KEY_BYTES_MAX];
+    struct bytes row;
+    struct row_header header;
+    bool is_read = kv_table_get(replay->rows, env_key_make(ENV_KEY_ROW, bytes_of(key), key_bytes),
+                                &row) == TL_OK &&
+                   row_decode(row, true, &header) == TL_OK;
+    return is_read ? row_value(row, &header) : bytes_make(NULL, 0);
+}
+
+/* After the first change of the members, the placement in group 0 contains the genesis. */
+static void read_group_0(const struct replay *replay)
+{
+    if (kv_table_begin(replay->rows) != TL_OK) return;
+    struct placement *placement = malloc(sizeof *placement);
+    TL_ASSERT(placement != NULL);
+    if (!replay->result->has_genesis &&
+        placement_decode(read_value(replay, PLACEMENT_KEY), placement) == TL_OK) {
+        note_genesis(replay->result, &placement->genesis);
+    }
+    free(placement);
+    struct restore restore;
+    replay->result->is_restoring =
+        restore_decode(read_value(replay, RESTORE_KEY), &restore) == TL_OK &&
+        restore.stage == RESTORE_RUNNING;
+    kv_table_end(replay->rows);
+}
+
+/* ---- copying the table ---- */
+
+static enum tl_err stage_chunks(const struct replay *replay, struct snapshot *snapshot,
+                                const char *copy_dir)
+{
+    const struct snapshot_info *info = snapshot_get_info(snapshot);
+    const struct snapshot_stage_options options = {.dir = copy_dir,
+                                                   .group = replay->group,
+                                                   .map_bytes = COPY_EXPANSION * info->bytes +
+                                                                COPY_HEADROOM_BYTES};
+    struct progress progress = progress_begin(0, "table %" PRIu32, replay->group);
+    struct snapshot_stage *stage = NULL;
+    enum tl_err err = TL_OK;
+    uint64_t bytes = 0;
+    for (uint32_t number = 0; number < info->chunks_count && err == TL_OK; number++) {
+        struct buf *chunk = NULL;
+        err = snapshot_read(snapshot, number, 0, &chunk, replay->fault);
+        if (err != TL_OK) break;
+        err = number == 0 ? snapshot_stage_create(&options, buf_bytes(chunk), &stage, replay->fault)
+                          : snapshot_stage_write(stage, buf_bytes(chunk), replay->fault);
+        bytes += chunk->count;
+        buf_release(chunk);
+        progress_draw_bytes(&progress, bytes, info->bytes);
+    }
+    progress_clear(&progress);
+    if (err == TL_OK) return snapshot_stage_finish(stage, replay->fault);
+    snapshot_stage_abort(stage);
+    return err;
+}
+
+/* A table that was never flushed may be missing. The caller checks that the log covers it. */
+static enum tl_err copy_table(struct replay *replay, const struct data_dir *dir,
+                              const char *copy_dir)
+{
+    const struct data_dir_table name = {.group = replay->group,
+                                        .number = replay->info.table_number};
+    enum tl_err err =
+        data_dir_table_path(dir, name, replay->table_dir, sizeof replay->table_dir, replay->fault);
+    if (err != TL_OK) return err;
+    struct table *table = NULL;
+    err = replay_open_table(replay->table_dir, replay->group, true, &table, replay->fault);
+    if (err != TL_OK) return err == TL_ERR_NOT_FOUND ? TL_OK : err;
+    struct snapshot *snapshot = NULL;
+    if (table_state(table)->index > 0) {
+        err = replay_cut(table, replay->group, &snapshot, replay->fault);
+        if (err == TL_OK) err = stage_chunks(replay, snapshot, copy_dir);
+    }
+    snapshot_destroy(snapshot);
+    table_close(table);
+    return err;
+}
+
+/* ---- applying the log ---- */
+
+/* Every flush stores the newest configuration, because only the last state is used. */
+static enum tl_err flush(struct replay *replay)
+{
+    if (replay->state.group.index == views_base(replay->views)) return TL_OK;
+    const struct buf *conf = replay->info.conf;
+    views_freeze(replay->views, &replay->state.group,
+                 conf != NULL ? buf_bytes(conf) : bytes_make(NULL, 0));
+    enum tl_err err = table_flush(replay->copy, views_oldest_frozen(replay->views), replay->fault);
+    if (err != TL_OK) return err;
+    views_flushed(replay->views);
+    views_collect(replay->views);
+    return TL_OK;
+}
+
+static enum tl_err apply_entry(struct replay *replay, const struct buf *entry)
+{
+    enum tl_err err = kv_table_begin(replay->rows);
+    if (err == TL_OK) {
+        err = kv_state_apply(&replay->state, replay->rows, entry, NULL);
+        kv_table_end(replay->rows);
+    }
+    if (err != TL_OK && replay->state.fault_reason != NULL) {
+        return fail(replay, replay->log_dir, entry_index(entry), replay->state.fault_reason);
+    }
+    if (err != TL_OK) {
+        *replay->fault = *kv_table_fault(replay->rows);
+        return err;
+    }
+    const struct generation *active = views_active(replay->views);
+    bool is_full = generation_is_full(active, 1000) || generation_pages(active) >= FLUSH_PAGES_MAX;
+    return is_full ? flush(replay) : TL_OK;
+}
+
+static enum tl_err apply_batch(struct replay *replay)
+{
+    struct buf *entries[READ_ENTRIES_MAX];
+    uint32_t count = 0;
+    const struct group_state *state = &replay->state.group;
+    enum tl_err err =
+        log_reader_read(replay->reader, replay->group, state->index + 1, replay->info.last_index,
+                        replay->batch_max, READ_BYTES_MAX, entries, &count, replay->fault);
+    if (err == TL_ERR_CORRUPT && replay->batch_max > 1) {
+        replay->batch_max = 1; /* A failed read returns none of the entries before the damage. */
+        return TL_OK;
+    }
+    if (err == TL_ERR_CORRUPT && state->index > 0) {
+        replay->result->cut_index = state->index;
+        return TL_OK;
+    }
+    if (err != TL_OK) return err;
+    if (count == 0) return fail(replay, replay->log_dir, state->index + 1, "an entry is missing");
+    if (state->index > 0 &&
+        !hash_equal(log_reader_previous_hash(replay->reader), state->chain_hash)) {
+        err = fail(replay, replay->table_dir, state->index,
+                   "table and log disagree about the table's last entry");
+    }
+    for (uint32_t i = 0; i < count; i++) {
+        if (err == TL_OK) err = apply_entry(replay, entries[i]);
+        buf_release(entries[i]);
+    }
+    return err;
+}
+
+/* The stored commit index lags behind the acknowledgements, so all entries are applied. */
+static enum tl_err apply_log(struct replay *replay)
+{
+    const struct group_state *state = &replay->state.group;
+    if (state->index < replay->info.base.index || state->index > replay->info.last_index) {
+        return fail(replay, replay->table_dir, state->index,
+                    state->index < replay->info.base.index
+                        ? "the table is missing or ends before the log begins"
+                        : "the table is ahead of the log");
+    }
+    struct progress progress = progress_begin(state->index, "log %" PRIu32, replay->group);
+    enum tl_err err = TL_OK;
+    while (err == TL_OK && state->index < replay->info.last_index &&
+           replay->result->cut_index == 0) {
+        err = apply_batch(replay);
+        (void)progress_draw(&progress, state->index, replay->info.last_index);
+    }
+    progress_clear(&progress);
+    return err == TL_OK ? flush(replay) : err;
+}
+
+static enum tl_err update_copy(struct replay *replay, const char *copy_dir)
+{
+    enum tl_err err =
+        replay_open_table(copy_dir, replay->group, false, &replay->copy, replay->fault);
+    if (err != TL_OK) return err;
+    replay->views = views_create(replay->copy);
+    err = kv_table_create(replay->views, &replay->rows);
+    if (err != TL_OK) return fail_reader(copy_dir, replay->group, err, replay->fault);
+    kv_state_init(&replay->state, table_state(replay->copy));
+    err = apply_log(replay);
+    if (replay->group == 0) read_group_0(replay);
+    kv_state_deinit(&replay->state);
+    return err;
+}
+
+/* ---- one group ---- */
+
+/* A diverged table has valid checksums, but not the rows that the cluster had. */
+static enum tl_err check_not_diverged(const struct replay *replay, const struct data_dir *dir)
+{
+    raft_group group = 0;
+    raft_index index = 0;
+    enum tl_err err = data_dir_diverged(dir, &group, &index, replay->fault);
+    if (err != TL_OK) return err == TL_ERR_NOT_FOUND ? TL_OK : err;
+    if (index != 0 && group != replay->group) return TL_OK;
+    return fail(replay, data_dir_path(dir), index,
+                "the file diverged says that this replica differs from the others");
+}
+
+static enum tl_err replay_steps(struct replay *replay, const struct data_dir *dir,
+                                const char *copy_dir)
+{
+    (void)snprintf(replay->log_dir, sizeof replay->log_dir, "%s/log", data_dir_path(dir));
+    const struct log_store_options options = {.dir = replay->log_dir,
+                                              .map_bytes = READ_MAP_BYTES,
+                                              .is_read_only = true,
+                                              .is_salvaging = true};
+    enum tl_err err = log_store_open(&options, &replay->log, replay->fault);
+    if (err != TL_OK) return err;
+    err = log_reader_create(replay->log, &replay->reader);
+    if (err != TL_OK) return fail_reader(replay->log_dir, replay->group, err, replay->fault);
+    replay->result->is_log_open = true;
+    err = log_store_recover(replay->log, replay->group, &replay->info, replay->fault);
+    if (err != TL_OK || !replay->info.exists || replay->info.last_index == 0) return err;
+    replay->result->has_replica = true;
+    find_genesis(replay);
+    err = check_not_diverged(replay, dir);
+    if (err == TL_OK) err = copy_table(replay, dir, copy_dir);
+    return err == TL_OK ? update_copy(replay, copy_dir) : err;
+}
+
+enum tl_err replay_group(const struct data_dir *dir, raft_group group, const char *copy_dir,
+                         struct replay_result *result)
+{
+    struct replay replay = {
+        .group = group, .result = result, .fault = &result->fault, .batch_max = READ_ENTRIES_MAX};
+    enum tl_err err = replay_steps(&replay, dir, copy_dir);
+    kv_table_destroy(replay.rows);
+    views_destroy(replay.views);
+    table_close(replay.copy);
+    buf_release(replay.info.conf);
+    log_reader_destroy(replay.reader);
+    log_store_close(replay.log);
+    return err;
+}

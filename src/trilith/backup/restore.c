@@ -1,0 +1,563 @@
+/* restore.c - the verb restore: chooses the snapshots, and sends their rows to a new cluster.
+ *
+ *   verify the files -> begin -> rows, in parallel -> seal each data group -> tokens -> end
+ *
+ * A pipe is verified while its rows are sent. In both cases no group is sealed before the last byte
+ * of the input has been checked, so clients never see the data of a damaged backup. Every request
+ * is idempotent, and is repeated on any endpoint until the timeout.
+ */
+
+#include <inttypes.h>
+#include <jansson.h>
+#include <stdatomic.h>
+#include <stdlib.h>
+
+#include "backup.h"
+#include "../common/text.h"
+#include "../cluster/cluster.h"
+#include "trilith/client/client_pool.h"
+#include "trilith/wire/token.h"
+
+#define BATCH_BYTES_MAX (256u * 1024u) /* Only a single item may be larger. */
+#define REQUESTS_MAX 8u
+#define READY_REQUEST_MS 1000u
+#define PATH_BYTES 64u
+
+/* This is the body of one request for rows. */
+struct batch {
+    raft_group group;
+    size_t count;
+    uint8_t data[];
+};
+
+/* This is a data group of the new cluster. */
+struct target {
+    struct batch *batch; /* It is being filled, or is NULL. */
+    uint64_t rows_count;
+    struct hash128 digest;
+};
+
+struct saved_token {
+    char name[TOKEN_NAME_BYTES_MAX + 1];
+    struct text value;
+    bool is_stored; /* Otherwise the new cluster has another token of this name, which stays. */
+};
+
+struct restore {
+    struct cli *cli;
+    uint32_t inputs_count;
+    struct backup_input inputs[CLI_ARGS_MAX];
+    struct backup_head heads[CLI_ARGS_MAX];
+    uint32_t chosen[CLI_ARGS_MAX]; /* Bit n is set if the input provides group n. */
+    uint32_t missing;              /* No input has these groups. */
+    uint32_t present;              /* This is the index of the input that is being sent. */
+    uint64_t revision;             /* No data group of any input has a higher one. */
+    uint32_t targets_count;
+    struct target targets[TABLETS_COUNT]; /* Group n has the element n - 1. */
+    /* Group 0 comes first in a backup, but its tokens are sent last, when all input is verified. A
+     * cluster has about TOKENS_MAX at most. */
+    struct saved_token *tokens;
+    size_t tokens_count;
+    struct client_pool *pool;
+    /* The first request that fails for good sets the flag and then the text. */
+    atomic_bool is_failed;
+    char error[768];
+};
+
+/* ---- choosing ---- */
+
+/* A cluster id of zeros is unknown, and matches any other. */
+static bool is_same_cluster(const struct backup_head *one, const struct backup_head *other)
+{
+    return one->data_groups_count == other->data_groups_count &&
+           (store_id_equal(&one->cluster_id, &other->cluster_id) ||
+            store_id_is_zero(&one->cluster_id) || store_id_is_zero(&other->cluster_id));
+}
+
+static bool open_input(struct restore *restore, const char *path)
+{
+    uint32_t index = restore->inputs_count++;
+    struct backup_input *input = &restore->inputs[index];
+    if (!backup_input_open(input, "restore", path)) return false;
+    if (!input->is_file && restore->cli->args_count > 1) {
+        (void)fprintf(stderr,
+                      "trilith: restore: %s can be read only once; several backups must be "
+                      "regular files\n",
+                      input->name);
+        return false;
+    }
+    restore->heads[index] = backup_reader_summary(input->reader)->head;
+    for (uint32_t i = 0; i < index; i++) {
+        if (is_same_cluster(&restore->heads[i], &restore->heads[index])) continue;
+        (void)fprintf(stderr,
+                      "trilith: restore: %s and %s are backups of different clusters; expected "
+                      "backups of one cluster\n",
+                      restore->inputs[i].name, input->name);
+        return false;
+    }
+    return true;
+}
+
+static bool check_complete(struct restore *restore)
+{
+    restore->missing = backup_all_groups(&restore->heads[0]);
+    for (uint32_t i = 0; i < restore->inputs_count; i++) {
+        restore->missing &= ~restore->heads[i].groups;
+    }
+    if (restore->missing == 0 || restore->cli->allows_missing) return true;
+    char groups[BACKUP_GROUPS_TEXT_BYTES];
+    backup_format_groups(restore->missing, groups);
+    (void)fprintf(stderr,
+                  "trilith: restore: no backup contains %s; add the backups of other nodes, or "
+                  "use --allow-missing\n",
+                  groups);
+    return false;
+}
+
+static const struct group_state *state_of(const struct restore *restore, uint32_t input,
+                                          raft_group group)
+{
+    return &backup_reader_summary(restore->inputs[input].reader)->states[group];
+}
+
+/* Raft compares logs in the same way: the one with the higher term, then the higher index, has
+ * every committed entry that the other one has. */
+static bool is_newer(const struct group_state *one, const struct group_state *other)
+{
+    return one->term != other->term ? one->term > other->term : one->index > other->index;
+}
+
+static void note_revisions(struct restore *restore, uint32_t input)
+{
+    for (raft_group group = 1; group < BACKUP_GROUPS_MAX; group++) {
+        restore->revision = TL_MAX(restore->revision, state_of(restore, input, group)->revision);
+    }
+}
+
+/* The state of a group that an input lacks is zero, so any other one is newer. */
+static bool verify_and_choose(struct restore *restore)
+{
+    if (!restore->inputs[0].is_file) {
+        restore->chosen[0] = restore->heads[0].groups;
+        return true;
+    }
+    for (uint32_t i = 0; i < restore->inputs_count; i++) {
+        if (!backup_input_read(&restore->inputs[i], "verify", NULL, NULL)) return false;
+        note_revisions(restore, i);
+    }
+    for (raft_group group = 0; group < BACKUP_GROUPS_MAX; group++) {
+        uint32_t best = 0;
+        for (uint32_t i = 1; i < restore->inputs_count; i++) {
+            if (is_newer(state_of(restore, i, group), state_of(restore, best, group))) best = i;
+        }
+        restore->chosen[best] |= restore->heads[best].groups & 1u << group;
+    }
+    return true;
+}
+
+/* ---- requests ---- */
+
+/* The client makes one attempt for each call, each on the next endpoint after a failure. */
+static struct trilith_client *create_client(const struct cli *cli)
+{
+    struct trilith_client *client = cli_connect(cli, cli->endpoints, cli->timeout_ms);
+    TL_ASSERT(client != NULL); /* main() has accepted the same endpoints. */
+    trilith_client_set_single_attempt(client);
+    trilith_client_set_cluster(client, cli->identity.cluster_id);
+    return client;
+}
+
+static void note_failure(struct restore *restore, const struct trilith_answer *answer)
+{
+    if (atomic_exchange(&restore->is_failed, true)) return;
+    if (answer->code[0] == '\0' || answer->http_status == 0) {
+        (void)snprintf(restore->error, sizeof restore->error, "%s", answer->message);
+    } else {
+        (void)snprintf(restore->error, sizeof restore->error, "%s (%s, HTTP %d)", answer->message,
+                       answer->code, answer->http_status);
+    }
+}
+
+/* Returns the JSON of the response, or NULL after a failure. Any thread may call it. */
+static json_t *post(struct restore *restore, struct trilith_client *client, const char *path,
+                    const char *content_type, struct bytes body)
+{
+    const struct trilith_header headers[] = {{"Content-Type", content_type}, {0}};
+    uint64_t deadline_ms = backup_clock_ms() + restore->cli->timeout_ms;
+    struct trilith_answer answer;
+    enum trilith_status status;
+    for (;;) {
+        status =
+            trilith_request(client, "POST", path, body.data, body.count, headers, false, &answer);
+        if (status != TRILITH_UNAVAILABLE || strcmp(answer.code, "not_enabled") == 0 ||
+            cli_is_denied(&answer) || atomic_load(&restore->is_failed) ||
+            backup_clock_ms() >= deadline_ms) {
+            break;
+        }
+        trilith_answer_clear(&answer);
+        backup_pause();
+    }
+    json_t *root = NULL;
+    if (status == TRILITH_OK) {
+        root = json_loadb((const char *)answer.body, answer.body_bytes, 0, NULL);
+        (void)snprintf(answer.message, sizeof answer.message, "the response is not JSON");
+    }
+    if (root == NULL) note_failure(restore, &answer);
+    trilith_answer_clear(&answer);
+    return root;
+}
+
+/* Sends JSON and reports a failure. The caller owns the result. */
+static json_t *post_json(struct restore *restore, struct trilith_client *client, const char *path,
+                         const char *json)
+{
+    json_t *root = post(restore, client, path, "application/json", bytes_of(json));
+    if (root == NULL) (void)fprintf(stderr, "trilith: restore: %s\n", restore->error);
+    return root;
+}
+
+static bool begin(struct restore *restore, struct trilith_client *client)
+{
+    char hash[BACKUP_HASH_TEXT_BYTES];
+    backup_hash_heads(restore->heads, restore->inputs_count, hash);
+    char body[128];
+    (void)snprintf(body, sizeof body, "{\"backup\":\"%s\"}", hash);
+    json_t *root = post_json(restore, client, "/v1/restore/begin", body);
+    if (root == NULL) return false;
+    unsigned long long count = cli_json_number(root, "groups");
+    json_decref(root);
+    if (count != 1 && count != TABLETS_COUNT) {
+        (void)fprintf(stderr,
+                      "trilith: restore: the cluster has %llu data groups; expected 1 or %u\n",
+                      count, TABLETS_COUNT);
+        return false;
+    }
+    restore->targets_count = (uint32_t)count;
+    return true;
+}
+
+static bool send_tokens(struct restore *restore, struct trilith_client *client)
+{
+    for (size_t i = 0; i < restore->tokens_count; i++) {
+        struct saved_token *token = &restore->tokens[i];
+        char path[PATH_BYTES + TOKEN_NAME_BYTES_MAX]; /* A valid name needs no escapes. */
+        (void)snprintf(path, sizeof path, "/v1/restore/token?name=%s", token->name);
+        json_t *root =
+            post(restore, client, path, "application/octet-stream", text_bytes(&token->value));
+        if (root == NULL) {
+            (void)fprintf(stderr, "trilith: restore: token %s: %s\n", token->name, restore->error);
+            return false;
+        }
+        token->is_stored = json_is_true(json_object_get(root, "stored"));
+        json_decref(root);
+    }
+    return true;
+}
+
+static bool seal_and_end(struct restore *restore, struct trilith_client *client)
+{
+    for (raft_group group = 1; group <= restore->targets_count; group++) {
+        const struct target *target = &restore->targets[group - 1];
+        char path[PATH_BYTES], digest[HASH_TEXT_BYTES], body[160];
+        hash_format(target->digest, digest);
+        (void)snprintf(path, sizeof path, "/v1/restore/seal?group=%" PRIu32, group);
+        (void)snprintf(body, sizeof body,
+                       "{\"rows\":%" PRIu64 ",\"digest\":\"%s\",\"revision\":%" PRIu64 "}",
+                       target->rows_count, digest, restore->revision);
+        json_t *sealed = post_json(restore, client, path, body);
+        if (sealed == NULL) return false;
+        json_decref(sealed);
+    }
+    if (!send_tokens(restore, client)) return false;
+    json_t *ended = post_json(restore, client, "/v1/restore/end", "{}");
+    bool is_ended = ended != NULL;
+    json_decref(ended);
+    return is_ended;
+}
+
+/* ---- rows ---- */
+
+/* A thread of the pool runs this function. */
+static void send_batch(void *context, struct trilith_client *client, void *job)
+{
+    struct restore *restore = context;
+    struct batch *batch = job;
+    char path[PATH_BYTES];
+    (void)snprintf(path, sizeof path, "/v1/restore/rows?group=%" PRIu32, batch->group);
+    if (!atomic_load(&restore->is_failed)) {
+        json_decref(post(restore, client, path, "application/octet-stream",
+                         bytes_make(batch->data, batch->count)));
+    }
+    free(batch);
+}
+
+static void add_item(struct restore *restore, struct target *target, struct bytes env_key,
+                     struct bytes value)
+{
+    raft_group group = (raft_group)(target - restore->targets) + 1;
+    size_t bytes = snapshot_item_bytes(env_key, value);
+    if (target->batch != NULL && target->batch->count + bytes > BATCH_BYTES_MAX) {
+        client_pool_submit(restore->pool, TL_TAKE(&target->batch));
+    }
+    if (target->batch == NULL) {
+        target->batch = malloc(sizeof *target->batch + TL_MAX(bytes, BATCH_BYTES_MAX));
+        TL_ASSERT(target->batch != NULL);
+        *target->batch = (struct batch){.group = group};
+    }
+    snapshot_item_write(target->batch->data + target->batch->count, env_key, value);
+    target->batch->count += bytes;
+    if (bytes > BATCH_BYTES_MAX) client_pool_submit(restore->pool, TL_TAKE(&target->batch));
+}
+
+/* The lease clocks of the new cluster begin at 0, so a deadline becomes the time that was left. */
+static uint64_t move_deadline(uint64_t deadline_us, uint64_t lease_time_us)
+{
+    return deadline_us > lease_time_us ? deadline_us - lease_time_us : TL_MIN(deadline_us, 1u);
+}
+
+static void add_row(struct restore *restore, struct bytes env_key, struct bytes row,
+                    uint64_t lease_time_us)
+{
+    struct bytes key = bytes_skip(env_key, 1);
+    struct target *target =
+        &restore->targets[restore->targets_count > 1 ? tablet_of_key(key) - 1 : 0];
+    struct row_header header;
+    enum tl_err err = row_decode(row, true, &header);
+    TL_ASSERT(err == TL_OK); /* The reader of the backup has checked the row. */
+    struct buf *copy = NULL;
+    if (header.expiry.deadline_us != 0) {
+        copy = buf_copy(row);
+        header.expiry.deadline_us = move_deadline(header.expiry.deadline_us, lease_time_us);
+        row_encode_head(&header, row_content_type(row, &header), copy->data);
+        row = buf_bytes(copy);
+    }
+    target->rows_count++;
+    digest_add(&target->digest, row_element(key, row));
+    add_item(restore, target, env_key, row);
+    buf_release(copy);
+}
+
+/* The new cluster derives the other items of this kind from the rows. */
+static void maybe_add_lease(struct restore *restore, struct bytes env_key, struct bytes value,
+                            uint64_t lease_time_us)
+{
+    struct lease lease;
+    uint8_t space[LEASE_BYTES_MAX];
+    if (lease_decode(env_key, value, &lease) != TL_OK) return;
+    lease.deadline_us = move_deadline(lease.deadline_us, lease_time_us);
+    add_item(restore, &restore->targets[0], env_key, lease_encode(&lease, space));
+}
+
+/* The other rows of group 0 describe the old cluster, and are not restored. */
+static bool maybe_save_token(struct restore *restore, struct bytes key, struct bytes row)
+{
+    size_t prefix_bytes = strlen(TOKEN_KEY_PREFIX);
+    if (key.count < prefix_bytes || memcmp(key.data, TOKEN_KEY_PREFIX, prefix_bytes) != 0)
+        return true;
+    struct bytes name = bytes_skip(key, prefix_bytes);
+    struct row_header header;
+    if (!token_name_is_valid(name) || row_decode(row, true, &header) != TL_OK) {
+        (void)fprintf(stderr, "trilith: restore: %s: group 0 has a malformed token\n",
+                      restore->inputs[restore->present].name);
+        return false;
+    }
+    restore->tokens =
+        reallocarray(restore->tokens, restore->tokens_count + 1, sizeof *restore->tokens);
+    TL_ASSERT(restore->tokens != NULL);
+    struct saved_token *token = &restore->tokens[restore->tokens_count++];
+    *token = (struct saved_token){.is_stored = false};
+    memcpy(token->name, name.data, name.count);
+    text_add(&token->value, row_value(row, &header));
+    return true;
+}
+
+static bool take_item(void *context, const struct backup_item *item)
+{
+    struct restore *restore = context;
+    uint64_t lease_time_us = state_of(restore, restore->present, item->group)->lease_time_us;
+    uint8_t kind = item->env_key.data[0];
+    if (kind == ENV_KEY_ROW && item->group == 0) {
+        return maybe_save_token(restore, bytes_skip(item->env_key, 1), item->value);
+    }
+    if (kind == ENV_KEY_ROW) add_row(restore, item->env_key, item->value, lease_time_us);
+    if (kind == ENV_KEY_LEASE) maybe_add_lease(restore, item->env_key, item->value, lease_time_us);
+    return !atomic_load(&restore->is_failed);
+}
+
+static bool send_input(struct restore *restore, uint32_t index)
+{
+    struct backup_input *input = &restore->inputs[index];
+    if (input->is_file) {
+        backup_reader_begin_merge(input->reader, input->start, restore->chosen[index]);
+    }
+    restore->present = index;
+    if (!backup_input_read(input, "restore", take_item, restore)) return false;
+    note_revisions(restore, index);
+    return true;
+}
+
+static bool send_rows(struct restore *restore)
+{
+    struct trilith_client *clients[REQUESTS_MAX];
+    for (uint32_t i = 0; i < REQUESTS_MAX; i++) clients[i] = create_client(restore->cli);
+    restore->pool = client_pool_create(clients, REQUESTS_MAX, send_batch, restore);
+    bool is_ok = restore->pool != NULL;
+    if (!is_ok) (void)fprintf(stderr, "trilith: restore: threads cannot be created\n");
+    for (uint32_t i = 0; i < restore->inputs_count && is_ok; i++) is_ok = send_input(restore, i);
+    for (uint32_t i = 0; i < restore->targets_count; i++) {
+        struct batch *batch = TL_TAKE(&restore->targets[i].batch);
+        if (batch != NULL && is_ok) client_pool_submit(restore->pool, TL_TAKE(&batch));
+        free(batch);
+    }
+    client_pool_destroy(TL_TAKE(&restore->pool));
+    for (uint32_t i = 0; i < REQUESTS_MAX; i++) trilith_client_destroy(clients[i]);
+    if (!atomic_load(&restore->is_failed)) return is_ok;
+    (void)fprintf(stderr, "trilith: restore: %s\n", restore->error);
+    return false;
+}
+
+/* ---- the verb ---- */
+
+static bool is_restoring(struct trilith_client *client)
+{
+    struct trilith_answer answer;
+    (void)trilith_request(client, "GET", "/readyz", NULL, 0, NULL, false, &answer);
+    bool is_closed = answer.http_status == 503 && answer.body != NULL &&
+                     strstr((const char *)answer.body, "restor") != NULL;
+    trilith_answer_clear(&answer);
+    return is_closed;
+}
+
+/* Each node learns of the end from group 0, so a client could otherwise still be refused. */
+static void await_endpoints(const struct cli *cli)
+{
+    uint64_t deadline_ms = backup_clock_ms() + cli->timeout_ms;
+    for (const char *at = cli->endpoints; *at != '\0'; at += *at == ',') {
+        char endpoint[CLI_ENDPOINT_BYTES];
+        size_t count = strcspn(at, ",");
+        (void)snprintf(endpoint, sizeof endpoint, "%.*s", (int)count, at);
+        at += count;
+        struct trilith_client *client = cli_connect(cli, endpoint, READY_REQUEST_MS);
+        TL_ASSERT(client != NULL); /* main() has accepted the same endpoint. */
+        trilith_client_set_single_attempt(client);
+        bool is_closed;
+        while ((is_closed = is_restoring(client)) && backup_clock_ms() < deadline_ms) {
+            backup_pause();
+        }
+        if (is_closed) {
+            (void)fprintf(stderr,
+                          "trilith: restore: the restore is complete, but %s does not serve "
+                          "clients yet\n",
+                          endpoint);
+        }
+        trilith_client_destroy(client);
+    }
+}
+
+/* Returns a new JSON array with the names of the tokens that were stored, or of the others. */
+static json_t *list_tokens(const struct restore *restore, bool is_stored)
+{
+    json_t *names = json_array();
+    for (size_t i = 0; i < restore->tokens_count; i++) {
+        if (restore->tokens[i].is_stored != is_stored) continue;
+        (void)json_array_append_new(names, json_string(restore->tokens[i].name));
+    }
+    return names;
+}
+
+static void print_tokens(const struct restore *restore, bool is_stored, const char *sentence)
+{
+    bool has_any = false;
+    for (size_t i = 0; i < restore->tokens_count; i++) {
+        if (restore->tokens[i].is_stored != is_stored) continue;
+        (void)printf("%s %s", has_any ? "" : sentence, restore->tokens[i].name);
+        has_any = true;
+    }
+    if (has_any) (void)putchar('\n');
+}
+
+static void print_summary(const struct restore *restore)
+{
+    uint64_t keys_count = 0;
+    for (uint32_t i = 0; i < restore->targets_count; i++) {
+        keys_count += restore->targets[i].rows_count;
+    }
+    if (restore->cli->format == CLI_FORMAT_JSON) {
+        json_t *root =
+            json_pack("{s:I,s:o,s:o,s:o}", "keys", (json_int_t)keys_count, "missing_groups",
+                      backup_groups_json(restore->missing), "tokens_restored",
+                      list_tokens(restore, true), "tokens_kept", list_tokens(restore, false));
+        TL_ASSERT(root != NULL);
+        cli_print_json(root);
+        json_decref(root);
+        return;
+    }
+    char groups[BACKUP_GROUPS_TEXT_BYTES] = "";
+    if (restore->missing != 0) backup_format_groups(restore->missing, groups);
+    (void)printf("Restored %" PRIu64 " key%s%s%s.\n", keys_count, keys_count == 1 ? "" : "s",
+                 restore->missing != 0 ? ", without " : "", groups);
+    print_tokens(restore, true,
+                 "Restored these tokens, which may have been removed since the backup:");
+    print_tokens(restore, false, "Kept the new cluster's own tokens of these names:");
+    if ((restore->missing & 1) != 0) {
+        (void)puts("No tokens were restored, because no backup contains group 0.");
+    }
+}
+
+/* The leases of a file are known before the restore begins. Those of a pipe are refused later. */
+static bool check_leases(const struct restore *restore, struct trilith_client *client)
+{
+    uint64_t leases_count = 0;
+    for (uint32_t i = 0; i < restore->inputs_count; i++) {
+        if ((restore->chosen[i] >> 1 & 1) != 0)
+            leases_count = state_of(restore, i, 1)->leases_count;
+    }
+    if (leases_count == 0) return true;
+    struct trilith_answer answer;
+    (void)trilith_request(client, "GET", "/v1/cluster", NULL, 0, NULL, false, &answer);
+    json_t *root = json_loadb((const char *)answer.body, answer.body_bytes, 0, NULL);
+    const char *mode = json_string_value(json_object_get(root, "mode"));
+    bool is_sharded = mode != NULL && strcmp(mode, "unsharded") != 0;
+    json_decref(root);
+    trilith_answer_clear(&answer);
+    if (is_sharded) {
+        (void)fprintf(stderr, "trilith: restore: the backup has leases, so it needs a cluster "
+                              "without shards\n");
+    }
+    return !is_sharded;
+}
+
+static bool restore_cluster(struct restore *restore)
+{
+    if (cli_check_endpoints(restore->cli, "restore") != TRILITH_OK) return false;
+    struct trilith_client *client = create_client(restore->cli);
+    bool is_begun = check_leases(restore, client) && begin(restore, client);
+    bool is_done = is_begun && send_rows(restore) && seal_and_end(restore, client);
+    trilith_client_destroy(client);
+    if (is_begun && !is_done) {
+        (void)fprintf(stderr, "trilith: restore: the restore is incomplete; repeat it with the "
+                              "same backup, or empty the new cluster to restore another one\n");
+    }
+    return is_done;
+}
+
+int cli_restore(struct cli *cli)
+{
+    struct restore restore = {.cli = cli};
+    bool is_ok = true;
+    for (int i = 0; i < cli->args_count && is_ok; i++) is_ok = open_input(&restore, cli->args[i]);
+    is_ok = is_ok && check_complete(&restore) && verify_and_choose(&restore) &&
+            restore_cluster(&restore);
+    if (is_ok) {
+        await_endpoints(cli);
+        print_summary(&restore);
+        if (restore.tokens_count > 0 && cli_is_open(cli->client)) {
+            (void)fprintf(stderr, "trilith: restore: the cluster is open, so the tokens are not "
+                                  "enforced: anyone can read and change all data\n");
+        }
+    }
+    for (uint32_t i = 0; i < restore.inputs_count; i++) backup_input_close(&restore.inputs[i]);
+    for (size_t i = 0; i < restore.tokens_count; i++) text_clear(&restore.tokens[i].value);
+    free(restore.tokens);
+    return is_ok ? TRILITH_OK : TRILITH_ERROR;
+}

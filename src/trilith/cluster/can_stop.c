@@ -1,0 +1,267 @@
+/* can_stop.c - members can-stop: whether every group keeps its quorum without one member.
+ *
+ * Only a group's leader knows which replicas are complete. A replica counts if the leader
+ * replicates to it, it has the committed entries, and its node responds here with the expected
+ * store, is ready, and has a sound table.
+ *
+ * The check runs twice, and the second result decides. The pause lets the leaders notice a failure
+ * that has just happened. It also lets followers, which always lag a little under load, reach the
+ * commit indexes of the first check.
+ */
+
+#include <jansson.h>
+#include <stdio.h>
+#include <string.h>
+#include <time.h>
+
+#include "cluster.h"
+
+#include "trilith/wire/conf_entry.h"
+#include "trilith/wire/tablet.h"
+
+#define VERB "members can-stop"
+#define GROUPS_COUNT (TABLETS_COUNT + 1u)
+#define PAUSE_MS 700 /* more than two default election timeouts */
+
+/* A later value is the worse result. */
+enum obstacle { NO_OBSTACLE, LOSES_QUORUM, LOSES_LAST_COPY, IS_UNKNOWN, OBSTACLES_COUNT };
+
+struct check {
+    const char *address; /* of the member that is to stop */
+    struct cli_survey survey;
+    long long commits[GROUPS_COUNT]; /* the first commit index seen of each group; 0: none yet */
+    uint64_t groups[OBSTACLES_COUNT];
+    json_t *uncounted; /* maps the address of each voter that is missed to the reason */
+};
+
+/* ---- replicas ---- */
+
+/* Returns the only element with this address, or NULL. The documents name replicas by address,
+ * which is ambiguous while one store or replica replaces another. */
+static const json_t *find_only(const json_t *array, const char *address)
+{
+    const json_t *found = NULL;
+    size_t i;
+    json_t *element;
+    json_array_foreach(array, i, element)
+    {
+        if (strcmp(cli_json_text(element, "address"), address) != 0) continue;
+        if (found != NULL) return NULL;
+        found = element;
+    }
+    return found;
+}
+
+static bool lists(const json_t *addresses, const char *address)
+{
+    size_t i;
+    json_t *item;
+    json_array_foreach(addresses, i, item)
+    {
+        if (json_is_string(item) && strcmp(json_string_value(item), address) == 0) return true;
+    }
+    return false;
+}
+
+/* Returns why the replica at this address does not count; NULL: it counts. */
+static const char *find_defect(const struct check *check, const struct cli_member *leader,
+                               uint32_t id, const char *address)
+{
+    const struct cli_member *member = cli_survey_find(&check->survey, address);
+    if (member == NULL) return "it is not a member";
+    if (member->other != NULL) return "it has another store";
+    if (member->cluster == NULL) return "it does not respond";
+    const json_t *entry = find_only(json_object_get(leader->cluster, "members"), address);
+    if (strcmp(cli_json_text(entry, "store_id"), cli_json_text(member->entry, "store_id")) != 0) {
+        return "its store is being replaced";
+    }
+    if ((cli_damaged_groups(member->status) >> id & 1) != 0) return "its table is damaged";
+    if (!json_is_true(json_object_get(member->status, "ready"))) return "it is not ready";
+    if (cli_find_group(member->cluster, id) == NULL) return "it has no replica";
+    const json_t *group = cli_find_group(leader->cluster, id);
+    if (lists(json_object_get(group, "differing"), address))
+        return "its state differs from the leader's";
+    /* A group that is already full must not prevent the restarts that give it more space. */
+    bool accepts_data = id > 0 && !cli_is_out_of_space(group);
+    if (accepts_data && cli_is_out_of_space(json_object_get(member->status, "disk"))) {
+        return "it has no free space for new data";
+    }
+    if (member == leader) return NULL;
+    const json_t *peer = find_only(json_object_get(group, "peers"), address);
+    if (peer == NULL) return "its replica is being replaced";
+    if (!json_is_true(json_object_get(peer, "active"))) return "the leader does not reach it";
+    bool is_complete = strcmp(cli_json_text(peer, "state"), "replicate") == 0 &&
+                       cli_json_integer(peer, "match") >= check->commits[id];
+    return is_complete ? NULL : "it lags behind the leader";
+}
+
+/* ---- groups ---- */
+
+/* Returns the largest number of the members that are connected to one of them, which could be their
+ * leader. Adds the members that lack a connection to `uncounted`. */
+static size_t count_connected(const struct cli_member *const *members, size_t count,
+                              json_t *uncounted)
+{
+    size_t most = 0;
+    for (size_t i = 0; i < count; i++) {
+        size_t connected = 0;
+        for (size_t k = 0; k < count; k++)
+            connected += i == k || !cli_is_link_down(members[i], members[k]);
+        if (connected < count) {
+            cli_json_put(uncounted, members[i]->address,
+                         json_string("its link to another voter is broken"));
+        }
+        if (connected > most) most = connected;
+    }
+    return most;
+}
+
+/* Judges one half of a configuration. */
+static enum obstacle judge_voters(struct check *check, const struct cli_member *leader, uint32_t id,
+                                  const json_t *voters)
+{
+    if (!lists(voters, check->address)) return NO_OBSTACLE;
+    json_t *uncounted = json_object();
+    const struct cli_member *counted[RAFT_MEMBERS_MAX];
+    size_t count = 0;
+    size_t i;
+    json_t *voter;
+    json_array_foreach(voters, i, voter)
+    {
+        const char *address = json_string_value(voter); /* NULL: the store was removed */
+        if (address == NULL || strcmp(address, check->address) == 0) continue;
+        const char *defect = find_defect(check, leader, id, address);
+        if (defect != NULL) {
+            cli_json_put(uncounted, address, json_string(defect));
+        } else if (count < RAFT_MEMBERS_MAX) {
+            counted[count++] = cli_survey_find(&check->survey, address);
+        }
+    }
+    bool keeps_quorum = count_connected(counted, count, uncounted) > json_array_size(voters) / 2;
+    if (!keeps_quorum) (void)json_object_update(check->uncounted, uncounted);
+    json_decref(uncounted);
+    if (keeps_quorum) return NO_OBSTACLE;
+    return count == 0 ? LOSES_LAST_COPY : LOSES_QUORUM;
+}
+
+static enum obstacle judge_group(struct check *check, uint32_t id)
+{
+    const struct cli_survey *survey = &check->survey;
+    const struct cli_member *leader = cli_survey_leader(survey, id);
+    if (leader == NULL) {
+        const json_t *own = cli_survey_find(survey, check->address)->cluster;
+        bool is_uninvolved = cli_find_group(own, 0) != NULL && cli_find_group(own, id) == NULL;
+        return is_uninvolved ? NO_OBSTACLE : IS_UNKNOWN;
+    }
+    if (check->commits[id] == 0) {
+        check->commits[id] = cli_json_integer(cli_find_group(leader->cluster, id), "commit");
+    }
+    /* A replica that may become the next leader may still have the previous configuration. */
+    enum obstacle worst = NO_OBSTACLE;
+    for (size_t i = 0; i < survey->members_count; i++) {
+        const struct cli_member *member = &survey->members[i];
+        if (member != leader && find_defect(check, leader, id, member->address) != NULL) continue;
+        const json_t *group = cli_find_group(member->cluster, id);
+        static const char *const halves[] = {"voters", "outgoing"};
+        for (size_t k = 0; k < 2; k++) {
+            enum obstacle obstacle =
+                judge_voters(check, leader, id, json_object_get(group, halves[k]));
+            if (obstacle > worst) worst = obstacle;
+        }
+    }
+    return worst;
+}
+
+static int code_of(const struct check *check)
+{
+    if ((check->groups[LOSES_QUORUM] | check->groups[LOSES_LAST_COPY]) != 0) {
+        return TRILITH_CONDITION_FAILED;
+    }
+    return check->groups[IS_UNKNOWN] != 0 ? TRILITH_UNAVAILABLE : TRILITH_OK;
+}
+
+/* Fills the sets of groups. Returns an exit code other than 0 if there is no result. */
+static int run_check(struct cli *cli, struct check *check)
+{
+    cli_survey_end(&check->survey);
+    int code = cli_survey_begin(cli, VERB, &check->survey);
+    if (code == TRILITH_OK) code = cli_survey_check(cli, VERB, &check->survey);
+    if (code != TRILITH_OK) return code;
+    if (check->survey.members_count == 0) {
+        (void)fprintf(stderr, "trilith: " VERB ": there is no cluster yet\n");
+        return TRILITH_UNAVAILABLE;
+    }
+    if (cli_survey_find(&check->survey, check->address) == NULL) {
+        (void)fprintf(stderr, "trilith: " VERB ": no member has the address \"%s\"\n",
+                      check->address);
+        return TRILITH_NOT_FOUND;
+    }
+    memset(check->groups, 0, sizeof check->groups);
+    (void)json_object_clear(check->uncounted);
+    uint32_t groups_count = cli_is_sharded(check->survey.cluster) ? GROUPS_COUNT : 2;
+    for (uint32_t id = 0; id < groups_count; id++) {
+        check->groups[judge_group(check, id)] |= UINT64_C(1) << id;
+    }
+    return TRILITH_OK;
+}
+
+/* ---- output ---- */
+
+static const struct {
+    const char *name;
+    const char *label;
+} outputs[OBSTACLES_COUNT] = {
+    [LOSES_QUORUM] = {"would_lose_quorum", "Groups that would lose their quorum"},
+    [LOSES_LAST_COPY] = {"would_lose_last_copy", "Groups that would lose their last complete copy"},
+    [IS_UNKNOWN] = {"unknown", "Groups whose state is unknown, because no leader responds"},
+};
+
+static void print_json(const struct check *check)
+{
+    json_t *root = json_pack("{s:s, s:b}", "address", check->address, "can_stop",
+                             code_of(check) == TRILITH_OK);
+    for (int obstacle = LOSES_QUORUM; obstacle < OBSTACLES_COUNT; obstacle++) {
+        cli_json_put(root, outputs[obstacle].name, cli_group_array(check->groups[obstacle]));
+    }
+    cli_json_put(root, "not_counted", json_incref(check->uncounted));
+    cli_print_json(root);
+    json_decref(root);
+}
+
+static void print_text(const struct check *check)
+{
+    (void)printf("%s %s be stopped.\n", check->address,
+                 code_of(check) == TRILITH_OK ? "can" : "must not");
+    for (int obstacle = LOSES_QUORUM; obstacle < OBSTACLES_COUNT; obstacle++) {
+        if (check->groups[obstacle] == 0) continue;
+        (void)printf("%s:", outputs[obstacle].label);
+        for (uint64_t set = check->groups[obstacle]; set != 0; set &= set - 1) {
+            (void)printf(" %d", __builtin_ctzll(set));
+        }
+        (void)printf("\n");
+    }
+    const char *address;
+    json_t *defect;
+    json_object_foreach(check->uncounted, address, defect)
+    {
+        (void)printf("%s does not count: %s.\n", address, json_string_value(defect));
+    }
+}
+
+int cli_can_stop(struct cli *cli)
+{
+    static const struct timespec pause = {.tv_nsec = PAUSE_MS * 1000000L};
+    struct check check = {.address = cli->args[1], .uncounted = json_object()};
+    int code = run_check(cli, &check);
+    if (code == TRILITH_OK) {
+        (void)nanosleep(&pause, NULL); /* waking early is harmless */
+        code = run_check(cli, &check);
+    }
+    if (code == TRILITH_OK) {
+        (cli->format == CLI_FORMAT_JSON ? print_json : print_text)(&check);
+        code = code_of(&check);
+    }
+    cli_survey_end(&check.survey);
+    json_decref(check.uncounted);
+    return code;
+}

@@ -1,0 +1,291 @@
+/* cluster.c - GET /v1/cluster for the verbs that show it, and sentences about problems. */
+
+#include <jansson.h>
+#include <limits.h>
+#include <stdio.h>
+#include <string.h>
+
+#include "cluster.h"
+
+bool cli_is_sharded(const json_t *cluster)
+{
+    const char *mode = json_string_value(json_object_get(cluster, "mode"));
+    return mode != NULL && strcmp(mode, "unsharded") != 0;
+}
+
+void cli_table_set_shard(struct cli_table *table, uint32_t row, uint32_t column,
+                         const json_t *member)
+{
+    const json_t *shard = json_object_get(member, "shard");
+    if (json_is_integer(shard)) {
+        cli_table_set(table, row, column, "%lld", (long long)json_integer_value(shard));
+    } else {
+        cli_table_set(table, row, column, "none");
+    }
+}
+
+/* ---- what the other members know ----
+ *
+ * Only a group's leader knows which voters are caught up; other nodes count their connections. A
+ * node with a broken link also takes the node at the other end for down, and that node's groups for
+ * groups without a leader.
+ */
+
+bool cli_reaches_leader(const struct cli_member *member, long long group)
+{
+    if (json_array_size(json_object_get(member->status, "groups")) == 0) return false;
+    const json_t *without = json_object_get(member->status, "without_leader");
+    if (without != NULL)
+        return group >= 0 && group < 64 && (cli_group_set(without) >> group & 1) == 0;
+    /* A node of an older version does not send that list. */
+    return json_is_true(json_object_get(cli_find_group(member->status, group), "has_quorum"));
+}
+
+static bool is_reached(const struct cli_survey *survey, long long group)
+{
+    for (size_t i = 0; i < survey->members_count; i++) {
+        if (cli_reaches_leader(&survey->members[i], group)) return true;
+    }
+    return cli_survey_leader(survey, group) != NULL;
+}
+
+static void correct_group(const struct cli_survey *survey, json_t *group)
+{
+    static const char *const names[] = {"leader", "can_lose", "room"};
+    long long id = cli_json_integer(group, "group");
+    if (is_reached(survey, id)) cli_json_put(group, "has_quorum", json_true());
+    const struct cli_member *leader = cli_survey_leader(survey, id);
+    for (size_t i = 0; leader != NULL && i < sizeof names / sizeof names[0]; i++) {
+        json_t *value = json_object_get(cli_find_group(leader->cluster, id), names[i]);
+        if (value != NULL) cli_json_put(group, names[i], json_incref(value));
+    }
+}
+
+/* Removes the tablets that have a leader from a list of the shard. */
+static void remove_reached(const struct cli_survey *survey, json_t *tablets)
+{
+    for (size_t i = json_array_size(tablets); i > 0; i--) {
+        if (!is_reached(survey, json_integer_value(json_array_get(tablets, i - 1)))) continue;
+        (void)json_array_remove(tablets, i - 1);
+    }
+}
+
+static void count_leader(json_t *leaders, const char *address)
+{
+    size_t i;
+    json_t *leader;
+    json_array_foreach(leaders, i, leader)
+    {
+        if (strcmp(cli_json_text(leader, "address"), address) != 0) continue;
+        cli_json_put(leader, "tablets", json_integer(cli_json_integer(leader, "tablets") + 1));
+        return;
+    }
+    (void)json_array_append_new(leaders, json_pack("{s:s, s:i}", "address", address, "tablets", 1));
+}
+
+bool cli_is_out_of_space(const json_t *object)
+{
+    const char *room = json_string_value(json_object_get(object, "room"));
+    return room != NULL && strcmp(room, "ok") != 0; /* only leaders send it for a group */
+}
+
+/* Keeps the first node's values for tablets whose leader does not respond. */
+static void correct_shard(const struct cli_survey *survey, json_t *shard)
+{
+    uint64_t tablets = cli_group_set(json_object_get(shard, "tablets"));
+    uint64_t unled = cli_group_set(json_object_get(shard, "without_leader"));
+    long long least = tablets != 0 ? LLONG_MAX : cli_json_integer(shard, "can_lose");
+    for (; tablets != 0; tablets &= tablets - 1) {
+        int tablet = __builtin_ctzll(tablets);
+        const struct cli_member *leader = cli_survey_leader(survey, tablet);
+        const json_t *source = leader != NULL ? cli_find_group(leader->cluster, tablet) : shard;
+        if (cli_json_integer(source, "can_lose") < least)
+            least = cli_json_integer(source, "can_lose");
+        if (leader == NULL) continue;
+        if (cli_is_out_of_space(source)) {
+            cli_json_put(shard, "room", json_incref(json_object_get(source, "room")));
+        }
+        if ((unled >> tablet & 1) != 0)
+            count_leader(json_object_get(shard, "leaders"), leader->address);
+    }
+    cli_json_put(shard, "can_lose", json_integer((json_int_t)least));
+    remove_reached(survey, json_object_get(shard, "without_leader"));
+    remove_reached(survey, json_object_get(shard, "without_quorum"));
+}
+
+/* Returns `live` of the member in the document of `viewer`; NULL: the viewer does not know it. */
+static const json_t *live_for(const struct cli_member *viewer, const struct cli_member *member)
+{
+    const char *store_id = cli_json_text(member->entry, "store_id");
+    size_t i;
+    json_t *entry;
+    json_array_foreach(json_object_get(viewer->cluster, "members"), i, entry)
+    {
+        bool is_same = strcmp(cli_json_text(entry, "store_id"), store_id) == 0;
+        if (is_same) return json_object_get(entry, "live");
+    }
+    return NULL;
+}
+
+/* A member is live if any other member is connected to it. */
+static void correct_member(const struct cli_survey *survey, const struct cli_member *member)
+{
+    for (size_t i = 0; i < survey->members_count; i++) {
+        const struct cli_member *viewer = &survey->members[i];
+        if (viewer == member || !json_is_true(live_for(viewer, member))) continue;
+        cli_json_put(member->entry, "live", json_true());
+    }
+    static const char *const names[] = {"reason", "warning", "security"};
+    for (size_t i = 0; i < sizeof names / sizeof names[0]; i++) {
+        json_t *value = json_object_get(member->status, names[i]);
+        if (value != NULL) cli_json_put(member->entry, names[i], json_incref(value));
+    }
+    uint64_t damaged = cli_damaged_groups(member->status);
+    if (damaged != 0) cli_json_put(member->entry, "damaged", cli_group_array(damaged));
+}
+
+static bool is_up(const struct cli_member *member)
+{
+    return member->status != NULL || json_is_true(json_object_get(member->entry, "live"));
+}
+
+bool cli_is_link_down(const struct cli_member *one, const struct cli_member *other)
+{
+    return json_is_false(live_for(one, other)) || json_is_false(live_for(other, one));
+}
+
+/* Returns the pairs of members that are up and have no connection with each other. */
+static json_t *find_broken_links(const struct cli_survey *survey)
+{
+    json_t *links = json_array();
+    for (size_t i = 0; i < survey->members_count; i++) {
+        for (size_t k = i + 1; k < survey->members_count; k++) {
+            const struct cli_member *one = &survey->members[i];
+            const struct cli_member *other = &survey->members[k];
+            if (!cli_is_link_down(one, other) || !is_up(one) || !is_up(other)) continue;
+            (void)json_array_append_new(links, json_pack("[s, s]", one->address, other->address));
+        }
+    }
+    return links;
+}
+
+int cli_get_cluster(struct cli *cli, const char *verb, struct cli_survey *out_survey)
+{
+    int code = cli_survey_begin(cli, verb, out_survey);
+    if (code == TRILITH_OK) code = cli_survey_check(cli, verb, out_survey);
+    if (code != TRILITH_OK) return code;
+    json_t *cluster = out_survey->cluster;
+    long long least = LLONG_MAX;
+    size_t i;
+    json_t *part;
+    json_array_foreach(json_object_get(cluster, "groups"), i, part)
+    {
+        correct_group(out_survey, part);
+        long long can_lose = cli_json_integer(part, "can_lose");
+        if (can_lose < least) least = can_lose;
+    }
+    json_array_foreach(json_object_get(cluster, "shards"), i, part)
+    {
+        correct_shard(out_survey, part);
+        long long can_lose = cli_json_integer(part, "can_lose");
+        if (can_lose < least) least = can_lose;
+    }
+    if (least != LLONG_MAX) cli_json_put(cluster, "can_lose", json_integer((json_int_t)least));
+    for (i = 0; i < out_survey->members_count; i++)
+        correct_member(out_survey, &out_survey->members[i]);
+    cli_json_put(cluster, "broken_links", find_broken_links(out_survey));
+    return TRILITH_OK;
+}
+
+/* ---- sentences ---- */
+
+/* `count` tablets of the shard lack something. */
+static void print_lack(const json_t *shard, size_t count, const char *lack, const char *effect)
+{
+    size_t tablets_count = json_array_size(json_object_get(shard, "tablets"));
+    (void)printf("Shard %lld has no %s", cli_json_integer(shard, "id"), lack);
+    if (count < tablets_count) (void)printf(" for %zu of its %zu tablets", count, tablets_count);
+    (void)printf(": requests for %s keys %s.\n", count < tablets_count ? "their" : "its", effect);
+}
+
+void cli_print_obstacle(FILE *file, const json_t *obstacle)
+{
+    const char *address = cli_json_text(obstacle, "address");
+    unsigned long long count = cli_json_number(obstacle, "replicas");
+    (void)fprintf(file, "%llu replica%s cannot move to %s, which ", count, count == 1 ? "" : "s",
+                  address);
+    if (strcmp(cli_json_text(obstacle, "reason"), "down") == 0) {
+        (void)fprintf(file,
+                      "is down. Start it, plan without it with `trilith reshard`, or remove it.\n");
+    } else {
+        (void)fprintf(file,
+                      "lacks %llu MiB of free space. Enlarge its disk, or undo the change with "
+                      "`trilith reshard` or `trilith members keep`.\n",
+                      (cli_json_number(obstacle, "missing_bytes") + (1u << 20) - 1) >> 20);
+    }
+}
+
+void cli_print_shard_problems(const json_t *cluster)
+{
+    size_t i;
+    json_t *shard;
+    json_array_foreach(json_object_get(cluster, "shards"), i, shard)
+    {
+        size_t without_quorum = json_array_size(json_object_get(shard, "without_quorum"));
+        size_t without_leader = json_array_size(json_object_get(shard, "without_leader"));
+        if (without_quorum > 0) {
+            print_lack(shard, without_quorum, "quorum", "fail until more of its nodes are back");
+        }
+        if (without_leader > without_quorum) {
+            print_lack(shard, without_leader - without_quorum, "leader", "wait for an election");
+        }
+    }
+    json_t *obstacle;
+    json_array_foreach(json_object_get(cluster, "waiting_for"), i, obstacle)
+        cli_print_obstacle(stdout, obstacle);
+}
+
+/* Returns whether some element of one of the cluster's arrays lacks free space. */
+static bool is_any_out_of_space(const json_t *cluster, const char *name)
+{
+    size_t i;
+    json_t *element;
+    json_array_foreach(json_object_get(cluster, name), i, element)
+    {
+        if (cli_is_out_of_space(element)) return true;
+    }
+    return false;
+}
+
+bool cli_is_full(const json_t *cluster)
+{
+    if (is_any_out_of_space(cluster, "shards")) return true;
+    /* If a leader does not respond, the free space of the members has to suffice as evidence. */
+    size_t i;
+    json_t *shard;
+    json_array_foreach(json_object_get(cluster, "shards"), i, shard)
+    {
+        bool has_leaders = json_array_size(json_object_get(shard, "without_leader")) == 0;
+        if (has_leaders && cli_json_integer(shard, "can_lose") < 0) {
+            return is_any_out_of_space(cluster, "members");
+        }
+    }
+    return false;
+}
+
+void cli_print_can_lose(const json_t *cluster)
+{
+    long long can_lose = cli_json_integer(cluster, "can_lose");
+    if (json_array_size(json_object_get(cluster, "groups")) == 0) {
+        (void)printf("There is no cluster yet.\n");
+    } else if (cli_is_full(cluster)) {
+        (void)printf(
+            "Too few voters have free space: new data is refused; reads and deletions continue.\n");
+    } else if (can_lose < 0 && !cli_is_sharded(cluster)) {
+        (void)printf("No quorum: writes are refused.\n");
+    } else if (can_lose <= 0) {
+        (void)printf("Cannot lose another node.\n");
+    } else {
+        (void)printf("Can lose %lld more node%s.\n", can_lose, can_lose == 1 ? "" : "s");
+    }
+}

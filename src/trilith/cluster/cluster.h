@@ -1,0 +1,85 @@
+/* cluster.h - queries all members of a cluster, and interprets their status documents. */
+
+#ifndef TRILITH_CLUSTER_H
+#define TRILITH_CLUSTER_H
+
+#include "../common/cli.h"
+
+/* ---- survey.c ---- */
+
+/* A member, and what the node that has its store says. */
+struct cli_member {
+    struct json_t *entry;              /* borrowed from `members` of the survey's cluster */
+    const char *address;               /* borrowed from the entry */
+    char endpoint[CLI_ENDPOINT_BYTES]; /* the endpoint that has its store, or else its address */
+    bool is_endpoint;                  /* the user has named it as an endpoint */
+    struct json_t *status;             /* its /v1/status; NULL: the store does not respond */
+    struct json_t *cluster;            /* its /v1/cluster; NULL likewise */
+    struct json_t *other;              /* the /v1/status of another store at its address, or NULL */
+    struct json_t *denial; /* a string that says why the credentials fail there, or NULL */
+    bool is_open_alone;    /* it serves without TLS and tokens, although other members have TLS */
+};
+
+struct cli_survey {
+    struct json_t *cluster; /* the /v1/cluster of one endpoint */
+    size_t members_count;
+    struct cli_member *members;
+};
+
+/* The functions that return an exit code have printed the error, if there is one. */
+
+/* Checks that a document of this endpoint names the command's cluster, or none. */
+int cli_check_cluster(struct cli *cli, const char *verb, const char *endpoint,
+                      const struct json_t *document);
+/* Checks that all endpoints that respond are in one cluster, and binds cli->client to it. */
+int cli_check_endpoints(struct cli *cli, const char *verb);
+/* Checks the endpoints, and queries every member. The caller ends the survey in any case. */
+int cli_survey_begin(struct cli *cli, const char *verb, struct cli_survey *out_survey);
+void cli_survey_end(struct cli_survey *survey);
+/* Checks that no member's address leads to another cluster or to another node. */
+int cli_survey_check(struct cli *cli, const char *verb, const struct cli_survey *survey);
+/* Returns the member with this address, preferably one that responds; NULL: there is none. */
+const struct cli_member *cli_survey_find(const struct cli_survey *survey, const char *address);
+/* Returns the member that says that it leads the group with a quorum; NULL: none does. */
+const struct cli_member *cli_survey_leader(const struct cli_survey *survey, long long group);
+/* Returns the element of the document's `groups` with this number, or NULL. */
+struct json_t *cli_find_group(const struct json_t *document, long long group);
+/* Returns the numbers below 64 in a JSON array as a set of bits. */
+uint64_t cli_group_set(const struct json_t *array);
+/* Returns a new JSON array with the numbers of the set. */
+struct json_t *cli_group_array(uint64_t set);
+/* Returns the set of groups in a /v1/status whose `table` has this state. */
+uint64_t cli_groups_with_table(const struct json_t *status, const char *state);
+/* Returns the set of groups in a /v1/status whose table is damaged, with or without a sound
+ * peer. */
+uint64_t cli_damaged_groups(const struct json_t *status);
+
+/* ---- cluster.c ---- */
+
+/* Makes a checked survey, and corrects its `cluster` with what the other members know. The caller
+ * ends the survey in any case. */
+int cli_get_cluster(struct cli *cli, const char *verb, struct cli_survey *out_survey);
+/* Returns whether the member reaches a leader of the group, directly or through a relay. */
+bool cli_reaches_leader(const struct cli_member *member, long long group);
+/* Returns whether one of the members reports that it has no connection to the other one. */
+bool cli_is_link_down(const struct cli_member *one, const struct cli_member *other);
+/* Returns whether the object, such as a group or a disk, has a field `room` that is not "ok". */
+bool cli_is_out_of_space(const struct json_t *object);
+/* Returns whether some group refuses new data for lack of space. */
+bool cli_is_full(const struct json_t *cluster);
+bool cli_is_sharded(const struct json_t *cluster);
+/* Prints a sentence for each shard without a quorum or a leader. */
+void cli_print_shard_problems(const struct json_t *cluster);
+/* Prints why a move waits, and the way out, for an element of the cluster's `waiting_for`. */
+void cli_print_obstacle(FILE *file, const struct json_t *obstacle);
+/* Prints which nodes are open, and which secrets the nodes have. */
+void cli_print_security(const struct cli_survey *survey);
+/* Returns whether the client's node responds, and says that it admits requests without a token. */
+bool cli_is_open(struct trilith_client *client);
+/* How many nodes may still fail, as a sentence. */
+void cli_print_can_lose(const struct json_t *cluster);
+/* The number in the member's `shard`, or "none". */
+void cli_table_set_shard(struct cli_table *table, uint32_t row, uint32_t column,
+                         const struct json_t *member);
+
+#endif

@@ -1,0 +1,71 @@
+/* events.c - events: what has happened in the cluster, in sentences. */
+
+#include <inttypes.h>
+#include <jansson.h>
+#include <stdio.h>
+#include <string.h>
+
+#include "cluster.h"
+
+#define LIMIT_DEFAULT 100u
+#define LIMIT_MAX 1000u /* The nodes return no more events than this. */
+
+static void print_plain(FILE *file, const char *text)
+{
+    size_t count = strlen(text);
+    for (size_t i = 0; i < count; i++) {
+        (void)fputc(cli_plain_byte((const uint8_t *)text, count, i), file);
+    }
+}
+
+/* The sentences are too long and too many for a struct cli_table. */
+static void print_events(const json_t *events)
+{
+    (void)printf("%-24s  %-7s  %s\n", "TIME", "LEVEL", "EVENT");
+    size_t i;
+    json_t *event;
+    json_array_foreach(events, i, event)
+    {
+        char head[64];
+        (void)snprintf(head, sizeof head, "%-24.24s  %-7.7s  ", cli_json_text(event, "time"),
+                       cli_json_text(event, "level"));
+        print_plain(stdout, head);
+        print_plain(stdout, cli_json_text(event, "text"));
+        (void)putchar('\n');
+    }
+}
+
+static void warn_of_unreachable(const json_t *addresses)
+{
+    (void)fflush(stdout); /* The warnings follow the table, and main() reports a failure. */
+    size_t i;
+    json_t *address;
+    json_array_foreach(addresses, i, address)
+    {
+        (void)fputs("trilith: events: the events of ", stderr);
+        print_plain(stderr, json_is_string(address) ? json_string_value(address) : "a member");
+        (void)fputs(" may be missing, because it is unreachable or has an older version\n", stderr);
+    }
+}
+
+int cli_events(struct cli *cli)
+{
+    if (cli_check_endpoints(cli, "events") != TRILITH_OK) return TRILITH_ERROR;
+    uint64_t limit = cli->limit == 0 ? LIMIT_DEFAULT : cli->limit;
+    char path[64];
+    (void)snprintf(path, sizeof path, "/v1/events?limit=%" PRIu64,
+                   limit < LIMIT_MAX ? limit : LIMIT_MAX);
+    struct trilith_answer answer;
+    enum trilith_status status;
+    json_t *root = cli_get_json(cli->client, path, &answer, &status);
+    int code = root != NULL ? TRILITH_OK : cli_report(&answer, status, "events");
+    trilith_answer_clear(&answer);
+    if (root != NULL && cli->format == CLI_FORMAT_JSON) {
+        cli_print_json(root);
+    } else if (root != NULL) {
+        print_events(json_object_get(root, "events"));
+        warn_of_unreachable(json_object_get(root, "unreachable"));
+    }
+    json_decref(root);
+    return code;
+}

@@ -1,0 +1,163 @@
+/* leader.c - leader transfer: moves the leadership of groups. */
+
+#include <jansson.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include "cluster.h"
+
+#define PATH "/v1/cluster/leader"
+
+static const char *text(const json_t *object, const char *name)
+{
+    const char *value = json_string_value(json_object_get(object, name));
+    return value != NULL ? value : "-";
+}
+
+static void print_transfer(const struct cli *cli, long long group, const json_t *root)
+{
+    const char *refused = json_string_value(json_object_get(root, "refused"));
+    if (refused != NULL) {
+        (void)printf("Group %lld: would be refused: %s (%s).\n", group, text(root, "reason"),
+                     refused);
+    } else if (!json_is_true(json_object_get(root, "changed"))) {
+        (void)printf("Group %lld: %s leads already.\n", group, text(root, "leader"));
+    } else {
+        (void)printf("Group %lld: %s %s, before it %s.\n", group, text(root, "leader"),
+                     cli->is_dry_run ? "would lead" : "leads", text(root, "from"));
+    }
+}
+
+static char *make_body(const char *address, long long group)
+{
+    json_t *root = json_pack("{s:I, s:s*}", "group", (json_int_t)group, "address", address);
+    char *body = root != NULL ? json_dumps(root, JSON_COMPACT) : NULL;
+    json_decref(root);
+    return body;
+}
+
+/* NULL: *out_code is the exit code of what has been reported. */
+static json_t *ask(struct cli *cli, long long group, const char *address, bool is_dry_run,
+                   int *out_code)
+{
+    static const struct trilith_header headers[] = {{"Content-Type", "application/json"},
+                                                    {NULL, NULL}};
+    char *body = make_body(address, group);
+    if (body == NULL) {
+        (void)fprintf(stderr, "trilith: \"%s\" is not a HOST:PORT\n", address);
+        *out_code = TRILITH_USAGE;
+        return NULL;
+    }
+    struct trilith_answer answer;
+    enum trilith_status status =
+        trilith_request(cli->client, "POST", is_dry_run ? PATH "?dry_run=1" : PATH, body,
+                        strlen(body), headers, !is_dry_run, &answer);
+    free(body);
+    json_t *root = NULL;
+    *out_code = TRILITH_OK;
+    if (status != TRILITH_OK) {
+        *out_code = cli_report(&answer, status, "leader");
+    } else if ((root = json_loads((const char *)answer.body, 0, NULL)) == NULL) {
+        (void)fprintf(stderr, "trilith: leader: the response is not JSON\n");
+        *out_code = TRILITH_ERROR;
+    }
+    trilith_answer_clear(&answer);
+    return root;
+}
+
+/* Returns the best successor as JSON with a `leader`. The transfer then names this node: if the
+ * answer is lost and the request is repeated, it has no further effect. A repeated request without
+ * a name would move the leadership once more. */
+static json_t *find_successor(struct cli *cli, long long group, int *out_code)
+{
+    json_t *root = ask(cli, group, NULL, true, out_code);
+    const char *refused = json_string_value(json_object_get(root, "refused"));
+    if (refused != NULL) {
+        (void)fprintf(stderr, "trilith: leader: %s (%s)\n", text(root, "reason"), refused);
+    } else if (root != NULL && !json_is_string(json_object_get(root, "leader"))) {
+        (void)fprintf(stderr, "trilith: leader: the response names no successor\n");
+    } else {
+        return root;
+    }
+    *out_code = TRILITH_ERROR;
+    json_decref(root);
+    return NULL;
+}
+
+static int transfer(struct cli *cli, long long group)
+{
+    const char *address = cli->args_count > 1 ? cli->args[1] : NULL;
+    int code = TRILITH_OK;
+    json_t *successor = NULL;
+    if (address == NULL && !cli->is_dry_run) {
+        successor = find_successor(cli, group, &code);
+        if (successor == NULL) return code;
+        address = text(successor, "leader");
+    }
+    json_t *root = ask(cli, group, address, cli->is_dry_run, &code);
+    if (root != NULL && cli->format != CLI_FORMAT_JSON) {
+        print_transfer(cli, group, root);
+    } else if (root != NULL) {
+        cli_print_json(root);
+    }
+    if (cli_is_refused(root)) code = TRILITH_ERROR;
+    json_decref(successor);
+    json_decref(root);
+    return code;
+}
+
+/* Transfers all groups one after the other, because each has its own leader. */
+static int transfer_all(struct cli *cli)
+{
+    struct trilith_answer answer;
+    enum trilith_status status =
+        trilith_request(cli->client, "GET", "/v1/cluster", NULL, 0, NULL, false, &answer);
+    int code = TRILITH_OK;
+    json_t *cluster = NULL;
+    if (status != TRILITH_OK) {
+        code = cli_report(&answer, status, "leader");
+    } else if ((cluster = json_loads((const char *)answer.body, 0, NULL)) == NULL) {
+        (void)fprintf(stderr, "trilith: leader: the response is not JSON\n");
+        code = TRILITH_ERROR;
+    }
+    trilith_answer_clear(&answer);
+    size_t i;
+    json_t *group;
+    json_array_foreach(json_object_get(cluster, "groups"), i, group)
+    {
+        int next = transfer(cli, (long long)json_integer_value(json_object_get(group, "group")));
+        if (code == TRILITH_OK) code = next;
+    }
+    json_decref(cluster);
+    return code;
+}
+
+/* Connects to the next leader: in a sharded cluster a node knows only the groups of which it has a
+ * replica, and the next leader has one of each group that it can lead. *out_client stays NULL if
+ * the endpoints have to be asked instead. */
+static int connect_successor(struct cli *cli, const char *address,
+                             struct trilith_client **out_client)
+{
+    struct cli_survey survey;
+    int code = cli_survey_begin(cli, "leader", &survey);
+    const struct cli_member *member = cli_survey_find(&survey, address);
+    if (cli_is_sharded(survey.cluster) && member != NULL && member->status != NULL) {
+        *out_client = cli_connect(cli, member->endpoint, cli->timeout_ms);
+    }
+    cli_survey_end(&survey);
+    return code;
+}
+
+int cli_leader(struct cli *cli)
+{
+    struct trilith_client *client = NULL;
+    int code = cli->args_count > 1 ? connect_successor(cli, cli->args[1], &client)
+                                   : cli_check_endpoints(cli, "leader");
+    if (code != TRILITH_OK) return code;
+    struct cli asking = *cli;
+    if (client != NULL) asking.client = client;
+    code = cli->group >= 0 ? transfer(&asking, (long long)cli->group) : transfer_all(&asking);
+    trilith_client_destroy(client);
+    return code;
+}

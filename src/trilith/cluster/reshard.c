@@ -1,0 +1,214 @@
+/* reshard.c - reshard: divides a cluster into other shards, and waits until that is done. */
+
+#include <errno.h>
+#include <jansson.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <time.h>
+
+#include "cluster.h"
+#include "../common/progress.h"
+
+#include "trilith/wire/tablet.h"
+
+#define PATH "/v1/cluster/reshard"
+#define LOOK_MS 200u
+/* What a replica costs beside the bytes that it is sent: a table, a configuration. */
+#define REPLICA_BYTES (1024u * 1024u)
+
+/* 0: it is none. */
+static unsigned long parse_count(const char *text)
+{
+    char *end;
+    errno = 0;
+    unsigned long count = strtoul(text, &end, 10);
+    bool is_right = errno == 0 && *end == '\0' && text[0] >= '0' && text[0] <= '9';
+    return is_right && count <= TABLETS_COUNT ? count : 0;
+}
+
+/* What the change comes to. NULL: it has been reported, *out_code is the exit code. */
+static json_t *ask(struct cli *cli, unsigned long count, int *out_code)
+{
+    static const struct trilith_header headers[] = {{"Content-Type", "application/json"},
+                                                    {NULL, NULL}};
+    char body[64];
+    (void)snprintf(body, sizeof body, "{\"shards\":%lu}", count);
+    struct trilith_answer answer;
+    enum trilith_status status =
+        trilith_request(cli->client, "POST", cli->is_dry_run ? PATH "?dry_run=1" : PATH, body,
+                        strlen(body), headers, !cli->is_dry_run, &answer);
+    json_t *report = NULL;
+    *out_code = TRILITH_OK;
+    if (status != TRILITH_OK) {
+        *out_code = cli_report(&answer, status, "reshard");
+    } else if ((report = json_loads((const char *)answer.body, 0, NULL)) == NULL) {
+        (void)fprintf(stderr, "trilith: reshard: the response is not JSON\n");
+        *out_code = TRILITH_ERROR;
+    }
+    trilith_answer_clear(&answer);
+    return report;
+}
+
+/* ---- until it is done ---- */
+
+struct rest {
+    unsigned long long replicas_count; /* still to be filled */
+    unsigned long long bytes;
+    bool is_done;
+};
+
+static struct rest look(const json_t *cluster, long long epoch)
+{
+    struct rest rest = {
+        .is_done = cli_json_integer(cluster, "placement_epoch") >= epoch &&
+                   json_is_true(json_object_get(cluster, "placement_applied")),
+    };
+    size_t i;
+    json_t *shard;
+    json_array_foreach(json_object_get(cluster, "shards"), i, shard)
+    {
+        rest.replicas_count += cli_json_number(shard, "replicas_to_fill");
+        rest.bytes += cli_json_number(shard, "bytes_to_fill");
+        if (!json_is_true(json_object_get(shard, "settled"))) rest.is_done = false;
+    }
+    return rest;
+}
+
+static void draw(struct progress *progress, const struct rest *rest, uint64_t *most)
+{
+    uint64_t left = rest->bytes + rest->replicas_count * REPLICA_BYTES;
+    if (left > *most) *most = left;
+    (void)snprintf(progress->note, sizeof progress->note, "%llu replica%s, %llu MiB to fill",
+                   rest->replicas_count, rest->replicas_count == 1 ? "" : "s",
+                   rest->bytes / (1024 * 1024));
+    /* Before the tablets have begun it is not known how much there will be. */
+    (void)progress_draw(progress, *most - left, *most > 0 ? *most : 1);
+}
+
+/* Says once for each node and each shard why the change waits for it. `told` has their names. */
+static void explain_waiting(const json_t *cluster, struct progress *progress, json_t *told)
+{
+    char name[320];
+    size_t i;
+    json_t *item;
+    json_array_foreach(json_object_get(cluster, "waiting_for"), i, item)
+    {
+        (void)snprintf(name, sizeof name, "%.280s %.20s", cli_json_text(item, "address"),
+                       cli_json_text(item, "reason"));
+        if (json_object_get(told, name) != NULL) continue;
+        cli_json_put(told, name, json_true());
+        progress_clear(progress);
+        (void)fprintf(stderr, "trilith: reshard: ");
+        cli_print_obstacle(stderr, item);
+    }
+    json_array_foreach(json_object_get(cluster, "shards"), i, item)
+    {
+        (void)snprintf(name, sizeof name, "%lld", cli_json_integer(item, "id"));
+        if (json_array_size(json_object_get(item, "without_quorum")) == 0 ||
+            json_object_get(told, name) != NULL)
+            continue;
+        cli_json_put(told, name, json_true());
+        progress_clear(progress);
+        (void)fprintf(stderr,
+                      "trilith: reshard: Shard %s has no quorum. Start its nodes that are down.\n",
+                      name);
+    }
+}
+
+static uint64_t clock_ms(void)
+{
+    struct timespec now;
+    (void)clock_gettime(CLOCK_MONOTONIC, &now); /* cannot fail with a valid clock and pointer */
+    return (uint64_t)now.tv_sec * 1000u + (uint64_t)now.tv_nsec / 1000000u;
+}
+
+/* However long it takes, unless --timeout was given. */
+static int follow(struct cli *cli, long long epoch, json_t *told)
+{
+    static const struct timespec pause = {.tv_nsec = LOOK_MS * 1000000L};
+    struct progress progress = progress_begin(0, "reshard");
+    uint64_t end_ms = clock_ms() + cli->timeout_ms;
+    uint64_t most = 0;
+    for (;;) {
+        struct trilith_answer answer;
+        enum trilith_status status;
+        json_t *cluster = cli_get_json(cli->client, "/v1/cluster", &answer, &status);
+        struct rest rest = look(cluster, epoch);
+        explain_waiting(cluster, &progress, told);
+        json_decref(cluster);
+        if (cluster != NULL) draw(&progress, &rest, &most);
+        bool is_over = cli->has_timeout && clock_ms() >= end_ms;
+        if (cluster == NULL || rest.is_done || is_over) progress_clear(&progress);
+        int code = cluster == NULL ? cli_report(&answer, status, "reshard") : TRILITH_OK;
+        trilith_answer_clear(&answer);
+        if (code != TRILITH_OK || rest.is_done) return code;
+        if (is_over) {
+            (void)fprintf(stderr,
+                          "trilith: reshard: still under way, and goes on by itself: %llu replicas "
+                          "to fill\n",
+                          rest.replicas_count);
+            return TRILITH_UNAVAILABLE;
+        }
+        (void)nanosleep(&pause, NULL); /* waking early is harmless */
+    }
+}
+
+/* ---- the verb ---- */
+
+static void print_plan(const json_t *report, unsigned long count)
+{
+    const char *refused = json_string_value(json_object_get(report, "refused"));
+    if (refused != NULL) {
+        (void)printf("Would be refused: %s (%s).\n", cli_json_text(report, "reason"), refused);
+    } else if (!json_is_true(json_object_get(report, "changed"))) {
+        (void)printf("Nothing to do.\n");
+    } else {
+        (void)printf("Would make %lu shard%s; about %lld bytes to move.\n", count,
+                     count == 1 ? "" : "s", cli_json_integer(report, "bytes_to_move"));
+    }
+}
+
+static int print_done(struct cli *cli, unsigned long count)
+{
+    struct cli_survey survey;
+    int code = cli_get_cluster(cli, "reshard", &survey);
+    if (code == TRILITH_OK) {
+        (void)printf("The cluster has %lu shard%s.\n", count, count == 1 ? "" : "s");
+        cli_print_shard_problems(survey.cluster);
+        cli_print_can_lose(survey.cluster);
+    }
+    cli_survey_end(&survey);
+    return code;
+}
+
+int cli_reshard(struct cli *cli)
+{
+    unsigned long count = parse_count(cli->args[0]);
+    if (count == 0) {
+        (void)fprintf(stderr, "trilith: reshard: a number of shards is 1 to %u, not \"%s\"\n",
+                      TABLETS_COUNT, cli->args[0]);
+        return TRILITH_USAGE;
+    }
+    int code = cli_check_endpoints(cli, "reshard");
+    if (code != TRILITH_OK) return code;
+    json_t *report = ask(cli, count, &code);
+    json_t *told = json_object();
+    if (report != NULL && !cli->is_dry_run)
+        code = follow(cli, cli_json_integer(report, "epoch"), told);
+    json_decref(told);
+    if (report == NULL || code != TRILITH_OK) {
+        json_decref(report);
+        return code;
+    }
+    if (cli->format == CLI_FORMAT_JSON) {
+        cli_print_json(report);
+    } else if (cli->is_dry_run) {
+        print_plan(report, count);
+    } else {
+        code = print_done(cli, count);
+    }
+    if (cli_is_refused(report)) code = TRILITH_ERROR;
+    json_decref(report);
+    return code;
+}

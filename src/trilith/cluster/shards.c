@@ -1,0 +1,188 @@
+/* shards.c - shards: the members, leaders, keys and bytes of each, and what is wrong. With
+ * --tablets: the leader, keys and requests of each tablet. */
+
+#include <jansson.h>
+#include <stdio.h>
+#include <string.h>
+
+#include "cluster.h"
+
+enum column { SHARD, NODE, ROLE, LIVE, LEADS, TABLETS, KEYS, BYTES, CAN_LOSE, COLUMNS_COUNT };
+
+/* The row of a shard's first node also has the columns that concern the whole shard. */
+static void add_shard(struct cli_table *table, uint32_t row, const json_t *shard)
+{
+    cli_table_set(table, row, SHARD, "%lld", cli_json_integer(shard, "id"));
+    cli_table_set(table, row, TABLETS, "%zu", json_array_size(json_object_get(shard, "tablets")));
+    static const char *const sizes[] = {"keys", "bytes"};
+    for (uint32_t i = 0; i < 2; i++) {
+        const json_t *size = json_object_get(shard, sizes[i]);
+        if (json_is_integer(size)) {
+            cli_table_set(table, row, KEYS + i, "%llu", cli_json_number(shard, sizes[i]));
+        } else {
+            cli_table_set(table, row, KEYS + i, "?");
+        }
+    }
+    cli_table_set(table, row, CAN_LOSE, "%lld", cli_json_integer(shard, "can_lose"));
+}
+
+/* The object of an array with this address; NULL: there is none. */
+static const json_t *find(const json_t *array, const char *address)
+{
+    size_t i;
+    json_t *object;
+    json_array_foreach(array, i, object)
+    {
+        if (strcmp(cli_json_text(object, "address"), address) == 0) return object;
+    }
+    return NULL;
+}
+
+static void add_members(struct cli_table *table, const json_t *cluster, const json_t *shard)
+{
+    size_t i;
+    json_t *item;
+    json_array_foreach(json_object_get(shard, "members"), i, item)
+    {
+        if (!json_is_string(item)) continue;
+        const char *address = json_string_value(item);
+        const json_t *member = find(json_object_get(cluster, "members"), address);
+        const json_t *leader = find(json_object_get(shard, "leaders"), address);
+        uint32_t row = table->rows_count;
+        cli_table_set(table, row, SHARD, "%lld", cli_json_integer(shard, "id"));
+        cli_table_set(table, row, NODE, "%s", address);
+        cli_table_set(table, row, ROLE, "member");
+        cli_table_set(table, row, LIVE, "%s",
+                      json_is_true(json_object_get(member, "live")) ? "yes" : "no");
+        cli_table_set(table, row, LEADS, "%llu", cli_json_number(leader, "tablets"));
+    }
+}
+
+/* One row for all: they may be every other node there is. */
+static void add_guests(struct cli_table *table, const json_t *cluster, const json_t *shard)
+{
+    const json_t *guests = json_object_get(shard, "guests");
+    unsigned long long led_count = 0;
+    size_t live_count = 0;
+    size_t i;
+    json_t *item;
+    json_array_foreach(guests, i, item)
+    {
+        const char *address = json_is_string(item) ? json_string_value(item) : "";
+        const json_t *member = find(json_object_get(cluster, "members"), address);
+        if (json_is_true(json_object_get(member, "live"))) live_count++;
+        led_count += cli_json_number(find(json_object_get(shard, "leaders"), address), "tablets");
+    }
+    if (json_array_size(guests) == 0) return;
+    uint32_t row = table->rows_count;
+    cli_table_set(table, row, SHARD, "%lld", cli_json_integer(shard, "id"));
+    cli_table_set(table, row, NODE, "%zu other%s", json_array_size(guests),
+                  json_array_size(guests) == 1 ? "" : "s");
+    cli_table_set(table, row, ROLE, "guest");
+    if (live_count == json_array_size(guests)) {
+        cli_table_set(table, row, LIVE, "yes");
+    } else {
+        cli_table_set(table, row, LIVE, "%zu/%zu", live_count, json_array_size(guests));
+    }
+    cli_table_set(table, row, LEADS, "%llu", led_count);
+}
+
+static void print_table(const json_t *cluster)
+{
+    static const char *const heads[COLUMNS_COUNT] = {
+        [SHARD] = "SHARD", [NODE] = "NODE",   [ROLE] = "ROLE",
+        [LIVE] = "LIVE",   [LEADS] = "LEADS", [TABLETS] = "TABLETS",
+        [KEYS] = "KEYS",   [BYTES] = "BYTES", [CAN_LOSE] = "CAN_LOSE"};
+    static struct cli_table table;
+    cli_table_begin(&table, heads, COLUMNS_COUNT);
+    size_t i;
+    json_t *shard;
+    json_array_foreach(json_object_get(cluster, "shards"), i, shard)
+    {
+        uint32_t row = table.rows_count;
+        add_members(&table, cluster, shard);
+        add_guests(&table, cluster, shard);
+        add_shard(&table, row, shard);
+    }
+    cli_table_print(&table);
+    json_t *member;
+    json_array_foreach(json_object_get(cluster, "members"), i, member)
+    {
+        if (json_is_null(json_object_get(member, "shard"))) {
+            (void)printf("%s belongs to no shard.\n", cli_json_text(member, "address"));
+        }
+    }
+    if (json_array_size(json_object_get(cluster, "shards")) == 0) {
+        (void)printf("There is no cluster yet.\n");
+    }
+    cli_print_shard_problems(cluster);
+}
+
+/* ---- tablets ---- */
+
+static void print_tablets(const json_t *tablets)
+{
+    static const char *const heads[] = {"TABLET", "SHARD",   "LEADER",  "KEYS",
+                                        "BYTES",  "READS/S", "WRITES/S"};
+    static const char *const fields[] = {"tablet", "shard",       "leader",      "keys",
+                                         "bytes",  "reads_per_s", "writes_per_s"};
+    static struct cli_table table;
+    const uint32_t columns_count = sizeof heads / sizeof heads[0];
+    cli_table_begin(&table, heads, columns_count);
+    size_t i;
+    json_t *tablet;
+    json_array_foreach(tablets, i, tablet)
+    {
+        uint32_t row = table.rows_count;
+        for (uint32_t column = 0; column < columns_count; column++) {
+            const json_t *value = json_object_get(tablet, fields[column]);
+            if (json_is_integer(value)) {
+                cli_table_set(&table, row, column, "%llu", cli_json_number(tablet, fields[column]));
+            } else {
+                cli_table_set(&table, row, column, "%s",
+                              json_is_string(value) ? json_string_value(value) : "?");
+            }
+        }
+    }
+    cli_table_print(&table);
+}
+
+static int show_tablets(struct cli *cli)
+{
+    if (cli_check_endpoints(cli, "shards") != TRILITH_OK) return TRILITH_ERROR;
+    struct trilith_answer answer;
+    enum trilith_status status;
+    json_t *root = cli_get_json(cli->client, "/v1/tablets", &answer, &status);
+    int code = root != NULL ? TRILITH_OK : cli_report(&answer, status, "shards");
+    trilith_answer_clear(&answer);
+    const json_t *tablets = json_object_get(root, "tablets");
+    if (root != NULL && json_array_size(tablets) == 0) {
+        (void)fprintf(stderr, "trilith: shards: the node is not in a cluster with shards\n");
+        code = TRILITH_ERROR;
+    } else if (root != NULL && cli->format != CLI_FORMAT_JSON) {
+        print_tablets(tablets);
+    } else if (root != NULL) {
+        cli_print_json(tablets);
+    }
+    json_decref(root);
+    return code;
+}
+
+int cli_shards(struct cli *cli)
+{
+    if (cli->shows_tablets) return show_tablets(cli);
+    struct cli_survey survey;
+    int code = cli_get_cluster(cli, "shards", &survey);
+    const json_t *cluster = code == TRILITH_OK ? survey.cluster : NULL;
+    const json_t *shards = json_object_get(cluster, "shards");
+    if (cluster != NULL && shards == NULL) {
+        (void)fprintf(stderr, "trilith: shards: the response has no list of shards\n");
+        code = TRILITH_ERROR;
+    } else if (cluster != NULL && cli->format != CLI_FORMAT_JSON) {
+        print_table(cluster);
+    } else if (cluster != NULL) {
+        cli_print_json(shards);
+    }
+    cli_survey_end(&survey);
+    return code;
+}

@@ -1,0 +1,413 @@
+/* status.c - the state of the cluster, and the number of nodes that may still fail. The table has
+ * one row per node and group. In a sharded cluster, where a node has up to 25 groups, it has one
+ * row per node. */
+
+#include <jansson.h>
+#include <stdarg.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include "cluster.h"
+
+#define NOTES_BYTES 16384u
+
+/* Sentences below the table. */
+struct notes {
+    char text[NOTES_BYTES];
+    size_t count;
+};
+
+__attribute__((format(printf, 2, 3))) static void note(struct notes *notes, const char *format, ...)
+{
+    va_list args;
+    va_start(args, format);
+    int count = vsnprintf(notes->text + notes->count, NOTES_BYTES - notes->count, format, args);
+    va_end(args);
+    if (count > 0 && (size_t)count < NOTES_BYTES - notes->count) notes->count += (size_t)count;
+    notes->text[notes->count] = '\0';
+}
+
+static bool is_diverged(const json_t *group)
+{
+    return strcmp(cli_json_text(group, "digests"), "diverged") == 0;
+}
+
+static bool is_damaged(const json_t *group)
+{
+    const char *state = json_string_value(json_object_get(group, "table"));
+    return state != NULL && strcmp(state, "ok") != 0; /* Older versions do not send the field. */
+}
+
+static void add_row(struct cli_table *table, const char *address, const json_t *group)
+{
+    uint32_t row = table->rows_count;
+    cli_table_set(table, row, 0, "%s", address);
+    cli_table_set(table, row, 1, "%llu", cli_json_number(group, "group"));
+    const char *role = is_damaged(group) ? "damaged" : cli_json_text(group, "role");
+    cli_table_set(table, row, 2, "%s", is_diverged(group) ? "diverged" : role);
+    cli_table_set(table, row, 3, "%llu", cli_json_number(group, "term"));
+    cli_table_set(table, row, 4, "%llu", cli_json_number(group, "commit"));
+    cli_table_set(table, row, 5, "%llu", cli_json_number(group, "applied"));
+    cli_table_set(table, row, 6, "%llu", cli_json_number(group, "flushed"));
+    cli_table_set(table, row, 7, "%llu", cli_json_number(group, "revision"));
+}
+
+static void note_digests(struct notes *notes, const char *address, const json_t *group)
+{
+    if (is_diverged(group)) {
+        note(
+            notes,
+            "%s has diverged: from index %llu on its group %llu is not what most replicas have. It "
+            "does not serve;\nempty its data directory and start it again.\n",
+            address, cli_json_number(group, "differs_at"), cli_json_number(group, "group"));
+        return;
+    }
+    size_t i;
+    json_t *other;
+    json_array_foreach(json_object_get(group, "differing"), i, other)
+    {
+        note(notes, "%s says that group %llu of %s differs from its own, from index %llu on.\n",
+             address, cli_json_number(group, "group"),
+             json_is_string(other) ? json_string_value(other) : "a stranger",
+             cli_json_number(group, "differs_at"));
+    }
+}
+
+static void note_damage(struct notes *notes, const char *address, const json_t *group)
+{
+    if (!is_damaged(group)) return;
+    bool has_peer = strcmp(cli_json_text(group, "table"), "repairing") == 0;
+    note(notes, "The table of group %llu on %s is damaged; %s.\n", cli_json_number(group, "group"),
+         address,
+         has_peer ? "it is being repaired from a peer"
+                  : "the replica waits, because no peer with a sound copy is connected");
+}
+
+static void note_room(struct notes *notes, const char *address, const json_t *root)
+{
+    const json_t *disk = json_object_get(root, "disk");
+    const char *room = json_string_value(json_object_get(disk, "room"));
+    if (room == NULL || strcmp(room, "ok") == 0) return;
+    if (strcmp(room, "map_full") == 0) {
+        note(notes, "%s has no free space for new data: its --map-size of %llu bytes is reached.\n",
+             address, cli_json_number(disk, "map_limit_bytes"));
+    } else {
+        note(notes, "%s has no free space for new data: its file system has %llu MiB left.\n",
+             address, cli_json_number(disk, "free_bytes") / (1024 * 1024));
+    }
+}
+
+static void note_tentative(struct notes *notes, const char *address, const json_t *root)
+{
+    unsigned long long count = cli_json_number(json_object_get(root, "tentative"), "writes");
+    if (count == 0) return;
+    note(notes, "%s keeps %llu tentative write%s until it has a quorum and has sent %s.\n", address,
+         count, count == 1 ? "" : "s", count == 1 ? "it" : "them");
+}
+
+/* Notes why the node is not ready, and its warning. */
+static void note_readiness(struct notes *notes, const char *address, const json_t *root)
+{
+    const char *waits_for = json_string_value(json_object_get(root, "waits_for"));
+    const char *reason = json_string_value(json_object_get(root, "reason"));
+    const char *warning = json_string_value(json_object_get(root, "warning"));
+    if (waits_for != NULL) {
+        note(notes, "%s: %s.\n", address, waits_for);
+    } else if (reason != NULL) {
+        note(notes, "%s is not ready: %s.\n", address, reason);
+    }
+    if (warning != NULL) note(notes, "%s warns: %s.\n", address, warning);
+}
+
+/* Adds a node that has no groups yet, or does not respond (`root` is NULL). Outside the network of
+ * the nodes, such as that of containers, only the endpoints may be reachable. */
+static void add_node_without_groups(struct cli_table *table, struct notes *notes,
+                                    const json_t *member, const json_t *root)
+{
+    const char *address = cli_json_text(member, "address");
+    uint32_t row = table->rows_count;
+    cli_table_set(table, row, 0, "%s", address);
+    if (root != NULL) {
+        cli_table_set(table, row, 2, "%s", cli_json_text(root, "stage"));
+    } else if (json_is_true(json_object_get(member, "live"))) {
+        cli_table_set(table, row, 2, "unreachable");
+        note(notes, "%s runs, but cannot be reached from here.\n", address);
+    } else {
+        cli_table_set(table, row, 2, "down");
+    }
+}
+
+/* Notes a member whose address has another store now. */
+static void note_other_store(struct notes *notes, const struct cli_survey *survey,
+                             const struct cli_member *member)
+{
+    if (member->other == NULL) return;
+    note(notes, "%s has the new store %s; the store %s is gone.\n", member->address,
+         cli_json_text(member->other, "store_id"), cli_json_text(member->entry, "store_id"));
+    bool has_own_row = cli_survey_find(survey, member->address)->status != NULL;
+    if (!has_own_row) note_readiness(notes, member->address, member->other);
+}
+
+/* `root` is the node's /v1/status, NULL when it does not answer. only_group -1: all of them. */
+static void add_groups(struct cli_table *table, struct notes *notes, const json_t *member,
+                       const json_t *root, int64_t only_group)
+{
+    const char *address = cli_json_text(member, "address");
+    size_t i;
+    json_t *group;
+    const json_t *groups = json_object_get(root, "groups");
+    json_array_foreach(groups, i, group)
+    {
+        if (only_group >= 0 && cli_json_integer(group, "group") != only_group) continue;
+        add_row(table, address, group);
+        cli_table_set(table, table->rows_count - 1, 8, "%s", cli_json_text(root, "version"));
+        note_damage(notes, address, group);
+        note_digests(notes, address, group);
+    }
+    if (json_array_size(groups) > 0) {
+        note_room(notes, address, root);
+        note_tentative(notes, address, root);
+    } else {
+        add_node_without_groups(table, notes, member, root);
+    }
+}
+
+/* ---- of a sharded cluster ---- */
+
+/* The sum of a node's groups. */
+struct summary {
+    uint32_t tablets_count;
+    uint32_t led_count;
+    uint64_t lag; /* entries that are committed, and not applied here */
+    bool is_diverged;
+};
+
+static void sum_up(struct summary *summary, const json_t *group)
+{
+    unsigned long long commit = cli_json_number(group, "leader_commit");
+    unsigned long long applied = cli_json_number(group, "applied");
+    if (commit > applied) summary->lag += commit - applied;
+    if (is_diverged(group)) summary->is_diverged = true;
+    if (cli_json_number(group, "group") == 0) return; /* it has no keys */
+    summary->tablets_count++;
+    if (strcmp(cli_json_text(group, "role"), "leader") == 0) summary->led_count++;
+}
+
+static void add_summary(struct cli_table *table, struct notes *notes, const json_t *member,
+                        const json_t *root)
+{
+    const char *address = cli_json_text(member, "address");
+    const json_t *groups = json_object_get(root, "groups");
+    uint32_t row = table->rows_count;
+    if (json_array_size(groups) == 0) {
+        add_node_without_groups(table, notes, member, root);
+    } else {
+        struct summary summary = {.tablets_count = 0};
+        size_t i;
+        json_t *group;
+        json_array_foreach(groups, i, group)
+        {
+            sum_up(&summary, group);
+            note_damage(notes, address, group);
+            note_digests(notes, address, group);
+        }
+        note_room(notes, address, root);
+        note_tentative(notes, address, root);
+        const char *state = cli_json_text(root, "stage");
+        if (summary.is_diverged) {
+            state = "diverged";
+        } else if (cli_damaged_groups(root) != 0) {
+            state = "damaged";
+        } else if (strcmp(state, "running") == 0) {
+            state = json_is_true(json_object_get(root, "ready")) ? "ready" : "not ready";
+        }
+        cli_table_set(table, row, 0, "%s", address);
+        cli_table_set(table, row, 2, "%s", state);
+        cli_table_set(table, row, 3, "%u", (unsigned)summary.tablets_count);
+        cli_table_set(table, row, 4, "%u", (unsigned)summary.led_count);
+        cli_table_set(table, row, 5, "%llu", (unsigned long long)summary.lag);
+        cli_table_set(table, row, 6, "%s", cli_json_text(root, "version"));
+    }
+    cli_table_set_shard(table, row, 1, member);
+}
+
+/* ---- the sentence at the end ---- */
+
+/* Of the group with the members alone: the tablets have their own sentences. */
+static void print_members_problem(const json_t *cluster)
+{
+    const json_t *group = json_array_get(json_object_get(cluster, "groups"), 0);
+    if (group == NULL || json_is_true(json_object_get(group, "has_quorum"))) return;
+    (void)printf("Most members do not respond: members cannot be added or removed.\n");
+}
+
+static void print_broken_links(const json_t *cluster)
+{
+    size_t i;
+    json_t *link;
+    json_array_foreach(json_object_get(cluster, "broken_links"), i, link)
+    {
+        (void)printf("The link between %s and %s is broken, although both nodes are up.\n",
+                     json_string_value(json_array_get(link, 0)),
+                     json_string_value(json_array_get(link, 1)));
+    }
+}
+
+static void print_unfinished_upgrade(const struct cli_survey *survey)
+{
+    const json_t *formats = json_object_get(survey->cluster, "formats");
+    if (formats == NULL || survey->members_count == 0) return;
+    for (size_t i = 0; i < survey->members_count; i++) {
+        if (cli_json_integer(survey->members[i].entry, "formats") <= json_integer_value(formats))
+            return;
+    }
+    (void)printf("The upgrade is not finished: all members know newer formats than the cluster "
+                 "uses. Run `trilith upgrade finish`.\n");
+}
+
+static bool has_diverged(const json_t *status)
+{
+    size_t i;
+    json_t *group;
+    json_array_foreach(json_object_get(status, "groups"), i, group)
+    {
+        if (is_diverged(group)) return true;
+    }
+    return false;
+}
+
+/* Returns whether endpoints respond, but none of them can pass a write to the group's leader. */
+static bool is_cut_off(const struct cli_survey *survey, long long group)
+{
+    bool has_endpoint = false;
+    for (size_t i = 0; i < survey->members_count; i++) {
+        const struct cli_member *member = &survey->members[i];
+        bool is_known = json_object_get(member->status, "without_leader") != NULL;
+        if (!member->is_endpoint || !is_known) continue;
+        if (cli_reaches_leader(member, group) && !has_diverged(member->status)) return false;
+        has_endpoint = true;
+    }
+    return has_endpoint;
+}
+
+static bool is_restoring(const struct cli_survey *survey)
+{
+    static const char reason[] = "restoring:";
+    for (size_t i = 0; i < survey->members_count; i++) {
+        const char *text = cli_json_text(survey->members[i].status, "reason");
+        if (strncmp(text, reason, strlen(reason)) == 0) return true;
+    }
+    return false;
+}
+
+enum refusal { WRITES_ACCEPTED, WRITES_REFUSED, WRITES_REFUSED_BY_ENDPOINTS };
+
+static enum refusal find_refusal(const struct cli_survey *survey)
+{
+    const json_t *cluster = survey->cluster;
+    if (json_array_size(json_object_get(cluster, "groups")) == 0 || cli_is_full(cluster) ||
+        is_restoring(survey)) {
+        return WRITES_REFUSED;
+    }
+    uint64_t tablets = 0;
+    size_t i;
+    json_t *shard;
+    json_array_foreach(json_object_get(cluster, "shards"), i, shard)
+    {
+        if (json_array_size(json_object_get(shard, "without_leader")) > 0) return WRITES_REFUSED;
+        tablets |= cli_group_set(json_object_get(shard, "tablets"));
+    }
+    /* This is the condition for the sentence "No quorum". */
+    if (!cli_is_sharded(cluster) && cli_json_integer(cluster, "can_lose") < 0)
+        return WRITES_REFUSED;
+    for (; tablets != 0; tablets &= tablets - 1) {
+        if (is_cut_off(survey, __builtin_ctzll(tablets))) return WRITES_REFUSED_BY_ENDPOINTS;
+    }
+    return WRITES_ACCEPTED;
+}
+
+static void print_problems(const struct cli_survey *survey)
+{
+    const json_t *cluster = survey->cluster;
+    const json_t *shard = json_array_get(json_object_get(cluster, "shards"), 0);
+    cli_print_security(survey);
+    print_unfinished_upgrade(survey);
+    print_broken_links(cluster);
+    if (cli_is_sharded(cluster)) {
+        cli_print_shard_problems(cluster);
+        print_members_problem(cluster);
+    } else if (json_array_size(json_object_get(shard, "without_leader")) > 0 &&
+               cli_json_integer(cluster, "can_lose") >= 0) {
+        (void)printf("There is no leader: writes wait for an election.\n");
+    }
+    if (find_refusal(survey) == WRITES_REFUSED_BY_ENDPOINTS) {
+        (void)printf("The endpoints refuse writes that other members accept.\n");
+    }
+}
+
+/* Returns the exit code. */
+static int print_table(const struct cli *cli, const struct cli_survey *survey)
+{
+    const json_t *cluster = survey->cluster;
+    static const char *const heads[] = {"NODE",    "GROUP",   "ROLE",     "TERM",   "COMMIT",
+                                        "APPLIED", "FLUSHED", "REVISION", "VERSION"};
+    static const char *const summary_heads[] = {"NODE",  "SHARD",  "STATE",  "TABLETS",
+                                                "LEADS", "BEHIND", "VERSION"};
+    static struct cli_table table;
+    bool is_summary = cli_is_sharded(cluster) && cli->group < 0;
+    if (is_summary) {
+        cli_table_begin(&table, summary_heads, sizeof summary_heads / sizeof summary_heads[0]);
+    } else {
+        cli_table_begin(&table, heads, sizeof heads / sizeof heads[0]);
+    }
+    struct notes notes = {.count = 0};
+    for (size_t i = 0; i < survey->members_count; i++) {
+        const struct cli_member *member = &survey->members[i];
+        if (is_summary) {
+            add_summary(&table, &notes, member->entry, member->status);
+        } else {
+            add_groups(&table, &notes, member->entry, member->status, cli->group);
+        }
+        if (member->is_open_alone) cli_table_set(&table, table.rows_count - 1, 2, "open");
+        note_readiness(&notes, member->address, member->status);
+        note_other_store(&notes, survey, member);
+        if (member->denial != NULL) {
+            note(&notes, "The credentials fail at %s: %s.\n", member->address,
+                 json_string_value(member->denial));
+        }
+    }
+    if (survey->members_count == 0) { /* it has no cluster yet, and so no members */
+        struct trilith_answer answer;
+        enum trilith_status status;
+        json_t *root = cli_get_json(cli->client, "/v1/status", &answer, &status);
+        if (root != NULL) add_groups(&table, &notes, root, root, -1); /* it has its address, too */
+        note_readiness(&notes, cli_json_text(root, "address"), root);
+        trilith_answer_clear(&answer);
+        json_decref(root);
+    }
+    if (cli->group >= 0 && table.rows_count == 1) {
+        (void)fprintf(stderr, "trilith: status: no node has a replica of group %lld\n",
+                      (long long)cli->group);
+        return TRILITH_NOT_FOUND;
+    }
+    cli_table_print(&table);
+    (void)printf("%s", notes.text);
+    print_problems(survey);
+    cli_print_can_lose(cluster);
+    return TRILITH_OK;
+}
+
+int cli_status(struct cli *cli)
+{
+    struct cli_survey survey;
+    int code = cli_get_cluster(cli, "status", &survey);
+    if (code == TRILITH_OK && cli->format == CLI_FORMAT_JSON) {
+        cli_print_json(survey.cluster);
+    } else if (code == TRILITH_OK) {
+        code = print_table(cli, &survey);
+    }
+    if (code == TRILITH_OK && find_refusal(&survey) != WRITES_ACCEPTED) code = TRILITH_UNAVAILABLE;
+    cli_survey_end(&survey);
+    return code;
+}

@@ -1,0 +1,266 @@
+/* status_security.c - the sentences of status about open nodes and secrets, and secret wait. */
+
+#include <jansson.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include "cluster.h"
+#include "../common/retry.h"
+#include "trilith/security/secret.h"
+
+#define WAIT_PAUSES_COUNT 5u /* of retry_pause(), between two surveys */
+#define ID_SHOWN_BYTES 8     /* of the 32 hex digits; JSON output has all of them */
+#define OPEN_MEANS "anyone who reaches a port can read and change all data"
+
+/* Returns NULL if the member does not respond, or runs a version without security. */
+static const json_t *security_of(const struct cli_member *member)
+{
+    return json_object_get(member->status, "security");
+}
+
+static bool is_open(const json_t *security)
+{
+    return json_is_true(json_object_get(security, "open"));
+}
+
+bool cli_is_open(struct trilith_client *client)
+{
+    struct trilith_answer answer;
+    enum trilith_status status;
+    json_t *root = cli_get_json(client, "/v1/status", &answer, &status);
+    bool is_node_open = is_open(json_object_get(root, "security"));
+    json_decref(root);
+    trilith_answer_clear(&answer);
+    return is_node_open;
+}
+
+static bool has_secret_file(const json_t *security)
+{
+    return json_object_get(security, "uses") != NULL;
+}
+
+static bool accepts(const json_t *security, const json_t *id)
+{
+    size_t i;
+    json_t *accepted;
+    json_array_foreach(json_object_get(security, "secrets"), i, accepted)
+    {
+        if (json_equal(accepted, id)) return true;
+    }
+    return false;
+}
+
+/* The order of the lines after the first has no effect. */
+static bool have_same_secrets(const json_t *one, const json_t *other)
+{
+    const json_t *ids = json_object_get(one, "secrets");
+    size_t i;
+    json_t *id;
+    json_array_foreach(ids, i, id)
+    {
+        if (!accepts(other, id)) return false;
+    }
+    return json_array_size(ids) == json_array_size(json_object_get(other, "secrets")) &&
+           is_open(one) == is_open(other) &&
+           strcmp(cli_json_text(one, "uses"), cli_json_text(other, "uses")) == 0;
+}
+
+static void print_secrets(const char *who, const json_t *security)
+{
+    (void)printf("Secrets of %s: ", who);
+    if (!has_secret_file(security)) {
+        (void)puts(security == NULL ? "unknown." : "none, because it has no --secret-file.");
+        return;
+    }
+    (void)printf("uses %.*s, accepts", ID_SHOWN_BYTES, cli_json_text(security, "uses"));
+    size_t i;
+    json_t *id;
+    json_array_foreach(json_object_get(security, "secrets"), i, id)
+    {
+        if (json_is_string(id)) (void)printf(" %.*s", ID_SHOWN_BYTES, json_string_value(id));
+    }
+    unsigned long long count = cli_json_number(security, "outdated_connections");
+    (void)printf("%s, %llu outdated connection%s.\n", is_open(security) ? " open" : "", count,
+                 count == 1 ? "" : "s");
+}
+
+/* The secret file is the first in the list. A wrong TLS file does not hold back a rotation. */
+static bool has_wrong_secret_file(const json_t *security)
+{
+    const json_t *first = json_array_get(json_object_get(security, "not_reloaded"), 0);
+    return json_is_string(first) && strcmp(json_string_value(first), "--secret-file") == 0;
+}
+
+static void print_reload_failures(const struct cli_member *member)
+{
+    size_t i;
+    json_t *option;
+    json_array_foreach(json_object_get(security_of(member), "not_reloaded"), i, option)
+    {
+        if (!json_is_string(option)) continue;
+        (void)printf("%s cannot use the file of %s; see reload_failed in its log.\n",
+                     member->address, json_string_value(option));
+    }
+}
+
+/* There is one line for all nodes only when a step of a rotation is complete. */
+static void print_all_secrets(const struct cli_survey *survey)
+{
+    const json_t *first = NULL;
+    bool has_file = false, is_different = false, is_settled = true;
+    for (size_t i = 0; i < survey->members_count; i++) {
+        const json_t *security = security_of(&survey->members[i]);
+        if (security == NULL || cli_json_number(security, "outdated_connections") > 0 ||
+            has_wrong_secret_file(security)) {
+            is_settled = false;
+        }
+        if (security == NULL) continue;
+        if (first == NULL) first = security;
+        has_file |= has_secret_file(security);
+        is_different |= !have_same_secrets(first, security);
+    }
+    if (!has_file) return;
+    if (is_settled && !is_different) {
+        print_secrets("every node", first);
+        return;
+    }
+    for (size_t i = 0; i < survey->members_count; i++) {
+        print_secrets(survey->members[i].address, security_of(&survey->members[i]));
+    }
+    if (is_different) (void)puts("The members differ in their secrets.");
+}
+
+void cli_print_security(const struct cli_survey *survey)
+{
+    size_t open_count = 0, known_count = 0;
+    for (size_t i = 0; i < survey->members_count; i++) {
+        const json_t *security = security_of(&survey->members[i]);
+        known_count += security != NULL;
+        open_count += is_open(security);
+    }
+    print_all_secrets(survey);
+    for (size_t i = 0; i < survey->members_count; i++) {
+        const struct cli_member *member = &survey->members[i];
+        print_reload_failures(member);
+        if (member->is_open_alone || (is_open(security_of(member)) && open_count < known_count)) {
+            (void)printf("%s is open: " OPEN_MEANS ".\n", member->address);
+        }
+    }
+    if (open_count > 0 && open_count == known_count) {
+        (void)puts("The cluster is open: " OPEN_MEANS ".");
+    }
+}
+
+/* ---- secret wait ---- */
+
+/* Returns the fields of `security` that a node with this file reports, or NULL after an error. */
+static json_t *read_wanted(const char *path)
+{
+    char reason[SECRET_MESSAGE_BYTES];
+    struct secrets secrets;
+    json_t *wanted = NULL;
+    if (secrets_read(path, &secrets, reason)) {
+        json_t *ids = json_array();
+        for (uint32_t i = 0; i < secrets.count; i++) {
+            (void)json_array_append_new(ids, json_string(secrets.all[i].id));
+        }
+        wanted =
+            json_pack("{s:s, s:o, s:b}", "uses", secrets.is_open_first ? "open" : secrets.all[0].id,
+                      "secrets", ids, "open", secrets.has_open);
+        if (wanted == NULL) abort();
+    } else {
+        /* The message omits the path, which may be a secret that was given in place of its file. */
+        (void)fprintf(stderr, "trilith: secret wait: the secret file: %s\n", reason);
+    }
+    explicit_bzero(&secrets, sizeof secrets);
+    return wanted;
+}
+
+/* The survey has the member list of one node, which may lack a member that has just been added. */
+static bool knows_further_member(const struct cli_survey *survey, const struct cli_member *member)
+{
+    size_t i;
+    json_t *entry;
+    json_array_foreach(json_object_get(member->cluster, "members"), i, entry)
+    {
+        if (cli_survey_find(survey, cli_json_text(entry, "address")) == NULL) return true;
+    }
+    return false;
+}
+
+/* Returns why the member does not count yet, or NULL. */
+static const char *find_obstacle(const struct cli_survey *survey, const struct cli_member *member,
+                                 const json_t *wanted)
+{
+    const json_t *security = security_of(member);
+    if (member->denial != NULL) return json_string_value(member->denial);
+    if (member->cluster == NULL) return "it does not respond";
+    if (!has_secret_file(security)) return "it has no --secret-file";
+    if (has_wrong_secret_file(security)) return "it cannot reload its secret file; see its log";
+    if (strcmp(cli_json_text(security, "uses"), cli_json_text(wanted, "uses")) != 0) {
+        return "it does not use the first line of the file";
+    }
+    if (!have_same_secrets(wanted, security)) return "it does not accept exactly the file's lines";
+    if (cli_json_number(security, "outdated_connections") > 0) return "it has outdated connections";
+    return knows_further_member(survey, member) ? "it knows a member that others do not" : NULL;
+}
+
+/* Replaces *obstacles with an object that maps addresses to reasons, and prints the new reasons. */
+static int check_members(struct cli *cli, const json_t *wanted, json_t **obstacles)
+{
+    struct cli_survey survey;
+    int code = cli_survey_begin(cli, "secret wait", &survey);
+    if (code == TRILITH_OK) code = cli_survey_check(cli, "secret wait", &survey);
+    json_t *found = json_object();
+    for (size_t i = 0; code == TRILITH_OK && i < survey.members_count; i++) {
+        const char *reason = find_obstacle(&survey, &survey.members[i], wanted);
+        if (reason != NULL) cli_json_put(found, survey.members[i].address, json_string(reason));
+    }
+    if (code == TRILITH_OK && survey.members_count == 0) {
+        cli_json_put(found, "the cluster", json_string("it has not formed yet"));
+    }
+    cli_survey_end(&survey);
+    const char *address;
+    json_t *reason;
+    json_object_foreach(found, address, reason)
+    {
+        if (json_equal(reason, json_object_get(*obstacles, address))) continue;
+        (void)fprintf(stderr, "Waiting for %s: %s.\n", address, json_string_value(reason));
+    }
+    json_decref(*obstacles);
+    *obstacles = found;
+    return code == TRILITH_OK && json_object_size(found) > 0 ? TRILITH_UNAVAILABLE : code;
+}
+
+static void report_timeout(json_t *obstacles)
+{
+    (void)fprintf(stderr, "trilith: secret wait: the timeout has passed\n");
+    const char *address;
+    json_t *reason;
+    json_object_foreach(obstacles, address, reason)
+    {
+        (void)fprintf(stderr, "  %s: %s\n", address, json_string_value(reason));
+    }
+}
+
+int cli_secret_wait(struct cli *cli)
+{
+    json_t *wanted = read_wanted(cli->args[1]);
+    if (wanted == NULL) return TRILITH_USAGE;
+    const struct retry retry = retry_begin(cli->timeout_ms);
+    json_t *obstacles = NULL;
+    int code;
+    bool has_time = true;
+    while (has_time && (code = check_members(cli, wanted, &obstacles)) == TRILITH_UNAVAILABLE) {
+        for (uint32_t i = 0; has_time && i < WAIT_PAUSES_COUNT; i++) {
+            has_time = retry_pause(&retry) || !cli->has_timeout;
+        }
+    }
+    if (code == TRILITH_UNAVAILABLE) report_timeout(obstacles);
+    if (code == TRILITH_OK && cli->format == CLI_FORMAT_JSON) cli_print_json(wanted);
+    if (code == TRILITH_OK && cli->format != CLI_FORMAT_JSON) print_secrets("every node", wanted);
+    json_decref(obstacles);
+    json_decref(wanted);
+    return code;
+}

@@ -1,0 +1,353 @@
+/* survey.c - finds the members of the cluster, and checks that the nodes are the expected ones.
+ *
+ * An address is not an identity. A member's name may not resolve where the command runs, and its
+ * address may lead to an emptied data directory or to another cluster. So endpoints are matched to
+ * members by store id, and a node speaks for a member only if it has that member's store.
+ */
+
+#include <jansson.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include "cluster.h"
+#include "trilith/client/client_credentials.h"
+
+#define NODE_TIMEOUT_MS 1000u
+#define NODE_LOOKUP_S 10u /* enough for a slow name server */
+
+/* Adds the document to `node` under `name`, or else the node's `denial`, if there is one. */
+static bool add_document(struct trilith_client *client, const char *path, json_t *node,
+                         const char *name)
+{
+    struct trilith_answer answer;
+    enum trilith_status status;
+    json_t *root = cli_get_json(client, path, &answer, &status);
+    if (root != NULL) cli_json_put(node, name, root);
+    if (cli_is_denied(&answer)) cli_json_put(node, "denial", json_string(answer.message));
+    trilith_answer_clear(&answer);
+    return root != NULL;
+}
+
+/* Returns an object with the node's `status` and `cluster`, as far as the node responds. Both
+ * requests use one client, so that the name is looked up only once. */
+static json_t *ask_node(const struct cli *cli, const char *endpoint)
+{
+    json_t *node = json_object();
+    struct trilith_client *client = cli_connect(cli, endpoint, NODE_TIMEOUT_MS);
+    if (client == NULL) return node;
+    trilith_client_set_lookup(client, NODE_LOOKUP_S);
+    trilith_client_set_single_attempt(client);
+    if (add_document(client, "/v1/status", node, "status")) {
+        (void)add_document(client, "/v1/cluster", node, "cluster");
+    }
+    trilith_client_destroy(client);
+    return node;
+}
+
+static bool have_same(const json_t *one, const json_t *other, const char *name)
+{
+    return strcmp(cli_json_text(one, name), cli_json_text(other, name)) == 0;
+}
+
+/* ---- endpoints ---- */
+
+/* Returns NULL if the node has no cluster yet; its id then consists of zeros. */
+static const char *cluster_id_of(const json_t *document)
+{
+    const char *id = json_string_value(json_object_get(document, "cluster_id"));
+    return id != NULL && id[strspn(id, "0")] != '\0' ? id : NULL;
+}
+
+int cli_check_cluster(struct cli *cli, const char *verb, const char *endpoint,
+                      const json_t *document)
+{
+    struct cli_identity *identity = &cli->identity;
+    const char *id = cluster_id_of(document);
+    if (id == NULL || strcmp(id, identity->cluster_id) == 0) return TRILITH_OK;
+    if (identity->cluster_id[0] == '\0') {
+        (void)snprintf(identity->cluster_id, sizeof identity->cluster_id, "%s", id);
+        (void)snprintf(identity->endpoint, sizeof identity->endpoint, "%s", endpoint);
+        trilith_client_set_cluster(cli->client, id);
+        return TRILITH_OK;
+    }
+    (void)fprintf(stderr,
+                  "trilith: %s: the nodes are in different clusters: %s is in %s, %s is in %s\n",
+                  verb, identity->endpoint, identity->cluster_id, endpoint, id);
+    return TRILITH_ERROR;
+}
+
+/* Adds the result of ask_node() for each endpoint to `nodes`. */
+static int ask_endpoints(struct cli *cli, const char *verb, json_t *nodes)
+{
+    int code = TRILITH_OK;
+    for (const char *at = cli->endpoints; *at != '\0'; at += *at == ',') {
+        char endpoint[CLI_ENDPOINT_BYTES];
+        size_t count = strcspn(at, ",");
+        (void)snprintf(endpoint, sizeof endpoint, "%.*s", (int)count, at);
+        at += count;
+        json_t *node = ask_node(cli, endpoint);
+        const json_t *status = json_object_get(node, "status");
+        if (cli_check_cluster(cli, verb, endpoint, status) != TRILITH_OK) code = TRILITH_ERROR;
+        cli_json_put(nodes, endpoint, node);
+    }
+    return code;
+}
+
+int cli_check_endpoints(struct cli *cli, const char *verb)
+{
+    if (strchr(cli->endpoints, ',') == NULL) return TRILITH_OK;
+    json_t *nodes = json_object();
+    int code = ask_endpoints(cli, verb, nodes);
+    json_decref(nodes);
+    return code;
+}
+
+/* ---- members ---- */
+
+/* Gets the list of members. It prefers an endpoint that is known to have one. */
+static int ask_cluster(struct cli *cli, const char *verb, json_t *nodes, json_t **out_cluster)
+{
+    const char *endpoint;
+    json_t *node;
+    json_object_foreach(nodes, endpoint, node)
+    {
+        const json_t *cluster = json_object_get(node, "cluster");
+        if (json_array_size(json_object_get(cluster, "members")) == 0) continue;
+        *out_cluster = json_deep_copy(cluster); /* the caller changes it */
+        return cli_check_cluster(cli, verb, endpoint, cluster);
+    }
+    struct trilith_answer answer;
+    enum trilith_status status;
+    *out_cluster = cli_get_json(cli->client, "/v1/cluster", &answer, &status);
+    int code =
+        *out_cluster == NULL
+            ? cli_report(&answer, status, verb)
+            : cli_check_cluster(cli, verb, trilith_client_endpoint(cli->client), *out_cluster);
+    trilith_answer_clear(&answer);
+    return code;
+}
+
+/* Returns the endpoint that has the member's store; otherwise one that has its address with another
+ * store; otherwise NULL. */
+static const char *find_endpoint(json_t *nodes, const struct cli_member *member)
+{
+    const char *found = NULL;
+    const char *endpoint;
+    json_t *node;
+    json_object_foreach(nodes, endpoint, node)
+    {
+        const json_t *status = json_object_get(node, "status");
+        if (!json_is_string(json_object_get(status, "store_id"))) continue;
+        if (have_same(status, member->entry, "store_id")) return endpoint;
+        if (have_same(status, member->entry, "address")) found = endpoint;
+    }
+    return found;
+}
+
+static void ask_member(const struct cli *cli, json_t *nodes, json_t *entry,
+                       struct cli_member *out_member)
+{
+    *out_member = (struct cli_member){.entry = entry, .address = cli_json_text(entry, "address")};
+    const char *endpoint = find_endpoint(nodes, out_member);
+    if (endpoint != NULL) {
+        (void)snprintf(out_member->endpoint, sizeof out_member->endpoint, "%s", endpoint);
+    } else {
+        cli_member_endpoint(cli, out_member->address, out_member->endpoint);
+        endpoint = out_member->endpoint;
+    }
+    json_t *known = json_object_get(nodes, endpoint);
+    out_member->is_endpoint = known != NULL;
+    json_t *node = known != NULL ? json_incref(known) : ask_node(cli, endpoint);
+    json_t *status = json_incref(json_object_get(node, "status"));
+    out_member->denial = json_incref(json_object_get(node, "denial"));
+    if (have_same(status, entry, "store_id")) {
+        out_member->status = status;
+        out_member->cluster = json_incref(json_object_get(node, "cluster"));
+    } else {
+        out_member->other = status;
+    }
+    json_decref(node);
+}
+
+/* Asks without TLS, and therefore without the token. The response is trusted only for a warning. */
+static bool serves_openly(const char *endpoint)
+{
+    struct trilith_client *client =
+        trilith_client_create(endpoint + strlen(client_scheme_of(endpoint)), NODE_TIMEOUT_MS);
+    if (client == NULL) return false;
+    trilith_client_set_single_attempt(client);
+    bool is_open = cli_is_open(client);
+    trilith_client_destroy(client);
+    return is_open;
+}
+
+/* Returns false if the member's denial does not have the old advice. */
+static bool replace_advice(struct cli_member *member, const char *old, const char *advice)
+{
+    const char *text = json_string_value(member->denial);
+    const char *found = text != NULL ? strstr(text, old) : NULL;
+    if (found == NULL) return false;
+    json_t *denial = json_sprintf("%.*s%s", (int)(found - text), text, advice);
+    json_decref(member->denial);
+    member->denial = denial;
+    return true;
+}
+
+/* A client knows only one node, and so advises other options. If these options work with another
+ * member, the fault lies with the node. */
+static void correct_advice(const struct cli *cli, struct cli_survey *survey)
+{
+    bool has_verified = false;
+    for (size_t i = 0; i < survey->members_count; i++) {
+        const struct cli_member *member = &survey->members[i];
+        has_verified |=
+            member->status != NULL && client_uses_tls(member->endpoint, cli->credentials);
+    }
+    for (size_t i = 0; i < survey->members_count && has_verified; i++) {
+        struct cli_member *member = &survey->members[i];
+        (void)replace_advice(member, CLIENT_ADVICE_CA,
+                             "the certificates of other members are accepted, so compare this "
+                             "node's --secret-file and --tls-cert with theirs");
+        if (replace_advice(member, CLIENT_ADVICE_PLAIN,
+                           "other members have TLS, so start it with their --secret-file")) {
+            member->is_open_alone = serves_openly(member->endpoint);
+        }
+    }
+}
+
+int cli_survey_begin(struct cli *cli, const char *verb, struct cli_survey *out_survey)
+{
+    *out_survey = (struct cli_survey){.cluster = NULL};
+    json_t *nodes = json_object();
+    int code = ask_endpoints(cli, verb, nodes);
+    if (code == TRILITH_OK) code = ask_cluster(cli, verb, nodes, &out_survey->cluster);
+    const json_t *entries = json_object_get(out_survey->cluster, "members");
+    if (code == TRILITH_OK && json_array_size(entries) > 0) {
+        out_survey->members_count = json_array_size(entries);
+        out_survey->members = calloc(out_survey->members_count, sizeof *out_survey->members);
+        if (out_survey->members == NULL) abort();
+    }
+    for (size_t i = 0; i < out_survey->members_count; i++) {
+        ask_member(cli, nodes, json_array_get(entries, i), &out_survey->members[i]);
+    }
+    correct_advice(cli, out_survey);
+    json_decref(nodes);
+    return code;
+}
+
+void cli_survey_end(struct cli_survey *survey)
+{
+    for (size_t i = 0; i < survey->members_count; i++) {
+        json_decref(survey->members[i].status);
+        json_decref(survey->members[i].cluster);
+        json_decref(survey->members[i].other);
+        json_decref(survey->members[i].denial);
+    }
+    free(survey->members);
+    json_decref(survey->cluster);
+    *survey = (struct cli_survey){.cluster = NULL};
+}
+
+/* A new store with the member's address and without another cluster is not an error, because the
+ * replacement of a disk passes through that state. */
+int cli_survey_check(struct cli *cli, const char *verb, const struct cli_survey *survey)
+{
+    int code = TRILITH_OK;
+    for (size_t i = 0; i < survey->members_count; i++) {
+        const struct cli_member *member = &survey->members[i];
+        if (member->other == NULL) continue;
+        if (cli_check_cluster(cli, verb, member->endpoint, member->other) == TRILITH_OK &&
+            have_same(member->other, member->entry, "address")) {
+            continue;
+        }
+        (void)fprintf(stderr,
+                      "trilith: %s: the member %s has the store %s, but the node at that address "
+                      "is %s with the store %s\n",
+                      verb, member->address, cli_json_text(member->entry, "store_id"),
+                      cli_json_text(member->other, "address"),
+                      cli_json_text(member->other, "store_id"));
+        code = TRILITH_ERROR;
+    }
+    return code;
+}
+
+const struct cli_member *cli_survey_find(const struct cli_survey *survey, const char *address)
+{
+    const struct cli_member *found = NULL;
+    for (size_t i = 0; i < survey->members_count; i++) {
+        const struct cli_member *member = &survey->members[i];
+        if (strcmp(member->address, address) != 0) continue;
+        if (found == NULL || member->status != NULL) found = member;
+    }
+    return found;
+}
+
+/* ---- groups ---- */
+
+json_t *cli_find_group(const json_t *document, long long group)
+{
+    size_t i;
+    json_t *found;
+    json_array_foreach(json_object_get(document, "groups"), i, found)
+    {
+        if (cli_json_integer(found, "group") == group) return found;
+    }
+    return NULL;
+}
+
+const struct cli_member *cli_survey_leader(const struct cli_survey *survey, long long group)
+{
+    const struct cli_member *leader = NULL;
+    long long term = -1;
+    for (size_t i = 0; i < survey->members_count; i++) {
+        const struct cli_member *member = &survey->members[i];
+        const json_t *own = cli_find_group(member->cluster, group);
+        bool leads = json_object_get(own, "peers") != NULL && /* only a leader lists them */
+                     json_is_true(json_object_get(own, "has_quorum"));
+        if (!leads || cli_json_integer(own, "term") <= term) continue;
+        leader = member;
+        term = cli_json_integer(own, "term");
+    }
+    return leader;
+}
+
+uint64_t cli_group_set(const json_t *array)
+{
+    uint64_t set = 0;
+    size_t i;
+    json_t *item;
+    json_array_foreach(array, i, item)
+    {
+        json_int_t group = json_integer_value(item);
+        if (group >= 0 && group < 64) set |= UINT64_C(1) << group;
+    }
+    return set;
+}
+
+json_t *cli_group_array(uint64_t set)
+{
+    json_t *array = json_array();
+    for (; set != 0; set &= set - 1) {
+        (void)json_array_append_new(array, json_integer(__builtin_ctzll(set)));
+    }
+    return array;
+}
+
+uint64_t cli_groups_with_table(const json_t *status, const char *state)
+{
+    uint64_t set = 0;
+    size_t i;
+    json_t *group;
+    json_array_foreach(json_object_get(status, "groups"), i, group)
+    {
+        unsigned long long id = cli_json_number(group, "group");
+        if (id < 64 && strcmp(cli_json_text(group, "table"), state) == 0) set |= UINT64_C(1) << id;
+    }
+    return set;
+}
+
+uint64_t cli_damaged_groups(const json_t *status)
+{
+    return cli_groups_with_table(status, "repairing") | cli_groups_with_table(status, "damaged");
+}

@@ -1,0 +1,43 @@
+/* connect.c - creates every client of the command line, so that none lacks the credentials. */
+
+#include <stdio.h>
+#include <string.h>
+
+#include "cli.h"
+#include "trilith/client/client_credentials.h"
+
+bool cli_load_credentials(struct cli *cli, const struct trilith_credentials_options *options)
+{
+    char message[TRILITH_MESSAGE_BYTES];
+    cli->credentials = trilith_credentials_create(options, message);
+    if (cli->credentials == NULL) (void)fprintf(stderr, "trilith: %s\n", message);
+    return cli->credentials != NULL;
+}
+
+struct trilith_client *cli_connect(const struct cli *cli, const char *endpoints,
+                                   uint32_t timeout_ms)
+{
+    struct trilith_client *client = trilith_client_create(endpoints, timeout_ms);
+    if (client == NULL) return NULL;
+    trilith_client_set_routing(client, !cli->is_unrouted);
+    if (trilith_client_set_credentials(client, cli->credentials)) return client;
+    trilith_client_destroy(client);
+    return NULL;
+}
+
+/* If the endpoints differ, the members get TLS, so that no token is exposed by accident. */
+static const char *scheme_of_members(const struct cli *cli)
+{
+    const char *scheme = client_scheme_of(cli->endpoints);
+    for (const char *at = cli->endpoints; *at != '\0'; at += *at == ',') {
+        if (client_uses_tls(at, cli->credentials)) return client_scheme_of(at);
+        at += strcspn(at, ",");
+    }
+    return scheme;
+}
+
+void cli_member_endpoint(const struct cli *cli, const char *address,
+                         char out_endpoint[CLI_ENDPOINT_BYTES])
+{
+    (void)snprintf(out_endpoint, CLI_ENDPOINT_BYTES, "%s%s", scheme_of_members(cli), address);
+}

@@ -1,0 +1,359 @@
+/* export.c - export: writes all keys, their values, content types and TTLs, as lines of JSON.
+ *
+ * It reads one tablet after the other, so that a sharded cluster that has lost some tablets still
+ * yields the others. The last line has the number of keys, so a truncated file is detected.
+ *
+ * With --consistency local, a tablet that cannot be read through its leader is read from a filled
+ * replica. If that fails too, the next replica continues after the last key that was written.
+ */
+
+#include <inttypes.h>
+#include <jansson.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include "../cluster/cluster.h"
+#include "../common/output_file.h"
+#include "../common/progress.h"
+#include "../common/retry.h"
+
+#include "trilith/wire/lease.h"
+#include "trilith/wire/tablet.h"
+
+#define PAGE_ROWS_MAX 1000u
+
+struct export
+{
+    struct cli *cli;
+    bool is_local;
+    uint32_t tablets_count;
+    uint64_t with_leader; /* Bit n is set if tablet n is believed to have a leader. */
+    json_t *documents;    /* This has /v1/cluster of each responding member, by endpoint. */
+    struct output_file file;
+    bool is_denied; /* A node has refused the token, and the others would do the same. */
+    bool has_write_failed;
+    uint64_t keys_count;
+    uint64_t leased_count; /* This many of the keys have a lease. */
+    uint64_t keys_total;   /* This is an estimate. */
+    json_t *missing;       /* This lists the tablets that could not be read to their end. */
+    struct progress progress;
+};
+
+/* The position in the tablet that is being read. */
+struct cursor {
+    uint32_t group;
+    struct cli_bytes after; /* Its data is NULL before the first page. */
+};
+
+/* A way to read a tablet. */
+struct source {
+    struct trilith_client *client;
+    const char *consistency;
+    uint32_t retry_ms;
+    const char *name; /* Error messages begin with it. */
+    bool is_silent;   /* The last request got no response. */
+};
+
+/* ---- the file ---- */
+
+static int fail_file(struct export *export)
+{
+    output_file_report(&export->file);
+    export->has_write_failed = true;
+    return TRILITH_ERROR;
+}
+
+static bool write_line(struct export *export, const json_t *object)
+{
+    bool is_written = json_dumpf(object, export->file.out, JSON_COMPACT) == 0;
+    return is_written && putc('\n', export->file.out) != EOF;
+}
+
+/* ---- rows ---- */
+
+static void drop_default(json_t *item, const char *name, const char *value)
+{
+    if (strcmp(cli_json_text(item, name), value) == 0) (void)json_object_del(item, name);
+}
+
+/* Revisions, versions and leases are those of this cluster. A key of a lease keeps its `ttl`. */
+static bool write_items(struct export *export, const json_t *items)
+{
+    size_t i;
+    json_t *item;
+    json_array_foreach(items, i, item)
+    {
+        drop_default(item, "encoding", "utf-8");
+        drop_default(item, "content_type", "application/octet-stream");
+        (void)json_object_del(item, "revision");
+        (void)json_object_del(item, "version");
+        export->leased_count += json_object_del(item, "lease") == 0 ? 1 : 0;
+        /* A lease of etcd's API may last longer than the longest TTL of a key. */
+        if (json_integer_value(json_object_get(item, "ttl")) > TTL_S_MAX) {
+            cli_json_put(item, "ttl", json_integer(TTL_S_MAX));
+        }
+        if (!write_line(export, item)) return false;
+        export->keys_count++;
+    }
+    return true;
+}
+
+/* Returns NULL after it has reported the error; *out_code is then the exit code. */
+static json_t *get_page(struct export *export, struct source *source, const struct cursor *cursor,
+                        int *out_code)
+{
+    const struct trilith_scan_options options = {.after = cursor->after.data,
+                                                 .after_bytes = cursor->after.count,
+                                                 .limit = PAGE_ROWS_MAX,
+                                                 .has_content_types = true,
+                                                 .group = cursor->group,
+                                                 .consistency = source->consistency};
+    const struct retry retry = retry_begin(source->retry_ms);
+    struct trilith_answer answer;
+    enum trilith_status status;
+    do {
+        status = trilith_scan(source->client, &options, &answer);
+    } while (retry_again(&retry, status, &answer));
+    source->is_silent = answer.http_status == 0;
+    export->is_denied |= answer.http_status == 401 || answer.http_status == 403;
+    if (status != TRILITH_OK) progress_clear(&export->progress);
+    return cli_take_page(&answer, status, source->name, out_code);
+}
+
+/* Writes the rest of the tablet. After a failure, the cursor is after the last written page. */
+static int export_rest(struct export *export, struct source *source, struct cursor *cursor)
+{
+    do {
+        int code;
+        json_t *page = get_page(export, source, cursor, &code);
+        if (page == NULL) return code;
+        if (!write_items(export, json_object_get(page, "items"))) code = fail_file(export);
+        free(cursor->after.data);
+        cursor->after = cli_decode(page, "next", "next_encoding");
+        json_decref(page);
+        if (code != TRILITH_OK) return code;
+        if (export->keys_total < export->keys_count) export->keys_total = export->keys_count;
+        (void)progress_draw(&export->progress, export->keys_count, export->keys_total);
+    } while (cursor->after.data != NULL);
+    return TRILITH_OK;
+}
+
+/* ---- reading what is left of a cluster ---- */
+
+/* Returns whether another replica would not help. */
+static bool must_end(const struct export *export)
+{
+    return export->has_write_failed || export->is_denied;
+}
+
+static uint64_t find_tablets_with_leader(const json_t *cluster)
+{
+    /* The only member has all keys, and may refuse other than local reads with other_cluster. */
+    if (json_array_size(json_object_get(cluster, "members")) == 1) return 0;
+    uint64_t set = 0;
+    size_t i;
+    json_t *shard;
+    json_array_foreach(json_object_get(cluster, "shards"), i, shard)
+    {
+        set |= cli_group_set(json_object_get(shard, "tablets")) &
+               ~cli_group_set(json_object_get(shard, "without_leader"));
+    }
+    return set;
+}
+
+/* This does not retry, because the replicas are an alternative. After a failure it asks again which
+ * tablets have a leader, so that it does not wait for each tablet of a lost shard. */
+static bool read_from_leader(struct export *export, struct cursor *cursor)
+{
+    if ((export->with_leader >> cursor->group & 1) == 0) return false;
+    struct source source = {.client = export->cli->client, .name = "export"};
+    if (export_rest(export, &source, cursor) == TRILITH_OK) return true;
+    if (must_end(export)) return false;
+    struct trilith_answer answer;
+    enum trilith_status status;
+    json_t *cluster = cli_get_json(export->cli->client, "/v1/cluster", &answer, &status);
+    export->with_leader = find_tablets_with_leader(cluster);
+    trilith_answer_clear(&answer);
+    json_decref(cluster);
+    return false;
+}
+
+/* Returns the endpoint whose filled replica has applied the most entries, or NULL. A node of an
+ * earlier version does not send `filled`. */
+static const char *find_replica(json_t *documents, uint32_t group)
+{
+    const char *found = NULL;
+    long long most = -1;
+    const char *endpoint;
+    json_t *document;
+    json_object_foreach(documents, endpoint, document)
+    {
+        const json_t *replica = cli_find_group(document, group);
+        if (replica == NULL || json_is_false(json_object_get(replica, "filled"))) continue;
+        if (cli_json_integer(replica, "applied") <= most) continue;
+        most = cli_json_integer(replica, "applied");
+        found = endpoint;
+    }
+    return found;
+}
+
+/* A node that has not responded within the timeout is not asked for other tablets. */
+static bool read_from_replica(struct export *export, const char *endpoint, struct cursor *cursor)
+{
+    char name[CLI_ENDPOINT_BYTES + 32];
+    (void)snprintf(name, sizeof name, "export: tablet %" PRIu32 " at %s", cursor->group, endpoint);
+    struct source source = {.client = cli_connect(export->cli, endpoint, export->cli->timeout_ms),
+                            .consistency = "local",
+                            .retry_ms = export->cli->timeout_ms,
+                            .name = name};
+    bool is_read = source.client != NULL && export_rest(export, &source, cursor) == TRILITH_OK;
+    trilith_client_destroy(source.client);
+    if (source.is_silent) (void)json_object_del(export->documents, endpoint);
+    return is_read;
+}
+
+static int rescue_tablet(struct export *export, struct cursor *cursor)
+{
+    bool is_read = read_from_leader(export, cursor);
+    json_t *untried = json_copy(export->documents);
+    while (!is_read && !must_end(export)) {
+        const char *endpoint = find_replica(untried, cursor->group);
+        if (endpoint == NULL) break;
+        is_read = read_from_replica(export, endpoint, cursor);
+        (void)json_object_del(untried, endpoint);
+    }
+    json_decref(untried);
+    if (must_end(export)) return TRILITH_ERROR;
+    if (!is_read && json_array_append_new(export->missing, json_integer(cursor->group)) != 0)
+        abort();
+    return TRILITH_OK;
+}
+
+/* Returns the documents of the members that respond, by endpoint. A node of another cluster at a
+ * member's address is left out and is no error, because this export saves what is left. */
+static json_t *collect_documents(const struct cli_survey *survey)
+{
+    json_t *documents = json_object();
+    for (size_t i = 0; i < survey->members_count; i++) {
+        const struct cli_member *member = &survey->members[i];
+        if (member->cluster == NULL) continue;
+        cli_json_put(documents, member->endpoint, json_incref(member->cluster));
+    }
+    return documents;
+}
+
+/* ---- the command ---- */
+
+static int export_tablets(struct export *export)
+{
+    struct source source = {
+        .client = export->cli->client, .retry_ms = export->cli->timeout_ms, .name = "export"};
+    int code = TRILITH_OK;
+    for (uint32_t group = 1; group <= export->tablets_count && code == TRILITH_OK; group++) {
+        struct cursor cursor = {.group = group};
+        code = export->is_local ? rescue_tablet(export, &cursor)
+                                : export_rest(export, &source, &cursor);
+        free(cursor.after.data);
+    }
+    return code;
+}
+
+static bool write_end(struct export *export)
+{
+    json_t *end = json_pack("{s:I}", "keys", (json_int_t) export->keys_count);
+    bool is_whole = json_array_size(export->missing) == 0;
+    if (!is_whole) cli_json_put(end, "missing_tablets", json_incref(export->missing));
+    bool is_written = end != NULL && write_line(export, end);
+    json_decref(end);
+    return is_written;
+}
+
+static void print_summary(const struct export *export)
+{
+    if (export->leased_count > 0) {
+        (void)fprintf(stderr,
+                      "trilith: export: warning: keys that have a TTL in the file instead of their "
+                      "lease: %" PRIu64 "\n",
+                      export->leased_count);
+    }
+    if (export->cli->format == CLI_FORMAT_JSON) {
+        (void)fprintf(stderr, "{\"keys\":%" PRIu64 ",\"missing_tablets\":%zu}\n",
+                      export->keys_count, json_array_size(export->missing));
+    } else {
+        (void)fprintf(stderr, "Exported %" PRIu64 " key%s.\n", export->keys_count,
+                      export->keys_count == 1 ? "" : "s");
+    }
+}
+
+/* An existing file may be a complete export, so an incomplete one does not replace it. */
+static int finish_incomplete(struct export *export)
+{
+    const char *name;
+    if (!output_file_commit_beside(&export->file, &name)) return TRILITH_ERROR;
+    print_summary(export);
+    (void)fprintf(stderr, "trilith: export: %zu of %" PRIu32 " tablets could not be read:",
+                  json_array_size(export->missing), export->tablets_count);
+    size_t i;
+    json_t *tablet;
+    json_array_foreach(export->missing, i, tablet)
+    {
+        (void)fprintf(stderr, "%s %lld", i > 0 ? "," : "", (long long)json_integer_value(tablet));
+    }
+    (void)fprintf(stderr, "\n");
+    if (strcmp(name, export->file.path) != 0) {
+        (void)fprintf(stderr,
+                      "trilith: export: an incomplete export does not replace %s; it is in %s\n",
+                      export->file.path, name);
+    }
+    return TRILITH_ERROR;
+}
+
+static int export_all(struct export *export, const char *path)
+{
+    if (!output_file_open(&export->file, "export", path)) return TRILITH_ERROR;
+    int code = export_tablets(export);
+    if (code == TRILITH_OK && !write_end(export)) code = fail_file(export);
+    progress_clear(&export->progress);
+    if (code != TRILITH_OK) {
+        output_file_discard(&export->file);
+        return code;
+    }
+    if (json_array_size(export->missing) > 0) return finish_incomplete(export);
+    if (!output_file_commit(&export->file)) return TRILITH_ERROR;
+    print_summary(export);
+    return TRILITH_OK;
+}
+
+int cli_export(struct cli *cli)
+{
+    struct cli_survey survey;
+    int code = cli_survey_begin(cli, "export", &survey);
+    if (code != TRILITH_OK) {
+        cli_survey_end(&survey);
+        return code;
+    }
+    struct export export = {
+        .cli = cli,
+        .is_local = cli->consistency != NULL && strcmp(cli->consistency, "local") == 0,
+        .tablets_count = cli_is_sharded(survey.cluster) ? TABLETS_COUNT : 1,
+        .with_leader = find_tablets_with_leader(survey.cluster),
+        .documents = collect_documents(&survey),
+        .missing = json_array(),
+        .progress = progress_begin(0, "export"),
+    };
+    size_t i;
+    json_t *shard;
+    const json_t *shards = json_object_get(survey.cluster, "shards");
+    json_array_foreach(shards, i, shard) export.keys_total += cli_json_number(shard, "keys");
+    if (json_array_size(shards) > 0) {
+        code = export_all(&export, cli->args[0]);
+    } else {
+        (void)fprintf(stderr, "trilith: export: there is no cluster yet\n");
+        code = TRILITH_UNAVAILABLE;
+    }
+    json_decref(export.documents);
+    json_decref(export.missing);
+    cli_survey_end(&survey);
+    return code;
+}

@@ -1,0 +1,300 @@
+/* verbs.c - get, put, append, incr, touch, delete. */
+
+#include <jansson.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <strings.h>
+#include <unistd.h>
+
+#include "../common/cli.h"
+#include "trilith/base/base64.h"
+
+static void print_raw(const void *data, size_t bytes)
+{
+    (void)fwrite(data, 1, bytes, stdout); /* main checks stdout once at the end */
+}
+
+/* Prints text for a terminal, and ends its last line. */
+static void print_plain(const uint8_t *data, size_t bytes)
+{
+    for (size_t i = 0; i < bytes; i++) {
+        bool is_blank = data[i] == '\n' || data[i] == '\t';
+        (void)putchar(is_blank ? data[i] : cli_plain_byte(data, bytes, i));
+    }
+    if (bytes == 0 || data[bytes - 1] != '\n') (void)putchar('\n');
+}
+
+static bool is_text(const uint8_t *data, size_t bytes)
+{
+    for (size_t i = 0; i < bytes; i++) {
+        if (data[i] == 0) {
+            return false;
+        }
+    }
+    json_t *text = json_stringn((const char *)data, bytes); /* NULL unless valid UTF-8 */
+    json_decref(text);
+    return text != NULL;
+}
+
+static json_t *base64_string(const uint8_t *data, size_t bytes)
+{
+    size_t count = base64_encoded_bytes(bytes);
+    char *text = malloc(count + 1);
+    if (text == NULL) return NULL;
+    base64_encode(bytes_make(data, bytes), text);
+    json_t *string = json_stringn(text, count);
+    free(text);
+    return string;
+}
+
+/* A JSON string of the bytes, or of their base64. */
+static json_t *text_or_base64(const uint8_t *data, size_t bytes, bool is_plain)
+{
+    return is_plain ? json_stringn((const char *)data, bytes) : base64_string(data, bytes);
+}
+
+static int print_json(json_t *taken)
+{
+    char *text = taken != NULL ? json_dumps(taken, JSON_COMPACT) : NULL;
+    json_decref(taken);
+    if (text == NULL) {
+        (void)fprintf(stderr, "trilith: the response cannot be shown as JSON\n");
+        return TRILITH_ERROR;
+    }
+    cli_write_json(text);
+    (void)putchar('\n');
+    free(text);
+    return TRILITH_OK;
+}
+
+/* Returns the object, which may be NULL. */
+static json_t *add_expiry(const struct trilith_answer *answer, json_t *object)
+{
+    if (answer->ttl_s != 0) cli_json_put(object, "ttl", json_integer(answer->ttl_s));
+    if (answer->lease != 0) {
+        cli_json_put(object, "lease", json_sprintf("%llu", (unsigned long long)answer->lease));
+    }
+    return object;
+}
+
+static int print_value(const struct cli *cli, const char *key, const struct trilith_answer *answer)
+{
+    const uint8_t *body = answer->body != NULL ? answer->body : (const uint8_t *)"";
+    bool is_plain = is_text(body, answer->body_bytes);
+    if (cli->format == CLI_FORMAT_RAW) {
+        print_raw(body, answer->body_bytes);
+        return TRILITH_OK;
+    }
+    if (cli->format == CLI_FORMAT_JSON) {
+        bool is_key_plain = is_text((const uint8_t *)key, strlen(key));
+        return print_json(add_expiry(
+            answer, json_pack("{s:o, s:s*, s:o, s:s, s:I, s:s}", "key",
+                              text_or_base64((const uint8_t *)key, strlen(key), is_key_plain),
+                              "key_encoding", is_key_plain ? NULL : "base64", "value",
+                              text_or_base64(body, answer->body_bytes, is_plain), "encoding",
+                              is_plain ? "utf-8" : "base64", "revision",
+                              (json_int_t)answer->revision, "content_type", answer->content_type)));
+    }
+    if (is_plain) {
+        print_plain(body, answer->body_bytes);
+    } else {
+        (void)printf("(%zu bytes that are not text; -o raw prints them)\n", answer->body_bytes);
+    }
+    return TRILITH_OK;
+}
+
+int cli_get(struct cli *cli)
+{
+    struct trilith_answer answer;
+    const char *key = cli->args[0];
+    enum trilith_status status =
+        trilith_get(cli->client, key, strlen(key), cli->consistency, &answer);
+    int code =
+        status == TRILITH_OK ? print_value(cli, key, &answer) : cli_report(&answer, status, key);
+    trilith_answer_clear(&answer);
+    return code;
+}
+
+/* The server's JSON as it is, its revision alone, or a sentence. */
+static int print_write(const struct cli *cli, const char *key, const struct trilith_answer *answer,
+                       const char *number_name)
+{
+    const char *body = answer->body != NULL ? (const char *)answer->body : "";
+    if (cli->format == CLI_FORMAT_JSON) {
+        cli_write_json(body);
+        (void)putchar('\n');
+        return TRILITH_OK;
+    }
+    json_t *root = json_loads(body, 0, NULL);
+    if (root == NULL) {
+        (void)fprintf(stderr, "trilith: %s: the response is not JSON\n", key);
+        return TRILITH_ERROR;
+    }
+    if (cli->format == CLI_FORMAT_RAW) {
+        const char *name = number_name != NULL ? number_name : "revision";
+        (void)printf("%lld\n", cli_json_integer(root, name));
+    } else {
+        static struct cli_table table;
+        cli_table_set(&table, 0, 0, "KEY");
+        cli_table_set(&table, 0, 1, "REVISION");
+        cli_table_set(&table, 0, 2, "OUTCOME");
+        cli_table_set_bytes(&table, 1, 0, key, strlen(key));
+        cli_table_set(&table, 1, 1, "%lld", cli_json_integer(root, "revision"));
+        if (number_name != NULL) {
+            cli_table_set(&table, 1, 2, "%s %lld", number_name,
+                          cli_json_integer(root, number_name));
+        } else {
+            bool is_deletion = json_is_true(json_object_get(root, "deleted"));
+            const char *outcome = answer->http_status == 201 ? "created" : "replaced";
+            if (json_object_get(root, "replaced") == NULL) outcome = "touched";
+            cli_table_set(&table, 1, 2, "%s", is_deletion ? "deleted" : outcome);
+        }
+        cli_table_print(&table);
+    }
+    json_decref(root);
+    return TRILITH_OK;
+}
+
+static int finish_write(const struct cli *cli, enum trilith_status status,
+                        struct trilith_answer *answer, const char *number_name)
+{
+    const char *key = cli->args[0];
+    int code = status == TRILITH_OK ? print_write(cli, key, answer, number_name)
+                                    : cli_report(answer, status, key);
+    trilith_answer_clear(answer);
+    return code;
+}
+
+/* The value is the second argument, or standard input when it is "-" or missing. */
+static bool read_value(const struct cli *cli, uint8_t **out_data, size_t *out_bytes)
+{
+    if (cli->args_count < 2 || strcmp(cli->args[1], "-") == 0) {
+        return cli_read_input("-", out_data, out_bytes);
+    }
+    *out_bytes = strlen(cli->args[1]);
+    *out_data = (uint8_t *)strdup(cli->args[1]);
+    return *out_data != NULL;
+}
+
+int cli_put(struct cli *cli)
+{
+    uint8_t *value;
+    size_t value_bytes;
+    if (!read_value(cli, &value, &value_bytes)) {
+        return TRILITH_ERROR;
+    }
+    struct trilith_answer answer;
+    enum trilith_status status = trilith_put(cli->client, cli->args[0], strlen(cli->args[0]), value,
+                                             value_bytes, &cli->write, &answer);
+    free(value);
+    return finish_write(cli, status, &answer, NULL);
+}
+
+int cli_append(struct cli *cli)
+{
+    uint8_t *value;
+    size_t value_bytes;
+    if (!read_value(cli, &value, &value_bytes)) {
+        return TRILITH_ERROR;
+    }
+    struct trilith_answer answer;
+    enum trilith_status status = trilith_append(cli->client, cli->args[0], strlen(cli->args[0]),
+                                                value, value_bytes, &cli->write, &answer);
+    free(value);
+    return finish_write(cli, status, &answer, "length");
+}
+
+int cli_incr(struct cli *cli)
+{
+    struct trilith_answer answer;
+    enum trilith_status status = trilith_incr(cli->client, cli->args[0], strlen(cli->args[0]),
+                                              cli->by, &cli->write, &answer);
+    return finish_write(cli, status, &answer, "value");
+}
+
+int cli_touch(struct cli *cli)
+{
+    struct trilith_answer answer;
+    enum trilith_status status =
+        trilith_touch(cli->client, cli->args[0], strlen(cli->args[0]), &cli->write, &answer);
+    return finish_write(cli, status, &answer, NULL);
+}
+
+struct trilith_range cli_range(const struct cli *cli)
+{
+    const struct trilith_scan_options *scan = &cli->scan;
+    return (struct trilith_range){scan->prefix,      scan->prefix_bytes, scan->start,
+                                  scan->start_bytes, scan->end,          scan->end_bytes};
+}
+
+bool cli_has_range(const struct cli *cli)
+{
+    return cli->is_all || cli->scan.prefix != NULL || cli->scan.start != NULL ||
+           cli->scan.end != NULL;
+}
+
+/* Returns why the options of a deletion are refused, or NULL. */
+static const char *check_range(const struct cli *cli, const struct trilith_range *range)
+{
+    bool has_bound = range->prefix_bytes + range->start_bytes + range->end_bytes > 0;
+    if (cli->write.if_match != 0 || cli->write.if_absent) return "a range takes no condition";
+    if (has_bound && cli->is_all) return "--all excludes a prefix, a start and an end";
+    return has_bound || cli->is_all ? NULL : "this would delete all keys, which requires --all";
+}
+
+/* Asks only on a terminal. It reads single bytes, so that the next line remains for the shell. */
+static bool confirm_all(const struct cli *cli)
+{
+    if (cli->is_confirmed || isatty(STDIN_FILENO) == 0 || isatty(STDERR_FILENO) == 0) return true;
+    (void)fprintf(stderr, "Delete all keys of the cluster at %s? [y/N] ",
+                  trilith_client_endpoint(cli->client));
+    char reply[sizeof "yes" + 1] = ""; /* A longer reply is cut off, and then matches nothing. */
+    size_t count = 0;
+    char c = '\0';
+    while (read(STDIN_FILENO, &c, 1) == 1 && c != '\n') {
+        if (count < sizeof reply - 1) reply[count++] = c;
+    }
+    if (c == '\n' && (strcasecmp(reply, "y") == 0 || strcasecmp(reply, "yes") == 0)) return true;
+    (void)fprintf(stderr, "%strilith: delete: nothing was deleted\n", c == '\n' ? "" : "\n");
+    return false;
+}
+
+int cli_delete_range(struct cli *cli)
+{
+    const struct trilith_range range = cli_range(cli);
+    const char *mistake = check_range(cli, &range);
+    if (mistake != NULL) {
+        (void)fprintf(stderr, "trilith: delete: %s\n", mistake);
+        return TRILITH_USAGE;
+    }
+    if (cli->is_all && !confirm_all(cli)) return TRILITH_ERROR;
+    struct trilith_answer answer;
+    enum trilith_status status =
+        trilith_delete_range(cli->client, cli->is_all ? NULL : &range, &cli->write, &answer);
+    int code;
+    json_t *root = cli_take_page(&answer, status, "delete", &code);
+    if (status == TRILITH_UNKNOWN) {
+        (void)fprintf(stderr, "trilith: delete: a part of the keys may be deleted; repeat the "
+                              "command, with a longer --timeout if the range is large\n");
+    }
+    if (root == NULL) return code;
+    if (cli->format == CLI_FORMAT_JSON) return print_json(root);
+    unsigned long long count = cli_json_number(root, "deleted");
+    if (cli->format == CLI_FORMAT_RAW) {
+        (void)printf("%llu\n", count);
+    } else {
+        (void)printf("Deleted %llu key%s.\n", count, count == 1 ? "" : "s");
+    }
+    json_decref(root);
+    return code;
+}
+
+int cli_delete(struct cli *cli)
+{
+    if (cli_has_range(cli)) return cli_delete_range(cli);
+    struct trilith_answer answer;
+    enum trilith_status status =
+        trilith_delete(cli->client, cli->args[0], strlen(cli->args[0]), &cli->write, &answer);
+    return finish_write(cli, status, &answer, NULL);
+}

@@ -1,0 +1,187 @@
+/* lease.c - the verb lease: grant, renew, keep, show and revoke. */
+
+#include <inttypes.h>
+#include <jansson.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <time.h>
+
+#include "../common/cli.h"
+
+#define PAUSE_MS 100u
+
+static void print_compact(const json_t *root)
+{
+    char *text = json_dumps(root, JSON_COMPACT);
+    if (text != NULL) cli_write_json(text);
+    (void)putchar('\n');
+    free(text);
+}
+
+/* Prints the response as JSON, as a table, or in raw format only its member `raw_name`. */
+static int finish(const struct cli *cli, enum trilith_status status, struct trilith_answer *answer,
+                  const char *raw_name)
+{
+    int code;
+    json_t *root = cli_take_page(answer, status, "lease", &code);
+    if (root == NULL) return code;
+    bool is_revoked = json_object_get(root, "deleted") != NULL;
+    unsigned long long number = cli_json_number(root, is_revoked ? "deleted" : "ttl");
+    if (cli->format == CLI_FORMAT_JSON) {
+        print_compact(root);
+    } else if (cli->format == CLI_FORMAT_TABLE) {
+        static struct cli_table table;
+        cli_table_begin(&table, (const char *const[]){"LEASE", is_revoked ? "DELETED" : "TTL"}, 2);
+        cli_table_set(&table, 1, 0, "%s", cli_json_text(root, "lease"));
+        cli_table_set(&table, 1, 1, "%llu", number);
+        cli_table_print(&table);
+    } else if (json_is_string(json_object_get(root, raw_name))) {
+        (void)puts(cli_json_text(root, raw_name));
+    } else {
+        (void)printf("%llu\n", number);
+    }
+    json_decref(root);
+    return code;
+}
+
+static int renew(struct cli *cli, uint64_t lease)
+{
+    struct trilith_answer answer;
+    return finish(cli, trilith_lease_renew(cli->client, lease, 0, &answer), &answer, "ttl");
+}
+
+static int revoke_lease(struct cli *cli, uint64_t lease)
+{
+    struct trilith_answer answer;
+    enum trilith_status status = trilith_lease_revoke(cli->client, lease, &cli->write, &answer);
+    return finish(cli, status, &answer, "deleted");
+}
+
+/* ---- keep ---- */
+
+static bool is_stopped(const struct cli *cli)
+{
+    return cli->is_stopped != NULL && cli->is_stopped(NULL);
+}
+
+/* A signal ends the sleep, and the clock also runs while the machine is suspended. */
+static void sleep_until(const struct cli *cli, uint64_t time_ms)
+{
+    const struct timespec time = {.tv_sec = (time_t)(time_ms / 1000),
+                                  .tv_nsec = (long)(time_ms % 1000) * 1000000L};
+    while (!is_stopped(cli) && clock_nanosleep(CLOCK_BOOTTIME, TIMER_ABSTIME, &time, NULL) != 0) {
+    }
+}
+
+/* Time without a leader does not count for a lease, so an outage is no reason to give up. */
+static int keep(struct cli *cli, uint64_t lease)
+{
+    uint32_t ttl_s = 0;
+    bool is_waiting = false;
+    int code = TRILITH_OK;
+    while (code == TRILITH_OK && !is_stopped(cli)) {
+        uint64_t sent_ms = trilith_lock_clock_ms();
+        struct trilith_answer answer;
+        enum trilith_status status = trilith_lease_renew(cli->client, lease, ttl_s, &answer);
+        bool is_outage =
+            (status == TRILITH_UNAVAILABLE || status == TRILITH_UNKNOWN) && !cli_is_denied(&answer);
+        if (status == TRILITH_OK) {
+            ttl_s = answer.ttl_s;
+            sleep_until(cli, sent_ms + (uint64_t)ttl_s * 1000u / 3);
+        } else if (is_outage && ttl_s != 0) {
+            if (!is_waiting && !is_stopped(cli)) {
+                (void)fprintf(stderr, "trilith: lease: %s; still trying\n", answer.message);
+            }
+            sleep_until(cli, trilith_lock_clock_ms() + PAUSE_MS);
+        } else {
+            code = cli_report(&answer, status, "lease");
+        }
+        is_waiting = status != TRILITH_OK;
+        trilith_answer_clear(&answer);
+    }
+    return code;
+}
+
+/* ---- show ---- */
+
+static void print_keys(const struct cli *cli, const json_t *keys)
+{
+    for (size_t i = 0; i < json_array_size(keys); i++) {
+        struct cli_bytes key = cli_decode(json_array_get(keys, i), "key", "key_encoding");
+        bool is_raw = cli->format == CLI_FORMAT_RAW;
+        if (!is_raw && !key.is_text) (void)printf("(%zu bytes)", key.count);
+        for (size_t at = 0; at < key.count && (is_raw || key.is_text); at++) {
+            (void)putchar(is_raw ? key.data[at] : cli_plain_byte(key.data, key.count, at));
+        }
+        (void)putchar('\n');
+        free(key.data);
+    }
+}
+
+static void print_lease(const struct cli *cli, json_t *root)
+{
+    const json_t *keys = json_object_get(root, "keys");
+    if (cli->format == CLI_FORMAT_JSON) {
+        (void)json_object_del(root, "next");
+        (void)json_object_del(root, "next_encoding");
+        print_compact(root);
+        return;
+    }
+    if (cli->format == CLI_FORMAT_TABLE) {
+        static struct cli_table table;
+        cli_table_begin(&table, (const char *const[]){"LEASE", "TTL", "REMAINING", "KEYS"}, 4);
+        cli_table_set(&table, 1, 0, "%s", cli_json_text(root, "lease"));
+        cli_table_set(&table, 1, 1, "%llu", cli_json_number(root, "ttl"));
+        cli_table_set(&table, 1, 2, "%llu", cli_json_number(root, "remaining"));
+        cli_table_set(&table, 1, 3, "%zu", json_array_size(keys));
+        cli_table_print(&table);
+    }
+    print_keys(cli, keys);
+}
+
+/* Collects the keys of all pages in the first one. */
+static int show(struct cli *cli, uint64_t lease)
+{
+    json_t *root = NULL;
+    struct cli_bytes after = {.data = NULL};
+    int code;
+    do {
+        struct trilith_answer answer;
+        enum trilith_status status =
+            trilith_lease_get(cli->client, lease, after.data, after.count, &answer);
+        json_t *page = cli_take_page(&answer, status, "lease", &code);
+        free(after.data);
+        after = cli_decode(page, "next", "next_encoding");
+        if (root == NULL) {
+            root = page;
+            continue;
+        }
+        (void)json_array_extend(json_object_get(root, "keys"), json_object_get(page, "keys"));
+        json_decref(page);
+    } while (after.data != NULL);
+    if (code == TRILITH_OK) print_lease(cli, root);
+    json_decref(root);
+    return code;
+}
+
+int cli_lease(struct cli *cli)
+{
+    const char *action = cli->args[0];
+    if (strcmp(action, "grant") == 0) {
+        struct trilith_answer answer;
+        enum trilith_status status =
+            trilith_lease_grant(cli->client, cli->write.ttl_s, &cli->write, &answer);
+        return finish(cli, status, &answer, "lease");
+    }
+    uint64_t lease;
+    if (!cli_parse_positive(cli->args[1], INT64_MAX, &lease)) {
+        (void)fprintf(stderr,
+                      "trilith: lease: an id is a number from 1 to %" PRId64 ", not \"%s\"\n",
+                      INT64_MAX, cli->args[1]);
+        return TRILITH_USAGE;
+    }
+    if (strcmp(action, "renew") == 0) return renew(cli, lease);
+    if (strcmp(action, "keep") == 0) return keep(cli, lease);
+    return strcmp(action, "show") == 0 ? show(cli, lease) : revoke_lease(cli, lease);
+}

@@ -1,0 +1,196 @@
+/* lock.c - the verb lock: takes a lock, and renews it while a command runs.
+ *
+ * This process only talks to the cluster. The guard (lock_guard.h) starts the command and ends it
+ * in time, whatever happens here.
+ */
+
+#include <errno.h>
+#include <signal.h>
+#include <stdio.h>
+#include <string.h>
+
+#include "../common/cli.h"
+#include "lock_guard.h"
+
+#include "trilith/base/assert.h"
+
+#define TTL_S_DEFAULT 10u
+#define PAUSE_MS 100u
+
+struct holder {
+    struct cli *cli;
+    struct trilith_lock lock;
+    uint64_t wait_until_ms; /* UINT64_MAX: there is no limit, or the lock is held */
+    bool is_lost;
+};
+
+/* ---- signals ---- */
+
+/* The last three are not forwarded. SIGCHLD only interrupts a request when the guard has ended. The
+ * others would stop this process, and with it the renewals. */
+static const int signals[] = {SIGHUP,  SIGINT,  SIGQUIT, SIGTERM, SIGUSR1,
+                              SIGUSR2, SIGCHLD, SIGTSTP, SIGTTOU};
+static struct sigaction previous_actions[TL_COUNT_OF(signals)];
+static struct guard guard;
+static volatile sig_atomic_t forwarded_signal;
+
+/* The handler forwards the signal itself, because the process may be waiting for a response. */
+static void on_signal(int number)
+{
+    if (number == SIGCHLD) return;
+    int saved_errno = errno;
+    forwarded_signal = number;
+    guard_signal(&guard, number);
+    errno = saved_errno;
+}
+
+/* A signal that is ignored, as under nohup, remains ignored. */
+static void catch_signals(void)
+{
+    const struct sigaction action = {.sa_handler = on_signal, .sa_flags = SA_RESTART};
+    forwarded_signal = 0;
+    for (size_t i = 0; i < TL_COUNT_OF(signals); i++) {
+        (void)sigaction(signals[i], NULL, &previous_actions[i]);
+        bool stops = signals[i] == SIGTSTP || signals[i] == SIGTTOU;
+        if (!stops && previous_actions[i].sa_handler != SIG_IGN) {
+            (void)sigaction(signals[i], &action, NULL);
+        }
+    }
+}
+
+static void restore_signals(void)
+{
+    for (size_t i = 0; i < TL_COUNT_OF(signals); i++) {
+        (void)sigaction(signals[i], &previous_actions[i], NULL);
+    }
+}
+
+/* ---- the lock ---- */
+
+static bool is_stopped(void *context)
+{
+    const struct holder *holder = context;
+    return guard_has_ended(&guard) || trilith_lock_clock_ms() >= holder->wait_until_ms;
+}
+
+/* Returns the exit code, and has reported an error unless a signal has ended the wait. */
+static int acquire(struct holder *holder)
+{
+    bool is_waiting = false;
+    for (;;) {
+        struct trilith_answer answer;
+        enum trilith_status status =
+            trilith_lock_acquire(holder->cli->client, &holder->lock, true, &answer);
+        bool is_outage =
+            (status == TRILITH_UNAVAILABLE || status == TRILITH_UNKNOWN) && !cli_is_denied(&answer);
+        bool is_over = !is_outage || is_stopped(holder);
+        if (!is_over && !is_waiting) {
+            (void)fprintf(stderr, "trilith: lock: %s; still trying\n", answer.message);
+        } else if (is_over && status != TRILITH_OK && !guard_has_ended(&guard)) {
+            /* An unknown outcome concerns only the key. The command was certainly not executed. */
+            if (is_outage) status = TRILITH_UNAVAILABLE;
+            (void)cli_report(&answer, status, "lock");
+        }
+        trilith_answer_clear(&answer);
+        if (is_over) return (int)status;
+        is_waiting = true;
+        guard_wait(&guard, trilith_lock_clock_ms() + PAUSE_MS);
+    }
+}
+
+/* Renews the lock until the guard has ended or the lock is lost. */
+static void hold(struct holder *holder)
+{
+    struct trilith_lock *lock = &holder->lock;
+    uint64_t third_ms = (uint64_t)lock->ttl_s * 1000u / 3;
+    uint64_t next_ms = lock->renewed_ms + third_ms;
+    bool is_failing = false;
+    holder->wait_until_ms = UINT64_MAX;
+    (void)signal(SIGTSTP, SIG_IGN);
+    (void)signal(SIGTTOU, SIG_IGN);
+    guard_extend(&guard, lock->fence, lock->renewed_ms);
+    while (!holder->is_lost && !guard_has_ended(&guard)) {
+        if (trilith_lock_clock_ms() < next_ms) {
+            guard_wait(&guard, next_ms);
+            continue;
+        }
+        struct trilith_answer answer;
+        enum trilith_status status = trilith_lock_renew(holder->cli->client, lock, &answer);
+        holder->is_lost = status == TRILITH_CONDITION_FAILED;
+        next_ms = trilith_lock_clock_ms() + PAUSE_MS;
+        if (status == TRILITH_OK) {
+            guard_extend(&guard, lock->fence, lock->renewed_ms);
+            next_ms = lock->renewed_ms + third_ms;
+        } else if (holder->is_lost) {
+            guard_signal(&guard, SIGKILL);
+        } else if (!is_failing && !guard_has_ended(&guard)) {
+            (void)fprintf(stderr, "trilith: lock: a renewal has failed: %s\n", answer.message);
+        }
+        is_failing = status != TRILITH_OK;
+        trilith_answer_clear(&answer);
+    }
+}
+
+static void release(struct holder *holder)
+{
+    struct trilith_answer answer;
+    enum trilith_status status = trilith_lock_release(holder->cli->client, &holder->lock, &answer);
+    if (status == TRILITH_CONDITION_FAILED) {
+        (void)fprintf(stderr, "trilith: lock: the lock was lost before it could be released\n");
+    } else if (status != TRILITH_OK) {
+        (void)fprintf(stderr,
+                      "trilith: lock: the release has failed, so the lock will expire: %s\n",
+                      answer.message);
+    }
+    trilith_answer_clear(&answer);
+}
+
+static void print_report(const struct holder *holder, const struct guard_report *report)
+{
+    const char *message = NULL;
+    if (report->exec_errno != 0) {
+        (void)fprintf(stderr, "trilith: lock: %s: %s\n", holder->cli->command[0],
+                      strerror(report->exec_errno));
+    } else if (report->has_died) {
+        message = "the guard process was killed, and the command with it";
+    } else if (holder->is_lost) {
+        message = "the lock was lost, so the command was killed";
+    } else if (report->is_overdue) {
+        message = "the lock was not renewed in time, so the command was ended";
+    }
+    if (message != NULL) (void)fprintf(stderr, "trilith: lock: %s\n", message);
+}
+
+int cli_lock_key(struct cli *cli, const void *key, size_t key_bytes)
+{
+    uint32_t ttl_s = cli->write.ttl_s != 0 ? cli->write.ttl_s : TTL_S_DEFAULT;
+    struct holder holder = {
+        .cli = cli,
+        .lock = {.key = key, .key_bytes = key_bytes, .ttl_s = ttl_s},
+        .wait_until_ms = cli->has_timeout ? trilith_lock_clock_ms() + cli->timeout_ms : UINT64_MAX};
+    /* The guard starts first, so that it is not forked while threads look up names. */
+    if (!guard_begin(&guard, cli->command, ttl_s)) {
+        (void)fprintf(stderr, "trilith: lock: no process can be started: %s\n", strerror(errno));
+        return TRILITH_ERROR;
+    }
+    catch_signals();
+    trilith_client_set_stop(cli->client, is_stopped, &holder);
+    int code = acquire(&holder);
+    if (code == TRILITH_OK) hold(&holder);
+    trilith_client_set_stop(cli->client, NULL, NULL);
+    bool has_guard_code = code == TRILITH_OK || guard_has_ended(&guard);
+    restore_signals();
+    struct guard_report report;
+    int guard_code = guard_end(&guard, &report);
+    print_report(&holder, &report);
+    if (code == TRILITH_OK && !holder.is_lost) release(&holder);
+    if (!has_guard_code) return code;
+    /* A shell ends a loop after Ctrl-C only if the program has died of the signal. */
+    if (forwarded_signal == SIGINT && guard_code == 128 + SIGINT) (void)raise(SIGINT);
+    return guard_code;
+}
+
+int cli_lock(struct cli *cli)
+{
+    return cli_lock_key(cli, cli->args[0], strlen(cli->args[0]));
+}

@@ -1,0 +1,174 @@
+/* scan.c - the scan verb: requests pages one after the other, up to the end of the range or the
+ * limit. */
+
+#include <jansson.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include "../common/cli.h"
+#include "../literal/literal.h"
+
+#define PAGE_ROWS_MAX 1000u
+
+static void set_cell(struct cli_table *table, uint32_t row, uint32_t column,
+                     const struct cli_bytes *decoded)
+{
+    if (decoded->is_text) {
+        cli_table_set_bytes(table, row, column, decoded->data, decoded->count);
+    } else {
+        cli_table_set(table, row, column, "(%zu bytes)", decoded->count);
+    }
+}
+
+/* Prints the rows since the last call. Those that follow have columns at least as wide. */
+static void print_rows(struct cli_table *table)
+{
+    cli_table_print(table);
+    table->rows_count = 0;
+}
+
+/* A page may be short, so the rows of several ones are printed at once. */
+static void add_rows(struct cli_table *table, const json_t *items, bool keys_only)
+{
+    size_t i;
+    json_t *item;
+    json_array_foreach(items, i, item)
+    {
+        if (table->rows_count == CLI_TABLE_ROWS_MAX) print_rows(table);
+        uint32_t row = table->rows_count;
+        struct cli_bytes key = cli_decode(item, "key", "key_encoding");
+        struct cli_bytes value = cli_decode(item, "value", "encoding");
+        set_cell(table, row, 0, &key);
+        cli_table_set(table, row, 1, "%lld",
+                      (long long)json_integer_value(json_object_get(item, "revision")));
+        cli_table_set(table, row, 2, "%lld",
+                      (long long)json_integer_value(json_object_get(item, "version")));
+        if (!keys_only) set_cell(table, row, 3, &value);
+        free(key.data);
+        free(value.data);
+    }
+}
+
+/* Prints one line for each key: its bytes, a tab and those of the value. */
+static void print_raw(const json_t *items)
+{
+    size_t i;
+    json_t *item;
+    json_array_foreach(items, i, item)
+    {
+        struct cli_bytes key = cli_decode(item, "key", "key_encoding");
+        struct cli_bytes value = cli_decode(item, "value", "encoding");
+        (void)fwrite(key.data, 1, key.count, stdout); /* main checks stdout at the end */
+        if (value.data != NULL) {
+            (void)putchar('\t');
+            (void)fwrite(value.data, 1, value.count, stdout);
+        }
+        (void)putchar('\n');
+        free(key.data);
+        free(value.data);
+    }
+}
+
+/* A line an item. */
+static void print_json(const json_t *items)
+{
+    size_t i;
+    json_t *item;
+    json_array_foreach(items, i, item)
+    {
+        char *text = json_dumps(item, JSON_COMPACT);
+        if (text != NULL) {
+            cli_write_json(text);
+            (void)putchar('\n');
+        }
+        free(text);
+    }
+}
+
+void cli_key_literal(const json_t *item, struct text *out)
+{
+    struct cli_bytes key = cli_decode(item, "key", "key_encoding");
+    literal_of_key(bytes_make(key.data, key.count), out);
+    free(key.data);
+}
+
+/* A line a key. */
+static void print_literals(const json_t *items)
+{
+    size_t i;
+    json_t *item;
+    json_array_foreach(items, i, item)
+    {
+        struct text literal = {.count = 0};
+        cli_key_literal(item, &literal);
+        (void)puts((const char *)literal.data);
+        text_clear(&literal);
+    }
+}
+
+static void print_items(const struct cli *cli, struct cli_table *table, const json_t *items)
+{
+    switch (cli->format) {
+    case CLI_FORMAT_TABLE:
+        add_rows(table, items, cli->scan.keys_only);
+        break;
+    case CLI_FORMAT_JSON:
+        print_json(items);
+        break;
+    case CLI_FORMAT_RAW:
+        print_raw(items);
+        break;
+    case CLI_FORMAT_LITERAL:
+        print_literals(items);
+        break;
+    }
+}
+
+static uint32_t page_limit(const struct cli *cli, uint64_t rows_count)
+{
+    uint64_t left = cli->limit == 0 ? PAGE_ROWS_MAX : cli->limit - rows_count;
+    return left < PAGE_ROWS_MAX ? (uint32_t)left : PAGE_ROWS_MAX;
+}
+
+int cli_scan(struct cli *cli)
+{
+    struct trilith_scan_options options = cli->scan;
+    options.consistency = cli->consistency;
+    options.count_only = cli->count;
+    if (cli->args_count > 0) {
+        options.prefix = cli->args[0];
+        options.prefix_bytes = strlen(cli->args[0]);
+    }
+    static struct cli_table table;
+    static const char *const heads[] = {"KEY", "REVISION", "VERSION", "VALUE"};
+    cli_table_begin(&table, heads, options.keys_only ? 3 : 4);
+    struct cli_bytes next = {.data = NULL};
+    uint64_t rows_count = 0;
+    int code = TRILITH_OK;
+    do {
+        if (!cli->count) options.limit = page_limit(cli, rows_count);
+        options.after = next.data;
+        options.after_bytes = next.count;
+        struct trilith_answer answer;
+        enum trilith_status status = trilith_scan(cli->client, &options, &answer);
+        json_t *page = cli_take_page(&answer, status, "scan", &code);
+        free(next.data);
+        if (page == NULL) {
+            next.data = NULL;
+            break;
+        }
+        if (!cli->count) print_items(cli, &table, json_object_get(page, "items"));
+        rows_count += (uint64_t)json_integer_value(json_object_get(page, "count"));
+        next = cli_decode(page, "next", "next_encoding");
+        json_decref(page);
+    } while (next.data != NULL && (cli->limit == 0 || rows_count < cli->limit));
+    free(next.data);
+    bool has_table = !cli->count && cli->format == CLI_FORMAT_TABLE;
+    if (has_table && (code == TRILITH_OK || rows_count > 0)) print_rows(&table);
+    if (cli->count && code == TRILITH_OK) {
+        (void)printf(cli->format == CLI_FORMAT_JSON ? "{\"count\":%llu}\n" : "%llu\n",
+                     (unsigned long long)rows_count);
+    }
+    return code;
+}

@@ -1,0 +1,76 @@
+/* watch.c - the verb watch: prints the lines of a watch as they come. */
+
+#include <errno.h>
+#include <stdio.h>
+#include <string.h>
+
+#include "../common/cli.h"
+
+struct watcher {
+    uint64_t lines_left;                   /* with events */
+    char position[TRILITH_POSITION_BYTES]; /* of the last line; "": there was none */
+    bool is_waiting;                       /* an outage has been reported */
+    int write_errno;                       /* 0: standard output has not failed */
+};
+
+static bool on_line(void *context, const struct trilith_watch_line *line)
+{
+    struct watcher *watcher = context;
+    cli_write_json(line->json);
+    if (putchar('\n') == EOF || fflush(stdout) != 0) {
+        watcher->write_errno = errno;
+        return false;
+    }
+    (void)snprintf(watcher->position, sizeof watcher->position, "%s", line->position);
+    watcher->is_waiting = false;
+    return !line->has_events || --watcher->lines_left > 0;
+}
+
+/* A watch that was open outlasts an outage of any length, unless the user has set a timeout. */
+static bool must_wait(const struct cli *cli, const struct watcher *watcher,
+                      enum trilith_status status, const struct trilith_answer *answer)
+{
+    return status == TRILITH_UNAVAILABLE && watcher->position[0] != '\0' && !cli->has_timeout &&
+           !cli_is_denied(answer) && strcmp(answer->code, TRILITH_CODE_PARTLY_COMPACTED) != 0;
+}
+
+int cli_watch_key(struct cli *cli, const void *key, size_t key_bytes)
+{
+    struct watcher watcher = {.lines_left = cli->limit != 0 ? cli->limit : UINT64_MAX};
+    struct trilith_watch_options options = {.key = key,
+                                            .key_bytes = key_bytes,
+                                            .range = cli_range(cli),
+                                            .since = cli->since,
+                                            .has_previous = cli->has_previous,
+                                            .keys_only = cli->scan.keys_only,
+                                            .on_line = on_line,
+                                            .context = &watcher};
+    struct trilith_answer answer;
+    enum trilith_status status = trilith_watch(cli->client, &options, &answer);
+    while (must_wait(cli, &watcher, status, &answer)) {
+        if (!watcher.is_waiting) {
+            (void)fprintf(stderr, "trilith: watch: %s; still trying\n", answer.message);
+        }
+        watcher.is_waiting = true;
+        trilith_answer_clear(&answer);
+        options.since = watcher.position;
+        status = trilith_watch(cli->client, &options, &answer);
+    }
+    int code = (int)status;
+    if (status == TRILITH_UNAVAILABLE) {
+        (void)cli_report(&answer, TRILITH_ERROR, "watch"); /* "not executed" would mislead */
+    } else if (status != TRILITH_OK) {
+        (void)cli_report(&answer, status, "watch");
+    } else if (watcher.write_errno != 0) {
+        (void)fprintf(stderr, "trilith: standard output: %s\n", strerror(watcher.write_errno));
+        code = TRILITH_ERROR;
+    }
+    trilith_answer_clear(&answer);
+    return code;
+}
+
+int cli_watch(struct cli *cli)
+{
+    const char *key = cli->args_count > 0 ? cli->args[0] : NULL;
+    return cli_watch_key(cli, key, key != NULL ? strlen(key) : 0);
+}

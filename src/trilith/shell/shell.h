@@ -1,0 +1,93 @@
+/* shell.h - shared declarations of the interactive shell. */
+
+#ifndef TRILITH_SHELL_H
+#define TRILITH_SHELL_H
+
+#include "../command.h"
+#include "../literal/literal.h"
+
+#define SHELL_LINE_BYTES_MAX (8u * 1024u * 1024u)       /* a value with all its escapes */
+#define SHELL_WORDS_MAX (CLI_ARGS_MAX + CLI_GRANTS_MAX) /* arguments and values of options */
+
+/* How a verb of the command line differs in the shell. A verb without this runs as it is, in a
+ * process of its own. */
+struct shell_verb {
+    int (*original)(struct cli *cli);
+    int (*run)(struct cli *cli);
+    bool has_literals;     /* cli->args are literals, as LITERAL_STORED */
+    const char *arguments; /* NULL: this and the two counts are those of the command line */
+    int args_min;
+    int args_max;
+    uint64_t lacks; /* the options of the command line that it does not take */
+};
+
+struct shell {
+    struct cli session;                /* the client and the settings that every line begins with */
+    struct text nodes;                 /* the endpoints of that client */
+    char endpoint[CLI_ENDPOINT_BYTES]; /* of the node that answered last */
+    bool knows_members;
+    bool is_interactive;
+    struct text line; /* the present one, followed by a NUL */
+};
+
+/* A line that has been parsed. */
+struct shell_line {
+    struct cli cli;
+    struct command command;
+    struct verb verb;             /* the command's verb as the shell has it */
+    const struct shell_verb *own; /* NULL: the verb runs as on the command line */
+    bool asks_for_help;
+    struct text words[SHELL_WORDS_MAX]; /* what `cli` borrows */
+    uint32_t words_count;
+    char *program[4]; /* the command of lock */
+};
+
+/* ---- shell_verbs.c ---- */
+
+/* Returns how the verb differs in the shell, or NULL. */
+const struct shell_verb *shell_find_own(const struct verb *verb);
+/* Returns the verb with the arguments and options that it has in the shell. */
+struct verb shell_adapt(const struct verb *verb);
+void shell_print_help(const struct command *topic);
+
+/* ---- shell_line.c ---- */
+
+/* Parses shell->line, which is not blank. Returns false after it has reported a mistake. The caller
+ * clears the result in both cases. */
+bool shell_line_parse(const struct shell *shell, struct shell_line *out_line);
+void shell_line_clear(struct shell_line *line);
+
+/* ---- shell_child.c ---- */
+
+/* Runs the command in a process of its own, and returns its exit code. */
+int shell_run_in_child(const struct shell *shell, struct command *command);
+
+/* ---- shell.c ---- */
+
+/* Creates a client for shell->nodes that is bound to the shell's cluster. NULL: there is no memory.
+ */
+struct trilith_client *shell_connect(const struct shell *shell, uint32_t timeout_ms);
+
+/* ---- shell_editor.c: lines from a terminal, with history and completion ---- */
+
+struct shell_editor;
+struct shell_editor *shell_editor_create(struct shell *shell); /* NULL: there is no terminal */
+void shell_editor_destroy(struct shell_editor *editor);        /* accepts NULL */
+/* Reads a line into shell->line. false: the input has ended. */
+bool shell_editor_read(struct shell_editor *editor);
+
+/* ---- shell_complete.c ---- */
+
+#define SHELL_CANDIDATES_MAX 100u
+struct shell_candidates {
+    struct text texts[SHELL_CANDIDATES_MAX];
+    uint32_t count;
+    size_t word_at; /* what they replace begins here */
+};
+/* What the word at the end of `line` may become: a verb, an option, or the literal of a key that
+ * exists. */
+void shell_complete(const struct shell *shell, struct bytes line,
+                    struct shell_candidates *out_candidates);
+void shell_candidates_clear(struct shell_candidates *candidates);
+
+#endif
