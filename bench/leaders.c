@@ -17,10 +17,10 @@ static json_t *ask(const char *endpoint, const struct trilith_credentials *crede
     json_t *root = NULL;
     if (client != NULL && trilith_client_set_credentials(client, credentials)) {
         trilith_client_set_single_attempt(client);
-        struct trilith_answer answer;
-        (void)trilith_request(client, "GET", "/v1/tablets", NULL, 0, NULL, false, &answer);
-        root = json_loadb((const char *)answer.body, answer.body_bytes, 0, NULL);
-        trilith_answer_clear(&answer);
+        struct trilith_response response;
+        (void)trilith_request(client, "GET", "/v1/tablets", NULL, 0, NULL, false, &response);
+        root = json_loadb((const char *)response.body, response.body_bytes, 0, NULL);
+        trilith_response_clear(&response);
     }
     trilith_client_destroy(client);
     return root;

@@ -85,7 +85,7 @@ struct connection {
     struct tls *tls;     /* NULL: the connection is plain */
     struct buf *records; /* being sent, or NULL */
     size_t records_sent;
-    struct answer answer;
+    struct response response;
 };
 
 static struct {
@@ -296,8 +296,8 @@ static void write_http(struct connection *c)
     int head = snprintf(c->request, room, "%s %s%010" PRIu64 "%s HTTP/1.1\r\nHost: bench\r\n%s",
                         methods[c->mode], bench.settings->family->path, c->key,
                         bench.settings->query, bench.authorization);
-    c->answer.head_bytes = 0;
-    c->answer.is_head_done = false;
+    c->response.head_bytes = 0;
+    c->response.is_head_done = false;
     if (c->mode != LOAD_PUT) {
         memcpy(c->request + head, "\r\n", 2);
         c->request_bytes = (size_t)head + 2;
@@ -319,7 +319,7 @@ static void write_request(struct connection *c)
         char name[64];
         (void)snprintf(name, sizeof name, "%s%010" PRIu64, family->path, c->key);
         c->request_bytes =
-            family->protocol->write(&c->answer, c->request, name,
+            family->protocol->write(&c->response, c->request, name,
                                     c->mode == LOAD_PUT ? bench.body : NULL, bench.body_bytes);
     }
     c->request_sent = 0;
@@ -487,15 +487,15 @@ static void connect_again(struct connection *c)
     forget_leader(c->target);
     c->target = target_after(c, 1);
     connect_start(c);
-    memset(&c->answer, 0, sizeof c->answer);
+    memset(&c->response, 0, sizeof c->response);
     write_request(c); /* sent when the socket is writable */
 }
 
 static void note_denial(const struct connection *c)
 {
-    if (c->answer.status == 401) {
+    if (c->response.status == 401) {
         deny(c, "the token is missing or unknown", "HTTP 401", CLIENT_ADVICE_TOKEN);
-    } else if (strstr(c->answer.head, "tls_required") != NULL) {
+    } else if (strstr(c->response.head, "tls_required") != NULL) {
         deny(c, "the node accepts requests only over TLS", "HTTP 403", CLIENT_ADVICE_TLS);
     } else {
         deny(c, "the request is forbidden", "HTTP 403", "use a token with the right to these keys");
@@ -505,24 +505,24 @@ static void note_denial(const struct connection *c)
 /* A node that is unavailable may be cut off or removed, so the leader that it names is ignored. */
 static void note_leader(const struct connection *c)
 {
-    bool is_unavailable = c->answer.status == 503 || c->answer.status == 504;
+    bool is_unavailable = c->response.status == 503 || c->response.status == 504;
     if (bench.is_routing && is_unavailable) bench.routes[c->tablet - 1] = NULL;
-    if (c->answer.leader_at == 0) return;
+    if (c->response.leader_at == 0) return;
     bench.result.forwarded_count++;
     if (!bench.is_routing || is_unavailable) return;
-    const char *value = c->answer.head + c->answer.leader_at;
+    const char *value = c->response.head + c->response.leader_at;
     value += strspn(value, " ");
     char address[LEADERS_ADDRESS_BYTES];
     (void)snprintf(address, sizeof address, "%.*s", (int)strcspn(value, "\r"), value);
     bench.routes[c->tablet - 1] = find_leader(address);
 }
 
-static void count_answer(struct connection *c)
+static void count_response(struct connection *c)
 {
     uint64_t now = clock_ns();
-    int status = c->answer.status;
+    int status = c->response.status;
     bench.answered_ns = now;
-    bench.result.answers_count++;
+    bench.result.responses_count++;
     if (status == 200 || status == 201) {
         if (bench.settings->is_once || c->sent_ns >= bench.start_ns + WARMUP_NS) {
             bench.result.ok_count++;
@@ -543,47 +543,47 @@ static void count_answer(struct connection *c)
 }
 
 /* Reads status and length out of a complete head. */
-static void parse_head(struct answer *answer, const char *head_end)
+static void parse_head(struct response *response, const char *head_end)
 {
-    answer->status = 0;
-    answer->body_left = 0;
-    answer->leader_at = 0;
-    (void)sscanf(answer->head, "HTTP/1.1 %d", &answer->status); /* stays 0: counted as failed */
-    for (const char *line = answer->head; line < head_end; line = strstr(line, "\r\n") + 2) {
+    response->status = 0;
+    response->body_left = 0;
+    response->leader_at = 0;
+    (void)sscanf(response->head, "HTTP/1.1 %d", &response->status); /* stays 0: counted as failed */
+    for (const char *line = response->head; line < head_end; line = strstr(line, "\r\n") + 2) {
         if (strncasecmp(line, "content-length:", 15) == 0) {
-            answer->body_left = strtoull(line + 15, NULL, 10);
+            response->body_left = strtoull(line + 15, NULL, 10);
         } else if (strncasecmp(line, "trilith-leader:", 15) == 0) {
-            answer->leader_at = (size_t)(line + 15 - answer->head);
+            response->leader_at = (size_t)(line + 15 - response->head);
         }
     }
-    answer->is_head_done = true;
+    response->is_head_done = true;
 }
 
-static bool take_http(struct answer *answer, const char *data, size_t count)
+static bool take_http(struct response *response, const char *data, size_t count)
 {
-    if (!answer->is_head_done) {
-        size_t room = sizeof answer->head - 1 - answer->head_bytes;
+    if (!response->is_head_done) {
+        size_t room = sizeof response->head - 1 - response->head_bytes;
         size_t taken = count < room ? count : room;
-        memcpy(answer->head + answer->head_bytes, data, taken);
-        answer->head_bytes += taken;
-        answer->head[answer->head_bytes] = '\0';
-        const char *end = strstr(answer->head, "\r\n\r\n");
+        memcpy(response->head + response->head_bytes, data, taken);
+        response->head_bytes += taken;
+        response->head[response->head_bytes] = '\0';
+        const char *end = strstr(response->head, "\r\n\r\n");
         if (end == NULL) {
             return false;
         }
-        parse_head(answer, end + 2);
-        count += answer->head_bytes - taken - (size_t)(end + 4 - answer->head);
+        parse_head(response, end + 2);
+        count += response->head_bytes - taken - (size_t)(end + 4 - response->head);
     }
-    answer->body_left -= count < answer->body_left ? count : answer->body_left;
-    return answer->body_left == 0;
+    response->body_left -= count < response->body_left ? count : response->body_left;
+    return response->body_left == 0;
 }
 
 /* Returns whether the answer is complete. */
 static bool take(struct connection *c, const char *data, size_t count)
 {
     const struct protocol *protocol = bench.settings->family->protocol;
-    return protocol == NULL ? take_http(&c->answer, data, count)
-                            : protocol->take(&c->answer, data, count);
+    return protocol == NULL ? take_http(&c->response, data, count)
+                            : protocol->take(&c->response, data, count);
 }
 
 static void continue_handshake(struct connection *c, struct bytes received)
@@ -632,7 +632,7 @@ static void on_readable(struct connection *c)
     bool is_complete = c->tls == NULL ? take(c, data, (size_t)count)
                                       : take_records(c, bytes_make(data, (size_t)count));
     if (is_complete) {
-        count_answer(c);
+        count_response(c);
         note_leader(c);
         next_request(c);
     }
@@ -728,9 +728,9 @@ void load_print_json(const struct load_result *result)
     (void)printf("{\"ops_per_s\":%.0f,\"answers\":%" PRIu64 ",\"ok\":%" PRIu64
                  ",\"not_found\":%" PRIu64 ",\"failed\":%" PRIu64 ",\"forwarded\":%" PRIu64
                  ",\"seconds\":%.2f,\"p50_us\":%u,\"p99_us\":%u,\"max_us\":%u}\n",
-                 result->ok_per_s, result->answers_count, result->ok_count, result->not_found_count,
-                 result->failed_count, result->forwarded_count, result->seconds, result->p50_us,
-                 result->p99_us, result->max_us);
+                 result->ok_per_s, result->responses_count, result->ok_count,
+                 result->not_found_count, result->failed_count, result->forwarded_count,
+                 result->seconds, result->p50_us, result->p99_us, result->max_us);
 }
 
 /* A value of random letters and what the family writes around it. */

@@ -51,14 +51,18 @@ struct load_settings {
     uint64_t seed;
     const volatile sig_atomic_t *is_stopped; /* NULL, or becomes true when the load has to end */
 };
-#define LOAD_SETTINGS_DEFAULT                                                                      \
-    {                                                                                              \
-        .targets = "127.0.0.1:8081", .connections_count = 64, .seconds = 10, .keys_count = 100000, \
-        .value_bytes = 256, .family = &load_families[0], .query = "", .seed = 1                    \
-    }
+#define LOAD_SETTINGS_DEFAULT     \
+    {.targets = "127.0.0.1:8081", \
+     .connections_count = 64,     \
+     .seconds = 10,               \
+     .keys_count = 100000,        \
+     .value_bytes = 256,          \
+     .family = &load_families[0], \
+     .query = "",                 \
+     .seed = 1}
 
 struct load_result {
-    uint64_t answers_count; /* all of them, those while warming up too */
+    uint64_t responses_count; /* all of them, those while warming up too */
     uint64_t ok_count;
     uint64_t not_found_count;
     uint64_t failed_count;

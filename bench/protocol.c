@@ -10,11 +10,11 @@
 
 /* ---- Redis: RESP 2 ---- */
 
-static size_t write_redis(struct answer *answer, char *out_request, const char *key,
+static size_t write_redis(struct response *response, char *out_request, const char *key,
                           const char *value, size_t value_bytes)
 {
-    answer->head_bytes = 0;
-    answer->is_head_done = false;
+    response->head_bytes = 0;
+    response->is_head_done = false;
     int count = snprintf(out_request, REQUEST_HEAD_BYTES_MAX, "*%d\r\n$3\r\n%s\r\n$%zu\r\n%s\r\n",
                          value == NULL ? 2 : 3, value == NULL ? "GET" : "SET", strlen(key), key);
     if (value == NULL) return (size_t)count;
@@ -25,30 +25,30 @@ static size_t write_redis(struct answer *answer, char *out_request, const char *
 }
 
 /* +OK, -error, or $LENGTH with a value of that length, -1 for none. */
-static void read_redis_head(struct answer *answer)
+static void read_redis_head(struct response *response)
 {
-    long value_bytes = answer->head[0] == '$' ? strtol(answer->head + 1, NULL, 10) : -1;
-    answer->body_left = value_bytes >= 0 ? (size_t)value_bytes + 2 : 0;
-    answer->status = answer->head[0] == '+' || value_bytes >= 0 ? 200 : 500;
-    if (answer->head[0] == '$' && value_bytes < 0) answer->status = 404;
-    answer->is_head_done = true;
+    long value_bytes = response->head[0] == '$' ? strtol(response->head + 1, NULL, 10) : -1;
+    response->body_left = value_bytes >= 0 ? (size_t)value_bytes + 2 : 0;
+    response->status = response->head[0] == '+' || value_bytes >= 0 ? 200 : 500;
+    if (response->head[0] == '$' && value_bytes < 0) response->status = 404;
+    response->is_head_done = true;
 }
 
-static bool take_redis(struct answer *answer, const char *data, size_t count)
+static bool take_redis(struct response *response, const char *data, size_t count)
 {
-    if (!answer->is_head_done) {
+    if (!response->is_head_done) {
         const char *end = memchr(data, '\n', count);
         size_t taken = end == NULL ? count : (size_t)(end + 1 - data);
-        size_t kept = TL_MIN(taken, sizeof answer->head - 1 - answer->head_bytes);
-        memcpy(answer->head + answer->head_bytes, data, kept);
-        answer->head_bytes += kept;
-        answer->head[answer->head_bytes] = '\0';
+        size_t kept = TL_MIN(taken, sizeof response->head - 1 - response->head_bytes);
+        memcpy(response->head + response->head_bytes, data, kept);
+        response->head_bytes += kept;
+        response->head[response->head_bytes] = '\0';
         if (end == NULL) return false;
-        read_redis_head(answer);
+        read_redis_head(response);
         count -= taken;
     }
-    answer->body_left -= TL_MIN(count, answer->body_left);
-    return answer->body_left == 0;
+    response->body_left -= TL_MIN(count, response->body_left);
+    return response->body_left == 0;
 }
 
 const struct protocol redis_protocol = {
@@ -126,20 +126,20 @@ static char *write_greeting(char *out)
     return write_u32(out, WINDOW_BYTES_MAX - WINDOW_BYTES_INITIAL);
 }
 
-static char *write_owed(struct answer *answer, char *out)
+static char *write_owed(struct response *response, char *out)
 {
-    if (answer->owes_settings) out = write_frame(out, 0, FRAME_SETTINGS, FLAG_ACK, 0);
-    if (answer->owes_ping) {
-        out = write_frame(out, sizeof answer->ping, FRAME_PING, FLAG_ACK, 0);
-        memcpy(out, answer->ping, sizeof answer->ping);
-        out += sizeof answer->ping;
+    if (response->owes_settings) out = write_frame(out, 0, FRAME_SETTINGS, FLAG_ACK, 0);
+    if (response->owes_ping) {
+        out = write_frame(out, sizeof response->ping, FRAME_PING, FLAG_ACK, 0);
+        memcpy(out, response->ping, sizeof response->ping);
+        out += sizeof response->ping;
     }
-    answer->owes_settings = false;
-    answer->owes_ping = false;
-    if (answer->unacknowledged_bytes > WINDOW_BYTES_MAX / 2) {
+    response->owes_settings = false;
+    response->owes_ping = false;
+    if (response->unacknowledged_bytes > WINDOW_BYTES_MAX / 2) {
         out = write_frame(out, 4, FRAME_WINDOW_UPDATE, 0, 0);
-        out = write_u32(out, (uint32_t)answer->unacknowledged_bytes);
-        answer->unacknowledged_bytes = 0;
+        out = write_u32(out, (uint32_t)response->unacknowledged_bytes);
+        response->unacknowledged_bytes = 0;
     }
     return out;
 }
@@ -163,19 +163,19 @@ static char *write_headers(char *out, const char *path, bool is_first)
     return write_text(out, "trailers");
 }
 
-static size_t write_etcd(struct answer *answer, char *out_request, const char *key,
+static size_t write_etcd(struct response *response, char *out_request, const char *key,
                          const char *value, size_t value_bytes)
 {
-    bool is_first = answer->stream == 0;
-    char *out = is_first ? write_greeting(out_request) : write_owed(answer, out_request);
-    answer->stream = is_first ? 1 : answer->stream + 2;
-    answer->is_get = value == NULL;
-    answer->status = 500; /* until there is data: errors come without */
+    bool is_first = response->stream == 0;
+    char *out = is_first ? write_greeting(out_request) : write_owed(response, out_request);
+    response->stream = is_first ? 1 : response->stream + 2;
+    response->is_get = value == NULL;
+    response->status = 500; /* until there is data: errors come without */
     const char *path = value == NULL ? "/etcdserverpb.KV/Range" : "/etcdserverpb.KV/Put";
     char *headers = out + FRAME_HEADER_BYTES;
     char *end = write_headers(headers, path, is_first);
     (void)write_frame(out, (size_t)(end - headers), FRAME_HEADERS, FLAG_END_HEADERS,
-                      answer->stream);
+                      response->stream);
     /* RangeRequest and PutRequest: field 1 is the key, field 2 of a put the value. */
     char *message = end + FRAME_HEADER_BYTES + GRPC_HEADER_BYTES;
     char *at = message;
@@ -192,7 +192,7 @@ static size_t write_etcd(struct answer *answer, char *out_request, const char *k
     }
     size_t message_bytes = (size_t)(at - message);
     end = write_frame(end, GRPC_HEADER_BYTES + message_bytes, FRAME_DATA, FLAG_END_STREAM,
-                      answer->stream);
+                      response->stream);
     *end = 0; /* not compressed */
     (void)write_u32(end + 1, (uint32_t)message_bytes);
     return (size_t)(at - out_request);
@@ -206,33 +206,33 @@ static bool has_row(const char *message, size_t count)
 }
 
 /* Returns whether the answer ends with the frame in `head`. */
-static bool take_frame(struct answer *answer)
+static bool take_frame(struct response *response)
 {
-    const char *payload = answer->head + FRAME_HEADER_BYTES;
-    size_t payload_bytes = answer->head_bytes - FRAME_HEADER_BYTES; /* kept of it */
-    unsigned flags = (unsigned char)answer->head[4];
-    switch ((enum frame_type)answer->head[3]) {
+    const char *payload = response->head + FRAME_HEADER_BYTES;
+    size_t payload_bytes = response->head_bytes - FRAME_HEADER_BYTES; /* kept of it */
+    unsigned flags = (unsigned char)response->head[4];
+    switch ((enum frame_type)response->head[3]) {
     case FRAME_DATA:
-        answer->unacknowledged_bytes += read_u24(answer->head);
+        response->unacknowledged_bytes += read_u24(response->head);
         if (payload_bytes <= GRPC_HEADER_BYTES) return false;
-        answer->status = 200;
-        if (answer->is_get &&
+        response->status = 200;
+        if (response->is_get &&
             !has_row(payload + GRPC_HEADER_BYTES, payload_bytes - GRPC_HEADER_BYTES)) {
-            answer->status = 404;
+            response->status = 404;
         }
         return false;
     case FRAME_HEADERS:
         return (flags & FLAG_END_STREAM) != 0;
     case FRAME_RST_STREAM:
     case FRAME_GOAWAY:
-        answer->status = 500;
+        response->status = 500;
         return true;
     case FRAME_SETTINGS:
-        if ((flags & FLAG_ACK) == 0) answer->owes_settings = true;
+        if ((flags & FLAG_ACK) == 0) response->owes_settings = true;
         return false;
     case FRAME_PING:
-        answer->owes_ping = (flags & FLAG_ACK) == 0 && payload_bytes == sizeof answer->ping;
-        if (answer->owes_ping) memcpy(answer->ping, payload, sizeof answer->ping);
+        response->owes_ping = (flags & FLAG_ACK) == 0 && payload_bytes == sizeof response->ping;
+        if (response->owes_ping) memcpy(response->ping, payload, sizeof response->ping);
         return false;
     case FRAME_WINDOW_UPDATE:
         break;
@@ -240,23 +240,23 @@ static bool take_frame(struct answer *answer)
     return false;
 }
 
-static bool take_etcd(struct answer *answer, const char *data, size_t count)
+static bool take_etcd(struct response *response, const char *data, size_t count)
 {
     bool is_complete = false;
     while (count > 0) {
-        bool is_header = answer->head_bytes < FRAME_HEADER_BYTES;
-        size_t wanted = is_header ? FRAME_HEADER_BYTES - answer->head_bytes : answer->body_left;
+        bool is_header = response->head_bytes < FRAME_HEADER_BYTES;
+        size_t wanted = is_header ? FRAME_HEADER_BYTES - response->head_bytes : response->body_left;
         size_t taken = TL_MIN(wanted, count);
-        size_t kept = TL_MIN(taken, sizeof answer->head - answer->head_bytes);
-        memcpy(answer->head + answer->head_bytes, data, kept);
-        answer->head_bytes += kept;
+        size_t kept = TL_MIN(taken, sizeof response->head - response->head_bytes);
+        memcpy(response->head + response->head_bytes, data, kept);
+        response->head_bytes += kept;
         data += taken;
         count -= taken;
-        if (answer->head_bytes < FRAME_HEADER_BYTES) return is_complete;
-        answer->body_left = is_header ? read_u24(answer->head) : answer->body_left - taken;
-        if (answer->body_left > 0) continue;
-        is_complete = take_frame(answer) || is_complete;
-        answer->head_bytes = 0;
+        if (response->head_bytes < FRAME_HEADER_BYTES) return is_complete;
+        response->body_left = is_header ? read_u24(response->head) : response->body_left - taken;
+        if (response->body_left > 0) continue;
+        is_complete = take_frame(response) || is_complete;
+        response->head_bytes = 0;
     }
     return is_complete;
 }

@@ -12,19 +12,19 @@
 #include <stddef.h>
 #include <stdint.h>
 
-#define ANSWER_HEAD_BYTES_MAX 8192u
+#define RESPONSE_HEAD_BYTES_MAX 8192u
 /* A request has room for its value and this. */
 #define REQUEST_HEAD_BYTES_MAX 1024u
 
 /* The answer that a connection waits for, and what later requests on it depend on. All zeros for a
  * new connection. */
-struct answer {
+struct response {
     int status; /* once it is complete, as of HTTP: 200, 201; 404: no such key; else: failed */
     size_t head_bytes; /* in `head` */
     size_t body_left;  /* valid once the head is complete */
     size_t leader_at;  /* of the value of Trilith-Leader in `head`; 0: there is none */
     bool is_head_done;
-    char head[ANSWER_HEAD_BYTES_MAX];
+    char head[RESPONSE_HEAD_BYTES_MAX];
     /* HTTP/2 */
     uint32_t stream; /* of the last request; 0: none yet */
     bool is_get;
@@ -37,10 +37,10 @@ struct answer {
 struct protocol {
     size_t value_bytes_max;
     /* Writes the request, returns its length. value NULL: a get. */
-    size_t (*write)(struct answer *answer, char *out_request, const char *key, const char *value,
-                    size_t value_bytes);
+    size_t (*write)(struct response *response, char *out_request, const char *key,
+                    const char *value, size_t value_bytes);
     /* Takes what has arrived; true: the answer is complete. */
-    bool (*take)(struct answer *answer, const char *data, size_t count);
+    bool (*take)(struct response *response, const char *data, size_t count);
 };
 
 extern const struct protocol redis_protocol;

@@ -28,15 +28,15 @@ static void fail(const char *message)
 static bool try_transfer(struct trilith_client *client, const char *from, const char *to,
                          int64_t amount)
 {
-    struct trilith_answer answer;
-    enum trilith_status status = trilith_get(client, from, strlen(from), NULL, &answer);
-    if (status != TRILITH_OK && status != TRILITH_NOT_FOUND) fail(answer.message);
-    int64_t balance = status == TRILITH_OK ? strtoll((const char *)answer.body, NULL, 10) : 0;
+    struct trilith_response response;
+    enum trilith_status status = trilith_get(client, from, strlen(from), NULL, &response);
+    if (status != TRILITH_OK && status != TRILITH_NOT_FOUND) fail(response.message);
+    int64_t balance = status == TRILITH_OK ? strtoll((const char *)response.body, NULL, 10) : 0;
     const struct trilith_condition unchanged = {.kind = TRILITH_IF_REVISION,
                                                 .key = from,
                                                 .key_bytes = strlen(from),
-                                                .number = answer.revision};
-    trilith_answer_clear(&answer);
+                                                .number = response.revision};
+    trilith_response_clear(&response);
     if (balance < amount - OVERDRAFT_MAX) fail("the balance is too low");
 
     const struct trilith_op ops[] = {
@@ -48,24 +48,24 @@ static bool try_transfer(struct trilith_client *client, const char *from, const 
         .conditions = &unchanged, .conditions_count = 1, .then_ops = ops, .then_ops_count = 3};
     /* The library retries with the same idempotency key, so the money never moves twice. After
      * TRILITH_UNKNOWN it may have moved once. */
-    status = trilith_transact(client, &txn, NULL, &answer);
-    if (status != TRILITH_OK && status != TRILITH_CONDITION_FAILED) fail(answer.message);
-    const struct trilith_txn_result *result = trilith_txn_result(&answer);
+    status = trilith_txn(client, &txn, NULL, &response);
+    if (status != TRILITH_OK && status != TRILITH_CONDITION_FAILED) fail(response.message);
+    const struct trilith_txn_result *result = trilith_txn_result(&response);
     if (status == TRILITH_OK && result != NULL && result->results_count == 3) {
         printf("transfer %" PRId64 "\n", result->results[2].number);
     }
-    trilith_answer_clear(&answer);
+    trilith_response_clear(&response);
     return status == TRILITH_OK;
 }
 
 static void list_accounts(struct trilith_client *client)
 {
     struct trilith_scan_options options = {.prefix = ACCOUNTS, .prefix_bytes = strlen(ACCOUNTS)};
-    struct trilith_answer previous = {0};
+    struct trilith_response previous = {0};
     do {
-        struct trilith_answer answer;
-        if (trilith_scan(client, &options, &answer) != TRILITH_OK) fail(answer.message);
-        const struct trilith_page *page = trilith_scan_result(&answer);
+        struct trilith_response response;
+        if (trilith_scan(client, &options, &response) != TRILITH_OK) fail(response.message);
+        const struct trilith_page *page = trilith_scan_result(&response);
         if (page == NULL) fail("the response is not a page");
         for (size_t i = 0; i < page->items_count; i++) {
             const struct trilith_item *item = &page->items[i];
@@ -75,10 +75,10 @@ static void list_accounts(struct trilith_client *client)
         /* `next` belongs to this response, which is therefore kept for the next request. */
         options.after = page->next;
         options.after_bytes = page->next_bytes;
-        trilith_answer_clear(&previous);
-        previous = answer;
+        trilith_response_clear(&previous);
+        previous = response;
     } while (options.after != NULL);
-    trilith_answer_clear(&previous);
+    trilith_response_clear(&previous);
 }
 
 static struct trilith_client *create_client(void)

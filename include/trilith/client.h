@@ -11,7 +11,7 @@
  * Linking:    cc program.c $(pkg-config --cflags --libs trilith)
  * Thread:     one thread per trilith_client; any number of clients.
  * Blocking:   every request, up to the timeout. A watch and the wait for a lock have no limit.
- * Ownership:  the caller owns what it passes in; responses are freed with trilith_answer_clear().
+ * Ownership:  the caller owns what it passes in; responses are freed with trilith_response_clear().
  */
 
 #ifndef TRILITH_CLIENT_H
@@ -55,7 +55,7 @@ struct trilith_header {
     const char *value;
 };
 
-struct trilith_answer {
+struct trilith_response {
     int http_status; /* 0: no response arrived */
     uint8_t *body;   /* followed by a NUL, which body_bytes does not count */
     size_t body_bytes;
@@ -64,10 +64,10 @@ struct trilith_answer {
     uint32_t ttl_s;    /* about the seconds that the key has left, or a lease's TTL; 0: none */
     uint64_t lease;    /* the key's lease, or the lease that the request was about; 0: none */
     bool replayed;
-    char node[280];   /* Trilith-Node */
-    char leader[280]; /* Trilith-Leader; "": there was none */
-    char token[64];   /* Trilith-Token */
-    char code[64];    /* the error code, if any */
+    char node[280];        /* Trilith-Node */
+    char leader[280];      /* Trilith-Leader; "": there was none */
+    char causal_token[64]; /* Trilith-Token */
+    char code[64];         /* the error code, if any */
     /* Unless TRILITH_OK: the error message, or why no response arrived. */
     char message[TRILITH_MESSAGE_BYTES];
     uint32_t attempts_count;
@@ -117,11 +117,11 @@ const char *trilith_client_endpoint(const struct trilith_client *client);
 /* Sets how long a node may send nothing before the client tries the next one. 0, the default: the
  * time left, divided by the number of endpoints, but at least one second, and at least six for a
  * count, because a node may take five seconds for it. */
-void trilith_client_set_silence(struct trilith_client *client, uint32_t seconds);
+void trilith_client_set_idle_timeout(struct trilith_client *client, uint32_t seconds);
 
 /* Sets how long the look-up of an endpoint's name may take before the timeout of a request begins.
  * 0, the default: the timeout includes the look-up. */
-void trilith_client_set_lookup(struct trilith_client *client, uint32_t seconds);
+void trilith_client_set_resolve_timeout(struct trilith_client *client, uint32_t seconds);
 
 /* Routing is on by default. After eight responses have named another node as the leader of a key,
  * the client sends requests for single keys directly to the leaders, except for local reads. It
@@ -164,17 +164,17 @@ void trilith_client_set_stop(struct trilith_client *client, bool (*is_stopped)(v
 enum trilith_status trilith_request(struct trilith_client *client, const char *method,
                                     const char *path, const void *body, size_t body_bytes,
                                     const struct trilith_header *headers, bool is_write,
-                                    struct trilith_answer *out_answer);
+                                    struct trilith_response *out_response);
 /* Sends a write that accepts no Idempotency-Key. It is retried only while it was certainly not
  * executed, and ends with TRILITH_UNKNOWN after the first attempt that may have been. */
 enum trilith_status trilith_request_once(struct trilith_client *client, const char *method,
                                          const char *path, const void *body, size_t body_bytes,
                                          const struct trilith_header *headers,
-                                         struct trilith_answer *out_answer);
-void trilith_answer_clear(struct trilith_answer *answer);
+                                         struct trilith_response *out_response);
+void trilith_response_clear(struct trilith_response *response);
 
 enum trilith_status trilith_get(struct trilith_client *client, const void *key, size_t key_bytes,
-                                const char *consistency, struct trilith_answer *out_answer);
+                                const char *consistency, struct trilith_response *out_response);
 
 struct trilith_write_options {
     const char *content_type;    /* NULL: application/octet-stream */
@@ -192,23 +192,23 @@ struct trilith_write_options {
 enum trilith_status trilith_put(struct trilith_client *client, const void *key, size_t key_bytes,
                                 const void *value, size_t value_bytes,
                                 const struct trilith_write_options *options,
-                                struct trilith_answer *out_answer);
+                                struct trilith_response *out_response);
 enum trilith_status trilith_append(struct trilith_client *client, const void *key, size_t key_bytes,
                                    const void *value, size_t value_bytes,
                                    const struct trilith_write_options *options,
-                                   struct trilith_answer *out_answer);
+                                   struct trilith_response *out_response);
 enum trilith_status trilith_incr(struct trilith_client *client, const void *key, size_t key_bytes,
                                  int64_t by, const struct trilith_write_options *options,
-                                 struct trilith_answer *out_answer);
+                                 struct trilith_response *out_response);
 /* Returns the new value from the response of trilith_incr(), or false if the response has none. */
-bool trilith_incr_result(const struct trilith_answer *answer, int64_t *out_value);
+bool trilith_incr_result(const struct trilith_response *response, int64_t *out_value);
 enum trilith_status trilith_delete(struct trilith_client *client, const void *key, size_t key_bytes,
                                    const struct trilith_write_options *options,
-                                   struct trilith_answer *out_answer);
+                                   struct trilith_response *out_response);
 /* Gives an existing key the TTL or the lease of the options, and keeps its value and revision. */
 enum trilith_status trilith_touch(struct trilith_client *client, const void *key, size_t key_bytes,
                                   const struct trilith_write_options *options,
-                                  struct trilith_answer *out_answer);
+                                  struct trilith_response *out_response);
 
 /* Keys of a range; NULL: no such bound. */
 struct trilith_scan_options {
@@ -232,7 +232,7 @@ struct trilith_scan_options {
  * or none, although more pages follow. */
 enum trilith_status trilith_scan(struct trilith_client *client,
                                  const struct trilith_scan_options *options,
-                                 struct trilith_answer *out_answer);
+                                 struct trilith_response *out_response);
 
 /* A key of a scan or a transaction. The key and the value may contain any bytes. Each is followed
  * by a NUL, which its size does not count. */
@@ -256,9 +256,9 @@ struct trilith_page {
     size_t next_bytes;
 };
 
-/* Decodes the response of trilith_scan(). The page is valid until trilith_answer_clear(). Returns
+/* Decodes the response of trilith_scan(). The page is valid until trilith_response_clear(). Returns
  * NULL if the response is not a page, or if memory is exhausted. */
-const struct trilith_page *trilith_scan_result(struct trilith_answer *answer);
+const struct trilith_page *trilith_scan_result(struct trilith_response *response);
 
 /* ---- transactions ---- */
 
@@ -312,16 +312,15 @@ struct trilith_transaction {
 
 /* Executes one branch atomically. TRILITH_CONDITION_FAILED means that it was the `else` branch. If
  * `idempotency_key` is NULL, the client generates one. */
-enum trilith_status trilith_transact(struct trilith_client *client,
-                                     const struct trilith_transaction *txn,
-                                     const char *idempotency_key,
-                                     struct trilith_answer *out_answer);
+enum trilith_status trilith_txn(struct trilith_client *client,
+                                const struct trilith_transaction *txn, const char *idempotency_key,
+                                struct trilith_response *out_response);
 /* Executes a transaction {"if":[...],"then":[...],"else":[...]}. TRILITH_CONDITION_FAILED: the
  * `else` branch was executed. The response's body is JSON. Only the idempotency key of the options
  * is used; NULL: the client makes one. */
-enum trilith_status trilith_txn(struct trilith_client *client, const char *json, size_t json_bytes,
-                                const struct trilith_write_options *options,
-                                struct trilith_answer *out_answer);
+enum trilith_status trilith_txn_json(struct trilith_client *client, const char *json,
+                                     size_t json_bytes, const struct trilith_write_options *options,
+                                     struct trilith_response *out_response);
 
 struct trilith_op_result {
     struct trilith_item item; /* only a get has a value and a content type */
@@ -338,9 +337,9 @@ struct trilith_txn_result {
     size_t results_count;
 };
 
-/* Decodes the response of trilith_transact() or trilith_txn(). The result is valid until
- * trilith_answer_clear(). Returns NULL if no branch was executed, or if memory is exhausted. */
-const struct trilith_txn_result *trilith_txn_result(struct trilith_answer *answer);
+/* Decodes the response of trilith_txn() or trilith_txn_json(). The result is valid until
+ * trilith_response_clear(). Returns NULL if no branch was executed, or if memory is exhausted. */
+const struct trilith_txn_result *trilith_txn_result(struct trilith_response *response);
 
 /* ---- ranges ---- */
 
@@ -361,7 +360,7 @@ struct trilith_range {
 enum trilith_status trilith_delete_range(struct trilith_client *client,
                                          const struct trilith_range *range,
                                          const struct trilith_write_options *options,
-                                         struct trilith_answer *out_answer);
+                                         struct trilith_response *out_response);
 
 /* ---- watches ---- */
 
@@ -396,7 +395,7 @@ struct trilith_watch_options {
  *                      after the position; the caller then has to read the keys again. */
 enum trilith_status trilith_watch(struct trilith_client *client,
                                   const struct trilith_watch_options *options,
-                                  struct trilith_answer *out_answer);
+                                  struct trilith_response *out_response);
 
 /* ---- leases ----
  *
@@ -405,19 +404,19 @@ enum trilith_status trilith_watch(struct trilith_client *client,
 
 enum trilith_status trilith_lease_grant(struct trilith_client *client, uint32_t ttl_s,
                                         const struct trilith_write_options *options,
-                                        struct trilith_answer *out_answer);
+                                        struct trilith_response *out_response);
 /* `ttl_s` is the lease's TTL if the caller knows it, or 0. With it, the client leaves a node that
  * does not respond early enough to renew the lease at another one. */
 enum trilith_status trilith_lease_renew(struct trilith_client *client, uint64_t lease,
-                                        uint32_t ttl_s, struct trilith_answer *out_answer);
+                                        uint32_t ttl_s, struct trilith_response *out_response);
 /* Reads the lease with one page of its keys. `after` is `next` of the previous page, or NULL. */
 enum trilith_status trilith_lease_get(struct trilith_client *client, uint64_t lease,
                                       const void *after, size_t after_bytes,
-                                      struct trilith_answer *out_answer);
+                                      struct trilith_response *out_response);
 /* Ends the lease and deletes its keys. */
 enum trilith_status trilith_lease_revoke(struct trilith_client *client, uint64_t lease,
                                          const struct trilith_write_options *options,
-                                         struct trilith_answer *out_answer);
+                                         struct trilith_response *out_response);
 
 /* ---- locks ---- */
 
@@ -442,14 +441,14 @@ uint64_t trilith_lock_clock_ms(void);
  * does not wait or was stopped. Waiters have no order. After TRILITH_UNKNOWN the key may exist: the
  * next call with this struct recognizes it, and otherwise it expires. */
 enum trilith_status trilith_lock_acquire(struct trilith_client *client, struct trilith_lock *lock,
-                                         bool waits, struct trilith_answer *out_answer);
+                                         bool waits, struct trilith_response *out_response);
 /* Call this after each third of the TTL. It may block beyond the end of the TTL, so another thread
  * or process has to stop the protected work in time. TRILITH_CONDITION_FAILED: the lock is lost. */
 enum trilith_status trilith_lock_renew(struct trilith_client *client, struct trilith_lock *lock,
-                                       struct trilith_answer *out_answer);
+                                       struct trilith_response *out_response);
 /* TRILITH_CONDITION_FAILED: the lock was lost before. After other failures it expires. */
 enum trilith_status trilith_lock_release(struct trilith_client *client, struct trilith_lock *lock,
-                                         struct trilith_answer *out_answer);
+                                         struct trilith_response *out_response);
 
 #ifdef __cplusplus
 }

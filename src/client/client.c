@@ -72,7 +72,7 @@ struct trilith_client {
     bool is_connected; /* libcurl has had a connection, so it may have sent the request */
     char error[CURL_ERROR_SIZE];
     struct client_stream *stream; /* NULL: the response is collected */
-    struct trilith_answer *answer;
+    struct trilith_response *response;
     uint64_t silent_at_ms; /* a stream is given up at this time, unless more of it arrives */
 };
 
@@ -184,12 +184,12 @@ const char *trilith_client_endpoint(const struct trilith_client *client)
     return client->endpoints[client->endpoint];
 }
 
-void trilith_client_set_silence(struct trilith_client *client, uint32_t seconds)
+void trilith_client_set_idle_timeout(struct trilith_client *client, uint32_t seconds)
 {
     client->silence_s = seconds;
 }
 
-void trilith_client_set_lookup(struct trilith_client *client, uint32_t seconds)
+void trilith_client_set_resolve_timeout(struct trilith_client *client, uint32_t seconds)
 {
     client->lookup_s = seconds;
 }
@@ -237,19 +237,19 @@ void client_hurry(struct trilith_client *client, uint32_t ttl_s)
 
 static size_t on_body(char *data, size_t size, size_t count, void *context)
 {
-    struct trilith_answer *answer = context;
+    struct trilith_response *response = context;
     size_t bytes = size * count;
-    if (answer->body_bytes + bytes > BODY_BYTES_MAX) {
+    if (response->body_bytes + bytes > BODY_BYTES_MAX) {
         return 0;
     }
-    uint8_t *body = realloc(answer->body, answer->body_bytes + bytes + 1);
+    uint8_t *body = realloc(response->body, response->body_bytes + bytes + 1);
     if (body == NULL) {
         return 0;
     }
-    memcpy(body + answer->body_bytes, data, bytes);
-    answer->body = body;
-    answer->body_bytes += bytes;
-    answer->body[answer->body_bytes] = '\0';
+    memcpy(body + response->body_bytes, data, bytes);
+    response->body = body;
+    response->body_bytes += bytes;
+    response->body[response->body_bytes] = '\0';
     return bytes;
 }
 
@@ -258,7 +258,7 @@ static size_t on_stream(char *data, size_t size, size_t count, void *context)
     struct trilith_client *client = context;
     long status = 0;
     (void)curl_easy_getinfo(client->curl, CURLINFO_RESPONSE_CODE, &status);
-    if (status != 200) return on_body(data, size, count, client->answer);
+    if (status != 200) return on_body(data, size, count, client->response);
     if (!client->stream->take(client->stream, data, size * count)) return 0;
     /* The clock is read afterwards, because a slow consumer is not a silent node. */
     client->silent_at_ms = clock_ms() + client->stream->silence_ms;
@@ -307,52 +307,54 @@ static bool header_is(const char *line, size_t count, const char *name, char *ou
 
 static size_t on_header(char *data, size_t size, size_t count, void *context)
 {
-    struct trilith_answer *answer = context;
+    struct trilith_response *response = context;
     size_t bytes = size * count;
     char text[64];
     if (header_is(data, bytes, "ETag", text, sizeof text)) {
         /* A proxy that compresses responses turns "7" into W/"7" or "7-gzip". */
-        answer->revision = strtoull(text + strspn(text, "W/\""), NULL, 10);
+        response->revision = strtoull(text + strspn(text, "W/\""), NULL, 10);
     } else if (header_is(data, bytes, "Trilith-Replayed", text, sizeof text)) {
-        answer->replayed = strcmp(text, "true") == 0;
+        response->replayed = strcmp(text, "true") == 0;
     } else if (header_is(data, bytes, "Trilith-TTL", text, sizeof text)) {
-        answer->ttl_s = (uint32_t)strtoul(text, NULL, 10);
+        response->ttl_s = (uint32_t)strtoul(text, NULL, 10);
     } else if (header_is(data, bytes, "Trilith-Lease", text, sizeof text)) {
-        answer->lease = strtoull(text, NULL, 10);
-    } else if (!header_is(data, bytes, "Trilith-Node", answer->node, sizeof answer->node) &&
-               !header_is(data, bytes, "Trilith-Leader", answer->leader, sizeof answer->leader) &&
-               !header_is(data, bytes, "Trilith-Token", answer->token, sizeof answer->token)) {
-        (void)header_is(data, bytes, "Content-Type", answer->content_type,
-                        sizeof answer->content_type);
+        response->lease = strtoull(text, NULL, 10);
+    } else if (!header_is(data, bytes, "Trilith-Node", response->node, sizeof response->node) &&
+               !header_is(data, bytes, "Trilith-Leader", response->leader,
+                          sizeof response->leader) &&
+               !header_is(data, bytes, "Trilith-Token", response->causal_token,
+                          sizeof response->causal_token)) {
+        (void)header_is(data, bytes, "Content-Type", response->content_type,
+                        sizeof response->content_type);
     }
     return bytes;
 }
 
 /* The server's HTTP parser refuses a request with a line of plain text, or without a body. */
-static void take_plain_reason(struct trilith_answer *answer)
+static void take_plain_reason(struct trilith_response *response)
 {
-    const char *text = answer->body != NULL ? (const char *)answer->body : "";
+    const char *text = response->body != NULL ? (const char *)response->body : "";
     int count = (int)strcspn(text, "\r\n");
-    (void)snprintf(answer->message, sizeof answer->message, "%.*s%sHTTP %d", count, text,
-                   count > 0 ? ", " : "", answer->http_status);
+    (void)snprintf(response->message, sizeof response->message, "%.*s%sHTTP %d", count, text,
+                   count > 0 ? ", " : "", response->http_status);
 }
 
 /* Reads code, message and outcome of an error body; without one only a message is made. */
-static void parse_error(struct trilith_answer *answer, char *out_outcome, size_t outcome_bytes)
+static void parse_error(struct trilith_response *response, char *out_outcome, size_t outcome_bytes)
 {
     out_outcome[0] = '\0';
-    if (answer->http_status < 400) {
+    if (response->http_status < 400) {
         return;
     }
-    take_plain_reason(answer);
-    json_t *root = json_loadb((const char *)answer->body, answer->body_bytes, 0, NULL);
+    take_plain_reason(response);
+    json_t *root = json_loadb((const char *)response->body, response->body_bytes, 0, NULL);
     const char *code = NULL;
     const char *message = NULL;
     const char *outcome = NULL;
     if (root != NULL && json_unpack(root, "{s:{s:s, s?s, s?s}}", "error", "code", &code, "message",
                                     &message, "outcome", &outcome) == 0) {
-        (void)snprintf(answer->code, sizeof answer->code, "%s", code);
-        (void)snprintf(answer->message, sizeof answer->message, "%s",
+        (void)snprintf(response->code, sizeof response->code, "%s", code);
+        (void)snprintf(response->message, sizeof response->message, "%s",
                        message != NULL ? message : "");
         (void)snprintf(out_outcome, outcome_bytes, "%s", outcome != NULL ? outcome : "");
     }
@@ -379,11 +381,11 @@ enum client_verdict client_judge(int http_status, const char *outcome)
 /* Describes a handshake that a repeat would not complete either. Returns false for other errors,
  * such as a node that ends during the handshake. libcurl tells these apart only in its text. */
 static bool describe_tls_failure(const struct trilith_client *client, const char *endpoint,
-                                 CURLcode code, struct trilith_answer *answer)
+                                 CURLcode code, struct trilith_response *response)
 {
     const char *error = client->error;
     if (code == CURLE_PEER_FAILED_VERIFICATION || code == CURLE_SSL_CACERT_BADFILE) {
-        (void)snprintf(answer->message, sizeof answer->message,
+        (void)snprintf(response->message, sizeof response->message,
                        "%.150s: the certificate is not accepted (%.200s); %s", endpoint, error,
                        client_certificate_advice(error));
         return true;
@@ -393,7 +395,7 @@ static bool describe_tls_failure(const struct trilith_client *client, const char
                     strstr(error, "packet length too long") != NULL ||
                     strstr(error, "record layer failure") != NULL;
     if (code != CURLE_SSL_CONNECT_ERROR || !is_plain) return false;
-    (void)snprintf(answer->message, sizeof answer->message,
+    (void)snprintf(response->message, sizeof response->message,
                    "%s: the node has no TLS; " CLIENT_ADVICE_PLAIN, endpoint);
     return true;
 }
@@ -402,12 +404,12 @@ static bool describe_tls_failure(const struct trilith_client *client, const char
  * breaks after the request, libcurl connects again, and returns the error of that attempt. */
 static enum client_verdict judge_transport(const struct trilith_client *client,
                                            const char *endpoint, CURLcode code,
-                                           struct trilith_answer *answer)
+                                           struct trilith_response *response)
 {
-    bool is_tls_failure = describe_tls_failure(client, endpoint, code, answer);
+    bool is_tls_failure = describe_tls_failure(client, endpoint, code, response);
     if (!is_tls_failure) {
         if (code == CURLE_ABORTED_BY_CALLBACK) code = CURLE_OPERATION_TIMEDOUT; /* on_progress() */
-        (void)snprintf(answer->message, sizeof answer->message, "%s: %s", endpoint,
+        (void)snprintf(response->message, sizeof response->message, "%s: %s", endpoint,
                        curl_easy_strerror(code));
     }
     if (client->is_connected) return CLIENT_MAYBE_EXECUTED;
@@ -421,22 +423,23 @@ static bool has_token(const struct trilith_client *client)
 
 /* The node's own message is written for users of curl. */
 static void advise(const struct trilith_client *client, const char *endpoint,
-                   struct trilith_answer *answer)
+                   struct trilith_response *response)
 {
-    if (strcmp(answer->code, "tls_required") == 0) {
-        (void)snprintf(answer->message, sizeof answer->message,
+    if (strcmp(response->code, "tls_required") == 0) {
+        (void)snprintf(response->message, sizeof response->message,
                        "%s accepts requests only over TLS; " CLIENT_ADVICE_TLS, endpoint);
-    } else if (strcmp(answer->code, "unauthenticated") == 0 && !has_token(client)) {
-        size_t at = strlen(answer->message);
-        (void)snprintf(answer->message + at, sizeof answer->message - at, "; " CLIENT_ADVICE_TOKEN);
+    } else if (strcmp(response->code, "unauthenticated") == 0 && !has_token(client)) {
+        size_t at = strlen(response->message);
+        (void)snprintf(response->message + at, sizeof response->message - at,
+                       "; " CLIENT_ADVICE_TOKEN);
     }
 }
 
-static void answer_begin(struct trilith_answer *answer)
+static void response_begin(struct trilith_response *response)
 {
-    uint32_t attempts_count = answer->attempts_count + 1;
-    free(answer->body);
-    *answer = (struct trilith_answer){.attempts_count = attempts_count};
+    uint32_t attempts_count = response->attempts_count + 1;
+    free(response->body);
+    *response = (struct trilith_response){.attempts_count = attempts_count};
 }
 
 /* How long a node may send nothing before the client continues with the next one. */
@@ -476,10 +479,10 @@ static CURLcode set_tls(struct trilith_client *client)
 
 /* A stream has no timeout. on_progress() ends it when the node is silent. */
 static void set_stream(struct trilith_client *client, const struct request *request,
-                       struct trilith_answer *answer, uint64_t left_ms)
+                       struct trilith_response *response, uint64_t left_ms)
 {
     uint64_t silence_ms = (uint64_t)silence_s_of(client, request, left_ms) * 1000u;
-    client->answer = answer;
+    client->response = response;
     client->silent_at_ms = clock_ms() + (silence_ms < left_ms ? silence_ms : left_ms);
     (void)curl_easy_setopt(client->curl, CURLOPT_TIMEOUT_MS, 0L);
     (void)curl_easy_setopt(client->curl, CURLOPT_LOW_SPEED_LIMIT, 0L);
@@ -489,7 +492,7 @@ static void set_stream(struct trilith_client *client, const struct request *requ
 }
 
 static void set_request(struct trilith_client *client, const struct request *request,
-                        struct trilith_answer *answer, const char *url)
+                        struct trilith_response *response, const char *url)
 {
     CURL *curl = client->curl;
     uint64_t now = clock_ms();
@@ -532,9 +535,9 @@ static void set_request(struct trilith_client *client, const struct request *req
     }
     (void)curl_easy_setopt(curl, CURLOPT_HTTPHEADER, request->headers);
     (void)curl_easy_setopt(curl, CURLOPT_WRITEFUNCTION, on_body);
-    (void)curl_easy_setopt(curl, CURLOPT_WRITEDATA, answer);
+    (void)curl_easy_setopt(curl, CURLOPT_WRITEDATA, response);
     (void)curl_easy_setopt(curl, CURLOPT_HEADERFUNCTION, on_header);
-    (void)curl_easy_setopt(curl, CURLOPT_HEADERDATA, answer);
+    (void)curl_easy_setopt(curl, CURLOPT_HEADERDATA, response);
     if (request->body != NULL) {
         (void)curl_easy_setopt(curl, CURLOPT_POSTFIELDS, request->body);
         (void)curl_easy_setopt(curl, CURLOPT_POSTFIELDSIZE_LARGE, (curl_off_t)request->body_bytes);
@@ -544,24 +547,24 @@ static void set_request(struct trilith_client *client, const struct request *req
     } else {
         (void)curl_easy_setopt(curl, CURLOPT_CUSTOMREQUEST, request->method);
     }
-    if (request->stream != NULL) set_stream(client, request, answer, left_ms);
+    if (request->stream != NULL) set_stream(client, request, response, left_ms);
 }
 
 /* Sends the request once. `hint` is the result of client_names_await() for the endpoint. */
 static enum client_verdict transfer(struct trilith_client *client, const char *endpoint,
                                     const char *hint, const struct request *request,
-                                    struct trilith_answer *answer)
+                                    struct trilith_response *response)
 {
     size_t url_bytes = strlen(request->path) + ENDPOINT_BYTES_MAX + sizeof CLIENT_SCHEME_TLS;
     char *url = malloc(url_bytes);
     if (url == NULL) {
-        (void)snprintf(answer->message, sizeof answer->message, "out of memory");
+        (void)snprintf(response->message, sizeof response->message, "out of memory");
         return CLIENT_NOT_EXECUTED;
     }
     bool uses_tls = client_uses_tls(endpoint, client->credentials);
     (void)snprintf(url, url_bytes, "%s%s%s", uses_tls ? CLIENT_SCHEME_TLS : CLIENT_SCHEME_PLAIN,
                    endpoint + strlen(client_scheme_of(endpoint)), request->path);
-    set_request(client, request, answer, url);
+    set_request(client, request, response, url);
     struct curl_slist *hints = hint[0] != '\0' ? curl_slist_append(NULL, hint) : NULL;
     (void)curl_easy_setopt(client->curl, CURLOPT_RESOLVE, hints);
     CURLcode code = uses_tls ? set_tls(client) : CURLE_OK;
@@ -569,35 +572,36 @@ static enum client_verdict transfer(struct trilith_client *client, const char *e
     (void)curl_easy_setopt(client->curl, CURLOPT_RESOLVE, NULL);
     curl_slist_free_all(hints);
     free(url);
-    if (code != CURLE_OK) return judge_transport(client, endpoint, code, answer);
+    if (code != CURLE_OK) return judge_transport(client, endpoint, code, response);
     long status = 0;
     (void)curl_easy_getinfo(client->curl, CURLINFO_RESPONSE_CODE, &status);
-    answer->http_status = (int)status;
+    response->http_status = (int)status;
     char outcome[32];
-    parse_error(answer, outcome, sizeof outcome);
-    advise(client, endpoint, answer);
-    return client_judge(answer->http_status, outcome);
+    parse_error(response, outcome, sizeof outcome);
+    advise(client, endpoint, response);
+    return client_judge(response->http_status, outcome);
 }
 
 static enum client_verdict send_to(struct trilith_client *client, uint32_t index, const char *hint,
-                                   const struct request *request, struct trilith_answer *answer)
+                                   const struct request *request, struct trilith_response *response)
 {
-    enum client_verdict verdict = transfer(client, client->endpoints[index], hint, request, answer);
+    enum client_verdict verdict =
+        transfer(client, client->endpoints[index], hint, request, response);
     _Static_assert(ENDPOINTS_MAX <= 32, "a set of endpoints has 32 bits");
     client->silent &= ~(1u << index);
-    if (answer->http_status == 0) client->silent |= 1u << index;
+    if (response->http_status == 0) client->silent |= 1u << index;
     return verdict;
 }
 
 /* Clears the response. The id is "" if the response has none, or the node has no cluster yet. */
-static void take_cluster_id(struct trilith_answer *answer, char out_id[CLUSTER_ID_BYTES])
+static void take_cluster_id(struct trilith_response *response, char out_id[CLUSTER_ID_BYTES])
 {
-    json_t *root = json_loadb((const char *)answer->body, answer->body_bytes, 0, NULL);
+    json_t *root = json_loadb((const char *)response->body, response->body_bytes, 0, NULL);
     const char *id = json_string_value(json_object_get(root, "cluster_id"));
     bool has_id = id != NULL && id[strspn(id, "0")] != '\0';
     (void)snprintf(out_id, CLUSTER_ID_BYTES, "%s", has_id ? id : "");
     json_decref(root);
-    trilith_answer_clear(answer);
+    trilith_response_clear(response);
 }
 
 /* Reads the id of the endpoint's cluster, which is "" if the node has no cluster yet. Unless the
@@ -605,15 +609,16 @@ static void take_cluster_id(struct trilith_answer *answer, char out_id[CLUSTER_I
 static enum client_verdict read_cluster_id(struct trilith_client *client, uint32_t index,
                                            const char *hint, uint64_t deadline_ms,
                                            char out_id[CLUSTER_ID_BYTES],
-                                           struct trilith_answer *answer)
+                                           struct trilith_response *response)
 {
     const struct request request = {.method = "GET",
                                     .path = "/v1/status",
                                     .silence_s_min = CLIENT_SILENCE_S_MIN,
                                     .deadline_ms = deadline_ms};
-    struct trilith_answer status = {.attempts_count = 0};
+    struct trilith_response status = {.attempts_count = 0};
     enum client_verdict verdict = send_to(client, index, hint, &request, &status);
-    if (verdict != CLIENT_FINAL) memcpy(answer->message, status.message, sizeof answer->message);
+    if (verdict != CLIENT_FINAL)
+        memcpy(response->message, status.message, sizeof response->message);
     take_cluster_id(&status, out_id);
     return verdict;
 }
@@ -621,7 +626,7 @@ static enum client_verdict read_cluster_id(struct trilith_client *client, uint32
 /* Returns whether all other endpoints that respond are in the cluster `id`. They get at most half
  * of the remaining time, and endpoints that have just failed to respond get none. */
 static bool are_others_in(struct trilith_client *client, const char *id, uint64_t deadline_ms,
-                          struct trilith_answer *answer)
+                          struct trilith_response *response)
 {
     uint64_t now_ms = clock_ms();
     uint64_t left_ms = deadline_ms > now_ms ? deadline_ms - now_ms : 0;
@@ -635,10 +640,10 @@ static bool are_others_in(struct trilith_client *client, const char *id, uint64_
         if (!client_names_await(client->names, &resolved, until_ms, hint) || resolved != i)
             continue;
         char other[CLUSTER_ID_BYTES];
-        struct trilith_answer ignored;
+        struct trilith_response ignored;
         (void)read_cluster_id(client, i, hint, until_ms, other, &ignored);
         if (other[0] == '\0' || strcmp(other, id) == 0) continue;
-        (void)snprintf(answer->message, sizeof answer->message,
+        (void)snprintf(response->message, sizeof response->message,
                        "the nodes are in different clusters: %.150s is in %s, %.150s is in %s",
                        client->endpoints[i], other, client->endpoints[client->endpoint], id);
         return false;
@@ -648,21 +653,21 @@ static bool are_others_in(struct trilith_client *client, const char *id, uint64_
 
 /* Returns CLIENT_FINAL if the present endpoint may get the request. */
 static enum client_verdict check_cluster(struct trilith_client *client, const char *hint,
-                                         uint64_t deadline_ms, struct trilith_answer *answer)
+                                         uint64_t deadline_ms, struct trilith_response *response)
 {
     char id[CLUSTER_ID_BYTES];
     enum client_verdict verdict =
-        read_cluster_id(client, client->endpoint, hint, deadline_ms, id, answer);
+        read_cluster_id(client, client->endpoint, hint, deadline_ms, id, response);
     if (verdict != CLIENT_FINAL) {
         return verdict == CLIENT_TLS_FAILED ? verdict : CLIENT_NOT_EXECUTED;
     }
     /* A node that refuses the token names no cluster, and refuses the request as well. */
     if (id[0] == '\0') return CLIENT_FINAL; /* a node without a cluster serves no keys */
     if (client->cluster_id[0] == '\0') {
-        if (!are_others_in(client, id, deadline_ms, answer)) return CLIENT_OTHER_CLUSTER;
+        if (!are_others_in(client, id, deadline_ms, response)) return CLIENT_OTHER_CLUSTER;
         memcpy(client->cluster_id, id, sizeof id);
     } else if (strcmp(id, client->cluster_id) != 0) {
-        (void)snprintf(answer->message, sizeof answer->message,
+        (void)snprintf(response->message, sizeof response->message,
                        "the nodes are in different clusters: %s is in %s, not in %s",
                        client->endpoints[client->endpoint], id, client->cluster_id);
         return CLIENT_OTHER_CLUSTER;
@@ -672,26 +677,26 @@ static enum client_verdict check_cluster(struct trilith_client *client, const ch
 }
 
 static enum client_verdict attempt(struct trilith_client *client, const struct request *whole,
-                                   struct trilith_answer *answer)
+                                   struct trilith_response *response)
 {
     struct request limited = *whole;
     const struct request *request = &limited;
     uint64_t limit_ms = clock_ms() + client->attempt_ms;
     if (client->attempt_ms != 0 && limit_ms < limited.deadline_ms) limited.deadline_ms = limit_ms;
-    answer_begin(answer);
+    response_begin(response);
     char hint[CLIENT_HINT_BYTES];
     if (!client_names_await(client->names, &client->endpoint, request->deadline_ms, hint)) {
-        (void)snprintf(answer->message, sizeof answer->message, "%s: the name is not found",
+        (void)snprintf(response->message, sizeof response->message, "%s: the name is not found",
                        client->endpoints[client->endpoint]);
         return CLIENT_NOT_EXECUTED;
     }
     if (client->checks_cluster && client->endpoint != client->trusted) {
-        enum client_verdict verdict = check_cluster(client, hint, request->deadline_ms, answer);
+        enum client_verdict verdict = check_cluster(client, hint, request->deadline_ms, response);
         if (verdict != CLIENT_FINAL) return verdict;
     }
-    enum client_verdict verdict = send_to(client, client->endpoint, hint, request, answer);
+    enum client_verdict verdict = send_to(client, client->endpoint, hint, request, response);
     /* After a lost connection, another process may have this address. */
-    if (answer->http_status == 0) client->trusted = ENDPOINTS_MAX;
+    if (response->http_status == 0) client->trusted = ENDPOINTS_MAX;
     return verdict;
 }
 
@@ -713,10 +718,10 @@ static bool may_route(const struct trilith_client *client, const struct request 
 }
 
 static void learn_leader(struct trilith_client *client, const struct request *request,
-                         const struct trilith_answer *answer)
+                         const struct trilith_response *response)
 {
-    if (answer->leader[0] == '\0' || !may_route(client, request)) return;
-    client_routes_learn(&client->routes, request->tablet, answer->leader);
+    if (response->leader[0] == '\0' || !may_route(client, request)) return;
+    client_routes_learn(&client->routes, request->tablet, response->leader);
 }
 
 /* The id is "" after any failure. */
@@ -727,9 +732,9 @@ static void ask_cluster_id(struct trilith_client *client, const char *endpoint, 
                                     .path = "/v1/tablets",
                                     .silence_s_min = CLIENT_SILENCE_S_MIN,
                                     .deadline_ms = deadline_ms};
-    struct trilith_answer answer = {.attempts_count = 0};
-    (void)transfer(client, endpoint, hint, &request, &answer);
-    take_cluster_id(&answer, out_id);
+    struct trilith_response response = {.attempts_count = 0};
+    (void)transfer(client, endpoint, hint, &request, &response);
+    take_cluster_id(&response, out_id);
 }
 
 /* Returns whether the node at `endpoint` is in the cluster of the present endpoint. Where the
@@ -752,7 +757,7 @@ static bool is_in_cluster(struct trilith_client *client, const char *endpoint, c
 static enum client_verdict send_to_leader(struct trilith_client *client,
                                           struct client_leader *leader,
                                           const struct request *request,
-                                          struct trilith_answer *answer)
+                                          struct trilith_response *response)
 {
     char endpoint[sizeof CLIENT_SCHEME_TLS + ENDPOINT_BYTES_MAX];
     (void)snprintf(endpoint, sizeof endpoint, "%s%s",
@@ -764,15 +769,15 @@ static enum client_verdict send_to_leader(struct trilith_client *client,
     if (!client_names_await(leader->names, &place, check_ms, hint)) return CLIENT_NOT_EXECUTED;
     if (!leader->is_checked) leader->is_checked = is_in_cluster(client, endpoint, hint, check_ms);
     if (!leader->is_checked) return CLIENT_NOT_EXECUTED;
-    answer_begin(answer);
-    return transfer(client, endpoint, hint, request, answer);
+    response_begin(response);
+    return transfer(client, endpoint, hint, request, response);
 }
 
 /* Tries the leader of the request's tablet, if one is known, for at most half of the time. Unless
  * the verdict is CLIENT_FINAL, the request has to go to the endpoints. */
 static enum client_verdict attempt_routed(struct trilith_client *client,
                                           const struct request *whole,
-                                          struct trilith_answer *answer)
+                                          struct trilith_response *response)
 {
     if (!may_route(client, whole)) return CLIENT_NOT_EXECUTED;
     uint64_t begin_ms = clock_ms();
@@ -782,8 +787,8 @@ static enum client_verdict attempt_routed(struct trilith_client *client,
     struct request request = *whole;
     request.is_routed = true;
     request.deadline_ms = begin_ms + (half_ms < ROUTED_MS_MAX ? half_ms : ROUTED_MS_MAX);
-    enum client_verdict verdict = send_to_leader(client, leader, &request, answer);
-    int status = answer->http_status;
+    enum client_verdict verdict = send_to_leader(client, leader, &request, response);
+    int status = response->http_status;
     if (status == 0) {
         uint64_t now_ms = clock_ms();
         client_routes_note_failure(&client->routes, leader, now_ms - begin_ms, now_ms);
@@ -796,18 +801,18 @@ static enum client_verdict attempt_routed(struct trilith_client *client,
         return verdict;
     }
     client_routes_note_success(&client->routes, leader);
-    learn_leader(client, whole, answer);
+    learn_leader(client, whole, response);
     return verdict;
 }
 
 /* ---- retries ---- */
 
-static enum trilith_status status_of_answer(const struct trilith_answer *answer)
+static enum trilith_status status_of_response(const struct trilith_response *response)
 {
-    if (answer->http_status >= 200 && answer->http_status < 300) {
+    if (response->http_status >= 200 && response->http_status < 300) {
         return TRILITH_OK;
     }
-    switch (answer->http_status) {
+    switch (response->http_status) {
     case 404:
         return TRILITH_NOT_FOUND;
     case 412:
@@ -824,18 +829,18 @@ bool client_is_over(uint64_t elapsed_ms, uint64_t timeout_ms, bool is_unknown)
 
 /* The last refusal by a node that had waited itself, for a leader or a quorum. */
 struct refusal {
-    uint64_t waited_ms;           /* 0: there was none */
-    struct trilith_answer answer; /* without its body */
+    uint64_t waited_ms;               /* 0: there was none */
+    struct trilith_response response; /* without its body */
 };
 
-static void note_refusal(struct refusal *refusal, const struct trilith_answer *answer,
+static void note_refusal(struct refusal *refusal, const struct trilith_response *response,
                          uint64_t waited_ms)
 {
-    if (answer->http_status != 503 || waited_ms < WAITED_MS_MIN) return;
+    if (response->http_status != 503 || waited_ms < WAITED_MS_MIN) return;
     refusal->waited_ms = waited_ms;
-    refusal->answer = *answer;
-    refusal->answer.body = NULL;
-    refusal->answer.body_bytes = 0;
+    refusal->response = *response;
+    refusal->response.body = NULL;
+    refusal->response.body_bytes = 0;
 }
 
 /* Whether the refusal is the answer: everyone has been asked, or there is no time to be refused
@@ -862,18 +867,18 @@ static bool note_tls(struct trilith_client *client, enum client_verdict verdict)
 
 /* Only an operator can end this refusal. Each endpoint has a turn, because a node may not have
  * applied the end of the upgrade yet. */
-static bool is_not_enabled(const struct trilith_client *client, const struct trilith_answer *answer,
-                           uint32_t tried)
+static bool is_not_enabled(const struct trilith_client *client,
+                           const struct trilith_response *response, uint32_t tried)
 {
-    return tried >= client->endpoints_count && strcmp(answer->code, "not_enabled") == 0;
+    return tried >= client->endpoints_count && strcmp(response->code, "not_enabled") == 0;
 }
 
 /* Attempts until an answer is final, repeating is not allowed, or the time is over. */
 static enum trilith_status run(struct trilith_client *client, const struct request *request,
-                               struct trilith_answer *answer)
+                               struct trilith_response *response)
 {
-    enum client_verdict routed = attempt_routed(client, request, answer);
-    if (routed == CLIENT_FINAL) return status_of_answer(answer);
+    enum client_verdict routed = attempt_routed(client, request, response);
+    if (routed == CLIENT_FINAL) return status_of_response(response);
     struct refusal refusal = {.waited_ms = 0};
     bool is_unknown = request->is_write && routed == CLIENT_MAYBE_EXECUTED;
     uint32_t pause = PAUSE_MS_MIN;
@@ -881,17 +886,18 @@ static enum trilith_status run(struct trilith_client *client, const struct reque
     if (!client->is_single_attempt) client->tls_failed = 0;
     for (uint32_t tried = 1;; tried++) {
         uint64_t asked_ms = clock_ms();
-        enum client_verdict verdict = attempt(client, request, answer);
+        enum client_verdict verdict = attempt(client, request, response);
         if (note_tls(client, verdict)) {
-            (void)snprintf(answer->code, sizeof answer->code, TRILITH_CODE_TLS_FAILED);
+            (void)snprintf(response->code, sizeof response->code, TRILITH_CODE_TLS_FAILED);
             return is_unknown ? TRILITH_UNKNOWN : TRILITH_UNAVAILABLE;
         }
-        if (verdict == CLIENT_TLS_FAILED) memcpy(tls_failure, answer->message, sizeof tls_failure);
+        if (verdict == CLIENT_TLS_FAILED)
+            memcpy(tls_failure, response->message, sizeof tls_failure);
         if (verdict == CLIENT_FINAL) {
-            learn_leader(client, request, answer);
+            learn_leader(client, request, response);
             /* A node checks the token before it looks for the result of an earlier attempt. */
-            bool is_denied = answer->http_status == 401 || answer->http_status == 403;
-            return is_unknown && is_denied ? TRILITH_UNKNOWN : status_of_answer(answer);
+            bool is_denied = response->http_status == 401 || response->http_status == 403;
+            return is_unknown && is_denied ? TRILITH_UNKNOWN : status_of_response(response);
         }
         if (verdict == CLIENT_OTHER_CLUSTER) {
             /* The next request of a long-lived client starts at the next endpoint. */
@@ -899,16 +905,16 @@ static enum trilith_status run(struct trilith_client *client, const struct reque
             return is_unknown ? TRILITH_UNKNOWN : TRILITH_ERROR;
         }
         is_unknown |= request->is_write && verdict == CLIENT_MAYBE_EXECUTED;
-        if (is_not_enabled(client, answer, tried)) {
+        if (is_not_enabled(client, response, tried)) {
             return is_unknown ? TRILITH_UNKNOWN : TRILITH_ERROR;
         }
-        if (verdict == CLIENT_NOT_EXECUTED) note_refusal(&refusal, answer, clock_ms() - asked_ms);
+        if (verdict == CLIENT_NOT_EXECUTED) note_refusal(&refusal, response, clock_ms() - asked_ms);
         client->endpoint = (client->endpoint + 1) % client->endpoints_count;
         bool is_round_over = tried % client->endpoints_count == 0;
         if (!is_unknown && is_last_word(client, request, &refusal, is_round_over)) {
-            refusal.answer.attempts_count = answer->attempts_count;
-            free(answer->body);
-            *answer = refusal.answer;
+            refusal.response.attempts_count = response->attempts_count;
+            free(response->body);
+            *response = refusal.response;
             return TRILITH_UNAVAILABLE;
         }
         uint64_t elapsed_ms = clock_ms() - request->begin_ms + (is_round_over ? pause : 0);
@@ -916,8 +922,8 @@ static enum trilith_status run(struct trilith_client *client, const struct reque
             client_is_stopped(client) ||
             client_is_over(elapsed_ms, client->timeout_ms, is_unknown)) {
             /* This explains more than that the last endpoint is down. */
-            if (!is_unknown && answer->http_status == 0 && tls_failure[0] != '\0') {
-                memcpy(answer->message, tls_failure, sizeof tls_failure);
+            if (!is_unknown && response->http_status == 0 && tls_failure[0] != '\0') {
+                memcpy(response->message, tls_failure, sizeof tls_failure);
             }
             return is_unknown ? TRILITH_UNKNOWN : TRILITH_UNAVAILABLE;
         }
@@ -939,15 +945,15 @@ struct following {
 
 /* Makes one attempt. Returns whether the stream has ended for good, and then sets *out_status. */
 static bool follow_once(struct trilith_client *client, struct following *following,
-                        struct trilith_answer *answer, enum trilith_status *out_status)
+                        struct trilith_response *response, enum trilith_status *out_status)
 {
     struct client_stream *stream = following->stream;
     stream->is_over = stream->is_broken = stream->has_served = stream->has_moved = false;
-    stream->failure = (struct trilith_answer){.http_status = 0};
+    stream->failure = (struct trilith_response){.http_status = 0};
     char *path = stream->begin(stream);
     if (path == NULL) {
-        trilith_answer_clear(answer);
-        *out_status = client_fail(answer, TRILITH_ERROR, "out of memory");
+        trilith_response_clear(response);
+        *out_status = client_fail(response, TRILITH_ERROR, "out of memory");
         return true;
     }
     /* However long the timeout is, a node that hangs is left in time. */
@@ -958,17 +964,18 @@ static bool follow_once(struct trilith_client *client, struct following *followi
                                     .silence_s_min = CLIENT_SILENCE_S_MIN,
                                     .deadline_ms = limit_ms,
                                     .stream = stream};
-    enum client_verdict verdict = attempt(client, &request, answer);
+    enum client_verdict verdict = attempt(client, &request, response);
     free(path);
     *out_status = TRILITH_OK;
     if (stream->is_over || client_is_stopped(client)) return true;
     if (stream->failure.message[0] != '\0') {
-        memcpy(answer->code, stream->failure.code, sizeof answer->code);
-        memcpy(answer->message, stream->failure.message, sizeof answer->message);
-    } else if (answer->http_status == 200) {
-        (void)snprintf(answer->message, sizeof answer->message, "the node has ended the stream");
+        memcpy(response->code, stream->failure.code, sizeof response->code);
+        memcpy(response->message, stream->failure.message, sizeof response->message);
+    } else if (response->http_status == 200) {
+        (void)snprintf(response->message, sizeof response->message,
+                       "the node has ended the stream");
     }
-    bool is_compacted = strcmp(answer->code, "compacted") == 0;
+    bool is_compacted = strcmp(response->code, "compacted") == 0;
     if (stream->has_moved) following->compacted = following->tried = 0;
     bool was_compacted = (following->compacted >> client->endpoint & 1) != 0;
     if (stream->has_served && !(is_compacted && was_compacted)) {
@@ -977,7 +984,7 @@ static bool follow_once(struct trilith_client *client, struct following *followi
     following->tried++;
     *out_status = TRILITH_UNAVAILABLE;
     if (note_tls(client, verdict)) {
-        (void)snprintf(answer->code, sizeof answer->code, TRILITH_CODE_TLS_FAILED);
+        (void)snprintf(response->code, sizeof response->code, TRILITH_CODE_TLS_FAILED);
         return true;
     }
     *out_status = TRILITH_ERROR;
@@ -987,30 +994,31 @@ static bool follow_once(struct trilith_client *client, struct following *followi
     }
     /* An error in the stream is not final. If it persists, the next request is refused with it. */
     return stream->is_broken || verdict == CLIENT_OTHER_CLUSTER ||
-           is_not_enabled(client, answer, following->tried) ||
-           (verdict == CLIENT_FINAL && answer->http_status != 200);
+           is_not_enabled(client, response, following->tried) ||
+           (verdict == CLIENT_FINAL && response->http_status != 200);
 }
 
 enum trilith_status client_follow(struct trilith_client *client, struct client_stream *stream,
-                                  struct trilith_answer *out_answer)
+                                  struct trilith_response *out_response)
 {
     struct following following = {.stream = stream, .deadline_ms = clock_ms() + client->timeout_ms};
-    *out_answer = (struct trilith_answer){.attempts_count = 0};
+    *out_response = (struct trilith_response){.attempts_count = 0};
     client->tls_failed = 0;
     enum trilith_status status;
-    while (!follow_once(client, &following, out_answer, &status)) {
+    while (!follow_once(client, &following, out_response, &status)) {
         client->endpoint = (client->endpoint + 1) % client->endpoints_count;
         if (following.tried % client->endpoints_count == 0) pause_ms(PAUSE_MS_MAX);
         if (clock_ms() < following.deadline_ms) continue;
         if (following.compacted == 0) return TRILITH_UNAVAILABLE;
-        trilith_answer_clear(out_answer);
-        status = client_fail(out_answer, TRILITH_UNAVAILABLE,
+        trilith_response_clear(out_response);
+        status = client_fail(out_response, TRILITH_UNAVAILABLE,
                              "some endpoints no longer have the changes after the position, and "
                              "the others do not serve");
-        (void)snprintf(out_answer->code, sizeof out_answer->code, TRILITH_CODE_PARTLY_COMPACTED);
+        (void)snprintf(out_response->code, sizeof out_response->code,
+                       TRILITH_CODE_PARTLY_COMPACTED);
         break;
     }
-    if (status == TRILITH_OK) trilith_answer_clear(out_answer);
+    if (status == TRILITH_OK) trilith_response_clear(out_response);
     return status;
 }
 
@@ -1075,11 +1083,11 @@ static bool make_headers(const struct trilith_header *headers, bool needs_key,
 /* Sets the headers and the times of the request, and sends it. */
 static enum trilith_status submit(struct trilith_client *client, struct request *request,
                                   const struct trilith_header *headers,
-                                  struct trilith_answer *out_answer)
+                                  struct trilith_response *out_response)
 {
-    *out_answer = (struct trilith_answer){.attempts_count = 0};
+    *out_response = (struct trilith_response){.attempts_count = 0};
     if (request->path == NULL || request->path[0] != '/') {
-        (void)snprintf(out_answer->message, sizeof out_answer->message, "a path begins with /");
+        (void)snprintf(out_response->message, sizeof out_response->message, "a path begins with /");
         return TRILITH_USAGE;
     }
     if (client->lookup_s > 0) {
@@ -1091,9 +1099,10 @@ static enum trilith_status submit(struct trilith_client *client, struct request 
     request->deadline_ms = request->begin_ms + client->timeout_ms;
     enum trilith_status status = TRILITH_USAGE;
     if (make_headers(headers, request->is_write && !request->is_once, &request->headers)) {
-        status = run(client, request, out_answer);
+        status = run(client, request, out_response);
     } else {
-        (void)snprintf(out_answer->message, sizeof out_answer->message, "a header is not valid");
+        (void)snprintf(out_response->message, sizeof out_response->message,
+                       "a header is not valid");
     }
     curl_slist_free_all(request->headers);
     return status;
@@ -1102,7 +1111,7 @@ static enum trilith_status submit(struct trilith_client *client, struct request 
 enum trilith_status client_request(struct trilith_client *client, const char *method,
                                    const char *path, const void *body, size_t body_bytes,
                                    const struct trilith_header *headers, bool is_write,
-                                   uint32_t silence_s_min, struct trilith_answer *out_answer)
+                                   uint32_t silence_s_min, struct trilith_response *out_response)
 {
     struct request request = {.method = method,
                               .path = path,
@@ -1110,13 +1119,13 @@ enum trilith_status client_request(struct trilith_client *client, const char *me
                               .body_bytes = body_bytes,
                               .is_write = is_write,
                               .silence_s_min = silence_s_min};
-    return submit(client, &request, headers, out_answer);
+    return submit(client, &request, headers, out_response);
 }
 
 enum trilith_status client_request_routed(struct trilith_client *client, uint32_t tablet,
                                           const char *method, const char *path, const void *body,
                                           size_t body_bytes, const struct trilith_header *headers,
-                                          bool is_write, struct trilith_answer *out_answer)
+                                          bool is_write, struct trilith_response *out_response)
 {
     struct request request = {.method = method,
                               .path = path,
@@ -1125,13 +1134,13 @@ enum trilith_status client_request_routed(struct trilith_client *client, uint32_
                               .is_write = is_write,
                               .silence_s_min = CLIENT_SILENCE_S_MIN,
                               .tablet = tablet};
-    return submit(client, &request, headers, out_answer);
+    return submit(client, &request, headers, out_response);
 }
 
 enum trilith_status trilith_request_once(struct trilith_client *client, const char *method,
                                          const char *path, const void *body, size_t body_bytes,
                                          const struct trilith_header *headers,
-                                         struct trilith_answer *out_answer)
+                                         struct trilith_response *out_response)
 {
     struct request request = {.method = method,
                               .path = path,
@@ -1139,29 +1148,29 @@ enum trilith_status trilith_request_once(struct trilith_client *client, const ch
                               .body_bytes = body_bytes,
                               .is_write = true,
                               .is_once = true};
-    return submit(client, &request, headers, out_answer);
+    return submit(client, &request, headers, out_response);
 }
 
 enum trilith_status trilith_request(struct trilith_client *client, const char *method,
                                     const char *path, const void *body, size_t body_bytes,
                                     const struct trilith_header *headers, bool is_write,
-                                    struct trilith_answer *out_answer)
+                                    struct trilith_response *out_response)
 {
     return client_request(client, method, path, body, body_bytes, headers, is_write,
-                          CLIENT_SILENCE_S_MIN, out_answer);
+                          CLIENT_SILENCE_S_MIN, out_response);
 }
 
-enum trilith_status client_fail(struct trilith_answer *out_answer, enum trilith_status status,
+enum trilith_status client_fail(struct trilith_response *out_response, enum trilith_status status,
                                 const char *message)
 {
-    *out_answer = (struct trilith_answer){.http_status = 0};
-    (void)snprintf(out_answer->message, sizeof out_answer->message, "%s", message);
+    *out_response = (struct trilith_response){.http_status = 0};
+    (void)snprintf(out_response->message, sizeof out_response->message, "%s", message);
     return status;
 }
 
-void trilith_answer_clear(struct trilith_answer *answer)
+void trilith_response_clear(struct trilith_response *response)
 {
-    free(answer->body);
-    free(answer->decoded);
-    *answer = (struct trilith_answer){.http_status = 0};
+    free(response->body);
+    free(response->decoded);
+    *response = (struct trilith_response){.http_status = 0};
 }

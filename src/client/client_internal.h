@@ -21,20 +21,20 @@ char *client_scan_path(const struct trilith_scan_options *options);
 enum trilith_status client_request(struct trilith_client *client, const char *method,
                                    const char *path, const void *body, size_t body_bytes,
                                    const struct trilith_header *headers, bool is_write,
-                                   uint32_t silence_s_min, struct trilith_answer *out_answer);
+                                   uint32_t silence_s_min, struct trilith_response *out_response);
 
 /* Like trilith_request(), for a request that is best sent to the leader of `tablet` (0: none). */
 enum trilith_status client_request_routed(struct trilith_client *client, uint32_t tablet,
                                           const char *method, const char *path, const void *body,
                                           size_t body_bytes, const struct trilith_header *headers,
-                                          bool is_write, struct trilith_answer *out_answer);
+                                          bool is_write, struct trilith_response *out_response);
 
 /* "/v1/watch?" and the options, with `since` in place of theirs ("": none). Malloced; NULL when out
  * of memory. */
 char *client_watch_path(const struct trilith_watch_options *options, const char *since);
 
 /* Initializes the response, sets its message, and returns `status`. */
-enum trilith_status client_fail(struct trilith_answer *out_answer, enum trilith_status status,
+enum trilith_status client_fail(struct trilith_response *out_response, enum trilith_status status,
                                 const char *message);
 
 bool client_is_stopped(const struct trilith_client *client);
@@ -56,21 +56,21 @@ struct client_stream {
     void *context;
     uint32_t silence_ms; /* after the first piece */
     /* `take` sets these. They are reset before each attempt. */
-    bool is_over;                  /* the owner wants no more */
-    bool is_broken;                /* another attempt would fail in the same way */
-    bool has_served;               /* the node has sent something useful */
-    bool has_moved;                /* the next attempt will have a later position */
-    struct trilith_answer failure; /* the code and the message of an error in the stream */
+    bool is_over;                    /* the owner wants no more */
+    bool is_broken;                  /* another attempt would fail in the same way */
+    bool has_served;                 /* the node has sent something useful */
+    bool has_moved;                  /* the next attempt will have a later position */
+    struct trilith_response failure; /* the code and the message of an error in the stream */
 };
 
 /* Reads the stream from one endpoint after the other. Returns as trilith_watch() does. */
 enum trilith_status client_follow(struct trilith_client *client, struct client_stream *stream,
-                                  struct trilith_answer *out_answer);
+                                  struct trilith_response *out_response);
 
 /* Like trilith_watch(), with another limit for the silence of an open watch. */
 enum trilith_status client_watch(struct trilith_client *client,
                                  const struct trilith_watch_options *options, uint32_t silence_ms,
-                                 struct trilith_answer *out_answer);
+                                 struct trilith_response *out_response);
 
 /* ---- client_names.c ---- */
 

@@ -30,32 +30,32 @@ uint64_t trilith_lock_clock_ms(void)
 
 /* Renews or releases the lock. */
 static enum trilith_status change(struct trilith_client *client, const struct trilith_lock *lock,
-                                  bool is_release, struct trilith_answer *out_answer)
+                                  bool is_release, struct trilith_response *out_response)
 {
     /* Without a revision, the request would have no condition. */
-    if (lock->fence == 0) return client_fail(out_answer, TRILITH_USAGE, "the lock is not held");
+    if (lock->fence == 0) return client_fail(out_response, TRILITH_USAGE, "the lock is not held");
     const struct trilith_write_options options = {.if_match = lock->fence,
                                                   .ttl_s = is_release ? 0 : lock->ttl_s};
     client_hurry(client, lock->ttl_s);
     enum trilith_status status = (is_release ? trilith_delete : trilith_touch)(
-        client, lock->key, lock->key_bytes, &options, out_answer);
+        client, lock->key, lock->key_bytes, &options, out_response);
     client_hurry(client, 0);
     return status == TRILITH_NOT_FOUND ? TRILITH_CONDITION_FAILED : status;
 }
 
 enum trilith_status trilith_lock_renew(struct trilith_client *client, struct trilith_lock *lock,
-                                       struct trilith_answer *out_answer)
+                                       struct trilith_response *out_response)
 {
     uint64_t sent_ms = trilith_lock_clock_ms();
-    enum trilith_status status = change(client, lock, false, out_answer);
+    enum trilith_status status = change(client, lock, false, out_response);
     if (status == TRILITH_OK) lock->renewed_ms = sent_ms;
     return status;
 }
 
 enum trilith_status trilith_lock_release(struct trilith_client *client, struct trilith_lock *lock,
-                                         struct trilith_answer *out_answer)
+                                         struct trilith_response *out_response)
 {
-    enum trilith_status status = change(client, lock, true, out_answer);
+    enum trilith_status status = change(client, lock, true, out_response);
     lock->fence = 0;
     return status;
 }
@@ -76,17 +76,17 @@ static bool make_value(struct trilith_lock *lock)
 
 /* Sets the fence if the existing key was written by an earlier attempt. */
 static enum trilith_status recognize(struct trilith_client *client, struct trilith_lock *lock,
-                                     struct trilith_answer *answer)
+                                     struct trilith_response *response)
 {
-    struct trilith_answer found;
+    struct trilith_response found;
     enum trilith_status status = trilith_get(client, lock->key, lock->key_bytes, NULL, &found);
     bool is_own = status == TRILITH_OK && found.body_bytes == strlen(lock->value) &&
                   memcmp(found.body, lock->value, found.body_bytes) == 0;
     lock->fence = is_own ? found.revision : 0;
-    trilith_answer_clear(&found);
+    trilith_response_clear(&found);
     if (!is_own) return TRILITH_CONDITION_FAILED;
-    trilith_answer_clear(answer);
-    return trilith_lock_renew(client, lock, answer);
+    trilith_response_clear(response);
+    return trilith_lock_renew(client, lock, response);
 }
 
 static bool is_fresh(const struct trilith_lock *lock)
@@ -95,24 +95,24 @@ static bool is_fresh(const struct trilith_lock *lock)
 }
 
 static enum trilith_status try_once(struct trilith_client *client, struct trilith_lock *lock,
-                                    bool may_exist, struct trilith_answer *out_answer)
+                                    bool may_exist, struct trilith_response *out_response)
 {
     const struct trilith_write_options options = {
         .content_type = "text/plain", .if_absent = true, .ttl_s = lock->ttl_s};
     lock->renewed_ms = trilith_lock_clock_ms();
     client_hurry(client, lock->ttl_s);
     enum trilith_status status = trilith_put(client, lock->key, lock->key_bytes, lock->value,
-                                             strlen(lock->value), &options, out_answer);
+                                             strlen(lock->value), &options, out_response);
     client_hurry(client, 0);
-    lock->fence = status == TRILITH_OK ? out_answer->revision : 0;
+    lock->fence = status == TRILITH_OK ? out_response->revision : 0;
     if (status == TRILITH_CONDITION_FAILED && may_exist) {
-        status = recognize(client, lock, out_answer);
+        status = recognize(client, lock, out_response);
     }
     for (uint32_t i = 0; status == TRILITH_OK && !is_fresh(lock); i++) {
-        trilith_answer_clear(out_answer);
+        trilith_response_clear(out_response);
         status = i < LATE_RENEWALS_MAX
-                     ? trilith_lock_renew(client, lock, out_answer)
-                     : client_fail(out_answer, TRILITH_UNKNOWN,
+                     ? trilith_lock_renew(client, lock, out_response)
+                     : client_fail(out_response, TRILITH_UNKNOWN,
                                    "the responses take longer than a third of the TTL");
     }
     if (status == TRILITH_OK) return status;
@@ -153,7 +153,7 @@ static bool on_line(void *context, const struct trilith_watch_line *line)
 /* Returns TRILITH_OK when it is time for another attempt. */
 static enum trilith_status wait_for_deletion(struct trilith_client *client,
                                              const struct trilith_lock *lock, struct waiter *waiter,
-                                             struct trilith_answer *out_answer)
+                                             struct trilith_response *out_response)
 {
     bool has_position = waiter->position[0] != '\0';
     const struct trilith_watch_options options = {.key = lock->key,
@@ -162,7 +162,7 @@ static enum trilith_status wait_for_deletion(struct trilith_client *client,
                                                   .keys_only = true,
                                                   .on_line = on_line,
                                                   .context = waiter};
-    enum trilith_status status = trilith_watch(client, &options, out_answer);
+    enum trilith_status status = trilith_watch(client, &options, out_response);
     if (status == TRILITH_OK || !has_position) return status;
     /* If the error was not about the position, it occurs again without one. */
     waiter->position[0] = '\0';
@@ -170,25 +170,25 @@ static enum trilith_status wait_for_deletion(struct trilith_client *client,
 }
 
 enum trilith_status trilith_lock_acquire(struct trilith_client *client, struct trilith_lock *lock,
-                                         bool waits, struct trilith_answer *out_answer)
+                                         bool waits, struct trilith_response *out_response)
 {
-    if (lock->ttl_s == 0) return client_fail(out_answer, TRILITH_USAGE, "a lock needs a TTL");
+    if (lock->ttl_s == 0) return client_fail(out_response, TRILITH_USAGE, "a lock needs a TTL");
     bool may_exist = lock->value[0] != '\0';
     if (!may_exist && !make_value(lock)) {
-        return client_fail(out_answer, TRILITH_ERROR, "there are no random numbers");
+        return client_fail(out_response, TRILITH_ERROR, "there are no random numbers");
     }
     struct waiter waiter = {.position = ""};
     for (;;) {
-        enum trilith_status status = try_once(client, lock, may_exist, out_answer);
+        enum trilith_status status = try_once(client, lock, may_exist, out_response);
         if (status == TRILITH_OK) lock->value[0] = '\0';
         if (status != TRILITH_CONDITION_FAILED) return status;
         if (!waits) break;
-        trilith_answer_clear(out_answer);
-        status = wait_for_deletion(client, lock, &waiter, out_answer);
+        trilith_response_clear(out_response);
+        status = wait_for_deletion(client, lock, &waiter, out_response);
         if (status != TRILITH_OK) return status;
         if (client_is_stopped(client)) break;
-        trilith_answer_clear(out_answer);
+        trilith_response_clear(out_response);
     }
-    trilith_answer_clear(out_answer);
-    return client_fail(out_answer, TRILITH_CONDITION_FAILED, "another client holds the lock");
+    trilith_response_clear(out_response);
+    return client_fail(out_response, TRILITH_CONDITION_FAILED, "another client holds the lock");
 }

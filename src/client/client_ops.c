@@ -60,21 +60,21 @@ static enum trilith_status kv_request(struct trilith_client *client, const char 
                                       const void *key, size_t key_bytes, const char *suffix,
                                       const void *body, size_t body_bytes,
                                       const struct trilith_header *headers, bool is_write,
-                                      struct trilith_answer *out_answer)
+                                      struct trilith_response *out_response)
 {
-    *out_answer = (struct trilith_answer){.http_status = 0};
+    *out_response = (struct trilith_response){.http_status = 0};
     if (key_bytes == 0) {
-        (void)snprintf(out_answer->message, sizeof out_answer->message, "the key is empty");
+        (void)snprintf(out_response->message, sizeof out_response->message, "the key is empty");
         return TRILITH_USAGE;
     }
     char *path = client_kv_path(key, key_bytes, suffix);
     if (path == NULL) {
-        (void)snprintf(out_answer->message, sizeof out_answer->message, "out of memory");
+        (void)snprintf(out_response->message, sizeof out_response->message, "out of memory");
         return TRILITH_ERROR;
     }
     uint32_t tablet = is_local_read(headers) ? 0 : client_tablet_of_key(key, key_bytes);
     enum trilith_status status = client_request_routed(client, tablet, method, path, body,
-                                                       body_bytes, headers, is_write, out_answer);
+                                                       body_bytes, headers, is_write, out_response);
     free(path);
     return status;
 }
@@ -101,11 +101,11 @@ static void option_headers(const struct trilith_write_options *options,
 }
 
 enum trilith_status trilith_get(struct trilith_client *client, const void *key, size_t key_bytes,
-                                const char *consistency, struct trilith_answer *out_answer)
+                                const char *consistency, struct trilith_response *out_response)
 {
     const struct trilith_header headers[] = {
         {consistency != NULL ? "Trilith-Consistency" : NULL, consistency}, {NULL, NULL}};
-    return kv_request(client, "GET", key, key_bytes, "", NULL, 0, headers, false, out_answer);
+    return kv_request(client, "GET", key, key_bytes, "", NULL, 0, headers, false, out_response);
 }
 
 /* Sends a write of one key. `op` is the beginning of the query, or "". */
@@ -113,7 +113,7 @@ static enum trilith_status kv_write(struct trilith_client *client, const char *m
                                     const void *key, size_t key_bytes, const char *op,
                                     const void *body, size_t body_bytes,
                                     const struct trilith_write_options *options,
-                                    struct trilith_answer *out_answer)
+                                    struct trilith_response *out_response)
 {
     struct trilith_header headers[HEADERS_MAX];
     char text[32];
@@ -121,7 +121,7 @@ static enum trilith_status kv_write(struct trilith_client *client, const char *m
     uint64_t ttl_s = options != NULL ? options->ttl_s : 0;
     uint64_t lease = options != NULL ? options->lease : 0;
     if (ttl_s != 0 && lease != 0) {
-        return client_fail(out_answer, TRILITH_USAGE, "a key has a TTL or a lease, not both");
+        return client_fail(out_response, TRILITH_USAGE, "a key has a TTL or a lease, not both");
     }
     char suffix[128];
     if (ttl_s == 0 && lease == 0) {
@@ -132,47 +132,47 @@ static enum trilith_status kv_write(struct trilith_client *client, const char *m
                        (unsigned long long)(lease != 0 ? lease : ttl_s));
     }
     return kv_request(client, method, key, key_bytes, suffix, body, body_bytes, headers, true,
-                      out_answer);
+                      out_response);
 }
 
 enum trilith_status trilith_put(struct trilith_client *client, const void *key, size_t key_bytes,
                                 const void *value, size_t value_bytes,
                                 const struct trilith_write_options *options,
-                                struct trilith_answer *out_answer)
+                                struct trilith_response *out_response)
 {
-    return kv_write(client, "PUT", key, key_bytes, "", value, value_bytes, options, out_answer);
+    return kv_write(client, "PUT", key, key_bytes, "", value, value_bytes, options, out_response);
 }
 
 enum trilith_status trilith_append(struct trilith_client *client, const void *key, size_t key_bytes,
                                    const void *value, size_t value_bytes,
                                    const struct trilith_write_options *options,
-                                   struct trilith_answer *out_answer)
+                                   struct trilith_response *out_response)
 {
     return kv_write(client, "POST", key, key_bytes, "?op=append", value, value_bytes, options,
-                    out_answer);
+                    out_response);
 }
 
 enum trilith_status trilith_incr(struct trilith_client *client, const void *key, size_t key_bytes,
                                  int64_t by, const struct trilith_write_options *options,
-                                 struct trilith_answer *out_answer)
+                                 struct trilith_response *out_response)
 {
     char op[64];
     (void)snprintf(op, sizeof op, "?op=incr&by=%lld", (long long)by);
-    return kv_write(client, "POST", key, key_bytes, op, "", 0, options, out_answer);
+    return kv_write(client, "POST", key, key_bytes, op, "", 0, options, out_response);
 }
 
 enum trilith_status trilith_delete(struct trilith_client *client, const void *key, size_t key_bytes,
                                    const struct trilith_write_options *options,
-                                   struct trilith_answer *out_answer)
+                                   struct trilith_response *out_response)
 {
-    return kv_write(client, "DELETE", key, key_bytes, "", NULL, 0, options, out_answer);
+    return kv_write(client, "DELETE", key, key_bytes, "", NULL, 0, options, out_response);
 }
 
 enum trilith_status trilith_touch(struct trilith_client *client, const void *key, size_t key_bytes,
                                   const struct trilith_write_options *options,
-                                  struct trilith_answer *out_answer)
+                                  struct trilith_response *out_response)
 {
-    return kv_write(client, "POST", key, key_bytes, "?op=touch", "", 0, options, out_answer);
+    return kv_write(client, "POST", key, key_bytes, "?op=touch", "", 0, options, out_response);
 }
 
 /* ---- scans ---- */
@@ -225,12 +225,12 @@ char *client_scan_path(const struct trilith_scan_options *options)
 
 enum trilith_status trilith_scan(struct trilith_client *client,
                                  const struct trilith_scan_options *options,
-                                 struct trilith_answer *out_answer)
+                                 struct trilith_response *out_response)
 {
-    *out_answer = (struct trilith_answer){.http_status = 0};
+    *out_response = (struct trilith_response){.http_status = 0};
     char *path = client_scan_path(options);
     if (path == NULL) {
-        (void)snprintf(out_answer->message, sizeof out_answer->message, "out of memory");
+        (void)snprintf(out_response->message, sizeof out_response->message, "out of memory");
         return TRILITH_ERROR;
     }
     const struct trilith_header headers[] = {
@@ -239,7 +239,7 @@ enum trilith_status trilith_scan(struct trilith_client *client,
     uint32_t silence_s_min =
         options->count_only ? CLIENT_COUNT_SILENCE_S_MIN : CLIENT_SILENCE_S_MIN;
     enum trilith_status status =
-        client_request(client, "GET", path, NULL, 0, headers, false, silence_s_min, out_answer);
+        client_request(client, "GET", path, NULL, 0, headers, false, silence_s_min, out_response);
     free(path);
     return status;
 }
@@ -277,30 +277,32 @@ char *client_watch_path(const struct trilith_watch_options *options, const char 
 static enum trilith_status write_plain(struct trilith_client *client, const char *method,
                                        const char *path,
                                        const struct trilith_write_options *options,
-                                       uint32_t silence_s_min, struct trilith_answer *out_answer)
+                                       uint32_t silence_s_min,
+                                       struct trilith_response *out_response)
 {
     const char *key = options != NULL ? options->idempotency_key : NULL;
     const struct trilith_header headers[] = {{key != NULL ? "Idempotency-Key" : NULL, key},
                                              {NULL, NULL}};
     const char *body = strcmp(method, "POST") == 0 ? "" : NULL;
-    return client_request(client, method, path, body, 0, headers, true, silence_s_min, out_answer);
+    return client_request(client, method, path, body, 0, headers, true, silence_s_min,
+                          out_response);
 }
 
 enum trilith_status trilith_delete_range(struct trilith_client *client,
                                          const struct trilith_range *range,
                                          const struct trilith_write_options *options,
-                                         struct trilith_answer *out_answer)
+                                         struct trilith_response *out_response)
 {
     if (range != NULL && range_bytes(range) == 0) {
-        return client_fail(out_answer, TRILITH_USAGE, "the range has no bound");
+        return client_fail(out_response, TRILITH_USAGE, "the range has no bound");
     }
     char *path = malloc(SCAN_FIXED_BYTES + (range != NULL ? range_bytes(range) * 3 : 0));
-    if (path == NULL) return client_fail(out_answer, TRILITH_ERROR, "out of memory");
+    if (path == NULL) return client_fail(out_response, TRILITH_ERROR, "out of memory");
     char *at = add_text(path, SCAN_PREFIX);
     at = range != NULL ? add_range(at, range) : add_text(at, "all=1");
     *at = '\0';
     enum trilith_status status =
-        write_plain(client, "DELETE", path, options, CLIENT_COUNT_SILENCE_S_MIN, out_answer);
+        write_plain(client, "DELETE", path, options, CLIENT_COUNT_SILENCE_S_MIN, out_response);
     free(path);
     return status;
 }
@@ -314,61 +316,64 @@ static void make_lease_path(uint64_t lease, char out_path[LEASE_PATH_BYTES])
     (void)snprintf(out_path, LEASE_PATH_BYTES, "/v1/leases/%llu", (unsigned long long)lease);
 }
 
-static enum trilith_status take_lease(enum trilith_status status, struct trilith_answer *answer)
+static enum trilith_status take_lease(enum trilith_status status, struct trilith_response *response)
 {
     if (status != TRILITH_OK) return status;
-    json_t *root = json_loadb((const char *)answer->body, answer->body_bytes, JSON_ALLOW_NUL, NULL);
+    json_t *root =
+        json_loadb((const char *)response->body, response->body_bytes, JSON_ALLOW_NUL, NULL);
     const char *id = json_string_value(json_object_get(root, "lease"));
-    answer->lease = id != NULL ? strtoull(id, NULL, 10) : 0;
-    answer->ttl_s = (uint32_t)json_integer_value(json_object_get(root, "ttl"));
+    response->lease = id != NULL ? strtoull(id, NULL, 10) : 0;
+    response->ttl_s = (uint32_t)json_integer_value(json_object_get(root, "ttl"));
     json_decref(root);
-    if (answer->lease != 0) return TRILITH_OK;
-    (void)snprintf(answer->message, sizeof answer->message, "the response names no lease");
+    if (response->lease != 0) return TRILITH_OK;
+    (void)snprintf(response->message, sizeof response->message, "the response names no lease");
     return TRILITH_ERROR;
 }
 
 enum trilith_status trilith_lease_grant(struct trilith_client *client, uint32_t ttl_s,
                                         const struct trilith_write_options *options,
-                                        struct trilith_answer *out_answer)
+                                        struct trilith_response *out_response)
 {
     char path[LEASE_PATH_BYTES];
     (void)snprintf(path, sizeof path, "/v1/leases?ttl=%u", (unsigned)ttl_s);
-    return take_lease(write_plain(client, "POST", path, options, CLIENT_SILENCE_S_MIN, out_answer),
-                      out_answer);
+    return take_lease(
+        write_plain(client, "POST", path, options, CLIENT_SILENCE_S_MIN, out_response),
+        out_response);
 }
 
 enum trilith_status trilith_lease_renew(struct trilith_client *client, uint64_t lease,
-                                        uint32_t ttl_s, struct trilith_answer *out_answer)
+                                        uint32_t ttl_s, struct trilith_response *out_response)
 {
     char path[LEASE_PATH_BYTES];
     make_lease_path(lease, path);
     client_hurry(client, ttl_s);
     enum trilith_status status =
-        write_plain(client, "POST", path, NULL, CLIENT_SILENCE_S_MIN, out_answer);
+        write_plain(client, "POST", path, NULL, CLIENT_SILENCE_S_MIN, out_response);
     client_hurry(client, 0);
-    return take_lease(status, out_answer);
+    return take_lease(status, out_response);
 }
 
 enum trilith_status trilith_lease_get(struct trilith_client *client, uint64_t lease,
                                       const void *after, size_t after_bytes,
-                                      struct trilith_answer *out_answer)
+                                      struct trilith_response *out_response)
 {
     char *path = malloc(LEASE_PATH_BYTES + after_bytes * 3);
-    if (path == NULL) return client_fail(out_answer, TRILITH_ERROR, "out of memory");
+    if (path == NULL) return client_fail(out_response, TRILITH_ERROR, "out of memory");
     make_lease_path(lease, path);
     *add_key(path + strlen(path), "?after=", after, after_bytes) = '\0';
     enum trilith_status status =
-        trilith_request(client, "GET", path, NULL, 0, NULL, false, out_answer);
+        trilith_request(client, "GET", path, NULL, 0, NULL, false, out_response);
     free(path);
-    return take_lease(status, out_answer);
+    return take_lease(status, out_response);
 }
 
 enum trilith_status trilith_lease_revoke(struct trilith_client *client, uint64_t lease,
                                          const struct trilith_write_options *options,
-                                         struct trilith_answer *out_answer)
+                                         struct trilith_response *out_response)
 {
     char path[LEASE_PATH_BYTES];
     make_lease_path(lease, path);
     return take_lease(
-        write_plain(client, "DELETE", path, options, CLIENT_SILENCE_S_MIN, out_answer), out_answer);
+        write_plain(client, "DELETE", path, options, CLIENT_SILENCE_S_MIN, out_response),
+        out_response);
 }

@@ -22,31 +22,31 @@ struct decoder {
     bool is_malformed;
 };
 
-static json_t *parse_body(const struct trilith_answer *answer)
+static json_t *parse_body(const struct trilith_response *response)
 {
-    if (answer->body == NULL || answer->http_status / 100 != 2) return NULL;
-    return json_loadb((const char *)answer->body, answer->body_bytes, JSON_ALLOW_NUL, NULL);
+    if (response->body == NULL || response->http_status / 100 != 2) return NULL;
+    return json_loadb((const char *)response->body, response->body_bytes, JSON_ALLOW_NUL, NULL);
 }
 
 /* Allocates the block, and returns its zeroed array, or NULL if memory is exhausted. */
-static void *decoder_allocate(struct decoder *decoder, const struct trilith_answer *answer,
+static void *decoder_allocate(struct decoder *decoder, const struct trilith_response *response,
                               size_t array_bytes)
 {
-    decoder->block = calloc(1, sizeof *decoder->block + array_bytes + answer->body_bytes);
+    decoder->block = calloc(1, sizeof *decoder->block + array_bytes + response->body_bytes);
     if (decoder->block == NULL) return NULL;
     decoder->free_space = (uint8_t *)(decoder->block + 1) + array_bytes;
     return decoder->block + 1;
 }
 
 /* Gives the block to the response. Returns false if there is no complete block. */
-static bool decoder_finish(struct decoder *decoder, struct trilith_answer *answer)
+static bool decoder_finish(struct decoder *decoder, struct trilith_response *response)
 {
     json_decref(decoder->root);
     if (decoder->block == NULL || decoder->is_malformed) {
         free(decoder->block);
         return false;
     }
-    answer->decoded = decoder->block;
+    response->decoded = decoder->block;
     return true;
 }
 
@@ -94,9 +94,9 @@ static void decoder_take_item(struct decoder *decoder, const json_t *object,
     if (out_item->key == NULL) decoder->is_malformed = true;
 }
 
-bool trilith_incr_result(const struct trilith_answer *answer, int64_t *out_value)
+bool trilith_incr_result(const struct trilith_response *response, int64_t *out_value)
 {
-    json_t *root = parse_body(answer);
+    json_t *root = parse_body(response);
     const json_t *value = json_object_get(root, "value");
     bool is_found = json_is_integer(value);
     if (is_found) *out_value = json_integer_value(value);
@@ -104,14 +104,15 @@ bool trilith_incr_result(const struct trilith_answer *answer, int64_t *out_value
     return is_found;
 }
 
-const struct trilith_page *trilith_scan_result(struct trilith_answer *answer)
+const struct trilith_page *trilith_scan_result(struct trilith_response *response)
 {
-    if (answer->decoded != NULL) return answer->decoded->is_page ? &answer->decoded->page : NULL;
-    struct decoder decoder = {.root = parse_body(answer)};
+    if (response->decoded != NULL)
+        return response->decoded->is_page ? &response->decoded->page : NULL;
+    struct decoder decoder = {.root = parse_body(response)};
     const json_t *array = json_object_get(decoder.root, "items");
     size_t count = json_array_size(array);
     struct trilith_item *items = json_is_integer(json_object_get(decoder.root, "count"))
-                                     ? decoder_allocate(&decoder, answer, count * sizeof *items)
+                                     ? decoder_allocate(&decoder, response, count * sizeof *items)
                                      : NULL;
     if (items != NULL) {
         for (size_t i = 0; i < count; i++) {
@@ -124,7 +125,7 @@ const struct trilith_page *trilith_scan_result(struct trilith_answer *answer)
         page->next =
             decoder_take(&decoder, decoder.root, "next", "next_encoding", &page->next_bytes);
     }
-    return decoder_finish(&decoder, answer) ? &answer->decoded->page : NULL;
+    return decoder_finish(&decoder, response) ? &response->decoded->page : NULL;
 }
 
 static void decoder_take_result(struct decoder *decoder, const json_t *object,
@@ -139,15 +140,16 @@ static void decoder_take_result(struct decoder *decoder, const json_t *object,
         json_integer_value(length != NULL ? length : json_object_get(object, "value"));
 }
 
-const struct trilith_txn_result *trilith_txn_result(struct trilith_answer *answer)
+const struct trilith_txn_result *trilith_txn_result(struct trilith_response *response)
 {
-    if (answer->decoded != NULL) return answer->decoded->is_page ? NULL : &answer->decoded->txn;
-    struct decoder decoder = {.root = parse_body(answer)};
+    if (response->decoded != NULL)
+        return response->decoded->is_page ? NULL : &response->decoded->txn;
+    struct decoder decoder = {.root = parse_body(response)};
     const json_t *array = json_object_get(decoder.root, "results");
     const json_t *succeeded = json_object_get(decoder.root, "succeeded");
     size_t count = json_array_size(array);
     struct trilith_op_result *results =
-        json_is_boolean(succeeded) ? decoder_allocate(&decoder, answer, count * sizeof *results)
+        json_is_boolean(succeeded) ? decoder_allocate(&decoder, response, count * sizeof *results)
                                    : NULL;
     if (results != NULL) {
         for (size_t i = 0; i < count; i++) {
@@ -159,5 +161,5 @@ const struct trilith_txn_result *trilith_txn_result(struct trilith_answer *answe
                                         .results = json_is_array(array) ? results : NULL,
                                         .results_count = count};
     }
-    return decoder_finish(&decoder, answer) ? &answer->decoded->txn : NULL;
+    return decoder_finish(&decoder, response) ? &response->decoded->txn : NULL;
 }

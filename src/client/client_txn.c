@@ -9,18 +9,19 @@
 #include "client_internal.h"
 #include "trilith/base/base64.h"
 
-static bool has_failed_condition(const struct trilith_answer *answer)
+static bool has_failed_condition(const struct trilith_response *response)
 {
     /* What `else` read may have NUL bytes. */
-    json_t *root = json_loadb((const char *)answer->body, answer->body_bytes, JSON_ALLOW_NUL, NULL);
+    json_t *root =
+        json_loadb((const char *)response->body, response->body_bytes, JSON_ALLOW_NUL, NULL);
     bool is_failed = json_is_false(json_object_get(root, "succeeded"));
     json_decref(root);
     return is_failed;
 }
 
-enum trilith_status trilith_txn(struct trilith_client *client, const char *json, size_t json_bytes,
-                                const struct trilith_write_options *options,
-                                struct trilith_answer *out_answer)
+enum trilith_status trilith_txn_json(struct trilith_client *client, const char *json,
+                                     size_t json_bytes, const struct trilith_write_options *options,
+                                     struct trilith_response *out_response)
 {
     const char *key = options != NULL ? options->idempotency_key : NULL;
     const struct trilith_header headers[] = {{"Content-Type", "application/json"},
@@ -30,8 +31,8 @@ enum trilith_status trilith_txn(struct trilith_client *client, const char *json,
                           ? client_tablet_of_key(options->routing_key, options->routing_key_bytes)
                           : 0;
     enum trilith_status status = client_request_routed(client, tablet, "POST", "/v1/txn", json,
-                                                       json_bytes, headers, true, out_answer);
-    if (status == TRILITH_OK && out_answer->body != NULL && has_failed_condition(out_answer)) {
+                                                       json_bytes, headers, true, out_response);
+    if (status == TRILITH_OK && out_response->body != NULL && has_failed_condition(out_response)) {
         return TRILITH_CONDITION_FAILED;
     }
     return status;
@@ -128,13 +129,13 @@ static char *encode_transaction(const struct trilith_transaction *txn)
     return json;
 }
 
-enum trilith_status trilith_transact(struct trilith_client *client,
-                                     const struct trilith_transaction *txn,
-                                     const char *idempotency_key, struct trilith_answer *out_answer)
+enum trilith_status trilith_txn(struct trilith_client *client,
+                                const struct trilith_transaction *txn, const char *idempotency_key,
+                                struct trilith_response *out_response)
 {
     char *json = encode_transaction(txn);
     if (json == NULL) {
-        return client_fail(out_answer, TRILITH_USAGE,
+        return client_fail(out_response, TRILITH_USAGE,
                            "the transaction has an invalid field, or memory is exhausted");
     }
     struct trilith_write_options options = {.idempotency_key = idempotency_key};
@@ -142,7 +143,8 @@ enum trilith_status trilith_transact(struct trilith_client *client,
         options.routing_key = txn->then_ops[0].key;
         options.routing_key_bytes = txn->then_ops[0].key_bytes;
     }
-    enum trilith_status status = trilith_txn(client, json, strlen(json), &options, out_answer);
+    enum trilith_status status =
+        trilith_txn_json(client, json, strlen(json), &options, out_response);
     free(json);
     return status;
 }

@@ -48,7 +48,7 @@ static bool append(struct watch *watch, const char *data, size_t bytes)
     return true;
 }
 
-static void take_error(const struct watch *watch, struct trilith_answer *failure)
+static void take_error(const struct watch *watch, struct trilith_response *failure)
 {
     json_t *root = json_loadb(watch->line, watch->line_bytes, 0, NULL);
     const char *code = "";
@@ -108,29 +108,29 @@ static bool take(struct client_stream *stream, const char *data, size_t bytes)
 
 enum trilith_status client_watch(struct trilith_client *client,
                                  const struct trilith_watch_options *options, uint32_t silence_ms,
-                                 struct trilith_answer *out_answer)
+                                 struct trilith_response *out_response)
 {
     struct watch watch = {.options = options};
     if (options->key != NULL && options->key_bytes == 0) {
-        return client_fail(out_answer, TRILITH_USAGE, "the key is empty");
+        return client_fail(out_response, TRILITH_USAGE, "the key is empty");
     }
     if (options->since != NULL) {
         size_t count = strlen(options->since);
         if (count == 0 || count >= sizeof watch.position) {
-            return client_fail(out_answer, TRILITH_USAGE, "the position is empty or too long");
+            return client_fail(out_response, TRILITH_USAGE, "the position is empty or too long");
         }
         memcpy(watch.position, options->since, count + 1);
     }
     struct client_stream stream = {
         .begin = begin, .take = take, .context = &watch, .silence_ms = silence_ms};
-    enum trilith_status status = client_follow(client, &stream, out_answer);
+    enum trilith_status status = client_follow(client, &stream, out_response);
     free(watch.line);
     return status;
 }
 
 enum trilith_status trilith_watch(struct trilith_client *client,
                                   const struct trilith_watch_options *options,
-                                  struct trilith_answer *out_answer)
+                                  struct trilith_response *out_response)
 {
-    return client_watch(client, options, CLIENT_WATCH_SILENCE_MS, out_answer);
+    return client_watch(client, options, CLIENT_WATCH_SILENCE_MS, out_response);
 }

@@ -13,8 +13,8 @@ libhttp_a_SOURCES += src/http/status/cluster.c src/http/status/describe.c src/ht
     src/http/status/metrics.c src/http/status/shard_status.c src/http/status/shard_status.h \
     src/http/status/shards.c src/http/status/shards.h src/http/status/status.c \
     src/http/status/status.h src/http/status/ui.c
-libhttp_a_SOURCES += src/http/overview/inquirer.c src/http/overview/notices.c \
-    src/http/overview/notices.h src/http/overview/observer.c src/http/overview/overview.c \
+libhttp_a_SOURCES += src/http/overview/inquirer.c src/http/overview/cluster_events.c \
+    src/http/overview/cluster_events.h src/http/overview/observer.c src/http/overview/overview.c \
     src/http/overview/overview.h src/http/overview/recorder.c
 libhttp_a_SOURCES += src/http/kv/delete_range.c src/http/kv/kv.c src/http/kv/kv.h \
     src/http/kv/leases.c src/http/kv/merge.c src/http/kv/merge.h src/http/kv/params.c \
@@ -93,7 +93,7 @@ tests_unit_test_http_SOURCES = $(key_files_sources) tests/unit/http/test_http_ac
     tests/unit/http/test_http_server.c tests/unit/http/test_http_shard_status.c \
     tests/unit/http/test_http_shards.c tests/unit/http/test_http_text.c \
     tests/unit/http/test_http_txn.c tests/unit/http/test_http_ui.c tests/fuzz/fuzz_http.h \
-    tests/unit/http/test_http_notices.c tests/unit/http/test_http_overview.c \
+    tests/unit/http/test_http_cluster_events.c tests/unit/http/test_http_overview.c \
     tests/unit/http/test_http2.c \
     tests/unit/http/test_http_etcd.c \
     tests/unit/http/test_http_watch.c tests/unit/http/fake_node.h tests/unit/http/http_client.h

@@ -55,7 +55,7 @@ static void on_sample_timer(uv_timer_t *timer)
 {
     struct http_server *server = TL_CAST(http_server, timer->data, HTTP_SERVER_MAGIC);
     recorder_sample(server);
-    observer_look(server);
+    observer_check(server);
     inquirer_expire(server);
 }
 

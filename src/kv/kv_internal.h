@@ -52,8 +52,8 @@ TL_MUST_CHECK enum tl_err kv_records_find(struct kv_apply *apply, struct hash128
                                           bool *out_is_found, struct record *out_record);
 
 /* Evicts at most RECORD_EVICT_MAX old records; *out_has_room: one more record fits. */
-TL_MUST_CHECK enum tl_err kv_records_make_room(struct kv_apply *apply, uint32_t records_max,
-                                               bool *out_has_room);
+TL_MUST_CHECK enum tl_err kv_records_make_capacity(struct kv_apply *apply, uint32_t records_max,
+                                                   bool *out_has_room);
 /* How far log time has to rise until a full queue has room for another record. */
 TL_MUST_CHECK enum tl_err kv_records_wait(struct kv_apply *apply, uint32_t records_max,
                                           uint64_t *out_wait_us);

@@ -242,7 +242,7 @@ static bool on_deadline(void *context, struct bytes env_key, struct bytes value)
     if (env_key.data[0] != ENV_KEY_DEADLINE) return false;
     bool is_deleted = value.data == NULL;
     tick->is_damaged = !deadline_key_parse(env_key, &deadline) ||
-                       (!is_deleted && !env_key_is_right(env_key, value));
+                       (!is_deleted && !env_key_is_valid(env_key, value));
     if (tick->is_damaged) return false;
     bool is_due = deadline.time_us <= tick->apply->group.lease_time_us;
     if (is_deleted && (is_due || ++tick->skipped_count < SKIPPED_MAX)) return true;

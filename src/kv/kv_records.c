@@ -114,7 +114,8 @@ static uint64_t count_max_of(uint32_t records_max)
     return records_max == 0 ? RECORDS_MAX_DEFAULT : records_max;
 }
 
-enum tl_err kv_records_make_room(struct kv_apply *apply, uint32_t records_max, bool *out_has_room)
+enum tl_err kv_records_make_capacity(struct kv_apply *apply, uint32_t records_max,
+                                     bool *out_has_room)
 {
     struct group_state *group = &apply->group;
     uint64_t count_max = count_max_of(records_max);

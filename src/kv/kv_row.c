@@ -161,7 +161,7 @@ enum tl_err kv_row_value(struct kv_apply *apply, const struct kv_row *row, struc
 {
     TL_ASSERT(row->is_there);
     apply->cost_bytes += row->header.value_bytes;
-    if (!row_value_is_right(row->row, &row->header)) {
+    if (!row_value_is_valid(row->row, &row->header)) {
         return kv_apply_corrupt(apply, "a row's value failed its check");
     }
     *out_value = row_value(row->row, &row->header);

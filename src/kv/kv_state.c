@@ -133,7 +133,7 @@ static enum tl_err do_request(struct kv_apply *apply, const struct command *comm
 /* ---- at most once ---- */
 
 /* Answers from the record of an earlier request with this key. */
-static void answer_from_record(const struct command *command, const struct record *record,
+static void result_from_record(const struct command *command, const struct record *record,
                                struct kv_result *result)
 {
     TL_ASSERT(kv_status_is_recorded((enum kv_status)record->status)); /* by kv_records_find() */
@@ -161,12 +161,12 @@ static enum tl_err do_keyed_request(struct kv_apply *apply, const struct command
         return err;
     }
     if (is_found) {
-        answer_from_record(command, &record, result);
+        result_from_record(command, &record, result);
         return TL_OK;
     }
 
     bool has_room;
-    err = kv_records_make_room(apply, command->records_max, &has_room);
+    err = kv_records_make_capacity(apply, command->records_max, &has_room);
     if (err != TL_OK) {
         return err;
     }
@@ -176,7 +176,7 @@ static enum tl_err do_keyed_request(struct kv_apply *apply, const struct command
         if (err != TL_OK) {
             return err;
         }
-        result->status = KV_NO_ROOM;
+        result->status = KV_TOO_MANY_RECORDS;
         result->number = (int64_t)wait_us;
         return TL_OK;
     }
@@ -244,7 +244,7 @@ static enum tl_err apply_command(struct kv_apply *apply, struct bytes payload,
     if (err != TL_OK) {
         return err;
     }
-    TL_ASSERT(kv_status_is_right(result.status)); /* K4 */
+    TL_ASSERT(kv_status_is_valid(result.status)); /* K4 */
     result.group_revision = apply->group.revision;
     if (out_result != NULL) *out_result = result;
     return TL_OK;

@@ -9,7 +9,7 @@
 
 #include "trilith/store/log_store.h"
 
-void background_carry_out(struct worker *worker, struct job_list *jobs)
+void background_execute(struct worker *worker, struct job_list *jobs)
 {
     struct background *background = TL_CONTAINER_OF(worker, struct background, worker);
     for (struct job *job; (job = job_list_pop(jobs)) != NULL;) {
@@ -17,7 +17,7 @@ void background_carry_out(struct worker *worker, struct job_list *jobs)
             job->err = node_snapshot_job_run(job->snapshot, &job->fault);
         } else {
             TL_ASSERT(job->kind == JOB_LOG_READ);
-            job->err = node_log_read_carry_out(job->read, background->reader, &job->fault);
+            job->err = node_log_read_execute(job->read, background->reader, &job->fault);
         }
         completions_post_one(worker->completions, job);
     }

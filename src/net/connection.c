@@ -177,7 +177,8 @@ void connection_end(struct connection *connection, enum connection_end how)
     } else if (probed != NULL) {
         peer_on_probe_end(probed, how);
     } else if (connection->purpose == CONNECTION_ASK) {
-        (void)node_on_birth_reply(transport->node, connection->address, NULL); /* none answered */
+        (void)node_on_bootstrap_reply(transport->node, connection->address,
+                                      NULL); /* none answered */
         pump_wake(transport->pump);
     } else if (connection->purpose == CONNECTION_INQUIRY) {
         inquiry_on_lost(connection);
@@ -287,7 +288,7 @@ static void on_frame(struct connection *connection, enum frame_type type, struct
         if (link_on_peer_finished(connection->link, connection)) err = TL_OK;
     } else if (type == FRAME_PART_FIRST || type == FRAME_PART_NEXT) {
         err = on_part(connection, type, payload);
-    } else if (type != FRAME_BIRTH) {
+    } else if (type != FRAME_BOOTSTRAP) {
         err = node_on_frame(transport->node, connection->link->peer->id, type, payload);
         pump_wake(transport->pump);
     }
@@ -325,7 +326,7 @@ static enum tl_err frame_take(struct connection *connection, struct bytes left,
         return TL_ERR_NOT_FOUND;
     }
     struct bytes payload = bytes_make(left.data + FRAME_HEADER_BYTES, header.payload_bytes);
-    if (!frame_payload_is_right(&header, payload)) {
+    if (!frame_payload_is_valid(&header, payload)) {
         return TL_ERR_INVALID;
     }
     *out_header = header;

@@ -1,15 +1,15 @@
-/* flusher.c - the thread that owns the tables' write transactions. It accesses frozen generations,
+/* flusher.c - the thread that owns the tables' write transactions. It accesses frozen memtables,
  * and nothing else of the node. */
 
 #include "net_internal.h"
 
 #include "trilith/store/table.h"
 
-void flusher_carry_out(struct worker *worker, struct job_list *jobs)
+void flusher_execute(struct worker *worker, struct job_list *jobs)
 {
     for (struct job *job; (job = job_list_pop(jobs)) != NULL;) {
         TL_ASSERT(job->kind == JOB_FLUSH);
-        job->err = table_flush(job->flush->table, job->flush->generation, &job->fault);
+        job->err = table_flush(job->flush->table, job->flush->memtable, &job->fault);
         completions_post_one(worker->completions, job);
     }
 }

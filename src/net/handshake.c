@@ -81,8 +81,8 @@ static void refuse(struct connection *connection, const struct hello *hello, uin
                    const char *objection)
 {
     if (connection->purpose == CONNECTION_ACCEPTED) {
-        const struct hello answer = {.class = hello->class, .is_refused = true};
-        bool is_queued = connection_queue(connection, LANE_URGENT, hello_encode(&answer));
+        const struct hello reply = {.class = hello->class, .is_refused = true};
+        bool is_queued = connection_queue(connection, LANE_URGENT, hello_encode(&reply));
         TL_ASSERT(is_queued);         /* the first frame of a connection */
         connection_flush(connection); /* bytes that the socket does not accept at once are lost */
     }
@@ -120,27 +120,27 @@ static void on_hello(struct connection *connection, const struct hello *hello)
     link_on_up(link, connection, is_successor);
 }
 
-static bool is_of_broken_link(struct transport *transport, struct bytes birth)
+static bool is_of_broken_link(struct transport *transport, struct bytes bootstrap)
 {
-    struct birth_note note;
-    return transport->broken.count > 0 && birth_note_decode(birth, &note) == TL_OK &&
+    struct bootstrap_message note;
+    return transport->broken.count > 0 && bootstrap_message_decode(bootstrap, &note) == TL_OK &&
            link_is_broken(transport, note.peer_address);
 }
 
-static void on_birth(struct connection *connection, struct bytes payload)
+static void on_bootstrap(struct connection *connection, struct bytes payload)
 {
     struct transport *transport = connection->transport;
     if (is_of_broken_link(transport, payload)) {
         connection_silence(connection);
         return;
     }
-    struct buf *answer = node_on_birth(transport->node, payload);
+    struct buf *reply = node_on_bootstrap(transport->node, payload);
     pump_wake(transport->pump);
-    if (answer == NULL) {
+    if (reply == NULL) {
         connection_reject(connection, &transport->pump->metrics.garbage_count, "invalid_birth");
         return;
     }
-    bool is_queued = connection_queue(connection, LANE_URGENT, answer);
+    bool is_queued = connection_queue(connection, LANE_URGENT, reply);
     TL_ASSERT(is_queued);
     connection->state = CONNECTION_DRAINING;
     connection_flush(connection);
@@ -171,13 +171,14 @@ void handshake_on_frame(struct connection *connection, enum frame_type type, str
             connection_end(connection, END_LOST); /* the link tries again later */
             return;
         }
-    } else if (connection->state == CONNECTION_GREETING && type == FRAME_BIRTH) {
+    } else if (connection->state == CONNECTION_GREETING && type == FRAME_BOOTSTRAP) {
         if (connection->purpose == CONNECTION_ACCEPTED) {
-            on_birth(connection, payload);
+            on_bootstrap(connection, payload);
             return;
         }
         if (is_ask) {
-            bool is_of_use = node_on_birth_reply(transport->node, connection->address, &payload);
+            bool is_of_use =
+                node_on_bootstrap_reply(transport->node, connection->address, &payload);
             pump_wake(transport->pump);
             if (is_of_use) {
                 connection_worked(connection);

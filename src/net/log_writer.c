@@ -56,7 +56,7 @@ static void be_slow(const struct log_writer *writer, uint64_t since_ns)
     }
 }
 
-void log_writer_carry_out(struct worker *worker, struct job_list *jobs)
+void log_writer_execute(struct worker *worker, struct job_list *jobs)
 {
     struct log_writer *writer = TL_CONTAINER_OF(worker, struct log_writer, worker);
     uint64_t slow_since_ns = 0;

@@ -93,7 +93,7 @@ struct worker {
     int niceness; /* of its thread, on top of the process's */
     struct completions *completions;
     /* Executes and posts every job of the list; called on the worker's thread. */
-    void (*carry_out)(struct worker *worker, struct job_list *jobs);
+    void (*execute)(struct worker *worker, struct job_list *jobs);
     pthread_t thread;
     /* Shared, guarded by lock. */
     pthread_mutex_t lock;
@@ -106,7 +106,7 @@ struct worker {
     struct job ended;
 };
 void worker_init(struct worker *worker, const char *name, struct completions *completions,
-                 void (*carry_out)(struct worker *worker, struct job_list *jobs));
+                 void (*execute)(struct worker *worker, struct job_list *jobs));
 void worker_deinit(struct worker *worker); /* it was never started, or is joined */
 TL_MUST_CHECK enum tl_err worker_start(struct worker *worker);
 void worker_submit(struct worker *worker, struct job *job);
@@ -125,11 +125,11 @@ struct log_writer {
     _Atomic uint32_t delay_ms; /* a fault: added to the duration of each commit; 0: none */
     struct log_op ops[LOG_WRITER_OPS_MAX];
 };
-void log_writer_carry_out(struct worker *worker, struct job_list *jobs);
-void flusher_carry_out(struct worker *worker, struct job_list *jobs);
+void log_writer_execute(struct worker *worker, struct job_list *jobs);
+void flusher_execute(struct worker *worker, struct job_list *jobs);
 
 #define SNAPSHOTS_NICENESS 5
-void snapshots_carry_out(struct worker *worker, struct job_list *jobs);
+void snapshots_execute(struct worker *worker, struct job_list *jobs);
 
 #define PUMP_WORKERS_COUNT 4u
 
@@ -137,7 +137,7 @@ struct background {
     struct worker worker;
     struct log_reader *reader; /* owned; made before start, destroyed before node_close() */
 };
-void background_carry_out(struct worker *worker, struct job_list *jobs);
+void background_execute(struct worker *worker, struct job_list *jobs);
 
 /* ---- names (resolver.c, address_list.c) ---- */
 

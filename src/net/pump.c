@@ -81,10 +81,10 @@ static struct pump *pump_create(struct uv_loop_s *loop)
     pump->armed_ns = UINT64_MAX;
     int rc = pthread_mutex_init(&pump->completions.lock, NULL);
     TL_ASSERT(rc == 0);
-    worker_init(&pump->log_writer.worker, "log writer", &pump->completions, log_writer_carry_out);
-    worker_init(&pump->flusher, "flusher", &pump->completions, flusher_carry_out);
-    worker_init(&pump->background.worker, "background", &pump->completions, background_carry_out);
-    worker_init(&pump->snapshots, "snapshots", &pump->completions, snapshots_carry_out);
+    worker_init(&pump->log_writer.worker, "log writer", &pump->completions, log_writer_execute);
+    worker_init(&pump->flusher, "flusher", &pump->completions, flusher_execute);
+    worker_init(&pump->background.worker, "background", &pump->completions, background_execute);
+    worker_init(&pump->snapshots, "snapshots", &pump->completions, snapshots_execute);
     pump->snapshots.niceness = SNAPSHOTS_NICENESS;
     pump->transport.magic = TRANSPORT_MAGIC;
     pump->transport.pump = pump;

@@ -5,7 +5,7 @@
 
 #include "net_internal.h"
 
-void snapshots_carry_out(struct worker *worker, struct job_list *jobs)
+void snapshots_execute(struct worker *worker, struct job_list *jobs)
 {
     for (struct job *job; (job = job_list_pop(jobs)) != NULL;) {
         TL_ASSERT(job->kind == JOB_SNAPSHOT);

@@ -146,7 +146,7 @@ void transport_log_refusal(struct transport *transport, const char *address, con
 static struct connection *find_connection(struct transport *transport, raft_id id,
                                           enum peer_class class)
 {
-    TL_ASSERT((uint32_t) class < PEER_CLASSES_COUNT);
+    TL_ASSERT((uint32_t)class < PEER_CLASSES_COUNT);
     struct peer *peer = transport_find(transport, id);
     return peer == NULL ? NULL : peer->links[class].connection;
 }

@@ -87,12 +87,12 @@ struct job_list completions_take(struct completions *completions)
 }
 
 void worker_init(struct worker *worker, const char *name, struct completions *completions,
-                 void (*carry_out)(struct worker *worker, struct job_list *jobs))
+                 void (*execute)(struct worker *worker, struct job_list *jobs))
 {
     *worker = (struct worker){.magic = WORKER_MAGIC,
                               .name = name,
                               .completions = completions,
-                              .carry_out = carry_out,
+                              .execute = execute,
                               .ended = {.kind = JOB_WORKER_ENDED}};
     int rc = pthread_mutex_init(&worker->lock, NULL);
     TL_ASSERT(rc == 0);
@@ -134,7 +134,7 @@ static void *worker_main(void *context)
     }
     struct job_list jobs;
     while (worker_take(worker, &jobs)) {
-        worker->carry_out(worker, &jobs);
+        worker->execute(worker, &jobs);
         TL_ASSERT(jobs.first == NULL);
     }
     completions_post_one(worker->completions, &worker->ended);

@@ -59,7 +59,7 @@ void node_on_log_done(struct node *node, struct node_log_batch *log, enum tl_err
     bool is_genesis = batch->is_genesis;
     batch->next = node->commits.free;
     node->commits.free = batch;
-    if (is_genesis && !node->is_failed) node_birth_written(node);
+    if (is_genesis && !node->is_failed) node_bootstrap_written(node);
 }
 
 void node_on_flush_done(struct node *node, struct node_flush_job *job, enum tl_err err,
@@ -120,8 +120,8 @@ void node_on_log_read_done(struct node *node, struct node_log_read *read, enum t
 {
     node_enter(node);
     struct node_job *job = TL_CONTAINER_OF(read, struct node_job, read);
-    TL_ASSERT(job->is_out);
-    job->is_out = false;
+    TL_ASSERT(job->is_in_flight);
+    job->is_in_flight = false;
     if (read->purpose == NODE_LOG_READ_QUERY) {
         node_log_query_come(node, job, err, fault);
         return;
@@ -151,8 +151,8 @@ void node_on_snapshot_done(struct node *node, struct node_snapshot_job *job, enu
                            const struct tl_fault *fault)
 {
     node_enter(node);
-    TL_ASSERT(job->is_out);
-    job->is_out = false;
+    TL_ASSERT(job->is_in_flight);
+    job->is_in_flight = false;
     if (node->is_failed) return; /* node_close() releases its contents */
     if (job->is_for_client) {
         node_backup_done(node, TL_CONTAINER_OF(job, struct node_backup, job), err, fault);
@@ -161,8 +161,8 @@ void node_on_snapshot_done(struct node *node, struct node_snapshot_job *job, enu
     } else if (job->kind == SNAPSHOT_JOB_CUT || job->kind == SNAPSHOT_JOB_SPOOL ||
                job->kind == SNAPSHOT_JOB_READ || job->kind == SNAPSHOT_JOB_RELEASE) {
         node_send_done(node, TL_CONTAINER_OF(job, struct node_sending, job), err, fault);
-    } else if (job == &node->turnover.job) {
-        node_turnover_done(node, err, fault);
+    } else if (job == &node->replica_job.job) {
+        node_replica_job_done(node, err, fault);
     } else if (job == &node->snapshots.retiring) {
         node_install_retired(node, err, fault);
     } else {
@@ -184,7 +184,7 @@ static void peer_check(const struct node *node, const struct node_peer *peer)
 }
 
 /* `is_unfit`: the peer should not lead. */
-static enum tl_err step_message(struct node *node, struct node_peer *peer, uint64_t life,
+static enum tl_err step_message(struct node *node, struct node_peer *peer, uint64_t incarnation,
                                 bool is_unfit, struct reader *reader)
 {
     TL_ASSERT(peer->id != node->self);
@@ -193,7 +193,7 @@ static enum tl_err step_message(struct node *node, struct node_peer *peer, uint6
     if (err != TL_OK) return err;
     struct node_group *group = node_find_group(node, message.group);
     bool is_its = node_store_of(node, message.from) == peer->id;
-    if (is_its && !node_position_admits(node, peer, life)) {
+    if (is_its && !node_disk_state_admits(node, peer, incarnation)) {
         node->metrics.messages_ignored_count++;
         raft_message_clear(&message);
         return TL_OK;
@@ -218,7 +218,7 @@ static enum tl_err step_message(struct node *node, struct node_peer *peer, uint6
         raft_message_clear(&message);
         return TL_OK;
     }
-    if (message.to == group->replica.id) node_position_note(peer, life, &message);
+    if (message.to == group->replica.id) node_disk_state_note(peer, incarnation, &message);
     /* For leadership transfers. Only a leader uses this, and it hears from each peer several times
      * a second. So a frame does not change the cores of groups that have no message in it. */
     raft_set_peer_disk_age(raft, message.from, (uint64_t)peer->log_commit_age_ms * 1000000);
@@ -242,7 +242,7 @@ static enum tl_err on_raft(struct node *node, struct node_peer *peer, struct byt
     peer->log_commit_age_ms = head.log_commit_age_ms;
     bool is_unfit = node_differs(node, peer->id);
     for (uint32_t i = 0; i < head.messages_count && !node->is_failed; i++) {
-        err = step_message(node, peer, head.life, is_unfit, &reader);
+        err = step_message(node, peer, head.incarnation, is_unfit, &reader);
         if (err != TL_OK) return err;
     }
     return node->is_failed || reader_is_done(&reader) ? TL_OK : TL_ERR_INVALID;
@@ -258,8 +258,8 @@ static enum tl_err on_digests(struct node *node, struct node_peer *peer, struct 
 static enum tl_err on_position(struct node *node, struct node_peer *peer, struct bytes payload)
 {
     bool is_refused = false;
-    enum tl_err err = node_on_position(node, peer, payload, &is_refused);
-    if (is_refused) node_member_expelled(node, NODE_OLD_COPY_TEXT);
+    enum tl_err err = node_on_disk_state(node, peer, payload, &is_refused);
+    if (is_refused) node_member_removed(node, NODE_OLD_COPY_TEXT);
     return err;
 }
 
@@ -279,10 +279,10 @@ static enum tl_err frame_take(struct node *node, struct node_peer *peer, enum fr
     case FRAME_SNAPSHOT_CHUNK:
         return node_receive_on_chunk(node, peer->id, payload);
     case FRAME_SNAPSHOT_ACK:
-        return node_send_on_answer(node, peer->id, payload);
+        return node_send_on_reply(node, peer->id, payload);
     case FRAME_DIGESTS:
         return on_digests(node, peer, payload);
-    case FRAME_POSITION:
+    case FRAME_DISK_STATE:
         return on_position(node, peer, payload);
     case FRAME_LEADER_TRANSFER:
         return node_on_leader_transfer(node, peer->id, payload);
@@ -297,7 +297,7 @@ static enum tl_err frame_take(struct node *node, struct node_peer *peer, enum fr
     case FRAME_REPAIR:
         return node_on_repair(node, peer->id, payload);
     case FRAME_HELLO: /* only between transports */
-    case FRAME_BIRTH:
+    case FRAME_BOOTSTRAP:
     case FRAME_PART_FIRST:
     case FRAME_PART_NEXT:
     case FRAME_INQUIRY:
@@ -350,7 +350,7 @@ void node_on_peer_up(struct node *node, raft_id id, enum peer_class class, uint3
     if (class == PEER_CLASS_RAFT) node_digests_peer_up(node, id);
     if (class == PEER_CLASS_RAFT) node_reports_wake(node);
     if (class == PEER_CLASS_BULK) node_send_link_up(peer);
-    node_position_peer_up(node, peer, class);
+    node_disk_state_peer_up(node, peer, class);
     node_member_wake(node);
 }
 

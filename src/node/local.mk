@@ -1,13 +1,13 @@
 noinst_LIBRARIES += libnode.a
-libnode_a_SOURCES = src/node/cluster/birth.c src/node/cluster/change.c src/node/cluster/follow.c \
-    src/node/cluster/members.c src/node/cluster/newcomer.c src/node/cluster/note.c \
+libnode_a_SOURCES = src/node/cluster/bootstrap.c src/node/cluster/change.c src/node/cluster/follow.c \
+    src/node/cluster/members.c src/node/cluster/joiner.c src/node/cluster/note.c \
     src/node/cluster/readiness.c src/node/cluster/replicas.c src/node/cluster/spare.c \
     src/node/events.c \
     src/node/fetch/fetch.c src/node/fetch/view.c src/node/host/core.c src/node/host/host.c \
     src/node/host/log_batch.c src/node/leadership/leader.c src/node/leadership/transfer.c \
-    src/node/open.c src/node/peers/clocks.c src/node/peers/digests.c src/node/peers/position.c \
+    src/node/open.c src/node/peers/clocks.c src/node/peers/digests.c src/node/peers/disk_state.c \
     src/node/peers/reports.c src/node/peers/space.c src/node/replica/apply.c \
-    src/node/replica/flush.c src/node/replica/life.c src/node/requests/forward.c \
+    src/node/replica/flush.c src/node/replica/lifecycle.c src/node/requests/forward.c \
     src/node/requests/log_query.c src/node/outbox/outbox.c src/node/requests/read.c \
     src/node/requests/tentative.c src/node/requests/wait.c src/node/requests/write.c \
     src/node/rules/log_time.c src/node/rules/placement_change.c src/node/rules/placement_plan.c \
@@ -31,12 +31,12 @@ tests_unit_test_node_SOURCES = tests/unit/node/test_node_repair.c \
     tests/lib/lmdb_fault.c tests/lib/tmpdir.c \
     tests/unit/node/node_cluster.c tests/unit/node/test_interval_tree.c \
     tests/unit/node/test_log_time.c \
-    tests/unit/node/test_node_admin.c tests/unit/node/test_node_birth.c \
+    tests/unit/node/test_node_admin.c tests/unit/node/test_node_bootstrap.c \
     tests/unit/node/test_node_digest.c tests/unit/node/test_node_fetch.c \
     tests/unit/node/test_node_expiry.c tests/unit/node/test_node_watch.c \
     tests/unit/node/test_node_leader_transfer.c tests/unit/node/test_node_links.c \
     tests/unit/node/test_node_log.c tests/unit/node/test_node_member.c \
-    tests/unit/node/test_node_newcomer.c tests/unit/node/test_node_position.c \
+    tests/unit/node/test_node_joiner.c tests/unit/node/test_node_disk_state.c \
     tests/unit/node/test_node_read.c tests/unit/node/test_node_readiness.c \
     tests/unit/node/test_node_records.c tests/unit/node/test_node_replicas.c \
     tests/unit/node/test_node_report.c tests/unit/node/test_node_shards.c \

@@ -19,13 +19,13 @@ void node_options_init(struct node_options *options)
         .map_headroom_bytes = (size_t)64 * 1024 * 1024 * 1024,
         .election_timeout_ns = 300000000,
         .heartbeat_interval_ns = 50000000,
-        .generation_age_ns = 5000000000,
+        .memtable_age_ns = 5000000000,
         .flush_bytes = 256ull * 1024 * 1024,
         .digest_interval = 256,
         .history_bytes = (size_t)64 * 1024 * 1024,
         .scrub_interval_ns = 24ull * 3600 * 1000000000,
-        .birth_formats = FORMATS_NEWEST,
-        /* Room for the data in memory that still has to be written: three generations of 32 MiB,
+        .bootstrap_formats = FORMATS_NEWEST,
+        /* Room for the data in memory that still has to be written: three memtables of 32 MiB,
          * and LMDB's copies of the pages of one flush. A write that fails for lack of space ends
          * the node. */
         .free_bytes_min = 128ull * 1024 * 1024,
@@ -55,7 +55,7 @@ static void copy_options(struct node *node, const struct node_options *options)
     node->options.data_dir = text_copy(options->data_dir);
     node->options.view = NULL; /* node->birth.view has a copy */
     node->options.join = NULL;
-    node->options.birth_refusal = NULL;
+    node->options.bootstrap_refusal = NULL;
 }
 
 /* Deletes the directory of every table that the log does not name. A crash leaves such directories
@@ -238,8 +238,8 @@ static void init_random(struct node *node)
     /* A reply to the previous process must not match a request of this one. */
     node->forwards.sequence = seeds[1] / NODE_SLOTS_MAX;
     node->leadership.transfer_sequence = seeds[1];
-    node->life = TL_MAX(prng_next(&node->prng), 1u);
-    TL_ASSERT(node->life != 0);
+    node->incarnation = TL_MAX(prng_next(&node->prng), 1u);
+    TL_ASSERT(node->incarnation != 0);
     for (uint32_t i = 0; i < NODE_SLOTS_MAX; i++) node->forwards.slots_free[i] = (uint16_t)i;
     node->forwards.slots_free_count = NODE_SLOTS_MAX;
 }
@@ -265,26 +265,26 @@ enum tl_err node_open(const struct node_options *options, const struct node_io *
     node->digests.deadline_ns = NODE_NEVER;
     node->reports.deadline_ns = NODE_NEVER;
     node->changes.check_ns = NODE_NEVER;
-    node->turnover.check_ns = NODE_NEVER;
+    node->replica_job.check_ns = NODE_NEVER;
     copy_options(node, options);
     init_random(node);
-    prng_init(&node->watches.prng, node->life);
+    prng_init(&node->watches.prng, node->incarnation);
     node->histories.bytes_max = options->history_bytes;
     node->histories.block_bytes = (size_t)node_limit(node, HISTORY_BLOCK_BYTES);
     node_enter(node);
     node_scrub_init(node);
-    node->birth.view_count = TL_MIN(options->view_count, RAFT_MEMBERS_MAX);
-    for (uint32_t i = 0; i < node->birth.view_count; i++)
-        node->birth.view[i].member = options->view[i];
-    node->birth.is_joining = options->join != NULL || options->waits_to_be_added;
+    node->bootstrap.view_count = TL_MIN(options->view_count, RAFT_MEMBERS_MAX);
+    for (uint32_t i = 0; i < node->bootstrap.view_count; i++)
+        node->bootstrap.view[i].member = options->view[i];
+    node->bootstrap.is_joining = options->join != NULL || options->waits_to_be_added;
     if (options->join != NULL) {
-        TL_ASSERT(node->birth.view_count < TL_COUNT_OF(node->birth.view));
-        node->birth.view[node->birth.view_count++].member = *options->join;
+        TL_ASSERT(node->bootstrap.view_count < TL_COUNT_OF(node->bootstrap.view));
+        node->bootstrap.view[node->bootstrap.view_count++].member = *options->join;
     }
     enum tl_err err = open_stores(node, out_fault);
     if (err == TL_OK) err = recover(node, out_fault);
     if (err == TL_OK && node->groups_count == 0) {
-        err = node_birth_init(node, options->birth_refusal, out_fault);
+        err = node_bootstrap_init(node, options->bootstrap_refusal, out_fault);
     }
     if (err == TL_ERR_CORRUPT) mark_at_open(node);
     if (err != TL_OK) {
@@ -341,7 +341,7 @@ void node_close(struct node *node)
     TL_ASSERT(node->requests.admin.count == 0);
     for (uint32_t i = 0; i < NODE_GROUPS_MAX; i++) {
         node_group_close(node->groups[i]);
-        buf_release(node->birth.entries[i]);
+        buf_release(node->bootstrap.entries[i]);
     }
     free_batches(node->commits.oldest);
     free_batches(node->commits.free);

@@ -68,7 +68,7 @@ const struct restore *node_get_restore(const struct node *node)
 static enum node_stage stage_of(const struct node *node)
 {
     if (node->is_draining) return NODE_STAGE_DRAINING;
-    if (node->groups_count == 0) return NODE_STAGE_BIRTH;
+    if (node->groups_count == 0) return NODE_STAGE_BOOTSTRAP;
     return node_is_replaying(node) ? NODE_STAGE_REPLAY : NODE_STAGE_RUNNING;
 }
 
@@ -157,7 +157,7 @@ void node_get_status(const struct node *node, struct node_status *out_status)
         .has_set_aside = data_dir_has_set_aside(node->store.data_dir),
     };
     struct node_space space;
-    node_space_look(node, &space);
+    node_space_check(node, &space);
     out_status->free_bytes = space.free_bytes;
     out_status->space_lack = node_space_judge(node, &space);
     if (node->commits.oldest != NULL) {
@@ -165,7 +165,7 @@ void node_get_status(const struct node *node, struct node_status *out_status)
         out_status->log_commit_age_ms = (uint32_t)(age_ns / 1000000);
         out_status->is_log_commit_slow = age_ns > NODE_LOG_COMMIT_SLOW_NS;
     }
-    node_birth_waits_for(node, out_status->waits_for, sizeof out_status->waits_for);
+    node_bootstrap_waits_for(node, out_status->waits_for, sizeof out_status->waits_for);
     if (node->placement == NULL) return;
     node_describe_strangers(node, out_status->warning, sizeof out_status->warning);
     if (out_status->has_set_aside && out_status->warning[0] == '\0') {
@@ -229,13 +229,13 @@ void node_get_group_status(const struct node *node, raft_group group,
         .file_bytes = table_file_bytes(found->storage.table),
         .history_first = found->state.history != NULL ? history_first(found->state.history) : 0,
         .is_damaged = found->repair.is_damaged,
-        .has_sound_peer = found->repair.is_damaged && node_group_has_sound_peer(found),
+        .has_healthy_peer = found->repair.is_damaged && node_group_has_healthy_peer(found),
         .frozen_count = views_frozen_count(found->storage.views),
         .space_lack = node_group_refusal(found, true),
     };
-    const struct generation *active = views_active(found->storage.views);
-    out_status->generation_bytes = generation_bytes(active);
-    out_status->generation_keys_count = generation_keys_count(active);
+    const struct memtable *active = views_active(found->storage.views);
+    out_status->memtable_bytes = memtable_bytes(active);
+    out_status->memtable_keys_count = memtable_keys_count(active);
     if (found->state.group.index < found->apply.replay_target) {
         out_status->replay_left = found->apply.replay_target - found->state.group.index;
     }

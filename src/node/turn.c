@@ -3,7 +3,7 @@
  *   requests, messages, completions          in memory, any number of calls (events.c)
  *            |  node_turn
  *            v
- *   time -> begin reads, push writes -> node_carry_out -> apply -> ready reads -> flush
+ *   time -> begin reads, push writes -> node_execute -> apply -> ready reads -> flush
  *                                            one log batch, a frame or two for each peer (core.c)
  */
 
@@ -82,7 +82,7 @@ static void run_pass(struct node *node)
         route_writes(node->groups[i]);
     }
     node_leader_transfers_step(node);
-    node_carry_out(node);
+    node_execute(node);
     for (uint32_t i = 0; i < node->groups_count && !node->is_failed; i++) {
         note_leader(node->groups[i]);
         node_group_writes_committed(node->groups[i]);
@@ -141,7 +141,7 @@ static void drain_step(struct node *node)
 bool node_is_drained(const struct node *node)
 {
     if (node->is_failed) return true;
-    if (!node->is_draining || node->birth.is_writing) return false;
+    if (!node->is_draining || node->bootstrap.is_writing) return false;
     if (node->groups_count == 0) return true;
     if (!node->flush.has_drain_index || node->flush.group != NULL) return false;
     for (uint32_t i = 0; i < node->groups_count; i++) {
@@ -159,7 +159,7 @@ static uint64_t next_deadline(const struct node *node)
     TL_ASSERT(!node->is_failed);
     uint64_t deadline_ns = node->requests.check_ns;
     if (node->groups_count == 0) {
-        deadline_ns = node_birth_deadline(node);
+        deadline_ns = node_bootstrap_deadline(node);
     } else {
         deadline_ns = TL_MIN(deadline_ns, node_member_deadline(node));
         deadline_ns = TL_MIN(deadline_ns, node_leader_transfers_deadline(node));
@@ -206,7 +206,7 @@ static void turn_groups(struct node *node)
         node->groups[i]->apply.turn_bytes = 0;
         node->groups[i]->writes.turn_bytes = 0;
     }
-    node_share_generations(node);
+    node_share_memtables(node);
     do {
         node->requests.has_new = false;
         run_pass(node);
@@ -256,7 +256,7 @@ void node_turn(struct node *node)
     node_check_log_commit(node);
     node_check_damage(node);
     if (node->is_failed) return;
-    if (node->groups_count == 0) node_birth_step(node);
+    if (node->groups_count == 0) node_bootstrap_step(node);
     if (node->groups_count > 0) {
         node_member_step(node);
         if (node->membership.has_new_peers && !node->is_failed) set_peers(node);

@@ -409,7 +409,7 @@ enum tl_err raft_may_propose(const struct raft *raft, uint32_t bytes)
     }
     bool is_full = raft->log.last - raft->commit >= RAFT_UNCOMMITTED_ENTRIES_MAX ||
                    raft->uncommitted_bytes + bytes > raft->uncommitted_bytes_max ||
-                   raft_log_room(&raft->log) == 0;
+                   raft_log_capacity(&raft->log) == 0;
     return is_full ? TL_ERR_FULL : TL_OK;
 }
 

@@ -96,13 +96,13 @@ static enum verdict judge(const struct raft *raft, const struct buf *entry)
             return BROKEN;
         }
     }
-    if (!entry_hash_is_right(buf_bytes(entry), raft_log_hash(log, index - 1))) {
+    if (!entry_hash_is_valid(buf_bytes(entry), raft_log_hash(log, index - 1))) {
         return BROKEN;
     }
     if (index <= log->last) {
         return CONFLICT;
     }
-    return raft_log_room(log) > 0 ? APPEND : NO_ROOM;
+    return raft_log_capacity(log) > 0 ? APPEND : NO_ROOM;
 }
 
 /* Sets how many entries of the message the log now holds; false: the chain is broken. */
@@ -120,7 +120,7 @@ static bool take_entries(struct raft *raft, const struct raft_message *append,
         }
         if (verdict == CONFLICT) {
             raft_truncate(raft, entry_index(entry));
-            verdict = raft_log_room(&raft->log) > 0 ? APPEND : NO_ROOM;
+            verdict = raft_log_capacity(&raft->log) > 0 ? APPEND : NO_ROOM;
         }
         if (verdict == NO_ROOM) {
             break; /* the leader sends the rest again */

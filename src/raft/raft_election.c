@@ -312,7 +312,7 @@ void raft_step_vote_request(struct raft *raft, const struct raft_message *messag
 
 /* Whether the reply belongs to the current campaign, by its type and its term. Late replies to the
  * pre-vote must not count in the election that followed it (canonical/raft #386: two leaders). */
-static bool answers_campaign(const struct raft *raft, const struct raft_message *reply)
+static bool replies_to_campaign(const struct raft *raft, const struct raft_message *reply)
 {
     if (raft->role == RAFT_PRECANDIDATE) {
         return reply->type == RAFT_PREVOTE_REPLY &&
@@ -328,7 +328,7 @@ void raft_step_vote_reply(struct raft *raft, const struct raft_message *message)
 {
     struct raft_peer *peer = raft_peer_find(raft, message->from);
     TL_ASSERT(peer != NULL);
-    if (!answers_campaign(raft, message) || peer->tally != RAFT_TALLY_NONE) {
+    if (!replies_to_campaign(raft, message) || peer->tally != RAFT_TALLY_NONE) {
         return; /* only the first reply of a peer counts */
     }
     peer->tally = message->granted ? RAFT_TALLY_GRANTED : RAFT_TALLY_REFUSED;

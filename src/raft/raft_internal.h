@@ -69,7 +69,7 @@ struct hash128 raft_log_hash(const struct raft_log *log, raft_index index); /* h
 uint64_t raft_log_last_time_us(const struct raft_log *log);
 
 /* How many entries may be appended without using the reserve; evictable ones make room. */
-raft_index raft_log_room(const struct raft_log *log);
+raft_index raft_log_capacity(const struct raft_log *log);
 
 /* `entry` is taken; its index is last + 1. */
 void raft_log_append(struct raft_log *log, struct buf *entry);

@@ -101,7 +101,7 @@ uint64_t raft_log_last_time_us(const struct raft_log *log)
     return entry != NULL ? entry_time_us(entry) : log->base.time_us;
 }
 
-raft_index raft_log_room(const struct raft_log *log)
+raft_index raft_log_capacity(const struct raft_log *log)
 {
     raft_index needed_count = log->last - log->evictable;
     raft_index limit = RAFT_LOG_RING_ENTRIES - RAFT_LOG_RESERVE_ENTRIES;

@@ -271,7 +271,7 @@ enum tl_err raft_propose_conf(struct raft *raft, const struct raft_conf *target,
 {
     struct raft_conf next = *target;
     next.outgoing_count = 0;
-    if (target->outgoing_count > 0 || !raft_conf_is_right(&next)) {
+    if (target->outgoing_count > 0 || !raft_conf_is_valid(&next)) {
         return TL_ERR_INVALID;
     }
     enum tl_err err = raft_may_propose(raft, ENTRY_HEADER_BYTES);
@@ -287,7 +287,7 @@ enum tl_err raft_propose_conf(struct raft *raft, const struct raft_conf *target,
         next.outgoing_count = raft->conf.voters_count;
         memcpy(next.outgoing, raft->conf.voters, sizeof next.outgoing);
     }
-    if (is_same(target, &raft->conf) || !raft_conf_is_right(&next) ||
+    if (is_same(target, &raft->conf) || !raft_conf_is_valid(&next) ||
         !are_new_voters_learners(raft, target)) {
         return TL_ERR_INVALID;
     }
@@ -338,7 +338,7 @@ static void lead_change(struct raft *raft)
         return;
     }
     if (raft->conf.outgoing_count > 0) {
-        if (raft_log_room(&raft->log) > 0 && !hand_over_first(raft)) {
+        if (raft_log_capacity(&raft->log) > 0 && !hand_over_first(raft)) {
             leave_joint(raft);
         }
     } else if (!raft_conf_is_voter(&raft->conf, raft->self)) {

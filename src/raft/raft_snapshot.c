@@ -96,7 +96,7 @@ static bool makes_shorter(const struct raft *raft, const struct raft_base *base,
 enum tl_err raft_snapshot_install(struct raft *raft, raft_id sender, const struct raft_base *base,
                                   const struct raft_conf *conf)
 {
-    TL_ASSERT(raft_conf_is_right(conf));
+    TL_ASSERT(raft_conf_is_valid(conf));
     if (raft->install.state != RAFT_INSTALL_NONE) {
         return TL_ERR_BUSY;
     }

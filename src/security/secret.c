@@ -195,7 +195,7 @@ bool secrets_read(const char *path, struct secrets *out_secrets,
 {
     size_t bytes;
     char *text = secret_text_read(path, SECRET_FILE_BYTES_MAX, &bytes, out_message);
-    bool is_right = text != NULL && secrets_parse(text, bytes, out_secrets, out_message);
+    bool is_valid = text != NULL && secrets_parse(text, bytes, out_secrets, out_message);
     secret_text_free(text, bytes);
-    return is_right;
+    return is_valid;
 }

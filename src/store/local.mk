@@ -1,6 +1,6 @@
 noinst_LIBRARIES += libstore.a
 libstore_a_CPPFLAGS = $(AM_CPPFLAGS) $(LMDB_CFLAGS)
-libstore_a_SOURCES = include/trilith/store/data_dir.h include/trilith/store/generation.h \
+libstore_a_SOURCES = include/trilith/store/data_dir.h include/trilith/store/memtable.h \
     include/trilith/store/history.h include/trilith/store/kv_table.h \
     include/trilith/store/log_store.h include/trilith/store/outbox.h \
     include/trilith/store/revision_scan.h include/trilith/store/scan.h \
@@ -16,7 +16,7 @@ libstore_a_SOURCES += src/store/log/log_store.c src/store/log/log_store_commit.c
     src/store/log/log_store_replica.c src/store/log/log_store_tail.c \
     src/store/log/log_store_verify.c src/store/log/outbox.c
 libstore_a_SOURCES += src/store/memtable/arena.c src/store/memtable/arena.h \
-    src/store/memtable/generation.c src/store/memtable/generation_internal.h \
+    src/store/memtable/memtable.c src/store/memtable/memtable_internal.h \
     src/store/memtable/history.c
 libstore_a_SOURCES += src/store/table/history_table.c src/store/table/history_table.h \
     src/store/table/snapshot_cut.c src/store/table/snapshot_stage.c src/store/table/spool.c \
@@ -54,7 +54,7 @@ tests_unit_test_log_store_LDFLAGS = $(LMDB_FAULT_WRAPS) $(SYS_FAULT_WRAPS)
 
 check_PROGRAMS += tests/unit/test_memtable
 tests_unit_test_memtable_SOURCES = tests/lib/lmdb_fault.c tests/lib/rows.c tests/lib/sys_fault.c \
-    tests/lib/tmpdir.c tests/unit/store/test_generation.c tests/unit/store/test_kv_table.c \
+    tests/lib/tmpdir.c tests/unit/store/test_memtable.c tests/unit/store/test_kv_table.c \
     tests/unit/store/test_history.c tests/unit/store/test_revision_scan.c \
     tests/unit/store/test_scan.c tests/unit/store/test_table.c tests/unit/store/test_view.c \
     tests/unit/store/test_view_install.c tests/lib/lmdb_fault.h tests/lib/rows.h \

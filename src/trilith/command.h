@@ -64,7 +64,7 @@ enum {
 _Static_assert(OPTION_COUNT - OPTION_TIMEOUT < 64, "a set of options has 64 bits");
 
 /* Sets contain only the options after OPTION_TIMEOUT. */
-#define BIT(option) (UINT64_C(1) << ((option)-OPTION_TIMEOUT))
+#define BIT(option) (UINT64_C(1) << ((option) - OPTION_TIMEOUT))
 
 /* ---- verb_table.c ---- */
 

@@ -83,7 +83,7 @@ struct program {
     bool is_stopping;
     bool is_pump_stopping;
     bool is_pump_stopped;
-    bool is_http_given_up;
+    bool is_http_aborted;
     bool is_http_closed;
 };
 
@@ -205,7 +205,7 @@ static uint32_t connections_max(const struct options *options)
  * kept in the heap: answers, entries, and the 8 MiB in which h2o receives a large form. If they
  * were mapped each time, the kernel would spend more time on clearing their pages than the server
  * on using them. The top of the heap is trimmed late, because the next turn needs it again. Chunks
- * of generations have their own maps (arena.c).
+ * of memtables have their own maps (arena.c).
  *
  * While groups are being opened, large blocks are mapped instead, because LMDB and the core
  * allocate a few megabytes of zeros for each group, most of which an idle group never uses. */
@@ -270,7 +270,7 @@ static void log_start_failed(const struct options *options, enum tl_err err,
 /* Stops the loop explicitly, because h2o's timers keep it alive until its context is destroyed. */
 static void maybe_stop_loop(struct program *program)
 {
-    if (program->is_pump_stopped && (program->is_http_closed || program->is_http_given_up)) {
+    if (program->is_pump_stopped && (program->is_http_closed || program->is_http_aborted)) {
         uv_stop(&program->loop);
     }
 }
@@ -304,7 +304,7 @@ static void on_http_guard(uv_timer_t *timer)
 {
     struct program *program = TL_CAST(program, timer->data, PROGRAM_MAGIC);
     log_event(LOG_LEVEL_WARN, "http_close_timeout", NULL);
-    program->is_http_given_up = true; /* its connections are closed when the process ends */
+    program->is_http_aborted = true; /* its connections are closed when the process ends */
     stop_pump(program);
 }
 
@@ -397,8 +397,8 @@ static enum tl_err open_pump(struct program *program, struct tl_fault *out_fault
     pump_options.node.voters_max = options->replicas_count;
     pump_options.node.shards_count = (uint16_t)options->shards_count;
     pump_options.node.replicas_count = (uint16_t)options->replicas_count;
-    if (options->birth_refusal[0] != '\0') {
-        pump_options.node.birth_refusal = options->birth_refusal;
+    if (options->bootstrap_refusal[0] != '\0') {
+        pump_options.node.bootstrap_refusal = options->bootstrap_refusal;
     }
     pump_options.node.data_dir = options->data_dir;
     pump_options.node.allow_any_fs = options->allow_any_fs;
@@ -449,8 +449,8 @@ static void log_listening(const struct program *program)
 /* Refuses invalid options for a node without data before the data directory is created. */
 static bool may_open(const struct options *options, char out_message[OPTIONS_MESSAGE_BYTES])
 {
-    if (options->birth_refusal[0] == '\0' || data_dir_is_made(options->data_dir)) return true;
-    memcpy(out_message, options->birth_refusal, sizeof options->birth_refusal);
+    if (options->bootstrap_refusal[0] == '\0' || data_dir_is_made(options->data_dir)) return true;
+    memcpy(out_message, options->bootstrap_refusal, sizeof options->bootstrap_refusal);
     return false;
 }
 
@@ -556,7 +556,7 @@ static enum tl_err try_ports(const struct options *options, struct tl_fault *out
 
 /* Sets a damaged store aside first, if that is possible. An open that finds damage leaves the mark,
  * so it is followed by a second attempt. */
-static enum tl_err open_sound_pump(struct program *program, struct tl_fault *out_fault)
+static enum tl_err open_healthy_pump(struct program *program, struct tl_fault *out_fault)
 {
     if (program->is_damage_handled) return open_pump(program, out_fault);
     const struct options *options = &program->options;
@@ -574,7 +574,7 @@ static enum tl_err open_sound_pump(struct program *program, struct tl_fault *out
 /* Both, or neither: then the data directory is as it was before. */
 static enum tl_err open_both(struct program *program, struct tl_fault *out_fault)
 {
-    enum tl_err err = open_sound_pump(program, out_fault);
+    enum tl_err err = open_healthy_pump(program, out_fault);
     if (err != TL_OK) return err;
     err = open_http(program, out_fault);
     if (err == TL_OK) return TL_OK;

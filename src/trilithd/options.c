@@ -29,7 +29,7 @@
 #define HISTORY_MAX (1024 * GIB)
 #define CLIENT_MEMORY_MAX (1024 * GIB)
 #define IDEMPOTENCY_RECORDS_MAX (16u * 1024u * 1024u)
-#define TABLE_MAP_MIN (64 * MIB) /* two generations and the pages a flush replaces */
+#define TABLE_MAP_MIN (64 * MIB) /* two memtables and the pages a flush replaces */
 #ifdef TL_SMALL_MAPS             /* sanitizers and valgrind shadow every mapped byte */
 #define TABLE_MAP_DEFAULT (4 * GIB)
 #define LOG_MAP_BYTES (4 * GIB)
@@ -194,13 +194,13 @@ static void format_peer_address(const char *address, uint32_t peer_port,
 
 /* Notes why the view or the node to join through is invalid. This is an error only for a node
  * without data, because others do not use them. The first reason is kept. */
-__attribute__((format(printf, 2, 3))) static void refuse_birth(struct options *options,
-                                                               const char *format, ...)
+__attribute__((format(printf, 2, 3))) static void refuse_bootstrap(struct options *options,
+                                                                   const char *format, ...)
 {
-    if (options->birth_refusal[0] != '\0') return;
+    if (options->bootstrap_refusal[0] != '\0') return;
     va_list args;
     va_start(args, format);
-    (void)vsnprintf(options->birth_refusal, sizeof options->birth_refusal, format,
+    (void)vsnprintf(options->bootstrap_refusal, sizeof options->bootstrap_refusal, format,
                     args); /* may be cut */
     va_end(args);
 }
@@ -254,12 +254,12 @@ static void view_add(const struct settings *settings, struct options *options,
 {
     const char *source = settings->all[SETTING_VIEW].source;
     if (options->view_count == RAFT_MEMBERS_MAX) {
-        refuse_birth(options, "%s: more than %u members", source, RAFT_MEMBERS_MAX);
+        refuse_bootstrap(options, "%s: more than %u members", source, RAFT_MEMBERS_MAX);
         return;
     }
     for (uint32_t i = 0; i < options->view_count; i++) {
         if (strcmp(options->view[i].address, entry->address) == 0) {
-            refuse_birth(options, "%s: %s is there twice", source, entry->address);
+            refuse_bootstrap(options, "%s: %s is there twice", source, entry->address);
             return;
         }
     }
@@ -267,10 +267,10 @@ static void view_add(const struct settings *settings, struct options *options,
     struct member *member = &options->view[options->view_count++];
     (void)text_format(member->address, sizeof member->address, "%s", entry->address);
     if (peer_port > UINT16_MAX) {
-        refuse_birth(options,
-                     "%s + %u is no port: name the peer port, HOST:PORT/PEERPORT in --view or "
-                     "--peer-listen",
-                     entry->address, ADDRESS_PEER_PORT_OFFSET);
+        refuse_bootstrap(options,
+                         "%s + %u is no port: name the peer port, HOST:PORT/PEERPORT in --view or "
+                         "--peer-listen",
+                         entry->address, ADDRESS_PEER_PORT_OFFSET);
         return;
     }
     format_peer_address(entry->address, peer_port, member->peer_address);
@@ -299,8 +299,8 @@ static enum tl_err get_view(struct settings *settings, struct options *options,
         at = comma == NULL ? NULL : comma + 1;
     }
     if (!is_self_there) {
-        refuse_birth(options, "%s: this node's own address %s is not in \"%s\"", view->source,
-                     self->address, view->text);
+        refuse_bootstrap(options, "%s: this node's own address %s is not in \"%s\"", view->source,
+                         self->address, view->text);
     }
     return TL_OK;
 }
@@ -318,7 +318,7 @@ static void find_peer_address(struct options *options, const struct view_entry *
                    sizeof options->peer_address);
         }
     }
-    TL_ASSERT(options->peer_address[0] != '\0' || options->birth_refusal[0] != '\0');
+    TL_ASSERT(options->peer_address[0] != '\0' || options->bootstrap_refusal[0] != '\0');
 }
 
 static bool is_same(const struct address *a, const struct address *b)
@@ -338,8 +338,8 @@ static enum tl_err check_ports(struct settings *settings, struct options *option
     if (peer_listen->text == NULL &&
         address_parse(bytes_of(options->peer_address), &peers) == TL_OK &&
         is_same(&options->listen, &peers)) {
-        refuse_birth(options, "%s: the peers' address %s is where this node listens for HTTP",
-                     settings->all[SETTING_VIEW].source, options->peer_address);
+        refuse_bootstrap(options, "%s: the peers' address %s is where this node listens for HTTP",
+                         settings->all[SETTING_VIEW].source, options->peer_address);
     }
     return TL_OK;
 }
@@ -400,8 +400,8 @@ static enum tl_err get_join(struct settings *settings, struct options *options)
         return TL_OK;
     }
     if (settings->all[SETTING_VIEW].text != NULL) {
-        refuse_birth(options, "%s: a node that joins takes no view (%s)", join->source,
-                     settings->all[SETTING_VIEW].source);
+        refuse_bootstrap(options, "%s: a node that joins takes no view (%s)", join->source,
+                         settings->all[SETTING_VIEW].source);
     }
     struct member *member = &options->join;
     if (address_parse_node(bytes_of(join->text), member->address, member->peer_address,
@@ -410,12 +410,12 @@ static enum tl_err get_join(struct settings *settings, struct options *options)
                                join->text);
     }
     if (member->peer_address[0] == '\0') {
-        refuse_birth(options, "%s: %s + %u is no port: name the peer port, HOST:PORT/PEERPORT",
-                     join->source, member->address, ADDRESS_PEER_PORT_OFFSET);
+        refuse_bootstrap(options, "%s: %s + %u is no port: name the peer port, HOST:PORT/PEERPORT",
+                         join->source, member->address, ADDRESS_PEER_PORT_OFFSET);
         return TL_OK;
     }
     if (strcmp(member->address, options->address) == 0) {
-        refuse_birth(options, "%s: %s is this node's own address", join->source, join->text);
+        refuse_bootstrap(options, "%s: %s is this node's own address", join->source, join->text);
     }
     options->has_join = true;
     return TL_OK;
@@ -435,13 +435,14 @@ static enum tl_err get_shards(struct settings *settings, struct options *options
     }
     if (err != TL_OK) return err;
     if (shards->text != NULL && replicas->text != NULL) {
-        refuse_birth(options, "%s: the number of shards follows from %s; give only one of them",
-                     shards->source, replicas->source);
+        refuse_bootstrap(options, "%s: the number of shards follows from %s; give only one of them",
+                         shards->source, replicas->source);
     }
     if (count > 1 && !options->has_join && options->view_count < 2 * count) {
-        refuse_birth(options, "%s: %lu shards need at least %lu nodes in the view, which has %lu",
-                     shards->source, (unsigned long)count, 2 * (unsigned long)count,
-                     (unsigned long)options->view_count);
+        refuse_bootstrap(options,
+                         "%s: %lu shards need at least %lu nodes in the view, which has %lu",
+                         shards->source, (unsigned long)count, 2 * (unsigned long)count,
+                         (unsigned long)options->view_count);
     }
     options->shards_count = count;
     options->waits_to_be_added =

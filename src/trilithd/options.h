@@ -28,15 +28,16 @@ struct map_sizes {
 };
 
 struct options {
-    char address[ADDRESS_BYTES_MAX];      /* the address that clients and peers use */
-    char peer_address[ADDRESS_BYTES_MAX]; /* the address for peers; "" only with birth_refusal */
-    struct address listen;                /* where to bind HTTP */
-    bool has_listen;                      /* --listen says so, not --address */
-    struct address peer_listen;           /* where to bind Raft; port 0: peer_address */
+    char address[ADDRESS_BYTES_MAX]; /* the address that clients and peers use */
+    char
+        peer_address[ADDRESS_BYTES_MAX]; /* the address for peers; "" only with bootstrap_refusal */
+    struct address listen;               /* where to bind HTTP */
+    bool has_listen;                     /* --listen says so, not --address */
+    struct address peer_listen;          /* where to bind Raft; port 0: peer_address */
     /* Why a node without data cannot start with this view, or join through this member: one line.
      * "": it can. */
-    char birth_refusal[OPTIONS_MESSAGE_BYTES];
-    uint32_t view_count;                  /* >= 1, itself included unless birth_refusal */
+    char bootstrap_refusal[OPTIONS_MESSAGE_BYTES];
+    uint32_t view_count;                  /* >= 1, itself included unless bootstrap_refusal */
     struct member view[RAFT_MEMBERS_MAX]; /* store ids zero */
     bool has_join;
     struct member join; /* store id zero */

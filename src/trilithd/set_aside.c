@@ -48,14 +48,14 @@ static bool receives_yes(struct dial *dial)
     uint8_t reply[REPLY_BYTES_MAX];
     struct frame_header header;
     if (!receive(dial, reply, FRAME_HEADER_BYTES) || frame_header_decode(reply, &header) != TL_OK ||
-        header.type != FRAME_BIRTH || header.payload_bytes > sizeof reply ||
+        header.type != FRAME_BOOTSTRAP || header.payload_bytes > sizeof reply ||
         !receive(dial, reply, header.payload_bytes)) {
         return false;
     }
     struct bytes payload = bytes_make(reply, header.payload_bytes);
-    struct birth_note note;
-    return frame_payload_is_right(&header, payload) && birth_note_decode(payload, &note) == TL_OK &&
-           note.word == BIRTH_WORD_SPARE;
+    struct bootstrap_message note;
+    return frame_payload_is_valid(&header, payload) &&
+           bootstrap_message_decode(payload, &note) == TL_OK && note.word == JOIN_STATUS_SPARE;
 }
 
 static bool ask_at(const struct addrinfo *place, const struct question *question)
@@ -118,11 +118,12 @@ static void add_candidates(struct candidates *candidates, const struct options *
 
 static struct buf *make_question(const struct options *options, const struct data_dir *dir)
 {
-    struct birth_note note = {.store_id = *data_dir_store_id(dir), .cluster_id = birth_spare_id};
+    struct bootstrap_message note = {.store_id = *data_dir_store_id(dir),
+                                     .cluster_id = bootstrap_spare_id};
     memcpy(note.address, options->address, sizeof note.address);
     memcpy(note.peer_address, options->peer_address, sizeof note.peer_address);
-    struct buf *payload = birth_note_encode(&note);
-    struct buf *frame = frame_create(FRAME_BIRTH, buf_bytes(payload));
+    struct buf *payload = bootstrap_message_encode(&note);
+    struct buf *frame = frame_create(FRAME_BOOTSTRAP, buf_bytes(payload));
     buf_release(payload);
     return frame;
 }
@@ -184,7 +185,7 @@ static enum tl_err set_aside(const struct options *options, const struct data_di
                              const struct credentials *credentials, struct tl_fault *out_fault)
 {
     if (data_dir_has_set_aside(dir)) return keep_store("the folder set-aside exists already");
-    if (options->birth_refusal[0] != '\0') {
+    if (options->bootstrap_refusal[0] != '\0') {
         return keep_store("a node without data cannot start with this --view or --join");
     }
     const struct member *member = ask_all(options, dir, marked, credentials);

@@ -314,8 +314,8 @@ struct file_reading {
     const char *path;
     unsigned line;
     unsigned value_line; /* the last line that had an option or a continuation */
-    bool is_indented; /* a continuation: inih gives it under the name of the line before */
-    bool is_cut;      /* a line longer than inih takes */
+    bool is_indented;    /* a continuation: inih gives it under the name of the line before */
+    bool is_cut;         /* a line longer than inih takes */
     bool was_seen[SETTINGS_COUNT];
 };
 

@@ -134,7 +134,7 @@ static void print_body(FILE *stream)
     if (last != '\n') (void)printf("\n");
 }
 
-static void carry_out(char *line)
+static void execute(char *line)
 {
     char *words[WORDS_MAX];
     int count = 0;
@@ -168,7 +168,7 @@ static void read_commands(void *context)
     (void)context;
     char line[LINE_BYTES];
     while (fgets(line, sizeof line, stdin) != NULL) {
-        carry_out(line);
+        execute(line);
         (void)fflush(stdout); /* if the terminal is closed, the next read fails */
     }
     log_event(LOG_LEVEL_INFO, "terminal_closed", "reason=\"%s\"",

@@ -73,7 +73,7 @@ static bool enums_are_right(const struct command *command)
            command->condition == CONDITION_NONE;
 }
 
-static bool timing_is_right(const struct command *command)
+static bool timing_is_valid(const struct command *command)
 {
     bool has_ttl = command->ttl_s != 0;
     bool has_lease = command->lease != 0;
@@ -98,13 +98,13 @@ static bool timing_is_right(const struct command *command)
         return command->is_timed && !has_ttl && !has_lease;
     case COMMAND_TXN:
     case COMMAND_LOAD:
-        return !has_ttl && !has_lease; /* body_is_right() checks is_timed */
+        return !has_ttl && !has_lease; /* body_is_valid() checks is_timed */
     default:
         return !command->is_timed && !has_ttl && !has_lease;
     }
 }
 
-static bool txn_is_right(const struct command *command)
+static bool txn_is_valid(const struct command *command)
 {
     struct txn txn;
     if (txn_decode(command->value, &txn) != TL_OK) return false;
@@ -113,13 +113,13 @@ static bool txn_is_right(const struct command *command)
 }
 
 /* Returns whether the value is one that the state machine can apply. */
-static bool body_is_right(const struct command *command)
+static bool body_is_valid(const struct command *command)
 {
     struct seal seal;
     bool is_timed;
     switch (command->type) {
     case COMMAND_TXN:
-        return txn_is_right(command);
+        return txn_is_valid(command);
     case COMMAND_MARK:
         return command->value.count == 0 && command->by >= 1 && command->by <= FORMATS_NEWEST;
     case COMMAND_LOAD:
@@ -156,7 +156,7 @@ struct buf *command_encode(const struct command *command)
 {
     TL_ASSERT(lengths_are_right(command));
     TL_ASSERT(enums_are_right(command));
-    TL_ASSERT(timing_is_right(command));
+    TL_ASSERT(timing_is_valid(command));
 
     size_t head_bytes = HEAD_BYTES + (command->has_idempotency_key ? KEYED_BYTES : 0);
     if (command->is_timed) head_bytes += TIMED_BYTES + command->caller.count;
@@ -180,7 +180,7 @@ struct buf *command_encode(const struct command *command)
     write_u64(entry, command->condition_revision);
     write_u64(entry, (uint64_t)command->by);
     write_u64(entry, command->origin);
-    write_u64(entry, command->token_us);
+    write_u64(entry, command->causal_token_us);
     if (command->is_timed) write_timing(entry, command);
     if (command->has_idempotency_key) {
         uint8_t keyed[KEYED_BYTES];
@@ -232,7 +232,7 @@ enum tl_err command_decode(struct bytes payload, struct command *out_command)
     command.condition_revision = read_u64(&reader);
     command.by = (int64_t)read_u64(&reader);
     command.origin = read_u64(&reader);
-    command.token_us = read_u64(&reader);
+    command.causal_token_us = read_u64(&reader);
     if (reader.failed || format != COMMAND_FORMAT || (flags & ~FLAGS_ALL) != 0 || zero != 0) {
         return TL_ERR_INVALID;
     }
@@ -253,7 +253,7 @@ enum tl_err command_decode(struct bytes payload, struct command *out_command)
     command.content_type = read_bytes(&reader, content_type_bytes);
     command.value = read_bytes(&reader, value_bytes);
     if (!reader_is_done(&reader) || !lengths_are_right(&command) || !enums_are_right(&command) ||
-        !timing_is_right(&command) || !body_is_right(&command)) {
+        !timing_is_valid(&command) || !body_is_valid(&command)) {
         return TL_ERR_INVALID;
     }
     *out_command = command;
@@ -334,7 +334,7 @@ enum tl_err kv_result_decode(struct reader *reader, struct kv_result *out_result
     if (reader->failed || zero_2 != 0 || zero_56 != 0) {
         return TL_ERR_INVALID;
     }
-    if (!kv_status_is_right(result.status) || (flags & ~KV_RESULT_FLAGS_ALL) != 0) {
+    if (!kv_status_is_valid(result.status) || (flags & ~KV_RESULT_FLAGS_ALL) != 0) {
         return TL_ERR_INVALID;
     }
     size_t key_bytes_max = status == KV_DELETED ? KEY_BYTES_MAX : 0;

@@ -34,7 +34,7 @@ static bool add_part(const raft_id *ids, uint32_t ids_count, raft_id seen[RAFT_M
     return true;
 }
 
-bool raft_conf_is_right(const struct raft_conf *conf)
+bool raft_conf_is_valid(const struct raft_conf *conf)
 {
     raft_id seen[RAFT_MEMBERS_MAX];
     uint32_t seen_count = 0;
@@ -55,7 +55,7 @@ bool raft_conf_is_right(const struct raft_conf *conf)
 
 struct buf *conf_entry_create(const struct raft_conf *conf)
 {
-    TL_ASSERT(raft_conf_is_right(conf));
+    TL_ASSERT(raft_conf_is_valid(conf));
     uint32_t ids_count = conf->voters_count + conf->outgoing_count + conf->learners_count;
     struct buf *entry = entry_create(ENTRY_CONF, CONF_HEAD_BYTES + 8u * ids_count);
     entry->count = ENTRY_HEADER_BYTES;
@@ -97,7 +97,7 @@ static enum tl_err decode_conf(struct bytes payload, struct raft_conf *out_conf)
     for (uint32_t i = 0; i < conf.voters_count; i++) conf.voters[i] = read_u64(&reader);
     for (uint32_t i = 0; i < conf.outgoing_count; i++) conf.outgoing[i] = read_u64(&reader);
     for (uint32_t i = 0; i < conf.learners_count; i++) conf.learners[i] = read_u64(&reader);
-    if (!reader_is_done(&reader) || !raft_conf_is_right(&conf)) {
+    if (!reader_is_done(&reader) || !raft_conf_is_valid(&conf)) {
         return TL_ERR_INVALID;
     }
     *out_conf = conf;
@@ -115,7 +115,7 @@ static enum tl_err decode_genesis(struct bytes payload, struct raft_conf *out_co
     for (uint32_t i = 0; i < genesis.members_count; i++) {
         conf.voters[i] = store_id_raft(&genesis.members[i].store_id);
     }
-    TL_ASSERT(raft_conf_is_right(&conf));
+    TL_ASSERT(raft_conf_is_valid(&conf));
     *out_conf = conf;
     return TL_OK;
 }

@@ -108,7 +108,7 @@ uint32_t entry_claimed_payload_bytes(const uint8_t header[ENTRY_HEADER_BYTES])
     return get_u32(header + AT_PAYLOAD_BYTES);
 }
 
-bool entry_hash_is_right(struct bytes source, struct hash128 previous_hash)
+bool entry_hash_is_valid(struct bytes source, struct hash128 previous_hash)
 {
     TL_ASSERT(source.count >= ENTRY_HEADER_BYTES);
     return hash_equal(chain_hash(source, previous_hash), hash_get(source.data + AT_HASH));

@@ -44,7 +44,7 @@ bool event_next(struct reader *events, struct event *out_event)
     return !events->failed;
 }
 
-static bool row_is_right(struct bytes row)
+static bool row_is_valid(struct bytes row)
 {
     struct row_header header;
     if (row.count == 0) return true;
@@ -57,7 +57,7 @@ bool events_are_right(struct bytes events, uint64_t after, uint64_t last)
     struct reader reader = reader_make(events);
     for (struct event event; event_next(&reader, &event);) {
         if (event.revision <= after || event.revision > last) return false;
-        if (!row_is_right(event.row) || !row_is_right(event.previous)) return false;
+        if (!row_is_valid(event.row) || !row_is_valid(event.previous)) return false;
         after = event.revision - 1;
     }
     return reader_is_done(&reader);
@@ -93,7 +93,7 @@ enum tl_err history_item_decode(struct bytes env_key, struct bytes value,
     struct history_item item;
     if (!history_key_parse(env_key, &item.first, &item.part) ||
         value.count < HISTORY_ITEM_HEAD_BYTES || value.count > HISTORY_ITEM_BYTES_MAX ||
-        !env_key_is_right(env_key, value) ||
+        !env_key_is_valid(env_key, value) ||
         get_u64(value.data + ITEM_AT_CHECKSUM) != hash_checksum(bytes_skip(value, ITEM_AT_LAST))) {
         return TL_ERR_CORRUPT;
     }

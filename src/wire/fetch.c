@@ -269,9 +269,9 @@ enum tl_err fetch_reply_decode(struct bytes payload, struct fetch_reply *out_rep
     if (result->has_record) read_record(&reader, &result->record);
     result->rows = read_bytes(&reader, reader_left(&reader));
     if (reader.failed || (flags > REPLY_FLAG_RECORD && !result->has_events)) return TL_ERR_INVALID;
-    bool is_right = reply.err == TL_OK ? rows_are_right(result)
+    bool is_valid = reply.err == TL_OK ? rows_are_right(result)
                                        : lacks_rows(result, fetch_has_result(reply.err));
-    if (!is_right) return TL_ERR_INVALID;
+    if (!is_valid) return TL_ERR_INVALID;
     *out_reply = reply;
     return TL_OK;
 }
@@ -285,7 +285,7 @@ static bool is_row_of(struct bytes wanted, struct bytes rows)
            bytes_equal(key, wanted) && value.count == header.value_bytes;
 }
 
-bool fetch_is_answered(const struct fetch *fetch, const struct fetch_result *result)
+bool fetch_is_served(const struct fetch *fetch, const struct fetch_result *result)
 {
     bool has_rows = result->rows.count > 0;
     if (result->has_record != (fetch->kind == FETCH_RECORD)) return false;

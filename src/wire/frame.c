@@ -16,12 +16,12 @@ _Static_assert(AT_CHECKSUM + 8 == FRAME_HEADER_BYTES, "the layout fills the head
 #define HELLO_BYTES 56u
 #define HELLO_FORMAT 2u
 #define HELLO_REQUIRED 0x1fu /* bits of `features` that every supported version sets */
-#define POSITION_FORMAT_FIRST 1u
-#define POSITION_FORMAT 2u          /* with records_max */
-#define POSITION_FORMAT_REPLICAS 3u /* ... and the present and destroyed replicas */
+#define DISK_STATE_FORMAT_FIRST 1u
+#define DISK_STATE_FORMAT 2u          /* with records_max */
+#define DISK_STATE_FORMAT_REPLICAS 3u /* ... and the present and destroyed replicas */
 #define REPLICA_IS_HELD 1u
 #define REPLICA_WAS_DESTROYED 2u
-#define POSITION_HEAD_BYTES 16u
+#define DISK_STATE_HEAD_BYTES 16u
 #define FORWARD_HEAD_BYTES 16u
 #define FORWARD_REPLY_BYTES (16u + KV_RESULT_BYTES)
 #define LEADER_TRANSFER_BYTES 32u
@@ -99,7 +99,7 @@ enum tl_err frame_header_decode(const uint8_t at[FRAME_HEADER_BYTES],
     return TL_OK;
 }
 
-bool frame_payload_is_right(const struct frame_header *header, struct bytes payload)
+bool frame_payload_is_valid(const struct frame_header *header, struct bytes payload)
 {
     return payload.count == header->payload_bytes && hash_checksum(payload) == header->checksum;
 }
@@ -147,7 +147,7 @@ enum tl_err hello_decode(struct bytes payload, struct hello *out_hello)
 void raft_batch_head_encode(const struct raft_batch_head *head, uint8_t *at)
 {
     put_u64(at, head->clock_us);
-    put_u64(at + 8, head->life);
+    put_u64(at + 8, head->incarnation);
     put_u32(at + 16, head->log_commit_age_ms);
     put_u32(at + 20, head->messages_count);
     put_u64(at + 24, head->free_bytes);
@@ -157,7 +157,7 @@ void raft_batch_head_encode(const struct raft_batch_head *head, uint8_t *at)
 enum tl_err raft_batch_head_decode(struct reader *reader, struct raft_batch_head *out_head)
 {
     struct raft_batch_head head = {.clock_us = read_u64(reader)};
-    head.life = read_u64(reader);
+    head.incarnation = read_u64(reader);
     head.log_commit_age_ms = read_u32(reader);
     head.messages_count = read_u32(reader);
     head.free_bytes = read_u64(reader);
@@ -246,10 +246,10 @@ enum tl_err forward_reply_decode(struct bytes payload, struct forward_reply *out
 
 struct buf *snapshot_ack_encode(const struct snapshot_ack *ack)
 {
-    TL_ASSERT(ack->next == 0 || ack->answer == SNAPSHOT_ANSWER_NEXT);
+    TL_ASSERT(ack->next == 0 || ack->reply == SNAPSHOT_REPLY_NEXT);
     struct buf *frame = frame_begin(SNAPSHOT_ACK_BYTES);
     write_u32(frame, ack->group);
-    write_u8(frame, (uint8_t)ack->answer);
+    write_u8(frame, (uint8_t)ack->reply);
     write_u8(frame, 0);
     write_u16(frame, 0);
     write_u32(frame, ack->next);
@@ -265,34 +265,34 @@ enum tl_err snapshot_ack_decode(struct bytes payload, struct snapshot_ack *out_a
 {
     struct reader reader = reader_make(payload);
     struct snapshot_ack ack = {.group = read_u32(&reader)};
-    uint8_t answer = read_u8(&reader);
+    uint8_t reply = read_u8(&reader);
     uint8_t zero_5 = read_u8(&reader);
     uint16_t zero_6 = read_u16(&reader);
     ack.next = read_u32(&reader);
     uint32_t zero_12 = read_u32(&reader);
     struct bytes id = read_bytes(&reader, HASH_BYTES);
     if (!reader_is_done(&reader) || zero_5 != 0 || zero_6 != 0 || zero_12 != 0 ||
-        answer > SNAPSHOT_ANSWER_BROKEN || (answer != SNAPSHOT_ANSWER_NEXT && ack.next != 0)) {
+        reply > SNAPSHOT_REPLY_BROKEN || (reply != SNAPSHOT_REPLY_NEXT && ack.next != 0)) {
         return TL_ERR_INVALID;
     }
-    ack.answer = (enum snapshot_answer)answer;
+    ack.reply = (enum snapshot_reply)reply;
     ack.id = hash_get(id.data);
     *out_ack = ack;
     return TL_OK;
 }
 
-static uint8_t position_format(const struct position *position)
+static uint8_t disk_state_format(const struct disk_state *disk_state)
 {
-    if (position->has_replicas) return POSITION_FORMAT_REPLICAS;
-    return position->records_max != 0 ? POSITION_FORMAT : POSITION_FORMAT_FIRST;
+    if (disk_state->has_replicas) return DISK_STATE_FORMAT_REPLICAS;
+    return disk_state->records_max != 0 ? DISK_STATE_FORMAT : DISK_STATE_FORMAT_FIRST;
 }
 
-static size_t position_group_bytes(uint8_t format)
+static size_t disk_state_group_bytes(uint8_t format)
 {
-    return format == POSITION_FORMAT_REPLICAS ? 40 : 16;
+    return format == DISK_STATE_FORMAT_REPLICAS ? 40 : 16;
 }
 
-static void write_position_replica(struct buf *frame, const struct position_replica *replica)
+static void write_disk_state_replica(struct buf *frame, const struct disk_state_replica *replica)
 {
     write_u64(frame, (replica->is_held ? REPLICA_IS_HELD : 0) |
                          (replica->has_destroyed ? REPLICA_WAS_DESTROYED : 0));
@@ -300,10 +300,10 @@ static void write_position_replica(struct buf *frame, const struct position_repl
     write_u64(frame, replica->destroyed);
 }
 
-static bool read_position_replica(struct reader *reader, struct position_replica *out_replica)
+static bool read_disk_state_replica(struct reader *reader, struct disk_state_replica *out_replica)
 {
     uint64_t flags = read_u64(reader);
-    *out_replica = (struct position_replica){
+    *out_replica = (struct disk_state_replica){
         .is_held = (flags & REPLICA_IS_HELD) != 0,
         .has_destroyed = (flags & REPLICA_WAS_DESTROYED) != 0,
     };
@@ -312,61 +312,61 @@ static bool read_position_replica(struct reader *reader, struct position_replica
     return flags <= (REPLICA_IS_HELD | REPLICA_WAS_DESTROYED);
 }
 
-struct buf *position_encode(const struct position *position)
+struct buf *disk_state_encode(const struct disk_state *disk_state)
 {
-    TL_ASSERT(position->groups_count <= GENESIS_GROUPS_MAX);
-    uint8_t format = position_format(position);
-    bool has_records = format != POSITION_FORMAT_FIRST;
-    struct buf *frame = frame_begin(POSITION_HEAD_BYTES + (has_records ? 8u : 0u) +
-                                    position_group_bytes(format) * position->groups_count);
+    TL_ASSERT(disk_state->groups_count <= GENESIS_GROUPS_MAX);
+    uint8_t format = disk_state_format(disk_state);
+    bool has_records = format != DISK_STATE_FORMAT_FIRST;
+    struct buf *frame = frame_begin(DISK_STATE_HEAD_BYTES + (has_records ? 8u : 0u) +
+                                    disk_state_group_bytes(format) * disk_state->groups_count);
     write_u8(frame, format);
-    write_u8(frame, position->is_refused ? 1 : 0);
+    write_u8(frame, disk_state->is_refused ? 1 : 0);
     write_u16(frame, 0);
-    write_u32(frame, position->groups_count);
-    write_u64(frame, position->life);
+    write_u32(frame, disk_state->groups_count);
+    write_u64(frame, disk_state->incarnation);
     if (has_records) {
-        write_u32(frame, position->records_max);
+        write_u32(frame, disk_state->records_max);
         write_u32(frame, 0);
     }
-    for (uint32_t i = 0; i < position->groups_count; i++) {
-        write_u64(frame, position->last[i]);
-        write_u64(frame, position->term[i]);
-        if (position->has_replicas) write_position_replica(frame, &position->replicas[i]);
+    for (uint32_t i = 0; i < disk_state->groups_count; i++) {
+        write_u64(frame, disk_state->last[i]);
+        write_u64(frame, disk_state->term[i]);
+        if (disk_state->has_replicas) write_disk_state_replica(frame, &disk_state->replicas[i]);
     }
-    frame_seal(frame, FRAME_POSITION);
+    frame_seal(frame, FRAME_DISK_STATE);
     return frame;
 }
 
-enum tl_err position_decode(struct bytes payload, struct position *out_position)
+enum tl_err disk_state_decode(struct bytes payload, struct disk_state *out_disk_state)
 {
     struct reader reader = reader_make(payload);
-    struct position position = {.life = 0};
+    struct disk_state disk_state = {.incarnation = 0};
     uint8_t format = read_u8(&reader);
     uint8_t is_refused = read_u8(&reader);
     uint16_t zero = read_u16(&reader);
-    position.groups_count = read_u32(&reader);
-    position.life = read_u64(&reader);
-    if (reader.failed || format < POSITION_FORMAT_FIRST || format > POSITION_FORMAT_REPLICAS ||
-        is_refused > 1 || zero != 0 || position.groups_count > GENESIS_GROUPS_MAX) {
+    disk_state.groups_count = read_u32(&reader);
+    disk_state.incarnation = read_u64(&reader);
+    if (reader.failed || format < DISK_STATE_FORMAT_FIRST || format > DISK_STATE_FORMAT_REPLICAS ||
+        is_refused > 1 || zero != 0 || disk_state.groups_count > GENESIS_GROUPS_MAX) {
         return TL_ERR_INVALID;
     }
-    if (format != POSITION_FORMAT_FIRST) {
-        position.records_max = read_u32(&reader);
-        bool is_said = position.records_max != 0 || format == POSITION_FORMAT_REPLICAS;
+    if (format != DISK_STATE_FORMAT_FIRST) {
+        disk_state.records_max = read_u32(&reader);
+        bool is_said = disk_state.records_max != 0 || format == DISK_STATE_FORMAT_REPLICAS;
         if (read_u32(&reader) != 0 || !is_said) return TL_ERR_INVALID;
     }
-    position.is_refused = is_refused == 1;
-    position.has_replicas = format == POSITION_FORMAT_REPLICAS;
-    for (uint32_t i = 0; i < position.groups_count; i++) {
-        position.last[i] = read_u64(&reader);
-        position.term[i] = read_u64(&reader);
-        if (!position.has_replicas) continue;
-        if (!read_position_replica(&reader, &position.replicas[i])) return TL_ERR_INVALID;
+    disk_state.is_refused = is_refused == 1;
+    disk_state.has_replicas = format == DISK_STATE_FORMAT_REPLICAS;
+    for (uint32_t i = 0; i < disk_state.groups_count; i++) {
+        disk_state.last[i] = read_u64(&reader);
+        disk_state.term[i] = read_u64(&reader);
+        if (!disk_state.has_replicas) continue;
+        if (!read_disk_state_replica(&reader, &disk_state.replicas[i])) return TL_ERR_INVALID;
     }
     if (!reader_is_done(&reader)) {
         return TL_ERR_INVALID;
     }
-    *out_position = position;
+    *out_disk_state = disk_state;
     return TL_OK;
 }
 
@@ -466,12 +466,12 @@ static bool report_group_decode(struct reader *reader, uint32_t group_bytes,
     out_group->can_lose = (int32_t)can_lose;
     out_group->voters_count = read_u32(&entry);
     out_group->learners_count = read_u32(&entry);
-    bool is_right = !entry.failed && out_group->group >= 1 && out_group->group <= TABLETS_COUNT &&
+    bool is_valid = !entry.failed && out_group->group >= 1 && out_group->group <= TABLETS_COUNT &&
                     can_lose >= -(int64_t)RAFT_MEMBERS_MAX &&
                     can_lose <= (int64_t)RAFT_MEMBERS_MAX &&
                     out_group->voters_count <= RAFT_MEMBERS_MAX &&
                     out_group->learners_count <= RAFT_MEMBERS_MAX - out_group->voters_count;
-    if (!is_right) return false;
+    if (!is_valid) return false;
     uint32_t replicas_count = out_group->voters_count + out_group->learners_count;
     for (uint32_t i = 0; i < replicas_count; i++) out_group->replicas[i] = read_u64(&entry);
     if (out_group->has_revision) out_group->revision = read_u64(&entry);

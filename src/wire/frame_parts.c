@@ -67,7 +67,7 @@ enum tl_err reassembly_add(struct reassembly *reassembly, enum frame_type type, 
     if (reassembly->count < reassembly->frame_bytes) return TL_ERR_NOT_FOUND;
     struct bytes payload =
         bytes_make(reassembly->bytes + FRAME_HEADER_BYTES, reassembly->header.payload_bytes);
-    if (!frame_payload_is_right(&reassembly->header, payload)) return TL_ERR_INVALID;
+    if (!frame_payload_is_valid(&reassembly->header, payload)) return TL_ERR_INVALID;
     *out_header = reassembly->header;
     *out_payload = payload;
     return TL_OK;

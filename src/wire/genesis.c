@@ -5,8 +5,8 @@
 #define GENESIS_FORMAT 1u
 #define GENESIS_FORMAT_SHARDED 2u
 #define GENESIS_HEAD_BYTES 40u
-#define BIRTH_FORMAT 1u
-#define BIRTH_HEAD_BYTES 56u
+#define BOOTSTRAP_FORMAT 1u
+#define BOOTSTRAP_HEAD_BYTES 56u
 
 bool store_id_is_zero(const struct store_id *id)
 {
@@ -98,7 +98,7 @@ static bool members_are_distinct(const struct genesis *genesis, const struct mem
            strcmp(a->address, b->address) != 0 && strcmp(a->peer_address, b->peer_address) != 0;
 }
 
-bool genesis_is_right(const struct genesis *genesis)
+bool genesis_is_valid(const struct genesis *genesis)
 {
     if (genesis->groups_count < 2 || genesis->groups_count > GENESIS_GROUPS_MAX ||
         genesis->time_us > GENESIS_TIME_MAX_US || store_id_is_zero(&genesis->cluster_id)) {
@@ -138,7 +138,7 @@ struct hash128 genesis_view_hash(const struct genesis *genesis)
 
 struct buf *genesis_encode(const struct genesis *genesis)
 {
-    TL_ASSERT(genesis_is_right(genesis));
+    TL_ASSERT(genesis_is_valid(genesis));
     size_t bytes = GENESIS_HEAD_BYTES;
     for (uint32_t i = 0; i < genesis->members_count; i++) {
         const struct member *member = &genesis->members[i];
@@ -206,26 +206,27 @@ enum tl_err genesis_decode(struct bytes payload, struct genesis *out_genesis)
             return TL_ERR_INVALID;
         }
     }
-    if (!reader_is_done(&reader) || !genesis_is_right(&genesis)) {
+    if (!reader_is_done(&reader) || !genesis_is_valid(&genesis)) {
         return TL_ERR_INVALID;
     }
     *out_genesis = genesis;
     return TL_OK;
 }
 
-const struct store_id birth_spare_id = {.bytes = {0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff,
-                                                  0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xfd}};
+const struct store_id bootstrap_spare_id = {.bytes = {0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff,
+                                                      0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff,
+                                                      0xff, 0xfd}};
 
-struct buf *birth_note_encode(const struct birth_note *note)
+struct buf *bootstrap_message_encode(const struct bootstrap_message *note)
 {
     TL_ASSERT(note->placement.count <= ENTRY_PAYLOAD_BYTES_MAX);
     size_t address_bytes = strlen(note->address);
     size_t peer_address_bytes = strlen(note->peer_address);
-    struct buf *buf = buf_create(BIRTH_HEAD_BYTES + 4 + address_bytes + 4 + peer_address_bytes + 4 +
-                                 note->placement.count);
+    struct buf *buf = buf_create(BOOTSTRAP_HEAD_BYTES + 4 + address_bytes + 4 + peer_address_bytes +
+                                 4 + note->placement.count);
     uint8_t view_hash[HASH_BYTES];
     hash_put(view_hash, note->view_hash);
-    write_u8(buf, BIRTH_FORMAT);
+    write_u8(buf, BOOTSTRAP_FORMAT);
     write_u8(buf, (uint8_t)note->word);
     write_u8(buf, note->formats);
     write_u8(buf, 0);
@@ -240,20 +241,20 @@ struct buf *birth_note_encode(const struct birth_note *note)
     return buf;
 }
 
-enum tl_err birth_note_decode(struct bytes source, struct birth_note *out_note)
+enum tl_err bootstrap_message_decode(struct bytes source, struct bootstrap_message *out_note)
 {
     struct reader reader = reader_make(source);
-    struct birth_note note = {.placement = bytes_make(NULL, 0)};
+    struct bootstrap_message note = {.placement = bytes_make(NULL, 0)};
     uint8_t format = read_u8(&reader);
-    note.word = (enum birth_word)read_u8(&reader);
+    note.word = (enum join_status)read_u8(&reader);
     note.formats = read_u8(&reader);
     uint8_t zero_3 = read_u8(&reader);
     uint32_t zero_4 = read_u32(&reader);
     store_id_read(&reader, &note.store_id);
     store_id_read(&reader, &note.cluster_id);
     struct bytes view_hash = read_bytes(&reader, HASH_BYTES);
-    if (reader.failed || format != BIRTH_FORMAT || zero_3 != 0 || zero_4 != 0 ||
-        note.word > BIRTH_WORD_LAST) {
+    if (reader.failed || format != BOOTSTRAP_FORMAT || zero_3 != 0 || zero_4 != 0 ||
+        note.word > JOIN_STATUS_LAST) {
         return TL_ERR_INVALID;
     }
     note.view_hash = hash_get(view_hash.data);

@@ -5,9 +5,11 @@
 #include "trilith/base/utf8.h"
 
 #define INQUIRY_HEAD_BYTES 56u
-#define NOTICE_HEAD_BYTES 28u
+#define CLUSTER_EVENT_HEAD_BYTES 28u
 
-_Static_assert((NOTICE_HEAD_BYTES + NOTICE_KIND_BYTES_MAX + NOTICE_TEXT_BYTES_MAX) * NOTICES_MAX <=
+_Static_assert((CLUSTER_EVENT_HEAD_BYTES + CLUSTER_EVENT_KIND_BYTES_MAX +
+                CLUSTER_EVENT_TEXT_BYTES_MAX) *
+                       CLUSTER_EVENTS_MAX <=
                    INQUIRY_REPLY_BYTES_MAX,
                "a reply holds all notices");
 
@@ -45,20 +47,20 @@ enum tl_err inquiry_decode(struct bytes payload, struct inquiry *out_inquiry)
     return TL_OK;
 }
 
-struct buf *notice_encode(const struct notice *notice)
+struct buf *cluster_event_encode(const struct cluster_event *event)
 {
-    TL_ASSERT(notice->kind.count <= NOTICE_KIND_BYTES_MAX);
-    TL_ASSERT(notice->text.count <= NOTICE_TEXT_BYTES_MAX);
-    struct buf *buf = buf_create(NOTICE_HEAD_BYTES + notice->kind.count + notice->text.count);
-    write_u64(buf, notice->time_ms);
-    write_u64(buf, notice->key);
-    write_u32(buf, notice->window_ms);
-    write_u32(buf, notice->group);
-    write_u8(buf, (uint8_t)notice->level);
-    write_u8(buf, (uint8_t)notice->kind.count);
-    write_u16(buf, (uint16_t)notice->text.count);
-    write_bytes(buf, notice->kind);
-    write_bytes(buf, notice->text);
+    TL_ASSERT(event->kind.count <= CLUSTER_EVENT_KIND_BYTES_MAX);
+    TL_ASSERT(event->text.count <= CLUSTER_EVENT_TEXT_BYTES_MAX);
+    struct buf *buf = buf_create(CLUSTER_EVENT_HEAD_BYTES + event->kind.count + event->text.count);
+    write_u64(buf, event->time_ms);
+    write_u64(buf, event->key);
+    write_u32(buf, event->window_ms);
+    write_u32(buf, event->group);
+    write_u8(buf, (uint8_t)event->level);
+    write_u8(buf, (uint8_t)event->kind.count);
+    write_u16(buf, (uint16_t)event->text.count);
+    write_bytes(buf, event->kind);
+    write_bytes(buf, event->text);
     return buf;
 }
 
@@ -67,7 +69,7 @@ static bool is_kind(struct bytes kind)
     for (size_t i = 0; i < kind.count; i++) {
         if (kind.data[i] != '_' && (kind.data[i] < 'a' || kind.data[i] > 'z')) return false;
     }
-    return kind.count > 0 && kind.count <= NOTICE_KIND_BYTES_MAX;
+    return kind.count > 0 && kind.count <= CLUSTER_EVENT_KIND_BYTES_MAX;
 }
 
 /* The command line prints the text on a terminal, so it must have no control characters. */
@@ -77,25 +79,26 @@ static bool is_sentence(struct bytes text)
         bool is_c1 = text.data[i] == 0xc2 && i + 1 < text.count && text.data[i + 1] < 0xa0;
         if (text.data[i] < 0x20 || text.data[i] == 0x7f || is_c1) return false;
     }
-    return text.count > 0 && text.count <= NOTICE_TEXT_BYTES_MAX && utf8_is_valid(text);
+    return text.count > 0 && text.count <= CLUSTER_EVENT_TEXT_BYTES_MAX && utf8_is_valid(text);
 }
 
-enum tl_err notice_decode(struct reader *reader, struct notice *out_notice)
+enum tl_err cluster_event_decode(struct reader *reader, struct cluster_event *out_event)
 {
-    struct notice notice = {.time_ms = read_u64(reader)};
-    notice.key = read_u64(reader);
-    notice.window_ms = read_u32(reader);
-    notice.group = read_u32(reader);
+    struct cluster_event event = {.time_ms = read_u64(reader)};
+    event.key = read_u64(reader);
+    event.window_ms = read_u32(reader);
+    event.group = read_u32(reader);
     uint8_t level = read_u8(reader);
     uint8_t kind_bytes = read_u8(reader);
     uint16_t text_bytes = read_u16(reader);
-    notice.kind = read_bytes(reader, kind_bytes);
-    notice.text = read_bytes(reader, text_bytes);
-    if (reader->failed || level > NOTICE_ERROR || notice.time_ms > NOTICE_TIME_MS_MAX ||
-        !is_kind(notice.kind) || !is_sentence(notice.text)) {
+    event.kind = read_bytes(reader, kind_bytes);
+    event.text = read_bytes(reader, text_bytes);
+    if (reader->failed || level > CLUSTER_EVENT_ERROR ||
+        event.time_ms > CLUSTER_EVENT_TIME_MS_MAX || !is_kind(event.kind) ||
+        !is_sentence(event.text)) {
         return TL_ERR_INVALID;
     }
-    notice.level = (enum notice_level)level;
-    *out_notice = notice;
+    event.level = (enum cluster_event_level)level;
+    *out_event = event;
     return TL_OK;
 }

@@ -74,7 +74,7 @@ static bool has_store(const struct placement *placement, raft_id store)
     return false;
 }
 
-static bool replica_is_right(const struct placement *placement,
+static bool replica_is_valid(const struct placement *placement,
                              const struct tablet_replica *replica)
 {
     bool is_past = replica->left > replica->joined && replica->left <= placement->epoch;
@@ -82,7 +82,7 @@ static bool replica_is_right(const struct placement *placement,
            (replica->left == 0 || is_past);
 }
 
-static bool tablet_is_right(const struct placement *placement, const struct tablet *tablet)
+static bool tablet_is_valid(const struct placement *placement, const struct tablet *tablet)
 {
     uint32_t wanted_count = 0;
     if (!has_shard(placement, tablet->shard) || tablet->replicas_count > RAFT_MEMBERS_MAX) {
@@ -91,7 +91,7 @@ static bool tablet_is_right(const struct placement *placement, const struct tabl
     for (uint32_t i = 0; i < tablet->replicas_count; i++) {
         const struct tablet_replica *replica = &tablet->replicas[i];
         if ((i > 0 && replica->store <= replica[-1].store) ||
-            !replica_is_right(placement, replica)) {
+            !replica_is_valid(placement, replica)) {
             return false;
         }
         wanted_count += replica->left == 0;
@@ -108,12 +108,12 @@ static bool shards_are_right(const struct placement *placement, uint32_t voters_
         return false;
     }
     for (uint32_t i = 0; i < TABLETS_COUNT; i++) {
-        if (!tablet_is_right(placement, &placement->tablets[i])) return false;
+        if (!tablet_is_valid(placement, &placement->tablets[i])) return false;
     }
     return true;
 }
 
-bool placement_is_right(const struct placement *placement)
+bool placement_is_valid(const struct placement *placement)
 {
     if (placement->members_count < 1 || placement->members_count > RAFT_MEMBERS_MAX ||
         placement->removed_count > PLACEMENT_REMOVED_MAX) {
@@ -194,7 +194,7 @@ static void write_tablet(struct buf *buf, const struct tablet *tablet)
 
 struct buf *placement_encode(const struct placement *placement)
 {
-    TL_ASSERT(placement_is_right(placement));
+    TL_ASSERT(placement_is_valid(placement));
     struct buf *genesis = genesis_encode(&placement->genesis);
     struct bytes payload = entry_payload(genesis);
     struct buf *buf = buf_create(encoded_bytes(placement, payload));
@@ -277,5 +277,5 @@ enum tl_err placement_decode(struct bytes source, struct placement *out_placemen
             return TL_ERR_INVALID;
         }
     }
-    return reader_is_done(&reader) && placement_is_right(out_placement) ? TL_OK : TL_ERR_INVALID;
+    return reader_is_done(&reader) && placement_is_valid(out_placement) ? TL_OK : TL_ERR_INVALID;
 }

@@ -18,8 +18,8 @@ static const char *check_item(struct bytes env_key, struct bytes row, bool *is_t
     if (header.revision >= SEAL_REVISION_LIMIT || header.version >= SEAL_REVISION_LIMIT) {
         return "the revision and the version of a row must be below 2^53";
     }
-    if (!env_key_is_right(env_key, row)) return "the key of a row fails its checksum";
-    return row_value_is_right(row, &header) ? NULL : "the value of a row fails its checksum";
+    if (!env_key_is_valid(env_key, row)) return "the key of a row fails its checksum";
+    return row_value_is_valid(row, &header) ? NULL : "the value of a row fails its checksum";
 }
 
 const char *load_check_items(struct bytes items, bool *out_is_timed)

@@ -125,7 +125,7 @@ static bool matches_key_checksum(struct bytes env_key, struct bytes value)
     return stored == 0 || stored == env_key_checksum(env_key);
 }
 
-bool env_key_is_right(struct bytes env_key, struct bytes value)
+bool env_key_is_valid(struct bytes env_key, struct bytes value)
 {
     if (env_key.count == 0 || env_key.count > ENV_KEY_BYTES_MAX) return false;
     switch (env_key.data[0]) {
@@ -231,7 +231,7 @@ struct bytes row_value(struct bytes row, const struct row_header *header)
                       header->value_bytes);
 }
 
-bool row_value_is_right(struct bytes row, const struct row_header *header)
+bool row_value_is_valid(struct bytes row, const struct row_header *header)
 {
     return hash_checksum(row_value(row, header)) == header->value_checksum;
 }

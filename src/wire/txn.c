@@ -67,22 +67,22 @@ uint32_t txn_find_second_write(const struct txn_op *ops, uint32_t ops_count)
     return ops_count;
 }
 
-static bool key_is_right(struct bytes key)
+static bool key_is_valid(struct bytes key)
 {
     return key.count >= 1 && key.count <= KEY_BYTES_MAX;
 }
 
-static bool condition_is_right(const struct txn_condition *condition)
+static bool condition_is_valid(const struct txn_condition *condition)
 {
     bool has_value = condition->type == TXN_IF_VALUE;
     return condition->type >= TXN_IF_REVISION && condition->type <= TXN_IF_LEASE &&
-           condition->comparison <= TXN_NOT_EQUAL && key_is_right(condition->key) &&
+           condition->comparison <= TXN_NOT_EQUAL && key_is_valid(condition->key) &&
            (has_value || condition->value.count == 0) && (!has_value || condition->number == 0) &&
            (condition->type != TXN_IF_EXISTS ||
             (condition->number <= 1 && condition->comparison == TXN_EQUAL));
 }
 
-static bool keeping_is_right(const struct txn_op *op)
+static bool keeping_is_valid(const struct txn_op *op)
 {
     if (op->keeps_value && (op->value.count > 0 || op->content_type.count > 0 || op->value_is_json))
         return false;
@@ -91,15 +91,15 @@ static bool keeping_is_right(const struct txn_op *op)
 }
 
 /* decode_branch() checks the value of a nested transaction. */
-static bool op_is_right(const struct txn_op *op)
+static bool op_is_valid(const struct txn_op *op)
 {
     if (op->type == COMMAND_DELETE_RANGE || op->type == COMMAND_TXN) {
         bool has_right_bytes = op->type == COMMAND_TXN
                                    ? op->key.count == 0
-                                   : key_is_right(op->key) && op->value.count <= KEY_BYTES_MAX;
+                                   : key_is_valid(op->key) && op->value.count <= KEY_BYTES_MAX;
         return has_right_bytes && flags_of(op) == 0 && op->content_type.count == 0 && op->by == 0;
     }
-    if (!keeping_is_right(op)) return false;
+    if (!keeping_is_valid(op)) return false;
     bool has_value = op->type == COMMAND_PUT || op->type == COMMAND_APPEND;
     bool is_known = has_value || op->type == COMMAND_DELETE || op->type == COMMAND_INCR ||
                     op->type == COMMAND_GET;
@@ -108,7 +108,7 @@ static bool op_is_right(const struct txn_op *op)
         (!may_be_timed || op->ttl_s > TTL_S_MAX || (op->ttl_s != 0 && op->lease != 0))) {
         return false;
     }
-    return is_known && key_is_right(op->key) && op->content_type.count <= CONTENT_TYPE_BYTES_MAX &&
+    return is_known && key_is_valid(op->key) && op->content_type.count <= CONTENT_TYPE_BYTES_MAX &&
            (has_value ||
             (op->value.count == 0 && op->content_type.count == 0 && !op->value_is_json)) &&
            (op->type == COMMAND_INCR || op->by == 0);
@@ -135,7 +135,7 @@ static size_t txn_bytes(const struct txn *txn)
 
 static void encode_condition(const struct txn_condition *condition, struct buf *buf)
 {
-    TL_ASSERT(condition_is_right(condition));
+    TL_ASSERT(condition_is_valid(condition));
     write_u8(buf, (uint8_t)condition->type);
     write_u8(buf, (uint8_t)condition->comparison);
     write_u16(buf, (uint16_t)condition->key.count);
@@ -147,7 +147,7 @@ static void encode_condition(const struct txn_condition *condition, struct buf *
 
 static void encode_op(const struct txn_op *op, struct buf *buf)
 {
-    TL_ASSERT(op_is_right(op));
+    TL_ASSERT(op_is_valid(op));
     write_u8(buf, (uint8_t)op->type);
     write_u8(buf, flags_of(op));
     write_u16(buf, (uint16_t)op->key.count);
@@ -197,7 +197,7 @@ static bool decode_condition(struct reader *reader, struct txn_condition *out_co
     out_condition->number = read_u64(reader);
     out_condition->key = read_bytes(reader, key_bytes);
     out_condition->value = read_bytes(reader, value_bytes);
-    return !reader->failed && condition_is_right(out_condition);
+    return !reader->failed && condition_is_valid(out_condition);
 }
 
 static bool decode_op(struct reader *reader, struct txn_op *out_op)
@@ -217,12 +217,12 @@ static bool decode_op(struct reader *reader, struct txn_op *out_op)
     out_op->value_is_json = (flags & FLAG_VALUE_IS_JSON) != 0;
     out_op->keeps_value = (flags & FLAG_KEEPS_VALUE) != 0;
     out_op->keeps_expiry = (flags & FLAG_KEEPS_EXPIRY) != 0;
-    return !reader->failed && zero_6 == 0 && flags == flags_of(out_op) && op_is_right(out_op);
+    return !reader->failed && zero_6 == 0 && flags == flags_of(out_op) && op_is_valid(out_op);
 }
 
 static enum tl_err decode_txn(struct bytes source, uint32_t depth, struct txn *out_txn);
 
-static bool nested_is_right(struct bytes source, uint32_t depth)
+static bool nested_is_valid(struct bytes source, uint32_t depth)
 {
     struct txn txn;
     return depth <= TXN_DEPTH_MAX && decode_txn(source, depth, &txn) == TL_OK;
@@ -236,7 +236,7 @@ static bool decode_branch(struct reader *reader, uint32_t depth, uint32_t ops_co
             return false;
         }
         if (out_ops[i].type == COMMAND_TXN) {
-            return ops_count == 1 && nested_is_right(out_ops[i].value, depth + 1);
+            return ops_count == 1 && nested_is_valid(out_ops[i].value, depth + 1);
         }
     }
     return txn_find_second_write(out_ops, ops_count) == ops_count;
@@ -328,7 +328,7 @@ void txn_result_encode(const struct txn_result *result, struct buf *buf)
     write_bytes(buf, result->value);
 }
 
-static bool result_status_is_right(enum kv_status status)
+static bool result_status_is_valid(enum kv_status status)
 {
     return (status >= KV_CREATED && status <= KV_NOT_FOUND) || status == KV_FOUND ||
            status == KV_TXN;
@@ -346,7 +346,7 @@ enum tl_err txn_result_decode(struct reader *reader, struct txn_result *out_resu
     result.content_type = read_bytes(reader, content_type_bytes);
     result.value = read_bytes(reader, value_bytes);
     if (reader->failed || zero_1 != 0 || content_type_bytes > CONTENT_TYPE_BYTES_MAX ||
-        !result_status_is_right(result.status)) {
+        !result_status_is_valid(result.status)) {
         return TL_ERR_INVALID;
     }
     *out_result = result;

@@ -49,7 +49,7 @@ static void try_entry(struct bytes source)
     if (entry_decode(source, &header) != TL_OK) {
         return;
     }
-    (void)entry_hash_is_right(source, header.hash); /* only that it reads no further */
+    (void)entry_hash_is_valid(source, header.hash); /* only that it reads no further */
     struct buf *entry = entry_create(header.type, header.payload_bytes);
     memcpy(entry->data + ENTRY_HEADER_BYTES, source.data + ENTRY_HEADER_BYTES,
            header.payload_bytes);
@@ -130,7 +130,7 @@ static void try_row(struct bytes source)
     size_t head_bytes = ROW_HEADER_BYTES + header.content_type_bytes;
     expect_same(bytes_make(source.data, head_bytes), bytes_make(head, head_bytes));
     if (row_decode(source, true, &header) == TL_OK) {
-        (void)row_value_is_right(source, &header); /* only that it reads no further */
+        (void)row_value_is_valid(source, &header); /* only that it reads no further */
     }
 }
 
@@ -168,9 +168,9 @@ static void try_genesis(struct bytes source)
     if (genesis_decode(source, &genesis) == TL_OK) {
         expect_payload(source, genesis_encode(&genesis));
     }
-    struct birth_note note;
-    if (birth_note_decode(source, &note) == TL_OK) {
-        struct buf *buf = birth_note_encode(&note);
+    struct bootstrap_message note;
+    if (bootstrap_message_decode(source, &note) == TL_OK) {
+        struct buf *buf = bootstrap_message_encode(&note);
         expect_same(source, buf_bytes(buf));
         buf_release(buf);
     }
@@ -192,7 +192,7 @@ static void try_conf(struct bytes source)
     if (conf_payload_decode(source, &conf) != TL_OK) {
         return;
     }
-    TL_ASSERT(raft_conf_is_right(&conf));
+    TL_ASSERT(raft_conf_is_valid(&conf));
     if (source.data[1] != 0) { /* no genesis */
         expect_payload(source,
                        conf_entry_create_first(&conf, (uint8_t)conf_payload_formats(source)));
@@ -250,7 +250,7 @@ static void try_fetch(struct bytes source)
     }
     struct fetch_reply reply;
     if (fetch_reply_decode(source, &reply) == TL_OK && reply.err == TL_OK) {
-        (void)fetch_is_answered(&fetch, &reply.result); /* only that it reads no further */
+        (void)fetch_is_served(&fetch, &reply.result); /* only that it reads no further */
         expect_frame_payload(source, fetch_reply_encode(&reply));
     }
 }
@@ -262,9 +262,9 @@ static void try_inquiry(struct bytes source)
         expect_frame_payload(source, inquiry_encode(&inquiry));
     }
     struct reader reader = reader_make(source);
-    struct notice notice;
-    if (notice_decode(&reader, &notice) == TL_OK) {
-        struct buf *encoded = notice_encode(&notice);
+    struct cluster_event event;
+    if (cluster_event_decode(&reader, &event) == TL_OK) {
+        struct buf *encoded = cluster_event_encode(&event);
         expect_same(bytes_make(source.data, source.count - reader_left(&reader)),
                     buf_bytes(encoded));
         buf_release(encoded);
@@ -283,9 +283,9 @@ static void try_frame_payloads(struct bytes source)
     if (forward_decode(source, &forward) == TL_OK) {
         expect_frame_payload(source, forward_encode(&forward));
     }
-    struct position position;
-    if (position_decode(source, &position) == TL_OK) {
-        expect_frame_payload(source, position_encode(&position));
+    struct disk_state disk_state;
+    if (disk_state_decode(source, &disk_state) == TL_OK) {
+        expect_frame_payload(source, disk_state_encode(&disk_state));
     }
     struct report node_report;
     if (report_decode(source, &node_report) == TL_OK && node_report.groups_count == 0) {
@@ -356,7 +356,7 @@ static void try_frame(struct bytes source)
     struct bytes payload =
         bytes_make(source.data + FRAME_HEADER_BYTES, source.count - FRAME_HEADER_BYTES);
     try_frame_payloads(payload);
-    if (frame_payload_is_right(&header, payload)) {
+    if (frame_payload_is_valid(&header, payload)) {
         struct buf *frame = frame_create(header.type, payload);
         expect_same(source, buf_bytes(frame));
         buf_release(frame);

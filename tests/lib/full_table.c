@@ -5,17 +5,16 @@
 #include <inttypes.h>
 #include <stdio.h>
 
-#define ROWS_PER_GENERATION 50000u
+#define ROWS_PER_MEMTABLE 50000u
 #define RECORDS_FIRST 7u
 
-static void put(struct generation *generation, raft_index index, struct bytes env_key,
+static void put(struct memtable *memtable, raft_index index, struct bytes env_key,
                 struct bytes value)
 {
-    memcpy(generation_put(generation, index, env_key, value.count, 0, false), value.data,
-           value.count);
+    memcpy(memtable_put(memtable, index, env_key, value.count, 0, false), value.data, value.count);
 }
 
-static void put_row(struct generation *generation, const struct full_table *content,
+static void put_row(struct memtable *memtable, const struct full_table *content,
                     struct group_state *state, uint32_t number)
 {
     static uint8_t value_bytes[1 << 20];
@@ -34,7 +33,7 @@ static void put_row(struct generation *generation, const struct full_table *cont
     char key[32];
     (void)snprintf(key, sizeof key, "rkey-%08" PRIu32, number);
     uint8_t *row =
-        generation_put(generation, state->index, bytes_of(key), row_bytes(&header), 0, false);
+        memtable_put(memtable, state->index, bytes_of(key), row_bytes(&header), 0, false);
     row_encode_head(&header, bytes_make(NULL, 0), row);
     if (count > 0) memcpy(row + ROW_HEADER_BYTES, value.data, count);
     state->rows_count++;
@@ -42,7 +41,7 @@ static void put_row(struct generation *generation, const struct full_table *cont
                row_element(bytes_of(key + 1), bytes_make(row, row_bytes(&header))));
 }
 
-static void put_record(struct generation *generation, struct group_state *state)
+static void put_record(struct memtable *memtable, struct group_state *state)
 {
     uint64_t sequence = state->records_next++;
     uint8_t key[1 + HASH_BYTES] = {ENV_KEY_RECORD};
@@ -52,7 +51,7 @@ static void put_record(struct generation *generation, struct group_state *state)
         .sequence = sequence, .time_us = 1000 + sequence, .status = 1, .revision = sequence};
     uint8_t bytes[RECORD_BYTES];
     record_encode(&record, bytes);
-    put(generation, state->index, bytes_make(key, sizeof key), bytes_make(bytes, sizeof bytes));
+    put(memtable, state->index, bytes_make(key, sizeof key), bytes_make(bytes, sizeof bytes));
     const struct bytes parts[] = {bytes_make(key, sizeof key), bytes_make(bytes, sizeof bytes)};
     digest_add(&state->records_digest, hash_parts(parts, TL_COUNT_OF(parts)));
 
@@ -61,20 +60,19 @@ static void put_record(struct generation *generation, struct group_state *state)
     const struct queue_item item = {.key = hash, .time_us = record.time_us};
     uint8_t queue_bytes[QUEUE_ITEM_BYTES];
     queue_item_encode(&item, queue_bytes);
-    put(generation, state->index, bytes_make(queue_key, sizeof queue_key),
+    put(memtable, state->index, bytes_make(queue_key, sizeof queue_key),
         bytes_make(queue_bytes, sizeof queue_bytes));
 }
 
-static void flush(struct table *table, struct generation *generation,
-                  const struct group_state *state)
+static void flush(struct table *table, struct memtable *memtable, const struct group_state *state)
 {
     struct tl_fault fault = {.index = 0};
-    generation_publish(generation, state->index);
-    generation_freeze(generation, state, bytes_of(FULL_TABLE_CONF));
-    enum tl_err err = table_flush(table, generation, &fault);
+    memtable_publish(memtable, state->index);
+    memtable_freeze(memtable, state, bytes_of(FULL_TABLE_CONF));
+    enum tl_err err = table_flush(table, memtable, &fault);
     if (err != TL_OK) (void)fprintf(stderr, "%s\n", fault.reason);
     TL_ASSERT(err == TL_OK);
-    generation_destroy(generation);
+    memtable_destroy(memtable);
 }
 
 void full_table_fill(struct table *table, const struct full_table *content)
@@ -87,18 +85,18 @@ void full_table_fill(struct table *table, const struct full_table *content)
                                 .records_first = RECORDS_FIRST,
                                 .records_next = RECORDS_FIRST};
     uint32_t number = 0;
-    uint32_t generations_count = content->rows_count / ROWS_PER_GENERATION + 1;
-    TL_ASSERT(content->index >= state.index + generations_count);
-    for (uint32_t g = 1; g <= generations_count; g++) {
-        struct generation *generation = generation_create(state.index);
-        state.index = g < generations_count ? state.index + 1 : content->index;
-        for (uint32_t i = 0; i < ROWS_PER_GENERATION && number < content->rows_count; i++) {
-            put_row(generation, content, &state, number++);
+    uint32_t memtables_count = content->rows_count / ROWS_PER_MEMTABLE + 1;
+    TL_ASSERT(content->index >= state.index + memtables_count);
+    for (uint32_t g = 1; g <= memtables_count; g++) {
+        struct memtable *memtable = memtable_create(state.index);
+        state.index = g < memtables_count ? state.index + 1 : content->index;
+        for (uint32_t i = 0; i < ROWS_PER_MEMTABLE && number < content->rows_count; i++) {
+            put_row(memtable, content, &state, number++);
         }
-        if (g == generations_count) {
-            for (uint32_t i = 0; i < content->records_count; i++) put_record(generation, &state);
+        if (g == memtables_count) {
+            for (uint32_t i = 0; i < content->records_count; i++) put_record(memtable, &state);
         }
-        flush(table, generation, &state);
+        flush(table, memtable, &state);
     }
 }
 

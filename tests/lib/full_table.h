@@ -20,7 +20,7 @@ struct full_table {
     uint64_t salt;      /* the values depend on it */
 };
 
-/* Opens the table in an existing directory, and fills it through generations when it is new. */
+/* Opens the table in an existing directory, and fills it through memtables when it is new. */
 struct table *full_table_open(const char *dir, const struct full_table *content);
 /* Fills an empty table, or replaces content with the same counts and a lower index. */
 void full_table_fill(struct table *table, const struct full_table *content);

@@ -23,11 +23,9 @@ size_t rows_bytes(struct bytes value)
     return ROW_HEADER_BYTES + value.count;
 }
 
-void rows_put(struct generation *generation, raft_index index, const char *env_key,
-              struct bytes value)
+void rows_put(struct memtable *memtable, raft_index index, const char *env_key, struct bytes value)
 {
-    uint8_t *room =
-        generation_put(generation, index, bytes_of(env_key), rows_bytes(value), 0, false);
+    uint8_t *room = memtable_put(memtable, index, bytes_of(env_key), rows_bytes(value), 0, false);
     rows_fill(room, index, value);
 }
 
@@ -36,7 +34,7 @@ struct bytes rows_value(struct bytes row)
     struct row_header header;
     enum tl_err err = row_decode(row, true, &header);
     TL_ASSERT(err == TL_OK);
-    TL_ASSERT(row_value_is_right(row, &header));
+    TL_ASSERT(row_value_is_valid(row, &header));
     return row_value(row, &header);
 }
 

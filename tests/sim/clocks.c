@@ -170,7 +170,7 @@ void clocks_disturb(struct sim *sim, struct command *command)
     } else {
         /* Of no entry: some are refused, the others have to wait. */
         uint64_t ahead_us = prng_chance(&clocks->random, 500000) ? 30000000 : 2000000;
-        command->token_us += prng_below(&clocks->random, ahead_us);
+        command->causal_token_us += prng_below(&clocks->random, ahead_us);
     }
 }
 
@@ -196,7 +196,7 @@ bool clocks_draw_repeat(struct sim *sim, struct client *client)
     enum tl_err err = command_decode(entry_payload(past->entry), &client->command);
     TL_ASSERT(err == TL_OK);
     client->read_keys[0] = past->key;
-    client->command.token_us = client->token_us;
+    client->command.causal_token_us = client->causal_token_us;
     sim->result->counters.late_repeats++;
     return true;
 }

@@ -74,7 +74,7 @@ void full_inject(struct sim *sim, struct sim_node *node)
     sim->result->counters.maps_full += full->is_of_maps;
     sim->result->counters.disks_near_full += full->is_near && !full->is_of_maps;
     sim->result->counters.disks_full += !full->is_near;
-    struct sim_event event = {.kind = EVENT_ROOM, .node = SIM_WORLD, .a = full->number};
+    struct sim_event event = {.kind = EVENT_SPACE, .node = SIM_WORLD, .a = full->number};
     uint64_t length = sim_exponential(&sim->more_random, LENGTH_MIN_NS);
     sim_push(sim, sim->now_ns + LENGTH_MIN_NS + length, &event);
 }
@@ -136,7 +136,7 @@ enum tl_err full_stops_log(struct sim *sim, struct sim_node *node,
 enum tl_err full_stops_flush(struct sim *sim, struct sim_node *node)
 {
     uint64_t map_bytes = table_data_bytes(node->flush->table);
-    return stop(sim, node, room_for(node, map_bytes, generation_bytes(node->flush->generation)));
+    return stop(sim, node, room_for(node, map_bytes, memtable_bytes(node->flush->memtable)));
 }
 
 void full_on_stopped(struct sim *sim, struct sim_node *node)

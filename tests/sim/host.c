@@ -493,7 +493,7 @@ void host_init(struct sim *sim)
         node->clock_offset_us = (int64_t)prng_below(&node->random, 100000);
         node->is_wanted = node->is_founder = i < sim->swarm.founders_count;
         node->is_off = !node->is_wanted;
-        uint64_t delay = prng_below(&node->random, sim->swarm.birth_spread_ns);
+        uint64_t delay = prng_below(&node->random, sim->swarm.bootstrap_spread_ns);
         if (node->is_wanted) push(sim, node, delay, EVENT_START, NULL);
     }
 }
@@ -549,15 +549,15 @@ static void fill_options(struct sim *sim, struct sim_node *node, struct member *
         .map_headroom_bytes = SIM_MAP_HEADROOM_BYTES,
         .election_timeout_ns = sim->swarm.election_timeout_ns,
         .heartbeat_interval_ns = sim->swarm.election_timeout_ns / 6,
-        .generation_age_ns = sim->swarm.generation_age_ns,
+        .memtable_age_ns = sim->swarm.memtable_age_ns,
         .digest_interval = 16, /* so that short runs compare many */
-        .generation_rows_max = sim->swarm.generation_rows_max,
+        .memtable_rows_max = sim->swarm.memtable_rows_max,
         .log_cache_bytes = sim->swarm.log_cache_bytes,
         .free_bytes_min = sim->swarm.free_bytes_min,
         .limits_divisor = sim->swarm.limits_divisor,
         .snapshot_chunk_bytes = sim->swarm.snapshot_chunk_bytes,
         .history_bytes = sim->swarm.history_bytes,
-        .birth_formats = sim->swarm.birth_formats,
+        .bootstrap_formats = sim->swarm.bootstrap_formats,
         .has_tentative_writes = sim->swarm.causal_ppm > 0,
     };
 }
@@ -635,7 +635,7 @@ static void commit_batch(struct sim *sim, struct sim_node *node, struct node_log
 static void commit_flush(struct sim *sim, struct sim_node *node)
 {
     struct tl_fault fault;
-    enum tl_err err = table_flush(node->flush->table, node->flush->generation, &fault);
+    enum tl_err err = table_flush(node->flush->table, node->flush->memtable, &fault);
     if (err != TL_OK && !node->disk->is_cut_off) {
         sim_fail(sim, "flush of node %u: %s", node->number, tl_err_text(err));
     }
@@ -712,7 +712,7 @@ void host_crash(struct sim *sim, struct sim_node *node)
 {
     if (node->node == NULL) return;
     sim->result->counters.crashes++;
-    if (!host_is_born(node)) sim->result->counters.births_with_crash++;
+    if (!host_is_born(node)) sim->result->counters.bootstraps_with_crash++;
     sim_trace(sim, "n%u crashes", node->number);
     node->is_crashing = true;
     end_process(sim, node);
@@ -888,7 +888,7 @@ static void on_log_read(struct sim *sim, struct sim_node *node, struct node_log_
     struct tl_fault fault = {0};
     enum tl_err err = log_reader_create(node_log_store(node->node), &reader);
     if (err == TL_OK) {
-        err = node_log_read_carry_out(job, reader, &fault);
+        err = node_log_read_execute(job, reader, &fault);
     }
     log_reader_destroy(reader);
     if (err != TL_OK) job->entries_count = 0;

@@ -96,7 +96,7 @@ static void log_reserve(struct mem_log *log, raft_index index)
 static void log_append(struct mem_log *log, const struct buf *entry)
 {
     TL_ASSERT(entry_index(entry) == log->last + 1);
-    TL_ASSERT(entry_hash_is_right(buf_bytes(entry), last_hash(log)));
+    TL_ASSERT(entry_hash_is_valid(buf_bytes(entry), last_hash(log)));
     log_reserve(log, log->last + 1);
     log->entries[log->last++] = buf_copy(buf_bytes(entry));
     if (is_conf(entry)) log->conf_index = log->last;
@@ -326,7 +326,7 @@ static enum tl_err check_record(struct mem_disk *disk, raft_group group, raft_in
     if (header.group != group || header.index != index) {
         return mem_disk_damaged(disk, group, index, "a log record is another entry", fault);
     }
-    if (previous_hash != NULL && !entry_hash_is_right(record, *previous_hash)) {
+    if (previous_hash != NULL && !entry_hash_is_valid(record, *previous_hash)) {
         return mem_disk_damaged(disk, group, index, "a log record fails its chain hash", fault);
     }
     *out_hash = header.hash;

@@ -194,7 +194,7 @@ uint64_t table_file_bytes(const struct table *table)
     return table_data_bytes(table);
 }
 
-/* The new version while it is being merged from the old one and the generation, both in order. */
+/* The new version while it is being merged from the old one and the memtable, both in order. */
 struct merge {
     const struct mem_table_version *old;
     struct mem_table_version *new;
@@ -236,8 +236,7 @@ static void merge_up_to(struct merge *merge, struct bytes key)
     }
 }
 
-static bool merge_item(void *context, struct bytes env_key,
-                       const struct generation_version *version)
+static bool merge_item(void *context, struct bytes env_key, const struct memtable_version *version)
 {
     struct merge *merge = context;
     merge_up_to(merge, env_key);
@@ -288,9 +287,9 @@ static void merge_history(struct merge *merge, const struct history_tail *tail)
     (void)history_tail_write(tail, merge_history_item, merge);
 }
 
-/* One transaction: the rows of the generation and, unless NULL, the state. The meta key 'm' sorts
- * before all keys a generation holds. */
-static void commit(struct mem_table *durable, const struct generation *generation,
+/* One transaction: the rows of the memtable and, unless NULL, the state. The meta key 'm' sorts
+ * before all keys a memtable holds. */
+static void commit(struct mem_table *durable, const struct memtable *memtable,
                    const struct group_state *state, struct bytes conf)
 {
     struct merge merge = merge_begin(durable->current);
@@ -301,25 +300,25 @@ static void commit(struct mem_table *durable, const struct generation *generatio
         merge_push(&merge, buf_copy(meta_key()), buf_copy(bytes_make(meta, count)));
         merge.new->index = state->index;
     }
-    if (generation != NULL) {
-        raft_index at = generation_final(generation)->index;
-        generation_walk(generation, bytes_make(NULL, 0), at, merge_item, &merge);
-        const struct history_tail *tail = generation_history(generation);
+    if (memtable != NULL) {
+        raft_index at = memtable_final(memtable)->index;
+        memtable_walk(memtable, bytes_make(NULL, 0), at, merge_item, &merge);
+        const struct history_tail *tail = memtable_history(memtable);
         if (tail != NULL) merge_history(&merge, tail);
     }
     merge_commit(&merge, durable);
 }
 
-enum tl_err table_flush(struct table *table, const struct generation *generation,
+enum tl_err table_flush(struct table *table, const struct memtable *memtable,
                         struct tl_fault *out_fault)
 {
-    TL_ASSERT(generation_is_frozen(generation));
-    TL_ASSERT(generation_first(generation) == table->state.index);
+    TL_ASSERT(memtable_is_frozen(memtable));
+    TL_ASSERT(memtable_first(memtable) == table->state.index);
     enum tl_err err = mem_disk_may_write(table->disk, out_fault);
     if (err != TL_OK) return err;
-    struct group_state final = *generation_final(generation);
-    struct bytes conf = generation_conf(generation);
-    commit(table->durable, generation, &final, conf);
+    struct group_state final = *memtable_final(memtable);
+    struct bytes conf = memtable_conf(memtable);
+    commit(table->durable, memtable, &final, conf);
     table->state = final;
     table->disk->flushes_count++;
     return TL_OK;
@@ -353,7 +352,7 @@ static enum tl_err check_item(const struct table *table, const struct mem_table_
     struct row_header header;
     struct bytes row = buf_bytes(item->value);
     enum tl_err err = row_decode(row, true, &header);
-    if (err == TL_OK && is_whole && !row_value_is_right(row, &header)) err = TL_ERR_CORRUPT;
+    if (err == TL_OK && is_whole && !row_value_is_valid(row, &header)) err = TL_ERR_CORRUPT;
     if (err != TL_OK) (void)damaged(table, "a row fails its check", out_fault);
     return err;
 }

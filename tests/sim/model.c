@@ -710,7 +710,7 @@ static struct kv_result run_keyed(struct model *model, const struct command *com
         if (!hash_equal(record->fingerprint, command_fingerprint(command))) {
             return (struct kv_result){.status = KV_KEY_REUSED};
         }
-        model->replays_count++;
+        model->idempotent_retries_count++;
         struct kv_result result = record->result;
         result.flags |= KV_RESULT_REPLAYED;
         if (command->type == COMMAND_PUT || command->type == COMMAND_DELETE) {
@@ -722,7 +722,7 @@ static struct kv_result run_keyed(struct model *model, const struct command *com
     if (!make_room(model, time_us, records_max)) {
         uint64_t age_us = time_us - model->records[model->records_count - records_max].time_us;
         uint64_t wait_us = age_us > RECORD_KEEP_MIN_US ? 0 : RECORD_KEEP_MIN_US + 1 - age_us;
-        return (struct kv_result){.status = KV_NO_ROOM, .number = (int64_t)wait_us};
+        return (struct kv_result){.status = KV_TOO_MANY_RECORDS, .number = (int64_t)wait_us};
     }
     struct kv_result result = run_any(model, command, index, step);
     add_record(model, command, time_us, &result);

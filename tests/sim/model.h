@@ -94,7 +94,7 @@ struct model {
     uint64_t revision;
     uint64_t rows_count;
     uint64_t evictions_count;
-    uint64_t replays_count;
+    uint64_t idempotent_retries_count;
     uint64_t formats;
     uint64_t marked_revision; /* the revision from which on tables keep the events */
     uint64_t lease_time_us;

@@ -9,7 +9,7 @@
 #define ISOLATED_APART_NS (2 * SIM_S)
 #define HUNG_NS (5 * SIM_S) /* the log commits of a leader */
 #define HUNG_APART_NS (16 * SIM_S)
-#define HUNG_LOOK_NS (50 * SIM_MS)
+#define HUNG_CHECK_NS (50 * SIM_MS)
 #define HUNG_MAX_NS (2 * SIM_S) /* it has gone after that */
 
 enum fault_kind {
@@ -297,7 +297,7 @@ static void hang_leader(struct sim *sim, struct sim_node *victim)
     sim->result->counters.hangs_of_leaders++;
     hang(sim, victim, HUNG_NS);
     struct sim_event event = {.kind = EVENT_HUNG, .node = victim->number};
-    sim_push(sim, sim->now_ns + HUNG_LOOK_NS, &event);
+    sim_push(sim, sim->now_ns + HUNG_CHECK_NS, &event);
 }
 
 /* A leader whose log commit hangs must not lead for more than two seconds, because its clients
@@ -306,7 +306,7 @@ static void judge_hung(struct sim *sim, const struct sim_event *event)
 {
     struct sim_node *node = &sim->nodes[event->node];
     if (node->hangs_until_ns <= sim->now_ns || sim->is_calm) return;
-    sim_push(sim, sim->now_ns + HUNG_LOOK_NS, event);
+    sim_push(sim, sim->now_ns + HUNG_CHECK_NS, event);
     if (node->taken == NULL || sim->now_ns - node->taken_ns < HUNG_MAX_NS) return;
     if (!leads_any(sim, node)) return;
     sim_fail(sim, "[40] node %u leads on, although its log commits have hung for %.0f ms",
@@ -435,7 +435,7 @@ void nemesis_on_event(struct sim *sim, const struct sim_event *event)
         if (!sim_is_quiet(sim)) pause_again(sim, &sim->nodes[event->peer]);
         return;
     }
-    if (event->kind == EVENT_ROOM) {
+    if (event->kind == EVENT_SPACE) {
         full_on_event(sim, event);
         return;
     }

@@ -356,7 +356,7 @@ static void on_frame(struct sim *sim, const struct sim_event *event)
     if (is_received(sim, event)) {
         struct frame_header header;
         struct bytes payload = payload_of(frame, &header);
-        TL_ASSERT(frame_payload_is_right(&header, payload));
+        TL_ASSERT(frame_payload_is_valid(&header, payload));
         sim_trace(sim, "n%u <- n%u frame %d of %zu", event->node, event->peer, (int)header.type,
                   payload.count);
         if (header.type == FRAME_RAFT) {
@@ -386,7 +386,7 @@ void network_ask(struct sim *sim, struct sim_node *from, const char *peer_addres
 {
     for (uint32_t i = 0; i < sim->swarm.nodes_count; i++) {
         if (strcmp(sim->nodes[i].peer_address, peer_address) != 0) continue;
-        push_frame(sim, EVENT_BIRTH_ASK, from->number, i, sim->now_ns + draw_delay(sim),
+        push_frame(sim, EVENT_BOOTSTRAP_ASK, from->number, i, sim->now_ns + draw_delay(sim),
                    from->incarnation, 0, frame);
         return;
     }
@@ -394,7 +394,7 @@ void network_ask(struct sim *sim, struct sim_node *from, const char *peer_addres
     buf_release(frame);
 }
 
-static void on_birth_ask(struct sim *sim, const struct sim_event *event)
+static void on_bootstrap_ask(struct sim *sim, const struct sim_event *event)
 {
     struct buf *frame = event->data;
     struct sim_node *node = &sim->nodes[event->node];
@@ -404,7 +404,7 @@ static void on_birth_ask(struct sim *sim, const struct sim_event *event)
         delay = SIM_S;
     } else if (node->node != NULL) {
         struct frame_header header;
-        answer = node_on_birth(node->node, payload_of(frame, &header));
+        answer = node_on_bootstrap(node->node, payload_of(frame, &header));
         host_wake(sim, node);
         bool is_ending = node->has_failed; /* it ends soon, and does not answer any more */
         if (answer == NULL && !is_ending) {
@@ -416,19 +416,19 @@ static void on_birth_ask(struct sim *sim, const struct sim_event *event)
         }
     }
     buf_release(frame);
-    push_frame(sim, EVENT_BIRTH_REPLY, event->node, event->peer, sim->now_ns + delay, event->a, 0,
-               answer);
+    push_frame(sim, EVENT_BOOTSTRAP_REPLY, event->node, event->peer, sim->now_ns + delay, event->a,
+               0, answer);
 }
 
-static void on_birth_reply(struct sim *sim, const struct sim_event *event)
+static void on_bootstrap_reply(struct sim *sim, const struct sim_event *event)
 {
     struct sim_node *node = &sim->nodes[event->node];
     struct buf *answer = event->data;
     if (node->node != NULL && node->incarnation == event->a) {
         struct frame_header header;
         struct bytes payload = answer == NULL ? bytes_make(NULL, 0) : payload_of(answer, &header);
-        node_on_birth_reply(node->node, sim->nodes[event->peer].peer_address,
-                            answer == NULL ? NULL : &payload);
+        node_on_bootstrap_reply(node->node, sim->nodes[event->peer].peer_address,
+                                answer == NULL ? NULL : &payload);
         host_wake(sim, node);
     }
     buf_release(answer);
@@ -440,11 +440,11 @@ void network_on_event(struct sim *sim, const struct sim_event *event)
     case EVENT_FRAME:
         on_frame(sim, event);
         break;
-    case EVENT_BIRTH_ASK:
-        on_birth_ask(sim, event);
+    case EVENT_BOOTSTRAP_ASK:
+        on_bootstrap_ask(sim, event);
         break;
-    case EVENT_BIRTH_REPLY:
-        on_birth_reply(sim, event);
+    case EVENT_BOOTSTRAP_REPLY:
+        on_bootstrap_reply(sim, event);
         break;
     case EVENT_CONNECT:
         on_maintenance(sim, event);

@@ -331,7 +331,7 @@ void oracle_deinit(struct sim *sim)
         free(sim->ghosts[g].leaders);
         free(sim->ghosts[g].confs);
         buf_release(sim->ghosts[g].newest_payload);
-        sim->result->counters.dedupe_hits += sim->models[g].replays_count;
+        sim->result->counters.dedupe_hits += sim->models[g].idempotent_retries_count;
         sim->result->counters.records_evicted += sim->models[g].evictions_count;
         model_deinit(&sim->models[g]);
     }
@@ -566,12 +566,12 @@ static void check_order(struct sim *sim, struct sim_node *node, raft_group group
         seen->rewound_table = table_number;
         seen->rewound_from = raft->applied;
     }
-    bool is_right = raft->commit >= seen->commit && raft->applied >= seen->applied &&
+    bool is_valid = raft->commit >= seen->commit && raft->applied >= seen->applied &&
                     raft->term >= seen->term && raft->commit <= raft->last &&
                     raft->applied <= raft->commit && raft->applied <= raft->durable &&
                     status->flushed <= raft->applied && raft->first <= status->flushed + 1 &&
                     raft->applied == TL_MAX(status->state.index, seen->rewound_from);
-    if (!is_right) {
+    if (!is_valid) {
         sim_fail(sim,
                  "[10] group %" PRIu32 " of node %u: term %" PRIu64 " first %" PRIu64
                  " last %" PRIu64 " durable %" PRIu64 " commit %" PRIu64 " applied %" PRIu64
@@ -635,11 +635,11 @@ static void check_state(struct sim *sim, const struct sim_node *node, raft_group
 {
     if (state->index == 0) return;
     struct ghost_entry *ghost = ghost_at(&sim->ghosts[group], state->index);
-    bool is_right = state->term == ghost->term && state->time_us == ghost->time_us &&
+    bool is_valid = state->term == ghost->term && state->time_us == ghost->time_us &&
                     hash_equal(state->chain_hash, ghost->hash);
     if (group != 0) {
         const struct model_step *step = model_step(&sim->models[group], state->index);
-        is_right = is_right && state->revision == step->revision && has_expiry_of(state, step) &&
+        is_valid = is_valid && state->revision == step->revision && has_expiry_of(state, step) &&
                    state->rows_count == step->rows_count &&
                    state->records_next - state->records_first == step->records_count;
     }
@@ -648,9 +648,9 @@ static void check_state(struct sim *sim, const struct sim_node *node, raft_group
         ghost->rows_digest = state->rows_digest;
         ghost->records_digest = state->records_digest;
     }
-    is_right = is_right && hash_equal(ghost->rows_digest, state->rows_digest) &&
+    is_valid = is_valid && hash_equal(ghost->rows_digest, state->rows_digest) &&
                hash_equal(ghost->records_digest, state->records_digest);
-    if (!is_right) {
+    if (!is_valid) {
         sim_fail(sim,
                  "[5] group %" PRIu32 ": the state of node %u at %" PRIu64
                  " is not that of the others or of the model (revision %" PRIu64 ", rows %" PRIu64
@@ -729,17 +729,17 @@ static void check_promise(struct sim *sim, const struct sim_node *from,
     bool is_own_term = message->type == RAFT_VOTE || message->type == RAFT_APPEND;
     if (!is_vote && !is_append && !is_own_term) return;
     bool is_here = tablets_replica_on(&sim->stores[from->store], message->group) == message->from;
-    bool is_right = is_here && durable->term >= message->term;
+    bool is_valid = is_here && durable->term >= message->term;
     if (is_own_term && durable->term == message->term) {
-        is_right = is_right && durable->vote == message->from;
+        is_valid = is_valid && durable->vote == message->from;
     }
     if (is_vote && durable->term == message->term) {
-        is_right = is_right && durable->vote == message->to;
+        is_valid = is_valid && durable->vote == message->to;
     }
     if (is_append && durable->term == message->term) {
-        is_right = is_right && log->last >= message->index;
+        is_valid = is_valid && log->last >= message->index;
     }
-    if (!is_right) {
+    if (!is_valid) {
         sim_fail(sim,
                  "[8] group %" PRIu32 ": node %u sends a %s of term %" PRIu64
                  " before what it promises is on its disk",
@@ -845,14 +845,14 @@ static void judge_read_key(struct sim *sim, const struct judgement *judgement, u
     const struct buf *value = judgement->values[i];
     const struct row_header *header = &judgement->headers[i];
     bool exists = version != NULL && version->exists;
-    bool is_right = exists == (value != NULL);
+    bool is_valid = exists == (value != NULL);
     if (exists && value != NULL) {
-        is_right = bytes_equal(buf_bytes(value), buf_bytes(version->value)) &&
+        is_valid = bytes_equal(buf_bytes(value), buf_bytes(version->value)) &&
                    header->revision == version->header.revision &&
                    header->version == version->header.version &&
                    header->origin == version->header.origin;
     }
-    if (is_right) return;
+    if (is_valid) return;
     sim_fail(sim,
              "[17] attempt %" PRIu64 " reads %.*s at %" PRIu64 ": %s revision %" PRIu64
              "; the model has %s revision %" PRIu64,
@@ -883,7 +883,7 @@ static void judge_scan(struct sim *sim, const struct judgement *judgement)
     _Static_assert(SIM_KEYS_MAX <= 10, "keys have one digit");
     const struct sim_scan *scan = &judgement->scan;
     uint32_t seen = 0;
-    bool is_right = true;
+    bool is_valid = true;
     bool is_last = true;
     for (uint32_t i = 0; i < SIM_KEYS_MAX; i++) {
         uint32_t number = scan->is_reverse ? SIM_KEYS_MAX - 1 - i : i;
@@ -892,11 +892,11 @@ static void judge_scan(struct sim *sim, const struct judgement *judgement)
             is_last = false;
             break;
         }
-        is_right = is_right && seen < judgement->keys_count && judgement->keys[seen] == number;
+        is_valid = is_valid && seen < judgement->keys_count && judgement->keys[seen] == number;
         seen++;
     }
     sim->result->counters.scans_checked++;
-    if (is_right && seen == judgement->keys_count && is_last == judgement->is_last_page) return;
+    if (is_valid && seen == judgement->keys_count && is_last == judgement->is_last_page) return;
     sim_fail(sim, "[17] scan %" PRIu64 " at %" PRIu64 " has %u rows, the model %u; or other ones",
              judgement->attempt, judgement->applied, judgement->keys_count, seen);
 }
@@ -950,8 +950,8 @@ static void judge_read(struct sim *sim, const struct judgement *judgement)
                  " was acknowledged before it was asked",
                  judgement->attempt, applied, judgement->floor);
     }
-    if (judgement->token_us > 0 &&
-        (applied == 0 || model_step(model, applied)->time_us < judgement->token_us)) {
+    if (judgement->causal_token_us > 0 &&
+        (applied == 0 || model_step(model, applied)->time_us < judgement->causal_token_us)) {
         sim_fail(sim, "[19] the causal read %" PRIu64 " at %" PRIu64 " does not cover its token",
                  judgement->attempt, applied);
     }

@@ -53,7 +53,7 @@ static enum tl_err read_key(const struct sim *sim, const struct sim_node *node,
     err = row_decode(row, true, header);
     if (err != TL_OK) return err;
     if (read_kept(node, user_key, header, judgement, i)) return TL_OK;
-    if (!row_value_is_right(row, header)) return TL_ERR_CORRUPT;
+    if (!row_value_is_valid(row, header)) return TL_ERR_CORRUPT;
     judgement->values[i] = buf_copy(row_value(row, header));
     return TL_OK;
 }

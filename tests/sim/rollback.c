@@ -86,7 +86,7 @@ void rollback_on_sent(struct sim *sim, const struct buf *frame)
     if (!sim->rollback.is_done || frame->data[4] != FRAME_RAFT) return;
     if (head_of(bytes_make(frame->data + FRAME_HEADER_BYTES, frame->count - FRAME_HEADER_BYTES),
                 &head)) {
-        sim->rollback.life = head.life;
+        sim->rollback.incarnation = head.incarnation;
     }
 }
 
@@ -94,8 +94,8 @@ void rollback_on_taken(struct sim *sim, const struct sim_node *by, struct bytes 
                        uint64_t ignored_count)
 {
     struct raft_batch_head head;
-    if (sim->rollback.life == 0 || !sim->rollback.knows_better[by->number]) return;
-    if (!head_of(payload, &head) || head.life != sim->rollback.life) return;
+    if (sim->rollback.incarnation == 0 || !sim->rollback.knows_better[by->number]) return;
+    if (!head_of(payload, &head) || head.incarnation != sim->rollback.incarnation) return;
     sim->result->counters.rollback_messages += head.messages_count;
     if (ignored_count == head.messages_count) return;
     sim_fail(sim, "[85] node %u takes what an old copy of node %u's disk says, and knows better",

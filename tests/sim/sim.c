@@ -83,7 +83,7 @@ static bool is_of_process(uint32_t kind)
 static void dispatch(struct sim *sim, const struct sim_event *event)
 {
     if (event->kind <= EVENT_CRASH && event->kind != EVENT_FRAME &&
-        event->kind != EVENT_BIRTH_ASK && event->kind != EVENT_BIRTH_REPLY) {
+        event->kind != EVENT_BOOTSTRAP_ASK && event->kind != EVENT_BOOTSTRAP_REPLY) {
         host_on_event(sim, &sim->nodes[event->node], event);
     } else if (event->kind <= EVENT_REFUSED) {
         network_on_event(sim, event);
@@ -135,8 +135,8 @@ static void drop_events(struct sim *sim)
 {
     struct sim_event event;
     while (event_heap_pop(&sim->heap, &event)) {
-        if (event.kind == EVENT_FRAME || event.kind == EVENT_BIRTH_ASK ||
-            event.kind == EVENT_BIRTH_REPLY) {
+        if (event.kind == EVENT_FRAME || event.kind == EVENT_BOOTSTRAP_ASK ||
+            event.kind == EVENT_BOOTSTRAP_REPLY) {
             buf_release(event.data);
         }
         workload_drop_event(&event);

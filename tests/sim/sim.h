@@ -92,7 +92,7 @@
     X(outcomes_replaced)        \
     X(outcomes_unknown)         \
     X(replayed_at_start)        \
-    X(births_with_crash)        \
+    X(bootstraps_with_crash)    \
     X(snapshots_sent)           \
     X(snapshot_resumes)         \
     X(snapshots_failed)         \

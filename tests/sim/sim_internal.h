@@ -63,8 +63,8 @@ enum event_kind {
     EVENT_SNAPSHOT, /* the job at the head of the queue is carried out */
     EVENT_SNAPSHOT_DONE,
     EVENT_FRAME, /* data: buf; a: connection generation; b: class */
-    EVENT_BIRTH_ASK,
-    EVENT_BIRTH_REPLY,
+    EVENT_BOOTSTRAP_ASK,
+    EVENT_BOOTSTRAP_REPLY,
     EVENT_DRAIN_CHECK,
     EVENT_CRASH,
     EVENT_CONNECT,   /* a, b: the pair */
@@ -84,7 +84,7 @@ enum event_kind {
     EVENT_DEPOSAL,  /* peer: the node that is cut off; a: enum deposal */
     EVENT_MOMENT,   /* peer: the node in which it has come; a: the fault; b: its incarnation */
     EVENT_MOMENT_NEXT,
-    EVENT_ROOM,  /* a: number of the time that file systems are full */
+    EVENT_SPACE, /* a: number of the time that file systems are full */
     EVENT_PAUSE, /* peer: the node, which has just gone on */
     EVENT_ROT,   /* peer: the node that has found damage; a: its incarnation */
     EVENT_UPGRADE,
@@ -104,11 +104,11 @@ struct swarm {
     uint32_t clients_count;
     uint32_t keys_count;
     uint64_t storm_ns;
-    uint64_t birth_spread_ns;
+    uint64_t bootstrap_spread_ns;
     /* node options */
     uint64_t election_timeout_ns; /* six heartbeats */
-    uint32_t generation_rows_max;
-    uint64_t generation_age_ns;
+    uint32_t memtable_rows_max;
+    uint64_t memtable_age_ns;
     uint64_t log_retain_bytes;
     uint64_t log_cache_bytes;
     uint32_t snapshot_chunk_bytes;
@@ -188,7 +188,7 @@ struct swarm {
     bool has_wild_clocks;      /* all of them, from the beginning, by hours or days */
     bool reads_are_inline;     /* in the callback, or on a thread of their own a little later */
     /* formats, watches and expiry */
-    uint8_t birth_formats;
+    uint8_t bootstrap_formats;
     uint64_t upgrade_ns; /* when an older cluster is marked; it may be after the storm: never */
     size_t history_bytes;
     uint32_t watchers_count;
@@ -378,7 +378,7 @@ struct client {
     struct sim_scan scan;
     struct buf *txn;  /* what the command's value points to; NULL: it is none */
     raft_index floor; /* a linearizable answer is at or above this */
-    uint64_t token_us;
+    uint64_t causal_token_us;
     bool is_causal;   /* of the causal families; the operation's */
     uint64_t seen_us; /* the time that these carry along */
     uint64_t ops_count;
@@ -457,8 +457,8 @@ struct sim_trigger {
 struct sim_rollback {
     struct sim_node *node; /* NULL: none */
     uint64_t number;
-    bool is_done;  /* the copy is in the machine */
-    uint64_t life; /* of the process that has it; 0: it has said nothing yet */
+    bool is_done;         /* the copy is in the machine */
+    uint64_t incarnation; /* of the process that has it; 0: it has said nothing yet */
     bool knows_better[SIM_NODES_MAX];
 };
 
@@ -484,7 +484,7 @@ struct judgement {
     /* reads */
     raft_index applied;
     raft_index floor;
-    uint64_t token_us;
+    uint64_t causal_token_us;
     enum node_consistency consistency;
     uint32_t keys_count;
     uint8_t keys[SIM_KEYS_MAX];

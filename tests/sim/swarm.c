@@ -31,9 +31,9 @@ static void draw_size(struct draw *draw, struct swarm *swarm)
     swarm->keys_count = (uint32_t)prng_between(&draw->prng, 1, SIM_KEYS_MAX);
     swarm->storm_ns = PICK(draw, 4, 8, 12, 24) * SIM_S;
     swarm->election_timeout_ns = PICK(draw, 100, 300, 300) * SIM_MS;
-    swarm->birth_spread_ns = PICK(draw, 1, 100, 1000, 2000) * SIM_MS;
-    swarm->generation_rows_max = (uint32_t)PICK(draw, 2, 4, 8, 16, 64);
-    swarm->generation_age_ns = PICK(draw, 20, 100, 500, 5000) * SIM_MS;
+    swarm->bootstrap_spread_ns = PICK(draw, 1, 100, 1000, 2000) * SIM_MS;
+    swarm->memtable_rows_max = (uint32_t)PICK(draw, 2, 4, 8, 16, 64);
+    swarm->memtable_age_ns = PICK(draw, 20, 100, 500, 5000) * SIM_MS;
     swarm->log_retain_bytes = PICK(draw, 0, 2048, 16384, 1u << 20);
     swarm->has_snapshots = prng_chance(&draw->prng, 500000);
     swarm->log_cache_bytes = PICK(draw, 1, 1024, 8192, 1u << 20);
@@ -121,7 +121,7 @@ static void draw_more(struct draw *draw, struct swarm *swarm)
 static void draw_timed(struct draw *draw, struct swarm *swarm)
 {
     bool is_older = prng_chance(&draw->prng, 200000);
-    swarm->birth_formats = (uint8_t)(is_older ? PICK(draw, 0, FORMATS_BACKUP) : FORMATS_NEWEST);
+    swarm->bootstrap_formats = (uint8_t)(is_older ? PICK(draw, 0, FORMATS_BACKUP) : FORMATS_NEWEST);
     swarm->upgrade_ns = prng_below(&draw->prng, 8 * SIM_S);
     swarm->history_bytes =
         PICK(draw, 1, 4096, 200000, SIM_HISTORY_AMPLE_BYTES, SIM_HISTORY_AMPLE_BYTES);
@@ -150,7 +150,7 @@ static void profile_reads(struct swarm *swarm)
 {
     swarm->read_ppm = 700000;
     swarm->think_mean_ns = 2 * SIM_MS;
-    swarm->generation_rows_max = 2;
+    swarm->memtable_rows_max = 2;
     swarm->flush_mean_ns = 5 * SIM_MS;
     swarm->pause_weight = 4;
     swarm->partition_weight = 4;
@@ -174,7 +174,7 @@ static void profile_snapshots(struct swarm *swarm)
     swarm->log_retain_bytes = 2048;
     swarm->log_cache_bytes = 1024;
     swarm->snapshot_chunk_bytes = 1024;
-    swarm->generation_rows_max = 4;
+    swarm->memtable_rows_max = 4;
     swarm->flush_mean_ns = 5 * SIM_MS;
     swarm->think_mean_ns = 2 * SIM_MS;
     swarm->read_ppm = 100000;
@@ -373,7 +373,7 @@ static void profile_deposals(struct swarm *swarm)
     swarm->request_timeout_ns = 2 * SIM_S;
     swarm->log_retain_bytes = 0;
     swarm->log_cache_bytes = 1;
-    swarm->generation_rows_max = 4;
+    swarm->memtable_rows_max = 4;
 }
 
 /* Crashes, and now and then something else, at the n-th time that something happens. */
@@ -427,7 +427,7 @@ static void profile_large(struct swarm *swarm)
     swarm->padding_max = SIM_VALUE_BYTES_MAX;
     swarm->limits_divisor = 1024;
     swarm->log_cache_bytes = 8192;
-    swarm->generation_rows_max = 64;
+    swarm->memtable_rows_max = 64;
     swarm->queue_bytes_max = 16384;
     for (uint32_t c = 0; c < PEER_CLASSES_COUNT; c++) {
         swarm->bytes_per_s[c] = TL_MAX(swarm->bytes_per_s[c], 200000);
@@ -476,7 +476,7 @@ static void profile_absences(struct swarm *swarm)
     swarm->think_mean_ns = 20 * SIM_MS;
     swarm->log_retain_bytes = 0;
     swarm->log_cache_bytes = 1;
-    swarm->generation_rows_max = 2;
+    swarm->memtable_rows_max = 2;
     swarm->partition_weight = 1;
     swarm->crash_weight = 0;
     swarm->partition_mean_ns = SIM_S;
@@ -499,8 +499,8 @@ static void profile_shards(struct swarm *swarm)
     if (swarm->has_snapshots) {
         swarm->log_retain_bytes = 0;
         swarm->log_cache_bytes = 1;
-        swarm->generation_rows_max = 2;
-        swarm->generation_age_ns = 100 * SIM_MS;
+        swarm->memtable_rows_max = 2;
+        swarm->memtable_age_ns = 100 * SIM_MS;
         swarm->down_mean_ns = SIM_S;
     }
     swarm->storm_ns = 6 * SIM_S;

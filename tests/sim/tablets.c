@@ -53,20 +53,20 @@ void tablets_check_command(struct sim *sim, raft_group group, const struct buf *
     TL_ASSERT(err == TL_OK); /* the model has taken it */
     if (command.type == COMMAND_MARK || command.type == COMMAND_TICK) return;
     if (command.type == COMMAND_DELETE_RANGE) return; /* its bounds need not be keys of the group */
-    bool is_right = command.type == COMMAND_TXN || is_of_group(command.key, group);
+    bool is_valid = command.type == COMMAND_TXN || is_of_group(command.key, group);
     if (command.type == COMMAND_TXN) {
         err = txn_decode(command.value, &txn);
         TL_ASSERT(err == TL_OK);
         for (uint32_t i = 0; i < txn.conditions_count; i++) {
-            is_right = is_right && is_of_group(txn.conditions[i].key, group);
+            is_valid = is_valid && is_of_group(txn.conditions[i].key, group);
         }
         for (uint32_t branch = 0; branch < TXN_BRANCHES_COUNT; branch++) {
             for (uint32_t i = 0; i < txn.ops_count[branch]; i++) {
-                is_right = is_right && is_of_group(txn.ops[branch][i].key, group);
+                is_valid = is_valid && is_of_group(txn.ops[branch][i].key, group);
             }
         }
     }
-    if (is_right) return;
+    if (is_valid) return;
     sim_fail(sim, "[87] group %" PRIu32 ": entry %" PRIu64 " is for a key of another tablet", group,
              entry_index(entry));
 }

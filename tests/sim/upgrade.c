@@ -12,7 +12,7 @@ static void push_upgrade(struct sim *sim, uint64_t time_ns)
 
 void upgrade_init(struct sim *sim)
 {
-    sim->upgrade.is_marked = sim->swarm.birth_formats == FORMATS_NEWEST;
+    sim->upgrade.is_marked = sim->swarm.bootstrap_formats == FORMATS_NEWEST;
     if (!sim->upgrade.is_marked) push_upgrade(sim, sim->swarm.upgrade_ns);
 }
 

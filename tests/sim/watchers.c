@@ -219,19 +219,19 @@ static void take_end(struct watcher *watcher)
     struct sim *sim = watcher->sim;
     struct sim_counters *counters = &sim->result->counters;
     enum tl_err err = watcher->end;
-    bool is_right = err == TL_OK;
+    bool is_valid = err == TL_OK;
     if (err == TL_ERR_COMPACTED) {
-        is_right = may_be_compacted(watcher);
+        is_valid = may_be_compacted(watcher);
         watcher->has_range = false;
         counters->watches_compacted++;
     } else if (err == TL_ERR_NO_LEADER) {
-        is_right = !watcher->is_opened_at_rest;
+        is_valid = !watcher->is_opened_at_rest;
         counters->watches_leaderless++;
         counters->watches_cut_off += sim->now_ns > watcher->node->frame_ns + CUT_OFF_NS;
     } else if (err == TL_ERR_STOPPING || err == TL_ERR_DIVERGED || err == TL_ERR_OTHER_CLUSTER) {
-        is_right = !watcher->is_opened_at_rest;
+        is_valid = !watcher->is_opened_at_rest;
     }
-    if (!is_right) {
+    if (!is_valid) {
         sim_fail(sim, "[95] watcher %u on node %u, at %" PRIu64 ", ends with %s without a reason",
                  watcher->number, watcher->node->number, watcher->positions[0], tl_err_name(err));
     }

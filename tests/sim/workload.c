@@ -30,8 +30,8 @@ struct request {
     bool may_grow;
     bool is_causal;
     uint64_t seen_us;
-    struct buf *entry; /* until the node takes it */
-    uint64_t token_us; /* of its command */
+    struct buf *entry;        /* until the node takes it */
+    uint64_t causal_token_us; /* of its command */
     struct judgement judgement;
     struct request *next; /* of sim.requests */
 };
@@ -314,7 +314,7 @@ static void draw_write(struct sim *sim, struct client *client)
     command->has_idempotency_key = prng_chance(&sim->work_random, sim->swarm.keyed_ppm);
     const uint64_t name[] = {client->number, client->ops_count};
     command->idempotency_key = hash_bytes(bytes_make(name, sizeof name));
-    command->token_us = client->token_us;
+    command->causal_token_us = client->causal_token_us;
     if (prng_chance(&sim->work_random, sim->swarm.future_token_ppm)) clocks_disturb(sim, command);
 }
 
@@ -332,7 +332,7 @@ static void draw_family(struct sim *sim, struct client *client)
                    !client->scan.is_scan;
     }
     client->is_causal = is_plain && prng_chance(&sim->more_random, sim->swarm.causal_ppm);
-    if (client->is_causal && !client->is_read) client->command.token_us = 0;
+    if (client->is_causal && !client->is_read) client->command.causal_token_us = 0;
 }
 
 static struct sim_scan draw_scan(struct sim *sim)
@@ -409,7 +409,8 @@ static void send_request(struct sim *sim, struct client *client, uint32_t node)
     if (client->is_read) {
         judgement->consistency = client->consistency;
         judgement->floor = client->consistency == NODE_LINEARIZABLE ? acked : 0;
-        judgement->token_us = client->consistency == NODE_CAUSAL ? client->token_us : 0;
+        judgement->causal_token_us =
+            client->consistency == NODE_CAUSAL ? client->causal_token_us : 0;
         judgement->keys_count = client->read_keys_count;
         memcpy(judgement->keys, client->read_keys, sizeof client->read_keys);
         judgement->scan = client->scan;
@@ -419,7 +420,7 @@ static void send_request(struct sim *sim, struct client *client, uint32_t node)
         request->type = client->command.type;
         request->may_grow = writes_value(request->type) || request->type == COMMAND_GRANT;
         request->entry = command_encode(&client->command);
-        request->token_us = client->command.token_us;
+        request->causal_token_us = client->command.causal_token_us;
     }
     struct sim_event event = {.kind = EVENT_REQUEST, .node = node, .data = request};
     uint64_t delay = sim_exponential(&sim->work_random, CLIENT_DELAY_NS);
@@ -615,7 +616,7 @@ static void start_write(struct sim_node *node, struct request *request)
         .group = request->judgement.group,
         .entry = TL_TAKE(&request->entry),
         .deadline_ns = request->read.deadline_ns,
-        .token_us = request->token_us,
+        .causal_token_us = request->causal_token_us,
         .is_keyed = request->sim->attempts[request->attempt - 1].is_keyed && !request->is_causal,
         .may_be_tentative = request->is_causal,
         .seen_us = request->seen_us,
@@ -635,7 +636,7 @@ static void start_read(struct sim_node *node, struct request *request)
 {
     request->read.group = request->judgement.group;
     request->read.consistency = request->judgement.consistency;
-    request->read.token_us = request->judgement.token_us;
+    request->read.causal_token_us = request->judgement.causal_token_us;
     request->read.may_be_tentative = request->is_causal;
     request->read.seen_us = request->seen_us;
     request->read.on_ready = read_ready;
@@ -732,7 +733,8 @@ static void on_reply(struct sim *sim, const struct reply *reply)
         bool is_fresh = !client->is_read || client->consistency == NODE_LINEARIZABLE;
         if (is_fresh) *acked = TL_MAX(*acked, reply->index);
         /* The tablets' log times are not to be compared. */
-        if (!sim_is_sharded(sim)) client->token_us = TL_MAX(client->token_us, reply->time_us);
+        if (!sim_is_sharded(sim))
+            client->causal_token_us = TL_MAX(client->causal_token_us, reply->time_us);
         if (!client->is_read) sim->last_revision[reply->key] = reply->revision;
         if (reply->lease != 0) sim->leases[reply->lease % SIM_LEASES_MAX] = reply->lease;
         push_next(sim, client);

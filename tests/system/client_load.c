@@ -31,26 +31,26 @@ static bool is_over(void)
     return poll(&input, 1, 0) != 0;
 }
 
-static bool fail(const char *what, uint64_t round, const struct trilith_answer *answer)
+static bool fail(const char *what, uint64_t round, const struct trilith_response *response)
 {
     (void)fprintf(stderr, "client_load: round %" PRIu64 ": %s: HTTP %d %s, %u attempts, \"%.*s\"\n",
-                  round, what, answer->http_status, answer->message, answer->attempts_count,
-                  (int)answer->body_bytes, (const char *)answer->body);
+                  round, what, response->http_status, response->message, response->attempts_count,
+                  (int)response->body_bytes, (const char *)response->body);
     return false;
 }
 
 static bool run_round(struct trilith_client *client, const char *key, uint64_t round)
 {
-    struct trilith_answer answer;
-    enum trilith_status status = trilith_incr(client, key, strlen(key), 1, NULL, &answer);
-    if (status != TRILITH_OK) return fail("incr", round, &answer);
-    trilith_answer_clear(&answer);
-    status = trilith_get(client, key, strlen(key), NULL, &answer);
-    if (status != TRILITH_OK) return fail("get", round, &answer);
-    if (strtoull((const char *)answer.body, NULL, 10) != round) {
-        return fail("another value", round, &answer);
+    struct trilith_response response;
+    enum trilith_status status = trilith_incr(client, key, strlen(key), 1, NULL, &response);
+    if (status != TRILITH_OK) return fail("incr", round, &response);
+    trilith_response_clear(&response);
+    status = trilith_get(client, key, strlen(key), NULL, &response);
+    if (status != TRILITH_OK) return fail("get", round, &response);
+    if (strtoull((const char *)response.body, NULL, 10) != round) {
+        return fail("another value", round, &response);
     }
-    trilith_answer_clear(&answer);
+    trilith_response_clear(&response);
     return true;
 }
 
@@ -63,14 +63,14 @@ int main(int argc, char **argv)
     }
     uint64_t slowest_ms = 0;
     uint64_t round = 0;
-    bool is_right = true;
-    while (is_right && !is_over()) {
+    bool is_valid = true;
+    while (is_valid && !is_over()) {
         uint64_t began_ms = clock_ms();
-        is_right = run_round(client, argv[2], ++round);
+        is_valid = run_round(client, argv[2], ++round);
         uint64_t took_ms = clock_ms() - began_ms;
         if (took_ms > slowest_ms) slowest_ms = took_ms;
     }
     (void)printf("%" PRIu64 " %" PRIu64 "\n", round, slowest_ms);
     trilith_client_destroy(client);
-    return is_right ? 0 : 1;
+    return is_valid ? 0 : 1;
 }

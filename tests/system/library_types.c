@@ -23,16 +23,16 @@ static void write_keys(struct trilith_client *client, uint64_t lease)
         {.kind = TRILITH_OP_DELETE, KEY("t/none")},
     };
     const struct trilith_transaction txn = {&absent, 1, ops, 5, NULL, 0};
-    struct trilith_answer answer;
-    enum trilith_status status = trilith_transact(client, &txn, NULL, &answer);
-    const struct trilith_txn_result *result = trilith_txn_result(&answer);
+    struct trilith_response response;
+    enum trilith_status status = trilith_txn(client, &txn, NULL, &response);
+    const struct trilith_txn_result *result = trilith_txn_result(&response);
     assert(status == TRILITH_OK && result->succeeded && result->results_count == 5);
-    assert(trilith_txn_result(&answer) == result && trilith_scan_result(&answer) == NULL);
+    assert(trilith_txn_result(&response) == result && trilith_scan_result(&response) == NULL);
     const struct trilith_op_result *results = result->results;
     assert(EQUALS(results[0].item.key, results[0].item.key_bytes, "t/\xff"));
     assert(results[0].item.revision == result->revision && results[0].item.version == 1);
     assert(results[1].number == 3 && results[2].number == INT64_MIN + 1 && !results[4].existed);
-    trilith_answer_clear(&answer);
+    trilith_response_clear(&response);
 }
 
 static void check_conditions(struct trilith_client *client)
@@ -45,58 +45,58 @@ static void check_conditions(struct trilith_client *client)
     };
     const struct trilith_op get = {.kind = TRILITH_OP_GET, KEY("t/\xff")};
     const struct trilith_transaction txn = {conditions, 4, NULL, 0, &get, 1};
-    struct trilith_answer answer;
-    assert(trilith_transact(client, &txn, NULL, &answer) == TRILITH_OK);
-    assert(trilith_txn_result(&answer)->results_count == 0);
-    trilith_answer_clear(&answer);
+    struct trilith_response response;
+    assert(trilith_txn(client, &txn, NULL, &response) == TRILITH_OK);
+    assert(trilith_txn_result(&response)->results_count == 0);
+    trilith_response_clear(&response);
     conditions[3].number = 2;
-    assert(trilith_transact(client, &txn, NULL, &answer) == TRILITH_CONDITION_FAILED);
-    const struct trilith_op_result *result = trilith_txn_result(&answer)->results;
+    assert(trilith_txn(client, &txn, NULL, &response) == TRILITH_CONDITION_FAILED);
+    const struct trilith_op_result *result = trilith_txn_result(&response)->results;
     assert(result->existed && EQUALS(result->item.value, result->item.value_bytes, "\xfe\0"));
     assert(strcmp(result->item.content_type, "image/png") == 0);
-    trilith_answer_clear(&answer);
+    trilith_response_clear(&response);
     conditions[3].kind = 99;
-    assert(trilith_transact(client, &txn, NULL, &answer) == TRILITH_USAGE);
-    assert(trilith_txn_result(&answer) == NULL);
+    assert(trilith_txn(client, &txn, NULL, &response) == TRILITH_USAGE);
+    assert(trilith_txn_result(&response) == NULL);
 }
 
 static void check_scans(struct trilith_client *client, uint64_t lease)
 {
     struct trilith_scan_options options = {.prefix = "t/", .prefix_bytes = 2, .limit = 3};
-    struct trilith_answer answer;
-    assert(trilith_scan(client, &options, &answer) == TRILITH_OK);
-    const struct trilith_page *page = trilith_scan_result(&answer);
+    struct trilith_response response;
+    assert(trilith_scan(client, &options, &response) == TRILITH_OK);
+    const struct trilith_page *page = trilith_scan_result(&response);
     assert(page->items_count == 3 && EQUALS(page->next, page->next_bytes, "t/\xfe"));
     const struct trilith_item *items = page->items;
     assert(EQUALS(items[0].key, items[0].key_bytes, "t/a\0\"") && items[0].ttl_s > 900);
     assert(EQUALS(items[0].value, items[0].value_bytes, "x\0\n") && items[1].lease == lease);
     assert(EQUALS(items[2].value, items[2].value_bytes, ""));
-    trilith_answer_clear(&answer);
+    trilith_response_clear(&response);
     options = (struct trilith_scan_options){.prefix = "t/", .prefix_bytes = 2, .count_only = true};
-    assert(trilith_scan(client, &options, &answer) == TRILITH_OK);
-    page = trilith_scan_result(&answer);
+    assert(trilith_scan(client, &options, &response) == TRILITH_OK);
+    page = trilith_scan_result(&response);
     assert(page->items_count == 0 && page->keys_count == 4 && page->next == NULL);
-    trilith_answer_clear(&answer);
+    trilith_response_clear(&response);
 }
 
 int main(int argc, char **argv)
 {
     assert(argc == 2);
     struct trilith_client *client = trilith_client_create(argv[1], 30000);
-    struct trilith_answer answer;
-    assert(trilith_lease_grant(client, 1000, NULL, &answer) == TRILITH_OK);
-    uint64_t lease = answer.lease;
-    trilith_answer_clear(&answer);
+    struct trilith_response response;
+    assert(trilith_lease_grant(client, 1000, NULL, &response) == TRILITH_OK);
+    uint64_t lease = response.lease;
+    trilith_response_clear(&response);
     write_keys(client, lease);
     check_conditions(client);
     check_scans(client, lease);
     int64_t value = 0;
-    assert(trilith_incr(client, "t/n", 3, -1, NULL, &answer) == TRILITH_OK);
-    assert(trilith_incr_result(&answer, &value) && value == INT64_MIN);
-    trilith_answer_clear(&answer);
-    assert(trilith_incr(client, "t/n", 3, -1, NULL, &answer) == TRILITH_ERROR);
-    assert(!trilith_incr_result(&answer, &value));
-    trilith_answer_clear(&answer);
+    assert(trilith_incr(client, "t/n", 3, -1, NULL, &response) == TRILITH_OK);
+    assert(trilith_incr_result(&response, &value) && value == INT64_MIN);
+    trilith_response_clear(&response);
+    assert(trilith_incr(client, "t/n", 3, -1, NULL, &response) == TRILITH_ERROR);
+    assert(!trilith_incr_result(&response, &value));
+    trilith_response_clear(&response);
     trilith_client_destroy(client);
     return 0;
 }

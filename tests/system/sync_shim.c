@@ -39,19 +39,19 @@
 #define FDS_MAX 4096
 
 struct shared {
-    _Atomic uint64_t commits_count; /* meta pages of the log written durably */
-    _Atomic uint64_t syncs_count;   /* fdatasync() of the log returned */
-    _Atomic uint64_t hold;          /* test sets it: fdatasync() waits */
-    _Atomic uint64_t delay_us;      /* test sets it: fdatasync() sleeps first */
-    _Atomic uint64_t fail;          /* test sets it: fdatasync() gives EIO */
-    _Atomic uint64_t lose;          /* test sets it: the next meta page stays in the cache */
+    _Atomic uint64_t commits_count;  /* meta pages of the log written durably */
+    _Atomic uint64_t syncs_count;    /* fdatasync() of the log returned */
+    _Atomic uint64_t hold;           /* test sets it: fdatasync() waits */
+    _Atomic uint64_t delay_us;       /* test sets it: fdatasync() sleeps first */
+    _Atomic uint64_t fail;           /* test sets it: fdatasync() gives EIO */
+    _Atomic uint64_t lose;           /* test sets it: the next meta page stays in the cache */
     _Atomic uint64_t table_delay_us; /* test sets it: fdatasync() of a table sleeps first */
 };
 
 static struct shared *shared;
-static _Atomic char is_log[FDS_MAX];  /* descriptor of the log's data file */
+static _Atomic char is_log[FDS_MAX];   /* descriptor of the log's data file */
 static _Atomic char is_table[FDS_MAX]; /* of a table's */
-static _Atomic char is_meta[FDS_MAX]; /* of those: opened with O_DSYNC */
+static _Atomic char is_meta[FDS_MAX];  /* of those: opened with O_DSYNC */
 
 static struct shared *shared_get(void)
 {

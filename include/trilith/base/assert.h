@@ -53,7 +53,7 @@ _Noreturn void tl_assert_failed(const char *condition, const char *file, int lin
     })
 
 #define TL_CONTAINER_OF(pointer, type, member) \
-    ((type *)(void *)((char *)(pointer)-offsetof(type, member)))
+    ((type *)(void *)((char *)(pointer) - offsetof(type, member)))
 
 #define TL_COUNT_OF(array) (sizeof(array) / sizeof((array)[0]))
 

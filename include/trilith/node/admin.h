@@ -65,7 +65,7 @@ struct node_change {
     uint64_t retry_ns;
     uint64_t quorum_until_ns;
     char refusal_text[ADDRESS_BYTES_MAX + 160];
-    raft_id newcomer_id;
+    raft_id joiner_id;
     uint32_t tablets; /* the changed ones: bit n - 1 is group n */
     struct node_read read;
     struct node_write write;

@@ -38,7 +38,7 @@
 #define NODE_APPLY_TURN_BYTES (512u * 1024u) /* no further entry is applied after this cost */
 /* A turn proposes or forwards no further write after this many bytes. */
 #define NODE_PUSH_TURN_BYTES (512u * 1024u)
-#define NODE_BIRTH_ASK_INTERVAL_NS 100000000ull
+#define NODE_BOOTSTRAP_ASK_INTERVAL_NS 100000000ull
 #define NODE_HAND_OVER_MAX_NS 1000000000ull  /* a stopping leader waits this long for a successor */
 #define NODE_LOG_COMMIT_SLOW_NS 500000000ull /* a log commit that takes longer is reported */
 
@@ -58,11 +58,11 @@ struct node_log_batch {
     struct node_log_batch *next; /* for the writer's queue */
 };
 
-/* A flush: table_flush(table, generation). Owned by the node until node_on_flush_done(). */
+/* A flush: table_flush(table, memtable). Owned by the node until node_on_flush_done(). */
 struct node_flush_job {
     raft_group group;
     struct table *table;
-    const struct generation *generation;
+    const struct memtable *memtable;
 };
 
 /* A read of log entries, for a lagging peer, a replay, the check of one record, or a query. */
@@ -80,16 +80,16 @@ struct node_log_read {
     } purpose;
     raft_id peer;
     bool keeps_last_only; /* reads and checks all entries, but returns only the last one */
-    /* Filled by node_log_read_carry_out(); the node releases the entries. */
+    /* Filled by node_log_read_execute(); the node releases the entries. */
     struct buf *entries[NODE_LOG_READ_ENTRIES_MAX];
     uint32_t entries_count;
     struct hash128 previous_hash; /* hash of the entry before entries[0], if entries_count > 0 */
     struct node_log_read *next;
 };
 /* Executes a log read, on the thread of the reader. Errors as log_reader_read(). */
-TL_MUST_CHECK enum tl_err node_log_read_carry_out(struct node_log_read *read,
-                                                  struct log_reader *reader,
-                                                  struct tl_fault *out_fault);
+TL_MUST_CHECK enum tl_err node_log_read_execute(struct node_log_read *read,
+                                                struct log_reader *reader,
+                                                struct tl_fault *out_fault);
 
 /* A step of a snapshot's transfer: cutting, reading, staging, opening or deleting a table. */
 struct node_snapshot_job;
@@ -122,10 +122,10 @@ struct node_io {
      * may contain this node, which is ignored. */
     void (*set_peers)(void *context, const struct store_id *cluster_id,
                       const struct member *members, uint32_t members_count);
-    /* Sends a FRAME_BIRTH (sealed, taken) to peer_address. node_on_birth_reply() follows with the
-     * payload of the reply, or with NULL if the connection is refused or closed, no reply comes
-     * within a second, or the name is not resolved within 30 s. A second call for an address whose
-     * name is still being resolved is merged with the first. */
+    /* Sends a FRAME_BOOTSTRAP (sealed, taken) to peer_address. node_on_bootstrap_reply() follows
+     * with the payload of the reply, or with NULL if the connection is refused or closed, no reply
+     * comes within a second, or the name is not resolved within 30 s. A second call for an address
+     * whose name is still being resolved is merged with the first. */
     void (*ask)(void *context, const char *peer_address, struct buf *frame);
     /* Sets the monotonic time by which node_turn() has to be called; replaces the previous one. */
     void (*set_timer)(void *context, uint64_t deadline_ns);
@@ -150,9 +150,10 @@ struct node_options {
      * versions formed such a cluster with --replicas. */
     uint32_t voters_max;
     /* For a cluster that this node forms with its view. Both 0: without shards. */
-    uint16_t shards_count;     /* --shards */
-    uint16_t replicas_count;   /* --replicas: members in each shard */
-    const char *birth_refusal; /* why `view` and `join` are invalid for a node without a cluster;
+    uint16_t shards_count;   /* --shards */
+    uint16_t replicas_count; /* --replicas: members in each shard */
+    const char
+        *bootstrap_refusal; /* why `view` and `join` are invalid for a node without a cluster;
                                 * NULL: they are valid, as far as is known */
     const char *data_dir;
     bool allow_any_fs;
@@ -164,10 +165,10 @@ struct node_options {
     size_t map_headroom_bytes;      /* each map exceeds its limit by this: 64 GiB */
     uint64_t election_timeout_ns;   /* 300 ms */
     uint64_t heartbeat_interval_ns; /* 50 ms */
-    uint64_t generation_age_ns;     /* from first entry to freeze: 5 s; up to 6 times if busy */
+    uint64_t memtable_age_ns;       /* from first entry to freeze: 5 s; up to 6 times if busy */
     uint64_t flush_bytes;           /* --flush-memory: 256 MiB */
     uint32_t digest_interval;       /* entries between two digests: 256; less in the simulator */
-    uint32_t generation_rows_max;   /* 0: GENERATION_ROWS_MAX; smaller in the simulator */
+    uint32_t memtable_rows_max;     /* 0: MEMTABLE_ROWS_MAX; smaller in the simulator */
     uint64_t log_cache_bytes;       /* 0: RAFT_CACHE_BYTES_MAX; smaller in the simulator */
     uint32_t limits_divisor;        /* of byte limits, for small machines and tests; 0, 1: none */
     uint32_t snapshot_chunk_bytes;  /* 0: SNAPSHOT_CHUNK_LIMIT_DEFAULT; smaller in the simulator */
@@ -176,7 +177,8 @@ struct node_options {
     size_t history_bytes;           /* --history: 64 MiB */
     bool awaits_restore;            /* --await-restore */
     uint64_t scrub_interval_ns;     /* --scrub-interval: 24 h; 0: only on request */
-    uint8_t birth_formats; /* the limit of a new cluster's mark: FORMATS_NEWEST; less in tests */
+    uint8_t
+        bootstrap_formats; /* the limit of a new cluster's mark: FORMATS_NEWEST; less in tests */
     /* A leader accepts writes that may need more space while it and a quorum have this much free
      * space, and other writes down to a quarter of it: 128 MiB. */
     uint64_t free_bytes_min;
@@ -190,10 +192,9 @@ void node_options_init(struct node_options *options);
  * copied, with their strings. Every option is in range (node_options_init).
  *
  * Errors as data_dir_open(), log_store_open(), table_open(); and
- *   TL_ERR_INVALID  the store has no cluster, and there is a birth_refusal, or the view does not
- *                   contain `address`, contains an address twice, or is too long
- *   TL_ERR_FOREIGN  the store was removed from its cluster
- *   TL_ERR_CORRUPT  log and table contradict each other */
+ *   TL_ERR_INVALID  the store has no cluster, and there is a bootstrap_refusal, or the view does
+ * not contain `address`, contains an address twice, or is too long TL_ERR_FOREIGN  the store was
+ * removed from its cluster TL_ERR_CORRUPT  log and table contradict each other */
 TL_MUST_CHECK enum tl_err node_open(const struct node_options *options, const struct node_io *io,
                                     struct node **out_node, struct tl_fault *out_fault);
 /* Frees the node. All jobs have completed, or the threads that had them have ended. Requests that
@@ -241,11 +242,13 @@ void node_on_partial_frame(struct node *node, raft_id peer);
  *             so the peer's process has ended; this is a second call for the same class. */
 void node_on_peer_up(struct node *node, raft_id peer, enum peer_class class, uint32_t features);
 void node_on_peer_down(struct node *node, raft_id peer, enum peer_class class, bool is_refused);
-/* Handles a FRAME_BIRTH from any node: returns the sealed reply, or NULL if it does not decode. */
-struct buf *node_on_birth(struct node *node, struct bytes payload);
+/* Handles a FRAME_BOOTSTRAP from any node: returns the sealed reply, or NULL if it does not decode.
+ */
+struct buf *node_on_bootstrap(struct node *node, struct bytes payload);
 /* Handles the reply to node_io.ask(). Returns false if the next address is to be asked, in case the
  * name in `peer_address` has several. */
-bool node_on_birth_reply(struct node *node, const char *peer_address, const struct bytes *payload);
+bool node_on_bootstrap_reply(struct node *node, const char *peer_address,
+                             const struct bytes *payload);
 
 /* ---- stopping ---- */
 /* Transfers the leadership of every group that this node leads, now or later. Requests are served

@@ -22,7 +22,7 @@
 #define NODE_LEADER_WAIT_NS 800000000ull
 /* With --tentative-writes a replica that has not heard a quorum for this time serves without it. */
 #define NODE_TENTATIVE_AFTER_NS 500000000ull
-#define NODE_TOKEN_AHEAD_US 10000000ull /* a causal token further ahead is refused */
+#define NODE_CAUSAL_TOKEN_AHEAD_US 10000000ull /* a causal token further ahead is refused */
 
 /* ---- writes and reads ---- */
 
@@ -32,9 +32,9 @@ struct node_write {
     raft_group group;
     struct buf *entry;    /* from command_encode(); taken by node_write() when it returns TL_OK */
     uint64_t deadline_ns; /* the request's deadline (--request-timeout) */
-    uint64_t token_us;    /* the command's causal token */
-    bool is_keyed;        /* has an Idempotency-Key: may be sent again after a lost connection */
-    bool is_patient;      /* waits for a leader up to its deadline */
+    uint64_t causal_token_us; /* the command's causal token */
+    bool is_keyed;   /* has an Idempotency-Key: may be sent again after a lost connection */
+    bool is_patient; /* waits for a leader up to its deadline */
     /* Set for a put or delete of /key-value-store or /kvs without condition and Idempotency-Key.
      * Without a quorum this node may store the write and send it later, if the client has seen
      * nothing newer than this node has (docs/older-apis.md). */
@@ -61,8 +61,9 @@ struct node_write {
     raft_index index;
     raft_term term;
     raft_id forwarded_to;
-    bool waits_for_time;  /* at the leader, until log time reaches its token */
-    uint64_t token_round; /* the read round that shows whether the token's entry exists; 0: none */
+    bool waits_for_time;         /* at the leader, until log time reaches its token */
+    uint64_t causal_token_round; /* the read round that shows whether the token's entry exists; 0:
+                                    none */
     size_t entry_bytes;
     uint64_t kept_number; /* the write completes when the outbox is durable up to this number */
     uint64_t kept_time_us;
@@ -79,7 +80,7 @@ struct node_write {
  *   TL_ERR_AHEAD (no entry has the time of its token),
  *   TL_ERR_NO_SPACE (the leader, or too many voters, are below free_bytes_min),
  *   TL_ERR_MAP_FULL (the leader, or too many voters, have reached table_map_bytes or
- *   log_map_bytes), TL_ERR_STALLED (the leader cannot freeze a generation before a flush ends),
+ *   log_map_bytes), TL_ERR_STALLED (the leader cannot freeze a memtable before a flush ends),
  *   TL_ERR_DIVERGED (this replica's state differs from that of the others),
  *   TL_ERR_DAMAGED (this replica is damaged, and no other one leads)
  *                   certainly not executed
@@ -98,7 +99,7 @@ enum node_consistency { NODE_LINEARIZABLE = 0, NODE_CAUSAL = 1, NODE_LOCAL = 2 }
 struct node_read {
     raft_group group;
     enum node_consistency consistency;
-    uint64_t token_us; /* 0: none; causal reads wait for it */
+    uint64_t causal_token_us; /* 0: none; causal reads wait for it */
     uint64_t deadline_ns;
     bool is_patient; /* waits for a leader up to its deadline */
     /* Set for /key-value-store and /kvs: with --tentative-writes, the local replica serves the read

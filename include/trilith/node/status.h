@@ -12,7 +12,7 @@
 #define NODE_TEXT_BYTES 1024u /* size of a status message, including its NUL */
 
 enum node_stage {
-    NODE_STAGE_BIRTH = 0,
+    NODE_STAGE_BOOTSTRAP = 0,
     NODE_STAGE_REPLAY = 1,
     NODE_STAGE_RUNNING = 2,
     NODE_STAGE_DRAINING = 3
@@ -46,7 +46,7 @@ struct node_group_status {
     raft_id damaged[RAFT_MEMBERS_MAX];
     uint64_t history_first; /* the first revision that this node can show a watch; 0: none */
     bool is_damaged;        /* the table on this node is */
-    bool has_sound_peer;    /* is_damaged: a connected member can replace the table */
+    bool has_healthy_peer;  /* is_damaged: a connected member can replace the table */
     struct raft_status raft;
     struct raft_runs runs;
     struct group_state state; /* as applied; digests included */
@@ -54,8 +54,8 @@ struct node_group_status {
     uint64_t map_used_bytes; /* size of the table at its last flush */
     uint64_t file_bytes;     /* the same with its free pages */
     uint32_t frozen_count;
-    uint64_t generation_bytes;
-    uint32_t generation_keys_count;
+    uint64_t memtable_bytes;
+    uint32_t memtable_keys_count;
     uint64_t replay_left;   /* entries up to the commit index known at start that are not applied */
     enum tl_err space_lack; /* why this node, as the leader, refuses new data; or TL_OK */
     /* The replica has received all of the group's data, though it may have fallen behind since. A
@@ -250,7 +250,7 @@ struct node_metrics {
     uint64_t snapshot_resumes_count;
     uint64_t snapshot_bytes_sent_count;
     uint64_t snapshot_bytes_received_count;
-    uint64_t replays_count; /* idempotent repeats served from the record */
+    uint64_t idempotent_retries_count; /* idempotent repeats served from the record */
     uint64_t confs_proposed_count;
     uint64_t log_queries_count;
     uint64_t log_entries_verified_count; /* by queries and at start */

@@ -83,12 +83,12 @@ bool history_next(struct history_cursor *cursor, struct event *out_event);
 
 /* Appends the selected events of the revisions in (after, last] to `out_events`, which has space
  * for HISTORY_READ_BYTES_MAX. It may end early, but only between two revisions. *out_position is
- * the last revision that was looked at, and *out_looked_count the number of events.
+ * the last revision that was looked at, and *out_visited_count the number of events.
  *
  * TL_ERR_COMPACTED: the history lacks revision after + 1, or a wanted part of it. A dropped
  * previous row and a row that fails its checksum are such parts. */
 TL_MUST_CHECK enum tl_err history_read(struct history *history, const struct event_filter *filter,
                                        uint64_t after, uint64_t last, struct buf *out_events,
-                                       uint64_t *out_position, uint32_t *out_looked_count);
+                                       uint64_t *out_position, uint32_t *out_visited_count);
 
 #endif

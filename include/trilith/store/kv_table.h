@@ -1,6 +1,6 @@
 /* kv_table.h - the newest rows of a group, for reads and writes of the state machine.
  *
- * Role:       The only access of src/kv to storage. Looks up an env key in the active generation,
+ * Role:       The only access of src/kv to storage. Looks up an env key in the active memtable,
  *             then in the frozen ones, then in the table; puts and deletes in the active one.
  * Thread:     the loop thread (apply).
  * Blocking:   a lookup may fault a page of the table in.
@@ -25,7 +25,7 @@ void kv_table_end(struct kv_table *table);
 
 /* Returns the newest value of env_key, including puts of the entry that is being applied. Borrowed
  * until kv_table_end(), even if the key is put or deleted before that. The header of a row is
- * checked; a caller that uses the value checks it with row_value_is_right(). TL_ERR_NOT_FOUND:
+ * checked; a caller that uses the value checks it with row_value_is_valid(). TL_ERR_NOT_FOUND:
  * absent. */
 TL_MUST_CHECK enum tl_err kv_table_get(struct kv_table *table, struct bytes env_key,
                                        struct bytes *out_value);

@@ -87,9 +87,9 @@ struct outbox_op {
 };
 
 /* Returns whether the limits allow another entry with a buf of this size. */
-bool outbox_has_room(const struct outbox *outbox, size_t buf_bytes);
-/* Adds an entry with the next number. Takes `buf`, which outbox_has_room() has allowed. The caller
- * sets `previous` and `revision`. */
+bool outbox_has_capacity(const struct outbox *outbox, size_t buf_bytes);
+/* Adds an entry with the next number. Takes `buf`, which outbox_has_capacity() has allowed. The
+ * caller sets `previous` and `revision`. */
 struct outbox_entry *outbox_add(struct outbox *outbox, raft_group group, struct buf *buf);
 /* Adds an entry from the disk at the end. Takes `buf`, also on failure. TL_ERR_CORRUPT: it is not a
  * valid entry, or its number is not above that of the last one. */

@@ -31,7 +31,7 @@ struct revision_scan {
     void *context;
     /* These fields are private. */
     uint64_t undone_count; /* the revisions above `revision` whose events have been read */
-    struct generation *undo;
+    struct memtable *undo;
     size_t last_bytes; /* the length of the last key that has been passed; 0: none yet */
     uint8_t last[KEY_BYTES_MAX];
 };

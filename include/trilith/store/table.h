@@ -1,7 +1,7 @@
 /* table.h - the key/value table of one group replica: one LMDB environment.
  *
  * Role:       Contains the flushed state of the group at exactly one index. Written only by whole
- *             generations (table_flush), read through pooled transactions. src/store/FORMAT.md 3.
+ *             memtables (table_flush), read through pooled transactions. src/store/FORMAT.md 3.
  * Thread:     open, close: the owner. table_flush(): one thread, the flusher. Readers: any thread,
  *             one at a time per reader.
  * Blocking:   table_flush() waits for its fsync; reads may fault pages in.
@@ -14,7 +14,7 @@
 #ifndef TL_TABLE_H
 #define TL_TABLE_H
 
-#include "trilith/store/generation.h"
+#include "trilith/store/memtable.h"
 #include "trilith/wire/row.h"
 
 struct table;
@@ -74,10 +74,10 @@ uint64_t table_data_bytes(const struct table *table);
 /* Returns the size of the file at the last flush, which includes the free pages. Any thread. */
 uint64_t table_file_bytes(const struct table *table);
 
-/* Writes a frozen generation and its final state in one synced transaction, in key order.
- * generation->first == the table's index. TL_OK: durable. Otherwise the outcome is unknown;
+/* Writes a frozen memtable and its final state in one synced transaction, in key order.
+ * memtable->first == the table's index. TL_OK: durable. Otherwise the outcome is unknown;
  * TL_ERR_IO also when the data file was deleted meanwhile. */
-TL_MUST_CHECK enum tl_err table_flush(struct table *table, const struct generation *generation,
+TL_MUST_CHECK enum tl_err table_flush(struct table *table, const struct memtable *memtable,
                                       struct tl_fault *out_fault);
 
 TL_MUST_CHECK enum tl_err table_reader_create(struct table *table,

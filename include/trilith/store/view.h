@@ -1,7 +1,7 @@
-/* view.h - the state that readers see: generations, newest first, over the table.
+/* view.h - the state that readers see: memtables, newest first, over the table.
  *
  * Role:       Publishes `applied` and the current view of one group, which is replaced as a whole;
- *             pins views for readers; frees a view after its last pin, and a generation after the
+ *             pins views for readers; frees a view after its last pin, and a memtable after the
  *             last view that contains it.
  * Thread:     views_freeze, views_flushed, views_publish, views_collect: the loop thread (the
  *             writer). view_begin ... view_end: any thread, with a reader of its own.
@@ -23,26 +23,26 @@
 struct views;
 struct view_reader;
 
-/* Starts with an empty active generation over the table at its index. The table is borrowed. */
+/* Starts with an empty active memtable over the table at its index. The table is borrowed. */
 struct views *views_create(struct table *table);
 void views_destroy(struct views *views); /* accepts NULL; after all readers and kv_tables are
                                           * destroyed and all retired tables are taken */
 
-struct generation *views_active(struct views *views);
+struct memtable *views_active(struct views *views);
 uint32_t views_frozen_count(const struct views *views);
 
-/* Returns the oldest frozen generation, the one to flush next; NULL: none. */
-const struct generation *views_oldest_frozen(const struct views *views);
+/* Returns the oldest frozen memtable, the one to flush next; NULL: none. */
+const struct memtable *views_oldest_frozen(const struct views *views);
 
-/* Freezes the active generation with `final` and starts a new one. Requires: frozen count <
+/* Freezes the active memtable with `final` and starts a new one. Requires: frozen count <
  * VIEW_FROZEN_MAX, an entry was published since the last freeze, final->index == applied. */
 void views_freeze(struct views *views, const struct group_state *final, struct bytes conf);
 
-/* Drops the oldest frozen generation from the view, because it is durable in the table. Not between
+/* Drops the oldest frozen memtable from the view, because it is durable in the table. Not between
  * kv_table_begin() and kv_table_end(); not while a flush runs. */
 void views_flushed(struct views *views);
 
-/* Replaces the table and drops all generations. New readers see `table`, which is borrowed like
+/* Replaces the table and drops all memtables. New readers see `table`, which is borrowed like
  * that of views_create(), at its index. This index becomes the applied one. It may be lower
  * than before only if no other thread reads. No
  * kv_table exists (destroyed before, created again after), and no flush runs. Reads that have begun
@@ -88,7 +88,7 @@ TL_MUST_CHECK enum tl_err view_get_header(struct view_reader *reader, struct byt
  * start, which is then not empty. Calls on_item until it returns false or the end. Keys that were
  * deleted since the last flush are included, with value.data NULL, so that on_item can end the walk
  * at every step. Headers of rows are checked; a caller that returns a value to a client checks it
- * with row_value_is_right(). */
+ * with row_value_is_valid(). */
 typedef bool (*view_on_item)(void *context, struct bytes env_key, struct bytes value);
 TL_MUST_CHECK enum tl_err view_walk(struct view_reader *reader, struct bytes start, bool is_reverse,
                                     view_on_item on_item, void *context,

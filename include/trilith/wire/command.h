@@ -62,7 +62,7 @@ struct command {
     struct hash128 fingerprint;     /* command_fingerprint(); set by encode */
     int64_t by;                     /* INCR, MARK */
     uint64_t origin;                /* raft_id of the node that received it */
-    uint64_t token_us;              /* hybrid time the client has seen; 0 none */
+    uint64_t causal_token_us;       /* hybrid time the client has seen; 0 none */
     uint32_t value_bytes_max;       /* the receiving node's limit for the result of appends */
     uint32_t records_max;      /* that node's --idempotency-records, or more; 0 means 262,144 */
     struct bytes key;          /* 1 ... KEY_BYTES_MAX; TXN: empty */
@@ -118,8 +118,8 @@ enum kv_status {
     KV_NOT_LIST = 9,    /* an element was to be appended to a value that is not an array of strings,
                          * or bytes that are not JSON to a JSON array */
     KV_KEY_REUSED = 10, /* 409 idempotency_key_reused; not recorded */
-    KV_NO_ROOM = 11,    /* 429: too many idempotency records; not recorded */
-    KV_TXN = 12,        /* a transaction was executed; `results` has the result of each operation.
+    KV_TOO_MANY_RECORDS = 11, /* 429: too many idempotency records; not recorded */
+    KV_TXN = 12, /* a transaction was executed; `results` has the result of each operation.
                          * If an operation makes the transaction fail, the transaction has that
                          * operation's status, and `number` is its position in the branch. */
     KV_TXN_TOO_LARGE = 13, /* 413: a transaction would write and return too many bytes */
@@ -130,7 +130,7 @@ enum kv_status {
 #define KV_STATUS_LAST KV_NOT_OWNER
 
 /* Returns whether a whole request may have the status. */
-static inline bool kv_status_is_right(enum kv_status status)
+static inline bool kv_status_is_valid(enum kv_status status)
 {
     return status >= KV_CREATED && status <= KV_STATUS_LAST && status != KV_FOUND;
 }
@@ -138,7 +138,7 @@ static inline bool kv_status_is_right(enum kv_status status)
 /* Returns whether an idempotency record may contain the status. */
 static inline bool kv_status_is_recorded(enum kv_status status)
 {
-    return kv_status_is_right(status) && status != KV_KEY_REUSED && status != KV_NO_ROOM;
+    return kv_status_is_valid(status) && status != KV_KEY_REUSED && status != KV_TOO_MANY_RECORDS;
 }
 
 #define KV_RESULT_REPLAYED 1u /* this is the recorded outcome of an earlier request */

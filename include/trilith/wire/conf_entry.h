@@ -28,7 +28,7 @@ struct raft_conf {
 
 /* Returns whether the configuration is valid: it has a voter, no id 0, no id twice in one of its
  * lists, no learner that is also a voter, and at most RAFT_MEMBERS_MAX members in all. */
-bool raft_conf_is_right(const struct raft_conf *conf);
+bool raft_conf_is_valid(const struct raft_conf *conf);
 
 /* Returns a new ENTRY_CONF entry, not sealed. The configuration is valid. */
 struct buf *conf_entry_create(const struct raft_conf *conf);

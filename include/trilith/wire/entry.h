@@ -73,7 +73,7 @@ uint32_t entry_claimed_payload_bytes(const uint8_t header[ENTRY_HEADER_BYTES]);
 
 /* Returns whether the entry's chain hash is correct for an entry that follows `previous_hash`.
  * `source` has passed entry_decode(). */
-bool entry_hash_is_right(struct bytes source, struct hash128 previous_hash);
+bool entry_hash_is_valid(struct bytes source, struct hash128 previous_hash);
 
 /* These functions return fields of an entry that was sealed here or has passed entry_decode(). */
 enum entry_type entry_type_of(const struct buf *entry);

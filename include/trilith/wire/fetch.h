@@ -123,6 +123,6 @@ struct buf *fetch_reply_encode(const struct fetch_reply *reply); /* a sealed fra
 /* Checks all rows but not their values, which the frame's checksum covers. */
 TL_MUST_CHECK enum tl_err fetch_reply_decode(struct bytes payload, struct fetch_reply *out_reply);
 /* Returns whether a result from a peer has the form that the fetch asks for. */
-bool fetch_is_answered(const struct fetch *fetch, const struct fetch_result *result);
+bool fetch_is_served(const struct fetch *fetch, const struct fetch_result *result);
 
 #endif

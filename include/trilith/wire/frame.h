@@ -17,15 +17,15 @@
 
 /* These numbers are sent to peers, and must not change. */
 enum frame_type {
-    FRAME_HELLO = 1,   /* first on every connection, both ways */
-    FRAME_BIRTH = 2,   /* birth_note and its reply; then the connection is closed */
-    FRAME_RAFT = 3,    /* struct raft_batch_head, then raft messages */
-    FRAME_FORWARD = 4, /* a write for the leader */
+    FRAME_HELLO = 1,     /* first on every connection, both ways */
+    FRAME_BOOTSTRAP = 2, /* bootstrap_message and its reply; then the connection is closed */
+    FRAME_RAFT = 3,      /* struct raft_batch_head, then raft messages */
+    FRAME_FORWARD = 4,   /* a write for the leader */
     FRAME_FORWARD_REPLY = 5,
     FRAME_SNAPSHOT_CHUNK = 6,   /* a chunk (snapshot_chunk.h) for a peer that needs a snapshot */
     FRAME_SNAPSHOT_ACK = 7,     /* snapshot_ack, the receiver's reply */
     FRAME_DIGESTS = 8,          /* a sequence of digest reports (digest_report.h) */
-    FRAME_POSITION = 9,         /* struct position; also the reply that refuses the sender */
+    FRAME_DISK_STATE = 9,       /* struct position; also the reply that refuses the sender */
     FRAME_LEADER_TRANSFER = 10, /* asks the leader to transfer leadership */
     FRAME_LEADER_TRANSFER_REPLY = 11,
     FRAME_PART_FIRST = 12, /* the first bytes of a larger frame, its header included */
@@ -61,7 +61,7 @@ TL_MUST_CHECK enum tl_err frame_header_decode(const uint8_t at[FRAME_HEADER_BYTE
 /* Returns the error with this number in a reply. A newer node may send a number that this version
  * does not know: that becomes TL_ERR_UNKNOWN, the only error that promises nothing. */
 enum tl_err frame_error(uint32_t number);
-bool frame_payload_is_right(const struct frame_header *header, struct bytes payload);
+bool frame_payload_is_valid(const struct frame_header *header, struct bytes payload);
 
 /* Optional features of the protocol, one bit each. A receiver ignores unknown bits. A connection
  * uses the features that both nodes have announced. The bits 0 to 4 are taken (FORMAT.md 7). */
@@ -106,7 +106,7 @@ TL_MUST_CHECK enum tl_err hello_decode(struct bytes payload, struct hello *out_h
 #define RAFT_BATCH_HEAD_BYTES 40u
 struct raft_batch_head {
     uint64_t clock_us;          /* sender's wall clock */
-    uint64_t life;              /* identifies the sending process, as in struct position */
+    uint64_t incarnation;       /* identifies the sending process, as in struct position */
     uint32_t log_commit_age_ms; /* age of the sender's oldest unfinished log commit; 0: none */
     uint32_t messages_count;
     uint64_t free_bytes;     /* free space on the file system with the sender's data */
@@ -138,17 +138,17 @@ TL_MUST_CHECK enum tl_err forward_reply_decode(struct bytes payload,
                                                struct forward_reply *out_reply);
 
 /* Replies of a snapshot's receiver to the sender. These numbers are sent to peers. */
-enum snapshot_answer {
-    SNAPSHOT_ANSWER_NEXT = 0,      /* send chunk `next` and the following ones; 0: from the start */
-    SNAPSHOT_ANSWER_INSTALLED = 1, /* the snapshot is the group's table now */
-    SNAPSHOT_ANSWER_STALE = 2,     /* not needed: the receiver has committed all that it covers */
-    SNAPSHOT_ANSWER_BUSY = 3,      /* offer it again later */
-    SNAPSHOT_ANSWER_BROKEN = 4,    /* it could not be stored, or failed the final check */
+enum snapshot_reply {
+    SNAPSHOT_REPLY_NEXT = 0,      /* send chunk `next` and the following ones; 0: from the start */
+    SNAPSHOT_REPLY_INSTALLED = 1, /* the snapshot is the group's table now */
+    SNAPSHOT_REPLY_STALE = 2,     /* not needed: the receiver has committed all that it covers */
+    SNAPSHOT_REPLY_BUSY = 3,      /* offer it again later */
+    SNAPSHOT_REPLY_BROKEN = 4,    /* it could not be stored, or failed the final check */
 };
 struct snapshot_ack {
     raft_group group;
-    enum snapshot_answer answer;
-    uint32_t next; /* SNAPSHOT_ANSWER_NEXT; otherwise 0 */
+    enum snapshot_reply reply;
+    uint32_t next; /* SNAPSHOT_REPLY_NEXT; otherwise 0 */
     struct hash128 id;
 };
 struct buf *snapshot_ack_encode(const struct snapshot_ack *ack); /* a sealed frame */
@@ -156,9 +156,9 @@ TL_MUST_CHECK enum tl_err snapshot_ack_decode(struct bytes payload, struct snaps
 
 /* The end of each log and the terms that a process found on its disk at start. Peers compare them
  * with what the store has acknowledged before, to detect a lost or restored disk. */
-struct position {
+struct disk_state {
     bool is_refused;      /* in the reply: the store has acknowledged more than is on its disk */
-    uint64_t life;        /* a random number of the process with that disk */
+    uint64_t incarnation; /* a random number of the process with that disk */
     uint32_t records_max; /* the process's --idempotency-records; 0: the default */
     uint32_t groups_count;
     raft_index last[GENESIS_GROUPS_MAX];
@@ -166,15 +166,16 @@ struct position {
     /* Set by a member of a sharded cluster: the replicas that it has, and those it has
      * destroyed. */
     bool has_replicas;
-    struct position_replica {
+    struct disk_state_replica {
         bool is_held;
         uint64_t joined;
         bool has_destroyed;
         uint64_t destroyed; /* `joined` of the newest destroyed one */
     } replicas[GENESIS_GROUPS_MAX];
 };
-struct buf *position_encode(const struct position *position); /* a sealed frame */
-TL_MUST_CHECK enum tl_err position_decode(struct bytes payload, struct position *out_position);
+struct buf *disk_state_encode(const struct disk_state *disk_state); /* a sealed frame */
+TL_MUST_CHECK enum tl_err disk_state_decode(struct bytes payload,
+                                            struct disk_state *out_disk_state);
 
 /* The state of a tablet, from its leader. */
 struct report_group {

@@ -97,7 +97,7 @@ static inline bool genesis_ids_clash(const struct genesis *genesis, raft_id a, r
 /* Returns whether the genesis is valid: no address twice, no ids that clash, and all fields in
  * range. A sharded cluster has TABLETS_COUNT data groups and, if it has several shards, at least
  * two members for each. */
-bool genesis_is_right(const struct genesis *genesis);
+bool genesis_is_valid(const struct genesis *genesis);
 
 /* Returns a hash of the addresses in their order and, for a sharded cluster, of shards_count and
  * replicas_count. Nodes without a cluster compare it, so that nodes with different options do not
@@ -112,32 +112,32 @@ struct buf *genesis_entry(const struct genesis *genesis, raft_group group);
 TL_MUST_CHECK enum tl_err genesis_decode(struct bytes payload, struct genesis *out_genesis);
 
 /* Replies of a node to another one that looks for its cluster. These numbers are sent to peers. */
-enum birth_word {
-    BIRTH_WORD_NONE = 0,          /* the node that replies has no cluster */
-    BIRTH_WORD_MEMBER = 1,        /* the store is a member; the placement is in the note */
-    BIRTH_WORD_WAIT = 2,          /* the store is being added: ask again */
-    BIRTH_WORD_REMOVED = 3,       /* the store was removed, for ever */
-    BIRTH_WORD_OTHER_ADDRESS = 4, /* the store is a member under another address */
-    BIRTH_WORD_SEAT_LIVE = 5,     /* another store has the address and is up */
-    BIRTH_WORD_NO_LEADER = 6,     /* the cluster has no leader now that could add the store */
-    BIRTH_WORD_TWO_VOTERS = 7,    /* the store is to replace one of two voters; the other one alone
+enum join_status {
+    JOIN_STATUS_NONE = 0,          /* the node that replies has no cluster */
+    JOIN_STATUS_MEMBER = 1,        /* the store is a member; the placement is in the note */
+    JOIN_STATUS_WAIT = 2,          /* the store is being added: ask again */
+    JOIN_STATUS_REMOVED = 3,       /* the store was removed, for ever */
+    JOIN_STATUS_OTHER_ADDRESS = 4, /* the store is a member under another address */
+    JOIN_STATUS_SEAT_LIVE = 5,     /* another store has the address and is up */
+    JOIN_STATUS_NO_LEADER = 6,     /* the cluster has no leader now that could add the store */
+    JOIN_STATUS_TWO_VOTERS = 7,    /* the store is to replace one of two voters; the other one alone
                                    * is no majority and cannot add it */
-    BIRTH_WORD_FULL = 8,          /* the cluster accepts no further member */
-    BIRTH_WORD_OTHER_PORT = 9,    /* the address is taken with another peer address */
-    BIRTH_WORD_UNREACHED = 10,    /* this store does not reply at the peer address it names */
-    BIRTH_WORD_OLD_VERSION = 11,  /* the node does not know the formats that the cluster uses */
-    BIRTH_WORD_SPARE = 12,        /* every group has a leader and a quorum without the store */
+    JOIN_STATUS_FULL = 8,          /* the cluster accepts no further member */
+    JOIN_STATUS_OTHER_PORT = 9,    /* the address is taken with another peer address */
+    JOIN_STATUS_UNREACHED = 10,    /* this store does not reply at the peer address it names */
+    JOIN_STATUS_OLD_VERSION = 11,  /* the node does not know the formats that the cluster uses */
+    JOIN_STATUS_SPARE = 12,        /* every group has a leader and a quorum without the store */
 };
-#define BIRTH_WORD_LAST BIRTH_WORD_SPARE
+#define JOIN_STATUS_LAST JOIN_STATUS_SPARE
 
 /* A damaged store sends this cluster id to ask whether its cluster can do without it. No cluster
- * has the id. The reply has BIRTH_WORD_SPARE or BIRTH_WORD_NONE. */
-extern const struct store_id birth_spare_id;
+ * has the id. The reply has JOIN_STATUS_SPARE or JOIN_STATUS_NONE. */
+extern const struct store_id bootstrap_spare_id;
 
 /* The request of a node that looks for its cluster, and the reply. The asking node either has no
  * cluster, or is a member that has lost contact with the others. */
-struct birth_note {
-    enum birth_word word; /* only in replies */
+struct bootstrap_message {
+    enum join_status word; /* only in replies */
     /* The newest formats that the node knows. Older versions refuse a note in which this field is
      * not 0, so it is set only in the reply to a probe that asks for it. */
     uint8_t formats;
@@ -148,8 +148,9 @@ struct birth_note {
     char peer_address[ADDRESS_BYTES_MAX];
     struct bytes placement; /* encoded; only in replies to members, otherwise empty */
 };
-struct buf *birth_note_encode(const struct birth_note *note);
+struct buf *bootstrap_message_encode(const struct bootstrap_message *note);
 /* out_note->placement borrows from source. */
-TL_MUST_CHECK enum tl_err birth_note_decode(struct bytes source, struct birth_note *out_note);
+TL_MUST_CHECK enum tl_err bootstrap_message_decode(struct bytes source,
+                                                   struct bootstrap_message *out_note);
 
 #endif

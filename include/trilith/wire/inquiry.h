@@ -18,7 +18,7 @@
 enum inquiry_kind {
     INQUIRY_REPORT = 1,
     INQUIRY_HISTORY = 2,
-    INQUIRY_NOTICES = 3,
+    INQUIRY_EVENTS = 3,
     INQUIRY_FAULT = 4,
 };
 
@@ -33,28 +33,33 @@ struct inquiry {
 struct buf *inquiry_encode(const struct inquiry *inquiry); /* returns a sealed frame */
 TL_MUST_CHECK enum tl_err inquiry_decode(struct bytes payload, struct inquiry *out_inquiry);
 
-#define NOTICES_MAX 256u /* A node keeps this many notices, and a reply has no more. */
-#define NOTICE_KIND_BYTES_MAX 32u
-#define NOTICE_TEXT_BYTES_MAX 768u
-#define NOTICE_TIME_MS_MAX UINT64_C(253402300799999) /* The year 9999 ends at this time. */
-#define NOTICE_NO_GROUP UINT32_MAX
-#define NOTICE_WINDOW_UNLIMITED UINT32_MAX
+#define CLUSTER_EVENTS_MAX 256u /* A node keeps this many notices, and a reply has no more. */
+#define CLUSTER_EVENT_KIND_BYTES_MAX 32u
+#define CLUSTER_EVENT_TEXT_BYTES_MAX 768u
+#define CLUSTER_EVENT_TIME_MS_MAX UINT64_C(253402300799999) /* The year 9999 ends at this time. */
+#define CLUSTER_EVENT_NO_GROUP UINT32_MAX
+#define CLUSTER_EVENT_WINDOW_UNLIMITED UINT32_MAX
 
-enum notice_level { NOTICE_INFO = 0, NOTICE_WARNING = 1, NOTICE_ERROR = 2 };
+enum cluster_event_level {
+    CLUSTER_EVENT_INFO = 0,
+    CLUSTER_EVENT_WARNING = 1,
+    CLUSTER_EVENT_ERROR = 2
+};
 
-struct notice {
+struct cluster_event {
     uint64_t time_ms;
     /* Notices of different nodes describe the same occurrence if they have the same key, which is
      * not 0, and follow the first of them within window_ms. */
     uint64_t key;
     uint32_t window_ms;
     raft_group group;
-    enum notice_level level;
+    enum cluster_event_level level;
     struct bytes kind; /* consists of lower-case letters and underscores */
     struct bytes text; /* is UTF-8 without control characters */
 };
-struct buf *notice_encode(const struct notice *notice);
+struct buf *cluster_event_encode(const struct cluster_event *event);
 /* Decodes the next notice of a sequence. */
-TL_MUST_CHECK enum tl_err notice_decode(struct reader *reader, struct notice *out_notice);
+TL_MUST_CHECK enum tl_err cluster_event_decode(struct reader *reader,
+                                               struct cluster_event *out_event);
 
 #endif

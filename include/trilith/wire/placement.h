@@ -74,7 +74,7 @@ void placement_from_genesis(struct placement *placement, const struct genesis *g
 /* Returns whether the placement is valid: no store twice, no member that was removed, at least one
  * voter, and at most one voter for an address. Members and tablets refer to existing shards,
  * replicas to members, and each tablet has a wanted replica. */
-bool placement_is_right(const struct placement *placement);
+bool placement_is_valid(const struct placement *placement);
 
 /* Returns the sealed entry 1 of a group, made from the placement before the first change:
  * byte-identical on every node. Entry 1 of a tablet is its configuration; that of any other group

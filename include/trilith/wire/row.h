@@ -68,7 +68,7 @@ struct bytes row_content_type(struct bytes row, const struct row_header *header)
 struct bytes row_value(struct bytes row, const struct row_header *header);
 
 /* Returns whether the value's bytes match header->value_checksum. */
-bool row_value_is_right(struct bytes row, const struct row_header *header);
+bool row_value_is_valid(struct bytes row, const struct row_header *header);
 
 /* Returns the row's element of the digest: XXH3-128(key, encoded header). `key` is the user's,
  * without the env key's kind byte. */
@@ -97,7 +97,7 @@ uint64_t env_key_checksum(struct bytes env_key);
 
 /* Returns whether `env_key` can be the key of `value`: its kind and length are possible, and it
  * matches the key checksum if the value has one. Is safe for any bytes. */
-bool env_key_is_right(struct bytes env_key, struct bytes value);
+bool env_key_is_valid(struct bytes env_key, struct bytes value);
 
 /* An idempotency record: the stored result of a request with an Idempotency-Key. */
 #define RECORD_FORMAT 1u
@@ -136,7 +136,7 @@ struct queue_item {
 void queue_item_encode(const struct queue_item *item, uint8_t out_bytes[QUEUE_ITEM_BYTES]);
 TL_MUST_CHECK enum tl_err queue_item_decode(struct bytes source, struct queue_item *out_item);
 
-/* The group's state at an index: `final` of a generation, or the value of ENV_KEY_META. */
+/* The group's state at an index: `final` of a memtable, or the value of ENV_KEY_META. */
 #define GROUP_STATE_FORMAT 1u
 #define GROUP_STATE_CONF_BYTES_MAX 8192u
 #define GROUP_STATE_BYTES_MAX (256u + GROUP_STATE_CONF_BYTES_MAX)

@@ -16,7 +16,7 @@
 #define TXN_LIST_MAX 128u
 #define TXN_DEPTH_MAX 4u /* of nested transactions, including the outermost one */
 /* Limit of the bytes that the operations write and return, keys not counted. An append to a large
- * value writes far more bytes than the request has, and one entry must not fill a generation. */
+ * value writes far more bytes than the request has, and one entry must not fill a memtable. */
 #define TXN_EFFECT_BYTES_MAX (4u * 1024u * 1024u)
 
 /* These numbers are stored, and must not change. */

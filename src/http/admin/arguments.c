@@ -25,12 +25,12 @@ bool admin_take_group(struct exchange *exchange, raft_group *out_group)
     if (!admin_take_post(exchange)) return false;
     json_t *root = json_parse(exchange->request.body);
     uint64_t number = 0;
-    bool is_right = json_object_size(root) == 1 &&
+    bool is_valid = json_object_size(root) == 1 &&
                     admin_take_number(json_object_get(root, "group"), UINT32_MAX, &number);
     json_decref(root);
     *out_group = (raft_group)number;
-    if (!is_right) respond_refusal(exchange, REFUSAL_GROUP_BODY);
-    return is_right;
+    if (!is_valid) respond_refusal(exchange, REFUSAL_GROUP_BODY);
+    return is_valid;
 }
 
 bool admin_take_empty_body(struct exchange *exchange)

@@ -84,8 +84,8 @@ static bool fail_link(struct injection *injection, const json_t *to)
     enum fault_link result = fault_break_link(injection->server->pump, name);
     set_link_line(injection, result, name, "Broke", "already broken");
     if (result == FAULT_LINK_CHANGED) {
-        observer_note_fault(injection->server, NOTICE_WARNING, "broke the link from %s to %s",
-                            own_address(injection), name);
+        observer_note_fault(injection->server, CLUSTER_EVENT_WARNING,
+                            "broke the link from %s to %s", own_address(injection), name);
     }
     return true;
 }
@@ -97,8 +97,8 @@ static bool fix_link(struct injection *injection, const json_t *to)
     enum fault_link result = fault_fix_link(injection->server->pump, name);
     set_link_line(injection, result, name, "Fixed", "not broken");
     if (result == FAULT_LINK_CHANGED) {
-        observer_note_fault(injection->server, NOTICE_INFO, "restored the link from %s to %s",
-                            own_address(injection), name);
+        observer_note_fault(injection->server, CLUSTER_EVENT_INFO,
+                            "restored the link from %s to %s", own_address(injection), name);
     }
     return true;
 }
@@ -120,7 +120,7 @@ static bool pause_loop(struct injection *injection, const json_t *ms)
     if (!take_ms(ms, FAULT_PAUSE_MS_MAX, &pause_ms)) return false;
     fault_pause(injection->server->pump, pause_ms);
     set_line(injection, "Pausing for %u ms", (unsigned)pause_ms);
-    observer_note_fault(injection->server, NOTICE_WARNING, "paused %s for %u ms",
+    observer_note_fault(injection->server, CLUSTER_EVENT_WARNING, "paused %s for %u ms",
                         own_address(injection), (unsigned)pause_ms);
     return true;
 }
@@ -132,12 +132,12 @@ static bool slow_disk(struct injection *injection, const json_t *ms)
     fault_slow_disk(injection->server->pump, delay_ms);
     if (delay_ms > 0) {
         set_line(injection, "Each log flush takes %u ms longer", (unsigned)delay_ms);
-        observer_note_fault(injection->server, NOTICE_WARNING,
+        observer_note_fault(injection->server, CLUSTER_EVENT_WARNING,
                             "slowed each log flush of %s by %u ms", own_address(injection),
                             (unsigned)delay_ms);
     } else {
         set_line(injection, "Log flushes take no longer than they need");
-        observer_note_fault(injection->server, NOTICE_INFO, "stopped slowing the disk of %s",
+        observer_note_fault(injection->server, CLUSTER_EVENT_INFO, "stopped slowing the disk of %s",
                             own_address(injection));
     }
     return true;
@@ -149,8 +149,9 @@ static bool full_disk(struct injection *injection, const json_t *on)
     node_set_disk_full(injection->server->node, json_is_true(on));
     set_line(injection, "The file system counts as %s", json_is_true(on) ? "full" : "it is");
     observer_note_fault(
-        injection->server, json_is_true(on) ? NOTICE_WARNING : NOTICE_INFO, "%s a full disk on %s",
-        json_is_true(on) ? "began to simulate" : "stopped simulating", own_address(injection));
+        injection->server, json_is_true(on) ? CLUSTER_EVENT_WARNING : CLUSTER_EVENT_INFO,
+        "%s a full disk on %s", json_is_true(on) ? "began to simulate" : "stopped simulating",
+        own_address(injection));
     return true;
 }
 
@@ -287,7 +288,7 @@ static void on_passed(struct exchange *exchange, const char *address, enum inqui
     } else {
         /* The events of that member end with its process, so this node records the fault. */
         if (find_fault(name_of(exchange, FAULTS_PREFIX))->inject == fail_process) {
-            observer_note_fault(exchange->server, NOTICE_WARNING, "killed %s", address);
+            observer_note_fault(exchange->server, CLUSTER_EVENT_WARNING, "killed %s", address);
         }
         respond_sandbox(exchange);
         respond(exchange, 200, bytes_of(LINE_TYPE), respond_copy(exchange, line));

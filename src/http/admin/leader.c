@@ -11,7 +11,7 @@ static void put_address(json_t *root, const char *name, const struct exchange *e
     json_put_string(root, name, describe_address(exchange->server, id));
 }
 
-static void answer(struct exchange *exchange, const struct node_leader_transfer *transfer)
+static void response(struct exchange *exchange, const struct node_leader_transfer *transfer)
 {
     const struct node_leader_transfer_report *report = &transfer->report;
     if (report->refusal != NULL && !transfer->is_dry_run) {
@@ -34,7 +34,7 @@ static void answer(struct exchange *exchange, const struct node_leader_transfer 
 static void on_transferred(struct exchange *exchange, enum tl_err err)
 {
     if (err == TL_OK) {
-        answer(exchange, exchange->transfer);
+        response(exchange, exchange->transfer);
     } else if (err == TL_ERR_NOT_FOUND) {
         respond_refusal(exchange, REFUSAL_GROUP);
     } else {
@@ -74,9 +74,9 @@ void leader_serve(struct exchange *exchange)
     if (!exchange_take_dry_run(exchange, &transfer->is_dry_run)) return;
     json_t *root = json_parse(exchange->request.body);
     enum refusal refusal;
-    bool is_right = take_body(root, transfer, &refusal);
+    bool is_valid = take_body(root, transfer, &refusal);
     json_decref(root);
-    if (is_right) {
+    if (is_valid) {
         exchange_transfer(exchange, transfer, on_transferred);
     } else {
         respond_refusal(exchange, refusal);

@@ -14,7 +14,7 @@
 #define AWAIT_NS 60000000000ull
 
 /* Responds with the report of a change, or with 409 if the change was refused. */
-static void answer(struct exchange *exchange, const struct node_change *change)
+static void response(struct exchange *exchange, const struct node_change *change)
 {
     const struct node_change_report *report = &change->report;
     if (report->refusal != NULL && !change->is_dry_run) {
@@ -52,7 +52,7 @@ static void on_changed(struct exchange *exchange, enum tl_err err)
     if (err != TL_OK) {
         respond_failure(exchange, failure_of_err(err));
     } else {
-        answer(exchange, exchange->change);
+        response(exchange, exchange->change);
     }
 }
 
@@ -133,7 +133,7 @@ const struct failure *members_failure(struct exchange *exchange, enum tl_err err
     if (report->refusal == NULL) return report->is_complete ? NULL : &under_way;
     struct failure *refusal = exchange_alloc(exchange, sizeof *refusal);
     *refusal = (struct failure){
-        .status = strcmp(report->refusal_code, MEMBERS_NO_ANSWER) == 0 ? 503 : 409,
+        .status = strcmp(report->refusal_code, MEMBERS_NODE_UNREACHABLE) == 0 ? 503 : 409,
         .code = report->refusal_code,
         .message = report->refusal,
     };
@@ -200,8 +200,8 @@ static uint32_t take_shards_count(struct exchange *exchange)
     json_t *root = json_parse(exchange->request.body);
     const json_t *shards = json_object_get(root, "shards");
     double number = json_is_number(shards) ? json_number_value(shards) : 0;
-    bool is_right = json_object_size(root) == 1 && number >= 1 && number <= SHARDS_MAX;
-    uint32_t count = is_right ? (uint32_t)number : 0;
+    bool is_valid = json_object_size(root) == 1 && number >= 1 && number <= SHARDS_MAX;
+    uint32_t count = is_valid ? (uint32_t)number : 0;
     json_decref(root);
     return (double)count < number ? 0 : count;
 }

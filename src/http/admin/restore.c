@@ -192,10 +192,10 @@ void restore_begin_serve(struct exchange *exchange)
     if (step == NULL) return;
     step->restore.stage = RESTORE_RUNNING;
     json_t *root = json_parse(exchange->request.body);
-    bool is_right =
+    bool is_valid =
         json_object_size(root) == 1 && take_name(json_object_get(root, "backup"), &step->restore);
     json_decref(root);
-    if (is_right) {
+    if (is_valid) {
         start_step(exchange, run_begin);
     } else {
         respond_refusal(exchange, REFUSAL_RESTORE_BEGIN);
@@ -315,14 +315,14 @@ void restore_seal_serve(struct exchange *exchange)
     if (step == NULL) return;
     struct seal *seal = &step->seal;
     json_t *root = json_parse(exchange->request.body);
-    bool is_right = json_object_size(root) == 3 &&
+    bool is_valid = json_object_size(root) == 3 &&
                     admin_take_number(json_object_get(root, "rows"), SEAL_REVISION_LIMIT - 1,
                                       &seal->rows_count) &&
                     take_digest(json_object_get(root, "digest"), &seal->rows_digest) &&
                     admin_take_number(json_object_get(root, "revision"), SEAL_REVISION_LIMIT - 1,
                                       &seal->revision);
     json_decref(root);
-    if (is_right) {
+    if (is_valid) {
         start_step(exchange, run_seal);
     } else {
         respond_refusal(exchange, REFUSAL_RESTORE_SEAL);

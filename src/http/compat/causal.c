@@ -24,7 +24,7 @@ const struct failure *causal_take_request(struct exchange *exchange, struct byte
     exchange->is_causal = true;
     const struct failure *failure = exchange_take_options(exchange, NULL);
     exchange->options.consistency = NODE_LINEARIZABLE;
-    exchange->options.token_us = 0;
+    exchange->options.causal_token_us = 0;
     return failure;
 }
 

@@ -17,7 +17,7 @@
 #define KEY_POINTS_MAX 50u
 #define METHOD_NAME_BYTES_MAX 16u
 #define ERROR_BYTES 160u
-#define ANSWER_FIXED_BYTES 192u
+#define RESPONSE_FIXED_BYTES 192u
 
 /* ---- errors ---- */
 
@@ -149,7 +149,7 @@ static void on_row(struct exchange *exchange, enum tl_err err, const struct row_
         key_value_store_fail(exchange, failure_of_err(err));
         return;
     }
-    struct text text = respond_make_text(exchange, ANSWER_FIXED_BYTES + row->value.count);
+    struct text text = respond_make_text(exchange, RESPONSE_FIXED_BYTES + row->value.count);
     text_add_string(&text, "{\"doesExist\":true,\"message\":\"Retrieved successfully\",\"value\":");
     if (!causal_add_value(&text, row)) {
         key_value_store_refuse(exchange, 409, "not_text");
@@ -195,7 +195,7 @@ static void on_written(struct exchange *exchange, enum tl_err err, const struct 
         key_value_store_fail(exchange, failure);
         return;
     }
-    struct text text = text_make(exchange->pool, ANSWER_FIXED_BYTES);
+    struct text text = text_make(exchange->pool, RESPONSE_FIXED_BYTES);
     text_add_string(&text, written_text(result->status));
     add_position(exchange, &text, causal_time_of(result), causal_time_of(result));
     respond_json(exchange, result->status == KV_CREATED ? 201 : 200, &text);

@@ -7,14 +7,14 @@
 #include "../status/shards.h"
 
 #define PREFIX "/key-value-store-shard/"
-#define ANSWER_BYTES 256u
+#define RESPONSE_BYTES 256u
 #define NUMBER_BYTES 24u
 
 /* Responds with only a message. Appends the shard's number to it unless `shard` is SHARD_NONE. */
 static void respond_message(struct exchange *exchange, int status, const char *message,
                             uint32_t shard)
 {
-    struct text text = text_make(exchange->pool, ANSWER_BYTES);
+    struct text text = text_make(exchange->pool, RESPONSE_BYTES);
     text_add_string(&text, "{\"message\":\"");
     text_add_string(&text, message);
     if (shard != SHARD_NONE) text_add_u64(&text, shard);
@@ -23,9 +23,9 @@ static void respond_message(struct exchange *exchange, int status, const char *m
 }
 
 /* Begins a response with {"message":message,"name": and leaves the value to the caller. */
-static struct text begin_answer(struct exchange *exchange, const char *message, const char *name)
+static struct text begin_response(struct exchange *exchange, const char *message, const char *name)
 {
-    struct text text = text_make(exchange->pool, ANSWER_BYTES);
+    struct text text = text_make(exchange->pool, RESPONSE_BYTES);
     text_add_string(&text, "{\"message\":\"");
     text_add_string(&text, message);
     text_add_string(&text, "\",\"");
@@ -34,7 +34,7 @@ static struct text begin_answer(struct exchange *exchange, const char *message, 
     return text;
 }
 
-static void end_answer(struct exchange *exchange, struct text *text)
+static void end_response(struct exchange *exchange, struct text *text)
 {
     text_add_string(text, "}");
     respond_json(exchange, 200, text);
@@ -82,17 +82,17 @@ static void serve_ids(struct exchange *exchange)
         text_add_u64(&id, shards[i]);
         ids[i] = text_bytes(&id);
     }
-    struct text text = begin_answer(exchange, "Shard IDs retrieved successfully", "shard-ids");
+    struct text text = begin_response(exchange, "Shard IDs retrieved successfully", "shard-ids");
     add_list(&text, exchange->server, ids, ids_count, true);
-    end_answer(exchange, &text);
+    end_response(exchange, &text);
 }
 
 static void serve_node(struct exchange *exchange)
 {
     struct text text =
-        begin_answer(exchange, "Shard ID of the node retrieved successfully", "shard-id");
+        begin_response(exchange, "Shard ID of the node retrieved successfully", "shard-id");
     key_value_store_add_shard(&text, exchange->server, shard_of_node(exchange->server));
-    end_answer(exchange, &text);
+    end_response(exchange, &text);
 }
 
 /* Lists the addresses of a shard's members and returns their number. Fills `node`, from which the
@@ -119,9 +119,9 @@ static void serve_members(struct exchange *exchange)
     struct bytes addresses[RAFT_MEMBERS_MAX];
     uint32_t count = find_addresses(exchange, shard, &node, addresses);
     struct text text =
-        begin_answer(exchange, "Members of shard ID retrieved successfully", "shard-id-members");
+        begin_response(exchange, "Members of shard ID retrieved successfully", "shard-id-members");
     add_list(&text, exchange->server, addresses, count, false);
-    end_answer(exchange, &text);
+    end_response(exchange, &text);
 }
 
 static void on_counted(struct exchange *exchange, enum tl_err err, uint64_t count)
@@ -130,10 +130,10 @@ static void on_counted(struct exchange *exchange, enum tl_err err, uint64_t coun
         key_value_store_fail(exchange, failure_of_err(err));
         return;
     }
-    struct text text = begin_answer(exchange, "Key count of shard ID retrieved successfully",
-                                    "shard-id-key-count");
+    struct text text = begin_response(exchange, "Key count of shard ID retrieved successfully",
+                                      "shard-id-key-count");
     text_add_u64(&text, count);
-    end_answer(exchange, &text);
+    end_response(exchange, &text);
 }
 
 static void serve_count(struct exchange *exchange)

@@ -37,7 +37,7 @@ static void fail(struct exchange *exchange, enum tl_err err, const struct failur
         key_value_store_fail(exchange, failure);
         return;
     }
-    bool is_silent = strcmp(failure->code, MEMBERS_NO_ANSWER) == 0;
+    bool is_silent = strcmp(failure->code, MEMBERS_NODE_UNREACHABLE) == 0;
     int status = causal_respond_outcome(exchange, failure);
     key_value_store_refuse(exchange, status,
                            is_silent ? "Socket address does not answer" : failure->message);

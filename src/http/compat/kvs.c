@@ -15,7 +15,7 @@
 #define PAYLOAD_BYTES_MAX 64u /* digits of a time, and dots */
 #define TYPE_BYTES_MAX 8u     /* limit of the field `type` of view_update */
 #define ERROR_BYTES 128u
-#define ANSWER_FIXED_BYTES 192u
+#define RESPONSE_FIXED_BYTES 192u
 
 static const char bad_form[] = "the form is not valid";
 
@@ -75,16 +75,16 @@ static bool take_fields(struct exchange *exchange, struct fields *out_fields)
 {
     struct bytes body = exchange->request.body;
     *out_fields = no_fields;
-    bool is_right = form_parse(exchange->query, out_fields->all, FIELDS_COUNT);
-    if (is_right && body.count > 0) {
+    bool is_valid = form_parse(exchange->query, out_fields->all, FIELDS_COUNT);
+    if (is_valid && body.count > 0) {
         struct fields of_body = no_fields;
-        is_right = form_parse(body, of_body.all, FIELDS_COUNT);
+        is_valid = form_parse(body, of_body.all, FIELDS_COUNT);
         for (size_t i = 0; i < FIELDS_COUNT; i++) {
             if (of_body.all[i].is_present) out_fields->all[i] = of_body.all[i];
         }
     }
-    if (!is_right) refuse(exchange, 400, bad_form);
-    return is_right;
+    if (!is_valid) refuse(exchange, 400, bad_form);
+    return is_valid;
 }
 
 /* Decodes a field. A text longer than bytes_max may be truncated, but is still longer than
@@ -170,7 +170,7 @@ static void on_row(struct exchange *exchange, enum tl_err err, const struct row_
         fail(exchange, failure_of_err(err));
         return;
     }
-    struct text text = respond_make_text(exchange, ANSWER_FIXED_BYTES + row->value.count);
+    struct text text = respond_make_text(exchange, RESPONSE_FIXED_BYTES + row->value.count);
     text_add_string(&text, "{\"msg\":\"success\",\"value\":");
     if (!causal_add_value_text(&text, row)) {
         refuse(exchange, 409, "not_text");
@@ -203,7 +203,7 @@ static void on_written(struct exchange *exchange, enum tl_err err, const struct 
         fail(exchange, failure);
         return;
     }
-    struct text text = text_make(exchange->pool, ANSWER_FIXED_BYTES);
+    struct text text = text_make(exchange->pool, RESPONSE_FIXED_BYTES);
     text_add_string(&text, "{\"msg\":\"success\"");
     if (result->status != KV_DELETED) {
         add_position(exchange, &text, causal_time_of(result));
@@ -325,7 +325,7 @@ static void respond_success(struct exchange *exchange, struct text *text)
 
 static struct text begin_success(struct exchange *exchange)
 {
-    struct text text = text_make(exchange->pool, ANSWER_FIXED_BYTES);
+    struct text text = text_make(exchange->pool, RESPONSE_FIXED_BYTES);
     text_add_string(&text, "{\"msg\":\"success\"");
     return text;
 }
@@ -390,7 +390,7 @@ static void on_counted(struct exchange *exchange, enum tl_err err, uint64_t coun
         fail(exchange, failure_of_err(err));
         return;
     }
-    struct text text = text_make(exchange->pool, ANSWER_FIXED_BYTES);
+    struct text text = text_make(exchange->pool, RESPONSE_FIXED_BYTES);
     item_add_number(&text, "{\"count\":", count);
     respond_success(exchange, &text);
 }

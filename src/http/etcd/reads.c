@@ -120,7 +120,7 @@ static bool on_row(void *context, struct bytes key, struct bytes row)
     key_value_init(&message, key, row, &header);
     if (request->keys_only && request->sort_target != ETCD__SORT_TARGET__VALUE) {
         message.value.len = 0;
-    } else if (!row_value_is_right(row, &header)) {
+    } else if (!row_value_is_valid(row, &header)) {
         return false;
     }
     reads->slice_bytes += message.value.len;
@@ -375,7 +375,7 @@ static void view_after(struct exchange *exchange, uint64_t time_us)
 {
     bool is_applied = node_applied_time_us(exchange->server->node, NODE_DATA_GROUP) >= time_us;
     exchange->options.consistency = is_applied ? NODE_LOCAL : NODE_CAUSAL;
-    exchange->options.token_us = is_applied ? 0 : time_us;
+    exchange->options.causal_token_us = is_applied ? 0 : time_us;
     exchange_view(exchange, on_view);
 }
 

@@ -99,7 +99,7 @@ struct http_counters {
     uint64_t connections_accepted_count;
     uint64_t accept_failures_count;
     uint64_t connections_refused_count; /* connections over connections_max */
-    uint64_t given_up_count;            /* connections closed to free memory, or for bad input */
+    uint64_t aborted_count;             /* connections closed to free memory, or for bad input */
     uint64_t unreadable_count;          /* requests that the HTTP/1 parser has refused */
     uint64_t bodies_too_large_count;    /* bodies that the HTTP/1 parser has cut off */
     uint64_t requestless_count;         /* connections that ended without a request */
@@ -269,7 +269,7 @@ struct request_options {
     enum node_consistency consistency;
     bool has_consistency;
     bool has_token;
-    uint64_t token_us;
+    uint64_t causal_token_us;
     enum command_condition condition;
     uint64_t condition_revision;
     bool has_idempotency_key;
@@ -394,9 +394,10 @@ struct exchange {
     struct bytes unsent;              /* the rest of the body; in the pool or static */
     const struct bytes *unsent_parts; /* these parts follow `unsent` */
     uint32_t unsent_parts_count;
-    bool has_position; /* revision and token_us belong to a result, not to the present state */
+    bool has_position; /* revision and causal_token_us belong to a result, not to the present state
+                        */
     uint64_t revision;
-    uint64_t token_us;
+    uint64_t causal_token_us;
     raft_index applied;     /* the applied index of the last view */
     bool is_tentative;      /* the value that was written or read is only on this node */
     bool is_without_quorum; /* the read was served without a quorum */

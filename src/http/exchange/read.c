@@ -119,7 +119,7 @@ static void view_now(struct exchange *exchange)
     }
     exchange->has_position = true;
     exchange->revision = node_applied_revision(server->node, exchange->group);
-    exchange->token_us = node_applied_time_us(server->node, exchange->group);
+    exchange->causal_token_us = node_applied_time_us(server->node, exchange->group);
     exchange->applied = applied;
     exchange->on_view(exchange, TL_OK, reader);
     view_end(reader);
@@ -145,7 +145,7 @@ void exchange_view(struct exchange *exchange, exchange_on_view on_view)
     exchange->read = (struct node_read){
         .group = exchange->group,
         .consistency = exchange->options.consistency,
-        .token_us = exchange->options.token_us,
+        .causal_token_us = exchange->options.causal_token_us,
         .is_patient = exchange->is_patient,
         .may_be_tentative = exchange->is_causal,
         .seen_us = exchange->seen_time_us,
@@ -311,7 +311,7 @@ static void on_row_fetched(struct exchange *exchange, enum tl_err err, uint32_t 
     if (fetch_has_result(err)) {
         exchange->has_position = true;
         exchange->revision = result->revision;
-        exchange->token_us = result->time_us;
+        exchange->causal_token_us = result->time_us;
         if (exchange->is_causal && give_tentative_row(exchange, result->rows)) return;
     }
     if (err != TL_OK) {

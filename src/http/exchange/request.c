@@ -153,7 +153,7 @@ static const struct failure *take_idempotency_key(struct exchange *exchange, str
 /* The node checks whether the token is ahead of the cluster's time. */
 static const struct failure *take_token(struct request_options *options, struct bytes value)
 {
-    if (options->has_token || !parse_u64(value, &options->token_us)) {
+    if (options->has_token || !parse_u64(value, &options->causal_token_us)) {
         return failure_of_refusal(REFUSAL_TOKEN);
     }
     options->has_token = true;
@@ -212,7 +212,7 @@ void exchange_forget_token(struct exchange *exchange)
 {
     struct request_options *options = &exchange->options;
     if (!http_is_sharded(exchange->server)) return;
-    options->token_us = 0;
+    options->causal_token_us = 0;
     if (options->consistency == NODE_CAUSAL) options->consistency = NODE_LINEARIZABLE;
 }
 

@@ -10,11 +10,11 @@ static void on_write_done(struct node_write *write, enum tl_err err, const struc
     if (err == TL_OK && !write->is_tentative) { /* a tentative write is not in the log yet */
         exchange->has_position = true;
         exchange->revision = result->group_revision;
-        exchange->token_us = result->time_us;
+        exchange->causal_token_us = result->time_us;
         uint64_t *written_us = &exchange->server->written_time_us;
         if (write->group == NODE_DATA_GROUP) *written_us = TL_MAX(*written_us, result->time_us);
     }
-    if (err == TL_OK && result->status == KV_NO_ROOM) {
+    if (err == TL_OK && result->status == KV_TOO_MANY_RECORDS) {
         exchange->retry_after_s = node_log_time_seconds((uint64_t)TL_MAX(result->number, 0));
     }
     respond_write_headers(exchange, result);
@@ -38,7 +38,7 @@ static void start_write(struct exchange *exchange, const struct command *command
         .group = exchange->group,
         .entry = command_encode(command),
         .deadline_ns = exchange_deadline(exchange),
-        .token_us = command->token_us,
+        .causal_token_us = command->causal_token_us,
         .is_keyed = may_be_repeated,
         .is_patient = exchange->is_patient,
         .may_be_tentative = may_be_tentative(exchange),
@@ -87,7 +87,7 @@ void exchange_write_in(struct exchange *exchange, raft_group group, struct comma
     command->has_idempotency_key = options->has_idempotency_key;
     command->idempotency_key = options->idempotency_key;
     command->origin = node_self(server->node);
-    command->token_us = options->token_us;
+    command->causal_token_us = options->causal_token_us;
     command->value_bytes_max = server->options.value_bytes_max;
     command->records_max = server->options.idempotency_records;
     start_write(exchange, command, options->has_idempotency_key || command->type == COMMAND_RENEW,

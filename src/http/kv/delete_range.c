@@ -47,7 +47,7 @@ static void on_step(struct exchange *exchange, enum tl_err err, const struct kv_
         deletion->group++;
         deletion->start = deletion->bounds.start;
     } else {
-        if (is_sharded) exchange->revision = exchange->token_us = 0;
+        if (is_sharded) exchange->revision = exchange->causal_token_us = 0;
         struct text text = text_make(exchange->pool, 48);
         item_add_number(&text, "{\"deleted\":", deletion->deleted_count);
         text_add_string(&text, "}");

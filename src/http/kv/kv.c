@@ -3,7 +3,7 @@
 #include "kv.h"
 
 #define PREFIX "/v1/kv/"
-#define ANSWER_FIXED_BYTES 160u
+#define RESPONSE_FIXED_BYTES 160u
 
 /* ---- responses to writes ---- */
 
@@ -53,7 +53,7 @@ static void on_written(struct exchange *exchange, enum tl_err err, const struct 
         return;
     }
     respond_etag(exchange, result->revision);
-    struct text text = text_make(exchange->pool, ANSWER_FIXED_BYTES + exchange->key.count * 2);
+    struct text text = text_make(exchange->pool, RESPONSE_FIXED_BYTES + exchange->key.count * 2);
     add_outcome(&text, exchange, result);
     bool is_created = result->status == KV_CREATED && exchange->command_type != COMMAND_INCR;
     respond_json(exchange, is_created ? 201 : 200, &text);

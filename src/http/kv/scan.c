@@ -16,7 +16,7 @@
 #define PAGE_BYTES_MAX (1024u * 1024u)
 #define PAGE_TIME_NS 10000000ull /* the longest time for which a page pins its view */
 #define COUNT_TIME_NS 1000000ull /* per turn */
-#define ANSWER_BYTES 16384u
+#define RESPONSE_BYTES 16384u
 #define RESPONSE_HEAD "{\"items\":["
 #define ROUNDS_MAX 2u /* rounds of fetches from the tablets for one page */
 #define TABLETS_ALL ((1u << (TABLETS_COUNT + 1)) - 2u)
@@ -400,7 +400,7 @@ void scan_serve(struct exchange *exchange)
     if (!exchange_authorize_range(exchange, RIGHT_READ, &scan->page.range)) return;
     exchange->scan = scan;
     scan->page.context = scan;
-    scan->text = respond_make_text(exchange, ANSWER_BYTES);
+    scan->text = respond_make_text(exchange, RESPONSE_BYTES);
     text_add_string(&scan->text, RESPONSE_HEAD);
     if (!is_read_here(exchange)) {
         serve_tablets(exchange);

@@ -3,8 +3,8 @@
 #include "kv.h"
 #include "txn_parse.h"
 
-#define ANSWER_FIXED_BYTES 256u
-#define ANSWER_RESULT_BYTES 128u
+#define RESPONSE_FIXED_BYTES 256u
+#define RESPONSE_RESULT_BYTES 128u
 
 /* A response that is being written as JSON: a small one in one turn, a large one in slices. */
 struct txn_response {
@@ -20,33 +20,33 @@ struct txn_response {
     struct txn_result result; /* result at `position`, while is_in_value */
 };
 
-static void add_result_head(struct txn_response *answer)
+static void add_result_head(struct txn_response *response)
 {
-    struct text *text = &answer->text;
-    const struct txn_op *op = &answer->ops[answer->position];
-    text_add_string(text, answer->position > 0 ? ",{\"op\":\"" : "{\"op\":\"");
+    struct text *text = &response->text;
+    const struct txn_op *op = &response->ops[response->position];
+    text_add_string(text, response->position > 0 ? ",{\"op\":\"" : "{\"op\":\"");
     text_add_string(text, describe_op(op->type));
     text_add_string(text, "\",");
     item_add_key(text, op->key);
     if (op->type != COMMAND_GET) return;
-    answer->is_in_value = answer->result.status == KV_FOUND;
-    text_add_string(text, answer->is_in_value ? ",\"exists\":true" : ",\"exists\":false");
-    if (answer->is_in_value) item_value_begin(text, answer->result.value, &answer->value);
+    response->is_in_value = response->result.status == KV_FOUND;
+    text_add_string(text, response->is_in_value ? ",\"exists\":true" : ",\"exists\":false");
+    if (response->is_in_value) item_value_begin(text, response->result.value, &response->value);
 }
 
-static void end_value(struct txn_response *answer)
+static void end_value(struct txn_response *response)
 {
-    struct text *text = &answer->text;
-    answer->is_in_value = false;
-    item_value_end(text, &answer->value);
-    item_add_content_type(text, answer->result.content_type);
+    struct text *text = &response->text;
+    response->is_in_value = false;
+    item_value_end(text, &response->value);
+    item_add_content_type(text, response->result.content_type);
 }
 
-static void add_result_tail(struct txn_response *answer)
+static void add_result_tail(struct txn_response *response)
 {
-    struct text *text = &answer->text;
-    const struct txn_result *result = &answer->result;
-    switch (answer->ops[answer->position].type) {
+    struct text *text = &response->text;
+    const struct txn_result *result = &response->result;
+    switch (response->ops[response->position].type) {
     case COMMAND_DELETE:
         text_add_string(text,
                         result->status == KV_DELETED ? ",\"deleted\":true" : ",\"deleted\":false");
@@ -66,43 +66,43 @@ static void add_result_tail(struct txn_response *answer)
     if (result->status == KV_CREATED) text_add_string(text, ",\"replaced\":false");
     if (result->status == KV_REPLACED) text_add_string(text, ",\"replaced\":true");
     text_add_string(text, "}");
-    answer->position++;
+    response->position++;
 }
 
 /* Adds the next part of the results, at most about HTTP_PIECE_BYTES. Returns false if the results
  * do not match the operations. */
-static bool add_step(struct txn_response *answer)
+static bool add_step(struct txn_response *response)
 {
-    if (!answer->is_in_value) {
-        if (txn_result_decode(&answer->results, &answer->result) != TL_OK) return false;
-        add_result_head(answer);
+    if (!response->is_in_value) {
+        if (txn_result_decode(&response->results, &response->result) != TL_OK) return false;
+        add_result_head(response);
     } else {
-        item_value_add_piece(&answer->text, &answer->value, HTTP_PIECE_BYTES);
-        if (answer->value.left.count == 0) end_value(answer);
+        item_value_add_piece(&response->text, &response->value, HTTP_PIECE_BYTES);
+        if (response->value.left.count == 0) end_value(response);
     }
-    if (!answer->is_in_value) add_result_tail(answer);
+    if (!response->is_in_value) add_result_tail(response);
     return true;
 }
 
-static void add_outcome(struct text *text, const struct txn_response *answer)
+static void add_outcome(struct text *text, const struct txn_response *response)
 {
-    text_add_string(text, answer->has_succeeded ? "{\"succeeded\":true" : "{\"succeeded\":false");
-    item_add_number(text, ",\"revision\":", answer->revision);
+    text_add_string(text, response->has_succeeded ? "{\"succeeded\":true" : "{\"succeeded\":false");
+    item_add_number(text, ",\"revision\":", response->revision);
     text_add_string(text, ",\"results\":");
 }
 
 static void respond_without_results(struct exchange *exchange)
 {
-    struct text text = text_make(exchange->pool, ANSWER_FIXED_BYTES);
+    struct text text = text_make(exchange->pool, RESPONSE_FIXED_BYTES);
     add_outcome(&text, exchange->txn_response);
     text_add_string(&text, "null}");
     respond_json(exchange, 200, &text);
 }
 
-static bool only_reads(const struct txn_response *answer)
+static bool only_reads(const struct txn_response *response)
 {
-    for (uint32_t i = 0; i < answer->ops_count; i++) {
-        if (answer->ops[i].type != COMMAND_GET) return false;
+    for (uint32_t i = 0; i < response->ops_count; i++) {
+        if (response->ops[i].type != COMMAND_GET) return false;
     }
     return true;
 }
@@ -117,17 +117,17 @@ static void respond_without_memory(struct exchange *exchange)
     }
 }
 
-static void continue_answer(struct exchange *exchange)
+static void continue_response(struct exchange *exchange)
 {
-    struct txn_response *answer = exchange->txn_response;
-    struct text *text = &answer->text;
-    while (answer->position < answer->ops_count && !text->is_refused) {
+    struct txn_response *response = exchange->txn_response;
+    struct text *text = &response->text;
+    while (response->position < response->ops_count && !text->is_refused) {
         if (!http_turn_has_budget(exchange->server) && exchange->kept != NULL) {
-            exchange_pause(exchange, continue_answer);
+            exchange_pause(exchange, continue_response);
             return;
         }
         size_t before = text->count;
-        if (!add_step(answer)) {
+        if (!add_step(response)) {
             respond_failure(exchange, failure_of_err(TL_ERR_UNKNOWN));
             return;
         }
@@ -136,7 +136,7 @@ static void continue_answer(struct exchange *exchange)
     text_add_string(text, "]}");
     if (text->is_refused) {
         respond_without_memory(exchange);
-    } else if (!reader_is_done(&answer->results)) {
+    } else if (!reader_is_done(&response->results)) {
         respond_failure(exchange, failure_of_err(TL_ERR_UNKNOWN));
     } else {
         respond_json(exchange, 200, text);
@@ -145,14 +145,15 @@ static void continue_answer(struct exchange *exchange)
 
 /* Returns an upper bound of the size of the results in JSON. It allows for both encodings of each
  * value, because a check for UTF-8 would take too long for one turn. */
-static size_t results_bytes_max(const struct txn_response *answer)
+static size_t results_bytes_max(const struct txn_response *response)
 {
-    struct reader results = answer->results;
+    struct reader results = response->results;
     struct txn_result result;
     size_t bytes = 0;
-    for (uint32_t i = 0; i < answer->ops_count; i++) {
+    for (uint32_t i = 0; i < response->ops_count; i++) {
         if (txn_result_decode(&results, &result) != TL_OK) break; /* add_step() reports it */
-        bytes += ANSWER_FIXED_BYTES + 6 * (answer->ops[i].key.count + result.content_type.count);
+        bytes +=
+            RESPONSE_FIXED_BYTES + 6 * (response->ops[i].key.count + result.content_type.count);
         bytes += TL_MAX(text_json_bytes(result.value), (result.value.count + 2) / 3 * 4);
     }
     return bytes;
@@ -162,44 +163,44 @@ static size_t results_bytes_max(const struct txn_response *answer)
  * otherwise many partial responses could use up the memory, and few of them would be completed. */
 static void keep_results(struct exchange *exchange, const struct kv_result *result)
 {
-    struct txn_response *answer = exchange->txn_response;
+    struct txn_response *response = exchange->txn_response;
     struct buf *shared = result->results_buf;
     size_t kept_bytes = shared != NULL ? shared->capacity : result->results.count;
-    size_t response_bytes = results_bytes_max(answer);
+    size_t response_bytes = results_bytes_max(response);
     if (!exchange_reserve(exchange, kept_bytes + response_bytes)) {
         respond_without_memory(exchange);
         return;
     }
     exchange_keep(exchange, shared != NULL ? buf_acquire(shared) : buf_copy(result->results));
-    if (shared == NULL) answer->results = reader_make(buf_bytes(exchange->kept));
-    (void)text_reserve(&answer->text, response_bytes); /* continue_answer() checks is_refused */
-    exchange_pause(exchange, continue_answer);
+    if (shared == NULL) response->results = reader_make(buf_bytes(exchange->kept));
+    (void)text_reserve(&response->text, response_bytes); /* continue_response() checks is_refused */
+    exchange_pause(exchange, continue_response);
 }
 
-static void begin_answer(struct exchange *exchange, const struct kv_result *result)
+static void begin_response(struct exchange *exchange, const struct kv_result *result)
 {
     bool has_succeeded = (result->flags & KV_RESULT_ELSE) == 0;
     enum txn_branch branch = has_succeeded ? TXN_THEN : TXN_ELSE;
-    struct txn_response *answer = exchange_alloc(exchange, sizeof *answer);
-    *answer = (struct txn_response){
+    struct txn_response *response = exchange_alloc(exchange, sizeof *response);
+    *response = (struct txn_response){
         .has_succeeded = has_succeeded,
         .revision = result->revision,
         .results = reader_make(result->results),
         .ops = exchange->txn->ops[branch],
         .ops_count = exchange->txn->ops_count[branch],
     };
-    exchange->txn_response = answer;
+    exchange->txn_response = response;
     /* The request is a repeat, and its results were too large for the idempotency record. */
-    if (result->results.count == 0 && answer->ops_count > 0) {
+    if (result->results.count == 0 && response->ops_count > 0) {
         respond_without_results(exchange);
         return;
     }
-    answer->text = respond_make_text(exchange, ANSWER_FIXED_BYTES + result->results.count +
-                                                   answer->ops_count * ANSWER_RESULT_BYTES);
-    add_outcome(&answer->text, answer);
-    text_add_string(&answer->text, "[");
+    response->text = respond_make_text(exchange, RESPONSE_FIXED_BYTES + result->results.count +
+                                                     response->ops_count * RESPONSE_RESULT_BYTES);
+    add_outcome(&response->text, response);
+    text_add_string(&response->text, "[");
     if (result->results.count <= HTTP_PIECE_BYTES) {
-        continue_answer(exchange);
+        continue_response(exchange);
     } else {
         keep_results(exchange, result);
     }
@@ -211,7 +212,7 @@ static void on_written(struct exchange *exchange, enum tl_err err, const struct 
         respond_failure(exchange, failure_of_err(err));
         return;
     }
-    if (result->status == KV_KEY_REUSED || result->status == KV_NO_ROOM) {
+    if (result->status == KV_KEY_REUSED || result->status == KV_TOO_MANY_RECORDS) {
         respond_failure(exchange, failure_of_outcome(result->status));
         return;
     }
@@ -221,7 +222,7 @@ static void on_written(struct exchange *exchange, enum tl_err err, const struct 
                                  is_else ? "else" : "then", (uint64_t)result->number);
         return;
     }
-    begin_answer(exchange, result);
+    begin_response(exchange, result);
 }
 
 static bool is_in_group(const struct exchange *exchange, raft_group *group, struct bytes key)

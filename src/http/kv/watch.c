@@ -282,10 +282,10 @@ static const struct failure *take_since(struct exchange *exchange, struct query_
     }
     watch->has_since = since.is_present;
     watch->lines.positions_count = watch->node_watch.groups_count;
-    bool is_right =
+    bool is_valid =
         !since.is_present ||
         watch_position_parse(since.value, watch->lines.positions_count, watch->lines.positions);
-    return is_right ? NULL : failure_of_refusal(REFUSAL_POSITION);
+    return is_valid ? NULL : failure_of_refusal(REFUSAL_POSITION);
 }
 
 static const struct failure *take_request(struct exchange *exchange)

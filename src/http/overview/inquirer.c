@@ -18,7 +18,7 @@
 #define NS_PER_MS UINT64_C(1000000)
 /* The first two rounds have reports and notices, and the others have the histories of groups. */
 #define ROUND_REPORTS 0u
-#define ROUND_NOTICES 1u
+#define ROUND_EVENTS 1u
 #define ROUND_HISTORIES 2u
 #define ROUNDS_COUNT (ROUND_HISTORIES + 4u)
 #define HISTORY_KEPT_MS 5000u
@@ -93,7 +93,7 @@ void inquirer_destroy(struct http_server *server)
 void inquirer_outdate(struct http_server *server)
 {
     server->inquirer->rounds[ROUND_REPORTS].is_outdated = true;
-    server->inquirer->rounds[ROUND_NOTICES].is_outdated = true;
+    server->inquirer->rounds[ROUND_EVENTS].is_outdated = true;
 }
 
 /* The respondents stay, because they know the inquiries that are under way (1). */
@@ -139,7 +139,7 @@ static bool split_reply(struct bytes reply, struct bytes *out_samples, struct by
 static bool take_reply(enum inquiry_kind kind, struct bytes reply, struct bytes *out_samples,
                        struct bytes *out_raft)
 {
-    if (kind == INQUIRY_NOTICES) return notices_are_valid(reply);
+    if (kind == INQUIRY_EVENTS) return cluster_events_are_valid(reply);
     return json_is_valid(reply) && split_reply(reply, out_samples, out_raft);
 }
 
@@ -246,7 +246,7 @@ static void round_begin(struct http_server *server, struct round *round,
     round->begun_ns = http_now_ns();
     round->is_outdated = false;
     /* A client that sees a higher events_count in a report must find the event. */
-    if (round->kind == INQUIRY_REPORT) server->inquirer->rounds[ROUND_NOTICES].is_outdated = true;
+    if (round->kind == INQUIRY_REPORT) server->inquirer->rounds[ROUND_EVENTS].is_outdated = true;
     const struct inquiry inquiry = {.kind = round->kind, .group = round->group};
     for (uint32_t i = 0; i < round->respondents_count; i++) {
         struct respondent *respondent = &round->respondents[i];
@@ -284,7 +284,7 @@ static bool round_is_awaited(const struct round *round)
 static struct round *round_find(struct inquirer *inquirer, const struct inquiring *inquiring)
 {
     if (inquiring->kind == INQUIRY_REPORT) return &inquirer->rounds[ROUND_REPORTS];
-    if (inquiring->kind == INQUIRY_NOTICES) return &inquirer->rounds[ROUND_NOTICES];
+    if (inquiring->kind == INQUIRY_EVENTS) return &inquirer->rounds[ROUND_EVENTS];
     struct round *oldest = &inquirer->rounds[ROUND_HISTORIES];
     for (uint32_t i = ROUND_HISTORIES; i < ROUNDS_COUNT; i++) {
         struct round *round = &inquirer->rounds[i];

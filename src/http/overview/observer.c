@@ -5,7 +5,7 @@
  * comparison.
  *
  * Notices are lost when a process ends. Therefore every node records what it sees of the others,
- * and gives these notices a key by which notices_merge() recognizes them. The same change in
+ * and gives these notices a key by which cluster_events_merge() recognizes them. The same change in
  * several groups is collected in a batch, which becomes one notice.
  */
 
@@ -39,28 +39,28 @@ enum kind {
     KIND_FAULT,
     KINDS_COUNT
 };
-_Static_assert(KINDS_COUNT <= NOTICE_KINDS_MAX, "the ring counts every kind");
+_Static_assert(KINDS_COUNT <= CLUSTER_EVENT_KINDS_MAX, "the ring counts every kind");
 
 /* A batch ends after quiet_ms without a further group, or after ten times as long. */
 static const struct {
     const char *name;
-    enum notice_level level;
+    enum cluster_event_level level;
     uint32_t quiet_ms;
 } kinds[KINDS_COUNT] = {
-    [KIND_STARTED] = {"started", NOTICE_INFO, 0},
-    [KIND_ELECTION] = {"election", NOTICE_INFO, 500},
-    [KIND_LEADER_LOST] = {"leader_lost", NOTICE_WARNING, 500},
-    [KIND_MEMBER_DOWN] = {"member_down", NOTICE_WARNING, 0},
-    [KIND_MEMBER_UP] = {"member_up", NOTICE_INFO, 0},
-    [KIND_MEMBER_ADDED] = {"member_added", NOTICE_INFO, 0},
-    [KIND_MEMBER_REMOVED] = {"member_removed", NOTICE_INFO, 0},
-    [KIND_SNAPSHOT] = {"snapshot", NOTICE_INFO, 2000},
-    [KIND_MOVE] = {"move", NOTICE_INFO, 0},
-    [KIND_DISK_FULL] = {"disk_full", NOTICE_ERROR, 0},
-    [KIND_DISK_OK] = {"disk_ok", NOTICE_INFO, 0},
-    [KIND_DAMAGE] = {"damage", NOTICE_ERROR, 500},
-    [KIND_REPAIR] = {"repair", NOTICE_INFO, 500},
-    [KIND_FAULT] = {"fault", NOTICE_WARNING, 0},
+    [KIND_STARTED] = {"started", CLUSTER_EVENT_INFO, 0},
+    [KIND_ELECTION] = {"election", CLUSTER_EVENT_INFO, 500},
+    [KIND_LEADER_LOST] = {"leader_lost", CLUSTER_EVENT_WARNING, 500},
+    [KIND_MEMBER_DOWN] = {"member_down", CLUSTER_EVENT_WARNING, 0},
+    [KIND_MEMBER_UP] = {"member_up", CLUSTER_EVENT_INFO, 0},
+    [KIND_MEMBER_ADDED] = {"member_added", CLUSTER_EVENT_INFO, 0},
+    [KIND_MEMBER_REMOVED] = {"member_removed", CLUSTER_EVENT_INFO, 0},
+    [KIND_SNAPSHOT] = {"snapshot", CLUSTER_EVENT_INFO, 2000},
+    [KIND_MOVE] = {"move", CLUSTER_EVENT_INFO, 0},
+    [KIND_DISK_FULL] = {"disk_full", CLUSTER_EVENT_ERROR, 0},
+    [KIND_DISK_OK] = {"disk_ok", CLUSTER_EVENT_INFO, 0},
+    [KIND_DAMAGE] = {"damage", CLUSTER_EVENT_ERROR, 500},
+    [KIND_REPAIR] = {"repair", CLUSTER_EVENT_INFO, 500},
+    [KIND_FAULT] = {"fault", CLUSTER_EVENT_WARNING, 0},
 };
 
 struct batch {
@@ -85,11 +85,11 @@ struct seen_replica {
 };
 
 struct observer {
-    struct notice_ring notices;
+    struct cluster_event_ring events;
     uint64_t node_events_count;
     uint64_t looked_ns;
     uint64_t resumed_ns; /* is when this node continued after a pause */
-    uint64_t due_ns; /* is when the next batch ends, or 0 if there is none */
+    uint64_t due_ns;     /* is when the next batch ends, or 0 if there is none */
     struct batch batches[BATCHES_MAX];
     /* A node that starts or joins applies old changes of the placement, which are not recorded. */
     bool was_ready;
@@ -101,52 +101,52 @@ struct observer {
 
 /* ---- notices ---- */
 
-static struct notice make_notice(enum kind kind)
+static struct cluster_event make_event(enum kind kind)
 {
-    return (struct notice){.time_ms = http_clock_ms(),
-                           .group = NOTICE_NO_GROUP,
-                           .level = kinds[kind].level,
-                           .kind = bytes_of(kinds[kind].name)};
+    return (struct cluster_event){.time_ms = http_clock_ms(),
+                                  .group = CLUSTER_EVENT_NO_GROUP,
+                                  .level = kinds[kind].level,
+                                  .kind = bytes_of(kinds[kind].name)};
 }
 
 /* Returns a notice that other nodes record, too, with the same subject and detail. */
-static struct notice make_shared(enum kind kind, raft_id subject, uint64_t detail,
-                                 uint32_t window_ms)
+static struct cluster_event make_shared(enum kind kind, raft_id subject, uint64_t detail,
+                                        uint32_t window_ms)
 {
     uint8_t bytes[24];
     put_u64(bytes, hash_checksum(bytes_of(kinds[kind].name)));
     put_u64(bytes + 8, subject);
     put_u64(bytes + 16, detail);
-    struct notice notice = make_notice(kind);
-    notice.key = hash_checksum(bytes_make(bytes, sizeof bytes));
-    notice.window_ms = window_ms;
-    return notice;
+    struct cluster_event event = make_event(kind);
+    event.key = hash_checksum(bytes_make(bytes, sizeof bytes));
+    event.window_ms = window_ms;
+    return event;
 }
 
 __attribute__((format(printf, 4, 5))) static void record(struct observer *observer, enum kind kind,
-                                                         struct notice notice, const char *format,
-                                                         ...)
+                                                         struct cluster_event event,
+                                                         const char *format, ...)
 {
-    char text[NOTICE_TEXT_BYTES_MAX];
+    char text[CLUSTER_EVENT_TEXT_BYTES_MAX];
     va_list args;
     va_start(args, format);
     (void)vsnprintf(text, sizeof text, format, args); /* A sentence with two addresses fits. */
     va_end(args);
-    notice.text = bytes_of(text);
-    notice_ring_add(&observer->notices, kind, &notice);
+    event.text = bytes_of(text);
+    cluster_event_ring_add(&observer->events, kind, &event);
 }
 
-void observer_note_fault(struct http_server *server, enum notice_level level, const char *format,
-                         ...)
+void observer_note_fault(struct http_server *server, enum cluster_event_level level,
+                         const char *format, ...)
 {
-    char text[NOTICE_TEXT_BYTES_MAX];
+    char text[CLUSTER_EVENT_TEXT_BYTES_MAX];
     va_list args;
     va_start(args, format);
     (void)vsnprintf(text, sizeof text, format, args);
     va_end(args);
-    struct notice notice = make_notice(KIND_FAULT);
-    notice.level = level;
-    record(server->observer, KIND_FAULT, notice, "Fault injection %s.", text);
+    struct cluster_event event = make_event(KIND_FAULT);
+    event.level = level;
+    record(server->observer, KIND_FAULT, event, "Fault injection %s.", text);
 }
 
 /* ---- batches ---- */
@@ -173,18 +173,18 @@ static void name_groups(const struct observer *observer, const struct batch *bat
     }
 }
 
-static struct notice notice_of_batch(const struct batch *batch, bool is_own)
+static struct cluster_event event_of_batch(const struct batch *batch, bool is_own)
 {
-    struct notice notice = make_notice(batch->kind);
+    struct cluster_event event = make_event(batch->kind);
     if (batch->kind == KIND_ELECTION && count_data_groups(batch) == 1) {
         uint64_t detail = batch->term * NODE_GROUPS_MAX + batch->group;
-        notice = make_shared(batch->kind, batch->subject, detail, NOTICE_WINDOW_UNLIMITED);
+        event = make_shared(batch->kind, batch->subject, detail, CLUSTER_EVENT_WINDOW_UNLIMITED);
     } else if (batch->kind == KIND_LEADER_LOST && !is_own) {
-        notice = make_shared(batch->kind, batch->subject, 0, WINDOW_MS);
+        event = make_shared(batch->kind, batch->subject, 0, WINDOW_MS);
     }
-    notice.time_ms = batch->time_ms;
-    if (count_data_groups(batch) <= 1) notice.group = batch->group;
-    return notice;
+    event.time_ms = batch->time_ms;
+    if (count_data_groups(batch) <= 1) event.group = batch->group;
+    return event;
 }
 
 static void batch_end(struct http_server *server, struct batch *batch)
@@ -192,31 +192,31 @@ static void batch_end(struct http_server *server, struct batch *batch)
     struct observer *observer = server->observer;
     enum kind kind = batch->kind;
     bool is_own = batch->subject == node_self(server->node);
-    const struct notice notice = notice_of_batch(batch, is_own);
+    const struct cluster_event event = event_of_batch(batch, is_own);
     bool is_one = count_data_groups(batch) <= 1;
     const char *who = batch->address;
     char of[GROUPS_TEXT_BYTES];
     name_groups(observer, batch, of);
     batch->groups = 0;
     if (kind == KIND_ELECTION && is_one) {
-        record(observer, kind, notice, "%s was elected leader%s in term %llu.", who, of,
+        record(observer, kind, event, "%s was elected leader%s in term %llu.", who, of,
                (unsigned long long)batch->term);
     } else if (kind == KIND_ELECTION) {
-        record(observer, kind, notice, "%s was elected leader%s.", who, of);
+        record(observer, kind, event, "%s was elected leader%s.", who, of);
     } else if (kind == KIND_LEADER_LOST && is_own) {
-        record(observer, kind, notice,
+        record(observer, kind, event,
                "%s lost contact with a majority and stepped down as leader%s.", who, of);
     } else if (kind == KIND_LEADER_LOST) {
-        record(observer, kind, notice, "%s lost contact with %s, the leader%s.",
+        record(observer, kind, event, "%s lost contact with %s, the leader%s.",
                server->options.address, who, of);
     } else if (kind == KIND_SNAPSHOT) {
-        record(observer, kind, notice, "%s installed %s%s.", who,
+        record(observer, kind, event, "%s installed %s%s.", who,
                is_one ? "a snapshot" : "snapshots", of);
     } else if (kind == KIND_DAMAGE) {
-        record(observer, kind, notice, "%s found damage in its %s%s.", who,
+        record(observer, kind, event, "%s found damage in its %s%s.", who,
                is_one ? "table" : "tables", of);
     } else {
-        record(observer, kind, notice, "%s repaired its %s%s from another replica.", who,
+        record(observer, kind, event, "%s repaired its %s%s from another replica.", who,
                is_one ? "table" : "tables", of);
     }
 }
@@ -358,7 +358,7 @@ static void look_at_members(struct observer *observer, const struct node_status 
         if (at == before->members_count) {
             if (!observer->was_ready) continue;
             record(observer, KIND_MEMBER_ADDED,
-                   make_shared(KIND_MEMBER_ADDED, id, 0, NOTICE_WINDOW_UNLIMITED),
+                   make_shared(KIND_MEMBER_ADDED, id, 0, CLUSTER_EVENT_WINDOW_UNLIMITED),
                    "%s was added to the cluster.", address);
         } else if (node->member_is_up[i] != before->member_is_up[at]) {
             enum kind kind = node->member_is_up[i] ? KIND_MEMBER_UP : KIND_MEMBER_DOWN;
@@ -370,7 +370,7 @@ static void look_at_members(struct observer *observer, const struct node_status 
         raft_id id = store_id_raft(&before->members[i].store_id);
         if (find_member(node, id) < node->members_count) continue;
         record(observer, KIND_MEMBER_REMOVED,
-               make_shared(KIND_MEMBER_REMOVED, id, 0, NOTICE_WINDOW_UNLIMITED),
+               make_shared(KIND_MEMBER_REMOVED, id, 0, CLUSTER_EVENT_WINDOW_UNLIMITED),
                "%s was removed from the cluster.", before->members[i].address);
     }
 }
@@ -408,16 +408,16 @@ static void look_at_store(struct http_server *server, const struct node_status *
     struct observer *observer = server->observer;
     const char *address = server->options.address;
     if (node->is_diverged && !observer->node.is_diverged) {
-        record(observer, KIND_DAMAGE, make_notice(KIND_DAMAGE),
+        record(observer, KIND_DAMAGE, make_event(KIND_DAMAGE),
                "%s stopped serving, because its data differs from that of the other replicas.",
                address);
     }
     if (node->space_lack == observer->node.space_lack) return;
     if (node->space_lack == TL_OK) {
-        record(observer, KIND_DISK_OK, make_notice(KIND_DISK_OK), "%s has free space again.",
+        record(observer, KIND_DISK_OK, make_event(KIND_DISK_OK), "%s has free space again.",
                address);
     } else {
-        record(observer, KIND_DISK_FULL, make_notice(KIND_DISK_FULL),
+        record(observer, KIND_DISK_FULL, make_event(KIND_DISK_FULL),
                node->space_lack == TL_ERR_MAP_FULL ? "%s has reached the limit of --map-size."
                                                    : "The disk of %s is full.",
                address);
@@ -438,7 +438,7 @@ static void excuse_silence(struct observer *observer, struct node_status *node)
     }
 }
 
-void observer_look(struct http_server *server)
+void observer_check(struct http_server *server)
 {
     struct observer *observer = server->observer;
     struct node_status node;
@@ -460,7 +460,7 @@ void observer_on_turn(struct http_server *server)
     bool is_due = observer->due_ns != 0 && observer->due_ns <= http_now_ns();
     if (count == observer->node_events_count && !is_due) return;
     observer->node_events_count = count;
-    observer_look(server);
+    observer_check(server);
 }
 
 void observer_create(struct http_server *server)
@@ -468,17 +468,17 @@ void observer_create(struct http_server *server)
     server->observer = calloc(1, sizeof *server->observer);
     TL_ASSERT(server->observer != NULL);
     server->observer->looked_ns = http_now_ns();
-    record(server->observer, KIND_STARTED, make_notice(KIND_STARTED), "%s started with version %s.",
+    record(server->observer, KIND_STARTED, make_event(KIND_STARTED), "%s started with version %s.",
            server->options.address, server->options.version);
 }
 
 void observer_destroy(struct http_server *server)
 {
-    notice_ring_deinit(&server->observer->notices);
+    cluster_event_ring_deinit(&server->observer->events);
     free(TL_TAKE(&server->observer));
 }
 
-const struct notice_ring *observer_notices(const struct http_server *server)
+const struct cluster_event_ring *observer_events(const struct http_server *server)
 {
-    return &server->observer->notices;
+    return &server->observer->events;
 }

@@ -126,16 +126,17 @@ static void merge(struct round *round)
         const struct buf *reply = round->respondents[i].reply;
         replies[i] = reply != NULL ? buf_bytes(reply) : bytes_make(NULL, 0);
     }
-    round->merged = malloc((size_t)round->respondents_count * NOTICES_MAX * sizeof *round->merged);
+    round->merged =
+        malloc((size_t)round->respondents_count * CLUSTER_EVENTS_MAX * sizeof *round->merged);
     TL_ASSERT(round->merged != NULL);
-    round->merged_count = notices_merge(replies, round->respondents_count, round->merged);
+    round->merged_count = cluster_events_merge(replies, round->respondents_count, round->merged);
 }
 
 static void add_time(struct text *text, uint64_t time_ms)
 {
     const time_t seconds = (time_t)(time_ms / 1000u);
     struct tm utc = {0};
-    (void)gmtime_r(&seconds, &utc); /* It cannot fail up to NOTICE_TIME_MS_MAX. */
+    (void)gmtime_r(&seconds, &utc); /* It cannot fail up to CLUSTER_EVENT_TIME_MS_MAX. */
     char stamp[sizeof "9999-12-31T23:59:59"];
     text_add(text, bytes_make(stamp, strftime(stamp, sizeof stamp, "%Y-%m-%dT%H:%M:%S", &utc)));
     text_printf(text, ".%03uZ", (unsigned)(time_ms % 1000u));
@@ -143,11 +144,10 @@ static void add_time(struct text *text, uint64_t time_ms)
 
 /* In a partition each side misses the other one, so the sentence has to say which side it is. */
 static void add_observers(struct text *text, const struct round *round,
-                          const struct merged_notice *merged)
+                          const struct merged_event *merged)
 {
     uint32_t left_count = (uint32_t)__builtin_popcount(merged->observers);
-    if (!text_is(merged->notice.kind, "member_down") &&
-        !text_is(merged->notice.kind, "member_up")) {
+    if (!text_is(merged->event.kind, "member_down") && !text_is(merged->event.kind, "member_up")) {
         return;
     }
     if (left_count + 1 >= round->respondents_count) return;
@@ -162,38 +162,39 @@ static void add_observers(struct text *text, const struct round *round,
 }
 
 static void add_event(struct text *text, const struct round *round,
-                      const struct merged_notice *merged)
+                      const struct merged_event *merged)
 {
-    static const char *const levels[] = {
-        [NOTICE_INFO] = "info", [NOTICE_WARNING] = "warning", [NOTICE_ERROR] = "error"};
-    const struct notice *notice = &merged->notice;
+    static const char *const levels[] = {[CLUSTER_EVENT_INFO] = "info",
+                                         [CLUSTER_EVENT_WARNING] = "warning",
+                                         [CLUSTER_EVENT_ERROR] = "error"};
+    const struct cluster_event *event = &merged->event;
     text_add_string(text, "{\"time\":\"");
-    add_time(text, notice->time_ms);
-    item_add_number(text, "\",\"time_ms\":", notice->time_ms);
+    add_time(text, event->time_ms);
+    item_add_number(text, "\",\"time_ms\":", event->time_ms);
     text_add_string(text, ",\"node\":");
     text_add_address(text, round->respondents[merged->source].address);
     text_add_string(text, ",\"kind\":\"");
-    text_add(text, notice->kind);
+    text_add(text, event->kind);
     text_add_string(text, "\",\"level\":\"");
-    text_add_string(text, levels[notice->level]);
-    if (notice->group == NOTICE_NO_GROUP) {
+    text_add_string(text, levels[event->level]);
+    if (event->group == CLUSTER_EVENT_NO_GROUP) {
         text_add_string(text, "\",\"group\":null");
     } else {
-        item_add_number(text, "\",\"group\":", notice->group);
+        item_add_number(text, "\",\"group\":", event->group);
     }
     text_add_string(text, ",\"text\":\"");
-    text_add_json(text, notice->text);
+    text_add_json(text, event->text);
     add_observers(text, round, merged);
     text_add_string(text, "\"}");
 }
 
-static void on_notices(struct exchange *exchange, struct round *round, const void *context)
+static void on_events(struct exchange *exchange, struct round *round, const void *context)
 {
     const struct events_query *query = context;
     if (round->merged == NULL) merge(round);
     uint32_t begin = round->merged_count;
     while (begin > 0 && round->merged_count - begin < query->limit &&
-           round->merged[begin - 1].notice.time_ms >= query->since_ms) {
+           round->merged[begin - 1].event.time_ms >= query->since_ms) {
         begin--;
     }
     struct text text = respond_make_text(exchange, HTTP_SMALL_BYTES);
@@ -226,5 +227,5 @@ void events_serve(struct exchange *exchange)
                      &query->limit)) {
         return;
     }
-    inquirer_ask(exchange, INQUIRY_NOTICES, 0, on_notices, query);
+    inquirer_ask(exchange, INQUIRY_EVENTS, 0, on_events, query);
 }

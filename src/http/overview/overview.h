@@ -9,7 +9,7 @@
 #ifndef TL_HTTP_OVERVIEW_H
 #define TL_HTTP_OVERVIEW_H
 
-#include "notices.h"
+#include "cluster_events.h"
 #include "../status/status.h"
 #include "trilith/net/inquiries.h"
 
@@ -35,14 +35,14 @@ void text_add_address(struct text *text, const char *address);
 void observer_create(struct http_server *server);
 void observer_destroy(struct http_server *server);
 /* Compares the node's status with that of the last call, and records the differences. */
-void observer_look(struct http_server *server);
-/* Calls observer_look() if the node has logged an event, or if a notice is due. */
+void observer_check(struct http_server *server);
+/* Calls observer_check() if the node has logged an event, or if a notice is due. */
 void observer_on_turn(struct http_server *server);
 /* Records an injected fault. The text continues the sentence "Fault injection ...". */
 __attribute__((format(printf, 3, 4))) void observer_note_fault(struct http_server *server,
-                                                               enum notice_level level,
+                                                               enum cluster_event_level level,
                                                                const char *format, ...);
-const struct notice_ring *observer_notices(const struct http_server *server);
+const struct cluster_event_ring *observer_events(const struct http_server *server);
 
 /* ---- inquirer.c ---- */
 
@@ -73,7 +73,7 @@ struct round {
     uint32_t respondents_count;
     struct respondent respondents[RAFT_MEMBERS_MAX];
     /* events_serve() keeps the merged notices here. They are freed when a reply arrives. */
-    struct merged_notice *merged;
+    struct merged_event *merged;
     uint32_t merged_count;
 };
 

@@ -47,7 +47,7 @@ struct replica_ring {
 };
 
 struct recorder {
-    uint64_t life;
+    uint64_t incarnation;
     uint64_t sampled_ns;
     struct histogram commits_us; /* is the pump's histogram at the last sample */
     uint64_t samples_count;
@@ -60,7 +60,7 @@ void recorder_create(struct http_server *server)
     struct recorder *recorder = calloc(1, sizeof *recorder);
     TL_ASSERT(recorder != NULL);
     const uint64_t start[] = {http_clock_ms(), server->opened_ns};
-    recorder->life = hash_checksum(bytes_make(start, sizeof start));
+    recorder->incarnation = hash_checksum(bytes_make(start, sizeof start));
     recorder->sampled_ns = server->opened_ns;
     server->recorder = recorder;
 }
@@ -299,13 +299,13 @@ static void add_document(struct text *text, const char *prefix, json_t *json, co
 static void add_report(struct text *text, struct http_server *server)
 {
     add_value(text, "{\"time_ms\":", http_clock_ms());
-    text_printf(text, ",\"life\":\"%016llx\"", (unsigned long long)server->recorder->life);
+    text_printf(text, ",\"life\":\"%016llx\"", (unsigned long long)server->recorder->incarnation);
     add_document(text, ",\"status\":", status_describe(server, false), NULL);
     add_document(text, ",\"cluster\":", cluster_describe(server), NULL);
     add_document(text, ",\"tablets\":", tablets_describe(server), "tablets");
     text_add_string(text, ",\"fault_injection\":");
     text_add_string(text, server->options.has_fault_injection ? "true" : "false");
-    add_value(text, ",\"events_count\":", observer_notices(server)->added_count);
+    add_value(text, ",\"events_count\":", observer_events(server)->added_count);
     text_add_string(text, ",");
     add_samples(text, server->recorder, REPORT_SAMPLES_COUNT);
     text_add_string(text, ",\"raft\":[");
@@ -324,7 +324,7 @@ static void add_report(struct text *text, struct http_server *server)
 struct buf *recorder_reply(struct http_server *server, enum inquiry_kind kind, raft_group group)
 {
     TL_ASSERT(kind != INQUIRY_FAULT && group < NODE_GROUPS_MAX);
-    if (kind == INQUIRY_NOTICES) return notice_ring_encode(observer_notices(server));
+    if (kind == INQUIRY_EVENTS) return cluster_event_ring_encode(observer_events(server));
     h2o_mem_pool_t pool;
     h2o_mem_init_pool(&pool);
     struct text text = text_make(&pool, REPLY_BYTES);

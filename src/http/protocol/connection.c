@@ -21,8 +21,8 @@
 #include <sys/socket.h>
 #include <unistd.h>
 
-#define GIVE_UP_LOOKS_MAX 64u        /* connections that one search for slow clients examines */
-#define UNREADABLE_ANSWER_BYTES 119u /* size of h2o's response to input that is not HTTP/1 */
+#define GIVE_UP_LOOKS_MAX 64u          /* connections that one search for slow clients examines */
+#define UNREADABLE_RESPONSE_BYTES 119u /* size of h2o's response to input that is not HTTP/1 */
 #define REFUSAL_BYTES_MAX 1024u
 #define TRIM_INTERVAL_BYTES (16u * 1024u * 1024u)
 
@@ -55,7 +55,7 @@ static void move_to_end(h2o_linklist_t *list, h2o_linklist_t *link)
 
 static size_t held_bytes_of(const struct connection *connection)
 {
-    if (connection->is_given_up) return 0;
+    if (connection->is_aborted) return 0;
     if (connection->http2 != NULL) return http2_held_bytes(connection->http2);
     if (connection->socket == NULL) return 0;
     const h2o_buffer_t *input = connection->socket->input;
@@ -151,7 +151,7 @@ bool http_reserve_memory(struct http_server *server, size_t bytes, size_t bytes_
         if (server->held_bytes + bytes <= bytes_max) break;
         struct connection *connection = TL_CONTAINER_OF(link, struct connection, holding);
         link = link->next;
-        if (is_slow(connection)) http_connection_give_up(connection, failure_of_err(TL_ERR_FULL));
+        if (is_slow(connection)) http_connection_abort(connection, failure_of_err(TL_ERR_FULL));
     }
     return server->held_bytes + bytes <= bytes_max;
 }
@@ -308,17 +308,17 @@ static void send_refusal(struct connection *connection, const struct failure *fa
     h2o_mem_clear_pool(&pool);
 }
 
-void http_connection_give_up(struct connection *connection, const struct failure *failure)
+void http_connection_abort(struct connection *connection, const struct failure *failure)
 {
-    TL_ASSERT(!connection->is_given_up);
+    TL_ASSERT(!connection->is_aborted);
     if (connection->http2 != NULL) {
-        http2_give_up(connection->http2);
+        http2_abort(connection->http2);
         return;
     }
     h2o_socket_t *socket = connection->socket;
     TL_ASSERT(socket != NULL);
-    connection->is_given_up = true;
-    connection->server->counters.given_up_count++;
+    connection->is_aborted = true;
+    connection->server->counters.aborted_count++;
     http_connection_count(connection);
     if (!h2o_socket_is_reading(socket)) {
         shut_down(&connection->tcp, SHUT_RDWR); /* h2o's current or next write fails */
@@ -335,7 +335,7 @@ void http_connection_drop(struct connection *connection)
 {
     h2o_socket_t *socket = connection->socket;
     TL_ASSERT(h2o_socket_is_reading(socket));
-    connection->is_given_up = true;
+    connection->is_aborted = true;
     socket->_cb.read(socket, h2o_socket_error_closed); /* h2o closes the connection */
 }
 
@@ -350,7 +350,7 @@ static void on_socket_closed(void *memory)
     if (connection->preface != NULL) return;
     http_tls_on_closed(connection);
     struct http_counters *counters = &connection->server->counters;
-    if (sent_bytes - connection->answered_bytes == UNREADABLE_ANSWER_BYTES) {
+    if (sent_bytes - connection->answered_bytes == UNREADABLE_RESPONSE_BYTES) {
         connection->server->http1->unparsed_count++;
     }
     if (!connection->has_had_request) counters->requestless_count++;
@@ -382,7 +382,7 @@ static void continue_as_http2(struct connection *connection)
     int err = uv_tcp_init(connection->server->loop, &connection->tcp);
     TL_ASSERT(err == 0); /* opens nothing yet */
     if (uv_tcp_open(&connection->tcp, connection->preface_fd) == 0) {
-        connection->is_given_up = false;
+        connection->is_aborted = false;
         http2_session_open(connection, buf_bytes(preface));
     } else {
         (void)close(connection->preface_fd);
@@ -450,15 +450,15 @@ static void judge_body(struct connection *connection)
     const h2o_buffer_t *input = connection->socket->input;
     size_t bytes_max = router_body_bytes_max(server, find_target(input));
     if (input->size > HEAD_BYTES_MAX + bytes_max) {
-        http_connection_give_up(connection, failure_of_refusal(REFUSAL_BODY_LARGE));
+        http_connection_abort(connection, failure_of_refusal(REFUSAL_BODY_LARGE));
         return;
     }
     if (server->held_bytes <= server->options.held_bytes_max) return;
     bool has_memory =
         http_reserve_memory(server, HTTP_SMALL_BYTES + 1, server->options.held_bytes_max);
     /* http_reserve_memory() may have given up this connection itself. */
-    if (has_memory || connection->is_given_up) return;
-    http_connection_give_up(connection, failure_of_err(TL_ERR_FULL));
+    if (has_memory || connection->is_aborted) return;
+    http_connection_abort(connection, failure_of_err(TL_ERR_FULL));
 }
 
 /* Only a caller who is admitted can make the node hold a large body. The router judges the caller
@@ -489,7 +489,7 @@ bool http_connection_judge_head(struct connection *connection)
     if (connection->failure != NULL || !is_head_alone) return true;
     maybe_judge_caller(connection);
     if (connection->failure == NULL) return true;
-    http_connection_give_up(connection, connection->failure);
+    http_connection_abort(connection, connection->failure);
     return false;
 }
 
@@ -498,7 +498,7 @@ void http_connection_judge_input(struct connection *connection)
     TL_ASSERT(h2o_socket_is_reading(connection->socket));
     maybe_judge_caller(connection);
     if (connection->failure != NULL) {
-        http_connection_give_up(connection, connection->failure);
+        http_connection_abort(connection, connection->failure);
     } else if (connection->held_bytes > 0) {
         judge_body(connection);
     }
@@ -510,7 +510,7 @@ bool http_connection_is_lost(struct connection *connection)
 {
     bool has_read = connection->has_read;
     connection->has_read = false;
-    if (connection->is_given_up) return true;
+    if (connection->is_aborted) return true;
     if (has_read) return false;
     struct tcp_info info;
     socklen_t info_bytes = sizeof info;
@@ -575,8 +575,8 @@ static bool close_idlest(struct http_server *server)
         struct connection *connection = TL_CONTAINER_OF(link, struct connection, link);
         link = link->next;
         bool has_owner = connection->socket != NULL || connection->http2 != NULL;
-        if (!has_owner || connection->is_given_up || !is_slow(connection)) continue;
-        http_connection_give_up(connection, failure_of_err(TL_ERR_FULL));
+        if (!has_owner || connection->is_aborted || !is_slow(connection)) continue;
+        http_connection_abort(connection, failure_of_err(TL_ERR_FULL));
         return true;
     }
     return false;

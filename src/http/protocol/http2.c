@@ -60,36 +60,36 @@ void http2_session_wake(struct http2_session *session)
 /* The calls end in the next turn (invariant 1), but their memory is available at once. */
 static void abort_session(struct http2_session *session, uint32_t code)
 {
-    session->connection->is_given_up = true;
+    session->connection->is_aborted = true;
     if (nghttp2_session_terminate_session(session->frames, code) != 0) session->is_broken = true;
     http_connection_count(session->connection);
     http2_session_wake(session);
 }
 
-void http2_give_up(struct http2_session *session)
+void http2_abort(struct http2_session *session)
 {
-    session->server->counters.given_up_count++;
+    session->server->counters.aborted_count++;
     abort_session(session, NGHTTP2_NO_ERROR);
 }
 
 void http2_session_fail(struct http2_session *session, uint32_t code)
 {
-    if (session->connection->is_given_up) return;
-    session->server->counters.given_up_count++;
+    if (session->connection->is_aborted) return;
+    session->server->counters.aborted_count++;
     session->lingers = true;
     abort_session(session, code);
 }
 
 void http2_announce_stop(struct http2_session *session)
 {
-    if (session->connection->is_given_up || session->is_ending) return;
+    if (session->connection->is_aborted || session->is_ending) return;
     (void)nghttp2_submit_shutdown_notice(session->frames); /* http2_stop() follows anyway */
     http2_session_wake(session);
 }
 
 void http2_stop(struct http2_session *session)
 {
-    if (session->connection->is_given_up || session->is_ending) return;
+    if (session->connection->is_aborted || session->is_ending) return;
     session->is_ending = true;
     int32_t last_id = nghttp2_session_get_last_proc_stream_id(session->frames);
     if (nghttp2_submit_goaway(session->frames, NGHTTP2_FLAG_NONE, last_id, NGHTTP2_NO_ERROR, NULL,
@@ -116,7 +116,7 @@ static void on_linger_over(h2o_timeout_entry_t *entry)
 static void end_session(struct http2_session *session, bool lingers)
 {
     struct connection *connection = session->connection;
-    connection->is_given_up = true;
+    connection->is_aborted = true;
     while (!h2o_linklist_is_empty(&session->calls)) {
         http2_call_destroy(TL_CONTAINER_OF(session->calls.next, struct http2_call, link));
     }
@@ -150,7 +150,7 @@ static void on_check(h2o_timeout_entry_t *entry)
     struct http_server *server = session->server;
     uint64_t now_ms = uv_now(server->loop);
     h2o_timeout_link(server->loop, &server->http1->session_timeout, entry);
-    if (session->connection->is_given_up) return;
+    if (session->connection->is_aborted) return;
     if (session->calls_count == 0 && now_ms - session->last_call_ms >= HTTP_IDLE_TIMEOUT_MS) {
         session->lingers = true;
         abort_session(session, NGHTTP2_NO_ERROR);
@@ -251,16 +251,16 @@ static bool run_session(struct http2_session *session, size_t *budget_bytes)
     struct connection *connection = session->connection;
     http2_requests_serve(session);
     if (credentials_has_client_expired(connection->tls)) http2_stop(session);
-    if (session->is_ending && !connection->is_given_up) end_streams(session);
+    if (session->is_ending && !connection->is_aborted) end_streams(session);
     bool is_small = session->unsent_bytes <= HTTP_SMALL_BYTES;
     size_t bytes_max = is_small ? HTTP_TURN_BYTES : *budget_bytes;
-    if (connection->is_given_up) bytes_max = HTTP_TURN_BYTES;
+    if (connection->is_aborted) bytes_max = HTTP_TURN_BYTES;
     size_t bytes = http2_socket_flush(session, bytes_max);
     if (!is_small) *budget_bytes -= TL_MIN(bytes, *budget_bytes);
     bool is_blocked = connection->records != NULL;
-    if (is_blocked && !connection->is_given_up) judge_blocked(session);
+    if (is_blocked && !connection->is_aborted) judge_blocked(session);
     h2o_linklist_unlink(&session->active);
-    if (connection->is_given_up) {
+    if (connection->is_aborted) {
         end_session(session, session->lingers);
         return false;
     }
@@ -285,7 +285,7 @@ void http2_end_writes(struct http_server *server)
         while (!h2o_linklist_is_empty(&sent)) {
             struct http2_call *call = TL_CONTAINER_OF(sent.next, struct http2_call, due);
             h2o_linklist_unlink(&call->due);
-            if (!session->connection->is_given_up) respond_on_sent(&call->exchange);
+            if (!session->connection->is_aborted) respond_on_sent(&call->exchange);
         }
     }
 }

@@ -99,7 +99,7 @@ static bool reserve(struct http2_call *call, size_t bytes)
         return false;
     }
     return http_reserve_memory(server, bytes, server->options.held_bytes_max) &&
-           !session->connection->is_given_up;
+           !session->connection->is_aborted;
 }
 
 /* ---- the lifetime of a call ---- */
@@ -308,7 +308,7 @@ static int on_begin_headers(nghttp2_session *frames, const nghttp2_frame *frame,
     struct http2_session *session = http2_session_of(context);
     int32_t id = frame->hd.stream_id;
     if (frame->headers.cat != NGHTTP2_HCAT_REQUEST) return 0;
-    if (!session->is_ending && !session->connection->is_given_up) {
+    if (!session->is_ending && !session->connection->is_aborted) {
         create_call(session, id);
         return 0;
     }
@@ -338,7 +338,7 @@ static int on_data(nghttp2_session *frames, uint8_t flags, int32_t id, const uin
     if (nghttp2_session_consume_connection(frames, count) != 0) return NGHTTP2_ERR_CALLBACK_FAILURE;
     struct http2_call *call = http2_call_of(session, id);
     if (call == NULL || call->head.failure != NULL || call->has_ended || count == 0) return 0;
-    if (!session->connection->is_given_up) take_data(call, bytes_make(data, count));
+    if (!session->connection->is_aborted) take_data(call, bytes_make(data, count));
     return 0;
 }
 
@@ -349,7 +349,7 @@ static int on_frame(nghttp2_session *frames, const nghttp2_frame *frame, void *c
     if (frame->hd.type == NGHTTP2_PING) http2_response_on_ping(session, &frame->ping);
     if (frame->hd.type != NGHTTP2_HEADERS && frame->hd.type != NGHTTP2_DATA) return 0;
     struct http2_call *call = http2_call_of(session, frame->hd.stream_id);
-    if (call == NULL || call->has_ended || session->connection->is_given_up) return 0;
+    if (call == NULL || call->has_ended || session->connection->is_aborted) return 0;
     bool is_end = (frame->hd.flags & NGHTTP2_FLAG_END_STREAM) != 0;
     if (call->state == CALL_HEAD) {
         if (!end_head(call, !is_end)) return 0;
@@ -404,12 +404,12 @@ static void serve(struct http2_call *call)
 bool http2_requests_can_start(const struct http2_session *session)
 {
     return !h2o_linklist_is_empty((h2o_linklist_t *)&session->queued) &&
-           session->unsent_bytes < HTTP2_UNSENT_BYTES_MAX && !session->connection->is_given_up;
+           session->unsent_bytes < HTTP2_UNSENT_BYTES_MAX && !session->connection->is_aborted;
 }
 
 void http2_requests_serve(struct http2_session *session)
 {
-    while (!h2o_linklist_is_empty(&session->has_input) && !session->connection->is_given_up) {
+    while (!h2o_linklist_is_empty(&session->has_input) && !session->connection->is_aborted) {
         struct http2_call *call =
             TL_CONTAINER_OF(session->has_input.next, struct http2_call, has_input);
         h2o_linklist_unlink(&call->has_input);

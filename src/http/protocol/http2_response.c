@@ -170,7 +170,7 @@ static void send_piece(struct exchange *exchange, struct bytes piece, bool is_la
     struct http2_call *call = call_of(exchange);
     struct http2_session *session = call->session;
     TL_ASSERT(!call->has_piece);
-    if (session->connection->is_given_up) return;
+    if (session->connection->is_aborted) return;
     call->piece = piece;
     call->is_last_piece = is_last;
     call->has_piece = piece.count > 0 || is_last;
@@ -203,9 +203,9 @@ static bool reserve_memory(const struct exchange *exchange, size_t old_bytes, si
     if (bytes <= HTTP_SMALL_BYTES &&
         call->session->calls_bytes + bytes - counted_bytes <= HTTP2_ASSURED_BYTES)
         return true;
-    return !connection->is_given_up &&
+    return !connection->is_aborted &&
            http_reserve_memory(exchange->server, bytes - counted_bytes, bytes_max) &&
-           !connection->is_given_up;
+           !connection->is_aborted;
 }
 
 /* No request waits for this one. http2_requests_serve() charges each request to the turn. */
@@ -239,7 +239,7 @@ static void consume(struct exchange *exchange, size_t count)
         call->consumed_bytes = 0;
     }
     http2_call_count(call);
-    if (session->connection->is_given_up) return;
+    if (session->connection->is_aborted) return;
     if (nghttp2_session_consume_stream(session->frames, call->id, count) != 0) {
         http2_session_fail(session, NGHTTP2_INTERNAL_ERROR);
     }

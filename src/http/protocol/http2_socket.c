@@ -14,7 +14,7 @@
 static void break_off(struct http2_session *session)
 {
     session->is_broken = true;
-    session->connection->is_given_up = true;
+    session->connection->is_aborted = true;
     http_connection_count(session->connection);
     http2_session_wake(session);
 }
@@ -23,10 +23,10 @@ static void break_off(struct http2_session *session)
 
 static void receive(struct http2_session *session, struct bytes plaintext)
 {
-    if (session->connection->is_given_up || plaintext.count == 0) return;
+    if (session->connection->is_aborted || plaintext.count == 0) return;
     if (nghttp2_session_mem_recv(session->frames, plaintext.data, plaintext.count) >= 0) return;
     /* The preface is wrong, or nghttp2 has detected a flood. It must not be called again. */
-    if (!session->connection->is_given_up) session->server->counters.given_up_count++;
+    if (!session->connection->is_aborted) session->server->counters.aborted_count++;
     break_off(session);
 }
 
@@ -34,7 +34,7 @@ static void receive_records(struct http2_session *session)
 {
     struct tls *tls = session->connection->tls;
     struct http2 *http2 = session->server->http2;
-    while (tls_has_input(tls) && !session->connection->is_given_up) {
+    while (tls_has_input(tls) && !session->connection->is_aborted) {
         receive(session,
                 bytes_make(http2->input, tls_read(tls, http2->input, sizeof http2->input)));
     }
@@ -71,7 +71,7 @@ static void on_input(uv_stream_t *stream, ssize_t count, const uv_buf_t *buffer)
     }
     session->has_read = true;
     struct bytes arrived = bytes_make(buffer->base, (size_t)count);
-    if (connection->is_given_up) {
+    if (connection->is_aborted) {
         http2_session_wake(session); /* the bytes are discarded */
     } else if (connection->tls != NULL) {
         tls_feed(connection->tls, arrived);

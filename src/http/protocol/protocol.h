@@ -74,7 +74,7 @@ struct connection {
     const struct failure *failure; /* why the request is refused; NULL: nothing is wrong yet */
     bool has_had_request;
     bool has_read;                       /* input has arrived since the last request began */
-    bool is_given_up;                    /* the descriptor is shut down, or h2o has closed it */
+    bool is_aborted;                     /* the descriptor is shut down, or h2o has closed it */
     int refused_fd;                      /* see refuse_the_rest(); -1: none */
     h2o_timeout_entry_t refusal_timeout; /* linked while `tcp` discards what arrives */
 };
@@ -123,7 +123,7 @@ const struct failure *http_connection_check(const struct connection *connection)
 /* Returns, at the start of a request, whether the client has disconnected. */
 bool http_connection_is_lost(struct connection *connection);
 /* Closes the connection. A request that has not arrived completely gets `failure` as response. */
-void http_connection_give_up(struct connection *connection, const struct failure *failure);
+void http_connection_abort(struct connection *connection, const struct failure *failure);
 /* Closes a connection from which h2o is reading, without a response. */
 void http_connection_drop(struct connection *connection);
 /* Takes the connection away from h2o if its input begins like HTTP/2, and then returns true. */
@@ -151,7 +151,7 @@ size_t http2_held_bytes(const struct http2_session *session);
 /* Returns since when the server has waited for the client, or UINT64_MAX if it does not wait. */
 uint64_t http2_waiting_since_ms(const struct http2_session *session);
 /* Ends the session in the next turn. A handler of the session may be running. */
-void http2_give_up(struct http2_session *session);
+void http2_abort(struct http2_session *session);
 /* These functions send the first and the second GOAWAY of a server that closes. */
 void http2_announce_stop(struct http2_session *session);
 void http2_stop(struct http2_session *session);

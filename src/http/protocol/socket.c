@@ -37,7 +37,7 @@ static void allocate_input(uv_handle_t *handle, size_t size, uv_buf_t *out_buffe
  * refuse the request. */
 static void judge_input(struct connection *connection)
 {
-    bool is_over = connection->socket == NULL || connection->is_given_up;
+    bool is_over = connection->socket == NULL || connection->is_aborted;
     if (is_over) return; /* h2o has closed it, or will */
     if (h2o_socket_is_reading(connection->socket)) http_connection_judge_input(connection);
 }
@@ -80,7 +80,7 @@ static void on_input(uv_stream_t *stream, ssize_t count, const uv_buf_t *buffer)
         return;
     }
     /* Bytes that arrived before a connection was shut down can still be read. */
-    if (count < 0 || connection->is_given_up) {
+    if (count < 0 || connection->is_aborted) {
         pass_input(connection, 0, true);
         return;
     }

@@ -104,8 +104,8 @@ static const struct route *route_of(struct bytes path)
 {
     for (size_t i = 0; i < TL_COUNT_OF(routes); i++) {
         size_t count = strlen(routes[i].path);
-        bool is_right_length = routes[i].is_prefix ? path.count >= count : path.count == count;
-        if (is_right_length && memcmp(path.data, routes[i].path, count) == 0) return &routes[i];
+        bool is_valid_length = routes[i].is_prefix ? path.count >= count : path.count == count;
+        if (is_valid_length && memcmp(path.data, routes[i].path, count) == 0) return &routes[i];
     }
     return NULL;
 }

@@ -156,7 +156,7 @@ static void put_members(json_t *root, const struct node_status *node)
         json_put_bool(member, "live", describe_is_live(node, i));
         json_put_known(member, "formats",
                        node->member_is_connected[i] ? node->member_formats[i] : UINT64_MAX);
-        json_put_string(member, "room", describe_room(node->member_space_lack[i]));
+        json_put_string(member, "room", describe_space(node->member_space_lack[i]));
         json_put_known(member, "free_bytes", node->member_free_bytes[i]);
         json_put_known(member, "map_free_bytes", node->member_map_free_bytes[i]);
     }
@@ -205,7 +205,7 @@ static void put_group(json_t *array, const struct http_server *server,
     }
     if (raft->role == RAFT_LEADER) {
         put_peers(group, server, raft);
-        json_put_string(group, "room", describe_room(status.space_lack));
+        json_put_string(group, "room", describe_space(status.space_lack));
     }
     json_put_digests(group, server, &status);
     json_put_addresses(group, "damaged", server, status.damaged, status.damaged_count);

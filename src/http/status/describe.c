@@ -136,7 +136,7 @@ const char *describe_member_role(enum member_role role)
     return "unknown";
 }
 
-const char *describe_room(enum tl_err lack)
+const char *describe_space(enum tl_err lack)
 {
     return lack == TL_OK ? "ok" : failure_of_err(lack)->code;
 }
@@ -144,7 +144,7 @@ const char *describe_room(enum tl_err lack)
 const char *describe_stage(enum node_stage stage)
 {
     switch (stage) {
-    case NODE_STAGE_BIRTH:
+    case NODE_STAGE_BOOTSTRAP:
         return "birth";
     case NODE_STAGE_REPLAY:
         return "replay";
@@ -159,7 +159,7 @@ const char *describe_stage(enum node_stage stage)
 const char *describe_security_warning(const struct http_server *server,
                                       const struct node_status *node)
 {
-    if (node->stage == NODE_STAGE_BIRTH && pump_get_metrics(server->pump)->secret_count > 0) {
+    if (node->stage == NODE_STAGE_BOOTSTRAP && pump_get_metrics(server->pump)->secret_count > 0) {
         return "connections with peers have failed because of the secret; all nodes need the same "
                "--secret-file";
     }

@@ -189,7 +189,7 @@ static void add_writes(struct text *text, const struct node_metrics *metrics)
     add_counter(text, "writes_forwarded_total", "Writes sent on to the leader.",
                 metrics->writes_forwarded_count);
     add_counter(text, "replays_total", "Repeated writes that got the recorded result.",
-                metrics->replays_count);
+                metrics->idempotent_retries_count);
 }
 
 static void add_reads(struct text *text, const struct node_metrics *metrics)
@@ -336,7 +336,7 @@ static void get_group_values(const struct http_server *server, const struct node
         status.state.leases_count,
         status.history_first,
         status.map_used_bytes,
-        status.generation_bytes,
+        status.memtable_bytes,
         raft->elections_started_count,
         raft->elections_won_count,
         raft->leader_changes_count,
@@ -618,7 +618,7 @@ static void add_http(struct text *text, const struct http_server *server)
                 counters->requestless_count);
     add_counter(text, "http_given_up_total",
                 "Connections closed to free memory, or because of invalid input.",
-                counters->given_up_count);
+                counters->aborted_count);
     add_gauge(text, "http_held_bytes", "Memory of bodies and responses that wait for clients.",
               server->held_bytes);
     add_gauge(text, "http_held_limit_bytes", "--client-memory.", server->options.held_bytes_max);

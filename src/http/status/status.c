@@ -49,7 +49,7 @@ static void put_disk(json_t *root, const struct http_server *server, const struc
     json_put_u64(disk, "log_limit_bytes", node->log_limit_bytes);
     json_put_u64(disk, "map_limit_bytes", node->map_limit_bytes);
     json_put_u64(disk, "free_bytes", node->free_bytes);
-    json_put_string(disk, "room", describe_room(node->space_lack));
+    json_put_string(disk, "room", describe_space(node->space_lack));
 }
 
 static void put_maintenance(json_t *root, const struct http_server *server,
@@ -75,7 +75,7 @@ static void put_maintenance(json_t *root, const struct http_server *server,
 static const char *describe_table(const struct node_group_status *status)
 {
     if (!status->is_damaged) return "ok";
-    return status->has_sound_peer ? "repairing" : "damaged";
+    return status->has_healthy_peer ? "repairing" : "damaged";
 }
 
 /* These hashes have no key. The difference of two digests is the hash of the rows that were written
@@ -115,8 +115,8 @@ static void put_group(json_t *array, const struct http_server *server, bool has_
     json_put_digests(group, server, status);
     json_put_u64(group, "idempotency_records",
                  status->state.records_next - status->state.records_first);
-    json_put_u64(group, "generation_bytes", status->generation_bytes);
-    json_put_u64(group, "generation_keys", status->generation_keys_count);
+    json_put_u64(group, "generation_bytes", status->memtable_bytes);
+    json_put_u64(group, "generation_keys", status->memtable_keys_count);
     json_put_u64(group, "generations_frozen", status->frozen_count);
     json_put_u64(group, "map_used_bytes", status->map_used_bytes);
     json_put_u64(group, "file_bytes", status->file_bytes);

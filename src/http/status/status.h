@@ -48,7 +48,7 @@ void describe_queues(const struct http_server *server, const struct node_status 
 void json_put_tentative(struct json_t *root, const struct http_server *server,
                         const struct node_status *node);
 /* Returns "ok", or the error code with which a leader in this state refuses writes of new data. */
-const char *describe_room(enum tl_err lack);
+const char *describe_space(enum tl_err lack);
 const char *describe_digests(enum node_digests digests);
 /* Adds the results of comparing a group's digests: digests, differs_at, differing. */
 void json_put_digests(struct json_t *group, const struct http_server *server,

@@ -277,7 +277,7 @@ struct bytes content_type_to_send(struct bytes stored)
     return media_type_is_valid(stored) ? stored : bytes_make(NULL, 0);
 }
 
-#define EACH_BYTE(byte) ((byte)*0x0101010101010101u)
+#define EACH_BYTE(byte) ((byte) * 0x0101010101010101u)
 
 /* Sets bit 7 of the first byte that needs an escape. Bits of later bytes may be wrong, because the
  * subtractions borrow from them. */

@@ -40,7 +40,7 @@ enum change_state {
 #define CHANGE_ELECTION_NS 1000000000ull /* how long a change waits for a shard's quorum */
 #define CHANGE_RETRY_NS 200000000ull     /* after no node has answered */
 /* Reports and placements wake a FOLLOWING change; configurations do not. */
-#define CHANGE_LOOK_NS 50000000ull
+#define CHANGE_CHECK_NS 50000000ull
 
 static void change_check(const struct node_change *change)
 {
@@ -204,7 +204,7 @@ static void follow(struct node_change *change)
     if (change->report.is_complete || node->is_draining || node->now_ns >= change->await_until_ns) {
         finish(change, TL_OK);
     } else {
-        check_again(node, TL_MIN(node->now_ns + CHANGE_LOOK_NS, change->await_until_ns));
+        check_again(node, TL_MIN(node->now_ns + CHANGE_CHECK_NS, change->await_until_ns));
     }
 }
 
@@ -222,7 +222,7 @@ static bool rest_until_deadline(struct node_change *change)
 }
 
 /* Rests because no node answers at the address. false: as rest_until_deadline(). */
-static bool rest_for_answer(struct node_change *change)
+static bool rest_for_reply(struct node_change *change)
 {
     return change->await_until_ns != 0 && rest_until_deadline(change);
 }
@@ -297,7 +297,7 @@ static bool is_able(const void *context, raft_id id)
 {
     const struct node_change *change = context;
     const struct node *node = change->node;
-    if (id == node->self || id == change->newcomer_id) return true;
+    if (id == node->self || id == change->joiner_id) return true;
     const struct node_peer *peer = node_find_peer((struct node *)node, id);
     return peer != NULL && peer->is_up[PEER_CLASS_RAFT];
 }
@@ -329,7 +329,7 @@ static uint64_t bytes_to_move(const struct node_change *change, const struct pla
     TL_ASSERT(change->report.is_changed);
     const struct node *node = change->node;
     uint64_t bytes = 0;
-    bool is_added = change->newcomer_id != RAFT_ID_NONE;
+    bool is_added = change->joiner_id != RAFT_ID_NONE;
     for (raft_group id = 0; id < node->groups_count && !node_is_sharded(node); id++) {
         if (is_added) bytes += table_data_bytes(node->groups[id]->storage.table);
     }
@@ -403,11 +403,11 @@ static enum placement_verdict keep_member(struct node_change *change, struct pla
 
 /* Changes the members in the placement. The shards are derived from them. */
 static enum placement_verdict plan_members(struct node_change *change, struct placement *next,
-                                           const struct member *newcomer,
+                                           const struct member *joiner,
                                            const struct plan_outlook *outlook)
 {
-    TL_ASSERT((newcomer != NULL) == (change->kind == NODE_CHANGE_ADD));
-    enum placement_verdict verdict = change->kind == NODE_CHANGE_ADD ? placement_add(next, newcomer)
+    TL_ASSERT((joiner != NULL) == (change->kind == NODE_CHANGE_ADD));
+    enum placement_verdict verdict = change->kind == NODE_CHANGE_ADD ? placement_add(next, joiner)
                                      : change->kind == NODE_CHANGE_REMOVE
                                          ? placement_remove(next, change->address)
                                          : keep_member(change, next);
@@ -487,18 +487,18 @@ static void check_space(struct node_change *change, const struct placement *next
 /* Makes `next` the placement after the change, and fills the report: also with the reason if the
  * change is refused. */
 static enum placement_verdict plan_change(struct node_change *change, struct placement *next,
-                                          const struct member *newcomer)
+                                          const struct member *joiner)
 {
     struct node *node = change->node;
     struct node_change_report *report = &change->report;
-    change->newcomer_id = newcomer != NULL ? store_id_raft(&newcomer->store_id) : RAFT_ID_NONE;
+    change->joiner_id = joiner != NULL ? store_id_raft(&joiner->store_id) : RAFT_ID_NONE;
     struct member_outlook outlook;
-    node_member_look(node, change->newcomer_id, &outlook);
+    node_member_look(node, change->joiner_id, &outlook);
     report->can_lose_before = placement_all_can_lose(next, is_able, change);
     bool takes_away = change->kind == NODE_CHANGE_REMOVE && is_holder_able(change);
     bool is_of_members = change->kind != NODE_CHANGE_RESHARD && change->kind != NODE_CHANGE_ASSIGN;
     enum placement_verdict verdict = is_of_members
-                                         ? plan_members(change, next, newcomer, &outlook.plan)
+                                         ? plan_members(change, next, joiner, &outlook.plan)
                                          : plan_shards(change, next, &outlook.plan);
     report->can_lose_after = placement_all_can_lose(next, is_able, change);
     report->epoch = next->epoch;
@@ -526,12 +526,12 @@ static bool has_to_rest(struct node_change *change)
 }
 
 /* Decides the change. The placement is the newest, and the store id of a node to add is known. */
-static void decide(struct node_change *change, const struct member *newcomer)
+static void decide(struct node_change *change, const struct member *joiner)
 {
     TL_ASSERT(change->state == CHANGE_READING || change->state == CHANGE_ASKING);
     struct node_change_report *report = &change->report;
     struct placement *next = node_placement_copy(change->node);
-    enum placement_verdict verdict = plan_change(change, next, newcomer);
+    enum placement_verdict verdict = plan_change(change, next, joiner);
     if (has_to_rest(change)) {
         free(next);
         return;
@@ -558,7 +558,7 @@ static void begin_asking(struct node_change *change)
     TL_ASSERT(change->kind == NODE_CHANGE_ADD);
     struct node *node = change->node;
     change->state = CHANGE_ASKING;
-    node->io.ask(node->io.context, change->peer_address, node_birth_make_probe(node));
+    node->io.ask(node->io.context, change->peer_address, node_bootstrap_make_probe(node));
 }
 
 /* Also counts a store that is about to replace another one. */
@@ -575,7 +575,7 @@ static bool is_address_up(const struct node *node, const char *address)
 static void refuse_silent(struct node_change *change)
 {
     TL_ASSERT(change->kind == NODE_CHANGE_ADD);
-    if (rest_for_answer(change)) return;
+    if (rest_for_reply(change)) return;
     refuse(change, "no_answer", "no node responds at this address; start it with --join first");
     finish(change, TL_OK);
 }
@@ -648,7 +648,7 @@ static void on_written(struct node_write *write, enum tl_err err, const struct k
 
 /* Handles a store that has a cluster. A store of this cluster that is not a member was removed,
  * possibly long ago: only the ids of the newest removed stores are remembered. */
-static void judge_belonging(struct node_change *change, const struct birth_note *note)
+static void judge_belonging(struct node_change *change, const struct bootstrap_message *note)
 {
     TL_ASSERT(!store_id_is_zero(&note->cluster_id));
     const struct placement *placement = change->node->placement;
@@ -659,7 +659,7 @@ static void judge_belonging(struct node_change *change, const struct birth_note 
     }
 }
 
-static void on_answer(struct node_change *change, const struct birth_note *note)
+static void on_reply(struct node_change *change, const struct bootstrap_message *note)
 {
     TL_ASSERT(change->state == CHANGE_ASKING);
     struct node *node = change->node;
@@ -681,19 +681,19 @@ static void on_answer(struct node_change *change, const struct birth_note *note)
         finish(change, TL_OK);
         return;
     }
-    struct member newcomer = {.store_id = note->store_id};
-    memcpy(newcomer.address, note->address, sizeof newcomer.address);
-    memcpy(newcomer.peer_address, change->peer_address, sizeof newcomer.peer_address);
-    decide(change, &newcomer);
+    struct member joiner = {.store_id = note->store_id};
+    memcpy(joiner.address, note->address, sizeof joiner.address);
+    memcpy(joiner.peer_address, change->peer_address, sizeof joiner.peer_address);
+    decide(change, &joiner);
 }
 
-void node_change_on_birth_reply(struct node *node, const char *peer_address,
-                                const struct birth_note *note)
+void node_change_on_bootstrap_reply(struct node *node, const char *peer_address,
+                                    const struct bootstrap_message *note)
 {
     TL_ASSERT(!node->is_failed);
     for (struct node_change *change = walk_first(node); change != NULL; change = walk_next(node)) {
         if (change->state != CHANGE_ASKING) continue;
-        if (strcmp(change->peer_address, peer_address) == 0) on_answer(change, note);
+        if (strcmp(change->peer_address, peer_address) == 0) on_reply(change, note);
     }
 }
 
@@ -723,7 +723,7 @@ void node_changes_step(struct node *node)
     }
 }
 
-void node_changes_expelled(struct node *node)
+void node_changes_on_removed(struct node *node)
 {
     TL_ASSERT(!node->is_failed);
     for (struct node_change *change = walk_first(node); change != NULL; change = walk_next(node)) {
@@ -742,7 +742,7 @@ enum tl_err node_change(struct node *node, struct node_change *change)
     TL_ASSERT(change->on_done != NULL);
     change->node = node;
     change->report = (struct node_change_report){.epoch = 0};
-    change->newcomer_id = RAFT_ID_NONE;
+    change->joiner_id = RAFT_ID_NONE;
     change->tablets = 0;
     change->quorum_until_ns = node->now_ns + CHANGE_ELECTION_NS;
     enum tl_err err = read_placement(change);

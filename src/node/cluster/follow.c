@@ -85,9 +85,9 @@ static bool is_settled(const struct placement *placement, const struct raft_conf
     for (uint32_t i = 0; i < placement->members_count; i++) {
         const struct placement_member *member = &placement->members[i];
         raft_id id = store_id_raft(&member->member.store_id);
-        bool is_right = raft_conf_is_member(conf, id) == (member->role != MEMBER_LEAVING);
-        if (member->role == MEMBER_VOTER) is_right = raft_conf_is_voter(conf, id);
-        if (!is_right) return false;
+        bool is_valid = raft_conf_is_member(conf, id) == (member->role != MEMBER_LEAVING);
+        if (member->role == MEMBER_VOTER) is_valid = raft_conf_is_voter(conf, id);
+        if (!is_valid) return false;
     }
     return true;
 }
@@ -234,7 +234,7 @@ static void tell_unconnected(struct node *node)
         has_unconnected = true;
         if (node->now_ns < node->membership.ask_ns) continue;
         node->io.ask(node->io.context, peer->member.peer_address,
-                     node_birth_make_note(node, BIRTH_WORD_MEMBER, true));
+                     node_bootstrap_make_message(node, JOIN_STATUS_MEMBER, true));
     }
     if (!has_unconnected) return;
     if (node->now_ns >= node->membership.ask_ns) {
@@ -277,13 +277,13 @@ static bool is_peer_address(const struct node *node, const char *peer_address)
  * removed while it was away. */
 static void ask_named(struct node *node)
 {
-    for (uint32_t i = 0; i < node->birth.view_count; i++) {
-        const struct member *member = &node->birth.view[i].member;
+    for (uint32_t i = 0; i < node->bootstrap.view_count; i++) {
+        const struct member *member = &node->bootstrap.view[i].member;
         bool is_self = strcmp(member->address, node->options.address) == 0;
         bool has_port = member->peer_address[0] != '\0';
         if (is_self || !has_port || is_peer_address(node, member->peer_address)) continue;
         node->io.ask(node->io.context, member->peer_address,
-                     node_birth_make_note(node, BIRTH_WORD_NONE, true));
+                     node_bootstrap_make_message(node, JOIN_STATUS_NONE, true));
     }
 }
 
@@ -307,18 +307,18 @@ static void ask_members(struct node *node)
         const struct node_peer *peer = &node->peers[i];
         if (peer->id == node->self) continue;
         node->io.ask(node->io.context, peer->member.peer_address,
-                     node_birth_make_note(node, BIRTH_WORD_NONE, true));
+                     node_bootstrap_make_message(node, JOIN_STATUS_NONE, true));
     }
     ask_named(node);
 }
 
 /* ---- steps of the node ---- */
 
-void node_member_expelled(struct node *node, const char *reason)
+void node_member_removed(struct node *node, const char *reason)
 {
     TL_ASSERT(reason != NULL);
     if (node->is_failed) return;
-    node_changes_expelled(node);
+    node_changes_on_removed(node);
     struct tl_fault fault;
     tl_fault_set(&fault, data_dir_path(node->store.data_dir), UINT32_MAX, 0, "%s", reason);
     node->is_failed = true;
@@ -340,7 +340,7 @@ void node_member_step(struct node *node)
     if (node->now_ns < node->membership.check_ns) return;
     node->membership.check_ns = NODE_NEVER;
     if (placement_has_removed(node->placement, node->self)) {
-        node_member_expelled(node, node_birth_word_text(BIRTH_WORD_REMOVED));
+        node_member_removed(node, node_join_status_text(JOIN_STATUS_REMOVED));
         return;
     }
     struct knowledge *knowledge = knowledge_gather(node);

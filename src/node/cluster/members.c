@@ -120,7 +120,7 @@ static enum tl_err read_row(struct node_group *group, const char *key, uint64_t 
         return err;
     }
     struct row_header header;
-    if (row_decode(row, true, &header) != TL_OK || !row_value_is_right(row, &header)) {
+    if (row_decode(row, true, &header) != TL_OK || !row_value_is_valid(row, &header)) {
         return load_failed(group, "a row of group 0 failed its check", out_fault);
     }
     *out_revision = header.revision;
@@ -236,7 +236,7 @@ static bool is_up(const void *context, raft_id store)
 {
     const struct member_outlook *outlook = context;
     const struct node *node = outlook->node;
-    if (store == node->self || store == outlook->newcomer) return true;
+    if (store == node->self || store == outlook->joiner) return true;
     const struct node_peer *peer = node_find_peer((struct node *)node, store);
     return peer != NULL && peer->is_up[PEER_CLASS_RAFT] &&
            node->now_ns < peer->heard_ns + PLAN_SILENT_NS;
@@ -263,7 +263,7 @@ static uint64_t free_bytes_of(const void *context, raft_id store)
     return node_space_of((struct node *)outlook->node, store)->free_bytes;
 }
 
-void node_member_look(const struct node *node, raft_id newcomer, struct member_outlook *out_outlook)
+void node_member_look(const struct node *node, raft_id joiner, struct member_outlook *out_outlook)
 {
     *out_outlook = (struct member_outlook){
         .plan = {.is_up = is_up,
@@ -273,7 +273,7 @@ void node_member_look(const struct node *node, raft_id newcomer, struct member_o
                  .context = out_outlook,
                  .free_bytes_min = node->options.free_bytes_min},
         .node = node,
-        .newcomer = newcomer,
+        .joiner = joiner,
     };
     for (raft_group tablet = 1; tablet <= TABLETS_COUNT && node_is_sharded(node); tablet++) {
         struct report_group report;

@@ -7,29 +7,30 @@
 static const struct store_id probe_id = {.bytes = {0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff,
                                                    0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xfe}};
 
-static void begin_note(const struct node *node, struct birth_note *out_note)
+static void begin_note(const struct node *node, struct bootstrap_message *out_note)
 {
     TL_ASSERT(!store_id_is_zero(&node->store.id));
-    *out_note = (struct birth_note){.store_id = node->store.id, .view_hash = node->birth.view_hash};
+    *out_note = (struct bootstrap_message){.store_id = node->store.id,
+                                           .view_hash = node->bootstrap.view_hash};
     /* The options were checked against the data directory, whose identity has the same bound. */
     text_format(out_note->address, sizeof out_note->address, "%s", node->options.address);
     text_format(out_note->peer_address, sizeof out_note->peer_address, "%s",
                 node->options.peer_address);
 }
 
-static struct buf *note_frame(const struct birth_note *note)
+static struct buf *note_frame(const struct bootstrap_message *note)
 {
-    struct buf *payload = birth_note_encode(note);
-    struct buf *frame = frame_create(FRAME_BIRTH, buf_bytes(payload));
+    struct buf *payload = bootstrap_message_encode(note);
+    struct buf *frame = frame_create(FRAME_BOOTSTRAP, buf_bytes(payload));
     buf_release(payload);
     return frame;
 }
 
-static struct buf *make_note(const struct node *node, enum birth_word word, bool has_placement,
+static struct buf *make_note(const struct node *node, enum join_status word, bool has_placement,
                              uint8_t formats)
 {
-    TL_ASSERT(word == BIRTH_WORD_NONE || node->groups_count > 0); /* only a member has one */
-    struct birth_note note;
+    TL_ASSERT(word == JOIN_STATUS_NONE || node->groups_count > 0); /* only a member has one */
+    struct bootstrap_message note;
     begin_note(node, &note);
     note.word = word;
     note.formats = formats;
@@ -46,54 +47,56 @@ static struct buf *make_note(const struct node *node, enum birth_word word, bool
     return frame;
 }
 
-struct buf *node_birth_make_reply(const struct node *node, const struct birth_note *request,
-                                  enum birth_word word)
+struct buf *node_bootstrap_make_reply(const struct node *node,
+                                      const struct bootstrap_message *request,
+                                      enum join_status word)
 {
     bool is_probe = store_id_equal(&request->cluster_id, &probe_id);
-    return make_note(node, word, word == BIRTH_WORD_MEMBER, is_probe ? FORMATS_NEWEST : 0);
+    return make_note(node, word, word == JOIN_STATUS_MEMBER, is_probe ? FORMATS_NEWEST : 0);
 }
 
-struct buf *node_birth_make_note(const struct node *node, enum birth_word word, bool has_placement)
+struct buf *node_bootstrap_make_message(const struct node *node, enum join_status word,
+                                        bool has_placement)
 {
     return make_note(node, word, has_placement, 0);
 }
 
-struct buf *node_birth_make_probe(const struct node *node)
+struct buf *node_bootstrap_make_probe(const struct node *node)
 {
-    struct birth_note note;
+    struct bootstrap_message note;
     begin_note(node, &note);
     note.cluster_id = probe_id;
     return note_frame(&note);
 }
 
-const char *node_birth_word_text(enum birth_word word)
+const char *node_join_status_text(enum join_status word)
 {
     switch (word) {
-    case BIRTH_WORD_NONE:
-    case BIRTH_WORD_MEMBER:
-    case BIRTH_WORD_SPARE:
+    case JOIN_STATUS_NONE:
+    case JOIN_STATUS_MEMBER:
+    case JOIN_STATUS_SPARE:
         break;
-    case BIRTH_WORD_WAIT:
+    case JOIN_STATUS_WAIT:
         return "is adding this store";
-    case BIRTH_WORD_REMOVED:
+    case JOIN_STATUS_REMOVED:
         return "this store was removed from its cluster; empty the directory to join again";
-    case BIRTH_WORD_UNREACHED:
+    case JOIN_STATUS_UNREACHED:
         return "its cluster has not found this store at its own peer address: nothing answers "
                "there, or another store does; see --address and --peer-listen";
-    case BIRTH_WORD_OTHER_ADDRESS:
+    case JOIN_STATUS_OTHER_ADDRESS:
         return "its cluster knows this store by another address";
-    case BIRTH_WORD_SEAT_LIVE:
+    case JOIN_STATUS_SEAT_LIVE:
         return "another store of its cluster has this address and is alive";
-    case BIRTH_WORD_NO_LEADER:
+    case JOIN_STATUS_NO_LEADER:
         return "its cluster has no leader that could add this store";
-    case BIRTH_WORD_TWO_VOTERS:
+    case JOIN_STATUS_TWO_VOTERS:
         return "its cluster has two voters, of which this address is one: the other alone cannot "
                "replace it";
-    case BIRTH_WORD_FULL:
+    case JOIN_STATUS_FULL:
         return "its cluster has the largest number of members";
-    case BIRTH_WORD_OLD_VERSION:
+    case JOIN_STATUS_OLD_VERSION:
         return "its cluster uses the formats of a newer version; upgrade trilithd";
-    case BIRTH_WORD_OTHER_PORT:
+    case JOIN_STATUS_OTHER_PORT:
         return "its cluster knows this address, or this peer address, together with another";
     }
     return "?";

@@ -222,9 +222,9 @@ void node_describe_strangers(const struct node *node, char *out_text, size_t tex
     out_text[0] = '\0';
     if (!node->readiness.has_started) return; /* the placement may be old */
     size_t at = 0;
-    uint32_t count = TL_MIN(node->options.view_count, node->birth.view_count);
+    uint32_t count = TL_MIN(node->options.view_count, node->bootstrap.view_count);
     for (uint32_t i = 0; i < count; i++) {
-        const char *address = node->birth.view[i].member.address;
+        const char *address = node->bootstrap.view[i].member.address;
         if (placement_holder(node_member_newest(node), address) != NULL) continue;
         at += text_format(
             out_text + at, text_bytes - at, "%s%s",
@@ -232,7 +232,7 @@ void node_describe_strangers(const struct node *node, char *out_text, size_t tex
     }
 }
 
-void node_readiness_on_foreign_note(struct node *node, const struct birth_note *note)
+void node_readiness_on_foreign_note(struct node *node, const struct bootstrap_message *note)
 {
     TL_ASSERT(node->groups_count > 0);
     if (node->peers_count > 1 || note->placement.count == 0) return;

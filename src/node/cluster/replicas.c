@@ -18,39 +18,40 @@
  * restarted node may have an earlier placement. For the same reason a replica is destroyed only if
  * a placement that is not older than the replica does not list it at all.
  *
- * Invariants, checked by turnover_check(): while a replica is being created or destroyed, its group
- * has none, and its table belongs to the job.
+ * Invariants, checked by replica_job_check(): while a replica is being created or destroyed, its
+ * group has none, and its table belongs to the job.
  */
 
 #include "cluster.h"
 
 #include "trilith/base/crash_point.h"
 
-#define TURNOVER_RETRY_NS 1000000000ull /* after a table could not be created, or lacked space */
-#define TURNOVER_LOOK_NS 5000000ull /* while jobs or requests of a muted replica are outstanding */
+#define REPLICA_JOB_RETRY_NS 1000000000ull /* after a table could not be created, or lacked space */
+#define REPLICA_JOB_CHECK_NS \
+    5000000ull /* while jobs or requests of a muted replica are outstanding */
 
 void node_replicas_wake(struct node *node)
 {
-    node->turnover.check_ns = node->now_ns;
+    node->replica_job.check_ns = node->now_ns;
 }
 
 /* Not between the end of a job and what follows from it. */
-static void turnover_check(const struct node_turnover *turnover)
+static void replica_job_check(const struct node_replica_job *replica_job)
 {
-    const struct node_snapshot_job *job = &turnover->job;
-    if (turnover->state != TURNOVER_NONE) TL_ASSERT(turnover->group->raft == NULL);
-    switch (turnover->state) {
-    case TURNOVER_NONE:
-        TL_ASSERT(!job->is_out);
+    const struct node_snapshot_job *job = &replica_job->job;
+    if (replica_job->state != REPLICA_JOB_NONE) TL_ASSERT(replica_job->group->raft == NULL);
+    switch (replica_job->state) {
+    case REPLICA_JOB_NONE:
+        TL_ASSERT(!job->is_in_flight);
         TL_ASSERT(job->table == NULL);
         break;
-    case TURNOVER_OPENING:
-    case TURNOVER_DELETING:
-        TL_ASSERT(job->is_out);
+    case REPLICA_JOB_OPENING:
+    case REPLICA_JOB_DELETING:
+        TL_ASSERT(job->is_in_flight);
         break;
-    case TURNOVER_CREATING:
-    case TURNOVER_DESTROYING:
-        TL_ASSERT(!job->is_out);
+    case REPLICA_JOB_CREATING:
+    case REPLICA_JOB_DESTROYING:
+        TL_ASSERT(!job->is_in_flight);
         TL_ASSERT(job->table != NULL);
         break;
     }
@@ -68,62 +69,62 @@ static void issue(struct node *node, const struct log_op *op)
 static void begin_creating(struct node_group *group, uint64_t joined)
 {
     struct node *node = group->node;
-    struct node_turnover *turnover = &node->turnover;
-    turnover_check(turnover);
-    TL_ASSERT(turnover->state == TURNOVER_NONE);
+    struct node_replica_job *replica_job = &node->replica_job;
+    replica_job_check(replica_job);
+    TL_ASSERT(replica_job->state == REPLICA_JOB_NONE);
     TL_ASSERT(group->raft == NULL);
-    turnover->state = TURNOVER_OPENING;
-    turnover->group = group;
-    turnover->joined = joined;
-    turnover->job.group = group->id;
-    turnover->job.data_dir = node->store.data_dir;
-    turnover->job.map_bytes = node->options.table_map_bytes;
-    turnover->job.map_headroom_bytes = node->options.map_headroom_bytes;
-    turnover->job.table_name =
+    replica_job->state = REPLICA_JOB_OPENING;
+    replica_job->group = group;
+    replica_job->joined = joined;
+    replica_job->job.group = group->id;
+    replica_job->job.data_dir = node->store.data_dir;
+    replica_job->job.map_bytes = node->options.table_map_bytes;
+    replica_job->job.map_headroom_bytes = node->options.map_headroom_bytes;
+    replica_job->job.table_name =
         (struct data_dir_table){.group = group->id, .number = group->storage.table_number + 1};
-    node_snapshot_give(node, &turnover->job, SNAPSHOT_JOB_OPEN);
+    node_snapshot_give(node, &replica_job->job, SNAPSHOT_JOB_OPEN);
 }
 
 static void table_made(struct node *node, enum tl_err err, const struct tl_fault *fault)
 {
-    struct node_turnover *turnover = &node->turnover;
-    TL_ASSERT(turnover->state == TURNOVER_OPENING);
-    TL_ASSERT((err == TL_OK) == (turnover->job.table != NULL));
+    struct node_replica_job *replica_job = &node->replica_job;
+    TL_ASSERT(replica_job->state == REPLICA_JOB_OPENING);
+    TL_ASSERT((err == TL_OK) == (replica_job->job.table != NULL));
     if (err != TL_OK) {
         node_log(node, LOG_LEVEL_WARN, "replica_not_created", "group=%u reason=\"%s\"",
-                 turnover->group->id, node_snapshot_reason(err, fault));
-        turnover->state = TURNOVER_NONE;
-        turnover->check_ns = node->now_ns + TURNOVER_RETRY_NS;
+                 replica_job->group->id, node_snapshot_reason(err, fault));
+        replica_job->state = REPLICA_JOB_NONE;
+        replica_job->check_ns = node->now_ns + REPLICA_JOB_RETRY_NS;
         return;
     }
-    turnover->state = TURNOVER_CREATING;
+    replica_job->state = REPLICA_JOB_CREATING;
     const struct log_op op = {
-        .group = turnover->group->id,
+        .group = replica_job->group->id,
         .replica = LOG_REPLICA_CREATED,
-        .joined = turnover->joined,
-        .table_number = turnover->job.table_name.number,
+        .joined = replica_job->joined,
+        .table_number = replica_job->job.table_name.number,
     };
     issue(node, &op);
 }
 
 static void created(struct node *node)
 {
-    struct node_turnover *turnover = &node->turnover;
-    TL_ASSERT(turnover->state == TURNOVER_CREATING);
+    struct node_replica_job *replica_job = &node->replica_job;
+    TL_ASSERT(replica_job->state == REPLICA_JOB_CREATING);
     struct tl_fault fault;
-    enum tl_err err =
-        node_group_create(turnover->group, turnover->joined, turnover->job.table_name.number,
-                          TL_TAKE(&turnover->job.table), &fault);
+    enum tl_err err = node_group_create(replica_job->group, replica_job->joined,
+                                        replica_job->job.table_name.number,
+                                        TL_TAKE(&replica_job->job.table), &fault);
     if (err != TL_OK) {
         node_fail(node, &fault);
         return;
     }
-    turnover->state = TURNOVER_NONE;
+    replica_job->state = REPLICA_JOB_NONE;
     node_groups_arrange(node);
     node_replicas_wake(node);
     node->store.space_read_ns = 0;
-    node_log(node, LOG_LEVEL_INFO, "replica_created", "group=%u joined=%llu", turnover->group->id,
-             (unsigned long long)turnover->joined);
+    node_log(node, LOG_LEVEL_INFO, "replica_created", "group=%u joined=%llu",
+             replica_job->group->id, (unsigned long long)replica_job->joined);
 }
 
 /* ---- destruction ---- */
@@ -139,7 +140,7 @@ static bool is_forgotten(const struct node_group *group)
 static bool has_job_out(const struct node *node, raft_group id)
 {
     for (const struct node_job *job = node->jobs.all; job != NULL; job = job->next_all) {
-        if (job->is_out && job->read.group == id) return true;
+        if (job->is_in_flight && job->read.group == id) return true;
     }
     for (const struct node_batch *batch = node->commits.oldest; batch != NULL;
          batch = batch->next) {
@@ -185,59 +186,59 @@ static bool is_in_use(struct node_group *group)
     if (group->writes.proposed.first != NULL || has_log_query(node, group->id)) return true;
     /* Replaced tables are deleted one after the other; after the last one no deletion is under way.
      */
-    return node->snapshots.retiring.is_out || views_has_readers(group->storage.views);
+    return node->snapshots.retiring.is_in_flight || views_has_readers(group->storage.views);
 }
 
 static void begin_destroying(struct node_group *group)
 {
     struct node *node = group->node;
-    struct node_turnover *turnover = &node->turnover;
-    turnover_check(turnover);
-    TL_ASSERT(turnover->state == TURNOVER_NONE);
+    struct node_replica_job *replica_job = &node->replica_job;
+    replica_job_check(replica_job);
+    TL_ASSERT(replica_job->state == REPLICA_JOB_NONE);
     TL_ASSERT(group->id > 0); /* every member has a replica of group 0 */
-    turnover->state = TURNOVER_DESTROYING;
-    turnover->group = group;
-    turnover->joined = group->replica.joined;
-    turnover->job.group = group->id;
-    text_format(turnover->job.dir, sizeof turnover->job.dir, "%s", group->storage.table_dir);
-    turnover->job.table = node_group_vacate(group);
+    replica_job->state = REPLICA_JOB_DESTROYING;
+    replica_job->group = group;
+    replica_job->joined = group->replica.joined;
+    replica_job->job.group = group->id;
+    text_format(replica_job->job.dir, sizeof replica_job->job.dir, "%s", group->storage.table_dir);
+    replica_job->job.table = node_group_vacate(group);
     node_groups_arrange(node);
     const struct log_op op = {
         .group = group->id,
         .replica = LOG_REPLICA_DESTROYED,
-        .joined = turnover->joined,
+        .joined = replica_job->joined,
     };
     issue(node, &op);
 }
 
 static void destroyed(struct node *node)
 {
-    struct node_turnover *turnover = &node->turnover;
-    turnover->state = TURNOVER_DELETING;
+    struct node_replica_job *replica_job = &node->replica_job;
+    replica_job->state = REPLICA_JOB_DELETING;
     node->store.space_read_ns = 0;
-    node_log(node, LOG_LEVEL_INFO, "replica_destroyed", "group=%u joined=%llu", turnover->group->id,
-             (unsigned long long)turnover->joined);
-    node_snapshot_give(node, &turnover->job, SNAPSHOT_JOB_ABORT);
+    node_log(node, LOG_LEVEL_INFO, "replica_destroyed", "group=%u joined=%llu",
+             replica_job->group->id, (unsigned long long)replica_job->joined);
+    node_snapshot_give(node, &replica_job->job, SNAPSHOT_JOB_ABORT);
 }
 
 static void table_deleted(struct node *node, enum tl_err err, const struct tl_fault *fault)
 {
-    struct node_turnover *turnover = &node->turnover;
-    TL_ASSERT(turnover->state == TURNOVER_DELETING);
-    TL_ASSERT(turnover->job.table == NULL);
-    turnover->state = TURNOVER_NONE;
+    struct node_replica_job *replica_job = &node->replica_job;
+    TL_ASSERT(replica_job->state == REPLICA_JOB_DELETING);
+    TL_ASSERT(replica_job->job.table == NULL);
+    replica_job->state = REPLICA_JOB_NONE;
     node_replicas_wake(node);
     if (err == TL_OK) return;
     /* The log env does not name it, so the next start tries again. */
     node_log(node, LOG_LEVEL_WARN, "table_not_deleted", "dir=\"%s\" reason=\"%s\"",
-             turnover->job.dir, node_snapshot_reason(err, fault));
+             replica_job->job.dir, node_snapshot_reason(err, fault));
 }
 
 /* Mutes the replicas that have to be destroyed, and starts to destroy one that is not in use. true:
  * it has started. */
 static bool give_up_one(struct node *node)
 {
-    TL_ASSERT(node->turnover.state == TURNOVER_NONE);
+    TL_ASSERT(node->replica_job.state == REPLICA_JOB_NONE);
     for (uint32_t i = 0; i < node->groups_count; i++) {
         struct node_group *group = node->groups[i];
         if (!group->replica.is_muted && !is_forgotten(group)) continue;
@@ -251,7 +252,7 @@ static bool give_up_one(struct node *node)
             begin_destroying(group);
             return true;
         }
-        node->turnover.check_ns = node->now_ns + TURNOVER_LOOK_NS;
+        node->replica_job.check_ns = node->now_ns + REPLICA_JOB_CHECK_NS;
     }
     return false;
 }
@@ -260,34 +261,34 @@ static bool give_up_one(struct node *node)
 
 void node_replica_written(struct node *node, const struct log_op *op)
 {
-    turnover_check(&node->turnover);
-    TL_ASSERT(op->group == node->turnover.group->id);
+    replica_job_check(&node->replica_job);
+    TL_ASSERT(op->group == node->replica_job.group->id);
     if (op->replica == LOG_REPLICA_CREATED) {
-        TL_ASSERT(node->turnover.state == TURNOVER_CREATING);
+        TL_ASSERT(node->replica_job.state == REPLICA_JOB_CREATING);
         created(node);
     } else {
-        TL_ASSERT(node->turnover.state == TURNOVER_DESTROYING);
+        TL_ASSERT(node->replica_job.state == REPLICA_JOB_DESTROYING);
         destroyed(node);
     }
 }
 
-void node_turnover_done(struct node *node, enum tl_err err, const struct tl_fault *fault)
+void node_replica_job_done(struct node *node, enum tl_err err, const struct tl_fault *fault)
 {
-    TL_ASSERT(!node->turnover.job.is_out);
-    if (node->turnover.state == TURNOVER_OPENING) {
+    TL_ASSERT(!node->replica_job.job.is_in_flight);
+    if (node->replica_job.state == REPLICA_JOB_OPENING) {
         table_made(node, err, fault);
     } else {
-        TL_ASSERT(node->turnover.state == TURNOVER_DELETING);
+        TL_ASSERT(node->replica_job.state == REPLICA_JOB_DELETING);
         table_deleted(node, err, fault);
     }
 }
 
 void node_replicas_step(struct node *node)
 {
-    struct node_turnover *turnover = &node->turnover;
-    turnover_check(turnover);
-    if (node->now_ns < turnover->check_ns || turnover->state != TURNOVER_NONE) return;
-    turnover->check_ns = NODE_NEVER;
+    struct node_replica_job *replica_job = &node->replica_job;
+    replica_job_check(replica_job);
+    if (node->now_ns < replica_job->check_ns || replica_job->state != REPLICA_JOB_NONE) return;
+    replica_job->check_ns = NODE_NEVER;
     if (!node_is_sharded(node) || node->is_draining || give_up_one(node)) return;
     for (uint32_t i = node->groups_count; i < node->routes_count; i++) {
         struct node_group *group = node->groups[i];
@@ -296,7 +297,7 @@ void node_replicas_step(struct node *node)
         if (missing == NULL) continue;
         /* The leader may fill the replica from its log, and appends are not refused for space. */
         if (node_space_lack(node, node->self) == TL_ERR_NO_SPACE) {
-            turnover->check_ns = node->now_ns + TURNOVER_RETRY_NS;
+            replica_job->check_ns = node->now_ns + REPLICA_JOB_RETRY_NS;
         } else {
             begin_creating(group, missing->joined);
         }
@@ -306,11 +307,11 @@ void node_replicas_step(struct node *node)
 
 uint64_t node_replicas_deadline(const struct node *node)
 {
-    return node->turnover.state == TURNOVER_NONE ? node->turnover.check_ns : NODE_NEVER;
+    return node->replica_job.state == REPLICA_JOB_NONE ? node->replica_job.check_ns : NODE_NEVER;
 }
 
 void node_replicas_close(struct node *node)
 {
     TL_ASSERT(node->is_failed);
-    node_snapshot_job_clear(&node->turnover.job);
+    node_snapshot_job_clear(&node->replica_job.job);
 }

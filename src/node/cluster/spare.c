@@ -6,7 +6,7 @@
 
 #include "cluster.h"
 
-static bool is_sound(const struct node_group *group, raft_id store)
+static bool is_healthy(const struct node_group *group, raft_id store)
 {
     struct node *node = group->node;
     if (node_group_is_damaged_at(group, store)) return false;
@@ -19,12 +19,12 @@ static bool is_sound(const struct node_group *group, raft_id store)
 static bool has_quorum_without(const struct node_group *group, const raft_id *voters,
                                uint32_t voters_count, raft_id damaged)
 {
-    uint32_t sound_count = 0;
+    uint32_t healthy_count = 0;
     for (uint32_t i = 0; i < voters_count; i++) {
         raft_id store = node_store_of(group->node, voters[i]);
-        if (store != damaged && is_sound(group, store)) sound_count++;
+        if (store != damaged && is_healthy(group, store)) healthy_count++;
     }
-    return sound_count > voters_count / 2;
+    return healthy_count > voters_count / 2;
 }
 
 static bool can_group_spare(const struct node_group *group, raft_id damaged)

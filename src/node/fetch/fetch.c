@@ -324,7 +324,7 @@ static void ask(struct node *node, struct node_fetch *fetch)
     node->metrics.frames_sent_count++;
 }
 
-static void begin_answer(struct node *node, struct node_fetch *fetch)
+static void begin_reply(struct node *node, struct node_fetch *fetch)
 {
     leave_state(node, fetch);
     enter_state(node, fetch, fetch_has_range(&fetch->fetch) ? FETCH_SCANNING : FETCH_READY);
@@ -335,7 +335,7 @@ static void on_read_ready(struct node_read *read, enum tl_err err)
     struct node_fetch *fetch = TL_CONTAINER_OF(read, struct node_fetch, read);
     struct node *node = read->context;
     if (err == TL_OK) {
-        begin_answer(node, fetch);
+        begin_reply(node, fetch);
     } else if (fetch->is_inbound || err == TL_ERR_STOPPING || err == TL_ERR_DIVERGED) {
         finish_later(node, fetch, err);
     } else {
@@ -366,7 +366,7 @@ static void read_here(struct node *node, struct node_fetch *fetch)
 }
 
 /* Whether the fetch has waited long enough for a group without a quorum. */
-static bool is_given_up(struct node *node, const struct node_fetch *fetch)
+static bool is_aborted(struct node *node, const struct node_fetch *fetch)
 {
     TL_ASSERT(fetch->state == FETCH_SEEKING);
     if (fetch->is_patient || fetch->is_inbound) return false;
@@ -396,7 +396,7 @@ static bool is_compacted_everywhere(struct node *node, const struct node_fetch *
 static void seek_events(struct node *node, struct node_fetch *fetch)
 {
     if (has_events_here(node, fetch)) {
-        begin_answer(node, fetch);
+        begin_reply(node, fetch);
     } else if (fetch->is_inbound) {
         finish_later(node, fetch, TL_ERR_FOREIGN);
     } else if (is_compacted_everywhere(node, fetch)) {
@@ -420,9 +420,10 @@ void node_fetches_seek(struct node *node)
             read_here(node, fetch);
         } else if (fetch->is_inbound) {
             finish_later(node, fetch, group == NULL ? TL_ERR_FOREIGN : TL_ERR_NO_LEADER);
-        } else if (group != NULL && group->repair.is_damaged && !node_group_has_sound_peer(group)) {
+        } else if (group != NULL && group->repair.is_damaged &&
+                   !node_group_has_healthy_peer(group)) {
             finish_later(node, fetch, TL_ERR_DAMAGED);
-        } else if (is_given_up(node, fetch)) { /* also checked between two attempts */
+        } else if (is_aborted(node, fetch)) { /* also checked between two attempts */
             finish_later(node, fetch, TL_ERR_NO_QUORUM);
         } else {
             ask(node, fetch);
@@ -548,7 +549,7 @@ static void expire_one(struct node *node, struct node_fetch *fetch)
         }
     } else if (fetch->state == FETCH_SEEKING) {
         /* Checked after each pause. */
-        if (is_given_up(node, fetch)) {
+        if (is_aborted(node, fetch)) {
             finish_later(node, fetch, TL_ERR_NO_QUORUM);
         } else {
             look_at(node, fetch->retry_ns);
@@ -592,7 +593,7 @@ enum tl_err node_on_fetch_reply(struct node *node, raft_id peer, struct bytes pa
     if (fetch->asked != peer) return TL_ERR_INVALID;
     TL_ASSERT(fetch->state == FETCH_ASKED);
     if (reply.err == TL_OK) {
-        if (!fetch_is_answered(&fetch->fetch, &reply.result)) return TL_ERR_INVALID;
+        if (!fetch_is_served(&fetch->fetch, &reply.result)) return TL_ERR_INVALID;
         take_result(node, fetch, TL_OK, &reply.result);
     } else if (reply.err == TL_ERR_NOT_FOUND && fetch->fetch.kind == FETCH_ROW) {
         take_result(node, fetch, TL_ERR_NOT_FOUND, &reply.result);
@@ -635,15 +636,15 @@ static void reply(struct node *node, raft_id peer, uint64_t request_id, enum tl_
 {
     TL_ASSERT(err != TL_OK || result != NULL);
     if (node->is_failed) return;
-    struct fetch_reply answer = {.request_id = request_id, .err = err};
-    if (result != NULL) answer.result = *result;
+    struct fetch_reply reply = {.request_id = request_id, .err = err};
+    if (result != NULL) reply.result = *result;
     node->metrics.frames_sent_count++;
-    struct buf *frame = fetch_reply_encode(&answer);
+    struct buf *frame = fetch_reply_encode(&reply);
     if (node->io.send(node->io.context, peer, PEER_CLASS_FORWARD, frame) || err != TL_OK) return;
     /* The send queue has no room for the result, but may have room for a refusal. If the connection
      * is lost instead, the other node notices that itself. */
-    answer.err = TL_ERR_FULL;
-    (void)node->io.send(node->io.context, peer, PEER_CLASS_FORWARD, fetch_reply_encode(&answer));
+    reply.err = TL_ERR_FULL;
+    (void)node->io.send(node->io.context, peer, PEER_CLASS_FORWARD, fetch_reply_encode(&reply));
 }
 
 static void destroy_inbound(struct inbound_fetch *inbound)

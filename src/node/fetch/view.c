@@ -201,11 +201,11 @@ enum tl_err node_group_fetch_events(struct node_group *group, const struct fetch
     const struct event_filter filter = fetch_filter(fetch);
     struct buf *events = node_take_events(group->node);
     uint64_t last = fetch->is_probe ? fetch->position : state->revision;
-    uint32_t looked_count;
+    uint32_t checked_count;
     *out_result = (struct fetch_result){
         .applied = state->index, .time_us = state->time_us, .has_events = true};
     enum tl_err err = history_read(group->state.history, &filter, fetch->position, last, events,
-                                   &out_result->revision, &looked_count);
+                                   &out_result->revision, &checked_count);
     out_result->rows = buf_bytes(events);
     return err;
 }

@@ -348,10 +348,10 @@ static bool serve_part(struct node *node, struct watch_part *part)
     uint64_t position = part->position;
     struct buf *events = node_take_events(node);
     if (position < last) {
-        uint32_t looked_count;
+        uint32_t checked_count;
         enum tl_err err = history_read(history, &part->watch->filter, position, last, events,
-                                       &position, &looked_count);
-        node->watches.work_left -= looked_count;
+                                       &position, &checked_count);
+        node->watches.work_left -= checked_count;
         if (err != TL_OK) return fetch_events(node, part);
     }
     /* While parts are being woken none becomes idle, so that the waking comes to an end. */

@@ -51,10 +51,10 @@ static void add_op(struct node_group *group, struct node_batch *batch)
 
 static void give_log_read(struct node_group *group, struct node_job *job)
 {
-    TL_ASSERT(!job->is_out);
+    TL_ASSERT(!job->is_in_flight);
     TL_ASSERT(job->read.first >= 1);
     TL_ASSERT(job->read.first <= job->read.last);
-    job->is_out = true;
+    job->is_in_flight = true;
     group->node->io.log_read(group->node->io.context, &job->read);
 }
 
@@ -230,7 +230,7 @@ static void send_frame(struct node *node, raft_id to, struct message_cursor *cur
     TL_ASSERT(bytes <= FRAME_PAYLOAD_BYTES_MAX);
     const struct raft_batch_head head = {
         .clock_us = node->io.clock_us(node->io.context),
-        .life = node->life,
+        .incarnation = node->incarnation,
         .log_commit_age_ms = node_log_commit_age_ms(node),
         .messages_count = count,
         .free_bytes = node_space_now(node)->free_bytes,
@@ -275,7 +275,7 @@ static void send_messages(struct node *node)
 
 /* ---- all cores ---- */
 
-void node_carry_out(struct node *node)
+void node_execute(struct node *node)
 {
     TL_ASSERT(!node->is_failed);
     struct node_batch *batch = NULL;
@@ -294,7 +294,7 @@ void node_carry_out(struct node *node)
 struct raft *node_group_input(struct node_group *group)
 {
     struct node *node = group->node;
-    if (!node->is_failed && raft_must_output(group->raft)) node_carry_out(node);
+    if (!node->is_failed && raft_must_output(group->raft)) node_execute(node);
     if (node->is_failed) return NULL;
     node_group_check(group);
     const struct node_batch *oldest = node->commits.oldest;

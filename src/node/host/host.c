@@ -27,7 +27,7 @@ void node_group_check(const struct node_group *group)
         TL_ASSERT(group->apply.replay_ahead->read.group == group->id);
     if (group->replica.is_muted)
         TL_ASSERT(group->id > 0); /* every member has a replica of group 0 */
-    if (group->apply.replay != NULL) TL_ASSERT(!group->apply.replay->is_out);
+    if (group->apply.replay != NULL) TL_ASSERT(!group->apply.replay->is_in_flight);
 }
 
 /* The limits, which the counts never exceed, whatever clients and peers ask for. */
@@ -76,8 +76,8 @@ void node_check(const struct node *node)
         TL_ASSERT(node->membership.hint->epoch > node->placement->epoch);
     }
     TL_ASSERT((node->placement != NULL) == (node->peers_count > 0));
-    if (node->birth.is_writing) TL_ASSERT(node->groups_count == 0);
-    if (node->birth.is_writing) TL_ASSERT(node->commits.oldest != NULL);
+    if (node->bootstrap.is_writing) TL_ASSERT(node->groups_count == 0);
+    if (node->bootstrap.is_writing) TL_ASSERT(node->commits.oldest != NULL);
     if (node->membership.is_writing) TL_ASSERT(node->requests.admin.count > 0);
     if (node->digests.is_marked) TL_ASSERT(node->digests.is_diverged);
     if (node->flush.has_drain_index) TL_ASSERT(node->is_draining);
@@ -364,7 +364,7 @@ struct node_job *node_take_job(struct node *node)
     struct node_job *job = node->jobs.free;
     if (job != NULL) {
         TL_ASSERT(job->is_free);
-        TL_ASSERT(!job->is_out);
+        TL_ASSERT(!job->is_in_flight);
         node->jobs.free = job->next_free;
     } else {
         job = calloc(1, sizeof *job);
@@ -381,7 +381,7 @@ struct node_job *node_take_job(struct node *node)
 void node_free_job(struct node *node, struct node_job *job)
 {
     TL_ASSERT(!job->is_free);
-    TL_ASSERT(!job->is_out);
+    TL_ASSERT(!job->is_in_flight);
     TL_ASSERT(!job->is_stale);
     TL_ASSERT(job->read.entries_count <= NODE_LOG_READ_ENTRIES_MAX);
     for (uint32_t i = 0; i < job->read.entries_count; i++) {
@@ -396,7 +396,7 @@ void node_free_job(struct node *node, struct node_job *job)
 
 /* ---- room on the disk ---- */
 
-#define LOW_FACTOR 2u         /* below this multiple of free_bytes_min generations are small */
+#define LOW_FACTOR 2u         /* below this multiple of free_bytes_min memtables are small */
 #define LAST_RESERVE_SHARE 4u /* of free_bytes_min */
 #define LOG_SLACK_SHARE 8u    /* the log's file may exceed the retention by this share of it */
 
@@ -445,7 +445,7 @@ static uint64_t find_reusing(const struct node *node, uint64_t free_bytes)
     return groups;
 }
 
-void node_space_look(const struct node *node, struct node_space *out_space)
+void node_space_check(const struct node *node, struct node_space *out_space)
 {
     const struct node_options *options = &node->options;
     out_space->free_bytes = node_free_bytes(node);
@@ -463,7 +463,7 @@ const struct node_space *node_space_now(struct node *node)
 {
     if (node->store.space_read_ns == 0 ||
         node->now_ns - node->store.space_read_ns >= NODE_SPACE_AGE_NS) {
-        node_space_look(node, &node->store.space);
+        node_space_check(node, &node->store.space);
         node->store.space_read_ns = TL_MAX(node->now_ns, 1u);
     }
     return &node->store.space;

@@ -7,7 +7,7 @@
 
 /* ---- core.c ---- */
 /* Executes the output of every core: one log batch, and one or two frames for each peer. */
-void node_carry_out(struct node *node);
+void node_execute(struct node *node);
 /* Prepares a core for one input, or for any number of proposals and reads: makes room for its
  * messages, and sets the time and the begin of the oldest unfinished log commit. NULL: the node has
  * failed. The new time may end a leadership, so the caller checks the role after this call. */
@@ -75,9 +75,9 @@ void node_changes_wake(struct node *node);
 uint64_t node_free_bytes(const struct node *node);
 /* The free space below which even deletions are refused. */
 uint64_t node_last_reserve_bytes(const struct node *node);
-void node_space_look(const struct node *node, struct node_space *out_space);
+void node_space_check(const struct node *node, struct node_space *out_space);
 const struct node_space *node_space_now(struct node *node); /* borrowed */
-/* Whether generations should be small, so that their flushes replace few pages. */
+/* Whether memtables should be small, so that their flushes replace few pages. */
 bool node_is_low_on_space(struct node *node);
 
 /* ---- log_batch.c ---- */

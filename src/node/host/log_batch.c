@@ -14,7 +14,7 @@
 
 #define NODE_LOG_COMMIT_MAX_NS 20000000000ull
 #define NODE_LOG_COMMIT_GRACE_NS 1000000000ull /* after the timeout was first noticed */
-#define NODE_LOG_COMMIT_LOOK_NS 250000000ull   /* between two checks meanwhile */
+#define NODE_LOG_COMMIT_CHECK_NS 250000000ull  /* between two checks meanwhile */
 
 static void batches_check(const struct node *node)
 {
@@ -91,12 +91,12 @@ void node_check_log_commit(struct node *node)
     if (age_ns < NODE_LOG_COMMIT_MAX_NS) return;
     /* The process itself may have been paused for that time, and the completions of its disk arrive
      * only after this turn. So there is a grace period after each pause. */
-    bool was_stopped = node->now_ns - node->commits.overdue_look_ns > 2 * NODE_LOG_COMMIT_LOOK_NS;
+    bool was_stopped = node->now_ns - node->commits.overdue_check_ns > 2 * NODE_LOG_COMMIT_CHECK_NS;
     if (oldest->sequence > node->commits.overdue_sequence || was_stopped) {
         node->commits.overdue_sequence = oldest->sequence;
         node->commits.overdue_ns = node->now_ns;
     }
-    node->commits.overdue_look_ns = node->now_ns;
+    node->commits.overdue_check_ns = node->now_ns;
     if (node->now_ns < node->commits.overdue_ns + NODE_LOG_COMMIT_GRACE_NS) return;
     struct tl_fault fault;
     tl_fault_set(&fault, data_dir_path(node->store.data_dir), UINT32_MAX, 0,
@@ -111,7 +111,7 @@ uint64_t node_log_commit_deadline(const struct node *node)
     const struct node_log_batch *oldest = &node->commits.oldest->log;
     if (oldest->sequence <= node->commits.overdue_sequence) {
         uint64_t end_ns = node->commits.overdue_ns + NODE_LOG_COMMIT_GRACE_NS;
-        return TL_MIN(end_ns, node->commits.overdue_look_ns + NODE_LOG_COMMIT_LOOK_NS);
+        return TL_MIN(end_ns, node->commits.overdue_check_ns + NODE_LOG_COMMIT_CHECK_NS);
     }
     bool is_reported = oldest->sequence <= node->commits.slow_sequence;
     return oldest->issued_ns + (is_reported ? NODE_LOG_COMMIT_MAX_NS : NODE_LOG_COMMIT_SLOW_NS + 1);

@@ -31,7 +31,7 @@
 
 #define NODE_DIGEST_RINGS (RAFT_MEMBERS_MAX + 1u) /* its own, and one for each other member */
 #define NODE_NEVER UINT64_MAX
-#define NODE_LIVES_MAX 4u /* processes of a peer whose promises are recorded separately */
+#define NODE_INCARNATIONS_MAX 4u /* processes of a peer whose promises are recorded separately */
 #define NODE_SLOTS_MAX (NODE_REQUESTS_MAX + NODE_ADMIN_REQUESTS_MAX + NODE_RENEWALS_MAX)
 
 #define SNAPSHOT_WINDOW_CHUNKS 8u /* sent, but not yet stored by the receiver */
@@ -76,7 +76,7 @@ struct node_outbox {
     struct outbox_op op;     /* the change that is being written */
     struct outbox_op change; /* the next one, without new entries */
     bool has_change;
-    uint64_t look_ns; /* no entry to send is looked for before this time */
+    uint64_t check_ns; /* no entry to send is looked for before this time */
     /* By group: no entry is sent before this time. */
     uint64_t retry_ns[NODE_GROUPS_MAX];
     /* By group: the results of all removed entries are applied at this index. */
@@ -107,7 +107,7 @@ struct node_batch {
 /* A log read. node.jobs has all of them until the node is closed. */
 struct node_job {
     struct node_log_read read; /* what the carrier sees */
-    bool is_out;               /* given to the carrier */
+    bool is_in_flight;         /* given to the carrier */
     bool is_free;
     bool is_stale; /* a snapshot was installed after the read had begun */
     struct node_job *next_all;
@@ -179,7 +179,7 @@ struct node_fetches {
 /* The promises that one process of a peer has made to this process: for each group its replica, its
  * highest term, and the last entry that it acknowledged in that term. */
 struct node_promises {
-    uint64_t life; /* identifies that process */
+    uint64_t incarnation; /* identifies that process */
     raft_id replica[NODE_GROUPS_MAX];
     raft_term term[NODE_GROUPS_MAX];
     raft_index index[NODE_GROUPS_MAX];
@@ -206,10 +206,11 @@ enum snapshot_job_kind {
     SNAPSHOT_JOB_CHECK,   /* reader, check -> the same after a slice; neither after the last one */
 };
 
-/* While is_out, the snapshot thread owns the contents; otherwise the owner of the job does. */
+/* While is_in_flight, the snapshot thread owns the contents; otherwise the owner of the job does.
+ */
 struct node_snapshot_job {
     enum snapshot_job_kind kind;
-    bool is_out;
+    bool is_in_flight;
     _Atomic bool is_canceled; /* set by the owner while the job is out, to end a cut early */
     raft_group group;
     const struct node_io *io; /* its clock bounds a cut */
@@ -351,17 +352,17 @@ struct node_scrub {
     uint64_t ended_ns;
 };
 
-enum turnover_state {
-    TURNOVER_NONE = 0,
-    TURNOVER_OPENING,    /* of a new replica: the snapshot thread creates and opens its table */
-    TURNOVER_CREATING,   /* ... the log writer records the id of the replica */
-    TURNOVER_DESTROYING, /* of an old one: the log writer empties its log, and returns its id */
-    TURNOVER_DELETING,   /* ... the snapshot thread deletes its table */
+enum replica_job_state {
+    REPLICA_JOB_NONE = 0,
+    REPLICA_JOB_OPENING,    /* of a new replica: the snapshot thread creates and opens its table */
+    REPLICA_JOB_CREATING,   /* ... the log writer records the id of the replica */
+    REPLICA_JOB_DESTROYING, /* of an old one: the log writer empties its log, and returns its id */
+    REPLICA_JOB_DELETING,   /* ... the snapshot thread deletes its table */
 };
 
 /* The creation or destruction of a tablet's replica; one at a time. */
-struct node_turnover {
-    enum turnover_state state;
+struct node_replica_job {
+    enum replica_job_state state;
     struct node_group *group;
     uint64_t joined;
     struct node_snapshot_job job; /* also has the table while the log writer is at work */
@@ -392,11 +393,12 @@ struct node_peer {
     uint64_t digests_ns;      /* when digests were last sent to it */
     struct request_rate rates[TABLETS_COUNT]; /* of its clients, as last reported; not of self */
     struct snapshot_attempts snapshots[NODE_GROUPS_MAX];
-    struct node_promises promises[NODE_LIVES_MAX]; /* per process, the newest last */
+    struct node_promises promises[NODE_INCARNATIONS_MAX]; /* per process, the newest last */
     uint32_t promises_count;
-    uint32_t records_max;  /* its --idempotency-records; 0: not reported */
-    uint64_t judged_life;  /* the process whose disk was found to keep its promises; 0: none */
-    uint64_t refused_life; /* the process whose disk is an old copy; 0: none */
+    uint32_t records_max; /* its --idempotency-records; 0: not reported */
+    uint64_t
+        judged_incarnation; /* the process whose disk was found to keep its promises; 0: none */
+    uint64_t refused_incarnation; /* the process whose disk is an old copy; 0: none */
 };
 
 /* Digests of one member's state at the last DIGEST_POINTS_MAX indexes, each of which has its own
@@ -422,7 +424,7 @@ struct received_report {
     uint64_t received_ns;
 };
 
-/* This node's replica of a group, and those that it had before (replica/life.c). */
+/* This node's replica of a group, and those that it had before (replica/lifecycle.c). */
 struct group_replica {
     struct replica_past past; /* the destroyed ones */
     raft_id id;               /* in the cores */
@@ -430,7 +432,7 @@ struct group_replica {
     bool is_muted; /* it will be destroyed: it has no messages and serves no requests */
 };
 
-/* The rows of this node's replica (replica/life.c). */
+/* The rows of this node's replica (replica/lifecycle.c). */
 struct group_storage {
     uint64_t table_number; /* the last <number> used for a table kv.<group>.<number> */
     char table_dir[512];
@@ -468,18 +470,18 @@ struct group_apply {
     struct buf *conf; /* payload of the configuration at the applied index; NULL before entry 1 */
     uint64_t turn_bytes; /* the cost of the entries applied in this turn (kv_state.h) */
     bool has_more;       /* the limit of this turn is reached, and more entries can be applied */
-    bool is_stalled;     /* there is no room for another frozen generation */
+    bool is_stalled;     /* there is no room for another frozen memtable */
     raft_index replay_target;      /* commit index known at start */
     struct node_job *replay;       /* entries read from the log, being applied */
     struct node_job *replay_ahead; /* the next read, in progress or completed */
 };
 
-/* The replica's generations (replica/flush.c). */
+/* The replica's memtables (replica/flush.c). */
 struct group_flush {
-    raft_index durable_index;     /* the entries up to here are durable in the table */
-    uint32_t generation_permille; /* this generation is frozen at this share of the limits */
-    uint64_t generation_revision; /* the group's revision before the active generation */
-    uint64_t generation_began_ns; /* when its first entry was applied; 0: it is empty */
+    raft_index durable_index;   /* the entries up to here are durable in the table */
+    uint32_t memtable_permille; /* this memtable is frozen at this share of the limits */
+    uint64_t memtable_revision; /* the group's revision before the active memtable */
+    uint64_t memtable_began_ns; /* when its first entry was applied; 0: it is empty */
     uint64_t frozen_order[VIEW_FROZEN_MAX]; /* the oldest first; the smallest is flushed next */
     raft_index drain_index;  /* to be flushed before a node that is being stopped ends */
     raft_index wanted_index; /* the entries up to here are flushed as soon as they are applied */
@@ -497,7 +499,7 @@ struct group_repair {
 struct group_snapshot {
     struct node_receiving *installing; /* not NULL: nothing is applied, frozen or flushed */
     bool is_wanted;                    /* a peer needs one from this leader */
-    uint64_t look_ns;                  /* no search for such a peer before this time */
+    uint64_t check_ns;                 /* no search for such a peer before this time */
     struct snapshot_trail trail;
     struct repair_request repair; /* the last request of a damaged peer that was accepted */
     uint64_t repair_until_ns;     /* the request is valid until this time */
@@ -576,37 +578,37 @@ struct node_group {
 };
 
 /* The last answer of an address of the view. */
-enum birth_answer {
-    BIRTH_SILENT = 0,
-    BIRTH_NO_CLUSTER = 1, /* has no cluster, and the same view */
-    BIRTH_OTHER_VIEW = 2,
-    BIRTH_OTHER_ADDRESS = 3, /* has another address for itself */
-    BIRTH_NOT_LISTED = 4,    /* has a cluster of which this store is not a member */
-    BIRTH_BAD_GENESIS = 5,   /* its genesis lists this store with another address */
-    BIRTH_TOLD = 6,          /* a member of a cluster, which has answered with a birth word */
-    BIRTH_FOUND = 7,         /* has a cluster, which has not been asked to add this store */
+enum bootstrap_reply {
+    BOOTSTRAP_SILENT = 0,
+    BOOTSTRAP_NO_CLUSTER = 1, /* has no cluster, and the same view */
+    BOOTSTRAP_OTHER_VIEW = 2,
+    BOOTSTRAP_OTHER_ADDRESS = 3, /* has another address for itself */
+    BOOTSTRAP_NOT_LISTED = 4,    /* has a cluster of which this store is not a member */
+    BOOTSTRAP_BAD_GENESIS = 5,   /* its genesis lists this store with another address */
+    BOOTSTRAP_TOLD = 6,          /* a member of a cluster, which has answered with a birth word */
+    BOOTSTRAP_FOUND = 7,         /* has a cluster, which has not been asked to add this store */
 };
 
-struct birth_address {
+struct bootstrap_address {
     struct member member;
-    enum birth_answer answer;
-    enum birth_word word; /* BIRTH_TOLD */
+    enum bootstrap_reply reply;
+    enum join_status word; /* BOOTSTRAP_TOLD */
     bool is_self;
     bool is_asked; /* the answer is outstanding */
     bool is_probe; /* ... to a note that asks only for the cluster's id */
-    bool has_answered;
+    bool has_replied;
     uint8_t formats;            /* the newest ones that it knows */
     struct store_id cluster_id; /* of its last answer; zero: none */
 };
 
-#define NODE_NEWCOMERS_MAX 16u
+#define NODE_JOINERS_MAX 16u
 
-/* A store that asks to be taken in, and what came of calling it back (cluster/newcomer.c). */
-struct node_newcomer {
+/* A store that asks to be taken in, and what came of calling it back (cluster/joiner.c). */
+struct node_joiner {
     struct store_id store_id; /* zero: the place is free */
     char peer_address[ADDRESS_BYTES_MAX];
     bool is_called; /* the answer is outstanding */
-    bool has_answer;
+    bool has_reply;
     bool is_reached; /* as last answered */
     uint8_t formats; /* the newest ones that it knows */
     uint64_t called_ns;
@@ -621,17 +623,17 @@ struct node_commits {
     uint64_t slow_sequence;    /* of the newest batch that was reported as slow */
     uint64_t overdue_sequence; /* of the newest batch that took too long */
     uint64_t overdue_ns;       /* when that was noticed, or this process last continued */
-    uint64_t overdue_look_ns;  /* time of the last check */
+    uint64_t overdue_check_ns; /* time of the last check */
 };
 
-/* How a node without a cluster finds or forms one (cluster/birth.c). The view is also used later: a
- * member without a leader asks its addresses. */
-struct node_birth {
+/* How a node without a cluster finds or forms one (cluster/bootstrap.c). The view is also used
+ * later: a member without a leader asks its addresses. */
+struct node_bootstrap {
     struct hash128 view_hash;
     /* The view, followed by the node to join through, if there is one, and by the members that a
      * set-aside store knew. */
     uint32_t view_count;
-    struct birth_address view[2 * RAFT_MEMBERS_MAX + 1];
+    struct bootstrap_address view[2 * RAFT_MEMBERS_MAX + 1];
     bool is_joining;  /* joins a running cluster, and so forms none */
     uint64_t ask_ns;  /* when to ask again */
     uint64_t wait_ns; /* until then the node waits for all answers before it joins */
@@ -639,7 +641,7 @@ struct node_birth {
     struct genesis genesis;
     char reported[1024];
     struct buf *entries[NODE_GROUPS_MAX]; /* being written; NULL otherwise */
-    struct node_newcomer newcomers[NODE_NEWCOMERS_MAX];
+    struct node_joiner joiners[NODE_JOINERS_MAX];
 };
 
 /* Changes of the members and shards by request of operators (cluster/change.c). */
@@ -670,7 +672,7 @@ struct node_leadership {
     uint64_t prefer_ns; /* time of the next check for preferred leaders */
 };
 
-/* The flush that is running, and what generations share (replica/flush.c). */
+/* The flush that is running, and what memtables share (replica/flush.c). */
 struct node_flush {
     struct node_flush_job job;
     struct node_group *group; /* NULL: no flush is running */
@@ -679,8 +681,8 @@ struct node_flush {
     uint64_t freezes_count;
     uint64_t measured_bytes; /* the bytes that had been appended to the log at measured_ns */
     uint64_t measured_ns;
-    uint64_t busy_until_ns;     /* until then generations may grow older than usual */
-    uint32_t busy_groups_count; /* at least 1; their generations share the memory of one */
+    uint64_t busy_until_ns;     /* until then memtables may grow older than usual */
+    uint32_t busy_groups_count; /* at least 1; their memtables share the memory of one */
     bool has_drain_index;       /* of a node that is being stopped: all drain_index are set */
 };
 
@@ -809,7 +811,7 @@ struct node {
     struct node_store store;
     raft_id self;
     struct prng prng;
-    uint64_t life; /* of this process: random, not 0 */
+    uint64_t incarnation; /* of this process: random, not 0 */
 
     uint64_t now_ns; /* read once per call from outside */
     bool is_failed;
@@ -823,12 +825,12 @@ struct node {
     struct node_digest_state digests;
     struct node_space_log space_log;
 
-    struct node_birth birth;
+    struct node_bootstrap bootstrap;
     struct node_membership membership;
     struct node_readiness_state readiness;
     struct node_changes changes;
     struct node_leadership leadership;
-    struct node_turnover turnover;
+    struct node_replica_job replica_job;
 
     /* First the groups_count groups with a replica on this node, by number; group 0 is one of them.
      * Then the groups without one, whose writes are forwarded. routes_count groups in total. */

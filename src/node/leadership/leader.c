@@ -28,7 +28,7 @@
 #define NO_ROOM_PAUSE_NS 3000000000ull /* ... of a leader without room for new data */
 #define NO_ROOM_MARGIN_SHARE 4u        /* of free_bytes_min, above it */
 
-#define PREFER_LOOK_NS 1000000000ull
+#define PREFER_CHECK_NS 1000000000ull
 #define PREFER_UP_NS 10000000000ull /* a member that was down may soon be down again */
 
 /* ---- the next leader ---- */
@@ -300,7 +300,7 @@ void node_prefer_leaders(struct node *node)
     TL_ASSERT(!node->is_failed);
     if (!node_is_sharded(node) || node->leadership.is_leaving || node->digests.is_diverged) return;
     if (node->now_ns < node->leadership.prefer_ns) return;
-    node->leadership.prefer_ns = node->now_ns + PREFER_LOOK_NS;
+    node->leadership.prefer_ns = node->now_ns + PREFER_CHECK_NS;
     for (uint32_t i = 1; i < node->groups_count; i++) {
         if (hand_to_preferred(node->groups[i])) return;
     }

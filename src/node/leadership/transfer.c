@@ -254,8 +254,8 @@ static void watch_moving(struct node_group *group, struct node_leader_transfer *
     }
     raft_id leader = group->leader.id;
     if (leader == RAFT_ID_NONE || leader == node->self) return;
-    bool is_right = leader == transfer->target;
-    finish_with(transfer, is_right ? TRANSFER_DONE : TRANSFER_OTHER, leader);
+    bool is_valid = leader == transfer->target;
+    finish_with(transfer, is_valid ? TRANSFER_DONE : TRANSFER_OTHER, leader);
 }
 
 static void step(struct node_leader_transfer *transfer)

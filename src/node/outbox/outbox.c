@@ -173,7 +173,7 @@ static void on_sent(struct node_write *write, enum tl_err err, const struct kv_r
         rest(node, RETRY_NS);
     } else if (err != TL_OK) {
         rest_unsent(node, RETRY_NS);
-    } else if (result->status == KV_NO_ROOM) {
+    } else if (result->status == KV_TOO_MANY_RECORDS) {
         rest(node, NO_ROOM_RETRY_NS);
     } else {
         decide(&node->outbox, result->status, result->revision, result->index);
@@ -273,10 +273,10 @@ static void begin(struct node *node)
 {
     struct node_outbox *outbox = &node->outbox;
     TL_ASSERT(outbox->stage == OUTBOX_IDLE);
-    if (node->is_draining || node->now_ns < outbox->look_ns) return;
+    if (node->is_draining || node->now_ns < outbox->check_ns) return;
     const struct outbox_entry *entry = choose(node);
     if (entry == NULL) {
-        outbox->look_ns = node->now_ns + RETRY_NS;
+        outbox->check_ns = node->now_ns + RETRY_NS;
     } else if (entry->previous == 0) {
         ask(node, entry);
     } else if (outbox->change.removed == 0) { /* one change removes one entry */
@@ -303,7 +303,7 @@ uint64_t node_outbox_deadline(const struct node *node)
     const struct node_outbox *outbox = &node->outbox;
     /* The completion of a write to the disk causes a turn. */
     if (outbox->entries.count == 0 || outbox->is_writing || node->is_draining) return NODE_NEVER;
-    if (outbox->stage == OUTBOX_IDLE) return outbox->look_ns;
+    if (outbox->stage == OUTBOX_IDLE) return outbox->check_ns;
     return outbox->stage == OUTBOX_DECIDED ? node->now_ns + RETRY_NS : NODE_NEVER;
 }
 

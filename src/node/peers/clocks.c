@@ -61,16 +61,16 @@ uint64_t node_group_time_wait_ns(const struct node_group *group, uint64_t time_u
 
 /* Of two clocks the larger one counts: an invalid token does no harm, but refusing a valid one may.
  */
-bool node_group_token_is_ahead(const struct node_group *group, uint64_t token_us)
+bool node_group_token_is_ahead(const struct node_group *group, uint64_t causal_token_us)
 {
     TL_ASSERT(group->raft != NULL);
     const struct node *node = group->node;
     uint64_t known_us = TL_MAX(group->state.group.time_us, raft_last_time_us(group->raft));
-    if (token_us <= known_us) return false;
+    if (causal_token_us <= known_us) return false;
     uint64_t clocks[RAFT_MEMBERS_MAX + 1];
     uint32_t count = sorted_clocks(node, own_clock_us(node), clocks);
     known_us = TL_MAX(known_us, clocks[count / 2]);
-    return token_us - TL_MIN(token_us, known_us) > NODE_TOKEN_AHEAD_US;
+    return causal_token_us - TL_MIN(causal_token_us, known_us) > NODE_CAUSAL_TOKEN_AHEAD_US;
 }
 
 uint64_t node_log_time_seconds(uint64_t span_us)

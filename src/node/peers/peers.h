@@ -17,10 +17,10 @@ uint64_t node_clock_us(const struct node *node);
 uint64_t node_group_time_us(struct node_group *group, uint64_t wish_us);
 /* The monotonic time from which an entry proposed here may have the time `time_us`. */
 uint64_t node_group_time_wait_ns(const struct node_group *group, uint64_t time_us);
-/* Whether the token is more than NODE_TOKEN_AHEAD_US above every time that this node knows: the
- * voters' median clock, its applied entries, and the newest entry from a leader. Such a token may
- * still belong to an entry that this node has not received yet. */
-bool node_group_token_is_ahead(const struct node_group *group, uint64_t token_us);
+/* Whether the token is more than NODE_CAUSAL_TOKEN_AHEAD_US above every time that this node knows:
+ * the voters' median clock, its applied entries, and the newest entry from a leader. Such a token
+ * may still belong to an entry that this node has not received yet. */
+bool node_group_token_is_ahead(const struct node_group *group, uint64_t causal_token_us);
 
 /* ---- digests.c ---- */
 /* Deletes the digests of this replica: at open, and when a snapshot has replaced its state. */
@@ -41,19 +41,21 @@ bool node_differs(const struct node *node, raft_id id);
 void node_group_describe_digests(const struct node_group *group,
                                  struct node_group_status *out_status);
 
-/* ---- position.c ---- */
+/* ---- disk_state.c ---- */
 /* Called when the peer's connection of this class is up. */
-void node_position_peer_up(struct node *node, struct node_peer *peer, enum peer_class class);
+void node_disk_state_peer_up(struct node *node, struct node_peer *peer, enum peer_class class);
 /* Whether the messages of this process of the peer on the raft connection are accepted. */
-bool node_position_admits(const struct node *node, const struct node_peer *peer, uint64_t life);
+bool node_disk_state_admits(const struct node *node, const struct node_peer *peer,
+                            uint64_t incarnation);
 /* Records the promises in a message of the process `life` of this peer. */
-void node_position_note(struct node_peer *peer, uint64_t life, const struct raft_message *message);
+void node_disk_state_note(struct node_peer *peer, uint64_t incarnation,
+                          const struct raft_message *message);
 /* Writes the largest --idempotency-records of all members into a keyed command. */
 void node_stamp_records(const struct node *node, struct buf *entry, const struct command *command);
 /* *out_is_refused: the peer has detected that this node's disk is an old copy; the caller ends the
  * node. */
-TL_MUST_CHECK enum tl_err node_on_position(struct node *node, struct node_peer *peer,
-                                           struct bytes payload, bool *out_is_refused);
+TL_MUST_CHECK enum tl_err node_on_disk_state(struct node *node, struct node_peer *peer,
+                                             struct bytes payload, bool *out_is_refused);
 
 /* ---- reports.c ---- */
 /* Sends the next report at once, because something important has changed. */
@@ -95,8 +97,8 @@ bool node_has_applied(const struct node *node, uint64_t epoch);
 bool node_group_is_damaged_at(const struct node_group *group, raft_id store);
 /* Returns whether the peer is connected and has a replica of the group that is not known to be
  * damaged or different. The group has a replica on this node. */
-bool node_group_is_sound_at(const struct node_group *group, const struct node_peer *peer);
-bool node_group_has_sound_peer(const struct node_group *group);
+bool node_group_is_healthy_at(const struct node_group *group, const struct node_peer *peer);
+bool node_group_has_healthy_peer(const struct node_group *group);
 
 /* ---- formats.c ---- */
 /* Returns the newest formats that the member knows; 0 also if it is not connected. */

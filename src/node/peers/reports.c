@@ -45,17 +45,17 @@ bool node_group_is_damaged_at(const struct node_group *group, raft_id store)
     return peer != NULL && (peer->damaged >> group->id & 1) != 0;
 }
 
-bool node_group_is_sound_at(const struct node_group *group, const struct node_peer *peer)
+bool node_group_is_healthy_at(const struct node_group *group, const struct node_peer *peer)
 {
     return peer->is_up[PEER_CLASS_RAFT] && !node_group_is_damaged_at(group, peer->id) &&
            !node_differs(group->node, peer->id) &&
            raft_conf_is_member(raft_newest_conf(group->raft), node_group_replica(group, peer->id));
 }
 
-bool node_group_has_sound_peer(const struct node_group *group)
+bool node_group_has_healthy_peer(const struct node_group *group)
 {
     for (uint32_t i = 0; i < group->node->peers_count; i++) {
-        if (node_group_is_sound_at(group, &group->node->peers[i])) return true;
+        if (node_group_is_healthy_at(group, &group->node->peers[i])) return true;
     }
     return false;
 }

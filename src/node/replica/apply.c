@@ -1,6 +1,6 @@
 /* apply.c - applies committed entries to the rows in memory.
  *
- *   applicable -> kv_state_apply -> active generation -> flush.c
+ *   applicable -> kv_state_apply -> active memtable -> flush.c
  *
  * The entries are usually in the core's memory. After a restart, or if the core has evicted them
  * because apply is slow, they are read from the log. While the entries of one read are applied, the
@@ -34,7 +34,7 @@ static void read_ahead(struct node_group *group, raft_index first)
     job->read.bytes_max = NODE_REPLAY_READ_BYTES;
     job->read.purpose = NODE_LOG_READ_APPLY;
     job->read.peer = RAFT_ID_NONE;
-    job->is_out = true;
+    job->is_in_flight = true;
     group->apply.replay_ahead = job;
     group->node->io.log_read(group->node->io.context, &job->read);
 }
@@ -42,7 +42,7 @@ static void read_ahead(struct node_group *group, raft_index first)
 void node_group_replay_come(struct node_group *group, struct node_job *job)
 {
     TL_ASSERT(job->read.purpose == NODE_LOG_READ_APPLY);
-    TL_ASSERT(!job->is_out);
+    TL_ASSERT(!job->is_in_flight);
     if (job->is_stale) {
         job->is_stale = false;
         node_free_job(group->node, job);
@@ -73,7 +73,7 @@ static const struct buf *find_entry(struct node_group *group, raft_index index)
         node_free_job(node, TL_TAKE(&group->apply.replay));
     }
     if (group->apply.replay == NULL && group->apply.replay_ahead != NULL &&
-        !group->apply.replay_ahead->is_out) {
+        !group->apply.replay_ahead->is_in_flight) {
         struct node_job *job = TL_TAKE(&group->apply.replay_ahead);
         if (job_holds(job, index)) {
             group->apply.replay = job;
@@ -135,8 +135,8 @@ static bool apply_next(struct node_group *group)
         return false;
     }
     TL_ASSERT(group->state.group.index == index);
-    if (group->flush.generation_began_ns == 0)
-        group->flush.generation_began_ns = TL_MAX(node->now_ns, 1u);
+    if (group->flush.memtable_began_ns == 0)
+        group->flush.memtable_began_ns = TL_MAX(node->now_ns, 1u);
     node->metrics.entries_applied_count++;
     node->metrics.keys_expired_count += group->state.expired_count;
     if (group->state.is_stamped) node_group_stamp_applied(group);
@@ -168,7 +168,7 @@ static void apply_batch(struct node_group *group)
         /* The client of an applied write may have read a damaged row. */
         if (group->state.group.index == group->core.applicable || group->repair.is_damaged) return;
         node_group_maybe_freeze(group);
-        group->apply.is_stalled = node_group_is_generation_full(group);
+        group->apply.is_stalled = node_group_is_memtable_full(group);
         if (group->apply.is_stalled || !apply_next(group)) return;
         group->apply.turn_bytes += group->state.cost_bytes;
     }
@@ -184,7 +184,8 @@ static void drop_replay(struct node_group *group)
         node_free_job(group->node, TL_TAKE(&group->apply.replay));
     }
     struct node_job *ahead = group->apply.replay_ahead;
-    if (ahead != NULL && !ahead->is_out && next >= ahead->read.first && !job_holds(ahead, next)) {
+    if (ahead != NULL && !ahead->is_in_flight && next >= ahead->read.first &&
+        !job_holds(ahead, next)) {
         node_free_job(group->node, TL_TAKE(&group->apply.replay_ahead));
     }
 }
@@ -243,7 +244,7 @@ void node_group_drop_replay(struct node_group *group)
     if (group->apply.replay != NULL) node_free_job(node, TL_TAKE(&group->apply.replay));
     struct node_job *ahead = TL_TAKE(&group->apply.replay_ahead);
     if (ahead == NULL) return;
-    if (ahead->is_out) {
+    if (ahead->is_in_flight) {
         ahead->is_stale = true; /* freed when the read has ended */
     } else {
         node_free_job(node, ahead);

@@ -1,30 +1,30 @@
 /* flush.c - writes the rows in memory to the table.
  *
- *   active generation -> (due) -> frozen -> flush job -> table
+ *   active memtable -> (due) -> frozen -> flush job -> table
  *
- * A generation is frozen only between two entries, together with the state after the first of them.
- * A flush reads only that generation, and nothing that changes meanwhile. An entry is applicable
+ * A memtable is frozen only between two entries, together with the state after the first of them.
+ * A flush reads only that memtable, and nothing that changes meanwhile. An entry is applicable
  * only when it is durable on this node, so the table never contains an entry that the log could
  * lose.
  *
  * Invariants, checked by flush_check():
- *   1. the oldest generation in memory begins where the table ends.
- *   2. generation_began_ns is 0 exactly while the active generation is empty.
- *   3. frozen generations are numbered in the order in which they were frozen.
+ *   1. the oldest memtable in memory begins where the table ends.
+ *   2. memtable_began_ns is 0 exactly while the active memtable is empty.
+ *   3. frozen memtables are numbered in the order in which they were frozen.
  */
 
 #include "replica.h"
 
 /* A flush allocates a new page for each one that it replaces, before it frees any. So it may use
- * only a share of the free space, and generations are even smaller when space is low. */
+ * only a share of the free space, and memtables are even smaller when space is low. */
 #define FLUSH_SPACE_SHARE 4u
 #define FLUSH_SPACE_MIN (64u * 1024u * 1024u)
-#define LOW_SPACE_GENERATION_SHARE 8u
-#define IDLE_GENERATION_SHARE 64u /* of the largest size of a generation */
+#define LOW_SPACE_MEMTABLE_SHARE 8u
+#define IDLE_MEMTABLE_SHARE 64u /* of the largest size of a memtable */
 /* The table of a replica that is being removed will be deleted, so a flush for its age would only
  * take the disk from the snapshots. The age still has a bound, because the removal may not end. */
 #define LEAVING_AGE_FACTOR 12u
-/* The more rows a flush has, the more of them share a page. So generations grow older on a node
+/* The more rows a flush has, the more of them share a page. So memtables grow older on a node
  * that appends BUSY_BYTES to its log in a fifth of the usual age. */
 #define BUSY_AGE_FACTOR 6u
 #define BUSY_BYTES (512u * 1024u)
@@ -32,20 +32,20 @@
 /* A table keeps this much of the history, so that watches can resume after a restart. */
 #define HISTORY_KEPT_BYTES (8u * 1024u * 1024u)
 #define TABLET_HISTORY_KEPT_BYTES (1024u * 1024u)
-#define BUSY_HISTORY_SHARE 4u /* a full generation writes less, so that a busy node stays fast */
+#define BUSY_HISTORY_SHARE 4u /* a full memtable writes less, so that a busy node stays fast */
 
-static bool has_generation(const struct node_group *group)
+static bool has_memtable(const struct node_group *group)
 {
-    TL_ASSERT(group->state.group.index >= generation_first(views_active(group->storage.views)));
-    return group->state.group.index > generation_first(views_active(group->storage.views));
+    TL_ASSERT(group->state.group.index >= memtable_first(views_active(group->storage.views)));
+    return group->state.group.index > memtable_first(views_active(group->storage.views));
 }
 
 static void flush_check(const struct node_group *group)
 {
     uint32_t frozen_count = views_frozen_count(group->storage.views);
     TL_ASSERT(frozen_count <= VIEW_FROZEN_MAX);
-    TL_ASSERT(views_base(group->storage.views) == group->flush.durable_index);   /* (1) */
-    TL_ASSERT(has_generation(group) == (group->flush.generation_began_ns != 0)); /* (2) */
+    TL_ASSERT(views_base(group->storage.views) == group->flush.durable_index); /* (1) */
+    TL_ASSERT(has_memtable(group) == (group->flush.memtable_began_ns != 0));   /* (2) */
     for (uint32_t i = 0; i < frozen_count; i++) {
         uint64_t before = i > 0 ? group->flush.frozen_order[i - 1] : 0;
         TL_ASSERT(group->flush.frozen_order[i] > before); /* (3) */
@@ -57,16 +57,16 @@ static bool has_room(const struct node_group *group)
     return views_frozen_count(group->storage.views) < VIEW_FROZEN_MAX;
 }
 
-/* The time at which the active generation is frozen for its age. Tablets are written together, and
+/* The time at which the active memtable is frozen for its age. Tablets are written together, and
  * the log would wait for the flushes of all of them at once, so each has a share of the age. */
 static uint64_t aged_ns(const struct node_group *group)
 {
-    TL_ASSERT(group->flush.generation_began_ns != 0);
-    uint64_t age_ns = group->node->options.generation_age_ns;
-    if (node_is_sharded(group->node)) age_ns = age_ns / 1000 * group->flush.generation_permille;
-    bool is_aged = group->node->now_ns >= group->flush.generation_began_ns + age_ns;
+    TL_ASSERT(group->flush.memtable_began_ns != 0);
+    uint64_t age_ns = group->node->options.memtable_age_ns;
+    if (node_is_sharded(group->node)) age_ns = age_ns / 1000 * group->flush.memtable_permille;
+    bool is_aged = group->node->now_ns >= group->flush.memtable_began_ns + age_ns;
     if (is_aged && node_group_is_leaving(group)) age_ns *= LEAVING_AGE_FACTOR;
-    uint64_t began_ns = group->flush.generation_began_ns;
+    uint64_t began_ns = group->flush.memtable_began_ns;
     uint64_t quiet_ns =
         TL_MIN(group->node->flush.busy_until_ns, began_ns + BUSY_AGE_FACTOR * age_ns);
     return TL_MAX(began_ns + age_ns, quiet_ns);
@@ -74,7 +74,7 @@ static uint64_t aged_ns(const struct node_group *group)
 
 uint64_t node_group_freeze_deadline(const struct node_group *group)
 {
-    if (group->flush.generation_began_ns == 0 || !node_group_is_table_usable(group))
+    if (group->flush.memtable_began_ns == 0 || !node_group_is_table_usable(group))
         return NODE_NEVER;
     if (!has_room(group)) return NODE_NEVER; /* tried again after the flush */
     return aged_ns(group);
@@ -84,23 +84,23 @@ static void measure_load(struct node *node)
 {
     uint64_t bytes = node->metrics.bytes_appended_count;
     if (bytes - node->flush.measured_bytes < node_limit(node, BUSY_BYTES)) return;
-    uint64_t span_ns = node->options.generation_age_ns / BUSY_AGE_SHARE;
+    uint64_t span_ns = node->options.memtable_age_ns / BUSY_AGE_SHARE;
     if (node->now_ns - node->flush.measured_ns <= span_ns)
         node->flush.busy_until_ns = node->now_ns + span_ns;
     node->flush.measured_bytes = bytes;
     node->flush.measured_ns = node->now_ns;
 }
 
-/* Counts the groups that need memory. A generation below IDLE_GENERATION_SHARE leaves its share to
+/* Counts the groups that need memory. A memtable below IDLE_MEMTABLE_SHARE leaves its share to
  * the others. */
-void node_share_generations(struct node *node)
+void node_share_memtables(struct node *node)
 {
     measure_load(node);
     uint32_t busy_count = 0;
     for (uint32_t i = 0; i < node->groups_count; i++) {
         TL_ASSERT(node->groups[i]->storage.views != NULL);
-        size_t bytes = generation_bytes(views_active(node->groups[i]->storage.views));
-        busy_count += bytes > node_limit(node, GENERATION_BYTES_MAX) / IDLE_GENERATION_SHARE;
+        size_t bytes = memtable_bytes(views_active(node->groups[i]->storage.views));
+        busy_count += bytes > node_limit(node, MEMTABLE_BYTES_MAX) / IDLE_MEMTABLE_SHARE;
     }
     node->flush.busy_groups_count = TL_MAX(busy_count, 1u);
 }
@@ -114,46 +114,46 @@ static uint64_t flush_pages_max(const struct node_group *group)
         TL_MAX(node_space_now(node)->free_bytes / FLUSH_SPACE_SHARE, FLUSH_SPACE_MIN);
     uint64_t bytes =
         TL_MIN(node->options.flush_bytes, space_bytes) / TL_MAX(node->groups_count - 1, 1u);
-    if (node_is_low_on_space(node)) bytes /= LOW_SPACE_GENERATION_SHARE;
-    return bytes / 1000 * group->flush.generation_permille / GENERATION_PAGE_BYTES;
+    if (node_is_low_on_space(node)) bytes /= LOW_SPACE_MEMTABLE_SHARE;
+    return bytes / 1000 * group->flush.memtable_permille / MEMTABLE_PAGE_BYTES;
 }
 
-bool node_group_is_generation_full(const struct node_group *group)
+bool node_group_is_memtable_full(const struct node_group *group)
 {
-    if (!has_generation(group)) return false;
-    TL_ASSERT(group->flush.generation_permille > 0);
-    const struct generation *active = views_active(group->storage.views);
+    if (!has_memtable(group)) return false;
+    TL_ASSERT(group->flush.memtable_permille > 0);
+    const struct memtable *active = views_active(group->storage.views);
     uint32_t permille =
-        group->flush.generation_permille / TL_MAX(group->node->flush.busy_groups_count, 1u);
-    if (node_is_low_on_space(group->node)) permille /= LOW_SPACE_GENERATION_SHARE;
-    if (generation_is_full(active, permille)) return true;
-    if (generation_pages(active) > flush_pages_max(group)) return true;
-    uint64_t bytes_max = node_limit(group->node, GENERATION_BYTES_MAX);
-    if (generation_bytes(active) >= bytes_max * permille / 1000) return true;
-    uint64_t rows_max = group->node->options.generation_rows_max;
+        group->flush.memtable_permille / TL_MAX(group->node->flush.busy_groups_count, 1u);
+    if (node_is_low_on_space(group->node)) permille /= LOW_SPACE_MEMTABLE_SHARE;
+    if (memtable_is_full(active, permille)) return true;
+    if (memtable_pages(active) > flush_pages_max(group)) return true;
+    uint64_t bytes_max = node_limit(group->node, MEMTABLE_BYTES_MAX);
+    if (memtable_bytes(active) >= bytes_max * permille / 1000) return true;
+    uint64_t rows_max = group->node->options.memtable_rows_max;
     if (rows_max == 0) return false;
-    uint64_t rows_limit = TL_MAX(rows_max * group->flush.generation_permille / 1000, 1u);
-    return generation_keys_count(active) >= rows_limit;
+    uint64_t rows_limit = TL_MAX(rows_max * group->flush.memtable_permille / 1000, 1u);
+    return memtable_keys_count(active) >= rows_limit;
 }
 
 static bool freeze_is_due(const struct node_group *group)
 {
     const struct node *node = group->node;
-    if (!node_group_is_table_usable(group) || !has_generation(group)) return false;
+    if (!node_group_is_table_usable(group) || !has_memtable(group)) return false;
     raft_index wanted = group->flush.wanted_index;
-    if (wanted > generation_first(views_active(group->storage.views)) &&
+    if (wanted > memtable_first(views_active(group->storage.views)) &&
         wanted <= group->state.group.index) {
         return true;
     }
-    if (node_group_is_generation_full(group) || node->now_ns >= aged_ns(group)) return true;
+    if (node_group_is_memtable_full(group) || node->now_ns >= aged_ns(group)) return true;
     return node->is_draining && group->flush.durable_index < group->flush.drain_index;
 }
 
 static void attach_history(struct node_group *group)
 {
     const struct group_state *state = &group->state.group;
-    uint64_t after = group->flush.generation_revision;
-    group->flush.generation_revision = state->revision;
+    uint64_t after = group->flush.memtable_revision;
+    group->flush.memtable_revision = state->revision;
     if (group->state.history == NULL || state->formats < FORMATS_WATCH ||
         state->revision == after) {
         return;
@@ -161,11 +161,11 @@ static void attach_history(struct node_group *group)
     const struct node *node = group->node;
     size_t kept_bytes = (size_t)node_limit(node, node_is_sharded(node) ? TABLET_HISTORY_KEPT_BYTES
                                                                        : HISTORY_KEPT_BYTES);
-    size_t bytes = kept_bytes / (node_group_is_generation_full(group) ? BUSY_HISTORY_SHARE : 1);
+    size_t bytes = kept_bytes / (node_group_is_memtable_full(group) ? BUSY_HISTORY_SHARE : 1);
     struct history_tail *tail =
         history_tail_create(group->state.history, after, state->revision, bytes);
     tail->kept_bytes_max = kept_bytes;
-    generation_set_history(views_active(group->storage.views), tail);
+    memtable_set_history(views_active(group->storage.views), tail);
 }
 
 static void freeze(struct node_group *group)
@@ -179,10 +179,10 @@ static void freeze(struct node_group *group)
     attach_history(group);
     views_freeze(group->storage.views, &group->state.group, buf_bytes(group->apply.conf));
     group->flush.frozen_order[frozen_count] = ++node->flush.freezes_count;
-    group->flush.generation_began_ns = 0;
+    group->flush.memtable_began_ns = 0;
     /* This is random, so that neither the replicas of a group nor the groups of a node flush at the
      * same time. */
-    group->flush.generation_permille = (uint32_t)prng_between(&node->prng, 500, 1000);
+    group->flush.memtable_permille = (uint32_t)prng_between(&node->prng, 500, 1000);
     flush_check(group);
 }
 
@@ -209,16 +209,16 @@ void node_maybe_flush(struct node *node)
     }
     if (oldest == NULL) return;
     flush_check(oldest);
-    const struct generation *generation = views_oldest_frozen(oldest->storage.views);
-    TL_ASSERT(generation_first(generation) == oldest->flush.durable_index);
-    TL_ASSERT(generation_final(generation)->index <= oldest->core.applicable);
+    const struct memtable *memtable = views_oldest_frozen(oldest->storage.views);
+    TL_ASSERT(memtable_first(memtable) == oldest->flush.durable_index);
+    TL_ASSERT(memtable_final(memtable)->index <= oldest->core.applicable);
     node->flush.group = oldest;
-    node->flush.index = generation_final(generation)->index;
+    node->flush.index = memtable_final(memtable)->index;
     node->flush.began_ns = node->now_ns;
     node->flush.job = (struct node_flush_job){
         .group = oldest->id,
         .table = oldest->storage.table,
-        .generation = generation,
+        .memtable = memtable,
     };
     node->io.flush(node->io.context, &node->flush.job);
 }

@@ -26,16 +26,16 @@ void node_group_note_caught_up(struct node_group *group);
 
 /* ---- flush.c ---- */
 void node_group_maybe_freeze(struct node_group *group);
-/* Makes the entries up to `index` durable in the table without waiting for a full generation. */
+/* Makes the entries up to `index` durable in the table without waiting for a full memtable. */
 void node_group_want_flush(struct node_group *group, raft_index index);
 void node_maybe_flush(struct node *node);
-/* Once a turn: divides the memory that one generation may take among the groups that have work. */
-void node_share_generations(struct node *node);
+/* Once a turn: divides the memory that one memtable may take among the groups that have work. */
+void node_share_memtables(struct node *node);
 uint64_t node_group_freeze_deadline(const struct node_group *group);
-/* Whether the active generation is full. */
-bool node_group_is_generation_full(const struct node_group *group);
+/* Whether the active memtable is full. */
+bool node_group_is_memtable_full(const struct node_group *group);
 
-/* ---- life.c ---- */
+/* ---- lifecycle.c ---- */
 /* Replaces the history of a data group by the events in its table. */
 void node_group_load_history(struct node_group *group);
 /* Opens table, views and core of a group whose log `info` describes. Reads the log, and so blocks.

@@ -31,8 +31,8 @@ enum log_query_state {
     LOG_QUERY_COME = 3,    /* its read has ended, and is handled in the next turn */
 };
 
-enum tl_err node_log_read_carry_out(struct node_log_read *read, struct log_reader *reader,
-                                    struct tl_fault *out_fault)
+enum tl_err node_log_read_execute(struct node_log_read *read, struct log_reader *reader,
+                                  struct tl_fault *out_fault)
 {
     enum tl_err err =
         log_reader_read(reader, read->group, read->first, read->last, NODE_LOG_READ_ENTRIES_MAX,
@@ -152,7 +152,7 @@ static void start_read(struct node *node, struct node_log_query *query, raft_ind
     job->read.purpose = NODE_LOG_READ_QUERY;
     job->read.peer = RAFT_ID_NONE;
     job->read.keeps_last_only = is_check;
-    job->is_out = true;
+    job->is_in_flight = true;
     query->read = &job->read;
     query->state = LOG_QUERY_READING;
     node->log_queries.is_reading = true;

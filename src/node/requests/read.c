@@ -121,7 +121,7 @@ bool node_read_is_valid(const struct node *node, const struct node_read *read)
 static bool is_covered(const struct node_group *group, const struct node_read *read)
 {
     if (read->consistency == NODE_LOCAL) return true;
-    return read->consistency == NODE_CAUSAL && group->state.group.time_us >= read->token_us;
+    return read->consistency == NODE_CAUSAL && group->state.group.time_us >= read->causal_token_us;
 }
 
 enum tl_err node_read(struct node *node, struct node_read *read, bool *out_is_ready)
@@ -204,7 +204,7 @@ static void ready_list(struct node_group *group, struct read_list *list)
         if (is_ready || is_covered(group, read)) {
             /* Everything that was committed when the read arrived is applied. A valid token belongs
              * to one of these entries. */
-            bool is_ahead = node_group_token_is_ahead(group, read->token_us);
+            bool is_ahead = node_group_token_is_ahead(group, read->causal_token_us);
             bind_to_replica(read, group);
             finish_later(node, read, is_ahead ? TL_ERR_AHEAD : TL_OK);
         } else if (read->consistency == NODE_LINEARIZABLE && read->state != READ_CONFIRMED) {

@@ -143,7 +143,7 @@ static bool find_row(struct node_group *group, struct bytes key, struct row_head
 
 static bool has_room(struct node *node, const struct node_write *write)
 {
-    return outbox_has_room(&node->outbox.entries, write->entry->count) &&
+    return outbox_has_capacity(&node->outbox.entries, write->entry->count) &&
            node_space_judge(node, node_space_now(node)) == TL_OK;
 }
 

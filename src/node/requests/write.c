@@ -163,7 +163,7 @@ static void count_outcome(struct node *node, const struct node_write *write, enu
     if (write->is_inbound) return; /* counted by the node that forwarded it */
     if (err == TL_OK) {
         metrics->writes_ok_count++;
-        if ((result->flags & KV_RESULT_REPLAYED) != 0) metrics->replays_count++;
+        if ((result->flags & KV_RESULT_REPLAYED) != 0) metrics->idempotent_retries_count++;
         histogram_add(&metrics->write_us, (node->now_ns - write->submitted_ns) / 1000);
     } else if (err == TL_ERR_UNKNOWN) {
         metrics->writes_unknown_count++;
@@ -259,7 +259,7 @@ enum tl_err node_write_submit(struct node *node, struct node_write *write)
     write->request_id = 0;
     write->forwarded_to = RAFT_ID_NONE;
     write->waits_for_time = false;
-    write->token_round = 0;
+    write->causal_token_round = 0;
     write->entry_bytes = write->entry->count;
     write->is_tentative = false;
     node->requests.has_new = true;
@@ -291,18 +291,18 @@ void node_write_cancel(struct node *node, struct node_write *write)
 /* Sets the entry's time. It is not below the client's token, so that the times order dependent
  * writes of several groups. A token cannot make log time exceed its bounds (log_time.h), and an
  * invalid token does not change it. */
-static bool take_time(struct node_group *group, struct node_write *write, uint64_t token_us,
+static bool take_time(struct node_group *group, struct node_write *write, uint64_t causal_token_us,
                       uint64_t *time_us)
 {
     struct node *node = group->node;
-    if (node_group_token_is_ahead(group, token_us)) {
+    if (node_group_token_is_ahead(group, causal_token_us)) {
         node_write_finish_later(node, write, TL_ERR_AHEAD);
         return false;
     }
-    *time_us = node_group_time_us(group, TL_MAX(*time_us, token_us));
-    if (token_us <= TL_MAX(*time_us, raft_last_time_us(group->raft) + 1)) return true;
+    *time_us = node_group_time_us(group, TL_MAX(*time_us, causal_token_us));
+    if (causal_token_us <= TL_MAX(*time_us, raft_last_time_us(group->raft) + 1)) return true;
     write->waits_for_time = true;
-    write->retry_ns = node_group_time_wait_ns(group, token_us);
+    write->retry_ns = node_group_time_wait_ns(group, causal_token_us);
     node->requests.check_ns = TL_MIN(node->requests.check_ns, write->retry_ns);
     return false;
 }
@@ -358,7 +358,7 @@ static void propose_one(struct node_group *group, struct node_write *write,
         return;
     }
     uint64_t time_us = proposing->time_us;
-    if (!take_time(group, write, command.token_us, &time_us)) return;
+    if (!take_time(group, write, command.causal_token_us, &time_us)) return;
     node_stamp_records(node, write->entry, &command);
     if (command.is_timed) node_group_stamp(group, write->entry);
     raft_index index = 0;
@@ -387,10 +387,10 @@ static void propose_one(struct node_group *group, struct node_write *write,
 static bool is_token_known(struct node_group *group, struct node_write *write)
 {
     if (group->raft == NULL || group->repair.is_damaged) return true; /* the leader decides */
-    if (!node_group_token_is_ahead(group, write->token_us)) return true;
+    if (!node_group_token_is_ahead(group, write->causal_token_us)) return true;
     TL_ASSERT(write->state == WRITE_QUEUED);
-    if (write->token_round == 0) write->token_round = raft_read(group->raft);
-    bool is_over = group->core.reads_ready_round >= write->token_round &&
+    if (write->causal_token_round == 0) write->causal_token_round = raft_read(group->raft);
+    bool is_over = group->core.reads_ready_round >= write->causal_token_round &&
                    group->state.group.index >= group->core.read_index;
     if (is_over) node_write_finish_later(group->node, write, TL_ERR_AHEAD);
     return false;
@@ -583,7 +583,7 @@ void node_writes_link_lost(struct node *node, raft_id peer)
 
 static enum tl_err no_leader(const struct node_group *group)
 {
-    if (group->repair.is_damaged && !node_group_has_sound_peer(group)) return TL_ERR_DAMAGED;
+    if (group->repair.is_damaged && !node_group_has_healthy_peer(group)) return TL_ERR_DAMAGED;
     return node_reaches_quorum(group->node) ? TL_ERR_NO_LEADER : TL_ERR_NO_QUORUM;
 }
 

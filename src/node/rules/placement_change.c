@@ -93,13 +93,13 @@ uint32_t placement_voters_count(const struct placement *placement)
 static enum placement_verdict changed(struct placement *placement)
 {
     placement->epoch++;
-    TL_ASSERT(placement_is_right(placement));
+    TL_ASSERT(placement_is_valid(placement));
     return PLACEMENT_CHANGED;
 }
 
 /* Checks whether a new store's ids and addresses conflict with those of the members. */
-static enum placement_verdict judge_newcomer(const struct placement *placement,
-                                             const struct member *member)
+static enum placement_verdict judge_joiner(const struct placement *placement,
+                                           const struct member *member)
 {
     const struct genesis *genesis = &placement->genesis;
     raft_id id = store_id_raft(&member->store_id);
@@ -126,7 +126,7 @@ static enum placement_verdict judge_newcomer(const struct placement *placement,
 enum placement_verdict placement_add(struct placement *placement, const struct member *member)
 {
     TL_ASSERT(store_id_raft(&member->store_id) != RAFT_ID_NONE);
-    enum placement_verdict verdict = judge_newcomer(placement, member);
+    enum placement_verdict verdict = judge_joiner(placement, member);
     if (verdict != PLACEMENT_CHANGED) return verdict;
     struct placement_member *earlier = find_at(placement, member->address, MEMBER_LEARNER);
     bool is_taken = placement_holder(placement, member->address) != NULL;
@@ -149,9 +149,9 @@ enum placement_verdict placement_seat(struct placement *placement, raft_id id)
     holder->role = MEMBER_LEAVING;
     learner->role = MEMBER_VOTER;
     /* The two change places, so that the order of the addresses does not change. */
-    const struct placement_member newcomer = *learner;
+    const struct placement_member joiner = *learner;
     *learner = *holder;
-    *holder = newcomer;
+    *holder = joiner;
     return changed(placement);
 }
 
@@ -307,14 +307,14 @@ static bool has_successors(const struct placement *placement,
 }
 
 /* Whether a new store will replace `member`, but cannot vote yet. */
-static bool waits_for_newcomer(const struct placement *placement,
-                               const struct placement_outlook *outlook,
-                               const struct placement_member *member)
+static bool waits_for_joiner(const struct placement *placement,
+                             const struct placement_outlook *outlook,
+                             const struct placement_member *member)
 {
     TL_ASSERT(member->role == MEMBER_LEAVING);
-    const struct placement_member *newcomer = placement_holder(placement, member->member.address);
-    if (newcomer == NULL) return false;
-    raft_id id = id_of(newcomer);
+    const struct placement_member *joiner = placement_holder(placement, member->member.address);
+    if (joiner == NULL) return false;
+    raft_id id = id_of(joiner);
     return !is_voter(outlook->conf, id) && !may_vote(outlook, id);
 }
 
@@ -327,7 +327,7 @@ static bool stays_voter(const struct placement *placement, const struct placemen
     if (member == NULL) return false;
     if (member->role != MEMBER_LEAVING) return true;
     if (outlook->group > 0 && !has_successors(placement, outlook)) return true;
-    return !may_leave(placement, outlook, id) || waits_for_newcomer(placement, outlook, member);
+    return !may_leave(placement, outlook, id) || waits_for_joiner(placement, outlook, member);
 }
 
 static bool is_wanted_learner(const struct placement *placement,

@@ -533,7 +533,7 @@ static struct plan_result plan_finish(struct plan *plan, struct placement *place
         is_changed |= set_holders(placement, tablet, holders, epoch);
     }
     if (is_changed) placement->epoch = epoch;
-    TL_ASSERT(placement_is_right(placement));
+    TL_ASSERT(placement_is_valid(placement));
     return (struct plan_result){.verdict = is_changed ? PLAN_CHANGED : PLAN_SAME};
 }
 

@@ -40,7 +40,7 @@ static bool is_open(const struct node_backup *backup)
 static void release(struct node *node, struct node_backup *backup)
 {
     backup->state = BACKUP_RELEASING;
-    if (backup->job.is_out) return;
+    if (backup->job.is_in_flight) return;
     if (backup->snapshot == NULL) {
         backup->state = BACKUP_FREE;
         return;
@@ -207,7 +207,7 @@ static void serve_waiter(struct node *node, struct node_backup *backup)
         deliver(backup, TL_ERR_NOT_FOUND, none);
     } else if (node->now_ns >= backup->waiter->deadline_ns) {
         deliver(backup, TL_ERR_BUSY, none);
-    } else if (backup->state == BACKUP_READY && !backup->job.is_out) {
+    } else if (backup->state == BACKUP_READY && !backup->job.is_in_flight) {
         backup->job.snapshot = TL_TAKE(&backup->snapshot);
         backup->job.number = backup->waiter->number;
         node_snapshot_give(node, &backup->job, SNAPSHOT_JOB_READ);
@@ -264,7 +264,8 @@ uint64_t node_backups_deadline(const struct node *node)
             deadline_ns = TL_MIN(deadline_ns, backup->used_ns + NODE_BACKUP_IDLE_NS);
         }
         if (backup->waiter == NULL) continue;
-        bool is_due = !is_open(backup) || (backup->state == BACKUP_READY && !backup->job.is_out);
+        bool is_due =
+            !is_open(backup) || (backup->state == BACKUP_READY && !backup->job.is_in_flight);
         deadline_ns = TL_MIN(deadline_ns, is_due ? node->now_ns : backup->waiter->deadline_ns);
     }
     return deadline_ns;

@@ -59,8 +59,9 @@ void node_defrag_step(struct node *node, struct node_receiving *receiving)
     struct node_group *group = node_find_group(node, receiving->group);
     if (node->is_draining || group->replica.is_muted || group->repair.is_damaged) {
         atomic_store(&receiving->job.is_canceled, true);
-        if (!receiving->job.is_out) node_receive_end(node, receiving, "the replica has stopped");
-    } else if (!receiving->job.is_out &&
+        if (!receiving->job.is_in_flight)
+            node_receive_end(node, receiving, "the replica has stopped");
+    } else if (!receiving->job.is_in_flight &&
                group->flush.durable_index >= receiving->info.state.index) {
         begin_copy(group, receiving);
     }

@@ -42,7 +42,7 @@ static void begin_table_switch(struct node_group *group, struct node_receiving *
     TL_ASSERT(group->log.is_held);
     if (index < group->log.base_index) {
         group->snapshot.installing = NULL;
-        node_receive_answer(node, receiving, SNAPSHOT_ANSWER_BROKEN, 0);
+        node_receive_reply(node, receiving, SNAPSHOT_REPLY_BROKEN, 0);
         node_receive_end(node, receiving, "the log after it is deleted");
         return;
     }
@@ -100,8 +100,7 @@ static void begin_install(struct node *node, struct node_receiving *receiving)
     if (err == TL_ERR_NO_LEADER || (err == TL_ERR_STALE && group->log.is_held)) return;
     TL_ASSERT(err != TL_ERR_BUSY); /* a group installs only one snapshot at a time */
     bool is_stale = err == TL_ERR_STALE;
-    node_receive_answer(node, receiving, is_stale ? SNAPSHOT_ANSWER_STALE : SNAPSHOT_ANSWER_BROKEN,
-                        0);
+    node_receive_reply(node, receiving, is_stale ? SNAPSHOT_REPLY_STALE : SNAPSHOT_REPLY_BROKEN, 0);
     node_receive_end(node, receiving,
                      is_stale ? "the log has what is in it"
                               : "the log has other bytes at its index");
@@ -127,11 +126,11 @@ static enum tl_err replace_table(struct node_group *group, struct table *table)
     kv_state_init(&group->state, state);
     group->state.history = history;
     node_group_set_lease_clock(group);
-    group->flush.generation_revision = state->revision;
+    group->flush.memtable_revision = state->revision;
     group->flush.durable_index = state->index;
     group->core.applicable = TL_MAX(group->core.applicable, state->index);
     group->core.commit = TL_MAX(group->core.commit, state->index);
-    group->flush.generation_began_ns = 0;
+    group->flush.memtable_began_ns = 0;
     group->apply.is_stalled = false;
     memset(group->flush.frozen_order, 0, sizeof group->flush.frozen_order);
     node_group_reset_digests(group);
@@ -198,7 +197,7 @@ void node_install_done(struct node_group *group)
         report_installed(group, receiving, before, keeps_log || receiving->install.keeps_suffix);
     }
     end_repair(group);
-    node_receive_answer(node, receiving, SNAPSHOT_ANSWER_INSTALLED, 0);
+    node_receive_reply(node, receiving, SNAPSHOT_REPLY_INSTALLED, 0);
     node_receive_end(node, receiving, NULL);
 }
 
@@ -214,7 +213,7 @@ static void step(struct node *node, struct node_receiving *receiving)
         node_defrag_step(node, receiving);
     } else if (receiving->state == RECEIVING_STAGING &&
                !node_receive_is_wanted(group, receiving->info.state.index)) {
-        node_receive_answer(node, receiving, SNAPSHOT_ANSWER_STALE, 0);
+        node_receive_reply(node, receiving, SNAPSHOT_REPLY_STALE, 0);
         node_receive_end(node, receiving, "the log has what is in it");
     }
     if (node_receive_is_waiting(node, receiving) &&
@@ -236,7 +235,7 @@ void node_receive_step(struct node *node)
 void node_install_retire(struct node *node)
 {
     struct node_snapshot_job *job = &node->snapshots.retiring;
-    for (uint32_t i = 0; i < node->groups_count && !job->is_out; i++) {
+    for (uint32_t i = 0; i < node->groups_count && !job->is_in_flight; i++) {
         struct table *table = views_take_retired(node->groups[i]->storage.views);
         if (table == NULL) continue;
         TL_ASSERT(job->table == NULL);

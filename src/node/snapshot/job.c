@@ -49,10 +49,10 @@ static void job_check(const struct node_snapshot_job *job)
 void node_snapshot_give(struct node *node, struct node_snapshot_job *job,
                         enum snapshot_job_kind kind)
 {
-    TL_ASSERT(!job->is_out);
+    TL_ASSERT(!job->is_in_flight);
     job->kind = kind;
     job_check(job);
-    job->is_out = true;
+    job->is_in_flight = true;
     job->io = &node->io;
     job->began_ns = node->now_ns;
     atomic_store(&job->is_canceled, false);

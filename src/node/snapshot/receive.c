@@ -37,7 +37,7 @@ static struct node_receiving *find_free(struct node *node)
     return NULL;
 }
 
-static void answer(struct node *node, raft_id peer, const struct snapshot_ack *ack)
+static void reply(struct node *node, raft_id peer, const struct snapshot_ack *ack)
 {
     node->metrics.frames_sent_count++;
     /* If the answer is lost with its connection, the sender offers the snapshot again. */
@@ -52,19 +52,19 @@ static void receiving_check(const struct node_receiving *receiving)
     TL_ASSERT(receiving->stored <= receiving->arrived);            /* (1) */
     TL_ASSERT(receiving->arrived <= receiving->info.chunks_count); /* (1) */
     TL_ASSERT(receiving->chunks_count <= receiving->arrived);      /* (1) */
-    if (!receiving->job.is_out) return;
+    if (!receiving->job.is_in_flight) return;
     TL_ASSERT(receiving->stage == NULL); /* (2) */
     TL_ASSERT(receiving->table == NULL); /* (2) */
 }
 
-void node_receive_answer(struct node *node, const struct node_receiving *receiving,
-                         enum snapshot_answer what, uint32_t next)
+void node_receive_reply(struct node *node, const struct node_receiving *receiving,
+                        enum snapshot_reply what, uint32_t next)
 {
     TL_ASSERT(receiving->state != RECEIVING_FREE);
     if (receiving->peer == node->self) return;
     const struct snapshot_ack ack = {
-        .group = receiving->group, .answer = what, .next = next, .id = receiving->info.id};
-    answer(node, receiving->peer, &ack);
+        .group = receiving->group, .reply = what, .next = next, .id = receiving->info.id};
+    reply(node, receiving->peer, &ack);
 }
 
 /* ---- the queue of chunks ---- */
@@ -92,7 +92,8 @@ static void push(struct node_receiving *receiving, struct bytes chunk)
 static void work(struct node *node, struct node_receiving *receiving)
 {
     struct node_snapshot_job *job = &receiving->job;
-    if (job->is_out || receiving->state != RECEIVING_STAGING || receiving->chunks_count == 0) {
+    if (job->is_in_flight || receiving->state != RECEIVING_STAGING ||
+        receiving->chunks_count == 0) {
         return;
     }
     TL_ASSERT(job->chunk == NULL);
@@ -125,7 +126,7 @@ void node_receive_end(struct node *node, struct node_receiving *receiving, const
                  receiving->info.chunks_count);
     }
     struct node_snapshot_job *job = &receiving->job;
-    if (job->is_out) return;
+    if (job->is_in_flight) return;
     if (receiving->stage == NULL && receiving->table == NULL) {
         receiving->state = RECEIVING_FREE;
         return;
@@ -142,7 +143,7 @@ static void stored(struct node *node, struct node_receiving *receiving)
     TL_ASSERT(receiving->state == RECEIVING_STAGING);
     TL_ASSERT(receiving->stage != NULL);
     receiving->stored = snapshot_stage_next(receiving->stage);
-    node_receive_answer(node, receiving, SNAPSHOT_ANSWER_NEXT, receiving->stored);
+    node_receive_reply(node, receiving, SNAPSHOT_REPLY_NEXT, receiving->stored);
     if (receiving->stored < receiving->info.chunks_count) {
         work(node, receiving);
         return;
@@ -159,7 +160,7 @@ static void failed(struct node *node, struct node_receiving *receiving, enum tl_
     if (receiving->state == RECEIVING_COPYING && err == TL_ERR_CORRUPT) {
         node_group_fail(node_find_group(node, receiving->group), err, fault);
     }
-    node_receive_answer(node, receiving, SNAPSHOT_ANSWER_BROKEN, 0);
+    node_receive_reply(node, receiving, SNAPSHOT_REPLY_BROKEN, 0);
     node_receive_end(node, receiving, node_snapshot_reason(err, fault));
 }
 
@@ -222,7 +223,7 @@ struct node_receiving *node_receive_take(const struct node_group *group, raft_id
     TL_ASSERT(receiving->chunks_count == 0);
     TL_ASSERT(receiving->stage == NULL);
     TL_ASSERT(receiving->table == NULL);
-    TL_ASSERT(!receiving->job.is_out);
+    TL_ASSERT(!receiving->job.is_in_flight);
     receiving->group = group->id;
     receiving->peer = peer;
     receiving->table_number = group->storage.table_number + 1;
@@ -242,11 +243,11 @@ static enum tl_err begin(struct node_group *group, raft_id peer, const struct sn
                          struct bytes chunk)
 {
     struct node *node = group->node;
-    struct snapshot_ack ack = {.group = group->id, .answer = SNAPSHOT_ANSWER_BUSY, .id = info->id};
-    if (!node_receive_is_wanted(group, info->state.index)) ack.answer = SNAPSHOT_ANSWER_STALE;
+    struct snapshot_ack ack = {.group = group->id, .reply = SNAPSHOT_REPLY_BUSY, .id = info->id};
+    if (!node_receive_is_wanted(group, info->state.index)) ack.reply = SNAPSHOT_REPLY_STALE;
     bool is_free = find_free(node) != NULL && !node->is_draining;
-    if (ack.answer == SNAPSHOT_ANSWER_STALE || !is_free || !has_space(group, peer, info)) {
-        answer(node, peer, &ack);
+    if (ack.reply == SNAPSHOT_REPLY_STALE || !is_free || !has_space(group, peer, info)) {
+        reply(node, peer, &ack);
         return TL_OK;
     }
     if (!node_require_formats(node, (uint32_t)info->state.formats)) return TL_OK;
@@ -275,7 +276,7 @@ static void resume(struct node *node, struct node_receiving *receiving, raft_id 
     node_log(node, LOG_LEVEL_INFO, "snapshot_receive_resume", "group=%u from=%s chunk=%u of=%u",
              receiving->group, address_of(node, peer), receiving->arrived,
              receiving->info.chunks_count);
-    node_receive_answer(node, receiving, SNAPSHOT_ANSWER_NEXT, receiving->arrived);
+    node_receive_reply(node, receiving, SNAPSHOT_REPLY_NEXT, receiving->arrived);
 }
 
 /* Whether the transfer waits for a chunk, or for the core to know that the sender is the leader.
@@ -300,7 +301,7 @@ static enum tl_err on_offer(struct node *node, raft_id peer, struct bytes chunk)
     enum tl_err err = snapshot_info_decode(chunk, &info);
     if (err != TL_OK) return TL_ERR_INVALID;
     struct node_group *group = node_find_group(node, info.group);
-    struct snapshot_ack busy = {.group = info.group, .answer = SNAPSHOT_ANSWER_BUSY, .id = info.id};
+    struct snapshot_ack busy = {.group = info.group, .reply = SNAPSHOT_REPLY_BUSY, .id = info.id};
     struct raft_conf conf;
     if (conf_payload_decode(bytes_make(info.conf, info.conf_bytes), &conf) != TL_OK) {
         return TL_ERR_INVALID;
@@ -309,7 +310,7 @@ static enum tl_err on_offer(struct node *node, raft_id peer, struct bytes chunk)
     if (receiving != NULL) TL_ASSERT(group != NULL); /* a replica that receives is not destroyed */
     if (group == NULL || group->replica.is_muted ||
         (receiving != NULL && receiving->peer == node->self)) {
-        answer(node, peer, &busy); /* the replica is being created, destroyed or rewritten */
+        reply(node, peer, &busy); /* the replica is being created, destroyed or rewritten */
     } else if (receiving == NULL) {
         return begin(group, peer, &info, chunk);
     } else if (is_same_snapshot(&receiving->info, &info) &&
@@ -320,7 +321,7 @@ static enum tl_err on_offer(struct node *node, raft_id peer, struct bytes chunk)
         if (node_receive_is_waiting(node, receiving) && (peer == receiving->peer || is_quiet)) {
             node_receive_end(node, receiving, "another one is offered");
         }
-        answer(node, peer, &busy);
+        reply(node, peer, &busy);
     }
     return TL_OK;
 }
@@ -337,8 +338,8 @@ enum tl_err node_receive_on_chunk(struct node *node, raft_id peer, struct bytes 
         !hash_equal(receiving->info.id, chunk.id) || receiving->state == RECEIVING_DROPPING) {
         /* The chunk was requested by an earlier process, or for an earlier stage. */
         const struct snapshot_ack unknown = {
-            .group = chunk.group, .answer = SNAPSHOT_ANSWER_NEXT, .next = 0, .id = chunk.id};
-        answer(node, peer, &unknown);
+            .group = chunk.group, .reply = SNAPSHOT_REPLY_NEXT, .next = 0, .id = chunk.id};
+        reply(node, peer, &unknown);
         return TL_OK;
     }
     if (receiving->state != RECEIVING_STAGING || chunk.number != receiving->arrived) {

@@ -31,7 +31,7 @@ static void send(struct node *node, raft_id peer, const struct repair_request *r
 
 static bool may_ask(const struct node_group *group, const struct node_peer *peer)
 {
-    return node_group_is_sound_at(group, peer) &&
+    return node_group_is_healthy_at(group, peer) &&
            (peer->features[PEER_CLASS_RAFT] & HELLO_FEATURE_BACKUP) != 0;
 }
 

@@ -26,7 +26,8 @@ void node_scrub_init(struct node *node)
     uint64_t span_ns = node->options.scrub_interval_ns / SCRUB_FIRST_SHARE;
     node->scrub.ended_ns = node->now_ns;
     node->scrub.due_ns = NODE_NEVER;
-    if (span_ns > 0) node->scrub.due_ns = node->now_ns + span_ns - node->life % (span_ns / 2 + 1);
+    if (span_ns > 0)
+        node->scrub.due_ns = node->now_ns + span_ns - node->incarnation % (span_ns / 2 + 1);
 }
 
 enum tl_err node_scrub(struct node *node, uint64_t *out_number)
@@ -155,7 +156,7 @@ static void begin_pass(struct node *node)
 uint64_t node_scrub_deadline(const struct node *node)
 {
     const struct node_scrub *scrub = &node->scrub;
-    if (node->is_draining || node->groups_count == 0 || scrub->job.is_out) return NODE_NEVER;
+    if (node->is_draining || node->groups_count == 0 || scrub->job.is_in_flight) return NODE_NEVER;
     if (scrub->pending == 0) return scrub->is_requested ? node->now_ns : scrub->due_ns;
     const struct node_group *group = node_find_group(node, scrub->job.group);
     bool waits = scrub->stage == SCRUB_LOG && group != NULL && node_group_is_checking_log(group);

@@ -74,22 +74,22 @@ static void sending_check(struct node *node, const struct node_sending *sending)
     if (sending->state != SENDING_IDLE) TL_ASSERT(find(node, sending->group) == sending); /* (4) */
     switch (sending->state) {
     case SENDING_IDLE:
-        TL_ASSERT(!sending->job.is_out);
+        TL_ASSERT(!sending->job.is_in_flight);
         TL_ASSERT(sending->snapshot == NULL); /* (1) */
         break;
     case SENDING_CUTTING:
-        TL_ASSERT(sending->job.is_out);
+        TL_ASSERT(sending->job.is_in_flight);
         TL_ASSERT(sending->keep_from > 0); /* (3) */
         break;
     case SENDING_OFFERING:
     case SENDING_CHUNKS:
-        TL_ASSERT(sending->job.is_out == (sending->snapshot == NULL)); /* (1) */
-        TL_ASSERT(sending->keep_from > 0);                             /* (3) */
-        TL_ASSERT(sending->acked <= sending->sent);                    /* (2) */
-        TL_ASSERT(sending->sent <= sending->info.chunks_count);        /* (2) */
+        TL_ASSERT(sending->job.is_in_flight == (sending->snapshot == NULL)); /* (1) */
+        TL_ASSERT(sending->keep_from > 0);                                   /* (3) */
+        TL_ASSERT(sending->acked <= sending->sent);                          /* (2) */
+        TL_ASSERT(sending->sent <= sending->info.chunks_count);              /* (2) */
         break;
     case SENDING_RELEASING:
-        TL_ASSERT(sending->job.is_out);
+        TL_ASSERT(sending->job.is_in_flight);
         break;
     }
 }
@@ -98,7 +98,7 @@ static void release(struct node *node, struct node_sending *sending)
 {
     TL_ASSERT(sending->state != SENDING_IDLE);
     sending->state = SENDING_RELEASING;
-    if (sending->job.is_out) return;
+    if (sending->job.is_in_flight) return;
     if (sending->snapshot == NULL) {
         sending->state = SENDING_IDLE;
         return;
@@ -152,7 +152,7 @@ static void end(struct node *node, struct node_sending *sending, enum send_outco
              address_of(node, sending->peer), names[outcome], reason, sending->acked,
              sending->info.chunks_count,
              (unsigned long long)((node->now_ns - sending->began_ns) / 1000000));
-    group->snapshot.look_ns = node->now_ns;
+    group->snapshot.check_ns = node->now_ns;
     group->snapshot.is_wanted = true; /* checked again, because other peers may need one */
     raft_id peer = sending->peer;
     if (group->snapshot.repair.replica == peer) group->snapshot.repair_until_ns = 0;
@@ -205,7 +205,7 @@ static void begin(struct node_sending *sending, struct node_group *group, raft_i
     TL_ASSERT(sending->state == SENDING_IDLE);
     TL_ASSERT(peer != group->replica.id);
     if (!node_snapshot_prepare_cut(group, &sending->job)) {
-        group->snapshot.look_ns = node->now_ns + SNAPSHOT_RETRY_NS; /* no reader slot is free */
+        group->snapshot.check_ns = node->now_ns + SNAPSHOT_RETRY_NS; /* no reader slot is free */
         return;
     }
     sending->state = SENDING_CUTTING;
@@ -281,10 +281,10 @@ static void look(struct node *node, struct node_sending *sending)
     if (node->is_draining || node->digests.is_diverged) return;
     for (uint32_t i = 0; i < node->groups_count; i++) {
         struct node_group *group = node->groups[i];
-        if (!is_wanted(group) || node->now_ns < group->snapshot.look_ns) continue;
+        if (!is_wanted(group) || node->now_ns < group->snapshot.check_ns) continue;
         struct choice choice = choose(sending, group);
         group->snapshot.is_wanted = choice.is_any;
-        group->snapshot.look_ns = node->now_ns + SNAPSHOT_LOOK_NS;
+        group->snapshot.check_ns = node->now_ns + SNAPSHOT_CHECK_NS;
         if (choice.peer == RAFT_ID_NONE) continue;
         begin(sending, group, choice.peer);
         return;
@@ -359,7 +359,7 @@ void node_send_done(struct node *node, struct node_sending *sending, enum tl_err
                     const struct tl_fault *fault)
 {
     struct node_snapshot_job *job = &sending->job;
-    TL_ASSERT(!job->is_out);
+    TL_ASSERT(!job->is_in_flight);
     TL_ASSERT(sending->state != SENDING_IDLE);
     struct buf *chunk = TL_TAKE(&job->chunk);
     sending->snapshot = TL_TAKE(&job->snapshot);
@@ -420,7 +420,7 @@ static enum tl_err on_next(struct node *node, struct node_sending *sending, uint
     return TL_OK;
 }
 
-enum tl_err node_send_on_answer(struct node *node, raft_id peer, struct bytes payload)
+enum tl_err node_send_on_reply(struct node *node, raft_id peer, struct bytes payload)
 {
     struct snapshot_ack ack;
     enum tl_err err = snapshot_ack_decode(payload, &ack);
@@ -434,21 +434,21 @@ enum tl_err node_send_on_answer(struct node *node, raft_id peer, struct bytes pa
     }
     sending_check(node, sending);
     sending->heard_ns = node->now_ns;
-    switch (ack.answer) {
-    case SNAPSHOT_ANSWER_NEXT:
+    switch (ack.reply) {
+    case SNAPSHOT_REPLY_NEXT:
         return on_next(node, sending, ack.next);
-    case SNAPSHOT_ANSWER_INSTALLED:
+    case SNAPSHOT_REPLY_INSTALLED:
         end(node, sending, SEND_DONE, "installed");
         break;
-    case SNAPSHOT_ANSWER_STALE:
+    case SNAPSHOT_REPLY_STALE:
         end(node, sending, SEND_DONE, "the peer has what is in it");
         break;
-    case SNAPSHOT_ANSWER_BUSY:
+    case SNAPSHOT_REPLY_BUSY:
         /* There is no backoff: an offer costs little, and the receiver would be idle meanwhile. */
         offer_again(sending, node->now_ns + SNAPSHOT_BUSY_NS);
         sending->offers_count = 0; /* the peer has nothing that the next offer would resume */
         break;
-    case SNAPSHOT_ANSWER_BROKEN:
+    case SNAPSHOT_REPLY_BROKEN:
         end(node, sending, SEND_FAILED, "the peer could not take it");
         break;
     }
@@ -500,7 +500,7 @@ static bool is_in_the_way(struct node *node, const struct node_sending *sending)
 
 /* Returns why the transfer is useless; NULL: it is not. If the peer has stored chunks, a node
  * continues even if it is not the leader any more: a snapshot contains only committed entries, and
- * the next leader's snapshot would start again from chunk 0. The peer answers SNAPSHOT_ANSWER_STALE
+ * the next leader's snapshot would start again from chunk 0. The peer answers SNAPSHOT_REPLY_STALE
  * if it does not need the snapshot any more. */
 static const char *find_needless(const struct node_group *group, const struct node_sending *sending,
                                  const struct raft_status *status)
@@ -599,7 +599,8 @@ static bool has_chunk_to_send(const struct node_sending *sending)
 
 static void maybe_spool(struct node *node, struct node_sending *sending)
 {
-    if (sending->job.is_out || sending->flushes_count < SNAPSHOT_UNSPOOLED_FLUSHES_MAX) return;
+    if (sending->job.is_in_flight || sending->flushes_count < SNAPSHOT_UNSPOOLED_FLUSHES_MAX)
+        return;
     sending->flushes_count--; /* the free space is checked once after each further flush */
     TL_ASSERT(sending->snapshot != NULL); /* (1) */
     if (sending->job.is_spooled) return;
@@ -615,12 +616,12 @@ static void step(struct node *node, struct node_sending *sending)
     if (is_reached(node, sending->peer)) sending->reached_ns = node->now_ns;
     if (sending->state == SENDING_RELEASING || end_if_over(node, sending)) return;
     if (sending->state == SENDING_CHUNKS) send_rate_judge(&node->snapshots.rate, node->now_ns);
-    if (sending->state == SENDING_CHUNKS && node->now_ns > sending->heard_ns + SNAPSHOT_ANSWER_NS) {
+    if (sending->state == SENDING_CHUNKS && node->now_ns > sending->heard_ns + SNAPSHOT_REPLY_NS) {
         sending->heard_ns = node->now_ns;
         offer_again(sending, node->now_ns);
     }
     maybe_spool(node, sending);
-    if (sending->job.is_out || !is_reached(node, sending->peer)) return;
+    if (sending->job.is_in_flight || !is_reached(node, sending->peer)) return;
     if (sending->state == SENDING_OFFERING && node->now_ns >= sending->offer_ns) {
         read_chunk(node, sending, 0);
     } else if (has_chunk_to_send(sending) && node->now_ns >= node->snapshots.send_ns) {
@@ -652,7 +653,7 @@ static uint64_t look_deadline(const struct node *node)
     for (uint32_t i = 0; i < node->groups_count; i++) {
         const struct node_group *group = node->groups[i];
         if (!is_wanted(group)) continue;
-        deadline_ns = TL_MIN(deadline_ns, TL_MAX(group->snapshot.look_ns, node->now_ns));
+        deadline_ns = TL_MIN(deadline_ns, TL_MAX(group->snapshot.check_ns, node->now_ns));
     }
     return deadline_ns;
 }
@@ -661,7 +662,7 @@ static uint64_t sending_deadline(const struct node *node, const struct node_send
 {
     if (sending->state != SENDING_OFFERING && sending->state != SENDING_CHUNKS) return NODE_NEVER;
     uint64_t deadline_ns = sending->progress_ns + SNAPSHOT_PROGRESS_NS;
-    if (sending->job.is_out) return deadline_ns;
+    if (sending->job.is_in_flight) return deadline_ns;
     /* If the peer is not connected, nothing happens before it is. */
     bool is_up = is_reached((struct node *)node, sending->peer);
     uint64_t lost_ns = sending->reached_ns + SNAPSHOT_LOST_NS;
@@ -671,7 +672,7 @@ static uint64_t sending_deadline(const struct node *node, const struct node_send
     } else if (is_up && has_chunk_to_send(sending)) {
         deadline_ns = TL_MIN(deadline_ns, TL_MAX(node->snapshots.send_ns, node->now_ns));
     } else if (sending->state == SENDING_CHUNKS) {
-        deadline_ns = TL_MIN(deadline_ns, sending->heard_ns + SNAPSHOT_ANSWER_NS + 1);
+        deadline_ns = TL_MIN(deadline_ns, sending->heard_ns + SNAPSHOT_REPLY_NS + 1);
     }
     return deadline_ns;
 }

@@ -39,10 +39,10 @@
 
 #define SNAPSHOT_RETRY_NS 1000000000ull     /* pause after a failed attempt */
 #define SNAPSHOT_RETRY_SHIFT_MAX 4u         /* the pause is doubled at most this often */
-#define SNAPSHOT_LOOK_NS 50000000ull        /* between two searches for a connected peer */
+#define SNAPSHOT_CHECK_NS 50000000ull       /* between two searches for a connected peer */
 #define SNAPSHOT_OFFER_NS 2000000000ull     /* until an offer without an answer is repeated */
 #define SNAPSHOT_BUSY_NS 100000000ull       /* ... and one that was answered with BUSY */
-#define SNAPSHOT_ANSWER_NS 10000000000ull   /* without any answer: offer the snapshot again */
+#define SNAPSHOT_REPLY_NS 10000000000ull    /* without any answer: offer the snapshot again */
 #define SNAPSHOT_PROGRESS_NS 60000000000ull /* without progress: end the transfer */
 #define SNAPSHOT_LOST_NS 5000000000ull      /* without a receiver: another peer may be served */
 #define SNAPSHOT_SILENCE_NS 60000000000ull  /* receiver: without a chunk: end the transfer */
@@ -128,8 +128,8 @@ bool node_receive_is_wanted(const struct node_group *group, raft_index index);
 uint64_t node_receive_deadline(const struct node *node);
 void node_receive_done(struct node *node, struct node_receiving *receiving, enum tl_err err,
                        const struct tl_fault *fault);
-void node_receive_answer(struct node *node, const struct node_receiving *receiving,
-                         enum snapshot_answer answer, uint32_t next);
+void node_receive_reply(struct node *node, const struct node_receiving *receiving,
+                        enum snapshot_reply reply, uint32_t next);
 /* Ends a transfer and logs the reason. NULL: the snapshot is installed, and its table belongs to
  * the group. */
 void node_receive_end(struct node *node, struct node_receiving *receiving, const char *reason);
@@ -143,8 +143,7 @@ void node_send_step(struct node *node);
 uint64_t node_send_deadline(const struct node *node);
 void node_send_done(struct node *node, struct node_sending *sending, enum tl_err err,
                     const struct tl_fault *fault);
-TL_MUST_CHECK enum tl_err node_send_on_answer(struct node *node, raft_id peer,
-                                              struct bytes payload);
+TL_MUST_CHECK enum tl_err node_send_on_reply(struct node *node, raft_id peer, struct bytes payload);
 /* Returns whether this replica will send the snapshot that a damaged one has asked for. */
 bool node_send_accept_repair(struct node_group *group, const struct repair_request *request);
 void node_send_link_lost(struct node *node, raft_id peer);

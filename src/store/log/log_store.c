@@ -248,7 +248,7 @@ static enum tl_err load_last(const struct log_access *load, struct log_state *st
     if (err != TL_OK) {
         return err;
     }
-    if (!entry_hash_is_right(record, previous_hash)) {
+    if (!entry_hash_is_valid(record, previous_hash)) {
         return load_corrupt(load, state->last_index, "a log record fails its chain hash");
     }
     state->last_term = header.term;

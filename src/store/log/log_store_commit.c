@@ -368,7 +368,7 @@ enum tl_err log_commit_append(const struct log_commit *commit, const struct buf 
     TL_ASSERT(header.term >= state->last_term);
     /* Reading checks the hash again. Here it takes 40 ns of the 4 us of an append, and finds bytes
      * that were damaged in memory before the entry is acknowledged. */
-    TL_ASSERT(entry_hash_is_right(bytes, state->last_hash));
+    TL_ASSERT(entry_hash_is_valid(bytes, state->last_hash));
 
     raft_index index = header.index;
     enum tl_err err = commit->appends_to_tail ? log_tail_append(commit, index, bytes)

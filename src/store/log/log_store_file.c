@@ -22,7 +22,7 @@
 #define FILL_BYTES (16u * 1024u)
 
 /* The paths of one creation. */
-struct birth {
+struct bootstrap {
     const struct log_store_options *options;
     char new_path[PATH_MAX];
     char new_lock_path[PATH_MAX];
@@ -126,15 +126,15 @@ static int fill_fd(int fd, size_t bytes)
     return fsync(fd) == 0 ? 0 : errno;
 }
 
-static enum tl_err fill_file(const struct birth *birth, struct tl_fault *fault)
+static enum tl_err fill_file(const struct bootstrap *bootstrap, struct tl_fault *fault)
 {
-    int fd = open(birth->new_path, O_RDWR | O_CLOEXEC);
+    int fd = open(bootstrap->new_path, O_RDWR | O_CLOEXEC);
     if (fd < 0) {
-        return fail(birth->new_path, "open", errno, fault);
+        return fail(bootstrap->new_path, "open", errno, fault);
     }
-    int rc = fill_fd(fd, birth->options->prefill_bytes);
+    int rc = fill_fd(fd, bootstrap->options->prefill_bytes);
     (void)close(fd); /* after fsync no write is left that could fail */
-    return rc == 0 ? TL_OK : fail(birth->new_path, "filling the new log", rc, fault);
+    return rc == 0 ? TL_OK : fail(bootstrap->new_path, "filling the new log", rc, fault);
 }
 
 /* Deletes a file that a crash during a creation has left. */
@@ -147,25 +147,25 @@ static enum tl_err remove_leftover(const char *path, struct tl_fault *fault)
     return TL_OK;
 }
 
-static enum tl_err build(const struct birth *birth, struct tl_fault *fault)
+static enum tl_err build(const struct bootstrap *bootstrap, struct tl_fault *fault)
 {
-    enum tl_err err = remove_leftover(birth->new_path, fault);
-    if (err == TL_OK) err = remove_leftover(birth->new_lock_path, fault);
+    enum tl_err err = remove_leftover(bootstrap->new_path, fault);
+    if (err == TL_OK) err = remove_leftover(bootstrap->new_lock_path, fault);
     if (err != TL_OK) {
         return err;
     }
     MDB_env *env = NULL;
-    int rc = log_store_env_open(birth->new_path, LOG_STORE_ENV_FLAGS | MDB_NOSUBDIR,
-                                birth->options->map_bytes, &env);
+    int rc = log_store_env_open(bootstrap->new_path, LOG_STORE_ENV_FLAGS | MDB_NOSUBDIR,
+                                bootstrap->options->map_bytes, &env);
     if (rc != MDB_SUCCESS) {
-        return fail(birth->new_path, "mdb_env_open", rc, fault);
+        return fail(bootstrap->new_path, "mdb_env_open", rc, fault);
     }
     rc = fill_env(env);
     mdb_env_close(env);
     if (rc != MDB_SUCCESS) {
-        return fail(birth->new_path, "writing the new log", rc, fault);
+        return fail(bootstrap->new_path, "writing the new log", rc, fault);
     }
-    return fill_file(birth, fault);
+    return fill_file(bootstrap, fault);
 }
 
 enum tl_err log_store_file_create(const struct log_store_options *options, const char *data_path,
@@ -173,19 +173,19 @@ enum tl_err log_store_file_create(const struct log_store_options *options, const
 {
     TL_ASSERT(!options->is_read_only);
     TL_ASSERT(options->prefill_bytes <= options->map_bytes);
-    struct birth birth = {.options = options};
-    enum tl_err err = log_store_file_path(options->dir, NEW_NAME, birth.new_path, fault);
+    struct bootstrap bootstrap = {.options = options};
+    enum tl_err err = log_store_file_path(options->dir, NEW_NAME, bootstrap.new_path, fault);
     if (err == TL_OK) {
-        err = log_store_file_path(options->dir, NEW_LOCK_NAME, birth.new_lock_path, fault);
+        err = log_store_file_path(options->dir, NEW_LOCK_NAME, bootstrap.new_lock_path, fault);
     }
-    if (err == TL_OK) err = build(&birth, fault);
+    if (err == TL_OK) err = build(&bootstrap, fault);
     if (err != TL_OK) {
         return err;
     }
-    if (rename(birth.new_path, data_path) != 0) {
+    if (rename(bootstrap.new_path, data_path) != 0) {
         return fail(data_path, "rename", errno, fault);
     }
-    err = remove_leftover(birth.new_lock_path, fault);
+    err = remove_leftover(bootstrap.new_lock_path, fault);
     if (err != TL_OK) {
         return err;
     }

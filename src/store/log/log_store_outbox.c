@@ -176,9 +176,9 @@ static enum tl_err load_entry(uint64_t key, struct bytes record, struct outbox *
 /* It follows its entry. */
 static enum tl_err load_move(uint64_t key, struct bytes record, struct outbox *outbox)
 {
-    bool is_right = record.count == MOVE_BYTES && is_intact(key, record, MOVE_BYTES) &&
+    bool is_valid = record.count == MOVE_BYTES && is_intact(key, record, MOVE_BYTES) &&
                     outbox->last != NULL && outbox->last->number == key / 2;
-    if (!is_right) return TL_ERR_CORRUPT;
+    if (!is_valid) return TL_ERR_CORRUPT;
     outbox->last->previous = 0;
     outbox->last->revision = get_u64(record.data);
     return TL_OK;

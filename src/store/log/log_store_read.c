@@ -98,7 +98,7 @@ static enum tl_err blame_previous(const struct read *read, raft_index index)
         log_entry_get(&access, index, &record, &header) != TL_OK) {
         return TL_ERR_CORRUPT;
     }
-    if (!entry_hash_is_right(record, hash)) {
+    if (!entry_hash_is_valid(record, hash)) {
         return log_store_corrupt(access.store, access.group->group, index,
                                  "a log record fails its chain hash", read->access.fault);
     }

@@ -254,7 +254,7 @@ enum tl_err log_entry_check_chain(const struct log_store *store, raft_group grou
     if (err != TL_OK) {
         return err;
     }
-    if (!entry_hash_is_right(record, previous_hash)) {
+    if (!entry_hash_is_valid(record, previous_hash)) {
         return log_store_corrupt(store, group, index, "a log record fails its chain hash", fault);
     }
     return TL_OK;

@@ -21,7 +21,7 @@ static size_t entry_bytes(size_t buf_bytes)
     return sizeof(struct outbox_entry) + buf_bytes;
 }
 
-bool outbox_has_room(const struct outbox *outbox, size_t buf_bytes)
+bool outbox_has_capacity(const struct outbox *outbox, size_t buf_bytes)
 {
     return outbox->count < OUTBOX_ENTRIES_MAX &&
            outbox->bytes + entry_bytes(buf_bytes) <= OUTBOX_BYTES_MAX;
@@ -35,10 +35,10 @@ static enum tl_err push(struct outbox *outbox, const struct outbox_entry *fields
     entry->buf = buf;
     entry->next = NULL;
     enum tl_err err = command_decode(entry_payload(buf), &entry->command);
-    bool is_right = err == TL_OK && entry->command.condition == CONDITION_NONE &&
+    bool is_valid = err == TL_OK && entry->command.condition == CONDITION_NONE &&
                     !entry->command.has_idempotency_key &&
                     (entry->command.type == COMMAND_PUT || entry->command.type == COMMAND_DELETE);
-    if (!is_right) {
+    if (!is_valid) {
         buf_release(buf);
         free(entry);
         return TL_ERR_CORRUPT;
@@ -53,7 +53,7 @@ static enum tl_err push(struct outbox *outbox, const struct outbox_entry *fields
 
 struct outbox_entry *outbox_add(struct outbox *outbox, raft_group group, struct buf *buf)
 {
-    TL_ASSERT(outbox_has_room(outbox, buf->count));
+    TL_ASSERT(outbox_has_capacity(outbox, buf->count));
     const struct outbox_entry fields = {.number = ++outbox->head.number, .group = group};
     enum tl_err err = push(outbox, &fields, buf);
     TL_ASSERT(err == TL_OK); /* the caller has looked at the command */
@@ -64,9 +64,9 @@ enum tl_err outbox_restore(struct outbox *outbox, const struct outbox_entry *fie
                            struct buf *buf)
 {
     uint64_t last = outbox->last != NULL ? outbox->last->number : 0;
-    bool is_right = fields->number > last && fields->number <= outbox->head.number &&
-                    fields->previous < fields->number && outbox_has_room(outbox, buf->count);
-    if (is_right) return push(outbox, fields, buf);
+    bool is_valid = fields->number > last && fields->number <= outbox->head.number &&
+                    fields->previous < fields->number && outbox_has_capacity(outbox, buf->count);
+    if (is_valid) return push(outbox, fields, buf);
     buf_release(buf);
     return TL_ERR_CORRUPT;
 }

@@ -21,7 +21,7 @@
 /* Pieces above this get a chunk of their own, so that at most a quarter of a chunk is lost. */
 #define PIECE_BYTES_MAX (ARENA_CHUNK_BYTES / 4)
 
-/* A thread keeps the chunks of one full generation for reuse. Sanitizer builds keep none, so that a
+/* A thread keeps the chunks of one full memtable for reuse. Sanitizer builds keep none, so that a
  * late reader touches unmapped memory. */
 #ifdef TL_SMALL_MAPS
 static const size_t kept_bytes_max = 0;

@@ -1,8 +1,8 @@
 /* arena.h - memory that is allocated piece by piece and freed as a whole.
  *
- * Role:       Memory of a generation: chunks mapped from the kernel, some kept for the next
- *             generation, so that neither the heap nor the resident set grows with the number of
- *             generations.
+ * Role:       Memory of a memtable: chunks mapped from the kernel, some kept for the next
+ *             memtable, so that neither the heap nor the resident set grows with the number of
+ *             memtables.
  * Thread:     one thread (the loop thread) allocates from its arenas and frees them, because chunks
  *             kept for reuse belong to the thread. Any thread may read the memory.
  * Errors:     allocation failure ends the process, as everywhere (buf.h).

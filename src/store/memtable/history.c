@@ -254,7 +254,7 @@ static bool select_row(const struct event_filter *filter, struct bytes *row)
     struct row_header header;
     if (row->count == 0) return true;
     if (row_decode(*row, true, &header) != TL_OK) return false;
-    if (!filter->has_no_values) return row_value_is_right(*row, &header);
+    if (!filter->has_no_values) return row_value_is_valid(*row, &header);
     row->count -= header.value_bytes;
     return true;
 }
@@ -269,10 +269,10 @@ static bool select_parts(const struct event_filter *filter, struct event *event)
 
 enum tl_err history_read(struct history *history, const struct event_filter *filter, uint64_t after,
                          uint64_t last, struct buf *out_events, uint64_t *out_position,
-                         uint32_t *out_looked_count)
+                         uint32_t *out_visited_count)
 {
     *out_position = TL_MAX(after, last);
-    *out_looked_count = 0;
+    *out_visited_count = 0;
     if (after + 1 < history->first) return TL_ERR_COMPACTED;
     struct history_cursor cursor = history_seek(history, after);
     uint64_t revision = after;                /* of the events that are being selected */
@@ -280,14 +280,14 @@ enum tl_err history_read(struct history *history, const struct event_filter *fil
     for (struct event event; history_next(&cursor, &event) && event.revision <= last;) {
         if (event.revision > revision) {
             if (out_events->count >= HISTORY_READ_BYTES ||
-                *out_looked_count >= HISTORY_READ_EVENTS) {
+                *out_visited_count >= HISTORY_READ_EVENTS) {
                 *out_position = event.revision - 1;
                 break;
             }
             revision = event.revision;
             whole_bytes = out_events->count;
         }
-        ++*out_looked_count;
+        ++*out_visited_count;
         if (!event_filter_has_key(filter, event.key)) continue;
         if (!select_parts(filter, &event)) {
             out_events->count = whole_bytes;

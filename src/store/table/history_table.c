@@ -1,6 +1,6 @@
 /* history_table.c - the newest events of a history as items of the table: src/store/FORMAT.md 3.
  *
- * A flush writes the revisions of its generation in segments of whole revisions. A segment is cut
+ * A flush writes the revisions of its memtable in segments of whole revisions. A segment is cut
  * into items of one page each. A larger value would need adjacent free pages, which LMDB finds only
  * slowly, and an item for each revision would cost as much as the rows themselves.
  *
@@ -159,13 +159,13 @@ static bool load_items(struct load *load, struct table_reader *reader)
         table_cursor_open(&cursor, reader, bytes_make(&kind, 1), false, &fault) != TL_OK) {
         return false;
     }
-    bool is_right = true;
-    while (is_right && cursor.is_there) {
-        is_right = load_item(load, cursor.env_key, cursor.value) &&
+    bool is_valid = true;
+    while (is_valid && cursor.is_there) {
+        is_valid = load_item(load, cursor.env_key, cursor.value) &&
                    table_cursor_next(&cursor, &fault) == TL_OK;
     }
     table_cursor_close(&cursor);
-    return is_right;
+    return is_valid;
 }
 
 bool history_load(struct history *history, struct table *table)
@@ -173,14 +173,14 @@ bool history_load(struct history *history, struct table *table)
     uint64_t revision = table_state(table)->revision;
     struct load load = {.history = history};
     struct table_reader *reader = NULL;
-    bool is_right = true;
+    bool is_valid = true;
     history_skip(history, 0);
     if (table_state(table)->formats >= FORMATS_WATCH) {
         load.events = buf_create(SEGMENT_BYTES_MAX);
-        is_right = table_reader_create(table, &reader) == TL_OK && load_items(&load, reader);
+        is_valid = table_reader_create(table, &reader) == TL_OK && load_items(&load, reader);
     }
     table_reader_destroy(reader);
     buf_release(load.events);
     if (load.revision != revision) history_skip(history, revision);
-    return is_right;
+    return is_valid;
 }

@@ -114,7 +114,7 @@ static int get(const struct table *table, MDB_txn *txn, MDB_val *key, MDB_val *v
 static enum tl_err check_key(const struct table *table, const MDB_val *key, const MDB_val *value,
                              struct tl_fault *fault)
 {
-    if (env_key_is_right(bytes_of_val(key), bytes_of_val(value))) return TL_OK;
+    if (env_key_is_valid(bytes_of_val(key), bytes_of_val(value))) return TL_OK;
     return table_corrupt(table, 0, "a key fails its checksum, or is of no known kind", fault);
 }
 
@@ -486,7 +486,7 @@ struct flush {
  * The place of each key is checked first. A key that was damaged after apply had read it would
  * otherwise make LMDB store a row in the wrong place, where its correct checksums would hide that.
  */
-static bool flush_row(void *context, struct bytes env_key, const struct generation_version *version)
+static bool flush_row(void *context, struct bytes env_key, const struct memtable_version *version)
 {
     struct flush *flush = context;
     TL_ASSERT(env_key.data[0] != ENV_KEY_META); /* put_state() writes it */
@@ -502,7 +502,7 @@ static bool flush_row(void *context, struct bytes env_key, const struct generati
     int rc = MDB_SUCCESS;
     if (version->value.data != NULL) {
         rc = mdb_cursor_put(flush->cursor, &key, &value, 0);
-    } else if (err == TL_OK) { /* otherwise the key was put and deleted in this generation */
+    } else if (err == TL_OK) { /* otherwise the key was put and deleted in this memtable */
         rc = mdb_del(flush->txn, flush->table->dbi, &key, NULL);
         if (rc == MDB_NOTFOUND) rc = MDB_CORRUPTED; /* a key of a branch page is wrong */
     }
@@ -557,25 +557,25 @@ static void flush_history(struct flush *flush, const struct history_tail *tail)
 
 /* Writes the rows, the events and the state. The cursor is closed on return, as it must be before
  * the write transaction ends. */
-static enum tl_err flush_rows(struct flush *flush, const struct generation *generation,
+static enum tl_err flush_rows(struct flush *flush, const struct memtable *memtable,
                               MDB_stat *out_stat)
 {
     const struct table *table = flush->table;
-    const struct group_state *final = generation_final(generation);
-    TL_ASSERT(final->index == generation_last(generation)); /* so all versions are written */
+    const struct group_state *final = memtable_final(memtable);
+    TL_ASSERT(final->index == memtable_last(memtable)); /* so all versions are written */
     int rc = mdb_cursor_open(flush->txn, table->dbi, &flush->cursor);
     if (rc == MDB_SUCCESS) {
-        generation_walk(generation, bytes_make(NULL, 0), final->index, flush_row, flush);
-        flush_history(flush, generation_history(generation));
+        memtable_walk(memtable, bytes_make(NULL, 0), final->index, flush_row, flush);
+        flush_history(flush, memtable_history(memtable));
         mdb_cursor_close(flush->cursor);
         if (flush->err != TL_OK) return flush->err;
-        rc = put_state(flush->txn, table->dbi, final, generation_conf(generation));
+        rc = put_state(flush->txn, table->dbi, final, memtable_conf(memtable));
     }
     if (rc == MDB_SUCCESS) rc = mdb_stat(flush->txn, table->dbi, out_stat);
     return rc == MDB_SUCCESS ? TL_OK : table_fail(table, rc, "writing a generation", flush->fault);
 }
 
-static enum tl_err flush_steps(struct table *table, const struct generation *generation,
+static enum tl_err flush_steps(struct table *table, const struct memtable *memtable,
                                struct tl_fault *out_fault)
 {
     struct flush flush = {.table = table, .fault = out_fault};
@@ -584,7 +584,7 @@ static enum tl_err flush_steps(struct table *table, const struct generation *gen
         return table_fail(table, rc, "mdb_txn_begin", out_fault);
     }
     MDB_stat stat;
-    enum tl_err err = flush_rows(&flush, generation, &stat);
+    enum tl_err err = flush_rows(&flush, memtable, &stat);
     if (err != TL_OK) {
         mdb_txn_abort(flush.txn);
         return err;
@@ -601,25 +601,25 @@ static enum tl_err flush_steps(struct table *table, const struct generation *gen
     return lmdb_env_check_named(table->env, table->dir, table->group, out_fault);
 }
 
-enum tl_err table_flush(struct table *table, const struct generation *generation,
+enum tl_err table_flush(struct table *table, const struct memtable *memtable,
                         struct tl_fault *out_fault)
 {
     TL_ASSERT(table->env != NULL);
     TL_ASSERT(!table->is_read_only);
-    TL_ASSERT(generation_is_frozen(generation));
-    TL_ASSERT(generation_first(generation) == table->state.index);
-    TL_ASSERT(generation_final(generation)->index > table->state.index); /* (1) */
-    if (table->latched != TL_OK) {                                       /* (2) */
+    TL_ASSERT(memtable_is_frozen(memtable));
+    TL_ASSERT(memtable_first(memtable) == table->state.index);
+    TL_ASSERT(memtable_final(memtable)->index > table->state.index); /* (1) */
+    if (table->latched != TL_OK) {                                   /* (2) */
         tl_fault_set(out_fault, table->dir, table->group, 0, "an earlier flush failed");
         return table->latched;
     }
     (void)table_map_set_current(&table->map);
-    table->latched = flush_steps(table, generation, out_fault);
+    table->latched = flush_steps(table, memtable, out_fault);
     (void)table_map_set_current(NULL);
     if (table->latched != TL_OK) {
         return table->latched;
     }
-    table->state = *generation_final(generation);
+    table->state = *memtable_final(memtable);
     reserve_blocks(table);
     return TL_OK;
 }
@@ -757,7 +757,7 @@ static enum tl_err check_row(const struct table_reader *reader, struct bytes env
     }
     struct row_header header;
     enum tl_err err = row_decode(value, true, &header);
-    if (err == TL_OK && is_whole && !row_value_is_right(value, &header)) err = TL_ERR_CORRUPT;
+    if (err == TL_OK && is_whole && !row_value_is_valid(value, &header)) err = TL_ERR_CORRUPT;
     if (err != TL_OK) {
         tl_fault_set(out_fault, reader->table->dir, reader->table->group, reader->index,
                      "the row of a key of %zu bytes (checksum %016llx): %s", env_key.count - 1,

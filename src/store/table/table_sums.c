@@ -49,7 +49,7 @@ static enum tl_err add_row(struct table_sums *sums, struct bytes env_key, struct
     if (env_key.count < 2 || env_key.count > 1 + KEY_BYTES_MAX) {
         return fail(TL_ERR_CORRUPT, "a row has no key, or one that is too long", out_reason);
     }
-    if (!row_value_is_right(value, &header)) {
+    if (!row_value_is_valid(value, &header)) {
         return fail(TL_ERR_CORRUPT, "a row's value fails its checksum", out_reason);
     }
     sums->rows_count++;
@@ -97,7 +97,7 @@ static enum tl_err add_queue_item(struct table_sums *sums, struct bytes env_key,
 static enum tl_err add_index_item(struct table_sums *sums, struct bytes env_key, struct bytes value,
                                   const char **out_reason)
 {
-    if (value.count != INDEX_ITEM_BYTES || !env_key_is_right(env_key, value)) {
+    if (value.count != INDEX_ITEM_BYTES || !env_key_is_valid(env_key, value)) {
         return fail(TL_ERR_CORRUPT, "a deadline or the key of a lease fails its check", out_reason);
     }
     sums->deadlines_count += env_key.data[0] == ENV_KEY_DEADLINE;

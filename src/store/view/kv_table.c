@@ -2,7 +2,7 @@
  *
  * No pin is needed: apply runs on the only thread that changes views, and views_flushed() asserts
  * that no batch is open. The transaction of a batch may be older or newer than the last flush that
- * the view knows of; in both cases the rows that it does not see are in a generation of the view.
+ * the view knows of; in both cases the rows that it does not see are in a memtable of the view.
  *
  * Invariants:
  * (1) rows are read and written only within a batch
@@ -80,9 +80,9 @@ void kv_table_end(struct kv_table *table)
 enum tl_err kv_table_get(struct kv_table *table, struct bytes env_key, struct bytes *out_value)
 {
     TL_ASSERT(table->is_begun); /* (1) */
-    struct generation_version version;
+    struct memtable_version version;
     /* The active one is searched by its finger, because a put follows most lookups. */
-    bool is_found = generation_find_tip(views_active(table->views), env_key, &version) ||
+    bool is_found = memtable_find_tip(views_active(table->views), env_key, &version) ||
                     view_find(views_current(table->views), 1, env_key, UINT64_MAX, &version);
     if (!is_found) {
         return table_get(table->reader, env_key, out_value, &table->fault);
@@ -107,20 +107,20 @@ uint8_t *kv_table_put(struct kv_table *table, raft_index index, struct bytes env
 {
     TL_ASSERT(table->is_begun);                     /* (1) */
     TL_ASSERT(index > views_applied(table->views)); /* no reader sees it before it is published */
-    return generation_put(views_active(table->views), index, env_key, value_bytes, replaced_bytes,
-                          false);
+    return memtable_put(views_active(table->views), index, env_key, value_bytes, replaced_bytes,
+                        false);
 }
 
 void kv_table_delete(struct kv_table *table, raft_index index, struct bytes env_key)
 {
     TL_ASSERT(table->is_begun); /* (1) */
-    (void)generation_put(views_active(table->views), index, env_key, 0, 0, true);
+    (void)memtable_put(views_active(table->views), index, env_key, 0, 0, true);
 }
 
 void kv_table_publish(struct kv_table *table, raft_index index)
 {
     TL_ASSERT(table->is_begun); /* (1) */
-    generation_publish(views_active(table->views), index);
+    memtable_publish(views_active(table->views), index);
     views_publish(table->views, index);
 }
 

@@ -32,21 +32,21 @@ static bool has_previous(const struct event *event)
     struct row_header header;
     if (event->is_previous_dropped) return false;
     return event->previous.count == 0 || (row_decode(event->previous, true, &header) == TL_OK &&
-                                          row_value_is_right(event->previous, &header));
+                                          row_value_is_valid(event->previous, &header));
 }
 
 static enum tl_err undo_event(struct revision_scan *scan, const struct event *event)
 {
     if (!bytes_are_within(event->key, rest_start(scan), scan->end)) return TL_OK;
-    if (scan->undo == NULL) scan->undo = generation_create(0);
-    struct generation_version version;
-    if (generation_find_tip(scan->undo, event->key, &version)) return TL_OK;
+    if (scan->undo == NULL) scan->undo = memtable_create(0);
+    struct memtable_version version;
+    if (memtable_find_tip(scan->undo, event->key, &version)) return TL_OK;
     if (!has_previous(event)) return TL_ERR_COMPACTED;
     struct bytes row = event->previous;
-    raft_index index = generation_last(scan->undo) + 1;
-    uint8_t *copy = generation_put(scan->undo, index, event->key, row.count, 0, row.count == 0);
+    raft_index index = memtable_last(scan->undo) + 1;
+    uint8_t *copy = memtable_put(scan->undo, index, event->key, row.count, 0, row.count == 0);
     if (row.count > 0) memcpy(copy, row.data, row.count);
-    generation_publish(scan->undo, index);
+    memtable_publish(scan->undo, index);
     return TL_OK;
 }
 
@@ -77,7 +77,7 @@ static enum tl_err undo_events(struct slice *slice, struct history *history, uin
     return TL_OK;
 }
 
-static bool on_undone(void *context, struct bytes key, const struct generation_version *version)
+static bool on_undone(void *context, struct bytes key, const struct memtable_version *version)
 {
     struct slice *slice = context;
     if (bytes_equal(key, last_of(slice->scan))) return true;
@@ -91,7 +91,7 @@ static void find_undone(struct slice *slice)
     const struct revision_scan *scan = slice->scan;
     slice->undone_key = bytes_make(NULL, 0);
     if (scan->undo == NULL) return;
-    generation_walk(scan->undo, rest_start(scan), generation_last(scan->undo), on_undone, slice);
+    memtable_walk(scan->undo, rest_start(scan), memtable_last(scan->undo), on_undone, slice);
 }
 
 /* ---- rows ---- */
@@ -173,10 +173,10 @@ enum tl_err revision_scan_run(struct revision_scan *scan, struct view_reader *re
 
 size_t revision_scan_bytes(const struct revision_scan *scan)
 {
-    return scan->undo != NULL ? generation_bytes(scan->undo) : 0;
+    return scan->undo != NULL ? memtable_bytes(scan->undo) : 0;
 }
 
 void revision_scan_deinit(struct revision_scan *scan)
 {
-    generation_destroy(TL_TAKE(&scan->undo));
+    memtable_destroy(TL_TAKE(&scan->undo));
 }

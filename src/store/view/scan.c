@@ -135,7 +135,7 @@ static bool take_row(struct walk_state *state, struct bytes key, struct bytes ro
     struct bytes value = {0};
     if (!page->has_no_values) {
         value = row_value(row, &header);
-        if (!row_value_is_right(row, &header)) state->err = TL_ERR_CORRUPT;
+        if (!row_value_is_valid(row, &header)) state->err = TL_ERR_CORRUPT;
         if (state->err != TL_OK) return false;
     }
     state->bytes += key.count + value.count;

@@ -8,24 +8,24 @@
  *
  * The order of a read. Let the pinned view have base B, let R be the applied index that the reader
  * takes, and F the index of its table transaction.
- *   - Pin before R. With R first, entries R+1 ... F may be flushed and their generation dropped
+ *   - Pin before R. With R first, entries R+1 ... F may be flushed and their memtable dropped
  *     before the pin; the table then shows them to a reader at R.
- *   - The view is still current after R was taken. A freeze in between starts a generation that the
+ *   - The view is still current after R was taken. A freeze in between starts a memtable that the
  *     pinned view does not contain. If R is in it, all entries above the freeze would be missing.
  *     A freeze publishes its view before any later entry is published, so a reader that took such
  *     an R sees the new view pointer here.
- *   - The transaction after the pin. In the other order a flush in between drops a generation that
+ *   - The transaction after the pin. In the other order a flush in between drops a memtable that
  *     the transaction does not see yet: its rows are in neither. In this order F >= B, because the
  *     view was published after the flush up to B had committed.
  *   - F <= R. Otherwise a flush that committed since R was taken shows entries above R, but only
- *     those whose keys have no version in the pinned generations: parts of transactions.
- * With B <= F <= R every version in (F, R] is in a pinned generation, and every one up to F is in
+ *     those whose keys have no version in the pinned memtables: parts of transactions.
+ * With B <= F <= R every version in (F, R] is in a pinned memtable, and every one up to F is in
  * the table (those above B in both).
  *
- * The loop ends because a round is repeated only if the writer froze or flushed a whole generation
+ * The loop ends because a round is repeated only if the writer froze or flushed a whole memtable
  * between two neighbouring steps of it.
  *
- * An install replaces the table and all generations: it publishes the view first, then `applied`. A
+ * An install replaces the table and all memtables: it publishes the view first, then `applied`. A
  * reader between the two sees the new view with an R below its base. It reads at the base then,
  * because that view contains all entries up to there. The other order would show the old table as
  * the state at the new index.
@@ -35,8 +35,8 @@
  * exchanged the pointer for NULL owns the transaction.
  *
  * Invariants:
- * (1) base <= final indexes of the frozen generations, which rise, <= applied
- * (2) the generations of a view are adjacent: each begins where the next older one ended, the
+ * (1) base <= final indexes of the frozen memtables, which rise, <= applied
+ * (2) the memtables of a view are adjacent: each begins where the next older one ended, the
  *     oldest at base; only the newest is active
  * (3) a table is retired when no view refers to it; from then on no new reader of it is created
  * (4) the current view refers to the table in use
@@ -49,7 +49,7 @@
 #include <stdatomic.h>
 #include <stdlib.h>
 
-#include "../memtable/generation_internal.h"
+#include "../memtable/memtable_internal.h"
 #include "../table/table_internal.h"
 
 #define VIEW_BEGIN_TRIES_MAX 1000u
@@ -99,15 +99,15 @@ static void at_step(int step)
 
 static void view_check(const struct view *view, raft_index applied)
 {
-    TL_ASSERT(view->generations_count >= 1); /* (2) */
-    TL_ASSERT(view->generations_count <= VIEW_GENERATIONS_MAX);
-    TL_ASSERT(view->use->views_count > 0);                       /* (3) */
-    TL_ASSERT(generation_last(view->generations[0]) <= applied); /* (1) */
+    TL_ASSERT(view->memtables_count >= 1); /* (2) */
+    TL_ASSERT(view->memtables_count <= VIEW_MEMTABLES_MAX);
+    TL_ASSERT(view->use->views_count > 0);                   /* (3) */
+    TL_ASSERT(memtable_last(view->memtables[0]) <= applied); /* (1) */
     raft_index from = view->base;
-    for (uint32_t i = view->generations_count; i-- > 0;) { /* (2) */
-        TL_ASSERT(generation_first(view->generations[i]) == from);
-        TL_ASSERT(generation_is_frozen(view->generations[i]) == (i > 0));
-        from = generation_last(view->generations[i]);
+    for (uint32_t i = view->memtables_count; i-- > 0;) { /* (2) */
+        TL_ASSERT(memtable_first(view->memtables[i]) == from);
+        TL_ASSERT(memtable_is_frozen(view->memtables[i]) == (i > 0));
+        from = memtable_last(view->memtables[i]);
     }
 }
 
@@ -127,29 +127,29 @@ const struct view *views_current(const struct views *views)
     return atomic_load_explicit(&views->current, memory_order_relaxed);
 }
 
-/* A view of these generations over the table in use; acquires a reference of each. */
+/* A view of these memtables over the table in use; acquires a reference of each. */
 static struct view *view_create(const struct views *views, raft_index base,
-                                struct generation *const *generations, uint32_t generations_count)
+                                struct memtable *const *memtables, uint32_t memtables_count)
 {
-    TL_ASSERT(generations_count >= 1);
-    TL_ASSERT(generations_count <= VIEW_GENERATIONS_MAX);
+    TL_ASSERT(memtables_count >= 1);
+    TL_ASSERT(memtables_count <= VIEW_MEMTABLES_MAX);
     struct view *view = calloc(1, sizeof *view);
     TL_ASSERT(view != NULL);
     view->use = views->use;
     view->use->views_count++;
     view->base = base;
-    view->generations_count = generations_count;
-    for (uint32_t i = 0; i < generations_count; i++) {
-        generation_acquire(generations[i]);
-        view->generations[i] = generations[i];
+    view->memtables_count = memtables_count;
+    for (uint32_t i = 0; i < memtables_count; i++) {
+        memtable_acquire(memtables[i]);
+        view->memtables[i] = memtables[i];
     }
     return view;
 }
 
 static void view_destroy(struct views *views, struct view *view)
 {
-    for (uint32_t i = 0; i < view->generations_count; i++) {
-        generation_release(view->generations[i]);
+    for (uint32_t i = 0; i < view->memtables_count; i++) {
+        memtable_release(view->memtables[i]);
     }
     struct table_use *use = view->use;
     TL_ASSERT(use->views_count > 0);
@@ -169,11 +169,11 @@ static struct table_use *table_use_create(struct table *table)
     return use;
 }
 
-static struct generation *generation_over_table(const struct views *views, raft_index first)
+static struct memtable *memtable_over_table(const struct views *views, raft_index first)
 {
-    struct generation *generation = generation_create(first);
-    generation_set_leaf_pages(generation, table_leaf_pages(views_table(views)));
-    return generation;
+    struct memtable *memtable = memtable_create(first);
+    memtable_set_leaf_pages(memtable, table_leaf_pages(views_table(views)));
+    return memtable;
 }
 
 struct views *views_create(struct table *table)
@@ -188,7 +188,7 @@ struct views *views_create(struct table *table)
         atomic_init(&views->slots[i].idle, NULL);
         atomic_init(&views->slots[i].is_taken, false);
     }
-    struct generation *active = generation_over_table(views, base);
+    struct memtable *active = memtable_over_table(views, base);
     atomic_init(&views->current, view_create(views, base, &active, 1));
     atomic_init(&views->applied, base);
     view_check(views_current(views), base);
@@ -221,24 +221,24 @@ struct table *views_table(const struct views *views)
     return views->use->table;
 }
 
-struct generation *views_active(struct views *views)
+struct memtable *views_active(struct views *views)
 {
-    return views_current(views)->generations[0];
+    return views_current(views)->memtables[0];
 }
 
 uint32_t views_frozen_count(const struct views *views)
 {
-    return views_current(views)->generations_count - 1;
+    return views_current(views)->memtables_count - 1;
 }
 
-const struct generation *views_oldest_frozen(const struct views *views)
+const struct memtable *views_oldest_frozen(const struct views *views)
 {
     const struct view *view = views_current(views);
-    if (view->generations_count == 1) {
+    if (view->memtables_count == 1) {
         return NULL;
     }
-    const struct generation *oldest = view->generations[view->generations_count - 1];
-    TL_ASSERT(generation_is_frozen(oldest)); /* (2) */
+    const struct memtable *oldest = view->memtables[view->memtables_count - 1];
+    TL_ASSERT(memtable_is_frozen(oldest)); /* (2) */
     return oldest;
 }
 
@@ -261,32 +261,32 @@ static void views_replace(struct views *views, struct view *view)
 void views_freeze(struct views *views, const struct group_state *final, struct bytes conf)
 {
     const struct view *view = views_current(views);
-    struct generation *active = view->generations[0];
+    struct memtable *active = view->memtables[0];
     TL_ASSERT(views_frozen_count(views) < VIEW_FROZEN_MAX);
     TL_ASSERT(final->index == views_applied(views));
-    TL_ASSERT(final->index > generation_first(active));
+    TL_ASSERT(final->index > memtable_first(active));
 
-    generation_freeze(active, final, conf);
-    struct generation *next = generation_create(final->index);
-    generation_set_leaf_pages(next, generation_leaf_pages(active));
-    struct generation *generations[VIEW_GENERATIONS_MAX] = {next};
-    for (uint32_t i = 0; i < view->generations_count; i++) {
-        generations[1 + i] = view->generations[i];
+    memtable_freeze(active, final, conf);
+    struct memtable *next = memtable_create(final->index);
+    memtable_set_leaf_pages(next, memtable_leaf_pages(active));
+    struct memtable *memtables[VIEW_MEMTABLES_MAX] = {next};
+    for (uint32_t i = 0; i < view->memtables_count; i++) {
+        memtables[1 + i] = view->memtables[i];
     }
-    views_replace(views, view_create(views, view->base, generations, view->generations_count + 1));
+    views_replace(views, view_create(views, view->base, memtables, view->memtables_count + 1));
 }
 
 void views_flushed(struct views *views)
 {
     const struct view *view = views_current(views);
-    TL_ASSERT(view->generations_count > 1);
+    TL_ASSERT(view->memtables_count > 1);
     TL_ASSERT(views->applies_count == 0); /* its transaction may be older than the flush */
-    uint32_t left_count = view->generations_count - 1;
-    raft_index base = generation_final(view->generations[left_count])->index;
+    uint32_t left_count = view->memtables_count - 1;
+    raft_index base = memtable_final(view->memtables[left_count])->index;
     TL_ASSERT(table_state(views_table(views))->index == base);
 
-    generation_set_leaf_pages(view->generations[0], table_leaf_pages(views_table(views)));
-    views_replace(views, view_create(views, base, view->generations, left_count));
+    memtable_set_leaf_pages(view->memtables[0], table_leaf_pages(views_table(views)));
+    views_replace(views, view_create(views, base, view->memtables, left_count));
 }
 
 void views_install(struct views *views, struct table *table)
@@ -297,7 +297,7 @@ void views_install(struct views *views, struct table *table)
     TL_ASSERT(views->kv_tables_count == 0);
 
     views->use = table_use_create(table);
-    struct generation *active = generation_over_table(views, index);
+    struct memtable *active = memtable_over_table(views, index);
     struct view *view = view_create(views, index, &active, 1);
     view_check(view, index);
     views_exchange(views, view);
@@ -345,7 +345,7 @@ struct table *views_take_retired(struct views *views)
 void views_publish(struct views *views, raft_index index)
 {
     TL_ASSERT(index > views_applied(views));
-    TL_ASSERT(index == generation_last(views_active(views)));
+    TL_ASSERT(index == memtable_last(views_active(views)));
     atomic_store_explicit(&views->applied, index, memory_order_release);
 }
 
@@ -564,11 +564,11 @@ void view_end(struct view_reader *reader)
 }
 
 bool view_find(const struct view *view, uint32_t first, struct bytes env_key, raft_index at,
-               struct generation_version *out_version)
+               struct memtable_version *out_version)
 {
-    TL_ASSERT(first <= view->generations_count);
-    for (uint32_t i = first; i < view->generations_count; i++) {
-        if (generation_find(view->generations[i], env_key, at, out_version)) {
+    TL_ASSERT(first <= view->memtables_count);
+    for (uint32_t i = first; i < view->memtables_count; i++) {
+        if (memtable_find(view->memtables[i], env_key, at, out_version)) {
             return true;
         }
     }
@@ -579,7 +579,7 @@ enum tl_err view_get(struct view_reader *reader, struct bytes env_key, struct by
                      struct tl_fault *out_fault)
 {
     TL_ASSERT(reader->view != NULL); /* (6) */
-    struct generation_version version;
+    struct memtable_version version;
     if (view_find(reader->view, 0, env_key, reader->applied, &version)) {
         if (version.value.data == NULL) {
             return TL_ERR_NOT_FOUND;
@@ -595,7 +595,7 @@ enum tl_err view_get_header(struct view_reader *reader, struct bytes env_key,
 {
     TL_ASSERT(reader->view != NULL); /* (6) */
     TL_ASSERT(env_key.data[0] == ENV_KEY_ROW);
-    struct generation_version version;
+    struct memtable_version version;
     struct bytes row;
     if (view_find(reader->view, 0, env_key, reader->applied, &version)) {
         if (version.value.data == NULL) return TL_ERR_NOT_FOUND;

@@ -8,21 +8,21 @@
 
 #include "trilith/store/view.h"
 
-#define VIEW_GENERATIONS_MAX (1u + VIEW_FROZEN_MAX)
+#define VIEW_MEMTABLES_MAX (1u + VIEW_FROZEN_MAX)
 
-/* Constant once published, except that versions are added to the active generation. */
+/* Constant once published, except that versions are added to the active memtable. */
 struct view {
     struct table_use *use; /* the table; lives as long as a view refers to it */
-    raft_index base;       /* of the last flushed generation */
-    uint32_t generations_count;
-    struct generation *generations[VIEW_GENERATIONS_MAX]; /* newest first; [0] active */
+    raft_index base;       /* of the last flushed memtable */
+    uint32_t memtables_count;
+    struct memtable *memtables[VIEW_MEMTABLES_MAX]; /* newest first; [0] active */
     struct view *retired_next;
 };
 
 const struct view *views_current(const struct views *views);
 struct table *views_table(const struct views *views);
 
-/* Between the two calls no generation may be dropped from the view, because apply has an open
+/* Between the two calls no memtable may be dropped from the view, because apply has an open
  * transaction that does not see a later flush. */
 void views_apply_begin(struct views *views);
 void views_apply_end(struct views *views);
@@ -42,9 +42,9 @@ TL_MUST_CHECK enum tl_err view_walk_at(const struct view *view, struct table_rea
                                        view_on_item on_item, void *context,
                                        struct tl_fault *out_fault);
 
-/* The newest version <= at in the view's generations from number `first` on. false: none of them
+/* The newest version <= at in the view's memtables from number `first` on. false: none of them
  * has the key. */
 bool view_find(const struct view *view, uint32_t first, struct bytes env_key, raft_index at,
-               struct generation_version *out_version);
+               struct memtable_version *out_version);
 
 #endif

@@ -1,20 +1,20 @@
-/* view_walk.c - the keys of a view in order: generations and table merged.
+/* view_walk.c - the keys of a view in order: memtables and table merged.
  *
  * There is a cursor in each of them. The next key is the smallest one at a cursor, or the largest
- * one when walking backwards. If several cursors are at it, the newest generation's version counts,
+ * one when walking backwards. If several cursors are at it, the newest memtable's version counts,
  * and all of them advance.
  */
 
 #include "view_internal.h"
 
-#include "../memtable/generation_internal.h"
+#include "../memtable/memtable_internal.h"
 #include "../table/table_internal.h"
 
 struct walk {
     bool is_reverse;
-    uint32_t generations_count;
-    struct generation_cursor generations[VIEW_GENERATIONS_MAX]; /* newest first */
-    bool is_there[VIEW_GENERATIONS_MAX];
+    uint32_t memtables_count;
+    struct memtable_cursor memtables[VIEW_MEMTABLES_MAX]; /* newest first */
+    bool is_there[VIEW_MEMTABLES_MAX];
     struct table_cursor table;
 };
 
@@ -30,8 +30,8 @@ static bool next_key(const struct walk *walk, struct bytes *out_key)
 {
     bool is_any = walk->table.is_there;
     if (is_any) *out_key = walk->table.env_key;
-    for (uint32_t i = 0; i < walk->generations_count; i++) {
-        const struct generation_cursor *cursor = &walk->generations[i];
+    for (uint32_t i = 0; i < walk->memtables_count; i++) {
+        const struct memtable_cursor *cursor = &walk->memtables[i];
         if (walk->is_there[i] && (!is_any || comes_before(walk, cursor->env_key, *out_key))) {
             *out_key = cursor->env_key;
             is_any = true;
@@ -41,20 +41,20 @@ static bool next_key(const struct walk *walk, struct bytes *out_key)
 }
 
 /* Takes the value of `key`, which is at a cursor, and advances all cursors that are at it.
- * *out_value has no data when the key is deleted. It stays valid, because generations and the map
+ * *out_value has no data when the key is deleted. It stays valid, because memtables and the map
  * do not move in memory. */
 static enum tl_err take_key(struct walk *walk, struct bytes key, struct bytes *out_value,
                             struct tl_fault *out_fault)
 {
     bool is_taken = false;
-    for (uint32_t i = 0; i < walk->generations_count; i++) {
-        struct generation_cursor *cursor = &walk->generations[i];
+    for (uint32_t i = 0; i < walk->memtables_count; i++) {
+        struct memtable_cursor *cursor = &walk->memtables[i];
         if (!walk->is_there[i] || !bytes_equal(cursor->env_key, key)) {
             continue;
         }
         if (!is_taken) *out_value = cursor->version.value;
         is_taken = true;
-        walk->is_there[i] = generation_cursor_next(cursor);
+        walk->is_there[i] = memtable_cursor_next(cursor);
     }
     if (!walk->table.is_there || !bytes_equal(walk->table.env_key, key)) {
         TL_ASSERT(is_taken); /* next_key() has found it at a cursor */
@@ -69,15 +69,15 @@ enum tl_err view_walk_at(const struct view *view, struct table_reader *table, ra
                          struct tl_fault *out_fault)
 {
     TL_ASSERT(!is_reverse || start.count > 0); /* no key is before the empty one */
-    TL_ASSERT(view->generations_count <= VIEW_GENERATIONS_MAX);
-    struct walk walk = {.is_reverse = is_reverse, .generations_count = view->generations_count};
+    TL_ASSERT(view->memtables_count <= VIEW_MEMTABLES_MAX);
+    struct walk walk = {.is_reverse = is_reverse, .memtables_count = view->memtables_count};
     enum tl_err err = table_cursor_open(&walk.table, table, start, is_reverse, out_fault);
     if (err != TL_OK) {
         return err;
     }
-    for (uint32_t i = 0; i < view->generations_count; i++) {
-        walk.is_there[i] = generation_cursor_seek(&walk.generations[i], view->generations[i], start,
-                                                  is_reverse, at);
+    for (uint32_t i = 0; i < view->memtables_count; i++) {
+        walk.is_there[i] =
+            memtable_cursor_seek(&walk.memtables[i], view->memtables[i], start, is_reverse, at);
     }
     struct bytes key;
     bool is_wanted = true;

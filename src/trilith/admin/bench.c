@@ -92,11 +92,12 @@ static int measure(const struct cli *cli, const struct load_settings *load)
 static bool check_rights(const struct cli *cli, const char *prefix)
 {
     if (cli->credentials == NULL) return true;
-    struct trilith_answer answer;
-    enum trilith_status status = trilith_delete(cli->client, prefix, strlen(prefix), NULL, &answer);
-    bool is_denied = cli_is_denied(&answer);
-    if (is_denied) (void)cli_report(&answer, status, "bench: keys below trilith-bench/");
-    trilith_answer_clear(&answer);
+    struct trilith_response response;
+    enum trilith_status status =
+        trilith_delete(cli->client, prefix, strlen(prefix), NULL, &response);
+    bool is_denied = cli_is_denied(&response);
+    if (is_denied) (void)cli_report(&response, status, "bench: keys below trilith-bench/");
+    trilith_response_clear(&response);
     return !is_denied;
 }
 

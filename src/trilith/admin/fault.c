@@ -63,20 +63,21 @@ int cli_fault(struct cli *cli)
     const void *body = command.body[0] != '\0' ? command.body : NULL;
     bool is_write = strcmp(command.method, "GET") != 0;
     uint64_t begin_ms = clock_ms();
-    struct trilith_answer answer;
-    enum trilith_status status = trilith_request(client, command.method, command.path, body,
-                                                 strlen(command.body), headers, is_write, &answer);
-    bool is_cut_off = status == TRILITH_UNKNOWN && answer.http_status == 0 &&
+    struct trilith_response response;
+    enum trilith_status status =
+        trilith_request(client, command.method, command.path, body, strlen(command.body), headers,
+                        is_write, &response);
+    bool is_cut_off = status == TRILITH_UNKNOWN && response.http_status == 0 &&
                       clock_ms() - begin_ms < cli->timeout_ms;
     int code = TRILITH_OK;
     if (command.ends_process && is_cut_off) {
         print_text(cli, "The process died");
     } else if (status == TRILITH_OK) {
-        print_text(cli, answer.body != NULL ? (const char *)answer.body : "");
+        print_text(cli, response.body != NULL ? (const char *)response.body : "");
     } else {
-        code = cli_report(&answer, status, cli->args[0]);
+        code = cli_report(&response, status, cli->args[0]);
     }
-    trilith_answer_clear(&answer);
+    trilith_response_clear(&response);
     trilith_client_destroy(client);
     return code;
 }

@@ -89,17 +89,17 @@ static void print_checked(const struct checked *nodes, uint32_t nodes_count)
 /* Nothing is heard from a node until it has read its whole log: one that answers at all is found
  * first, and is then given all the time. */
 static json_t *verify_some_node(const struct cli *cli, struct trilith_client *client,
-                                struct trilith_answer *answer, enum trilith_status *out_status)
+                                struct trilith_response *response, enum trilith_status *out_status)
 {
-    trilith_client_set_silence(client, PROBE_TIMEOUT_MS / 1000);
-    json_t *root = cli_get_json(client, "/v1/status", answer, out_status);
+    trilith_client_set_idle_timeout(client, PROBE_TIMEOUT_MS / 1000);
+    json_t *root = cli_get_json(client, "/v1/status", response, out_status);
     if (root == NULL) return NULL;
     json_decref(root);
-    trilith_answer_clear(answer);
+    trilith_response_clear(response);
     char path[PATH_BYTES];
     verify_path(cli, path);
-    trilith_client_set_silence(client, verify_timeout_ms(cli) / 1000);
-    return cli_get_json(client, path, answer, out_status);
+    trilith_client_set_idle_timeout(client, verify_timeout_ms(cli) / 1000);
+    return cli_get_json(client, path, response, out_status);
 }
 
 static int verify_one(struct cli *cli)
@@ -110,24 +110,24 @@ static int verify_one(struct cli *cli)
         return TRILITH_ERROR;
     }
     trilith_client_set_cluster(client, cli->identity.cluster_id);
-    struct trilith_answer answer;
+    struct trilith_response response;
     enum trilith_status status;
-    json_t *result = verify_some_node(cli, client, &answer, &status);
+    json_t *result = verify_some_node(cli, client, &response, &status);
     trilith_client_destroy(client);
     int code = TRILITH_OK;
     if (result == NULL) {
-        code = cli_report(&answer, status, "log verify");
+        code = cli_report(&response, status, "log verify");
     } else if (cli->format != CLI_FORMAT_JSON) {
         struct checked node = {.client = NULL};
-        (void)snprintf(node.address, sizeof node.address, "%s", answer.node);
+        (void)snprintf(node.address, sizeof node.address, "%s", response.node);
         take_result(&node, result);
         print_checked(&node, 1);
     } else {
-        (void)printf("%s", (const char *)answer.body);
+        (void)printf("%s", (const char *)response.body);
     }
     if (result != NULL && !json_is_true(json_object_get(result, "ok"))) code = TRILITH_ERROR;
     json_decref(result);
-    trilith_answer_clear(&answer);
+    trilith_response_clear(&response);
     return code;
 }
 
@@ -144,15 +144,15 @@ static void check_node(const struct cli *cli, struct checked *node, const struct
     if (node->client == NULL) return;
     char path[PATH_BYTES];
     verify_path(cli, path);
-    struct trilith_answer answer;
-    json_t *result = cli_get_json(node->client, path, &answer, &node->status);
+    struct trilith_response response;
+    json_t *result = cli_get_json(node->client, path, &response, &node->status);
     if (result != NULL) {
         take_result(node, result);
     } else if (!is_sharded || node->status != TRILITH_NOT_FOUND) {
-        (void)cli_report(&answer, node->status, address);
-        (void)snprintf(node->message, sizeof node->message, "%s", answer.message);
+        (void)cli_report(&response, node->status, address);
+        (void)snprintf(node->message, sizeof node->message, "%s", response.message);
     }
-    trilith_answer_clear(&answer);
+    trilith_response_clear(&response);
 }
 
 /* The hash of an entry; false: the node does not say. */
@@ -162,16 +162,16 @@ static bool hash_at(const struct cli *cli, const struct checked *node, uint64_t 
     char path[PATH_BYTES];
     (void)snprintf(path, sizeof path, "/v1/log?group=%" PRId64 "&from=%" PRIu64 "&limit=1",
                    cli->group, index);
-    struct trilith_answer answer;
+    struct trilith_response response;
     enum trilith_status status;
-    json_t *page = cli_get_json(node->client, path, &answer, &status);
+    json_t *page = cli_get_json(node->client, path, &response, &status);
     const json_t *block = json_array_get(json_object_get(page, "blocks"), 0);
     bool is_there = block != NULL && cli_json_number(block, "index") == index;
     if (is_there) {
         (void)snprintf(out_hash, HASH_TEXT_BYTES, "%s", cli_json_text(block, "hash"));
     }
     json_decref(page);
-    trilith_answer_clear(&answer);
+    trilith_response_clear(&response);
     return is_there;
 }
 

@@ -91,11 +91,11 @@ static json_t *get_page(struct cli *cli, uint64_t from, uint64_t limit, int *out
     if (from != 0) {
         (void)snprintf(path + count, sizeof path - (size_t)count, "&from=%" PRIu64, from);
     }
-    struct trilith_answer answer;
+    struct trilith_response response;
     enum trilith_status status;
-    json_t *page = cli_get_json(cli->client, path, &answer, &status);
-    if (page == NULL) *out_code = cli_report(&answer, status, "log show");
-    trilith_answer_clear(&answer);
+    json_t *page = cli_get_json(cli->client, path, &response, &status);
+    if (page == NULL) *out_code = cli_report(&response, status, "log show");
+    trilith_response_clear(&response);
     return page;
 }
 

@@ -25,16 +25,17 @@ static void pause_between_polls(void)
 
 /* Returns the JSON of the response, or NULL. All three requests may be repeated without harm. */
 static json_t *post(struct trilith_client *client, const char *path, const char *body,
-                    struct trilith_answer *answer, enum trilith_status *out_status)
+                    struct trilith_response *response, enum trilith_status *out_status)
 {
     static const struct trilith_header headers[] = {{"Content-Type", "application/json"},
                                                     {NULL, NULL}};
-    *out_status = trilith_request(client, "POST", path, body, strlen(body), headers, false, answer);
+    *out_status =
+        trilith_request(client, "POST", path, body, strlen(body), headers, false, response);
     if (*out_status != TRILITH_OK) return NULL;
-    json_t *root = json_loadb((const char *)answer->body, answer->body_bytes, 0, NULL);
+    json_t *root = json_loadb((const char *)response->body, response->body_bytes, 0, NULL);
     if (root == NULL) {
         *out_status = TRILITH_ERROR;
-        (void)snprintf(answer->message, sizeof answer->message, "the response is not JSON");
+        (void)snprintf(response->message, sizeof response->message, "the response is not JSON");
     }
     return root;
 }
@@ -46,17 +47,17 @@ int cli_upgrade(struct cli *cli)
     static const char verb[] = "upgrade finish";
     int code = cli_check_endpoints(cli, verb);
     if (code != TRILITH_OK) return code;
-    struct trilith_answer answer;
+    struct trilith_response response;
     enum trilith_status status;
-    json_t *root = post(cli->client, "/v1/cluster/upgrade", "{}", &answer, &status);
-    if (root == NULL && answer.http_status == 404) {
+    json_t *root = post(cli->client, "/v1/cluster/upgrade", "{}", &response, &status);
+    if (root == NULL && response.http_status == 404) {
         (void)fprintf(stderr,
                       "trilith: %s: every member must run the new version, but %s runs an older "
                       "one\n",
                       verb, trilith_client_endpoint(cli->client));
         code = TRILITH_ERROR;
     } else if (root == NULL) {
-        code = cli_report(&answer, answer.http_status == 409 ? TRILITH_ERROR : status, verb);
+        code = cli_report(&response, response.http_status == 409 ? TRILITH_ERROR : status, verb);
     } else if (cli->format == CLI_FORMAT_JSON) {
         cli_print_json(root);
     } else if (json_is_true(json_object_get(root, "changed"))) {
@@ -67,7 +68,7 @@ int cli_upgrade(struct cli *cli)
         (void)printf("The cluster already uses formats %llu.\n", cli_json_number(root, "formats"));
     }
     json_decref(root);
-    trilith_answer_clear(&answer);
+    trilith_response_clear(&response);
     return code;
 }
 
@@ -94,9 +95,9 @@ static void fail(struct job *job, const char *reason)
 /* Like post(), but a lack of free space is final. The library would retry that refusal until the
  * timeout, because it expects another leader. */
 static json_t *post_to_member(const struct cli *cli, const char *endpoint, const char *path,
-                              const char *body, struct trilith_answer *answer)
+                              const char *body, struct trilith_response *response)
 {
-    *answer = (struct trilith_answer){.message = "out of memory"};
+    *response = (struct trilith_response){.message = "out of memory"};
     struct trilith_client *client = cli_connect(cli, endpoint, cli->timeout_ms);
     if (client == NULL) return NULL;
     trilith_client_set_single_attempt(client);
@@ -104,8 +105,8 @@ static json_t *post_to_member(const struct cli *cli, const char *endpoint, const
     enum trilith_status status;
     json_t *root;
     do {
-        root = post(client, path, body, answer, &status);
-    } while (answer->http_status != 507 && retry_again(&retry, status, answer));
+        root = post(client, path, body, response, &status);
+    } while (response->http_status != 507 && retry_again(&retry, status, response));
     trilith_client_destroy(client);
     return root;
 }
@@ -126,29 +127,29 @@ static void job_begin(const struct cli *cli, const struct cli_member *member, co
         fail(out_job, "the node runs an older version");
         return;
     }
-    struct trilith_answer answer;
-    json_t *root = post_to_member(cli, member->endpoint, path, body, &answer);
+    struct trilith_response response;
+    json_t *root = post_to_member(cli, member->endpoint, path, body, &response);
     out_job->number = cli_json_number(root, "number");
-    if (root == NULL && answer.code[0] != '\0') {
-        (void)snprintf(out_job->error, sizeof out_job->error, "%s (%s)", answer.message,
-                       answer.code);
+    if (root == NULL && response.code[0] != '\0') {
+        (void)snprintf(out_job->error, sizeof out_job->error, "%s (%s)", response.message,
+                       response.code);
     } else if (root == NULL) {
-        fail(out_job, answer.message);
+        fail(out_job, response.message);
     }
     json_decref(root);
-    trilith_answer_clear(&answer);
+    trilith_response_clear(&response);
 }
 
 /* Reads the node's status again, and returns whether the job has not failed. */
 static bool job_poll(struct job *job)
 {
     if (has_failed(job)) return false;
-    struct trilith_answer answer;
+    struct trilith_response response;
     enum trilith_status status;
-    json_t *root = cli_get_json(job->client, "/v1/status", &answer, &status);
+    json_t *root = cli_get_json(job->client, "/v1/status", &response, &status);
     const char *stopped = "the node has stopped responding; its log says whether it found damage";
-    if (root == NULL) fail(job, cli_is_denied(&answer) ? answer.message : stopped);
-    trilith_answer_clear(&answer);
+    if (root == NULL) fail(job, cli_is_denied(&response) ? response.message : stopped);
+    trilith_response_clear(&response);
     if (root == NULL) return false;
     if (cli_json_number(root, "uptime_s") < cli_json_number(job->status, "uptime_s"))
         fail(job, "the node has restarted");
@@ -201,17 +202,17 @@ static bool report_scrub(const struct cli *cli, const struct job *job, json_t *r
     long long repaired = count_since_start(job, "tables_repaired");
     uint64_t repairing = cli_groups_with_table(job->status, "repairing");
     uint64_t waiting = cli_groups_with_table(job->status, "damaged");
-    bool is_sound = !has_failed(job) && found == 0 && (repairing | waiting) == 0;
+    bool is_healthy = !has_failed(job) && found == 0 && (repairing | waiting) == 0;
     if (cli->format == CLI_FORMAT_JSON) {
         (void)json_array_append_new(
             results,
-            json_pack("{s:s, s:b, s:I, s:I, s:o, s:o, s:s?}", "address", address, "ok", is_sound,
+            json_pack("{s:s, s:b, s:I, s:I, s:o, s:o, s:s?}", "address", address, "ok", is_healthy,
                       "found", (json_int_t)found, "repaired", (json_int_t)repaired, "repairing",
                       cli_group_array(repairing), "without_sound_peer", cli_group_array(waiting),
                       "error", has_failed(job) ? job->error : NULL));
     } else if (has_failed(job)) {
         (void)printf("%s: not checked: %s.\n", address, job->error);
-    } else if (is_sound) {
+    } else if (is_healthy) {
         (void)printf("%s: no damage.\n", address);
     } else {
         (void)printf("%s: %lld damaged table%s found, %lld repaired, %d being repaired, %d waiting "
@@ -219,7 +220,7 @@ static bool report_scrub(const struct cli *cli, const struct job *job, json_t *r
                      address, found, found == 1 ? "" : "s", repaired,
                      __builtin_popcountll(repairing), __builtin_popcountll(waiting));
     }
-    return is_sound;
+    return is_healthy;
 }
 
 static int scrub_members(const struct cli *cli, const struct cli_survey *survey)

@@ -21,17 +21,17 @@ bool cli_rights_add(struct cli_rights *rights, bool is_write, const char *prefix
 }
 
 /* Returns the document of a response, and clears the response. After an error it returns NULL. */
-static json_t *take_document(struct trilith_answer *answer, enum trilith_status status,
+static json_t *take_document(struct trilith_response *response, enum trilith_status status,
                              const char *verb, int *out_code)
 {
     json_t *root = NULL;
     if (status == TRILITH_OK) {
-        root = json_loadb((const char *)answer->body, answer->body_bytes, JSON_ALLOW_NUL, NULL);
-        (void)snprintf(answer->message, sizeof answer->message, "the response is not JSON");
+        root = json_loadb((const char *)response->body, response->body_bytes, JSON_ALLOW_NUL, NULL);
+        (void)snprintf(response->message, sizeof response->message, "the response is not JSON");
         status = TRILITH_ERROR;
     }
-    *out_code = root != NULL ? TRILITH_OK : cli_report(answer, status, verb);
-    trilith_answer_clear(answer);
+    *out_code = root != NULL ? TRILITH_OK : cli_report(response, status, verb);
+    trilith_response_clear(response);
     return root;
 }
 
@@ -79,12 +79,12 @@ static int add(const struct cli *cli, const char *name)
         (void)fprintf(stderr, "trilith: token add: a prefix must be text in UTF-8\n");
         return TRILITH_USAGE;
     }
-    struct trilith_answer answer;
+    struct trilith_response response;
     enum trilith_status status =
-        trilith_request_once(cli->client, "POST", PATH, body, strlen(body), headers, &answer);
+        trilith_request_once(cli->client, "POST", PATH, body, strlen(body), headers, &response);
     free(body);
     int code;
-    json_t *root = take_document(&answer, status, "token add", &code);
+    json_t *root = take_document(&response, status, "token add", &code);
     if (code == TRILITH_UNKNOWN) {
         (void)fprintf(stderr,
                       "trilith: token add: if `trilith token list` shows %s, remove it and add it "
@@ -110,11 +110,11 @@ static int remove_token(const struct cli *cli, const char *name)
 {
     char path[sizeof PATH + 1 + TOKEN_NAME_BYTES_MAX];
     (void)snprintf(path, sizeof path, PATH "/%s", name); /* A valid name needs no escapes. */
-    struct trilith_answer answer;
+    struct trilith_response response;
     enum trilith_status status =
-        trilith_request_once(cli->client, "DELETE", path, NULL, 0, NULL, &answer);
+        trilith_request_once(cli->client, "DELETE", path, NULL, 0, NULL, &response);
     int code;
-    json_t *root = take_document(&answer, status, "token remove", &code);
+    json_t *root = take_document(&response, status, "token remove", &code);
     if (code == TRILITH_UNKNOWN) {
         (void)fprintf(stderr, "trilith: token remove: the token may still be valid; repeat the "
                               "command until it exits with 0 or with 3 (not found)\n");
@@ -174,11 +174,11 @@ static void print_tokens(const json_t *tokens)
 
 static int list(const struct cli *cli)
 {
-    struct trilith_answer answer;
+    struct trilith_response response;
     enum trilith_status status =
-        trilith_request(cli->client, "GET", PATH, NULL, 0, NULL, false, &answer);
+        trilith_request(cli->client, "GET", PATH, NULL, 0, NULL, false, &response);
     int code;
-    json_t *root = take_document(&answer, status, "token list", &code);
+    json_t *root = take_document(&response, status, "token list", &code);
     if (root == NULL) return code;
     if (cli->format != CLI_FORMAT_JSON) {
         print_tokens(json_object_get(root, "tokens"));

@@ -40,7 +40,7 @@ struct held {
 struct chunk_request {
     const struct held *held;
     uint32_t number;
-    struct trilith_answer answer;
+    struct trilith_response response;
     bool is_ok;
     uint64_t busy_ms; /* The node has last shown at this time that it is cutting, or 0. */
 };
@@ -79,30 +79,30 @@ static void set_error(struct fetch *fetch, const struct source *source, const ch
 
 /* A member without a replica says nothing about the cause, so it does not replace an error. */
 static void note_failure(struct fetch *fetch, const struct source *source,
-                         const struct trilith_answer *answer)
+                         const struct trilith_response *response)
 {
-    if (strcmp(answer->code, "no_group") == 0 && fetch->error[0] != '\0') return;
-    fetch->is_denied |= answer->http_status == 401 || answer->http_status == 403;
-    if (answer->http_status == 0) {
-        (void)snprintf(fetch->error, sizeof fetch->error, "%s", answer->message);
-    } else if (answer->code[0] == '\0') {
-        set_error(fetch, source, answer->message);
+    if (strcmp(response->code, "no_group") == 0 && fetch->error[0] != '\0') return;
+    fetch->is_denied |= response->http_status == 401 || response->http_status == 403;
+    if (response->http_status == 0) {
+        (void)snprintf(fetch->error, sizeof fetch->error, "%s", response->message);
+    } else if (response->code[0] == '\0') {
+        set_error(fetch, source, response->message);
     } else {
         (void)snprintf(fetch->error, sizeof fetch->error, "%s: %s (%s, HTTP %d)",
-                       source->member->endpoint, answer->message, answer->code,
-                       answer->http_status);
+                       source->member->endpoint, response->message, response->code,
+                       response->http_status);
     }
 }
 
 /* Sends a request once. The caller clears the response in any case. */
 static bool request(struct source *source, const char *method, const char *path, const char *json,
-                    struct trilith_answer *out_answer)
+                    struct trilith_response *out_response)
 {
     static const struct trilith_header headers[] = {{"Content-Type", "application/json"}, {0}};
     enum trilith_status status =
         trilith_request(source->client, method, path, json, json != NULL ? strlen(json) : 0,
-                        headers, false, out_answer);
-    if (out_answer->http_status == 0) source->is_checked = false;
+                        headers, false, out_response);
+    if (out_response->http_status == 0) source->is_checked = false;
     return status == TRILITH_OK;
 }
 
@@ -110,15 +110,15 @@ static bool request(struct source *source, const char *method, const char *path,
 static json_t *request_json(struct fetch *fetch, struct source *source, const char *method,
                             const char *path, const char *json)
 {
-    struct trilith_answer answer;
+    struct trilith_response response;
     json_t *root = NULL;
-    if (request(source, method, path, json, &answer)) {
-        root = json_loadb((const char *)answer.body, answer.body_bytes, 0, NULL);
+    if (request(source, method, path, json, &response)) {
+        root = json_loadb((const char *)response.body, response.body_bytes, 0, NULL);
         if (root == NULL) set_error(fetch, source, "the response is not JSON");
     } else {
-        note_failure(fetch, source, &answer);
+        note_failure(fetch, source, &response);
     }
-    trilith_answer_clear(&answer);
+    trilith_response_clear(&response);
     return root;
 }
 
@@ -198,9 +198,9 @@ static void release(struct held *held)
     if (source == NULL || !source->is_checked) return;
     char path[PATH_BYTES];
     (void)snprintf(path, sizeof path, "/v1/snapshots/%s", held->id);
-    struct trilith_answer answer;
-    (void)request(source, "DELETE", path, NULL, &answer);
-    trilith_answer_clear(&answer);
+    struct trilith_response response;
+    (void)request(source, "DELETE", path, NULL, &response);
+    trilith_response_clear(&response);
 }
 
 /* Gets a chunk, and waits as long as the node is cutting. The first `busy` is no progress, because
@@ -216,20 +216,20 @@ static void get_chunk(void *context, struct trilith_client *client, void *job)
     uint32_t repeats_count = 0;
     for (bool was_busy = false;;) {
         uint64_t begun_ms = backup_clock_ms();
-        get->is_ok = request(source, "GET", path, NULL, &get->answer);
+        get->is_ok = request(source, "GET", path, NULL, &get->response);
         if (get->is_ok) {
             source->is_checked = true; /* Only the same process knows the snapshot. */
             return;
         }
         uint64_t now_ms = backup_clock_ms();
-        bool is_busy = strcmp(get->answer.code, "busy") == 0;
+        bool is_busy = strcmp(get->response.code, "busy") == 0;
         if (is_busy && was_busy) get->busy_ms = now_ms;
         was_busy = is_busy;
-        bool is_repeated = get->answer.http_status == 0 && now_ms - begun_ms < QUICK_FAILURE_MS &&
+        bool is_repeated = get->response.http_status == 0 && now_ms - begun_ms < QUICK_FAILURE_MS &&
                            repeats_count++ < REPEATS_MAX;
         bool is_wanted = !backup_is_interrupted() && !atomic_load(&fetch->is_abandoned);
         if (!is_wanted || (!is_busy && !is_repeated)) return;
-        trilith_answer_clear(&get->answer);
+        trilith_response_clear(&get->response);
         backup_pause();
     }
 }
@@ -284,10 +284,10 @@ static enum outcome take_chunk(struct fetch *fetch, const struct chunk_request *
 {
     fetch->progress_ms = TL_MAX(fetch->progress_ms, get->busy_ms);
     if (!get->is_ok) {
-        note_failure(fetch, get->held->source, &get->answer);
+        note_failure(fetch, get->held->source, &get->response);
         return OUTCOME_RETRY;
     }
-    struct bytes chunk = bytes_make(get->answer.body, get->answer.body_bytes);
+    struct bytes chunk = bytes_make(get->response.body, get->response.body_bytes);
     return get->number == 0 ? take_first_chunk(fetch, get->held, chunk, chunks_count)
                             : write_chunk(fetch, get->held, chunk);
 }
@@ -312,12 +312,12 @@ static enum outcome read_chunks(struct fetch *fetch, const struct held *held,
         is_requested = present.is_ok && next.number < chunks_count && !backup_is_interrupted();
         if (is_requested) client_pool_submit(pool, &next);
         outcome = take_chunk(fetch, &present, &chunks_count);
-        trilith_answer_clear(&present.answer);
+        trilith_response_clear(&present.response);
         if (backup_is_interrupted()) outcome = OUTCOME_FATAL;
     }
     atomic_store(&fetch->is_abandoned, true);
     client_pool_wait(pool);
-    trilith_answer_clear(&next.answer);
+    trilith_response_clear(&next.response);
     return outcome;
 }
 

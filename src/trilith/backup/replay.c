@@ -17,8 +17,8 @@
 #include "trilith/wire/placement.h"
 #include "trilith/wire/restore.h"
 
-#define FLUSH_PAGES_MAX 16384u            /* LMDB keeps the pages of a flush in memory */
-#define READ_MAP_BYTES ((size_t)1 << 30)  /* LMDB enlarges the map to the size of the file. */
+#define FLUSH_PAGES_MAX 16384u           /* LMDB keeps the pages of a flush in memory */
+#define READ_MAP_BYTES ((size_t)1 << 30) /* LMDB enlarges the map to the size of the file. */
 /* The address space for the growth of a copy while the log is applied. */
 #define COPY_HEADROOM_BYTES ((size_t)16 << 30)
 #define COPY_EXPANSION 3u /* the size of a table's pages, at most, over that of its snapshot */
@@ -223,8 +223,8 @@ static enum tl_err apply_entry(struct replay *replay, const struct buf *entry)
         *replay->fault = *kv_table_fault(replay->rows);
         return err;
     }
-    const struct generation *active = views_active(replay->views);
-    bool is_full = generation_is_full(active, 1000) || generation_pages(active) >= FLUSH_PAGES_MAX;
+    const struct memtable *active = views_active(replay->views);
+    bool is_full = memtable_is_full(active, 1000) || memtable_pages(active) >= FLUSH_PAGES_MAX;
     return is_full ? flush(replay) : TL_OK;
 }
 

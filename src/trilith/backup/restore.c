@@ -167,14 +167,14 @@ static struct trilith_client *create_client(const struct cli *cli)
     return client;
 }
 
-static void note_failure(struct restore *restore, const struct trilith_answer *answer)
+static void note_failure(struct restore *restore, const struct trilith_response *response)
 {
     if (atomic_exchange(&restore->is_failed, true)) return;
-    if (answer->code[0] == '\0' || answer->http_status == 0) {
-        (void)snprintf(restore->error, sizeof restore->error, "%s", answer->message);
+    if (response->code[0] == '\0' || response->http_status == 0) {
+        (void)snprintf(restore->error, sizeof restore->error, "%s", response->message);
     } else {
-        (void)snprintf(restore->error, sizeof restore->error, "%s (%s, HTTP %d)", answer->message,
-                       answer->code, answer->http_status);
+        (void)snprintf(restore->error, sizeof restore->error, "%s (%s, HTTP %d)", response->message,
+                       response->code, response->http_status);
     }
 }
 
@@ -184,26 +184,26 @@ static json_t *post(struct restore *restore, struct trilith_client *client, cons
 {
     const struct trilith_header headers[] = {{"Content-Type", content_type}, {0}};
     uint64_t deadline_ms = backup_clock_ms() + restore->cli->timeout_ms;
-    struct trilith_answer answer;
+    struct trilith_response response;
     enum trilith_status status;
     for (;;) {
         status =
-            trilith_request(client, "POST", path, body.data, body.count, headers, false, &answer);
-        if (status != TRILITH_UNAVAILABLE || strcmp(answer.code, "not_enabled") == 0 ||
-            cli_is_denied(&answer) || atomic_load(&restore->is_failed) ||
+            trilith_request(client, "POST", path, body.data, body.count, headers, false, &response);
+        if (status != TRILITH_UNAVAILABLE || strcmp(response.code, "not_enabled") == 0 ||
+            cli_is_denied(&response) || atomic_load(&restore->is_failed) ||
             backup_clock_ms() >= deadline_ms) {
             break;
         }
-        trilith_answer_clear(&answer);
+        trilith_response_clear(&response);
         backup_pause();
     }
     json_t *root = NULL;
     if (status == TRILITH_OK) {
-        root = json_loadb((const char *)answer.body, answer.body_bytes, 0, NULL);
-        (void)snprintf(answer.message, sizeof answer.message, "the response is not JSON");
+        root = json_loadb((const char *)response.body, response.body_bytes, 0, NULL);
+        (void)snprintf(response.message, sizeof response.message, "the response is not JSON");
     }
-    if (root == NULL) note_failure(restore, &answer);
-    trilith_answer_clear(&answer);
+    if (root == NULL) note_failure(restore, &response);
+    trilith_response_clear(&response);
     return root;
 }
 
@@ -420,11 +420,11 @@ static bool send_rows(struct restore *restore)
 
 static bool is_restoring(struct trilith_client *client)
 {
-    struct trilith_answer answer;
-    (void)trilith_request(client, "GET", "/readyz", NULL, 0, NULL, false, &answer);
-    bool is_closed = answer.http_status == 503 && answer.body != NULL &&
-                     strstr((const char *)answer.body, "restor") != NULL;
-    trilith_answer_clear(&answer);
+    struct trilith_response response;
+    (void)trilith_request(client, "GET", "/readyz", NULL, 0, NULL, false, &response);
+    bool is_closed = response.http_status == 503 && response.body != NULL &&
+                     strstr((const char *)response.body, "restor") != NULL;
+    trilith_response_clear(&response);
     return is_closed;
 }
 
@@ -513,13 +513,13 @@ static bool check_leases(const struct restore *restore, struct trilith_client *c
             leases_count = state_of(restore, i, 1)->leases_count;
     }
     if (leases_count == 0) return true;
-    struct trilith_answer answer;
-    (void)trilith_request(client, "GET", "/v1/cluster", NULL, 0, NULL, false, &answer);
-    json_t *root = json_loadb((const char *)answer.body, answer.body_bytes, 0, NULL);
+    struct trilith_response response;
+    (void)trilith_request(client, "GET", "/v1/cluster", NULL, 0, NULL, false, &response);
+    json_t *root = json_loadb((const char *)response.body, response.body_bytes, 0, NULL);
     const char *mode = json_string_value(json_object_get(root, "mode"));
     bool is_sharded = mode != NULL && strcmp(mode, "unsharded") != 0;
     json_decref(root);
-    trilith_answer_clear(&answer);
+    trilith_response_clear(&response);
     if (is_sharded) {
         (void)fprintf(stderr, "trilith: restore: the backup has leases, so it needs a cluster "
                               "without shards\n");

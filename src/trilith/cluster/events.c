@@ -55,11 +55,11 @@ int cli_events(struct cli *cli)
     char path[64];
     (void)snprintf(path, sizeof path, "/v1/events?limit=%" PRIu64,
                    limit < LIMIT_MAX ? limit : LIMIT_MAX);
-    struct trilith_answer answer;
+    struct trilith_response response;
     enum trilith_status status;
-    json_t *root = cli_get_json(cli->client, path, &answer, &status);
-    int code = root != NULL ? TRILITH_OK : cli_report(&answer, status, "events");
-    trilith_answer_clear(&answer);
+    json_t *root = cli_get_json(cli->client, path, &response, &status);
+    int code = root != NULL ? TRILITH_OK : cli_report(&response, status, "events");
+    trilith_response_clear(&response);
     if (root != NULL && cli->format == CLI_FORMAT_JSON) {
         cli_print_json(root);
     } else if (root != NULL) {

@@ -49,20 +49,20 @@ static json_t *ask(struct cli *cli, long long group, const char *address, bool i
         *out_code = TRILITH_USAGE;
         return NULL;
     }
-    struct trilith_answer answer;
+    struct trilith_response response;
     enum trilith_status status =
         trilith_request(cli->client, "POST", is_dry_run ? PATH "?dry_run=1" : PATH, body,
-                        strlen(body), headers, !is_dry_run, &answer);
+                        strlen(body), headers, !is_dry_run, &response);
     free(body);
     json_t *root = NULL;
     *out_code = TRILITH_OK;
     if (status != TRILITH_OK) {
-        *out_code = cli_report(&answer, status, "leader");
-    } else if ((root = json_loads((const char *)answer.body, 0, NULL)) == NULL) {
+        *out_code = cli_report(&response, status, "leader");
+    } else if ((root = json_loads((const char *)response.body, 0, NULL)) == NULL) {
         (void)fprintf(stderr, "trilith: leader: the response is not JSON\n");
         *out_code = TRILITH_ERROR;
     }
-    trilith_answer_clear(&answer);
+    trilith_response_clear(&response);
     return root;
 }
 
@@ -110,18 +110,18 @@ static int transfer(struct cli *cli, long long group)
 /* Transfers all groups one after the other, because each has its own leader. */
 static int transfer_all(struct cli *cli)
 {
-    struct trilith_answer answer;
+    struct trilith_response response;
     enum trilith_status status =
-        trilith_request(cli->client, "GET", "/v1/cluster", NULL, 0, NULL, false, &answer);
+        trilith_request(cli->client, "GET", "/v1/cluster", NULL, 0, NULL, false, &response);
     int code = TRILITH_OK;
     json_t *cluster = NULL;
     if (status != TRILITH_OK) {
-        code = cli_report(&answer, status, "leader");
-    } else if ((cluster = json_loads((const char *)answer.body, 0, NULL)) == NULL) {
+        code = cli_report(&response, status, "leader");
+    } else if ((cluster = json_loads((const char *)response.body, 0, NULL)) == NULL) {
         (void)fprintf(stderr, "trilith: leader: the response is not JSON\n");
         code = TRILITH_ERROR;
     }
-    trilith_answer_clear(&answer);
+    trilith_response_clear(&response);
     size_t i;
     json_t *group;
     json_array_foreach(json_object_get(cluster, "groups"), i, group)

@@ -66,24 +66,24 @@ static void print_change(const struct cli *cli, const json_t *root, const char *
                  cli_json_integer(root, "can_lose_after"), cli_json_integer(root, "bytes_to_move"));
 }
 
-static int finish(const struct cli *cli, enum trilith_status status, struct trilith_answer *answer,
-                  const char *verb)
+static int finish(const struct cli *cli, enum trilith_status status,
+                  struct trilith_response *response, const char *verb)
 {
     int code = TRILITH_OK;
     json_t *root = NULL;
     if (status != TRILITH_OK) {
-        code = cli_report(answer, status, cli->args[1]);
-    } else if ((root = json_loads((const char *)answer->body, 0, NULL)) == NULL) {
+        code = cli_report(response, status, cli->args[1]);
+    } else if ((root = json_loads((const char *)response->body, 0, NULL)) == NULL) {
         (void)fprintf(stderr, "trilith: %s: the response is not JSON\n", cli->args[1]);
         code = TRILITH_ERROR;
     } else if (cli->format == CLI_FORMAT_JSON) {
-        (void)printf("%s\n", (const char *)answer->body);
+        (void)printf("%s\n", (const char *)response->body);
     } else {
         print_change(cli, root, verb);
     }
     if (cli_is_refused(root)) code = TRILITH_ERROR;
     json_decref(root);
-    trilith_answer_clear(answer);
+    trilith_response_clear(response);
     return code;
 }
 
@@ -113,11 +113,11 @@ static int add(struct cli *cli)
         free(body);
         return wrong_address(cli->args[1]);
     }
-    struct trilith_answer answer;
+    struct trilith_response response;
     enum trilith_status status =
-        trilith_request(cli->client, "POST", path, body, strlen(body), headers, true, &answer);
+        trilith_request(cli->client, "POST", path, body, strlen(body), headers, true, &response);
     free(body);
-    return finish(cli, status, &answer, "added");
+    return finish(cli, status, &response, "added");
 }
 
 static int change_member(struct cli *cli, const char *method, const char *verb)
@@ -126,10 +126,10 @@ static int change_member(struct cli *cli, const char *method, const char *verb)
     if (!make_path(cli, cli->args[1], path)) {
         return wrong_address(cli->args[1]);
     }
-    struct trilith_answer answer;
+    struct trilith_response response;
     enum trilith_status status =
-        trilith_request(cli->client, method, path, NULL, 0, NULL, true, &answer);
-    return finish(cli, status, &answer, verb);
+        trilith_request(cli->client, method, path, NULL, 0, NULL, true, &response);
+    return finish(cli, status, &response, verb);
 }
 
 int cli_members(struct cli *cli)

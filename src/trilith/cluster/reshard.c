@@ -23,8 +23,8 @@ static unsigned long parse_count(const char *text)
     char *end;
     errno = 0;
     unsigned long count = strtoul(text, &end, 10);
-    bool is_right = errno == 0 && *end == '\0' && text[0] >= '0' && text[0] <= '9';
-    return is_right && count <= TABLETS_COUNT ? count : 0;
+    bool is_valid = errno == 0 && *end == '\0' && text[0] >= '0' && text[0] <= '9';
+    return is_valid && count <= TABLETS_COUNT ? count : 0;
 }
 
 /* What the change comes to. NULL: it has been reported, *out_code is the exit code. */
@@ -34,19 +34,19 @@ static json_t *ask(struct cli *cli, unsigned long count, int *out_code)
                                                     {NULL, NULL}};
     char body[64];
     (void)snprintf(body, sizeof body, "{\"shards\":%lu}", count);
-    struct trilith_answer answer;
+    struct trilith_response response;
     enum trilith_status status =
         trilith_request(cli->client, "POST", cli->is_dry_run ? PATH "?dry_run=1" : PATH, body,
-                        strlen(body), headers, !cli->is_dry_run, &answer);
+                        strlen(body), headers, !cli->is_dry_run, &response);
     json_t *report = NULL;
     *out_code = TRILITH_OK;
     if (status != TRILITH_OK) {
-        *out_code = cli_report(&answer, status, "reshard");
-    } else if ((report = json_loads((const char *)answer.body, 0, NULL)) == NULL) {
+        *out_code = cli_report(&response, status, "reshard");
+    } else if ((report = json_loads((const char *)response.body, 0, NULL)) == NULL) {
         (void)fprintf(stderr, "trilith: reshard: the response is not JSON\n");
         *out_code = TRILITH_ERROR;
     }
-    trilith_answer_clear(&answer);
+    trilith_response_clear(&response);
     return report;
 }
 
@@ -131,17 +131,17 @@ static int follow(struct cli *cli, long long epoch, json_t *told)
     uint64_t end_ms = clock_ms() + cli->timeout_ms;
     uint64_t most = 0;
     for (;;) {
-        struct trilith_answer answer;
+        struct trilith_response response;
         enum trilith_status status;
-        json_t *cluster = cli_get_json(cli->client, "/v1/cluster", &answer, &status);
+        json_t *cluster = cli_get_json(cli->client, "/v1/cluster", &response, &status);
         struct rest rest = look(cluster, epoch);
         explain_waiting(cluster, &progress, told);
         json_decref(cluster);
         if (cluster != NULL) draw(&progress, &rest, &most);
         bool is_over = cli->has_timeout && clock_ms() >= end_ms;
         if (cluster == NULL || rest.is_done || is_over) progress_clear(&progress);
-        int code = cluster == NULL ? cli_report(&answer, status, "reshard") : TRILITH_OK;
-        trilith_answer_clear(&answer);
+        int code = cluster == NULL ? cli_report(&response, status, "reshard") : TRILITH_OK;
+        trilith_response_clear(&response);
         if (code != TRILITH_OK || rest.is_done) return code;
         if (is_over) {
             (void)fprintf(stderr,

@@ -150,11 +150,11 @@ static void print_tablets(const json_t *tablets)
 static int show_tablets(struct cli *cli)
 {
     if (cli_check_endpoints(cli, "shards") != TRILITH_OK) return TRILITH_ERROR;
-    struct trilith_answer answer;
+    struct trilith_response response;
     enum trilith_status status;
-    json_t *root = cli_get_json(cli->client, "/v1/tablets", &answer, &status);
-    int code = root != NULL ? TRILITH_OK : cli_report(&answer, status, "shards");
-    trilith_answer_clear(&answer);
+    json_t *root = cli_get_json(cli->client, "/v1/tablets", &response, &status);
+    int code = root != NULL ? TRILITH_OK : cli_report(&response, status, "shards");
+    trilith_response_clear(&response);
     const json_t *tablets = json_object_get(root, "tablets");
     if (root != NULL && json_array_size(tablets) == 0) {
         (void)fprintf(stderr, "trilith: shards: the node is not in a cluster with shards\n");

@@ -378,12 +378,12 @@ static int print_table(const struct cli *cli, const struct cli_survey *survey)
         }
     }
     if (survey->members_count == 0) { /* it has no cluster yet, and so no members */
-        struct trilith_answer answer;
+        struct trilith_response response;
         enum trilith_status status;
-        json_t *root = cli_get_json(cli->client, "/v1/status", &answer, &status);
+        json_t *root = cli_get_json(cli->client, "/v1/status", &response, &status);
         if (root != NULL) add_groups(&table, &notes, root, root, -1); /* it has its address, too */
         note_readiness(&notes, cli_json_text(root, "address"), root);
-        trilith_answer_clear(&answer);
+        trilith_response_clear(&response);
         json_decref(root);
     }
     if (cli->group >= 0 && table.rows_count == 1) {

@@ -26,12 +26,12 @@ static bool is_open(const json_t *security)
 
 bool cli_is_open(struct trilith_client *client)
 {
-    struct trilith_answer answer;
+    struct trilith_response response;
     enum trilith_status status;
-    json_t *root = cli_get_json(client, "/v1/status", &answer, &status);
+    json_t *root = cli_get_json(client, "/v1/status", &response, &status);
     bool is_node_open = is_open(json_object_get(root, "security"));
     json_decref(root);
-    trilith_answer_clear(&answer);
+    trilith_response_clear(&response);
     return is_node_open;
 }
 

@@ -20,12 +20,12 @@
 static bool add_document(struct trilith_client *client, const char *path, json_t *node,
                          const char *name)
 {
-    struct trilith_answer answer;
+    struct trilith_response response;
     enum trilith_status status;
-    json_t *root = cli_get_json(client, path, &answer, &status);
+    json_t *root = cli_get_json(client, path, &response, &status);
     if (root != NULL) cli_json_put(node, name, root);
-    if (cli_is_denied(&answer)) cli_json_put(node, "denial", json_string(answer.message));
-    trilith_answer_clear(&answer);
+    if (cli_is_denied(&response)) cli_json_put(node, "denial", json_string(response.message));
+    trilith_response_clear(&response);
     return root != NULL;
 }
 
@@ -36,7 +36,7 @@ static json_t *ask_node(const struct cli *cli, const char *endpoint)
     json_t *node = json_object();
     struct trilith_client *client = cli_connect(cli, endpoint, NODE_TIMEOUT_MS);
     if (client == NULL) return node;
-    trilith_client_set_lookup(client, NODE_LOOKUP_S);
+    trilith_client_set_resolve_timeout(client, NODE_LOOKUP_S);
     trilith_client_set_single_attempt(client);
     if (add_document(client, "/v1/status", node, "status")) {
         (void)add_document(client, "/v1/cluster", node, "cluster");
@@ -117,14 +117,14 @@ static int ask_cluster(struct cli *cli, const char *verb, json_t *nodes, json_t 
         *out_cluster = json_deep_copy(cluster); /* the caller changes it */
         return cli_check_cluster(cli, verb, endpoint, cluster);
     }
-    struct trilith_answer answer;
+    struct trilith_response response;
     enum trilith_status status;
-    *out_cluster = cli_get_json(cli->client, "/v1/cluster", &answer, &status);
+    *out_cluster = cli_get_json(cli->client, "/v1/cluster", &response, &status);
     int code =
         *out_cluster == NULL
-            ? cli_report(&answer, status, verb)
+            ? cli_report(&response, status, verb)
             : cli_check_cluster(cli, verb, trilith_client_endpoint(cli->client), *out_cluster);
-    trilith_answer_clear(&answer);
+    trilith_response_clear(&response);
     return code;
 }
 

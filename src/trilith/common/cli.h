@@ -150,10 +150,11 @@ void cli_member_endpoint(const struct cli *cli, const char *address,
 /* ---- output ---- */
 
 /* Prints why a request failed, one line on stderr, and returns its exit code. */
-int cli_report(const struct trilith_answer *answer, enum trilith_status status, const char *what);
+int cli_report(const struct trilith_response *response, enum trilith_status status,
+               const char *what);
 
 /* Returns whether a request has failed because of the credentials, so that a repeat is useless. */
-bool cli_is_denied(const struct trilith_answer *answer);
+bool cli_is_denied(const struct trilith_response *response);
 
 /* A table with a head. The columns are as wide as their widest cell. */
 #define CLI_TABLE_COLUMNS_MAX 12u
@@ -183,7 +184,7 @@ struct json_t;
 /* Returns the answer's JSON. NULL: *out_status and answer->message contain the error. The caller
  * clears the answer in both cases. */
 struct json_t *cli_get_json(struct trilith_client *client, const char *path,
-                            struct trilith_answer *answer, enum trilith_status *out_status);
+                            struct trilith_response *response, enum trilith_status *out_status);
 unsigned long long cli_json_number(const struct json_t *object, const char *name); /* 0: none */
 long long cli_json_integer(const struct json_t *object, const char *name);         /* 0: none */
 const char *cli_json_text(const struct json_t *object, const char *name);          /* "-": none */
@@ -203,7 +204,7 @@ struct cli_bytes cli_decode(const struct json_t *object, const char *name,
                             const char *encoding_name);
 /* Returns the page in the response to a scan, and clears the response. It returns NULL after it has
  * reported an error; *out_code is then the exit code. */
-struct json_t *cli_take_page(struct trilith_answer *answer, enum trilith_status status,
+struct json_t *cli_take_page(struct trilith_response *response, enum trilith_status status,
                              const char *verb, int *out_code);
 
 /* Adds the Python literal of an item's key, of GET /v1/kv. */

@@ -37,19 +37,19 @@ bool cli_parse_positive(const char *text, uint64_t most, uint64_t *out_value)
            *out_value <= most;
 }
 
-json_t *cli_take_page(struct trilith_answer *answer, enum trilith_status status, const char *verb,
-                      int *out_code)
+json_t *cli_take_page(struct trilith_response *response, enum trilith_status status,
+                      const char *verb, int *out_code)
 {
     json_t *page = NULL;
-    if (status == TRILITH_OK && answer->body != NULL) {
-        page = json_loadb((const char *)answer->body, answer->body_bytes, JSON_ALLOW_NUL, NULL);
+    if (status == TRILITH_OK && response->body != NULL) {
+        page = json_loadb((const char *)response->body, response->body_bytes, JSON_ALLOW_NUL, NULL);
     }
     *out_code = page != NULL ? TRILITH_OK : TRILITH_ERROR;
     if (status != TRILITH_OK) {
-        *out_code = cli_report(answer, status, verb);
+        *out_code = cli_report(response, status, verb);
     } else if (page == NULL) {
         (void)fprintf(stderr, "trilith: %s: the response is not JSON\n", verb);
     }
-    trilith_answer_clear(answer);
+    trilith_response_clear(response);
     return page;
 }

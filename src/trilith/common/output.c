@@ -13,11 +13,12 @@
 
 #define INPUT_BYTES_MAX (4u * 1024u * 1024u)
 
-int cli_report(const struct trilith_answer *answer, enum trilith_status status, const char *what)
+int cli_report(const struct trilith_response *response, enum trilith_status status,
+               const char *what)
 {
-    (void)fprintf(stderr, "trilith: %s: %s", what, answer->message);
-    if (answer->code[0] != '\0' && answer->http_status != 0) {
-        (void)fprintf(stderr, " (%s, HTTP %d)", answer->code, answer->http_status);
+    (void)fprintf(stderr, "trilith: %s: %s", what, response->message);
+    if (response->code[0] != '\0' && response->http_status != 0) {
+        (void)fprintf(stderr, " (%s, HTTP %d)", response->code, response->http_status);
     }
     if (status == TRILITH_UNKNOWN) {
         (void)fprintf(stderr, "; it may or may not have been executed");
@@ -28,10 +29,10 @@ int cli_report(const struct trilith_answer *answer, enum trilith_status status, 
     return (int)status;
 }
 
-bool cli_is_denied(const struct trilith_answer *answer)
+bool cli_is_denied(const struct trilith_response *response)
 {
-    return answer->http_status == 401 || answer->http_status == 403 ||
-           strcmp(answer->code, TRILITH_CODE_TLS_FAILED) == 0;
+    return response->http_status == 401 || response->http_status == 403 ||
+           strcmp(response->code, TRILITH_CODE_TLS_FAILED) == 0;
 }
 
 void cli_table_set(struct cli_table *table, uint32_t row, uint32_t column, const char *format, ...)
@@ -88,17 +89,18 @@ void cli_table_print(const struct cli_table *table)
     }
 }
 
-json_t *cli_get_json(struct trilith_client *client, const char *path, struct trilith_answer *answer,
-                     enum trilith_status *out_status)
+json_t *cli_get_json(struct trilith_client *client, const char *path,
+                     struct trilith_response *response, enum trilith_status *out_status)
 {
-    *out_status = trilith_request(client, "GET", path, NULL, 0, NULL, false, answer);
+    *out_status = trilith_request(client, "GET", path, NULL, 0, NULL, false, response);
     if (*out_status != TRILITH_OK) {
         return NULL;
     }
-    json_t *root = json_loadb((const char *)answer->body, answer->body_bytes, JSON_ALLOW_NUL, NULL);
+    json_t *root =
+        json_loadb((const char *)response->body, response->body_bytes, JSON_ALLOW_NUL, NULL);
     if (root == NULL) {
         *out_status = TRILITH_ERROR;
-        (void)snprintf(answer->message, sizeof answer->message, "the response is not JSON");
+        (void)snprintf(response->message, sizeof response->message, "the response is not JSON");
     }
     return root;
 }

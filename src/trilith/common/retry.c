@@ -28,10 +28,10 @@ bool retry_pause(const struct retry *retry)
 }
 
 bool retry_again(const struct retry *retry, enum trilith_status status,
-                 struct trilith_answer *answer)
+                 struct trilith_response *response)
 {
     if (status != TRILITH_UNAVAILABLE && status != TRILITH_UNKNOWN) return false;
-    if (cli_is_denied(answer) || !retry_pause(retry)) return false;
-    trilith_answer_clear(answer);
+    if (cli_is_denied(response) || !retry_pause(retry)) return false;
+    trilith_response_clear(response);
     return true;
 }

@@ -21,6 +21,6 @@ bool retry_pause(const struct retry *retry);
 /* Returns whether the caller should send the request again, because the cluster was unavailable and
  * time is left. In that case it has paused and has cleared the response. */
 bool retry_again(const struct retry *retry, enum trilith_status status,
-                 struct trilith_answer *answer);
+                 struct trilith_response *response);
 
 #endif

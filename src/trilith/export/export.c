@@ -110,15 +110,15 @@ static json_t *get_page(struct export *export, struct source *source, const stru
                                                  .group = cursor->group,
                                                  .consistency = source->consistency};
     const struct retry retry = retry_begin(source->retry_ms);
-    struct trilith_answer answer;
+    struct trilith_response response;
     enum trilith_status status;
     do {
-        status = trilith_scan(source->client, &options, &answer);
-    } while (retry_again(&retry, status, &answer));
-    source->is_silent = answer.http_status == 0;
-    export->is_denied |= answer.http_status == 401 || answer.http_status == 403;
+        status = trilith_scan(source->client, &options, &response);
+    } while (retry_again(&retry, status, &response));
+    source->is_silent = response.http_status == 0;
+    export->is_denied |= response.http_status == 401 || response.http_status == 403;
     if (status != TRILITH_OK) progress_clear(&export->progress);
-    return cli_take_page(&answer, status, source->name, out_code);
+    return cli_take_page(&response, status, source->name, out_code);
 }
 
 /* Writes the rest of the tablet. After a failure, the cursor is after the last written page. */
@@ -170,11 +170,11 @@ static bool read_from_leader(struct export *export, struct cursor *cursor)
     struct source source = {.client = export->cli->client, .name = "export"};
     if (export_rest(export, &source, cursor) == TRILITH_OK) return true;
     if (must_end(export)) return false;
-    struct trilith_answer answer;
+    struct trilith_response response;
     enum trilith_status status;
-    json_t *cluster = cli_get_json(export->cli->client, "/v1/cluster", &answer, &status);
+    json_t *cluster = cli_get_json(export->cli->client, "/v1/cluster", &response, &status);
     export->with_leader = find_tablets_with_leader(cluster);
-    trilith_answer_clear(&answer);
+    trilith_response_clear(&response);
     json_decref(cluster);
     return false;
 }

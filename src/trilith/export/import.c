@@ -76,25 +76,25 @@ static void refuse(struct import *import, uint64_t position, const char *reason)
 
 /* Returns whether the server has refused the contents of the request. Other errors, such as a node
  * of another cluster or a missing right, may affect every row, so they end the import. */
-static bool is_refusal(enum trilith_status status, const struct trilith_answer *answer)
+static bool is_refusal(enum trilith_status status, const struct trilith_response *response)
 {
-    return status == TRILITH_ERROR && answer->http_status >= 400 && answer->http_status < 500 &&
-           !cli_is_denied(answer);
+    return status == TRILITH_ERROR && response->http_status >= 400 && response->http_status < 500 &&
+           !cli_is_denied(response);
 }
 
 /* Removes the position in the transaction from the message, because the user sees only lines. */
 static void refuse_row(struct import *import, const struct import_row *row,
-                       const struct trilith_answer *answer)
+                       const struct trilith_response *response)
 {
-    const char *end = strstr(answer->message, "]: ");
-    refuse(import, row->position, end != NULL ? end + 3 : answer->message);
+    const char *end = strstr(response->message, "]: ");
+    refuse(import, row->position, end != NULL ? end + 3 : response->message);
 }
 
-static int fail_request(const struct import *import, const struct trilith_answer *answer,
+static int fail_request(const struct import *import, const struct trilith_response *response,
                         enum trilith_status status)
 {
     progress_clear(&import->progress);
-    return cli_report(answer, status, "import");
+    return cli_report(response, status, "import");
 }
 
 /* ---- the outcome of a row ---- */
@@ -133,7 +133,7 @@ static void settle_found(struct import *import, struct import_row *row, const ui
 /* ---- one row by itself ---- */
 
 static enum trilith_status put_row(struct import *import, const struct import_row *row,
-                                   struct trilith_answer *answer)
+                                   struct trilith_response *response)
 {
     struct trilith_client *client = import->cli->client;
     bool is_absent = row->revision == 0;
@@ -143,7 +143,7 @@ static enum trilith_status put_row(struct import *import, const struct import_ro
                                                       .if_absent = is_absent,
                                                       .ttl_s = row->ttl_s};
         return trilith_put(client, row->key.data, row->key.count, row->value.data, row->value.count,
-                           &options, answer);
+                           &options, response);
     }
     char etag[32];
     (void)snprintf(etag, sizeof etag, "\"%" PRIu64 "\"", row->revision);
@@ -151,23 +151,23 @@ static enum trilith_status put_row(struct import *import, const struct import_ro
         {is_absent ? "If-None-Match" : "If-Match", is_absent ? "*" : etag}, {NULL, NULL}};
     import_row_make_form(row, &import->body);
     return trilith_request(client, "PUT", "/kvs", import->body.data, import->body.count, headers,
-                           true, answer);
+                           true, response);
 }
 
 /* Reads the key, and writes the row if that is necessary. */
 static enum trilith_status write_alone_once(struct import *import, struct import_row *row,
-                                            struct trilith_answer *answer)
+                                            struct trilith_response *response)
 {
     enum trilith_status status =
-        trilith_get(import->cli->client, row->key.data, row->key.count, NULL, answer);
+        trilith_get(import->cli->client, row->key.data, row->key.count, NULL, response);
     row->revision = 0;
     if (status == TRILITH_OK) {
-        settle_found(import, row, answer->body, answer->body_bytes, answer->content_type,
-                     answer->revision);
+        settle_found(import, row, response->body, response->body_bytes, response->content_type,
+                     response->revision);
     }
     if (row->is_settled || (status != TRILITH_OK && status != TRILITH_NOT_FOUND)) return status;
-    trilith_answer_clear(answer);
-    status = put_row(import, row, answer);
+    trilith_response_clear(response);
+    status = put_row(import, row, response);
     if (status == TRILITH_OK) settle_written(import, row);
     return status;
 }
@@ -176,23 +176,23 @@ static enum trilith_status write_alone_once(struct import *import, struct import
 static int write_alone(struct import *import, struct import_row *row)
 {
     enum trilith_status status = TRILITH_CONDITION_FAILED;
-    struct trilith_answer answer = {.http_status = 0};
+    struct trilith_response response = {.http_status = 0};
     for (uint32_t i = 0; i < TRIES_MAX && status == TRILITH_CONDITION_FAILED; i++) {
         const struct retry retry = retry_begin(import->cli->timeout_ms);
-        trilith_answer_clear(&answer);
+        trilith_response_clear(&response);
         do {
-            status = write_alone_once(import, row, &answer);
-        } while (retry_again(&retry, status, &answer));
+            status = write_alone_once(import, row, &response);
+        } while (retry_again(&retry, status, &response));
     }
     int code = TRILITH_OK;
     if (status == TRILITH_CONDITION_FAILED) {
         refuse(import, row->position, "other clients write this key continually");
-    } else if (is_refusal(status, &answer)) {
-        refuse_row(import, row, &answer);
+    } else if (is_refusal(status, &response)) {
+        refuse_row(import, row, &response);
     } else if (status != TRILITH_OK) {
-        code = fail_request(import, &answer, status);
+        code = fail_request(import, &response, status);
     }
-    trilith_answer_clear(&answer);
+    trilith_response_clear(&response);
     return code;
 }
 
@@ -215,9 +215,10 @@ static void take_result(struct import *import, struct import_row *row, const jso
 /* The conditions did not hold, so the transaction has read the keys. A repeated one may return no
  * results; then it is sent again. */
 static void take_results(struct import *import, struct import_row *rows, size_t rows_count,
-                         const struct trilith_answer *answer)
+                         const struct trilith_response *response)
 {
-    json_t *root = json_loadb((const char *)answer->body, answer->body_bytes, JSON_ALLOW_NUL, NULL);
+    json_t *root =
+        json_loadb((const char *)response->body, response->body_bytes, JSON_ALLOW_NUL, NULL);
     const json_t *results = json_object_get(root, "results");
     size_t at = 0;
     for (size_t i = 0; i < rows_count && json_is_array(results); i++) {
@@ -235,7 +236,7 @@ static size_t count_open(const struct import_row *rows, size_t rows_count)
 
 /* One transaction. TRILITH_ERROR: it was refused, and *answer says why. */
 static enum trilith_status write_once(struct import *import, struct import_row *rows,
-                                      size_t rows_count, struct trilith_answer *answer)
+                                      size_t rows_count, struct trilith_response *response)
 {
     import_row_make_txn(rows, rows_count, &import->body);
     const struct trilith_write_options options = {.routing_key = rows[0].key.data,
@@ -243,10 +244,10 @@ static enum trilith_status write_once(struct import *import, struct import_row *
     const struct retry retry = retry_begin(import->cli->timeout_ms);
     enum trilith_status status;
     do {
-        status = trilith_txn(import->cli->client, (const char *)import->body.data,
-                             import->body.count, &options, answer);
-    } while (retry_again(&retry, status, answer));
-    if (status == TRILITH_CONDITION_FAILED) take_results(import, rows, rows_count, answer);
+        status = trilith_txn_json(import->cli->client, (const char *)import->body.data,
+                                  import->body.count, &options, response);
+    } while (retry_again(&retry, status, response));
+    if (status == TRILITH_CONDITION_FAILED) take_results(import, rows, rows_count, response);
     for (size_t i = 0; i < rows_count && status == TRILITH_OK; i++) {
         if (!rows[i].is_settled) settle_written(import, &rows[i]);
     }
@@ -257,16 +258,16 @@ static enum trilith_status write_once(struct import *import, struct import_row *
  * the rows is written by itself. The recursion is at most 7 deep, because BATCH_ROWS_MAX is 2^7. */
 static int write_rows(struct import *import, struct import_row *rows, size_t rows_count)
 {
-    struct trilith_answer answer = {.http_status = 0};
+    struct trilith_response response = {.http_status = 0};
     enum trilith_status status = TRILITH_CONDITION_FAILED;
     for (uint32_t i = 0; i < TRIES_MAX && status == TRILITH_CONDITION_FAILED; i++) {
-        trilith_answer_clear(&answer);
+        trilith_response_clear(&response);
         if (count_open(rows, rows_count) == 0) return TRILITH_OK;
-        status = write_once(import, rows, rows_count, &answer);
+        status = write_once(import, rows, rows_count, &response);
     }
     int code = TRILITH_OK;
     bool is_contended = status == TRILITH_CONDITION_FAILED;
-    bool is_refused = is_refusal(status, &answer);
+    bool is_refused = is_refusal(status, &response);
     if ((is_contended || is_refused) && rows_count > 1) {
         size_t half = rows_count / 2;
         code = write_rows(import, rows, half);
@@ -274,11 +275,11 @@ static int write_rows(struct import *import, struct import_row *rows, size_t row
     } else if (is_contended || (is_refused && import_row_fits_kvs(&rows[0]))) {
         if (!rows[0].is_settled) code = write_alone(import, &rows[0]);
     } else if (is_refused) {
-        refuse_row(import, &rows[0], &answer);
+        refuse_row(import, &rows[0], &response);
     } else if (status != TRILITH_OK) {
-        code = fail_request(import, &answer, status);
+        code = fail_request(import, &response, status);
     }
-    trilith_answer_clear(&answer);
+    trilith_response_clear(&response);
     return code;
 }
 
@@ -422,11 +423,11 @@ int cli_import(struct cli *cli)
     }
     static struct import import;
     import = (struct import){.cli = cli, .name = is_stdin ? "standard input" : path};
-    struct trilith_answer answer;
+    struct trilith_response response;
     enum trilith_status status;
-    json_t *cluster = cli_get_json(cli->client, "/v1/cluster", &answer, &status);
-    int code = cluster != NULL ? TRILITH_OK : cli_report(&answer, status, "import");
-    trilith_answer_clear(&answer);
+    json_t *cluster = cli_get_json(cli->client, "/v1/cluster", &response, &status);
+    int code = cluster != NULL ? TRILITH_OK : cli_report(&response, status, "import");
+    trilith_response_clear(&response);
     if (cluster != NULL) {
         import.is_sharded = cli_is_sharded(cluster);
         code = run(&import, in);

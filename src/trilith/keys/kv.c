@@ -69,58 +69,60 @@ static int print_json(json_t *taken)
 }
 
 /* Returns the object, which may be NULL. */
-static json_t *add_expiry(const struct trilith_answer *answer, json_t *object)
+static json_t *add_expiry(const struct trilith_response *response, json_t *object)
 {
-    if (answer->ttl_s != 0) cli_json_put(object, "ttl", json_integer(answer->ttl_s));
-    if (answer->lease != 0) {
-        cli_json_put(object, "lease", json_sprintf("%llu", (unsigned long long)answer->lease));
+    if (response->ttl_s != 0) cli_json_put(object, "ttl", json_integer(response->ttl_s));
+    if (response->lease != 0) {
+        cli_json_put(object, "lease", json_sprintf("%llu", (unsigned long long)response->lease));
     }
     return object;
 }
 
-static int print_value(const struct cli *cli, const char *key, const struct trilith_answer *answer)
+static int print_value(const struct cli *cli, const char *key,
+                       const struct trilith_response *response)
 {
-    const uint8_t *body = answer->body != NULL ? answer->body : (const uint8_t *)"";
-    bool is_plain = is_text(body, answer->body_bytes);
+    const uint8_t *body = response->body != NULL ? response->body : (const uint8_t *)"";
+    bool is_plain = is_text(body, response->body_bytes);
     if (cli->format == CLI_FORMAT_RAW) {
-        print_raw(body, answer->body_bytes);
+        print_raw(body, response->body_bytes);
         return TRILITH_OK;
     }
     if (cli->format == CLI_FORMAT_JSON) {
         bool is_key_plain = is_text((const uint8_t *)key, strlen(key));
         return print_json(add_expiry(
-            answer, json_pack("{s:o, s:s*, s:o, s:s, s:I, s:s}", "key",
-                              text_or_base64((const uint8_t *)key, strlen(key), is_key_plain),
-                              "key_encoding", is_key_plain ? NULL : "base64", "value",
-                              text_or_base64(body, answer->body_bytes, is_plain), "encoding",
-                              is_plain ? "utf-8" : "base64", "revision",
-                              (json_int_t)answer->revision, "content_type", answer->content_type)));
+            response,
+            json_pack("{s:o, s:s*, s:o, s:s, s:I, s:s}", "key",
+                      text_or_base64((const uint8_t *)key, strlen(key), is_key_plain),
+                      "key_encoding", is_key_plain ? NULL : "base64", "value",
+                      text_or_base64(body, response->body_bytes, is_plain), "encoding",
+                      is_plain ? "utf-8" : "base64", "revision", (json_int_t)response->revision,
+                      "content_type", response->content_type)));
     }
     if (is_plain) {
-        print_plain(body, answer->body_bytes);
+        print_plain(body, response->body_bytes);
     } else {
-        (void)printf("(%zu bytes that are not text; -o raw prints them)\n", answer->body_bytes);
+        (void)printf("(%zu bytes that are not text; -o raw prints them)\n", response->body_bytes);
     }
     return TRILITH_OK;
 }
 
 int cli_get(struct cli *cli)
 {
-    struct trilith_answer answer;
+    struct trilith_response response;
     const char *key = cli->args[0];
     enum trilith_status status =
-        trilith_get(cli->client, key, strlen(key), cli->consistency, &answer);
-    int code =
-        status == TRILITH_OK ? print_value(cli, key, &answer) : cli_report(&answer, status, key);
-    trilith_answer_clear(&answer);
+        trilith_get(cli->client, key, strlen(key), cli->consistency, &response);
+    int code = status == TRILITH_OK ? print_value(cli, key, &response)
+                                    : cli_report(&response, status, key);
+    trilith_response_clear(&response);
     return code;
 }
 
 /* The server's JSON as it is, its revision alone, or a sentence. */
-static int print_write(const struct cli *cli, const char *key, const struct trilith_answer *answer,
-                       const char *number_name)
+static int print_write(const struct cli *cli, const char *key,
+                       const struct trilith_response *response, const char *number_name)
 {
-    const char *body = answer->body != NULL ? (const char *)answer->body : "";
+    const char *body = response->body != NULL ? (const char *)response->body : "";
     if (cli->format == CLI_FORMAT_JSON) {
         cli_write_json(body);
         (void)putchar('\n');
@@ -146,7 +148,7 @@ static int print_write(const struct cli *cli, const char *key, const struct tril
                           cli_json_integer(root, number_name));
         } else {
             bool is_deletion = json_is_true(json_object_get(root, "deleted"));
-            const char *outcome = answer->http_status == 201 ? "created" : "replaced";
+            const char *outcome = response->http_status == 201 ? "created" : "replaced";
             if (json_object_get(root, "replaced") == NULL) outcome = "touched";
             cli_table_set(&table, 1, 2, "%s", is_deletion ? "deleted" : outcome);
         }
@@ -157,12 +159,12 @@ static int print_write(const struct cli *cli, const char *key, const struct tril
 }
 
 static int finish_write(const struct cli *cli, enum trilith_status status,
-                        struct trilith_answer *answer, const char *number_name)
+                        struct trilith_response *response, const char *number_name)
 {
     const char *key = cli->args[0];
-    int code = status == TRILITH_OK ? print_write(cli, key, answer, number_name)
-                                    : cli_report(answer, status, key);
-    trilith_answer_clear(answer);
+    int code = status == TRILITH_OK ? print_write(cli, key, response, number_name)
+                                    : cli_report(response, status, key);
+    trilith_response_clear(response);
     return code;
 }
 
@@ -184,11 +186,11 @@ int cli_put(struct cli *cli)
     if (!read_value(cli, &value, &value_bytes)) {
         return TRILITH_ERROR;
     }
-    struct trilith_answer answer;
+    struct trilith_response response;
     enum trilith_status status = trilith_put(cli->client, cli->args[0], strlen(cli->args[0]), value,
-                                             value_bytes, &cli->write, &answer);
+                                             value_bytes, &cli->write, &response);
     free(value);
-    return finish_write(cli, status, &answer, NULL);
+    return finish_write(cli, status, &response, NULL);
 }
 
 int cli_append(struct cli *cli)
@@ -198,27 +200,27 @@ int cli_append(struct cli *cli)
     if (!read_value(cli, &value, &value_bytes)) {
         return TRILITH_ERROR;
     }
-    struct trilith_answer answer;
+    struct trilith_response response;
     enum trilith_status status = trilith_append(cli->client, cli->args[0], strlen(cli->args[0]),
-                                                value, value_bytes, &cli->write, &answer);
+                                                value, value_bytes, &cli->write, &response);
     free(value);
-    return finish_write(cli, status, &answer, "length");
+    return finish_write(cli, status, &response, "length");
 }
 
 int cli_incr(struct cli *cli)
 {
-    struct trilith_answer answer;
+    struct trilith_response response;
     enum trilith_status status = trilith_incr(cli->client, cli->args[0], strlen(cli->args[0]),
-                                              cli->by, &cli->write, &answer);
-    return finish_write(cli, status, &answer, "value");
+                                              cli->by, &cli->write, &response);
+    return finish_write(cli, status, &response, "value");
 }
 
 int cli_touch(struct cli *cli)
 {
-    struct trilith_answer answer;
+    struct trilith_response response;
     enum trilith_status status =
-        trilith_touch(cli->client, cli->args[0], strlen(cli->args[0]), &cli->write, &answer);
-    return finish_write(cli, status, &answer, NULL);
+        trilith_touch(cli->client, cli->args[0], strlen(cli->args[0]), &cli->write, &response);
+    return finish_write(cli, status, &response, NULL);
 }
 
 struct trilith_range cli_range(const struct cli *cli)
@@ -269,11 +271,11 @@ int cli_delete_range(struct cli *cli)
         return TRILITH_USAGE;
     }
     if (cli->is_all && !confirm_all(cli)) return TRILITH_ERROR;
-    struct trilith_answer answer;
+    struct trilith_response response;
     enum trilith_status status =
-        trilith_delete_range(cli->client, cli->is_all ? NULL : &range, &cli->write, &answer);
+        trilith_delete_range(cli->client, cli->is_all ? NULL : &range, &cli->write, &response);
     int code;
-    json_t *root = cli_take_page(&answer, status, "delete", &code);
+    json_t *root = cli_take_page(&response, status, "delete", &code);
     if (status == TRILITH_UNKNOWN) {
         (void)fprintf(stderr, "trilith: delete: a part of the keys may be deleted; repeat the "
                               "command, with a longer --timeout if the range is large\n");
@@ -293,8 +295,8 @@ int cli_delete_range(struct cli *cli)
 int cli_delete(struct cli *cli)
 {
     if (cli_has_range(cli)) return cli_delete_range(cli);
-    struct trilith_answer answer;
+    struct trilith_response response;
     enum trilith_status status =
-        trilith_delete(cli->client, cli->args[0], strlen(cli->args[0]), &cli->write, &answer);
-    return finish_write(cli, status, &answer, NULL);
+        trilith_delete(cli->client, cli->args[0], strlen(cli->args[0]), &cli->write, &response);
+    return finish_write(cli, status, &response, NULL);
 }

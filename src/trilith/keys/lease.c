@@ -20,11 +20,11 @@ static void print_compact(const json_t *root)
 }
 
 /* Prints the response as JSON, as a table, or in raw format only its member `raw_name`. */
-static int finish(const struct cli *cli, enum trilith_status status, struct trilith_answer *answer,
-                  const char *raw_name)
+static int finish(const struct cli *cli, enum trilith_status status,
+                  struct trilith_response *response, const char *raw_name)
 {
     int code;
-    json_t *root = cli_take_page(answer, status, "lease", &code);
+    json_t *root = cli_take_page(response, status, "lease", &code);
     if (root == NULL) return code;
     bool is_revoked = json_object_get(root, "deleted") != NULL;
     unsigned long long number = cli_json_number(root, is_revoked ? "deleted" : "ttl");
@@ -47,15 +47,15 @@ static int finish(const struct cli *cli, enum trilith_status status, struct tril
 
 static int renew(struct cli *cli, uint64_t lease)
 {
-    struct trilith_answer answer;
-    return finish(cli, trilith_lease_renew(cli->client, lease, 0, &answer), &answer, "ttl");
+    struct trilith_response response;
+    return finish(cli, trilith_lease_renew(cli->client, lease, 0, &response), &response, "ttl");
 }
 
 static int revoke_lease(struct cli *cli, uint64_t lease)
 {
-    struct trilith_answer answer;
-    enum trilith_status status = trilith_lease_revoke(cli->client, lease, &cli->write, &answer);
-    return finish(cli, status, &answer, "deleted");
+    struct trilith_response response;
+    enum trilith_status status = trilith_lease_revoke(cli->client, lease, &cli->write, &response);
+    return finish(cli, status, &response, "deleted");
 }
 
 /* ---- keep ---- */
@@ -82,23 +82,23 @@ static int keep(struct cli *cli, uint64_t lease)
     int code = TRILITH_OK;
     while (code == TRILITH_OK && !is_stopped(cli)) {
         uint64_t sent_ms = trilith_lock_clock_ms();
-        struct trilith_answer answer;
-        enum trilith_status status = trilith_lease_renew(cli->client, lease, ttl_s, &answer);
-        bool is_outage =
-            (status == TRILITH_UNAVAILABLE || status == TRILITH_UNKNOWN) && !cli_is_denied(&answer);
+        struct trilith_response response;
+        enum trilith_status status = trilith_lease_renew(cli->client, lease, ttl_s, &response);
+        bool is_outage = (status == TRILITH_UNAVAILABLE || status == TRILITH_UNKNOWN) &&
+                         !cli_is_denied(&response);
         if (status == TRILITH_OK) {
-            ttl_s = answer.ttl_s;
+            ttl_s = response.ttl_s;
             sleep_until(cli, sent_ms + (uint64_t)ttl_s * 1000u / 3);
         } else if (is_outage && ttl_s != 0) {
             if (!is_waiting && !is_stopped(cli)) {
-                (void)fprintf(stderr, "trilith: lease: %s; still trying\n", answer.message);
+                (void)fprintf(stderr, "trilith: lease: %s; still trying\n", response.message);
             }
             sleep_until(cli, trilith_lock_clock_ms() + PAUSE_MS);
         } else {
-            code = cli_report(&answer, status, "lease");
+            code = cli_report(&response, status, "lease");
         }
         is_waiting = status != TRILITH_OK;
-        trilith_answer_clear(&answer);
+        trilith_response_clear(&response);
     }
     return code;
 }
@@ -147,10 +147,10 @@ static int show(struct cli *cli, uint64_t lease)
     struct cli_bytes after = {.data = NULL};
     int code;
     do {
-        struct trilith_answer answer;
+        struct trilith_response response;
         enum trilith_status status =
-            trilith_lease_get(cli->client, lease, after.data, after.count, &answer);
-        json_t *page = cli_take_page(&answer, status, "lease", &code);
+            trilith_lease_get(cli->client, lease, after.data, after.count, &response);
+        json_t *page = cli_take_page(&response, status, "lease", &code);
         free(after.data);
         after = cli_decode(page, "next", "next_encoding");
         if (root == NULL) {
@@ -169,10 +169,10 @@ int cli_lease(struct cli *cli)
 {
     const char *action = cli->args[0];
     if (strcmp(action, "grant") == 0) {
-        struct trilith_answer answer;
+        struct trilith_response response;
         enum trilith_status status =
-            trilith_lease_grant(cli->client, cli->write.ttl_s, &cli->write, &answer);
-        return finish(cli, status, &answer, "lease");
+            trilith_lease_grant(cli->client, cli->write.ttl_s, &cli->write, &response);
+        return finish(cli, status, &response, "lease");
     }
     uint64_t lease;
     if (!cli_parse_positive(cli->args[1], INT64_MAX, &lease)) {

@@ -78,20 +78,20 @@ static int acquire(struct holder *holder)
 {
     bool is_waiting = false;
     for (;;) {
-        struct trilith_answer answer;
+        struct trilith_response response;
         enum trilith_status status =
-            trilith_lock_acquire(holder->cli->client, &holder->lock, true, &answer);
-        bool is_outage =
-            (status == TRILITH_UNAVAILABLE || status == TRILITH_UNKNOWN) && !cli_is_denied(&answer);
+            trilith_lock_acquire(holder->cli->client, &holder->lock, true, &response);
+        bool is_outage = (status == TRILITH_UNAVAILABLE || status == TRILITH_UNKNOWN) &&
+                         !cli_is_denied(&response);
         bool is_over = !is_outage || is_stopped(holder);
         if (!is_over && !is_waiting) {
-            (void)fprintf(stderr, "trilith: lock: %s; still trying\n", answer.message);
+            (void)fprintf(stderr, "trilith: lock: %s; still trying\n", response.message);
         } else if (is_over && status != TRILITH_OK && !guard_has_ended(&guard)) {
             /* An unknown outcome concerns only the key. The command was certainly not executed. */
             if (is_outage) status = TRILITH_UNAVAILABLE;
-            (void)cli_report(&answer, status, "lock");
+            (void)cli_report(&response, status, "lock");
         }
-        trilith_answer_clear(&answer);
+        trilith_response_clear(&response);
         if (is_over) return (int)status;
         is_waiting = true;
         guard_wait(&guard, trilith_lock_clock_ms() + PAUSE_MS);
@@ -114,8 +114,8 @@ static void hold(struct holder *holder)
             guard_wait(&guard, next_ms);
             continue;
         }
-        struct trilith_answer answer;
-        enum trilith_status status = trilith_lock_renew(holder->cli->client, lock, &answer);
+        struct trilith_response response;
+        enum trilith_status status = trilith_lock_renew(holder->cli->client, lock, &response);
         holder->is_lost = status == TRILITH_CONDITION_FAILED;
         next_ms = trilith_lock_clock_ms() + PAUSE_MS;
         if (status == TRILITH_OK) {
@@ -124,25 +124,26 @@ static void hold(struct holder *holder)
         } else if (holder->is_lost) {
             guard_signal(&guard, SIGKILL);
         } else if (!is_failing && !guard_has_ended(&guard)) {
-            (void)fprintf(stderr, "trilith: lock: a renewal has failed: %s\n", answer.message);
+            (void)fprintf(stderr, "trilith: lock: a renewal has failed: %s\n", response.message);
         }
         is_failing = status != TRILITH_OK;
-        trilith_answer_clear(&answer);
+        trilith_response_clear(&response);
     }
 }
 
 static void release(struct holder *holder)
 {
-    struct trilith_answer answer;
-    enum trilith_status status = trilith_lock_release(holder->cli->client, &holder->lock, &answer);
+    struct trilith_response response;
+    enum trilith_status status =
+        trilith_lock_release(holder->cli->client, &holder->lock, &response);
     if (status == TRILITH_CONDITION_FAILED) {
         (void)fprintf(stderr, "trilith: lock: the lock was lost before it could be released\n");
     } else if (status != TRILITH_OK) {
         (void)fprintf(stderr,
                       "trilith: lock: the release has failed, so the lock will expire: %s\n",
-                      answer.message);
+                      response.message);
     }
-    trilith_answer_clear(&answer);
+    trilith_response_clear(&response);
 }
 
 static void print_report(const struct holder *holder, const struct guard_report *report)

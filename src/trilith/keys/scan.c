@@ -150,9 +150,9 @@ int cli_scan(struct cli *cli)
         if (!cli->count) options.limit = page_limit(cli, rows_count);
         options.after = next.data;
         options.after_bytes = next.count;
-        struct trilith_answer answer;
-        enum trilith_status status = trilith_scan(cli->client, &options, &answer);
-        json_t *page = cli_take_page(&answer, status, "scan", &code);
+        struct trilith_response response;
+        enum trilith_status status = trilith_scan(cli->client, &options, &response);
+        json_t *page = cli_take_page(&response, status, "scan", &code);
         free(next.data);
         if (page == NULL) {
             next.data = NULL;

@@ -59,15 +59,15 @@ static void print_table(const json_t *root)
                  (long long)json_integer_value(json_object_get(root, "revision")));
 }
 
-static int print_answer(const struct cli *cli, const struct trilith_answer *answer)
+static int print_response(const struct cli *cli, const struct trilith_response *response)
 {
-    const char *body = answer->body != NULL ? (const char *)answer->body : "";
+    const char *body = response->body != NULL ? (const char *)response->body : "";
     if (cli->format == CLI_FORMAT_JSON) {
         cli_write_json(body);
         (void)putchar('\n');
         return TRILITH_OK;
     }
-    json_t *root = json_loadb(body, answer->body_bytes, JSON_ALLOW_NUL, NULL);
+    json_t *root = json_loadb(body, response->body_bytes, JSON_ALLOW_NUL, NULL);
     if (root == NULL) {
         (void)fprintf(stderr, "trilith: txn: the response is not JSON\n");
         return TRILITH_ERROR;
@@ -96,12 +96,12 @@ int cli_txn(struct cli *cli)
     if (!read_txn(cli, &json, &json_bytes)) {
         return TRILITH_ERROR;
     }
-    struct trilith_answer answer;
+    struct trilith_response response;
     enum trilith_status status =
-        trilith_txn(cli->client, (const char *)json, json_bytes, &cli->write, &answer);
+        trilith_txn_json(cli->client, (const char *)json, json_bytes, &cli->write, &response);
     free(json);
     bool has_result = status == TRILITH_OK || status == TRILITH_CONDITION_FAILED;
-    int code = has_result ? print_answer(cli, &answer) : cli_report(&answer, status, "txn");
-    trilith_answer_clear(&answer);
+    int code = has_result ? print_response(cli, &response) : cli_report(&response, status, "txn");
+    trilith_response_clear(&response);
     return code == TRILITH_OK ? (int)status : code;
 }

@@ -28,10 +28,10 @@ static bool on_line(void *context, const struct trilith_watch_line *line)
 
 /* A watch that was open outlasts an outage of any length, unless the user has set a timeout. */
 static bool must_wait(const struct cli *cli, const struct watcher *watcher,
-                      enum trilith_status status, const struct trilith_answer *answer)
+                      enum trilith_status status, const struct trilith_response *response)
 {
     return status == TRILITH_UNAVAILABLE && watcher->position[0] != '\0' && !cli->has_timeout &&
-           !cli_is_denied(answer) && strcmp(answer->code, TRILITH_CODE_PARTLY_COMPACTED) != 0;
+           !cli_is_denied(response) && strcmp(response->code, TRILITH_CODE_PARTLY_COMPACTED) != 0;
 }
 
 int cli_watch_key(struct cli *cli, const void *key, size_t key_bytes)
@@ -45,27 +45,27 @@ int cli_watch_key(struct cli *cli, const void *key, size_t key_bytes)
                                             .keys_only = cli->scan.keys_only,
                                             .on_line = on_line,
                                             .context = &watcher};
-    struct trilith_answer answer;
-    enum trilith_status status = trilith_watch(cli->client, &options, &answer);
-    while (must_wait(cli, &watcher, status, &answer)) {
+    struct trilith_response response;
+    enum trilith_status status = trilith_watch(cli->client, &options, &response);
+    while (must_wait(cli, &watcher, status, &response)) {
         if (!watcher.is_waiting) {
-            (void)fprintf(stderr, "trilith: watch: %s; still trying\n", answer.message);
+            (void)fprintf(stderr, "trilith: watch: %s; still trying\n", response.message);
         }
         watcher.is_waiting = true;
-        trilith_answer_clear(&answer);
+        trilith_response_clear(&response);
         options.since = watcher.position;
-        status = trilith_watch(cli->client, &options, &answer);
+        status = trilith_watch(cli->client, &options, &response);
     }
     int code = (int)status;
     if (status == TRILITH_UNAVAILABLE) {
-        (void)cli_report(&answer, TRILITH_ERROR, "watch"); /* "not executed" would mislead */
+        (void)cli_report(&response, TRILITH_ERROR, "watch"); /* "not executed" would mislead */
     } else if (status != TRILITH_OK) {
-        (void)cli_report(&answer, status, "watch");
+        (void)cli_report(&response, status, "watch");
     } else if (watcher.write_errno != 0) {
         (void)fprintf(stderr, "trilith: standard output: %s\n", strerror(watcher.write_errno));
         code = TRILITH_ERROR;
     }
-    trilith_answer_clear(&answer);
+    trilith_response_clear(&response);
     return code;
 }
 

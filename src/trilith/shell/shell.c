@@ -80,7 +80,7 @@ static void use_members(struct shell *shell, const char *endpoint, const json_t 
         return;
     }
     text_clear(&previous);
-    trilith_client_set_silence(client, SILENCE_S);
+    trilith_client_set_idle_timeout(client, SILENCE_S);
     trilith_client_destroy(shell->session.client);
     shell->session.client = client;
     shell->knows_members = true;
@@ -92,9 +92,9 @@ static void find_members(struct shell *shell, const char *endpoints)
     struct trilith_client *asked = cli_connect(&shell->session, endpoints, MEMBERS_TIMEOUT_MS);
     if (asked == NULL) return;
     trilith_client_set_cluster(asked, shell->session.identity.cluster_id);
-    struct trilith_answer answer;
+    struct trilith_response response;
     enum trilith_status status;
-    json_t *cluster = cli_get_json(asked, "/v1/cluster", &answer, &status);
+    json_t *cluster = cli_get_json(asked, "/v1/cluster", &response, &status);
     const json_t *members = json_object_get(cluster, "members");
     const char *endpoint = trilith_client_endpoint(asked);
     if (json_array_size(members) > 0 &&
@@ -102,7 +102,7 @@ static void find_members(struct shell *shell, const char *endpoints)
         use_members(shell, endpoint, members);
     }
     json_decref(cluster);
-    trilith_answer_clear(&answer);
+    trilith_response_clear(&response);
     trilith_client_destroy(asked);
 }
 

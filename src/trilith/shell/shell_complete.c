@@ -121,14 +121,14 @@ static void find_keys(const struct shell *shell, struct bytes word, bool is_bare
                                                      .limit = SHELL_CANDIDATES_MAX,
                                                      .keys_only = true,
                                                      .consistency = "local"};
-        struct trilith_answer answer;
-        if (trilith_scan(client, &options, &answer) == TRILITH_OK && answer.body != NULL) {
+        struct trilith_response response;
+        if (trilith_scan(client, &options, &response) == TRILITH_OK && response.body != NULL) {
             json_t *page =
-                json_loadb((const char *)answer.body, answer.body_bytes, JSON_ALLOW_NUL, NULL);
+                json_loadb((const char *)response.body, response.body_bytes, JSON_ALLOW_NUL, NULL);
             add_keys(page, candidates);
             json_decref(page);
         }
-        trilith_answer_clear(&answer);
+        trilith_response_clear(&response);
     }
     trilith_client_destroy(client);
     text_clear(&prefix);

@@ -18,7 +18,7 @@ struct shell_editor {
     EditLine *edit;
     History *history;
     struct text history_path; /* empty: nothing is kept */
-    bool is_given_up;         /* the present line, by Ctrl-C */
+    bool is_aborted;          /* the present line, by Ctrl-C */
 };
 
 static char *prompt(EditLine *edit)
@@ -38,7 +38,7 @@ static struct shell_editor *editor_of(EditLine *edit)
 static unsigned char on_give_up(EditLine *edit, int key)
 {
     (void)key;
-    editor_of(edit)->is_given_up = true;
+    editor_of(edit)->is_aborted = true;
     return CC_NEWLINE;
 }
 
@@ -150,12 +150,12 @@ bool shell_editor_read(struct shell_editor *editor)
     int count = 0;
     text_cut(line, 0);
     text_add(line, bytes_of(""));
-    editor->is_given_up = false;
+    editor->is_aborted = false;
     /* Before the prompt: a key that is pressed as soon as it appears must not be taken by the
      * kernel's own editing. */
     (void)el_set(editor->edit, EL_PREP_TERM, 1);
     const char *typed = el_gets(editor->edit, &count);
-    if (editor->is_given_up) {
+    if (editor->is_aborted) {
         (void)printf("\n");
         return true;
     }

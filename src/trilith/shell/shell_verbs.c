@@ -18,7 +18,7 @@ struct request {
     const char *verb;
     struct text key;
     struct text value;
-    struct trilith_answer answer;
+    struct trilith_response response;
 };
 
 /* false: the key is too long, which has been reported. */
@@ -39,12 +39,12 @@ static int request_end(struct request *request, enum trilith_status status, cons
     int code = (int)status;
     if (status == TRILITH_OK) {
         (void)puts(success);
-    } else if (status == TRILITH_NOT_FOUND && strcmp(request->answer.code, "no_lease") != 0) {
+    } else if (status == TRILITH_NOT_FOUND && strcmp(request->response.code, "no_lease") != 0) {
         (void)puts("KEY_DOES_NOT_EXIST");
     } else {
-        code = cli_report(&request->answer, status, request->verb);
+        code = cli_report(&request->response, status, request->verb);
     }
-    trilith_answer_clear(&request->answer);
+    trilith_response_clear(&request->response);
     text_clear(&request->key);
     text_clear(&request->value);
     return code;
@@ -52,16 +52,16 @@ static int request_end(struct request *request, enum trilith_status status, cons
 
 static enum trilith_status look(struct request *request)
 {
-    trilith_answer_clear(&request->answer);
+    trilith_response_clear(&request->response);
     return trilith_get(request->cli->client, request->key.data, request->key.count,
-                       request->cli->consistency, &request->answer);
+                       request->cli->consistency, &request->response);
 }
 
 /* A node closes the connection of a larger request without an answer. */
 static bool is_too_large(struct request *request)
 {
     if (request->value.count <= VALUE_BYTES_MAX) return false;
-    (void)snprintf(request->answer.message, sizeof request->answer.message,
+    (void)snprintf(request->response.message, sizeof request->response.message,
                    "the value has %zu bytes, more than %u", request->value.count, VALUE_BYTES_MAX);
     return true;
 }
@@ -72,10 +72,10 @@ static enum trilith_status store(struct request *request, const char *content_ty
     struct trilith_write_options options = request->cli->write;
     options.content_type = content_type;
     options.if_absent |= if_absent;
-    trilith_answer_clear(&request->answer);
+    trilith_response_clear(&request->response);
     if (is_too_large(request)) return TRILITH_USAGE;
     return trilith_put(request->cli->client, request->key.data, request->key.count,
-                       request->value.data, request->value.count, &options, &request->answer);
+                       request->value.data, request->value.count, &options, &request->response);
 }
 
 static int shell_get(struct cli *cli)
@@ -85,8 +85,8 @@ static int shell_get(struct cli *cli)
     enum trilith_status status = look(&request);
     struct text literal = {.count = 0};
     if (status == TRILITH_OK) {
-        literal_of_value(bytes_make(request.answer.body, request.answer.body_bytes),
-                         request.answer.content_type, &literal);
+        literal_of_value(bytes_make(request.response.body, request.response.body_bytes),
+                         request.response.content_type, &literal);
     }
     int code = request_end(&request, status, (const char *)literal.data);
     text_clear(&literal);
@@ -106,7 +106,7 @@ static int shell_touch(struct cli *cli)
     struct request request;
     if (!request_begin(&request, cli, "touch")) return TRILITH_USAGE;
     enum trilith_status status = trilith_touch(cli->client, request.key.data, request.key.count,
-                                               &cli->write, &request.answer);
+                                               &cli->write, &request.response);
     return request_end(&request, status, "success");
 }
 
@@ -116,7 +116,7 @@ static int shell_delete(struct cli *cli)
     struct request request;
     if (!request_begin(&request, cli, "delete")) return TRILITH_USAGE;
     enum trilith_status status = trilith_delete(cli->client, request.key.data, request.key.count,
-                                                &cli->write, &request.answer);
+                                                &cli->write, &request.response);
     return request_end(&request, status, "success");
 }
 
@@ -138,13 +138,13 @@ static enum trilith_status create(struct request *request, struct bytes literal)
 /* Adds to the number and writes the new one to `out`. */
 static enum trilith_status increment(struct request *request, long long by, struct text *out)
 {
-    trilith_answer_clear(&request->answer);
+    trilith_response_clear(&request->response);
     enum trilith_status status =
         trilith_incr(request->cli->client, request->key.data, request->key.count, by,
-                     &request->cli->write, &request->answer);
+                     &request->cli->write, &request->response);
     if (status != TRILITH_OK) return status;
     json_t *root =
-        json_loadb((const char *)request->answer.body, request->answer.body_bytes, 0, NULL);
+        json_loadb((const char *)request->response.body, request->response.body_bytes, 0, NULL);
     text_add_format(out, "%lld", cli_json_integer(root, "value"));
     json_decref(root);
     return status;
@@ -201,16 +201,16 @@ static enum trilith_status append(struct request *request, struct bytes literal)
     text_cut(&request->value, 0);
     struct trilith_write_options options = request->cli->write;
     options.content_type =
-        literal_to_appended(literal, request->answer.content_type, &request->value);
-    trilith_answer_clear(&request->answer);
+        literal_to_appended(literal, request->response.content_type, &request->value);
+    trilith_response_clear(&request->response);
     if (options.content_type == NULL) {
-        (void)snprintf(request->answer.message, sizeof request->answer.message,
+        (void)snprintf(request->response.message, sizeof request->response.message,
                        "only a string can be appended to a string, and only JSON values to a list");
         return TRILITH_USAGE;
     }
     if (is_too_large(request)) return TRILITH_USAGE;
     return trilith_append(request->cli->client, request->key.data, request->key.count,
-                          request->value.data, request->value.count, &options, &request->answer);
+                          request->value.data, request->value.count, &options, &request->response);
 }
 
 static int shell_append(struct cli *cli)

@@ -72,30 +72,30 @@ Test(client, endpoints_without_a_port_are_refused)
 
 /* A server that accepts one connection for each of its answers, in order. NULL: the answer is lost,
  * and the connection is closed after the request. The server records the requests. */
-#define ANSWERS_MAX 5u
+#define RESPONSES_MAX 5u
 struct server {
     int listener;
     char endpoint[64];
-    const char *answers[ANSWERS_MAX];
-    uint32_t answers_count; /* 0: accepts no connection, like a stopped process */
-    uint32_t delay_s;       /* before each answer */
-    bool lingers;           /* a connection stays open until the client closes it */
-    char requests[ANSWERS_MAX][4096];
+    const char *responses[RESPONSES_MAX];
+    uint32_t responses_count; /* 0: accepts no connection, like a stopped process */
+    uint32_t delay_s;         /* before each answer */
+    bool lingers;             /* a connection stays open until the client closes it */
+    char requests[RESPONSES_MAX][4096];
 };
 
-static const char ok_answer[] = "HTTP/1.1 200 OK\r\nContent-Length: 2\r\nETag: \"7\"\r\n\r\nok";
+static const char ok_response[] = "HTTP/1.1 200 OK\r\nContent-Length: 2\r\nETag: \"7\"\r\n\r\nok";
 
 static void *serve(void *context)
 {
     struct server *server = context;
-    for (uint32_t i = 0; i < server->answers_count; i++) {
+    for (uint32_t i = 0; i < server->responses_count; i++) {
         int connection = accept(server->listener, NULL, NULL);
         ssize_t count = read(connection, server->requests[i], sizeof server->requests[i] - 1);
         cr_assert_gt(count, 0);
-        const char *answer = server->answers[i];
+        const char *response = server->responses[i];
         (void)sleep(server->delay_s);
-        if (answer != NULL) {
-            cr_assert_eq(write(connection, answer, strlen(answer)), (ssize_t)strlen(answer));
+        if (response != NULL) {
+            cr_assert_eq(write(connection, response, strlen(response)), (ssize_t)strlen(response));
         }
         char byte;
         if (server->lingers) (void)!read(connection, &byte, 1);
@@ -131,10 +131,10 @@ static void idempotency_key_of(const char *request, char out_key[64])
 
 Test(client, lost_write_is_not_repeated_in_another_cluster, .timeout = 600)
 {
-    static struct server own = {.answers = {NULL}, .answers_count = 1};
+    static struct server own = {.responses = {NULL}, .responses_count = 1};
     static struct server other = {
-        .answers = {"HTTP/1.1 200 OK\r\nContent-Length: 18\r\n\r\n{\"cluster_id\":\"b\"}"},
-        .answers_count = 1};
+        .responses = {"HTTP/1.1 200 OK\r\nContent-Length: 18\r\n\r\n{\"cluster_id\":\"b\"}"},
+        .responses_count = 1};
     pthread_t threads[2];
     server_start(&own, &threads[0]);
     server_start(&other, &threads[1]);
@@ -142,15 +142,15 @@ Test(client, lost_write_is_not_repeated_in_another_cluster, .timeout = 600)
     snprintf(endpoints, sizeof endpoints, "%s,%s", own.endpoint, other.endpoint);
     struct trilith_client *client = trilith_client_create(endpoints, 30000);
     trilith_client_set_cluster(client, "a");
-    struct trilith_answer answer;
-    cr_assert_eq(trilith_put(client, "k", 1, "v", 1, NULL, &answer), TRILITH_UNKNOWN);
+    struct trilith_response response;
+    cr_assert_eq(trilith_put(client, "k", 1, "v", 1, NULL, &response), TRILITH_UNKNOWN);
     server_stop(&own, threads[0]);
     server_stop(&other, threads[1]);
-    cr_assert_not_null(strstr(answer.message, "different clusters"), "%s", answer.message);
+    cr_assert_not_null(strstr(response.message, "different clusters"), "%s", response.message);
     cr_assert_not_null(strstr(own.requests[0], "PUT /v1/kv/k"),
                        "the first endpoint is not checked");
     cr_assert_not_null(strstr(other.requests[0], "GET /v1/status"));
-    trilith_answer_clear(&answer);
+    trilith_response_clear(&response);
     trilith_client_destroy(client);
 }
 
@@ -181,53 +181,53 @@ static struct trilith_client *create_with_token(const char *scheme, const struct
 
 Test(client, a_plain_port_gets_no_token_and_no_second_attempt, .timeout = 600)
 {
-    static struct server server = {.answers = {ok_answer}, .answers_count = 1};
+    static struct server server = {.responses = {ok_response}, .responses_count = 1};
     pthread_t thread;
     server_start(&server, &thread);
     struct trilith_client *client = create_with_token("", &server);
-    struct trilith_answer answer;
-    cr_assert_eq(trilith_put(client, "k", 1, "v", 1, NULL, &answer), TRILITH_UNAVAILABLE);
+    struct trilith_response response;
+    cr_assert_eq(trilith_put(client, "k", 1, "v", 1, NULL, &response), TRILITH_UNAVAILABLE);
     server_stop(&server, thread);
-    cr_assert_str_eq(answer.code, TRILITH_CODE_TLS_FAILED, "%s", answer.message);
-    cr_assert_eq(answer.attempts_count, 1);
+    cr_assert_str_eq(response.code, TRILITH_CODE_TLS_FAILED, "%s", response.message);
+    cr_assert_eq(response.attempts_count, 1);
     cr_assert_eq(server.requests[0][0], 0x16);
     cr_assert_null(memmem(server.requests[0], sizeof server.requests[0], "trl_", 4));
-    trilith_answer_clear(&answer);
+    trilith_response_clear(&response);
     trilith_client_destroy(client);
 }
 
 Test(client, a_refused_token_does_not_hide_an_earlier_unknown_outcome, .timeout = 600)
 {
     static struct server server = {
-        .answers = {NULL, "HTTP/1.1 401 Unauthorized\r\nContent-Length: 0\r\n\r\n"},
-        .answers_count = 2};
+        .responses = {NULL, "HTTP/1.1 401 Unauthorized\r\nContent-Length: 0\r\n\r\n"},
+        .responses_count = 2};
     pthread_t thread;
     server_start(&server, &thread);
     struct trilith_client *client = create_with_token("http://", &server);
-    struct trilith_answer answer;
-    cr_assert_eq(trilith_put(client, "k", 1, "v", 1, NULL, &answer), TRILITH_UNKNOWN);
+    struct trilith_response response;
+    cr_assert_eq(trilith_put(client, "k", 1, "v", 1, NULL, &response), TRILITH_UNKNOWN);
     server_stop(&server, thread);
-    cr_assert_eq(answer.attempts_count, 2);
+    cr_assert_eq(response.attempts_count, 2);
     cr_assert_not_null(strstr(server.requests[1], "\r\nAuthorization: Bearer " TOKEN "\r\n"));
-    trilith_answer_clear(&answer);
+    trilith_response_clear(&response);
     trilith_client_destroy(client);
 }
 
 Test(client, a_write_without_a_key_is_repeated_only_while_it_was_not_executed, .timeout = 600)
 {
     static struct server server = {
-        .answers = {"HTTP/1.1 503 Unavailable\r\nContent-Length: 0\r\n\r\n", NULL},
-        .answers_count = 2};
+        .responses = {"HTTP/1.1 503 Unavailable\r\nContent-Length: 0\r\n\r\n", NULL},
+        .responses_count = 2};
     pthread_t thread;
     server_start(&server, &thread);
     struct trilith_client *client = trilith_client_create(server.endpoint, 30000);
-    struct trilith_answer answer;
-    cr_assert_eq(trilith_request_once(client, "POST", "/v1/tokens", "{}", 2, NULL, &answer),
+    struct trilith_response response;
+    cr_assert_eq(trilith_request_once(client, "POST", "/v1/tokens", "{}", 2, NULL, &response),
                  TRILITH_UNKNOWN);
     server_stop(&server, thread);
-    cr_assert_eq(answer.attempts_count, 2);
+    cr_assert_eq(response.attempts_count, 2);
     cr_assert_null(strstr(server.requests[1], "Idempotency-Key"));
-    trilith_answer_clear(&answer);
+    trilith_response_clear(&response);
     trilith_client_destroy(client);
 }
 
@@ -238,7 +238,7 @@ static void *serve_and_die(void *context)
     int connection = accept(server->listener, NULL, NULL);
     close(server->listener);
     cr_assert_gt(read(connection, server->requests[0], sizeof server->requests[0] - 1), 0);
-    cr_assert_eq(write(connection, ok_answer, strlen(ok_answer)), (ssize_t)strlen(ok_answer));
+    cr_assert_eq(write(connection, ok_response, strlen(ok_response)), (ssize_t)strlen(ok_response));
     cr_assert_gt(read(connection, server->requests[1], sizeof server->requests[1] - 1), 0);
     close(connection);
     return NULL;
@@ -246,61 +246,61 @@ static void *serve_and_die(void *context)
 
 Test(client, a_write_that_is_lost_on_a_reused_connection_is_unknown, .timeout = 600)
 {
-    static struct server server = {.answers_count = 0};
+    static struct server server = {.responses_count = 0};
     pthread_t thread;
     server_start(&server, &thread);
     cr_assert_eq(pthread_join(thread, NULL), 0);
     cr_assert_eq(pthread_create(&thread, NULL, serve_and_die, &server), 0);
     struct trilith_client *client = trilith_client_create(server.endpoint, 30000);
     trilith_client_set_single_attempt(client);
-    struct trilith_answer answer;
-    cr_assert_eq(trilith_get(client, "k", 1, NULL, &answer), TRILITH_OK);
-    trilith_answer_clear(&answer);
-    cr_assert_eq(trilith_delete(client, "k", 1, NULL, &answer), TRILITH_UNKNOWN, "%s",
-                 answer.message);
+    struct trilith_response response;
+    cr_assert_eq(trilith_get(client, "k", 1, NULL, &response), TRILITH_OK);
+    trilith_response_clear(&response);
+    cr_assert_eq(trilith_delete(client, "k", 1, NULL, &response), TRILITH_UNKNOWN, "%s",
+                 response.message);
     cr_assert_eq(pthread_join(thread, NULL), 0);
     cr_assert_not_null(strstr(server.requests[1], "DELETE /v1/kv/k"));
-    trilith_answer_clear(&answer);
+    trilith_response_clear(&response);
     trilith_client_destroy(client);
 }
 
 Test(client, lost_answer_is_asked_for_again_under_the_same_key, .timeout = 600)
 {
-    static struct server server = {.answers = {NULL, ok_answer}, .answers_count = 2};
+    static struct server server = {.responses = {NULL, ok_response}, .responses_count = 2};
     pthread_t thread;
     server_start(&server, &thread);
     struct trilith_client *client = trilith_client_create(server.endpoint, 3000);
-    struct trilith_answer answer;
-    cr_assert_eq(trilith_put(client, "k", 1, "v", 1, NULL, &answer), TRILITH_OK);
+    struct trilith_response response;
+    cr_assert_eq(trilith_put(client, "k", 1, "v", 1, NULL, &response), TRILITH_OK);
     server_stop(&server, thread);
-    cr_assert_eq(answer.attempts_count, 2);
-    cr_assert_eq(answer.revision, 7);
-    cr_assert_str_eq((const char *)answer.body, "ok");
+    cr_assert_eq(response.attempts_count, 2);
+    cr_assert_eq(response.revision, 7);
+    cr_assert_str_eq((const char *)response.body, "ok");
 
     char keys[2][64];
     idempotency_key_of(server.requests[0], keys[0]);
     idempotency_key_of(server.requests[1], keys[1]);
     cr_assert_str_eq(keys[0], keys[1]);
 
-    trilith_answer_clear(&answer);
+    trilith_response_clear(&response);
     trilith_client_destroy(client);
 }
 
 Test(client, the_revision_survives_a_proxy_that_compresses, .timeout = 600)
 {
     static struct server server = {
-        .answers = {"HTTP/1.1 200 OK\r\nETag: W/\"7\"\r\nConnection: close\r\n\r\nok",
-                    "HTTP/1.1 200 OK\r\nETag: \"7-gzip\"\r\nConnection: close\r\n\r\nok"},
-        .answers_count = 2};
+        .responses = {"HTTP/1.1 200 OK\r\nETag: W/\"7\"\r\nConnection: close\r\n\r\nok",
+                      "HTTP/1.1 200 OK\r\nETag: \"7-gzip\"\r\nConnection: close\r\n\r\nok"},
+        .responses_count = 2};
     pthread_t thread;
     server_start(&server, &thread);
     struct trilith_client *client = trilith_client_create(server.endpoint, 30000);
-    for (uint32_t i = 0; i < server.answers_count; i++) {
-        struct trilith_answer answer;
-        cr_assert_eq(trilith_get(client, "k", 1, NULL, &answer), TRILITH_OK);
-        cr_assert_eq(answer.revision, 7);
-        cr_assert_str_eq((const char *)answer.body, "ok");
-        trilith_answer_clear(&answer);
+    for (uint32_t i = 0; i < server.responses_count; i++) {
+        struct trilith_response response;
+        cr_assert_eq(trilith_get(client, "k", 1, NULL, &response), TRILITH_OK);
+        cr_assert_eq(response.revision, 7);
+        cr_assert_str_eq((const char *)response.body, "ok");
+        trilith_response_clear(&response);
     }
     server_stop(&server, thread);
     trilith_client_destroy(client);
@@ -313,7 +313,7 @@ static uint32_t put_without_quorum(uint32_t timeout_ms, bool is_single_round)
                                "\"outcome\":\"not_executed\"}}";
     char text[256];
     char endpoints[160];
-    struct server server = {.answers = {text}, .answers_count = 1, .delay_s = 1};
+    struct server server = {.responses = {text}, .responses_count = 1, .delay_s = 1};
     (void)snprintf(text, sizeof text,
                    "HTTP/1.1 503 Service Unavailable\r\nContent-Length: %zu\r\n\r\n%s",
                    strlen(body), body);
@@ -322,12 +322,12 @@ static uint32_t put_without_quorum(uint32_t timeout_ms, bool is_single_round)
     (void)snprintf(endpoints, sizeof endpoints, "%s,127.0.0.1:1", server.endpoint);
     struct trilith_client *client = trilith_client_create(endpoints, timeout_ms);
     if (is_single_round) trilith_client_set_single_round(client);
-    struct trilith_answer answer;
-    cr_assert_eq(trilith_put(client, "k", 1, "v", 1, NULL, &answer), TRILITH_UNAVAILABLE);
-    cr_assert_str_eq(answer.code, "no_quorum", "%s", answer.message);
-    cr_assert_str_eq(answer.message, "none answers");
-    uint32_t attempts_count = answer.attempts_count;
-    trilith_answer_clear(&answer);
+    struct trilith_response response;
+    cr_assert_eq(trilith_put(client, "k", 1, "v", 1, NULL, &response), TRILITH_UNAVAILABLE);
+    cr_assert_str_eq(response.code, "no_quorum", "%s", response.message);
+    cr_assert_str_eq(response.message, "none answers");
+    uint32_t attempts_count = response.attempts_count;
+    trilith_response_clear(&response);
     trilith_client_destroy(client);
     server_stop(&server, thread);
     return attempts_count;
@@ -348,17 +348,17 @@ Test(client, refusal_is_reported_when_every_endpoint_has_had_its_turn, .timeout 
 Test(client, lost_write_is_unknown_and_lost_read_unavailable, .timeout = 600)
 {
     for (int i = 0; i < 2; i++) {
-        struct server server = {.answers = {NULL}, .answers_count = 1};
+        struct server server = {.responses = {NULL}, .responses_count = 1};
         pthread_t thread;
         server_start(&server, &thread);
         struct trilith_client *client = trilith_client_create(server.endpoint, 500);
-        struct trilith_answer answer;
+        struct trilith_response response;
         if (i == 0) {
-            cr_assert_eq(trilith_put(client, "k", 1, "v", 1, NULL, &answer), TRILITH_UNKNOWN);
+            cr_assert_eq(trilith_put(client, "k", 1, "v", 1, NULL, &response), TRILITH_UNKNOWN);
         } else {
-            cr_assert_eq(trilith_get(client, "k", 1, NULL, &answer), TRILITH_UNAVAILABLE);
+            cr_assert_eq(trilith_get(client, "k", 1, NULL, &response), TRILITH_UNAVAILABLE);
         }
-        trilith_answer_clear(&answer);
+        trilith_response_clear(&response);
         trilith_client_destroy(client);
         server_stop(&server, thread);
     }
@@ -367,17 +367,17 @@ Test(client, lost_write_is_unknown_and_lost_read_unavailable, .timeout = 600)
 /* The server would answer a second one. */
 Test(client, request_of_a_single_attempt_is_not_repeated, .timeout = 600)
 {
-    static struct server server = {.answers = {NULL, ok_answer}, .answers_count = 2};
+    static struct server server = {.responses = {NULL, ok_response}, .responses_count = 2};
     pthread_t thread;
     server_start(&server, &thread);
     struct trilith_client *client = trilith_client_create(server.endpoint, 3000);
     trilith_client_set_single_attempt(client);
-    struct trilith_answer answer;
-    cr_assert_eq(trilith_put(client, "k", 1, "v", 1, NULL, &answer), TRILITH_UNKNOWN);
-    cr_assert_eq(answer.attempts_count, 1);
-    trilith_answer_clear(&answer);
-    cr_assert_eq(trilith_put(client, "k", 1, "v", 1, NULL, &answer), TRILITH_OK);
-    trilith_answer_clear(&answer);
+    struct trilith_response response;
+    cr_assert_eq(trilith_put(client, "k", 1, "v", 1, NULL, &response), TRILITH_UNKNOWN);
+    cr_assert_eq(response.attempts_count, 1);
+    trilith_response_clear(&response);
+    cr_assert_eq(trilith_put(client, "k", 1, "v", 1, NULL, &response), TRILITH_OK);
+    trilith_response_clear(&response);
     trilith_client_destroy(client);
     server_stop(&server, thread);
 }
@@ -385,17 +385,17 @@ Test(client, request_of_a_single_attempt_is_not_repeated, .timeout = 600)
 Test(client, node_that_accepts_and_never_answers_is_left_for_the_next, .timeout = 600)
 {
     static struct server silent;
-    static struct server server = {.answers = {ok_answer}, .answers_count = 1};
+    static struct server server = {.responses = {ok_response}, .responses_count = 1};
     pthread_t threads[2];
     server_start(&silent, &threads[0]);
     server_start(&server, &threads[1]);
     char endpoints[160];
     snprintf(endpoints, sizeof endpoints, "%s,%s", silent.endpoint, server.endpoint);
     struct trilith_client *client = trilith_client_create(endpoints, 5000);
-    struct trilith_answer answer;
-    cr_assert_eq(trilith_get(client, "k", 1, NULL, &answer), TRILITH_OK);
-    cr_assert_eq(answer.attempts_count, 2);
-    trilith_answer_clear(&answer);
+    struct trilith_response response;
+    cr_assert_eq(trilith_get(client, "k", 1, NULL, &response), TRILITH_OK);
+    cr_assert_eq(response.attempts_count, 2);
+    trilith_response_clear(&response);
     trilith_client_destroy(client);
     server_stop(&silent, threads[0]);
     server_stop(&server, threads[1]);
@@ -405,21 +405,21 @@ Test(client, node_that_accepts_and_never_answers_is_left_for_the_next, .timeout 
  * nodes got it. */
 static uint32_t ask_slow_node(bool count_only, uint32_t silence_s)
 {
-    struct server slow = {.answers = {ok_answer}, .answers_count = 1, .delay_s = 2};
-    struct server other = {.answers_count = 0};
+    struct server slow = {.responses = {ok_response}, .responses_count = 1, .delay_s = 2};
+    struct server other = {.responses_count = 0};
     pthread_t threads[2];
     server_start(&slow, &threads[0]);
     server_start(&other, &threads[1]);
     char endpoints[160];
     snprintf(endpoints, sizeof endpoints, "%s,%s", slow.endpoint, other.endpoint);
     struct trilith_client *client = trilith_client_create(endpoints, 3000);
-    trilith_client_set_silence(client, silence_s);
-    struct trilith_answer answer;
+    trilith_client_set_idle_timeout(client, silence_s);
+    struct trilith_response response;
     const struct trilith_scan_options options = {.count_only = count_only};
-    enum trilith_status status = trilith_scan(client, &options, &answer);
-    uint32_t attempts_count = answer.attempts_count;
+    enum trilith_status status = trilith_scan(client, &options, &response);
+    uint32_t attempts_count = response.attempts_count;
     cr_assert_eq(status == TRILITH_OK, attempts_count == 1);
-    trilith_answer_clear(&answer);
+    trilith_response_clear(&response);
     trilith_client_destroy(client);
     server_stop(&slow, threads[0]);
     server_stop(&other, threads[1]);
@@ -444,15 +444,15 @@ Test(client, silence_that_was_set_counts_for_a_count_too, .timeout = 600)
 static enum trilith_status status_of_txn(const char *body)
 {
     char text[512];
-    struct server server = {.answers = {text}, .answers_count = 1};
+    struct server server = {.responses = {text}, .responses_count = 1};
     snprintf(text, sizeof text, "HTTP/1.1 200 OK\r\nContent-Length: %zu\r\n\r\n%s", strlen(body),
              body);
     pthread_t thread;
     server_start(&server, &thread);
     struct trilith_client *client = trilith_client_create(server.endpoint, 3000);
-    struct trilith_answer answer;
-    enum trilith_status status = trilith_txn(client, "{}", 2, NULL, &answer);
-    trilith_answer_clear(&answer);
+    struct trilith_response response;
+    enum trilith_status status = trilith_txn_json(client, "{}", 2, NULL, &response);
+    trilith_response_clear(&response);
     trilith_client_destroy(client);
     server_stop(&server, thread);
     return status;
@@ -469,15 +469,15 @@ Test(client, failed_condition_is_returned_whatever_bytes_else_has_read, .timeout
 Test(client, refusal_in_plain_text_is_returned, .timeout = 600)
 {
     static struct server server = {
-        .answers = {"HTTP/1.1 413 Too Large\r\nContent-Length: 9\r\n\r\ntoo large"},
-        .answers_count = 1};
+        .responses = {"HTTP/1.1 413 Too Large\r\nContent-Length: 9\r\n\r\ntoo large"},
+        .responses_count = 1};
     pthread_t thread;
     server_start(&server, &thread);
     struct trilith_client *client = trilith_client_create(server.endpoint, 3000);
-    struct trilith_answer answer;
-    cr_assert_eq(trilith_put(client, "k", 1, "v", 1, NULL, &answer), TRILITH_ERROR);
-    cr_assert_str_eq(answer.message, "too large, HTTP 413");
-    trilith_answer_clear(&answer);
+    struct trilith_response response;
+    cr_assert_eq(trilith_put(client, "k", 1, "v", 1, NULL, &response), TRILITH_ERROR);
+    cr_assert_str_eq(response.message, "too large, HTTP 413");
+    trilith_response_clear(&response);
     trilith_client_destroy(client);
     server_stop(&server, thread);
 }
@@ -486,41 +486,41 @@ Test(client, key_that_would_not_be_sent_is_refused)
 {
     struct trilith_client *client = trilith_client_create("127.0.0.1:1", 300);
     const struct trilith_write_options options = {.idempotency_key = ""};
-    struct trilith_answer answer;
-    cr_assert_eq(trilith_put(client, "k", 1, "v", 1, &options, &answer), TRILITH_USAGE);
-    cr_assert_eq(answer.attempts_count, 0);
+    struct trilith_response response;
+    cr_assert_eq(trilith_put(client, "k", 1, "v", 1, &options, &response), TRILITH_USAGE);
+    cr_assert_eq(response.attempts_count, 0);
     trilith_client_destroy(client);
 }
 
 Test(client, no_listener_is_unavailable_within_the_timeout, .timeout = 600)
 {
     struct trilith_client *client = trilith_client_create("127.0.0.1:1", 300);
-    struct trilith_answer answer;
-    cr_assert_eq(trilith_get(client, "k", 1, NULL, &answer), TRILITH_UNAVAILABLE);
-    cr_assert_gt(answer.attempts_count, 2);
-    trilith_answer_clear(&answer);
+    struct trilith_response response;
+    cr_assert_eq(trilith_get(client, "k", 1, NULL, &response), TRILITH_UNAVAILABLE);
+    cr_assert_gt(response.attempts_count, 2);
+    trilith_response_clear(&response);
     trilith_client_destroy(client);
 }
 
 /* ---- names ---- */
 
 static enum trilith_status get_from(const char *name, uint32_t timeout_ms, uint32_t lookup_s,
-                                    struct trilith_answer *out_answer)
+                                    struct trilith_response *out_response)
 {
-    static struct server server = {.answers = {ok_answer}, .answers_count = 1};
+    static struct server server = {.responses = {ok_response}, .responses_count = 1};
     pthread_t thread;
     server_start(&server, &thread);
     char endpoint[128];
     snprintf(endpoint, sizeof endpoint, "%s%s", name, strrchr(server.endpoint, ':'));
     struct trilith_client *client = trilith_client_create(endpoint, timeout_ms);
-    trilith_client_set_lookup(client, lookup_s);
-    enum trilith_status status = trilith_get(client, "k", 1, NULL, out_answer);
+    trilith_client_set_resolve_timeout(client, lookup_s);
+    enum trilith_status status = trilith_get(client, "k", 1, NULL, out_response);
     trilith_client_destroy(client);
     if (status != TRILITH_OK) { /* the server still waits for a request */
         client = trilith_client_create(server.endpoint, 3000);
-        struct trilith_answer answer;
-        cr_assert_eq(trilith_get(client, "k", 1, NULL, &answer), TRILITH_OK);
-        trilith_answer_clear(&answer);
+        struct trilith_response response;
+        cr_assert_eq(trilith_get(client, "k", 1, NULL, &response), TRILITH_OK);
+        trilith_response_clear(&response);
         trilith_client_destroy(client);
     }
     server_stop(&server, thread);
@@ -529,50 +529,50 @@ static enum trilith_status get_from(const char *name, uint32_t timeout_ms, uint3
 
 Test(client, name_may_take_longer_to_look_up_than_to_connect_to, .timeout = 600)
 {
-    struct trilith_answer answer;
+    struct trilith_response response;
     names_reset();
     names_set("node.test", "127.0.0.1");
     names_set_delay("node.test", 900);
-    cr_assert_eq(get_from("node.test", 5000, 0, &answer), TRILITH_OK, "%s", answer.message);
+    cr_assert_eq(get_from("node.test", 5000, 0, &response), TRILITH_OK, "%s", response.message);
     cr_assert_eq(names_count("node.test"), 1);
-    trilith_answer_clear(&answer);
+    trilith_response_clear(&response);
 }
 
 Test(client, look_up_is_part_of_the_time_unless_it_has_a_time_of_its_own, .timeout = 600)
 {
-    struct trilith_answer answer;
+    struct trilith_response response;
     names_reset();
     names_set("node.test", "127.0.0.1");
     names_set_delay("node.test", 900);
-    cr_assert_eq(get_from("node.test", 500, 0, &answer), TRILITH_UNAVAILABLE);
-    cr_assert_not_null(strstr(answer.message, "the name is not found"), "%s", answer.message);
-    trilith_answer_clear(&answer);
-    cr_assert_eq(get_from("node.test", 500, 5, &answer), TRILITH_OK, "%s", answer.message);
-    trilith_answer_clear(&answer);
+    cr_assert_eq(get_from("node.test", 500, 0, &response), TRILITH_UNAVAILABLE);
+    cr_assert_not_null(strstr(response.message, "the name is not found"), "%s", response.message);
+    trilith_response_clear(&response);
+    cr_assert_eq(get_from("node.test", 500, 5, &response), TRILITH_OK, "%s", response.message);
+    trilith_response_clear(&response);
 }
 
 Test(client, addresses_of_a_name_are_tried_in_turn, .timeout = 600)
 {
-    struct trilith_answer answer;
+    struct trilith_response response;
     names_reset();
     names_set("node.test", "127.0.0.9 ::1 127.0.0.1");
-    cr_assert_eq(get_from("node.test", 5000, 0, &answer), TRILITH_OK, "%s", answer.message);
-    trilith_answer_clear(&answer);
+    cr_assert_eq(get_from("node.test", 5000, 0, &response), TRILITH_OK, "%s", response.message);
+    trilith_response_clear(&response);
 }
 
 Test(client, name_that_does_not_resolve_was_certainly_not_asked, .timeout = 600)
 {
     struct trilith_client *client = trilith_client_create("none.test:1", 300);
-    struct trilith_answer answer;
+    struct trilith_response response;
     names_reset();
-    cr_assert_eq(trilith_put(client, "k", 1, "v", 1, NULL, &answer), TRILITH_UNAVAILABLE);
-    trilith_answer_clear(&answer);
+    cr_assert_eq(trilith_put(client, "k", 1, "v", 1, NULL, &response), TRILITH_UNAVAILABLE);
+    trilith_response_clear(&response);
     trilith_client_destroy(client);
 }
 
 Test(client, endpoint_whose_name_is_slow_is_not_waited_for_when_another_is_known, .timeout = 600)
 {
-    static struct server server = {.answers = {ok_answer}, .answers_count = 1};
+    static struct server server = {.responses = {ok_response}, .responses_count = 1};
     pthread_t thread;
     names_reset();
     names_set("slow.test", "127.0.0.1");
@@ -581,9 +581,9 @@ Test(client, endpoint_whose_name_is_slow_is_not_waited_for_when_another_is_known
     char endpoints[160];
     snprintf(endpoints, sizeof endpoints, "slow.test:1,%s", server.endpoint);
     struct trilith_client *client = trilith_client_create(endpoints, 3000);
-    struct trilith_answer answer;
-    cr_assert_eq(trilith_get(client, "k", 1, NULL, &answer), TRILITH_OK, "%s", answer.message);
-    trilith_answer_clear(&answer);
+    struct trilith_response response;
+    cr_assert_eq(trilith_get(client, "k", 1, NULL, &response), TRILITH_OK, "%s", response.message);
+    trilith_response_clear(&response);
     trilith_client_destroy(client); /* does not wait for the look-up either */
     server_stop(&server, thread);
 }
@@ -603,7 +603,7 @@ struct scene {
     pthread_t threads[2];
     uint32_t count;
     struct trilith_client *client;
-    struct trilith_answer answer;
+    struct trilith_response response;
     char seen[256]; /* the positions of the lines; those with events have an asterisk */
 };
 
@@ -619,7 +619,7 @@ static void scene_begin(struct scene *scene, uint32_t count, uint32_t timeout_ms
 
 static void scene_end(struct scene *scene)
 {
-    trilith_answer_clear(&scene->answer);
+    trilith_response_clear(&scene->response);
     trilith_client_destroy(scene->client);
     for (uint32_t i = 0; i < scene->count; i++) server_stop(&scene->servers[i], scene->threads[i]);
 }
@@ -644,7 +644,7 @@ static enum trilith_status watch(struct scene *scene, const char *since, uint32_
 {
     const struct trilith_watch_options options = {
         .key = "k", .key_bytes = 1, .since = since, .on_line = note_line, .context = scene};
-    return client_watch(scene->client, &options, silence_ms, &scene->answer);
+    return client_watch(scene->client, &options, silence_ms, &scene->response);
 }
 
 Test(client, watch_path_has_the_options_and_the_present_position)
@@ -660,13 +660,13 @@ Test(client, watch_resumes_after_the_last_complete_line, .timeout = 600)
 {
     static struct scene scene = {
         .servers = {
-            {.answers = {RESPONSE("200", QUIET("1") EVENT("2", "put") "{\"position\":\"3\""),
-                         RESPONSE("200", QUIET("3") EVENT("9", "put") EVENT("10", "put"))},
-             .answers_count = 2},
-            {.answers = {RESPONSE("200", QUIET("2") EVENT("3", "put") ERROR("no_leader") "\n")},
-             .answers_count = 1}}};
+            {.responses = {RESPONSE("200", QUIET("1") EVENT("2", "put") "{\"position\":\"3\""),
+                           RESPONSE("200", QUIET("3") EVENT("9", "put") EVENT("10", "put"))},
+             .responses_count = 2},
+            {.responses = {RESPONSE("200", QUIET("2") EVENT("3", "put") ERROR("no_leader") "\n")},
+             .responses_count = 1}}};
     scene_begin(&scene, 2, 60000);
-    cr_assert_eq(watch(&scene, NULL, 60000), TRILITH_OK, "%s", scene.answer.message);
+    cr_assert_eq(watch(&scene, NULL, 60000), TRILITH_OK, "%s", scene.response.message);
     scene_end(&scene);
     cr_assert_str_eq(scene.seen, "1 2* 2 3* 3 9* ");
     expect_request(&scene.servers[1], 0, "key=k&since=2 ");
@@ -676,8 +676,9 @@ Test(client, watch_resumes_after_the_last_complete_line, .timeout = 600)
 Test(client, watch_leaves_a_silent_node, .timeout = 600)
 {
     static struct scene scene = {
-        .servers = {{.answers = {RESPONSE("200", QUIET("1"))}, .answers_count = 1, .lingers = true},
-                    {.answers = {RESPONSE("200", EVENT("9", "put"))}, .answers_count = 1}}};
+        .servers = {
+            {.responses = {RESPONSE("200", QUIET("1"))}, .responses_count = 1, .lingers = true},
+            {.responses = {RESPONSE("200", EVENT("9", "put"))}, .responses_count = 1}}};
     scene_begin(&scene, 2, 60000);
     cr_assert_eq(watch(&scene, NULL, 100), TRILITH_OK);
     scene_end(&scene);
@@ -688,14 +689,14 @@ Test(client, watch_leaves_a_silent_node, .timeout = 600)
 Test(client, watch_is_compacted_only_if_every_endpoint_lacks_the_same_position, .timeout = 600)
 {
     static struct scene scene = {
-        .servers = {{.answers = {RESPONSE("410", ERROR("compacted")),
-                                 RESPONSE("200", QUIET("2") ERROR("compacted") "\n")},
-                     .answers_count = 2},
-                    {.answers = {RESPONSE("200", EVENT("2", "put") ERROR("compacted") "\n")},
-                     .answers_count = 1}}};
+        .servers = {{.responses = {RESPONSE("410", ERROR("compacted")),
+                                   RESPONSE("200", QUIET("2") ERROR("compacted") "\n")},
+                     .responses_count = 2},
+                    {.responses = {RESPONSE("200", EVENT("2", "put") ERROR("compacted") "\n")},
+                     .responses_count = 1}}};
     scene_begin(&scene, 2, 60000);
     cr_assert_eq(watch(&scene, "1", 60000), TRILITH_ERROR);
-    cr_assert_str_eq(scene.answer.code, "compacted");
+    cr_assert_str_eq(scene.response.code, "compacted");
     cr_assert_str_eq(scene.seen, "2* 2 ");
     scene_end(&scene);
 }
@@ -703,10 +704,10 @@ Test(client, watch_is_compacted_only_if_every_endpoint_lacks_the_same_position, 
 Test(client, watch_is_not_compacted_while_an_endpoint_is_silent, .timeout = 600)
 {
     static struct scene scene = {
-        .servers = {{.answers = {RESPONSE("410", ERROR("compacted"))}, .answers_count = 1}}};
+        .servers = {{.responses = {RESPONSE("410", ERROR("compacted"))}, .responses_count = 1}}};
     scene_begin(&scene, 2, 1000);
     cr_assert_eq(watch(&scene, "1", 60000), TRILITH_UNAVAILABLE);
-    cr_assert_str_eq(scene.answer.code, TRILITH_CODE_PARTLY_COMPACTED);
+    cr_assert_str_eq(scene.response.code, TRILITH_CODE_PARTLY_COMPACTED);
     scene_end(&scene);
 }
 
@@ -719,7 +720,7 @@ Test(client, idle_watch_can_be_stopped, .timeout = 600)
 {
     static struct scene scene = {
         .servers = {
-            {.answers = {RESPONSE("200", QUIET("1"))}, .answers_count = 1, .lingers = true}}};
+            {.responses = {RESPONSE("200", QUIET("1"))}, .responses_count = 1, .lingers = true}}};
     scene_begin(&scene, 1, 60000);
     trilith_client_set_stop(scene.client, has_seen_a_line, &scene);
     cr_assert_eq(watch(&scene, NULL, UINT32_MAX), TRILITH_OK);
@@ -728,28 +729,28 @@ Test(client, idle_watch_can_be_stopped, .timeout = 600)
 
 Test(client, unfinished_upgrade_is_not_waited_for, .timeout = 600)
 {
-    static struct scene scene = {.servers = {{.answers = {RESPONSE("503", ERROR("not_enabled")),
-                                                          RESPONSE("503", ERROR("not_enabled"))},
-                                              .answers_count = 2}}};
+    static struct scene scene = {.servers = {{.responses = {RESPONSE("503", ERROR("not_enabled")),
+                                                            RESPONSE("503", ERROR("not_enabled"))},
+                                              .responses_count = 2}}};
     scene_begin(&scene, 1, 60000);
-    cr_assert_eq(trilith_lease_grant(scene.client, 5, NULL, &scene.answer), TRILITH_ERROR);
-    trilith_answer_clear(&scene.answer);
+    cr_assert_eq(trilith_lease_grant(scene.client, 5, NULL, &scene.response), TRILITH_ERROR);
+    trilith_response_clear(&scene.response);
     cr_assert_eq(watch(&scene, NULL, 60000), TRILITH_ERROR);
-    cr_assert_str_eq(scene.answer.code, "not_enabled");
+    cr_assert_str_eq(scene.response.code, "not_enabled");
     scene_end(&scene);
 }
 
 Test(client, dangerous_arguments_are_refused_before_anything_is_sent)
 {
     struct trilith_client *client = trilith_client_create("127.0.0.1:1", 100);
-    struct trilith_answer answer;
+    struct trilith_response response;
     const struct trilith_range empty = {.prefix = ""};
-    cr_assert_eq(trilith_delete_range(client, &empty, NULL, &answer), TRILITH_USAGE);
+    cr_assert_eq(trilith_delete_range(client, &empty, NULL, &response), TRILITH_USAGE);
     const struct trilith_write_options both = {.ttl_s = 1, .lease = 1};
-    cr_assert_eq(trilith_touch(client, "k", 1, &both, &answer), TRILITH_USAGE);
+    cr_assert_eq(trilith_touch(client, "k", 1, &both, &response), TRILITH_USAGE);
     struct trilith_lock lock = {.key = "k", .key_bytes = 1};
-    cr_assert_eq(trilith_lock_acquire(client, &lock, false, &answer), TRILITH_USAGE);
-    cr_assert_eq(trilith_lock_release(client, &lock, &answer), TRILITH_USAGE);
+    cr_assert_eq(trilith_lock_acquire(client, &lock, false, &response), TRILITH_USAGE);
+    cr_assert_eq(trilith_lock_release(client, &lock, &response), TRILITH_USAGE);
     trilith_client_destroy(client);
 }
 
@@ -757,13 +758,13 @@ Test(client, waiter_tries_again_when_its_watch_is_open_and_after_a_delete, .time
 {
     static struct scene scene = {
         .servers = {
-            {.answers = {RESPONSE("412", ""), RESPONSE("200", QUIET("4")), RESPONSE("412", ""),
-                         RESPONSE("200", QUIET("4") EVENT("5", "put") EVENT("6", "delete")),
-                         REVISION("201", "7", "")},
-             .answers_count = 5}}};
+            {.responses = {RESPONSE("412", ""), RESPONSE("200", QUIET("4")), RESPONSE("412", ""),
+                           RESPONSE("200", QUIET("4") EVENT("5", "put") EVENT("6", "delete")),
+                           REVISION("201", "7", "")},
+             .responses_count = 5}}};
     struct trilith_lock lock = {.key = "k", .key_bytes = 1, .ttl_s = 600};
     scene_begin(&scene, 1, 60000);
-    cr_assert_eq(trilith_lock_acquire(scene.client, &lock, true, &scene.answer), TRILITH_OK);
+    cr_assert_eq(trilith_lock_acquire(scene.client, &lock, true, &scene.response), TRILITH_OK);
     scene_end(&scene);
     cr_assert_eq(lock.fence, 7);
     expect_request(&scene.servers[0], 3, "since=4 ");
@@ -778,12 +779,12 @@ Test(client, waiter_tries_again_when_its_watch_is_open_and_after_a_delete, .time
 Test(client, lock_that_is_granted_late_is_not_trusted, .timeout = 600)
 {
     static struct scene scene = {
-        .servers = {{.answers = {REVISION("201", "7", ""), RESPONSE("404", "")},
-                     .answers_count = 2,
+        .servers = {{.responses = {REVISION("201", "7", ""), RESPONSE("404", "")},
+                     .responses_count = 2,
                      .delay_s = 1}}};
     struct trilith_lock lock = {.key = "k", .key_bytes = 1, .ttl_s = 1};
     scene_begin(&scene, 1, 60000);
-    cr_assert_eq(trilith_lock_acquire(scene.client, &lock, false, &scene.answer),
+    cr_assert_eq(trilith_lock_acquire(scene.client, &lock, false, &scene.response),
                  TRILITH_CONDITION_FAILED);
     scene_end(&scene);
     cr_assert_eq(lock.fence, 0);
@@ -795,15 +796,16 @@ Test(client, lock_whose_grant_was_lost_is_recognized_and_renewed, .timeout = 600
 {
     static char found[256];
     static struct scene scene = {
-        .servers = {{.answers = {NULL, RESPONSE("412", ""), found, REVISION("200", "7", "")},
-                     .answers_count = 4}}};
+        .servers = {{.responses = {NULL, RESPONSE("412", ""), found, REVISION("200", "7", "")},
+                     .responses_count = 4}}};
     struct trilith_lock lock = {.key = "k", .key_bytes = 1, .ttl_s = 600};
     scene_begin(&scene, 1, 60000);
     trilith_client_set_single_attempt(scene.client);
-    cr_assert_eq(trilith_lock_acquire(scene.client, &lock, false, &scene.answer), TRILITH_UNKNOWN);
-    trilith_answer_clear(&scene.answer);
+    cr_assert_eq(trilith_lock_acquire(scene.client, &lock, false, &scene.response),
+                 TRILITH_UNKNOWN);
+    trilith_response_clear(&scene.response);
     snprintf(found, sizeof found, REVISION("200", "7", "%s"), lock.value);
-    cr_assert_eq(trilith_lock_acquire(scene.client, &lock, false, &scene.answer), TRILITH_OK);
+    cr_assert_eq(trilith_lock_acquire(scene.client, &lock, false, &scene.response), TRILITH_OK);
     scene_end(&scene);
     cr_assert_eq(lock.fence, 7);
     expect_request(&scene.servers[0], 3, "op=touch");

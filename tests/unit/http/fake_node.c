@@ -186,7 +186,7 @@ static struct buf *read_tablet(const struct fetch *fetch, struct fetch_result *r
     return rows;
 }
 
-static void answer_fetch(struct node_fetch *fetch)
+static void response_fetch(struct node_fetch *fetch)
 {
     struct fetch_result result;
     enum tl_err err = fake.fetch_errs[fetch->fetch.group];
@@ -204,7 +204,7 @@ void fake_turn(void)
     while (fake.fetches != NULL && !fake.is_held) {
         struct node_fetch *fetch = fake.fetches;
         fake.fetches = fetch->next;
-        answer_fetch(fetch);
+        response_fetch(fetch);
     }
     while (fake.writes != NULL && !fake.is_held) {
         struct node_write *write = fake.writes;

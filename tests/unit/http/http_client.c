@@ -199,34 +199,34 @@ bool client_sees_end(int fd)
     return false;
 }
 
-struct answer *client_receive(int fd, bool has_body)
+struct response *client_receive(int fd, bool has_body)
 {
-    static struct answer answer;
-    answer = (struct answer){.status = 0};
+    static struct response response;
+    response = (struct response){.status = 0};
     size_t have = 0;
     char *end = NULL;
     while (end == NULL) {
-        size_t more = receive_until(fd, answer.text, have, have + 1);
-        cr_assert_gt(more, have, "no answer, after %zu bytes: %s", have, answer.text);
+        size_t more = receive_until(fd, response.text, have, have + 1);
+        cr_assert_gt(more, have, "no answer, after %zu bytes: %s", have, response.text);
         have = more;
-        answer.text[have] = '\0';
-        end = strstr(answer.text, "\r\n\r\n");
+        response.text[have] = '\0';
+        end = strstr(response.text, "\r\n\r\n");
     }
-    answer.head_bytes = have;
-    answer.text[have - 2] = '\0'; /* the blank line ends the head */
-    cr_assert_eq(sscanf(answer.text, "HTTP/1.1 %d", &answer.status), 1, "%s", answer.text);
-    const char *length = header(&answer, "content-length");
-    if (length == NULL || !has_body) return &answer;
-    answer.body_bytes = strtoul(length, NULL, 10);
-    cr_assert_lt(have + answer.body_bytes, sizeof answer.text);
-    cr_assert_eq(receive_until(fd, answer.text, have, have + answer.body_bytes),
-                 have + answer.body_bytes, "the body is short");
-    answer.text[have + answer.body_bytes] = '\0';
-    return &answer;
+    response.head_bytes = have;
+    response.text[have - 2] = '\0'; /* the blank line ends the head */
+    cr_assert_eq(sscanf(response.text, "HTTP/1.1 %d", &response.status), 1, "%s", response.text);
+    const char *length = header(&response, "content-length");
+    if (length == NULL || !has_body) return &response;
+    response.body_bytes = strtoul(length, NULL, 10);
+    cr_assert_lt(have + response.body_bytes, sizeof response.text);
+    cr_assert_eq(receive_until(fd, response.text, have, have + response.body_bytes),
+                 have + response.body_bytes, "the body is short");
+    response.text[have + response.body_bytes] = '\0';
+    return &response;
 }
 
-struct answer *request(const char *method, const char *target, const char *headers,
-                       const char *body)
+struct response *request(const char *method, const char *target, const char *headers,
+                         const char *body)
 {
     char head[8192];
     char length[64] = "";
@@ -239,16 +239,16 @@ struct answer *request(const char *method, const char *target, const char *heade
     int fd = client_connect();
     client_send(fd, head, (size_t)count);
     if (body != NULL) client_send(fd, body, strlen(body));
-    struct answer *answer = client_receive(fd, strcmp(method, "HEAD") != 0);
+    struct response *response = client_receive(fd, strcmp(method, "HEAD") != 0);
     (void)close(fd);
-    return answer;
+    return response;
 }
 
-const char *header(const struct answer *answer, const char *name)
+const char *header(const struct response *response, const char *name)
 {
     static char value[512];
     size_t name_count = strlen(name);
-    const char *line = strstr(answer->text, "\r\n");
+    const char *line = strstr(response->text, "\r\n");
     for (; line != NULL; line = strstr(line, "\r\n")) {
         line += 2;
         if (strncasecmp(line, name, name_count) != 0 || line[name_count] != ':') continue;
@@ -259,23 +259,23 @@ const char *header(const struct answer *answer, const char *name)
     return NULL;
 }
 
-const char *body_of(const struct answer *answer)
+const char *body_of(const struct response *response)
 {
-    return answer->text + answer->head_bytes;
+    return response->text + response->head_bytes;
 }
 
-json_t *json_of(const struct answer *answer, int status)
+json_t *json_of(const struct response *response, int status)
 {
-    cr_assert_eq(answer->status, status, "%d: %s", answer->status, body_of(answer));
-    cr_assert_str_eq(header(answer, "Content-Type"), "application/json");
-    json_t *root = json_loads(body_of(answer), 0, NULL);
-    cr_assert_not_null(root, "%s", body_of(answer));
+    cr_assert_eq(response->status, status, "%d: %s", response->status, body_of(response));
+    cr_assert_str_eq(header(response, "Content-Type"), "application/json");
+    json_t *root = json_loads(body_of(response), 0, NULL);
+    cr_assert_not_null(root, "%s", body_of(response));
     return root;
 }
 
-void expect_failure(const struct answer *answer, int status, const char *code)
+void expect_failure(const struct response *response, int status, const char *code)
 {
-    json_t *root = json_of(answer, status);
+    json_t *root = json_of(response, status);
     const json_t *error = json_object_get(root, "error");
     cr_assert_str_eq(json_string_value(json_object_get(error, "code")), code);
     cr_assert_str_eq(json_string_value(json_object_get(error, "outcome")),
@@ -290,16 +290,16 @@ long long number(const json_t *object, const char *name)
     return json_integer_value(value);
 }
 
-struct answer *expect_json(const char *method, const char *target, const char *body, int status,
-                           const char *expected)
+struct response *expect_json(const char *method, const char *target, const char *body, int status,
+                             const char *expected)
 {
-    struct answer *answer = request(method, target, "", body);
-    cr_assert_eq(answer->status, status, "%s %s %.80s: %d %.200s", method, target,
-                 body != NULL ? body : "", answer->status, body_of(answer));
-    cr_assert_str_eq(body_of(answer), expected, "%s %s %.80s: %.200s", method, target,
-                     body != NULL ? body : "", body_of(answer));
-    cr_assert_str_eq(header(answer, "Content-Type"), "application/json");
-    return answer;
+    struct response *response = request(method, target, "", body);
+    cr_assert_eq(response->status, status, "%s %s %.80s: %d %.200s", method, target,
+                 body != NULL ? body : "", response->status, body_of(response));
+    cr_assert_str_eq(body_of(response), expected, "%s %s %.80s: %.200s", method, target,
+                     body != NULL ? body : "", body_of(response));
+    cr_assert_str_eq(header(response, "Content-Type"), "application/json");
+    return response;
 }
 
 void expect_untouched(void)

@@ -13,17 +13,17 @@
 #include "fake_node.h"
 #include "trilith/http/http_server.h"
 
-#define ANSWER_BYTES_MAX (256u * 1024u)
+#define RESPONSE_BYTES_MAX (256u * 1024u)
 #define TEST_VALUE_BYTES_MAX 4096u
 #define TEST_CONNECTIONS_MAX 16u
 #define TEST_HELD_BYTES_MAX (64u * 1024u * 1024u)
 #define TEST_TIMEOUT_NS 500000000ull
 
-struct answer {
+struct response {
     int status;
     size_t head_bytes;
     size_t body_bytes;
-    char text[ANSWER_BYTES_MAX]; /* head and body, each followed by a NUL */
+    char text[RESPONSE_BYTES_MAX]; /* head and body, each followed by a NUL */
 };
 
 extern struct http_server *server;
@@ -53,30 +53,30 @@ void server_end_exchange(struct exchange *exchange);
 int client_connect(void);
 void client_send(int fd, const void *data, size_t count);
 /* The next answer; static, until the next call. Fails the test after three seconds. */
-struct answer *client_receive(int fd, bool has_body);
+struct response *client_receive(int fd, bool has_body);
 /* Turns until `count` bytes are there, for three seconds at most; returns how many are. */
 size_t client_receive_bytes(int fd, void *data, size_t count);
 /* Whether the server has closed the connection, within a second. */
 bool client_sees_end(int fd);
 
 /* One request on a connection of its own. headers: lines with \r\n, or "". body may be NULL. */
-struct answer *request(const char *method, const char *target, const char *headers,
-                       const char *body);
+struct response *request(const char *method, const char *target, const char *headers,
+                         const char *body);
 
 /* The header's value in a static buffer; NULL when it is not there. */
-const char *header(const struct answer *answer, const char *name);
-const char *body_of(const struct answer *answer);
+const char *header(const struct response *response, const char *name);
+const char *body_of(const struct response *response);
 
 /* The body of an answer with this status, as JSON; the caller's. */
-json_t *json_of(const struct answer *answer, int status);
+json_t *json_of(const struct response *response, int status);
 /* Expects an error of /v1 with this code, and the outcome that follows from the status. */
-void expect_failure(const struct answer *answer, int status, const char *code);
+void expect_failure(const struct response *response, int status, const char *code);
 /* An integer member of a JSON object. */
 long long number(const json_t *object, const char *name);
 /* One request without a body when that is NULL. Expects that its answer is JSON and exactly this.
  */
-struct answer *expect_json(const char *method, const char *target, const char *body, int status,
-                           const char *expected);
+struct response *expect_json(const char *method, const char *target, const char *body, int status,
+                             const char *expected);
 /* Expects that the node got no request. */
 void expect_untouched(void);
 

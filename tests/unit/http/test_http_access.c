@@ -58,8 +58,8 @@ TestSuite(http_access, .init = begin_secured, .fini = end_secured, .timeout = 60
 TestSuite(http_access_start, .init = begin_waiting, .fini = end_secured, .timeout = 600);
 TestSuite(http_browser, .init = server_begin, .fini = server_end, .timeout = 600);
 
-static struct answer *request_as(const char *token, const char *method, const char *target,
-                                 const char *headers, const char *body)
+static struct response *request_as(const char *token, const char *method, const char *target,
+                                   const char *headers, const char *body)
 {
     char all[512];
     (void)snprintf(all, sizeof all, token[0] != '\0' ? "%sAuthorization: Bearer %s\r\n" : "%s%s",
@@ -89,21 +89,21 @@ static const struct sample {
     {"/kvs", "/kvs?key=k", "PUT", "", "value=v"},
 };
 
-static bool is_denial(const struct answer *answer)
+static bool is_denial(const struct response *response)
 {
-    if (strstr(body_of(answer), "\"code\":\"unauthenticated\"") != NULL) {
-        cr_assert_eq(answer->status, 401);
-        cr_assert_str_eq(header(answer, "WWW-Authenticate"), "Bearer");
-    } else if (strstr(body_of(answer), "\"code\":\"forbidden\"") != NULL) {
-        cr_assert_eq(answer->status, 403);
-    } else if (strstr(body_of(answer), "etcdserver: invalid auth token") != NULL) {
-        cr_assert_eq(answer->status, 401);
-    } else if (strstr(body_of(answer), "etcdserver: permission denied") != NULL) {
-        cr_assert_eq(answer->status, 403);
+    if (strstr(body_of(response), "\"code\":\"unauthenticated\"") != NULL) {
+        cr_assert_eq(response->status, 401);
+        cr_assert_str_eq(header(response, "WWW-Authenticate"), "Bearer");
+    } else if (strstr(body_of(response), "\"code\":\"forbidden\"") != NULL) {
+        cr_assert_eq(response->status, 403);
+    } else if (strstr(body_of(response), "etcdserver: invalid auth token") != NULL) {
+        cr_assert_eq(response->status, 401);
+    } else if (strstr(body_of(response), "etcdserver: permission denied") != NULL) {
+        cr_assert_eq(response->status, 403);
     } else {
         return false;
     }
-    cr_assert_null(strstr(answer->text, "Trilith-"));
+    cr_assert_null(strstr(response->text, "Trilith-"));
     return true;
 }
 
@@ -114,14 +114,15 @@ static const char *probe(const char *method, const char *target, const char *hea
     const char *need = NULL;
     for (enum caller caller = NOBODY; caller < CALLERS_COUNT; caller++) {
         uint32_t operations_count = fake.writes_count + fake.reads_count + fake.changes_count;
-        const struct answer *answer = request_as(texts[caller], method, target, headers, body);
-        if (is_denial(answer)) {
+        const struct response *response = request_as(texts[caller], method, target, headers, body);
+        if (is_denial(response)) {
             cr_assert_null(need, "%s %s: more rights are denied", method, target);
             cr_assert_eq(fake.writes_count + fake.reads_count + fake.changes_count,
                          operations_count);
         } else if (need == NULL) {
-            cr_assert(caller > NOBODY || strstr(answer->text, "Trilith-") == NULL);
-            need = answer->status == 405 && caller == ANY_TOKEN ? "any token (405)" : needs[caller];
+            cr_assert(caller > NOBODY || strstr(response->text, "Trilith-") == NULL);
+            need =
+                response->status == 405 && caller == ANY_TOKEN ? "any token (405)" : needs[caller];
         }
     }
     cr_assert_not_null(need, "%s %s: an admin is denied", method, target);
@@ -236,10 +237,10 @@ Test(http_access, tokens_do_not_share_idempotency_keys)
     cr_assert_not(hash_equal(hashes[0], hashes[2]));
 }
 
-static bool has_hashes(const struct answer *answer)
+static bool has_hashes(const struct response *response)
 {
-    return strstr(body_of(answer), "_hash\"") != NULL ||
-           strstr(body_of(answer), "_digest\"") != NULL;
+    return strstr(body_of(response), "_hash\"") != NULL ||
+           strstr(body_of(response), "_digest\"") != NULL;
 }
 
 Test(http_access, only_an_admin_sees_hashes_of_the_data)
@@ -292,12 +293,13 @@ Test(http_access_start, only_root_is_accepted_until_group_0_was_read)
     cr_assert_eq(request_as(SECRET_A_ROOT, "GET", "/v1/status", "", NULL)->status, 200);
     server->tokens.give_up_ns = 1;
     while (server->tokens.state == TOKENS_WAITING) server_turn();
-    const struct answer *answer = request_as(texts[ANY_TOKEN], "GET", "/readyz?verbose", "", NULL);
-    cr_assert(answer->status == 200 && strstr(body_of(answer), "removed tokens") != NULL);
+    const struct response *response =
+        request_as(texts[ANY_TOKEN], "GET", "/readyz?verbose", "", NULL);
+    cr_assert(response->status == 200 && strstr(body_of(response), "removed tokens") != NULL);
     fake.read_err = TL_OK;
     await_tokens();
-    answer = request_as(texts[ANY_TOKEN], "GET", "/readyz?verbose", "", NULL);
-    cr_assert_null(strstr(body_of(answer), "removed tokens"));
+    response = request_as(texts[ANY_TOKEN], "GET", "/readyz?verbose", "", NULL);
+    cr_assert_null(strstr(body_of(response), "removed tokens"));
 }
 
 /* ---- browsers ---- */
@@ -319,8 +321,9 @@ Test(http_browser, a_page_of_another_origin_cannot_write)
         {"Sec-Fetch-Site: none\r\n", 201},
     };
     for (size_t i = 0; i < TL_COUNT_OF(cases); i++) {
-        const struct answer *answer = request("POST", "/v1/kv/k?op=append", cases[i].headers, "v");
-        cr_assert_eq(answer->status, cases[i].status, "%s", cases[i].headers);
+        const struct response *response =
+            request("POST", "/v1/kv/k?op=append", cases[i].headers, "v");
+        cr_assert_eq(response->status, cases[i].status, "%s", cases[i].headers);
     }
     cr_assert_eq(fake.writes_count, 3);
     cr_assert_eq(request("GET", "/v1/status", cases[0].headers, NULL)->status, 200);

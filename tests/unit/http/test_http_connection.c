@@ -31,13 +31,13 @@ static int stall(const char *target, const char *headers, size_t sent_bytes)
 
 static void assert_overloaded(int fd)
 {
-    struct answer *answer = client_receive(fd, true);
-    cr_assert_eq(answer->status, 429, "%s", answer->text);
-    cr_assert_str_eq(header(answer, "Retry-After"), "1");
-    cr_assert_str_eq(header(answer, "Connection"), "close");
-    cr_assert_str_eq(header(answer, "Cache-Control"), "no-store");
-    cr_assert_not_null(strstr(body_of(answer), "\"code\":\"overloaded\""));
-    cr_assert_not_null(strstr(body_of(answer), "\"outcome\":\"not_executed\""));
+    struct response *response = client_receive(fd, true);
+    cr_assert_eq(response->status, 429, "%s", response->text);
+    cr_assert_str_eq(header(response, "Retry-After"), "1");
+    cr_assert_str_eq(header(response, "Connection"), "close");
+    cr_assert_str_eq(header(response, "Cache-Control"), "no-store");
+    cr_assert_not_null(strstr(body_of(response), "\"code\":\"overloaded\""));
+    cr_assert_not_null(strstr(body_of(response), "\"outcome\":\"not_executed\""));
     cr_assert(client_sees_end(fd));
     (void)close(fd);
 }
@@ -130,15 +130,15 @@ Test(http_connection, a_body_that_the_resource_does_not_take_is_not_read_to_its_
     static const char *const targets[] = {"/livez", "/v1/cluster/members", "/nowhere"};
     for (size_t i = 0; i < TL_COUNT_OF(targets); i++) {
         int fd = stall(targets[i], "", 300000);
-        struct answer *answer = client_receive(fd, true);
-        cr_assert_eq(answer->status, 413, "%s", answer->text);
-        cr_assert_not_null(strstr(body_of(answer), "\"body_too_large\""));
+        struct response *response = client_receive(fd, true);
+        cr_assert_eq(response->status, 413, "%s", response->text);
+        cr_assert_not_null(strstr(body_of(response), "\"body_too_large\""));
         (void)close(fd);
     }
     char *body = zeros;
     memset(body, ' ', HTTP_BODY_OVERHEAD_BYTES + 1);
-    struct answer *answer = request("POST", "/v1/cluster/members", "", body);
-    cr_assert_eq(answer->status, 413, "%s", answer->text);
+    struct response *response = request("POST", "/v1/cluster/members", "", body);
+    cr_assert_eq(response->status, 413, "%s", response->text);
 }
 
 /* ---- answers that are not taken ---- */
@@ -163,9 +163,9 @@ Test(http_connection, an_answer_that_is_not_taken_counts_and_gives_way, .timeout
     cr_assert_lt(fake.reads_count, 100, "the sockets held everything");
     server->options.held_bytes_max = server->held_bytes + VALUE_BYTES / 2;
     uint32_t lent_count = fake.lent_count;
-    struct answer *answer = request("GET", "/v1/kv/k", "", NULL);
-    cr_assert_eq(answer->status, 429, "%s", answer->text);
-    cr_assert_not_null(strstr(body_of(answer), "\"overloaded\""));
+    struct response *response = request("GET", "/v1/kv/k", "", NULL);
+    cr_assert_eq(response->status, 429, "%s", response->text);
+    cr_assert_not_null(strstr(body_of(response), "\"overloaded\""));
     cr_assert_eq(fake.lent_count, lent_count, "a value without room was read and checked");
 
     make_slow(oldest_of(&server->http1->holding, offsetof(struct connection, holding)));
@@ -245,7 +245,7 @@ Test(http_connection, requests_that_a_client_has_sent_ahead_end_with_it)
 }
 
 /* The answer is sent already, and h2o continues with what the client sent after the request. */
-Test(http_connection, one_that_is_given_up_while_its_answer_leaves_ends_once)
+Test(http_connection, one_that_is_aborted_while_its_answer_leaves_ends_once)
 {
     const char *put = "PUT /v1/kv/a HTTP/1.1\r\nHost: t\r\nContent-Length: 1\r\n\r\n1";
     const char *malformed = "GET /livez HTTP/1.1\nHost: t\n";
@@ -259,10 +259,10 @@ Test(http_connection, one_that_is_given_up_while_its_answer_leaves_ends_once)
     struct connection *connection =
         oldest_of(&server->http1->connections, offsetof(struct connection, link));
     cr_assert(connection->exchange->has_responded);
-    http_connection_give_up(connection, failure_of_err(TL_ERR_FULL));
+    http_connection_abort(connection, failure_of_err(TL_ERR_FULL));
     for (int i = 0; i < 100 && server->connections_count > 0; i++) server_turn();
     cr_assert_eq(server->connections_count, 0);
-    cr_assert_eq(server->counters.given_up_count, 1);
+    cr_assert_eq(server->counters.aborted_count, 1);
     (void)close(fd);
 }
 
@@ -295,15 +295,15 @@ static struct bytes control_bytes(void)
 static void expect_limit_by_encoded_size(const char *method, const char *target, const char *body)
 {
     server->options.held_bytes_max = ENCODED_BYTES;
-    struct answer *answer = request(method, target, "", body);
-    cr_assert_eq(answer->status, 429, "%s: %d", target, answer->status);
-    cr_assert_str_eq(header(answer, "Retry-After"), "1");
-    cr_assert_null(header(answer, "ETag"));
+    struct response *response = request(method, target, "", body);
+    cr_assert_eq(response->status, 429, "%s: %d", target, response->status);
+    cr_assert_str_eq(header(response, "Retry-After"), "1");
+    cr_assert_null(header(response, "ETag"));
     server->options.held_bytes_max = ENCODED_BYTES + CONTROL_BYTES + HTTP_SMALL_BYTES;
-    answer = request(method, target, "", body);
-    cr_assert_eq(answer->status, 200, "%s: %d", target, answer->status);
-    cr_assert_gt(answer->body_bytes, ENCODED_BYTES);
-    json_decref(json_of(answer, 200));
+    response = request(method, target, "", body);
+    cr_assert_eq(response->status, 200, "%s: %d", target, response->status);
+    cr_assert_gt(response->body_bytes, ENCODED_BYTES);
+    json_decref(json_of(response, 200));
 }
 
 Test(http_connection, a_value_in_json_reserves_its_encoded_size)
@@ -401,9 +401,9 @@ Test(http_connection, a_refusal_that_waits_to_be_sent_holds_no_memory)
 Test(http_connection, metrics_are_served_beyond_the_limit_but_not_without_a_limit)
 {
     server->options.held_bytes_max = 1;
-    struct answer *answer = request("GET", "/metrics", "", NULL);
-    cr_assert_eq(answer->status, 200);
-    cr_assert_gt(answer->body_bytes, HTTP_SMALL_BYTES);
+    struct response *response = request("GET", "/metrics", "", NULL);
+    cr_assert_eq(response->status, 200);
+    cr_assert_gt(response->body_bytes, HTTP_SMALL_BYTES);
     for (int i = 0; i < 1000 && server->connections_count > 0; i++) server_turn();
     server->held_bytes += 8 * MIB; /* as if other clients held it */
     expect_failure(request("GET", "/metrics", "", NULL), 429, "overloaded");

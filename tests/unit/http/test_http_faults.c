@@ -12,9 +12,9 @@ TestSuite(http_faults_off, .init = server_begin, .fini = server_end);
 
 static void expect_text(const char *path, const char *body, const char *text)
 {
-    struct answer *answer = request("POST", path, JSON, body);
-    cr_assert_eq(answer->status, 200, "%d: %s", answer->status, body_of(answer));
-    cr_assert_str_eq(body_of(answer), text);
+    struct response *response = request("POST", path, JSON, body);
+    cr_assert_eq(response->status, 200, "%d: %s", response->status, body_of(response));
+    cr_assert_str_eq(body_of(response), text);
 }
 
 Test(http_faults_off, every_refusal_names_the_missing_option)
@@ -32,9 +32,9 @@ Test(http_faults_off, every_refusal_names_the_missing_option)
         {"DELETE", "/v1/debug/nothing"},
     };
     for (size_t i = 0; i < TL_COUNT_OF(rows); i++) {
-        struct answer *answer = request(rows[i].method, rows[i].path, "", NULL);
-        cr_assert_not_null(strstr(body_of(answer), "--enable-fault-injection"));
-        expect_failure(answer, 403, "fault_injection_off");
+        struct response *response = request(rows[i].method, rows[i].path, "", NULL);
+        cr_assert_not_null(strstr(body_of(response), "--enable-fault-injection"));
+        expect_failure(response, 403, "fault_injection_off");
     }
     json_t *status = json_of(request("GET", "/v1/status", "", NULL), 200);
     cr_assert_null(json_object_get(status, "faults"));
@@ -141,9 +141,9 @@ Test(http_faults, what_does_not_exist_is_404)
     static const char *const paths[] = {"/v1/faults/", "/v1/faults/fail", "/v1/faults/pause/",
                                         "/v1/debug/",  "/v1/debug/b",     "/v1/debug/bcc"};
     for (size_t i = 0; i < TL_COUNT_OF(paths); i++) {
-        struct answer *answer = request("GET", paths[i], "", NULL);
-        cr_assert_not_null(strstr(body_of(answer), "\"message\":\"Does not exist\""));
-        expect_failure(answer, 404, "not_found");
+        struct response *response = request("GET", paths[i], "", NULL);
+        cr_assert_not_null(strstr(body_of(response), "\"message\":\"Does not exist\""));
+        expect_failure(response, 404, "not_found");
     }
 }
 
@@ -214,7 +214,7 @@ Test(http_faults, broken_links_are_shown_everywhere)
     cr_assert(json_is_false(json_object_get(faults, "full_disk")));
     json_decref(links);
     json_decref(status);
-    struct answer *metrics = request("GET", "/metrics", "", NULL);
+    struct response *metrics = request("GET", "/metrics", "", NULL);
     cr_assert_not_null(strstr(body_of(metrics), "\ntrilith_broken_links 1\n"));
     cr_assert_not_null(strstr(body_of(metrics), "\ntrilith_slow_disk_ms 30\n"));
     cr_assert_not_null(strstr(body_of(metrics), "\ntrilith_full_disk 0\n"));

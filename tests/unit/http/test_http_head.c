@@ -159,9 +159,9 @@ Test(http_head_served, an_ambiguous_request_is_refused_and_the_connection_closed
     for (size_t i = 0; i < TL_COUNT_OF(ambiguous); i++) {
         int fd = client_connect();
         client_send(fd, ambiguous[i].head, strlen(ambiguous[i].head));
-        struct answer *answer = client_receive(fd, true);
-        cr_assert_eq(answer->status, 400, "%zu: %s", i, answer->text);
-        cr_assert_str_eq(header(answer, "Connection"), "close");
+        struct response *response = client_receive(fd, true);
+        cr_assert_eq(response->status, 400, "%zu: %s", i, response->text);
+        cr_assert_str_eq(header(response, "Connection"), "close");
         cr_assert(client_sees_end(fd));
         (void)close(fd);
     }

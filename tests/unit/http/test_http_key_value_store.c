@@ -22,17 +22,17 @@ TestSuite(http_key_value_store, .init = server_begin, .fini = server_end);
 
 Test(http_key_value_store, put_reports_whether_the_key_existed)
 {
-    struct answer *answer =
+    struct response *response =
         expect_json("PUT", KEY, "{\"value\": [1, {\"a\" : 2.50}] , \"causal-metadata\": \"\"}", 201,
                     "{\"message\":\"Added successfully\",\"replaced\":false" WRITE_POSITION);
-    cr_assert_str_eq(header(answer, "ETag"), "\"12\"");
-    cr_assert_not_null(header(answer, "Server-Timing"));
+    cr_assert_str_eq(header(response, "ETag"), "\"12\"");
+    cr_assert_not_null(header(response, "Server-Timing"));
     cr_assert_eq(fake.command.type, COMMAND_PUT);
     cr_assert(bytes_equal(fake.command.key, bytes_of("k")));
     cr_assert(bytes_equal(fake.command.value, bytes_of("[1, {\"a\" : 2.50}]")), "not as it came");
     cr_assert(bytes_equal(fake.command.content_type, bytes_of("application/json")));
     cr_assert(fake.command.value_is_json);
-    cr_assert_eq(fake.command.token_us, 0);
+    cr_assert_eq(fake.command.causal_token_us, 0);
     fake.result.status = KV_REPLACED;
     expect_json("PUT", KEY, "{\"value\":null}", 200,
                 "{\"message\":\"Updated successfully\",\"replaced\":true" WRITE_POSITION);
@@ -52,11 +52,11 @@ Test(http_key_value_store, delete_confirms_or_404)
 Test(http_key_value_store, get_gives_the_value_as_it_is)
 {
     fake_set_row("k", "application/json", bytes_of("{\"b\": 1,  \"a\":\"\\u00e9\"}"), 5);
-    struct answer *answer =
+    struct response *response =
         expect_json("GET", KEY, NULL, 200,
                     "{\"doesExist\":true,\"message\":\"Retrieved successfully\","
                     "\"value\":{\"b\": 1,  \"a\":\"\\u00e9\"}" ROW_POSITION);
-    cr_assert_str_eq(header(answer, "ETag"), "\"5\"");
+    cr_assert_str_eq(header(response, "ETag"), "\"5\"");
     cr_assert_eq(fake.seen_read.consistency, NODE_LINEARIZABLE);
     cr_assert(fake.seen_read.is_patient);
     expect_json("GET", "/key-value-store/other", NULL, 404, ABSENT("GET"));
@@ -66,9 +66,9 @@ Test(http_key_value_store, head_has_the_headers_of_get)
 {
     fake_set_row("k", "application/json", bytes_of("1"), 5);
     size_t count = request("GET", KEY, "", NULL)->body_bytes;
-    struct answer *answer = request("HEAD", KEY, "", NULL);
-    cr_assert_eq(answer->status, 200);
-    cr_assert_eq(strtoul(header(answer, "Content-Length"), NULL, 10), count);
+    struct response *response = request("HEAD", KEY, "", NULL);
+    cr_assert_eq(response->status, 200);
+    cr_assert_eq(strtoul(header(response, "Content-Length"), NULL, 10), count);
     cr_assert_eq(request("HEAD", "/key-value-store/other", "", NULL)->status, 404);
 }
 
@@ -92,7 +92,7 @@ Test(http_key_value_store, get_gives_the_later_metadata)
         (void)snprintf(body, sizeof body, "{\"causal-metadata\": %s }", metadata[i][0]);
         (void)snprintf(expected, sizeof expected, "%s%s\",\"shard-id\":1}", begin, metadata[i][1]);
         expect_json("GET", KEY, body, 200, expected);
-        cr_assert_eq(fake.seen_read.token_us, 0, "no read waits for metadata");
+        cr_assert_eq(fake.seen_read.causal_token_us, 0, "no read waits for metadata");
     }
 }
 
@@ -142,8 +142,8 @@ Test(http_key_value_store, errors_come_in_their_order)
 
 Test(http_key_value_store, other_methods_and_paths)
 {
-    struct answer *answer = request("POST", KEY, "", "{}");
-    cr_assert_str_eq(header(answer, "Allow"), "GET, HEAD, PUT, DELETE");
+    struct response *response = request("POST", KEY, "", "{}");
+    cr_assert_str_eq(header(response, "Allow"), "GET, HEAD, PUT, DELETE");
     expect_json("get", KEY, NULL, 405,
                 ERROR_OF("an unknown method", "This method is unsupported."));
     expect_json("P\xff\"T", KEY, NULL, 405,
@@ -264,10 +264,10 @@ Test(http_key_value_store, values_have_a_limit)
     expect_json("PUT", KEY, body_with(TEST_VALUE_BYTES_MAX), 201,
                 "{\"message\":\"Added successfully\",\"replaced\":false" WRITE_POSITION);
     cr_assert_eq(fake.command.value.count, TEST_VALUE_BYTES_MAX);
-    struct answer *answer =
+    struct response *response =
         expect_json("PUT", KEY, body_with(TEST_VALUE_BYTES_MAX + 1), 413,
                     ERROR_OF("PUT", "the value is larger than --max-value-size"));
-    cr_assert_str_eq(header(answer, "Trilith-Outcome"), "not_executed");
+    cr_assert_str_eq(header(response, "Trilith-Outcome"), "not_executed");
     cr_assert_eq(fake.writes_count, 1);
 }
 
@@ -294,39 +294,39 @@ Test(http_key_value_store, a_cut_body_is_no_request)
 
 Test(http_key_value_store, headers_and_query_that_say_nothing)
 {
-    struct answer *answer = request("PUT", KEY "?consistency=strong&x=%zz",
-                                    "Content-Type: nonsense\r\nContent-Encoding: gzip\r\n"
-                                    "Trilith-Consistency: local\r\nTrilith-Token: 99\r\n",
-                                    "{\"value\":1}");
-    cr_assert_eq(answer->status, 201, "%s", body_of(answer));
-    cr_assert_eq(fake.command.token_us, 0);
+    struct response *response = request("PUT", KEY "?consistency=strong&x=%zz",
+                                        "Content-Type: nonsense\r\nContent-Encoding: gzip\r\n"
+                                        "Trilith-Consistency: local\r\nTrilith-Token: 99\r\n",
+                                        "{\"value\":1}");
+    cr_assert_eq(response->status, 201, "%s", body_of(response));
+    cr_assert_eq(fake.command.causal_token_us, 0);
 }
 
 Test(http_key_value_store, conditions_and_idempotency_keys_work)
 {
-    struct answer *answer =
+    struct response *response =
         request("PUT", KEY, "If-Match: \"7\"\r\nIdempotency-Key: once\r\n", "{\"value\":1}");
-    cr_assert_eq(answer->status, 201);
+    cr_assert_eq(response->status, 201);
     cr_assert_eq(fake.command.condition, CONDITION_REVISION);
     cr_assert_eq(fake.command.condition_revision, 7);
     cr_assert(fake.write_was_keyed);
     fake.result.flags = KV_RESULT_REPLAYED;
     fake.result.number = 1900;
-    answer =
+    response =
         expect_json("PUT", KEY, "{\"value\":1}", 201,
                     "{\"message\":\"Added successfully\",\"replaced\":false,\"version\":\"1900\","
                     "\"causal-metadata\":\"1900\",\"shard-id\":1}");
-    cr_assert_str_eq(header(answer, "Trilith-Replayed"), "true");
+    cr_assert_str_eq(header(response, "Trilith-Replayed"), "true");
     fake.result = (struct kv_result){.status = KV_CONDITION_FAILED, .revision = 9};
-    answer = expect_json("PUT", KEY, "{\"value\":1}", 412,
-                         ERROR_OF("PUT", "the condition does not hold"));
-    cr_assert_str_eq(header(answer, "ETag"), "\"9\"");
+    response = expect_json("PUT", KEY, "{\"value\":1}", 412,
+                           ERROR_OF("PUT", "the condition does not hold"));
+    cr_assert_str_eq(header(response, "ETag"), "\"9\"");
     fake.result = (struct kv_result){.status = KV_CONDITION_FAILED};
-    answer =
+    response =
         expect_json("DELETE", KEY, NULL, 412, ERROR_OF("DELETE", "the condition does not hold"));
-    cr_assert_null(header(answer, "ETag"));
-    answer = request("PUT", KEY, "If-Match: 7\r\n", "{\"value\":1}");
-    cr_assert_eq(answer->status, 400);
+    cr_assert_null(header(response, "ETag"));
+    response = request("PUT", KEY, "If-Match: 7\r\n", "{\"value\":1}");
+    cr_assert_eq(response->status, 400);
     cr_assert_eq(fake.writes_count, 4);
 }
 
@@ -340,15 +340,16 @@ Test(http_key_value_store, without_a_quorum_the_shard_is_down)
                     {TL_ERR_UNKNOWN, "unknown"}};
     for (size_t i = 0; i < TL_COUNT_OF(failures); i++) {
         fake.write_err = failures[i].err;
-        struct answer *answer =
+        struct response *response =
             expect_json("PUT", KEY, "{\"value\":1}", 503, ERROR_OF("PUT", "Shard is down"));
-        cr_assert_str_eq(header(answer, "Trilith-Outcome"), failures[i].outcome);
-        cr_assert_not_null(header(answer, "Retry-After"));
+        cr_assert_str_eq(header(response, "Trilith-Outcome"), failures[i].outcome);
+        cr_assert_not_null(header(response, "Retry-After"));
         expect_json("DELETE", KEY, NULL, 503, ERROR_OF("DELETE", "Shard is down"));
     }
     fake.read_err = TL_ERR_TIMEOUT;
-    struct answer *answer = expect_json("GET", KEY, NULL, 503, ERROR_OF("GET", "Shard is down"));
-    cr_assert_not_null(header(answer, "Retry-After"));
+    struct response *response =
+        expect_json("GET", KEY, NULL, 503, ERROR_OF("GET", "Shard is down"));
+    cr_assert_not_null(header(response, "Retry-After"));
     fake.write_err = TL_ERR_NO_SPACE;
     cr_assert_eq(request("PUT", KEY, "", "{\"value\":1}")->status, 507);
 }
@@ -482,12 +483,12 @@ Test(http_key_value_store, an_unsharded_store_is_not_resharded)
 
 Test(http_key_value_store, wrong_methods_of_shard_requests)
 {
-    struct answer *answer = expect_json("PUT", SHARD "shard-ids", "{", 405,
-                                        ERROR_OF("PUT", "This method is unsupported."));
-    cr_assert_str_eq(header(answer, "Allow"), "GET, HEAD");
-    answer = expect_json("GET", SHARD "reshard", "{", 405,
-                         ERROR_OF("GET", "This method is unsupported."));
-    cr_assert_str_eq(header(answer, "Allow"), "PUT");
+    struct response *response = expect_json("PUT", SHARD "shard-ids", "{", 405,
+                                            ERROR_OF("PUT", "This method is unsupported."));
+    cr_assert_str_eq(header(response, "Allow"), "GET, HEAD");
+    response = expect_json("GET", SHARD "reshard", "{", 405,
+                           ERROR_OF("GET", "This method is unsupported."));
+    cr_assert_str_eq(header(response, "Allow"), "PUT");
 }
 
 /* ---- the older dialect ---- */
@@ -515,19 +516,19 @@ Test(http_key_value_store, kept_write_says_so)
 {
     fake.is_alone = true;
     fake.result = (struct kv_result){.status = KV_CREATED, .time_us = 2000};
-    struct answer *answer =
+    struct response *response =
         expect_json("PUT", KEY, "{\"value\":1,\"causal-metadata\":\"1500\"}", 201,
                     "{\"message\":\"Added successfully\",\"replaced\":false" WRITE_POSITION);
-    cr_assert_str_eq(header(answer, "Trilith-Durability"), "tentative");
-    cr_assert_null(header(answer, "ETag"), "it has no revision yet");
+    cr_assert_str_eq(header(response, "Trilith-Durability"), "tentative");
+    cr_assert_null(header(response, "ETag"), "it has no revision yet");
     cr_assert_eq(fake.write_seen_us, 1500);
-    answer = request("PUT", KEY, "If-None-Match: *\r\n", "{\"value\":1}");
-    cr_assert_eq(answer->status, 201);
-    cr_assert_null(header(answer, "Trilith-Durability"), "a condition is the quorum's to judge");
-    answer = request("PUT", KEY, "Idempotency-Key: a\r\n", "{\"value\":1}");
-    cr_assert_null(header(answer, "Trilith-Durability"));
-    answer = request("PUT", "/v1/kv/k", "", "1");
-    cr_assert_null(header(answer, "Trilith-Durability"));
+    response = request("PUT", KEY, "If-None-Match: *\r\n", "{\"value\":1}");
+    cr_assert_eq(response->status, 201);
+    cr_assert_null(header(response, "Trilith-Durability"), "a condition is the quorum's to judge");
+    response = request("PUT", KEY, "Idempotency-Key: a\r\n", "{\"value\":1}");
+    cr_assert_null(header(response, "Trilith-Durability"));
+    response = request("PUT", "/v1/kv/k", "", "1");
+    cr_assert_null(header(response, "Trilith-Durability"));
 }
 
 Test(http_key_value_store, read_without_a_quorum_shows_what_is_kept)
@@ -539,20 +540,20 @@ Test(http_key_value_store, read_without_a_quorum_shows_what_is_kept)
     fake_set_row("k", "application/json", bytes_of("1"), 5);
     fake.is_alone = true;
     fake.age_ms = 7900;
-    struct answer *answer = request("GET", KEY, "", NULL);
-    cr_assert_str_eq(header(answer, "Trilith-Age"), "7");
-    cr_assert_null(header(answer, "Trilith-Durability"));
+    struct response *response = request("GET", KEY, "", NULL);
+    cr_assert_str_eq(header(response, "Trilith-Age"), "7");
+    cr_assert_null(header(response, "Trilith-Durability"));
     fake.kept = &kept;
-    answer = expect_json(
+    response = expect_json(
         "GET", KEY, NULL, 200,
         "{\"doesExist\":true,\"message\":\"Retrieved successfully\",\"value\":[2]" WRITE_POSITION);
-    cr_assert_str_eq(header(answer, "Trilith-Durability"), "tentative");
-    cr_assert_null(header(answer, "ETag"));
+    cr_assert_str_eq(header(response, "Trilith-Durability"), "tentative");
+    cr_assert_null(header(response, "ETag"));
     kept.command.type = COMMAND_DELETE;
     expect_json("GET", KEY, NULL, 404, ABSENT("GET"));
-    answer = request("GET", "/v1/kv/k", "", NULL);
-    cr_assert_str_eq(body_of(answer), "1", "not seen by /v1");
-    cr_assert_null(header(answer, "Trilith-Age"));
+    response = request("GET", "/v1/kv/k", "", NULL);
+    cr_assert_str_eq(body_of(response), "1", "not seen by /v1");
+    cr_assert_null(header(response, "Trilith-Age"));
 }
 
 Test(http_key_value_store, a_tentative_write_is_seen_when_the_row_is_fetched)
@@ -566,11 +567,11 @@ Test(http_key_value_store, a_tentative_write_is_seen_when_the_row_is_fetched)
                     .value = bytes_of("[2]")},
     };
     fake.kept = &kept;
-    struct answer *answer = request("GET", KEY, "", NULL);
+    struct response *response = request("GET", KEY, "", NULL);
     cr_assert_eq(fake.fetches_count, 1);
-    cr_assert_eq(answer->status, 200);
-    cr_assert_not_null(strstr(body_of(answer), "\"value\":[2]"));
-    cr_assert_str_eq(header(answer, "Trilith-Durability"), "tentative");
+    cr_assert_eq(response->status, 200);
+    cr_assert_not_null(strstr(body_of(response), "\"value\":[2]"));
+    cr_assert_str_eq(header(response, "Trilith-Durability"), "tentative");
     cr_assert_eq(request("GET", "/v1/kv/k", "", NULL)->status, 404);
     fake_add_row("k", "1", 5);
     kept.command.type = COMMAND_DELETE;

@@ -9,11 +9,11 @@ TestSuite(http_view, .init = server_begin, .fini = server_end);
 
 #define VIEW "/key-value-store-view"
 
-static void expect(struct answer *answer, int status, const char *body)
+static void expect(struct response *response, int status, const char *body)
 {
-    cr_assert_eq(answer->status, status, "%d: %s", answer->status, body_of(answer));
-    cr_assert_str_eq(body_of(answer), body);
-    cr_assert_str_eq(header(answer, "Content-Type"), "application/json");
+    cr_assert_eq(response->status, status, "%d: %s", response->status, body_of(response));
+    cr_assert_str_eq(body_of(response), body);
+    cr_assert_str_eq(header(response, "Content-Type"), "application/json");
 }
 
 static void expect_view(const char *addresses)
@@ -24,11 +24,12 @@ static void expect_view(const char *addresses)
     expect(request("GET", VIEW, "", NULL), 200, body);
 }
 
-static void expect_error(struct answer *answer, int status, const char *method, const char *error)
+static void expect_error(struct response *response, int status, const char *method,
+                         const char *error)
 {
     char body[512];
     snprintf(body, sizeof body, "{\"error\":\"%s\",\"message\":\"Error in %s\"}", error, method);
-    expect(answer, status, body);
+    expect(response, status, body);
 }
 
 static const char new_address[] = "{\"socket-address\": \"four.test:8084\"}";
@@ -115,15 +116,15 @@ Test(http_view, without_an_address_nothing_is_asked_of_the_node)
 Test(http_view, changes_that_fail_say_why)
 {
     fake.report = (struct node_change_report){.refusal_code = "no_answer", .refusal = "no node"};
-    struct answer *answer = request("PUT", VIEW, "", new_address);
-    expect_error(answer, 503, "PUT", "Socket address does not answer");
-    cr_assert_str_eq(header(answer, "Trilith-Outcome"), "not_executed");
+    struct response *response = request("PUT", VIEW, "", new_address);
+    expect_error(response, 503, "PUT", "Socket address does not answer");
+    cr_assert_str_eq(header(response, "Trilith-Outcome"), "not_executed");
     fake.report = (struct node_change_report){.refusal_code = "last_voter", .refusal = "the last"};
     expect_error(request("DELETE", VIEW, "", new_address), 409, "DELETE", "the last");
     fake.report = (struct node_change_report){.is_changed = true};
-    answer = request("PUT", VIEW, "", new_address);
-    expect_error(answer, 503, "PUT", "Still under way");
-    cr_assert_str_eq(header(answer, "Trilith-Outcome"), "unknown");
+    response = request("PUT", VIEW, "", new_address);
+    expect_error(response, 503, "PUT", "Still under way");
+    cr_assert_str_eq(header(response, "Trilith-Outcome"), "unknown");
     fake.change_err = TL_ERR_NO_QUORUM;
     expect_error(request("PUT", VIEW, "", new_address), 503, "PUT", "Shard is down");
     fake.change_refusal = TL_ERR_STARTING;
@@ -132,7 +133,7 @@ Test(http_view, changes_that_fail_say_why)
 
 Test(http_view, other_methods_are_not_supported)
 {
-    struct answer *answer = request("POST", VIEW, "", new_address);
-    expect_error(answer, 405, "POST", "This method is unsupported.");
-    cr_assert_str_eq(header(answer, "Allow"), "GET, HEAD, PUT, DELETE");
+    struct response *response = request("POST", VIEW, "", new_address);
+    expect_error(response, 405, "POST", "This method is unsupported.");
+    cr_assert_str_eq(header(response, "Allow"), "GET, HEAD, PUT, DELETE");
 }

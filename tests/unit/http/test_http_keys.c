@@ -12,19 +12,19 @@ TestSuite(http_keys, .init = server_begin, .fini = server_end);
 Test(http_keys, get_gives_a_bare_array)
 {
     fake_set_row("animals", "application/json", bytes_of("[\"cat\",\"dog\"]"), 5);
-    struct answer *answer = request("GET", "/keys/animals", "", NULL);
-    cr_assert_eq(answer->status, 200);
-    cr_assert_str_eq(body_of(answer), "[\"cat\",\"dog\"]");
-    cr_assert_str_eq(header(answer, "Content-Type"), "application/json");
-    cr_assert_not_null(header(answer, "Trilith-Node"));
+    struct response *response = request("GET", "/keys/animals", "", NULL);
+    cr_assert_eq(response->status, 200);
+    cr_assert_str_eq(body_of(response), "[\"cat\",\"dog\"]");
+    cr_assert_str_eq(header(response, "Content-Type"), "application/json");
+    cr_assert_not_null(header(response, "Trilith-Node"));
 }
 
 Test(http_keys, get_of_an_absent_key_is_an_empty_404)
 {
-    struct answer *answer = request("GET", "/keys/animals", "", NULL);
-    cr_assert_eq(answer->status, 404);
-    cr_assert_eq(answer->body_bytes, 0);
-    cr_assert_str_eq(header(answer, "Content-Length"), "0");
+    struct response *response = request("GET", "/keys/animals", "", NULL);
+    cr_assert_eq(response->status, 404);
+    cr_assert_eq(response->body_bytes, 0);
+    cr_assert_str_eq(header(response, "Content-Length"), "0");
 }
 
 Test(http_keys, get_of_what_is_no_list_is_an_empty_400)
@@ -33,9 +33,9 @@ Test(http_keys, get_of_what_is_no_list_is_an_empty_400)
         {"application/json", "[1]"}, {"application/json", "\"cat\""}, {"text/plain", "[\"cat\"]"}};
     for (size_t i = 0; i < TL_COUNT_OF(values); i++) {
         fake_set_row("k", values[i][0], bytes_of(values[i][1]), 5);
-        struct answer *answer = request("GET", "/keys/k", "", NULL);
-        cr_assert_eq(answer->status, 400, "%s", values[i][1]);
-        cr_assert_eq(answer->body_bytes, 0);
+        struct response *response = request("GET", "/keys/k", "", NULL);
+        cr_assert_eq(response->status, 400, "%s", values[i][1]);
+        cr_assert_eq(response->body_bytes, 0);
     }
 }
 
@@ -50,11 +50,11 @@ Test(http_keys, get_without_quorum_is_503_but_local_answers)
 
 Test(http_keys, put_is_204_and_stores_a_json_array)
 {
-    struct answer *answer =
+    struct response *response =
         request("POST", "/keys/a%2Fb", "Content-Type: application/json; x=y\r\n",
                 "{\"type\": \"PUT\", \"value\": [\"a\", \"b\\u0000\"]}");
-    cr_assert_eq(answer->status, 204);
-    cr_assert_null(header(answer, "Content-Length"), "a 204 has no body to measure");
+    cr_assert_eq(response->status, 204);
+    cr_assert_null(header(response, "Content-Length"), "a 204 has no body to measure");
     cr_assert_eq(fake.command.type, COMMAND_PUT);
     cr_assert(bytes_equal(fake.command.key, bytes_of("a/b")));
     cr_assert(bytes_equal(fake.command.value, bytes_of("[\"a\",\"b\\u0000\"]")));
@@ -66,9 +66,9 @@ Test(http_keys, put_is_204_and_stores_a_json_array)
 
 Test(http_keys, append_is_204_and_sends_one_json_string)
 {
-    struct answer *answer =
+    struct response *response =
         request("POST", "/keys/k", JSON, "{\"type\":\"APPEND\",\"value\":\"d\\\"og\"}");
-    cr_assert_eq(answer->status, 204);
+    cr_assert_eq(response->status, 204);
     cr_assert_eq(fake.command.type, COMMAND_LIST_APPEND);
     cr_assert(bytes_equal(fake.command.value, bytes_of("\"d\\\"og\"")));
 }
@@ -101,10 +101,10 @@ Test(http_keys, errors_come_in_their_order)
         {JSON, "{\"type\":\"APPEND\",\"value\":[\"x\"]}", bad_value},
     };
     for (size_t i = 0; i < TL_COUNT_OF(bad); i++) {
-        struct answer *answer = request("POST", "/keys/k", bad[i].headers, bad[i].body);
-        cr_assert_eq(answer->status, 400, "%s", bad[i].body);
-        cr_assert_str_eq(body_of(answer), bad[i].text, "%s: %s", bad[i].body, body_of(answer));
-        cr_assert_str_eq(header(answer, "Content-Type"), "text/plain");
+        struct response *response = request("POST", "/keys/k", bad[i].headers, bad[i].body);
+        cr_assert_eq(response->status, 400, "%s", bad[i].body);
+        cr_assert_str_eq(body_of(response), bad[i].text, "%s: %s", bad[i].body, body_of(response));
+        cr_assert_str_eq(header(response, "Content-Type"), "text/plain");
     }
     cr_assert_eq(fake.writes_count, 0);
 }
@@ -114,13 +114,13 @@ Test(http_keys, wrong_targets_are_refused_in_the_familys_words)
     static const char *const targets[] = {"/keys/", "/keys/a%zz", "/keys/a?x=1",
                                           "/keys/a?consistency=strong"};
     for (size_t i = 0; i < TL_COUNT_OF(targets); i++) {
-        struct answer *answer =
+        struct response *response =
             request("POST", targets[i], JSON, "{\"type\":\"PUT\",\"value\":[]}");
-        cr_assert_eq(answer->status, 400, "%s", targets[i]);
-        cr_assert_str_eq(body_of(answer), "The request is not valid", "%s", targets[i]);
-        answer = request("GET", targets[i], "", NULL);
-        cr_assert_eq(answer->status, 400, "%s", targets[i]);
-        cr_assert_str_eq(body_of(answer), "", "%s", targets[i]);
+        cr_assert_eq(response->status, 400, "%s", targets[i]);
+        cr_assert_str_eq(body_of(response), "The request is not valid", "%s", targets[i]);
+        response = request("GET", targets[i], "", NULL);
+        cr_assert_eq(response->status, 400, "%s", targets[i]);
+        cr_assert_str_eq(body_of(response), "", "%s", targets[i]);
     }
     cr_assert_eq(fake.writes_count, 0);
 }
@@ -128,10 +128,10 @@ Test(http_keys, wrong_targets_are_refused_in_the_familys_words)
 Test(http_keys, append_to_what_is_no_list_is_a_bad_value)
 {
     fake.result.status = KV_NOT_LIST;
-    struct answer *answer =
+    struct response *response =
         request("POST", "/keys/k", JSON, "{\"type\":\"APPEND\",\"value\":\"c\"}");
-    cr_assert_eq(answer->status, 400);
-    cr_assert_str_eq(body_of(answer), "The request value is not valid");
+    cr_assert_eq(response->status, 400);
+    cr_assert_str_eq(body_of(response), "The request value is not valid");
 }
 
 Test(http_keys, write_without_quorum_is_503_or_504)

@@ -12,10 +12,10 @@
 
 TestSuite(http_kv, .init = server_begin, .fini = server_end);
 
-static void assert_failure(const struct answer *answer, int status, const char *code,
+static void assert_failure(const struct response *response, int status, const char *code,
                            const char *outcome)
 {
-    json_t *root = json_of(answer, status);
+    json_t *root = json_of(response, status);
     const json_t *error = json_object_get(root, "error");
     cr_assert_str_eq(json_string_value(json_object_get(error, "code")), code);
     cr_assert_str_eq(json_string_value(json_object_get(error, "outcome")), outcome);
@@ -27,16 +27,16 @@ static void assert_failure(const struct answer *answer, int status, const char *
 
 Test(http_kv, put_creates_with_201_and_returns_its_position)
 {
-    struct answer *answer = request("PUT", "/v1/kv/stone", "", "granite");
-    cr_assert_eq(answer->status, 201);
-    cr_assert_str_eq(body_of(answer),
+    struct response *response = request("PUT", "/v1/kv/stone", "", "granite");
+    cr_assert_eq(response->status, 201);
+    cr_assert_str_eq(body_of(response),
                      "{\"key\":\"stone\",\"revision\":12,\"version\":1,\"replaced\":false}");
-    cr_assert_str_eq(header(answer, "ETag"), "\"12\"");
-    cr_assert_str_eq(header(answer, "Trilith-Revision"), "12");
-    cr_assert_str_eq(header(answer, "Trilith-Token"), "2000");
-    cr_assert_str_eq(header(answer, "Trilith-Node"), FAKE_ADDRESS);
-    cr_assert_null(header(answer, "Trilith-Replayed"));
-    cr_assert_str_eq(header(answer, "Content-Type"), "application/json");
+    cr_assert_str_eq(header(response, "ETag"), "\"12\"");
+    cr_assert_str_eq(header(response, "Trilith-Revision"), "12");
+    cr_assert_str_eq(header(response, "Trilith-Token"), "2000");
+    cr_assert_str_eq(header(response, "Trilith-Node"), FAKE_ADDRESS);
+    cr_assert_null(header(response, "Trilith-Replayed"));
+    cr_assert_str_eq(header(response, "Content-Type"), "application/json");
     cr_assert_gt(fake.wakes_count, 0, "the node was not woken");
 }
 
@@ -44,9 +44,9 @@ Test(http_kv, put_replaces_with_200)
 {
     fake.result.status = KV_REPLACED;
     fake.result.version = 3;
-    struct answer *answer = request("PUT", "/v1/kv/stone", "", "slate");
-    cr_assert_eq(answer->status, 200);
-    cr_assert_str_eq(body_of(answer),
+    struct response *response = request("PUT", "/v1/kv/stone", "", "slate");
+    cr_assert_eq(response->status, 200);
+    cr_assert_str_eq(body_of(response),
                      "{\"key\":\"stone\",\"revision\":12,\"version\":3,\"replaced\":true}");
 }
 
@@ -66,7 +66,7 @@ Test(http_kv, put_hands_everything_to_the_node)
     cr_assert(command->has_idempotency_key);
     cr_assert(hash_equal(command->idempotency_key, hash_bytes(bytes_of("once"))));
     cr_assert(fake.write_was_keyed);
-    cr_assert_eq(command->token_us, 123);
+    cr_assert_eq(command->causal_token_us, 123);
     cr_assert_eq(command->origin, FAKE_ID);
     cr_assert_eq(command->value_bytes_max, TEST_VALUE_BYTES_MAX);
     cr_assert_eq(command->records_max, 1000);
@@ -84,7 +84,7 @@ Test(http_kv, blanks_around_header_values_do_not_count)
     cr_assert_eq(fake.writes_count, 1);
     cr_assert(hash_equal(command->idempotency_key, hash_bytes(bytes_of("pay-1"))));
     cr_assert_eq(command->condition_revision, 7);
-    cr_assert_eq(command->token_us, 123);
+    cr_assert_eq(command->causal_token_us, 123);
     cr_assert(bytes_equal(command->content_type, bytes_of("text/plain")));
 }
 
@@ -101,34 +101,34 @@ Test(http_kv, conditions_reach_the_node)
 
 Test(http_kv, put_without_a_body_stores_nothing_of_no_length)
 {
-    struct answer *answer = request("PUT", "/v1/kv/empty", "", NULL);
-    cr_assert_eq(answer->status, 201);
+    struct response *response = request("PUT", "/v1/kv/empty", "", NULL);
+    cr_assert_eq(response->status, 201);
     cr_assert_eq(fake.command.value.count, 0);
 }
 
 Test(http_kv, keys_that_are_no_text_are_returned_in_base64)
 {
-    struct answer *answer = request("PUT", "/v1/kv/%ff%22", "", "v");
-    cr_assert_not_null(strstr(body_of(answer), "\"key\":\"/yI=\",\"key_encoding\":\"base64\""));
-    answer = request("PUT", "/v1/kv/%22%0a%c3%a9", "", "v");
-    cr_assert_not_null(strstr(body_of(answer), "\"key\":\"\\\"\\u000a\xc3\xa9\","));
+    struct response *response = request("PUT", "/v1/kv/%ff%22", "", "v");
+    cr_assert_not_null(strstr(body_of(response), "\"key\":\"/yI=\",\"key_encoding\":\"base64\""));
+    response = request("PUT", "/v1/kv/%22%0a%c3%a9", "", "v");
+    cr_assert_not_null(strstr(body_of(response), "\"key\":\"\\\"\\u000a\xc3\xa9\","));
 }
 
 Test(http_kv, delete_returns_deleted)
 {
     fake.result.status = KV_DELETED;
-    struct answer *answer = request("DELETE", "/v1/kv/stone", "", NULL);
-    cr_assert_eq(answer->status, 200);
-    cr_assert_str_eq(body_of(answer), "{\"key\":\"stone\",\"revision\":12,\"deleted\":true}");
+    struct response *response = request("DELETE", "/v1/kv/stone", "", NULL);
+    cr_assert_eq(response->status, 200);
+    cr_assert_str_eq(body_of(response), "{\"key\":\"stone\",\"revision\":12,\"deleted\":true}");
     cr_assert_eq(fake.command.type, COMMAND_DELETE);
 }
 
 Test(http_kv, append_returns_the_new_length)
 {
     fake.result.number = 7;
-    struct answer *answer = request("POST", "/v1/kv/log?op=append", "", "one");
-    cr_assert_eq(answer->status, 201);
-    cr_assert_not_null(strstr(body_of(answer), "\"length\":7,"));
+    struct response *response = request("POST", "/v1/kv/log?op=append", "", "one");
+    cr_assert_eq(response->status, 201);
+    cr_assert_not_null(strstr(body_of(response), "\"length\":7,"));
     cr_assert_eq(fake.command.type, COMMAND_APPEND);
     fake.result.status = KV_REPLACED;
     cr_assert_eq(request("POST", "/v1/kv/log?op=append", "", "two")->status, 200);
@@ -137,9 +137,10 @@ Test(http_kv, append_returns_the_new_length)
 Test(http_kv, incr_returns_the_value_with_200_also_when_it_creates)
 {
     fake.result.number = -5;
-    struct answer *answer = request("POST", "/v1/kv/n?op=incr&by=-9223372036854775808", "", NULL);
-    cr_assert_eq(answer->status, 200);
-    cr_assert_not_null(strstr(body_of(answer), "\"value\":-5}"), "%s", body_of(answer));
+    struct response *response =
+        request("POST", "/v1/kv/n?op=incr&by=-9223372036854775808", "", NULL);
+    cr_assert_eq(response->status, 200);
+    cr_assert_not_null(strstr(body_of(response), "\"value\":-5}"), "%s", body_of(response));
     cr_assert_eq(fake.command.type, COMMAND_INCR);
     cr_assert_eq(fake.command.by, INT64_MIN);
     (void)request("POST", "/v1/kv/n?op=incr", "", "");
@@ -163,38 +164,38 @@ Test(http_kv, json_is_checked_and_kept_byte_for_byte)
 
 Test(http_kv, server_timing_names_three_steps)
 {
-    struct answer *answer = request("PUT", "/v1/kv/k", "", "v");
+    struct response *response = request("PUT", "/v1/kv/k", "", "v");
     double queue, replicate, apply;
-    cr_assert_eq(sscanf(header(answer, "Server-Timing"),
+    cr_assert_eq(sscanf(header(response, "Server-Timing"),
                         "queue;dur=%lf, replicate;dur=%lf, apply;dur=%lf", &queue, &replicate,
                         &apply),
-                 3, "%s", header(answer, "Server-Timing"));
+                 3, "%s", header(response, "Server-Timing"));
     cr_assert_null(header(request("GET", "/v1/kv/k", "", NULL), "Server-Timing"));
 }
 
 Test(http_kv, replays_say_so_whatever_the_outcome)
 {
     fake.result.flags = KV_RESULT_REPLAYED;
-    struct answer *answer = request("PUT", "/v1/kv/k", "Idempotency-Key: 1\r\n", "v");
-    cr_assert_eq(answer->status, 201);
-    cr_assert_str_eq(header(answer, "Trilith-Replayed"), "true");
+    struct response *response = request("PUT", "/v1/kv/k", "Idempotency-Key: 1\r\n", "v");
+    cr_assert_eq(response->status, 201);
+    cr_assert_str_eq(header(response, "Trilith-Replayed"), "true");
     fake.result.status = KV_NOT_FOUND;
-    answer = request("DELETE", "/v1/kv/k", "Idempotency-Key: 1\r\n", NULL);
-    cr_assert_str_eq(header(answer, "Trilith-Replayed"), "true");
-    assert_failure(answer, 404, "not_found", "not_executed");
+    response = request("DELETE", "/v1/kv/k", "Idempotency-Key: 1\r\n", NULL);
+    cr_assert_str_eq(header(response, "Trilith-Replayed"), "true");
+    assert_failure(response, 404, "not_found", "not_executed");
 }
 
 Test(http_kv, failed_condition_returns_the_present_revision)
 {
     fake.result.status = KV_CONDITION_FAILED;
-    struct answer *answer = request("PUT", "/v1/kv/k", "If-Match: \"3\"\r\n", "v");
-    cr_assert_str_eq(header(answer, "ETag"), "\"12\"");
-    cr_assert_not_null(strstr(body_of(answer), "\"revision\":12"));
-    assert_failure(answer, 412, "condition_failed", "not_executed");
+    struct response *response = request("PUT", "/v1/kv/k", "If-Match: \"3\"\r\n", "v");
+    cr_assert_str_eq(header(response, "ETag"), "\"12\"");
+    cr_assert_not_null(strstr(body_of(response), "\"revision\":12"));
+    assert_failure(response, 412, "condition_failed", "not_executed");
     fake.result.revision = 0;
-    answer = request("PUT", "/v1/kv/k", "If-Match: \"3\"\r\n", "v");
-    cr_assert_null(header(answer, "ETag"), "an absent key has no tag");
-    cr_assert_eq(answer->status, 412);
+    response = request("PUT", "/v1/kv/k", "If-Match: \"3\"\r\n", "v");
+    cr_assert_null(header(response, "ETag"), "an absent key has no tag");
+    cr_assert_eq(response->status, 412);
 }
 
 Test(http_kv, outcomes_of_writes_are_returned)
@@ -205,22 +206,22 @@ Test(http_kv, outcomes_of_writes_are_returned)
     fake.result.status = KV_KEY_REUSED;
     assert_failure(request("PUT", "/v1/kv/k", "Idempotency-Key: a\r\n", "v"), 409,
                    "idempotency_key_reused", "not_executed");
-    fake.result.status = KV_NO_ROOM;
-    struct answer *answer = request("PUT", "/v1/kv/k", "Idempotency-Key: a\r\n", "v");
-    cr_assert_not_null(header(answer, "Retry-After"));
-    assert_failure(answer, 429, "no_room", "not_executed");
+    fake.result.status = KV_TOO_MANY_RECORDS;
+    struct response *response = request("PUT", "/v1/kv/k", "Idempotency-Key: a\r\n", "v");
+    cr_assert_not_null(header(response, "Retry-After"));
+    assert_failure(response, 429, "no_room", "not_executed");
 }
 
 Test(http_kv, status_and_outcome_show_what_became_of_a_write)
 {
     fake.write_err = TL_ERR_UNKNOWN;
-    struct answer *answer = request("PUT", "/v1/kv/k", "", "v");
-    cr_assert_null(header(answer, "Retry-After"), "trying again is not safe");
-    assert_failure(answer, 504, "unknown", "unknown");
+    struct response *response = request("PUT", "/v1/kv/k", "", "v");
+    cr_assert_null(header(response, "Retry-After"), "trying again is not safe");
+    assert_failure(response, 504, "unknown", "unknown");
     fake.write_err = TL_ERR_REPLACED;
-    answer = request("PUT", "/v1/kv/k", "", "v");
-    cr_assert_not_null(header(answer, "Retry-After"));
-    assert_failure(answer, 503, "replaced", "not_executed");
+    response = request("PUT", "/v1/kv/k", "", "v");
+    cr_assert_not_null(header(response, "Retry-After"));
+    assert_failure(response, 503, "replaced", "not_executed");
     fake.write_err = TL_ERR_NO_LEADER;
     assert_failure(request("PUT", "/v1/kv/k", "", "v"), 503, "no_leader", "not_executed");
 }
@@ -228,15 +229,15 @@ Test(http_kv, status_and_outcome_show_what_became_of_a_write)
 Test(http_kv, write_the_node_does_not_take_is_answered_at_once)
 {
     fake.write_refusal = TL_ERR_FULL;
-    struct answer *answer = request("PUT", "/v1/kv/k", "", "v");
-    cr_assert_str_eq(header(answer, "Retry-After"), "1");
+    struct response *response = request("PUT", "/v1/kv/k", "", "v");
+    cr_assert_str_eq(header(response, "Retry-After"), "1");
     cr_assert_eq(fake.entry->refs_count, 1, "the entry stayed the caller's and was not released");
-    assert_failure(answer, 429, "overloaded", "not_executed");
+    assert_failure(response, 429, "overloaded", "not_executed");
     fake.write_refusal = TL_ERR_STARTING;
     fake.has_no_group = true;
-    answer = request("PUT", "/v1/kv/k", "", "v");
-    cr_assert_str_eq(header(answer, "Trilith-Revision"), "0");
-    assert_failure(answer, 503, "starting", "not_executed");
+    response = request("PUT", "/v1/kv/k", "", "v");
+    cr_assert_str_eq(header(response, "Trilith-Revision"), "0");
+    assert_failure(response, 503, "starting", "not_executed");
 }
 
 /* ---- reads ---- */
@@ -244,16 +245,16 @@ Test(http_kv, write_the_node_does_not_take_is_answered_at_once)
 Test(http_kv, get_gives_value_type_and_tag)
 {
     fake_set_row("stone", "text/plain", bytes_make("gra\0nite", 8), 5);
-    struct answer *answer = request("GET", "/v1/kv/stone", "", NULL);
-    cr_assert_eq(answer->status, 200);
-    cr_assert_eq(answer->body_bytes, 8);
-    cr_assert(memcmp(body_of(answer), "gra\0nite", 8) == 0);
-    cr_assert_str_eq(header(answer, "Content-Type"), "text/plain");
-    cr_assert_str_eq(header(answer, "ETag"), "\"5\"");
-    cr_assert_str_eq(header(answer, "Trilith-Revision"), "9");
-    cr_assert_str_eq(header(answer, "Trilith-Token"), "1000");
-    cr_assert_str_eq(header(answer, "Trilith-Node"), FAKE_ADDRESS);
-    cr_assert_null(header(answer, "Trilith-Applied"));
+    struct response *response = request("GET", "/v1/kv/stone", "", NULL);
+    cr_assert_eq(response->status, 200);
+    cr_assert_eq(response->body_bytes, 8);
+    cr_assert(memcmp(body_of(response), "gra\0nite", 8) == 0);
+    cr_assert_str_eq(header(response, "Content-Type"), "text/plain");
+    cr_assert_str_eq(header(response, "ETag"), "\"5\"");
+    cr_assert_str_eq(header(response, "Trilith-Revision"), "9");
+    cr_assert_str_eq(header(response, "Trilith-Token"), "1000");
+    cr_assert_str_eq(header(response, "Trilith-Node"), FAKE_ADDRESS);
+    cr_assert_null(header(response, "Trilith-Applied"));
     cr_assert_eq(fake.seen_read.consistency, NODE_LINEARIZABLE);
     cr_assert_eq(fake.seen_read.group, NODE_DATA_GROUP);
 }
@@ -271,24 +272,24 @@ Test(http_kv, a_stored_type_that_would_be_another_header_is_not_sent)
     static const char *const types[] = {"text/plain\r\nSet-Cookie: a=b", "text/caf\xe9"};
     for (size_t i = 0; i < TL_COUNT_OF(types); i++) {
         fake_set_row("k", types[i], bytes_of("v"), 5);
-        struct answer *answer = request("GET", "/v1/kv/k", "", NULL);
-        cr_assert_eq(answer->status, 200);
-        cr_assert_str_eq(header(answer, "Content-Type"), "application/octet-stream");
-        cr_assert_null(header(answer, "Set-Cookie"));
+        struct response *response = request("GET", "/v1/kv/k", "", NULL);
+        cr_assert_eq(response->status, 200);
+        cr_assert_str_eq(header(response, "Content-Type"), "application/octet-stream");
+        cr_assert_null(header(response, "Set-Cookie"));
     }
 }
 
 Test(http_kv, head_has_the_headers_of_get_and_no_body)
 {
     fake_set_row("k", "text/plain", bytes_of("twelve bytes"), 5);
-    struct answer *answer = request("HEAD", "/v1/kv/k", "", NULL);
-    cr_assert_eq(answer->status, 200);
-    cr_assert_str_eq(header(answer, "Content-Length"), "12");
-    cr_assert_str_eq(header(answer, "ETag"), "\"5\"");
-    cr_assert_str_eq(header(answer, "Content-Type"), "text/plain");
+    struct response *response = request("HEAD", "/v1/kv/k", "", NULL);
+    cr_assert_eq(response->status, 200);
+    cr_assert_str_eq(header(response, "Content-Length"), "12");
+    cr_assert_str_eq(header(response, "ETag"), "\"5\"");
+    cr_assert_str_eq(header(response, "Content-Type"), "text/plain");
 }
 
-Test(http_kv, head_leaves_the_connection_at_the_next_answer)
+Test(http_kv, head_leaves_the_connection_at_the_next_response)
 {
     fake_set_row("k", "", bytes_of("a body that must not come"), 5);
     const char *two =
@@ -309,7 +310,7 @@ Test(http_kv, consistency_comes_from_query_or_header)
 {
     (void)request("GET", "/v1/kv/k?consistency=causal", "Trilith-Token: 55\r\n", NULL);
     cr_assert_eq(fake.seen_read.consistency, NODE_CAUSAL);
-    cr_assert_eq(fake.seen_read.token_us, 55);
+    cr_assert_eq(fake.seen_read.causal_token_us, 55);
     (void)request("GET", "/v1/kv/k", "Trilith-Consistency: local\r\n", NULL);
     cr_assert_eq(fake.seen_read.consistency, NODE_LOCAL);
 }
@@ -318,21 +319,21 @@ Test(http_kv, local_read_returns_its_index_and_age)
 {
     fake.read_is_ready = true;
     fake_set_row("k", "", bytes_of("v"), 5);
-    struct answer *answer = request("GET", "/v1/kv/k?consistency=local", "", NULL);
-    cr_assert_eq(answer->status, 200);
-    cr_assert_str_eq(header(answer, "Trilith-Applied"), "77");
-    cr_assert_str_eq(header(answer, "Trilith-Age-Ms"), "5");
+    struct response *response = request("GET", "/v1/kv/k?consistency=local", "", NULL);
+    cr_assert_eq(response->status, 200);
+    cr_assert_str_eq(header(response, "Trilith-Applied"), "77");
+    cr_assert_str_eq(header(response, "Trilith-Age-Ms"), "5");
     fake.age_ms = UINT64_MAX;
-    answer = request("GET", "/v1/kv/k?consistency=local", "", NULL);
-    cr_assert_str_eq(header(answer, "Trilith-Age-Ms"), "9223372036854775807", "never");
+    response = request("GET", "/v1/kv/k?consistency=local", "", NULL);
+    cr_assert_str_eq(header(response, "Trilith-Age-Ms"), "9223372036854775807", "never");
 }
 
 Test(http_kv, read_that_cannot_be_served_is_503)
 {
     fake.read_err = TL_ERR_TIMEOUT;
-    struct answer *answer = request("GET", "/v1/kv/k", "", NULL);
-    cr_assert_not_null(header(answer, "Retry-After"));
-    assert_failure(answer, 503, "timeout", "not_executed");
+    struct response *response = request("GET", "/v1/kv/k", "", NULL);
+    cr_assert_not_null(header(response, "Retry-After"));
+    assert_failure(response, 503, "timeout", "not_executed");
     fake.read_refusal = TL_ERR_STARTING;
     assert_failure(request("GET", "/v1/kv/k", "", NULL), 503, "starting", "not_executed");
 }
@@ -383,9 +384,9 @@ Test(http_kv, token_is_judged_by_the_node_and_not_by_a_clock)
 {
     static const char token[] = "Trilith-Token: 99999999999999999\r\n";
     cr_assert_eq(request("GET", "/v1/kv/k?consistency=causal", token, NULL)->status, 404);
-    cr_assert_eq(fake.seen_read.token_us, 99999999999999999);
+    cr_assert_eq(fake.seen_read.causal_token_us, 99999999999999999);
     cr_assert_eq(request("PUT", "/v1/kv/k", token, "v")->status, 201);
-    cr_assert_eq(fake.command.token_us, 99999999999999999);
+    cr_assert_eq(fake.command.causal_token_us, 99999999999999999);
     fake.read_err = fake.write_err = TL_ERR_AHEAD;
     assert_failure(request("GET", "/v1/kv/k?consistency=causal", token, NULL), 400, "token_ahead",
                    "not_executed");
@@ -394,17 +395,17 @@ Test(http_kv, token_is_judged_by_the_node_and_not_by_a_clock)
 
 Test(http_kv, full_table_of_idempotency_records_gives_retry_after)
 {
-    fake.result.status = KV_NO_ROOM;
+    fake.result.status = KV_TOO_MANY_RECORDS;
     fake.result.number = 42000000;
-    struct answer *answer = request("PUT", "/v1/kv/k", "Idempotency-Key: a\r\n", "v");
-    cr_assert_str_eq(header(answer, "Retry-After"), "49");
-    assert_failure(answer, 429, "no_room", "not_executed");
+    struct response *response = request("PUT", "/v1/kv/k", "Idempotency-Key: a\r\n", "v");
+    cr_assert_str_eq(header(response, "Retry-After"), "49");
+    assert_failure(response, 429, "no_room", "not_executed");
 }
 
 /* ---- large values ---- */
 
 #define LARGE_BYTES (1024u * 1024u)
-#define LARGE_ANSWER_BYTES_MAX (LARGE_BYTES + 4096u)
+#define LARGE_RESPONSE_BYTES_MAX (LARGE_BYTES + 4096u)
 #define CLIENTS_COUNT 12u
 
 struct client {
@@ -426,7 +427,7 @@ static void set_large_row(void)
 /* Without a turn of the loop. */
 static struct client client_begin(const char *text)
 {
-    struct client client = {.fd = client_connect(), .text = malloc(LARGE_ANSWER_BYTES_MAX)};
+    struct client client = {.fd = client_connect(), .text = malloc(LARGE_RESPONSE_BYTES_MAX)};
     cr_assert_eq(send(client.fd, text, strlen(text), MSG_NOSIGNAL), (ssize_t)strlen(text));
     return client;
 }
@@ -451,8 +452,8 @@ static size_t client_take(struct client *client)
     size_t before = client->count;
     ssize_t got = 1;
     while (got > 0) {
-        got = recv(client->fd, client->text + client->count, LARGE_ANSWER_BYTES_MAX - client->count,
-                   MSG_DONTWAIT);
+        got = recv(client->fd, client->text + client->count,
+                   LARGE_RESPONSE_BYTES_MAX - client->count, MSG_DONTWAIT);
         if (got > 0) client->count += (size_t)got;
     }
     return client->count - before;
@@ -534,9 +535,9 @@ Test(http_kv, clients_that_go_in_the_middle_of_large_values_leave_nothing)
 Test(http_kv, head_of_a_large_value_returns_its_length)
 {
     set_large_row();
-    struct answer *answer = request("HEAD", "/v1/kv/large", "", NULL);
-    cr_assert_eq(answer->status, 200);
-    cr_assert_str_eq(header(answer, "Content-Length"), "1048576");
+    struct response *response = request("HEAD", "/v1/kv/large", "", NULL);
+    cr_assert_eq(response->status, 200);
+    cr_assert_str_eq(header(response, "Content-Length"), "1048576");
     const char *two = "HEAD /v1/kv/large HTTP/1.1\r\nHost: t\r\n\r\n"
                       "GET /livez HTTP/1.1\r\nHost: t\r\n\r\n";
     int fd = client_connect();
@@ -588,12 +589,13 @@ Test(http_kv, bad_requests_are_refused_and_say_what_is_wrong)
         {"GET", "/nothing", "", NULL, 404, "path"},
     };
     for (size_t i = 0; i < TL_COUNT_OF(bad); i++) {
-        struct answer *answer = request(bad[i].method, bad[i].target, bad[i].headers, bad[i].body);
-        cr_assert_eq(answer->status, bad[i].status, "%s %s: %d", bad[i].method, bad[i].target,
-                     answer->status);
-        cr_assert_not_null(strstr(body_of(answer), "\"outcome\":\"not_executed\""));
-        cr_assert_not_null(strstr(body_of(answer), bad[i].named), "%s", body_of(answer));
-        cr_assert_not_null(header(answer, "Trilith-Node"));
+        struct response *response =
+            request(bad[i].method, bad[i].target, bad[i].headers, bad[i].body);
+        cr_assert_eq(response->status, bad[i].status, "%s %s: %d", bad[i].method, bad[i].target,
+                     response->status);
+        cr_assert_not_null(strstr(body_of(response), "\"outcome\":\"not_executed\""));
+        cr_assert_not_null(strstr(body_of(response), bad[i].named), "%s", body_of(response));
+        cr_assert_not_null(header(response, "Trilith-Node"));
     }
     cr_assert_eq(fake.writes_count + fake.reads_count, 0);
 }
@@ -639,9 +641,9 @@ Test(http_kv, body_far_over_the_limit_is_not_even_read)
 
 Test(http_kv, other_methods_are_405_with_allow)
 {
-    struct answer *answer = request("PATCH", "/v1/kv/k", "", "v");
-    cr_assert_str_eq(header(answer, "Allow"), "GET, HEAD, PUT, DELETE, POST");
-    assert_failure(answer, 405, "method_not_allowed", "not_executed");
+    struct response *response = request("PATCH", "/v1/kv/k", "", "v");
+    cr_assert_str_eq(header(response, "Allow"), "GET, HEAD, PUT, DELETE, POST");
+    assert_failure(response, 405, "method_not_allowed", "not_executed");
 }
 
 Test(http_kv, absolute_target_names_the_same_key)

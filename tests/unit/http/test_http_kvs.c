@@ -25,17 +25,17 @@ TestSuite(http_kvs, .init = begin, .fini = server_end);
 
 Test(http_kvs, put_reports_whether_the_key_existed)
 {
-    struct answer *answer =
+    struct response *response =
         expect_json("PUT", "/kvs", "key=a_1&value=b+c%2B%C3%A9&causal_payload=", 201,
                     "{\"msg\":\"success\"" POSITION ",\"replaced\":0}");
-    cr_assert_str_eq(header(answer, "ETag"), "\"12\"");
-    cr_assert_not_null(header(answer, "Server-Timing"));
+    cr_assert_str_eq(header(response, "ETag"), "\"12\"");
+    cr_assert_not_null(header(response, "Server-Timing"));
     cr_assert_eq(fake.command.type, COMMAND_PUT);
     cr_assert(bytes_equal(fake.command.key, bytes_of("a_1")));
     cr_assert(bytes_equal(fake.command.value, bytes_of("b c+\xc3\xa9")));
     cr_assert(bytes_equal(fake.command.content_type, bytes_of("text/plain; charset=utf-8")));
     cr_assert_not(fake.command.value_is_json);
-    cr_assert_eq(fake.command.token_us, 0);
+    cr_assert_eq(fake.command.causal_token_us, 0);
     fake.result.status = KV_REPLACED;
     expect_json("PUT", "/kvs", "value=&key=a_1", 200,
                 "{\"msg\":\"success\"" POSITION ",\"replaced\":1}");
@@ -45,11 +45,11 @@ Test(http_kvs, put_reports_whether_the_key_existed)
 Test(http_kvs, get_gives_the_value_as_one_string)
 {
     fake_set_row("k", "text/plain", bytes_of("a \"b\"\n"), 5);
-    struct answer *answer = expect_json("GET", "/kvs?key=k&causal_payload=", NULL, 200,
-                                        "{\"msg\":\"success\",\"value\":\"a \\\"b\\\"\\u000a\","
-                                        "\"partition_id\":0,\"causal_payload\":\"1500\","
-                                        "\"timestamp\":\"0\"}");
-    cr_assert_str_eq(header(answer, "ETag"), "\"5\"");
+    struct response *response = expect_json("GET", "/kvs?key=k&causal_payload=", NULL, 200,
+                                            "{\"msg\":\"success\",\"value\":\"a \\\"b\\\"\\u000a\","
+                                            "\"partition_id\":0,\"causal_payload\":\"1500\","
+                                            "\"timestamp\":\"0\"}");
+    cr_assert_str_eq(header(response, "ETag"), "\"5\"");
     cr_assert_eq(fake.seen_read.consistency, NODE_LINEARIZABLE);
     cr_assert_not(fake.seen_read.is_patient);
     fake_set_row("k", "application/json", bytes_of("\"b\""), 5);
@@ -86,13 +86,13 @@ Test(http_kvs, fields_of_the_body_win_and_unknown_ones_are_passed_over)
 Test(http_kvs, content_headers_say_nothing_and_conditions_count)
 {
     fake.result.status = KV_CONDITION_FAILED;
-    struct answer *answer = request(
+    struct response *response = request(
         "PUT", "/kvs", "Content-Type: nonsense\r\nContent-Encoding: gzip\r\nIf-Match: \"3\"\r\n",
         "key=k&value=v");
-    cr_assert_eq(answer->status, 412);
-    cr_assert_str_eq(body_of(answer), ERROR_OF("the condition does not hold"));
-    cr_assert_str_eq(header(answer, "ETag"), "\"12\"");
-    cr_assert_str_eq(header(answer, "Trilith-Outcome"), "not_executed");
+    cr_assert_eq(response->status, 412);
+    cr_assert_str_eq(body_of(response), ERROR_OF("the condition does not hold"));
+    cr_assert_str_eq(header(response, "ETag"), "\"12\"");
+    cr_assert_str_eq(header(response, "Trilith-Outcome"), "not_executed");
     cr_assert_eq(fake.command.condition, CONDITION_REVISION);
     cr_assert_eq(fake.command.condition_revision, 3);
 }
@@ -102,9 +102,9 @@ Test(http_kvs, repeated_put_has_the_time_of_the_original)
     fake.result.flags = KV_RESULT_REPLAYED;
     fake.result.number = 1256953732000417;
     fake.result.time_us = 1256953999000000;
-    struct answer *answer = expect_json("PUT", "/kvs", "key=k&value=v", 201,
-                                        "{\"msg\":\"success\"" POSITION ",\"replaced\":0}");
-    cr_assert_str_eq(header(answer, "Trilith-Replayed"), "true");
+    struct response *response = expect_json("PUT", "/kvs", "key=k&value=v", 201,
+                                            "{\"msg\":\"success\"" POSITION ",\"replaced\":0}");
+    cr_assert_str_eq(header(response, "Trilith-Replayed"), "true");
 }
 
 static const char key_characters[] =
@@ -235,9 +235,10 @@ Test(http_kvs, other_families_take_no_larger_bodies_for_it)
     char *body = repeat("", "v", server->body_bytes_max + 1);
     static const char *const targets[] = {"/v1/kv/k", "/keys/k", "/v1/txn"};
     for (size_t i = 0; i < TL_COUNT_OF(targets); i++) {
-        struct answer *answer = request("POST", targets[i], "", body);
-        cr_assert_eq(answer->status, 413, "%s", targets[i]);
-        cr_assert_not_null(strstr(body_of(answer), "\"body_too_large\""), "%s", body_of(answer));
+        struct response *response = request("POST", targets[i], "", body);
+        cr_assert_eq(response->status, 413, "%s", targets[i]);
+        cr_assert_not_null(strstr(body_of(response), "\"body_too_large\""), "%s",
+                           body_of(response));
     }
     free(body);
     expect_untouched();
@@ -260,9 +261,9 @@ Test(http_kvs, what_needs_a_quorum_is_503_with_the_outcome)
         char expected[128];
         (void)snprintf(expected, sizeof expected, ERROR_OF("%s"), failures[i].error);
         fake.write_err = failures[i].err;
-        struct answer *answer =
+        struct response *response =
             expect_json("PUT", "/kvs", "key=k&value=v", failures[i].status, expected);
-        cr_assert_str_eq(header(answer, "Trilith-Outcome"), failures[i].outcome);
+        cr_assert_str_eq(header(response, "Trilith-Outcome"), failures[i].outcome);
     }
     fake.read_err = TL_ERR_NO_QUORUM;
     expect_json("GET", "/kvs?key=k", NULL, 503, ERROR_OF("key value store is not available"));
@@ -296,11 +297,11 @@ Test(http_kvs, a_node_without_a_cluster_responds_with_503)
 
 Test(http_kvs, wrong_methods_and_paths)
 {
-    struct answer *answer =
+    struct response *response =
         expect_json("POST", "/kvs", "key=k&value=v", 405, ERROR_OF("method not allowed"));
-    cr_assert_str_eq(header(answer, "Allow"), "GET, HEAD, PUT, DELETE");
-    answer = expect_json("PUT", "/kvs/get_partition_id", "", 405, ERROR_OF("method not allowed"));
-    cr_assert_str_eq(header(answer, "Allow"), "GET, HEAD");
+    cr_assert_str_eq(header(response, "Allow"), "GET, HEAD, PUT, DELETE");
+    response = expect_json("PUT", "/kvs/get_partition_id", "", 405, ERROR_OF("method not allowed"));
+    cr_assert_str_eq(header(response, "Allow"), "GET, HEAD");
     static const char *const targets[] = {"/kvs/", "/kvs/k", "/kvs/get_partition_id/",
                                           "/kvs/get_partition_i", "/kvs/%67et_partition_id"};
     for (size_t i = 0; i < TL_COUNT_OF(targets); i++) {

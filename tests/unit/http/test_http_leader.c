@@ -121,9 +121,9 @@ Test(http_leader, a_response_during_the_shutdown_closes_the_connection)
     server_turn();
     fake.leader_transfer_refusal = TL_ERR_STOPPING; /* the node drains */
     client_send(fd, post, strlen(post));
-    struct answer *answer = client_receive(fd, true);
-    cr_assert_eq(answer->status, 503);
-    cr_assert_str_eq(header(answer, "Connection"), "close");
+    struct response *response = client_receive(fd, true);
+    cr_assert_eq(response->status, 503);
+    cr_assert_str_eq(header(response, "Connection"), "close");
     cr_assert(client_sees_end(fd));
     for (int i = 0; i < 100 && !is_closed; i++) server_turn();
     cr_assert(is_closed);

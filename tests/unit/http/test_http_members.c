@@ -43,16 +43,16 @@ Test(http_members, a_member_may_be_named_with_its_peer_port)
     cr_assert_str_eq(fake.seen_change.peer_address, "n4:99");
 }
 
-Test(http_members, a_high_port_names_a_member_and_a_newcomer_only_with_its_peer_port)
+Test(http_members, a_high_port_names_a_member_and_a_joiner_only_with_its_peer_port)
 {
     fake.report = (struct node_change_report){.is_changed = true};
     json_decref(json_of(request("DELETE", MEMBERS "/n2:60000", "", NULL), 202));
     cr_assert_str_eq(fake.seen_change.address, "n2:60000");
     json_decref(json_of(request("POST", MEMBERS, JSON, "{\"address\": \"n4:60000/99\"}"), 202));
     cr_assert_str_eq(fake.seen_change.peer_address, "n4:99");
-    struct answer *answer = request("POST", MEMBERS, JSON, "{\"address\": \"n4:60000\"}");
-    expect_failure(answer, 400, "bad_request");
-    cr_assert_not_null(strstr(body_of(answer), "HOST:PORT/PEERPORT"), "%s", body_of(answer));
+    struct response *response = request("POST", MEMBERS, JSON, "{\"address\": \"n4:60000\"}");
+    expect_failure(response, 400, "bad_request");
+    cr_assert_not_null(strstr(body_of(response), "HOST:PORT/PEERPORT"), "%s", body_of(response));
 }
 
 Test(http_members, what_is_so_already_is_ok)
@@ -125,12 +125,12 @@ Test(http_members, malformed_requests_never_reach_the_node)
 
 Test(http_members, other_methods_are_not_allowed)
 {
-    struct answer *answer = request("GET", MEMBERS, "", NULL);
-    cr_assert_eq(answer->status, 405);
-    cr_assert_str_eq(header(answer, "Allow"), "POST");
-    answer = request("POST", MEMBERS "/n2:8082", "", "x");
-    cr_assert_eq(answer->status, 405);
-    cr_assert_str_eq(header(answer, "Allow"), "PUT, DELETE");
+    struct response *response = request("GET", MEMBERS, "", NULL);
+    cr_assert_eq(response->status, 405);
+    cr_assert_str_eq(header(response, "Allow"), "POST");
+    response = request("POST", MEMBERS "/n2:8082", "", "x");
+    cr_assert_eq(response->status, 405);
+    cr_assert_str_eq(header(response, "Allow"), "PUT, DELETE");
 }
 
 /* ---- another number of shards ---- */
@@ -187,9 +187,9 @@ Test(http_members, malformed_resharding_never_reaches_the_node)
     }
     expect_failure(request("POST", RESHARD "?wait=2", JSON, "{\"shards\": 2}"), 400, "bad_request");
     expect_failure(request("POST", RESHARD "?now=1", JSON, "{\"shards\": 2}"), 400, "bad_request");
-    struct answer *answer = request("GET", RESHARD, "", NULL);
-    cr_assert_eq(answer->status, 405);
-    cr_assert_str_eq(header(answer, "Allow"), "POST");
+    struct response *response = request("GET", RESHARD, "", NULL);
+    cr_assert_eq(response->status, 405);
+    cr_assert_str_eq(header(response, "Allow"), "POST");
     cr_assert_eq(fake.changes_count, 0);
 }
 

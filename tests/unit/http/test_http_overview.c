@@ -14,9 +14,9 @@ TestSuite(http_overview, .init = server_begin_with_faults, .fini = server_end);
 /* Returns whether the response contains the text. */
 static bool shows(const char *target, const char *text)
 {
-    struct answer *answer = request("GET", target, "", NULL);
-    json_decref(json_of(answer, 200));
-    return strstr(body_of(answer), text) != NULL;
+    struct response *response = request("GET", target, "", NULL);
+    json_decref(json_of(response, 200));
+    return strstr(body_of(response), text) != NULL;
 }
 
 static const json_t *node_at(const json_t *root, size_t at)
@@ -121,14 +121,14 @@ static void expect_event(const char *sentence)
 
 Test(http_overview, damage_repair_snapshots_and_removals_are_described)
 {
-    observer_look(server);
+    observer_check(server);
     fake.group.raft.installs_count++;
-    observer_look(server);
+    observer_check(server);
     fake.group.is_damaged = true;
-    observer_look(server);
+    observer_check(server);
     fake.group.is_damaged = false;
     fake.status.members_count--;
-    observer_look(server);
+    observer_check(server);
     expect_event(FAKE_ADDRESS " installed a snapshot.");
     expect_event(FAKE_ADDRESS " found damage in its table.");
     expect_event(FAKE_ADDRESS " repaired its table from another replica.");

@@ -32,9 +32,9 @@ static const char *nested(size_t depth)
 Test(http_round_trip, an_append_cannot_nest_an_array_deeper_than_a_put_accepts)
 {
     const char *target = "/v1/kv/k?op=append";
-    struct answer *answer = request("POST", target, JSON_TYPE, nested(JSON_DEPTH_MAX));
-    expect_failure(answer, 400, "invalid_json");
-    cr_assert_not_null(strstr(body_of(answer), "2,047"));
+    struct response *response = request("POST", target, JSON_TYPE, nested(JSON_DEPTH_MAX));
+    expect_failure(response, 400, "invalid_json");
+    cr_assert_not_null(strstr(body_of(response), "2,047"));
     expect_untouched();
     cr_assert_eq(request("POST", target, JSON_TYPE, nested(JSON_DEPTH_MAX - 1))->status, 201);
     cr_assert_eq(request("PUT", "/v1/kv/k", JSON_TYPE, nested(JSON_DEPTH_MAX))->status, 201);

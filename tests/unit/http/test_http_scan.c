@@ -24,7 +24,7 @@ static void set_endless(void)
     fake.scan_is_endless = true;
 }
 
-static struct answer *get(const char *target)
+static struct response *get(const char *target)
 {
     return request("GET", target, "", NULL);
 }
@@ -32,18 +32,18 @@ static struct answer *get(const char *target)
 Test(http_scan, a_page_lists_its_rows_and_where_the_next_one_goes_on)
 {
     set_keys(3);
-    struct answer *answer = get("/v1/kv?limit=2");
-    cr_assert_eq(answer->status, 200);
-    cr_assert_str_eq(body_of(answer),
+    struct response *response = get("/v1/kv?limit=2");
+    cr_assert_eq(response->status, 200);
+    cr_assert_str_eq(body_of(response),
                      "{\"items\":["
                      "{\"key\":\"a\",\"value\":\"a\",\"encoding\":\"utf-8\",\"revision\":100,"
                      "\"version\":1},"
                      "{\"key\":\"b\",\"value\":\"b\",\"encoding\":\"utf-8\",\"revision\":101,"
                      "\"version\":2}],\"next\":\"b\",\"count\":2}");
-    cr_assert_str_eq(header(answer, "Trilith-Revision"), "9");
-    cr_assert_str_eq(header(answer, "Content-Type"), "application/json");
-    answer = get("/v1/kv?limit=2&after=b");
-    cr_assert_str_eq(body_of(answer),
+    cr_assert_str_eq(header(response, "Trilith-Revision"), "9");
+    cr_assert_str_eq(header(response, "Content-Type"), "application/json");
+    response = get("/v1/kv?limit=2&after=b");
+    cr_assert_str_eq(body_of(response),
                      "{\"items\":["
                      "{\"key\":\"c\",\"value\":\"c\",\"encoding\":\"utf-8\",\"revision\":102,"
                      "\"version\":3}],\"next\":null,\"count\":1}");
@@ -114,8 +114,8 @@ Test(http_scan, a_count_goes_on_over_as_many_turns_as_it_needs)
 {
     set_keys(5);
     fake.scan_rows_per_view = 2;
-    struct answer *answer = get("/v1/kv?count_only=1&start=a");
-    cr_assert_str_eq(body_of(answer), "{\"items\":[],\"next\":null,\"count\":5}");
+    struct response *response = get("/v1/kv?count_only=1&start=a");
+    cr_assert_str_eq(body_of(response), "{\"items\":[],\"next\":null,\"count\":5}");
     cr_assert_eq(fake.scans_count, 3);
     cr_assert_null(fake.seen_page.on_row);
 }
@@ -132,9 +132,9 @@ Test(http_scan, a_count_of_everything_is_known)
 Test(http_scan, a_count_that_takes_too_long_returns_where_it_stopped)
 {
     set_endless();
-    struct answer *answer = get("/v1/kv?count_only=1&prefix=a");
-    cr_assert_eq(answer->status, 200);
-    cr_assert_not_null(strstr(body_of(answer), "\"items\":[],\"next\":\"a\",\"count\":"));
+    struct response *response = get("/v1/kv?count_only=1&prefix=a");
+    cr_assert_eq(response->status, 200);
+    cr_assert_not_null(strstr(body_of(response), "\"items\":[],\"next\":\"a\",\"count\":"));
     cr_assert_gt(fake.scans_count, 10);
 }
 
@@ -174,15 +174,15 @@ Test(http_scan, counts_take_turns)
 
 Test(http_scan, it_reads_at_the_consistency_asked_for)
 {
-    struct answer *answer = get("/v1/kv?consistency=local");
+    struct response *response = get("/v1/kv?consistency=local");
     cr_assert_eq(fake.seen_read.consistency, NODE_LOCAL);
-    cr_assert_str_eq(header(answer, "Trilith-Applied"), "77");
-    cr_assert_str_eq(header(answer, "Trilith-Age-Ms"), "5");
-    answer = request("GET", "/v1/kv?count_only=1",
-                     "Trilith-Token: 55\r\nTrilith-Consistency: causal\r\n", NULL);
+    cr_assert_str_eq(header(response, "Trilith-Applied"), "77");
+    cr_assert_str_eq(header(response, "Trilith-Age-Ms"), "5");
+    response = request("GET", "/v1/kv?count_only=1",
+                       "Trilith-Token: 55\r\nTrilith-Consistency: causal\r\n", NULL);
     cr_assert_eq(fake.seen_read.consistency, NODE_CAUSAL);
-    cr_assert_eq(fake.seen_read.token_us, 55);
-    cr_assert_null(header(answer, "Trilith-Applied"));
+    cr_assert_eq(fake.seen_read.causal_token_us, 55);
+    cr_assert_null(header(response, "Trilith-Applied"));
     fake.read_err = TL_ERR_NO_LEADER;
     cr_assert_eq(get("/v1/kv")->status, 503);
     cr_assert_eq(get("/v1/kv?count_only=1")->status, 503);
@@ -235,16 +235,16 @@ Test(http_scan, a_refused_parameter_is_named)
         {"/v1/kv/k?consistncy=local", "consistncy"},
     };
     for (size_t i = 0; i < TL_COUNT_OF(bad); i++) {
-        struct answer *answer = get(bad[i].target);
-        cr_assert_eq(answer->status, 400, "%s", bad[i].target);
-        cr_assert_not_null(strstr(body_of(answer), bad[i].name), "%s", body_of(answer));
+        struct response *response = get(bad[i].target);
+        cr_assert_eq(response->status, 400, "%s", bad[i].target);
+        cr_assert_not_null(strstr(body_of(response), bad[i].name), "%s", body_of(response));
     }
 }
 
 Test(http_scan, only_get_and_delete)
 {
-    struct answer *answer = request("POST", "/v1/kv", "", "x");
-    cr_assert_eq(answer->status, 405);
-    cr_assert_str_eq(header(answer, "Allow"), "GET, DELETE");
+    struct response *response = request("POST", "/v1/kv", "", "x");
+    cr_assert_eq(response->status, 405);
+    cr_assert_str_eq(header(response, "Allow"), "GET, DELETE");
     cr_assert_eq(get("/v1/kv/")->status, 400, "an empty key is none");
 }

@@ -90,7 +90,7 @@ Test(http_server, status_pages_answer_before_there_is_a_cluster)
 {
     fake.status.groups_count = 0;
     fake.status.members_count = 0;
-    fake.status.stage = NODE_STAGE_BIRTH;
+    fake.status.stage = NODE_STAGE_BOOTSTRAP;
     fake.has_no_group = true;
     fake.readiness.is_ready = false;
     static const char *const targets[] = {"/admin/status", "/v1/status", "/v1/cluster"};
@@ -197,18 +197,18 @@ Test(http_server, before_there_is_a_cluster_can_lose_is_unknown)
     json_t *root = document("/v1/cluster", 200);
     cr_assert(json_is_null(json_object_get(root, "can_lose")));
     json_decref(root);
-    struct answer *answer = request("GET", "/metrics", "", NULL);
-    cr_assert_null(strstr(body_of(answer), "trilith_can_lose"));
+    struct response *response = request("GET", "/metrics", "", NULL);
+    cr_assert_null(strstr(body_of(response), "trilith_can_lose"));
 }
 
 Test(http_server, can_lose_is_a_metric_to_be_alarmed_by)
 {
-    struct answer *answer = request("GET", "/metrics", "", NULL);
-    cr_assert_not_null(strstr(body_of(answer), "\ntrilith_can_lose 1\n"));
+    struct response *response = request("GET", "/metrics", "", NULL);
+    cr_assert_not_null(strstr(body_of(response), "\ntrilith_can_lose 1\n"));
     fake.group.raft.peers[0].is_recently_active = false;
     fake.group.raft.peers[1].is_recently_active = false;
-    answer = request("GET", "/metrics", "", NULL);
-    cr_assert_not_null(strstr(body_of(answer), "\ntrilith_can_lose -1\n"));
+    response = request("GET", "/metrics", "", NULL);
+    cr_assert_not_null(strstr(body_of(response), "\ntrilith_can_lose -1\n"));
 }
 
 Test(http_server, cluster_that_is_joint_can_lose_what_both_halves_can)
@@ -267,15 +267,15 @@ Test(http_server, a_diverged_node_reports_it_on_every_page)
     fake.group.differs_at = 256;
     fake.read_refusal = TL_ERR_DIVERGED;
     fake.write_refusal = TL_ERR_DIVERGED;
-    struct answer *answer = request("GET", "/readyz", "", NULL);
-    cr_assert_eq(answer->status, 503);
-    cr_assert_not_null(strstr(body_of(answer), "diverged"));
+    struct response *response = request("GET", "/readyz", "", NULL);
+    cr_assert_eq(response->status, 503);
+    cr_assert_not_null(strstr(body_of(response), "diverged"));
     json_t *root = document("/v1/status", 200);
     const json_t *group = json_array_get(json_object_get(root, "groups"), 1);
     cr_assert_str_eq(string(group, "digests"), "diverged");
     json_decref(root);
-    answer = request("GET", "/metrics", "", NULL);
-    cr_assert_not_null(strstr(body_of(answer), "trilith_diverged{group=\"1\"} 1\n"));
+    response = request("GET", "/metrics", "", NULL);
+    cr_assert_not_null(strstr(body_of(response), "trilith_diverged{group=\"1\"} 1\n"));
     static const char *const methods[] = {"GET", "PUT"};
     for (size_t i = 0; i < TL_COUNT_OF(methods); i++) {
         root =
@@ -289,14 +289,14 @@ Test(http_server, a_diverged_node_reports_it_on_every_page)
 
 Test(http_server, readyz_gives_the_reason)
 {
-    struct answer *answer = request("GET", "/readyz", "", NULL);
-    cr_assert_eq(answer->status, 200);
+    struct response *response = request("GET", "/readyz", "", NULL);
+    cr_assert_eq(response->status, 200);
     fake.readiness.is_ready = false;
     const char *sentence = "waiting for three.test:8083 to answer";
     memcpy(fake.status.waits_for, sentence, strlen(sentence) + 1);
-    answer = request("GET", "/readyz", "", NULL);
-    cr_assert_eq(answer->status, 503);
-    cr_assert_not_null(strstr(body_of(answer), sentence));
+    response = request("GET", "/readyz", "", NULL);
+    cr_assert_eq(response->status, 503);
+    cr_assert_not_null(strstr(body_of(response), sentence));
     json_t *root = document("/readyz?verbose", 503);
     cr_assert_str_eq(string(root, "reason"), sentence);
     json_decref(root);
@@ -307,9 +307,9 @@ Test(http_server, readyz_names_what_is_missing)
 {
     fake.readiness = (struct node_readiness){
         .reason = "group 0: catching up with the leader", .catching_up = 1, .not_voting = 3};
-    struct answer *answer = request("GET", "/readyz", "", NULL);
-    cr_assert_eq(answer->status, 503);
-    cr_assert_str_eq(body_of(answer), "not ready: group 0: catching up with the leader\n");
+    struct response *response = request("GET", "/readyz", "", NULL);
+    cr_assert_eq(response->status, 503);
+    cr_assert_str_eq(body_of(response), "not ready: group 0: catching up with the leader\n");
     json_t *root = document("/readyz?verbose", 503);
     cr_assert_str_eq(string(root, "reason"), fake.readiness.reason);
     cr_assert_eq(number(root, "group"), 0);
@@ -322,10 +322,10 @@ Test(http_server, a_ready_node_reports_lost_quorums_and_new_replicas)
 {
     fake.readiness.without_leader = 1u << 0 | 1u << 13;
     fake.readiness.not_voting = 1u << 5;
-    struct answer *answer = request("GET", "/readyz", "", NULL);
-    cr_assert_eq(answer->status, 200);
-    cr_assert_str_eq(body_of(answer), "ready\ngroups without a leader: 0 13\n"
-                                      "groups whose replica here lags or does not vote: 5\n");
+    struct response *response = request("GET", "/readyz", "", NULL);
+    cr_assert_eq(response->status, 200);
+    cr_assert_str_eq(body_of(response), "ready\ngroups without a leader: 0 13\n"
+                                        "groups whose replica here lags or does not vote: 5\n");
     const char *metrics = body_of(request("GET", "/metrics", "", NULL));
     cr_assert_not_null(strstr(metrics, "\ntrilith_groups_without_leader 2\n"));
     cr_assert_not_null(strstr(metrics, "\ntrilith_replicas_not_ready 1\n"));
@@ -336,9 +336,9 @@ Test(http_server, pages_are_for_looking_at)
     static const char *const targets[] = {
         "/v1/status", "/v1/cluster", "/admin/status", "/metrics", "/livez", "/readyz", "/"};
     for (size_t i = 0; i < TL_COUNT_OF(targets); i++) {
-        struct answer *answer = request("POST", targets[i], "", "");
-        cr_assert_eq(answer->status, 405, "%s", targets[i]);
-        cr_assert_str_eq(header(answer, "Allow"), "GET, HEAD");
+        struct response *response = request("POST", targets[i], "", "");
+        cr_assert_eq(response->status, 405, "%s", targets[i]);
+        cr_assert_str_eq(header(response, "Allow"), "GET, HEAD");
         cr_assert_eq(request("HEAD", targets[i], "", NULL)->status, 200, "%s", targets[i]);
         char target[64];
         (void)snprintf(target, sizeof target, "%s?x=1", targets[i]);
@@ -346,9 +346,9 @@ Test(http_server, pages_are_for_looking_at)
     }
 }
 
-static double sample(const struct answer *answer, const char *name)
+static double sample(const struct response *response, const char *name)
 {
-    for (const char *at = body_of(answer); at != NULL; at = strchr(at, '\n')) {
+    for (const char *at = body_of(response); at != NULL; at = strchr(at, '\n')) {
         at += at[0] == '\n';
         size_t count = strlen(name);
         if (strncmp(at, name, count) == 0 && at[count] == ' ') return strtod(at + count, NULL);
@@ -365,15 +365,15 @@ Test(http_server, metrics_count_what_was_answered)
     int fd = client_connect();
     client_send(fd, garbage, strlen(garbage));
     (void)close(fd);
-    struct answer *answer = request("GET", "/metrics", "", NULL);
-    cr_assert_eq(
-        sample(answer, "trilith_http_requests_total{family=\"kv\",method=\"PUT\",status=\"201\"}"),
-        2);
-    cr_assert_eq(
-        sample(answer, "trilith_http_requests_total{family=\"kv\",method=\"GET\",status=\"404\"}"),
-        1);
-    cr_assert_eq(sample(answer, "trilith_http_connections_accepted_total"), 5);
-    cr_assert_gt(sample(answer, "trilith_resident_memory_bytes"), 1e6);
+    struct response *response = request("GET", "/metrics", "", NULL);
+    cr_assert_eq(sample(response,
+                        "trilith_http_requests_total{family=\"kv\",method=\"PUT\",status=\"201\"}"),
+                 2);
+    cr_assert_eq(sample(response,
+                        "trilith_http_requests_total{family=\"kv\",method=\"GET\",status=\"404\"}"),
+                 1);
+    cr_assert_eq(sample(response, "trilith_http_connections_accepted_total"), 5);
+    cr_assert_gt(sample(response, "trilith_resident_memory_bytes"), 1e6);
 }
 
 Test(http_server, metrics_of_the_node_are_there)
@@ -381,23 +381,23 @@ Test(http_server, metrics_of_the_node_are_there)
     fake.metrics.reads_linearizable_count = 17;
     for (uint64_t us = 1; us <= 1000; us++) histogram_add(&fake.metrics.log_commit_idle_us, us);
     for (uint64_t ms = 4; ms <= 6; ms++) histogram_add(&fake.pump_metrics.loop_cpu_us, ms * 1000);
-    struct answer *answer = request("GET", "/metrics", "", NULL);
-    cr_assert_eq(sample(answer, "trilith_reads_total{consistency=\"linearizable\"}"), 17);
-    cr_assert_eq(sample(answer, "trilith_log_commit_seconds_bucket{flush=\"0\",le=\"0.000255\"}"),
+    struct response *response = request("GET", "/metrics", "", NULL);
+    cr_assert_eq(sample(response, "trilith_reads_total{consistency=\"linearizable\"}"), 17);
+    cr_assert_eq(sample(response, "trilith_log_commit_seconds_bucket{flush=\"0\",le=\"0.000255\"}"),
                  255);
-    cr_assert_eq(sample(answer, "trilith_log_commit_seconds_bucket{flush=\"0\",le=\"+Inf\"}"),
+    cr_assert_eq(sample(response, "trilith_log_commit_seconds_bucket{flush=\"0\",le=\"+Inf\"}"),
                  1000);
-    cr_assert_eq(sample(answer, "trilith_log_commit_seconds_count{flush=\"0\"}"), 1000);
-    cr_assert_eq(sample(answer, "trilith_log_commit_seconds_count{flush=\"1\"}"), 0);
+    cr_assert_eq(sample(response, "trilith_log_commit_seconds_count{flush=\"0\"}"), 1000);
+    cr_assert_eq(sample(response, "trilith_log_commit_seconds_count{flush=\"1\"}"), 0);
     cr_assert_float_eq(
-        sample(answer, "trilith_log_commit_quantile_seconds{flush=\"0\",quantile=\"0.99\"}"), 1e-3,
-        1e-6);
-    cr_assert_eq(sample(answer, "trilith_loop_turn_cpu_seconds_bucket{le=\"0.004095\"}"), 1);
-    cr_assert_eq(sample(answer, "trilith_loop_turn_cpu_seconds_bucket{le=\"0.005119\"}"), 2);
-    cr_assert_eq(sample(answer, "trilith_loop_turn_cpu_seconds_bucket{le=\"0.006143\"}"), 3);
-    cr_assert_eq(sample(answer, "trilith_loop_turn_cpu_seconds_count"), 3);
-    cr_assert_eq(sample(answer, "trilith_raft_term{group=\"1\"}"), 4);
-    cr_assert_eq(sample(answer, "trilith_ready"), 1);
+        sample(response, "trilith_log_commit_quantile_seconds{flush=\"0\",quantile=\"0.99\"}"),
+        1e-3, 1e-6);
+    cr_assert_eq(sample(response, "trilith_loop_turn_cpu_seconds_bucket{le=\"0.004095\"}"), 1);
+    cr_assert_eq(sample(response, "trilith_loop_turn_cpu_seconds_bucket{le=\"0.005119\"}"), 2);
+    cr_assert_eq(sample(response, "trilith_loop_turn_cpu_seconds_bucket{le=\"0.006143\"}"), 3);
+    cr_assert_eq(sample(response, "trilith_loop_turn_cpu_seconds_count"), 3);
+    cr_assert_eq(sample(response, "trilith_raft_term{group=\"1\"}"), 4);
+    cr_assert_eq(sample(response, "trilith_ready"), 1);
 }
 
 Test(http_server, log_lines_that_are_dropped_are_counted)
@@ -408,8 +408,8 @@ Test(http_server, log_lines_that_are_dropped_are_counted)
     log_redirect(ends[1], NULL);
     for (int i = 0; i < 3; i++) log_event(LOG_LEVEL_INFO, "tick", NULL);
     log_redirect(STDERR_FILENO, NULL);
-    struct answer *answer = request("GET", "/metrics", "", NULL);
-    cr_assert_eq(sample(answer, "trilith_log_lines_dropped_total"), 3);
+    struct response *response = request("GET", "/metrics", "", NULL);
+    cr_assert_eq(sample(response, "trilith_log_lines_dropped_total"), 3);
 }
 
 /* ---- connections ---- */
@@ -457,7 +457,7 @@ static void send_unreadable(const char *text)
     (void)close(fd);
 }
 
-Test(http_server, no_cache_may_keep_an_answer)
+Test(http_server, no_cache_may_keep_an_response)
 {
     static const char *const targets[] = {
         "/v1/kv/absent",
@@ -582,7 +582,7 @@ static void send_and_hold(int fd)
     cr_assert_not_null(fake.writes);
 }
 
-Test(http_server, what_comes_before_the_answer_stays_in_the_socket)
+Test(http_server, what_comes_before_the_response_stays_in_the_socket)
 {
     int fd = client_connect();
     send_and_hold(fd);
@@ -641,10 +641,10 @@ Test(http_server, upgrade_to_http2_is_ignored)
                       "Upgrade: h2c\r\nHTTP2-Settings: AAMAAABkAARAAAAAAAIAAAAA\r\n\r\n";
     int fd = client_connect();
     client_send(fd, get, strlen(get));
-    struct answer *answer = client_receive(fd, true);
-    cr_assert_eq(answer->status, 200);
-    cr_assert_null(header(answer, "Upgrade"));
-    cr_assert_str_eq(body_of(answer), "ok\n");
+    struct response *response = client_receive(fd, true);
+    cr_assert_eq(response->status, 200);
+    cr_assert_null(header(response, "Upgrade"));
+    cr_assert_str_eq(body_of(response), "ok\n");
     (void)close(fd);
 }
 
@@ -751,9 +751,9 @@ Test(http_server, a_request_whose_body_comes_after_the_closing_is_the_last_of_it
     bool is_closed = false;
     http_server_close(server, set_true, &is_closed);
     client_send(fd, "1", 1);
-    struct answer *answer = client_receive(fd, true);
-    cr_assert_eq(answer->status, 201);
-    cr_assert_str_eq(header(answer, "Connection"), "close");
+    struct response *response = client_receive(fd, true);
+    cr_assert_eq(response->status, 201);
+    cr_assert_str_eq(header(response, "Connection"), "close");
     cr_assert(client_sees_end(fd));
     for (int i = 0; i < 100 && !is_closed; i++) server_turn();
     cr_assert(is_closed);

@@ -28,7 +28,7 @@ static void begin_with_string_lists(void)
 TestSuite(http_shards, .init = begin, .fini = server_end, .timeout = 600);
 TestSuite(http_shards_as_strings, .init = begin_with_string_lists, .fini = server_end);
 
-static struct answer *get(const char *target)
+static struct response *get(const char *target)
 {
     return request("GET", target, "", NULL);
 }
@@ -36,10 +36,10 @@ static struct answer *get(const char *target)
 static void expect(const char *method, const char *target, const char *body, int status,
                    const char *expected)
 {
-    struct answer *answer = request(method, target, "", body);
-    cr_assert_eq(answer->status, status, "%s %s: %d %s", method, target, answer->status,
-                 body_of(answer));
-    cr_assert_str_eq(body_of(answer), expected, "%s %s: %s", method, target, body_of(answer));
+    struct response *response = request(method, target, "", body);
+    cr_assert_eq(response->status, status, "%s %s: %d %s", method, target, response->status,
+                 body_of(response));
+    cr_assert_str_eq(body_of(response), expected, "%s %s: %s", method, target, body_of(response));
 }
 
 /* A key of a tablet that has a replica here, or of one that has none. */
@@ -66,13 +66,13 @@ Test(http_shards, a_write_goes_to_the_tablet_of_its_key)
 {
     static const char *const keys[] = {"a", "b", "c", TAGGED "x", TAGGED "y"};
     for (size_t i = 0; i < TL_COUNT_OF(keys); i++) {
-        struct answer *answer =
+        struct response *response =
             request("PUT", target_of("/v1/kv/", keys[i]), "Trilith-Token: 999999999999\r\n", "v");
-        cr_assert_eq(answer->status, 201);
+        cr_assert_eq(response->status, 201);
         cr_assert_eq(fake.write_group, tablet_of_key(bytes_of(keys[i])));
-        cr_assert_str_eq(header(answer, "Trilith-Revision"), "12");
-        cr_assert_str_eq(header(answer, "Trilith-Token"), "2000");
-        cr_assert_eq(fake.command.token_us, 0, "it moves the time of a tablet");
+        cr_assert_str_eq(header(response, "Trilith-Revision"), "12");
+        cr_assert_str_eq(header(response, "Trilith-Token"), "2000");
+        cr_assert_eq(fake.command.causal_token_us, 0, "it moves the time of a tablet");
     }
 }
 
@@ -82,47 +82,48 @@ Test(http_shards, a_row_is_read_here_or_fetched)
         const char *key = key_of(is_here);
         fake_add_row(key, "v", 7);
         uint32_t fetches_count = fake.fetches_count;
-        struct answer *answer = get(target_of("/v1/kv/", key));
-        cr_assert_eq(answer->status, 200);
-        cr_assert_str_eq(body_of(answer), "v");
-        cr_assert_str_eq(header(answer, "ETag"), "\"7\"");
-        cr_assert_str_eq(header(answer, "Content-Type"), "text/plain");
+        struct response *response = get(target_of("/v1/kv/", key));
+        cr_assert_eq(response->status, 200);
+        cr_assert_str_eq(body_of(response), "v");
+        cr_assert_str_eq(header(response, "ETag"), "\"7\"");
+        cr_assert_str_eq(header(response, "Content-Type"), "text/plain");
         cr_assert_eq(fake.fetches_count, fetches_count + (is_here ? 0 : 1));
         raft_group group = tablet_of_key(bytes_of(key));
         if (is_here) {
             cr_assert_eq(fake.seen_read.group, group);
-            cr_assert_str_eq(header(answer, "Trilith-Revision"), "9");
+            cr_assert_str_eq(header(response, "Trilith-Revision"), "9");
         } else {
             char revision[16];
             (void)snprintf(revision, sizeof revision, "%u", 40 + (unsigned)group);
             cr_assert_eq(fake.seen_fetch.group, group);
-            cr_assert_str_eq(header(answer, "Trilith-Revision"), revision);
-            cr_assert_str_eq(header(answer, "Trilith-Token"), "4000");
+            cr_assert_str_eq(header(response, "Trilith-Revision"), revision);
+            cr_assert_str_eq(header(response, "Trilith-Token"), "4000");
         }
-        answer = get(target_of("/key-value-store/", key));
-        cr_assert_eq(answer->status, 200);
-        cr_assert_not_null(strstr(body_of(answer), "\"value\":\"v\""));
+        response = get(target_of("/key-value-store/", key));
+        cr_assert_eq(response->status, 200);
+        cr_assert_not_null(strstr(body_of(response), "\"value\":\"v\""));
         cr_assert_not_null(
-            strstr(body_of(answer), is_here ? "\"shard-id\":1}" : "\"shard-id\":3}"));
-        answer = get(target_of("/kvs?key=", key));
-        cr_assert_eq(answer->status, 200);
+            strstr(body_of(response), is_here ? "\"shard-id\":1}" : "\"shard-id\":3}"));
+        response = get(target_of("/kvs?key=", key));
+        cr_assert_eq(response->status, 200);
         cr_assert_not_null(
-            strstr(body_of(answer), is_here ? "\"partition_id\":0," : "\"partition_id\":2,"));
+            strstr(body_of(response), is_here ? "\"partition_id\":0," : "\"partition_id\":2,"));
     }
     cr_assert_eq(fake.reads_count, 3);
 }
 
 Test(http_shards, an_absent_key_is_404_wherever_it_would_be)
 {
-    struct answer *answer = get(target_of("/v1/kv/", key_of(true)));
-    cr_assert_eq(answer->status, 404);
-    cr_assert_str_eq(header(answer, "Trilith-Revision"), "9");
+    struct response *response = get(target_of("/v1/kv/", key_of(true)));
+    cr_assert_eq(response->status, 404);
+    cr_assert_str_eq(header(response, "Trilith-Revision"), "9");
     char revision[16];
     (void)snprintf(revision, sizeof revision, "%u",
                    40 + (unsigned)tablet_of_key(bytes_of(key_of(false))));
-    answer = get(target_of("/v1/kv/", key_of(false)));
-    cr_assert_eq(answer->status, 404);
-    cr_assert_str_eq(header(answer, "Trilith-Revision"), revision, "of the replica that was asked");
+    response = get(target_of("/v1/kv/", key_of(false)));
+    cr_assert_eq(response->status, 404);
+    cr_assert_str_eq(header(response, "Trilith-Revision"), revision,
+                     "of the replica that was asked");
     cr_assert_eq(get(target_of("/keys/", key_of(false)))->status, 404);
     cr_assert_eq(get(target_of("/key-value-store/", key_of(false)))->status, 404);
     cr_assert_eq(fake.fetches_count, 3);
@@ -132,12 +133,12 @@ Test(http_shards, causal_reads_are_linearizable)
 {
     const char *key = key_of(true);
     fake_add_row(key, "v", 7);
-    struct answer *answer =
+    struct response *response =
         request("GET", target_of("/v1/kv/", key),
                 "Trilith-Token: 999999999999\r\nTrilith-Consistency: causal\r\n", NULL);
-    cr_assert_eq(answer->status, 200);
+    cr_assert_eq(response->status, 200);
     cr_assert_eq(fake.seen_read.consistency, NODE_LINEARIZABLE);
-    cr_assert_eq(fake.seen_read.token_us, 0);
+    cr_assert_eq(fake.seen_read.causal_token_us, 0);
 }
 
 Test(http_shards, a_value_without_room_is_not_fetched)
@@ -159,16 +160,16 @@ Test(http_shards, a_local_read_is_fetched_where_there_is_no_replica)
 {
     const char *key = key_of(true);
     fake_add_row(key, "v", 7);
-    struct answer *answer =
+    struct response *response =
         request("GET", target_of("/v1/kv/", key), "Trilith-Consistency: local\r\n", NULL);
-    cr_assert_eq(answer->status, 200);
+    cr_assert_eq(response->status, 200);
     cr_assert_eq(fake.seen_read.consistency, NODE_LOCAL);
-    cr_assert_str_eq(header(answer, "Trilith-Applied"), "77");
+    cr_assert_str_eq(header(response, "Trilith-Applied"), "77");
     key = key_of(false);
     fake_add_row(key, "w", 7);
-    answer = request("GET", target_of("/v1/kv/", key), "Trilith-Consistency: local\r\n", NULL);
-    cr_assert_str_eq(body_of(answer), "w");
-    cr_assert_null(header(answer, "Trilith-Applied"), "nothing was read here");
+    response = request("GET", target_of("/v1/kv/", key), "Trilith-Consistency: local\r\n", NULL);
+    cr_assert_str_eq(body_of(response), "w");
+    cr_assert_null(header(response, "Trilith-Applied"), "nothing was read here");
 }
 
 /* The bytes of answers in a turn of the loop are limited. Fetched rows beyond the limit are not
@@ -191,9 +192,9 @@ Test(http_shards, large_rows_that_arrive_together_are_all_answered)
     while (fake.fetches_count < TL_COUNT_OF(fds)) server_turn();
     fake.is_held = false;
     for (size_t i = 0; i < TL_COUNT_OF(fds); i++) {
-        struct answer *answer = client_receive(fds[i], true);
-        cr_assert_eq(answer->status, 200);
-        cr_assert_not_null(strstr(body_of(answer), value));
+        struct response *response = client_receive(fds[i], true);
+        cr_assert_eq(response->status, 200);
+        cr_assert_not_null(strstr(body_of(response), value));
         close(fds[i]);
     }
 }
@@ -225,11 +226,11 @@ Test(http_shards, a_transaction_over_several_tablets_is_refused_as_a_whole)
     };
     cr_assert_neq(tablet_of_key(bytes_of("{t}a")), tablet_of_key(bytes_of("{u}a")));
     for (size_t i = 0; i < TL_COUNT_OF(bodies); i++) {
-        struct answer *answer = request("POST", "/v1/txn", "", bodies[i]);
-        cr_assert_eq(answer->status, 409);
-        cr_assert_not_null(strstr(body_of(answer), "\"code\":\"cross_shard\""));
-        cr_assert_not_null(strstr(body_of(answer), "{tag}"));
-        cr_assert_not_null(strstr(body_of(answer), "\"outcome\":\"not_executed\""));
+        struct response *response = request("POST", "/v1/txn", "", bodies[i]);
+        cr_assert_eq(response->status, 409);
+        cr_assert_not_null(strstr(body_of(response), "\"code\":\"cross_shard\""));
+        cr_assert_not_null(strstr(body_of(response), "{tag}"));
+        cr_assert_not_null(strstr(body_of(response), "\"outcome\":\"not_executed\""));
     }
     cr_assert_eq(fake.writes_count, 0);
 }
@@ -256,9 +257,9 @@ static uint32_t walk(const char *query, uint32_t rows_count, const char *prefix,
         char target[256];
         (void)snprintf(target, sizeof target, "/v1/kv?keys_only=1&%s%s%s", query,
                        after[0] != 0 ? "&after=" : "", after);
-        struct answer *answer = get(target);
-        cr_assert_eq(answer->status, 200);
-        const char *at = body_of(answer);
+        struct response *response = get(target);
+        cr_assert_eq(response->status, 200);
+        const char *at = body_of(response);
         while ((at = strstr(at, "{\"key\":\"")) != NULL) {
             char expected[32];
             uint32_t number = is_reverse ? rows_count - 1 - seen_count : seen_count;
@@ -268,7 +269,7 @@ static uint32_t walk(const char *query, uint32_t rows_count, const char *prefix,
             seen_count++;
             at++;
         }
-        const char *next = strstr(body_of(answer), "\"next\":");
+        const char *next = strstr(body_of(response), "\"next\":");
         cr_assert_not_null(next);
         is_last = strncmp(next, "\"next\":null", 11) == 0;
         if (!is_last) cr_assert_eq(sscanf(next, "\"next\":\"%63[^\"]", after), 1);
@@ -283,14 +284,14 @@ Test(http_shards, a_page_is_merged_of_all_tablets)
     fake_add_row("b", "2", 12);
     fake_add_row("a", "1", 11);
     fake_add_row("c", "3", 13);
-    struct answer *answer = get("/v1/kv?limit=2");
-    cr_assert_str_eq(body_of(answer),
+    struct response *response = get("/v1/kv?limit=2");
+    cr_assert_str_eq(body_of(response),
                      "{\"items\":["
                      "{\"key\":\"a\",\"value\":\"1\",\"encoding\":\"utf-8\",\"revision\":11,"
                      "\"version\":1},"
                      "{\"key\":\"b\",\"value\":\"2\",\"encoding\":\"utf-8\",\"revision\":12,"
                      "\"version\":1}],\"next\":\"b\",\"count\":2}");
-    cr_assert_str_eq(header(answer, "Trilith-Revision"), "0", "it is of no single tablet");
+    cr_assert_str_eq(header(response, "Trilith-Revision"), "0", "it is of no single tablet");
     cr_assert_eq(fake.fetches_count, TABLETS_COUNT);
     cr_assert_str_eq(body_of(get("/v1/kv?start=c&keys_only=1")),
                      "{\"items\":[{\"key\":\"c\",\"revision\":13,\"version\":1}],"
@@ -343,17 +344,18 @@ Test(http_shards, a_page_may_be_of_one_tablet)
         (void)snprintf(target, sizeof target, "/v1/kv?limit=1000&content_types=1&group=%u",
                        (unsigned)group);
         uint32_t fetches_count = fake.fetches_count;
-        struct answer *answer = get(target);
-        cr_assert_eq(answer->status, 200);
+        struct response *response = get(target);
+        cr_assert_eq(response->status, 200);
         cr_assert_eq(fake.fetches_count, fetches_count + 1, "of no other tablet");
-        for (const char *at = body_of(answer); (at = strstr(at, "{\"key\":\"")) != NULL; at++) {
+        for (const char *at = body_of(response); (at = strstr(at, "{\"key\":\"")) != NULL; at++) {
             char key[16];
             cr_assert_eq(sscanf(at, "{\"key\":\"%15[^\"]", key), 1);
             cr_assert_eq(tablet_of_key(bytes_of(key)), group);
             counts[group % 2]++;
         }
-        bool is_empty = strstr(body_of(answer), "\"items\":[]") != NULL;
-        cr_assert(is_empty || strstr(body_of(answer), ",\"content_type\":\"text/plain\",") != NULL);
+        bool is_empty = strstr(body_of(response), "\"items\":[]") != NULL;
+        cr_assert(is_empty ||
+                  strstr(body_of(response), ",\"content_type\":\"text/plain\",") != NULL);
     }
     cr_assert_eq(counts[0] + counts[1], 101);
     cr_assert_eq(get("/v1/kv?group=25")->status, 404);
@@ -364,9 +366,9 @@ Test(http_shards, a_page_may_be_of_one_tablet)
 Test(http_shards, a_local_page_of_one_tablet_is_read_here_where_it_has_a_replica)
 {
     fake.scan_keys[fake.scan_keys_count++] = bytes_of("a");
-    struct answer *answer = get("/v1/kv?group=3&consistency=local");
-    cr_assert_eq(answer->status, 200);
-    cr_assert_not_null(strstr(body_of(answer), "\"key\":\"a\""));
+    struct response *response = get("/v1/kv?group=3&consistency=local");
+    cr_assert_eq(response->status, 200);
+    cr_assert_not_null(strstr(body_of(response), "\"key\":\"a\""));
     cr_assert_eq(fake.fetches_count, 0);
     cr_assert_eq(get("/v1/kv?group=4&consistency=local")->status, 200);
     cr_assert_eq(fake.fetches_count, 1, "it has no replica here");
@@ -382,10 +384,10 @@ Test(http_shards, a_tablet_without_a_quorum_fails_what_needs_it)
     const char *key = key_of(false);
     raft_group group = tablet_of_key(bytes_of(key));
     fake.fetch_errs[group] = TL_ERR_NO_QUORUM;
-    struct answer *answer = get(target_of("/v1/kv/", key));
-    cr_assert_eq(answer->status, 503);
-    cr_assert_not_null(strstr(body_of(answer), "no_quorum"));
-    cr_assert_not_null(header(answer, "Retry-After"));
+    struct response *response = get(target_of("/v1/kv/", key));
+    cr_assert_eq(response->status, 503);
+    cr_assert_not_null(strstr(body_of(response), "no_quorum"));
+    cr_assert_not_null(header(response, "Retry-After"));
     cr_assert_not(fake.fetch_was_patient);
     expect("GET", target_of("/key-value-store/", key), NULL, 503,
            "{\"error\":\"Shard is down\",\"message\":\"Error in GET\"}");
@@ -512,7 +514,7 @@ Test(http_shards, a_refused_change_gives_the_reason)
         const char *code;
         const char *target;
         int status;
-        const char *answer;
+        const char *response;
     } cases[] = {
         {"too_few_members", SHARD "reshard", 400,
          "{\"message\":\"Not enough nodes to provide fault-tolerance with the given shard "
@@ -531,7 +533,7 @@ Test(http_shards, a_refused_change_gives_the_reason)
         bool is_reshard = strstr(cases[i].target, "reshard") != NULL;
         expect("PUT", cases[i].target,
                is_reshard ? "{\"shard-count\":2}" : "{\"socket-address\":\"three.test:8083\"}",
-               cases[i].status, cases[i].answer);
+               cases[i].status, cases[i].response);
     }
 }
 
@@ -555,8 +557,8 @@ Test(http_shards_as_strings, ids_are_joined)
     expect("GET", SHARD "shard-ids", NULL, 200,
            "{\"message\":\"Shard IDs retrieved successfully\",\"shard-ids\":\"1,3\"}");
     fake_add_row(key_of(false), "v", 7);
-    struct answer *answer = get(target_of("/key-value-store/", key_of(false)));
-    cr_assert_not_null(strstr(body_of(answer), "\"shard-id\":\"3\"}"));
+    struct response *response = get(target_of("/key-value-store/", key_of(false)));
+    cr_assert_not_null(strstr(body_of(response), "\"shard-id\":\"3\"}"));
 }
 
 /* ---- status ---- */

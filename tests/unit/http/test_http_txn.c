@@ -37,21 +37,21 @@ static void add_result(const struct txn_result *result)
     fake.result.results = buf_bytes(results);
 }
 
-static struct answer *post(const char *body)
+static struct response *post(const char *body)
 {
-    struct answer *answer = request("POST", "/v1/txn", "", body);
+    struct response *response = request("POST", "/v1/txn", "", body);
     if (fake.command.type == COMMAND_TXN) {
         cr_assert_eq(txn_decode(fake.command.value, &txn), TL_OK);
     }
-    return answer;
+    return response;
 }
 
 static void assert_refused(const char *body, int status, const char *code, const char *message)
 {
     uint32_t writes_count = fake.writes_count;
-    struct answer *answer = request("POST", "/v1/txn", "", body);
-    cr_assert_eq(answer->status, status, "%s: %d %s", body, answer->status, body_of(answer));
-    json_t *root = json_loads(body_of(answer), 0, NULL);
+    struct response *response = request("POST", "/v1/txn", "", body);
+    cr_assert_eq(response->status, status, "%s: %d %s", body, response->status, body_of(response));
+    json_t *root = json_loads(body_of(response), 0, NULL);
     const json_t *error = json_object_get(root, "error");
     cr_assert_str_eq(json_string_value(json_object_get(error, "code")), code);
     cr_assert_str_eq(json_string_value(json_object_get(error, "message")), message);
@@ -107,13 +107,13 @@ Test(http_txn, results_are_listed_by_operation)
         &(struct txn_result){.status = KV_REPLACED, .revision = 12, .version = 2, .number = -3});
     add_result(&(struct txn_result){.status = KV_DELETED, .revision = 12});
     add_result(&(struct txn_result){.status = KV_NOT_FOUND});
-    struct answer *answer =
+    struct response *response =
         post("{\"then\":[{\"op\":\"put\",\"key\":\"a\",\"value\":\"\"},"
              "{\"op\":\"append\",\"key\":\"b\",\"value\":\"\"},{\"op\":\"incr\",\"key\":\"c\"},"
              "{\"op\":\"delete\",\"key\":\"d\"},{\"op\":\"delete\",\"key\":\"e\"}]}");
-    cr_assert_eq(answer->status, 200);
+    cr_assert_eq(response->status, 200);
     cr_assert_str_eq(
-        body_of(answer),
+        body_of(response),
         "{\"succeeded\":true,\"revision\":12,\"results\":["
         "{\"op\":\"put\",\"key\":\"a\",\"revision\":12,\"version\":1,\"replaced\":false},"
         "{\"op\":\"append\",\"key\":\"b\",\"length\":9,\"revision\":12,\"version\":4,"
@@ -122,9 +122,9 @@ Test(http_txn, results_are_listed_by_operation)
         "\"replaced\":true},"
         "{\"op\":\"delete\",\"key\":\"d\",\"deleted\":true,\"revision\":12},"
         "{\"op\":\"delete\",\"key\":\"e\",\"deleted\":false}]}");
-    cr_assert_str_eq(header(answer, "Trilith-Revision"), "12");
-    cr_assert_str_eq(header(answer, "Trilith-Token"), "2000");
-    cr_assert_null(header(answer, "Trilith-Replayed"));
+    cr_assert_str_eq(header(response, "Trilith-Revision"), "12");
+    cr_assert_str_eq(header(response, "Trilith-Token"), "2000");
+    cr_assert_null(header(response, "Trilith-Replayed"));
 }
 
 Test(http_txn, conditions_that_fail_are_no_error_and_show_the_other_branch)
@@ -141,12 +141,12 @@ Test(http_txn, conditions_that_fail_are_no_error_and_show_the_other_branch)
                                     .content_type = bytes_of("text/caf\xe9"), /* not shown */
                                     .value = bytes_of("\xff")});
     add_result(&(struct txn_result){.status = KV_NOT_FOUND});
-    struct answer *answer =
+    struct response *response =
         post("{\"if\":[{\"key\":\"a\",\"exists\":false}],\"else\":[{\"op\":\"get\",\"key\":\"a\"},"
              "{\"op\":\"get\",\"key\":\"b\"},{\"op\":\"get\",\"key\":\"c\"}]}");
-    cr_assert_eq(answer->status, 200);
+    cr_assert_eq(response->status, 200);
     cr_assert_str_eq(
-        body_of(answer),
+        body_of(response),
         "{\"succeeded\":false,\"revision\":12,\"results\":["
         "{\"op\":\"get\",\"key\":\"a\",\"exists\":true,\"value\":\"caf\xc3\xa9\","
         "\"encoding\":\"utf-8\",\"content_type\":\"text/plain\",\"revision\":3,\"version\":1},"
@@ -159,36 +159,37 @@ Test(http_txn, an_operation_that_does_not_go_names_itself)
 {
     fake.result.status = KV_NOT_INTEGER;
     fake.result.number = 1;
-    struct answer *answer = post("{\"then\":[]}");
-    cr_assert_eq(answer->status, 409);
-    cr_assert_not_null(strstr(body_of(answer), "\"code\":\"not_integer\""));
-    cr_assert_not_null(strstr(body_of(answer), ",\"branch\":\"then\",\"operation\":1}}"));
+    struct response *response = post("{\"then\":[]}");
+    cr_assert_eq(response->status, 409);
+    cr_assert_not_null(strstr(body_of(response), "\"code\":\"not_integer\""));
+    cr_assert_not_null(strstr(body_of(response), ",\"branch\":\"then\",\"operation\":1}}"));
     fake.result.flags = KV_RESULT_ELSE;
     fake.result.status = KV_TXN_TOO_LARGE;
-    answer = post("{\"then\":[]}");
-    cr_assert_eq(answer->status, 413);
-    cr_assert_not_null(strstr(body_of(answer), ",\"branch\":\"else\",\"operation\":1}}"));
+    response = post("{\"then\":[]}");
+    cr_assert_eq(response->status, 413);
+    cr_assert_not_null(strstr(body_of(response), ",\"branch\":\"else\",\"operation\":1}}"));
 }
 
 Test(http_txn, a_repeat_is_marked_and_may_have_lost_its_results)
 {
     fake.result.flags = KV_RESULT_REPLAYED;
-    struct answer *answer = request("POST", "/v1/txn", "Idempotency-Key: once\r\n",
-                                    "{\"then\":[{\"op\":\"put\",\"key\":\"a\",\"value\":\"\"}]}");
+    struct response *response =
+        request("POST", "/v1/txn", "Idempotency-Key: once\r\n",
+                "{\"then\":[{\"op\":\"put\",\"key\":\"a\",\"value\":\"\"}]}");
     cr_assert(fake.write_was_keyed);
-    cr_assert_str_eq(header(answer, "Trilith-Replayed"), "true");
-    cr_assert_str_eq(body_of(answer), "{\"succeeded\":true,\"revision\":12,\"results\":null}");
+    cr_assert_str_eq(header(response, "Trilith-Replayed"), "true");
+    cr_assert_str_eq(body_of(response), "{\"succeeded\":true,\"revision\":12,\"results\":null}");
     fake.result.status = KV_KEY_REUSED;
     cr_assert_eq(post("{}")->status, 409);
-    fake.result.status = KV_NO_ROOM;
+    fake.result.status = KV_TOO_MANY_RECORDS;
     cr_assert_eq(post("{}")->status, 429);
 }
 
 Test(http_txn, an_empty_one_is_answered)
 {
-    struct answer *answer = post("{}");
-    cr_assert_eq(answer->status, 200);
-    cr_assert_str_eq(body_of(answer), "{\"succeeded\":true,\"revision\":12,\"results\":[]}");
+    struct response *response = post("{}");
+    cr_assert_eq(response->status, 200);
+    cr_assert_str_eq(body_of(response), "{\"succeeded\":true,\"revision\":12,\"results\":[]}");
 }
 
 Test(http_txn, failures_of_the_node_are_returned_as_for_other_writes)
@@ -286,7 +287,7 @@ Test(http_txn, lists_have_their_limit)
 }
 
 /* A transaction with one put of `value_bytes`, followed by blanks up to a length of `bytes`. */
-static struct answer *post_large(size_t value_bytes, size_t bytes)
+static struct response *post_large(size_t value_bytes, size_t bytes)
 {
     static const char head[] = "{\"then\":[{\"op\":\"put\",\"key\":\"a\",\"value\":\"";
     char *body = malloc(bytes + 1);
@@ -295,28 +296,28 @@ static struct answer *post_large(size_t value_bytes, size_t bytes)
     memcpy(body, head, sizeof head - 1);
     memset(body + sizeof head - 1, 'x', value_bytes);
     memcpy(body + sizeof head - 1 + value_bytes, "\"}]}", 4);
-    struct answer *answer = request("POST", "/v1/txn", "", body);
+    struct response *response = request("POST", "/v1/txn", "", body);
     free(body);
-    return answer;
+    return response;
 }
 
 Test(http_txn, sizes_have_their_limits)
 {
     add_result(&(struct txn_result){.status = KV_CREATED, .revision = 12, .version = 1});
     cr_assert_eq(post_large(TEST_VALUE_BYTES_MAX, TXN_BYTES_MAX)->status, 200);
-    struct answer *answer = post_large(TEST_VALUE_BYTES_MAX + 1, TXN_BYTES_MAX);
-    cr_assert_eq(answer->status, 413);
-    cr_assert_not_null(strstr(body_of(answer), "value_too_large"));
-    answer = post_large(1, TXN_BYTES_MAX + 1);
-    cr_assert_eq(answer->status, 413);
-    cr_assert_not_null(strstr(body_of(answer), "txn_too_large"));
+    struct response *response = post_large(TEST_VALUE_BYTES_MAX + 1, TXN_BYTES_MAX);
+    cr_assert_eq(response->status, 413);
+    cr_assert_not_null(strstr(body_of(response), "value_too_large"));
+    response = post_large(1, TXN_BYTES_MAX + 1);
+    cr_assert_eq(response->status, 413);
+    cr_assert_not_null(strstr(body_of(response), "txn_too_large"));
 }
 
 Test(http_txn, only_post_without_parameters_and_conditions)
 {
-    struct answer *answer = request("GET", "/v1/txn", "", NULL);
-    cr_assert_eq(answer->status, 405);
-    cr_assert_str_eq(header(answer, "Allow"), "POST");
+    struct response *response = request("GET", "/v1/txn", "", NULL);
+    cr_assert_eq(response->status, 405);
+    cr_assert_str_eq(header(response, "Allow"), "POST");
     cr_assert_eq(request("POST", "/v1/txn?consistency=local", "", "{}")->status, 400);
     cr_assert_eq(request("POST", "/v1/txn", "If-Match: \"1\"\r\n", "{}")->status, 400);
     cr_assert_eq(request("POST", "/v1/txn", "Trilith-Token: x\r\n", "{}")->status, 400);
@@ -428,7 +429,7 @@ static int post_large_results(void)
     return begin_large(text, (size_t)count);
 }
 
-static void assert_large_answer(int fd)
+static void assert_large_response(int fd)
 {
     char *expected = NULL;
     size_t expected_bytes = 0;
@@ -446,9 +447,9 @@ static void assert_large_answer(int fd)
                 "{\"op\":\"get\",\"key\":\"c\",\"exists\":false}]}",
                 file);
     (void)fclose(file);
-    struct answer *answer = client_receive(fd, false);
-    cr_assert_eq(answer->status, 200);
-    cr_assert_eq(strtoul(header(answer, "Content-Length"), NULL, 10), expected_bytes);
+    struct response *response = client_receive(fd, false);
+    cr_assert_eq(response->status, 200);
+    cr_assert_eq(strtoul(header(response, "Content-Length"), NULL, 10), expected_bytes);
     char *body = malloc(expected_bytes);
     cr_assert_eq(client_receive_bytes(fd, body, expected_bytes), expected_bytes);
     size_t same = 0;
@@ -477,7 +478,7 @@ Test(http_txn, large_results_are_exact_while_others_are_answered)
     int fd = post_large_results();
     memset(results->data, 0xee, results->count); /* were borrowed */
     assert_other_is_answered_meanwhile();
-    assert_large_answer(fd);
+    assert_large_response(fd);
     (void)close(fd);
 }
 
@@ -488,7 +489,7 @@ Test(http_txn, large_results_in_a_buffer_of_their_own_are_held_and_not_copied)
     int fd = post_large_results();
     cr_assert_eq(results->refs_count, 2);
     assert_other_is_answered_meanwhile();
-    assert_large_answer(fd);
+    assert_large_response(fd);
     (void)close(fd);
     for (int i = 0; i < 100 && server->connections_count > 0; i++) server_turn();
     cr_assert_eq(results->refs_count, 1);
@@ -513,7 +514,7 @@ Test(http_txn, client_that_goes_while_a_large_answer_is_made_leaves_nothing)
     assert_nothing_is_left();
 }
 
-Test(http_txn, client_that_goes_in_the_middle_of_a_large_answer_leaves_nothing)
+Test(http_txn, client_that_goes_in_the_middle_of_a_large_response_leaves_nothing)
 {
     add_large_results();
     fake.result.results_buf = results;

@@ -20,13 +20,13 @@ Test(http_ui, root_is_text_for_programs_and_leads_browsers_to_the_dashboard)
         {"Accept: text/html,application/xhtml+xml,application/xml;q=0.9,*/*;q=0.8\r\n", 302},
     };
     for (size_t i = 0; i < TL_COUNT_OF(clients); i++) {
-        struct answer *answer = request("GET", "/", clients[i].headers, NULL);
-        cr_assert_eq(answer->status, clients[i].status, "%s", clients[i].headers);
-        if (answer->status == 302) {
-            cr_assert_str_eq(header(answer, "Location"), "ui/");
+        struct response *response = request("GET", "/", clients[i].headers, NULL);
+        cr_assert_eq(response->status, clients[i].status, "%s", clients[i].headers);
+        if (response->status == 302) {
+            cr_assert_str_eq(header(response, "Location"), "ui/");
         } else {
-            cr_assert_str_eq(header(answer, "Content-Type"), "text/plain; charset=utf-8");
-            cr_assert_eq(strncmp(body_of(answer), "trilith: ", 9), 0);
+            cr_assert_str_eq(header(response, "Content-Type"), "text/plain; charset=utf-8");
+            cr_assert_eq(strncmp(body_of(response), "trilith: ", 9), 0);
         }
     }
     cr_assert_eq(request("GET", "/ui", "", NULL)->status, 302);
@@ -46,12 +46,12 @@ static const struct {
 Test(http_ui, each_file_has_its_media_type_and_is_protected)
 {
     for (size_t i = 0; i < TL_COUNT_OF(files); i++) {
-        struct answer *answer = request("GET", files[i].target, "", NULL);
-        cr_assert_eq(answer->status, 200, "%s", files[i].target);
-        cr_assert_not_null(strstr(body_of(answer), files[i].text), "%s", files[i].target);
-        cr_assert_str_eq(header(answer, "Content-Type"), files[i].content_type);
-        cr_assert_str_eq(header(answer, "X-Content-Type-Options"), "nosniff");
-        const char *policy = header(answer, "Content-Security-Policy");
+        struct response *response = request("GET", files[i].target, "", NULL);
+        cr_assert_eq(response->status, 200, "%s", files[i].target);
+        cr_assert_not_null(strstr(body_of(response), files[i].text), "%s", files[i].target);
+        cr_assert_str_eq(header(response, "Content-Type"), files[i].content_type);
+        cr_assert_str_eq(header(response, "X-Content-Type-Options"), "nosniff");
+        const char *policy = header(response, "Content-Security-Policy");
         cr_assert_not_null(strstr(policy, "default-src 'self'"), "%s", policy);
         cr_assert_not_null(strstr(policy, "frame-ancestors 'none'"), "%s", policy);
     }
@@ -61,7 +61,7 @@ Test(http_ui, each_file_has_its_media_type_and_is_protected)
 /* The policy forbids scripts and styles in the page, and what it refers to has to be there. */
 Test(http_ui, page_loads_only_files_of_the_dashboard)
 {
-    static char page[ANSWER_BYTES_MAX];
+    static char page[RESPONSE_BYTES_MAX];
     (void)snprintf(page, sizeof page, "%s", body_of(request("GET", "/ui/", "", NULL)));
     regex_t forbidden; /* styles and handlers in the page, and addresses of other sites */
     cr_assert_eq(regcomp(&forbidden, "<style| (style|on[a-z]+)=|//", REG_EXTENDED | REG_NOSUB), 0);
@@ -74,15 +74,15 @@ Test(http_ui, page_loads_only_files_of_the_dashboard)
 
 Test(http_ui, head_has_the_length_alone)
 {
-    struct answer *answer = request("GET", "/ui/app.js", "", NULL);
-    size_t body_bytes = answer->body_bytes;
+    struct response *response = request("GET", "/ui/app.js", "", NULL);
+    size_t body_bytes = response->body_bytes;
     int fd = client_connect();
     const char *head =
         "HEAD /ui/app.js HTTP/1.1\r\nHost: t\r\n\r\nGET /livez HTTP/1.1\r\nHost: t\r\n\r\n";
     client_send(fd, head, strlen(head));
-    answer = client_receive(fd, false);
-    cr_assert_eq(answer->status, 200);
-    cr_assert_eq(strtoull(header(answer, "Content-Length"), NULL, 10), body_bytes);
+    response = client_receive(fd, false);
+    cr_assert_eq(response->status, 200);
+    cr_assert_eq(strtoull(header(response, "Content-Length"), NULL, 10), body_bytes);
     cr_assert_str_eq(body_of(client_receive(fd, true)), "ok\n", "nothing between the answers");
     (void)close(fd);
 }
@@ -91,9 +91,9 @@ Test(http_ui, other_methods_paths_and_parameters_are_refused)
 {
     static const char *const targets[] = {"/", "/ui", "/ui/", "/ui/app.js"};
     for (size_t i = 0; i < TL_COUNT_OF(targets); i++) {
-        struct answer *answer = request("POST", targets[i], "Accept: text/html\r\n", "");
-        expect_failure(answer, 405, "method_not_allowed");
-        cr_assert_str_eq(header(answer, "Allow"), "GET, HEAD");
+        struct response *response = request("POST", targets[i], "Accept: text/html\r\n", "");
+        expect_failure(response, 405, "method_not_allowed");
+        cr_assert_str_eq(header(response, "Allow"), "GET, HEAD");
     }
     static const char *const absent[] = {
         "/ui/x",        "/ui/app", "/ui/app.js/",    "/ui/../ui/app.js",
@@ -108,25 +108,25 @@ Test(http_ui, requests_are_counted)
 {
     (void)request("GET", "/ui/", "", NULL);
     (void)request("GET", "/ui/x", "", NULL);
-    struct answer *answer = request("GET", "/metrics", "", NULL);
+    struct response *response = request("GET", "/metrics", "", NULL);
     static const char *const counts[] = {
         "trilith_http_requests_total{family=\"ui\",method=\"GET\",status=\"200\"} 1\n",
         "trilith_http_requests_total{family=\"ui\",method=\"GET\",status=\"404\"} 1\n",
     };
     for (size_t i = 0; i < TL_COUNT_OF(counts); i++) {
-        cr_assert_not_null(strstr(body_of(answer), counts[i]), "%s", counts[i]);
+        cr_assert_not_null(strstr(body_of(response), counts[i]), "%s", counts[i]);
     }
 }
 
 Test(http_ui, a_stored_page_has_no_rights_in_a_browser)
 {
     fake_add_row("page", "<script>", 7);
-    struct answer *answer = request("GET", "/v1/kv/page", "Accept: text/html,*/*\r\n", NULL);
-    cr_assert_eq(answer->status, 200);
-    cr_assert_str_eq(header(answer, "Content-Security-Policy"), "sandbox");
-    answer = request("GET", "/v1/kv/page", "Accept: */*\r\n", NULL);
-    cr_assert_str_eq(body_of(answer), "<script>");
-    cr_assert_str_eq(header(answer, "Content-Security-Policy"), "sandbox");
-    cr_assert_str_eq(header(answer, "X-Content-Type-Options"), "nosniff");
-    cr_assert_str_eq(header(answer, "Cross-Origin-Resource-Policy"), "same-origin");
+    struct response *response = request("GET", "/v1/kv/page", "Accept: text/html,*/*\r\n", NULL);
+    cr_assert_eq(response->status, 200);
+    cr_assert_str_eq(header(response, "Content-Security-Policy"), "sandbox");
+    response = request("GET", "/v1/kv/page", "Accept: */*\r\n", NULL);
+    cr_assert_str_eq(body_of(response), "<script>");
+    cr_assert_str_eq(header(response, "Content-Security-Policy"), "sandbox");
+    cr_assert_str_eq(header(response, "X-Content-Type-Options"), "nosniff");
+    cr_assert_str_eq(header(response, "Cross-Origin-Resource-Policy"), "same-origin");
 }

@@ -88,9 +88,9 @@ Test(http_watch, a_get_with_the_present_revision_has_no_body)
     const char *const headers[] = {"If-None-Match: \"7\"\r\n", "If-None-Match: \"1\" , W/\"7\"\r\n",
                                    "If-None-Match: *\r\n"};
     for (size_t i = 0; i < TL_COUNT_OF(headers); i++) {
-        const struct answer *answer = request("GET", "/v1/kv/a", headers[i], NULL);
-        cr_assert(answer->status == 304 && answer->body_bytes == 0);
-        cr_assert_str_eq(header(answer, "ETag"), "\"7\"");
+        const struct response *response = request("GET", "/v1/kv/a", headers[i], NULL);
+        cr_assert(response->status == 304 && response->body_bytes == 0);
+        cr_assert_str_eq(header(response, "ETag"), "\"7\"");
     }
     cr_assert_eq(request("GET", "/v1/kv/a", "If-None-Match: \"6\",,7\r\n", NULL)->status, 200);
     cr_assert_eq(request("GET", "/v1/kv/b", "If-None-Match: *\r\n", NULL)->status, 404);

@@ -304,7 +304,7 @@ bool kv_fixture_row(const struct kv_fixture *fixture, const char *key,
         return false;
     }
     cr_assert_eq(row_decode(buf_bytes(row), true, out_header), TL_OK);
-    cr_assert(row_value_is_right(buf_bytes(row), out_header));
+    cr_assert(row_value_is_valid(buf_bytes(row), out_header));
     *out_content_type = row_content_type(buf_bytes(row), out_header);
     *out_value = row_value(buf_bytes(row), out_header);
     return true;

@@ -383,7 +383,7 @@ static struct kv_result model_apply(struct model *model, size_t key_at,
         uint64_t age_us =
             now_us - model->records[model->records_next - command->records_max].time_us;
         uint64_t wait_us = age_us > RECORD_KEEP_MIN_US ? 0 : RECORD_KEEP_MIN_US + 1 - age_us;
-        return (struct kv_result){.status = KV_NO_ROOM, .number = (int64_t)wait_us};
+        return (struct kv_result){.status = KV_TOO_MANY_RECORDS, .number = (int64_t)wait_us};
     }
     struct model_record record = {.key = command->idempotency_key.low, .time_us = now_us};
     record.command = *command;
@@ -465,19 +465,19 @@ static struct txn_condition random_condition(struct prng *prng, const struct mod
         .type = (enum txn_condition_type)prng_between(prng, TXN_IF_REVISION, TXN_IF_EXISTS),
         .key = bytes_of(key_texts[at]),
     };
-    bool is_right = prng_chance(prng, 800000);
+    bool is_valid = prng_chance(prng, 800000);
     switch (condition.type) {
     case TXN_IF_REVISION:
-        condition.number = (row->is_there ? row->revision : 0) + !is_right;
+        condition.number = (row->is_there ? row->revision : 0) + !is_valid;
         break;
     case TXN_IF_VERSION:
-        condition.number = (row->is_there ? row->version : 0) + !is_right;
+        condition.number = (row->is_there ? row->version : 0) + !is_valid;
         break;
     case TXN_IF_EXISTS:
-        condition.number = row->is_there == is_right;
+        condition.number = row->is_there == is_valid;
         break;
     default:
-        (void)snprintf(compared, MODEL_VALUE_BYTES_MAX, "%s", is_right ? row->value : "another");
+        (void)snprintf(compared, MODEL_VALUE_BYTES_MAX, "%s", is_valid ? row->value : "another");
         condition.value = bytes_of(compared);
         break;
     }

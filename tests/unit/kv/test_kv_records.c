@@ -153,7 +153,7 @@ Test(kv_records, the_same_request_by_way_of_another_node_is_a_repeat)
     do_keyed(1, 0);
     struct command command = keyed(1, 7);
     command.origin = 99;
-    command.token_us = 1;
+    command.causal_token_us = 1;
     cr_assert_eq(kv_fixture_do(&fixture, &command).flags, KV_RESULT_REPLAYED);
 }
 
@@ -220,7 +220,7 @@ Test(kv_records, when_full_of_younger_ones_a_keyed_request_is_refused_and_change
     fixture.time_us += MINUTE_US - 3;
     struct group_state before = fixture.state.group;
     struct kv_result result = do_keyed(3, 2);
-    cr_assert_eq(result.status, KV_NO_ROOM);
+    cr_assert_eq(result.status, KV_TOO_MANY_RECORDS);
     cr_assert_eq(fixture.state.group.revision, before.revision);
     cr_assert_eq(fixture.state.group.rows_count, before.rows_count);
     cr_assert_eq(fixture.state.group.records_next, before.records_next);
@@ -242,7 +242,7 @@ Test(kv_records, a_refusal_gives_exactly_how_far_log_time_has_to_rise)
     while (fixture.state.group.time_us + 2 < refused_us + (uint64_t)wait_us) {
         fixture.time_us = TL_MAX(fixture.time_us, refused_us + (uint64_t)wait_us - 3);
         struct kv_result result = do_keyed(3, 2);
-        cr_assert_eq(result.status, KV_NO_ROOM);
+        cr_assert_eq(result.status, KV_TOO_MANY_RECORDS);
         cr_assert_eq(fixture.state.group.time_us + (uint64_t)result.number,
                      refused_us + (uint64_t)wait_us);
     }
@@ -254,9 +254,9 @@ Test(kv_records, a_lower_limit_is_reached_four_an_entry)
 {
     for (uint64_t n = 0; n < 10; n++) do_keyed(n, 0);
     fixture.time_us += 2 * MINUTE_US;
-    cr_assert_eq(do_keyed(100, 2).status, KV_NO_ROOM);
+    cr_assert_eq(do_keyed(100, 2).status, KV_TOO_MANY_RECORDS);
     cr_assert_eq(records_count(), 6);
-    cr_assert_eq(do_keyed(100, 2).status, KV_NO_ROOM);
+    cr_assert_eq(do_keyed(100, 2).status, KV_TOO_MANY_RECORDS);
     cr_assert_eq(records_count(), 2);
     cr_assert_eq(do_keyed(100, 2).status, KV_CREATED);
     cr_assert_eq(records_count(), 2);

@@ -40,7 +40,7 @@ static struct kv_result put(const char *content_type, const char *value)
     return kv_fixture_do(&fixture, &command);
 }
 
-static struct kv_result delete (void)
+static struct kv_result delete(void)
 {
     struct command command = command_of(COMMAND_DELETE, "", "");
     return kv_fixture_do(&fixture, &command);

@@ -120,19 +120,19 @@ void log_reader_destroy(struct log_reader *reader)
     (void)reader;
 }
 
-enum tl_err node_log_read_carry_out(struct node_log_read *read, struct log_reader *reader,
-                                    struct tl_fault *out_fault)
+enum tl_err node_log_read_execute(struct node_log_read *read, struct log_reader *reader,
+                                  struct tl_fault *out_fault)
 {
     (void)reader;
     read->entries_count = (uint32_t)(read->last - read->first + 1);
     return stores_use(0, out_fault);
 }
 
-enum tl_err table_flush(struct table *table, const struct generation *generation,
+enum tl_err table_flush(struct table *table, const struct memtable *memtable,
                         struct tl_fault *out_fault)
 {
     (void)table;
-    (void)generation;
+    (void)memtable;
     return stores_use(0, out_fault);
 }
 
@@ -260,7 +260,7 @@ enum tl_err node_on_frame(struct node *node, raft_id peer, enum frame_type type,
     node->frames_hash = node->frames_hash * 31 + hash_checksum(payload);
     node->frame_from = peer;
     leave(node);
-    return node->frame_answer;
+    return node->frame_reply;
 }
 
 void node_on_partial_frame(struct node *node, raft_id peer)
@@ -295,10 +295,10 @@ void node_on_peer_down(struct node *node, raft_id peer, enum peer_class class, b
 }
 
 /* The answer is the question with a prefix; "no" counts as garbage. */
-struct buf *node_on_birth(struct node *node, struct bytes payload)
+struct buf *node_on_bootstrap(struct node *node, struct bytes payload)
 {
     enter(node);
-    node->births_count++;
+    node->bootstraps_count++;
     leave(node);
     if (bytes_equal(payload, bytes_of("no"))) {
         return NULL;
@@ -307,20 +307,21 @@ struct buf *node_on_birth(struct node *node, struct bytes payload)
     frame->count = FRAME_HEADER_BYTES;
     write_bytes(frame, bytes_of("hear"));
     write_bytes(frame, payload);
-    frame_seal(frame, FRAME_BIRTH);
+    frame_seal(frame, FRAME_BOOTSTRAP);
     return frame;
 }
 
-bool node_on_birth_reply(struct node *node, const char *peer_address, const struct bytes *payload)
+bool node_on_bootstrap_reply(struct node *node, const char *peer_address,
+                             const struct bytes *payload)
 {
     (void)peer_address;
     enter(node);
     if (payload == NULL) {
-        node->birth_refusals_count++;
+        node->bootstrap_refusals_count++;
     } else {
-        node->birth_replies_count++;
-        (void)snprintf(node->birth_reply, sizeof node->birth_reply, "%.*s", (int)payload->count,
-                       (const char *)payload->data);
+        node->bootstrap_replies_count++;
+        (void)snprintf(node->bootstrap_reply, sizeof node->bootstrap_reply, "%.*s",
+                       (int)payload->count, (const char *)payload->data);
     }
     leave(node);
     return !node->is_misled;

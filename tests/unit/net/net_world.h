@@ -20,7 +20,7 @@ struct node {
     void (*on_turn)(struct node *node); /* NULL: nothing */
     bool is_drain_slow;                 /* drained only when the test says so */
     bool speaks_first; /* sends an urgent frame as soon as a raft connection is up */
-    enum tl_err frame_answer;
+    enum tl_err frame_reply;
     bool is_misled; /* answers to its birth questions are of no use to it */
     /* Counted. */
     uint32_t turns_count;
@@ -41,10 +41,10 @@ struct node {
     raft_id frame_from;
     raft_id partial_from;
     uint32_t partials_count;
-    uint32_t births_count;
-    uint32_t birth_replies_count;
-    uint32_t birth_refusals_count;
-    char birth_reply[64];
+    uint32_t bootstraps_count;
+    uint32_t bootstrap_replies_count;
+    uint32_t bootstrap_refusals_count;
+    char bootstrap_reply[64];
     /* Answers to jobs, in order. */
     uint32_t logs_done_count;
     struct node_log_batch *logs_done[WORLD_EVENTS_MAX];

@@ -160,13 +160,13 @@ Test(net_faults, frame_that_was_half_sent_does_not_damage_what_follows)
 
 static void ask_with(const char *peer_address)
 {
-    struct birth_note mine = {.store_id = world_id(1)};
+    struct bootstrap_message mine = {.store_id = world_id(1)};
     (void)snprintf(mine.address, sizeof mine.address, "one.test:8081");
     (void)snprintf(mine.peer_address, sizeof mine.peer_address, "%s", peer_address);
     struct node *node = pump_node(low);
-    struct buf *payload = birth_note_encode(&mine);
+    struct buf *payload = bootstrap_message_encode(&mine);
     node->io.ask(node->io.context, name_of(ports[1]),
-                 frame_create(FRAME_BIRTH, buf_bytes(payload)));
+                 frame_create(FRAME_BOOTSTRAP, buf_bytes(payload)));
     buf_release(payload);
 }
 
@@ -174,25 +174,25 @@ static bool is_answered(void *context)
 {
     (void)context;
     const struct node *node = pump_node(low);
-    return node->birth_replies_count + node->birth_refusals_count > 0;
+    return node->bootstrap_replies_count + node->bootstrap_refusals_count > 0;
 }
 
-Test(net_faults, birth_question_over_a_broken_link_is_not_heard)
+Test(net_faults, bootstrap_question_over_a_broken_link_is_not_heard)
 {
     world_set_peers(high, 9, numbers, ports, 2);
     world_run_for(1);
     cr_assert_eq(fault_break_link(high, name_of(ports[0])), FAULT_LINK_CHANGED);
     ask_with("127.0.0.1:1"); /* of another node */
     cr_assert(world_run(is_answered, NULL, 5000));
-    cr_assert_eq(pump_node(high)->births_count, 1);
-    pump_node(low)->birth_replies_count = 0;
+    cr_assert_eq(pump_node(high)->bootstraps_count, 1);
+    pump_node(low)->bootstrap_replies_count = 0;
     ask_with(name_of(ports[0]));
     cr_assert(world_run(is_answered, NULL, 5000));
-    cr_assert_eq(pump_node(low)->birth_refusals_count, 1);
-    cr_assert_eq(pump_node(high)->births_count, 1);
+    cr_assert_eq(pump_node(low)->bootstrap_refusals_count, 1);
+    cr_assert_eq(pump_node(high)->bootstraps_count, 1);
 }
 
-Test(net_faults, birth_question_to_a_broken_link_does_not_leave)
+Test(net_faults, bootstrap_question_to_a_broken_link_does_not_leave)
 {
     world_set_peers(low, 9, numbers, ports, 2);
     world_run_for(1);
@@ -200,8 +200,8 @@ Test(net_faults, birth_question_to_a_broken_link_does_not_leave)
     uint64_t connects_count = pump_get_metrics(low)->connects_count;
     ask_with(name_of(ports[0]));
     cr_assert(world_run(is_answered, NULL, 5000));
-    cr_assert_eq(pump_node(low)->birth_refusals_count, 1);
-    cr_assert_eq(pump_node(high)->births_count, 0);
+    cr_assert_eq(pump_node(low)->bootstrap_refusals_count, 1);
+    cr_assert_eq(pump_node(high)->bootstraps_count, 0);
     cr_assert_eq(pump_get_metrics(low)->connects_count, connects_count);
 }
 

@@ -84,12 +84,12 @@ static void cut(void)
     struct node *node = pump_node(low);
     struct store_id id = world_id(2);
     uint32_t frames_count = pump_node(high)->frames_count;
-    pump_node(high)->frame_answer = TL_ERR_INVALID;
+    pump_node(high)->frame_reply = TL_ERR_INVALID;
     cr_assert(
         node->io.send(node->io.context, store_id_raft(&id), PEER_CLASS_RAFT, world_frame(10, 1)));
     pump_wake(low);
     while (pump_node(high)->frames_count == frames_count) world_run_for(1);
-    pump_node(high)->frame_answer = TL_OK;
+    pump_node(high)->frame_reply = TL_OK;
     while (pump_node(low)->down_counts[PEER_CLASS_RAFT] == 0) world_run_for(1);
 }
 
@@ -317,7 +317,7 @@ static void ask(const char *text)
     struct buf *frame = buf_create(FRAME_HEADER_BYTES + strlen(text));
     frame->count = FRAME_HEADER_BYTES;
     write_bytes(frame, bytes_of(text));
-    frame_seal(frame, FRAME_BIRTH);
+    frame_seal(frame, FRAME_BOOTSTRAP);
     node->io.ask(node->io.context, address, frame);
     pump_wake(low);
 }
@@ -325,19 +325,19 @@ static void ask(const char *text)
 static bool is_answered(void *context)
 {
     (void)context;
-    return pump_node(low)->birth_replies_count + pump_node(low)->birth_refusals_count > 0;
+    return pump_node(low)->bootstrap_replies_count + pump_node(low)->bootstrap_refusals_count > 0;
 }
 
-Test(net_names, birth_question_waits_for_a_slow_look_up)
+Test(net_names, bootstrap_question_waits_for_a_slow_look_up)
 {
     names_set(PEER, DEAD " 127.0.0.1");
     names_set_delay(PEER, SLOW_MS);
     ask("say");
     cr_assert(world_run(is_answered, NULL, 2 * SLOW_MS));
-    cr_assert_str_eq(pump_node(low)->birth_reply, "hearsay");
+    cr_assert_str_eq(pump_node(low)->bootstrap_reply, "hearsay");
 }
 
-Test(net_names, birth_questions_that_wait_for_one_name_become_one)
+Test(net_names, bootstrap_questions_that_wait_for_one_name_become_one)
 {
     names_set(PEER, "127.0.0.1");
     names_hold();
@@ -348,14 +348,14 @@ Test(net_names, birth_questions_that_wait_for_one_name_become_one)
     names_release();
     cr_assert(world_run(is_answered, NULL, 1000));
     world_run_for(100);
-    cr_assert_str_eq(pump_node(low)->birth_reply, "hearnew");
-    cr_assert_eq(pump_node(low)->birth_replies_count, 1);
+    cr_assert_str_eq(pump_node(low)->bootstrap_reply, "hearnew");
+    cr_assert_eq(pump_node(low)->bootstrap_replies_count, 1);
     cr_assert_eq(names_count(PEER), 1);
 }
 
 static bool has_replies(void *context)
 {
-    return pump_node(low)->birth_replies_count == *(uint32_t *)context;
+    return pump_node(low)->bootstrap_replies_count == *(uint32_t *)context;
 }
 
 /* A service's name leads to this node itself first, or to one that has no cluster either. */
@@ -368,10 +368,10 @@ Test(net_names, answer_of_no_use_has_the_next_address_asked)
         ask("say");
         cr_assert(world_run(has_replies, &count, 1000));
     }
-    uint32_t other_count = pump_node(other)->births_count;
+    uint32_t other_count = pump_node(other)->bootstraps_count;
     world_close(other);
     cr_assert_eq(other_count, 2, "the first and the third");
-    cr_assert_eq(pump_node(high)->births_count, 1);
+    cr_assert_eq(pump_node(high)->bootstraps_count, 1);
 }
 
 /* In front of the C library's: a socket gets the port that it connects to, as may happen at any
@@ -393,7 +393,7 @@ Test(net_names, connection_to_itself_is_none_and_leaves_the_port_to_its_owner)
     ask("say");
     cr_assert(world_run(is_answered, NULL, 1000));
     is_given_its_target = false;
-    cr_assert_eq(pump_node(low)->birth_refusals_count, 1);
+    cr_assert_eq(pump_node(low)->bootstrap_refusals_count, 1);
     struct listen_sockets sockets;
     struct tl_fault fault = {.group = 0};
     cr_assert_eq(listen_sockets_open("127.0.0.1", ports[1], &sockets, &fault), TL_OK, "%s",
@@ -409,18 +409,18 @@ Test(net_names, endpoints_are_bounded)
         (void)snprintf(address, sizeof address, "127.0.0.1:%u", 1 + i);
         struct buf *frame = buf_create(FRAME_HEADER_BYTES);
         frame->count = FRAME_HEADER_BYTES;
-        frame_seal(frame, FRAME_BIRTH);
+        frame_seal(frame, FRAME_BOOTSTRAP);
         node->io.ask(node->io.context, address, frame);
     }
     pump_wake(low);
     world_run_for(500);
-    cr_assert_eq(node->birth_refusals_count, 200, "each is answered");
+    cr_assert_eq(node->bootstrap_refusals_count, 200, "each is answered");
     ask("say"); /* of a name that is not known */
     world_run_for(100);
     names_set(PEER, "127.0.0.1");
     ask("say");
     world_run_for(100);
-    cr_assert_eq(node->birth_replies_count, 1);
+    cr_assert_eq(node->bootstrap_replies_count, 1);
 }
 
 /* ---- listening ---- */

@@ -221,7 +221,7 @@ Test(net_transport, queue_of_a_connection_is_bounded)
 Test(net_transport, frame_the_node_refuses_closes_the_connection_and_is_counted)
 {
     join();
-    pump_node(high)->frame_answer = TL_ERR_INVALID;
+    pump_node(high)->frame_reply = TL_ERR_INVALID;
     cr_assert(send_to(low, 2, PEER_CLASS_FORWARD, world_frame(10, 1)));
     struct wanted wanted = {high, 1};
     cr_assert(world_run(has_refused, &wanted, 2000));
@@ -355,10 +355,10 @@ Test(net_transport, wrong_hellos_are_refused_and_wrong_clusters_counted)
         say_hello(fd, cases[i].cluster, cases[i].from, cases[i].to, PEER_CLASS_RAFT);
         struct wanted wanted = {high, i + 1};
         cr_assert(world_run(has_refused, &wanted, 500), "%s", cases[i].what);
-        struct hello answer = take_hello(fd);
-        cr_assert(answer.is_refused);
-        cr_assert(store_id_is_zero(&answer.cluster_id), "a stranger learns nothing");
-        cr_assert(store_id_is_zero(&answer.from));
+        struct hello reply = take_hello(fd);
+        cr_assert(reply.is_refused);
+        cr_assert(store_id_is_zero(&reply.cluster_id), "a stranger learns nothing");
+        cr_assert(store_id_is_zero(&reply.from));
         cr_assert(is_closed(fd));
         (void)close(fd);
     }
@@ -661,7 +661,7 @@ Test(net_transport, large_frames_are_sent_in_parts)
         cr_assert_leq(header.payload_bytes, FRAME_PART_BYTES_MAX);
         world_read(fd, bytes, header.payload_bytes);
         struct bytes part = bytes_make(bytes, header.payload_bytes);
-        cr_assert(frame_payload_is_right(&header, part));
+        cr_assert(frame_payload_is_valid(&header, part));
         err = reassembly_add(&reassembly, header.type, part, &header, &payload);
     }
     cr_assert_eq(err, TL_OK);
@@ -1043,12 +1043,12 @@ Test(net_transport, restarted_peer_is_found_again_within_the_back_off)
 
 /* ---- birth ---- */
 
-static struct buf *birth_frame(const char *text)
+static struct buf *bootstrap_frame(const char *text)
 {
     struct buf *frame = buf_create(FRAME_HEADER_BYTES + strlen(text));
     frame->count = FRAME_HEADER_BYTES;
     write_bytes(frame, bytes_of(text));
-    frame_seal(frame, FRAME_BIRTH);
+    frame_seal(frame, FRAME_BOOTSTRAP);
     return frame;
 }
 
@@ -1058,46 +1058,46 @@ static void ask(uint16_t port, const char *text)
     char address[32];
     (void)snprintf(address, sizeof address, "127.0.0.1:%u", (unsigned)port);
     node->is_inside = true; /* no answer may come before ask() has returned */
-    node->io.ask(node->io.context, address, birth_frame(text));
+    node->io.ask(node->io.context, address, bootstrap_frame(text));
     node->is_inside = false;
     memset(address, 'x', sizeof address); /* borrowed for the call only */
 }
 
-static bool is_birth_answered(void *context)
+static bool has_bootstrap_reply(void *context)
 {
     (void)context;
     const struct node *node = pump_node(low);
-    return node->birth_replies_count + node->birth_refusals_count > 0;
+    return node->bootstrap_replies_count + node->bootstrap_refusals_count > 0;
 }
 
-Test(net_transport, birth_question_is_answered_and_the_connection_closed)
+Test(net_transport, bootstrap_question_is_answered_and_the_connection_closed)
 {
     ask(ports[1], "say");
-    cr_assert(world_run(is_birth_answered, NULL, 1000));
-    cr_assert_str_eq(pump_node(low)->birth_reply, "hearsay");
-    cr_assert_eq(pump_node(high)->births_count, 1);
+    cr_assert(world_run(has_bootstrap_reply, NULL, 1000));
+    cr_assert_str_eq(pump_node(low)->bootstrap_reply, "hearsay");
+    cr_assert_eq(pump_node(high)->bootstraps_count, 1);
     world_run_for(50);
-    cr_assert_eq(pump_node(low)->birth_replies_count, 1);
-    cr_assert_eq(pump_node(low)->birth_refusals_count, 0);
+    cr_assert_eq(pump_node(low)->bootstrap_replies_count, 1);
+    cr_assert_eq(pump_node(low)->bootstrap_refusals_count, 0);
     cr_assert_eq(pump_get_metrics(high)->connections_refused_count, 0);
 }
 
-Test(net_transport, birth_question_without_a_listener_gets_an_empty_answer)
+Test(net_transport, bootstrap_question_without_a_listener_gets_an_empty_reply)
 {
     ask(world_free_port(), "say");
-    cr_assert(world_run(is_birth_answered, NULL, 1000));
-    cr_assert_eq(pump_node(low)->birth_refusals_count, 1);
+    cr_assert(world_run(has_bootstrap_reply, NULL, 1000));
+    cr_assert_eq(pump_node(low)->bootstrap_refusals_count, 1);
 }
 
-Test(net_transport, birth_question_that_is_garbage_is_refused)
+Test(net_transport, bootstrap_question_that_is_garbage_is_refused)
 {
     ask(ports[1], "no");
-    cr_assert(world_run(is_birth_answered, NULL, 1000));
-    cr_assert_eq(pump_node(low)->birth_refusals_count, 1);
+    cr_assert(world_run(has_bootstrap_reply, NULL, 1000));
+    cr_assert_eq(pump_node(low)->bootstrap_refusals_count, 1);
     cr_assert_eq(pump_get_metrics(high)->garbage_count, 1);
 }
 
-Test(net_transport, birth_question_to_a_mute_address_ends_within_a_second)
+Test(net_transport, bootstrap_question_to_a_mute_address_ends_within_a_second)
 {
     int fd = socket(AF_INET, SOCK_STREAM, 0);
     struct sockaddr_in where = {.sin_family = AF_INET, .sin_addr.s_addr = htonl(INADDR_LOOPBACK)};
@@ -1106,16 +1106,16 @@ Test(net_transport, birth_question_to_a_mute_address_ends_within_a_second)
     cr_assert_eq(listen(fd, 1), 0); /* accepts in the kernel, and never reads */
     cr_assert_eq(getsockname(fd, (struct sockaddr *)&where, &where_bytes), 0);
     ask(ntohs(where.sin_port), "say");
-    cr_assert_not(world_run(is_birth_answered, NULL, PUMP_ASK_TIMEOUT_MS / 2));
-    cr_assert(world_run(is_birth_answered, NULL, PUMP_ASK_TIMEOUT_MS));
-    cr_assert_eq(pump_node(low)->birth_refusals_count, 1);
+    cr_assert_not(world_run(has_bootstrap_reply, NULL, PUMP_ASK_TIMEOUT_MS / 2));
+    cr_assert(world_run(has_bootstrap_reply, NULL, PUMP_ASK_TIMEOUT_MS));
+    cr_assert_eq(pump_node(low)->bootstrap_refusals_count, 1);
     (void)close(fd);
 }
 
-Test(net_transport, birth_question_to_an_address_that_is_none_is_answered_with_nothing)
+Test(net_transport, bootstrap_question_to_an_address_that_is_none_is_answered_with_nothing)
 {
     struct node *node = pump_node(low);
-    node->io.ask(node->io.context, "nonsense", birth_frame("say"));
-    cr_assert(world_run(is_birth_answered, NULL, 1000));
-    cr_assert_eq(node->birth_refusals_count, 1);
+    node->io.ask(node->io.context, "nonsense", bootstrap_frame("say"));
+    cr_assert(world_run(has_bootstrap_reply, NULL, 1000));
+    cr_assert_eq(node->bootstrap_refusals_count, 1);
 }

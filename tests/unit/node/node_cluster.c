@@ -203,7 +203,7 @@ static bool io_send_urgent(void *context, raft_id peer, struct buf *frame)
     if (header.type == FRAME_RAFT) {
         cr_assert(!is_of_appends(frame), "an append would overtake its predecessor");
     } else {
-        cr_assert(header.type == FRAME_POSITION || header.type == FRAME_REPORT ||
+        cr_assert(header.type == FRAME_DISK_STATE || header.type == FRAME_REPORT ||
                   header.type == FRAME_REPAIR);
         site->reports_count += header.type == FRAME_REPORT;
     }
@@ -296,7 +296,7 @@ static struct buf *payload_frame_check(struct buf *frame, struct bytes *out_payl
     *out_payload = bytes_make(frame->data + FRAME_HEADER_BYTES, frame->count - FRAME_HEADER_BYTES);
     *out_type = header.type;
     cr_assert_eq(header.payload_bytes, out_payload->count);
-    cr_assert(frame_payload_is_right(&header, *out_payload));
+    cr_assert(frame_payload_is_valid(&header, *out_payload));
     return frame;
 }
 
@@ -353,7 +353,7 @@ void cluster_compact_early(struct cluster *cluster)
         struct node_options *options = &cluster->sites[i].options;
         options->log_retain_bytes = 0;
         options->log_cache_bytes = 1;
-        options->generation_age_ns = 20 * CLUSTER_MS;
+        options->memtable_age_ns = 20 * CLUSTER_MS;
         options->snapshot_chunk_bytes = 1024;
     }
 }
@@ -539,21 +539,21 @@ static void deliver_ask(struct cluster *cluster, const struct parcel *parcel, st
 {
     struct site *asker = &cluster->sites[parcel->from];
     struct site *asked = &cluster->sites[parcel->to];
-    struct buf *answer = NULL;
+    struct buf *reply = NULL;
     bool is_cut = cluster->is_cut[parcel->from][parcel->to];
-    if (asked->node != NULL && !is_cut) answer = node_on_birth(asked->node, payload);
+    if (asked->node != NULL && !is_cut) reply = node_on_bootstrap(asked->node, payload);
     if (asker->node == NULL) {
-        buf_release(answer);
+        buf_release(reply);
         return;
     }
     struct bytes bytes;
     enum frame_type type;
-    if (answer != NULL) {
-        payload_frame_check(answer, &bytes, &type);
-        cr_assert_eq(type, FRAME_BIRTH);
+    if (reply != NULL) {
+        payload_frame_check(reply, &bytes, &type);
+        cr_assert_eq(type, FRAME_BOOTSTRAP);
     }
-    node_on_birth_reply(asker->node, asked->peer_address, answer != NULL ? &bytes : NULL);
-    buf_release(answer);
+    node_on_bootstrap_reply(asker->node, asked->peer_address, reply != NULL ? &bytes : NULL);
+    buf_release(reply);
 }
 
 static bool deliver_all(struct cluster *cluster)
@@ -588,7 +588,7 @@ static void run_read(struct site *site)
     struct tl_fault fault = {.reason = "planted"};
     enum tl_err err = site->read_err;
     if (err == TL_OK) {
-        err = node_log_read_carry_out(job, site->reader, &fault);
+        err = node_log_read_execute(job, site->reader, &fault);
         cr_assert(err == TL_OK || err == TL_ERR_COMPACTED, "%s", fault.reason);
     }
     site->reads_gone_count += err == TL_ERR_COMPACTED;
@@ -630,7 +630,7 @@ static void run_flush(struct site *site)
     struct tl_fault fault = {.reason = "planted"};
     enum tl_err err = site->flush_err;
     if (err == TL_OK) {
-        err = table_flush(job->table, job->generation, &fault);
+        err = table_flush(job->table, job->memtable, &fault);
         cr_assert_eq(err, TL_OK, "%s", fault.reason);
     }
     node_on_flush_done(site->node, job, err, &fault);
@@ -782,14 +782,14 @@ uint32_t cluster_form(struct cluster *cluster)
 /* ---- requests ---- */
 
 struct buf *effort_entry(const char *key, const char *value, bool is_append,
-                         uint64_t idempotency_key, uint64_t token_us)
+                         uint64_t idempotency_key, uint64_t causal_token_us)
 {
     struct command command = {
         .type = is_append ? COMMAND_APPEND : COMMAND_PUT,
         .condition = CONDITION_NONE,
         .has_idempotency_key = idempotency_key != 0,
         .idempotency_key = {.low = idempotency_key, .high = 1},
-        .token_us = token_us,
+        .causal_token_us = causal_token_us,
         .value_bytes_max = VALUE_BYTES_MAX,
         .key = bytes_of(key),
         .content_type = bytes_of("text/plain"),
@@ -818,7 +818,7 @@ enum tl_err effort_start(struct effort *effort, struct site *site, struct buf *e
         .group = NODE_DATA_GROUP,
         .entry = entry,
         .deadline_ns = site->cluster->now_ns + timeout_ns,
-        .token_us = command.token_us,
+        .causal_token_us = command.causal_token_us,
         .is_keyed = command.has_idempotency_key,
         .on_done = on_effort_done,
         .context = effort,
@@ -854,13 +854,14 @@ static void on_glance_ready(struct node_read *read, enum tl_err err)
 }
 
 enum tl_err glance_start(struct glance *glance, struct site *site,
-                         enum node_consistency consistency, uint64_t token_us, uint64_t timeout_ns)
+                         enum node_consistency consistency, uint64_t causal_token_us,
+                         uint64_t timeout_ns)
 {
     *glance = (struct glance){.err = TL_OK};
     glance->read = (struct node_read){
         .group = NODE_DATA_GROUP,
         .consistency = consistency,
-        .token_us = token_us,
+        .causal_token_us = causal_token_us,
         .deadline_ns = site->cluster->now_ns + timeout_ns,
         .on_ready = on_glance_ready,
         .context = glance,

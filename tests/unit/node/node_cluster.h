@@ -164,7 +164,7 @@ struct effort {
 };
 /* A put of key = value, or an append when is_append, keyed when idempotency_key is not 0. */
 struct buf *effort_entry(const char *key, const char *value, bool is_append,
-                         uint64_t idempotency_key, uint64_t token_us);
+                         uint64_t idempotency_key, uint64_t causal_token_us);
 TL_MUST_CHECK enum tl_err effort_start(struct effort *effort, struct site *site, struct buf *entry,
                                        uint64_t timeout_ns);
 bool effort_is_over(void *effort);
@@ -180,7 +180,7 @@ struct glance {
     bool is_ready_at_once;
 };
 TL_MUST_CHECK enum tl_err glance_start(struct glance *glance, struct site *site,
-                                       enum node_consistency consistency, uint64_t token_us,
+                                       enum node_consistency consistency, uint64_t causal_token_us,
                                        uint64_t timeout_ns);
 bool glance_is_over(void *glance);
 

@@ -183,7 +183,7 @@ static void make_leader(struct site *site, raft_group group)
 }
 
 /* Otherwise it would refuse the requests of all nodes. */
-Test(node_digest, it_hands_over_the_groups_whose_state_is_right)
+Test(node_digest, it_hands_over_the_groups_whose_state_is_valid)
 {
     struct cluster *cluster = make_cluster(CLUSTER_NODES);
     struct site *site = &cluster->sites[1];

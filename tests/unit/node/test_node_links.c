@@ -97,7 +97,7 @@ Test(node_links, frame_that_is_arriving_from_another_node_is_none)
     cluster_destroy(cluster);
 }
 
-Test(node_links, frame_that_is_arriving_before_birth_means_nothing)
+Test(node_links, frame_that_is_arriving_before_bootstrap_means_nothing)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
     site_start(&cluster->sites[0]);

@@ -28,7 +28,7 @@ static void on_look(struct node_log_query *query, enum tl_err err)
     look->is_chain = true;
     struct hash128 hash = query->previous_hash;
     for (uint32_t i = 0; i < query->entries_count; i++) {
-        if (!entry_hash_is_right(buf_bytes(query->entries[i]), hash)) look->is_chain = false;
+        if (!entry_hash_is_valid(buf_bytes(query->entries[i]), hash)) look->is_chain = false;
         if (entry_index(query->entries[i]) != look->first_index + i) look->is_chain = false;
         hash = entry_hash(query->entries[i]);
     }
@@ -153,7 +153,7 @@ static struct cluster *compacted_cluster(void)
     struct cluster *cluster = cluster_create(1);
     struct site *site = &cluster->sites[0];
     site->options.log_retain_bytes = 64 * 1024;
-    site->options.generation_rows_max = 100;
+    site->options.memtable_rows_max = 100;
     cluster_form(cluster);
     put_many(site, 2000, 400);
     put_many(site, 2000, 400);
@@ -201,7 +201,7 @@ Test(node_log, a_check_ends_while_the_log_goes_on)
     struct cluster *cluster = cluster_create(1);
     struct site *site = &cluster->sites[0];
     site->options.log_retain_bytes = 64 * 1024;
-    site->options.generation_rows_max = 100;
+    site->options.memtable_rows_max = 100;
     cluster_form(cluster);
     put_many(site, 5000, 100);
     struct look look;

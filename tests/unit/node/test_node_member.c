@@ -137,15 +137,15 @@ Test(node_member, a_node_that_joins_after_a_compaction_gets_a_snapshot)
         cluster_pass(cluster, 100 * CLUSTER_MS);
     }
     for (uint32_t place = 3; place < 5; place++) {
-        struct site *newcomer = &cluster->sites[place];
-        site_join(newcomer, &cluster->sites[1]);
-        site_start(newcomer);
+        struct site *joiner = &cluster->sites[place];
+        site_join(joiner, &cluster->sites[1]);
+        site_start(joiner);
         struct wish all = {.cluster = cluster, .places = {0, 1, 2, 3, 4}, .count = place + 1};
         cr_assert(comes_true(&all, 20 * CLUSTER_S));
-        cr_assert_geq(node_get_metrics(newcomer->node)->snapshots_installed_count, 1);
-        expect_many(newcomer, 400);
-        site_kill(newcomer);
-        site_start(newcomer);
+        cr_assert_geq(node_get_metrics(joiner->node)->snapshots_installed_count, 1);
+        expect_many(joiner, 400);
+        site_kill(joiner);
+        site_start(joiner);
         cr_assert(comes_true(&all, 20 * CLUSTER_S));
     }
     cr_assert(cluster_run(cluster, 10 * CLUSTER_S, cluster_is_ready, cluster));
@@ -224,22 +224,22 @@ Test(node_member, one_becomes_two_whatever_crashes_when)
 Test(node_member, an_operator_adds_a_node_that_waits)
 {
     struct cluster *cluster = formed();
-    struct site *newcomer = &cluster->sites[3];
-    site_join(newcomer, &cluster->sites[4]); /* no node runs there */
-    site_start(newcomer);
+    struct site *joiner = &cluster->sites[3];
+    site_join(joiner, &cluster->sites[4]); /* no node runs there */
+    site_start(joiner);
     cluster_pass(cluster, CLUSTER_S);
-    struct node_change_report report = change(&cluster->sites[1], NODE_CHANGE_ADD, newcomer, true);
+    struct node_change_report report = change(&cluster->sites[1], NODE_CHANGE_ADD, joiner, true);
     cr_assert(report.is_changed);
     cr_assert_eq(report.can_lose_before, 1);
     cr_assert_eq(report.can_lose_after, 1);
     cluster_pass(cluster, 2 * CLUSTER_S);
     cr_assert_eq(conf_of(&cluster->sites[0], 0).voters_count, 3, "it was only asked about");
-    report = change(&cluster->sites[1], NODE_CHANGE_ADD, newcomer, false);
+    report = change(&cluster->sites[1], NODE_CHANGE_ADD, joiner, false);
     cr_assert(report.is_changed);
     cr_assert_eq(report.epoch, 1);
     const struct wish four = {.cluster = cluster, .places = {0, 1, 2, 3}, .count = 4};
     cr_assert(comes_true(&four, 10 * CLUSTER_S));
-    report = change(&cluster->sites[2], NODE_CHANGE_ADD, newcomer, false);
+    report = change(&cluster->sites[2], NODE_CHANGE_ADD, joiner, false);
     cr_assert_not(report.is_changed, "it is so already");
     cr_assert_null(report.refusal);
     cluster_destroy(cluster);
@@ -248,30 +248,30 @@ Test(node_member, an_operator_adds_a_node_that_waits)
 Test(node_member, a_node_that_waits_to_be_added_asks_no_other_and_forms_nothing)
 {
     struct cluster *cluster = formed();
-    struct site *newcomer = &cluster->sites[3];
-    site_wait_to_be_added(newcomer);
+    struct site *joiner = &cluster->sites[3];
+    site_wait_to_be_added(joiner);
     for (uint32_t i = 0; i < 2; i++) {
-        site_start(newcomer);
+        site_start(joiner);
         cluster_pass(cluster, 5 * CLUSTER_S);
         struct node_status status;
-        node_get_status(newcomer->node, &status);
-        cr_assert_eq(status.stage, NODE_STAGE_BIRTH);
+        node_get_status(joiner->node, &status);
+        cr_assert_eq(status.stage, NODE_STAGE_BOOTSTRAP);
         cr_assert_neq(strstr(status.waits_for, "waiting to be added"), NULL, "%s",
                       status.waits_for);
-        cr_assert_eq(newcomer->asks_count, 0);
-        if (i == 0) site_kill(newcomer);
+        cr_assert_eq(joiner->asks_count, 0);
+        if (i == 0) site_kill(joiner);
     }
     put_many(&cluster->sites[0], 0, 20);
-    cr_assert(change(&cluster->sites[1], NODE_CHANGE_ADD, newcomer, false).is_changed);
+    cr_assert(change(&cluster->sites[1], NODE_CHANGE_ADD, joiner, false).is_changed);
     const struct wish four = {.cluster = cluster, .places = {0, 1, 2, 3}, .count = 4};
     cr_assert(comes_true(&four, 10 * CLUSTER_S));
-    expect_many(newcomer, 20);
+    expect_many(joiner, 20);
     for (uint32_t i = 0; i < 2; i++) {
-        site_kill(newcomer);
-        if (i == 1) site_empty_disk(newcomer);
-        site_start(newcomer);
+        site_kill(joiner);
+        if (i == 1) site_empty_disk(joiner);
+        site_start(joiner);
         cr_assert(comes_true(&four, 60 * CLUSTER_S), "its address is known");
-        expect_many(newcomer, 20);
+        expect_many(joiner, 20);
     }
     cluster_destroy(cluster);
 }
@@ -281,10 +281,10 @@ Test(node_member, no_member_is_added_beyond_the_number_of_replicas)
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
     for (uint32_t i = 0; i < CLUSTER_NODES; i++) cluster->sites[i].options.voters_max = 3;
     cluster_form(cluster);
-    struct site *newcomer = &cluster->sites[3];
-    site_wait_to_be_added(newcomer);
-    site_start(newcomer);
-    struct node_change_report report = change(&cluster->sites[1], NODE_CHANGE_ADD, newcomer, false);
+    struct site *joiner = &cluster->sites[3];
+    site_wait_to_be_added(joiner);
+    site_start(joiner);
+    struct node_change_report report = change(&cluster->sites[1], NODE_CHANGE_ADD, joiner, false);
     cr_assert_not(report.is_changed);
     cr_assert_str_eq(report.refusal_code, "too_many_replicas");
     struct site *guest = &cluster->sites[4];
@@ -300,7 +300,7 @@ Test(node_member, no_member_is_added_beyond_the_number_of_replicas)
     site_start(&cluster->sites[2]);
     cr_assert(comes_true(&three, 60 * CLUSTER_S));
     cr_assert(change(&cluster->sites[0], NODE_CHANGE_REMOVE, &cluster->sites[2], false).is_changed);
-    cr_assert(change(&cluster->sites[1], NODE_CHANGE_ADD, newcomer, false).is_changed);
+    cr_assert(change(&cluster->sites[1], NODE_CHANGE_ADD, joiner, false).is_changed);
     const struct wish others = {.cluster = cluster, .places = {0, 1, 3}, .count = 3};
     cr_assert(comes_true(&others, 30 * CLUSTER_S));
     cluster_destroy(cluster);

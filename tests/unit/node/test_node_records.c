@@ -25,7 +25,7 @@ static bool is_taken(struct site *site, uint64_t number)
     cr_assert_eq(effort_start(&effort, site, command_encode(&command), 5 * CLUSTER_S), TL_OK);
     cr_assert(cluster_run(site->cluster, 10 * CLUSTER_S, effort_is_over, &effort));
     cr_assert_eq(effort.err, TL_OK, "%s", tl_err_text(effort.err));
-    return effort.result.status != KV_NO_ROOM;
+    return effort.result.status != KV_TOO_MANY_RECORDS;
 }
 
 static struct cluster *formed(uint32_t few_at)

@@ -40,7 +40,7 @@ static bool is_serving(void *context)
 
 /* ---- the mark ---- */
 
-Test(node_formats, a_new_cluster_is_marked_at_birth)
+Test(node_formats, a_new_cluster_is_marked_at_bootstrap)
 {
     struct cluster *cluster = cluster_create(3);
     (void)cluster_form(cluster);
@@ -53,7 +53,7 @@ Test(node_formats, a_new_cluster_is_marked_at_birth)
 Test(node_formats, data_groups_copy_the_mark_of_group_0)
 {
     struct cluster *cluster = cluster_create(3);
-    cluster->sites[0].options.birth_formats = 0;
+    cluster->sites[0].options.bootstrap_formats = 0;
     struct site *leader = &cluster->sites[cluster_form(cluster)];
     put(leader, "old", "1");
     cr_assert_eq(status_of(leader).state.formats, 0);
@@ -219,7 +219,7 @@ Test(node_repair, the_damage_is_remembered_until_a_peer_returns)
     site_start(site);
     cluster_pass(cluster, 2 * CLUSTER_S);
     cr_assert(status_of(site).is_damaged);
-    cr_assert_not(status_of(site).has_sound_peer);
+    cr_assert_not(status_of(site).has_healthy_peer);
     cr_assert_not(node_is_ready(site->node));
     cluster_heal(cluster);
     cr_assert(cluster_run(cluster, 10 * CLUSTER_S, cluster_is_ready, cluster));
@@ -249,7 +249,8 @@ Test(node_defrag, a_rewritten_table_is_smaller_and_survives_a_restart)
     static char large[100000];
     memset(large, 'x', sizeof large - 1);
     struct cluster *cluster = cluster_create(1);
-    cluster->sites[0].options.birth_formats = FORMATS_BACKUP; /* a history would keep the value */
+    cluster->sites[0].options.bootstrap_formats =
+        FORMATS_BACKUP; /* a history would keep the value */
     struct site *site = &cluster->sites[cluster_form(cluster)];
     put(site, "k", large);
     cluster_pass(cluster, 6 * CLUSTER_S);

@@ -286,7 +286,7 @@ Test(node_replicas, a_creation_that_a_crash_has_cut_short_is_made_anew)
     after->holds_log = true;
     after->holds_snapshots = false;
     cluster_pass(cluster, 100 * CLUSTER_MS);
-    cr_assert_eq(after->node->turnover.state, TURNOVER_CREATING);
+    cr_assert_eq(after->node->replica_job.state, REPLICA_JOB_CREATING);
     site_kill(after);
     after->holds_log = false;
     site_start(after);
@@ -305,7 +305,7 @@ static struct cluster *form_compacted(uint32_t sites_count)
     for (uint32_t i = 0; i < sites_count; i++) {
         cluster->sites[i].options.replicas_count = 1;
         cluster->sites[i].options.log_retain_bytes = 0;
-        cluster->sites[i].options.generation_age_ns = 10 * CLUSTER_MS;
+        cluster->sites[i].options.memtable_age_ns = 10 * CLUSTER_MS;
     }
     cluster_form(cluster);
     for (uint32_t i = 0; i < 10; i++) {
@@ -343,9 +343,9 @@ Test(node_replicas, a_replica_that_is_being_removed_is_flushed_later)
     plan(cluster, bit(after));
     cluster_pass(cluster, CLUSTER_S);
     cr_assert_eq(site_put(before, "key", "value", NULL), TL_OK);
-    cluster_pass(cluster, 2 * before->options.generation_age_ns);
+    cluster_pass(cluster, 2 * before->options.memtable_age_ns);
     cr_assert_lt(group_of(before)->flush.durable_index, site_applied(before));
-    cluster_pass(cluster, 11 * before->options.generation_age_ns);
+    cluster_pass(cluster, 11 * before->options.memtable_age_ns);
     cr_assert_eq(group_of(before)->flush.durable_index, site_applied(before));
     cluster_destroy(cluster);
 }
@@ -362,10 +362,10 @@ Test(node_replicas, a_replica_is_filled_by_a_snapshot)
 
 /* ---- destruction ---- */
 
-static bool is_given_up(void *context)
+static bool is_aborted(void *context)
 {
     const struct site *site = context;
-    return !holds(site) && site->node->turnover.state == TURNOVER_NONE;
+    return !holds(site) && site->node->replica_job.state == REPLICA_JOB_NONE;
 }
 
 static uint32_t tables_count(const struct site *site)
@@ -389,7 +389,7 @@ Test(node_replicas, a_store_that_gives_a_tablet_up_keeps_nothing_of_it)
     put_rows(cluster, "1");
     cr_assert_eq(tables_count(before), 1);
     move(cluster, bit(after));
-    cr_assert(cluster_run(cluster, 30 * CLUSTER_S, is_given_up, before));
+    cr_assert(cluster_run(cluster, 30 * CLUSTER_S, is_aborted, before));
     cr_assert_eq(tables_count(before), 0);
     put_rows(cluster, "2");
     site_kill(before);
@@ -412,9 +412,9 @@ Test(node_replicas, a_store_that_gets_a_tablet_back_is_another_voter)
         char value[] = {(char)('1' + i), '\0'};
         put_rows(cluster, value);
         move(cluster, bit(other));
-        cr_assert(cluster_run(cluster, 30 * CLUSTER_S, is_given_up, first));
+        cr_assert(cluster_run(cluster, 30 * CLUSTER_S, is_aborted, first));
         move(cluster, bit(first));
-        cr_assert(cluster_run(cluster, 30 * CLUSTER_S, is_given_up, other));
+        cr_assert(cluster_run(cluster, 30 * CLUSTER_S, is_aborted, other));
         cr_assert_neq(group_of(first)->replica.id, former);
         former = group_of(first)->replica.id;
         assert_rows(first, value);
@@ -438,7 +438,7 @@ Test(node_replicas, a_replica_that_is_wanted_again_stays)
     cluster_pass(cluster, CLUSTER_S);
     move(cluster, bit(first));
     other->holds_snapshots = false;
-    cr_assert(cluster_run(cluster, 30 * CLUSTER_S, is_given_up, other));
+    cr_assert(cluster_run(cluster, 30 * CLUSTER_S, is_aborted, other));
     cluster_pass(cluster, 5 * CLUSTER_S);
     cr_assert_eq(group_of(first)->replica.id, replica);
     assert_rows(first, "1");
@@ -451,14 +451,15 @@ Test(node_replicas, a_replica_that_is_wanted_again_stays)
 #define VOTE_TERM 900u
 
 /* A vote request, which shows its sender's term. */
-static void hear_vote(struct site *site, raft_id peer, uint64_t life)
+static void hear_vote(struct site *site, raft_id peer, uint64_t incarnation)
 {
     const struct raft_message message = {.type = RAFT_VOTE,
                                          .group = TABLET,
                                          .from = raft_id_of_replica(peer, PROMISED),
                                          .to = group_of(site)->replica.id,
                                          .term = VOTE_TERM};
-    const struct raft_batch_head head = {.clock_us = 1, .life = life, .messages_count = 1};
+    const struct raft_batch_head head = {
+        .clock_us = 1, .incarnation = incarnation, .messages_count = 1};
     struct buf *payload = buf_create(RAFT_BATCH_HEAD_BYTES + raft_message_bytes(&message));
     raft_batch_head_encode(&head, payload->data);
     payload->count = RAFT_BATCH_HEAD_BYTES;
@@ -468,23 +469,23 @@ static void hear_vote(struct site *site, raft_id peer, uint64_t life)
 }
 
 /* Whether a process is accepted whose disk has these replicas of the tablet. */
-static bool is_admitted(struct site *site, raft_id peer, uint64_t life,
-                        struct position_replica replica)
+static bool is_admitted(struct site *site, raft_id peer, uint64_t incarnation,
+                        struct disk_state_replica replica)
 {
-    struct position position = {
-        .life = life, .groups_count = 1 + TABLETS_COUNT, .has_replicas = true};
-    for (uint32_t i = 0; i < position.groups_count; i++) {
-        position.last[i] = 1000000;
-        position.term[i] = VOTE_TERM + 1;
-        position.replicas[i].is_held = true;
+    struct disk_state disk_state = {
+        .incarnation = incarnation, .groups_count = 1 + TABLETS_COUNT, .has_replicas = true};
+    for (uint32_t i = 0; i < disk_state.groups_count; i++) {
+        disk_state.last[i] = 1000000;
+        disk_state.term[i] = VOTE_TERM + 1;
+        disk_state.replicas[i].is_held = true;
     }
-    position.replicas[TABLET] = replica;
-    struct buf *frame = position_encode(&position);
+    disk_state.replicas[TABLET] = replica;
+    struct buf *frame = disk_state_encode(&disk_state);
     struct bytes payload =
         bytes_make(frame->data + FRAME_HEADER_BYTES, frame->count - FRAME_HEADER_BYTES);
-    cr_assert_eq(node_on_frame(site->node, peer, FRAME_POSITION, payload), TL_OK);
+    cr_assert_eq(node_on_frame(site->node, peer, FRAME_DISK_STATE, payload), TL_OK);
     buf_release(frame);
-    return node_find_peer(site->node, peer)->judged_life == life;
+    return node_find_peer(site->node, peer)->judged_incarnation == incarnation;
 }
 
 Test(node_replicas, a_promise_ends_with_its_replica)
@@ -494,12 +495,12 @@ Test(node_replicas, a_promise_ends_with_its_replica)
     raft_id peer = cluster->sites[1 - site->place].id;
     cluster_isolate(cluster, site->place);
     node_on_peer_up(site->node, peer, PEER_CLASS_RAFT, HELLO_FEATURES);
-    const struct position_replica held = {.is_held = true, .joined = PROMISED};
+    const struct disk_state_replica held = {.is_held = true, .joined = PROMISED};
     cr_assert(is_admitted(site, peer, 1, held));
     hear_vote(site, peer, 1);
     const struct {
-        struct position_replica replica;
-        bool is_right;
+        struct disk_state_replica replica;
+        bool is_valid;
     } cases[] = {
         {held, true},
         {{.has_destroyed = true, .destroyed = PROMISED}, true},
@@ -510,7 +511,7 @@ Test(node_replicas, a_promise_ends_with_its_replica)
         {{.has_destroyed = true, .destroyed = PROMISED - 1}, false},
     };
     for (uint32_t i = 0; i < TL_COUNT_OF(cases); i++) {
-        cr_assert_eq(is_admitted(site, peer, 2 + i, cases[i].replica), cases[i].is_right, "case %u",
+        cr_assert_eq(is_admitted(site, peer, 2 + i, cases[i].replica), cases[i].is_valid, "case %u",
                      i);
     }
     cluster_destroy(cluster);

@@ -148,16 +148,16 @@ Test(node_report, an_awaited_addition_ends_when_every_node_knows_the_voter)
     for (uint32_t asked = 0; asked < CLUSTER_NODES; asked++) { /* the leader is among them */
         struct cluster *cluster = cluster_create(CLUSTER_NODES);
         cluster_form(cluster);
-        struct site *newcomer = &cluster->sites[3];
-        site_wait_to_be_added(newcomer);
-        site_start(newcomer);
+        struct site *joiner = &cluster->sites[3];
+        site_wait_to_be_added(joiner);
+        site_start(joiner);
         struct request request;
-        start(&request, &cluster->sites[asked], NODE_CHANGE_ADD, newcomer);
+        start(&request, &cluster->sites[asked], NODE_CHANGE_ADD, joiner);
         struct node_change_report report = await(&request, &cluster->sites[asked], 10 * CLUSTER_S);
         cr_assert(report.is_changed);
         cr_assert(report.is_complete);
         expect_members(cluster, 4);
-        start(&request, &cluster->sites[asked], NODE_CHANGE_ADD, newcomer);
+        start(&request, &cluster->sites[asked], NODE_CHANGE_ADD, joiner);
         report = await(&request, &cluster->sites[asked], CLUSTER_S);
         cr_assert_not(report.is_changed, "it is so already");
         cr_assert(report.is_complete);
@@ -169,13 +169,13 @@ Test(node_report, an_awaited_addition_waits_for_a_node_that_has_yet_to_start)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
     cluster_form(cluster);
-    struct site *newcomer = &cluster->sites[3];
-    site_wait_to_be_added(newcomer);
+    struct site *joiner = &cluster->sites[3];
+    site_wait_to_be_added(joiner);
     struct request request;
-    start(&request, &cluster->sites[0], NODE_CHANGE_ADD, newcomer);
+    start(&request, &cluster->sites[0], NODE_CHANGE_ADD, joiner);
     cluster_pass(cluster, 3 * CLUSTER_S);
     cr_assert_eq(request.calls_count, 0);
-    site_start(newcomer);
+    site_start(joiner);
     struct node_change_report report = await(&request, &cluster->sites[0], 10 * CLUSTER_S);
     cr_assert(report.is_changed && report.is_complete);
     expect_members(cluster, 4);
@@ -225,13 +225,13 @@ Test(node_report, an_awaited_addition_waits_for_every_member_that_is_up)
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
     uint32_t leader = cluster_form(cluster);
     uint32_t away = (leader + 1) % CLUSTER_NODES;
-    struct site *newcomer = &cluster->sites[3];
-    site_wait_to_be_added(newcomer);
-    site_start(newcomer);
+    struct site *joiner = &cluster->sites[3];
+    site_wait_to_be_added(joiner);
+    site_start(joiner);
     cluster_pass(cluster, CLUSTER_S);
     cluster_isolate(cluster, away);
     struct request request;
-    start(&request, &cluster->sites[leader], NODE_CHANGE_ADD, newcomer);
+    start(&request, &cluster->sites[leader], NODE_CHANGE_ADD, joiner);
     cluster_pass(cluster, 3 * CLUSTER_S);
     cr_assert_eq(request.calls_count, 0);
     cluster_heal(cluster);
@@ -282,22 +282,22 @@ Test(node_report, an_awaited_change_that_is_not_complete_in_time_goes_on)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
     cluster_form(cluster);
-    struct site *newcomer = &cluster->sites[3];
-    site_wait_to_be_added(newcomer);
-    newcomer->is_raft_mute = true; /* it answers, and does not catch up */
-    site_start(newcomer);
+    struct site *joiner = &cluster->sites[3];
+    site_wait_to_be_added(joiner);
+    joiner->is_raft_mute = true; /* it answers, and does not catch up */
+    site_start(joiner);
     struct request request;
-    start(&request, &cluster->sites[0], NODE_CHANGE_ADD, newcomer);
+    start(&request, &cluster->sites[0], NODE_CHANGE_ADD, joiner);
     cluster_pass(cluster, 59 * CLUSTER_S);
     cr_assert_eq(request.calls_count, 0);
     struct node_change_report report = await(&request, &cluster->sites[0], 2 * CLUSTER_S);
     cr_assert(report.is_changed);
     cr_assert_not(report.is_complete);
-    newcomer->is_raft_mute = false;
+    joiner->is_raft_mute = false;
     for (uint32_t i = 0; i < CLUSTER_NODES; i++) { /* it sends its position again */
-        cluster_flap(cluster, i, newcomer->place, PEER_CLASS_RAFT);
+        cluster_flap(cluster, i, joiner->place, PEER_CLASS_RAFT);
     }
-    start(&request, &cluster->sites[0], NODE_CHANGE_ADD, newcomer);
+    start(&request, &cluster->sites[0], NODE_CHANGE_ADD, joiner);
     cr_assert(await(&request, &cluster->sites[0], 20 * CLUSTER_S).is_complete);
     expect_members(cluster, 4);
     cluster_destroy(cluster);
@@ -308,15 +308,15 @@ Test(node_report, awaited_changes_are_cancelled_and_end_with_the_node)
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
     cluster_form(cluster);
     struct site *site = &cluster->sites[0];
-    struct site *newcomer = &cluster->sites[3];
-    site_wait_to_be_added(newcomer);
-    newcomer->is_raft_mute = true;
+    struct site *joiner = &cluster->sites[3];
+    site_wait_to_be_added(joiner);
+    joiner->is_raft_mute = true;
     struct request resting, following[2];
-    start(&resting, site, NODE_CHANGE_ADD, newcomer);
+    start(&resting, site, NODE_CHANGE_ADD, joiner);
     cluster_pass(cluster, CLUSTER_S);
     node_change_cancel(site->node, &resting.change);
-    site_start(newcomer);
-    for (uint32_t i = 0; i < 2; i++) start(&following[i], site, NODE_CHANGE_ADD, newcomer);
+    site_start(joiner);
+    for (uint32_t i = 0; i < 2; i++) start(&following[i], site, NODE_CHANGE_ADD, joiner);
     cluster_pass(cluster, 2 * CLUSTER_S);
     node_change_cancel(site->node, &following[0].change);
     node_drain(site->node);
@@ -342,12 +342,12 @@ Test(node_report, a_completed_change_may_cancel_the_next_one)
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
     cluster_form(cluster);
     struct site *site = &cluster->sites[0];
-    struct site *newcomer = &cluster->sites[3];
-    site_wait_to_be_added(newcomer);
-    newcomer->is_raft_mute = true; /* so that the changes wait for it */
-    site_start(newcomer);
+    struct site *joiner = &cluster->sites[3];
+    site_wait_to_be_added(joiner);
+    joiner->is_raft_mute = true; /* so that the changes wait for it */
+    site_start(joiner);
     for (uint32_t i = 0; i < 2; i++) {
-        start(&both[i], site, NODE_CHANGE_ADD, newcomer);
+        start(&both[i], site, NODE_CHANGE_ADD, joiner);
         both[i].change.on_done = on_done_cancel_other;
     }
     cluster_pass(cluster, 2 * CLUSTER_S);
@@ -363,11 +363,11 @@ Test(node_report, awaited_changes_are_counted)
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
     cluster_form(cluster);
     struct site *site = &cluster->sites[0];
-    struct site *newcomer = &cluster->sites[3];
-    site_wait_to_be_added(newcomer);
+    struct site *joiner = &cluster->sites[3];
+    site_wait_to_be_added(joiner);
     static struct request requests[NODE_CHANGES_MAX + 1];
     for (uint32_t i = 0; i < NODE_CHANGES_MAX; i++) {
-        start(&requests[i], site, NODE_CHANGE_ADD, newcomer);
+        start(&requests[i], site, NODE_CHANGE_ADD, joiner);
         cluster_pass(cluster, 10 * CLUSTER_MS);
     }
     struct request *last = &requests[NODE_CHANGES_MAX];
@@ -375,6 +375,6 @@ Test(node_report, awaited_changes_are_counted)
     cr_assert_eq(node_change(site->node, &last->change), TL_ERR_FULL);
     cluster_pass(cluster, 6 * CLUSTER_S);
     for (uint32_t i = 0; i < NODE_CHANGES_MAX; i++) cr_assert_eq(requests[i].calls_count, 1);
-    start(last, site, NODE_CHANGE_ADD, newcomer);
+    start(last, site, NODE_CHANGE_ADD, joiner);
     cluster_destroy(cluster);
 }

@@ -323,19 +323,19 @@ Test(node_shards, partitions_follow_members_that_come_and_go)
 {
     struct cluster *cluster = form(2, 0, 1);
     put_keys(&cluster->sites[0], "1");
-    struct site *newcomer = &cluster->sites[2];
-    site_wait_to_be_added(newcomer);
-    site_start(newcomer);
-    expect_done(change(&cluster->sites[0], NODE_CHANGE_ADD, newcomer, 0));
+    struct site *joiner = &cluster->sites[2];
+    site_wait_to_be_added(joiner);
+    site_start(joiner);
+    expect_done(change(&cluster->sites[0], NODE_CHANGE_ADD, joiner, 0));
     struct node_status status;
-    node_get_status(newcomer->node, &status);
+    node_get_status(joiner->node, &status);
     cr_assert_eq(__builtin_popcount(status.shards), 3);
-    expect_keys(newcomer, "1");
-    put_keys(newcomer, "2");
-    expect_done(change(newcomer, NODE_CHANGE_REMOVE, &cluster->sites[0], 0));
+    expect_keys(joiner, "1");
+    put_keys(joiner, "2");
+    expect_done(change(joiner, NODE_CHANGE_REMOVE, &cluster->sites[0], 0));
     site_kill(&cluster->sites[0]);
     expect_keys(&cluster->sites[1], "2");
-    node_get_status(newcomer->node, &status);
+    node_get_status(joiner->node, &status);
     cr_assert_eq(status.members_count, 2);
     cr_assert_eq(__builtin_popcount(status.shards), 2);
     cluster_destroy(cluster);
@@ -374,7 +374,7 @@ Test(node_shards, tablets_that_are_written_together_are_flushed_at_different_tim
 {
     struct cluster *cluster = form(2, 1, 0);
     struct site *site = &cluster->sites[0];
-    uint64_t age_ns = site->options.generation_age_ns;
+    uint64_t age_ns = site->options.memtable_age_ns;
     cluster_pass(cluster, 6 * age_ns); /* the preferred leaders lead, and all is flushed */
     put_keys(site, "1");
     cluster_pass(cluster, age_ns / 4);
@@ -656,7 +656,7 @@ static bool is_at_stage(void *context)
 static bool has_no_tablets(void *context)
 {
     struct site *site = context;
-    site->node->outbox.look_ns = site->cluster->now_ns + CLUSTER_S; /* nothing is sent before */
+    site->node->outbox.check_ns = site->cluster->now_ns + CLUSTER_S; /* nothing is sent before */
     return site->node->groups_count == 1;
 }
 

@@ -21,7 +21,7 @@ static enum tl_err end_of(struct site *site, struct buf *entry)
     return effort.err;
 }
 
-static enum tl_err delete (struct site *site, const char *key) {
+static enum tl_err delete(struct site *site, const char *key) {
     const struct command command = {.type = COMMAND_DELETE,
                                     .value_bytes_max = VALUE_BYTES_MAX,
                                     .key = bytes_of(key)};
@@ -230,9 +230,9 @@ Test(node_space, a_table_at_its_limit_takes_deletions_and_opens_again)
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
     for (uint32_t i = 0; i < CLUSTER_NODES; i++) {
         cluster->sites[i].options.table_map_bytes = 2 * MIB;
-        cluster->sites[i].options.birth_formats =
+        cluster->sites[i].options.bootstrap_formats =
             FORMATS_BACKUP; /* a history would fill the table */
-        cluster->sites[i].options.generation_age_ns = 10 * CLUSTER_MS;
+        cluster->sites[i].options.memtable_age_ns = 10 * CLUSTER_MS;
     }
     uint32_t leader = cluster_form(cluster);
     cr_assert_eq(site_put(&cluster->sites[leader], "small", "1", NULL), TL_OK);
@@ -267,7 +267,7 @@ Test(node_space, a_leader_with_a_smaller_map_hands_over)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
     for (uint32_t i = 0; i < CLUSTER_NODES; i++) {
-        cluster->sites[i].options.generation_age_ns = 10 * CLUSTER_MS;
+        cluster->sites[i].options.memtable_age_ns = 10 * CLUSTER_MS;
     }
     uint32_t leader = cluster_form(cluster);
     struct site *small = &cluster->sites[leader];

@@ -1,4 +1,4 @@
-/* node: restarts, full generations and failing disks. */
+/* node: restarts, full memtables and failing disks. */
 
 #include <criterion/criterion.h>
 #include <signal.h>
@@ -55,7 +55,7 @@ Test(node_store, restart_replays_only_what_was_not_flushed)
     struct site *site = &cluster->sites[0];
     cluster_form(cluster);
     put_many(site, 0, 300);
-    cluster_pass(cluster, 6 * CLUSTER_S); /* the generation's age */
+    cluster_pass(cluster, 6 * CLUSTER_S); /* the memtable's age */
     cr_assert_eq(flushed(site), site_applied(site));
     put_many(site, 300, 10);
     cr_assert_eq(flushed(site) + 10, site_applied(site));
@@ -80,7 +80,7 @@ Test(node_store, replay_reads_the_log_when_entries_are_not_in_memory)
 {
     struct cluster *cluster = cluster_create(1);
     struct site *site = &cluster->sites[0];
-    site->options.generation_age_ns = 3600 * CLUSTER_S;
+    site->options.memtable_age_ns = 3600 * CLUSTER_S;
     cluster_form(cluster);
     for (uint32_t i = 0; i < 10; i++) put_many(site, i * 1000, 1000);
     cr_assert_eq(flushed(site), 0);
@@ -135,11 +135,11 @@ Test(node_store, drain_ends_while_others_go_on_writing)
     cluster_destroy(cluster);
 }
 
-Test(node_store, full_generations_are_flushed_and_restart_finds_all)
+Test(node_store, full_memtables_are_flushed_and_restart_finds_all)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
     for (uint32_t i = 0; i < CLUSTER_NODES; i++) {
-        cluster->sites[i].options.generation_rows_max = 100;
+        cluster->sites[i].options.memtable_rows_max = 100;
     }
     uint32_t leader = cluster_form(cluster);
     put_many(&cluster->sites[leader], 0, 1000);
@@ -163,7 +163,7 @@ Test(node_store, leader_refuses_when_no_more_can_be_frozen)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
     for (uint32_t i = 0; i < CLUSTER_NODES; i++) {
-        cluster->sites[i].options.generation_rows_max = 50;
+        cluster->sites[i].options.memtable_rows_max = 50;
     }
     uint32_t leader = cluster_form(cluster);
     struct site *site = &cluster->sites[leader];
@@ -241,7 +241,7 @@ Test(node_store, read_error_ends_the_process)
 {
     struct cluster *cluster = cluster_create(1);
     struct site *site = &cluster->sites[0];
-    site->options.generation_age_ns = 3600 * CLUSTER_S;
+    site->options.memtable_age_ns = 3600 * CLUSTER_S;
     cluster_form(cluster);
     for (uint32_t i = 0; i < 10; i++) put_many(site, i * 1000, 1000);
     site_kill(site);
@@ -318,7 +318,7 @@ Test(node_store, no_log_is_deleted_that_the_table_does_not_cover)
 {
     struct cluster *cluster = cluster_create(1);
     struct site *site = &cluster->sites[0];
-    site->options.generation_rows_max = 200;
+    site->options.memtable_rows_max = 200;
     site->options.log_retain_bytes = 1;
     cluster_form(cluster);
     for (uint32_t i = 0; i < 30; i++) put_many(site, i * 40, 40);

@@ -337,7 +337,7 @@ Test(node_tentative, each_write_takes_effect_once_whenever_the_node_ends)
 
 /* The node has sent a creation and does not hear its answer; another client deletes the key; the
  * record of the request goes. A repeat would bring the key back. */
-static void lose_answer(struct cluster *cluster, struct site *site)
+static void lose_reply(struct cluster *cluster, struct site *site)
 {
     keep(site, "a", "1", KV_CREATED);
     struct site *leader = &cluster->sites[cluster_await_leader(cluster)];
@@ -357,7 +357,7 @@ Test(node_tentative, deleted_key_is_not_created_again)
 {
     struct cluster *cluster = form(CLUSTER_NODES);
     struct site *site = isolate(cluster);
-    lose_answer(cluster, site);
+    lose_reply(cluster, site);
     site_start(site);
     heal(site);
     expect_everywhere(cluster, "a", "-");
@@ -368,7 +368,7 @@ Test(node_tentative, deleted_key_is_not_created_again_when_the_record_has_gone)
 {
     struct cluster *cluster = form(CLUSTER_NODES);
     struct site *site = isolate(cluster);
-    lose_answer(cluster, site);
+    lose_reply(cluster, site);
     cluster_pass(cluster, 400 * CLUSTER_S);
     struct effort effort; /* takes the place of the record */
     struct buf *entry = effort_entry("b", "1", false, 77, 0);

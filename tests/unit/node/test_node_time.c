@@ -119,22 +119,23 @@ Test(node_time, a_restart_after_hours_of_downtime_catches_up_steadily)
     cluster_destroy(cluster);
 }
 
-static enum tl_err put_with_token(struct cluster *cluster, struct site *site, uint64_t token_us,
-                                  uint64_t timeout_ns, struct kv_result *out_result)
+static enum tl_err put_with_token(struct cluster *cluster, struct site *site,
+                                  uint64_t causal_token_us, uint64_t timeout_ns,
+                                  struct kv_result *out_result)
 {
     struct effort effort;
-    struct buf *entry = effort_entry("b", "1", false, 0, token_us);
+    struct buf *entry = effort_entry("b", "1", false, 0, causal_token_us);
     cr_assert_eq(effort_start(&effort, site, entry, timeout_ns), TL_OK);
     cr_assert(cluster_run(cluster, 30 * CLUSTER_S, effort_is_over, &effort), "it hangs");
     *out_result = effort.result;
     return effort.err;
 }
 
-static enum tl_err read_with_token(struct cluster *cluster, struct site *site, uint64_t token_us,
-                                   enum node_consistency consistency)
+static enum tl_err read_with_token(struct cluster *cluster, struct site *site,
+                                   uint64_t causal_token_us, enum node_consistency consistency)
 {
     struct glance glance;
-    cr_assert_eq(glance_start(&glance, site, consistency, token_us, 5 * CLUSTER_S), TL_OK);
+    cr_assert_eq(glance_start(&glance, site, consistency, causal_token_us, 5 * CLUSTER_S), TL_OK);
     cr_assert(cluster_run(cluster, 30 * CLUSTER_S, glance_is_over, &glance), "it hangs");
     return glance.err;
 }
@@ -166,8 +167,9 @@ Test(node_time, a_write_whose_token_is_not_reached_in_time_is_not_executed)
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
     struct site *leader = &cluster->sites[cluster_form(cluster)];
     struct kv_result result;
-    uint64_t token_us = put_time(leader) + 9 * S_US;
-    cr_assert_eq(put_with_token(cluster, leader, token_us, 2 * CLUSTER_S, &result), TL_ERR_TIMEOUT);
+    uint64_t causal_token_us = put_time(leader) + 9 * S_US;
+    cr_assert_eq(put_with_token(cluster, leader, causal_token_us, 2 * CLUSTER_S, &result),
+                 TL_ERR_TIMEOUT);
     cr_assert_null(site_get(leader, "b"));
     cluster_destroy(cluster);
 }
@@ -182,13 +184,15 @@ Test(node_time, tokens_far_ahead_are_refused_and_leave_log_time_alone)
         struct site *site = &cluster->sites[i];
         static const uint64_t ahead_us[] = {15 * S_US, DAY_US, UINT64_MAX / 2};
         for (size_t k = 0; k < TL_COUNT_OF(ahead_us); k++) {
-            uint64_t token_us = put_time(site) + ahead_us[k];
+            uint64_t causal_token_us = put_time(site) + ahead_us[k];
             struct kv_result result;
-            cr_assert_eq(put_with_token(cluster, site, token_us, 5 * CLUSTER_S, &result),
+            cr_assert_eq(put_with_token(cluster, site, causal_token_us, 5 * CLUSTER_S, &result),
                          TL_ERR_AHEAD);
-            cr_assert_eq(read_with_token(cluster, site, token_us, NODE_CAUSAL), TL_ERR_AHEAD);
-            cr_assert_eq(read_with_token(cluster, site, token_us, NODE_LINEARIZABLE), TL_ERR_AHEAD);
-            cr_assert_eq(read_with_token(cluster, site, token_us, NODE_LOCAL), TL_OK);
+            cr_assert_eq(read_with_token(cluster, site, causal_token_us, NODE_CAUSAL),
+                         TL_ERR_AHEAD);
+            cr_assert_eq(read_with_token(cluster, site, causal_token_us, NODE_LINEARIZABLE),
+                         TL_ERR_AHEAD);
+            cr_assert_eq(read_with_token(cluster, site, causal_token_us, NODE_LOCAL), TL_OK);
         }
     }
     expect_steady(cluster);
@@ -211,16 +215,16 @@ Test(node_time, tokens_of_the_clusters_own_making_are_never_refused)
     site_start(follower);
     cr_assert(cluster_run(cluster, 10 * CLUSTER_S, cluster_is_ready, cluster));
     follower->holds_log = true; /* nothing new is applied there meanwhile */
-    uint64_t token_us = 0;
+    uint64_t causal_token_us = 0;
     for (uint32_t i = 0; i < 20; i++) {
-        token_us = put_time(&cluster->sites[leader]);
+        causal_token_us = put_time(&cluster->sites[leader]);
         cluster_pass(cluster, CLUSTER_S);
     }
     follower->holds_log = false;
-    cr_assert_eq(read_with_token(cluster, follower, token_us, NODE_CAUSAL), TL_OK);
+    cr_assert_eq(read_with_token(cluster, follower, causal_token_us, NODE_CAUSAL), TL_OK);
     struct kv_result result;
-    cr_assert_eq(put_with_token(cluster, follower, token_us, 5 * CLUSTER_S, &result), TL_OK);
-    cr_assert_gt(result.time_us, token_us);
+    cr_assert_eq(put_with_token(cluster, follower, causal_token_us, 5 * CLUSTER_S, &result), TL_OK);
+    cr_assert_gt(result.time_us, causal_token_us);
     cluster_destroy(cluster);
 }
 
@@ -234,11 +238,11 @@ Test(node_time, a_node_that_is_cut_off_does_not_call_a_token_wrong)
         if (&cluster->sites[i] != follower) site_kill(&cluster->sites[i]);
     }
     cluster_pass(cluster, 2 * CLUSTER_S);
-    uint64_t token_us = node_applied_time_us(follower->node, NODE_DATA_GROUP) + DAY_US;
-    enum tl_err err = read_with_token(cluster, follower, token_us, NODE_CAUSAL);
+    uint64_t causal_token_us = node_applied_time_us(follower->node, NODE_DATA_GROUP) + DAY_US;
+    enum tl_err err = read_with_token(cluster, follower, causal_token_us, NODE_CAUSAL);
     cr_assert(err == TL_ERR_NO_QUORUM || err == TL_ERR_NO_LEADER, "got %s", tl_err_name(err));
     struct kv_result result;
-    err = put_with_token(cluster, follower, token_us, 5 * CLUSTER_S, &result);
+    err = put_with_token(cluster, follower, causal_token_us, 5 * CLUSTER_S, &result);
     cr_assert(err == TL_ERR_NO_QUORUM || err == TL_ERR_NO_LEADER, "got %s", tl_err_name(err));
     cluster_destroy(cluster);
 }

@@ -387,9 +387,9 @@ Test(node_write, follower_refuses_a_forward_and_the_asker_tries_again)
     start_put(&effort, asker, "b", "1");
     node_turn(asker->node);
     struct forward_reply reply = {.request_id = effort.write.request_id, .err = TL_ERR_NOT_LEADER};
-    struct buf *answer = forward_reply_encode(&reply);
+    struct buf *reply = forward_reply_encode(&reply);
     struct bytes answer_bytes =
-        bytes_make(answer->data + FRAME_HEADER_BYTES, answer->count - FRAME_HEADER_BYTES);
+        bytes_make(reply->data + FRAME_HEADER_BYTES, reply->count - FRAME_HEADER_BYTES);
     cr_assert_eq(node_on_frame(asker->node, follower->id, FRAME_FORWARD_REPLY, answer_bytes),
                  TL_ERR_INVALID, "not the node that was asked");
     cr_assert_eq(
@@ -400,7 +400,7 @@ Test(node_write, follower_refuses_a_forward_and_the_asker_tries_again)
     cr_assert_eq(node_get_metrics(asker->node)->writes_forwarded_count, 1, "after a pause");
     expect_end(cluster, &effort, TL_OK);
     cr_assert_eq(node_get_metrics(asker->node)->writes_forwarded_count, 2);
-    buf_release(answer);
+    buf_release(reply);
     buf_release(frame);
     buf_release(entry);
     cluster_destroy(cluster);
@@ -695,7 +695,7 @@ Test(node_write, on_done_may_start_and_cancel_requests)
      * held up by followers that do not answer. */
     chain_read = (struct node_read){.group = NODE_DATA_GROUP,
                                     .consistency = NODE_CAUSAL,
-                                    .token_us = UINT64_MAX,
+                                    .causal_token_us = UINT64_MAX,
                                     .deadline_ns = cluster->now_ns + 60 * CLUSTER_S,
                                     .on_ready = never_ready};
     cr_assert(cluster_run(cluster, 20 * CLUSTER_S, chain_is_over, NULL));

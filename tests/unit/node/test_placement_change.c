@@ -276,7 +276,7 @@ Test(placement_follow, nothing_is_proposed_when_all_is_as_wanted)
     }
 }
 
-Test(placement_follow, a_newcomer_enters_group_0_first_and_votes_there_last)
+Test(placement_follow, a_joiner_enters_group_0_first_and_votes_there_last)
 {
     struct world world;
     struct raft_conf target;
@@ -488,7 +488,7 @@ static void change_at_random(struct history *history)
         break;
     }
     }
-    cr_assert(placement_is_right(&placement));
+    cr_assert(placement_is_valid(&placement));
 }
 
 /* The target must not be one that the core refuses, nor one that tolerates fewer failures than the
@@ -505,7 +505,7 @@ static void expect_possible(const struct placement *seen, const struct raft_conf
     memcpy(joint.outgoing, conf->voters, sizeof joint.outgoing);
     joint.outgoing_count = conf->voters_count;
     cr_assert_gt(target->voters_count, 0);
-    cr_assert(raft_conf_is_right(&joint), "the joint configuration is not right");
+    cr_assert(raft_conf_is_valid(&joint), "the joint configuration is not right");
     for (uint32_t i = 0; i < target->voters_count; i++) {
         raft_id id = target->voters[i];
         cr_assert(votes(conf, id) || learns(conf, id), "a voter that never learned");

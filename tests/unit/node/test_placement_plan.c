@@ -86,7 +86,7 @@ static void form(uint32_t members_count, uint32_t shards_count, uint32_t replica
     memset(is_dead, 0, sizeof is_dead);
     memset(is_stuck, 0, sizeof is_stuck);
     placement_plan_first(&placement, &genesis);
-    cr_assert(placement_is_right(&placement));
+    cr_assert(placement_is_valid(&placement));
 }
 
 /* ---- changes ---- */
@@ -201,8 +201,8 @@ static void check_spread(uint32_t shard)
     for (uint32_t i = 0; i < placement.members_count; i++) {
         const struct placement_member *member = &placement.members[i];
         uint32_t count = leads_counts[number_of(store_id_raft(&member->member.store_id))];
-        bool is_right = count == 0 || (member->shard == shard && count == tablets_count);
-        cr_assert(is_right, "a member of shard %u leads %u tablets", shard, count);
+        bool is_valid = count == 0 || (member->shard == shard && count == tablets_count);
+        cr_assert(is_valid, "a member of shard %u leads %u tablets", shard, count);
     }
 }
 

@@ -360,14 +360,14 @@ static bool holds(uint8_t first, const uint8_t *plans, uint32_t plans_count)
         forget(&search, &state);
         for (uint32_t i = 0; i < STORES_COUNT; i++) step_store(&search, &state, i);
     }
-    bool is_right = !search.is_broken && count_stuck(&search) == 0;
+    bool is_valid = !search.is_broken && count_stuck(&search) == 0;
     if (getenv("TL_TEST_LOG") != NULL) {
         fprintf(stderr, "%u states, %u steps\n", search.states_count, search.edges_count);
     }
     free(search.states);
     free(search.table);
     free(search.edges);
-    return is_right;
+    return is_valid;
 }
 
 enum { A = 1, B = 2, C = 4 };

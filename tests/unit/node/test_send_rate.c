@@ -45,7 +45,7 @@ Test(send_rate, is_halved_while_commits_are_slow_and_has_a_lower_end)
     }
 }
 
-Test(send_rate, takes_no_notice_of_as_many_slow_commits_as_there_always_are)
+Test(send_rate, takes_no_cluster_event_of_as_many_slow_commits_as_there_always_are)
 {
     struct send_rate rate = {0};
     for (uint32_t i = 0; i < 500; i++) {

@@ -399,7 +399,7 @@ static void watch_role(struct cluster *cluster, struct cluster_node *node)
     }
 }
 
-void cluster_answer_log_read(struct cluster *cluster, raft_id id)
+void cluster_reply_log_read(struct cluster *cluster, raft_id id)
 {
     struct cluster_node *node = cluster_at(cluster, id);
     TL_ASSERT(node->has_log_read);
@@ -483,7 +483,7 @@ void cluster_turn(struct cluster *cluster, raft_id id)
             node->log_read = reads[i];
             node->has_log_read = true;
             if (!node->holds_log_reads) {
-                cluster_answer_log_read(cluster, id);
+                cluster_reply_log_read(cluster, id);
                 is_again = true;
             }
         }
@@ -630,7 +630,7 @@ static void disk_install(struct cluster *cluster, struct cluster_node *node,
     if (!install->keeps_suffix || kept_from > last) {
         disk_truncate(node, node->base.index + 1);
     } else {
-        if (!entry_hash_is_right(buf_bytes(disk_entry(node, kept_from)), base->hash)) {
+        if (!entry_hash_is_valid(buf_bytes(disk_entry(node, kept_from)), base->hash)) {
             cluster->violation = "the log after a snapshot does not continue it";
         }
         uint32_t count = (uint32_t)(base->index - node->base.index);

@@ -129,7 +129,7 @@ void cluster_run(struct cluster *cluster, uint64_t by_ns);
 uint32_t cluster_deliver(struct cluster *cluster, raft_id from, raft_id to, uint32_t count_max);
 uint32_t cluster_drop(struct cluster *cluster, raft_id from, raft_id to);
 uint32_t cluster_write(struct cluster *cluster, raft_id id, uint32_t count_max); /* finish ops */
-void cluster_answer_log_read(struct cluster *cluster, raft_id id);
+void cluster_reply_log_read(struct cluster *cluster, raft_id id);
 void cluster_settle(struct cluster *cluster); /* delivers and writes until nothing is left */
 void cluster_isolate(struct cluster *cluster, raft_id id, bool is_cut);
 

@@ -228,16 +228,16 @@ Test(raft_conf_change, one_change_comes_to_the_same_as_many_small_ones)
 
 /* ---- votes in a joint configuration ---- */
 
-enum answer { NONE, GRANTED, REFUSED, ANSWERS };
+enum reply { NONE, GRANTED, REFUSED, ANSWERS };
 
-static bool has_majority(const uint8_t half[3], const enum answer answers[6], enum answer wanted)
+static bool has_majority(const uint8_t half[3], const enum reply answers[6], enum reply wanted)
 {
     uint32_t count = 0;
     for (uint32_t i = 0; i < 3; i++) count += answers[half[i]] == wanted;
     return count >= 2;
 }
 
-static enum raft_role outcome_of(const enum answer answers[6])
+static enum raft_role outcome_of(const enum reply answers[6])
 {
     static const uint8_t incoming[] = {1, 2, 3};
     static const uint8_t outgoing[] = {1, 4, 5};
@@ -249,7 +249,7 @@ static enum raft_role outcome_of(const enum answer answers[6])
     return is_won ? RAFT_LEADER : RAFT_CANDIDATE;
 }
 
-static void answer(enum raft_message_type type, raft_id from, bool is_granted)
+static void reply(enum raft_message_type type, raft_id from, bool is_granted)
 {
     struct raft_message reply = {
         .type = type, .from = from, .to = 1, .term = 1, .granted = is_granted};
@@ -264,7 +264,7 @@ static void become_candidate(void)
         .voters_count = 3, .voters = {1, 2, 3}, .outgoing_count = 3, .outgoing = {1, 4, 5}};
     cluster_start(c, 1);
     cluster_timeout(c, 1);
-    for (raft_id id = 2; id <= 5; id++) answer(RAFT_PREVOTE_REPLY, id, true);
+    for (raft_id id = 2; id <= 5; id++) reply(RAFT_PREVOTE_REPLY, id, true);
     cluster_write(c, 1, UINT32_MAX);
     cr_assert_eq(cluster_status(c, 1).role, RAFT_CANDIDATE);
 }
@@ -275,12 +275,12 @@ Test(raft_conf_change, vote_is_won_by_both_halves_and_lost_by_either)
     uint32_t outcomes[4] = {0};
     for (uint32_t pattern = 0; pattern < 81; pattern++) {
         become_candidate();
-        enum answer answers[6] = {[1] = GRANTED};
+        enum reply answers[6] = {[1] = GRANTED};
         uint32_t rest = pattern;
         for (raft_id id = 2; id <= 5; id++, rest /= ANSWERS) {
             if (outcome_of(answers) != RAFT_CANDIDATE) continue; /* decided: what is late is late */
-            answers[id] = (enum answer)(rest % ANSWERS);
-            if (answers[id] != NONE) answer(RAFT_VOTE_REPLY, id, answers[id] == GRANTED);
+            answers[id] = (enum reply)(rest % ANSWERS);
+            if (answers[id] != NONE) reply(RAFT_VOTE_REPLY, id, answers[id] == GRANTED);
         }
         cr_assert_eq(cluster_status(c, 1).role, outcome_of(answers), "pattern %u", pattern);
         outcomes[outcome_of(answers)]++;

@@ -289,7 +289,7 @@ Test(raft_replication, lagging_peer_is_fed_from_the_log)
     cluster_run(c, 2 * CLUSTER_BEAT_NS);
     cr_assert_eq(cluster_at(c, 1)->output.log_reads_count, 0, "one at a time");
     cluster_at(c, 1)->holds_log_reads = false;
-    cluster_answer_log_read(c, 1);
+    cluster_reply_log_read(c, 1);
     cluster_turn(c, 1);
     cluster_run(c, 4 * CLUSTER_BEAT_NS);
     cr_assert_eq(cluster_at(c, 3)->applied, 41);

@@ -55,9 +55,9 @@ static void add_revisions(uint64_t first, uint64_t last, uint32_t value_bytes)
 static enum tl_err read_from(struct history *from, const struct event_filter *filter,
                              uint64_t after, uint64_t last, uint64_t *out_position)
 {
-    uint32_t looked_count;
+    uint32_t checked_count;
     events->count = 0;
-    return history_read(from, filter, after, last, events, out_position, &looked_count);
+    return history_read(from, filter, after, last, events, out_position, &checked_count);
 }
 
 static void expect_revisions(struct history *from, uint64_t first, uint64_t last)
@@ -160,16 +160,16 @@ TestSuite(history_table, .init = begin_table, .fini = end_table, .timeout = 600)
 static uint64_t flush_and_load(uint64_t revision, size_t bytes_max, uint64_t last_with_events)
 {
     struct group_state state = *table_state(table);
-    struct generation *generation = generation_create(state.index);
+    struct memtable *memtable = memtable_create(state.index);
     struct history_tail *tail = history_tail_create(history, state.revision, revision, bytes_max);
     tail->kept_bytes_max = KEPT_BYTES;
-    generation_set_history(generation, tail);
+    memtable_set_history(memtable, tail);
     state = (struct group_state){
         .index = state.index + 1, .revision = revision, .formats = FORMATS_WATCH};
-    generation_publish(generation, state.index);
-    generation_freeze(generation, &state, bytes_make(NULL, 0));
-    cr_assert_eq(table_flush(table, generation, NULL), TL_OK);
-    generation_destroy(generation);
+    memtable_publish(memtable, state.index);
+    memtable_freeze(memtable, &state, bytes_make(NULL, 0));
+    cr_assert_eq(table_flush(table, memtable, NULL), TL_OK);
+    memtable_destroy(memtable);
 
     struct table_reader *reader;
     struct table_totals totals;

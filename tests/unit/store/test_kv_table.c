@@ -197,7 +197,7 @@ Test(kv_table, a_flush_within_a_batch_hides_nothing)
     kv_table_end(rows);
 }
 
-Test(kv_table, dropping_a_generation_within_a_batch_stops_the_process, .signal = SIGABRT)
+Test(kv_table, dropping_a_memtable_within_a_batch_stops_the_process, .signal = SIGABRT)
 {
     begin();
     put(1, "ra", "one");
@@ -229,13 +229,13 @@ Test(kv_table, a_damaged_row_is_an_error_with_its_fault)
 
 Test(kv_table, a_table_that_is_ahead_is_refused)
 {
-    struct generation *generation = generation_create(0);
-    generation_publish(generation, 9);
+    struct memtable *memtable = memtable_create(0);
+    memtable_publish(memtable, 9);
     struct group_state final = rows_final(9);
-    generation_freeze(generation, &final, bytes_make(NULL, 0));
-    cr_assert_eq(table_flush(table, generation, &fault),
+    memtable_freeze(memtable, &final, bytes_make(NULL, 0));
+    cr_assert_eq(table_flush(table, memtable, &fault),
                  TL_OK); /* without the knowledge of the views */
-    generation_destroy(generation);
+    memtable_destroy(memtable);
     cr_assert_eq(kv_table_begin(rows), TL_ERR_CORRUPT);
     cr_assert_eq(kv_table_fault(rows)->group, 5);
 }

@@ -435,7 +435,7 @@ Test(log_store, a_read_returns_the_hash_before_its_first_entry)
         uint32_t count = 0;
         cr_assert_eq(log_reader_read(reader, 1, i, i + 1, 2, 1000, entries, &count, NULL), TL_OK);
         cr_assert_eq(count, 2);
-        cr_assert(entry_hash_is_right(buf_bytes(entries[0]), log_reader_previous_hash(reader)));
+        cr_assert(entry_hash_is_valid(buf_bytes(entries[0]), log_reader_previous_hash(reader)));
         for (uint32_t k = 0; k < count; k++) buf_release(entries[k]);
     }
     log_reader_destroy(reader);

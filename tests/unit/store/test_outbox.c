@@ -158,21 +158,21 @@ Test(outbox, shares_a_commit_with_the_log)
 Test(outbox, has_room_for_so_many_entries_and_bytes)
 {
     for (uint32_t i = 0; i < OUTBOX_ENTRIES_MAX; i++) {
-        cr_assert(outbox_has_room(&outbox, 100));
+        cr_assert(outbox_has_capacity(&outbox, 100));
         add("a", i, 0);
     }
-    cr_assert_not(outbox_has_room(&outbox, 100));
+    cr_assert_not(outbox_has_capacity(&outbox, 100));
     struct outbox_op op = {.added = outbox.first, .added_count = OUTBOX_ENTRIES_MAX};
     commit(&op);
     restart();
     cr_assert_eq(outbox.count, OUTBOX_ENTRIES_MAX);
-    cr_assert_not(outbox_has_room(&outbox, 100));
+    cr_assert_not(outbox_has_capacity(&outbox, 100));
     outbox_remove(&outbox, 1);
-    cr_assert(outbox_has_room(&outbox, 100));
+    cr_assert(outbox_has_capacity(&outbox, 100));
     outbox_clear(&outbox);
-    cr_assert(outbox_has_room(&outbox, OUTBOX_BYTES_MAX / 2));
-    cr_assert_not(outbox_has_room(&outbox, OUTBOX_BYTES_MAX));
-    while (outbox_has_room(&outbox, 1u << 20)) {
+    cr_assert(outbox_has_capacity(&outbox, OUTBOX_BYTES_MAX / 2));
+    cr_assert_not(outbox_has_capacity(&outbox, OUTBOX_BYTES_MAX));
+    while (outbox_has_capacity(&outbox, 1u << 20)) {
         outbox_add(&outbox, 1, make_command(COMMAND_PUT, "a", (1u << 20) - 200));
     }
     cr_assert_eq(outbox.count, 31);

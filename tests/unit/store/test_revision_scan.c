@@ -79,16 +79,16 @@ static void change(uint32_t number, bool is_deletion, bool is_previous_dropped)
     present.revisions[number] = is_deletion ? 0 : event.revision;
     event.row = row_of(number, row);
     history_add(history, &event);
-    uint8_t *stored = generation_put(views_active(views), event.revision,
-                                     env_key_make(ENV_KEY_ROW, event.key, space), event.row.count,
-                                     0, is_deletion);
+    uint8_t *stored =
+        memtable_put(views_active(views), event.revision,
+                     env_key_make(ENV_KEY_ROW, event.key, space), event.row.count, 0, is_deletion);
     if (!is_deletion) memcpy(stored, row, event.row.count);
 }
 
 static void publish(void)
 {
     raft_index index = views_applied(views) + 1;
-    generation_publish(views_active(views), index);
+    memtable_publish(views_active(views), index);
     views_publish(views, index);
 }
 

@@ -1,4 +1,4 @@
-/* scan: pages of generations and table, compared with a sorted array. */
+/* scan: pages of memtables and table, compared with a sorted array. */
 
 #include <criterion/criterion.h>
 #include <signal.h>
@@ -88,13 +88,13 @@ static void model_change(struct bytes key, raft_index index, bool is_deletion)
 static void change(struct bytes key, struct bytes value, bool is_deletion)
 {
     raft_index index = views_applied(views) + 1;
-    struct generation *active = views_active(views);
+    struct memtable *active = views_active(views);
     uint8_t room[ENV_KEY_BYTES_MAX];
     struct bytes env_key = env_key_make(ENV_KEY_ROW, key, room);
     size_t bytes = is_deletion ? 0 : rows_bytes(value);
-    uint8_t *row = generation_put(active, index, env_key, bytes, 0, is_deletion);
+    uint8_t *row = memtable_put(active, index, env_key, bytes, 0, is_deletion);
     if (!is_deletion) rows_fill(row, index, value);
-    generation_publish(active, index);
+    memtable_publish(active, index);
     views_publish(views, index);
     model_change(key, index, is_deletion);
 }
@@ -187,7 +187,7 @@ static size_t expected_rows(const struct scan_range *range, const struct item *o
 }
 
 /* Reads the range page by page and compares every row with the model. */
-static void assert_scan_is_right(const struct scan_range *range, uint32_t rows_max, bool is_pressed)
+static void assert_scan_is_valid(const struct scan_range *range, uint32_t rows_max, bool is_pressed)
 {
     static const struct item *expected[KEYS_MAX];
     size_t expected_count = expected_rows(range, expected);
@@ -255,7 +255,7 @@ Test(scan, every_range_in_both_directions_is_the_models)
         if (prng_chance(&prng, 400000)) range.end = random_key(&prng, rooms[2], 3);
         if (prng_chance(&prng, 300000)) range.after = random_key(&prng, rooms[3], 3);
         uint32_t rows_max = (uint32_t)prng_between(&prng, 1, 30);
-        assert_scan_is_right(&range, rows_max, prng_chance(&prng, 300000));
+        assert_scan_is_valid(&range, rows_max, prng_chance(&prng, 300000));
     }
 }
 
@@ -346,9 +346,9 @@ Test(scan, deleted_keys_take_time_but_are_not_seen)
 Test(scan, other_kinds_of_keys_are_not_rows)
 {
     raft_index index = views_applied(views) + 1;
-    (void)generation_put(views_active(views), index, bytes_of("q1234567"), 0, 0, true);
-    (void)generation_put(views_active(views), index, bytes_of("s1234567"), 0, 0, true);
-    generation_publish(views_active(views), index);
+    (void)memtable_put(views_active(views), index, bytes_of("q1234567"), 0, 0, true);
+    (void)memtable_put(views_active(views), index, bytes_of("s1234567"), 0, 0, true);
+    memtable_publish(views_active(views), index);
     views_publish(views, index);
     put("a", "1");
     freeze();
@@ -365,11 +365,11 @@ Test(scan, a_damaged_value_is_not_given_out)
 {
     put("a", "1");
     raft_index index = views_applied(views) + 1;
-    uint8_t *row = generation_put(views_active(views), index, bytes_of("rb"),
-                                  rows_bytes(bytes_of("stone")), 0, false);
+    uint8_t *row = memtable_put(views_active(views), index, bytes_of("rb"),
+                                rows_bytes(bytes_of("stone")), 0, false);
     rows_fill(row, index, bytes_of("stone"));
     row[ROW_HEADER_BYTES] ^= 1;
-    generation_publish(views_active(views), index);
+    memtable_publish(views_active(views), index);
     views_publish(views, index);
     freeze();
     flush();

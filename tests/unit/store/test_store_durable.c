@@ -144,17 +144,17 @@ static void open_table(void)
 static void flush_rows(uint32_t rows_count)
 {
     raft_index index = table_state(table)->index + 1;
-    struct generation *generation = generation_create(index - 1);
+    struct memtable *memtable = memtable_create(index - 1);
     for (uint32_t i = 0; i < rows_count; i++) {
         char key[32];
         (void)snprintf(key, sizeof key, "rkey-%u", i);
-        rows_put(generation, index, key, bytes_of("a value"));
+        rows_put(memtable, index, key, bytes_of("a value"));
     }
-    generation_publish(generation, index);
+    memtable_publish(memtable, index);
     struct group_state final = rows_final(index);
-    generation_freeze(generation, &final, bytes_of("conf"));
-    enum tl_err err = table_flush(table, generation, &fault);
-    generation_destroy(generation);
+    memtable_freeze(memtable, &final, bytes_of("conf"));
+    enum tl_err err = table_flush(table, memtable, &fault);
+    memtable_destroy(memtable);
     cr_assert_eq(err, TL_OK, "%s", fault.reason);
 }
 

@@ -65,37 +65,37 @@ static void teardown(void)
 
 TestSuite(table, .init = setup, .fini = teardown, .timeout = 600);
 
-static struct generation *generation_start(void)
+static struct memtable *memtable_start(void)
 {
-    return generation_create(table_state(table)->index);
+    return memtable_create(table_state(table)->index);
 }
 
-static void freeze(struct generation *generation, raft_index index)
+static void freeze(struct memtable *memtable, raft_index index)
 {
-    generation_publish(generation, index);
+    memtable_publish(memtable, index);
     struct group_state final = rows_final(index);
-    generation_freeze(generation, &final, bytes_of("conf"));
+    memtable_freeze(memtable, &final, bytes_of("conf"));
 }
 
-static void delete_row(struct generation *generation, raft_index index, const char *key)
+static void delete_row(struct memtable *memtable, raft_index index, const char *key)
 {
-    (void)generation_put(generation, index, bytes_of(key), 0, 0, true);
+    (void)memtable_put(memtable, index, bytes_of(key), 0, 0, true);
 }
 
-static enum tl_err flush(struct generation *generation)
+static enum tl_err flush(struct memtable *memtable)
 {
-    enum tl_err err = table_flush(table, generation, &fault);
-    generation_destroy(generation);
+    enum tl_err err = table_flush(table, memtable, &fault);
+    memtable_destroy(memtable);
     return err;
 }
 
-/* One generation of one entry with one row. */
+/* One memtable of one entry with one row. */
 static void flush_one(raft_index index, const char *key, const char *text)
 {
-    struct generation *generation = generation_start();
-    rows_put(generation, index, key, bytes_of(text));
-    freeze(generation, index);
-    cr_assert_eq(flush(generation), TL_OK, "%s", fault.reason);
+    struct memtable *memtable = memtable_start();
+    rows_put(memtable, index, key, bytes_of(text));
+    freeze(memtable, index);
+    cr_assert_eq(flush(memtable), TL_OK, "%s", fault.reason);
 }
 
 /* The value as of now is `text`; NULL: there is none. */
@@ -129,15 +129,15 @@ Test(table, flush_writes_rows_deletions_and_state_durably)
 {
     flush_one(1, "ra", "a1");
     flush_one(2, "rb", "b2");
-    struct generation *generation = generation_start();
-    rows_put(generation, 3, "ra", bytes_of("a3"));
-    rows_put(generation, 4, "ra", bytes_of("a4"));
-    delete_row(generation, 4, "rb");
-    rows_put(generation, 4, "rc", bytes_of("c4"));
-    delete_row(generation, 5, "rc");
-    delete_row(generation, 5, "rd");
-    freeze(generation, 6);
-    cr_assert_eq(flush(generation), TL_OK);
+    struct memtable *memtable = memtable_start();
+    rows_put(memtable, 3, "ra", bytes_of("a3"));
+    rows_put(memtable, 4, "ra", bytes_of("a4"));
+    delete_row(memtable, 4, "rb");
+    rows_put(memtable, 4, "rc", bytes_of("c4"));
+    delete_row(memtable, 5, "rc");
+    delete_row(memtable, 5, "rd");
+    freeze(memtable, 6);
+    cr_assert_eq(flush(memtable), TL_OK);
 
     for (int i = 0; i < 2; i++) {
         struct group_state final = rows_final(6);
@@ -158,29 +158,29 @@ Test(table, a_flush_to_a_deleted_file_is_reported_and_latched)
     (void)snprintf(path, sizeof path, "%s/data.mdb", dir);
     cr_assert_eq(unlink(path), 0);
     for (raft_index index = 2; index < 4; index++) {
-        struct generation *generation = generation_start();
-        freeze(generation, index);
-        cr_assert_eq(flush(generation), TL_ERR_IO);
+        struct memtable *memtable = memtable_start();
+        freeze(memtable, index);
+        cr_assert_eq(flush(memtable), TL_ERR_IO);
     }
     cr_assert_eq(table_state(table)->index, 1);
 }
 
-Test(table, a_generation_without_rows_moves_the_state)
+Test(table, a_memtable_without_rows_moves_the_state)
 {
-    struct generation *generation = generation_start();
-    freeze(generation, 9);
-    cr_assert_eq(flush(generation), TL_OK);
+    struct memtable *memtable = memtable_start();
+    freeze(memtable, 9);
+    cr_assert_eq(flush(memtable), TL_OK);
     close_table();
     open_table();
     cr_assert_eq(table_state(table)->index, 9);
 }
 
-Test(table, flush_of_a_generation_that_does_not_continue_it_stops_the_process, .signal = SIGABRT)
+Test(table, flush_of_a_memtable_that_does_not_continue_it_stops_the_process, .signal = SIGABRT)
 {
-    struct generation *generation = generation_create(5);
-    freeze(generation, 6);
+    struct memtable *memtable = memtable_create(5);
+    freeze(memtable, 6);
     tmpdir_destroy(dir); /* here, because the process ends now */
-    (void)!flush(generation);
+    (void)!flush(memtable);
 }
 
 Test(table, a_reader_sees_one_index_until_it_begins_again)
@@ -217,13 +217,13 @@ Test(table, more_readers_than_agreed_are_refused)
 
 Test(table, cursor_goes_in_order_from_the_start_to_the_end)
 {
-    struct generation *generation = generation_start();
+    struct memtable *memtable = memtable_start();
     const char *keys[] = {"rd", "ra", "re", "rb", "rc"};
     for (unsigned i = 0; i < TL_COUNT_OF(keys); i++) {
-        rows_put(generation, 1, keys[i], bytes_of(keys[i] + 1));
+        rows_put(memtable, 1, keys[i], bytes_of(keys[i] + 1));
     }
-    freeze(generation, 1);
-    cr_assert_eq(flush(generation), TL_OK);
+    freeze(memtable, 1);
+    cr_assert_eq(flush(memtable), TL_OK);
     struct table_reader *reader;
     raft_index index;
     cr_assert_eq(table_reader_create(table, &reader), TL_OK);
@@ -242,7 +242,7 @@ Test(table, cursor_goes_in_order_from_the_start_to_the_end)
     table_reader_destroy(reader);
 }
 
-/* ---- Random generations against a plain array ---------------------------------------------- */
+/* ---- Random memtables against a plain array ---------------------------------------------- */
 
 #define MODEL_KEYS_COUNT 3000u
 #define MODEL_ROUNDS_COUNT 60u
@@ -256,7 +256,7 @@ static void model_key(uint32_t number, char out_key[24])
 }
 
 /* Rounds that mostly put, mostly delete, or touch little; values in leaves and beside them. */
-static void model_round(struct prng *prng, struct generation *generation, raft_index index)
+static void model_round(struct prng *prng, struct memtable *memtable, raft_index index)
 {
     uint32_t changes_count = (uint32_t)prng_between(prng, 1, 1200);
     uint32_t deletions_per_million = (uint32_t)prng_below(prng, 3) * 450000;
@@ -265,13 +265,13 @@ static void model_round(struct prng *prng, struct generation *generation, raft_i
         char key[24];
         model_key(number, key);
         if (prng_chance(prng, deletions_per_million)) {
-            delete_row(generation, index, key);
+            delete_row(memtable, index, key);
             model[number] = 0;
             continue;
         }
         uint32_t bytes_max = prng_chance(prng, 20000) ? sizeof model_bytes : 300;
         model[number] = (uint32_t)prng_between(prng, 1, bytes_max);
-        rows_put(generation, index, key, bytes_make(model_bytes, model[number]));
+        rows_put(memtable, index, key, bytes_make(model_bytes, model[number]));
     }
 }
 
@@ -309,16 +309,16 @@ static bool file_is_short(void)
     return (uint64_t)status.st_size < pages * PAGE_BYTES;
 }
 
-Test(table, holds_what_its_generations_held_and_opens_after_any_of_them)
+Test(table, holds_what_its_memtables_held_and_opens_after_any_of_them)
 {
     struct prng prng;
     prng_init(&prng, 11);
     for (size_t i = 0; i < sizeof model_bytes; i++) model_bytes[i] = (uint8_t)prng_next(&prng);
     for (uint32_t round = 1; round <= MODEL_ROUNDS_COUNT; round++) {
-        struct generation *generation = generation_start();
-        model_round(&prng, generation, round);
-        freeze(generation, round);
-        cr_assert_eq(flush(generation), TL_OK, "round %u: %s", round, fault.reason);
+        struct memtable *memtable = memtable_start();
+        model_round(&prng, memtable, round);
+        freeze(memtable, round);
+        cr_assert_eq(flush(memtable), TL_OK, "round %u: %s", round, fault.reason);
         if (round % 4 == 0) {
             close_table();
             open_table();
@@ -348,7 +348,7 @@ static void raw_commit(MDB_env *env, MDB_txn *txn)
 
 /* LMDB does not write pages that a commit allocated at the end of the file and freed again. So an
  * intact file may end before its last page number. */
-Test(table, opens_a_sound_file_that_is_shorter_than_its_last_page)
+Test(table, opens_a_healthy_file_that_is_shorter_than_its_last_page)
 {
     for (raft_index index = 1; index < 5; index++) flush_one(index, "ra", "a1");
     MDB_txn *txn;
@@ -457,15 +457,15 @@ static uint64_t count_items(void)
 /* Puts (or deletes) enough rows to fill some pages. */
 static void flush_many(raft_index index, char letter, bool is_deletion)
 {
-    struct generation *generation = generation_start();
+    struct memtable *memtable = memtable_start();
     for (uint32_t number = 0; number < 500; number++) {
         char key[24];
         (void)snprintf(key, sizeof key, "r%c%03u", letter, number);
-        if (is_deletion) delete_row(generation, index, key);
-        if (!is_deletion) rows_put(generation, index, key, bytes_of(key));
+        if (is_deletion) delete_row(memtable, index, key);
+        if (!is_deletion) rows_put(memtable, index, key, bytes_of(key));
     }
-    freeze(generation, index);
-    cr_assert_eq(flush(generation), TL_OK);
+    freeze(memtable, index);
+    cr_assert_eq(flush(memtable), TL_OK);
 }
 
 /* A missing page at the end of the file is detected if it is in use, also if it is a leaf and the
@@ -529,13 +529,13 @@ Test(table, a_flipped_bit_in_a_meta_page_is_refused_or_harmless)
 
 /* ---- Faults -------------------------------------------------------------------------------- */
 
-static void fault_generation(struct generation **out_generation)
+static void fault_memtable(struct memtable **out_memtable)
 {
-    *out_generation = generation_start();
-    rows_put(*out_generation, 2, "ra", bytes_of("a2"));
-    delete_row(*out_generation, 2, "rb");
-    rows_put(*out_generation, 3, "rc", bytes_of("c3"));
-    freeze(*out_generation, 3);
+    *out_memtable = memtable_start();
+    rows_put(*out_memtable, 2, "ra", bytes_of("a2"));
+    delete_row(*out_memtable, 2, "rb");
+    rows_put(*out_memtable, 3, "rc", bytes_of("c3"));
+    freeze(*out_memtable, 3);
 }
 
 /* Fails every call of a flush in turn. Returns how often the new state was there after it. */
@@ -547,20 +547,20 @@ static uint32_t sweep_flush(enum lmdb_fault_when when, int rc, enum tl_err expec
         teardown();
         setup();
         flush_one(1, "rb", "b1");
-        struct generation *generation;
-        fault_generation(&generation);
+        struct memtable *memtable;
+        fault_memtable(&memtable);
         lmdb_fault_arm(n, rc, when);
-        enum tl_err err = table_flush(table, generation, &fault);
+        enum tl_err err = table_flush(table, memtable, &fault);
         if (!lmdb_fault_disarm()) {
             cr_assert_eq(err, TL_OK);
-            generation_destroy(generation);
+            memtable_destroy(memtable);
             *out_faults_count = n - 1;
             return new_count;
         }
         cr_assert_eq(err, expected, "fault %u: %s", n, tl_err_name(err));
         cr_assert_eq(table_state(table)->index, 1, "fault %u: the index moved", n);
-        cr_assert_eq(table_flush(table, generation, &fault), expected, "fault %u: not latched", n);
-        generation_destroy(generation);
+        cr_assert_eq(table_flush(table, memtable, &fault), expected, "fault %u: not latched", n);
+        memtable_destroy(memtable);
 
         close_table();
         open_table();
@@ -590,11 +590,11 @@ Test(table, an_error_without_a_free_block_is_one_of_space)
     cr_assert_eq(sweep_flush(LMDB_FAULT_WITHOUT_EFFECT, EIO, TL_ERR_NO_SPACE, &faults_count), 2);
     teardown();
     setup();
-    struct generation *generation = generation_start();
-    rows_put(generation, 1, "ra", bytes_of("a1"));
-    freeze(generation, 1);
+    struct memtable *memtable = memtable_start();
+    rows_put(memtable, 1, "ra", bytes_of("a1"));
+    freeze(memtable, 1);
     lmdb_fault_arm(1, EIO, LMDB_FAULT_WITHOUT_EFFECT);
-    cr_assert_eq(flush(generation), TL_ERR_NO_SPACE);
+    cr_assert_eq(flush(memtable), TL_ERR_NO_SPACE);
     cr_assert(lmdb_fault_disarm());
     cr_assert_neq(strstr(fault.reason, "no free block left"), NULL, "%s", fault.reason);
     lmdb_fault_fill_file_systems(false);
@@ -616,10 +616,10 @@ Test(table, a_map_has_headroom_above_its_limit_and_above_a_longer_file)
         cr_assert_eq(table_open(&options, &table, &fault), TL_OK, "%s", fault.reason);
         char key[8];
         snprintf(key, sizeof key, "r%u", (unsigned)index);
-        struct generation *generation = generation_start();
-        rows_put(generation, index, key, bytes_make(value, sizeof value));
-        freeze(generation, index);
-        cr_assert_eq(flush(generation), TL_OK, "%s", fault.reason);
+        struct memtable *memtable = memtable_start();
+        rows_put(memtable, index, key, bytes_make(value, sizeof value));
+        freeze(memtable, index);
+        cr_assert_eq(flush(memtable), TL_OK, "%s", fault.reason);
         cr_assert_gt(table_data_bytes(table), index * sizeof value);
     }
 }
@@ -676,14 +676,14 @@ Test(table, a_full_map_is_reported_and_latched)
 {
     close_table();
     cr_assert_eq(try_open(16 * PAGE_BYTES), TL_OK);
-    struct generation *generation = generation_start();
-    rows_put(generation, 1, "ra", bytes_make(model_bytes, sizeof model_bytes));
-    rows_put(generation, 1, "rb", bytes_make(model_bytes, sizeof model_bytes));
-    rows_put(generation, 1, "rc", bytes_make(model_bytes, sizeof model_bytes));
-    freeze(generation, 1);
-    cr_assert_eq(table_flush(table, generation, &fault), TL_ERR_FULL);
-    cr_assert_eq(table_flush(table, generation, &fault), TL_ERR_FULL);
-    cr_assert_eq(flush(generation), TL_ERR_FULL);
+    struct memtable *memtable = memtable_start();
+    rows_put(memtable, 1, "ra", bytes_make(model_bytes, sizeof model_bytes));
+    rows_put(memtable, 1, "rb", bytes_make(model_bytes, sizeof model_bytes));
+    rows_put(memtable, 1, "rc", bytes_make(model_bytes, sizeof model_bytes));
+    freeze(memtable, 1);
+    cr_assert_eq(table_flush(table, memtable, &fault), TL_ERR_FULL);
+    cr_assert_eq(table_flush(table, memtable, &fault), TL_ERR_FULL);
+    cr_assert_eq(flush(memtable), TL_ERR_FULL);
     cr_assert_eq(table_state(table)->index, 0);
 }
 
@@ -703,10 +703,10 @@ static void hold_thread(int number)
 static void flush_index_as_row(void)
 {
     raft_index index = table_state(table)->index + 1;
-    struct generation *generation = generation_start();
-    rows_put(generation, index, "ra", bytes_make(&index, sizeof index));
-    freeze(generation, index);
-    cr_assert_eq(flush(generation), TL_OK);
+    struct memtable *memtable = memtable_start();
+    rows_put(memtable, index, "ra", bytes_make(&index, sizeof index));
+    freeze(memtable, index);
+    cr_assert_eq(flush(memtable), TL_OK);
 }
 
 static void *count_wrong_indexes(void *out_count)

@@ -60,7 +60,7 @@ static enum tl_err verify(struct progress *progress)
     return err;
 }
 
-Test(table_verify, a_sound_table_adds_up)
+Test(table_verify, a_healthy_table_adds_up)
 {
     struct progress progress = {.goes_on = true};
     cr_assert_eq(verify(&progress), TL_OK, "%s", fault.reason);

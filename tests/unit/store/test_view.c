@@ -79,17 +79,17 @@ static void put_entry(raft_index index)
 {
     char key[KEY_TEXT_BYTES];
     struct bytes value = bytes_make(&index, sizeof index);
-    struct generation *active = views_active(views);
+    struct memtable *active = views_active(views);
     rows_put(active, index, "ra", value);
     rows_put(active, index, moving_key(index, key), value);
-    (void)generation_put(active, index, bytes_of(moving_key(index - 1, key)), 0, 0, true);
+    (void)memtable_put(active, index, bytes_of(moving_key(index - 1, key)), 0, 0, true);
     rows_put(active, index, ring_key(index, key), value);
     rows_put(active, index, "rb", value);
 }
 
 static void publish(raft_index index)
 {
-    generation_publish(views_active(views), index);
+    memtable_publish(views_active(views), index);
     views_publish(views, index);
 }
 
@@ -134,7 +134,7 @@ static bool sees(struct view_reader *from, const char *key, raft_index expected)
 struct walked {
     raft_index applied;
     uint32_t count;
-    bool is_right;
+    bool is_valid;
     bool is_reverse;
     uint8_t last[KEY_TEXT_BYTES]; /* key of the item before */
     size_t last_bytes;
@@ -146,40 +146,40 @@ static bool walk_item(void *context, struct bytes env_key, struct bytes row)
     raft_index index;
     int order = bytes_compare(env_key, bytes_make(walked->last, walked->last_bytes));
     bool is_next = walked->is_reverse ? order < 0 || walked->last_bytes == 0 : order > 0;
-    walked->is_right = walked->is_right && is_next;
+    walked->is_valid = walked->is_valid && is_next;
     memcpy(walked->last, env_key.data, env_key.count);
     walked->last_bytes = env_key.count;
     if (env_key.data[0] != 'r') return false; /* a backward walk continues after the rows */
     if (row.data == NULL) return true;        /* deleted */
     memcpy(&index, rows_value(row).data, sizeof index);
     bool is_ring = env_key.data[1] == 'k';
-    bool is_right = is_ring ? index + RING_COUNT > walked->applied && index <= walked->applied
+    bool is_valid = is_ring ? index + RING_COUNT > walked->applied && index <= walked->applied
                             : index == walked->applied;
-    walked->is_right = walked->is_right && is_right;
+    walked->is_valid = walked->is_valid && is_valid;
     walked->count++;
     return true;
 }
 
 /* Whether a reader that said R sees the state after R, R >= 1. */
-static bool is_right_at(struct view_reader *from, raft_index applied)
+static bool is_valid_at(struct view_reader *from, raft_index applied)
 {
     char key[KEY_TEXT_BYTES];
-    bool is_right = sees(from, "ra", applied) && sees(from, "rb", applied);
+    bool is_valid = sees(from, "ra", applied) && sees(from, "rb", applied);
     for (raft_index index = applied < 8 ? 1 : applied - 7; index < applied + 8; index++) {
         bool is_there = index == applied;
-        is_right = is_right && sees(from, moving_key(index, key), is_there ? index : 0);
+        is_valid = is_valid && sees(from, moving_key(index, key), is_there ? index : 0);
     }
     for (raft_index i = 0; i < RING_COUNT && i < applied; i++) {
-        is_right = is_right && sees(from, ring_key(applied - i, key), applied - i);
+        is_valid = is_valid && sees(from, ring_key(applied - i, key), applied - i);
     }
     for (int is_reverse = 0; is_reverse <= 1; is_reverse++) {
-        struct walked walked = {.applied = applied, .is_right = true, .is_reverse = is_reverse};
+        struct walked walked = {.applied = applied, .is_valid = true, .is_reverse = is_reverse};
         struct bytes start = bytes_of(is_reverse ? "s" : "r");
         enum tl_err err = view_walk(from, start, is_reverse, walk_item, &walked, NULL);
-        is_right = is_right && err == TL_OK && walked.is_right &&
+        is_valid = is_valid && err == TL_OK && walked.is_valid &&
                    walked.count == 3 + TL_MIN(applied, RING_COUNT);
     }
-    return is_right;
+    return is_valid;
 }
 
 /* ---- Reading ------------------------------------------------------------------------------- */
@@ -196,11 +196,11 @@ Test(view, an_entry_is_seen_as_a_whole_once_it_is_published)
     apply();
     put_entry(2);
     cr_assert_eq(begin(), 1);
-    cr_assert(is_right_at(reader, 1));
+    cr_assert(is_valid_at(reader, 1));
     view_end(reader);
     publish(2);
     cr_assert_eq(begin(), 2);
-    cr_assert(is_right_at(reader, 2));
+    cr_assert(is_valid_at(reader, 2));
 }
 
 Test(view, a_reader_stays_at_its_index_whatever_is_applied_and_flushed)
@@ -217,12 +217,12 @@ Test(view, a_reader_stays_at_its_index_whatever_is_applied_and_flushed)
         flush_table();
         views_flushed(views);
         views_collect(views);
-        cr_assert(is_right_at(reader, 2), "round %u", i);
+        cr_assert(is_valid_at(reader, 2), "round %u", i);
         cr_assert_eq(*rows_value(row).data, 2, "a value is there until the end");
     }
     view_end(reader);
     cr_assert_eq(begin(), 8);
-    cr_assert(is_right_at(reader, 8));
+    cr_assert(is_valid_at(reader, 8));
 }
 
 Test(view, what_was_flushed_is_seen_after_reopening)
@@ -235,7 +235,7 @@ Test(view, what_was_flushed_is_seen_after_reopening)
     cr_assert_eq(views_applied(views), 20);
     cr_assert_eq(views_base(views), 20);
     cr_assert_eq(begin(), 20);
-    cr_assert(is_right_at(reader, 20));
+    cr_assert(is_valid_at(reader, 20));
 }
 
 Test(view, counts_and_indexes_follow_freezes_and_flushes)
@@ -248,14 +248,14 @@ Test(view, counts_and_indexes_follow_freezes_and_flushes)
     apply();
     freeze();
     cr_assert_eq(views_frozen_count(views), VIEW_FROZEN_MAX);
-    cr_assert_eq(generation_first(views_oldest_frozen(views)), 0);
-    cr_assert_eq(generation_first(views_active(views)), 3);
+    cr_assert_eq(memtable_first(views_oldest_frozen(views)), 0);
+    cr_assert_eq(memtable_first(views_active(views)), 3);
     flush_table();
     cr_assert_eq(views_base(views), 0, "until it is said");
     views_flushed(views);
     cr_assert_eq(views_base(views), 1);
     cr_assert_eq(views_frozen_count(views), 1);
-    cr_assert_eq(generation_first(views_oldest_frozen(views)), 1);
+    cr_assert_eq(memtable_first(views_oldest_frozen(views)), 1);
 }
 
 /* The process ends in a test of SIGABRT, and the directory with it. */
@@ -264,7 +264,7 @@ static void expect_abort(void)
     tmpdir_destroy(dir);
 }
 
-Test(view, a_third_frozen_generation_stops_the_process, .signal = SIGABRT)
+Test(view, a_third_frozen_memtable_stops_the_process, .signal = SIGABRT)
 {
     for (unsigned i = 0; i < VIEW_FROZEN_MAX; i++) {
         apply();
@@ -320,28 +320,28 @@ Test(view, walk_starts_at_the_key_and_stops_on_request)
     uint32_t count = 0;
     cr_assert_eq(view_walk(reader, bytes_of("r"), false, stop_after_two, &count, &fault), TL_OK);
     cr_assert_eq(count, 2);
-    struct walked walked = {.applied = 23, .is_right = true};
+    struct walked walked = {.applied = 23, .is_valid = true};
     cr_assert_eq(view_walk(reader, bytes_of("rk10"), false, walk_item, &walked, &fault), TL_OK);
     cr_assert_eq(walked.count, 6);
-    cr_assert(walked.is_right);
-    struct walked back = {.applied = 23, .is_right = true, .is_reverse = true};
+    cr_assert(walked.is_valid);
+    struct walked back = {.applied = 23, .is_valid = true, .is_reverse = true};
     cr_assert_eq(view_walk(reader, bytes_of("rk10"), true, walk_item, &back, &fault), TL_OK);
     cr_assert_eq(back.count, 3 + RING_COUNT - 6, "rk10 and the keys after it are not included");
-    cr_assert(back.is_right);
+    cr_assert(back.is_valid);
 }
 
 Test(view, a_damaged_value_from_the_table_is_not_given_out)
 {
-    struct generation *generation = generation_create(0);
+    struct memtable *memtable = memtable_create(0);
     uint8_t *room =
-        generation_put(generation, 1, bytes_of("ra"), rows_bytes(bytes_of("stone")), 0, false);
+        memtable_put(memtable, 1, bytes_of("ra"), rows_bytes(bytes_of("stone")), 0, false);
     rows_fill(room, 1, bytes_of("stone"));
     room[ROW_HEADER_BYTES] ^= 1; /* as it were flipped on the disk */
-    generation_publish(generation, 1);
+    memtable_publish(memtable, 1);
     struct group_state final = rows_final(1);
-    generation_freeze(generation, &final, bytes_make(NULL, 0));
-    cr_assert_eq(table_flush(table, generation, &fault), TL_OK);
-    generation_destroy(generation);
+    memtable_freeze(memtable, &final, bytes_make(NULL, 0));
+    cr_assert_eq(table_flush(table, memtable, &fault), TL_OK);
+    memtable_destroy(memtable);
     close_views();
     open_views();
     (void)begin();
@@ -353,13 +353,13 @@ Test(view, a_damaged_value_from_the_table_is_not_given_out)
 
 Test(view, a_table_that_is_ahead_of_what_was_applied_is_an_error_and_not_a_loop)
 {
-    struct generation *generation = generation_create(0);
-    generation_publish(generation, 9);
+    struct memtable *memtable = memtable_create(0);
+    memtable_publish(memtable, 9);
     struct group_state final = rows_final(9);
-    generation_freeze(generation, &final, bytes_make(NULL, 0));
-    cr_assert_eq(table_flush(table, generation, &fault),
+    memtable_freeze(memtable, &final, bytes_make(NULL, 0));
+    cr_assert_eq(table_flush(table, memtable, &fault),
                  TL_OK); /* without the knowledge of the views */
-    generation_destroy(generation);
+    memtable_destroy(memtable);
     raft_index applied = 77;
     cr_assert_eq(view_begin(reader, &applied, &fault), TL_ERR_CORRUPT);
     cr_assert_eq(applied, 77);
@@ -367,7 +367,7 @@ Test(view, a_table_that_is_ahead_of_what_was_applied_is_an_error_and_not_a_loop)
 
 /* ---- The order of a read ------------------------------------------------------------------- */
 
-/* Events between two steps: a apply, z freeze, f flush, d drop flushed generations, c collect.
+/* Events between two steps: a apply, z freeze, f flush, d drop flushed memtables, c collect.
  * Events that are impossible at that moment are skipped. */
 static const char *const happenings[] = {"", "a", "aza", "f", "fdca", "azafdca", "zafdcazafdca"};
 #define HAPPENINGS_COUNT TL_COUNT_OF(happenings)
@@ -414,7 +414,7 @@ static void on_step(int step)
     if (what != NULL) happen_all(what);
 }
 
-/* One frozen generation, an entry in the active one, then a read with the plan. */
+/* One frozen memtable, an entry in the active one, then a read with the plan. */
 static bool run_plan(const char *const steps[STEPS_COUNT])
 {
     happen_all("fdfdcaza");
@@ -422,9 +422,9 @@ static bool run_plan(const char *const steps[STEPS_COUNT])
     view_begin_hook = on_step;
     raft_index applied = begin();
     view_begin_hook = NULL;
-    bool is_right = is_right_at(reader, applied);
+    bool is_valid = is_valid_at(reader, applied);
     view_end(reader);
-    return is_right;
+    return is_valid;
 }
 
 /* Tries all events at one step and at two steps, until a read is wrong. Returns whether one was,
@@ -439,9 +439,9 @@ static bool sweep_steps(uint32_t *out_runs_count)
                 const char *steps[STEPS_COUNT] = {NULL};
                 steps[first] = happenings[i / HAPPENINGS_COUNT];
                 steps[second] = happenings[i % HAPPENINGS_COUNT];
-                bool is_right = run_plan(steps);
+                bool is_valid = run_plan(steps);
                 *out_runs_count = ++runs_count;
-                if (!is_right) {
+                if (!is_valid) {
                     return true;
                 }
             }

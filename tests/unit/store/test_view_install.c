@@ -28,14 +28,14 @@ static struct table *table_at(uint32_t number, raft_index index)
         .dir = path, .group = 1, .map_bytes = 64u << 20, .readers_max = 4};
     cr_assert_eq(table_open(&options, &tables[number], &fault), TL_OK, "%s", fault.reason);
     if (index > 0) {
-        struct generation *generation = generation_create(0);
-        rows_put(generation, index, "ra", bytes_make(&index, sizeof index));
-        rows_put(generation, index, "rnew", bytes_make(&index, sizeof index));
-        generation_publish(generation, index);
+        struct memtable *memtable = memtable_create(0);
+        rows_put(memtable, index, "ra", bytes_make(&index, sizeof index));
+        rows_put(memtable, index, "rnew", bytes_make(&index, sizeof index));
+        memtable_publish(memtable, index);
         struct group_state final = rows_final(index);
-        generation_freeze(generation, &final, bytes_make(NULL, 0));
-        cr_assert_eq(table_flush(tables[number], generation, &fault), TL_OK);
-        generation_destroy(generation);
+        memtable_freeze(memtable, &final, bytes_make(NULL, 0));
+        cr_assert_eq(table_flush(tables[number], memtable, &fault), TL_OK);
+        memtable_destroy(memtable);
     }
     return tables[number];
 }
@@ -45,7 +45,7 @@ static void apply(void)
     raft_index index = views_applied(views) + 1;
     rows_put(views_active(views), index, "ra", bytes_make(&index, sizeof index));
     rows_put(views_active(views), index, "rold", bytes_make(&index, sizeof index));
-    generation_publish(views_active(views), index);
+    memtable_publish(views_active(views), index);
     views_publish(views, index);
 }
 
@@ -117,7 +117,7 @@ Test(view_install, readers_see_the_installed_table_at_its_index)
     assert_sees_installed(reader);
 }
 
-Test(view_install, frozen_generations_are_dropped_too)
+Test(view_install, frozen_memtables_are_dropped_too)
 {
     struct group_state final = rows_final(2);
     views_freeze(views, &final, bytes_make(NULL, 0));

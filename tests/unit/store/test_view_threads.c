@@ -1,7 +1,7 @@
 /* view: one writer that also installs tables, a flusher and two readers at the same time.
  *
  * Goal:   a reader at R sees every entry up to R and none above, whole entries only, while
- *         generations are frozen, flushed, dropped and freed under it, and the table is replaced,
+ *         memtables are frozen, flushed, dropped and freed under it, and the table is replaced,
  *         closed and deleted. Under TSan: no data race.
  * Method: entry i puts i under "rs" and under "rk<i mod 64>", and puts or deletes "rt" by turns: so
  *         all 66 keys follow from R.
@@ -22,12 +22,12 @@
 #include "trilith/store/view.h"
 
 #define RING_COUNT 64u
-#define ENTRIES_PER_GENERATION 40u
+#define ENTRIES_PER_MEMTABLE 40u
 #define ENTRIES_PER_TURN 4u
 #define RUN_MS 1200u
 #define FREEZES_MIN 11u
 #define READERS_COUNT 2u
-#define GENERATIONS_PER_INSTALL 5u
+#define MEMTABLES_PER_INSTALL 5u
 #define ENTRIES_INSTALLED 500u /* only in installed tables */
 
 static char dir[TMPDIR_PATH_BYTES_MAX];
@@ -43,7 +43,7 @@ static uint32_t deleted_count; /* tables that were replaced */
 /* The hand-over to the flusher: as the mailboxes do it, with a lock. */
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
 static pthread_cond_t changed = PTHREAD_COND_INITIALIZER;
-static const struct generation *job; /* NULL: the flusher is idle */
+static const struct memtable *job; /* NULL: the flusher is idle */
 static bool is_job_done;
 
 static void *run_flusher(void *context)
@@ -55,10 +55,10 @@ static void *run_flusher(void *context)
             (void)pthread_cond_wait(&changed, &lock);
             continue;
         }
-        const struct generation *generation = job;
+        const struct memtable *memtable = job;
         (void)pthread_mutex_unlock(&lock);
         struct tl_fault fault;
-        enum tl_err err = table_flush(table, generation, &fault);
+        enum tl_err err = table_flush(table, memtable, &fault);
         TL_ASSERT(err == TL_OK);
         (void)pthread_mutex_lock(&lock);
         is_job_done = true;
@@ -100,16 +100,16 @@ static bool sees(struct view_reader *reader, const char *key, raft_index expecte
     return index == expected;
 }
 
-static bool is_right_at(struct view_reader *reader, raft_index applied)
+static bool is_valid_at(struct view_reader *reader, raft_index applied)
 {
-    bool is_right = sees(reader, "rs", applied);
-    is_right = is_right && sees(reader, "rt", applied % 2 == 0 ? 0 : applied);
+    bool is_valid = sees(reader, "rs", applied);
+    is_valid = is_valid && sees(reader, "rt", applied % 2 == 0 ? 0 : applied);
     for (raft_index i = 0; i < RING_COUNT && i < applied; i++) {
         char key[16];
         ring_key(applied - i, key);
-        is_right = is_right && sees(reader, key, applied - i);
+        is_valid = is_valid && sees(reader, key, applied - i);
     }
-    return is_right;
+    return is_valid;
 }
 
 static void *run_reader(void *context)
@@ -120,7 +120,7 @@ static void *run_reader(void *context)
         raft_index applied = 0;
         enum tl_err err = view_begin(reader, &applied, NULL);
         TL_ASSERT(err == TL_OK);
-        if (!is_right_at(reader, applied) || applied < last) atomic_fetch_add(&wrong_count, 1);
+        if (!is_valid_at(reader, applied) || applied < last) atomic_fetch_add(&wrong_count, 1);
         view_end(reader);
         last = applied;
         atomic_fetch_add(&reads_count, 1);
@@ -128,18 +128,18 @@ static void *run_reader(void *context)
     return NULL;
 }
 
-static void put_entry(struct generation *active, raft_index index)
+static void put_entry(struct memtable *active, raft_index index)
 {
     char key[16];
     ring_key(index, key);
     rows_put(active, index, "rs", bytes_make(&index, sizeof index));
     rows_put(active, index, key, bytes_make(&index, sizeof index));
     if (index % 2 == 0) {
-        (void)generation_put(active, index, bytes_of("rt"), 0, 0, true);
+        (void)memtable_put(active, index, bytes_of("rt"), 0, 0, true);
     } else {
         rows_put(active, index, "rt", bytes_make(&index, sizeof index));
     }
-    generation_publish(active, index);
+    memtable_publish(active, index);
 }
 
 static void apply_entry(raft_index index)
@@ -166,13 +166,13 @@ static struct table *open_table(uint32_t number)
 static struct table *make_table(uint32_t number, raft_index last)
 {
     struct table *made = open_table(number);
-    struct generation *generation = generation_create(0);
-    for (raft_index i = last - RING_COUNT; i <= last; i++) put_entry(generation, i);
+    struct memtable *memtable = memtable_create(0);
+    for (raft_index i = last - RING_COUNT; i <= last; i++) put_entry(memtable, i);
     struct group_state final = rows_final(last);
-    generation_freeze(generation, &final, bytes_make(NULL, 0));
-    enum tl_err err = table_flush(made, generation, NULL);
+    memtable_freeze(memtable, &final, bytes_make(NULL, 0));
+    enum tl_err err = table_flush(made, memtable, NULL);
     TL_ASSERT(err == TL_OK);
-    generation_destroy(generation);
+    memtable_destroy(memtable);
     return made;
 }
 
@@ -215,25 +215,25 @@ static void delete_retired(void)
     }
 }
 
-/* Returns how many generations went by. */
+/* Returns how many memtables went by. */
 static uint32_t run_writer(void)
 {
     uint32_t freezes_count = 0;
-    uint32_t install_at = GENERATIONS_PER_INSTALL;
+    uint32_t install_at = MEMTABLES_PER_INSTALL;
     uint64_t end_ms = now_ms() + RUN_MS;
     /* On a busy machine that time is not enough for anything to happen. */
     while (now_ms() < end_ms || freezes_count < FREEZES_MIN || deleted_count == 0) {
-        /* In small portions: readers meet all parts of a generation's life. */
+        /* In small portions: readers meet all parts of a memtable's life. */
         for (uint32_t i = 0; i < ENTRIES_PER_TURN; i++) apply_entry(views_applied(views) + 1);
-        raft_index first = generation_first(views_active(views));
+        raft_index first = memtable_first(views_active(views));
         if (views_frozen_count(views) < VIEW_FROZEN_MAX &&
-            views_applied(views) >= first + ENTRIES_PER_GENERATION) {
+            views_applied(views) >= first + ENTRIES_PER_MEMTABLE) {
             struct group_state final = rows_final(views_applied(views));
             views_freeze(views, &final, bytes_make(NULL, 0));
             freezes_count++;
         }
         drive_flusher();
-        if (freezes_count >= install_at && install()) install_at += GENERATIONS_PER_INSTALL;
+        if (freezes_count >= install_at && install()) install_at += MEMTABLES_PER_INSTALL;
         delete_retired();
         const struct timespec pause = {.tv_nsec = 20000};
         (void)nanosleep(&pause, NULL);
@@ -247,7 +247,7 @@ static void create_thread(pthread_t *thread, void *(*run)(void *), void *context
     TL_ASSERT(rc == 0);
 }
 
-/* Everything but the table. Returns how many generations went by. */
+/* Everything but the table. Returns how many memtables went by. */
 static uint32_t run_all(void)
 {
     pthread_t threads[READERS_COUNT + 1];

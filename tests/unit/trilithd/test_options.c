@@ -56,7 +56,7 @@ Test(options, address_alone_is_a_one_node_cluster_with_all_defaults)
     cr_assert_str_eq(options.listen.host, "127.0.0.1");
     cr_assert_eq(options.listen.port, 8085);
     cr_assert_eq(options.peer_listen.port, 0, "where the peers connect to");
-    cr_assert_str_eq(options.birth_refusal, "");
+    cr_assert_str_eq(options.bootstrap_refusal, "");
     cr_assert_eq(options.view_count, 1);
     cr_assert_str_eq(options.view[0].address, "127.0.0.1:8085");
     cr_assert_str_eq(options.view[0].peer_address, "127.0.0.1:18085");
@@ -121,14 +121,15 @@ Test(options, high_ports_need_a_named_peer_port)
     cr_assert_eq(parse("--address h:55535"), TL_OK);
     cr_assert_str_eq(options.peer_address, "h:65535");
     cr_assert_eq(parse("--address h:55536"), TL_OK);
-    cr_assert_neq(strstr(options.birth_refusal, "--peer-listen"), NULL, "%s", message);
+    cr_assert_neq(strstr(options.bootstrap_refusal, "--peer-listen"), NULL, "%s", message);
     cr_assert_str_eq(options.peer_address, "", "a node that has data knows its own");
     cr_assert_eq(parse("--address h:60000 --peer-listen h:60001"), TL_OK);
     cr_assert_str_eq(options.peer_address, "h:60001");
     cr_assert_eq(parse("--address h:60000 --view h:60000/9,i:60000"), TL_OK);
-    cr_assert_neq(strstr(options.birth_refusal, "i:60000"), NULL, "%s", options.birth_refusal);
+    cr_assert_neq(strstr(options.bootstrap_refusal, "i:60000"), NULL, "%s",
+                  options.bootstrap_refusal);
     cr_assert_eq(parse("--address h:60000 --view h:60000/9,i:60000/9"), TL_OK);
-    cr_assert_str_eq(options.birth_refusal, "");
+    cr_assert_str_eq(options.bootstrap_refusal, "");
 }
 
 Test(options, values_are_read)
@@ -232,12 +233,12 @@ static const struct {
     {A "--shards 2 --view 127.0.0.1:8085,a:1,a:2", "--shards: 2 shards need at least 4 nodes"},
 };
 
-Test(options, a_view_that_cannot_be_is_a_refusal_of_birth_and_no_more)
+Test(options, a_view_that_cannot_be_is_a_refusal_of_bootstrap_and_no_more)
 {
     for (size_t i = 0; i < TL_COUNT_OF(unborn); i++) {
         cr_expect_eq(parse(unborn[i].arguments), TL_OK, "%s: %s", unborn[i].arguments, message);
-        cr_expect_neq(strstr(options.birth_refusal, unborn[i].named), NULL, "%s: %s",
-                      unborn[i].arguments, options.birth_refusal);
+        cr_expect_neq(strstr(options.bootstrap_refusal, unborn[i].named), NULL, "%s: %s",
+                      unborn[i].arguments, options.bootstrap_refusal);
         cr_expect_str_eq(options.address, "127.0.0.1:8085");
         cr_expect_str_eq(options.peer_address, "127.0.0.1:18085");
     }
@@ -246,10 +247,10 @@ Test(options, a_view_that_cannot_be_is_a_refusal_of_birth_and_no_more)
 Test(options, http_and_the_peers_need_a_port_each)
 {
     cr_assert_eq(parse(A "--view 127.0.0.1:8085/8085"), TL_OK, "%s", message);
-    cr_assert_neq(strstr(options.birth_refusal, "listens for HTTP"), NULL, "%s",
-                  options.birth_refusal);
+    cr_assert_neq(strstr(options.bootstrap_refusal, "listens for HTTP"), NULL, "%s",
+                  options.bootstrap_refusal);
     cr_assert_eq(parse(A "--peer-listen 127.0.0.1:8086"), TL_OK, "%s", message);
-    cr_assert_str_eq(options.birth_refusal, "");
+    cr_assert_str_eq(options.bootstrap_refusal, "");
     cr_assert_eq(parse(A "--listen 127.0.0.1:99 --peer-listen 127.0.0.2:99"), TL_OK, "%s", message);
 }
 
@@ -272,13 +273,13 @@ Test(options, replicas_without_a_view_wait_to_be_added)
     cr_assert_eq(parse(A "--replicas 3"), TL_OK, "%s", message);
     cr_assert(options.waits_to_be_added);
     cr_assert_eq(options.view_count, 1);
-    cr_assert_str_eq(options.birth_refusal, "");
+    cr_assert_str_eq(options.bootstrap_refusal, "");
     static const char *const others[] = {A, A "--replicas 3 --join a:1",
                                          A "--replicas 2 --view 127.0.0.1:8085,a:1"};
     for (size_t i = 0; i < TL_COUNT_OF(others); i++) {
         cr_assert_eq(parse(others[i]), TL_OK, "%s", message);
         cr_assert_not(options.waits_to_be_added, "%s", others[i]);
-        cr_assert_str_eq(options.birth_refusal, "");
+        cr_assert_str_eq(options.bootstrap_refusal, "");
     }
 }
 
@@ -288,14 +289,14 @@ Test(options, shards_or_replicas_form_tablets_even_for_one_shard)
     cr_assert_eq(options.shards_count + options.replicas_count, 0);
     cr_assert_eq(parse(A "--shards 1"), TL_OK);
     cr_assert_eq(options.shards_count, 1);
-    cr_assert_str_eq(options.birth_refusal, "");
+    cr_assert_str_eq(options.bootstrap_refusal, "");
     cr_assert_eq(parse(A "--replicas 3 --view 127.0.0.1:8085,a:1,a:2"), TL_OK, "%s", message);
     cr_assert_eq(options.replicas_count, 3);
-    cr_assert_str_eq(options.birth_refusal, "");
+    cr_assert_str_eq(options.bootstrap_refusal, "");
     cr_assert_eq(parse(A "--shards 2 --join a:1"), TL_OK);
-    cr_assert_str_eq(options.birth_refusal, "", "a node that joins needs no view of four");
+    cr_assert_str_eq(options.bootstrap_refusal, "", "a node that joins needs no view of four");
     cr_assert_eq(parse(A "--shards 1 --replicas 2"), TL_OK, "a node with data ignores both");
-    cr_assert_neq(strstr(options.birth_refusal, "give only one of them"), NULL);
+    cr_assert_neq(strstr(options.bootstrap_refusal, "give only one of them"), NULL);
 }
 
 Test(options, the_variable_of_the_address_chooses_the_defaults)
@@ -396,7 +397,7 @@ Test(options, other_variables_are_known)
     cr_assert_neq(strstr(message, "SHARD_COUNT"), NULL, "%s", message);
     cr_assert_eq(parse_in("", "ip_port=c:1 VIEW=c:1,d:1,e:1,f:1 SHARD_COUNT=2"), TL_OK);
     cr_assert_eq(options.shards_count, 2);
-    cr_assert_str_eq(options.birth_refusal, "");
+    cr_assert_str_eq(options.bootstrap_refusal, "");
     cr_assert_eq(parse_in("", "ip_port=c:1 VIEW=c:1,d:1 K=3"), TL_OK, "%s", message);
     cr_assert_eq(options.replicas_count, 3);
     cr_assert_eq(parse_in("", "ip_port=c:1 K=0"), TL_ERR_INVALID);

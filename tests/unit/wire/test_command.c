@@ -49,7 +49,7 @@ Test(command, all_fields_are_read_back)
     cr_assert(hash_equal(received.fingerprint, command_fingerprint(sent)));
     cr_assert_eq(received.by, sent->by);
     cr_assert_eq(received.origin, sent->origin);
-    cr_assert_eq(received.token_us, sent->token_us);
+    cr_assert_eq(received.causal_token_us, sent->causal_token_us);
     cr_assert_eq(received.value_bytes_max, sent->value_bytes_max);
     cr_assert_eq(received.records_max, sent->records_max);
     cr_assert(bytes_equal(received.key, sent->key));
@@ -192,7 +192,7 @@ Test(command, fingerprint_does_not_cover_receiver_and_time)
 {
     struct command other = sample_command_value;
     other.origin++;
-    other.token_us++;
+    other.causal_token_us++;
     other.value_bytes_max++;
     other.records_max++;
     other.idempotency_key.low++;

@@ -99,9 +99,9 @@ Test(conf_entry, more_than_16_members_are_refused)
     struct raft_conf conf = {.voters_count = RAFT_MEMBERS_MAX, .outgoing_count = 1};
     for (uint32_t i = 0; i < RAFT_MEMBERS_MAX; i++) conf.voters[i] = i + 1;
     conf.outgoing[0] = 1;
-    cr_assert(raft_conf_is_right(&conf));
+    cr_assert(raft_conf_is_valid(&conf));
     conf.outgoing[0] = RAFT_MEMBERS_MAX + 1;
-    cr_assert_not(raft_conf_is_right(&conf));
+    cr_assert_not(raft_conf_is_valid(&conf));
 }
 
 Test(conf_entry, encoding_a_wrong_one_stops_the_process, .signal = SIGABRT)

@@ -15,7 +15,7 @@ static bool accepts_entry(struct bytes source)
 
 static bool accepts_chained_entry(struct bytes source)
 {
-    return accepts_entry(source) && entry_hash_is_right(source, zero_hash);
+    return accepts_entry(source) && entry_hash_is_valid(source, zero_hash);
 }
 
 Test(entry, encoding_is_the_documented_one)
@@ -63,7 +63,7 @@ Test(entry, sealing_again_moves_it_to_another_place)
     struct buf *entry = sample_entry();
     struct entry_header header = {.group = 1, .index = 9, .term = 5, .time_us = 1};
     entry_seal(entry, zero_hash, &header);
-    cr_assert(entry_hash_is_right(buf_bytes(entry), zero_hash));
+    cr_assert(entry_hash_is_valid(buf_bytes(entry), zero_hash));
     cr_assert_eq(entry_index(entry), 9);
     buf_release(entry);
 }
@@ -83,9 +83,9 @@ Test(entry, a_time_after_which_there_are_few_is_refused)
 Test(entry, chain_hash_depends_on_the_entry_before)
 {
     struct buf *entry = sample_entry();
-    cr_assert(entry_hash_is_right(buf_bytes(entry), zero_hash));
-    cr_assert_not(entry_hash_is_right(buf_bytes(entry), (struct hash128){1, 0}));
-    cr_assert_not(entry_hash_is_right(buf_bytes(entry), (struct hash128){0, 1}));
+    cr_assert(entry_hash_is_valid(buf_bytes(entry), zero_hash));
+    cr_assert_not(entry_hash_is_valid(buf_bytes(entry), (struct hash128){1, 0}));
+    cr_assert_not(entry_hash_is_valid(buf_bytes(entry), (struct hash128){0, 1}));
     buf_release(entry);
 }
 

@@ -21,7 +21,7 @@ static bool accepts_row(struct bytes source)
     const struct fetch fetch = {.kind = FETCH_ROW, .key = bytes_of("cat")};
     struct fetch_reply reply;
     return fetch_reply_decode(source, &reply) == TL_OK && reply.err == TL_OK &&
-           fetch_is_answered(&fetch, &reply.result);
+           fetch_is_served(&fetch, &reply.result);
 }
 
 /* ---- fetch ---- */
@@ -224,18 +224,18 @@ Test(fetch_reply, a_result_has_the_form_that_was_asked_for)
     const struct fetch cow = {.kind = FETCH_ROW, .key = bytes_of("cow")};
     const struct fetch page = {.kind = FETCH_PAGE, .rows_max = 1};
     const struct fetch count = {.kind = FETCH_COUNT};
-    cr_assert(fetch_is_answered(&cat, &reply.result));
-    cr_assert_not(fetch_is_answered(&cow, &reply.result));
-    cr_assert(fetch_is_answered(&page, &reply.result));
-    cr_assert_not(fetch_is_answered(&count, &reply.result));
+    cr_assert(fetch_is_served(&cat, &reply.result));
+    cr_assert_not(fetch_is_served(&cow, &reply.result));
+    cr_assert(fetch_is_served(&page, &reply.result));
+    cr_assert_not(fetch_is_served(&count, &reply.result));
     struct fetch_result many = {.rows_count = 5};
-    cr_assert(fetch_is_answered(&count, &many));
-    cr_assert_not(fetch_is_answered(&page, &many));
-    cr_assert_not(fetch_is_answered(&cat, &many));
+    cr_assert(fetch_is_served(&count, &many));
+    cr_assert_not(fetch_is_served(&page, &many));
+    cr_assert_not(fetch_is_served(&cat, &many));
     struct fetch_result none = {.is_last = false};
-    cr_assert_not(fetch_is_answered(&page, &none), "where would the next one begin");
+    cr_assert_not(fetch_is_served(&page, &none), "where would the next one begin");
     none.is_last = true;
-    cr_assert(fetch_is_answered(&page, &none));
+    cr_assert(fetch_is_served(&page, &none));
     buf_release(frame);
 }
 
@@ -257,7 +257,7 @@ static bool accepts_record(struct bytes source)
 {
     struct fetch_reply reply;
     return fetch_reply_decode(source, &reply) == TL_OK &&
-           fetch_is_answered(&(struct fetch){.kind = FETCH_RECORD}, &reply.result);
+           fetch_is_served(&(struct fetch){.kind = FETCH_RECORD}, &reply.result);
 }
 
 Test(fetch_reply, a_record_is_read_back_and_is_the_result_of_no_other_kind)
@@ -270,7 +270,7 @@ Test(fetch_reply, a_record_is_read_back_and_is_the_result_of_no_other_kind)
     const struct fetch_record *record = &reply.result.record;
     cr_assert(record->exists && record->status == 2 && record->revision == 9);
     cr_assert(record->records_first == 4 && record->records_next == 6);
-    cr_assert_not(fetch_is_answered(&(struct fetch){.kind = FETCH_COUNT}, &reply.result));
+    cr_assert_not(fetch_is_served(&(struct fetch){.kind = FETCH_COUNT}, &reply.result));
     cr_assert(accepts_record(payload_of(frame)));
     assert_refuses_prefixes(payload_of(frame), accepts_record);
     assert_refuses_one_byte_more(payload_of(frame), accepts_record);

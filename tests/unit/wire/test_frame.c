@@ -17,7 +17,7 @@ static bool accepts_frame(struct bytes source)
         return false;
     }
     return frame_header_decode(source.data, &header) == TL_OK &&
-           frame_payload_is_right(&header, bytes_make(source.data + FRAME_HEADER_BYTES,
+           frame_payload_is_valid(&header, bytes_make(source.data + FRAME_HEADER_BYTES,
                                                       source.count - FRAME_HEADER_BYTES));
 }
 
@@ -60,14 +60,14 @@ static bool accepts_batch_head(struct bytes source)
 
 Test(frame, header_is_read_back_and_knows_its_payload)
 {
-    struct buf *frame = frame_create(FRAME_BIRTH, bytes_of("payload"));
+    struct buf *frame = frame_create(FRAME_BOOTSTRAP, bytes_of("payload"));
     struct frame_header header;
     cr_assert_eq(frame_header_decode(frame->data, &header), TL_OK);
-    cr_assert_eq(header.type, FRAME_BIRTH);
+    cr_assert_eq(header.type, FRAME_BOOTSTRAP);
     cr_assert_eq(header.payload_bytes, 7);
-    cr_assert(frame_payload_is_right(&header, payload_of(frame)));
-    cr_assert_not(frame_payload_is_right(&header, bytes_of("payloae")));
-    cr_assert_not(frame_payload_is_right(&header, bytes_of("payloa")));
+    cr_assert(frame_payload_is_valid(&header, payload_of(frame)));
+    cr_assert_not(frame_payload_is_valid(&header, bytes_of("payloae")));
+    cr_assert_not(frame_payload_is_valid(&header, bytes_of("payloa")));
     buf_release(frame);
 }
 
@@ -181,7 +181,7 @@ Test(raft_batch, messages_follow_the_head)
     struct raft_batch_head head;
     cr_assert_eq(raft_batch_head_decode(&reader, &head), TL_OK);
     cr_assert_eq(head.clock_us, 1700000000000000u);
-    cr_assert_eq(head.life, 12);
+    cr_assert_eq(head.incarnation, 12);
     cr_assert_eq(head.log_commit_age_ms, 7);
     cr_assert_eq(head.messages_count, 1);
     struct raft_message message;
@@ -195,7 +195,7 @@ Test(raft_batch, head_is_the_documented_one_and_read_back)
 {
     const struct raft_batch_head head = {
         .clock_us = 1700000000000000u,
-        .life = 12,
+        .incarnation = 12,
         .log_commit_age_ms = 7,
         .free_bytes = 3u << 30,
         .map_free_bytes = 1u << 30,
@@ -287,7 +287,7 @@ Test(snapshot_ack, is_the_documented_one_and_read_back)
     struct snapshot_ack ack;
     cr_assert_eq(snapshot_ack_decode(payload_of(frame), &ack), TL_OK);
     cr_assert_eq(ack.group, 1);
-    cr_assert_eq(ack.answer, SNAPSHOT_ANSWER_NEXT);
+    cr_assert_eq(ack.reply, SNAPSHOT_REPLY_NEXT);
     cr_assert_eq(ack.next, 700);
     cr_assert_eq(ack.id.low, 0x0102030405060708);
     cr_assert_eq(ack.id.high, 0x1112131415161718);
@@ -299,11 +299,11 @@ Test(snapshot_ack, is_the_documented_one_and_read_back)
 Test(snapshot_ack, an_unknown_answer_and_a_number_where_none_belongs_are_refused)
 {
     struct buf *frame = sample_snapshot_ack();
-    frame->data[FRAME_HEADER_BYTES + 4] = SNAPSHOT_ANSWER_BROKEN;
+    frame->data[FRAME_HEADER_BYTES + 4] = SNAPSHOT_REPLY_BROKEN;
     cr_assert_not(accepts_snapshot_ack(payload_of(frame)));
     put_u32(frame->data + FRAME_HEADER_BYTES + 8, 0);
     cr_assert(accepts_snapshot_ack(payload_of(frame)));
-    frame->data[FRAME_HEADER_BYTES + 4] = SNAPSHOT_ANSWER_BROKEN + 1;
+    frame->data[FRAME_HEADER_BYTES + 4] = SNAPSHOT_REPLY_BROKEN + 1;
     cr_assert_not(accepts_snapshot_ack(payload_of(frame)));
     buf_release(frame);
 }
@@ -509,62 +509,62 @@ Test(report, groups_are_read_back_and_have_to_end_with_the_frame)
 
 /* ---- positions ---- */
 
-static bool accepts_position(struct bytes source)
+static bool accepts_disk_state(struct bytes source)
 {
-    struct position position;
-    return position_decode(source, &position) == TL_OK;
+    struct disk_state disk_state;
+    return disk_state_decode(source, &disk_state) == TL_OK;
 }
 
-Test(position, is_the_documented_one_and_read_back)
+Test(disk_state, is_the_documented_one_and_read_back)
 {
-    struct buf *frame = sample_position();
+    struct buf *frame = sample_disk_state();
     assert_is_format_example("position", buf_bytes(frame));
-    struct position position;
-    cr_assert_eq(position_decode(payload_of(frame), &position), TL_OK);
-    cr_assert_not(position.is_refused);
-    cr_assert_eq(position.life, 12);
-    cr_assert_eq(position.groups_count, 1);
-    cr_assert_eq(position.last[0], 99);
-    cr_assert_eq(position.term[0], 2);
-    assert_refuses_prefixes(payload_of(frame), accepts_position);
-    assert_refuses_one_byte_more(payload_of(frame), accepts_position);
+    struct disk_state disk_state;
+    cr_assert_eq(disk_state_decode(payload_of(frame), &disk_state), TL_OK);
+    cr_assert_not(disk_state.is_refused);
+    cr_assert_eq(disk_state.incarnation, 12);
+    cr_assert_eq(disk_state.groups_count, 1);
+    cr_assert_eq(disk_state.last[0], 99);
+    cr_assert_eq(disk_state.term[0], 2);
+    assert_refuses_prefixes(payload_of(frame), accepts_disk_state);
+    assert_refuses_one_byte_more(payload_of(frame), accepts_disk_state);
     buf_release(frame);
 }
 
-Test(position, with_the_number_of_records_is_of_a_format_of_its_own)
+Test(disk_state, with_the_number_of_records_is_of_a_format_of_its_own)
 {
-    const struct position said = {
-        .life = 12, .records_max = 5, .groups_count = 1, .last = {99}, .term = {2}};
-    struct buf *frame = position_encode(&said);
+    const struct disk_state said = {
+        .incarnation = 12, .records_max = 5, .groups_count = 1, .last = {99}, .term = {2}};
+    struct buf *frame = disk_state_encode(&said);
     cr_assert_eq(frame->data[FRAME_HEADER_BYTES], 2);
-    struct position position;
-    cr_assert_eq(position_decode(payload_of(frame), &position), TL_OK);
-    cr_assert_eq(position.records_max, 5);
-    cr_assert_eq(position.life, 12);
-    cr_assert_eq(position.last[0], 99);
-    cr_assert_eq(position.term[0], 2);
-    assert_refuses_prefixes(payload_of(frame), accepts_position);
-    assert_refuses_one_byte_more(payload_of(frame), accepts_position);
+    struct disk_state disk_state;
+    cr_assert_eq(disk_state_decode(payload_of(frame), &disk_state), TL_OK);
+    cr_assert_eq(disk_state.records_max, 5);
+    cr_assert_eq(disk_state.incarnation, 12);
+    cr_assert_eq(disk_state.last[0], 99);
+    cr_assert_eq(disk_state.term[0], 2);
+    assert_refuses_prefixes(payload_of(frame), accepts_disk_state);
+    assert_refuses_one_byte_more(payload_of(frame), accepts_disk_state);
     frame->data[FRAME_HEADER_BYTES + 20] = 1;
-    cr_assert_not(accepts_position(payload_of(frame)), "not zero");
+    cr_assert_not(accepts_disk_state(payload_of(frame)), "not zero");
     frame->data[FRAME_HEADER_BYTES + 20] = 0;
     frame->data[FRAME_HEADER_BYTES + 16] = 0;
-    cr_assert_not(accepts_position(payload_of(frame)), "none is said by the first format");
+    cr_assert_not(accepts_disk_state(payload_of(frame)), "none is said by the first format");
     buf_release(frame);
 }
 
-Test(position, values_that_mean_nothing_are_refused)
+Test(disk_state, values_that_mean_nothing_are_refused)
 {
     const struct {
         size_t at;
         uint8_t value;
     } bad[] = {{0, 2}, {1, 2}, {2, 1}, {4, 2}, {7, 1}};
-    struct buf *frame = sample_position();
+    struct buf *frame = sample_disk_state();
     uint8_t *payload = frame->data + FRAME_HEADER_BYTES;
     for (size_t i = 0; i < TL_COUNT_OF(bad); i++) {
         uint8_t good = payload[bad[i].at];
         payload[bad[i].at] = bad[i].value;
-        cr_assert_not(accepts_position(payload_of(frame)), "byte %zu", bad[i].at);
+        cr_assert_not(accepts_disk_state(payload_of(frame)), "byte %zu", bad[i].at);
         payload[bad[i].at] = good;
     }
     buf_release(frame);

@@ -36,7 +36,7 @@ static enum tl_err add(const struct buf *frame, size_t begin, size_t end,
     frame_part_head(frame, begin, end, head);
     cr_assert_eq(frame_header_decode(head, &header), TL_OK);
     cr_assert_eq(header.type, begin == 0 ? FRAME_PART_FIRST : FRAME_PART_NEXT);
-    cr_assert(frame_payload_is_right(&header, part));
+    cr_assert(frame_payload_is_valid(&header, part));
     return reassembly_add(&reassembly, header.type, part, out_header, out_payload);
 }
 
@@ -138,7 +138,7 @@ Test(frame_parts, parts_out_of_order_are_refused)
 
 Test(frame_parts, first_part_must_begin_a_frame_that_needs_parts)
 {
-    static const enum frame_type types[] = {FRAME_HELLO, FRAME_BIRTH};
+    static const enum frame_type types[] = {FRAME_HELLO, FRAME_BOOTSTRAP};
     for (size_t i = 0; i < TL_COUNT_OF(types); i++) {
         struct buf *frame = frame_of(types[i], 1000);
         cr_assert_eq(add_bytes(FRAME_PART_FIRST, bytes_make(frame->data, 100)), TL_ERR_INVALID);

@@ -11,10 +11,10 @@ static bool accepts_genesis(struct bytes source)
     return genesis_decode(source, &genesis) == TL_OK;
 }
 
-static bool accepts_birth_note(struct bytes source)
+static bool accepts_bootstrap_message(struct bytes source)
 {
-    struct birth_note note;
-    return birth_note_decode(source, &note) == TL_OK;
+    struct bootstrap_message note;
+    return bootstrap_message_decode(source, &note) == TL_OK;
 }
 
 Test(genesis, encoding_is_the_documented_one)
@@ -53,7 +53,7 @@ Test(genesis, entry_one_of_a_group_is_the_same_on_every_node)
     cr_assert_eq(entry_index(here), 1);
     cr_assert_eq(entry_term(here), 1);
     cr_assert_eq(entry_time_us(here), sample_genesis_value.time_us);
-    cr_assert(entry_hash_is_right(buf_bytes(here), (struct hash128){0, 0}));
+    cr_assert(entry_hash_is_valid(buf_bytes(here), (struct hash128){0, 0}));
     buf_release(here);
     buf_release(there);
     buf_release(other);
@@ -174,22 +174,22 @@ Test(genesis_sharded, what_cannot_be_is_not_right)
 {
     const struct genesis good = sample_genesis_sharded_value;
     struct genesis genesis = good;
-    cr_assert(genesis_is_right(&genesis));
+    cr_assert(genesis_is_valid(&genesis));
     genesis.shards_count = 1;
-    cr_assert_not(genesis_is_right(&genesis), "both numbers");
+    cr_assert_not(genesis_is_valid(&genesis), "both numbers");
     genesis.replicas_count = 0;
-    cr_assert(genesis_is_right(&genesis));
+    cr_assert(genesis_is_valid(&genesis));
     genesis.shards_count = 2;
-    cr_assert_not(genesis_is_right(&genesis), "two shards of one member");
+    cr_assert_not(genesis_is_valid(&genesis), "two shards of one member");
     genesis = good;
     genesis.groups_count = TABLETS_COUNT;
-    cr_assert_not(genesis_is_right(&genesis), "a tablet is missing");
+    cr_assert_not(genesis_is_valid(&genesis), "a tablet is missing");
     genesis = good;
     genesis.members[1].store_id.bytes[3] = genesis.members[0].store_id.bytes[3];
-    cr_assert_not(genesis_is_right(&genesis), "replicas of two stores could have one id");
+    cr_assert_not(genesis_is_valid(&genesis), "replicas of two stores could have one id");
     genesis = good;
     genesis.members[0].store_id.bytes[3] = 0;
-    cr_assert_not(genesis_is_right(&genesis), "a replica could have the id 0");
+    cr_assert_not(genesis_is_valid(&genesis), "a replica could have the id 0");
 }
 
 Test(genesis_sharded, one_place_is_left_for_a_new_disk)
@@ -201,9 +201,9 @@ Test(genesis_sharded, one_place_is_left_for_a_new_disk)
         genesis.members[i].store_id.bytes[3] = (uint8_t)(i + 1);
     }
     genesis.members_count = SHARDED_MEMBERS_MAX;
-    cr_assert(genesis_is_right(&genesis));
+    cr_assert(genesis_is_valid(&genesis));
     genesis.members_count++;
-    cr_assert_not(genesis_is_right(&genesis));
+    cr_assert_not(genesis_is_valid(&genesis));
 }
 
 /* ---- the hash that nodes compare before they form a cluster ---- */
@@ -280,20 +280,20 @@ Test(replica_id, names_the_store_and_the_epoch_in_which_it_joined)
 
 /* ---- birth notes ---- */
 
-Test(birth_note, encoding_is_the_documented_one)
+Test(bootstrap_message, encoding_is_the_documented_one)
 {
-    struct buf *buf = sample_birth_note();
+    struct buf *buf = sample_bootstrap_message();
     assert_is_format_example("birth_note", buf_bytes(buf));
     buf_release(buf);
 }
 
-Test(birth_note, all_fields_are_read_back)
+Test(bootstrap_message, all_fields_are_read_back)
 {
-    struct buf *buf = sample_birth_note();
+    struct buf *buf = sample_bootstrap_message();
     struct buf *placement = sample_placement();
-    struct birth_note note;
-    cr_assert_eq(birth_note_decode(buf_bytes(buf), &note), TL_OK);
-    cr_assert_eq(note.word, BIRTH_WORD_MEMBER);
+    struct bootstrap_message note;
+    cr_assert_eq(bootstrap_message_decode(buf_bytes(buf), &note), TL_OK);
+    cr_assert_eq(note.word, JOIN_STATUS_MEMBER);
     cr_assert_eq(note.store_id.bytes[15], 1);
     cr_assert(store_id_equal(&note.cluster_id, &sample_genesis_value.cluster_id));
     cr_assert(
@@ -305,26 +305,26 @@ Test(birth_note, all_fields_are_read_back)
     buf_release(buf);
 }
 
-Test(birth_note, every_prefix_and_longer_source_is_refused)
+Test(bootstrap_message, every_prefix_and_longer_source_is_refused)
 {
-    struct buf *buf = sample_birth_note();
-    assert_refuses_prefixes(buf_bytes(buf), accepts_birth_note);
-    assert_refuses_one_byte_more(buf_bytes(buf), accepts_birth_note);
+    struct buf *buf = sample_bootstrap_message();
+    assert_refuses_prefixes(buf_bytes(buf), accepts_bootstrap_message);
+    assert_refuses_one_byte_more(buf_bytes(buf), accepts_bootstrap_message);
     buf_release(buf);
 }
 
-Test(birth_note, values_that_mean_nothing_are_refused)
+Test(bootstrap_message, values_that_mean_nothing_are_refused)
 {
     const struct {
         size_t at;
         uint8_t value;
-    } bad[] = {{0, 2}, {1, BIRTH_WORD_LAST + 1}, {3, 1}, {4, 1}, {8, 0}, {60, 0}, {60, 0x7f},
+    } bad[] = {{0, 2}, {1, JOIN_STATUS_LAST + 1}, {3, 1}, {4, 1}, {8, 0}, {60, 0}, {60, 0x7f},
                {70, 0}};
-    struct buf *buf = sample_birth_note();
+    struct buf *buf = sample_bootstrap_message();
     for (size_t i = 0; i < TL_COUNT_OF(bad); i++) {
         uint8_t good = buf->data[bad[i].at];
         buf->data[bad[i].at] = bad[i].value;
-        cr_assert_not(accepts_birth_note(buf_bytes(buf)), "byte %zu", bad[i].at);
+        cr_assert_not(accepts_bootstrap_message(buf_bytes(buf)), "byte %zu", bad[i].at);
         buf->data[bad[i].at] = good;
     }
     buf_release(buf);

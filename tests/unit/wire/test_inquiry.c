@@ -11,11 +11,11 @@ static bool accepts_inquiry(struct bytes source)
     return inquiry_decode(source, &inquiry) == TL_OK;
 }
 
-static bool accepts_notice(struct bytes source)
+static bool accepts_cluster_event(struct bytes source)
 {
     struct reader reader = reader_make(source);
-    struct notice notice;
-    return notice_decode(&reader, &notice) == TL_OK;
+    struct cluster_event event;
+    return cluster_event_decode(&reader, &event) == TL_OK;
 }
 
 static bool accepts_changed(struct bytes good, size_t at, uint8_t value, accepts_function accepts)
@@ -48,16 +48,16 @@ Test(inquiry, the_body_of_a_fault_is_limited)
     cr_assert_not(accepts_inquiry(bytes_make(payload, sizeof payload)));
 }
 
-Test(inquiry, a_notice_is_safe_to_print)
+Test(inquiry, an_event_is_safe_to_print)
 {
-    struct buf *notice = sample_notice();
-    struct bytes good = buf_bytes(notice);
+    struct buf *event = sample_cluster_event();
+    struct bytes good = buf_bytes(event);
     assert_is_format_example("notice", good);
-    assert_refuses_prefixes(good, accepts_notice);
-    cr_assert_not(accepts_changed(good, 7, 1, accepts_notice), "a time after the year 9999");
-    cr_assert_not(accepts_changed(good, 24, NOTICE_ERROR + 1, accepts_notice));
-    cr_assert_not(accepts_changed(good, 28, '"', accepts_notice));
-    cr_assert_not(accepts_changed(good, good.count - 1, 0x1b, accepts_notice));
-    cr_assert_not(accepts_changed(good, good.count - 1, 0xff, accepts_notice));
-    buf_release(notice);
+    assert_refuses_prefixes(good, accepts_cluster_event);
+    cr_assert_not(accepts_changed(good, 7, 1, accepts_cluster_event), "a time after the year 9999");
+    cr_assert_not(accepts_changed(good, 24, CLUSTER_EVENT_ERROR + 1, accepts_cluster_event));
+    cr_assert_not(accepts_changed(good, 28, '"', accepts_cluster_event));
+    cr_assert_not(accepts_changed(good, good.count - 1, 0x1b, accepts_cluster_event));
+    cr_assert_not(accepts_changed(good, good.count - 1, 0xff, accepts_cluster_event));
+    buf_release(event);
 }

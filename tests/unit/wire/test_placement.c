@@ -73,7 +73,7 @@ Test(placement, genesis_makes_voters_of_all)
     cr_assert_eq(placement.members_count, 2);
     cr_assert_eq(placement.members[0].role, MEMBER_VOTER);
     cr_assert_eq(placement.members[1].role, MEMBER_VOTER);
-    cr_assert(placement_is_right(&placement));
+    cr_assert(placement_is_valid(&placement));
 }
 
 static void start_over(void)
@@ -85,26 +85,26 @@ Test(placement, what_cannot_be_is_not_right)
 {
     start_over();
     placement.members[1].member.store_id = placement.members[0].member.store_id;
-    cr_assert_not(placement_is_right(&placement), "a store twice");
+    cr_assert_not(placement_is_valid(&placement), "a store twice");
     start_over();
     memcpy(placement.members[1].member.address, "a:8080", 7);
-    cr_assert_not(placement_is_right(&placement), "an address with two peer addresses");
+    cr_assert_not(placement_is_valid(&placement), "an address with two peer addresses");
     memcpy(placement.members[1].member.peer_address, "a:9080", 7);
-    cr_assert_not(placement_is_right(&placement), "two voters of one address");
+    cr_assert_not(placement_is_valid(&placement), "two voters of one address");
     placement.members[1].role = MEMBER_LEARNER;
-    cr_assert(placement_is_right(&placement));
+    cr_assert(placement_is_valid(&placement));
     start_over();
     placement.removed[placement.removed_count++] = 2;
-    cr_assert_not(placement_is_right(&placement), "a removed member");
+    cr_assert_not(placement_is_valid(&placement), "a removed member");
     start_over();
     placement.members[0].role = placement.members[1].role = MEMBER_LEAVING;
-    cr_assert_not(placement_is_right(&placement), "no voter");
+    cr_assert_not(placement_is_valid(&placement), "no voter");
     start_over();
     placement.members[0].role = (enum member_role)4;
-    cr_assert_not(placement_is_right(&placement), "an unknown role");
+    cr_assert_not(placement_is_valid(&placement), "an unknown role");
     start_over();
     placement.members_count = 0;
-    cr_assert_not(placement_is_right(&placement), "no member");
+    cr_assert_not(placement_is_valid(&placement), "no member");
 }
 
 Test(placement, encoding_what_is_not_right_stops_the_process, .signal = SIGABRT)
@@ -156,42 +156,42 @@ static struct tablet *start_sharded(void)
 Test(placement_sharded, a_tablet_refers_to_what_there_is)
 {
     start_sharded()->shard = 3;
-    cr_assert_not(placement_is_right(&placement), "an unknown shard");
+    cr_assert_not(placement_is_valid(&placement), "an unknown shard");
     start_sharded()->replicas[1].store = 0x3000003;
-    cr_assert_not(placement_is_right(&placement), "an unknown store");
+    cr_assert_not(placement_is_valid(&placement), "an unknown store");
     struct tablet *last = start_sharded();
     last->replicas[0] = last->replicas[1];
-    cr_assert_not(placement_is_right(&placement), "a store twice");
+    cr_assert_not(placement_is_valid(&placement), "a store twice");
     start_sharded()->replicas[1].joined = 6;
-    cr_assert_not(placement_is_right(&placement), "a replica of the future");
+    cr_assert_not(placement_is_valid(&placement), "a replica of the future");
     start_sharded()->replicas[0].left = 6;
-    cr_assert_not(placement_is_right(&placement), "taken away in the future");
+    cr_assert_not(placement_is_valid(&placement), "taken away in the future");
     start_sharded()->replicas[0].joined = 4;
-    cr_assert_not(placement_is_right(&placement), "taken away as it came");
+    cr_assert_not(placement_is_valid(&placement), "taken away as it came");
     start_sharded()->replicas[1].left = 5;
-    cr_assert_not(placement_is_right(&placement), "no wanted replica");
+    cr_assert_not(placement_is_valid(&placement), "no wanted replica");
     start_sharded()->replicas_count = 0;
-    cr_assert_not(placement_is_right(&placement), "no replica");
+    cr_assert_not(placement_is_valid(&placement), "no replica");
 }
 
 Test(placement_sharded, shards_are_what_there_is)
 {
     (void)start_sharded();
-    cr_assert(placement_is_right(&placement));
+    cr_assert(placement_is_valid(&placement));
     placement.members[0].shard = 3;
-    cr_assert_not(placement_is_right(&placement), "a member of an unknown shard");
+    cr_assert_not(placement_is_valid(&placement), "a member of an unknown shard");
     placement.members[0].shard = 0;
-    cr_assert(placement_is_right(&placement));
+    cr_assert(placement_is_valid(&placement));
     placement.shards |= 1;
-    cr_assert_not(placement_is_right(&placement), "there is no shard 0");
+    cr_assert_not(placement_is_valid(&placement), "there is no shard 0");
     placement.shards = UINT32_MAX - 1;
-    cr_assert_not(placement_is_right(&placement), "nor more than 24");
+    cr_assert_not(placement_is_valid(&placement), "nor more than 24");
     start_over();
     placement.shards = 2;
-    cr_assert_not(placement_is_right(&placement), "a shard without shards");
+    cr_assert_not(placement_is_valid(&placement), "a shard without shards");
     start_over();
     placement.members[0].shard = 1;
-    cr_assert_not(placement_is_right(&placement), "a member of a shard without shards");
+    cr_assert_not(placement_is_valid(&placement), "a member of a shard without shards");
 }
 
 /* All members, with the longest addresses, are in the list of each tablet. */
@@ -230,7 +230,7 @@ Test(placement_sharded, the_largest_is_within_its_limit)
     cr_assert_leq(buf->count, PLACEMENT_BYTES_MAX);
     buf_release(buf);
     placement.tablets[3].replicas[TABLET_REPLICAS_MAX].left = 0;
-    cr_assert_not(placement_is_right(&placement), "more wanted replicas than a tablet has");
+    cr_assert_not(placement_is_valid(&placement), "more wanted replicas than a tablet has");
 }
 
 Test(placement_sharded, a_tablet_begins_with_its_configuration)
@@ -242,7 +242,7 @@ Test(placement_sharded, a_tablet_begins_with_its_configuration)
     cr_assert_eq(entry_type_of(entry), ENTRY_CONF);
     cr_assert_eq(entry_index(entry), 1);
     cr_assert_eq(entry_time_us(entry), sample_genesis_sharded_value.time_us);
-    cr_assert(entry_hash_is_right(buf_bytes(entry), (struct hash128){0, 0}));
+    cr_assert(entry_hash_is_valid(buf_bytes(entry), (struct hash128){0, 0}));
     struct raft_conf conf;
     cr_assert_eq(conf_payload_decode(entry_payload(entry), &conf), TL_OK);
     cr_assert_eq(conf.voters_count, 1);

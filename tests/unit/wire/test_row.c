@@ -8,7 +8,7 @@
 static bool accepts_row(struct bytes source)
 {
     struct row_header header;
-    return row_decode(source, true, &header) == TL_OK && row_value_is_right(source, &header);
+    return row_decode(source, true, &header) == TL_OK && row_value_is_valid(source, &header);
 }
 
 static bool accepts_record(struct bytes source)

@@ -22,7 +22,7 @@ static const sample_function samples[] = {
     sample_queue_item,
     sample_group_state,
     sample_genesis,
-    sample_birth_note,
+    sample_bootstrap_message,
     sample_hello,
     sample_raft_batch,
     sample_forward,
@@ -44,7 +44,7 @@ static const sample_function samples[] = {
     sample_fetch_page,
     sample_fetch_reply,
     sample_inquiry,
-    sample_notice,
+    sample_cluster_event,
 };
 
 /* From an allocation of its own size, so that a sanitizer sees a read past the end. */

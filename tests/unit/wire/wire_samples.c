@@ -9,10 +9,7 @@
 #include <stdlib.h>
 
 #define TIME_US 1700000000000000u
-#define FIELD(text)                               \
-    {                                             \
-        (const uint8_t *)(text), sizeof(text) - 1 \
-    }
+#define FIELD(text) {(const uint8_t *)(text), sizeof(text) - 1}
 
 const struct command sample_command_value = {
     .type = COMMAND_PUT,
@@ -23,7 +20,7 @@ const struct command sample_command_value = {
     .idempotency_key = {0x1111111111111111u, 0x2222222222222222u},
     .by = -1,
     .origin = 0x0807060504030201u,
-    .token_us = TIME_US - 1,
+    .causal_token_us = TIME_US - 1,
     .value_bytes_max = 1048576,
     .records_max = 262144,
     .key = FIELD("stone"),
@@ -88,12 +85,7 @@ const struct group_state sample_group_state_value = {
     .records_next = 18,
 };
 
-#define CLUSTER_ID                                                \
-    {                                                             \
-        {                                                         \
-            1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16 \
-        }                                                         \
-    }
+#define CLUSTER_ID {{1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16}}
 #define STORE_ID(n)                                        \
     {                                                      \
         {                                                  \
@@ -320,11 +312,11 @@ struct buf *sample_placement_sharded(void)
     return placement_encode(&placement);
 }
 
-struct buf *sample_birth_note(void)
+struct buf *sample_bootstrap_message(void)
 {
     struct buf *placement = sample_placement();
-    const struct birth_note note = {
-        .word = BIRTH_WORD_MEMBER,
+    const struct bootstrap_message note = {
+        .word = JOIN_STATUS_MEMBER,
         .store_id = STORE_ID(1),
         .cluster_id = CLUSTER_ID,
         .view_hash = {0x5555555555555555u, 0x6666666666666666u},
@@ -332,7 +324,7 @@ struct buf *sample_birth_note(void)
         .peer_address = "a:9080",
         .placement = buf_bytes(placement),
     };
-    struct buf *buf = birth_note_encode(&note);
+    struct buf *buf = bootstrap_message_encode(&note);
     buf_release(placement);
     return buf;
 }
@@ -361,24 +353,24 @@ struct buf *sample_inquiry(void)
     return inquiry_encode(&inquiry);
 }
 
-struct buf *sample_notice(void)
+struct buf *sample_cluster_event(void)
 {
-    const struct notice notice = {
+    const struct cluster_event event = {
         .time_ms = 1700000000000,
         .key = 7,
         .window_ms = 6000,
-        .group = NOTICE_NO_GROUP,
-        .level = NOTICE_WARNING,
+        .group = CLUSTER_EVENT_NO_GROUP,
+        .level = CLUSTER_EVENT_WARNING,
         .kind = bytes_of("member_down"),
         .text = bytes_of("a:1 stopped responding."),
     };
-    return notice_encode(&notice);
+    return cluster_event_encode(&event);
 }
 
 struct buf *sample_raft_batch(void)
 {
     const struct raft_batch_head head = {
-        .clock_us = TIME_US, .life = 12, .log_commit_age_ms = 7, .messages_count = 1};
+        .clock_us = TIME_US, .incarnation = 12, .log_commit_age_ms = 7, .messages_count = 1};
     struct buf *message = sample_raft_message();
     struct buf *frame = buf_create(FRAME_HEADER_BYTES + RAFT_BATCH_HEAD_BYTES + message->count);
     raft_batch_head_encode(&head, frame->data + FRAME_HEADER_BYTES);
@@ -399,10 +391,11 @@ struct buf *sample_forward(void)
     return frame;
 }
 
-struct buf *sample_position(void)
+struct buf *sample_disk_state(void)
 {
-    const struct position position = {.life = 12, .groups_count = 1, .last = {99}, .term = {2}};
-    return position_encode(&position);
+    const struct disk_state disk_state = {
+        .incarnation = 12, .groups_count = 1, .last = {99}, .term = {2}};
+    return disk_state_encode(&disk_state);
 }
 
 struct buf *sample_forward_reply(void)
@@ -483,7 +476,7 @@ struct buf *sample_leader_transfer_reply(void)
 struct buf *sample_snapshot_ack(void)
 {
     const struct snapshot_ack ack = {.group = 1,
-                                     .answer = SNAPSHOT_ANSWER_NEXT,
+                                     .reply = SNAPSHOT_REPLY_NEXT,
                                      .next = 700,
                                      .id = {.low = 0x0102030405060708, .high = 0x1112131415161718}};
     return snapshot_ack_encode(&ack);

@@ -29,17 +29,17 @@ struct buf *sample_queue_item(void);
 struct buf *sample_group_state(void);
 struct buf *sample_genesis(void); /* payload only */
 struct buf *sample_conf(void);    /* payload only */
-struct buf *sample_birth_note(void);
+struct buf *sample_bootstrap_message(void);
 struct buf *sample_placement(void);
 struct buf *sample_genesis_sharded(void); /* payload only */
 struct buf *sample_placement_sharded(void);
 struct buf *sample_inquiry(void);
-struct buf *sample_notice(void);
+struct buf *sample_cluster_event(void);
 struct buf *sample_hello(void); /* a frame, as the next ones */
 struct buf *sample_raft_batch(void);
 struct buf *sample_forward(void);
 struct buf *sample_forward_reply(void);
-struct buf *sample_position(void);
+struct buf *sample_disk_state(void);
 struct buf *sample_report(void);
 struct buf *sample_leader_transfer(void);
 struct buf *sample_leader_transfer_reply(void);

@@ -6,7 +6,7 @@
 
 #include "node_cluster.h"
 
-TestSuite(node_birth, .timeout = 600);
+TestSuite(node_bootstrap, .timeout = 600);
 
 static const char *waits_for(struct site *site)
 {
@@ -22,7 +22,7 @@ static bool is_in_cluster(struct site *site)
     return status.members_count > 0;
 }
 
-Test(node_birth, view_of_one_forms_at_once)
+Test(node_bootstrap, view_of_one_forms_at_once)
 {
     struct cluster *cluster = cluster_create(1);
     site_start(&cluster->sites[0]);
@@ -64,7 +64,7 @@ static void form_in_order(const uint32_t order[CLUSTER_NODES])
     cluster_destroy(cluster);
 }
 
-Test(node_birth, forms_in_every_start_order)
+Test(node_bootstrap, forms_in_every_start_order)
 {
     static const uint32_t orders[][CLUSTER_NODES] = {
         {0, 1, 2}, {0, 2, 1}, {1, 0, 2}, {1, 2, 0}, {2, 0, 1}, {2, 1, 0},
@@ -72,7 +72,7 @@ Test(node_birth, forms_in_every_start_order)
     for (uint32_t i = 0; i < TL_COUNT_OF(orders); i++) form_in_order(orders[i]);
 }
 
-Test(node_birth, another_view_is_not_formed_with)
+Test(node_bootstrap, another_view_is_not_formed_with)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
     struct member swapped[CLUSTER_NODES];
@@ -89,31 +89,31 @@ Test(node_birth, another_view_is_not_formed_with)
     cluster_destroy(cluster);
 }
 
-Test(node_birth, two_addresses_of_one_store_are_not_formed_with)
+Test(node_bootstrap, two_addresses_of_one_store_are_not_formed_with)
 {
     struct cluster *cluster = cluster_create(2);
     site_start_all(cluster);
     struct site *site = &cluster->sites[0];
-    struct birth_note note = {.store_id = {{0}}};
+    struct bootstrap_message note = {.store_id = {{0}}};
     struct node_status status;
     node_get_status(site->node, &status);
     note.store_id = status.store_id;
     snprintf(note.address, sizeof note.address, "%s", cluster->sites[1].address);
     snprintf(note.peer_address, sizeof note.peer_address, "%s", cluster->sites[1].peer_address);
-    struct buf *own = node_on_birth(site->node, bytes_make(NULL, 0));
+    struct buf *own = node_on_bootstrap(site->node, bytes_make(NULL, 0));
     cr_assert_null(own, "garbage is not answered");
-    struct buf *question = birth_note_encode(&note);
-    own = node_on_birth(site->node, buf_bytes(question));
-    struct birth_note answer;
+    struct buf *question = bootstrap_message_encode(&note);
+    own = node_on_bootstrap(site->node, buf_bytes(question));
+    struct bootstrap_message reply;
     struct bytes payload =
         bytes_make(own->data + FRAME_HEADER_BYTES, own->count - FRAME_HEADER_BYTES);
-    cr_assert_eq(birth_note_decode(payload, &answer), TL_OK);
-    snprintf(answer.address, sizeof answer.address, "%s", cluster->sites[1].address);
-    struct buf *reply = birth_note_encode(&answer);
+    cr_assert_eq(bootstrap_message_decode(payload, &reply), TL_OK);
+    snprintf(reply.address, sizeof reply.address, "%s", cluster->sites[1].address);
+    struct buf *reply = bootstrap_message_encode(&reply);
     struct bytes reply_bytes = buf_bytes(reply);
     for (uint32_t i = 0; i < 3; i++) {
         node_turn(site->node);
-        node_on_birth_reply(site->node, cluster->sites[1].peer_address, &reply_bytes);
+        node_on_bootstrap_reply(site->node, cluster->sites[1].peer_address, &reply_bytes);
         node_turn(site->node);
         cluster->now_ns += CLUSTER_S;
     }
@@ -125,7 +125,7 @@ Test(node_birth, two_addresses_of_one_store_are_not_formed_with)
     cluster_destroy(cluster);
 }
 
-Test(node_birth, node_with_data_ignores_the_view)
+Test(node_bootstrap, node_with_data_ignores_the_view)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
     cluster_form(cluster);
@@ -146,7 +146,7 @@ Test(node_birth, node_with_data_ignores_the_view)
     cluster_destroy(cluster);
 }
 
-Test(node_birth, emptied_disk_is_not_taken_for_the_member_it_was)
+Test(node_bootstrap, emptied_disk_is_not_taken_for_the_member_it_was)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
     cluster_form(cluster);
@@ -166,7 +166,7 @@ Test(node_birth, emptied_disk_is_not_taken_for_the_member_it_was)
 }
 
 /* All disks except that of the first address are lost. The others must not form a new cluster. */
-Test(node_birth, no_second_cluster_while_one_member_lives)
+Test(node_bootstrap, no_second_cluster_while_one_member_lives)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
     cluster_form(cluster);
@@ -181,7 +181,7 @@ Test(node_birth, no_second_cluster_while_one_member_lives)
     cluster_destroy(cluster);
 }
 
-Test(node_birth, genesis_is_offered_only_once_it_is_durable)
+Test(node_bootstrap, genesis_is_offered_only_once_it_is_durable)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
     cluster->sites[0].holds_log = true;
@@ -197,7 +197,7 @@ Test(node_birth, genesis_is_offered_only_once_it_is_durable)
     cluster_destroy(cluster);
 }
 
-Test(node_birth, follower_that_dies_before_it_wrote_the_genesis_takes_it_again)
+Test(node_bootstrap, follower_that_dies_before_it_wrote_the_genesis_takes_it_again)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
     cluster->sites[1].holds_log = true;
@@ -213,7 +213,7 @@ Test(node_birth, follower_that_dies_before_it_wrote_the_genesis_takes_it_again)
 }
 
 /* A genesis that lists this store with another address shows that the directory is a copy. */
-Test(node_birth, genesis_under_another_address_is_not_taken)
+Test(node_bootstrap, genesis_under_another_address_is_not_taken)
 {
     struct cluster *cluster = cluster_create(2);
     struct site *site = &cluster->sites[0];
@@ -229,17 +229,17 @@ Test(node_birth, genesis_under_another_address_is_not_taken)
     static struct placement placement;
     placement_from_genesis(&placement, &genesis);
     struct buf *encoded = placement_encode(&placement);
-    struct birth_note note = {.store_id = {{9}}, .cluster_id = genesis.cluster_id};
+    struct bootstrap_message note = {.store_id = {{9}}, .cluster_id = genesis.cluster_id};
     snprintf(note.address, sizeof note.address, "%s", cluster->sites[1].address);
     snprintf(note.peer_address, sizeof note.peer_address, "%s", cluster->sites[1].peer_address);
     note.placement = buf_bytes(encoded);
-    struct buf *reply = birth_note_encode(&note);
+    struct buf *reply = bootstrap_message_encode(&note);
     struct bytes reply_bytes = buf_bytes(reply);
-    node_on_birth_reply(site->node, cluster->sites[1].peer_address, &reply_bytes);
+    node_on_bootstrap_reply(site->node, cluster->sites[1].peer_address, &reply_bytes);
     cr_assert_not_null(strstr(waits_for(site), "has a cluster"), "%s", waits_for(site));
     cluster->now_ns += CLUSTER_S;
     node_turn(site->node); /* asks to be added */
-    node_on_birth_reply(site->node, cluster->sites[1].peer_address, &reply_bytes);
+    node_on_bootstrap_reply(site->node, cluster->sites[1].peer_address, &reply_bytes);
     cr_assert_eq(site->batches_count, 0);
     cr_assert_not_null(strstr(waits_for(site), "knows this store by another address"));
     buf_release(reply);
@@ -247,7 +247,7 @@ Test(node_birth, genesis_under_another_address_is_not_taken)
     cluster_destroy(cluster);
 }
 
-Test(node_birth, bad_views_are_refused_at_open)
+Test(node_bootstrap, bad_views_are_refused_at_open)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
     struct member view[CLUSTER_NODES];
@@ -263,24 +263,24 @@ Test(node_birth, bad_views_are_refused_at_open)
     cluster_destroy(cluster);
 }
 
-Test(node_birth, an_invalid_view_in_the_options_stops_the_unborn_alone)
+Test(node_bootstrap, an_invalid_view_in_the_options_stops_the_unborn_alone)
 {
     struct cluster *cluster = cluster_create(1);
     struct site *site = &cluster->sites[0];
-    site->options.birth_refusal = "the view is nonsense";
+    site->options.bootstrap_refusal = "the view is nonsense";
     cr_assert_eq(site_try_start(site), TL_ERR_INVALID);
     cr_assert_str_eq(site->fault.reason, "the view is nonsense");
-    site->options.birth_refusal = NULL;
+    site->options.bootstrap_refusal = NULL;
     cluster_form(cluster);
     site_kill(site);
-    site->options.birth_refusal = "the view is nonsense";
+    site->options.bootstrap_refusal = "the view is nonsense";
     site->options.view = cluster->sites[1].options.view + 1; /* and not its own */
     cr_assert_eq(site_try_start(site), TL_OK);
     cr_assert(cluster_run(cluster, 5 * CLUSTER_S, cluster_is_ready, cluster));
     cluster_destroy(cluster);
 }
 
-Test(node_birth, a_member_is_where_its_peers_look_for_it_whatever_its_options_say)
+Test(node_bootstrap, a_member_is_where_its_peers_look_for_it_whatever_its_options_say)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
     cluster_form(cluster);
@@ -336,7 +336,7 @@ static void expect_none_is_joined(struct cluster *cluster)
     }
 }
 
-Test(node_birth, view_of_two_clusters_joins_none)
+Test(node_bootstrap, view_of_two_clusters_joins_none)
 {
     struct member view[3];
     struct cluster *cluster = two_clusters(view);
@@ -354,7 +354,7 @@ Test(node_birth, view_of_two_clusters_joins_none)
 }
 
 /* The second one answers while the first is about to be asked. */
-Test(node_birth, view_of_two_clusters_joins_none_though_one_answers_late)
+Test(node_bootstrap, view_of_two_clusters_joins_none_though_one_answers_late)
 {
     struct member view[3];
     struct cluster *cluster = two_clusters(view);
@@ -368,7 +368,7 @@ Test(node_birth, view_of_two_clusters_joins_none_though_one_answers_late)
     cluster_destroy(cluster);
 }
 
-Test(node_birth, silent_address_of_the_view_keeps_no_store_out)
+Test(node_bootstrap, silent_address_of_the_view_keeps_no_store_out)
 {
     struct member view[3];
     struct cluster *cluster = two_clusters(view);

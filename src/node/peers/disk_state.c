@@ -1,4 +1,4 @@
-/* position.c - detects members whose disk was restored from an old copy.
+/* disk_state.c - detects members whose disk was restored from an old copy.
  *
  * Such a disk has lost votes and acknowledgements on which the others rely. It has the same store
  * id as before, unlike an emptied disk, so the id does not reveal it. Therefore each process sends
@@ -23,62 +23,62 @@
 
 #include "peers.h"
 
-static void send(struct node *node, raft_id peer, const struct position *position)
+static void send(struct node *node, raft_id peer, const struct disk_state *disk_state)
 {
     node->metrics.frames_sent_count++;
-    struct buf *frame = position_encode(position);
+    struct buf *frame = disk_state_encode(disk_state);
     /* A position that is lost with its connection is sent again on the next one. It is sent in the
      * same way as votes, so that they cannot overtake it. */
     (void)node->io.send_urgent(node->io.context, peer, frame);
 }
 
-void node_position_peer_up(struct node *node, struct node_peer *peer, enum peer_class class)
+void node_disk_state_peer_up(struct node *node, struct node_peer *peer, enum peer_class class)
 {
     if (node->groups_count == 0 || class != PEER_CLASS_RAFT) return;
-    struct position position = {
-        .life = node->life,
+    struct disk_state disk_state = {
+        .incarnation = node->incarnation,
         .records_max = node->options.idempotency_records,
         .has_replicas = node_is_sharded(node),
     };
     for (uint32_t i = 0; i < node->routes_count; i++) {
         const struct node_group *group = node->groups[i];
         bool is_held = group->raft != NULL;
-        if (!is_held && !position.has_replicas) continue;
+        if (!is_held && !disk_state.has_replicas) continue;
         TL_ASSERT(group->id < NODE_GROUPS_MAX);
-        position.groups_count = TL_MAX(position.groups_count, group->id + 1);
-        position.last[group->id] = group->log.start_last_index;
-        position.term[group->id] = group->log.start_term;
-        position.replicas[group->id] = (struct position_replica){
+        disk_state.groups_count = TL_MAX(disk_state.groups_count, group->id + 1);
+        disk_state.last[group->id] = group->log.start_last_index;
+        disk_state.term[group->id] = group->log.start_term;
+        disk_state.replicas[group->id] = (struct disk_state_replica){
             .is_held = is_held,
             .joined = group->replica.joined,
             .has_destroyed = group->replica.past.has_destroyed,
             .destroyed = group->replica.past.destroyed,
         };
     }
-    send(node, peer->id, &position);
+    send(node, peer->id, &disk_state);
 }
 
 static void promises_check(const struct node_peer *peer)
 {
-    TL_ASSERT(peer->promises_count <= NODE_LIVES_MAX);
+    TL_ASSERT(peer->promises_count <= NODE_INCARNATIONS_MAX);
     for (uint32_t i = 1; i < peer->promises_count; i++) {
-        TL_ASSERT(peer->promises[i].life != peer->promises[i - 1].life);
+        TL_ASSERT(peer->promises[i].incarnation != peer->promises[i - 1].incarnation);
     }
 }
 
 /* Returns the promises of this process, and makes them the newest. If there are too many processes,
  * those of the oldest are deleted. They cannot be merged with others, because a position must not
  * be compared with promises of its own process. */
-static struct node_promises *promises_of(struct node_peer *peer, uint64_t life)
+static struct node_promises *promises_of(struct node_peer *peer, uint64_t incarnation)
 {
     struct node_promises *all = peer->promises;
     uint32_t at = peer->promises_count;
-    while (at > 0 && all[at - 1].life != life) at--;
+    while (at > 0 && all[at - 1].incarnation != incarnation) at--;
     if (at > 0 && at == peer->promises_count) return &all[at - 1];
-    struct node_promises found = {.life = life};
+    struct node_promises found = {.incarnation = incarnation};
     if (at > 0) {
         found = all[at - 1];
-    } else if (peer->promises_count < NODE_LIVES_MAX) {
+    } else if (peer->promises_count < NODE_INCARNATIONS_MAX) {
         at = ++peer->promises_count;
     } else {
         at = 1;
@@ -87,13 +87,14 @@ static struct node_promises *promises_of(struct node_peer *peer, uint64_t life)
     TL_ASSERT(at <= peer->promises_count);
     memmove(&all[at - 1], &all[at], (peer->promises_count - at) * sizeof all[0]);
     all[peer->promises_count - 1] = found;
-    TL_ASSERT(found.life == life);
+    TL_ASSERT(found.incarnation == incarnation);
     return &all[peer->promises_count - 1];
 }
 
 /* Only messages that are sent after the term, and the acknowledged entries, are durable contain
  * promises. */
-void node_position_note(struct node_peer *peer, uint64_t life, const struct raft_message *message)
+void node_disk_state_note(struct node_peer *peer, uint64_t incarnation,
+                          const struct raft_message *message)
 {
     bool is_ack = message->type == RAFT_APPEND_REPLY && message->reject == RAFT_REJECT_NONE;
     bool is_vote = message->type == RAFT_VOTE_REPLY && message->granted;
@@ -101,7 +102,7 @@ void node_position_note(struct node_peer *peer, uint64_t life, const struct raft
     if (!is_ack && !is_vote && !is_own_term) return;
     TL_ASSERT(message->group < NODE_GROUPS_MAX);
     if (TL_MAX(message->term, message->index) > RAFT_NUMBER_MAX) return; /* ignored by the core */
-    struct node_promises *promises = promises_of(peer, life);
+    struct node_promises *promises = promises_of(peer, incarnation);
     raft_term *term = &promises->term[message->group];
     raft_index *index = &promises->index[message->group];
     if (promises->replica[message->group] != message->from) { /* the previous one was destroyed */
@@ -116,32 +117,32 @@ void node_position_note(struct node_peer *peer, uint64_t life, const struct raft
 
 /* Whether that replica, or a later one, was destroyed by its store. The ids of a store's replicas
  * rise, modulo their range. */
-static bool is_destroyed(raft_id store, raft_id replica, const struct position_replica *known)
+static bool is_destroyed(raft_id store, raft_id replica, const struct disk_state_replica *known)
 {
     const uint64_t range = UINT64_C(1) << RAFT_ID_REPLICA_BITS;
     if (!known->has_destroyed) return false;
     return (raft_id_of_replica(store, known->destroyed) - replica) % range < range / 2;
 }
 
-static bool lacks_replica(raft_id store, raft_id replica, const struct position_replica *known)
+static bool lacks_replica(raft_id store, raft_id replica, const struct disk_state_replica *known)
 {
     return !known->is_held || raft_id_of_replica(store, known->joined) != replica;
 }
 
 static bool breaks(const struct node_peer *peer, const struct node_promises *promises,
-                   const struct position *position)
+                   const struct disk_state *disk_state)
 {
     for (raft_group id = 0; id < NODE_GROUPS_MAX; id++) {
-        if (position->has_replicas && promises->term[id] > 0) {
-            const struct position_replica *known = &position->replicas[id];
+        if (disk_state->has_replicas && promises->term[id] > 0) {
+            const struct disk_state_replica *known = &disk_state->replicas[id];
             raft_id replica = promises->replica[id];
             if (is_destroyed(peer->id, replica, known)) continue;
             if (lacks_replica(peer->id, replica, known)) return true;
         }
-        if (id >= position->groups_count) continue;
-        bool has_less =
-            position->term[id] == promises->term[id] && position->last[id] < promises->index[id];
-        if (position->term[id] < promises->term[id] || has_less) return true;
+        if (id >= disk_state->groups_count) continue;
+        bool has_less = disk_state->term[id] == promises->term[id] &&
+                        disk_state->last[id] < promises->index[id];
+        if (disk_state->term[id] < promises->term[id] || has_less) return true;
     }
     return false;
 }
@@ -157,10 +158,11 @@ static void mark_refused(struct node *node)
     }
 }
 
-bool node_position_admits(const struct node *node, const struct node_peer *peer, uint64_t life)
+bool node_disk_state_admits(const struct node *node, const struct node_peer *peer,
+                            uint64_t incarnation)
 {
     TL_ASSERT(peer->id != node->self);
-    return life != peer->refused_life && life == peer->judged_life;
+    return incarnation != peer->refused_incarnation && incarnation == peer->judged_incarnation;
 }
 
 /* All replicas evict records by the number in the entry. With the number of the receiving node, a
@@ -177,31 +179,31 @@ void node_stamp_records(const struct node *node, struct buf *entry, const struct
     if (records_max != said) command_set_records_max(entry, records_max);
 }
 
-enum tl_err node_on_position(struct node *node, struct node_peer *peer, struct bytes payload,
-                             bool *out_is_refused)
+enum tl_err node_on_disk_state(struct node *node, struct node_peer *peer, struct bytes payload,
+                               bool *out_is_refused)
 {
     TL_ASSERT(peer->id != node->self);
     promises_check(peer);
-    struct position position;
-    enum tl_err err = position_decode(payload, &position);
+    struct disk_state disk_state;
+    enum tl_err err = disk_state_decode(payload, &disk_state);
     if (err != TL_OK) return err;
-    *out_is_refused = position.is_refused && position.life == node->life;
+    *out_is_refused = disk_state.is_refused && disk_state.incarnation == node->incarnation;
     if (*out_is_refused) mark_refused(node);
-    if (position.is_refused) return TL_OK; /* by this process, or an earlier one */
+    if (disk_state.is_refused) return TL_OK; /* by this process, or an earlier one */
     bool is_old_copy = false;
     for (uint32_t i = 0; i < peer->promises_count; i++) {
         const struct node_promises *promises = &peer->promises[i];
-        is_old_copy =
-            is_old_copy || (promises->life != position.life && breaks(peer, promises, &position));
+        is_old_copy = is_old_copy || (promises->incarnation != disk_state.incarnation &&
+                                      breaks(peer, promises, &disk_state));
     }
     if (!is_old_copy) {
-        peer->judged_life = position.life;
-        peer->records_max = position.records_max;
+        peer->judged_incarnation = disk_state.incarnation;
+        peer->records_max = disk_state.records_max;
         return TL_OK;
     }
-    peer->refused_life = position.life;
+    peer->refused_incarnation = disk_state.incarnation;
     node_log(node, LOG_LEVEL_ERROR, "old_copy_refused", "address=%s", peer->member.address);
-    position.is_refused = true;
-    send(node, peer->id, &position);
+    disk_state.is_refused = true;
+    send(node, peer->id, &disk_state);
     return TL_OK;
 }

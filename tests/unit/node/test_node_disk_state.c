@@ -5,7 +5,7 @@
 #include "node_cluster.h"
 #include "trilith/wire/frame.h"
 
-#define LIFE 777u /* of a process that the cluster does not have */
+#define INCARNATION 777u /* of a process that the cluster does not have */
 
 /* A member that receives only the messages of the test. */
 struct scene {
@@ -39,14 +39,15 @@ static void connect(const struct scene *scene)
 }
 
 /* A heartbeat of a leader of this term. */
-static void hear(const struct scene *scene, uint64_t life, raft_term term)
+static void hear(const struct scene *scene, uint64_t incarnation, raft_term term)
 {
     const struct raft_message message = {.type = RAFT_HEARTBEAT,
                                          .group = NODE_DATA_GROUP,
                                          .from = scene->peer,
                                          .to = scene->site->id,
                                          .term = term};
-    const struct raft_batch_head head = {.clock_us = 1, .life = life, .messages_count = 1};
+    const struct raft_batch_head head = {
+        .clock_us = 1, .incarnation = incarnation, .messages_count = 1};
     struct buf *payload = buf_create(RAFT_BATCH_HEAD_BYTES + raft_message_bytes(&message));
     raft_batch_head_encode(&head, payload->data);
     payload->count = RAFT_BATCH_HEAD_BYTES;
@@ -56,17 +57,18 @@ static void hear(const struct scene *scene, uint64_t life, raft_term term)
     buf_release(payload);
 }
 
-static void say_position(const struct scene *scene, uint64_t life, raft_index last, raft_term term)
+static void say_disk_state(const struct scene *scene, uint64_t incarnation, raft_index last,
+                           raft_term term)
 {
-    struct position position = {.life = life, .groups_count = 2};
-    for (uint32_t i = 0; i < position.groups_count; i++) {
-        position.last[i] = last;
-        position.term[i] = term;
+    struct disk_state disk_state = {.incarnation = incarnation, .groups_count = 2};
+    for (uint32_t i = 0; i < disk_state.groups_count; i++) {
+        disk_state.last[i] = last;
+        disk_state.term[i] = term;
     }
-    struct buf *frame = position_encode(&position);
+    struct buf *frame = disk_state_encode(&disk_state);
     struct bytes payload =
         bytes_make(frame->data + FRAME_HEADER_BYTES, frame->count - FRAME_HEADER_BYTES);
-    cr_assert_eq(node_on_frame(scene->site->node, scene->peer, FRAME_POSITION, payload), TL_OK);
+    cr_assert_eq(node_on_frame(scene->site->node, scene->peer, FRAME_DISK_STATE, payload), TL_OK);
     buf_release(frame);
 }
 
@@ -75,51 +77,51 @@ static uint64_t ignored_count(const struct site *site)
     return node_get_metrics(site->node)->messages_ignored_count;
 }
 
-Test(node_position, no_message_counts_before_the_position)
+Test(node_disk_state, no_message_counts_before_the_disk_state)
 {
     struct scene scene = scene_begin();
     raft_term term = term_of(scene.site);
     connect(&scene);
-    hear(&scene, LIFE, term + 3);
+    hear(&scene, INCARNATION, term + 3);
     cr_assert_eq(term_of(scene.site), term);
     cr_assert_eq(ignored_count(scene.site), 1);
-    say_position(&scene, LIFE, 1000, term);
-    hear(&scene, LIFE, term + 3);
+    say_disk_state(&scene, INCARNATION, 1000, term);
+    hear(&scene, INCARNATION, term + 3);
     cr_assert_eq(term_of(scene.site), term + 3);
     cr_assert_eq(ignored_count(scene.site), 1);
     cluster_destroy(scene.cluster);
 }
 
-Test(node_position, judged_process_stays_judged_when_its_connection_is_made_anew)
+Test(node_disk_state, judged_process_stays_judged_when_its_connection_is_made_anew)
 {
     struct scene scene = scene_begin();
     raft_term term = term_of(scene.site);
     connect(&scene);
-    say_position(&scene, LIFE, 1000, term);
+    say_disk_state(&scene, INCARNATION, 1000, term);
     node_on_peer_down(scene.site->node, scene.peer, PEER_CLASS_RAFT, false);
     connect(&scene);
-    hear(&scene, LIFE, term + 1);
+    hear(&scene, INCARNATION, term + 1);
     cr_assert_eq(term_of(scene.site), term + 1);
-    hear(&scene, LIFE + 1, term + 2);
+    hear(&scene, INCARNATION + 1, term + 2);
     cr_assert_eq(term_of(scene.site), term + 1, "another process is another matter");
     cluster_destroy(scene.cluster);
 }
 
-Test(node_position, no_message_of_an_old_copy_counts)
+Test(node_disk_state, no_message_of_an_old_copy_counts)
 {
     struct scene scene = scene_begin();
     raft_term term = term_of(scene.site);
     connect(&scene);
-    say_position(&scene, LIFE, 0, 0);
-    hear(&scene, LIFE, term + 1);
+    say_disk_state(&scene, INCARNATION, 0, 0);
+    hear(&scene, INCARNATION, term + 1);
     cr_assert_eq(term_of(scene.site), term);
     cr_assert_eq(ignored_count(scene.site), 1);
     node_on_peer_down(scene.site->node, scene.peer, PEER_CLASS_RAFT, false);
     connect(&scene);
-    hear(&scene, LIFE, term + 1);
+    hear(&scene, INCARNATION, term + 1);
     cr_assert_eq(term_of(scene.site), term, "also on a new connection");
-    say_position(&scene, LIFE + 1, 1000, term);
-    hear(&scene, LIFE + 1, term + 1);
+    say_disk_state(&scene, INCARNATION + 1, 1000, term);
+    hear(&scene, INCARNATION + 1, term + 1);
     cr_assert_eq(term_of(scene.site), term + 1, "the disk was emptied, or is the right one again");
     cluster_destroy(scene.cluster);
 }

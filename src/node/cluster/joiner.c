@@ -1,4 +1,4 @@
-/* newcomer.c - the admission of a new store that asks to become a member.
+/* joiner.c - the admission of a new store that asks to become a member.
  *
  * The address in its birth note may be wrong, for example in a container whose address is
  * translated. A store that the members cannot connect to would count as a voter and never
@@ -9,7 +9,7 @@
  *   note -> calling --the same store--> admitted, if the placement permits it
  *              \---another, or none---> refused, and called again while it repeats its note
  *
- * The work that unknown senders can cause is bounded: NODE_NEWCOMERS_MAX calls at a time, and one
+ * The work that unknown senders can cause is bounded: NODE_JOINERS_MAX calls at a time, and one
  * a second for each store and address.
  */
 
@@ -22,17 +22,17 @@
 
 /* ---- the call ---- */
 
-static bool is_free(const struct node_newcomer *newcomer)
+static bool is_free(const struct node_joiner *joiner)
 {
-    return store_id_is_zero(&newcomer->store_id);
+    return store_id_is_zero(&joiner->store_id);
 }
 
 /* The place of the store, or else the one with the oldest answer. NULL: all are being called. */
-static struct node_newcomer *take_place(struct node *node, const struct member *member)
+static struct node_joiner *take_place(struct node *node, const struct member *member)
 {
-    struct node_newcomer *oldest = NULL;
-    for (uint32_t i = 0; i < NODE_NEWCOMERS_MAX; i++) {
-        struct node_newcomer *place = &node->birth.newcomers[i];
+    struct node_joiner *oldest = NULL;
+    for (uint32_t i = 0; i < NODE_JOINERS_MAX; i++) {
+        struct node_joiner *place = &node->bootstrap.joiners[i];
         if (store_id_equal(&place->store_id, &member->store_id) &&
             strcmp(place->peer_address, member->peer_address) == 0) {
             return place;
@@ -42,44 +42,45 @@ static struct node_newcomer *take_place(struct node *node, const struct member *
     }
     if (oldest == NULL) return NULL;
     TL_ASSERT(!oldest->is_called); /* its answer would be taken for that of the new store */
-    *oldest = (struct node_newcomer){.store_id = member->store_id};
+    *oldest = (struct node_joiner){.store_id = member->store_id};
     memcpy(oldest->peer_address, member->peer_address, sizeof oldest->peer_address);
     return oldest;
 }
 
-/* Whether the store answers at its peer address. BIRTH_WORD_NONE: it does; _WAIT: it is being
+/* Whether the store answers at its peer address. JOIN_STATUS_NONE: it does; _WAIT: it is being
  * called; _UNREACHED: nothing answers there, or another store; _OLD_VERSION: the store does not
  * know the cluster's formats. */
-static enum birth_word call_back(struct node *node, const struct member *member)
+static enum join_status call_back(struct node *node, const struct member *member)
 {
-    TL_ASSERT(!store_id_is_zero(&member->store_id)); /* birth_note_decode() takes no such note */
-    struct node_newcomer *newcomer = take_place(node, member);
-    if (newcomer == NULL) return BIRTH_WORD_WAIT;
-    bool was_called = newcomer->called_ns != 0;
-    if (node->now_ns - newcomer->called_ns > CALL_KEPT_NS) newcomer->has_answer = false;
-    bool is_due = !was_called || node->now_ns - newcomer->called_ns >= CALL_INTERVAL_NS;
-    if (!newcomer->is_called && is_due) {
-        newcomer->is_called = true;
-        newcomer->called_ns = node->now_ns;
-        node->io.ask(node->io.context, newcomer->peer_address, node_birth_make_probe(node));
+    TL_ASSERT(
+        !store_id_is_zero(&member->store_id)); /* bootstrap_message_decode() takes no such note */
+    struct node_joiner *joiner = take_place(node, member);
+    if (joiner == NULL) return JOIN_STATUS_WAIT;
+    bool was_called = joiner->called_ns != 0;
+    if (node->now_ns - joiner->called_ns > CALL_KEPT_NS) joiner->has_reply = false;
+    bool is_due = !was_called || node->now_ns - joiner->called_ns >= CALL_INTERVAL_NS;
+    if (!joiner->is_called && is_due) {
+        joiner->is_called = true;
+        joiner->called_ns = node->now_ns;
+        node->io.ask(node->io.context, joiner->peer_address, node_bootstrap_make_probe(node));
     }
-    if (!newcomer->has_answer) return BIRTH_WORD_WAIT;
-    if (!newcomer->is_reached) return BIRTH_WORD_UNREACHED;
-    return newcomer->formats < node_formats(node) ? BIRTH_WORD_OLD_VERSION : BIRTH_WORD_NONE;
+    if (!joiner->has_reply) return JOIN_STATUS_WAIT;
+    if (!joiner->is_reached) return JOIN_STATUS_UNREACHED;
+    return joiner->formats < node_formats(node) ? JOIN_STATUS_OLD_VERSION : JOIN_STATUS_NONE;
 }
 
-void node_newcomer_answered(struct node *node, const char *peer_address,
-                            const struct birth_note *note)
+void node_joiner_replied(struct node *node, const char *peer_address,
+                         const struct bootstrap_message *note)
 {
-    for (uint32_t i = 0; i < NODE_NEWCOMERS_MAX; i++) {
-        struct node_newcomer *newcomer = &node->birth.newcomers[i];
-        if (!newcomer->is_called || strcmp(newcomer->peer_address, peer_address) != 0) continue;
-        TL_ASSERT(!is_free(newcomer));
-        newcomer->is_called = false;
-        newcomer->has_answer = true;
-        newcomer->is_reached = note != NULL && store_id_equal(&note->store_id, &newcomer->store_id);
-        if (!newcomer->is_reached) continue;
-        newcomer->formats = note->formats;
+    for (uint32_t i = 0; i < NODE_JOINERS_MAX; i++) {
+        struct node_joiner *joiner = &node->bootstrap.joiners[i];
+        if (!joiner->is_called || strcmp(joiner->peer_address, peer_address) != 0) continue;
+        TL_ASSERT(!is_free(joiner));
+        joiner->is_called = false;
+        joiner->has_reply = true;
+        joiner->is_reached = note != NULL && store_id_equal(&note->store_id, &joiner->store_id);
+        if (!joiner->is_reached) continue;
+        joiner->formats = note->formats;
         if (note->formats >= node_formats(node)) continue;
         node_log(node, LOG_LEVEL_WARN, "member_refused",
                  "address=%s reason=\"its version is too old for the formats of this cluster\"",
@@ -89,24 +90,24 @@ void node_newcomer_answered(struct node *node, const char *peer_address,
 
 /* ---- the decision ---- */
 
-static enum birth_word word_of(enum placement_verdict verdict)
+static enum join_status word_of(enum placement_verdict verdict)
 {
     switch (verdict) {
     case PLACEMENT_CHANGED:
     case PLACEMENT_SAME: /* this node has it in its placement, the store does not yet */
-        return BIRTH_WORD_WAIT;
+        return JOIN_STATUS_WAIT;
     case PLACEMENT_REMOVED:
-        return BIRTH_WORD_REMOVED;
+        return JOIN_STATUS_REMOVED;
     case PLACEMENT_OTHER_ADDRESS:
-        return BIRTH_WORD_OTHER_ADDRESS;
+        return JOIN_STATUS_OTHER_ADDRESS;
     case PLACEMENT_OTHER_PORT:
-        return BIRTH_WORD_OTHER_PORT;
+        return JOIN_STATUS_OTHER_PORT;
     case PLACEMENT_FULL:
     case PLACEMENT_UNKNOWN:
     case PLACEMENT_LAST:
         break;
     }
-    return BIRTH_WORD_FULL;
+    return JOIN_STATUS_FULL;
 }
 
 static bool is_of_two(const struct node *node, const raft_id *voters, uint32_t voters_count,
@@ -131,8 +132,8 @@ static bool is_half_of_a_group(const struct node *node, raft_id id)
 }
 
 /* Decides whether a new store may replace the one of its address. It may only if that store is
- * down, and not if another new store has just come to replace it. BIRTH_WORD_NONE: it may. */
-static enum birth_word judge_seat(struct node *node, const char *address)
+ * down, and not if another new store has just come to replace it. JOIN_STATUS_NONE: it may. */
+static enum join_status judge_seat(struct node *node, const char *address)
 {
     const struct placement_member *successor = placement_successor(node->placement, address);
     if (successor != NULL) {
@@ -140,27 +141,27 @@ static enum birth_word judge_seat(struct node *node, const char *address)
             node_find_peer(node, store_id_raft(&successor->member.store_id));
         bool is_near = peer != NULL && (peer->id == node->self || peer->is_up[PEER_CLASS_RAFT] ||
                                         node->now_ns < peer->heard_ns + MEMBER_SEAT_SILENT_NS);
-        if (is_near) return BIRTH_WORD_SEAT_LIVE;
+        if (is_near) return JOIN_STATUS_SEAT_LIVE;
     }
     const struct placement_member *holder = placement_holder(node->placement, address);
-    if (holder == NULL) return BIRTH_WORD_NONE;
+    if (holder == NULL) return JOIN_STATUS_NONE;
     raft_id id = store_id_raft(&holder->member.store_id);
     const struct node_peer *peer = node_find_peer(node, id);
     bool is_live = peer != NULL && (id == node->self || peer->is_up[PEER_CLASS_RAFT]);
-    if (is_live) return BIRTH_WORD_SEAT_LIVE;
-    return is_half_of_a_group(node, id) ? BIRTH_WORD_TWO_VOTERS : BIRTH_WORD_NONE;
+    if (is_live) return JOIN_STATUS_SEAT_LIVE;
+    return is_half_of_a_group(node, id) ? JOIN_STATUS_TWO_VOTERS : JOIN_STATUS_NONE;
 }
 
-enum birth_word node_newcomer_admit(struct node *node, const struct member *member)
+enum join_status node_joiner_admit(struct node *node, const struct member *member)
 {
     TL_ASSERT(node->groups_count > 0);
-    enum birth_word word = judge_seat(node, member->address);
-    if (word != BIRTH_WORD_NONE) return word;
-    if (node_member_is_surplus(node, member->address)) return BIRTH_WORD_FULL;
+    enum join_status word = judge_seat(node, member->address);
+    if (word != JOIN_STATUS_NONE) return word;
+    if (node_member_is_surplus(node, member->address)) return JOIN_STATUS_FULL;
     if (node->groups[0]->leader.id == RAFT_ID_NONE || node->is_draining)
-        return BIRTH_WORD_NO_LEADER;
+        return JOIN_STATUS_NO_LEADER;
     word = call_back(node, member);
-    if (word != BIRTH_WORD_NONE) return word;
+    if (word != JOIN_STATUS_NONE) return word;
     struct placement *next = node_placement_copy(node);
     enum placement_verdict verdict = placement_add(next, member);
     struct member_outlook outlook;

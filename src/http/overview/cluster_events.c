@@ -1,12 +1,12 @@
-/* notices.c - see notices.h. */
+/* cluster_events.c - see cluster_events.h. */
 
-#include "notices.h"
+#include "cluster_events.h"
 
 #include <stdlib.h>
 
-static void ring_drop(struct notice_ring *ring)
+static void ring_drop(struct cluster_event_ring *ring)
 {
-    uint32_t counts[NOTICE_KINDS_MAX] = {0};
+    uint32_t counts[CLUSTER_EVENT_KINDS_MAX] = {0};
     for (uint32_t i = 0; i < ring->count; i++) counts[ring->kinds[i]]++;
     uint32_t at = 0;
     for (uint32_t i = 1; i < ring->count; i++) {
@@ -18,21 +18,23 @@ static void ring_drop(struct notice_ring *ring)
     memmove(&ring->kinds[at], &ring->kinds[at + 1], ring->count - at);
 }
 
-void notice_ring_add(struct notice_ring *ring, uint32_t kind, const struct notice *notice)
+void cluster_event_ring_add(struct cluster_event_ring *ring, uint32_t kind,
+                            const struct cluster_event *event)
 {
-    TL_ASSERT(kind < NOTICE_KINDS_MAX);
-    struct buf *encoded = notice_encode(notice);
-    if (!notices_are_valid(buf_bytes(encoded))) { /* A peer may have supplied an odd address. */
+    TL_ASSERT(kind < CLUSTER_EVENT_KINDS_MAX);
+    struct buf *encoded = cluster_event_encode(event);
+    if (!cluster_events_are_valid(
+            buf_bytes(encoded))) { /* A peer may have supplied an odd address. */
         buf_release(encoded);
         return;
     }
-    if (ring->count == NOTICES_MAX) ring_drop(ring);
+    if (ring->count == CLUSTER_EVENTS_MAX) ring_drop(ring);
     ring->all[ring->count] = encoded;
     ring->kinds[ring->count++] = (uint8_t)kind;
     ring->added_count++;
 }
 
-struct buf *notice_ring_encode(const struct notice_ring *ring)
+struct buf *cluster_event_ring_encode(const struct cluster_event_ring *ring)
 {
     size_t bytes = 0;
     for (uint32_t i = 0; i < ring->count; i++) bytes += ring->all[i]->count;
@@ -41,17 +43,18 @@ struct buf *notice_ring_encode(const struct notice_ring *ring)
     return reply;
 }
 
-void notice_ring_deinit(struct notice_ring *ring)
+void cluster_event_ring_deinit(struct cluster_event_ring *ring)
 {
     while (ring->count > 0) buf_release(ring->all[--ring->count]);
 }
 
-bool notices_are_valid(struct bytes reply)
+bool cluster_events_are_valid(struct bytes reply)
 {
     struct reader reader = reader_make(reply);
     for (uint32_t count = 0; reader_left(&reader) > 0; count++) {
-        struct notice notice;
-        if (count == NOTICES_MAX || notice_decode(&reader, &notice) != TL_OK) return false;
+        struct cluster_event event;
+        if (count == CLUSTER_EVENTS_MAX || cluster_event_decode(&reader, &event) != TL_OK)
+            return false;
     }
     return true;
 }
@@ -63,39 +66,40 @@ static int compare(uint64_t a, uint64_t b)
 
 static int compare_times(const void *left, const void *right)
 {
-    const struct merged_notice *a = left;
-    const struct merged_notice *b = right;
-    int order = compare(a->notice.time_ms, b->notice.time_ms);
+    const struct merged_event *a = left;
+    const struct merged_event *b = right;
+    int order = compare(a->event.time_ms, b->event.time_ms);
     if (order == 0) order = compare(a->source, b->source);
     return order != 0 ? order : compare(a->position, b->position);
 }
 
 static int compare_keys(const void *left, const void *right)
 {
-    const struct merged_notice *a = left;
-    const struct merged_notice *b = right;
-    int order = compare(a->notice.key, b->notice.key);
+    const struct merged_event *a = left;
+    const struct merged_event *b = right;
+    int order = compare(a->event.key, b->event.key);
     return order != 0 ? order : compare_times(left, right);
 }
 
 /* A node notices an occurrence only once, so its second notice describes another one. */
-static bool is_repetition(const struct merged_notice *first, const struct merged_notice *next)
+static bool is_repetition(const struct merged_event *first, const struct merged_event *next)
 {
-    if (first->notice.key == 0 || first->notice.key != next->notice.key) return false;
-    if (first->notice.window_ms == NOTICE_WINDOW_UNLIMITED) return true;
+    if (first->event.key == 0 || first->event.key != next->event.key) return false;
+    if (first->event.window_ms == CLUSTER_EVENT_WINDOW_UNLIMITED) return true;
     return (first->observers & next->observers) == 0 &&
-           next->notice.time_ms - first->notice.time_ms <= first->notice.window_ms;
+           next->event.time_ms - first->event.time_ms <= first->event.window_ms;
 }
 
-uint32_t notices_merge(const struct bytes *replies, uint32_t replies_count,
-                       struct merged_notice *out_merged)
+uint32_t cluster_events_merge(const struct bytes *replies, uint32_t replies_count,
+                              struct merged_event *out_merged)
 {
     TL_ASSERT(replies_count <= RAFT_MEMBERS_MAX);
     uint32_t count = 0;
     for (uint32_t source = 0; source < replies_count; source++) {
         struct reader reader = reader_make(replies[source]);
-        struct merged_notice next = {.source = source, .observers = 1u << source};
-        while (next.position < NOTICES_MAX && notice_decode(&reader, &next.notice) == TL_OK) {
+        struct merged_event next = {.source = source, .observers = 1u << source};
+        while (next.position < CLUSTER_EVENTS_MAX &&
+               cluster_event_decode(&reader, &next.event) == TL_OK) {
             out_merged[count++] = next;
             next.position++;
         }

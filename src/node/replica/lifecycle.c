@@ -1,4 +1,4 @@
-/* life.c - opens and closes a replica: its table, views and core.
+/* lifecycle.c - opens and closes a replica: its table, views and core.
  *
  * Raft starts from the log. The table lacks the entries that were applied but not flushed. Both are
  * compared first: if the table is newer than the log, or the log has another entry at the table's
@@ -34,7 +34,7 @@ static enum tl_err check_same_entry(const struct node_group *group,
                                     struct tl_fault *out_fault)
 {
     const struct group_state *state = table_state(group->storage.table);
-    TL_ASSERT(state->index >= info->base.index); /* checked by open_sound_table() */
+    TL_ASSERT(state->index >= info->base.index); /* checked by open_healthy_table() */
     raft_term term = info->base.term;
     struct hash128 hash = info->base.hash;
     if (state->index > info->base.index) {
@@ -109,7 +109,7 @@ static void make_core(struct node_group *group, const struct log_group_info *inf
         .election_timeout_ns = node->options.election_timeout_ns,
         .heartbeat_interval_ns = node->options.heartbeat_interval_ns,
         /* Random, so that the nodes of one machine do not all wake at the same time. */
-        .heartbeat_phase_ns = node->life % node->options.heartbeat_interval_ns,
+        .heartbeat_phase_ns = node->incarnation % node->options.heartbeat_interval_ns,
         .conf = *conf,
         .hard_state = info->hard_state,
         .base = info->base,
@@ -211,8 +211,8 @@ static enum tl_err open_core(struct node_group *group, const struct log_group_in
     return err;
 }
 
-static enum tl_err open_sound_table(struct node_group *group, const struct table_options *options,
-                                    struct tl_fault *out_fault)
+static enum tl_err open_healthy_table(struct node_group *group, const struct table_options *options,
+                                      struct tl_fault *out_fault)
 {
     /* Group 0 is never repaired by a peer, and its mark may come from a crash with another
      * cause. */
@@ -246,7 +246,7 @@ static enum tl_err open_table(struct node_group *group, const struct log_group_i
         .map_headroom_bytes = node->options.map_headroom_bytes,
         .readers_max = NODE_TABLE_READERS_MAX,
     };
-    err = open_sound_table(group, &options, out_fault);
+    err = open_healthy_table(group, &options, out_fault);
     if (group->id == 0 || (err != TL_ERR_CORRUPT && err != TL_ERR_NEWER_FORMAT)) return err;
     node_group_fail(group, err, out_fault);
     const struct group_state state = {
@@ -286,11 +286,11 @@ static enum tl_err open_state(struct node_group *group, struct tl_fault *out_fau
         node_group_load_history(group);
     }
     node_group_set_lease_clock(group);
-    group->flush.generation_revision = group->state.group.revision;
+    group->flush.memtable_revision = group->state.group.revision;
     group->flush.durable_index = group->state.group.index;
     group->core.applicable = group->state.group.index;
     group->core.commit = group->state.group.index;
-    group->flush.generation_permille = (uint32_t)prng_between(&node->prng, 500, 1000);
+    group->flush.memtable_permille = (uint32_t)prng_between(&node->prng, 500, 1000);
     return TL_OK;
 }
 

@@ -1,4 +1,4 @@
-/* generation: the contract of generation.h, one test for each statement. */
+/* memtable: the contract of memtable.h, one test for each statement. */
 
 #include <criterion/criterion.h>
 #include <inttypes.h>
@@ -6,40 +6,40 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-#include "trilith/store/generation.h"
+#include "trilith/store/memtable.h"
 #include "trilith/base/hash.h"
 #include "trilith/base/prng.h"
 
-static struct generation *generation;
+static struct memtable *memtable;
 
 static void setup(void)
 {
-    generation = generation_create(10);
+    memtable = memtable_create(10);
 }
 
 static void teardown(void)
 {
-    generation_destroy(generation);
+    memtable_destroy(memtable);
 }
 
-TestSuite(generation, .init = setup, .fini = teardown, .timeout = 600);
+TestSuite(memtable, .init = setup, .fini = teardown, .timeout = 600);
 
 static void put_text(raft_index index, const char *key, const char *text)
 {
     struct bytes value = bytes_of(text);
-    uint8_t *room = generation_put(generation, index, bytes_of(key), value.count, 0, false);
+    uint8_t *room = memtable_put(memtable, index, bytes_of(key), value.count, 0, false);
     memcpy(room, value.data, value.count);
 }
 
-static void delete (raft_index index, const char *key)
+static void delete(raft_index index, const char *key)
 {
-    cr_assert_null(generation_put(generation, index, bytes_of(key), 0, 0, true));
+    cr_assert_null(memtable_put(memtable, index, bytes_of(key), 0, 0, true));
 }
 
 static void assert_found(const char *key, raft_index at, raft_index index, const char *text)
 {
-    struct generation_version version;
-    cr_assert(generation_find(generation, bytes_of(key), at, &version), "%s at %" PRIu64, key, at);
+    struct memtable_version version;
+    cr_assert(memtable_find(memtable, bytes_of(key), at, &version), "%s at %" PRIu64, key, at);
     cr_assert_eq(version.index, index);
     if (text == NULL) {
         cr_assert_null(version.value.data, "a deletion has no data");
@@ -50,11 +50,11 @@ static void assert_found(const char *key, raft_index at, raft_index index, const
 
 static bool is_found(const char *key, raft_index at)
 {
-    struct generation_version version;
-    return generation_find(generation, bytes_of(key), at, &version);
+    struct memtable_version version;
+    return memtable_find(memtable, bytes_of(key), at, &version);
 }
 
-Test(generation, find_returns_the_newest_version_at_or_below_the_index)
+Test(memtable, find_returns_the_newest_version_at_or_below_the_index)
 {
     put_text(11, "rk", "one");
     put_text(13, "rk", "two");
@@ -71,45 +71,45 @@ Test(generation, find_returns_the_newest_version_at_or_below_the_index)
     cr_assert(!is_found("rkk", UINT64_MAX));
 }
 
-Test(generation, an_empty_value_is_not_a_deletion)
+Test(memtable, an_empty_value_is_not_a_deletion)
 {
     put_text(11, "rk", "");
     assert_found("rk", 11, 11, "");
 }
 
-Test(generation, second_put_of_the_same_entry_replaces_the_first)
+Test(memtable, second_put_of_the_same_entry_replaces_the_first)
 {
     put_text(11, "rk", "old");
-    generation_publish(generation, 11);
+    memtable_publish(memtable, 11);
     put_text(12, "rk", "first");
     put_text(12, "rk", "second");
     assert_found("rk", 12, 12, "second");
     assert_found("rk", 11, 11, "old");
     delete (12, "rk");
     assert_found("rk", 12, 12, NULL);
-    cr_assert_eq(generation_keys_count(generation), 1);
+    cr_assert_eq(memtable_keys_count(memtable), 1);
 }
 
-Test(generation, a_value_stays_where_it_is_while_others_are_put)
+Test(memtable, a_value_stays_where_it_is_while_others_are_put)
 {
     put_text(11, "rk", "stone");
-    struct generation_version version;
-    cr_assert(generation_find(generation, bytes_of("rk"), 11, &version));
+    struct memtable_version version;
+    cr_assert(memtable_find(memtable, bytes_of("rk"), 11, &version));
     for (raft_index index = 12; index < 5000; index++) {
         put_text(index, "rk", "water");
     }
     cr_assert(bytes_equal(version.value, bytes_of("stone")));
 }
 
-Test(generation, find_tip_sees_the_entry_at_work)
+Test(memtable, find_tip_sees_the_entry_at_work)
 {
-    struct generation_version version;
-    cr_assert(!generation_find_tip(generation, bytes_of("rk"), &version));
+    struct memtable_version version;
+    cr_assert(!memtable_find_tip(memtable, bytes_of("rk"), &version));
     put_text(11, "rk", "now");
-    cr_assert(generation_find_tip(generation, bytes_of("rk"), &version));
+    cr_assert(memtable_find_tip(memtable, bytes_of("rk"), &version));
     cr_assert_eq(version.index, 11);
-    cr_assert(!generation_find_tip(generation, bytes_of("rj"), &version));
-    cr_assert(!generation_find_tip(generation, bytes_of("rl"), &version));
+    cr_assert(!memtable_find_tip(memtable, bytes_of("rj"), &version));
+    cr_assert(!memtable_find_tip(memtable, bytes_of("rl"), &version));
 }
 
 #define WALK_ITEMS_MAX 8u
@@ -121,7 +121,7 @@ struct seen {
     char keys[WALK_ITEMS_MAX][8];
 };
 
-static bool see(void *context, struct bytes env_key, const struct generation_version *version)
+static bool see(void *context, struct bytes env_key, const struct memtable_version *version)
 {
     struct seen *seen = context;
     cr_assert_lt(seen->count, WALK_ITEMS_MAX);
@@ -143,7 +143,7 @@ static void check_even_keys(uint32_t count, bool (*is_taken)(struct bytes key))
         taken_count++;
         if (i % 2 == 0) put_text(11, key, key);
     }
-    generation_publish(generation, 11);
+    memtable_publish(memtable, 11);
     taken_count = 0;
     for (uint32_t i = 0; taken_count < count; i++) {
         (void)snprintf(key, sizeof key, "r%u", i);
@@ -165,17 +165,17 @@ static bool takes_one_hash(struct bytes key)
     return hash_checksum(key) % 4096 == 0;
 }
 
-Test(generation, a_key_is_found_among_any_number_of_others)
+Test(memtable, a_key_is_found_among_any_number_of_others)
 {
-    check_even_keys(3 * GENERATION_ROWS_MAX, takes_any);
+    check_even_keys(3 * MEMTABLE_ROWS_MAX, takes_any);
 }
 
-Test(generation, a_key_is_found_among_others_of_the_same_hash)
+Test(memtable, a_key_is_found_among_others_of_the_same_hash)
 {
     check_even_keys(200, takes_one_hash);
 }
 
-Test(generation, walk_gives_every_key_once_in_order_deletions_included)
+Test(memtable, walk_gives_every_key_once_in_order_deletions_included)
 {
     put_text(11, "rc", "c");
     put_text(12, "ra", "a");
@@ -184,7 +184,7 @@ Test(generation, walk_gives_every_key_once_in_order_deletions_included)
     put_text(15, "rd", "late");
 
     struct seen seen = {.count_max = WALK_ITEMS_MAX};
-    generation_walk(generation, bytes_make(NULL, 0), 14, see, &seen);
+    memtable_walk(memtable, bytes_make(NULL, 0), 14, see, &seen);
     cr_assert_eq(seen.count, 3, "rd is not there at 14");
     cr_assert_str_eq(seen.keys[0], "ra");
     cr_assert_eq(seen.indexes[0], 14);
@@ -193,17 +193,17 @@ Test(generation, walk_gives_every_key_once_in_order_deletions_included)
     cr_assert_str_eq(seen.keys[2], "rc");
 }
 
-Test(generation, walk_starts_at_the_key_and_stops_on_request)
+Test(memtable, walk_starts_at_the_key_and_stops_on_request)
 {
     put_text(11, "ra", "a");
     put_text(11, "rb", "b");
     put_text(11, "rc", "c");
     struct seen from_b = {.count_max = WALK_ITEMS_MAX};
-    generation_walk(generation, bytes_of("rb"), 11, see, &from_b);
+    memtable_walk(memtable, bytes_of("rb"), 11, see, &from_b);
     cr_assert_eq(from_b.count, 2);
     cr_assert_str_eq(from_b.keys[0], "rb");
     struct seen one = {.count_max = 1};
-    generation_walk(generation, bytes_of("raa"), 11, see, &one);
+    memtable_walk(memtable, bytes_of("raa"), 11, see, &one);
     cr_assert_eq(one.count, 1);
     cr_assert_str_eq(one.keys[0], "rb");
 }
@@ -234,7 +234,7 @@ static void model_put(uint32_t number, raft_index index)
     }
 }
 
-Test(generation, behaves_as_a_plain_map_of_versions)
+Test(memtable, behaves_as_a_plain_map_of_versions)
 {
     struct prng prng;
     prng_init(&prng, 7);
@@ -245,10 +245,10 @@ Test(generation, behaves_as_a_plain_map_of_versions)
         bool is_next = prng_chance(&prng, 300000);
         number = is_next ? (number + 1) % MODEL_KEYS_COUNT
                          : (uint32_t)prng_below(&prng, MODEL_KEYS_COUNT);
-        struct generation_version version;
+        struct memtable_version version;
         char key[16];
         model_key(number, key);
-        bool is_there = generation_find_tip(generation, bytes_of(key), &version);
+        bool is_there = memtable_find_tip(memtable, bytes_of(key), &version);
         cr_assert_eq(is_there, model[number][0] != 0, "put %u", i);
         if (is_there) cr_assert_eq(version.index, model[number][0], "put %u", i);
         model_put(number, index > 10 ? index : ++index);
@@ -264,42 +264,42 @@ Test(generation, behaves_as_a_plain_map_of_versions)
     }
 }
 
-Test(generation, freeze_captures_the_final_state_and_configuration)
+Test(memtable, freeze_captures_the_final_state_and_configuration)
 {
     put_text(11, "rk", "v");
-    generation_publish(generation, 11);
-    generation_publish(generation, 12); /* an entry that wrote nothing */
+    memtable_publish(memtable, 11);
+    memtable_publish(memtable, 12); /* an entry that wrote nothing */
     struct group_state final = {.index = 12, .term = 3, .revision = 7};
     char conf[] = "conf";
-    generation_freeze(generation, &final, bytes_of(conf));
+    memtable_freeze(memtable, &final, bytes_of(conf));
     final.term = 0;
     conf[0] = 'x';
-    cr_assert(generation_is_frozen(generation));
-    cr_assert_eq(generation_first(generation), 10);
-    cr_assert_eq(generation_last(generation), 12);
-    cr_assert_eq(generation_final(generation)->term, 3);
-    cr_assert(bytes_equal(generation_conf(generation), bytes_of("conf")));
+    cr_assert(memtable_is_frozen(memtable));
+    cr_assert_eq(memtable_first(memtable), 10);
+    cr_assert_eq(memtable_last(memtable), 12);
+    cr_assert_eq(memtable_final(memtable)->term, 3);
+    cr_assert(bytes_equal(memtable_conf(memtable), bytes_of("conf")));
     assert_found("rk", 12, 11, "v");
 }
 
-Test(generation, put_after_freeze_stops_the_process, .signal = SIGABRT)
+Test(memtable, put_after_freeze_stops_the_process, .signal = SIGABRT)
 {
-    generation_publish(generation, 11);
+    memtable_publish(memtable, 11);
     struct group_state final = {.index = 11};
-    generation_freeze(generation, &final, bytes_make(NULL, 0));
+    memtable_freeze(memtable, &final, bytes_make(NULL, 0));
     put_text(12, "rk", "v");
 }
 
-Test(generation, freeze_at_another_index_stops_the_process, .signal = SIGABRT)
+Test(memtable, freeze_at_another_index_stops_the_process, .signal = SIGABRT)
 {
-    generation_publish(generation, 11);
+    memtable_publish(memtable, 11);
     struct group_state final = {.index = 12};
-    generation_freeze(generation, &final, bytes_make(NULL, 0));
+    memtable_freeze(memtable, &final, bytes_make(NULL, 0));
 }
 
-Test(generation, put_of_a_published_entry_stops_the_process, .signal = SIGABRT)
+Test(memtable, put_of_a_published_entry_stops_the_process, .signal = SIGABRT)
 {
-    generation_publish(generation, 11);
+    memtable_publish(memtable, 11);
     put_text(11, "rk", "v");
 }
 
@@ -307,46 +307,46 @@ static void put_numbered(raft_index index, uint32_t number, size_t value_bytes)
 {
     char key[16];
     model_key(number, key);
-    (void)generation_put(generation, index, bytes_of(key), value_bytes, 0, false);
+    (void)memtable_put(memtable, index, bytes_of(key), value_bytes, 0, false);
 }
 
-Test(generation, is_full_at_the_limit_of_rows_and_at_the_scaled_one)
+Test(memtable, is_full_at_the_limit_of_rows_and_at_the_scaled_one)
 {
-    generation_set_leaf_pages(generation, 0);
-    for (uint32_t i = 0; i < GENERATION_ROWS_MAX / 2; i++) put_numbered(11, i, 8);
-    cr_assert(generation_is_full(generation, 500));
-    cr_assert(!generation_is_full(generation, 501));
-    for (uint32_t i = 0; i < GENERATION_ROWS_MAX - 1; i++) put_numbered(12, i, 8);
-    cr_assert(!generation_is_full(generation, 1000));
-    put_numbered(12, GENERATION_ROWS_MAX, 8);
-    cr_assert(generation_is_full(generation, 1000));
-    put_numbered(12, GENERATION_ROWS_MAX + 1, 8); /* goes on: an entry is never split */
+    memtable_set_leaf_pages(memtable, 0);
+    for (uint32_t i = 0; i < MEMTABLE_ROWS_MAX / 2; i++) put_numbered(11, i, 8);
+    cr_assert(memtable_is_full(memtable, 500));
+    cr_assert(!memtable_is_full(memtable, 501));
+    for (uint32_t i = 0; i < MEMTABLE_ROWS_MAX - 1; i++) put_numbered(12, i, 8);
+    cr_assert(!memtable_is_full(memtable, 1000));
+    put_numbered(12, MEMTABLE_ROWS_MAX, 8);
+    cr_assert(memtable_is_full(memtable, 1000));
+    put_numbered(12, MEMTABLE_ROWS_MAX + 1, 8); /* goes on: an entry is never split */
 }
 
-Test(generation, overwrites_of_one_key_count_in_bytes)
+Test(memtable, overwrites_of_one_key_count_in_bytes)
 {
     uint32_t puts_count = 0;
-    while (!generation_is_full(generation, 1000)) {
+    while (!memtable_is_full(memtable, 1000)) {
         put_numbered(11 + puts_count, 1, 1000);
         puts_count++;
     }
-    cr_assert_eq(generation_keys_count(generation), 1);
-    cr_assert_geq(generation_bytes(generation), GENERATION_BYTES_MAX);
-    cr_assert_leq((size_t)puts_count * 1000, GENERATION_BYTES_MAX);
-    cr_assert_geq((size_t)puts_count * 1000, GENERATION_BYTES_MAX / 10 * 9);
-    cr_assert_leq(generation_pages(generation), 3, "a flush writes the newest only");
+    cr_assert_eq(memtable_keys_count(memtable), 1);
+    cr_assert_geq(memtable_bytes(memtable), MEMTABLE_BYTES_MAX);
+    cr_assert_leq((size_t)puts_count * 1000, MEMTABLE_BYTES_MAX);
+    cr_assert_geq((size_t)puts_count * 1000, MEMTABLE_BYTES_MAX / 10 * 9);
+    cr_assert_leq(memtable_pages(memtable), 3, "a flush writes the newest only");
 }
 
-Test(generation, pages_are_a_leaf_for_each_row_but_no_more_than_the_table_has)
+Test(memtable, pages_are_a_leaf_for_each_row_but_no_more_than_the_table_has)
 {
     for (uint32_t i = 0; i < 1000; i++) put_numbered(11, i, 8);
-    cr_assert_geq(generation_pages(generation), 1000, "unknown table");
-    generation_set_leaf_pages(generation, 1000);
-    cr_assert_geq(generation_pages(generation), 632, "some rows share a leaf: 1000 (1 - 1/e)");
-    cr_assert_leq(generation_pages(generation), 632 * 11 / 10 + 1000 * 32 / 2048);
-    generation_set_leaf_pages(generation, 100);
-    cr_assert_geq(generation_pages(generation), 100);
-    cr_assert_leq(generation_pages(generation), 100 + 1000 * 32 / 2048 + 1);
+    cr_assert_geq(memtable_pages(memtable), 1000, "unknown table");
+    memtable_set_leaf_pages(memtable, 1000);
+    cr_assert_geq(memtable_pages(memtable), 632, "some rows share a leaf: 1000 (1 - 1/e)");
+    cr_assert_leq(memtable_pages(memtable), 632 * 11 / 10 + 1000 * 32 / 2048);
+    memtable_set_leaf_pages(memtable, 100);
+    cr_assert_geq(memtable_pages(memtable), 100);
+    cr_assert_leq(memtable_pages(memtable), 100 + 1000 * 32 / 2048 + 1);
 }
 
 static uint8_t *overwrite_numbered(raft_index index, uint32_t number, size_t value_bytes,
@@ -354,33 +354,33 @@ static uint8_t *overwrite_numbered(raft_index index, uint32_t number, size_t val
 {
     char key[16];
     model_key(number, key);
-    return generation_put(generation, index, bytes_of(key), value_bytes, replaced_bytes, false);
+    return memtable_put(memtable, index, bytes_of(key), value_bytes, replaced_bytes, false);
 }
 
-Test(generation, pages_of_overwrites_are_the_leaves_they_are_on)
+Test(memtable, pages_of_overwrites_are_the_leaves_they_are_on)
 {
-    generation_set_leaf_pages(generation, 100);
+    memtable_set_leaf_pages(memtable, 100);
     for (uint32_t i = 0; i < 1000; i++) (void)overwrite_numbered(11, i, 300, 300);
-    cr_assert_eq(generation_pages(generation), 100, "as long as before, or shorter: no new leaves");
+    cr_assert_eq(memtable_pages(memtable), 100, "as long as before, or shorter: no new leaves");
     for (uint32_t i = 0; i < 1000; i++) (void)overwrite_numbered(12, i, 200, 300);
-    cr_assert_eq(generation_pages(generation), 100);
+    cr_assert_eq(memtable_pages(memtable), 100);
     for (uint32_t i = 0; i < 1000; i++) (void)overwrite_numbered(13, i, 400, 200);
-    cr_assert_eq(generation_pages(generation), 100 + 1000 * 100 / 2048, "what grew may split them");
+    cr_assert_eq(memtable_pages(memtable), 100 + 1000 * 100 / 2048, "what grew may split them");
     for (uint32_t i = 1000; i < 2000; i++) (void)overwrite_numbered(14, i, 5000, 5000);
-    cr_assert_eq(generation_pages(generation), 100 + 1000 * 100 / 2048 + 1000 * 2,
+    cr_assert_eq(memtable_pages(memtable), 100 + 1000 * 100 / 2048 + 1000 * 2,
                  "overflow pages are always new");
 }
 
-Test(generation, pages_count_large_values_by_their_overflow_pages)
+Test(memtable, pages_count_large_values_by_their_overflow_pages)
 {
-    generation_set_leaf_pages(generation, 0);
+    memtable_set_leaf_pages(memtable, 0);
     put_numbered(11, 1, 1024u * 1024u);
-    cr_assert_eq(generation_pages(generation), 257, "1 MiB and a page header");
+    cr_assert_eq(memtable_pages(memtable), 257, "1 MiB and a page header");
     put_numbered(12, 1, 8);
-    cr_assert_eq(generation_pages(generation), 0, "overwritten by a small one");
+    cr_assert_eq(memtable_pages(memtable), 0, "overwritten by a small one");
     uint32_t number = 0;
     while (number < 1000) put_numbered(13, number++, 2500);
-    cr_assert(generation_pages(generation) >= 1000 && generation_pages(generation) < 1100);
+    cr_assert(memtable_pages(memtable) >= 1000 && memtable_pages(memtable) < 1100);
 }
 
 /* AddressSanitizer keeps up to 256 MiB of freed memory by default, which would count as in use. */
@@ -402,11 +402,11 @@ static size_t resident_bytes(void)
     return (size_t)resident * 4096;
 }
 
-static struct generation *filled(void)
+static struct memtable *filled(void)
 {
-    struct generation *full = generation_create(1);
-    for (uint32_t i = 0; !generation_is_full(full, 1000); i++) {
-        uint8_t *room = generation_put(full, 2, bytes_make(&i, sizeof i), 4000, 0, false);
+    struct memtable *full = memtable_create(1);
+    for (uint32_t i = 0; !memtable_is_full(full, 1000); i++) {
+        uint8_t *room = memtable_put(full, 2, bytes_make(&i, sizeof i), 4000, 0, false);
         memset(room, 'x', 4000);
     }
     return full;
@@ -414,11 +414,11 @@ static struct generation *filled(void)
 
 static void fill(void)
 {
-    generation_destroy(generation);
-    generation = filled();
+    memtable_destroy(memtable);
+    memtable = filled();
 }
 
-Test(generation, memory_does_not_grow_with_the_number_of_generations)
+Test(memtable, memory_does_not_grow_with_the_number_of_memtables)
 {
     fill();
     fill();
@@ -428,12 +428,12 @@ Test(generation, memory_does_not_grow_with_the_number_of_generations)
     cr_assert_leq(after, before + 4u * 1024u * 1024u, "%zu -> %zu bytes", before, after);
 }
 
-Test(generation, memory_of_more_than_one_generation_is_given_back)
+Test(memtable, memory_of_more_than_one_memtable_is_given_back)
 {
     size_t before = resident_bytes();
-    struct generation *generations[3];
-    for (uint32_t i = 0; i < 3; i++) generations[i] = filled();
-    cr_assert_geq(resident_bytes(), before + 3 * (GENERATION_BYTES_MAX / 10 * 9));
-    for (uint32_t i = 0; i < 3; i++) generation_destroy(generations[i]);
-    cr_assert_leq(resident_bytes(), before + GENERATION_BYTES_MAX + 4u * 1024u * 1024u);
+    struct memtable *memtables[3];
+    for (uint32_t i = 0; i < 3; i++) memtables[i] = filled();
+    cr_assert_geq(resident_bytes(), before + 3 * (MEMTABLE_BYTES_MAX / 10 * 9));
+    for (uint32_t i = 0; i < 3; i++) memtable_destroy(memtables[i]);
+    cr_assert_leq(resident_bytes(), before + MEMTABLE_BYTES_MAX + 4u * 1024u * 1024u);
 }

@@ -1,10 +1,10 @@
-/* birth.c - an empty data directory becomes that of a member.
+/* bootstrap.c - an empty data directory becomes that of a member.
  *
  *   the node repeatedly asks every address of its view, or the node to join through
  *     | one has a placement that       | all answer: no cluster, same view; ids differ
  *     v lists this store               v (only the first address of the view checks this)
  *   write its genesis durably <- make a genesis
- *     v  node_birth_written
+ *     v  node_bootstrap_written
  *   member: cores exist, peers are connected, the view is not used any more
  *
  * A store that asks to be added belongs to that cluster for ever. So the first note to each address
@@ -13,7 +13,7 @@
  * that cluster to add the store. A view with nodes of two clusters is an error that only the
  * operator can correct.
  *
- * A member that is asked by a store it does not know calls it back (newcomer.c), has it added to
+ * A member that is asked by a store it does not know calls it back (joiner.c), has it added to
  * the placement, and answers with that once it is: joining is being asked about until one is in.
  * The same question finds lost members again: one that has no leader asks the others, and hears of
  * the newest placement, or that it was removed.
@@ -33,7 +33,7 @@
 
 #include "trilith/node/placement_plan.h"
 
-#define BIRTH_WAIT_NS 3000000000ull
+#define BOOTSTRAP_WAIT_NS 3000000000ull
 
 /* The genesis with which this node would form a cluster, as far as its options determine it. */
 static struct genesis genesis_of_options(const struct node *node)
@@ -48,7 +48,7 @@ static struct genesis genesis_of_options(const struct node *node)
     };
     if (genesis_is_sharded(&genesis)) genesis.groups_count = 1 + TABLETS_COUNT;
     for (uint32_t i = 0; i < options->view_count; i++)
-        genesis.members[i] = node->birth.view[i].member;
+        genesis.members[i] = node->bootstrap.view[i].member;
     return genesis;
 }
 
@@ -56,22 +56,22 @@ static const char *judge_view(struct node *node)
 {
     const struct node_options *options = &node->options;
     if (options->view_count > RAFT_MEMBERS_MAX) return "the view has too many addresses";
-    if (node->birth.view_count > options->view_count &&
-        strcmp(node->birth.view[options->view_count].member.address, options->address) == 0) {
+    if (node->bootstrap.view_count > options->view_count &&
+        strcmp(node->bootstrap.view[options->view_count].member.address, options->address) == 0) {
         return "a node cannot join through itself";
     }
     uint32_t selves_count = 0;
     size_t text_bytes = 0;
     for (uint32_t i = 0; i < options->view_count; i++) {
-        const struct member *member = &node->birth.view[i].member;
+        const struct member *member = &node->bootstrap.view[i].member;
         text_bytes += strlen(member->address) + strlen(member->peer_address);
         for (uint32_t k = 0; k < i; k++) {
-            if (strcmp(node->birth.view[k].member.address, member->address) == 0) {
+            if (strcmp(node->bootstrap.view[k].member.address, member->address) == 0) {
                 return "an address is twice in the view";
             }
         }
-        node->birth.view[i].is_self = strcmp(member->address, options->address) == 0;
-        if (node->birth.view[i].is_self) selves_count++;
+        node->bootstrap.view[i].is_self = strcmp(member->address, options->address) == 0;
+        if (node->bootstrap.view[i].is_self) selves_count++;
     }
     if (selves_count != 1) return "the view does not hold this node's address";
     bool is_sharded = options->shards_count > 0 || options->replicas_count > 0;
@@ -79,7 +79,7 @@ static const char *judge_view(struct node *node)
         return "the view has too many addresses for a cluster with shards";
     }
     bool has_few = options->shards_count > 1 && options->view_count < 2u * options->shards_count;
-    if (has_few && !node->birth.is_joining) {
+    if (has_few && !node->bootstrap.is_joining) {
         return "each of several shards needs two addresses of the view";
     }
     /* Every flush writes the genesis in the group's state. */
@@ -90,8 +90,8 @@ static const char *judge_view(struct node *node)
 
 static bool is_in_view(const struct node *node, const struct member *member)
 {
-    for (uint32_t i = 0; i < node->birth.view_count; i++) {
-        if (strcmp(node->birth.view[i].member.address, member->address) == 0) return true;
+    for (uint32_t i = 0; i < node->bootstrap.view_count; i++) {
+        if (strcmp(node->bootstrap.view[i].member.address, member->address) == 0) return true;
     }
     return false;
 }
@@ -105,14 +105,14 @@ static void begin_rejoining(struct node *node)
     data_dir_former_members(node->store.data_dir, &former);
     for (uint32_t i = 0; i < former.count; i++) {
         if (is_in_view(node, &former.members[i])) continue;
-        TL_ASSERT(node->birth.view_count < TL_COUNT_OF(node->birth.view));
-        node->birth.view[node->birth.view_count++].member = former.members[i];
+        TL_ASSERT(node->bootstrap.view_count < TL_COUNT_OF(node->bootstrap.view));
+        node->bootstrap.view[node->bootstrap.view_count++].member = former.members[i];
         node->options.waits_to_be_added = false;
     }
-    node->birth.is_joining = true;
+    node->bootstrap.is_joining = true;
 }
 
-enum tl_err node_birth_init(struct node *node, const char *refusal, struct tl_fault *out_fault)
+enum tl_err node_bootstrap_init(struct node *node, const char *refusal, struct tl_fault *out_fault)
 {
     TL_ASSERT(node->groups_count == 0);
     const char *reason = refusal != NULL ? refusal : judge_view(node);
@@ -125,7 +125,7 @@ enum tl_err node_birth_init(struct node *node, const char *refusal, struct tl_fa
         return TL_OK;
     }
     const struct genesis genesis = genesis_of_options(node);
-    node->birth.view_hash = genesis_view_hash(&genesis);
+    node->bootstrap.view_hash = genesis_view_hash(&genesis);
     return TL_OK;
 }
 
@@ -139,9 +139,9 @@ static void write_genesis(struct node *node, const struct genesis *genesis)
     static const struct raft_hard_state hard_state = {.term = 1, .vote = 0, .commit = 1};
     TL_ASSERT(genesis->groups_count <= NODE_GROUPS_MAX);
     TL_ASSERT(node->groups_count == 0);
-    TL_ASSERT(!node->birth.is_writing);
+    TL_ASSERT(!node->bootstrap.is_writing);
     if (!node_require_formats(node, genesis->formats)) return;
-    node->birth.genesis = *genesis;
+    node->bootstrap.genesis = *genesis;
     struct placement *first = malloc(sizeof *first);
     TL_ASSERT(first != NULL);
     placement_plan_first(first, genesis);
@@ -149,18 +149,18 @@ static void write_genesis(struct node *node, const struct genesis *genesis)
     batch->is_genesis = true;
     for (raft_group id = 0; id < genesis->groups_count; id++) {
         if (!placement_gives(first, node->self, id)) continue;
-        TL_ASSERT(node->birth.entries[id] == NULL);
-        node->birth.entries[id] = placement_first_entry(first, id);
+        TL_ASSERT(node->bootstrap.entries[id] == NULL);
+        node->bootstrap.entries[id] = placement_first_entry(first, id);
         batch->log.ops[batch->log.ops_count++] = (struct log_op){
             .group = id,
-            .entries = &node->birth.entries[id],
+            .entries = &node->bootstrap.entries[id],
             .entries_count = 1,
             .hard_state = &hard_state,
         };
         batch->entries_count++;
     }
     free(first);
-    node->birth.is_writing = true;
+    node->bootstrap.is_writing = true;
     node_issue_batch(node, batch);
 }
 
@@ -168,8 +168,8 @@ static enum tl_err open_groups(struct node *node, struct tl_fault *out_fault)
 {
     TL_ASSERT(node->placement != NULL);
     uint32_t count = 0;
-    for (raft_group id = 0; id < node->birth.genesis.groups_count; id++) {
-        if (node->birth.entries[id] == NULL) continue;
+    for (raft_group id = 0; id < node->bootstrap.genesis.groups_count; id++) {
+        if (node->bootstrap.entries[id] == NULL) continue;
         struct log_group_info info = {
             .exists = true,
             .hard_state = {.term = 1, .vote = RAFT_ID_NONE, .commit = 1},
@@ -177,18 +177,18 @@ static enum tl_err open_groups(struct node *node, struct tl_fault *out_fault)
         };
         enum tl_err err = node_group_open(node, id, &info, &node->groups[count++], out_fault);
         if (err != TL_OK) return err;
-        buf_release(TL_TAKE(&node->birth.entries[id]));
+        buf_release(TL_TAKE(&node->bootstrap.entries[id]));
     }
     node_groups_opened(node, count);
     return TL_OK;
 }
 
-void node_birth_written(struct node *node)
+void node_bootstrap_written(struct node *node)
 {
-    TL_ASSERT(node->birth.is_writing);
+    TL_ASSERT(node->bootstrap.is_writing);
     TL_ASSERT(node->groups_count == 0);
-    node->birth.is_writing = false;
-    node_member_begin(node, &node->birth.genesis);
+    node->bootstrap.is_writing = false;
+    node_member_begin(node, &node->bootstrap.genesis);
     struct tl_fault fault;
     if (open_groups(node, &fault) != TL_OK) {
         node_fail(node, &fault);
@@ -196,7 +196,7 @@ void node_birth_written(struct node *node)
     }
     if (node->peers_count == 1) node->readiness.alone_since_ns = TL_MAX(node->now_ns, 1u);
     char cluster_id[HASH_TEXT_BYTES];
-    store_id_format(&node->birth.genesis.cluster_id, cluster_id);
+    store_id_format(&node->bootstrap.genesis.cluster_id, cluster_id);
     node_log(node, LOG_LEVEL_INFO, "cluster_joined", "cluster=%s members=%u groups=%u", cluster_id,
              node->peers_count, node->groups_count);
 }
@@ -212,19 +212,23 @@ static void draw_id(struct node *node, struct store_id *out_id)
 static void maybe_form(struct node *node)
 {
     TL_ASSERT(node->groups_count == 0);
-    if (node->birth.is_joining || !node->birth.view[0].is_self || node->birth.is_writing) return;
+    if (node->bootstrap.is_joining || !node->bootstrap.view[0].is_self ||
+        node->bootstrap.is_writing)
+        return;
     for (uint32_t i = 0; i < node->options.view_count; i++) {
-        if (!node->birth.view[i].is_self && node->birth.view[i].answer != BIRTH_NO_CLUSTER) return;
+        if (!node->bootstrap.view[i].is_self &&
+            node->bootstrap.view[i].reply != BOOTSTRAP_NO_CLUSTER)
+            return;
     }
     struct genesis genesis = genesis_of_options(node);
-    genesis.formats = node->options.birth_formats;
+    genesis.formats = node->options.bootstrap_formats;
     for (uint32_t i = 1; i < node->options.view_count; i++) {
-        genesis.formats = TL_MIN(genesis.formats, node->birth.view[i].formats);
+        genesis.formats = TL_MIN(genesis.formats, node->bootstrap.view[i].formats);
     }
     /* A wrong time is corrected slowly by the leaders (log_time.h). */
     genesis.time_us = TL_MIN(node->io.clock_us(node->io.context), GENESIS_TIME_MAX_US);
     draw_id(node, &genesis.cluster_id);
-    if (genesis_is_right(&genesis)) write_genesis(node, &genesis); /* otherwise two ids clash */
+    if (genesis_is_valid(&genesis)) write_genesis(node, &genesis); /* otherwise two ids clash */
 }
 
 static bool lists_this_store(const struct node *node, const struct placement *placement)
@@ -237,13 +241,13 @@ static bool lists_this_store(const struct node *node, const struct placement *pl
 /* Finds the first address of the view with a cluster, and the first with another cluster; NULL:
  * none.
  */
-static void find_clusters(const struct node *node, const struct birth_address **out_one,
-                          const struct birth_address **out_other)
+static void find_clusters(const struct node *node, const struct bootstrap_address **out_one,
+                          const struct bootstrap_address **out_other)
 {
     *out_one = NULL;
     *out_other = NULL;
-    for (uint32_t i = 0; i < node->birth.view_count && *out_other == NULL; i++) {
-        const struct birth_address *address = &node->birth.view[i];
+    for (uint32_t i = 0; i < node->bootstrap.view_count && *out_other == NULL; i++) {
+        const struct bootstrap_address *address = &node->bootstrap.view[i];
         if (address->is_self || store_id_is_zero(&address->cluster_id)) continue;
         if (*out_one == NULL) {
             *out_one = address;
@@ -255,17 +259,17 @@ static void find_clusters(const struct node *node, const struct birth_address **
 
 static bool has_two_clusters(const struct node *node)
 {
-    const struct birth_address *one;
-    const struct birth_address *other;
+    const struct bootstrap_address *one;
+    const struct bootstrap_address *other;
     find_clusters(node, &one, &other);
     return other != NULL;
 }
 
 /* Becomes a member of the cluster whose placement lists this store; false: it does not. */
-static bool take_placement(struct node *node, const struct birth_note *note)
+static bool take_placement(struct node *node, const struct bootstrap_message *note)
 {
     TL_ASSERT(node->groups_count == 0);
-    if (node->birth.is_writing || node->is_draining || has_two_clusters(node)) {
+    if (node->bootstrap.is_writing || node->is_draining || has_two_clusters(node)) {
         return true; /* not now */
     }
     struct placement *placement = malloc(sizeof *placement);
@@ -290,20 +294,20 @@ static bool take_placement(struct node *node, const struct birth_note *note)
 
 /* If a cluster has another store with this address, the disk of an added node was emptied. The node
  * then joins through the member that has answered, as if its options named that member. */
-static void maybe_join_through(struct node *node, const struct birth_note *note)
+static void maybe_join_through(struct node *node, const struct bootstrap_message *note)
 {
-    TL_ASSERT(node->options.view_count < TL_COUNT_OF(node->birth.view));
-    struct birth_address *through = &node->birth.view[node->options.view_count];
+    TL_ASSERT(node->options.view_count < TL_COUNT_OF(node->bootstrap.view));
+    struct bootstrap_address *through = &node->bootstrap.view[node->options.view_count];
     if (!node->options.waits_to_be_added) return;
     if (strcmp(through->member.peer_address, note->peer_address) == 0) return;
     struct placement *placement = malloc(sizeof *placement);
     TL_ASSERT(placement != NULL);
     if (placement_decode(note->placement, placement) == TL_OK &&
         placement_holder(placement, node->options.address) != NULL) {
-        *through = (struct birth_address){.answer = BIRTH_SILENT};
+        *through = (struct bootstrap_address){.reply = BOOTSTRAP_SILENT};
         memcpy(through->member.address, note->address, sizeof note->address);
         memcpy(through->member.peer_address, note->peer_address, sizeof note->peer_address);
-        node->birth.view_count = node->options.view_count + 1;
+        node->bootstrap.view_count = node->options.view_count + 1;
     }
     free(placement);
 }
@@ -314,28 +318,29 @@ static void maybe_join_through(struct node *node, const struct birth_note *note)
 static bool may_join(const struct node *node)
 {
     TL_ASSERT(node->groups_count == 0);
-    for (uint32_t i = 0; i < node->birth.view_count; i++) {
-        const struct birth_address *address = &node->birth.view[i];
-        bool is_missing = !address->is_self && !address->has_answered;
-        if (is_missing && node->now_ns < node->birth.wait_ns) return false;
+    for (uint32_t i = 0; i < node->bootstrap.view_count; i++) {
+        const struct bootstrap_address *address = &node->bootstrap.view[i];
+        bool is_missing = !address->is_self && !address->has_replied;
+        if (is_missing && node->now_ns < node->bootstrap.wait_ns) return false;
     }
     return !has_two_clusters(node);
 }
 
 static void ask_all(struct node *node)
 {
-    TL_ASSERT(!node->birth.is_writing);
+    TL_ASSERT(!node->bootstrap.is_writing);
     bool is_joined = may_join(node);
-    for (uint32_t i = 0; i < node->birth.view_count; i++) {
-        struct birth_address *address = &node->birth.view[i];
+    for (uint32_t i = 0; i < node->bootstrap.view_count; i++) {
+        struct bootstrap_address *address = &node->bootstrap.view[i];
         if (address->is_self) {
             address->member.store_id = node->store.id;
         } else if (!address->is_asked) {
             address->is_asked = true;
             address->is_probe = !is_joined || store_id_is_zero(&address->cluster_id);
             node->io.ask(node->io.context, address->member.peer_address,
-                         address->is_probe ? node_birth_make_probe(node)
-                                           : node_birth_make_note(node, BIRTH_WORD_NONE, false));
+                         address->is_probe
+                             ? node_bootstrap_make_probe(node)
+                             : node_bootstrap_make_message(node, JOIN_STATUS_NONE, false));
         }
     }
 }
@@ -343,69 +348,70 @@ static void ask_all(struct node *node)
 static void report_waiting(struct node *node)
 {
     TL_ASSERT(node->groups_count == 0);
-    char text[sizeof node->birth.reported];
-    node_birth_waits_for(node, text, sizeof text);
-    if (strcmp(text, node->birth.reported) == 0) return;
-    memcpy(node->birth.reported, text, sizeof text);
+    char text[sizeof node->bootstrap.reported];
+    node_bootstrap_waits_for(node, text, sizeof text);
+    if (strcmp(text, node->bootstrap.reported) == 0) return;
+    memcpy(node->bootstrap.reported, text, sizeof text);
     if (text[0] != '\0') node_log(node, LOG_LEVEL_INFO, "birth", "state=\"%s\"", text);
 }
 
-void node_birth_step(struct node *node)
+void node_bootstrap_step(struct node *node)
 {
     TL_ASSERT(node->groups_count == 0);
-    if (node->is_draining || node->birth.is_writing) return;
-    if (node->birth.wait_ns == 0) node->birth.wait_ns = node->now_ns + BIRTH_WAIT_NS;
-    if (node->now_ns >= node->birth.ask_ns) {
+    if (node->is_draining || node->bootstrap.is_writing) return;
+    if (node->bootstrap.wait_ns == 0) node->bootstrap.wait_ns = node->now_ns + BOOTSTRAP_WAIT_NS;
+    if (node->now_ns >= node->bootstrap.ask_ns) {
         ask_all(node);
         report_waiting(node);
-        node->birth.ask_ns = node->now_ns + NODE_BIRTH_ASK_INTERVAL_NS;
+        node->bootstrap.ask_ns = node->now_ns + NODE_BOOTSTRAP_ASK_INTERVAL_NS;
     }
     maybe_form(node);
 }
 
-uint64_t node_birth_deadline(const struct node *node)
+uint64_t node_bootstrap_deadline(const struct node *node)
 {
-    if (node->groups_count > 0 || node->is_draining || node->birth.is_writing) return NODE_NEVER;
-    return node->birth.ask_ns;
+    if (node->groups_count > 0 || node->is_draining || node->bootstrap.is_writing)
+        return NODE_NEVER;
+    return node->bootstrap.ask_ns;
 }
 
 /* A member's answer to the store that asks. */
-static enum birth_word judge_asker(struct node *node, const struct birth_note *note)
+static enum join_status judge_asker(struct node *node, const struct bootstrap_message *note)
 {
     TL_ASSERT(node->groups_count > 0);
     const struct placement *placement = node_member_newest(node);
     raft_id id = store_id_raft(&note->store_id);
-    if (placement_has_removed(placement, id)) return BIRTH_WORD_REMOVED;
+    if (placement_has_removed(placement, id)) return JOIN_STATUS_REMOVED;
     const struct placement_member *member = placement_find(placement, id);
     bool has_cluster = !store_id_is_zero(&note->cluster_id);
     if (member != NULL) {
         if (!store_id_equal(&member->member.store_id, &note->store_id) ||
             strcmp(member->member.address, note->address) != 0) {
-            return BIRTH_WORD_OTHER_ADDRESS;
+            return JOIN_STATUS_OTHER_ADDRESS;
         }
         bool is_late = member->role == MEMBER_LEAVING && !has_cluster;
-        return is_late ? BIRTH_WORD_REMOVED : BIRTH_WORD_MEMBER;
+        return is_late ? JOIN_STATUS_REMOVED : JOIN_STATUS_MEMBER;
     }
-    if (has_cluster) return BIRTH_WORD_NONE; /* of another cluster, or not known here yet */
-    struct member newcomer = {.store_id = note->store_id};
-    memcpy(newcomer.address, note->address, sizeof newcomer.address);
-    memcpy(newcomer.peer_address, note->peer_address, sizeof newcomer.peer_address);
-    return node_newcomer_admit(node, &newcomer);
+    if (has_cluster) return JOIN_STATUS_NONE; /* of another cluster, or not known here yet */
+    struct member joiner = {.store_id = note->store_id};
+    memcpy(joiner.address, note->address, sizeof joiner.address);
+    memcpy(joiner.peer_address, note->peer_address, sizeof joiner.peer_address);
+    return node_joiner_admit(node, &joiner);
 }
 
-static bool is_of_this_cluster(const struct node *node, const struct birth_note *note)
+static bool is_of_this_cluster(const struct node *node, const struct bootstrap_message *note)
 {
     return store_id_equal(&note->cluster_id, &node->placement->genesis.cluster_id);
 }
 
-struct buf *node_on_birth(struct node *node, struct bytes payload)
+struct buf *node_on_bootstrap(struct node *node, struct bytes payload)
 {
     node_enter(node);
-    struct birth_note note;
-    if (node->is_failed || birth_note_decode(payload, &note) != TL_OK) return NULL;
-    enum birth_word word = BIRTH_WORD_NONE;
-    if (store_id_equal(&note.cluster_id, &birth_spare_id)) {
-        if (node_can_spare(node, &note.store_id)) word = BIRTH_WORD_SPARE;
+    struct bootstrap_message note;
+    if (node->is_failed || bootstrap_message_decode(payload, &note) != TL_OK) return NULL;
+    enum join_status word = JOIN_STATUS_NONE;
+    if (store_id_equal(&note.cluster_id, &bootstrap_spare_id)) {
+        if (node_can_spare(node, &note.store_id)) word = JOIN_STATUS_SPARE;
     } else if (node->groups_count > 0) {
         if (is_of_this_cluster(node, &note)) {
             (void)node_member_hear(node, note.placement);
@@ -416,72 +422,73 @@ struct buf *node_on_birth(struct node *node, struct bytes payload)
     } else if (note.placement.count > 0 && !take_placement(node, &note)) {
         maybe_join_through(node, &note); /* the answer contains this store's id */
     }
-    return node_birth_make_reply(node, &note, word);
+    return node_bootstrap_make_reply(node, &note, word);
 }
 
-static void judge_note(struct node *node, struct birth_address *address,
-                       const struct birth_note *note)
+static void judge_note(struct node *node, struct bootstrap_address *address,
+                       const struct bootstrap_message *note)
 {
     TL_ASSERT(node->groups_count == 0);
     TL_ASSERT(!address->is_self);
     address->member.store_id = note->store_id;
-    address->has_answered = true;
+    address->has_replied = true;
     address->formats = note->formats;
     address->cluster_id = note->cluster_id;
     bool has_cluster = !store_id_is_zero(&note->cluster_id);
     if (has_cluster && address->is_probe) {
-        address->answer = BIRTH_FOUND;
+        address->reply = BOOTSTRAP_FOUND;
     } else if (note->placement.count > 0) {
-        if (!take_placement(node, note)) address->answer = BIRTH_BAD_GENESIS;
+        if (!take_placement(node, note)) address->reply = BOOTSTRAP_BAD_GENESIS;
     } else if (has_cluster) {
-        address->answer = note->word == BIRTH_WORD_NONE ? BIRTH_NOT_LISTED : BIRTH_TOLD;
+        address->reply = note->word == JOIN_STATUS_NONE ? BOOTSTRAP_NOT_LISTED : BOOTSTRAP_TOLD;
         address->word = note->word;
-    } else if (node->birth.is_joining) {
-        address->answer = BIRTH_NO_CLUSTER;
-    } else if (!hash_equal(note->view_hash, node->birth.view_hash)) {
-        address->answer = BIRTH_OTHER_VIEW;
+    } else if (node->bootstrap.is_joining) {
+        address->reply = BOOTSTRAP_NO_CLUSTER;
+    } else if (!hash_equal(note->view_hash, node->bootstrap.view_hash)) {
+        address->reply = BOOTSTRAP_OTHER_VIEW;
     } else if (strcmp(note->address, address->member.address) != 0) {
-        address->answer = BIRTH_OTHER_ADDRESS;
+        address->reply = BOOTSTRAP_OTHER_ADDRESS;
     } else {
-        address->answer = BIRTH_NO_CLUSTER;
+        address->reply = BOOTSTRAP_NO_CLUSTER;
     }
 }
 
 /* A member's answer to a member. */
-static void hear_member(struct node *node, const struct birth_note *note)
+static void hear_member(struct node *node, const struct bootstrap_message *note)
 {
     TL_ASSERT(node->groups_count > 0);
     if (!is_of_this_cluster(node, note)) return;
     (void)node_member_hear(node, note->placement); /* empty, or not newer: nothing new */
-    if (note->word == BIRTH_WORD_REMOVED || note->word == BIRTH_WORD_OTHER_ADDRESS) {
-        node_member_expelled(node, node_birth_word_text(note->word));
+    if (note->word == JOIN_STATUS_REMOVED || note->word == JOIN_STATUS_OTHER_ADDRESS) {
+        node_member_removed(node, node_join_status_text(note->word));
     }
 }
 
 /* A service's name may lead to this node itself, and to others that have no cluster either. */
-static bool is_of_use(const struct node *node, const struct birth_note *note)
+static bool is_of_use(const struct node *node, const struct bootstrap_message *note)
 {
     if (store_id_equal(&note->store_id, &node->store.id)) return false;
-    bool is_outside = node->birth.is_joining && node->groups_count == 0;
+    bool is_outside = node->bootstrap.is_joining && node->groups_count == 0;
     return !is_outside || !store_id_is_zero(&note->cluster_id);
 }
 
-bool node_on_birth_reply(struct node *node, const char *peer_address, const struct bytes *payload)
+bool node_on_bootstrap_reply(struct node *node, const char *peer_address,
+                             const struct bytes *payload)
 {
     node_enter(node);
     if (node->is_failed) return true;
-    struct birth_note note;
-    bool is_note = payload != NULL && birth_note_decode(*payload, &note) == TL_OK;
+    struct bootstrap_message note;
+    bool is_note = payload != NULL && bootstrap_message_decode(*payload, &note) == TL_OK;
     bool is_useful = is_note && is_of_use(node, &note);
-    node_newcomer_answered(node, peer_address, is_note ? &note : NULL);
-    node_change_on_birth_reply(node, peer_address, is_note ? &note : NULL);
+    node_joiner_replied(node, peer_address, is_note ? &note : NULL);
+    node_change_on_bootstrap_reply(node, peer_address, is_note ? &note : NULL);
     if (node->groups_count > 0 && is_note) hear_member(node, &note);
-    for (uint32_t i = 0; i < node->birth.view_count; i++) {
-        struct birth_address *address = &node->birth.view[i];
+    for (uint32_t i = 0; i < node->bootstrap.view_count; i++) {
+        struct bootstrap_address *address = &node->bootstrap.view[i];
         if (address->is_self || strcmp(address->member.peer_address, peer_address) != 0) continue;
         address->is_asked = false;
-        if (node->groups_count > 0 || node->birth.is_writing) continue;
-        address->answer = BIRTH_SILENT;
+        if (node->groups_count > 0 || node->bootstrap.is_writing) continue;
+        address->reply = BOOTSTRAP_SILENT;
         if (is_note) judge_note(node, address, &note);
     }
     return is_useful;
@@ -489,24 +496,24 @@ bool node_on_birth_reply(struct node *node, const char *peer_address, const stru
 
 /* ---- the status text ---- */
 
-static const char *answer_text(const struct birth_address *address)
+static const char *answer_text(const struct bootstrap_address *address)
 {
-    switch (address->answer) {
-    case BIRTH_SILENT:
+    switch (address->reply) {
+    case BOOTSTRAP_SILENT:
         return "no answer";
-    case BIRTH_NO_CLUSTER:
+    case BOOTSTRAP_NO_CLUSTER:
         return "has no cluster";
-    case BIRTH_OTHER_VIEW:
+    case BOOTSTRAP_OTHER_VIEW:
         return "another view";
-    case BIRTH_OTHER_ADDRESS:
+    case BOOTSTRAP_OTHER_ADDRESS:
         return "calls itself by another address";
-    case BIRTH_NOT_LISTED:
+    case BOOTSTRAP_NOT_LISTED:
         return "its cluster does not know this store";
-    case BIRTH_BAD_GENESIS:
+    case BOOTSTRAP_BAD_GENESIS:
         return "its cluster knows this store by another address";
-    case BIRTH_TOLD:
-        return node_birth_word_text(address->word);
-    case BIRTH_FOUND:
+    case BOOTSTRAP_TOLD:
+        return node_join_status_text(address->word);
+    case BOOTSTRAP_FOUND:
         return "has a cluster";
     }
     return "?";
@@ -515,8 +522,8 @@ static const char *answer_text(const struct birth_address *address)
 /* false: the view has nodes of at most one cluster. */
 static bool describe_two_clusters(const struct node *node, char *out_text, size_t text_bytes)
 {
-    const struct birth_address *one;
-    const struct birth_address *other;
+    const struct bootstrap_address *one;
+    const struct bootstrap_address *other;
     find_clusters(node, &one, &other);
     if (other == NULL) return false;
     char id[HASH_TEXT_BYTES];
@@ -530,38 +537,38 @@ static bool describe_two_clusters(const struct node *node, char *out_text, size_
     return true;
 }
 
-void node_birth_waits_for(const struct node *node, char *out_text, size_t text_bytes)
+void node_bootstrap_waits_for(const struct node *node, char *out_text, size_t text_bytes)
 {
     TL_ASSERT(text_bytes > 0);
     out_text[0] = '\0';
     if (node->groups_count > 0) return;
-    if (node->birth.is_writing) {
+    if (node->bootstrap.is_writing) {
         (void)text_format(out_text, text_bytes, "writing the cluster's first entry");
         return;
     }
     if (describe_two_clusters(node, out_text, text_bytes)) return;
     size_t at = 0;
-    for (uint32_t i = 0; i < node->birth.view_count; i++) {
-        const struct birth_address *address = &node->birth.view[i];
-        bool is_right = address->answer == BIRTH_NO_CLUSTER && !node->birth.is_joining;
-        if (address->is_self || is_right) continue;
+    for (uint32_t i = 0; i < node->bootstrap.view_count; i++) {
+        const struct bootstrap_address *address = &node->bootstrap.view[i];
+        bool is_valid = address->reply == BOOTSTRAP_NO_CLUSTER && !node->bootstrap.is_joining;
+        if (address->is_self || is_valid) continue;
         at += text_format(out_text + at, text_bytes - at, "%s%s (%s)",
                           at == 0 ? "waiting for " : ", ", address->member.address,
                           answer_text(address));
     }
     if (at > 0) return;
-    const char *first = node->birth.view[0].member.address;
-    if (node->birth.is_joining) {
+    const char *first = node->bootstrap.view[0].member.address;
+    if (node->bootstrap.is_joining) {
         (void)text_format(out_text, text_bytes,
                           "waiting to be added: ask a node of a running cluster for it (trilith "
                           "members add %s, or PUT /kvs/view_update)",
                           first);
-    } else if (!node->birth.view[0].is_self) {
+    } else if (!node->bootstrap.view[0].is_self) {
         (void)text_format(out_text, text_bytes, "waiting for %s to form the cluster", first);
     } else {
         struct genesis genesis = genesis_of_options(node);
         genesis.cluster_id = node->store.id; /* any */
-        if (genesis_is_right(&genesis)) return;
+        if (genesis_is_valid(&genesis)) return;
         (void)text_format(out_text, text_bytes, "two addresses of the view are one store");
     }
 }

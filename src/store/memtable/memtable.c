@@ -1,4 +1,4 @@
-/* generation.c - a skip list (Pugh 1990) with one writer and readers that never wait.
+/* memtable.c - a skip list (Pugh 1990) with one writer and readers that never wait.
  *
  * Every key has a node, every node a chain of versions, newest first. Only two kinds of pointer
  * that a reader can reach are ever changed: a node's `next`, when a node is inserted after it, and
@@ -12,7 +12,7 @@
  * because its index is above every reader's R until the entry is published.
  *
  * Invariants:
- * (1) first <= published <= put_index; published equals put_index when the generation is frozen and
+ * (1) first <= published <= put_index; published equals put_index when the memtable is frozen and
  *     between two entries
  * (2) indexes fall along a chain of versions
  * (3) the finger is one place on all levels: on no level is a node between finger[level] and
@@ -22,7 +22,7 @@
  * (6) the estimates of pages are sums over newest versions, so they do not become negative
  */
 
-#include "generation_internal.h"
+#include "memtable_internal.h"
 
 #include <stdatomic.h>
 #include <stdlib.h>
@@ -39,7 +39,7 @@
 #define PAGE_NODE_BYTES_MAX 2038u
 #define PAGE_NODE_HEADER_BYTES 8u
 #define PAGE_NODE_INDEX_BYTES 2u
-#define PAGE_FILL_BYTES (GENERATION_PAGE_BYTES / 2)
+#define PAGE_FILL_BYTES (MEMTABLE_PAGE_BYTES / 2)
 
 struct version {
     raft_index index;
@@ -51,7 +51,7 @@ struct version {
 
 struct node {
     _Atomic(struct version *) newest;
-    uint32_t replaced_bytes; /* of the value below this generation; 0: none */
+    uint32_t replaced_bytes; /* of the value below this memtable; 0: none */
     uint16_t key_bytes;
     uint8_t height;
     _Atomic(struct node *) next[]; /* `height` of them, then the key */
@@ -61,7 +61,7 @@ struct node {
 #define SLOTS_TRIED_MAX 16u /* so that keys chosen for their hashes cost no more than a search */
 #define SLOTS_FIRST 128u
 #define SLOTS_GROWTH 4u /* a smaller factor copies more often, a larger one takes more memory */
-#define SLOTS_MAX (2u * GENERATION_ROWS_MAX)
+#define SLOTS_MAX (2u * MEMTABLE_ROWS_MAX)
 struct slot {
     _Atomic(struct node *) node; /* NULL: free; stored after the hash */
     uint64_t hash;
@@ -73,7 +73,7 @@ struct key_index {
     struct slot slots[];
 };
 
-struct generation {
+struct memtable {
     uint32_t refs_count; /* views that contain it; owned by the loop thread */
     bool is_frozen;
     struct arena nodes; /* apart from values: a search stays within a megabyte or two */
@@ -99,20 +99,20 @@ struct generation {
     struct history_tail *history;
 };
 
-static void generation_check(const struct generation *generation)
+static void memtable_check(const struct memtable *memtable)
 {
-    TL_ASSERT(generation->first <= generation->published);     /* (1) */
-    TL_ASSERT(generation->published <= generation->put_index); /* (1) */
-    if (generation->is_frozen) {
-        TL_ASSERT(generation->published == generation->put_index);   /* (1) */
-        TL_ASSERT(generation->published == generation->final.index); /* (1) */
+    TL_ASSERT(memtable->first <= memtable->published);     /* (1) */
+    TL_ASSERT(memtable->published <= memtable->put_index); /* (1) */
+    if (memtable->is_frozen) {
+        TL_ASSERT(memtable->published == memtable->put_index);   /* (1) */
+        TL_ASSERT(memtable->published == memtable->final.index); /* (1) */
     }
-    uint32_t height = atomic_load_explicit(&generation->height, memory_order_relaxed);
+    uint32_t height = atomic_load_explicit(&memtable->height, memory_order_relaxed);
     TL_ASSERT(height >= 1);          /* (4) */
     TL_ASSERT(height <= HEIGHT_MAX); /* (4) */
-    TL_ASSERT((generation->keys_count == 0) == (generation->nodes.bytes == 0));
-    TL_ASSERT(generation->leaf_bytes <= INT64_MAX);     /* (6) */
-    TL_ASSERT(generation->overflow_pages <= INT64_MAX); /* (6) */
+    TL_ASSERT((memtable->keys_count == 0) == (memtable->nodes.bytes == 0));
+    TL_ASSERT(memtable->leaf_bytes <= INT64_MAX);     /* (6) */
+    TL_ASSERT(memtable->overflow_pages <= INT64_MAX); /* (6) */
 }
 
 static struct bytes node_key(const struct node *node)
@@ -135,60 +135,60 @@ static size_t node_bytes(uint32_t height, size_t key_bytes)
 
 /* ---- Life cycle ---------------------------------------------------------------------------- */
 
-struct generation *generation_create(raft_index first)
+struct memtable *memtable_create(raft_index first)
 {
-    struct generation *generation = calloc(1, sizeof *generation);
-    TL_ASSERT(generation != NULL);
-    generation->head = calloc(1, node_bytes(HEIGHT_MAX, 0));
-    TL_ASSERT(generation->head != NULL);
-    generation->head->height = HEIGHT_MAX;
-    atomic_init(&generation->head->newest, NULL);
+    struct memtable *memtable = calloc(1, sizeof *memtable);
+    TL_ASSERT(memtable != NULL);
+    memtable->head = calloc(1, node_bytes(HEIGHT_MAX, 0));
+    TL_ASSERT(memtable->head != NULL);
+    memtable->head->height = HEIGHT_MAX;
+    atomic_init(&memtable->head->newest, NULL);
     for (uint32_t level = 0; level < HEIGHT_MAX; level++) {
-        atomic_init(&generation->head->next[level], NULL);
-        generation->finger[level] = generation->head;
+        atomic_init(&memtable->head->next[level], NULL);
+        memtable->finger[level] = memtable->head;
     }
-    atomic_init(&generation->height, 1);
-    atomic_init(&generation->index, NULL);
-    prng_init(&generation->prng, first);
-    generation->first = first;
-    generation->put_index = first;
-    generation->published = first;
-    generation->leaf_pages_max = UINT64_MAX;
-    return generation;
+    atomic_init(&memtable->height, 1);
+    atomic_init(&memtable->index, NULL);
+    prng_init(&memtable->prng, first);
+    memtable->first = first;
+    memtable->put_index = first;
+    memtable->published = first;
+    memtable->leaf_pages_max = UINT64_MAX;
+    return memtable;
 }
 
-void generation_destroy(struct generation *generation)
+void memtable_destroy(struct memtable *memtable)
 {
-    if (generation == NULL) {
+    if (memtable == NULL) {
         return;
     }
-    TL_ASSERT(generation->refs_count == 0);
-    struct key_index *index = atomic_load_explicit(&generation->index, memory_order_relaxed);
+    TL_ASSERT(memtable->refs_count == 0);
+    struct key_index *index = atomic_load_explicit(&memtable->index, memory_order_relaxed);
     while (index != NULL) {
         struct key_index *older = index->older;
         free(index);
         index = older;
     }
-    arena_clear(&generation->nodes);
-    arena_clear(&generation->versions);
-    buf_release(generation->conf);
-    history_tail_destroy(generation->history);
-    free(generation->head);
-    free(generation);
+    arena_clear(&memtable->nodes);
+    arena_clear(&memtable->versions);
+    buf_release(memtable->conf);
+    history_tail_destroy(memtable->history);
+    free(memtable->head);
+    free(memtable);
 }
 
-void generation_acquire(struct generation *generation)
+void memtable_acquire(struct memtable *memtable)
 {
-    generation->refs_count++;
-    TL_ASSERT(generation->refs_count > 0); /* no overflow */
+    memtable->refs_count++;
+    TL_ASSERT(memtable->refs_count > 0); /* no overflow */
 }
 
-void generation_release(struct generation *generation)
+void memtable_release(struct memtable *memtable)
 {
-    TL_ASSERT(generation->refs_count > 0);
-    generation->refs_count--;
-    if (generation->refs_count == 0) {
-        generation_destroy(generation);
+    TL_ASSERT(memtable->refs_count > 0);
+    memtable->refs_count--;
+    if (memtable->refs_count == 0) {
+        memtable_destroy(memtable);
     }
 }
 
@@ -196,12 +196,11 @@ void generation_release(struct generation *generation)
 
 /* The first node whose key is >= key, or NULL. If finger is not NULL, it receives the last node
  * before that one on every level in use. */
-static struct node *search(const struct generation *generation, struct bytes key,
-                           struct node **finger)
+static struct node *search(const struct memtable *memtable, struct bytes key, struct node **finger)
 {
-    struct node *node = generation->head;
+    struct node *node = memtable->head;
     struct node *not_before = NULL; /* compared already, one level up */
-    uint32_t level = atomic_load_explicit(&generation->height, memory_order_relaxed);
+    uint32_t level = atomic_load_explicit(&memtable->height, memory_order_relaxed);
     TL_ASSERT(level <= HEIGHT_MAX); /* (4) */
     while (level > 0) {
         level--;
@@ -213,7 +212,7 @@ static struct node *search(const struct generation *generation, struct bytes key
         not_before = next;
         if (finger != NULL) finger[level] = node;
     }
-    TL_ASSERT_SLOW(node == generation->head || bytes_compare(node_key(node), key) < 0);
+    TL_ASSERT_SLOW(node == memtable->head || bytes_compare(node_key(node), key) < 0);
     TL_ASSERT_SLOW(not_before == NULL || bytes_compare(node_key(not_before), key) >= 0);
     return not_before;
 }
@@ -224,9 +223,9 @@ static bool key_is(const struct node *node, struct bytes key)
 }
 
 /* The node of the key, or NULL. */
-static struct node *find(const struct generation *generation, struct bytes key)
+static struct node *find(const struct memtable *memtable, struct bytes key)
 {
-    const struct key_index *index = atomic_load_explicit(&generation->index, memory_order_acquire);
+    const struct key_index *index = atomic_load_explicit(&memtable->index, memory_order_acquire);
     if (index == NULL) return NULL;
     uint64_t hash = hash_checksum(key);
     for (uint32_t i = 0; i < SLOTS_TRIED_MAX; i++) {
@@ -235,16 +234,16 @@ static struct node *find(const struct generation *generation, struct bytes key)
         if (node == NULL) return NULL; /* (5) */
         if (slot->hash == hash && key_is(node, key)) return node;
     }
-    struct node *node = search(generation, key, NULL);
+    struct node *node = search(memtable, key, NULL);
     return key_is(node, key) ? node : NULL;
 }
 
 /* Whether the place of `key` on `level` is right after the finger. By (3) level 0 answers for all
  * levels: a node after finger[level] is after finger[0], too, and so not before the next node. */
-static bool finger_is_right(const struct generation *generation, struct bytes key, uint32_t level)
+static bool finger_is_valid(const struct memtable *memtable, struct bytes key, uint32_t level)
 {
-    const struct node *before = generation->finger[level];
-    if (before != generation->head && bytes_compare(node_key(before), key) >= 0) {
+    const struct node *before = memtable->finger[level];
+    if (before != memtable->head && bytes_compare(node_key(before), key) >= 0) {
         return false;
     }
     const struct node *after = node_next(before, level);
@@ -253,14 +252,13 @@ static bool finger_is_right(const struct generation *generation, struct bytes ke
 
 /* Moves the finger to the place of the key. In a bulk load it is there already, because the keys
  * are in order. */
-static void move_finger(struct generation *generation, struct bytes key)
+static void move_finger(struct memtable *memtable, struct bytes key)
 {
-    if (finger_is_right(generation, key, 0)) return;
-    (void)search(generation, key, generation->finger); /* only the finger is needed */
+    if (finger_is_valid(memtable, key, 0)) return;
+    (void)search(memtable, key, memtable->finger); /* only the finger is needed */
 }
 
-static bool version_at(const struct node *node, raft_index at,
-                       struct generation_version *out_version)
+static bool version_at(const struct node *node, raft_index at, struct memtable_version *out_version)
 {
     const struct version *version = atomic_load_explicit(&node->newest, memory_order_acquire);
     while (version != NULL && version->index > at) {
@@ -270,7 +268,7 @@ static bool version_at(const struct node *node, raft_index at,
         return false;
     }
     TL_ASSERT(!version->is_deletion || version->value_bytes == 0);
-    *out_version = (struct generation_version){
+    *out_version = (struct memtable_version){
         .index = version->index,
         .value = version->is_deletion ? bytes_make(NULL, 0)
                                       : bytes_make(version->value, version->value_bytes),
@@ -297,7 +295,7 @@ static uint64_t leaf_bytes_of(size_t key_bytes, size_t value_bytes)
 /* Adds (sign 1) or subtracts (-1) the space that a newest version is expected to need in LMDB
  * beside the leaf that its key is on. A value that fits into the place of the old one splits no
  * leaf. */
-static void count_pages(struct generation *generation, const struct node *node,
+static void count_pages(struct memtable *memtable, const struct node *node,
                         const struct version *version, int sign)
 {
     TL_ASSERT(sign == 1 || sign == -1);
@@ -307,19 +305,19 @@ static void count_pages(struct generation *generation, const struct node *node,
     }
     if (has_overflow_pages(node->key_bytes, version->value_bytes)) {
         uint64_t bytes = PAGE_HEADER_BYTES + (uint64_t)version->value_bytes;
-        generation->overflow_pages +=
-            unit * ((bytes + GENERATION_PAGE_BYTES - 1) / GENERATION_PAGE_BYTES);
+        memtable->overflow_pages +=
+            unit * ((bytes + MEMTABLE_PAGE_BYTES - 1) / MEMTABLE_PAGE_BYTES);
     }
     uint64_t needed = leaf_bytes_of(node->key_bytes, version->value_bytes);
     uint64_t there =
         node->replaced_bytes > 0 ? leaf_bytes_of(node->key_bytes, node->replaced_bytes) : 0;
-    generation->leaf_bytes += unit * (needed - TL_MIN(needed, there));
+    memtable->leaf_bytes += unit * (needed - TL_MIN(needed, there));
 }
 
-static struct version *version_create(struct generation *generation, raft_index index,
+static struct version *version_create(struct memtable *memtable, raft_index index,
                                       size_t value_bytes, bool is_deletion)
 {
-    struct version *version = arena_alloc(&generation->versions, sizeof *version + value_bytes);
+    struct version *version = arena_alloc(&memtable->versions, sizeof *version + value_bytes);
     *version = (struct version){
         .index = index,
         .value_bytes = (uint32_t)value_bytes,
@@ -330,19 +328,19 @@ static struct version *version_create(struct generation *generation, raft_index 
 
 /* Adds the version at the front of the node's chain, or replaces one of the same entry: no reader
  * may see that one yet, and a reader that has reached it still finds the older ones. */
-static void add_version(struct generation *generation, struct node *node, struct version *version)
+static void add_version(struct memtable *memtable, struct node *node, struct version *version)
 {
     const struct version *newest = atomic_load_explicit(&node->newest, memory_order_relaxed);
     TL_ASSERT(newest->index <= version->index); /* (2) */
     version->older = newest->index == version->index ? newest->older : newest;
-    count_pages(generation, node, newest, -1);
-    count_pages(generation, node, version, 1);
+    count_pages(memtable, node, newest, -1);
+    count_pages(memtable, node, version, 1);
     atomic_store_explicit(&node->newest, version, memory_order_release);
 }
 
-static uint32_t draw_height(struct generation *generation)
+static uint32_t draw_height(struct memtable *memtable)
 {
-    uint64_t random = prng_next(&generation->prng);
+    uint64_t random = prng_next(&memtable->prng);
     uint32_t height = 1;
     while (height < HEIGHT_MAX && (random & 3) == 0) {
         height++;
@@ -365,146 +363,144 @@ static void index_add(struct key_index *index, struct node *node)
 
 /* Replaces the index by a larger one when it is half full. A reader that still uses the old one
  * misses only nodes that are added from now on, whose versions are above its R. */
-static void index_grow(struct generation *generation)
+static void index_grow(struct memtable *memtable)
 {
-    struct key_index *old = atomic_load_explicit(&generation->index, memory_order_relaxed);
+    struct key_index *old = atomic_load_explicit(&memtable->index, memory_order_relaxed);
     uint32_t slots_count = old == NULL ? SLOTS_FIRST : old->slots_count * SLOTS_GROWTH;
-    if (old != NULL && generation->keys_count < old->slots_count / 2) return;
+    if (old != NULL && memtable->keys_count < old->slots_count / 2) return;
     if (slots_count > SLOTS_MAX) return;
     struct key_index *index = calloc(1, sizeof *index + slots_count * sizeof index->slots[0]);
     TL_ASSERT(index != NULL);
     index->older = old;
     index->slots_count = slots_count;
-    struct node *node = node_next(generation->head, 0);
+    struct node *node = node_next(memtable->head, 0);
     for (; node != NULL; node = node_next(node, 0)) index_add(index, node);
-    atomic_store_explicit(&generation->index, index, memory_order_release);
+    atomic_store_explicit(&memtable->index, index, memory_order_release);
 }
 
 /* Adds the node at the finger, which is the place of the key. */
-static void add_node(struct generation *generation, struct bytes key, struct version *version,
+static void add_node(struct memtable *memtable, struct bytes key, struct version *version,
                      size_t replaced_bytes)
 {
-    TL_ASSERT(!generation->is_frozen);
-    index_grow(generation);
-    uint32_t height = draw_height(generation);
-    uint32_t height_now = atomic_load_explicit(&generation->height, memory_order_relaxed);
+    TL_ASSERT(!memtable->is_frozen);
+    index_grow(memtable);
+    uint32_t height = draw_height(memtable);
+    uint32_t height_now = atomic_load_explicit(&memtable->height, memory_order_relaxed);
     for (uint32_t level = 0; level < height; level++) {
-        TL_ASSERT_SLOW(finger_is_right(generation, key, level));
+        TL_ASSERT_SLOW(finger_is_valid(memtable, key, level));
     }
     if (height > height_now) {
         /* A reader that sees the new height too early finds NULL there and uses the next level. */
-        atomic_store_explicit(&generation->height, height, memory_order_relaxed);
+        atomic_store_explicit(&memtable->height, height, memory_order_relaxed);
     }
 
-    struct node *node = arena_alloc(&generation->nodes, node_bytes(height, key.count));
+    struct node *node = arena_alloc(&memtable->nodes, node_bytes(height, key.count));
     atomic_init(&node->newest, version);
     node->replaced_bytes = (uint32_t)replaced_bytes;
     node->key_bytes = (uint16_t)key.count;
     node->height = (uint8_t)height;
     memcpy(node->next + height, key.data, key.count);
     for (uint32_t level = 0; level < height; level++) {
-        atomic_init(&node->next[level], node_next(generation->finger[level], level));
+        atomic_init(&node->next[level], node_next(memtable->finger[level], level));
     }
     for (uint32_t level = 0; level < height; level++) {
-        atomic_store_explicit(&generation->finger[level]->next[level], node, memory_order_release);
-        generation->finger[level] = node;
+        atomic_store_explicit(&memtable->finger[level]->next[level], node, memory_order_release);
+        memtable->finger[level] = node;
     }
-    index_add(atomic_load_explicit(&generation->index, memory_order_relaxed), node);
-    generation->keys_count++;
-    TL_ASSERT(generation->keys_count > 0); /* no overflow */
-    count_pages(generation, node, version, 1);
+    index_add(atomic_load_explicit(&memtable->index, memory_order_relaxed), node);
+    memtable->keys_count++;
+    TL_ASSERT(memtable->keys_count > 0); /* no overflow */
+    count_pages(memtable, node, version, 1);
 }
 
-uint8_t *generation_put(struct generation *generation, raft_index index, struct bytes env_key,
-                        size_t value_bytes, size_t replaced_bytes, bool is_deletion)
+uint8_t *memtable_put(struct memtable *memtable, raft_index index, struct bytes env_key,
+                      size_t value_bytes, size_t replaced_bytes, bool is_deletion)
 {
-    generation_check(generation);
-    TL_ASSERT(!generation->is_frozen);
-    TL_ASSERT(index > generation->published);
-    TL_ASSERT(index >= generation->put_index);
+    memtable_check(memtable);
+    TL_ASSERT(!memtable->is_frozen);
+    TL_ASSERT(index > memtable->published);
+    TL_ASSERT(index >= memtable->put_index);
     TL_ASSERT(env_key.count > 0);
     TL_ASSERT(env_key.count <= ENV_KEY_BYTES_MAX);
     TL_ASSERT(value_bytes <= BUF_BYTES_MAX);
     TL_ASSERT(replaced_bytes <= BUF_BYTES_MAX);
     TL_ASSERT(!is_deletion || value_bytes == 0);
 
-    generation->put_index = index;
-    struct node *node = find(generation, env_key);
-    struct version *version = version_create(generation, index, value_bytes, is_deletion);
+    memtable->put_index = index;
+    struct node *node = find(memtable, env_key);
+    struct version *version = version_create(memtable, index, value_bytes, is_deletion);
     if (node != NULL) {
-        add_version(generation, node, version);
+        add_version(memtable, node, version);
     } else {
-        move_finger(generation, env_key);
-        add_node(generation, env_key, version, replaced_bytes);
+        move_finger(memtable, env_key);
+        add_node(memtable, env_key, version, replaced_bytes);
     }
     return is_deletion ? NULL : version->value;
 }
 
-void generation_publish(struct generation *generation, raft_index index)
+void memtable_publish(struct memtable *memtable, raft_index index)
 {
-    generation_check(generation);
-    TL_ASSERT(!generation->is_frozen);
-    TL_ASSERT(index >= generation->put_index);
-    TL_ASSERT(index > generation->published);
-    generation->put_index = index;
-    generation->published = index;
-    generation_check(generation);
+    memtable_check(memtable);
+    TL_ASSERT(!memtable->is_frozen);
+    TL_ASSERT(index >= memtable->put_index);
+    TL_ASSERT(index > memtable->published);
+    memtable->put_index = index;
+    memtable->published = index;
+    memtable_check(memtable);
 }
 
-void generation_set_history(struct generation *generation, struct history_tail *tail)
+void memtable_set_history(struct memtable *memtable, struct history_tail *tail)
 {
-    TL_ASSERT(!generation->is_frozen);
-    TL_ASSERT(generation->history == NULL);
-    generation->history = tail;
+    TL_ASSERT(!memtable->is_frozen);
+    TL_ASSERT(memtable->history == NULL);
+    memtable->history = tail;
 }
 
-void generation_freeze(struct generation *generation, const struct group_state *final,
-                       struct bytes conf)
+void memtable_freeze(struct memtable *memtable, const struct group_state *final, struct bytes conf)
 {
-    TL_ASSERT(!generation->is_frozen);
-    TL_ASSERT(final->index == generation->published);
+    TL_ASSERT(!memtable->is_frozen);
+    TL_ASSERT(final->index == memtable->published);
     TL_ASSERT(conf.count <= GROUP_STATE_CONF_BYTES_MAX); /* the state row has room for it */
-    generation->final = *final;
-    generation->conf = buf_copy(conf);
-    generation->is_frozen = true;
-    generation_check(generation);
+    memtable->final = *final;
+    memtable->conf = buf_copy(conf);
+    memtable->is_frozen = true;
+    memtable_check(memtable);
 }
 
 /* ---- Reading ------------------------------------------------------------------------------- */
 
-bool generation_find_tip(struct generation *generation, struct bytes env_key,
-                         struct generation_version *out_version)
+bool memtable_find_tip(struct memtable *memtable, struct bytes env_key,
+                       struct memtable_version *out_version)
 {
-    TL_ASSERT(!generation->is_frozen);
-    const struct node *node = find(generation, env_key);
+    TL_ASSERT(!memtable->is_frozen);
+    const struct node *node = find(memtable, env_key);
     return node != NULL && version_at(node, UINT64_MAX, out_version);
 }
 
-bool generation_find(const struct generation *generation, struct bytes env_key, raft_index at,
-                     struct generation_version *out_version)
+bool memtable_find(const struct memtable *memtable, struct bytes env_key, raft_index at,
+                   struct memtable_version *out_version)
 {
-    const struct node *node = find(generation, env_key);
+    const struct node *node = find(memtable, env_key);
     return node != NULL && version_at(node, at, out_version);
 }
 
 /* The last node before the key; NULL: there is none. It is searched for, because links point
  * forwards only. */
-static const struct node *search_before(const struct generation *generation, struct bytes key)
+static const struct node *search_before(const struct memtable *memtable, struct bytes key)
 {
     struct node *finger[HEIGHT_MAX];
-    (void)search(generation, key, finger); /* only the finger is needed */
-    return finger[0] != generation->head ? finger[0] : NULL;
+    (void)search(memtable, key, finger); /* only the finger is needed */
+    return finger[0] != memtable->head ? finger[0] : NULL;
 }
 
-static const struct node *cursor_step(const struct generation_cursor *cursor,
-                                      const struct node *node)
+static const struct node *cursor_step(const struct memtable_cursor *cursor, const struct node *node)
 {
-    return cursor->is_reverse ? search_before(cursor->generation, node_key(node))
+    return cursor->is_reverse ? search_before(cursor->memtable, node_key(node))
                               : node_next(node, 0);
 }
 
 /* Sets the cursor to the first node from `node` on that has a version. */
-static bool cursor_settle(struct generation_cursor *cursor, const struct node *node)
+static bool cursor_settle(struct memtable_cursor *cursor, const struct node *node)
 {
     while (node != NULL && !version_at(node, cursor->at, &cursor->version)) {
         node = cursor_step(cursor, node);
@@ -515,87 +511,87 @@ static bool cursor_settle(struct generation_cursor *cursor, const struct node *n
     return node != NULL;
 }
 
-bool generation_cursor_seek(struct generation_cursor *cursor, const struct generation *generation,
-                            struct bytes start, bool is_reverse, raft_index at)
+bool memtable_cursor_seek(struct memtable_cursor *cursor, const struct memtable *memtable,
+                          struct bytes start, bool is_reverse, raft_index at)
 {
     TL_ASSERT(!is_reverse || start.count > 0); /* no key is before the empty one */
-    cursor->generation = generation;
+    cursor->memtable = memtable;
     cursor->is_reverse = is_reverse;
     cursor->at = at;
-    return cursor_settle(cursor, is_reverse ? search_before(generation, start)
-                                            : search(generation, start, NULL));
+    return cursor_settle(cursor, is_reverse ? search_before(memtable, start)
+                                            : search(memtable, start, NULL));
 }
 
-bool generation_cursor_next(struct generation_cursor *cursor)
+bool memtable_cursor_next(struct memtable_cursor *cursor)
 {
     TL_ASSERT(cursor->node != NULL);
     return cursor_settle(cursor, cursor_step(cursor, cursor->node));
 }
 
-void generation_walk(const struct generation *generation, struct bytes start, raft_index at,
-                     bool (*on_item)(void *context, struct bytes env_key,
-                                     const struct generation_version *version),
-                     void *context)
+void memtable_walk(const struct memtable *memtable, struct bytes start, raft_index at,
+                   bool (*on_item)(void *context, struct bytes env_key,
+                                   const struct memtable_version *version),
+                   void *context)
 {
-    struct generation_cursor cursor;
-    bool is_there = generation_cursor_seek(&cursor, generation, start, false, at);
+    struct memtable_cursor cursor;
+    bool is_there = memtable_cursor_seek(&cursor, memtable, start, false, at);
     while (is_there && on_item(context, cursor.env_key, &cursor.version)) {
-        is_there = generation_cursor_next(&cursor);
+        is_there = memtable_cursor_next(&cursor);
     }
 }
 
 /* ---- Queries ------------------------------------------------------------------------------- */
 
-raft_index generation_first(const struct generation *generation)
+raft_index memtable_first(const struct memtable *memtable)
 {
-    return generation->first;
+    return memtable->first;
 }
 
-raft_index generation_last(const struct generation *generation)
+raft_index memtable_last(const struct memtable *memtable)
 {
-    return generation->published;
+    return memtable->published;
 }
 
-const struct group_state *generation_final(const struct generation *generation)
+const struct group_state *memtable_final(const struct memtable *memtable)
 {
-    TL_ASSERT(generation->is_frozen);
-    return &generation->final;
+    TL_ASSERT(memtable->is_frozen);
+    return &memtable->final;
 }
 
-struct bytes generation_conf(const struct generation *generation)
+struct bytes memtable_conf(const struct memtable *memtable)
 {
-    TL_ASSERT(generation->is_frozen);
-    return buf_bytes(generation->conf);
+    TL_ASSERT(memtable->is_frozen);
+    return buf_bytes(memtable->conf);
 }
 
-const struct history_tail *generation_history(const struct generation *generation)
+const struct history_tail *memtable_history(const struct memtable *memtable)
 {
-    return generation->history;
+    return memtable->history;
 }
 
-uint32_t generation_keys_count(const struct generation *generation)
+uint32_t memtable_keys_count(const struct memtable *memtable)
 {
-    return generation->keys_count;
+    return memtable->keys_count;
 }
 
-size_t generation_bytes(const struct generation *generation)
+size_t memtable_bytes(const struct memtable *memtable)
 {
-    return generation->nodes.bytes + generation->versions.bytes;
+    return memtable->nodes.bytes + memtable->versions.bytes;
 }
 
-bool generation_is_frozen(const struct generation *generation)
+bool memtable_is_frozen(const struct memtable *memtable)
 {
-    return generation->is_frozen;
+    return memtable->is_frozen;
 }
 
-void generation_set_leaf_pages(struct generation *generation, uint64_t leaf_pages)
+void memtable_set_leaf_pages(struct memtable *memtable, uint64_t leaf_pages)
 {
-    generation->leaf_pages_max = leaf_pages;
+    memtable->leaf_pages_max = leaf_pages;
 }
 
-uint64_t generation_leaf_pages(const struct generation *generation)
+uint64_t memtable_leaf_pages(const struct memtable *memtable)
 {
-    return generation->leaf_pages_max;
+    return memtable->leaf_pages_max;
 }
 
 /* How many of L leaves k random rows are on: L (1 - exp(-k / L)), of which 2kL / (2L + k) is a
@@ -613,17 +609,17 @@ static uint64_t touched_leaves(uint64_t rows_count, uint64_t leaves_count)
 
 /* New bytes split the leaves that they are added to. Branch pages are not counted: they are about
  * one in a hundred. */
-uint64_t generation_pages(const struct generation *generation)
+uint64_t memtable_pages(const struct memtable *memtable)
 {
-    uint64_t new_leaves = generation->leaf_bytes / PAGE_FILL_BYTES;
-    return touched_leaves(generation->keys_count, generation->leaf_pages_max) + new_leaves +
-           generation->overflow_pages;
+    uint64_t new_leaves = memtable->leaf_bytes / PAGE_FILL_BYTES;
+    return touched_leaves(memtable->keys_count, memtable->leaf_pages_max) + new_leaves +
+           memtable->overflow_pages;
 }
 
-bool generation_is_full(const struct generation *generation, uint32_t permille)
+bool memtable_is_full(const struct memtable *memtable, uint32_t permille)
 {
     TL_ASSERT(permille <= 1000);
     uint64_t scale = permille;
-    return generation->keys_count >= GENERATION_ROWS_MAX * scale / 1000 ||
-           generation_bytes(generation) >= GENERATION_BYTES_MAX * scale / 1000;
+    return memtable->keys_count >= MEMTABLE_ROWS_MAX * scale / 1000 ||
+           memtable_bytes(memtable) >= MEMTABLE_BYTES_MAX * scale / 1000;
 }

@@ -1,0 +1,35 @@
+/* memtable_internal.h - references and cursors of memtables, for views and scans.
+ *
+ * Thread:     the reference count: the loop thread. Cursors: as memtable_find().
+ */
+
+#ifndef TL_STORE_MEMTABLE_INTERNAL_H
+#define TL_STORE_MEMTABLE_INTERNAL_H
+
+#include "trilith/store/memtable.h"
+
+/* Adds the reference of a view. A new memtable has none. */
+void memtable_acquire(struct memtable *memtable);
+
+/* Drops the reference of a view; the last one destroys the memtable. */
+void memtable_release(struct memtable *memtable);
+
+/* A place in the list: the keys that have a version at or below `at`. */
+struct memtable_cursor {
+    const struct memtable *memtable;
+    const void *node;
+    bool is_reverse;
+    raft_index at;
+    struct bytes env_key; /* of the present place; borrowed while the memtable lives */
+    struct memtable_version version;
+};
+
+/* Sets *cursor to the first key >= start, in reverse to the last key < start. false: there is none.
+ */
+bool memtable_cursor_seek(struct memtable_cursor *cursor, const struct memtable *memtable,
+                          struct bytes start, bool is_reverse, raft_index at);
+
+/* Moves to the next key, in reverse to the one before. false: there is none. */
+bool memtable_cursor_next(struct memtable_cursor *cursor);
+
+#endif
