@@ -119,8 +119,8 @@ groups:
           summary: "{{ $labels.instance }}: a log commit has taken longer than half a second"
           description: "A leader with such a disk transfers its leadership. After a commit of 20 s the node exits."
 
-      - alert: TrilithNoRoom
-        expr: trilith_has_room == 0
+      - alert: TrilithNoFreeSpace
+        expr: trilith_has_free_space == 0
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -164,7 +164,7 @@ groups:
           description: "`What the errors mean` in docs/operations/troubleshoot.md explains them. The label status of trilith_http_requests_total has the number."
 
       - alert: TrilithClientsRefused
-        expr: increase(trilith_http_connections_refused_total[5m]) + increase(trilith_http_given_up_total[5m]) > 10
+        expr: increase(trilith_http_connections_refused_total[5m]) + increase(trilith_http_connections_aborted_total[5m]) > 10
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -195,8 +195,8 @@ groups:
           summary: "{{ $labels.instance }} has dropped tentative writes"
           description: "The events tentative_write_dropped in its log have the keys and the reasons."
 
-      - alert: TrilithNodeOpen
-        expr: trilith_open > 0
+      - alert: TrilithAuthDisabled
+        expr: trilith_auth_disabled > 0
         for: 15m
         labels: {severity: warning}
         annotations:

@@ -5,7 +5,7 @@ info:
   description: |
     A durable, replicated key/value database. docs/api.md is the reference manual for this API, and
     docs/older-apis.md for /keys, /key-value-store* and /kvs. Every
-    response has the headers Trilith-Revision, Trilith-Token, Trilith-Node and Cache-Control: no-store.
+    response has the headers Trilith-Revision, Trilith-Causal-Token, Trilith-Node and Cache-Control: no-store.
     Every resource that supports GET also supports HEAD, except /v1/kv, /v1/watch and leases.
     This file does not describe etcd's API, which the nodes also serve; see docs/etcd.md.
 
@@ -46,7 +46,7 @@ paths:
         - $ref: '#/components/parameters/IfChanged'
         - $ref: '#/components/parameters/Consistency'
         - $ref: '#/components/parameters/ConsistencyHeader'
-        - $ref: '#/components/parameters/Token'
+        - $ref: '#/components/parameters/CausalToken'
       responses:
         '200': {$ref: '#/components/responses/Value'}
         '304': {$ref: '#/components/responses/NotModified'}
@@ -66,7 +66,7 @@ paths:
         - $ref: '#/components/parameters/IfChanged'
         - $ref: '#/components/parameters/Consistency'
         - $ref: '#/components/parameters/ConsistencyHeader'
-        - $ref: '#/components/parameters/Token'
+        - $ref: '#/components/parameters/CausalToken'
       responses:
         '200': {$ref: '#/components/responses/ValueHeaders'}
         '304': {$ref: '#/components/responses/NotModified'}
@@ -91,7 +91,7 @@ paths:
         - $ref: '#/components/parameters/IfMatch'
         - $ref: '#/components/parameters/IfNoneMatch'
         - $ref: '#/components/parameters/IdempotencyKey'
-        - $ref: '#/components/parameters/Token'
+        - $ref: '#/components/parameters/CausalToken'
       requestBody:
         content:
           '*/*':
@@ -121,7 +121,7 @@ paths:
         - $ref: '#/components/parameters/IfMatch'
         - $ref: '#/components/parameters/IfNoneMatch'
         - $ref: '#/components/parameters/IdempotencyKey'
-        - $ref: '#/components/parameters/Token'
+        - $ref: '#/components/parameters/CausalToken'
       responses:
         '200':
           description: Deleted
@@ -169,7 +169,7 @@ paths:
         - $ref: '#/components/parameters/IfMatch'
         - $ref: '#/components/parameters/IfNoneMatch'
         - $ref: '#/components/parameters/IdempotencyKey'
-        - $ref: '#/components/parameters/Token'
+        - $ref: '#/components/parameters/CausalToken'
       requestBody:
         description: The data to append; only for op=append
         content:
@@ -216,7 +216,7 @@ paths:
           schema: {type: integer, minimum: 1, maximum: 24}
         - $ref: '#/components/parameters/Consistency'
         - $ref: '#/components/parameters/ConsistencyHeader'
-        - $ref: '#/components/parameters/Token'
+        - $ref: '#/components/parameters/CausalToken'
       responses:
         '200':
           description: |
@@ -224,7 +224,7 @@ paths:
             linearizable. A page may have fewer items than the limit, or none. next is null on the last page.
           headers:
             Trilith-Revision: {$ref: '#/components/headers/Revision'}
-            Trilith-Token: {$ref: '#/components/headers/Token'}
+            Trilith-Causal-Token: {$ref: '#/components/headers/CausalToken'}
             Trilith-Node: {$ref: '#/components/headers/Node'}
             Trilith-Applied: {$ref: '#/components/headers/Applied'}
             Trilith-Age-Ms: {$ref: '#/components/headers/AgeMs'}
@@ -449,7 +449,7 @@ paths:
       summary: Executes a transaction; in a sharded cluster all keys must be in one tablet
       parameters:
         - $ref: '#/components/parameters/IdempotencyKey'
-        - $ref: '#/components/parameters/Token'
+        - $ref: '#/components/parameters/CausalToken'
       requestBody:
         required: true
         description: At most 1 MiB
@@ -478,7 +478,7 @@ paths:
             large to be recorded, and also if the node has no memory left for large results.
           headers:
             Trilith-Revision: {$ref: '#/components/headers/Revision'}
-            Trilith-Token: {$ref: '#/components/headers/Token'}
+            Trilith-Causal-Token: {$ref: '#/components/headers/CausalToken'}
             Trilith-Node: {$ref: '#/components/headers/Node'}
             Trilith-Replayed: {$ref: '#/components/headers/Replayed'}
             Server-Timing: {$ref: '#/components/headers/ServerTiming'}
@@ -517,7 +517,7 @@ paths:
       parameters:
         - $ref: '#/components/parameters/Consistency'
         - $ref: '#/components/parameters/ConsistencyHeader'
-        - $ref: '#/components/parameters/Token'
+        - $ref: '#/components/parameters/CausalToken'
       responses:
         '200':
           description: The list
@@ -548,7 +548,7 @@ paths:
         - $ref: '#/components/parameters/IfMatch'
         - $ref: '#/components/parameters/IfNoneMatch'
         - $ref: '#/components/parameters/IdempotencyKey'
-        - $ref: '#/components/parameters/Token'
+        - $ref: '#/components/parameters/CausalToken'
       requestBody:
         required: true
         content:
@@ -1253,7 +1253,7 @@ paths:
                       log_limit_bytes: {type: integer, format: int64}
                       map_limit_bytes: {type: integer, format: int64}
                       free_bytes: {type: integer, format: int64}
-                      room: {$ref: '#/components/schemas/Room'}
+                      space: {$ref: '#/components/schemas/Space'}
                   scrub:
                     type: object
                     properties:
@@ -1372,9 +1372,9 @@ paths:
             application/json:
               schema:
                 type: object
-                required: [answered_by, time_ms, nodes]
+                required: [served_by, time_ms, nodes]
                 properties:
-                  answered_by: {type: string}
+                  served_by: {type: string}
                   time_ms: {type: integer, format: int64}
                   nodes:
                     type: array
@@ -1390,10 +1390,10 @@ paths:
                           type: object
                           nullable: true
                           description: An unreachable member keeps its last report
-                          required: [time_ms, life, status, cluster, tablets, fault_injection, events_count, samples, raft]
+                          required: [time_ms, incarnation, status, cluster, tablets, fault_injection, events_count, samples, raft]
                           properties:
                             time_ms: {type: integer, format: int64}
-                            life: {type: string, description: Changes at each restart}
+                            incarnation: {type: string, description: Changes at each restart}
                             status: {type: object, description: The member's /v1/status without hashes}
                             cluster: {type: object, description: The member's /v1/cluster}
                             tablets: {type: array, items: {type: object}, description: The tablets of the member's /v1/tablets}
@@ -1418,9 +1418,9 @@ paths:
             application/json:
               schema:
                 type: object
-                required: [answered_by, time_ms, nodes]
+                required: [served_by, time_ms, nodes]
                 properties:
-                  answered_by: {type: string}
+                  served_by: {type: string}
                   time_ms: {type: integer, format: int64}
                   nodes:
                     type: array
@@ -1521,7 +1521,7 @@ paths:
                 type: object
                 properties:
                   cluster_id: {type: string}
-                  answered_by: {type: string}
+                  served_by: {type: string}
                   placement_epoch: {type: integer}
                   placement_applied: {type: boolean, description: Whether every member that is up knows placement_epoch}
                   waiting_for:
@@ -1540,7 +1540,7 @@ paths:
                     enum: [unsharded, shards, replicas, null]
                     nullable: true
                     description: How the cluster was formed; null until it has formed
-                  formats: {type: integer, description: The number of the newest stored formats that are enabled}
+                  format_version: {type: integer, description: The number of the newest stored formats that are enabled}
                   removed: {type: integer, description: The number of removed stores that the cluster remembers}
                   members:
                     type: array
@@ -1553,8 +1553,8 @@ paths:
                         role: {type: string, enum: [learner, voter, leaving]}
                         shard: {$ref: '#/components/schemas/ShardOfNode'}
                         live: {type: boolean}
-                        formats: {type: integer, nullable: true, description: The newest formats that the member knows; null if it is not connected}
-                        room: {$ref: '#/components/schemas/Room'}
+                        format_version: {type: integer, nullable: true, description: The newest formats that the member knows; null if it is not connected}
+                        space: {$ref: '#/components/schemas/Space'}
                         free_bytes: {type: integer, format: int64, nullable: true}
                         map_free_bytes: {type: integer, format: int64, nullable: true}
                   shards:
@@ -1634,7 +1634,7 @@ paths:
                               next: {type: integer}
                               state: {type: string, enum: [probe, replicate, needs_snapshot]}
                               active: {type: boolean}
-                        room:
+                        space:
                           type: string
                           enum: [ok, disk_full, map_full]
                           description: Present only on the group's leader; ok, or the error with which it refuses new data
@@ -1798,9 +1798,9 @@ paths:
             application/json:
               schema:
                 type: object
-                required: [formats, changed]
+                required: [format_version, changed]
                 properties:
-                  formats: {type: integer}
+                  format_version: {type: integer}
                   changed: {type: boolean, description: False if they were already enabled}
         '400': {$ref: '#/components/responses/Error'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
@@ -2497,8 +2497,8 @@ components:
       in: header
       description: An alternative to the query parameter consistency
       schema: {type: string, enum: [linearizable, causal, local]}
-    Token:
-      name: Trilith-Token
+    CausalToken:
+      name: Trilith-Causal-Token
       in: header
       description: The token from an earlier response
       schema: {type: string, pattern: '^[0-9]+$'}
@@ -2524,7 +2524,7 @@ components:
       schema: {type: string, minLength: 1, maxLength: 64}
   headers:
     Revision: {description: Revision of the data, schema: {type: integer, format: int64}}
-    Token: {description: A log time to send with a later causal read, schema: {type: string}}
+    CausalToken: {description: A log time to send with a later causal read, schema: {type: string}}
     Node: {description: Address of the node that responded, schema: {type: string}}
     ETag: {description: '"<revision>" of the key', schema: {type: string}}
     Ttl: {description: About the seconds until the key expires, schema: {type: integer}}
@@ -2594,7 +2594,7 @@ components:
         Trilith-Lease: {$ref: '#/components/headers/Lease'}
         ETag: {$ref: '#/components/headers/ETag'}
         Trilith-Revision: {$ref: '#/components/headers/Revision'}
-        Trilith-Token: {$ref: '#/components/headers/Token'}
+        Trilith-Causal-Token: {$ref: '#/components/headers/CausalToken'}
         Trilith-Node: {$ref: '#/components/headers/Node'}
         Trilith-Applied: {$ref: '#/components/headers/Applied'}
         Trilith-Age-Ms: {$ref: '#/components/headers/AgeMs'}
@@ -2611,7 +2611,7 @@ components:
         Trilith-Lease: {$ref: '#/components/headers/Lease'}
         ETag: {$ref: '#/components/headers/ETag'}
         Trilith-Revision: {$ref: '#/components/headers/Revision'}
-        Trilith-Token: {$ref: '#/components/headers/Token'}
+        Trilith-Causal-Token: {$ref: '#/components/headers/CausalToken'}
         Trilith-Node: {$ref: '#/components/headers/Node'}
         Trilith-Applied: {$ref: '#/components/headers/Applied'}
         Trilith-Age-Ms: {$ref: '#/components/headers/AgeMs'}
@@ -2640,7 +2640,7 @@ components:
         Server-Timing: {$ref: '#/components/headers/ServerTiming'}
         Trilith-Replayed: {$ref: '#/components/headers/Replayed'}
         Trilith-Revision: {$ref: '#/components/headers/Revision'}
-        Trilith-Token: {$ref: '#/components/headers/Token'}
+        Trilith-Causal-Token: {$ref: '#/components/headers/CausalToken'}
         Trilith-Node: {$ref: '#/components/headers/Node'}
       content:
         application/json:
@@ -2846,7 +2846,7 @@ components:
               leader_commit: {type: integer}
               replay_left: {type: integer}
               digests: {type: string, enum: [agree, differ, diverged]}
-              room: {$ref: '#/components/schemas/Room'}
+              space: {$ref: '#/components/schemas/Space'}
               warning: {type: string, nullable: true, description: Low free space or a --view that differs from the members or a store that was set aside or peers with another secret}
               tokens: {type: string, description: A warning that the node may still accept removed tokens}
               can_lose: {type: integer, description: Absent until the cluster has formed}
@@ -2910,7 +2910,7 @@ components:
           maxItems: 8
           description: The newest runs of entries with equal terms, each as its first index and its term
           items: {type: array, minItems: 2, maxItems: 2, items: {type: integer, format: int64}}
-    Room:
+    Space:
       type: string
       enum: [ok, disk_full, map_full]
       description: The error with which the node would refuse new data as a leader; ok if there is none or it is unknown
@@ -3027,7 +3027,7 @@ components:
             - {type: string, enum: ['*']}
         if_none_match: {type: string, enum: ['*']}
         by: {type: integer, format: int64, description: Only for incr}
-        formats: {type: integer, description: Only for mark}
+        format_version: {type: integer, description: Only for mark}
         revision: {type: integer, format: int64, description: Only for compact}
         value_bytes: {type: integer}
         content_type: {type: string}
@@ -3233,7 +3233,7 @@ components:
       items: {type: string}
       description: The addresses of the members that have not confirmed the change within two seconds
     ShardOfNode: {type: integer, nullable: true, description: Null if the node belongs to no shard}
-    Stage: {type: string, enum: [birth, replay, running, draining]}
+    Stage: {type: string, enum: [bootstrap, replay, running, draining]}
     Latency:
       type: object
       properties:
@@ -3296,14 +3296,14 @@ components:
           description: Members whose state differs from this node's; absent if the digests agree
           items: {type: string, nullable: true}
         idempotency_records: {type: integer}
-        generation_bytes: {type: integer}
-        generation_keys: {type: integer}
-        generations_frozen: {type: integer}
+        memtable_bytes: {type: integer}
+        memtable_keys: {type: integer}
+        memtables_frozen: {type: integer}
         map_used_bytes: {type: integer, format: int64}
         file_bytes: {type: integer, format: int64, description: 'The size of the table, including its free pages'}
         table:
           type: string
           enum: [ok, repairing, damaged]
           description: A damaged table is repairing if a peer with an intact replica is connected
-        formats: {type: integer, description: The number of the newest stored formats that the group may use}
+        format_version: {type: integer, description: The number of the newest stored formats that the group may use}
         replay_left: {type: integer}

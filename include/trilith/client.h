@@ -66,7 +66,7 @@ struct trilith_response {
     bool replayed;
     char node[280];        /* Trilith-Node */
     char leader[280];      /* Trilith-Leader; "": there was none */
-    char causal_token[64]; /* Trilith-Token */
+    char causal_token[64]; /* Trilith-Causal-Token */
     char code[64];         /* the error code, if any */
     /* Unless TRILITH_OK: the error message, or why no response arrived. */
     char message[TRILITH_MESSAGE_BYTES];

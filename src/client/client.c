@@ -322,7 +322,7 @@ static size_t on_header(char *data, size_t size, size_t count, void *context)
     } else if (!header_is(data, bytes, "Trilith-Node", response->node, sizeof response->node) &&
                !header_is(data, bytes, "Trilith-Leader", response->leader,
                           sizeof response->leader) &&
-               !header_is(data, bytes, "Trilith-Token", response->causal_token,
+               !header_is(data, bytes, "Trilith-Causal-Token", response->causal_token,
                           sizeof response->causal_token)) {
         (void)header_is(data, bytes, "Content-Type", response->content_type,
                         sizeof response->content_type);

@@ -137,7 +137,7 @@ static void on_bootstrap(struct connection *connection, struct bytes payload)
     struct buf *reply = node_on_bootstrap(transport->node, payload);
     pump_wake(transport->pump);
     if (reply == NULL) {
-        connection_reject(connection, &transport->pump->metrics.garbage_count, "invalid_birth");
+        connection_reject(connection, &transport->pump->metrics.garbage_count, "invalid_bootstrap");
         return;
     }
     bool is_queued = connection_queue(connection, LANE_URGENT, reply);

@@ -605,7 +605,7 @@ static enum tl_err open_in_time(struct program *program, struct tl_fault *out_fa
         if (err == TL_OK) err = open_both(program, out_fault);
         if (is_last || !may_pass(err)) return err;
         if (strcmp(logged, out_fault->reason) != 0) {
-            log_event(LOG_LEVEL_WARN, "start_waits", "file=\"%s\" reason=\"%s\"", out_fault->file,
+            log_event(LOG_LEVEL_WARN, "start_delayed", "file=\"%s\" reason=\"%s\"", out_fault->file,
                       out_fault->reason);
             memcpy(logged, out_fault->reason, sizeof logged);
         }

@@ -61,7 +61,7 @@ enum tl_err security_check(const struct options *options, struct tl_fault *out_f
 
 static void log_open(const char *cause)
 {
-    log_event(LOG_LEVEL_WARN, "open",
+    log_event(LOG_LEVEL_WARN, "auth_disabled",
               "reason=\"%s, so anyone who reaches a port can read and change all data\"", cause);
 }
 

@@ -53,7 +53,7 @@ CAUSES = {
     "TrilithRestartsOften": {r"_uptime_seconds\{": "0 120 240 " * (STEPS // 3)},
     "TrilithDiskSlow": {r"_log_commit_seconds_bucket\{.*le=\"\+Inf\"": RISES},
     "TrilithDiskStalls": {r"_log_commits_slow_total\{": RISES},
-    "TrilithNoRoom": {r"^trilith_has_room\{": ZERO},
+    "TrilithNoFreeSpace": {r"^trilith_has_free_space\{": ZERO},
     "TrilithDiskFillsUp": {r"^trilith_free_bytes\{": f"20000000000-200000000x{STEPS}"},
     "TrilithMapNearlyFull": {r"_map_used_bytes\{.*group=\"1\"": f"1000000000000x{STEPS}"},
     "TrilithLogNearlyFull": {r"_log_used_bytes\{": f"60000000000x{STEPS}"},
@@ -62,7 +62,7 @@ CAUSES = {
     "TrilithLoopLags": {r"_loop_lag_seconds_bucket\{.*le=\"\+Inf\"": RISES},
     "TrilithTentativeWritesWait": {r"^trilith_tentative_writes\{": f"3x{STEPS}"},
     "TrilithTentativeWritesDropped": {r"_tentative_writes_dropped_total\{": RISES},
-    "TrilithNodeOpen": {r"^trilith_open\{": ONE},
+    "TrilithAuthDisabled": {r"^trilith_auth_disabled\{": ONE},
     "TrilithReloadFails": {r"^trilith_reload_failed\{": ONE},
     "TrilithCertificateExpires": {r"_certificate_expiry_timestamp_seconds\{": f"{13 * 86400}x{STEPS}"},  # time begins at 0
     "TrilithPeersRefused": {r"_peer_connections_refused_total\{reason=\"secret\"": RISES},

@@ -29,7 +29,7 @@ from lib.cluster import ROOT, Answer, Cluster, Node, free_ports, wait_for
 OPENAPI_SCHEMA = "/usr/share/openapi-specification/schemas/v3.0/schema.yaml"
 METHODS = ("get", "head", "put", "post", "delete")
 # Of every answer; the description says so once, for all. The others are those of HTTP.
-POSITION_HEADERS = {"trilith-revision", "trilith-token", "trilith-node"}        # a denial has none of these
+POSITION_HEADERS = {"trilith-revision", "trilith-causal-token", "trilith-node"}        # a denial has none of these
 COMMON_HEADERS = {"cache-control", *POSITION_HEADERS}
 OPTIONAL_HEADERS = {"trilith-leader"}         # the description has this once for all answers about a key
 HTTP_HEADERS = {"content-type", "content-length", "connection", "date", "server", "transfer-encoding"}
@@ -85,7 +85,7 @@ FIELDS_NOT_SEEN = {
     "*: header Trilith-Age": "of a node that has lost its quorum",
     "*: header Trilith-Durability": "likewise",
     "RequestQueue.writes.*": "a write waits for some milliseconds",
-    "LogOperation.formats": "only a cluster that an older version has formed gets a mark",
+    "LogOperation.format_version": "only a cluster that an older version has formed gets a mark",
     "post /v1/cluster/upgrade 200: header Server-Timing": "likewise",
     "get /v1/leases/{lease} 200.next_encoding": "the lease would need more than 1,000 keys",
     "Error.error.index": "of a damaged log",
@@ -122,7 +122,7 @@ def operations(cluster, secured, isolated):
     def read(path):
         """GET and HEAD of a key."""
         return [ask(200, path), ask(200, path + "?consistency=local"),
-                ask(200, path, Trilith_Consistency="causal", Trilith_Token="1"),
+                ask(200, path, Trilith_Consistency="causal", Trilith_Causal_Token="1"),
                 ask(400, path + "?consistency=strong"), ask(404, path + "/nothing"),
                 ask(414, path + long_key), ask(503, path, at=newborn)]
 
@@ -147,7 +147,7 @@ def operations(cluster, secured, isolated):
         "put /v1/kv/{key}": [
             ask(201, "/v1/kv/stone", "granite", Content_Type="text/plain", Idempotency_Key="of another request"),
             ask(201, "/v1/kv/stone", "granite", small, Idempotency_Key="the one that it remembers"),
-            ask(200, "/v1/kv/stone", "slate", If_Match="*", Trilith_Token="1"),
+            ask(200, "/v1/kv/stone", "slate", If_Match="*", Trilith_Causal_Token="1"),
             *2 * [ask(200, "/v1/kv/stone", "slate", Idempotency_Key="twice")],
             ask(201, "/v1/kv/%FF1", b"\xff", If_None_Match="*"), ask(201, "/v1/kv/%FF2", b"\xff"),
             ask(201, "/v1/kv/list", '["cat"]', Content_Type=js), ask(201, "/v1/kv/binary", b"\xff"),
@@ -210,7 +210,7 @@ def operations(cluster, secured, isolated):
                          {"op": "append", "key": "txn/append", "value": "/w==", "encoding": "base64"},
                          {"op": "incr", "key": "txn/number", "by": 2}, {"op": "delete", "key": "nothing"},
                          {"op": "get", "key": "/zE=", "key_encoding": "base64"}, {"op": "get", "key": "list"}],
-                "else": []}, Trilith_Token="1"),
+                "else": []}, Trilith_Causal_Token="1"),
             *2 * [ask(200, "/v1/txn", {"if": [{"key": "stone", "exists": False}],
                                        "else": [{"op": "get", "key": "stone"}]}, Idempotency_Key="twice in one")],
             ask(400, "/v1/txn", "["),

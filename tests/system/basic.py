@@ -412,12 +412,12 @@ def status_says_what_leaders_know(_):
         def answer(node, _, path, __):
             if path == "/v1/status":
                 if node is nodes[2]:
-                    return {"stage": "birth", "waits_for": "waiting for its seat", "groups": []}
+                    return {"stage": "bootstrap", "waits_for": "waiting for its seat", "groups": []}
                 return {"stage": "running", "groups": [{"group": 0, "role": "follower"}]}
             groups = [{"group": 0, "leader": nodes[0].address, "can_lose": 1},
                       {"group": 1, "leader": nodes[1].address, "can_lose": 0 if node is nodes[1] else 1}]
             groups = [{**g, "has_quorum": True, "peers": []} if g["leader"] == node.address else g for g in groups]
-            return {"answered_by": node.address, "members": [{"address": n.address} for n in nodes],
+            return {"served_by": node.address, "members": [{"address": n.address} for n in nodes],
                     "groups": groups, "can_lose": 1}
 
         nodes = []
@@ -430,7 +430,7 @@ def status_says_what_leaders_know(_):
             continue
         rows = [line.split()[:3] for line in out.splitlines()[1:4]]
         assert rows == [[nodes[0].address, "0", "follower"], [nodes[1].address, "0", "follower"],
-                        [nodes[2].address, "birth"]], out
+                        [nodes[2].address, "bootstrap"]], out
         assert f"{nodes[2].address}: waiting for its seat.\n" in out and out.endswith("Cannot lose another node.\n"), out
 
 
@@ -449,7 +449,7 @@ def status_before_there_is_a_cluster(_):
         wait_for(lambda: run_trilith([node], "--timeout", "1", "status").stdout, 20, "a node at birth")
         r = run_trilith([node], "-o", "table", "status", text=True)
         lines = r.stdout.splitlines()
-        assert lines[1].split() == [node.address, "birth"] and "waiting for" in lines[2], r.stdout
+        assert lines[1].split() == [node.address, "bootstrap"] and "waiting for" in lines[2], r.stdout
         assert lines[-1] == "There is no cluster yet." and r.returncode == 5, r
 
 
@@ -545,22 +545,22 @@ def a_start_waits_for_its_port_and_directory(cluster):
     try:
         with socket.create_server(("127.0.0.1", port)):
             start()
-            wait_for(lambda: says(0, b"start_waits"), 30, "a start without its port to wait")
+            wait_for(lambda: says(0, b"start_delayed"), 30, "a start without its port to wait")
             count = sleeps()
             wait_for(lambda: sleeps() > count + 2, 30, "it to try again")
             start()
-            wait_for(lambda: says(1, b"start_waits"), 30, "another one to wait")
+            wait_for(lambda: says(1, b"start_delayed"), 30, "another one to wait")
             processes[1].terminate()
             assert processes[1].wait(10) == 0
         wait_for(lambda: says(0, b"ready"), 30, "it to go on")
         with open(logs[0], "rb") as log:
-            assert log.read().count(b"event=start_waits") == 1, "what is missing is said once"
+            assert log.read().count(b"event=start_delayed") == 1, "what is missing is said once"
         processes[0].terminate()
         assert processes[0].wait(10) == 0
         with open(os.path.join(directory, "lock")) as lock:      # as if it still had this, and the port no more
             fcntl.flock(lock, fcntl.LOCK_EX)
             start()
-            wait_for(lambda: says(2, b"start_waits"), 30, "a start without its directory to wait")
+            wait_for(lambda: says(2, b"start_delayed"), 30, "a start without its directory to wait")
         wait_for(lambda: says(2, b"ready"), 30, "it to take over")
         processes[2].terminate()
         assert processes[2].wait(10) == 0
@@ -590,7 +590,7 @@ def a_start_that_fails_names_what_helps(cluster):
     for taken in (port, port + 10000):
         with socket.create_server(("127.0.0.1", taken)):
             fails(1, b"in use", directory)
-            fails(1, b"event=start_waits", directory, timeout="300ms")
+            fails(1, b"event=start_delayed", directory, timeout="300ms")
     fails(1, b"in use", directory, "env", f"TRILITH_PEER_LISTEN=localhost:{port}")
     fails(2, b'see="--data-dir"', file)
     fails(2, b'see="--data-dir"', "/dev/shm/trilith-failed")
@@ -709,7 +709,7 @@ def foreign_cluster(cluster):
         stranger = other.nodes[0]
         identity = cluster.nodes[0]
         assert stranger.put("theirs", "x").status == 201
-        assert "event=birth" not in stranger.log_text()  # a view of one has nothing to wait for
+        assert "event=bootstrap" not in stranger.log_text()  # a view of one has nothing to wait for
         # A node with data ignores --view: naming our members does not make it one of them.
         stranger.kill()
         stranger.start(view=f"{stranger.address},{identity.address}")

@@ -82,14 +82,14 @@ class Client(threading.Thread):
     def ask(self, method, path, body=None, headers=()):
         node = self.random.choice(self.cluster.nodes)
         if self.random.random() < 0.7 and self.token:
-            headers = {**dict(headers), "Trilith-Token": str(self.token)}
+            headers = {**dict(headers), "Trilith-Causal-Token": str(self.token)}
         try:
             answer = node.request(method, path, body=body, headers=dict(headers), timeout=5)
         except (OSError, http.client.HTTPException):
             return None
         if answer.status == 400:
             self.wrong.append(f"{method} {path} with token {self.token}: {answer}")
-        self.token = max(self.token, int(answer.headers.get("Trilith-Token", 0)))
+        self.token = max(self.token, int(answer.headers.get("Trilith-Causal-Token", 0)))
         return answer
 
     def write(self, index):
@@ -283,7 +283,7 @@ def full_table(shim):
         terms = terms_of(cluster)
         wait_for(fill, 30, "a full table")
         while True:
-            assert refused[-1].json()["error"]["code"] == "no_room", refused[-1]
+            assert refused[-1].json()["error"]["code"] == "too_many_idempotency_keys", refused[-1]
             seconds = int(refused[-1].headers["Retry-After"])
             assert 1 <= seconds <= 70, seconds
             nap(seconds + 1)
@@ -310,8 +310,8 @@ def slow_node(shim):
         nap(2)
         leader = cluster.leader()
         for n in range(100):
-            token = write_until_done(leader, "a", str(n)).headers["Trilith-Token"]
-            answer = slow.request("GET", "/v1/kv/a?consistency=causal", headers={"Trilith-Token": token})
+            token = write_until_done(leader, "a", str(n)).headers["Trilith-Causal-Token"]
+            answer = slow.request("GET", "/v1/kv/a?consistency=causal", headers={"Trilith-Causal-Token": token})
             assert answer.status in (200, 503), answer
         ahead = str(int(token) + 10 ** 9)
         for node in cluster.nodes:
@@ -319,8 +319,8 @@ def slow_node(shim):
                 got = []
                 wait_for(lambda: got.append(node.request(
                     method, "/v1/kv/a?consistency=causal" if method == "GET" else "/v1/kv/a", body=body,
-                    headers={"Trilith-Token": ahead})) or got[-1].status != 503, 10, "an answer")
-                assert got[-1].status == 400 and got[-1].json()["error"]["code"] == "token_ahead", got[-1]
+                    headers={"Trilith-Causal-Token": ahead})) or got[-1].status != 503, 10, "an answer")
+                assert got[-1].status == 400 and got[-1].json()["error"]["code"] == "causal_token_ahead", got[-1]
     print("clocks: a node that is 60 s slow takes all tokens of the cluster, and no node one that is 1,000 s ahead")
 
 
@@ -344,10 +344,10 @@ def old_data(shim, old):
             node.start()
             cluster.wait_ready()
             wait_for(lambda: fresh_write(cluster.nodes[0], f"new-{node.port}"), 10, "a write")
-        before = int(cluster.nodes[0].put("t", "1").headers["Trilith-Token"])
+        before = int(cluster.nodes[0].put("t", "1").headers["Trilith-Causal-Token"])
         began = now()
         nap(20)
-        risen = int(cluster.nodes[0].put("t", "2").headers["Trilith-Token"]) - before
+        risen = int(cluster.nodes[0].put("t", "2").headers["Trilith-Causal-Token"]) - before
         assert 0.7 * (now() - began) < risen / 1e6 < 2 * (now() - began) + 1, risen
         cluster.wait_equal()
     print("clocks: data of another version, a day ahead: log time goes on from it")

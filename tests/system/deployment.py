@@ -61,7 +61,7 @@ def test_notifications(cluster):
             manager.bind(name.replace("@", "\0"))
             with socket.create_server((node.host, node.port + 10000)):
                 node.start(env={"NOTIFY_SOCKET": name})
-                wait_for(lambda: "event=start_waits" in node.log_text(), 20, "the node to wait for its peer port", node)
+                wait_for(lambda: "event=start_delayed" in node.log_text(), 20, "the node to wait for its peer port", node)
                 assert not has_message(manager)
             manager.settimeout(TIMEOUT)
             assert manager.recv(100) == b"READY=1"

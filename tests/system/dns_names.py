@@ -213,10 +213,10 @@ def what_comes_later():
         for host, add in (("late", add_name), ("192.0.2.9", add_address)):
             node.address = f"{host}:{node.port}"
             node.start(view=node.address)
-            wait_for(lambda: " event=start_waits " in node.log_text(), 20, "the start to wait", node)
+            wait_for(lambda: " event=start_delayed " in node.log_text(), 20, "the start to wait", node)
             add()
             wait_for(lambda: " event=ready " in node.log_text(), 20, "the node to be ready", node)
-            reasons = re.findall(" event=start_waits .*", node.log_text())
+            reasons = re.findall(" event=start_delayed .*", node.log_text())
             assert len(reasons) == 1 and host in reasons[0], reasons
             assert node.kill(15) == 0
             node.empty()

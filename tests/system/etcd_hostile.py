@@ -303,7 +303,7 @@ def unread_ranges():
             check_growth(node, before, "ranges", (256 + 64) * MIB)
             metrics = node.metrics()
             ended = sum(count for name, count in metrics.items() if name.startswith("trilith_etcd_calls_total"))
-            return ended >= 30 * 50 or metrics["trilith_http_given_up_total"] > 0
+            return ended >= 30 * 50 or metrics["trilith_http_connections_aborted_total"] > 0
 
         wait_for(is_over, 30, "the calls to end, or a slow client to be disconnected", node)
         stack.close()

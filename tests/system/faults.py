@@ -112,7 +112,7 @@ def disks(cluster):
     cluster.wait_ready()
     for node in cluster.nodes:
         assert "counts as full" in fault(node, "fullDisk", "on")
-        assert node.request("GET", "/v1/status").json()["disk"]["room"] == "disk_full"
+        assert node.request("GET", "/v1/status").json()["disk"]["space"] == "disk_full"
     refusal = []
 
     def is_refused():

@@ -156,7 +156,7 @@ def requests(cluster, _):
     leader.pause()
     time.sleep(1)
     r = transfer(one, address=leader.address)
-    assert r.status == 409 and r.json()["error"]["code"] == "not_heard", r
+    assert r.status == 409 and r.json()["error"]["code"] == "target_unreachable", r
     leader.resume()
     cluster.wait_ready()
 
@@ -252,7 +252,7 @@ def rolling(cluster, args):
             assert node.kill(signal.SIGTERM) == 0, node.process.returncode
             stops.append(time.monotonic() - start)
             if led:
-                assert "event=hand_over " in node.log_text()
+                assert "event=leadership_handover " in node.log_text()
                 rest = [n for n in cluster.nodes if n is not node]
                 terms.append(rest[0].status()["leader"])
             node.start()

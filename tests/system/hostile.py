@@ -246,7 +246,7 @@ def attack(function, cluster, other, args):
     count, p99 = measure_beside(function, cluster, cluster, args)
     growth = memory.growth()
     ended = [node.address for node in cluster.nodes if not node.running]
-    given_up = sum(node.metrics()["trilith_http_given_up_total"] for node in cluster.nodes)
+    given_up = sum(node.metrics()["trilith_http_connections_aborted_total"] for node in cluster.nodes)
     print(f"hostile: {name}: {count} answers to others, p99 {1000 * p99:.1f} ms, control {1000 * control:.1f} ms; memory "
           f"grew by {growth / MIB:.0f} MiB; {given_up:.0f} connections given up so far", flush=True)
     assert not ended, f"{name}: {ended} ended"

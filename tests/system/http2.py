@@ -389,7 +389,7 @@ def floods():
                 for i, data in enumerate(attack(client)):
                     sent_bytes += len(data)
                     assert sent_bytes < 512 * MIB, f"{name}: the connection is still open"
-                    if not client.send(data) or node.metrics()["trilith_http_given_up_total"] > list(attacks).index(name):
+                    if not client.send(data) or node.metrics()["trilith_http_connections_aborted_total"] > list(attacks).index(name):
                         break
                     if i % 16 == 1:
                         is_served(node)
@@ -417,11 +417,11 @@ def stall(name, window, attack):
             is_served(node)
             assert node.metrics()[HELD] <= CLIENT_MEMORY + 4 * MIB, name
         wait_for(lambda: node.metrics()[HELD] > CLIENT_MEMORY - MIB or
-                 node.metrics()["trilith_http_given_up_total"] > 0, 20, "the memory to be used up", node)
+                 node.metrics()["trilith_http_connections_aborted_total"] > 0, 20, "the memory to be used up", node)
         check_growth(node, before, name)
         with Client(node) as honest:
             wait_for(lambda: honest.request("GET", "/v1/kv/large").body == VALUE, 20, "a large response", node)
-        assert node.metrics()["trilith_http_given_up_total"] > 0, name
+        assert node.metrics()["trilith_http_connections_aborted_total"] > 0, name
         for client in clients:
             client.sock.close()
         finish(node)

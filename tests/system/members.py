@@ -243,7 +243,7 @@ def refused():
         code, out, _ = trilith(cluster, "-o", "table", "members", "list")
         assert code == 0 and out.count("voter") == 3, out
         r = change(cluster, "POST", "", json.dumps({"address": "127.0.0.1:9"}))
-        assert r.status == 409 and r.json()["error"]["code"] == "no_answer", r
+        assert r.status == 409 and r.json()["error"]["code"] == "node_unreachable", r
         r = change(cluster, "POST", "", json.dumps({"address": a.address}))
         assert r.status == 200 and r.json()["changed"] is False, r
         for path, body in (("", "{}"), ("", '{"address": "x"}'), ("?dry_run=x", "{}")):

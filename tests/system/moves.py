@@ -159,7 +159,7 @@ def waiting():
             wait_settled(cluster)
             wait_for(lambda: all(len(groups_of(n)) == 13 for n in cluster.nodes), 60, "the replicas of before")
             images[target].release()
-            wait_for(lambda: all(m["room"] == "ok" for n in cluster.nodes for m in view(n)["members"]), 30, "the free space")
+            wait_for(lambda: all(m["space"] == "ok" for n in cluster.nodes for m in view(n)["members"]), 30, "the free space")
 
         with slow_disk(target):
             assert asked.request("DELETE", f"/v1/cluster/members/{gone.address}").status == 202

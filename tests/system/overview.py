@@ -82,18 +82,18 @@ def failover():
 
         assert fault(via, other, "full-disk", on=True).body == b"The file system counts as full"
         assert [e["level"] for e in wait_event(via, "disk_full", other.address)] == ["error"]
-        assert overview(via)[other.address]["report"]["status"]["disk"]["room"] == "disk_full"
+        assert overview(via)[other.address]["report"]["status"]["disk"]["space"] == "disk_full"
         assert fault(via, other, "full-disk", on=False).status == 200
         wait_event(via, "disk_ok", other.address)
         expect_error(fault(via, other, "pause", ms=-1), 400, "bad_request")
         expect_error(via.request("POST", "/v1/faults/fail-process?node=nowhere:1"), 404, "unknown_member")
 
-        life = overview(via)[old.address]["report"]["life"]
+        life = overview(via)[old.address]["report"]["incarnation"]
         assert fault(via, old, "fail-process").status == 200
         assert old.wait() == -9
         expect_error(fault(via, old, "fail-process"), 503, "node_unreachable")
         lost = overview(via)[old.address]
-        assert not lost["reachable"] and lost["reason"] == "unreachable" and lost["report"]["life"] == life, lost
+        assert not lost["reachable"] and lost["reason"] == "unreachable" and lost["report"]["incarnation"] == life, lost
         new = cluster.leader()
         sentence = f"{new.address} was elected leader in term {cluster.data_group(new)['term']}."
         for kind, words in ("election", sentence), ("leader_lost", old.address), ("member_down", old.address):
@@ -107,7 +107,7 @@ def failover():
         old.start()
         cluster.wait_ready()
         assert len(wait_event(via, "member_up", old.address)) == 1
-        wait_for(lambda: overview(via)[old.address]["report"]["life"] != life, 10, "the report after the restart")
+        wait_for(lambda: overview(via)[old.address]["report"]["incarnation"] != life, 10, "the report after the restart")
         added = cluster.add(via)
         cluster.options = []
         added.start()

@@ -245,7 +245,7 @@ def tokens():
             check_audit(node, texts[1])
             check_audit_of_refusals(node, *texts[:2])
             check_nothing_leaks(node, texts)
-            assert node.metrics()["trilith_open"] == 0 and "event=open" not in node.log_text()
+            assert node.metrics()["trilith_auth_disabled"] == 0 and "event=auth_disabled" not in node.log_text()
         stop(node)
 
 
@@ -630,7 +630,7 @@ def late_secret():
         os.remove(path)
         node.start()
         for content, text in ((cluster.keys.secret[:30], "No such file"), (cluster.keys.secret, "64 hex digits")):
-            wait_logged(node, f"event=start_waits .*{text}")
+            wait_logged(node, f"event=start_delayed .*{text}")
             for port in (node.port, node.port + 10000):
                 with socket.socket() as probe:
                     assert probe.connect_ex((node.host, port)) != 0
@@ -638,7 +638,7 @@ def late_secret():
             replace(path, content)
         cluster.wait_ready()
         expect_denial(ask(node, {}, "GET", "/v1/status"), 401, "unauthenticated")
-        assert "event=open" not in node.log_text()
+        assert "event=auth_disabled" not in node.log_text()
         stop(node)
 
 
@@ -747,8 +747,8 @@ def check_origins(node, headers, tls):
 def open_node():
     with Cluster(1, options=["--alias", "db.example.com"]) as cluster:
         node = cluster.nodes[0]
-        wait_logged(node, "event=open")
-        assert node.metrics()["trilith_open"] == 1
+        wait_logged(node, "event=auth_disabled")
+        assert node.metrics()["trilith_auth_disabled"] == 1
         assert security_of(node) == {"open": True, "secrets": []}
         for request in (("GET", "/v1/tokens"), ("POST", "/v1/tokens", {"name": "a"}), ("DELETE", "/v1/tokens/a")):
             expect(ask(node, {}, *request), 403, "forbidden")
@@ -780,11 +780,11 @@ def line_open():
         node = cluster.nodes[0]
         check_origins(node, cluster.headers, cluster.tls)
         replace(cluster.keys.secret_file, cluster.keys.secret, "open")
-        wait_logged(node, "event=open")
+        wait_logged(node, "event=auth_disabled")
         token = add_token(node, "reader", read=[""])
         with Session(node, None) as anonymous:
             expect(anonymous.request("PUT", "/v1/kv/a"), 201)
-            assert node.metrics()["trilith_anonymous_requests_total"] == 1 == node.metrics()["trilith_open"]
+            assert node.metrics()["trilith_anonymous_requests_total"] == 1 == node.metrics()["trilith_auth_disabled"]
             expect_denial(anonymous.request("POST", "/v1/tokens", {"name": "a"}), 401, "unauthenticated")
             expect_denial(anonymous.request("PUT", "/v1/kv/a", headers=bearer(token)), 403, "forbidden")
             expect_denial(anonymous.request("GET", "/v1/kv/a", headers=bearer(UNKNOWN_TOKEN)), 401, "unauthenticated")

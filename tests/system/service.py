@@ -122,7 +122,7 @@ def main():
         waits_for_the_election_timeout(cluster)
         a_hangup_on_a_terminal_stops(cluster)
         log = cluster.nodes[0].log_text()
-        assert "level=warn event=open" in log and "level=info" not in log, log
+        assert "level=warn event=auth_disabled" in log and "level=info" not in log, log
     a_hangup_reloads()
     pauses_after_storage_failures()
     print("service: ok")

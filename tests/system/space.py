@@ -55,9 +55,9 @@ def expect_no_room(node, code):
     wait_for(node.ready, 10, "a node without room to be ready", node)
     assert b"no free space for new data" in node.request("GET", "/readyz").body
     verbose = node.request("GET", "/readyz?verbose").json()
-    assert verbose["ready"] and verbose["room"] == code and "can_lose" in verbose, verbose
-    assert node.request("GET", "/v1/status").json()["disk"]["room"] == code
-    assert node.metrics()["trilith_has_room"] == 0
+    assert verbose["ready"] and verbose["space"] == code and "can_lose" in verbose, verbose
+    assert node.request("GET", "/v1/status").json()["disk"]["space"] == code
+    assert node.metrics()["trilith_has_free_space"] == 0
 
 
 def await_writes(cluster):
@@ -65,12 +65,12 @@ def await_writes(cluster):
 
 
 def room_of(node):
-    return node.request("GET", "/v1/status").json()["disk"]["room"]
+    return node.request("GET", "/v1/status").json()["disk"]["space"]
 
 
 def rooms_by(node):
     """The room of each member as this node knows it."""
-    return {m["address"]: m["room"] for m in node.request("GET", "/v1/cluster").json()["members"]}
+    return {m["address"]: m["space"] for m in node.request("GET", "/v1/cluster").json()["members"]}
 
 
 def status_text(cluster):

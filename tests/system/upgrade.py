@@ -124,7 +124,7 @@ def expect(code, text, nodes, *words):
 
 def formats_of(node):
     """Returns the format marks of the node's groups."""
-    return {g["formats"] for g in node.request("GET", "/v1/status").json()["groups"]}
+    return {g["format_version"] for g in node.request("GET", "/v1/status").json()["groups"]}
 
 
 def check_etcd(node, is_finished):

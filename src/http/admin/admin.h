@@ -39,7 +39,8 @@ const struct failure *members_assign(struct exchange *exchange, struct bytes add
                                      uint32_t shard, exchange_on_changed on_done);
 /* Returns, in on_done, why the change has failed, or NULL if the change is complete. */
 const struct failure *members_failure(struct exchange *exchange, enum tl_err err);
-#define MEMBERS_NODE_UNREACHABLE "no_answer" /* the error code if no node responds at the address */
+/* The error code if no node responds at the address. */
+#define MEMBERS_NODE_UNREACHABLE "node_unreachable"
 
 /* ---- operation.c ---- */
 

@@ -9,7 +9,7 @@
 static void respond_formats(struct exchange *exchange, bool is_changed)
 {
     json_t *root = json_object();
-    json_put_u64(root, "formats", FORMATS_NEWEST);
+    json_put_u64(root, "format_version", FORMATS_NEWEST);
     json_put_bool(root, "changed", is_changed);
     respond_document(exchange, 200, root);
 }

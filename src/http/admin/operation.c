@@ -147,7 +147,7 @@ static void add_command(struct text *text, struct bytes payload)
     if (command.type == COMMAND_TXN) {
         add_txn(text, command.value);
     } else if (command.type == COMMAND_MARK) {
-        item_add_number(text, ",\"formats\":", (uint64_t)command.by);
+        item_add_number(text, ",\"format_version\":", (uint64_t)command.by);
     } else if (command.type == COMMAND_LOAD || command.type == COMMAND_SEAL) {
         item_add_number(text, ",\"value_bytes\":", command.value.count);
     } else if (command.type == COMMAND_DELETE_RANGE) {

@@ -177,7 +177,7 @@ static const struct failure *take_field(struct exchange *exchange, const struct 
     struct bytes name = field->name;
     struct bytes value = text_trim(field->value);
     if (text_is(name, "trilith-consistency")) return take_consistency(options, value);
-    if (text_is(name, "trilith-token")) return take_token(options, value);
+    if (text_is(name, "trilith-causal-token")) return take_token(options, value);
     if (text_is(name, "idempotency-key")) return take_idempotency_key(exchange, value);
     if (!exchange->ignores_content_headers) {
         if (text_is(name, "content-type")) return take_content_type(options, value);

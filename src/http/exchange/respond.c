@@ -101,7 +101,7 @@ static void add_position(struct exchange *exchange)
         exchange->causal_token_us = node_applied_time_us(server->node, group);
     }
     respond_number(exchange, "Trilith-Revision", exchange->revision);
-    respond_number(exchange, "Trilith-Token", exchange->causal_token_us);
+    respond_number(exchange, "Trilith-Causal-Token", exchange->causal_token_us);
     respond_header(exchange, "Trilith-Node", bytes_of(server->options.address));
     bool is_local_read = exchange->applied > 0 && exchange->options.consistency == NODE_LOCAL;
     if (is_local_read) add_local(exchange);

@@ -21,7 +21,7 @@ static struct text make_text(struct exchange *exchange, const struct round *roun
     }
     struct text text = respond_make_text(exchange, RESPONDENT_HEAD_BYTES);
     (void)text_reserve(&text, bytes); /* respond_json() handles a refusal. */
-    text_add_string(&text, "{\"answered_by\":");
+    text_add_string(&text, "{\"served_by\":");
     text_add_address(&text, exchange->server->options.address);
     item_add_number(&text, ",\"time_ms\":", http_clock_ms());
     text_add_string(&text, ",\"nodes\":[");

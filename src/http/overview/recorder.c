@@ -299,7 +299,8 @@ static void add_document(struct text *text, const char *prefix, json_t *json, co
 static void add_report(struct text *text, struct http_server *server)
 {
     add_value(text, "{\"time_ms\":", http_clock_ms());
-    text_printf(text, ",\"life\":\"%016llx\"", (unsigned long long)server->recorder->incarnation);
+    text_printf(text, ",\"incarnation\":\"%016llx\"",
+                (unsigned long long)server->recorder->incarnation);
     add_document(text, ",\"status\":", status_describe(server, false), NULL);
     add_document(text, ",\"cluster\":", cluster_describe(server), NULL);
     add_document(text, ",\"tablets\":", tablets_describe(server), "tablets");

@@ -154,9 +154,9 @@ static void put_members(json_t *root, const struct node_status *node)
         json_put_string(member, "role", describe_member_role(node->member_roles[i]));
         json_put_shard(member, node->groups_count > 0 ? node->member_shards[i] : SHARD_NONE);
         json_put_bool(member, "live", describe_is_live(node, i));
-        json_put_known(member, "formats",
+        json_put_known(member, "format_version",
                        node->member_is_connected[i] ? node->member_formats[i] : UINT64_MAX);
-        json_put_string(member, "room", describe_space(node->member_space_lack[i]));
+        json_put_string(member, "space", describe_space(node->member_space_lack[i]));
         json_put_known(member, "free_bytes", node->member_free_bytes[i]);
         json_put_known(member, "map_free_bytes", node->member_map_free_bytes[i]);
     }
@@ -205,7 +205,7 @@ static void put_group(json_t *array, const struct http_server *server,
     }
     if (raft->role == RAFT_LEADER) {
         put_peers(group, server, raft);
-        json_put_string(group, "room", describe_space(status.space_lack));
+        json_put_string(group, "space", describe_space(status.space_lack));
     }
     json_put_digests(group, server, &status);
     json_put_addresses(group, "damaged", server, status.damaged, status.damaged_count);
@@ -286,12 +286,12 @@ json_t *cluster_describe(const struct http_server *server)
     node_get_status(server->node, &node);
     json_t *root = json_object();
     json_put_store_id(root, "cluster_id", &node.cluster_id);
-    json_put_string(root, "answered_by", server->options.address);
+    json_put_string(root, "served_by", server->options.address);
     json_put_u64(root, "placement_epoch", node.placement_epoch);
     json_put_bool(root, "placement_applied", node.is_placement_applied);
     json_put_u64(root, "removed", node.removed_count);
     json_put_string(root, "mode", node.groups_count > 0 ? mode_of(&node) : NULL);
-    json_put_u64(root, "formats", node.formats);
+    json_put_u64(root, "format_version", node.formats);
     put_members(root, &node);
     put_shards(root, server, &node);
     put_obstacles(root, server);

@@ -145,7 +145,7 @@ const char *describe_stage(enum node_stage stage)
 {
     switch (stage) {
     case NODE_STAGE_BOOTSTRAP:
-        return "birth";
+        return "bootstrap";
     case NODE_STAGE_REPLAY:
         return "replay";
     case NODE_STAGE_RUNNING:

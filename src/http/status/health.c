@@ -74,7 +74,7 @@ static void respond_verbose(struct exchange *exchange, const struct health *heal
     json_put_groups(root, "not_voting", readiness->not_voting);
     json_put_groups(root, "damaged", readiness->damaged);
     put_group(root, exchange->server, health);
-    json_put_string(root, "room", describe_space(health->node.space_lack));
+    json_put_string(root, "space", describe_space(health->node.space_lack));
     json_put_string(root, "warning", find_warning(exchange->server, &health->node));
     if (exchange->server->tokens.state == TOKENS_UNCONFIRMED) {
         json_put_string(root, "tokens", TOKENS_UNCONFIRMED_TEXT);

@@ -87,17 +87,18 @@ static void add_seconds(struct text *text, const char *name, const char *help,
     add_buckets(text, name, "", histogram, 1e-6);
 }
 
-static void add_quantiles(struct text *text, const char *name, const char *labels,
-                          const struct histogram *histogram)
+/* Adds a sample in seconds for a value in milliseconds. */
+static void add_line_ms(struct text *text, const char *name, const char *labels, uint32_t ms)
 {
-    static const struct {
-        uint32_t permille;
-        const char *label;
-    } quantiles[] = {{500, "0.5"}, {990, "0.99"}, {999, "0.999"}};
-    for (size_t i = 0; i < TL_COUNT_OF(quantiles); i++) {
-        text_printf(text, "trilith_%s{%squantile=\"%s\"} %.9g\n", name, labels, quantiles[i].label,
-                    (double)histogram_quantile_us(histogram, quantiles[i].permille) * 1e-6);
-    }
+    bool has_labels = labels[0] != '\0';
+    text_printf(text, "trilith_%s%s%s%s %u.%03u\n", name, has_labels ? "{" : "", labels,
+                has_labels ? "}" : "", ms / 1000, ms % 1000);
+}
+
+static void add_gauge_ms(struct text *text, const char *name, const char *help, uint32_t ms)
+{
+    add_head(text, name, "gauge", help);
+    add_line_ms(text, name, "", ms);
 }
 
 static void add_disk(struct text *text, const struct node_metrics *metrics,
@@ -107,12 +108,6 @@ static void add_disk(struct text *text, const struct node_metrics *metrics,
              "Synced commits of the log, by whether a table flush ran beside them.");
     add_buckets(text, "log_commit_seconds", "flush=\"0\",", &metrics->log_commit_idle_us, 1e-6);
     add_buckets(text, "log_commit_seconds", "flush=\"1\",", &metrics->log_commit_flush_us, 1e-6);
-    add_head(text, "log_commit_quantile_seconds", "gauge",
-             "Quantiles of log_commit_seconds since start, finer than its buckets.");
-    add_quantiles(text, "log_commit_quantile_seconds", "flush=\"0\",",
-                  &metrics->log_commit_idle_us);
-    add_quantiles(text, "log_commit_quantile_seconds", "flush=\"1\",",
-                  &metrics->log_commit_flush_us);
     add_seconds(text, "log_write_seconds", "Log commits alone, without waiting for the writer.",
                 write_us);
     add_head(text, "log_batch_entries", "histogram", "Entries of a log commit.");
@@ -123,21 +118,22 @@ static void add_disk(struct text *text, const struct node_metrics *metrics,
                 metrics->log_queries_count);
     add_counter(text, "log_entries_verified_total", "Log records read back and checked.",
                 metrics->log_entries_verified_count);
-    add_gauge(text, "log_commit_age_ms", "Age of the oldest unfinished log commit.",
-              node->log_commit_age_ms);
+    add_gauge_ms(text, "log_commit_age_seconds", "Age of the oldest unfinished log commit.",
+                 node->log_commit_age_ms);
     add_gauge(text, "log_commit_slow",
               "Whether the oldest unfinished log commit is older than half a second.",
               node->is_log_commit_slow ? 1 : 0);
     add_counter(text, "log_commits_slow_total", "Log commits older than half a second.",
                 metrics->log_commits_slow_count);
-    add_head(text, "member_log_commit_age_ms", "gauge",
+    add_head(text, "member_log_commit_age_seconds", "gauge",
              "Age of the oldest unfinished log commit of a member, as last reported.");
     for (uint32_t i = 0; i < node->members_count; i++) {
         char labels[LABELS_BYTES_MAX];
         char id[HASH_TEXT_BYTES];
         store_id_format(&node->members[i].store_id, id);
         (void)text_format(labels, sizeof labels, "store=\"%s\"", id);
-        add_line(text, "member_log_commit_age_ms", labels, node->member_log_commit_age_ms[i]);
+        add_line_ms(text, "member_log_commit_age_seconds", labels,
+                    node->member_log_commit_age_ms[i]);
     }
 }
 
@@ -164,7 +160,7 @@ static void add_space(struct text *text, const struct node_metrics *metrics,
               node->map_limit_bytes);
     add_gauge(text, "free_bytes", "Free space of the data directory's file system.",
               node->free_bytes);
-    add_gauge(text, "has_room", "Whether this node would accept new data as a leader.",
+    add_gauge(text, "has_free_space", "Whether this node would accept new data as a leader.",
               node->space_lack == TL_OK ? 1 : 0);
     add_member_values(text, "member_free_bytes",
                       "Free space of a member's file system, as last reported.", node,
@@ -188,7 +184,7 @@ static void add_writes(struct text *text, const struct node_metrics *metrics)
     add_line(text, "writes_total", "outcome=\"unknown\"", metrics->writes_unknown_count);
     add_counter(text, "writes_forwarded_total", "Writes sent on to the leader.",
                 metrics->writes_forwarded_count);
-    add_counter(text, "replays_total", "Repeated writes that got the recorded result.",
+    add_counter(text, "idempotent_retries_total", "Repeated writes that got the recorded result.",
                 metrics->idempotent_retries_count);
 }
 
@@ -298,7 +294,7 @@ static const struct {
     {"leases", "gauge", "Leases."},
     {"history_first_revision", "gauge", "Oldest revision that this node can show to a watch."},
     {"map_used_bytes", "gauge", "Bytes of the table's pages in use."},
-    {"generation_bytes", "gauge", "Bytes of the active generation."},
+    {"memtable_bytes", "gauge", "Bytes of the active generation."},
     {"raft_elections_started_total", "counter", "Elections begun by this node."},
     {"raft_elections_won_total", "counter", "Elections won by this node."},
     {"raft_leader_changes_total", "counter", "New leaders seen."},
@@ -479,8 +475,8 @@ static void add_faults(struct text *text, const struct http_server *server)
     const struct member *members;
     add_gauge(text, "broken_links", "Links to nodes that are broken on purpose.",
               fault_broken_links(server->pump, &members));
-    add_gauge(text, "slow_disk_ms", "How much longer log flushes take on purpose.",
-              fault_slow_disk_ms(server->pump));
+    add_gauge_ms(text, "slow_disk_seconds", "How much longer log flushes take on purpose.",
+                 fault_slow_disk_ms(server->pump));
     add_gauge(text, "full_disk", "Whether the file system counts as full on purpose.",
               node_is_disk_full(server->node) ? 1 : 0);
 }
@@ -571,7 +567,7 @@ static void add_security(struct text *text, const struct http_server *server)
         [HANDSHAKE_EVICTED] = "result=\"evicted\"",
     };
     const struct http_counters *counters = &server->counters;
-    add_gauge(text, "open", "Whether the node admits requests without a token.",
+    add_gauge(text, "auth_disabled", "Whether the node admits requests without a token.",
               http_is_open(server) ? 1 : 0);
     add_counter(text, "anonymous_requests_total", "Requests that were admitted without a token.",
                 counters->anonymous_count);
@@ -616,7 +612,7 @@ static void add_http(struct text *text, const struct http_server *server)
     add_counter(text, "http_connections_without_request_total",
                 "Connections that ended without a request: silent, too slow, not HTTP.",
                 counters->requestless_count);
-    add_counter(text, "http_given_up_total",
+    add_counter(text, "http_connections_aborted_total",
                 "Connections closed to free memory, or because of invalid input.",
                 counters->aborted_count);
     add_gauge(text, "http_held_bytes", "Memory of bodies and responses that wait for clients.",
@@ -688,7 +684,7 @@ static void add_maintenance(struct text *text, const struct http_server *server,
                 metrics->backup_snapshots_count);
     add_counter(text, "backup_bytes_total", "Bytes of these snapshots that clients have read.",
                 metrics->backup_bytes_count);
-    add_gauge(text, "formats", "The number with which the cluster's formats are marked.",
+    add_gauge(text, "format_version", "The number with which the cluster's formats are marked.",
               node->formats);
 }
 

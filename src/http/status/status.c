@@ -49,7 +49,7 @@ static void put_disk(json_t *root, const struct http_server *server, const struc
     json_put_u64(disk, "log_limit_bytes", node->log_limit_bytes);
     json_put_u64(disk, "map_limit_bytes", node->map_limit_bytes);
     json_put_u64(disk, "free_bytes", node->free_bytes);
-    json_put_string(disk, "room", describe_space(node->space_lack));
+    json_put_string(disk, "space", describe_space(node->space_lack));
 }
 
 static void put_maintenance(json_t *root, const struct http_server *server,
@@ -115,13 +115,13 @@ static void put_group(json_t *array, const struct http_server *server, bool has_
     json_put_digests(group, server, status);
     json_put_u64(group, "idempotency_records",
                  status->state.records_next - status->state.records_first);
-    json_put_u64(group, "generation_bytes", status->memtable_bytes);
-    json_put_u64(group, "generation_keys", status->memtable_keys_count);
-    json_put_u64(group, "generations_frozen", status->frozen_count);
+    json_put_u64(group, "memtable_bytes", status->memtable_bytes);
+    json_put_u64(group, "memtable_keys", status->memtable_keys_count);
+    json_put_u64(group, "memtables_frozen", status->frozen_count);
     json_put_u64(group, "map_used_bytes", status->map_used_bytes);
     json_put_u64(group, "file_bytes", status->file_bytes);
     json_put_string(group, "table", describe_table(status));
-    json_put_u64(group, "formats", status->state.formats);
+    json_put_u64(group, "format_version", status->state.formats);
     json_put_u64(group, "replay_left", status->replay_left);
 }
 

@@ -112,7 +112,7 @@ struct failure {
     X(REFUSAL_IDEMPOTENCY_KEY, 400, "bad_request",                                                 \
       "Idempotency-Key must have 1 to 64 bytes, and be given only once")                           \
     X(REFUSAL_TOKEN, 400, "bad_request",                                                           \
-      "Trilith-Token must be the number from an earlier response, and be given only once")         \
+      "Trilith-Causal-Token must be the number from an earlier response, and be given only once")  \
     X(REFUSAL_JSON, 400, "invalid_json",                                                           \
       "the Content-Type is application/json, but the body is not valid JSON")                      \
     X(REFUSAL_JSON_ELEMENT, 400, "invalid_json",                                                   \

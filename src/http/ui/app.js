@@ -93,7 +93,7 @@ async function poll() {
         state.failure = explainRead(error);
         return;
     }
-    if (!overview.nodes.some(node => node.address === overview.answered_by && node.report)) {
+    if (!overview.nodes.some(node => node.address === overview.served_by && node.report)) {
         state.failure = "This node is not a member of the cluster. Open the page of a member.";
         return;
     }

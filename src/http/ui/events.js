@@ -17,7 +17,7 @@ let unreachable = []; // The events of these nodes are missing.
 /* Stores the events in the state if a node has new ones. Resolves to whether it has done so. */
 export async function loadEvents(state) {
     const version = state.cluster.reporting
-        .map(({report}) => [report.life, report.events_count])
+        .map(({report}) => [report.incarnation, report.events_count])
         .join();
     if (isLoading || version === loadedVersion) return false;
     isLoading = true;

@@ -39,7 +39,7 @@ function shortName(address, addresses) {
 
 function describeNode({address, reachable, reason, age_ms: ageMs, report}, overview) {
     const skewMs = report ? overview.time_ms - ageMs - report.time_ms : 0;
-    const isSelf = address === overview.answered_by;
+    const isSelf = address === overview.served_by;
     const isOld = report !== null && ageMs > REPORT_AGE_MS_MAX;
     const hasOldVersion = reason === "old_version";
     const isReporting = report !== null && (isSelf || (reachable && !isOld));
@@ -132,7 +132,7 @@ function describeGroup(id, nodes, tablet) {
         learners: witness?.learners ?? [],
         peers: witness?.peers ?? [],
         canLose: witness?.can_lose,
-        refusesData: (witness?.room ?? "ok") !== "ok",
+        refusesData: (witness?.space ?? "ok") !== "ok",
         replicas,
         shard: tablet?.shard,
         keys: tablet ? tablet.keys : witness?.rows,

@@ -12,8 +12,8 @@ function conditionOf(node, {sides}) {
     const [incoming] = incomingOf(node);
     if (status.groups.some(group => group.digests === "diverged")) return ["bad", "diverged"];
     if (status.groups.some(group => group.table !== "ok")) return ["bad", "damaged table"];
-    if (status.disk.room === "disk_full") return ["bad", "disk full"];
-    if (status.disk.room === "map_full") return ["bad", "map full"];
+    if (status.disk.space === "disk_full") return ["bad", "disk full"];
+    if (status.disk.space === "map_full") return ["bad", "map full"];
     if (!sides.at(-1).includes(node)) return ["warn", "cut off"];
     if (incoming) return ["busy", `copying, ${incoming.percent} %`];
     if (!status.ready) return ["warn", "not ready", status.reason];

@@ -39,7 +39,7 @@ function checkQuorum(cluster) {
 }
 
 function checkSpace(cluster) {
-    const lacking = code => nodesWhere(cluster, node => node.report.status.disk.room === code);
+    const lacking = code => nodesWhere(cluster, node => node.report.status.disk.space === code);
     const namesOf = addresses =>
         addresses.length > 1 && addresses.length === cluster.nodes.length
             ? "all nodes"

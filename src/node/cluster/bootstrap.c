@@ -352,7 +352,7 @@ static void report_waiting(struct node *node)
     node_bootstrap_waits_for(node, text, sizeof text);
     if (strcmp(text, node->bootstrap.reported) == 0) return;
     memcpy(node->bootstrap.reported, text, sizeof text);
-    if (text[0] != '\0') node_log(node, LOG_LEVEL_INFO, "birth", "state=\"%s\"", text);
+    if (text[0] != '\0') node_log(node, LOG_LEVEL_INFO, "bootstrap", "state=\"%s\"", text);
 }
 
 void node_bootstrap_step(struct node *node)

@@ -576,7 +576,8 @@ static void refuse_silent(struct node_change *change)
 {
     TL_ASSERT(change->kind == NODE_CHANGE_ADD);
     if (rest_for_reply(change)) return;
-    refuse(change, "no_answer", "no node responds at this address; start it with --join first");
+    refuse(change, "node_unreachable",
+           "no node responds at this address; start it with --join first");
     finish(change, TL_OK);
 }
 

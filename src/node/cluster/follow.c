@@ -322,7 +322,7 @@ void node_member_removed(struct node *node, const char *reason)
     struct tl_fault fault;
     tl_fault_set(&fault, data_dir_path(node->store.data_dir), UINT32_MAX, 0, "%s", reason);
     node->is_failed = true;
-    node_log(node, LOG_LEVEL_ERROR, "expelled", "reason=\"%s\"", fault.reason);
+    node_log(node, LOG_LEVEL_ERROR, "removed_from_cluster", "reason=\"%s\"", fault.reason);
     node->io.fail(node->io.context, 3, &fault);
 }
 

@@ -199,7 +199,7 @@ bool node_member_hear(struct node *node, struct bytes encoded)
     free(node->membership.hint);
     node->membership.hint = heard;
     refresh_peers(node);
-    node_log(node, LOG_LEVEL_INFO, "placement_heard", "epoch=%llu members=%u",
+    node_log(node, LOG_LEVEL_INFO, "placement_received", "epoch=%llu members=%u",
              (unsigned long long)heard->epoch, heard->members_count);
     return true;
 }

@@ -145,7 +145,7 @@ void node_group_hand_over(struct node_group *group)
     enum tl_err err = raft_transfer(group->raft, successor);
     TL_ASSERT(err == TL_OK); /* it leads, and the successor is a voter that stays */
     const struct member *member = node_member(node, node_store_of(node, successor));
-    node_log(node, LOG_LEVEL_INFO, "hand_over", "group=%u to=%s", group->id,
+    node_log(node, LOG_LEVEL_INFO, "leadership_handover", "group=%u to=%s", group->id,
              member != NULL ? member->address : "-");
 }
 
@@ -258,7 +258,7 @@ void node_group_yield(struct node_group *group)
     TL_ASSERT(err == TL_OK); /* it leads, and the successor is a voter that stays */
     const struct member *member = node_member(node, node_store_of(node, successor));
     node_log(
-        node, LOG_LEVEL_WARN, "hand_over",
+        node, LOG_LEVEL_WARN, "leadership_handover",
         "group=%u to=%s reason=\"no free space for new data\" free_bytes=%llu map_free_bytes=%llu",
         group->id, member != NULL ? member->address : "-",
         (unsigned long long)node->store.space.free_bytes,

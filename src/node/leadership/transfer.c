@@ -83,7 +83,7 @@ static const struct {
     const char *reason;
 } refusals[TRANSFER_VERDICTS_COUNT] = {
     [TRANSFER_NOT_VOTER] = {"not_a_voter", "the node does not vote, or is being removed"},
-    [TRANSFER_SILENT] = {"not_heard", "the leader does not hear from the node"},
+    [TRANSFER_SILENT] = {"target_unreachable", "the leader does not hear from the node"},
     [TRANSFER_LAGGING] = {"not_caught_up", "the node lacks too much of the log"},
     [TRANSFER_NO_SUCCESSOR] = {"no_successor", "no other voter could take over"},
     [TRANSFER_OTHER] = {"other_elected", "another node was elected meanwhile"},

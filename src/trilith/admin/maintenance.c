@@ -63,9 +63,10 @@ int cli_upgrade(struct cli *cli)
     } else if (json_is_true(json_object_get(root, "changed"))) {
         (void)printf("The upgrade is finished: the cluster uses formats %llu. Older versions can "
                      "no longer be started.\n",
-                     cli_json_number(root, "formats"));
+                     cli_json_number(root, "format_version"));
     } else {
-        (void)printf("The cluster already uses formats %llu.\n", cli_json_number(root, "formats"));
+        (void)printf("The cluster already uses formats %llu.\n",
+                     cli_json_number(root, "format_version"));
     }
     json_decref(root);
     trilith_response_clear(&response);
@@ -208,7 +209,7 @@ static bool report_scrub(const struct cli *cli, const struct job *job, json_t *r
             results,
             json_pack("{s:s, s:b, s:I, s:I, s:o, s:o, s:s?}", "address", address, "ok", is_healthy,
                       "found", (json_int_t)found, "repaired", (json_int_t)repaired, "repairing",
-                      cli_group_array(repairing), "without_sound_peer", cli_group_array(waiting),
+                      cli_group_array(repairing), "without_healthy_peer", cli_group_array(waiting),
                       "error", has_failed(job) ? job->error : NULL));
     } else if (has_failed(job)) {
         (void)printf("%s: not checked: %s.\n", address, job->error);

@@ -51,7 +51,7 @@ static bool is_reached(const struct cli_survey *survey, long long group)
 
 static void correct_group(const struct cli_survey *survey, json_t *group)
 {
-    static const char *const names[] = {"leader", "can_lose", "room"};
+    static const char *const names[] = {"leader", "can_lose", "space"};
     long long id = cli_json_integer(group, "group");
     if (is_reached(survey, id)) cli_json_put(group, "has_quorum", json_true());
     const struct cli_member *leader = cli_survey_leader(survey, id);
@@ -85,7 +85,7 @@ static void count_leader(json_t *leaders, const char *address)
 
 bool cli_is_out_of_space(const json_t *object)
 {
-    const char *room = json_string_value(json_object_get(object, "room"));
+    const char *room = json_string_value(json_object_get(object, "space"));
     return room != NULL && strcmp(room, "ok") != 0; /* only leaders send it for a group */
 }
 
@@ -103,7 +103,7 @@ static void correct_shard(const struct cli_survey *survey, json_t *shard)
             least = cli_json_integer(source, "can_lose");
         if (leader == NULL) continue;
         if (cli_is_out_of_space(source)) {
-            cli_json_put(shard, "room", json_incref(json_object_get(source, "room")));
+            cli_json_put(shard, "space", json_incref(json_object_get(source, "space")));
         }
         if ((unled >> tablet & 1) != 0)
             count_leader(json_object_get(shard, "leaders"), leader->address);

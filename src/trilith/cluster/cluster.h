@@ -63,7 +63,7 @@ int cli_get_cluster(struct cli *cli, const char *verb, struct cli_survey *out_su
 bool cli_reaches_leader(const struct cli_member *member, long long group);
 /* Returns whether one of the members reports that it has no connection to the other one. */
 bool cli_is_link_down(const struct cli_member *one, const struct cli_member *other);
-/* Returns whether the object, such as a group or a disk, has a field `room` that is not "ok". */
+/* Returns whether the object, such as a group or a disk, has a field `space` that is not "ok". */
 bool cli_is_out_of_space(const struct json_t *object);
 /* Returns whether some group refuses new data for lack of space. */
 bool cli_is_full(const struct json_t *cluster);

@@ -87,7 +87,7 @@ static void note_damage(struct notes *notes, const char *address, const json_t *
 static void note_room(struct notes *notes, const char *address, const json_t *root)
 {
     const json_t *disk = json_object_get(root, "disk");
-    const char *room = json_string_value(json_object_get(disk, "room"));
+    const char *room = json_string_value(json_object_get(disk, "space"));
     if (room == NULL || strcmp(room, "ok") == 0) return;
     if (strcmp(room, "map_full") == 0) {
         note(notes, "%s has no free space for new data: its --map-size of %llu bytes is reached.\n",
@@ -256,10 +256,11 @@ static void print_broken_links(const json_t *cluster)
 
 static void print_unfinished_upgrade(const struct cli_survey *survey)
 {
-    const json_t *formats = json_object_get(survey->cluster, "formats");
+    const json_t *formats = json_object_get(survey->cluster, "format_version");
     if (formats == NULL || survey->members_count == 0) return;
     for (size_t i = 0; i < survey->members_count; i++) {
-        if (cli_json_integer(survey->members[i].entry, "formats") <= json_integer_value(formats))
+        if (cli_json_integer(survey->members[i].entry, "format_version") <=
+            json_integer_value(formats))
             return;
     }
     (void)printf("The upgrade is not finished: all members know newer formats than the cluster "

@@ -216,6 +216,6 @@ Test(http_faults, broken_links_are_shown_everywhere)
     json_decref(status);
     struct response *metrics = request("GET", "/metrics", "", NULL);
     cr_assert_not_null(strstr(body_of(metrics), "\ntrilith_broken_links 1\n"));
-    cr_assert_not_null(strstr(body_of(metrics), "\ntrilith_slow_disk_ms 30\n"));
+    cr_assert_not_null(strstr(body_of(metrics), "\ntrilith_slow_disk_seconds 0.030\n"));
     cr_assert_not_null(strstr(body_of(metrics), "\ntrilith_full_disk 0\n"));
 }

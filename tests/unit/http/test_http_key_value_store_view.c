@@ -115,7 +115,8 @@ Test(http_view, without_an_address_nothing_is_asked_of_the_node)
 
 Test(http_view, changes_that_fail_say_why)
 {
-    fake.report = (struct node_change_report){.refusal_code = "no_answer", .refusal = "no node"};
+    fake.report =
+        (struct node_change_report){.refusal_code = "node_unreachable", .refusal = "no node"};
     struct response *response = request("PUT", VIEW, "", new_address);
     expect_error(response, 503, "PUT", "Socket address does not answer");
     cr_assert_str_eq(header(response, "Trilith-Outcome"), "not_executed");

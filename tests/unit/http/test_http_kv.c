@@ -33,7 +33,7 @@ Test(http_kv, put_creates_with_201_and_returns_its_position)
                      "{\"key\":\"stone\",\"revision\":12,\"version\":1,\"replaced\":false}");
     cr_assert_str_eq(header(response, "ETag"), "\"12\"");
     cr_assert_str_eq(header(response, "Trilith-Revision"), "12");
-    cr_assert_str_eq(header(response, "Trilith-Token"), "2000");
+    cr_assert_str_eq(header(response, "Trilith-Causal-Token"), "2000");
     cr_assert_str_eq(header(response, "Trilith-Node"), FAKE_ADDRESS);
     cr_assert_null(header(response, "Trilith-Replayed"));
     cr_assert_str_eq(header(response, "Content-Type"), "application/json");
@@ -54,7 +54,7 @@ Test(http_kv, put_hands_everything_to_the_node)
 {
     (void)request("PUT", "/v1/kv/a%2Fb//../%00%ff?",
                   "Content-Type: text/plain; charset=utf-8\r\nIf-Match: \"7\"\r\n"
-                  "Idempotency-Key: once\r\nTrilith-Token: 123\r\n",
+                  "Idempotency-Key: once\r\nTrilith-Causal-Token: 123\r\n",
                   "granite");
     const struct command *command = &fake.command;
     cr_assert_eq(command->type, COMMAND_PUT);
@@ -76,10 +76,11 @@ Test(http_kv, put_hands_everything_to_the_node)
 /* A proxy may remove them: the same request would be another one. */
 Test(http_kv, blanks_around_header_values_do_not_count)
 {
-    (void)request("PUT", "/v1/kv/k",
-                  "Idempotency-Key:\t pay-1 \t\r\nIf-Match:  \"7\" \r\nTrilith-Token: 123 \r\n"
-                  "Content-Type: text/plain \r\n",
-                  "v");
+    (void)request(
+        "PUT", "/v1/kv/k",
+        "Idempotency-Key:\t pay-1 \t\r\nIf-Match:  \"7\" \r\nTrilith-Causal-Token: 123 \r\n"
+        "Content-Type: text/plain \r\n",
+        "v");
     const struct command *command = &fake.command;
     cr_assert_eq(fake.writes_count, 1);
     cr_assert(hash_equal(command->idempotency_key, hash_bytes(bytes_of("pay-1"))));
@@ -209,7 +210,7 @@ Test(http_kv, outcomes_of_writes_are_returned)
     fake.result.status = KV_TOO_MANY_RECORDS;
     struct response *response = request("PUT", "/v1/kv/k", "Idempotency-Key: a\r\n", "v");
     cr_assert_not_null(header(response, "Retry-After"));
-    assert_failure(response, 429, "no_room", "not_executed");
+    assert_failure(response, 429, "too_many_idempotency_keys", "not_executed");
 }
 
 Test(http_kv, status_and_outcome_show_what_became_of_a_write)
@@ -252,7 +253,7 @@ Test(http_kv, get_gives_value_type_and_tag)
     cr_assert_str_eq(header(response, "Content-Type"), "text/plain");
     cr_assert_str_eq(header(response, "ETag"), "\"5\"");
     cr_assert_str_eq(header(response, "Trilith-Revision"), "9");
-    cr_assert_str_eq(header(response, "Trilith-Token"), "1000");
+    cr_assert_str_eq(header(response, "Trilith-Causal-Token"), "1000");
     cr_assert_str_eq(header(response, "Trilith-Node"), FAKE_ADDRESS);
     cr_assert_null(header(response, "Trilith-Applied"));
     cr_assert_eq(fake.seen_read.consistency, NODE_LINEARIZABLE);
@@ -308,7 +309,7 @@ Test(http_kv, absent_key_is_404)
 
 Test(http_kv, consistency_comes_from_query_or_header)
 {
-    (void)request("GET", "/v1/kv/k?consistency=causal", "Trilith-Token: 55\r\n", NULL);
+    (void)request("GET", "/v1/kv/k?consistency=causal", "Trilith-Causal-Token: 55\r\n", NULL);
     cr_assert_eq(fake.seen_read.consistency, NODE_CAUSAL);
     cr_assert_eq(fake.seen_read.causal_token_us, 55);
     (void)request("GET", "/v1/kv/k", "Trilith-Consistency: local\r\n", NULL);
@@ -382,15 +383,16 @@ Test(http_kv, a_snapshot_is_named_by_the_id_that_its_creation_returns)
 
 Test(http_kv, token_is_judged_by_the_node_and_not_by_a_clock)
 {
-    static const char token[] = "Trilith-Token: 99999999999999999\r\n";
+    static const char token[] = "Trilith-Causal-Token: 99999999999999999\r\n";
     cr_assert_eq(request("GET", "/v1/kv/k?consistency=causal", token, NULL)->status, 404);
     cr_assert_eq(fake.seen_read.causal_token_us, 99999999999999999);
     cr_assert_eq(request("PUT", "/v1/kv/k", token, "v")->status, 201);
     cr_assert_eq(fake.command.causal_token_us, 99999999999999999);
     fake.read_err = fake.write_err = TL_ERR_AHEAD;
-    assert_failure(request("GET", "/v1/kv/k?consistency=causal", token, NULL), 400, "token_ahead",
+    assert_failure(request("GET", "/v1/kv/k?consistency=causal", token, NULL), 400,
+                   "causal_token_ahead", "not_executed");
+    assert_failure(request("PUT", "/v1/kv/k", token, "v"), 400, "causal_token_ahead",
                    "not_executed");
-    assert_failure(request("PUT", "/v1/kv/k", token, "v"), 400, "token_ahead", "not_executed");
 }
 
 Test(http_kv, full_table_of_idempotency_records_gives_retry_after)
@@ -399,7 +401,7 @@ Test(http_kv, full_table_of_idempotency_records_gives_retry_after)
     fake.result.number = 42000000;
     struct response *response = request("PUT", "/v1/kv/k", "Idempotency-Key: a\r\n", "v");
     cr_assert_str_eq(header(response, "Retry-After"), "49");
-    assert_failure(response, 429, "no_room", "not_executed");
+    assert_failure(response, 429, "too_many_idempotency_keys", "not_executed");
 }
 
 /* ---- large values ---- */
@@ -575,7 +577,7 @@ Test(http_kv, bad_requests_are_refused_and_say_what_is_wrong)
         {"PUT", "/v1/kv/k", "If-Match: *\r\nIf-None-Match: *\r\n", "v", 400, "If-None-Match"},
         {"PUT", "/v1/kv/k", "Idempotency-Key: a\r\nIdempotency-Key: a\r\n", "v", 400,
          "Idempotency-Key"},
-        {"PUT", "/v1/kv/k", "Trilith-Token: 1.5.x\r\n", "v", 400, "Trilith-Token"},
+        {"PUT", "/v1/kv/k", "Trilith-Causal-Token: 1.5.x\r\n", "v", 400, "Trilith-Causal-Token"},
         {"POST", "/v1/kv/k", "", "v", 400, "op must"},
         {"POST", "/v1/kv/k?op=square", "", "v", 400, "op must"},
         {"POST", "/v1/kv/k?op=incr&by=many", "", NULL, 400, "by must"},

@@ -62,15 +62,18 @@ Test(http_leader, group_and_address_may_be_left_out)
 
 Test(http_leader, a_refusal_is_a_conflict_and_of_a_dry_run_an_answer)
 {
-    fake.leader_transfer_report = (struct node_leader_transfer_report){
-        .from = FAKE_ID, .to = FAKE_ID, .refusal_code = "not_heard", .refusal = "a sentence"};
+    fake.leader_transfer_report =
+        (struct node_leader_transfer_report){.from = FAKE_ID,
+                                             .to = FAKE_ID,
+                                             .refusal_code = "target_unreachable",
+                                             .refusal = "a sentence"};
     expect_failure(request("POST", LEADER, JSON, "{\"address\":\"two.test:8082\"}"), 409,
-                   "not_heard");
+                   "target_unreachable");
     json_t *root =
         json_of(request("POST", LEADER "?dry_run=1", JSON, "{\"address\":\"two.test:8082\"}"), 200);
     cr_assert(fake.seen_leader_transfer.is_dry_run);
     cr_assert(json_is_false(json_object_get(root, "changed")));
-    expect_text(root, "refused", "not_heard");
+    expect_text(root, "refused", "target_unreachable");
     expect_text(root, "reason", "a sentence");
     json_decref(root);
 }

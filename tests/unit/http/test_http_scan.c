@@ -179,7 +179,7 @@ Test(http_scan, it_reads_at_the_consistency_asked_for)
     cr_assert_str_eq(header(response, "Trilith-Applied"), "77");
     cr_assert_str_eq(header(response, "Trilith-Age-Ms"), "5");
     response = request("GET", "/v1/kv?count_only=1",
-                       "Trilith-Token: 55\r\nTrilith-Consistency: causal\r\n", NULL);
+                       "Trilith-Causal-Token: 55\r\nTrilith-Consistency: causal\r\n", NULL);
     cr_assert_eq(fake.seen_read.consistency, NODE_CAUSAL);
     cr_assert_eq(fake.seen_read.causal_token_us, 55);
     cr_assert_null(header(response, "Trilith-Applied"));

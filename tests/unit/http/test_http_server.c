@@ -389,9 +389,6 @@ Test(http_server, metrics_of_the_node_are_there)
                  1000);
     cr_assert_eq(sample(response, "trilith_log_commit_seconds_count{flush=\"0\"}"), 1000);
     cr_assert_eq(sample(response, "trilith_log_commit_seconds_count{flush=\"1\"}"), 0);
-    cr_assert_float_eq(
-        sample(response, "trilith_log_commit_quantile_seconds{flush=\"0\",quantile=\"0.99\"}"),
-        1e-3, 1e-6);
     cr_assert_eq(sample(response, "trilith_loop_turn_cpu_seconds_bucket{le=\"0.004095\"}"), 1);
     cr_assert_eq(sample(response, "trilith_loop_turn_cpu_seconds_bucket{le=\"0.005119\"}"), 2);
     cr_assert_eq(sample(response, "trilith_loop_turn_cpu_seconds_bucket{le=\"0.006143\"}"), 3);

@@ -66,12 +66,12 @@ Test(http_shards, a_write_goes_to_the_tablet_of_its_key)
 {
     static const char *const keys[] = {"a", "b", "c", TAGGED "x", TAGGED "y"};
     for (size_t i = 0; i < TL_COUNT_OF(keys); i++) {
-        struct response *response =
-            request("PUT", target_of("/v1/kv/", keys[i]), "Trilith-Token: 999999999999\r\n", "v");
+        struct response *response = request("PUT", target_of("/v1/kv/", keys[i]),
+                                            "Trilith-Causal-Token: 999999999999\r\n", "v");
         cr_assert_eq(response->status, 201);
         cr_assert_eq(fake.write_group, tablet_of_key(bytes_of(keys[i])));
         cr_assert_str_eq(header(response, "Trilith-Revision"), "12");
-        cr_assert_str_eq(header(response, "Trilith-Token"), "2000");
+        cr_assert_str_eq(header(response, "Trilith-Causal-Token"), "2000");
         cr_assert_eq(fake.command.causal_token_us, 0, "it moves the time of a tablet");
     }
 }
@@ -97,7 +97,7 @@ Test(http_shards, a_row_is_read_here_or_fetched)
             (void)snprintf(revision, sizeof revision, "%u", 40 + (unsigned)group);
             cr_assert_eq(fake.seen_fetch.group, group);
             cr_assert_str_eq(header(response, "Trilith-Revision"), revision);
-            cr_assert_str_eq(header(response, "Trilith-Token"), "4000");
+            cr_assert_str_eq(header(response, "Trilith-Causal-Token"), "4000");
         }
         response = get(target_of("/key-value-store/", key));
         cr_assert_eq(response->status, 200);
@@ -135,7 +135,7 @@ Test(http_shards, causal_reads_are_linearizable)
     fake_add_row(key, "v", 7);
     struct response *response =
         request("GET", target_of("/v1/kv/", key),
-                "Trilith-Token: 999999999999\r\nTrilith-Consistency: causal\r\n", NULL);
+                "Trilith-Causal-Token: 999999999999\r\nTrilith-Consistency: causal\r\n", NULL);
     cr_assert_eq(response->status, 200);
     cr_assert_eq(fake.seen_read.consistency, NODE_LINEARIZABLE);
     cr_assert_eq(fake.seen_read.causal_token_us, 0);

@@ -123,7 +123,7 @@ Test(http_txn, results_are_listed_by_operation)
         "{\"op\":\"delete\",\"key\":\"d\",\"deleted\":true,\"revision\":12},"
         "{\"op\":\"delete\",\"key\":\"e\",\"deleted\":false}]}");
     cr_assert_str_eq(header(response, "Trilith-Revision"), "12");
-    cr_assert_str_eq(header(response, "Trilith-Token"), "2000");
+    cr_assert_str_eq(header(response, "Trilith-Causal-Token"), "2000");
     cr_assert_null(header(response, "Trilith-Replayed"));
 }
 
@@ -320,7 +320,7 @@ Test(http_txn, only_post_without_parameters_and_conditions)
     cr_assert_str_eq(header(response, "Allow"), "POST");
     cr_assert_eq(request("POST", "/v1/txn?consistency=local", "", "{}")->status, 400);
     cr_assert_eq(request("POST", "/v1/txn", "If-Match: \"1\"\r\n", "{}")->status, 400);
-    cr_assert_eq(request("POST", "/v1/txn", "Trilith-Token: x\r\n", "{}")->status, 400);
+    cr_assert_eq(request("POST", "/v1/txn", "Trilith-Causal-Token: x\r\n", "{}")->status, 400);
 }
 
 Test(http_txn, results_that_are_not_those_of_the_operations_are_no_outcome)

@@ -124,9 +124,9 @@ Test(node_leader_transfer, what_could_not_work_is_refused_and_writes_go_on)
     cluster_isolate(cluster, away->place);
     cluster_pass(cluster, CLUSTER_S);
     handover = site_hand_over(site, away);
-    expect_refusal(&handover, "not_heard");
+    expect_refusal(&handover, "target_unreachable");
     handover = site_hand_over(other, away);
-    expect_refusal(&handover, "not_heard");
+    expect_refusal(&handover, "target_unreachable");
     uint64_t began_ns = cluster->now_ns;
     cr_assert_eq(site_put(site, "k", "v", NULL), TL_OK);
     cr_assert_lt(cluster->now_ns - began_ns, 100 * CLUSTER_MS, "the writes were stopped");

@@ -312,12 +312,12 @@ Test(node_member, adding_a_node_that_does_not_answer_is_refused)
     struct node_change_report report =
         change(&cluster->sites[1], NODE_CHANGE_ADD, &cluster->sites[4], false);
     cr_assert_not(report.is_changed);
-    cr_assert_str_eq(report.refusal_code, "no_answer");
+    cr_assert_str_eq(report.refusal_code, "node_unreachable");
     cr_assert_eq(report.can_lose_before, 1, "as it is");
     cr_assert_eq(report.can_lose_after, 1);
     cr_assert(change(&cluster->sites[1], NODE_CHANGE_REMOVE, &cluster->sites[2], false).is_changed);
     report = change(&cluster->sites[1], NODE_CHANGE_ADD, &cluster->sites[4], true);
-    cr_assert_str_eq(report.refusal_code, "no_answer");
+    cr_assert_str_eq(report.refusal_code, "node_unreachable");
     cr_assert_geq(report.epoch, 1);
     cr_assert_eq(report.can_lose_before, 0);
     cluster_destroy(cluster);

@@ -191,7 +191,7 @@ Test(node_report, an_address_without_a_node_is_reported_at_the_deadline)
     cluster_pass(cluster, 4500 * CLUSTER_MS);
     cr_assert_eq(request.calls_count, 0);
     struct node_change_report report = await(&request, &cluster->sites[0], CLUSTER_S);
-    cr_assert_str_eq(report.refusal_code, "no_answer");
+    cr_assert_str_eq(report.refusal_code, "node_unreachable");
     cr_assert_not(report.is_complete);
     cluster_destroy(cluster);
 }
@@ -207,7 +207,7 @@ Test(node_report, an_awaited_addition_of_a_member_that_is_down_waits_for_it)
     struct request request;
     start(&request, &cluster->sites[0], NODE_CHANGE_ADD, ended);
     struct node_change_report report = await(&request, &cluster->sites[0], 6 * CLUSTER_S);
-    cr_assert_str_eq(report.refusal_code, "no_answer");
+    cr_assert_str_eq(report.refusal_code, "node_unreachable");
     start(&request, &cluster->sites[0], NODE_CHANGE_ADD, ended);
     cluster_pass(cluster, CLUSTER_S);
     site_start(ended);
