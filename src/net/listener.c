@@ -95,7 +95,7 @@ enum tl_err listen_sockets_open(const char *host, uint16_t port, struct listen_s
     struct address_list list = {.count = 0};
     int rc = address_list_resolve(host, port, AI_PASSIVE, &list);
     if (rc != 0) {
-        tl_fault_set(out_fault, name, UINT32_MAX, 0, "cannot listen on %s port %u: %s", name,
+        tl_fault_set(out_fault, "", UINT32_MAX, 0, "cannot listen on %s port %u: %s", name,
                      (unsigned)port, gai_strerror(rc));
         return TL_ERR_NOT_FOUND;
     }
@@ -103,7 +103,7 @@ enum tl_err listen_sockets_open(const char *host, uint16_t port, struct listen_s
     int reason = listen_at_all(&list, port, &sockets);
     if (reason != 0) {
         listen_sockets_close(&sockets);
-        tl_fault_set(out_fault, name, UINT32_MAX, 0, "cannot listen on %s port %u: %s", name,
+        tl_fault_set(out_fault, "", UINT32_MAX, 0, "cannot listen on %s port %u: %s", name,
                      (unsigned)port, strerror(reason));
         if (is_of_no_use(reason)) return TL_ERR_NOT_FOUND;
         if (reason == EACCES || reason == EPERM) return TL_ERR_INVALID;

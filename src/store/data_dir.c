@@ -238,8 +238,8 @@ static enum tl_err check_fs(const char *path, uint32_t *out_unknown_fs, struct t
     const struct fs_kind *refused = find_fs(refused_fs, TL_COUNT_OF(refused_fs), magic);
     if (refused != NULL) {
         tl_fault_set(fault, path, UINT32_MAX, 0,
-                     "on %s a flush does not make data durable on a device of this machine; use a "
-                     "local disk or volume, or allow any file system",
+                     "the file system is %s, where fsync does not make data durable on a local "
+                     "device; use a local disk or volume, or --allow-any-fs for tests",
                      refused->name);
         return TL_ERR_INVALID;
     }

@@ -234,35 +234,36 @@ static int exit_code_of(enum tl_err err)
 }
 
 /* Returns the options or limits that may fix a failed start, or NULL. */
-static const char *remedy_of(const struct options *options, enum tl_err err,
-                             const struct tl_fault *fault)
+static const char *remedy_of(enum tl_err err, const struct tl_fault *fault)
 {
     if (err == TL_ERR_NO_MEMORY) return "--map-size, ulimit -v";
     if (err == TL_ERR_FULL) return "--map-size, ulimit -n, ulimit -u";
-    if ((err != TL_ERR_DENIED && err != TL_ERR_INVALID) || fault->file[0] == '\0') return NULL;
-    bool is_path = strchr(fault->file, '/') != NULL || strcmp(fault->file, options->data_dir) == 0;
-    return is_path ? "--data-dir" : "--address, --listen, --peer-listen";
+    bool is_path = (err == TL_ERR_DENIED || err == TL_ERR_INVALID) && fault->file[0] != '\0';
+    return is_path ? "--data-dir" : NULL;
 }
 
-static void log_start_failed(const struct options *options, enum tl_err err,
-                             const struct tl_fault *fault)
+/* Logs why the node cannot start. Fields without a value are omitted. */
+static void log_start_fault(enum log_level level, const char *event, enum tl_err err,
+                            const struct tl_fault *fault)
 {
-    const char *remedy = remedy_of(options, err, fault);
-    if (remedy != NULL) {
-        log_event(LOG_LEVEL_ERROR, "start_failed",
-                  "error=\"%s\" file=\"%s\" reason=\"%s\" see=\"%s\"", tl_err_text(err),
-                  fault->file, fault->reason, remedy);
-        return;
+    char fields[sizeof *fault + 160];
+    const char *reason = fault->reason[0] != '\0' ? fault->reason : tl_err_text(err);
+    const char *remedy = remedy_of(err, fault);
+    size_t at = text_format(fields, sizeof fields, "reason=\"%s\"", reason);
+    if (fault->file[0] != '\0') {
+        at += text_format(fields + at, sizeof fields - at, " file=\"%s\"", fault->file);
     }
-    if (fault->group == UINT32_MAX) {
-        log_event(LOG_LEVEL_ERROR, "start_failed", "error=\"%s\" file=\"%s\" reason=\"%s\"",
-                  tl_err_text(err), fault->file, fault->reason);
-    } else {
-        log_event(LOG_LEVEL_ERROR, "start_failed",
-                  "error=\"%s\" file=\"%s\" group=%lu index=%llu reason=\"%s\"", tl_err_text(err),
-                  fault->file, (unsigned long)fault->group, (unsigned long long)fault->index,
-                  fault->reason);
+    if (fault->group != UINT32_MAX) {
+        at += text_format(fields + at, sizeof fields - at, " group=%lu index=%llu",
+                          (unsigned long)fault->group, (unsigned long long)fault->index);
     }
+    if (remedy != NULL) (void)text_format(fields + at, sizeof fields - at, " see=\"%s\"", remedy);
+    log_event(level, event, "%s", fields);
+}
+
+static void log_start_failed(enum tl_err err, const struct tl_fault *fault)
+{
+    log_start_fault(LOG_LEVEL_ERROR, "start_failed", err, fault);
 }
 
 /* ---- stopping ---- */
@@ -551,6 +552,11 @@ static enum tl_err try_ports(const struct options *options, struct tl_fault *out
         listen_sockets_close(&http);
     }
     listen_sockets_close(&of_peers);
+    if (err != TL_OK) {
+        size_t at = strlen(out_fault->reason);
+        (void)text_format(out_fault->reason + at, sizeof out_fault->reason - at,
+                          "; see --address, --listen and --peer-listen");
+    }
     return err;
 }
 
@@ -605,8 +611,7 @@ static enum tl_err open_in_time(struct program *program, struct tl_fault *out_fa
         if (err == TL_OK) err = open_both(program, out_fault);
         if (is_last || !may_pass(err)) return err;
         if (strcmp(logged, out_fault->reason) != 0) {
-            log_event(LOG_LEVEL_WARN, "start_delayed", "file=\"%s\" reason=\"%s\"", out_fault->file,
-                      out_fault->reason);
+            log_start_fault(LOG_LEVEL_WARN, "start_delayed", err, out_fault);
             memcpy(logged, out_fault->reason, sizeof logged);
         }
         (void)usleep(START_RETRY_US); /* waking early is harmless */
@@ -635,13 +640,13 @@ static int run(struct program *program)
     if (files_max() < FILES_MIN) { /* a node could fail later, at a flush or with many tablets */
         tl_fault_set(&fault, "", UINT32_MAX, 0, "it may open %u files, and needs %u", files_max(),
                      FILES_MIN);
-        log_start_failed(&program->options, TL_ERR_FULL, &fault);
+        log_start_failed(TL_ERR_FULL, &fault);
         return EXIT_FAILED;
     }
     int rc = uv_loop_init(&program->loop);
     if (rc != 0) {
         tl_fault_set(&fault, "", UINT32_MAX, 0, "no event loop: %s", uv_strerror(rc));
-        log_start_failed(&program->options, TL_ERR_FULL, &fault);
+        log_start_failed(TL_ERR_FULL, &fault);
         return EXIT_FAILED;
     }
     pause_after_storage_failures(&program->options);
@@ -649,7 +654,7 @@ static int run(struct program *program)
     if (err == TL_OK)
         err = security_start(&program->security, &program->loop, program->pump, &fault);
     if (err != TL_OK) {
-        log_start_failed(&program->options, err, &fault);
+        log_start_failed(err, &fault);
         return exit_code_of(err);
     }
     watch_signals(program);

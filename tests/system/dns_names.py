@@ -229,7 +229,7 @@ def port_that_is_not_permitted():
         node, = cluster.nodes
         node.address, node.wrapper = "127.0.0.1:1", ["setpriv", "--bounding-set=-net_bind_service"]
         assert node.start(view=node.address).wait() == 2
-        assert "Permission denied" in node.log_text() and 'see="--address' in node.log_text(), node.log_text()
+        assert "Permission denied" in node.log_text() and "see --address" in node.log_text(), node.log_text()
         assert not os.path.exists(node.dir)
 
 

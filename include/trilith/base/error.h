@@ -11,37 +11,37 @@
 #include "trilith/base/assert.h"
 
 /* X(name, number, text). Numbers travel between nodes in replies, so they are never reused. */
-#define TL_ERR_LIST(X)                                                         \
-    X(TL_OK, 0, "ok")                                                          \
-    X(TL_ERR_INVALID, -1, "invalid input")                                     \
-    X(TL_ERR_FULL, -2, "a limit is reached")                                   \
-    X(TL_ERR_IO, -3, "input/output error")                                     \
-    X(TL_ERR_CORRUPT, -4, "stored data failed a check")                        \
-    X(TL_ERR_NOT_FOUND, -5, "not found")                                       \
-    X(TL_ERR_IN_USE, -6, "in use by another process")                          \
-    X(TL_ERR_FOREIGN, -7, "belongs to another node or program")                \
-    X(TL_ERR_NEWER_FORMAT, -8, "written by a newer version")                   \
-    X(TL_ERR_NOT_LEADER, -9, "this node is not the leader")                    \
-    X(TL_ERR_NO_LEADER, -10, "no leader is known")                             \
-    X(TL_ERR_NO_QUORUM, -11, "a majority of the replicas is not reachable")    \
-    X(TL_ERR_REPLACED, -12, "another entry took its place")                    \
-    X(TL_ERR_TIMEOUT, -13, "the deadline passed")                              \
-    X(TL_ERR_UNKNOWN, -14, "the outcome is unknown")                           \
-    X(TL_ERR_STARTING, -15, "the node is starting")                            \
-    X(TL_ERR_STOPPING, -16, "the node is stopping")                            \
-    X(TL_ERR_CANCELED, -17, "canceled")                                        \
-    X(TL_ERR_COMPACTED, -18, "below the first kept index")                     \
-    X(TL_ERR_NO_SPACE, -19, "no space left on the device")                     \
-    X(TL_ERR_NO_MEMORY, -20, "out of memory")                                  \
-    X(TL_ERR_BUSY, -21, "another change is under way")                         \
-    X(TL_ERR_STALE, -22, "older than what is known")                           \
-    X(TL_ERR_OUT_OF_ORDER, -23, "not the next part")                           \
-    X(TL_ERR_DIVERGED, -24, "this replica's state is not that of the others")  \
-    X(TL_ERR_STALLED, -25, "what is decided waits for the disk")               \
-    X(TL_ERR_AHEAD, -26, "further ahead than anything that is known")          \
-    X(TL_ERR_MAP_FULL, -27, "the table or the log is as large as it may be")   \
-    X(TL_ERR_DENIED, -28, "not permitted, or not what was expected there")     \
-    X(TL_ERR_OTHER_CLUSTER, -29, "the address is a member of another cluster") \
+#define TL_ERR_LIST(X)                                                                 \
+    X(TL_OK, 0, "ok")                                                                  \
+    X(TL_ERR_INVALID, -1, "the input is invalid")                                      \
+    X(TL_ERR_FULL, -2, "a resource limit has been reached")                            \
+    X(TL_ERR_IO, -3, "input/output error")                                             \
+    X(TL_ERR_CORRUPT, -4, "the stored data is corrupt")                                \
+    X(TL_ERR_NOT_FOUND, -5, "the item does not exist")                                 \
+    X(TL_ERR_IN_USE, -6, "another process uses the resource")                          \
+    X(TL_ERR_FOREIGN, -7, "the data belongs to another node or program")               \
+    X(TL_ERR_NEWER_FORMAT, -8, "the data was written by a newer version")              \
+    X(TL_ERR_NOT_LEADER, -9, "this node is not the leader")                            \
+    X(TL_ERR_NO_LEADER, -10, "no leader is known")                                     \
+    X(TL_ERR_NO_QUORUM, -11, "a majority of the replicas is not reachable")            \
+    X(TL_ERR_REPLACED, -12, "a new leader has replaced the log entry")                 \
+    X(TL_ERR_TIMEOUT, -13, "the operation timed out")                                  \
+    X(TL_ERR_UNKNOWN, -14, "the outcome is unknown")                                   \
+    X(TL_ERR_STARTING, -15, "the node is starting")                                    \
+    X(TL_ERR_STOPPING, -16, "the node is stopping")                                    \
+    X(TL_ERR_CANCELED, -17, "the operation was canceled")                              \
+    X(TL_ERR_COMPACTED, -18, "the entries have been deleted by compaction")            \
+    X(TL_ERR_NO_SPACE, -19, "no space left on the device")                             \
+    X(TL_ERR_NO_MEMORY, -20, "out of memory")                                          \
+    X(TL_ERR_BUSY, -21, "another operation is in progress")                            \
+    X(TL_ERR_STALE, -22, "the data is older than the current state")                   \
+    X(TL_ERR_OUT_OF_ORDER, -23, "a chunk has arrived out of order")                    \
+    X(TL_ERR_DIVERGED, -24, "the replica's state differs from the other replicas")     \
+    X(TL_ERR_STALLED, -25, "writes are stalled until the memtables are flushed")       \
+    X(TL_ERR_AHEAD, -26, "the causal token is ahead of the log")                       \
+    X(TL_ERR_MAP_FULL, -27, "the table or the log has reached its size limit")         \
+    X(TL_ERR_DENIED, -28, "the path is not accessible or not usable")                  \
+    X(TL_ERR_OTHER_CLUSTER, -29, "the address belongs to a member of another cluster") \
     X(TL_ERR_DAMAGED, -30, "the replica's table is damaged")
 
 enum tl_err {
@@ -56,13 +56,13 @@ const char *tl_err_text(enum tl_err err);
 /* Returns the code's name, "TL_ERR_IO"; for logs. Never NULL, static. */
 const char *tl_err_name(enum tl_err err);
 
-/* Describes a storage error. Store functions that return TL_ERR_IO or TL_ERR_CORRUPT fill it; the
- * node prints it and exits with code 4. */
+/* Describes an error of the storage or of the start. Store functions that return TL_ERR_IO or
+ * TL_ERR_CORRUPT fill in the fault; the node then prints it and exits with code 4. */
 struct tl_fault {
-    char file[256];   /* path of the file or directory */
-    uint32_t group;   /* Raft group; UINT32_MAX: the error does not belong to one */
-    uint64_t index;   /* log index; 0: the error does not belong to one */
-    char reason[160]; /* one sentence */
+    char file[256];   /* path of the file or directory; "" if there is none */
+    uint32_t group;   /* Raft group; UINT32_MAX if the error concerns no group */
+    uint64_t index;   /* log index; 0 if the error concerns no entry */
+    char reason[160]; /* description of the error, one sentence */
 };
 
 /* Sets all fields of *fault, the reason from a printf format. Double quotes and control characters
