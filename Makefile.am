@@ -17,8 +17,8 @@ CLEANFILES =
 
 # A directory is distributed with all its files. debian and docker are listed by file, because a package build leaves
 # its output in the first, and docker/secure/private has secrets.
-EXTRA_DIST = .clang-format .dockerignore CHANGELOG.md CONTRIBUTING.md Dockerfile LICENSE README.md compose.yml \
-    deploy docs examples scripts
+EXTRA_DIST = .clang-format .dockerignore CHANGELOG.md CONTRIBUTING.md Dockerfile LICENSE README.md SECURITY.md \
+    compose.yml deploy docs examples scripts
 EXTRA_DIST += debian/changelog debian/control debian/copyright debian/libtrilith-dev.install \
     debian/libtrilith0.install debian/rules debian/source/format debian/trilith.conf debian/trilith.docs \
     debian/trilith.install debian/trilith.links debian/trilith.postinst debian/trilith.postrm debian/trilith.prerm \
@@ -44,7 +44,8 @@ endif
 AM_TESTS_ENVIRONMENT = srcdir='$(srcdir)'; export srcdir; builddir='$(builddir)'; export builddir; \
     LSAN_OPTIONS='suppressions=$(abs_srcdir)/tests/lib/lsan.supp:print_suppressions=0'; \
     export LSAN_OPTIONS;
-lint_tests = tests/lint/constants.py tests/lint/links.py tests/lint/targets.py tests/lint/tidy.sh
+lint_tests = tests/lint/constants.py tests/lint/format.sh tests/lint/links.py tests/lint/targets.py \
+    tests/lint/tidy.sh
 TESTS = $(lint_tests) $(check_PROGRAMS)
 if !HAVE_CRITERION
 TESTS += tests/unit/no_criterion.sh
