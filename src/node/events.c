@@ -123,7 +123,7 @@ void node_on_log_read_done(struct node *node, struct node_log_read *read, enum t
     TL_ASSERT(job->is_in_flight);
     job->is_in_flight = false;
     if (read->purpose == NODE_LOG_READ_QUERY) {
-        node_log_query_come(node, job, err, fault);
+        node_log_query_read_done(node, job, err, fault);
         return;
     }
     struct node_group *group = node_find_group(node, read->group);

@@ -1,18 +1,21 @@
-/* expiry.c - runs a replica's lease clock (rules/lease_clock.h), and proposes the ticks.
+/* expiry.c - runs a replica's lease clock (rules/lease_clock.h), and proposes ticks.
  *
- * A tick deletes what is due. It also records the clock in the log, from where the next leader or
- * process continues. So a leader proposes ticks even while nothing is due.
+ * A tick is a command that deletes expired keys and leases. It also records the lease clock in the
+ * log, so that the next leader or process continues from that time. A leader therefore proposes
+ * ticks even when nothing has expired.
  */
 
 #include "requests.h"
 
-#define FIRST_TICK_US 1000000ull /* after the leadership has begun, so that short ones count too */
+/* Delay of a new leader's first tick; short, so that brief leaderships also advance the clock. */
+#define FIRST_TICK_US 1000000ull
 #define TICK_INTERVAL_US 5000000ull
 #define DEADLINE_STEP_US 10000ull /* deadlines within one step share a tick */
 
 /* ---- the clock ---- */
 
-/* Between the first load of a restore and its seal, a group has rows but no new revision. */
+/* Returns true while a backup is being restored. From the first load command until the final seal
+ * command, a group has rows but still has its initial revision. */
 static bool is_restoring(const struct node_group *group)
 {
     const struct group_state *state = &group->state.group;
@@ -20,14 +23,16 @@ static bool is_restoring(const struct node_group *group)
            (state->rows_count > 0 && state->revision == node_unwritten_revision(group->node));
 }
 
-/* Without a quorum no client can renew anything, so that time does not count. */
+/* Returns true if the lease clock should advance. The clock stops without a quorum, because clients
+ * cannot renew their leases then. */
 static bool is_running(const struct node_group *group)
 {
     return group->state.group.deadlines_count > 0 && !is_restoring(group) &&
            raft_hears_quorum(group->raft);
 }
 
-/* The time of a process that was paused does not count either. */
+/* Advances the lease clock by at most one election timeout, so that a long pause of the process
+ * does not expire leases. */
 static void advance(struct node_group *group, uint64_t now_ns)
 {
     uint64_t step_ns_max = is_running(group) ? group->node->options.election_timeout_ns : 0;
@@ -40,8 +45,8 @@ void node_group_set_lease_clock(struct node_group *group)
                     node_monotonic_ns(group->node));
 }
 
-/* A leader's clock has run on since its own stamp. It is behind that stamp only if a repair has
- * made the leader apply the entry again. */
+/* A leader's clock is normally ahead of the lease time in its own entries, and is then left alone.
+ * The clock can lag only if a repair has made the leader apply an entry again. */
 void node_group_stamp_applied(struct node_group *group)
 {
     const struct group_state *state = &group->state.group;
@@ -120,8 +125,8 @@ void node_group_expire(struct node_group *group)
     expiry->is_blocked = group->state.group.index >= expiry->tick_index;
 }
 
-/* The clock needs a turn within each election timeout, which a node without peers might not
- * have. */
+/* Returns when node_group_expire() must run next. The lease clock has to be advanced at least once
+ * per election timeout, and a node without peers might not otherwise wake up so often. */
 uint64_t node_group_expiry_deadline(const struct node_group *group)
 {
     if (group->state.group.deadlines_count == 0) return NODE_NEVER;

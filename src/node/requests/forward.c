@@ -1,8 +1,8 @@
 /* forward.c - writes that a node forwards to the leader, and the leader's replies.
  *
- * The leader handles a forwarded write like one of its own clients (write.c), and replies with its
- * outcome. The reply shows the sending node whether it may send the write again. A relay
- * passes the write to the leader, and the leader's reply back.
+ * The leader handles a forwarded write like a write from its own clients (write.c), and replies
+ * with the outcome. The reply tells the sending node whether it may send the write again. A relay
+ * is a third node that passes the write to the leader and the reply back.
  */
 
 #include "requests.h"
@@ -19,8 +19,8 @@ static void reply(struct node *node, raft_id peer, uint64_t request_id, enum tl_
     struct forward_reply forward_reply = {.request_id = request_id, .err = err};
     if (result != NULL) forward_reply.result = *result;
     node->metrics.frames_sent_count++;
-    /* If the reply is lost with its connection, the other node notices that, or its deadline ends
-     * the write. */
+    /* If the connection breaks and the reply is lost, the peer ends the write when it detects the
+     * broken connection or when the deadline passes. */
     (void)node->io.send(node->io.context, peer, PEER_CLASS_FORWARD,
                         forward_reply_encode(&forward_reply));
 }
@@ -79,7 +79,7 @@ enum tl_err node_on_forward(struct node *node, raft_id peer, bool is_relay, stru
         .is_inbound = true,
         .is_relayed = is_relay,
     };
-    TL_ASSERT(inbound->write.entry->count > ENTRY_HEADER_BYTES); /* forward_decode() checks it */
+    TL_ASSERT(inbound->write.entry->count > ENTRY_HEADER_BYTES); /* checked by forward_decode() */
     err = node_write_submit(node, &inbound->write);
     if (err != TL_OK) {
         buf_release(TL_TAKE(&inbound->write.entry));
@@ -102,7 +102,7 @@ void node_forwards_close(struct node *node)
 
 enum reply_meaning { REPLY_RESULT, REPLY_TRY_AGAIN, REPLY_DEFINITE, REPLY_UNKNOWN };
 
-static enum reply_meaning judge_reply(enum tl_err err)
+static enum reply_meaning classify_reply(enum tl_err err)
 {
     switch (err) {
     case TL_OK:
@@ -125,7 +125,7 @@ static enum reply_meaning judge_reply(enum tl_err err)
     case TL_ERR_AHEAD:
         return REPLY_DEFINITE;
     default:
-        return REPLY_UNKNOWN; /* also for errors of a newer version */
+        return REPLY_UNKNOWN; /* includes errors that only newer versions know */
     }
 }
 
@@ -135,10 +135,11 @@ enum tl_err node_on_forward_reply(struct node *node, raft_id peer, struct bytes 
     enum tl_err err = forward_reply_decode(payload, &forward_reply);
     if (err != TL_OK) return err;
     struct node_write *write = node->forwards.slots[forward_reply.request_id % NODE_SLOTS_MAX];
-    if (write == NULL || write->request_id != forward_reply.request_id) return TL_OK; /* late */
+    /* A late reply, for a write that has ended or has been sent again. */
+    if (write == NULL || write->request_id != forward_reply.request_id) return TL_OK;
     if (write->forwarded_to != peer) return TL_ERR_INVALID;
     TL_ASSERT(write->entry != NULL);
-    switch (judge_reply(forward_reply.err)) {
+    switch (classify_reply(forward_reply.err)) {
     case REPLY_RESULT:
         node_write_finish(node, write, TL_OK, &forward_reply.result);
         break;

@@ -8,27 +8,28 @@
  * waits for one slice at most. A check does not slow down the log writer, except for memory
  * bandwidth: each slice has its own read transaction, so that freed pages can be used again.
  *
- * After each start the log of every group is checked once, after the replay. So damage is found
- * while the other replicas still have the entries, and not when a peer needs the damaged one.
+ * After each start the log of every group is checked once, after the replay. Corruption is thus
+ * found while the other replicas still have the entries, rather than when a peer needs the corrupt
+ * entry.
  *
  * Invariants, checked by query_check() when a query enters the queue and when it leaves it:
- *   1. a query has a read while this is in progress, and until its entries are handled.
- *   2. the read in progress is the only one.
+ *   1. a query owns a read from the start of the read until its entries have been handled.
+ *   2. at most one read is in progress.
  */
 
 #include "list.h"
 #include "requests.h"
 
-/* A slice of a check takes a few milliseconds with a cold page cache, much less than the 50 ms that
- * a read transaction of the log may be open. */
+/* The size of one slice of a log verification. A slice takes a few milliseconds with a cold page
+ * cache, much less than the 50 ms for which a read transaction on the log may stay open. */
 #define NODE_VERIFY_SLICE_ENTRIES 2048u
 #define NODE_VERIFY_SLICE_BYTES (2u * 1024u * 1024u)
 
 enum log_query_state {
     LOG_QUERY_IDLE = 0,
     LOG_QUERY_QUEUED = 1,
-    LOG_QUERY_READING = 2, /* its read is in progress */
-    LOG_QUERY_COME = 3,    /* its read has ended, and is handled in the next turn */
+    LOG_QUERY_READING = 2,   /* the query's read is in progress */
+    LOG_QUERY_READ_DONE = 3, /* the read has completed, and is handled in the next turn */
 };
 
 enum tl_err node_log_read_execute(struct node_log_read *read, struct log_reader *reader,
@@ -76,18 +77,18 @@ static bool is_own(const struct node *node, const struct node_log_query *query)
 
 static struct node_job *take_read(struct node_log_query *query)
 {
-    TL_ASSERT(query->state == LOG_QUERY_COME);
+    TL_ASSERT(query->state == LOG_QUERY_READ_DONE);
     return TL_CONTAINER_OF(TL_TAKE(&query->read), struct node_job, read);
 }
 
-/* Removes the query from the queue. Returns its completed read, which the caller frees; a read in
- * progress is freed when it ends. */
+/* Removes the query from the queue. Returns its completed read job, which the caller frees, or
+ * NULL. A read that is still in progress is freed when it completes. */
 static struct node_job *detach(struct node *node, struct node_log_query *query)
 {
     query_check(node, query);
     list_remove(&node->log_queries.queue, query);
     struct node_job *job = NULL;
-    if (query->state == LOG_QUERY_COME) job = take_read(query);
+    if (query->state == LOG_QUERY_READ_DONE) job = take_read(query);
     query->read = NULL;
     query->state = LOG_QUERY_IDLE;
     TL_ASSERT(is_own(node, query) || node->log_queries.count > 0);
@@ -127,7 +128,8 @@ void node_log_query_cancel(struct node *node, struct node_log_query *query)
     if (job != NULL) node_free_job(node, job);
 }
 
-/* Calls on_done, which may reuse the query's memory. The entries are valid until it returns. */
+/* Removes the query from the queue and calls on_done, which may reuse the query's memory. The
+ * entries are valid until on_done returns. */
 static void finish(struct node *node, struct node_log_query *query, enum tl_err err)
 {
     struct node_job *job = detach(node, query);
@@ -178,8 +180,8 @@ void node_check_damage(struct node *node)
 
 /* ---- completed reads ---- */
 
-void node_log_query_come(struct node *node, struct node_job *job, enum tl_err err,
-                         const struct tl_fault *fault)
+void node_log_query_read_done(struct node *node, struct node_job *job, enum tl_err err,
+                              const struct tl_fault *fault)
 {
     TL_ASSERT(job->read.purpose == NODE_LOG_READ_QUERY);
     TL_ASSERT(node->log_queries.is_reading);
@@ -195,7 +197,7 @@ void node_log_query_come(struct node *node, struct node_job *job, enum tl_err er
     TL_ASSERT(query->state == LOG_QUERY_READING);
     query->outcome = err;
     if (err == TL_ERR_CORRUPT) query->fault = *fault;
-    query->state = LOG_QUERY_COME;
+    query->state = LOG_QUERY_READ_DONE;
 }
 
 /* ---- entries ---- */
@@ -211,7 +213,8 @@ static void set_bounds(const struct node_group *group, struct node_log_query *qu
     TL_ASSERT(query->first <= query->last + 1);
 }
 
-/* If [from, to] and the previous entry are in memory, puts them into a job and returns true. */
+/* If the entries [from, to] and their predecessor are in memory, attaches them to the query as a
+ * completed read and returns true. */
 static bool take_from_memory(const struct node_group *group, struct node_log_query *query,
                              raft_index from, raft_index to)
 {
@@ -233,7 +236,7 @@ static bool take_from_memory(const struct node_group *group, struct node_log_que
         read->entries[read->entries_count++] = buf_acquire(entry);
     }
     query->read = read;
-    query->state = LOG_QUERY_COME;
+    query->state = LOG_QUERY_READ_DONE;
     query->outcome = TL_OK;
     return true;
 }
@@ -241,7 +244,7 @@ static bool take_from_memory(const struct node_group *group, struct node_log_que
 static void finish_entries(struct node *node, struct node_log_query *query)
 {
     TL_ASSERT(query->kind == NODE_LOG_ENTRIES);
-    if (query->state == LOG_QUERY_COME) {
+    if (query->state == LOG_QUERY_READ_DONE) {
         query->entries = query->read->entries;
         query->entries_count = query->read->entries_count;
         query->previous_hash = query->read->previous_hash;
@@ -274,11 +277,11 @@ static void begin_entries(struct node_group *group, struct node_log_query *query
     }
 }
 
-/* The log store deletes entries before the core is notified. So after TL_ERR_COMPACTED the query
- * begins again with the new bounds. */
-static void entries_come(struct node *node, struct node_log_query *query)
+/* Handles the completed read of a query for entries. The log store deletes entries before the Raft
+ * core learns of it, so after TL_ERR_COMPACTED the query restarts with the new bounds. */
+static void on_entries_read(struct node *node, struct node_log_query *query)
 {
-    TL_ASSERT(query->state == LOG_QUERY_COME);
+    TL_ASSERT(query->state == LOG_QUERY_READ_DONE);
     if (query->outcome == TL_OK) {
         finish_entries(node, query);
         return;
@@ -303,7 +306,7 @@ static void begin_check(struct node_group *group, struct node_log_query *query)
     query->last_hash = (struct hash128){0, 0};
 }
 
-static void check_on(struct node *node, struct node_log_query *query)
+static void continue_check(struct node *node, struct node_log_query *query)
 {
     struct node_group *group = node_find_group(node, query->group);
     TL_ASSERT(group != NULL);
@@ -316,9 +319,9 @@ static void check_on(struct node *node, struct node_log_query *query)
     start_read(node, query, query->next_index, TL_MIN(to, query->last));
 }
 
-static void slice_come(struct node *node, struct node_log_query *query)
+static void on_slice_read(struct node *node, struct node_log_query *query)
 {
-    TL_ASSERT(query->state == LOG_QUERY_COME);
+    TL_ASSERT(query->state == LOG_QUERY_READ_DONE);
     if (query->outcome == TL_ERR_CORRUPT) {
         query->last = query->next_index - 1;
         report_damage(node, &query->fault);
@@ -326,12 +329,12 @@ static void slice_come(struct node *node, struct node_log_query *query)
         return;
     }
     struct node_job *job = take_read(query);
-    TL_ASSERT(job->read.entries_count <= 1); /* keeps_last_only */
+    TL_ASSERT(job->read.entries_count <= 1); /* the read has keeps_last_only set */
     query->state = LOG_QUERY_QUEUED;
     if (query->outcome == TL_ERR_COMPACTED) {
-        query->next_index = 0; /* the entries were deleted: starts again from the new first entry */
+        query->next_index = 0; /* the log was compacted; restart from the new first entry */
     } else if (job->read.entries_count == 0) {
-        query->last = query->next_index - 1; /* the rest was truncated */
+        query->last = query->next_index - 1; /* the rest of the log was truncated */
     } else {
         raft_index index = entry_index(job->read.entries[0]);
         node->metrics.log_entries_verified_count += index - query->next_index + 1;
@@ -340,36 +343,36 @@ static void slice_come(struct node *node, struct node_log_query *query)
     }
     node_free_job(node, job);
     if (!is_own(node, query)) query->deadline_ns = node->now_ns + query->timeout_ns;
-    list_remove(&node->log_queries.queue, query); /* to the end of the queue */
+    list_remove(&node->log_queries.queue, query); /* move the query to the end of the queue */
     enqueue(node, query);
 }
 
 /* ---- steps ---- */
 
-/* Continues one query; false: no query can continue now. */
+/* Advances one query. Returns false if no query can make progress now. */
 static bool step(struct node *node)
 {
     struct node_log_query *query = node->log_queries.queue.first;
     while (query != NULL && query->state == LOG_QUERY_READING) query = query->next;
     if (query == NULL) return false;
-    if (query->state == LOG_QUERY_COME) {
+    if (query->state == LOG_QUERY_READ_DONE) {
         if (query->kind == NODE_LOG_VERIFY) {
-            slice_come(node, query);
+            on_slice_read(node, query);
         } else {
-            entries_come(node, query);
+            on_entries_read(node, query);
         }
         return true;
     }
     if (node->log_queries.is_reading) return false;
     if (query->kind == NODE_LOG_VERIFY) {
-        check_on(node, query);
+        continue_check(node, query);
     } else {
         begin_entries(node_find_group(node, query->group), query);
     }
     return true;
 }
 
-static struct node_log_query *find_late(struct node *node)
+static struct node_log_query *find_expired(struct node *node)
 {
     for (struct node_log_query *query = node->log_queries.queue.first; query != NULL;
          query = query->next) {
@@ -398,7 +401,7 @@ void node_log_queries_step(struct node *node)
     }
     if (node_is_replaying(node)) return;
     while (!node->is_failed && step(node)) continue;
-    for (struct node_log_query *late; !node->is_failed && (late = find_late(node)) != NULL;) {
+    for (struct node_log_query *late; !node->is_failed && (late = find_expired(node)) != NULL;) {
         finish(node, late, TL_ERR_TIMEOUT); /* a read in progress is freed when it ends */
     }
 }

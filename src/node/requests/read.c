@@ -1,18 +1,19 @@
 /* read.c - decides when this replica may serve a read.
  *
- *   linearizable   GATHERING -> ASKED (a round of the core, shared by all reads of the pass)
- *                            -> CONFIRMED (the round's read index) -> applied reaches it: ready
- *   causal         the same, but ready as soon as the time of the applied entries reaches the token
+ *   linearizable   GATHERING -> ASKED (a Raft read round, shared by all reads of the pass)
+ *                  -> CONFIRMED (the round has a read index) -> ready when that index is applied
+ *   causal         the same, but ready as soon as the applied log time reaches the causal token
  *   local          ready at once
- *   tentative      without a quorum, where that is allowed (tentative.c)
+ *   tentative      served without a quorum, where that is allowed (tentative.c)
  *
- * A round begins after the reads that share it have arrived (thesis 6.4). A read never joins a
- * round in progress, because its answers may be older than the read (compare etcd-io/etcd#20418).
+ * A round begins after the reads that share it have arrived (Raft thesis 6.4). A read never joins a
+ * round in progress, because the round's replies may be older than the read (compare
+ * etcd-io/etcd#20418).
  *
  * Invariants, checked by read_check():
  *   1. a local read never waits.
- *   2. a read has the number of its round from ASKED on.
- *   3. the linearizable reads of a group are in the order of their rounds, those without one last.
+ *   2. a read has a round number in the states ASKED and CONFIRMED, and none before.
+ *   3. the linearizable reads of a group are ordered by round; reads without a round come last.
  */
 
 #include "list.h"
@@ -20,9 +21,9 @@
 
 enum read_state {
     READ_IDLE = 0,
-    READ_GATHERING = 1, /* its round begins in the next pass */
-    READ_ASKED = 2,     /* waits for its round */
-    READ_CONFIRMED = 3, /* waits for applied >= read_index */
+    READ_GATHERING = 1, /* waiting for the next pass to start a Raft read round */
+    READ_ASKED = 2,     /* waiting for the read round to be confirmed */
+    READ_CONFIRMED = 3, /* waiting for the applied index to reach read_index */
     READ_ENDING = 4,
 };
 
@@ -54,8 +55,8 @@ static void forget(struct node *node, struct node_read *read)
     node_end_request(node, read->group, 0);
 }
 
-/* Like finish(), but node_deliver_reads() calls on_ready later, so that this can be used while
- * iterating over a list. */
+/* Records the read's outcome. node_deliver_reads() calls on_ready later, so this function is safe
+ * to use while iterating over a list. */
 static void finish_later(struct node *node, struct node_read *read, enum tl_err err)
 {
     read_check(read);
@@ -137,7 +138,7 @@ enum tl_err node_read(struct node *node, struct node_read *read, bool *out_is_re
     TL_ASSERT(group != NULL || read->consistency == NODE_LOCAL);
     if (group != NULL && group->repair.is_damaged) return TL_ERR_DAMAGED;
     if (group != NULL && read->consistency == NODE_LOCAL && node_group_is_rewound(group)) {
-        return TL_ERR_STARTING; /* the replica has served newer rows */
+        return TL_ERR_STARTING; /* the replica has served newer rows than it has now */
     }
     if (is_covered(group, read)) {
         count_read(node, read->consistency);
@@ -168,7 +169,8 @@ void node_read_cancel(struct node *node, struct node_read *read)
     if (read->state != READ_IDLE) forget(node, read);
 }
 
-/* Searches from the end of the list, where the new reads are. */
+/* Assigns a Raft read round to the new reads, which are at the end of the list. Starts the round if
+ * *round is still 0. */
 static void begin_list(struct node_group *group, struct read_list *list, uint64_t *round)
 {
     for (struct node_read *read = list->last; read != NULL; read = read->previous) {
@@ -202,8 +204,8 @@ static void ready_list(struct node_group *group, struct read_list *list)
         }
         bool is_ready = read->state == READ_CONFIRMED && applied >= read->read_index;
         if (is_ready || is_covered(group, read)) {
-            /* Everything that was committed when the read arrived is applied. A valid token belongs
-             * to one of these entries. */
+            /* All entries that were committed when the read arrived have been applied, so a causal
+             * token that is still ahead of the log is invalid. */
             bool is_ahead = node_group_token_is_ahead(group, read->causal_token_us);
             bind_to_replica(read, group);
             finish_later(node, read, is_ahead ? TL_ERR_AHEAD : TL_OK);
@@ -219,9 +221,10 @@ void node_group_ready_reads(struct node_group *group)
     ready_list(group, &group->reads.causal);
 }
 
-/* Whether it is served without a quorum. */
-static bool is_alone_with(const struct node_group *group, const struct node_read *read,
-                          uint64_t *check_ns)
+/* Returns true if the read is to be served now without a quorum. If that may become possible later,
+ * lowers *check_ns to that time. */
+static bool may_serve_alone(const struct node_group *group, const struct node_read *read,
+                            uint64_t *check_ns)
 {
     const struct node *node = group->node;
     if (!read->may_be_tentative) return false;
@@ -239,20 +242,20 @@ static void expire_list(struct node_group *group, struct read_list *list, uint64
     for (struct node_read *read = list->first; read != NULL; read = next) {
         next = read->next;
         TL_ASSERT(read->state != READ_ENDING);
-        uint64_t give_up_ns =
+        uint64_t abort_ns =
             read->is_patient ? read->deadline_ns : read->submitted_ns + NODE_LEADER_WAIT_NS;
         if (node->now_ns >= read->deadline_ns) {
             finish_later(node, read, TL_ERR_TIMEOUT);
-        } else if (is_alone_with(group, read, check_ns)) {
+        } else if (may_serve_alone(group, read, check_ns)) {
             read->is_tentative = true;
             bind_to_replica(read, group);
             finish_later(node, read, TL_OK);
-        } else if (node->now_ns >= give_up_ns && group->leader.id == RAFT_ID_NONE) {
+        } else if (node->now_ns >= abort_ns && group->leader.id == RAFT_ID_NONE) {
             bool has_quorum = node_reaches_quorum(node);
             finish_later(node, read, has_quorum ? TL_ERR_NO_LEADER : TL_ERR_NO_QUORUM);
         } else {
             *check_ns = TL_MIN(*check_ns, read->deadline_ns);
-            if (give_up_ns > node->now_ns) *check_ns = TL_MIN(*check_ns, give_up_ns);
+            if (abort_ns > node->now_ns) *check_ns = TL_MIN(*check_ns, abort_ns);
         }
     }
 }
@@ -285,8 +288,8 @@ void node_reads_close(struct node *node)
 {
     TL_ASSERT(node->is_failed);
     while (node->requests.reads_ending.first != NULL) {
-        node->requests.reads_ending.first->outcome =
-            TL_ERR_STOPPING; /* the views will be destroyed */
+        /* Ready reads fail too, because the views of the tables are about to be destroyed. */
+        node->requests.reads_ending.first->outcome = TL_ERR_STOPPING;
         finish(node, node->requests.reads_ending.first);
     }
     for (uint32_t i = 0; i < node->groups_count; i++) {

@@ -1,25 +1,27 @@
 /* tentative.c - requests that are served without a quorum (--tentative-writes).
  *
- * This is for requests of the causal families (/key-value-store, /kvs), never for those of /v1. The
- * replica on this node must be a voter, belong to its tablet's shard, have been caught up, and not
- * have heard a quorum for NODE_TENTATIVE_AFTER_NS. Then
+ * This applies only to the causal APIs (/key-value-store, /kvs), never to /v1. The replica on this
+ * node must be a voter, belong to its tablet's shard, have been up to date, and have had no contact
+ * with a quorum for NODE_TENTATIVE_AFTER_NS. Then
+ *
  *   a read   returns the applied row, or a newer entry of the outbox
- *   a write  is put into the outbox, and answered when its entry is on the disk
+ *   a write  is added to the outbox, and acknowledged when its entry is on disk
  *
- * Only writes that wait in the queue and were never proposed or sent are accepted, because any
- * other may still take effect in the log. If a client has seen a later time than this node has, an
- * entry is missing here, and the client's request waits for it.
+ * Only queued writes that were never proposed or forwarded are accepted, because any other write
+ * may still take effect through the log. If a client has seen a later time than this node has, this
+ * node lacks an entry, and the client's request waits for that entry.
  *
- * While the outbox has entries of a key, later writes of the key wait until these are sent
- * (outbox/outbox.c). Otherwise they would be executed in the wrong order.
+ * While the outbox contains entries for a key, later writes of the key wait until those entries
+ * have been sent (outbox/outbox.c). Otherwise the writes would be executed in the wrong order.
  */
 
 #include "requests.h"
 
-/* Limit of the time between its last contact with the leader and its last contact with a quorum. */
+/* The maximum time between a replica's last being up to date and its last contact with a quorum. A
+ * replica that lagged for longer does not serve requests without a quorum. */
 #define CAUGHT_UP_SPAN_NS 2000000000ull
 
-/* ---- the condition ---- */
+/* ---- when a replica may serve without a quorum ---- */
 
 static uint64_t heard_ns(const struct node *node, raft_id replica)
 {
@@ -29,10 +31,11 @@ static uint64_t heard_ns(const struct node *node, raft_id replica)
     return peer != NULL ? peer->heard_ns : 0;
 }
 
-/* The last time at which a majority of the voters had been heard since. */
+/* Returns the latest time T such that a majority of the voters have sent a message at or after
+ * T. */
 static uint64_t majority_heard_ns(const struct node *node, const raft_id *voters, uint32_t count)
 {
-    TL_ASSERT(count > 0); /* this replica votes */
+    TL_ASSERT(count > 0); /* this replica is a voter */
     uint64_t latest_ns = 0;
     for (uint32_t i = 0; i < count; i++) {
         uint64_t time_ns = heard_ns(node, voters[i]);
@@ -45,7 +48,7 @@ static uint64_t majority_heard_ns(const struct node *node, const raft_id *voters
     return latest_ns;
 }
 
-/* Whether the replica belongs to its tablet's shard and is not to be removed. */
+/* Returns true if the replica belongs to its tablet's shard and is not being removed. */
 static bool is_own(const struct node_group *group)
 {
     const struct node *node = group->node;
@@ -63,7 +66,8 @@ uint64_t node_group_alone_ns(const struct node_group *group)
     if (!node->options.has_tentative_writes || group->raft == NULL) return NODE_NEVER;
     if (group->replica.is_muted || !is_own(group) || !node_group_votes(group)) return NODE_NEVER;
     if (group->repair.is_damaged || node_group_is_rewound(group)) return NODE_NEVER;
-    /* The replica lacks a write that has left the outbox through a relay. */
+    /* The replica has not yet applied an outbox write that was sent to the leader through a
+     * relay. */
     if (group->state.group.index < node->outbox.executed[group->id]) return NODE_NEVER;
     const struct raft_conf *conf = raft_newest_conf(group->raft);
     uint64_t quorum_ns = majority_heard_ns(node, conf->voters, conf->voters_count);
@@ -76,7 +80,7 @@ uint64_t node_group_alone_ns(const struct node_group *group)
     return quorum_ns + NODE_TENTATIVE_AFTER_NS;
 }
 
-/* The newest time that a client can have from this node. */
+/* Returns the newest log time that this node can have given to a client. */
 static uint64_t newest_time_us(const struct node *node)
 {
     uint64_t time_us = node->outbox.time_us;
@@ -93,7 +97,7 @@ bool node_is_newest_here(const struct node *node, uint64_t seen_us)
 
 /* ---- rows ---- */
 
-/* Whether the row is the one that the entry writes. row NULL: there is none. */
+/* Returns true if `row` is what executing the entry produces. A NULL row means an absent key. */
 static bool has_made(const struct outbox_entry *entry, const struct row_header *row)
 {
     if (entry->command.type == COMMAND_DELETE) return row == NULL;
@@ -110,7 +114,8 @@ static const struct outbox_entry *newest_over(const struct node *node, struct by
     uint64_t made = 0;
     for (uint32_t i = 0; i < outbox->head.marks_count; i++) {
         const struct outbox_entry *sent = outbox_find(outbox, outbox->head.marks[i].number);
-        /* The entry was executed, and its result is not known yet. */
+        /* A matching row shows that the entry was executed, although its result has not arrived
+         * yet. */
         if (bytes_equal(sent->command.key, key) && has_made(sent, row)) made = sent->number;
     }
     return outbox_newest(outbox, key, row != NULL ? row->revision : 0, made, number_max);
@@ -122,14 +127,15 @@ const struct outbox_entry *node_tentative(const struct node *node, bool is_causa
     return is_causal ? newest_over(node, key, row, node->outbox.durable) : NULL;
 }
 
-/* The key's row as it is applied here. false: there is none, or it cannot be read. */
+/* Reads the header of the key's row from this replica. Returns false if the key does not exist or
+ * the row cannot be read. */
 static bool find_row(struct node_group *group, struct bytes key, struct row_header *out_row)
 {
-    uint8_t room[ENV_KEY_BYTES_MAX];
+    uint8_t buffer[ENV_KEY_BYTES_MAX];
     struct bytes row;
     enum tl_err err = kv_table_begin(group->storage.kv);
     if (err == TL_OK) {
-        err = kv_table_get(group->storage.kv, env_key_make(ENV_KEY_ROW, key, room), &row);
+        err = kv_table_get(group->storage.kv, env_key_make(ENV_KEY_ROW, key, buffer), &row);
         if (err == TL_OK) err = row_decode(row, true, out_row);
         kv_table_end(group->storage.kv);
     }
@@ -141,7 +147,7 @@ static bool find_row(struct node_group *group, struct bytes key, struct row_head
 
 /* ---- writes ---- */
 
-static bool has_room(struct node *node, const struct node_write *write)
+static bool has_space_for(struct node *node, const struct node_write *write)
 {
     return outbox_has_capacity(&node->outbox.entries, write->entry->count) &&
            node_space_judge(node, node_space_now(node)) == TL_OK;
@@ -153,7 +159,7 @@ bool node_group_keep_write(struct node_group *group, struct node_write *write)
     struct node_outbox *outbox = &node->outbox;
     struct command command;
     enum tl_err err = command_decode(entry_payload(write->entry), &command);
-    TL_ASSERT(err == TL_OK); /* made by command_encode() */
+    TL_ASSERT(err == TL_OK); /* the entry was made by command_encode() */
     TL_ASSERT(command.type == COMMAND_PUT || command.type == COMMAND_DELETE);
     struct row_header row;
     bool is_there = find_row(group, command.key, &row);
@@ -164,18 +170,18 @@ bool node_group_keep_write(struct node_group *group, struct node_write *write)
     write->is_tentative = true;
     write->kept_number = newest != NULL ? newest->number : 0;
     if (command.type == COMMAND_DELETE && !is_there) {
-        write->kept_status = KV_NOT_FOUND; /* so there is nothing to send */
+        write->kept_status = KV_NOT_FOUND; /* there is nothing to delete, and so nothing to send */
         return true;
     }
-    if (!has_room(node, write)) return false;
+    if (!has_space_for(node, write)) return false;
     write->kept_status = is_there ? KV_REPLACED : KV_CREATED;
     if (command.type == COMMAND_DELETE) write->kept_status = KV_DELETED;
     uint64_t previous = write->kept_number;
     struct outbox_entry *entry = outbox_add(&outbox->entries, group->id, TL_TAKE(&write->entry));
     entry->previous = previous;
     entry->revision = previous == 0 && is_there ? row.revision : 0;
-    /* Just above all times that clients have from this node, so that later times of other nodes are
-     * still recognized as newer. */
+    /* The entry's time is only just above all times that this node has given to clients, so that
+     * later times from other nodes are still recognized as newer. */
     entry->time_us = outbox->time_us = newest_time_us(node) + 1;
     if (outbox->unwritten == NULL) outbox->unwritten = entry;
     write->kept_number = entry->number;
@@ -189,6 +195,6 @@ bool node_write_is_held(const struct node *node, const struct node_write *write)
     if (!write->may_be_tentative || node->outbox.entries.count == 0) return false;
     struct command command;
     enum tl_err err = command_decode(entry_payload(write->entry), &command);
-    TL_ASSERT(err == TL_OK); /* made by command_encode() */
+    TL_ASSERT(err == TL_OK); /* the entry was made by command_encode() */
     return outbox_holds(&node->outbox.entries, command.key);
 }

@@ -1,4 +1,4 @@
-/* wait.c - whether a request is taken: limits the number and the total size of the waiting ones.
+/* wait.c - admission control: limits the number and the total size of waiting requests.
  *
  * Invariants, checked by load_check(): the limits hold, and no bytes are counted without a request.
  */

@@ -10,7 +10,7 @@
  *        |           |  |  |             |  |
  *        |           |  |  +-- applied: same term -> result, other term -> replaced (not executed)
  *        |           |  +----- deadline -> unknown
- *        |           (losing leadership answers nothing)
+ *        |           (losing leadership ends no write)
  *        +---- the leader refused, nothing was sent, or keyed and the link was lost ----+
  *
  *          QUEUED --no quorum, and it may be tentative--> KEPT --on the disk--> result
@@ -19,16 +19,16 @@
  * reports that it reaches the leader (peers/reports.c).
  *
  * The outcome is "not executed" only if no copy of the write can be in a log and still be
- * committed. After a write with an Idempotency-Key was sent again, its first copy may have been
- * executed (may_be_executed): from then on every outcome except the result is "unknown". Such a
- * write is executed only once because apply recognises the Idempotency-Key, although several copies
- * may be in the log.
+ * committed. After a write with an Idempotency-Key ("keyed") has been sent again, its first copy
+ * may have been executed (may_be_executed): from then on every outcome except the result is
+ * "unknown". Several copies of such a write may be in the log, but only one is executed, because
+ * the state machine recognizes the Idempotency-Key.
  *
  * Invariants, checked by write_check() when a write enters a state and when it ends:
- *   1. a write has its entry while it may still be sent, and none while the core owns it.
- *   2. a write has a request id, and the slot of it, exactly while it is FORWARDED.
+ *   1. a write has its entry while it may still be sent, and none while the Raft core owns it.
+ *   2. a write has a request id, and the id's slot, exactly while it is FORWARDED.
  *   3. a write of a peer is forwarded only if the peer has asked for a relay, and then only to the
- *      leader. A write that may be in a log is never kept.
+ *      leader. A write that may be in a log is never put into the outbox.
  *   4. the proposed writes of a group are in the order of the log.
  */
 
@@ -37,10 +37,10 @@
 
 enum write_state {
     WRITE_IDLE = 0,
-    WRITE_QUEUED = 1,    /* in no log; waits for a leader, or for other writes */
+    WRITE_QUEUED = 1,    /* not in a log; waiting for a leader, or for other writes */
     WRITE_PROPOSED = 2,  /* in this leader's log at (index, term) */
     WRITE_FORWARDED = 3, /* sent to forwarded_to under request_id */
-    WRITE_ENDING = 4,    /* its outcome is known, and delivered at the end of the pass */
+    WRITE_ENDING = 4,    /* failed; the error is delivered at the end of the pass */
     WRITE_KEPT = 5,      /* in the outbox, which is being written (tentative.c) */
 };
 
@@ -72,7 +72,7 @@ static struct write_list *list_of(struct node *node, const struct node_write *wr
     return &node->requests.writes_ending;
 }
 
-/* ---- slots: which forwarded write a reply is for ---- */
+/* ---- slots, which map request ids to forwarded writes ---- */
 
 static void take_slot(struct node *node, struct node_write *write)
 {
@@ -124,7 +124,7 @@ static void write_check(const struct node *node, const struct node_write *write)
         TL_ASSERT(write->outcome != TL_OK);
         break;
     case WRITE_IDLE:
-        TL_ASSERT(false); /* it is not the node's */
+        TL_ASSERT(false); /* an idle write does not belong to the node */
     }
 }
 
@@ -172,7 +172,6 @@ static void count_outcome(struct node *node, const struct node_write *write, enu
     }
 }
 
-/* Calls on_done, which may free the write. */
 void node_write_finish(struct node *node, struct node_write *write, enum tl_err err,
                        const struct kv_result *result)
 {
@@ -183,7 +182,6 @@ void node_write_finish(struct node *node, struct node_write *write, enum tl_err 
     write->on_done(write, err, result);
 }
 
-/* Like node_write_finish(), but node_deliver_writes() calls on_done later. */
 void node_write_finish_later(struct node *node, struct node_write *write, enum tl_err err)
 {
     TL_ASSERT(err != TL_OK);
@@ -202,7 +200,6 @@ void node_deliver_writes(struct node *node)
     }
 }
 
-/* Puts the write back into the queue: it is in no log, or may be sent again. */
 void node_write_requeue(struct node *node, struct node_write *write)
 {
     TL_ASSERT(write->state == WRITE_FORWARDED);
@@ -219,7 +216,8 @@ static struct node_write *find_kept(const struct node_outbox *outbox)
     return write;
 }
 
-/* One after the other from the front: an answer may end other requests. */
+/* The search restarts from the front after each write, because a callback may end other
+ * requests. */
 void node_deliver_kept(struct node *node)
 {
     struct node_write *write = NULL;
@@ -288,9 +286,10 @@ void node_write_cancel(struct node *node, struct node_write *write)
 
 /* ---- proposals ---- */
 
-/* Sets the entry's time. It is not below the client's token, so that the times order dependent
- * writes of several groups. A token cannot make log time exceed its bounds (log_time.h), and an
- * invalid token does not change it. */
+/* Chooses the log time of the write's entry. The time is not below the client's causal token, which
+ * orders dependent writes across groups. A token cannot push log time beyond its bounds
+ * (log_time.h). Returns false if the write must wait, or has failed because the token is
+ * invalid. */
 static bool take_time(struct node_group *group, struct node_write *write, uint64_t causal_token_us,
                       uint64_t *time_us)
 {
@@ -307,8 +306,8 @@ static bool take_time(struct node_group *group, struct node_write *write, uint64
     return false;
 }
 
-/* Whether log time certainly has not reached the write's token yet, so that its command need not be
- * decoded. The estimate is valid only in the same leadership. */
+/* Returns true if log time cannot have reached the write's causal token yet, so that the command
+ * need not be decoded again. The estimate is valid only within one leadership term. */
 static bool is_waiting_for_time(const struct node_group *group, const struct node_write *write)
 {
     TL_ASSERT(raft_role_of(group->raft) == RAFT_LEADER);
@@ -316,14 +315,16 @@ static bool is_waiting_for_time(const struct node_group *group, const struct nod
            group->log.time.term == raft_leadership_of(group->raft).term;
 }
 
-/* The values that are the same for all writes of a pass. */
+/* The inputs to propose_one() that are the same for all writes in one pass over the queue. */
 struct proposing {
     uint64_t time_us;
-    enum tl_err space[2]; /* of node_group_space(); index: the command may grow the data */
+    /* The result of node_group_space(): [0] for commands that cannot grow the data, [1] for the
+     * others. */
+    enum tl_err space[2];
 };
 
-/* Returns whether the write waits until the leader has applied an entry: the group's mark, which
- * the leader copies from group 0, or the first entry of its term. */
+/* Returns true if the write must wait until the leader has applied another entry: either the mark
+ * that raises the group's format version (peers/formats.c), or the first entry of the term. */
 static bool awaits_entry(const struct node_group *group, const struct node_write *write,
                          const struct command *command)
 {
@@ -344,7 +345,7 @@ static void propose_one(struct node_group *group, struct node_write *write,
     }
     struct command command;
     enum tl_err err = command_decode(entry_payload(write->entry), &command);
-    TL_ASSERT(err == TL_OK); /* from command_encode(), or checked by forward_decode() */
+    TL_ASSERT(err == TL_OK); /* made by command_encode(), or checked by forward_decode() */
     if (awaits_entry(group, write, &command)) {
         group->writes.awaits_entry = true;
         return;
@@ -364,12 +365,12 @@ static void propose_one(struct node_group *group, struct node_write *write,
     raft_index index = 0;
     raft_term term = 0;
     err = raft_propose(group->raft, write->entry, time_us, &index, &term);
-    if (err == TL_ERR_NOT_LEADER) return; /* the next pass forwards it */
+    if (err == TL_ERR_NOT_LEADER) return; /* the next pass forwards the write */
     if (err != TL_OK) {
         node_write_finish_later(node, write, err);
         return;
     }
-    write->entry = NULL; /* the core owns it now */
+    write->entry = NULL; /* the Raft core owns the entry now */
     group->writes.turn_bytes += write->entry_bytes;
     const struct node_write *previous = group->writes.proposed.last;
     TL_ASSERT(index > group->core.commit);
@@ -381,12 +382,13 @@ static void propose_one(struct node_group *group, struct node_write *write,
     enter_state(node, write, WRITE_PROPOSED);
 }
 
-/* Whether the write's token may belong to an existing entry. If this node does not know such a
- * time, it starts a read round, and checks again when everything that was committed at its
- * beginning is applied. */
+/* Returns true if the write's causal token may belong to an existing entry. If the token is ahead
+ * of this replica, starts a Raft read round and returns false. The write fails if the token is
+ * still ahead after the round's read index has been applied. */
 static bool is_token_known(struct node_group *group, struct node_write *write)
 {
-    if (group->raft == NULL || group->repair.is_damaged) return true; /* the leader decides */
+    /* The leader will check the token. */
+    if (group->raft == NULL || group->repair.is_damaged) return true;
     if (!node_group_token_is_ahead(group, write->causal_token_us)) return true;
     TL_ASSERT(write->state == WRITE_QUEUED);
     if (write->causal_token_round == 0) write->causal_token_round = raft_read(group->raft);
@@ -405,7 +407,8 @@ static void forward_one(struct node_group *group, struct node_write *write, raft
     TL_ASSERT(peer != node->self);
     if (!is_token_known(group, write)) return;
     if (write->forwarded_to == peer && node->now_ns < write->retry_ns) return;
-    if (write->deadline_ns <= node->now_ns) return; /* ended in this turn by expire_queued() */
+    /* expire_queued() ends the write in this turn. */
+    if (write->deadline_ns <= node->now_ns) return;
     leave_state(node, write);
     take_slot(node, write);
     uint64_t left_ms = (write->deadline_ns - node->now_ns) / 1000000;
@@ -421,7 +424,7 @@ static void forward_one(struct node_group *group, struct node_write *write, raft
     struct buf *frame = forward_encode(&forward);
     group->writes.turn_bytes += write->entry_bytes;
     if (!node->io.send(node->io.context, peer, PEER_CLASS_FORWARD, frame)) {
-        node_write_requeue(node, write); /* it was not sent */
+        node_write_requeue(node, write); /* the frame was not sent */
         return;
     }
     write->proposed_ns = node->now_ns;
@@ -429,8 +432,9 @@ static void forward_one(struct node_group *group, struct node_write *write, raft
     node->metrics.writes_forwarded_count++;
 }
 
-/* Whether writes can be forwarded to the leader now. While it is silent, they wait for it or for
- * the next leader, because a write without Idempotency-Key that is lost has an unknown outcome. */
+/* Returns true if the leader has sent a message within the election timeout. Writes are not
+ * forwarded to a silent leader, because a lost write without an Idempotency-Key has an unknown
+ * outcome. */
 static bool can_forward(const struct node_group *group)
 {
     TL_ASSERT(group->raft == NULL || raft_role_of(group->raft) != RAFT_LEADER);
@@ -440,7 +444,8 @@ static bool can_forward(const struct node_group *group)
     return leader != NULL && node->now_ns < leader->heard_ns + node->options.election_timeout_ns;
 }
 
-/* A relay makes one attempt. After a refusal, the node that has the client decides what follows. */
+/* Returns true if this node may relay a peer's write to the leader. A relay makes only one attempt;
+ * after a refusal, the node that the client is connected to decides whether to retry. */
 static bool may_relay(const struct node_write *write, bool is_leader_heard)
 {
     return write->is_relayed && is_leader_heard && write->forwarded_to == RAFT_ID_NONE;
@@ -454,13 +459,15 @@ void node_group_push_writes(struct node_group *group)
     struct node *node = group->node;
     TL_ASSERT(!node->is_failed);
     if (node->digests.is_diverged) {
-        node_group_refuse_writes(group); /* a write was returned by a leader */
+        /* A forwarded write has been requeued since the divergence. */
+        node_group_refuse_writes(group);
         return;
     }
     bool is_leader = group->raft != NULL && raft_role_of(group->raft) == RAFT_LEADER;
     /* During a leadership transfer the writes wait for the next leader. */
     if (is_leader && raft_transfer_target(group->raft) != RAFT_ID_NONE) return;
-    if (is_leader && group->repair.is_damaged) return; /* a transfer begins if one is possible */
+    /* A leader with a damaged table proposes nothing, and transfers its leadership if possible. */
+    if (is_leader && group->repair.is_damaged) return;
     struct proposing proposing = {.time_us = 0};
     if (is_leader) {
         proposing.time_us = node_clock_us(node);
@@ -515,10 +522,10 @@ void node_group_writes_applied(struct node_group *group, raft_index index, raft_
     TL_ASSERT(index == group->state.group.index);
     TL_ASSERT(term == group->state.group.term);
     if (group->writes.awaits_entry) node->requests.has_new = true;
-    /* The applied entries are committed, and terms never decrease along the log. So it does not
-     * contain writes that were proposed at this index or later in an older term. A write that was
-     * proposed at this index in another term was replaced, even if the entry's term is older: the
-     * leader of the newer term had not replicated the write. */
+    /* The applied entries are committed, and terms never decrease along the log. So the log does
+     * not contain writes that were proposed at this index or later in an older term. A write that
+     * was proposed at this index in another term was replaced, even if the entry's term is older:
+     * the leader of the newer term had not replicated the write. */
     struct node_write *next = NULL;
     for (struct node_write *write = group->writes.proposed.first; write != NULL; write = next) {
         next = write->next;
@@ -533,8 +540,8 @@ void node_group_writes_applied(struct node_group *group, raft_index index, raft_
     node_write_finish(node, write, TL_OK, result);
 }
 
-/* A snapshot gives the state, not the entries, so the outcome of a write that it covers is unknown.
- */
+/* A snapshot contains the state but not the entries, so the outcome of a write that the snapshot
+ * covers is unknown. */
 void node_group_writes_installed(struct node_group *group)
 {
     raft_index applied = group->state.group.index;
@@ -542,7 +549,7 @@ void node_group_writes_installed(struct node_group *group)
     struct node_write *next = NULL;
     for (struct node_write *write = group->writes.proposed.first; write != NULL; write = next) {
         next = write->next;
-        if (write->index > applied) continue; /* possibly of an earlier leadership */
+        if (write->index > applied) continue; /* the list is not sorted by index across terms */
         node_write_finish_later(group->node, write, TL_ERR_UNKNOWN);
     }
 }
@@ -556,7 +563,7 @@ void node_group_writes_leader_changed(struct node_group *group)
         next = write->next;
         TL_ASSERT(write->state == WRITE_FORWARDED);
         if (!write->is_keyed || write->forwarded_to == group->leader.id) continue;
-        /* The old leader may not answer for a long time (compare cockroachdb#80713). */
+        /* The old leader may not reply for a long time (compare cockroachdb#80713). */
         write->may_be_executed = true;
         node_write_requeue(node, write);
         node->requests.has_new = true;
@@ -587,9 +594,10 @@ static enum tl_err no_leader(const struct node_group *group)
     return node_reaches_quorum(group->node) ? TL_ERR_NO_LEADER : TL_ERR_NO_QUORUM;
 }
 
-/* Whether the node goes on with it without a quorum. */
-static bool is_alone_with(struct node_group *group, const struct node_write *write,
-                          uint64_t *check_ns)
+/* Returns true if the write is to be accepted now without a quorum. If that may become possible
+ * later, lowers *check_ns to that time. */
+static bool may_serve_alone(struct node_group *group, const struct node_write *write,
+                            uint64_t *check_ns)
 {
     TL_ASSERT(write->state == WRITE_QUEUED);
     const struct node *node = group->node;
@@ -619,20 +627,22 @@ static void expire_queued(struct node_group *group, uint64_t *check_ns)
     struct node_write *next = NULL;
     for (struct node_write *write = group->writes.queued.first; write != NULL; write = next) {
         next = write->next;
-        uint64_t give_up_ns = write->submitted_ns + NODE_LEADER_WAIT_NS;
-        if (write->may_be_executed) give_up_ns = NODE_NEVER; /* "not executed" is not certain */
-        if (write->waits_for_time || write->is_patient) give_up_ns = NODE_NEVER;
-        if (group->writes.has_more) give_up_ns = NODE_NEVER; /* waits for writes, not a leader */
-        if (node_write_is_held(node, write)) give_up_ns = NODE_NEVER;
+        uint64_t abort_ns = write->submitted_ns + NODE_LEADER_WAIT_NS;
+        /* A "no leader" error would claim that the write was not executed. */
+        if (write->may_be_executed) abort_ns = NODE_NEVER;
+        if (write->waits_for_time || write->is_patient) abort_ns = NODE_NEVER;
+        /* The write is waiting for earlier writes, not for a leader. */
+        if (group->writes.has_more) abort_ns = NODE_NEVER;
+        if (node_write_is_held(node, write)) abort_ns = NODE_NEVER;
         if (node->now_ns >= write->deadline_ns) {
             node_write_finish_later(node, write, TL_ERR_TIMEOUT);
-        } else if (is_alone_with(group, write, check_ns)) {
+        } else if (may_serve_alone(group, write, check_ns)) {
             keep(group, write);
             if (node->is_failed) return;
-        } else if (node->now_ns >= give_up_ns) {
+        } else if (node->now_ns >= abort_ns) {
             node_write_finish_later(node, write, no_leader(group));
         } else {
-            *check_ns = TL_MIN(*check_ns, TL_MIN(write->deadline_ns, give_up_ns));
+            *check_ns = TL_MIN(*check_ns, TL_MIN(write->deadline_ns, abort_ns));
             if (write->retry_ns > node->now_ns) *check_ns = TL_MIN(*check_ns, write->retry_ns);
         }
     }
@@ -664,7 +674,7 @@ static void refuse_list(struct node *node, struct write_list *list, enum tl_err 
     while (list->first != NULL) node_write_finish_later(node, list->first, err);
 }
 
-/* Forwarded writes are not refused, because the leader answers them from its own state. */
+/* Forwarded writes are not refused, because their results come from the leader's state. */
 void node_group_refuse_writes(struct node_group *group)
 {
     refuse_list(group->node, &group->writes.queued, TL_ERR_DIVERGED);
@@ -678,7 +688,7 @@ void node_group_lose_writes(struct node_group *group)
 
 static void close_list(struct node *node, struct write_list *list, enum tl_err err)
 {
-    TL_ASSERT(node->is_failed); /* so that nothing new is accepted meanwhile */
+    TL_ASSERT(node->is_failed); /* so the callbacks cannot submit new writes */
     while (list->first != NULL) node_write_finish(node, list->first, err, NULL);
 }
 
@@ -689,7 +699,8 @@ void node_writes_close(struct node *node)
         struct node_write *write = node->requests.writes_ending.first;
         node_write_finish(node, write, (enum tl_err)write->outcome, NULL);
     }
-    close_list(node, &node->outbox.writes, TL_ERR_UNKNOWN); /* they may be on the disk */
+    /* The writes in the outbox may already be on disk. */
+    close_list(node, &node->outbox.writes, TL_ERR_UNKNOWN);
     for (uint32_t i = 0; i < node->routes_count; i++) {
         struct node_group *group = node->groups[i];
         close_list(node, &group->writes.queued, TL_ERR_STOPPING);
