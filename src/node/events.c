@@ -137,7 +137,7 @@ void node_on_log_read_done(struct node *node, struct node_log_read *read, enum t
         node_free_job(node, job);
         break;
     case NODE_LOG_READ_APPLY:
-        node_group_replay_come(group, job);
+        node_group_replay_read_done(group, job);
         break;
     case NODE_LOG_READ_VERIFY:
         verify_read_done(group, job);

@@ -93,7 +93,7 @@ static void run_pass(struct node *node)
     if (!node->is_failed) node_member_refresh(node);
     if (node->is_failed) return;
     for (uint32_t i = 0; i < node->groups_count; i++) {
-        node_group_note_caught_up(node->groups[i]);
+        node_group_update_caught_up(node->groups[i]);
         node_group_ready_reads(node->groups[i]);
     }
     node_deliver_writes(node);

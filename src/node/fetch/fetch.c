@@ -1,27 +1,27 @@
-/* fetch.c - reads of any group, by this node or a peer.
+/* fetch.c - fetches: reads of any group, executed by this node or by a peer.
  *
  *   node_fetch, a peer's FRAME_FETCH
  *        v
  *     SEEKING --a caught-up replica here--> READING --read index applied--> READY --> result
  *      ^  |                                    |                     +--> SCANNING --> result
- *      |  +--else, not of a peer--> ASKED      |                            ^   |
+ *      |  +--else, local request--> ASKED      |                            ^   |
  *      |                              |  |     |                            +---+ next slice
  *      +--refused, lost, silent-------+  |     |
  *      +--no read index in time----------|-----+
  *                                        +--reply--> result
  *
- * A read can be repeated any number of times. So after any error the next replica is tried, after a
- * pause. A fetch from a peer is carried out by this node or refused at once; the peer then tries
+ * A read can be repeated any number of times, so after any error the next replica is tried after a
+ * short delay. A fetch from a peer is executed by this node or refused at once; the peer then tries
  * other nodes. Each fetch counts as one waiting request (requests/wait.c); while it is READING, its
- * read is counted instead. The bytes of its texts are not counted: they belong to the caller, or to
- * at most NODE_REQUESTS_MAX frames of FETCH_BYTES_MAX.
+ * read is counted instead. The memory for its keys is not counted, because it belongs to the
+ * caller, or to one of at most NODE_REQUESTS_MAX frames of FETCH_BYTES_MAX.
  *
  * A fetch of events needs no read index. It goes from SEEKING to READY if this node's history has
  * the events, and ends with TL_ERR_COMPACTED when all replicas that can be asked lack them.
  *
  * Invariants, checked by fetch_check() when a fetch enters a state and when it ends:
- *   1. a fetch that a peer carries out has a slot, by which its reply is found.
- *   2. a fetch of a peer is never sent on.
+ *   1. a fetch that was sent to a peer has a slot, through which the reply finds the fetch.
+ *   2. a fetch from a peer is never forwarded to a third node.
  *   3. a row or a record is read at once, a range in slices.
  */
 
@@ -32,33 +32,34 @@
 
 enum fetch_state {
     FETCH_IDLE = 0,
-    FETCH_SEEKING = 1,  /* looks for a node that can carry it out */
-    FETCH_READING = 2,  /* on this node: waits until the read index is applied */
-    FETCH_READY = 3,    /* on this node: one row can be read */
-    FETCH_SCANNING = 4, /* on this node: reads a range in slices, between which rows are read */
-    FETCH_ASKED = 5,    /* a peer carries it out */
-    FETCH_ENDING = 6,   /* the outcome is known and delivered at the end of the turn */
+    FETCH_SEEKING = 1, /* looking for a node that can execute the fetch */
+    FETCH_READING = 2, /* waiting for this node to apply the read index */
+    FETCH_READY = 3,   /* ready to read a row, a record or events on this node */
+    /* Reading a range on this node, in slices that alternate with other fetches. */
+    FETCH_SCANNING = 4,
+    FETCH_ASKED = 5,  /* sent to a peer; waiting for the reply */
+    FETCH_ENDING = 6, /* failed; the error is delivered at the end of the turn */
 };
 _Static_assert(FETCH_ENDING + 1 == NODE_FETCH_STATES_COUNT, "each state has its list");
 
-#define PEER_FETCHES_MAX (NODE_REQUESTS_MAX / 4) /* of one peer, carried out at the same time */
-#define TURN_NS 1000000ull                       /* for rows in one turn, and the same for ranges */
-#define FRESH_NS 1000000000ull /* a replica may serve if it was up to date within this time */
+#define PEER_FETCHES_MAX (NODE_REQUESTS_MAX / 4) /* the limit on concurrent fetches from one peer */
+#define TURN_NS 1000000ull     /* the time per turn for single rows; ranges get as much again */
+#define FRESH_NS 1000000000ull /* a replica serves fetches if it was up to date this recently */
 
 /* A fetch that a peer has sent. */
 struct inbound_fetch {
     struct node_fetch fetch;
-    struct node *node; /* its owner */
+    struct node *node; /* the node that owns this struct */
     raft_id peer;
     uint64_t peer_request_id;
-    uint8_t payload[]; /* of its frame, with the texts of `fetch` */
+    uint8_t payload[]; /* a copy of the frame's payload; the keys in `fetch` point into it */
 };
 
 /* ---- lists and states ---- */
 
 REQUEST_LIST_DEFINE(fetch_list, node_fetch);
 
-static void look_at(struct node *node, uint64_t time_ns)
+static void schedule_check(struct node *node, uint64_t time_ns)
 {
     node->fetches.check_ns = TL_MIN(node->fetches.check_ns, time_ns);
 }
@@ -66,7 +67,7 @@ static void look_at(struct node *node, uint64_t time_ns)
 static void take_place(struct node *node, const struct node_fetch *fetch)
 {
     bool has_place = node_begin_request(node, fetch->fetch.group, 0);
-    TL_ASSERT(has_place); /* the read has just freed it */
+    TL_ASSERT(has_place); /* the fetch's read has just released a place */
 }
 
 static struct node_fetch **slot_of(struct node *node, uint64_t request_id)
@@ -97,7 +98,7 @@ static void fetch_check(struct node *node, const struct node_fetch *fetch)
     case FETCH_READING:
         break;
     case FETCH_IDLE:
-        TL_ASSERT(false); /* it is not the node's */
+        TL_ASSERT(false); /* an idle fetch does not belong to the node */
     }
 }
 
@@ -107,7 +108,7 @@ static void leave_state(struct node *node, struct node_fetch *fetch)
     list_remove(&node->fetches.lists[fetch->state], fetch);
     if (fetch->state == FETCH_ASKED) *slot_of(node, fetch->fetch.request_id) = NULL;
     if (fetch->state == FETCH_READING) {
-        node_read_cancel(node, &fetch->read); /* no effect if it has ended */
+        node_read_cancel(node, &fetch->read); /* no effect if the read has already ended */
         take_place(node, fetch);
     }
     fetch->state = FETCH_IDLE;
@@ -128,7 +129,7 @@ static void forget(struct node *node, struct node_fetch *fetch)
     node_end_request(node, fetch->fetch.group, 0);
 }
 
-/* Calls on_done, which may free the fetch. */
+/* Completes the fetch by calling its on_done callback, which may free the fetch. */
 static void finish(struct node *node, struct node_fetch *fetch, enum tl_err err,
                    const struct fetch_result *result)
 {
@@ -137,7 +138,8 @@ static void finish(struct node *node, struct node_fetch *fetch, enum tl_err err,
     fetch->on_done(fetch, err, fetch_has_result(err) ? result : NULL);
 }
 
-/* Like finish(), but can be used while iterating over a list, because on_done is called later. */
+/* Records that the fetch has failed. on_done is called later, so this function is safe to use while
+ * iterating over a list. */
 static void finish_later(struct node *node, struct node_fetch *fetch, enum tl_err err)
 {
     TL_ASSERT(err != TL_OK);
@@ -147,7 +149,7 @@ static void finish_later(struct node *node, struct node_fetch *fetch, enum tl_er
     enter_state(node, fetch, FETCH_ENDING);
 }
 
-/* Tries the next replica after a pause. */
+/* Restarts the fetch, which will try the next replica after a short delay. */
 static void try_again(struct node *node, struct node_fetch *fetch)
 {
     TL_ASSERT(!fetch->is_inbound); /* (2) */
@@ -155,7 +157,7 @@ static void try_again(struct node *node, struct node_fetch *fetch)
     fetch->rows_count = 0;
     fetch->seen_bytes = 0;
     fetch->retry_ns = node->now_ns + NODE_FORWARD_RETRY_NS;
-    look_at(node, fetch->retry_ns);
+    schedule_check(node, fetch->retry_ns);
     enter_state(node, fetch, FETCH_SEEKING);
 }
 
@@ -174,7 +176,7 @@ static enum tl_err submit(struct node *node, struct node_fetch *fetch)
     fetch->is_compacted_here = false;
     fetch->rows_count = 0;
     fetch->seen_bytes = 0;
-    look_at(node, fetch->deadline_ns);
+    schedule_check(node, fetch->deadline_ns);
     node->requests.has_new = true;
     enter_state(node, fetch, FETCH_SEEKING);
     return TL_OK;
@@ -196,8 +198,8 @@ void node_fetch_cancel(struct node *node, struct node_fetch *fetch)
 
 /* ---- choice of the node ---- */
 
-/* Whether this replica can serve the read soon. One that is being filled, or is isolated from its
- * leader, cannot. */
+/* Returns true if this replica is likely to serve a read soon. A replica that is damaged, still
+ * catching up or cut off from its leader is not. */
 static bool is_fresh(const struct node_group *group)
 {
     TL_ASSERT(group->raft != NULL);
@@ -207,8 +209,8 @@ static bool is_fresh(const struct node_group *group)
            group->node->now_ns < group->leader.caught_up_ns + FRESH_NS;
 }
 
-/* Lists the stores with a replica of the group; has_leaving: also those whose replica is being
- * removed, because they may still be the only ones with its rows. */
+/* Lists the stores that have a replica of the group, and returns their number. has_leaving includes
+ * replicas that are being removed, which may still be the only ones with the group's rows. */
 static uint32_t list_stores(const struct node *node, raft_group group, bool has_leaving,
                             raft_id out_stores[RAFT_MEMBERS_MAX])
 {
@@ -227,14 +229,14 @@ static uint32_t list_stores(const struct node *node, raft_group group, bool has_
     return count;
 }
 
-/* The time from which the store counts as silent, unless another frame arrives. */
+/* Returns the time at which the store will count as unresponsive, unless another frame arrives. */
 static uint64_t silent_from_ns(struct node *node, raft_id store)
 {
     const struct node_peer *peer = node_find_peer(node, store);
     return peer != NULL ? peer->heard_ns + node->options.election_timeout_ns : 0;
 }
 
-static bool is_heard(struct node *node, raft_id store)
+static bool is_responsive(struct node *node, raft_id store)
 {
     return node->now_ns < silent_from_ns(node, store);
 }
@@ -245,7 +247,7 @@ static bool hears_quorum(struct node *node, raft_group group)
     uint32_t count = list_stores(node, group, false, stores);
     uint32_t heard_count = 0;
     for (uint32_t i = 0; i < count; i++) {
-        heard_count += stores[i] == node->self || is_heard(node, stores[i]) ? 1 : 0;
+        heard_count += stores[i] == node->self || is_responsive(node, stores[i]) ? 1 : 0;
     }
     return heard_count > count / 2;
 }
@@ -253,7 +255,7 @@ static bool hears_quorum(struct node *node, raft_group group)
 static bool may_ask(struct node *node, const struct node_fetch *fetch, raft_id store)
 {
     const struct node_peer *peer = node_find_peer(node, store);
-    if (peer == NULL || store == node->self || !is_heard(node, store)) return false;
+    if (peer == NULL || store == node->self || !is_responsive(node, store)) return false;
     if (fetch->fetch.group < NODE_GROUPS_MAX && (peer->damaged >> fetch->fetch.group & 1) != 0) {
         return false;
     }
@@ -263,15 +265,16 @@ static bool may_ask(struct node *node, const struct node_fetch *fetch, raft_id s
     return peer->is_up[PEER_CLASS_FORWARD];
 }
 
-/* The group's leader, also if this node has no replica of it. */
+/* Returns the group's known leader or RAFT_ID_NONE, whether or not this node has a replica. */
 static raft_id leader_of(const struct node *node, raft_group id)
 {
     const struct node_group *route = node_find_route(node, id);
     return route != NULL ? route->leader.id : RAFT_ID_NONE;
 }
 
-/* Chooses the leader first, because a follower has to ask it for the read index; then the other
- * stores in turn. */
+/* Chooses the peer to send the fetch to, or returns RAFT_ID_NONE. The leader is tried first,
+ * because a follower would have to ask the leader for the read index. The other stores follow in
+ * turn. */
 static raft_id choose_store(struct node *node, const struct node_fetch *fetch)
 {
     TL_ASSERT(!fetch->is_inbound); /* (2) */
@@ -292,8 +295,8 @@ static raft_id choose_store(struct node *node, const struct node_fetch *fetch)
     return RAFT_ID_NONE;
 }
 
-/* Returns an id with a free slot. There always is one, because there are as many slots as requests.
- */
+/* Puts the fetch into a free slot, and returns a request id that maps to the slot. A slot is always
+ * free, because there are as many slots as requests. */
 static uint64_t take_slot(struct node *node, struct node_fetch *fetch)
 {
     uint64_t request_id = ++node->forwards.sequence;
@@ -316,15 +319,15 @@ static void ask(struct node *node, struct node_fetch *fetch)
     fetch->fetch.request_id = take_slot(node, fetch);
     fetch->fetch.timeout_ms = (uint32_t)TL_MIN(left_ms, UINT32_MAX);
     enter_state(node, fetch, FETCH_ASKED);
-    look_at(node, silent_from_ns(node, store));
+    schedule_check(node, silent_from_ns(node, store));
     if (!node->io.send(node->io.context, store, PEER_CLASS_FORWARD, fetch_encode(&fetch->fetch))) {
-        try_again(node, fetch); /* it was not sent */
+        try_again(node, fetch); /* the frame was not sent */
         return;
     }
     node->metrics.frames_sent_count++;
 }
 
-static void begin_reply(struct node *node, struct node_fetch *fetch)
+static void make_ready(struct node *node, struct node_fetch *fetch)
 {
     leave_state(node, fetch);
     enter_state(node, fetch, fetch_has_range(&fetch->fetch) ? FETCH_SCANNING : FETCH_READY);
@@ -335,7 +338,7 @@ static void on_read_ready(struct node_read *read, enum tl_err err)
     struct node_fetch *fetch = TL_CONTAINER_OF(read, struct node_fetch, read);
     struct node *node = read->context;
     if (err == TL_OK) {
-        begin_reply(node, fetch);
+        make_ready(node, fetch);
     } else if (fetch->is_inbound || err == TL_ERR_STOPPING || err == TL_ERR_DIVERGED) {
         finish_later(node, fetch, err);
     } else {
@@ -343,8 +346,8 @@ static void on_read_ready(struct node_read *read, enum tl_err err)
     }
 }
 
-/* Reads from this replica. If it gets no read index within an election timeout, it has probably
- * lost its leader. */
+/* Starts a linearizable read on the local replica. The read times out after one election timeout,
+ * because a replica that gets no read index by then has probably lost its leader. */
 static void read_here(struct node *node, struct node_fetch *fetch)
 {
     TL_ASSERT(fetch->state == FETCH_SEEKING);
@@ -358,15 +361,16 @@ static void read_here(struct node *node, struct node_fetch *fetch)
         .context = node,
     };
     bool is_ready = false;
-    node_end_request(node, fetch->fetch.group, 0); /* the read takes its place */
+    node_end_request(node, fetch->fetch.group, 0); /* the read is counted instead of the fetch */
     enum tl_err err = node_read(node, &fetch->read, &is_ready);
-    TL_ASSERT(err != TL_OK || !is_ready); /* a linearizable read always needs a round */
+    TL_ASSERT(err != TL_OK || !is_ready); /* a linearizable read always needs a Raft read round */
     enter_state(node, fetch, FETCH_READING);
     if (err != TL_OK) finish_later(node, fetch, err);
 }
 
-/* Whether the fetch has waited long enough for a group without a quorum. */
-static bool is_aborted(struct node *node, const struct node_fetch *fetch)
+/* Returns true if the fetch should fail because it has waited NODE_LEADER_WAIT_NS and a majority of
+ * the group's replicas is unreachable. */
+static bool should_abort(struct node *node, const struct node_fetch *fetch)
 {
     TL_ASSERT(fetch->state == FETCH_SEEKING);
     if (fetch->is_patient || fetch->is_inbound) return false;
@@ -374,7 +378,8 @@ static bool is_aborted(struct node *node, const struct node_fetch *fetch)
            !hears_quorum(node, fetch->fetch.group);
 }
 
-/* Returns whether this node's history can advance a fetch of events, or say that it cannot. */
+/* Returns true if this node's history is past the position of a fetch of events, and so can either
+ * supply the events or report that they have been compacted. */
 static bool has_events_here(const struct node *node, const struct node_fetch *fetch)
 {
     const struct fetch *asked = &fetch->fetch;
@@ -396,7 +401,7 @@ static bool is_compacted_everywhere(struct node *node, const struct node_fetch *
 static void seek_events(struct node *node, struct node_fetch *fetch)
 {
     if (has_events_here(node, fetch)) {
-        begin_reply(node, fetch);
+        make_ready(node, fetch);
     } else if (fetch->is_inbound) {
         finish_later(node, fetch, TL_ERR_FOREIGN);
     } else if (is_compacted_everywhere(node, fetch)) {
@@ -423,7 +428,7 @@ void node_fetches_seek(struct node *node)
         } else if (group != NULL && group->repair.is_damaged &&
                    !node_group_has_healthy_peer(group)) {
             finish_later(node, fetch, TL_ERR_DAMAGED);
-        } else if (is_aborted(node, fetch)) { /* also checked between two attempts */
+        } else if (should_abort(node, fetch)) { /* expire_one() checks this too */
             finish_later(node, fetch, TL_ERR_NO_QUORUM);
         } else {
             ask(node, fetch);
@@ -433,9 +438,9 @@ void node_fetches_seek(struct node *node)
 
 /* ---- outcomes ---- */
 
-/* A result may have been read before an entry of the outbox was executed, and arrive after the
- * entry was removed. The client would see neither its write nor the row, so the fetch is repeated.
- */
+/* Completes the fetch, unless the result may be stale. A row may have been read before a write from
+ * the outbox was executed, and arrive after that write has left the outbox. The client would then
+ * miss its own write, so the fetch is repeated. */
 static void take_result(struct node *node, struct node_fetch *fetch, enum tl_err err,
                         const struct fetch_result *result)
 {
@@ -448,7 +453,7 @@ static void take_result(struct node *node, struct node_fetch *fetch, enum tl_err
     }
 }
 
-/* The next peer is asked without a pause. */
+/* Restarts a fetch of events that one replica could not supply. The next peer is asked at once. */
 static void take_compacted(struct node *node, struct node_fetch *fetch)
 {
     try_again(node, fetch);
@@ -456,10 +461,10 @@ static void take_compacted(struct node *node, struct node_fetch *fetch)
     node->requests.has_new = true;
 }
 
-static void answer_events(struct node *node, struct node_fetch *fetch)
+static void execute_events(struct node *node, struct node_fetch *fetch)
 {
     struct fetch_result result;
-    enum tl_err err = TL_ERR_FOREIGN; /* the replica has gone meanwhile */
+    enum tl_err err = TL_ERR_FOREIGN; /* if the replica has been removed meanwhile */
     if (node->digests.is_diverged) {
         err = TL_ERR_DIVERGED;
     } else if (has_events_here(node, fetch)) {
@@ -474,11 +479,11 @@ static void answer_events(struct node *node, struct node_fetch *fetch)
     take_compacted(node, fetch);
 }
 
-static void answer_one(struct node *node, struct node_fetch *fetch, uint64_t limit_ns)
+static void execute_one(struct node *node, struct node_fetch *fetch, uint64_t limit_ns)
 {
     TL_ASSERT(fetch->state == FETCH_READY || fetch->state == FETCH_SCANNING);
     if (fetch->fetch.kind == FETCH_EVENTS) {
-        answer_events(node, fetch);
+        execute_events(node, fetch);
         return;
     }
     struct node_group *group = node_find_group(node, fetch->fetch.group);
@@ -503,11 +508,11 @@ static void answer_one(struct node *node, struct node_fetch *fetch, uint64_t lim
         take_result(node, fetch, err, &result);
         return;
     }
-    leave_state(node, fetch); /* to the end of the list */
+    leave_state(node, fetch); /* move the fetch to the end of the list */
     enter_state(node, fetch, FETCH_SCANNING);
 }
 
-/* Returns the first fetch in this state that a test does not delay, or NULL. */
+/* Returns the first fetch in `state`, or NULL. Skips the fetches that a test delays on purpose. */
 static struct node_fetch *find_due(struct node *node, enum fetch_state state)
 {
     const struct node_io *io = &node->io;
@@ -519,18 +524,18 @@ static struct node_fetch *find_due(struct node *node, enum fetch_state state)
     return fetch;
 }
 
-/* Answers the fetches of one state, at least the first one, until the time for this turn is over.
- */
-static void answer_all(struct node *node, enum fetch_state state)
+/* Executes the fetches in `state` until the time for this turn is used up, but at least one
+ * fetch. */
+static void execute_all(struct node *node, enum fetch_state state)
 {
     struct node_fetch *fetch = find_due(node, state);
     if (fetch == NULL) return;
     uint64_t limit_ns = node_monotonic_ns(node) + TURN_NS;
     do {
-        answer_one(node, fetch, limit_ns);
+        execute_one(node, fetch, limit_ns);
         fetch = find_due(node, state);
     } while (fetch != NULL && !node->is_failed && node_monotonic_ns(node) < limit_ns);
-    if (fetch != NULL) node->requests.has_new = true; /* the next turn continues */
+    if (fetch != NULL) node->requests.has_new = true; /* continue in the next turn */
 }
 
 static void expire_one(struct node *node, struct node_fetch *fetch)
@@ -540,19 +545,19 @@ static void expire_one(struct node *node, struct node_fetch *fetch)
         finish_later(node, fetch, TL_ERR_TIMEOUT);
         return;
     }
-    look_at(node, fetch->deadline_ns);
+    schedule_check(node, fetch->deadline_ns);
     if (fetch->state == FETCH_ASKED) {
-        if (is_heard(node, fetch->asked)) {
-            look_at(node, silent_from_ns(node, fetch->asked));
+        if (is_responsive(node, fetch->asked)) {
+            schedule_check(node, silent_from_ns(node, fetch->asked));
         } else {
             try_again(node, fetch);
         }
     } else if (fetch->state == FETCH_SEEKING) {
-        /* Checked after each pause. */
-        if (is_aborted(node, fetch)) {
+        /* The quorum is checked again after each retry delay. */
+        if (should_abort(node, fetch)) {
             finish_later(node, fetch, TL_ERR_NO_QUORUM);
         } else {
-            look_at(node, fetch->retry_ns);
+            schedule_check(node, fetch->retry_ns);
         }
     }
 }
@@ -573,8 +578,8 @@ static void expire(struct node *node)
 
 void node_fetches_step(struct node *node)
 {
-    answer_all(node, FETCH_READY);
-    if (!node->is_failed) answer_all(node, FETCH_SCANNING);
+    execute_all(node, FETCH_READY);
+    if (!node->is_failed) execute_all(node, FETCH_SCANNING);
     expire(node);
     const struct fetch_list *ending = &node->fetches.lists[FETCH_ENDING];
     while (ending->first != NULL && !node->is_failed) {
@@ -589,7 +594,8 @@ enum tl_err node_on_fetch_reply(struct node *node, raft_id peer, struct bytes pa
     enum tl_err err = fetch_reply_decode(payload, &reply);
     if (err != TL_OK) return err;
     struct node_fetch *fetch = *slot_of(node, reply.request_id);
-    if (fetch == NULL || fetch->fetch.request_id != reply.request_id) return TL_OK; /* late */
+    /* A late reply, for a fetch that has ended or has been restarted. */
+    if (fetch == NULL || fetch->fetch.request_id != reply.request_id) return TL_OK;
     if (fetch->asked != peer) return TL_ERR_INVALID;
     TL_ASSERT(fetch->state == FETCH_ASKED);
     if (reply.err == TL_OK) {
@@ -614,7 +620,8 @@ static struct inbound_fetch *inbound_of(struct node_fetch *fetch)
     return TL_CONTAINER_OF(fetch, struct inbound_fetch, fetch);
 }
 
-/* The number of the peer's fetches that are being carried out; NULL: too many peers have some. */
+/* Returns the counter of the peer's fetches that this node is executing. Returns NULL if all
+ * counters are in use by other peers. */
 static uint32_t *count_of(struct node *node, raft_id peer)
 {
     TL_ASSERT(peer != node->self);
@@ -641,8 +648,8 @@ static void reply(struct node *node, raft_id peer, uint64_t request_id, enum tl_
     node->metrics.frames_sent_count++;
     struct buf *frame = fetch_reply_encode(&reply);
     if (node->io.send(node->io.context, peer, PEER_CLASS_FORWARD, frame) || err != TL_OK) return;
-    /* The send queue has no room for the result, but may have room for a refusal. If the connection
-     * is lost instead, the other node notices that itself. */
+    /* The send queue is too full for the result, but a short error reply may still fit. If the send
+     * has failed because the connection is lost, the peer detects that itself. */
     reply.err = TL_ERR_FULL;
     (void)node->io.send(node->io.context, peer, PEER_CLASS_FORWARD, fetch_reply_encode(&reply));
 }
@@ -678,7 +685,7 @@ enum tl_err node_on_fetch(struct node *node, raft_id peer, struct bytes payload)
     TL_ASSERT(inbound != NULL);
     memcpy(inbound->payload, payload.data, payload.count);
     err = fetch_decode(bytes_make(inbound->payload, payload.count), &inbound->fetch.fetch);
-    TL_ASSERT(err == TL_OK); /* the same bytes */
+    TL_ASSERT(err == TL_OK); /* the same bytes were decoded above */
     inbound->node = node;
     inbound->peer = peer;
     inbound->peer_request_id = fetch.request_id;
@@ -703,7 +710,7 @@ void node_fetches_link_lost(struct node *node, raft_id peer)
             if (state == FETCH_ASKED && fetch->asked == peer) {
                 try_again(node, fetch);
             } else if (fetch->is_inbound && inbound_of(fetch)->peer == peer) {
-                forget(node, fetch); /* the peer does not wait for it any more */
+                forget(node, fetch); /* the peer no longer waits for a reply */
                 destroy_inbound(inbound_of(fetch));
             }
         }

@@ -6,10 +6,11 @@
 #include "../requests/requests.h"
 
 /* ---- fetch.c ---- */
-/* Finds nodes for the fetches without one. Called in each pass, before the reads. */
+/* Chooses a node, this one or a peer, for each fetch that is not assigned to a node. The event loop
+ * calls this in each pass, before it handles the reads. */
 void node_fetches_seek(struct node *node);
-/* Answers fetches from the views on this node, and ends those whose deadline is over. Called once
- * per turn. */
+/* Executes the fetches that this node can serve, and ends the fetches whose deadline has passed.
+ * The event loop calls this once per turn. */
 void node_fetches_step(struct node *node);
 TL_MUST_CHECK enum tl_err node_on_fetch(struct node *node, raft_id peer, struct bytes payload);
 TL_MUST_CHECK enum tl_err node_on_fetch_reply(struct node *node, raft_id peer,
@@ -18,22 +19,24 @@ void node_fetches_link_lost(struct node *node, raft_id peer);
 void node_fetches_close(struct node *node);
 
 /* ---- view.c ---- */
-/* Reads the rows for the fetch, until node_monotonic_ns() is limit_ns. *out_is_done false: the next
- * call continues after fetch->seen. The result is valid until the next call. Errors:
- * TL_ERR_NOT_FOUND: there is no such row; TL_ERR_FULL: no reader is free; any other: the node has
- * failed. */
+/* Reads the rows for a fetch until node_monotonic_ns() reaches limit_ns. If *out_is_done is false,
+ * the next call continues after the key fetch->seen. The result is valid until the next call.
+ * Returns TL_ERR_NOT_FOUND if there is no such row, TL_ERR_FULL if no reader is free, and
+ * TL_ERR_DAMAGED if the table cannot be read, in which case the node may have failed. */
 TL_MUST_CHECK enum tl_err node_group_fetch(struct node_group *group, struct node_fetch *fetch,
                                            uint64_t limit_ns, struct fetch_result *out_result,
                                            bool *out_is_done);
-/* Like node_group_fetch(), for FETCH_EVENTS. The group has a history. Errors as history_read(). */
+/* Reads the events for a fetch of kind FETCH_EVENTS from the group's history, which must exist.
+ * Returns the same errors as history_read(). */
 TL_MUST_CHECK enum tl_err node_group_fetch_events(struct node_group *group,
                                                   const struct fetch *fetch,
                                                   struct fetch_result *out_result);
 
 /* ---- watch.c ---- */
-/* Returns the empty buffer for the result of one history_read(). */
+/* Empties and returns the node's shared buffer for the result of one history_read(). */
 struct buf *node_take_events(struct node *node);
-/* Wakes and serves watches. Called once per turn, after the entries were applied. */
+/* Delivers new events to watches. The event loop calls this once per turn, after it has applied the
+ * committed entries. */
 void node_watches_step(struct node *node);
 uint64_t node_watches_deadline(const struct node *node);
 void node_watches_close(struct node *node);

@@ -1,8 +1,9 @@
 /* view.c - reads the rows for a fetch from the group's views on this node.
  *
- * A long range is read in slices, each from its own view, so that no turn is long and no view is
- * kept for long. The read index was applied before the first slice, and every later view of the
- * same replica is newer.
+ * A view is a consistent snapshot of a table and its memtables. A long range is read in slices,
+ * each from a new view, so that no turn of the event loop takes long and no view stays open for
+ * long. The read index was applied before the first slice, and every later view of the same replica
+ * is at least as new.
  */
 
 #include "fetch.h"
@@ -34,7 +35,7 @@ static bool is_time_up(void *context)
     return node_monotonic_ns(slice->node) >= slice->limit_ns;
 }
 
-/* Returns the empty buffer for the rows of one result. */
+/* Empties and returns the node's shared buffer for the rows of one result. */
 static struct buf *take_rows(struct node *node)
 {
     struct buf **rows = &node->fetches.rows;
@@ -47,9 +48,9 @@ static enum tl_err read_row(struct view_reader *reader, struct node_fetch *fetch
                             struct slice *slice, struct tl_fault *out_fault)
 {
     TL_ASSERT(fetch->fetch.kind == FETCH_ROW);
-    uint8_t room[ENV_KEY_BYTES_MAX];
+    uint8_t buffer[ENV_KEY_BYTES_MAX];
     struct bytes row;
-    struct bytes env_key = env_key_make(ENV_KEY_ROW, fetch->fetch.key, room);
+    struct bytes env_key = env_key_make(ENV_KEY_ROW, fetch->fetch.key, buffer);
     enum tl_err err = view_get(reader, env_key, &row, out_fault);
     struct row_header header;
     if (err == TL_OK) err = row_decode(row, true, &header); /* view_get() has checked the row */
@@ -94,7 +95,7 @@ static struct scan_range range_of(const struct node_fetch *fetch)
     };
 }
 
-/* Reads the next slice of a page or a count. */
+/* Reads the next slice of a range, for a fetch of a page of rows or of a row count. */
 static enum tl_err read_range(struct view_reader *reader, struct node_fetch *fetch,
                               struct slice *slice, bool *out_is_done, struct tl_fault *out_fault)
 {
@@ -119,7 +120,7 @@ static enum tl_err read_range(struct view_reader *reader, struct node_fetch *fet
      * last row. */
     *out_is_done = page->is_last || (is_page && page->rows_count > 0);
     if (*out_is_done) return TL_OK;
-    TL_ASSERT(page->next_bytes > 0); /* otherwise the next slice would begin again */
+    TL_ASSERT(page->next_bytes > 0); /* otherwise the scan would restart from the beginning */
     TL_ASSERT(page->next_bytes <= sizeof fetch->seen);
     memcpy(fetch->seen, page->next, page->next_bytes);
     fetch->seen_bytes = (uint32_t)page->next_bytes;

@@ -1,7 +1,7 @@
-/* watch.c - watches: each revision that changes a range, once, in order and whole.
+/* watch.c - watches, which deliver each revision of a key range once, in order and unsplit.
  *
  * A watch has no queue. It has one part for each of its groups, and a part has only a position: the
- * last revision that it has dealt with.
+ * last revision that the part has processed.
  *
  *              an event in its range, or a gap in the history
  *      IDLE ---------------------------------------------------> BEHIND --> on_events
@@ -9,13 +9,15 @@
  *                                                                 v  | a report that is ahead
  *      this node has no current replica, and no report is ahead: WAITING
  *
- * A part that is behind reads this node's history. If that lacks the next revision, or this node
- * has no current replica, the part fetches the events from a peer. Only committed entries are
- * applied, so all replicas have the same events for a revision.
+ * A part in the state BEHIND reads this node's history of events. If the history lacks the next
+ * revision, or this node has no current replica, the part fetches the events from a peer. Only
+ * committed entries are applied, so all replicas have the same events for a revision. A report is
+ * the status message of a group's leader (peers/reports.c); it is "ahead" if its revision is above
+ * the part's position.
  *
  * Invariants:
  *   1. the range of an IDLE part has no event in (position, dispatched] of its group.
- *   2. a position never goes back.
+ *   2. a position never decreases.
  *   3. a watch is in the list `ready` if and only if it has ended, or can be served.
  */
 
@@ -24,14 +26,15 @@
 
 #include <stdlib.h>
 
-#define CURRENT_AGE_MS 1000u /* a replica is current if it has been caught up within this time */
+#define CURRENT_AGE_MS 1000u /* a replica is current if it was up to date this recently */
 #define LEADERLESS_NS 3000000000ull
 #define CHECK_NS 50000000ull
 #define FETCHES_MAX 256u
-/* The work of a turn, in units of one event that is looked at. It takes about a millisecond. */
+/* The work budget for one turn of the event loop, about a millisecond. One unit is the cost of
+ * inspecting one event. */
 #define TURN_WORK 16384
-#define PART_WORK 16     /* for a change of a part's state */
-#define MESSAGE_WORK 128 /* for a call of the owner, which writes to a socket */
+#define PART_WORK 16     /* the cost of changing a part's state */
+#define MESSAGE_WORK 128 /* the cost of a callback, which writes to a socket */
 #define BYTES_PER_WORK 16u
 
 enum part_state { PART_BEHIND, PART_IDLE, PART_WAITING };
@@ -41,8 +44,8 @@ struct watch_part {
     raft_group group;
     enum part_state state;
     uint64_t position;
-    struct interval interval; /* IDLE: in the group's tree */
-    struct watch_part *next;  /* WAITING: in the group's list */
+    struct interval interval; /* the node in the group's interval tree, while PART_IDLE */
+    struct watch_part *next;  /* the links in the group's list, while PART_WAITING */
     struct watch_part *previous;
 };
 
@@ -66,7 +69,7 @@ static uint32_t bit_of(const struct watch_part *part)
 
 /* ---- the states of watches and parts ---- */
 
-/* Moves the watch to the list that its state requires (3). */
+/* Moves the watch to the list `ready` or `others`, as invariant 3 requires. */
 static void relist(struct node *node, struct node_watch *watch)
 {
     bool can_be_served = watch->is_wanted && watch->behind != 0 && watch->fetch == NULL;
@@ -175,9 +178,9 @@ static uint64_t applied_revision(const struct node *node, raft_group id)
     return node_find_group(node, id)->state.group.revision;
 }
 
-/* Decides whether the watches of a group follow this node's replica, or the leader's reports.
- * Returns false if neither has been current for LEADERLESS_NS, because they would then be silent
- * for ever. */
+/* Decides whether the watches of a group follow this node's replica or the leader's reports.
+ * Returns false if neither source has been current for LEADERLESS_NS; the watches must then end,
+ * because they might never get another event. */
 static bool check_source(struct node *node, raft_group id)
 {
     struct group_watches *watches = &node->watches.groups[id];
@@ -217,7 +220,8 @@ static struct history *followed_history(const struct node *node, raft_group id)
 
 /* ---- waking parts ---- */
 
-/* The next three functions return false if they have stopped for lack of time. */
+/* Wakes all idle parts of a group. Like wake_by_events() and wake_idle(), returns false if the work
+ * budget for this turn has run out first. */
 static bool wake_all_idle(struct node *node, struct group_watches *watches)
 {
     while (watches->idle != NULL) {
@@ -258,8 +262,9 @@ static bool wake_idle(struct node *node, raft_group id)
     return true;
 }
 
-/* The history is tested in each turn, because a damaged replica may lose it and get it back between
- * two checks of the source. */
+/* Wakes the waiting parts of a group if its leader has reported a newer revision or the local
+ * history is usable. The history is tested in every turn, because a damaged replica may lose and
+ * regain it between two calls of check_source(). */
 static void wake_waiting(struct node *node, raft_group id)
 {
     struct group_watches *watches = &node->watches.groups[id];
@@ -274,9 +279,10 @@ static void wake_waiting(struct node *node, raft_group id)
     }
 }
 
-/* ---- serving parts that are behind ---- */
+/* ---- serving the parts that lag ---- */
 
-/* The owner may close the watch in on_events. */
+/* Moves the part to `position` and delivers the events, if any. The on_events callback may close
+ * the watch. */
 static void advance(struct node *node, struct watch_part *part, uint64_t position,
                     struct bytes events)
 {
@@ -305,7 +311,8 @@ static void on_fetched(struct node_fetch *fetch, enum tl_err err, const struct f
     }
 }
 
-/* Returns false if the fetch has to wait for a later turn. */
+/* Starts fetching the part's next events from a peer. Returns false if that has to wait for a later
+ * turn. */
 static bool fetch_events(struct node *node, struct watch_part *part)
 {
     struct node_watch *watch = part->watch;
@@ -321,7 +328,7 @@ static bool fetch_events(struct node *node, struct watch_part *part)
         .on_done = on_fetched,
     };
     if (node_fetch(node, &watch->fetch->fetch) == TL_OK) return true;
-    end_fetch(node, watch); /* check_sources() ends the watch unless the error passes */
+    end_fetch(node, watch); /* check_sources() ends the watch if the error persists */
     return false;
 }
 
@@ -333,7 +340,8 @@ struct buf *node_take_events(struct node *node)
     return *events;
 }
 
-/* Returns false if the part has to wait for a later turn. */
+/* Delivers the next events of a lagging part, or starts fetching them. Returns false if the part
+ * has to wait for a later turn. */
 static bool serve_part(struct node *node, struct watch_part *part)
 {
     struct group_watches *watches = watches_of(node, part);
@@ -354,7 +362,8 @@ static bool serve_part(struct node *node, struct watch_part *part)
         node->watches.work_left -= checked_count;
         if (err != TL_OK) return fetch_events(node, part);
     }
-    /* While parts are being woken none becomes idle, so that the waking comes to an end. */
+    /* No part becomes idle while the group's idle parts are being woken, so that the waking
+     * ends. */
     bool may_be_idle = position >= TL_MAX(last, watches->dispatched) && !watches->is_waking;
     bool has_moved = position > part->position;
     part->position = position;
@@ -363,7 +372,8 @@ static bool serve_part(struct node *node, struct watch_part *part)
     return has_moved || may_be_idle;
 }
 
-/* Serves the next part that is behind, so that the groups of a watch take turns. */
+/* Serves the watch's next lagging part, in round-robin order. Returns false if that part has to
+ * wait for a later turn. */
 static bool serve(struct node *node, struct node_watch *watch)
 {
     do {
@@ -372,11 +382,12 @@ static bool serve(struct node *node, struct node_watch *watch)
     return serve_part(node, &watch->parts[watch->turn]);
 }
 
-/* Returns whether watches are left that could be served at once. */
+/* Serves the ready watches until the work budget is used up. Returns true if more could be served
+ * at once. */
 static bool serve_ready(struct node *node)
 {
     struct node_watches *watches = &node->watches;
-    uint64_t stuck_count = 0; /* watches in a row that have to wait for a later turn */
+    uint64_t stuck_count = 0; /* the number of consecutive watches that made no progress */
     while (watches->ready.first != NULL && stuck_count < node->metrics.watches_count) {
         struct node_watch *watch = watches->ready.first;
         if (watches->work_left <= 0) return stuck_count == 0;
@@ -440,7 +451,7 @@ void node_watches_close(struct node *node)
     buf_release(TL_TAKE(&node->watches.events));
 }
 
-/* ---- the owner's calls ---- */
+/* ---- functions for the owner of a watch ---- */
 
 enum tl_err node_watch_open(struct node *node, struct node_watch *watch, const uint64_t *positions)
 {
@@ -467,7 +478,7 @@ enum tl_err node_watch_open(struct node *node, struct node_watch *watch, const u
         };
         if (watches_of(node, part)->parts_count++ > 0) continue;
         watches_of(node, part)->current_ns = node->now_ns;
-        (void)check_source(node, part->group); /* it cannot fail yet */
+        (void)check_source(node, part->group); /* cannot fail, because current_ns was just set */
     }
     list_push(&node->watches.others, watch);
     node->metrics.watches_count++;

@@ -1,4 +1,4 @@
-/* outbox.c - sends the writes that were accepted without a quorum, when there is one again.
+/* outbox.c - sends the writes that were accepted without a quorum, once a quorum is back.
  *
  *   IDLE --the first entry of a group with a leader--> ASKING   its idempotency record is read
  *    ^                                                  | | |
@@ -9,20 +9,23 @@
  *    |    applied here: the entry is removed   |
  *    +------------- no result: the group pauses +
  *
- * include/trilith/store/outbox.h explains why an entry cannot take effect twice. The entries of a
- * group keep their order. The condition of an entry that follows another entry of its key is set
- * from the result of that one. If an entry is dropped, all entries that follow it are dropped, too.
+ * An entry's mark records that the entry may have been sent; include/trilith/store/outbox.h
+ * explains why an entry cannot take effect twice. The entries of a group keep their order. Each
+ * entry is sent as a conditional write. If an entry follows an earlier entry for the same key, its
+ * condition is set from the earlier entry's result. If an entry is dropped, the later entries for
+ * its key are dropped, too.
  *
- * Reads on this node always see either an entry or its result. If the replica here serves reads, an
- * entry is removed only after its result was applied here. Otherwise rows are fetched, and a fetch
- * checks that its result is recent enough (fetch/fetch.c).
+ * Reads on this node always see either an entry or its result. If the local replica serves reads,
+ * an entry is removed only after that replica has applied the result. Otherwise rows are fetched,
+ * and a fetch checks that its result is recent enough (fetch/fetch.c).
  */
 
 #include "outbox.h"
 
 #define SEND_TIMEOUT_NS 5000000000ull
-#define RETRY_NS 50000000ull           /* no leader, or no response */
-#define NO_ROOM_RETRY_NS 1000000000ull /* the group has too many idempotency records */
+#define RETRY_NS 50000000ull /* the retry delay if there is no leader or no reply */
+/* The retry delay if the group has too many idempotency records. */
+#define RECORDS_FULL_RETRY_NS 1000000000ull
 
 /* Returns the entry that is being sent. */
 static const struct outbox_entry *current_entry(const struct node_outbox *outbox)
@@ -62,9 +65,9 @@ void node_outbox_written(struct node *node)
     node->outbox.durable = node->outbox.op.head.number;
 }
 
-/* ---- an entry's end ---- */
+/* ---- removing entries ---- */
 
-static void take_out(struct node *node, uint64_t number)
+static void remove_entry(struct node *node, uint64_t number)
 {
     struct node_outbox *outbox = &node->outbox;
     TL_ASSERT(!outbox->is_writing);
@@ -73,12 +76,12 @@ static void take_out(struct node *node, uint64_t number)
     outbox->has_change = true;
     outbox_remove(&outbox->entries, number);
     outbox->stage = OUTBOX_IDLE;
-    node->requests.has_new = true; /* writes of the same key have waited for it */
+    node->requests.has_new = true; /* writes of the same key may be waiting for this removal */
 }
 
 static void drop(struct node *node, const struct outbox_entry *entry, const char *reason)
 {
-    struct tl_fault shown; /* its text has no quotes and control characters */
+    struct tl_fault shown; /* used only to remove quotes and control characters from the key */
     struct bytes key = entry->command.key;
     tl_fault_set(&shown, "", entry->group, entry->number, "%.*s", (int)key.count,
                  (const char *)key.data);
@@ -87,14 +90,15 @@ static void drop(struct node *node, const struct outbox_entry *entry, const char
              (unsigned long long)entry->number,
              entry->command.type == COMMAND_DELETE ? "delete" : "put", shown.reason, reason);
     node->metrics.tentative_dropped_count++;
-    take_out(node, entry->number);
+    remove_entry(node, entry->number);
 }
 
-/* Sets the condition of the entry that follows `number`: the row that this one has written. */
+/* Makes the next entry for the same key conditional on `revision`, which is the revision of the row
+ * that entry `number` has written. */
 static void move_successor(struct node_outbox *outbox, uint64_t number, uint64_t revision)
 {
     struct outbox_entry *next = outbox_successor(&outbox->entries, number);
-    TL_ASSERT(outbox->change.moved == 0); /* a change removes one entry */
+    TL_ASSERT(outbox->change.moved == 0); /* each disk write removes at most one entry */
     if (next == NULL) return;
     next->previous = 0;
     next->revision = revision;
@@ -114,30 +118,32 @@ static void conclude(struct node *node)
     case KV_DELETED:
         node->metrics.tentative_committed_count++;
         move_successor(outbox, entry->number, outbox->status == KV_DELETED ? 0 : outbox->revision);
-        take_out(node, entry->number);
+        remove_entry(node, entry->number);
         break;
-    default: /* its condition did not hold; a put or a delete has no other failure */
+    default: /* the entry's condition did not hold; a put or a delete cannot fail otherwise */
         drop(node, entry, "a quorum has written the key since");
         break;
     }
 }
 
-/* Ends the attempt. Entries of other groups are sent during the pause. */
-static void rest(struct node *node, uint64_t pause_ns)
+/* Ends the attempt to send the current entry, and pauses its group for pause_ns. Entries of other
+ * groups are sent meanwhile. */
+static void pause_group(struct node *node, uint64_t pause_ns)
 {
     node->outbox.stage = OUTBOX_IDLE;
     node->outbox.retry_ns[node->outbox.group] = node->now_ns + pause_ns;
 }
 
-/* If the group loses its leader before the result is applied here, the entry keeps its mark, and
- * the next attempt finds its record. */
+/* Removes the current entry once the local replica has applied its result. If the group loses its
+ * leader first, the entry stays marked as sent, and the next attempt finds its idempotency
+ * record. */
 static void conclude_when_applied(struct node *node)
 {
     const struct node_group *group = node_find_route(node, node->outbox.group);
     if (!node_group_serves(group) || group->state.group.index >= node->outbox.index) {
         conclude(node);
     } else if (!node_group_reaches_leader(group)) {
-        rest(node, RETRY_NS);
+        pause_group(node, RETRY_NS);
     }
 }
 
@@ -153,16 +159,16 @@ static void decide(struct node_outbox *outbox, enum kv_status status, uint64_t r
     outbox->index = index;
 }
 
-/* Handles an attempt that was certainly not executed. If it was the first one, no copy of the entry
- * can be in a log, so the entry needs no mark. */
-static void rest_unsent(struct node *node, uint64_t pause_ns)
+/* Ends an attempt that was certainly not executed. After a first attempt no copy of the entry can
+ * be in a log, so the mark that says "may have been sent" is cleared. */
+static void pause_unsent(struct node *node, uint64_t pause_ns)
 {
     struct node_outbox *outbox = &node->outbox;
     if (outbox->is_first_attempt) {
         outbox_clear_mark(&outbox->entries, outbox->number);
         outbox->has_change = true;
     }
-    rest(node, pause_ns);
+    pause_group(node, pause_ns);
 }
 
 static void on_sent(struct node_write *write, enum tl_err err, const struct kv_result *result)
@@ -170,11 +176,11 @@ static void on_sent(struct node_write *write, enum tl_err err, const struct kv_r
     struct node *node = write->context;
     TL_ASSERT(node->outbox.stage == OUTBOX_SENT);
     if (err == TL_ERR_UNKNOWN) {
-        rest(node, RETRY_NS);
+        pause_group(node, RETRY_NS);
     } else if (err != TL_OK) {
-        rest_unsent(node, RETRY_NS);
+        pause_unsent(node, RETRY_NS);
     } else if (result->status == KV_TOO_MANY_RECORDS) {
-        rest(node, NO_ROOM_RETRY_NS);
+        pause_group(node, RECORDS_FULL_RETRY_NS);
     } else {
         decide(&node->outbox, result->status, result->revision, result->index);
     }
@@ -184,7 +190,7 @@ static void send_marked(struct node *node)
 {
     struct node_outbox *outbox = &node->outbox;
     const struct outbox_entry *entry = current_entry(outbox);
-    TL_ASSERT(entry->previous == 0); /* begin() marks no entry that follows another one */
+    TL_ASSERT(entry->previous == 0); /* begin() drops entries that still have a predecessor */
     struct command command = entry->command;
     command.condition = entry->revision != 0 ? CONDITION_REVISION : CONDITION_ABSENT;
     command.condition_revision = entry->revision;
@@ -202,7 +208,7 @@ static void send_marked(struct node *node)
     enum tl_err err = node_write_submit(node, &outbox->write);
     if (err != TL_OK) {
         buf_release(TL_TAKE(&outbox->write.entry));
-        rest_unsent(node, RETRY_NS);
+        pause_unsent(node, RETRY_NS);
     }
 }
 
@@ -214,7 +220,7 @@ static void on_asked(struct node_fetch *fetch, enum tl_err err, const struct fet
     struct node_outbox *outbox = &node->outbox;
     TL_ASSERT(outbox->stage == OUTBOX_ASKING);
     if (err != TL_OK) {
-        rest(node, RETRY_NS);
+        pause_group(node, RETRY_NS);
         return;
     }
     const struct fetch_record *record = &result->record;
@@ -233,7 +239,8 @@ static void on_asked(struct node_fetch *fetch, enum tl_err err, const struct fet
     }
 }
 
-/* The read also shows that the group has a quorum, before the entry is marked. */
+/* Starts reading the entry's idempotency record. The read also shows that the group has a quorum
+ * before the entry is marked as sent. */
 static void ask(struct node *node, const struct outbox_entry *entry)
 {
     struct node_outbox *outbox = &node->outbox;
@@ -249,12 +256,12 @@ static void ask(struct node *node, const struct outbox_entry *entry)
         .on_done = on_asked,
         .context = node,
     };
-    if (node_fetch(node, &outbox->fetch) != TL_OK) rest(node, RETRY_NS);
+    if (node_fetch(node, &outbox->fetch) != TL_OK) pause_group(node, RETRY_NS);
 }
 
 /* ---- the next entry ---- */
 
-/* Returns the oldest durable entry whose group has a leader and does not pause, or NULL. */
+/* Returns the oldest durable entry whose group has a leader and is not paused, or NULL. */
 static const struct outbox_entry *choose(struct node *node)
 {
     struct node_outbox *outbox = &node->outbox;
@@ -279,8 +286,8 @@ static void begin(struct node *node)
         outbox->check_ns = node->now_ns + RETRY_NS;
     } else if (entry->previous == 0) {
         ask(node, entry);
-    } else if (outbox->change.removed == 0) { /* one change removes one entry */
-        drop(node, entry, "the write before it was dropped");
+    } else if (outbox->change.removed == 0) { /* each disk write removes at most one entry */
+        drop(node, entry, "an earlier write of the same key was dropped");
     }
 }
 
@@ -290,7 +297,7 @@ void node_outbox_step(struct node *node)
     node_deliver_kept(node);
     if (node->is_failed || outbox->is_writing) return;
     if (outbox->stage == OUTBOX_DOUBTFUL) {
-        drop(node, current_entry(outbox), "it was sent, and its outcome is not known any more");
+        drop(node, current_entry(outbox), "the write was sent, but its outcome is no longer known");
     }
     if (outbox->stage == OUTBOX_MARKING && !outbox->has_change) send_marked(node);
     if (outbox->stage == OUTBOX_DECIDED) conclude_when_applied(node);
@@ -301,13 +308,13 @@ void node_outbox_step(struct node *node)
 uint64_t node_outbox_deadline(const struct node *node)
 {
     const struct node_outbox *outbox = &node->outbox;
-    /* The completion of a write to the disk causes a turn. */
+    /* No timer is needed during a disk write, because its completion wakes the event loop. */
     if (outbox->entries.count == 0 || outbox->is_writing || node->is_draining) return NODE_NEVER;
     if (outbox->stage == OUTBOX_IDLE) return outbox->check_ns;
     return outbox->stage == OUTBOX_DECIDED ? node->now_ns + RETRY_NS : NODE_NEVER;
 }
 
-/* ---- the node ---- */
+/* ---- opening and closing ---- */
 
 enum tl_err node_outbox_open(struct node *node, struct tl_fault *out_fault)
 {

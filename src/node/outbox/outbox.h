@@ -1,4 +1,4 @@
-/* outbox.h - the sending of writes that were accepted without a quorum. */
+/* outbox.h - the outbox, which stores writes accepted without a quorum until they can be sent. */
 
 #ifndef TL_NODE_OUTBOX_H
 #define TL_NODE_OUTBOX_H
@@ -10,7 +10,7 @@ TL_MUST_CHECK enum tl_err node_outbox_open(struct node *node, struct tl_fault *o
  * per turn. */
 void node_outbox_step(struct node *node);
 uint64_t node_outbox_deadline(const struct node *node);
-/* Notes that the op of the outbox is durable. */
+/* Records that the outbox's pending disk write has become durable. */
 void node_outbox_written(struct node *node);
 void node_outbox_close(struct node *node);
 

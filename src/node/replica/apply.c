@@ -2,9 +2,9 @@
  *
  *   applicable -> kv_state_apply -> active memtable -> flush.c
  *
- * The entries are usually in the core's memory. After a restart, or if the core has evicted them
- * because apply is slow, they are read from the log. While the entries of one read are applied, the
- * next read is in progress.
+ * The entries are usually in the Raft core's memory. After a restart, or if the core has evicted
+ * them because apply is slow, they are read from the log. While the entries of one read are
+ * applied, the next read is in progress.
  */
 
 #include "replica.h"
@@ -21,8 +21,8 @@ static bool job_holds(const struct node_job *job, raft_index index)
     return index >= job->read.first && index - job->read.first < job->read.entries_count;
 }
 
-/* Reads entries from `first` on from the log, unless another read is in progress or not used yet.
- */
+/* Starts reading the log from index `first`, unless the previous read-ahead is still in progress or
+ * has not been used yet. */
 static void read_ahead(struct node_group *group, raft_index first)
 {
     if (group->apply.replay_ahead != NULL || first > group->core.applicable) return;
@@ -39,7 +39,7 @@ static void read_ahead(struct node_group *group, raft_index first)
     group->node->io.log_read(group->node->io.context, &job->read);
 }
 
-void node_group_replay_come(struct node_group *group, struct node_job *job)
+void node_group_replay_read_done(struct node_group *group, struct node_job *job)
 {
     TL_ASSERT(job->read.purpose == NODE_LOG_READ_APPLY);
     TL_ASSERT(!job->is_in_flight);
@@ -52,7 +52,8 @@ void node_group_replay_come(struct node_group *group, struct node_job *job)
     if (job->read.entries_count > 0) return;
     if (group->snapshot.installing != NULL &&
         group->snapshot.installing->state == RECEIVING_INSTALLING) {
-        /* The switch to the snapshot is durable, but this thread has not been notified yet. */
+        /* The log has already been switched to a snapshot on disk, but this thread has not been
+         * notified yet. */
         node_free_job(group->node, TL_TAKE(&group->apply.replay_ahead));
         return;
     }
@@ -61,7 +62,8 @@ void node_group_replay_come(struct node_group *group, struct node_job *job)
     node_store_fail(group->node, TL_ERR_CORRUPT, &fault);
 }
 
-/* Returns the entry, borrowed until the next call; NULL: it is being read. */
+/* Returns the entry at `index`, which is valid until the next call. Returns NULL if the entry is
+ * still being read from the log. */
 static const struct buf *find_entry(struct node_group *group, raft_index index)
 {
     TL_ASSERT(index > group->state.group.index);
@@ -103,7 +105,8 @@ static void apply_failed(struct node_group *group, raft_index index, enum tl_err
         fault = &undecodable;
     }
     if (group->state.is_entry_invalid) {
-        node_fail(group->node, fault); /* no other table would help */
+        /* The entry itself is invalid; repairing the table would not help. */
+        node_fail(group->node, fault);
     } else {
         node_group_fail(group, err, fault);
     }
@@ -118,7 +121,8 @@ void node_refuse_requests(struct node *node)
     }
 }
 
-/* Applies the next entry. false: that was not possible; the node may have failed. */
+/* Applies the next entry. Returns false if the entry is still being read, or if applying it has
+ * failed, in which case the node may have failed too. */
 static bool apply_next(struct node_group *group)
 {
     struct node *node = group->node;
@@ -157,15 +161,15 @@ static bool apply_next(struct node_group *group)
     return true;
 }
 
-/* Applies entries up to the applicable index, between kv_table_begin() and kv_table_end(). It stops
- * after about a millisecond of work, so that heartbeats are handled between two turns. A single
- * entry is not divided. */
+/* Applies entries up to the applicable index; the caller has called kv_table_begin(). Stops after
+ * about a millisecond of work, so that heartbeats are not delayed. An entry is never split across
+ * calls. */
 static void apply_batch(struct node_group *group)
 {
     TL_ASSERT(group->snapshot.installing == NULL);
     for (uint32_t i = 0; i < NODE_APPLY_TURN_MAX && group->apply.turn_bytes < NODE_APPLY_TURN_BYTES;
          i++) {
-        /* The client of an applied write may have read a damaged row. */
+        /* The callback of the previous write may have read a row and found the table damaged. */
         if (group->state.group.index == group->core.applicable || group->repair.is_damaged) return;
         node_group_maybe_freeze(group);
         group->apply.is_stalled = node_group_is_memtable_full(group);
@@ -175,7 +179,7 @@ static void apply_batch(struct node_group *group)
     group->apply.has_more = group->state.group.index < group->core.applicable;
 }
 
-/* Frees reads whose entries have all been applied. */
+/* Frees the log reads whose entries have all been applied. */
 static void drop_replay(struct node_group *group)
 {
     raft_index next = group->state.group.index + 1;
@@ -209,9 +213,10 @@ void node_group_apply(struct node_group *group)
     drop_replay(group);
 }
 
-/* Under load a follower may never reach the newest commit index. So it also keeps an earlier one as
- * a target, and is caught up as of that time when it has applied the target. */
-void node_group_note_caught_up(struct node_group *group)
+/* Under load, a follower may never reach the newest commit index. It therefore remembers an earlier
+ * commit index as a target. Once that is applied, the follower counts as having been up to date at
+ * the time when the target was set. */
+void node_group_update_caught_up(struct node_group *group)
 {
     TL_ASSERT(group->raft != NULL);
     struct group_leader *leader = &group->leader;
@@ -220,7 +225,7 @@ void node_group_note_caught_up(struct node_group *group)
         leader->caught_up_ns = leader->target_ns;
         leader->target_ns = 0;
     }
-    /* A leader needs the time only for tentative writes. */
+    /* A leader needs caught_up_ns only for tentative writes. */
     bool is_leader =
         group->node->options.has_tentative_writes && raft_role_of(group->raft) == RAFT_LEADER;
     if (!leader->has_sent && !is_leader) return;
@@ -245,7 +250,7 @@ void node_group_drop_replay(struct node_group *group)
     struct node_job *ahead = TL_TAKE(&group->apply.replay_ahead);
     if (ahead == NULL) return;
     if (ahead->is_in_flight) {
-        ahead->is_stale = true; /* freed when the read has ended */
+        ahead->is_stale = true; /* the job is freed when the read completes */
     } else {
         node_free_job(node, ahead);
     }

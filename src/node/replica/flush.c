@@ -2,10 +2,9 @@
  *
  *   active memtable -> (due) -> frozen -> flush job -> table
  *
- * A memtable is frozen only between two entries, together with the state after the first of them.
- * A flush reads only that memtable, and nothing that changes meanwhile. An entry is applicable
- * only when it is durable on this node, so the table never contains an entry that the log could
- * lose.
+ * A memtable is frozen only between two log entries, and keeps a copy of the group's state at that
+ * point. A flush reads only the frozen memtable, which does not change. An entry is applicable only
+ * when it is durable on this node, so the table never contains an entry that the log could lose.
  *
  * Invariants, checked by flush_check():
  *   1. the oldest memtable in memory begins where the table ends.
@@ -15,24 +14,28 @@
 
 #include "replica.h"
 
-/* A flush allocates a new page for each one that it replaces, before it frees any. So it may use
- * only a share of the free space, and memtables are even smaller when space is low. */
+/* A flush allocates a new page for each page that it replaces, before it frees any. A flush may
+ * therefore use only a fraction of the free disk space, and memtables are smaller still when space
+ * is low. */
 #define FLUSH_SPACE_SHARE 4u
 #define FLUSH_SPACE_MIN (64u * 1024u * 1024u)
 #define LOW_SPACE_MEMTABLE_SHARE 8u
-#define IDLE_MEMTABLE_SHARE 64u /* of the largest size of a memtable */
-/* The table of a replica that is being removed will be deleted, so a flush for its age would only
- * take the disk from the snapshots. The age still has a bound, because the removal may not end. */
+#define IDLE_MEMTABLE_SHARE 64u /* a memtable below 1/64 of the maximum size counts as idle */
+/* The factor by which memtables may grow older in a replica that is being removed. Its table will
+ * be deleted, so flushing would only take disk bandwidth from the snapshots. The age is still
+ * bounded, because the removal may never finish. */
 #define LEAVING_AGE_FACTOR 12u
-/* The more rows a flush has, the more of them share a page. So memtables grow older on a node
- * that appends BUSY_BYTES to its log in a fifth of the usual age. */
+/* Memtables may grow BUSY_AGE_FACTOR times older on a busy node, because in a larger flush more
+ * rows share a page. A node is busy if it appends BUSY_BYTES to its log within 1/BUSY_AGE_SHARE of
+ * the usual maximum age. */
 #define BUSY_AGE_FACTOR 6u
 #define BUSY_BYTES (512u * 1024u)
 #define BUSY_AGE_SHARE 5u
-/* A table keeps this much of the history, so that watches can resume after a restart. */
+/* The amount of event history that a table keeps, so that watches can resume after a restart. */
 #define HISTORY_KEPT_BYTES (8u * 1024u * 1024u)
 #define TABLET_HISTORY_KEPT_BYTES (1024u * 1024u)
-#define BUSY_HISTORY_SHARE 4u /* a full memtable writes less, so that a busy node stays fast */
+/* A full memtable saves only 1/4 as much history, so that a busy node stays fast. */
+#define BUSY_HISTORY_SHARE 4u
 
 static bool has_memtable(const struct node_group *group)
 {
@@ -52,13 +55,14 @@ static void flush_check(const struct node_group *group)
     }
 }
 
-static bool has_room(const struct node_group *group)
+static bool can_freeze(const struct node_group *group)
 {
     return views_frozen_count(group->storage.views) < VIEW_FROZEN_MAX;
 }
 
-/* The time at which the active memtable is frozen for its age. Tablets are written together, and
- * the log would wait for the flushes of all of them at once, so each has a share of the age. */
+/* Returns the time at which the active memtable is frozen because of its age. Each tablet uses a
+ * random fraction of the maximum age. Otherwise all tablets would flush at once and delay the log's
+ * writes. */
 static uint64_t aged_ns(const struct node_group *group)
 {
     TL_ASSERT(group->flush.memtable_began_ns != 0);
@@ -76,7 +80,7 @@ uint64_t node_group_freeze_deadline(const struct node_group *group)
 {
     if (group->flush.memtable_began_ns == 0 || !node_group_is_table_usable(group))
         return NODE_NEVER;
-    if (!has_room(group)) return NODE_NEVER; /* tried again after the flush */
+    if (!can_freeze(group)) return NODE_NEVER; /* the freeze is retried after the next flush */
     return aged_ns(group);
 }
 
@@ -91,8 +95,8 @@ static void measure_load(struct node *node)
     node->flush.measured_ns = node->now_ns;
 }
 
-/* Counts the groups that need memory. A memtable below IDLE_MEMTABLE_SHARE leaves its share to
- * the others. */
+/* Counts the groups that share the memory. A group with a nearly empty memtable (see
+ * IDLE_MEMTABLE_SHARE) is not counted, which leaves its share to the others. */
 void node_share_memtables(struct node *node)
 {
     measure_load(node);
@@ -105,8 +109,8 @@ void node_share_memtables(struct node *node)
     node->flush.busy_groups_count = TL_MAX(busy_count, 1u);
 }
 
-/* LMDB keeps the buffers of a table's largest flush for ever. So all tablets have equal shares of
- * the memory, whether they are busy or not. */
+/* Returns the maximum number of pages that one flush of the group may write. LMDB never frees the
+ * buffers of a table's largest flush, so all tablets get equal shares, whether busy or not. */
 static uint64_t flush_pages_max(const struct node_group *group)
 {
     struct node *node = group->node;
@@ -180,15 +184,15 @@ static void freeze(struct node_group *group)
     views_freeze(group->storage.views, &group->state.group, buf_bytes(group->apply.conf));
     group->flush.frozen_order[frozen_count] = ++node->flush.freezes_count;
     group->flush.memtable_began_ns = 0;
-    /* This is random, so that neither the replicas of a group nor the groups of a node flush at the
-     * same time. */
+    /* The next memtable's limits are random, so that neither the replicas of a group nor the groups
+     * of a node flush at the same time. */
     group->flush.memtable_permille = (uint32_t)prng_between(&node->prng, 500, 1000);
     flush_check(group);
 }
 
 void node_group_maybe_freeze(struct node_group *group)
 {
-    if (freeze_is_due(group) && has_room(group)) freeze(group);
+    if (freeze_is_due(group) && can_freeze(group)) freeze(group);
 }
 
 void node_group_want_flush(struct node_group *group, raft_index index)

@@ -1,9 +1,9 @@
-/* lifecycle.c - opens and closes a replica: its table, views and core.
+/* lifecycle.c - opens and closes a replica: its table, views and Raft core.
  *
- * Raft starts from the log. The table lacks the entries that were applied but not flushed. Both are
- * compared first: if the table is newer than the log, or the log has another entry at the table's
- * index, one of them belongs to another replica or is an old copy. Applying entries to such a table
- * would make the replica diverge without an error.
+ * Raft starts from the log. The table lacks the entries that were applied but not flushed. The
+ * table and the log are compared first: if the table is newer than the log, or the log has a
+ * different entry at the table's index, one of them belongs to another replica or is an old copy.
+ * Applying entries to such a table would make the replica diverge silently.
  */
 
 #include "replica.h"
@@ -14,7 +14,7 @@
 #define TABLETS_CACHE_SHARE 8u
 #define GROUP_READ_BYTES_MAX (16u * 1024u * 1024u)
 
-/* Reads one entry, which the caller then owns. */
+/* Reads the entry at `index` from the log. The caller owns the entry. */
 static enum tl_err read_entry(struct log_reader *reader, raft_group group, raft_index index,
                               struct buf **out_entry, struct tl_fault *out_fault)
 {
@@ -28,7 +28,7 @@ static enum tl_err read_entry(struct log_reader *reader, raft_group group, raft_
     return TL_ERR_CORRUPT;
 }
 
-/* Checks that the log has the entry that was last applied to the table. */
+/* Checks that the log contains the entry that was last applied to the table. */
 static enum tl_err check_same_entry(const struct node_group *group,
                                     const struct log_group_info *info, struct log_reader *reader,
                                     struct tl_fault *out_fault)
@@ -64,7 +64,7 @@ static enum tl_err check_relations(const struct node_group *group,
     return TL_ERR_CORRUPT;
 }
 
-/* Fills entries [first, last] from the log. */
+/* Reads the entries [first, last] from the log into `entries`. */
 static enum tl_err read_entries(struct log_reader *reader, raft_group group, raft_index first,
                                 raft_index last, struct buf **entries, struct tl_fault *out_fault)
 {
@@ -85,14 +85,14 @@ static enum tl_err read_entries(struct log_reader *reader, raft_group group, raf
     return TL_OK;
 }
 
-/* The limit for entries kept in memory for followers; the tablets of a node share the limit of one
- * group. */
+/* Returns the memory limit for the entries that are cached for followers. Each tablet gets only a
+ * fraction of the limit of an unsharded group. */
 static uint64_t cache_bytes_max(const struct node_group *group)
 {
     uint64_t bytes = group->node->options.log_cache_bytes;
     if (bytes == 0) bytes = node_limit(group->node, RAFT_CACHE_BYTES_MAX);
     if (group->id > 0 && node_is_sharded(group->node)) bytes /= TABLETS_CACHE_SHARE;
-    return TL_MAX(bytes, 1u); /* 0 would be the default */
+    return TL_MAX(bytes, 1u); /* 0 would select the default */
 }
 
 static void make_core(struct node_group *group, const struct log_group_info *info,
@@ -108,7 +108,7 @@ static void make_core(struct node_group *group, const struct log_group_info *inf
         .seed = prng_next(&node->prng),
         .election_timeout_ns = node->options.election_timeout_ns,
         .heartbeat_interval_ns = node->options.heartbeat_interval_ns,
-        /* Random, so that the nodes of one machine do not all wake at the same time. */
+        /* The phase is random, so that the nodes on one machine do not all wake at once. */
         .heartbeat_phase_ns = node->incarnation % node->options.heartbeat_interval_ns,
         .conf = *conf,
         .hard_state = info->hard_state,
@@ -125,7 +125,7 @@ static void make_core(struct node_group *group, const struct log_group_info *inf
     group->raft = raft_create(&options);
 }
 
-/* Replaces *conf by the last configuration among the entries [first, last], if there is one. */
+/* Replaces *conf with the last configuration among the entries [first, last], if there is one. */
 static enum tl_err scan_confs(const struct node_group *group, struct log_reader *reader,
                               raft_index first, raft_index last, struct raft_conf *conf,
                               struct tl_fault *out_fault)
@@ -138,7 +138,7 @@ static enum tl_err scan_confs(const struct node_group *group, struct log_reader 
         err = read_entries(reader, group->id, next, end, entries, out_fault);
         for (uint32_t i = 0; i <= end - next; i++) {
             struct buf *entry = TL_TAKE(&entries[i]);
-            if (entry == NULL) continue; /* a read has failed */
+            if (entry == NULL) continue; /* read_entries() has failed */
             enum entry_type type = entry_type_of(entry);
             if ((type == ENTRY_CONF || type == ENTRY_GENESIS) && err == TL_OK) {
                 err = conf_payload_decode(entry_payload(entry), conf);
@@ -151,9 +151,9 @@ static enum tl_err scan_confs(const struct node_group *group, struct log_reader 
     return err;
 }
 
-/* Finds the configuration at `index`, which is not below the applied index. If the table has not
- * the newest configuration of the log, the entries between the applied index and `index` are
- * searched, because the newest one may come after `index`. */
+/* Finds the Raft configuration in effect at `index`, which must not be below the applied index. If
+ * the table's configuration is not the log's newest, the entries from the applied index to `index`
+ * are searched, because the newest configuration may come after `index`. */
 static enum tl_err find_conf(const struct node_group *group, const struct log_group_info *info,
                              struct log_reader *reader, raft_index index,
                              struct raft_conf *out_conf, struct tl_fault *out_fault)
@@ -176,8 +176,8 @@ static enum tl_err find_conf(const struct node_group *group, const struct log_gr
     return err;
 }
 
-/* The core gets the entries above the commit index, which it may have to replace or send. The
- * others are read when they are applied. */
+/* Creates the Raft core, and loads the entries above the commit index, which the core may have to
+ * replace or send. The earlier entries are read when they are applied. */
 static enum tl_err open_core(struct node_group *group, const struct log_group_info *info,
                              struct log_reader *reader, struct tl_fault *out_fault)
 {
@@ -185,9 +185,10 @@ static enum tl_err open_core(struct node_group *group, const struct log_group_in
     if (first <= info->base.index) first = info->base.index + 1;
     raft_index left = first <= info->last_index ? info->last_index - first + 1 : 0;
     if (left > RAFT_LOG_RING_ENTRIES) {
-        tl_fault_set(out_fault, "log", group->id, first,
-                     "%llu entries above the stored commit index, more than the core can hold",
-                     (unsigned long long)left);
+        tl_fault_set(
+            out_fault, "log", group->id, first,
+            "%llu entries above the stored commit index, more than Raft can keep in memory",
+            (unsigned long long)left);
         return TL_ERR_CORRUPT;
     }
     TL_ASSERT(first > info->base.index);
@@ -214,10 +215,11 @@ static enum tl_err open_core(struct node_group *group, const struct log_group_in
 static enum tl_err open_healthy_table(struct node_group *group, const struct table_options *options,
                                       struct tl_fault *out_fault)
 {
-    /* Group 0 is never repaired by a peer, and its mark may come from a crash with another
-     * cause. */
+    /* The damage marker is ignored for group 0, which peers never repair, and whose marker may come
+     * from a crash with another cause. */
     if (group->id > 0 && table_is_marked_damaged(options->dir)) {
-        tl_fault_set(out_fault, options->dir, group->id, 0, "an earlier process has marked it");
+        tl_fault_set(out_fault, options->dir, group->id, 0,
+                     "the table was marked as damaged before the restart");
         return TL_ERR_CORRUPT;
     }
     enum tl_err err = table_open(options, &group->storage.table, out_fault);
@@ -229,7 +231,8 @@ static enum tl_err open_healthy_table(struct node_group *group, const struct tab
     return TL_ERR_CORRUPT;
 }
 
-/* A damaged table of a data group is not used. Its stand-in ends where the log begins. */
+/* Opens the group's table. A damaged table of a data group is replaced by an empty stand-in, whose
+ * state is that at the beginning of the log. */
 static enum tl_err open_table(struct node_group *group, const struct log_group_info *info,
                               struct tl_fault *out_fault)
 {
@@ -294,7 +297,7 @@ static enum tl_err open_state(struct node_group *group, struct tl_fault *out_fau
     return TL_OK;
 }
 
-/* Reads the configuration at the table's index. */
+/* Loads the Raft configuration at the table's applied index into apply.conf. */
 static enum tl_err load_conf(struct node_group *group, struct tl_fault *out_fault)
 {
     TL_ASSERT(group->apply.conf == NULL);
@@ -322,7 +325,7 @@ static enum tl_err load_conf(struct node_group *group, struct tl_fault *out_faul
     return err;
 }
 
-/* Sets the ids of the replica. */
+/* Sets the replica's id and table number, and resets its deadline and digests. */
 static void identify(struct node_group *group, uint64_t joined, uint64_t table_number)
 {
     TL_ASSERT(group->raft == NULL);
@@ -401,7 +404,7 @@ enum tl_err node_group_create(struct node_group *group, uint64_t joined, uint64_
     TL_ASSERT(group->raft == NULL);
     TL_ASSERT(table != NULL);
     identify(group, joined, table_number);
-    /* Without voters, so that it cannot campaign. */
+    /* The configuration has no voters, so that the replica cannot campaign. */
     const struct raft_conf conf = {.voters_count = 0};
     group->storage.table = table;
     text_format(group->storage.table_dir, sizeof group->storage.table_dir, "%s", table_dir(table));
@@ -410,7 +413,7 @@ enum tl_err node_group_create(struct node_group *group, uint64_t joined, uint64_
     return err;
 }
 
-/* Closes the tables that were replaced; the next start deletes them. */
+/* Closes the tables that have been replaced. Their files are deleted at the next startup. */
 static void close_retired(struct views *views)
 {
     views_collect(views);
@@ -418,7 +421,7 @@ static void close_retired(struct views *views)
     while ((table = views_take_retired(views)) != NULL) table_close(table);
 }
 
-/* Frees everything except the table. */
+/* Frees all of a replica's resources except its table. */
 static void close_replica(struct node_group *group)
 {
     TL_ASSERT(group->core.output == NULL);
@@ -466,11 +469,11 @@ struct table *node_group_vacate(struct node_group *group)
 
 void node_groups_arrange(struct node *node)
 {
-    struct node_group *all[NODE_GROUPS_MAX] = {NULL}; /* by number */
+    struct node_group *all[NODE_GROUPS_MAX] = {NULL}; /* indexed by group number */
     for (uint32_t i = 0; i < node->routes_count; i++) all[node->groups[i]->id] = node->groups[i];
     node->groups_count = 0;
     for (uint32_t i = 0; i < node->routes_count; i++) {
-        TL_ASSERT(all[i] != NULL); /* the numbers of the groups have no gap */
+        TL_ASSERT(all[i] != NULL); /* group numbers are consecutive */
         if (all[i]->raft != NULL) node->groups[node->groups_count++] = all[i];
     }
     uint32_t count = node->groups_count;

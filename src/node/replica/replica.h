@@ -16,50 +16,54 @@ static inline bool node_group_is_table_usable(const struct node_group *group)
 
 /* ---- apply.c ---- */
 void node_group_apply(struct node_group *group);
-/* Refuses the requests that wait, because this node has diverged. */
+/* Fails all waiting reads and writes, because this node's state differs from the quorum's. */
 void node_refuse_requests(struct node *node);
-void node_group_replay_come(struct node_group *group, struct node_job *job);
+void node_group_replay_read_done(struct node_group *group, struct node_job *job);
 /* Discards the entries that were read from the log to be applied. */
 void node_group_drop_replay(struct node_group *group);
-/* Updates leader.caught_up_ns. The node calls it in each pass, after entries were applied. */
-void node_group_note_caught_up(struct node_group *group);
+/* Updates leader.caught_up_ns, the last time at which this replica was known to be up to date. The
+ * event loop calls this in each pass, after applying entries. */
+void node_group_update_caught_up(struct node_group *group);
 
 /* ---- flush.c ---- */
 void node_group_maybe_freeze(struct node_group *group);
 /* Makes the entries up to `index` durable in the table without waiting for a full memtable. */
 void node_group_want_flush(struct node_group *group, raft_index index);
 void node_maybe_flush(struct node *node);
-/* Once a turn: divides the memory that one memtable may take among the groups that have work. */
+/* Divides the memory limit of one memtable among the groups that are being written to. The event
+ * loop calls this once per turn. */
 void node_share_memtables(struct node *node);
 uint64_t node_group_freeze_deadline(const struct node_group *group);
-/* Whether the active memtable is full. */
+/* Returns true if the active memtable has reached one of its size limits. */
 bool node_group_is_memtable_full(const struct node_group *group);
 
 /* ---- lifecycle.c ---- */
-/* Replaces the history of a data group by the events in its table. */
+/* Reloads a data group's in-memory history of events from its table. */
 void node_group_load_history(struct node_group *group);
-/* Opens table, views and core of a group whose log `info` describes. Reads the log, and so blocks.
- */
+/* Opens the table, views and Raft core of the group whose log `info` describes. This function
+ * blocks, because it reads the log. */
 TL_MUST_CHECK enum tl_err node_group_open(struct node *node, raft_group id,
                                           const struct log_group_info *info,
                                           struct node_group **out_group,
                                           struct tl_fault *out_fault);
-/* Creates an empty replica for a group that has none on this node. Its log exists, and its table,
- * which is taken, is new. It has no configuration, so it never votes or campaigns until a leader
- * has sent it one. */
+/* Creates an empty replica of a group that has none on this node. The log must exist, and the group
+ * takes ownership of the new, empty `table`. The replica has no Raft configuration, so it neither
+ * votes nor campaigns until a leader has sent one. */
 TL_MUST_CHECK enum tl_err node_group_create(struct node_group *group, uint64_t joined,
                                             uint64_t table_number, struct table *table,
                                             struct tl_fault *out_fault);
 void node_group_close(struct node_group *group); /* accepts NULL */
-/* Removes the replica from the group, and returns its table, which the caller then owns. No job may
- * be out. */
+/* Closes the group's local replica and returns its table, which the caller then owns. No job for
+ * the replica may be in flight. */
 struct table *node_group_vacate(struct node_group *group);
-/* Restores the order of the groups (state.h) after a replica was created or removed. */
+/* Sorts node->groups into the order that state.h describes, after a replica was created or
+ * removed. */
 void node_groups_arrange(struct node *node);
-/* Creates the groups of the cluster that have no replica on this node. The first `count` of the
- * node's groups are open, in the order of their numbers. */
+/* Adds a struct node_group for each group of the cluster that has no replica on this node. The
+ * first `count` elements of node->groups must be open, and sorted by group number. */
 void node_groups_opened(struct node *node, uint32_t count);
-/* Reads one entry from the log, which the caller then owns. Only at start, because it blocks. */
+/* Reads one entry from the log; the caller owns the entry. This function blocks, so it is used only
+ * during startup. */
 TL_MUST_CHECK enum tl_err node_group_read_entry(struct node *node, raft_group group,
                                                 raft_index index, struct buf **out_entry,
                                                 struct tl_fault *out_fault);
