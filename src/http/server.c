@@ -21,7 +21,7 @@
 #include <unistd.h>
 
 #define NS_PER_MS 1000000u
-#define CLOSE_GRACE_MS 1000u
+#define CLOSE_MARGIN_MS 1000u
 #define CLOSE_LIMIT_MS 3000u /* below HTTP_CLOSE_TIMEOUT_MS of src/trilithd/main.c */
 #define LISTEN_BACKLOG 1024
 
@@ -36,12 +36,13 @@ static void check(const struct http_server *server)
 static void on_turn(uv_prepare_t *watch)
 {
     struct http_server *server = TL_CAST(http_server, watch->data, HTTP_SERVER_MAGIC);
-    http1_on_turn(server); /* the next pieces of large responses belong to the last turn */
+    /* First, because the pieces that this sends count toward the previous turn's budget. */
+    http1_on_turn(server);
     http2_end_writes(server);
     audit_maybe_end_interval(server);
     observer_on_turn(server);
     bool has_ticks = exchanges_resume(server);
-    bool has_frames = http2_on_turn(server); /* is last, so that it sends all output of the turn */
+    bool has_frames = http2_on_turn(server); /* last, to send all output of the turn */
     bool has_paused = !h2o_linklist_is_empty(&server->paused_small) ||
                       !h2o_linklist_is_empty(&server->paused_large);
     if (has_ticks || has_frames || has_paused || http1_has_work(server)) return;
@@ -109,7 +110,7 @@ static int listen_on(struct http_server *server, int *socket)
 {
     uv_tcp_t *listener = &server->listeners[server->listeners_count++];
     int err = uv_tcp_init(server->loop, listener);
-    TL_ASSERT(err == 0); /* opens nothing yet */
+    TL_ASSERT(err == 0); /* cannot fail, because no socket is created yet */
     listener->data = server;
     err = uv_tcp_open(listener, *socket);
     if (err != 0) return err;
@@ -226,13 +227,13 @@ static void on_close_timer(uv_timer_t *timer)
     http_connections_shut_down(TL_CAST(http_server, timer->data, HTTP_SERVER_MAGIC), SHUT_RDWR);
 }
 
-static void on_farewell_over(uv_timer_t *timer)
+static void on_grace_over(uv_timer_t *timer)
 {
     struct http_server *server = TL_CAST(http_server, timer->data, HTTP_SERVER_MAGIC);
     http_connections_shut_down(server, SHUT_RD);
-    uint64_t limit_ms = server->options.request_timeout_ns / NS_PER_MS + CLOSE_GRACE_MS;
-    limit_ms = TL_MIN(limit_ms, CLOSE_LIMIT_MS) - HTTP_FAREWELL_MS;
-    int err = uv_timer_start(timer, on_close_timer, limit_ms, CLOSE_GRACE_MS);
+    uint64_t limit_ms = server->options.request_timeout_ns / NS_PER_MS + CLOSE_MARGIN_MS;
+    limit_ms = TL_MIN(limit_ms, CLOSE_LIMIT_MS) - HTTP_CLOSE_GRACE_MS;
+    int err = uv_timer_start(timer, on_close_timer, limit_ms, CLOSE_MARGIN_MS);
     TL_ASSERT(err == 0);
 }
 
@@ -285,7 +286,7 @@ void http_server_close(struct http_server *server, void (*on_closed)(void *conte
     streams_tick_now(server);
     h2o_context_request_shutdown(&server->http1->context);
     http_connections_announce_stop(server);
-    int err = uv_timer_start(&server->close_timer, on_farewell_over, HTTP_FAREWELL_MS, 0);
+    int err = uv_timer_start(&server->close_timer, on_grace_over, HTTP_CLOSE_GRACE_MS, 0);
     TL_ASSERT(err == 0);
 }
 

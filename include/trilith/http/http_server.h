@@ -15,23 +15,25 @@
 
 struct http_server;
 
-#define HTTP_FAREWELL_MS 200u
+#define HTTP_CLOSE_GRACE_MS 200u
 
 struct http_server_options {
-    const char *listen_host;      /* as in listen_sockets_open(); borrowed until open returns */
-    uint16_t listen_port;         /* 0: any free one */
-    const char *address;          /* this node's, for Trilith-Node; borrowed until destroy */
-    const char *version;          /* of the program; static, without quotes */
-    uint64_t request_timeout_ns;  /* --request-timeout, 5 s */
-    uint32_t value_bytes_max;     /* --max-value-size, 1 MiB */
+    const char *listen_host;     /* as in listen_sockets_open(); borrowed until open returns */
+    uint16_t listen_port;        /* 0 for any free port */
+    const char *address;         /* this node's address, for Trilith-Node; borrowed until destroy */
+    const char *version;         /* the program's version; static, without quotes */
+    uint64_t request_timeout_ns; /* --request-timeout, 5 s */
+    uint32_t value_bytes_max;    /* --max-value-size, 1 MiB */
     uint32_t idempotency_records; /* --idempotency-records, 262,144 */
-    uint32_t connections_max;     /* limits connections, to leave descriptors for other uses */
-    size_t held_bytes_max;        /* --client-memory, 256 MiB: for waiting bodies and responses */
-    bool has_fault_injection;     /* --enable-fault-injection: serves /v1/faults and /v1/debug */
-    bool has_string_lists; /* --list-format string: lists and shard ids of /key-value-store */
-    const struct credentials *credentials; /* borrowed until destroy; NULL: the node is open */
-    bool allows_plain_http;                /* --allow-plain-http */
-    const char *const *aliases;            /* the hosts of --alias; borrowed until destroy */
+    uint32_t connections_max; /* the connection limit, which leaves descriptors for other uses */
+    /* --client-memory (256 MiB), the limit for incomplete bodies and unsent responses. */
+    size_t held_bytes_max;
+    bool has_fault_injection; /* --enable-fault-injection, for /v1/faults and /v1/debug */
+    bool has_string_lists; /* --list-format string, for lists and shard ids of /key-value-store */
+    /* Borrowed until destroy; NULL disables authentication. */
+    const struct credentials *credentials;
+    bool allows_plain_http;     /* --allow-plain-http */
+    const char *const *aliases; /* the hosts of --alias; borrowed until destroy */
     uint32_t aliases_count;
     bool accepts_any_host; /* --alias '*' */
 };
@@ -49,18 +51,18 @@ uint16_t http_server_port(const struct http_server *server);
 const char *http_server_listening(const struct http_server *server);
 
 /* Stops accepting connections, responds to the requests that are under way and those that arrive
- * within HTTP_FAREWELL_MS, each with `Connection: close`, closes idle connections, and calls
+ * within HTTP_CLOSE_GRACE_MS, each with `Connection: close`, closes idle connections, and calls
  * on_closed. A connection whose client does not read its response is closed after 3 s; a request
- * that waits for the node gets its response at its deadline at the latest. From on_closed on the
- * server reads no views. Called once, while the node still turns: before or during pump_stop(), not
- * after its on_stopped. */
+ * that waits for the node gets its response at its deadline at the latest. After on_closed the
+ * server reads no views. Call this function once, while the node is still running: before or during
+ * pump_stop(), not after its on_stopped. */
 void http_server_close(struct http_server *server, void (*on_closed)(void *context), void *context);
 /* Frees the server after on_closed, before pump_destroy(), and outside uv_run(), because h2o runs
  * the loop once to close its handles. These handles keep uv_run() from returning by itself: use
  * uv_stop(). Accepts NULL.
  *
- * A program that does not wait for on_closed calls neither this nor pump_destroy(), because a
- * reader of the views still exists; it simply ends. */
+ * A program that does not wait for on_closed calls neither this function nor pump_destroy(),
+ * because a reader of the views still exists; it simply ends. */
 void http_server_destroy(struct http_server *server);
 
 #endif

@@ -1,4 +1,4 @@
-/* admin.h - the requests of operators.
+/* admin.h - the administrative API.
  *
  * Role:       Serves changes of members, shards and leaders, backup and restore, maintenance,
  *             tokens, the log, and fault injection.
@@ -19,11 +19,11 @@
 
 /* Parses an integer from 0 to `max`, which is below 2^53. `json` may be NULL. */
 bool admin_take_number(const struct json_t *json, uint64_t max, uint64_t *out_number);
-/* Accepts a POST without a query. */
+/* Checks that the request is a POST without a query. */
 bool admin_take_post(struct exchange *exchange);
-/* Accepts such a POST with the body {"group": N}. */
+/* Checks that the request is a POST without a query, and parses its body {"group": N}. */
 bool admin_take_group(struct exchange *exchange, raft_group *out_group);
-/* Accepts a request without a body, or with the body {}. */
+/* Checks that the request's body is empty or {}. */
 bool admin_take_empty_body(struct exchange *exchange);
 
 /* ---- members.c: changes for handlers that respond when the change is complete ----
@@ -37,7 +37,7 @@ const struct failure *members_change(struct exchange *exchange, enum node_change
 void members_reshard(struct exchange *exchange, uint32_t shards_count, exchange_on_changed on_done);
 const struct failure *members_assign(struct exchange *exchange, struct bytes address,
                                      uint32_t shard, exchange_on_changed on_done);
-/* Returns, in on_done, why the change has failed, or NULL if the change is complete. */
+/* Returns why the change has failed, or NULL if it is complete. Call it from on_done. */
 const struct failure *members_failure(struct exchange *exchange, enum tl_err err);
 /* The error code if no node responds at the address. */
 #define MEMBERS_NODE_UNREACHABLE "node_unreachable"

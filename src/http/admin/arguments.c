@@ -1,4 +1,4 @@
-/* arguments.c - parses the arguments that several requests of operators have in common. */
+/* arguments.c - parses the arguments that several administrative requests have in common. */
 
 #include "admin.h"
 

@@ -15,12 +15,12 @@
 _Static_assert(FAULT_PAUSE_MS_MAX == 60000, "REFUSAL_FAULT_PAUSE names it");
 _Static_assert(FAULT_SLOW_DISK_MS_MAX == 5000, "REFUSAL_FAULT_SLOW names it");
 
-/* An injection holds the outcome of a fault that a client or a peer has requested. */
+/* The outcome of injecting a fault that a client or a peer has requested. */
 struct injection {
     struct http_server *server;
     enum refusal refusal;
-    char line[LINE_BYTES]; /* is the response unless there is a refusal */
-    bool is_fatal;         /* The caller has to end the process. */
+    char line[LINE_BYTES]; /* the response text, unless `refusal` is set */
+    bool is_fatal;         /* true if the caller must end the process */
 };
 
 __attribute__((format(printf, 2, 3))) static void set_line(struct injection *injection,
@@ -84,8 +84,8 @@ static bool fail_link(struct injection *injection, const json_t *to)
     enum fault_link result = fault_break_link(injection->server->pump, name);
     set_link_line(injection, result, name, "Broke", "already broken");
     if (result == FAULT_LINK_CHANGED) {
-        observer_note_fault(injection->server, CLUSTER_EVENT_WARNING,
-                            "broke the link from %s to %s", own_address(injection), name);
+        observer_record_fault(injection->server, CLUSTER_EVENT_WARNING,
+                              "broke the link from %s to %s", own_address(injection), name);
     }
     return true;
 }
@@ -97,8 +97,8 @@ static bool fix_link(struct injection *injection, const json_t *to)
     enum fault_link result = fault_fix_link(injection->server->pump, name);
     set_link_line(injection, result, name, "Fixed", "not broken");
     if (result == FAULT_LINK_CHANGED) {
-        observer_note_fault(injection->server, CLUSTER_EVENT_INFO,
-                            "restored the link from %s to %s", own_address(injection), name);
+        observer_record_fault(injection->server, CLUSTER_EVENT_INFO,
+                              "restored the link from %s to %s", own_address(injection), name);
     }
     return true;
 }
@@ -113,15 +113,16 @@ static bool take_ms(const json_t *ms, uint32_t ms_max, uint32_t *out_ms)
     return (double)*out_ms >= value;
 }
 
-/* The response is sent before the loop polls again, and so before the pause begins. */
+/* Pauses the event loop. The response is sent before the loop polls again, and thus before the
+ * pause begins. */
 static bool pause_loop(struct injection *injection, const json_t *ms)
 {
     uint32_t pause_ms;
     if (!take_ms(ms, FAULT_PAUSE_MS_MAX, &pause_ms)) return false;
     fault_pause(injection->server->pump, pause_ms);
     set_line(injection, "Pausing for %u ms", (unsigned)pause_ms);
-    observer_note_fault(injection->server, CLUSTER_EVENT_WARNING, "paused %s for %u ms",
-                        own_address(injection), (unsigned)pause_ms);
+    observer_record_fault(injection->server, CLUSTER_EVENT_WARNING, "paused %s for %u ms",
+                          own_address(injection), (unsigned)pause_ms);
     return true;
 }
 
@@ -132,13 +133,13 @@ static bool slow_disk(struct injection *injection, const json_t *ms)
     fault_slow_disk(injection->server->pump, delay_ms);
     if (delay_ms > 0) {
         set_line(injection, "Each log flush takes %u ms longer", (unsigned)delay_ms);
-        observer_note_fault(injection->server, CLUSTER_EVENT_WARNING,
-                            "slowed each log flush of %s by %u ms", own_address(injection),
-                            (unsigned)delay_ms);
+        observer_record_fault(injection->server, CLUSTER_EVENT_WARNING,
+                              "slowed each log flush of %s by %u ms", own_address(injection),
+                              (unsigned)delay_ms);
     } else {
         set_line(injection, "Log flushes take no longer than they need");
-        observer_note_fault(injection->server, CLUSTER_EVENT_INFO, "stopped slowing the disk of %s",
-                            own_address(injection));
+        observer_record_fault(injection->server, CLUSTER_EVENT_INFO,
+                              "stopped slowing the disk of %s", own_address(injection));
     }
     return true;
 }
@@ -148,7 +149,7 @@ static bool full_disk(struct injection *injection, const json_t *on)
     if (!json_is_boolean(on)) return false;
     node_set_disk_full(injection->server->node, json_is_true(on));
     set_line(injection, "The file system counts as %s", json_is_true(on) ? "full" : "it is");
-    observer_note_fault(
+    observer_record_fault(
         injection->server, json_is_true(on) ? CLUSTER_EVENT_WARNING : CLUSTER_EVENT_INFO,
         "%s a full disk on %s", json_is_true(on) ? "began to simulate" : "stopped simulating",
         own_address(injection));
@@ -167,10 +168,11 @@ static bool fail_process(struct injection *injection, const json_t *nothing)
 
 static const struct fault {
     const char *name;
-    const char *argument; /* the body's only field; NULL: the request has no body */
+    const char *argument; /* the name of the body's only field; NULL if there is no body */
     enum refusal refusal; /* the error for an invalid body */
     bool (*inject)(struct injection *injection,
-                   const json_t *argument); /* false: invalid argument */
+                   /* Injects the fault. Returns false if the argument is invalid. */
+                   const json_t *argument);
 } faults[] = {
     {"fail-process", NULL, REFUSAL_BODY, fail_process},
     {"fail-link", "to", REFUSAL_FAULT_NODE, fail_link},
@@ -197,7 +199,7 @@ static const struct fault *find_fault(struct bytes name)
 
 static void inject(struct injection *injection, const struct fault *fault, struct bytes body)
 {
-    inquirer_outdate(injection->server); /* The next overview shows the fault. */
+    inquirer_outdate(injection->server); /* so that the next overview shows the fault */
     if (fault->argument == NULL) {
         if (body.count > 0 || !fault->inject(injection, NULL)) injection->refusal = fault->refusal;
         return;
@@ -224,7 +226,8 @@ static void inject_here(struct exchange *exchange, const struct fault *fault)
 
 /* ---- faults on other members ---- */
 
-/* A reply names a refusal by its position in this list, which therefore only grows at its end. */
+/* A reply identifies a refusal by its index in this list, so new entries must be added at the
+ * end. */
 static const enum refusal passed_refusals[] = {
     REFUSAL_NONE,         REFUSAL_FAULTS_OFF,     REFUSAL_FAULT,      REFUSAL_BODY,
     REFUSAL_FAULT_NODE,   REFUSAL_FAULT_PAUSE,    REFUSAL_FAULT_SLOW, REFUSAL_FAULT_FULL,
@@ -286,9 +289,9 @@ static void on_passed(struct exchange *exchange, const char *address, enum inqui
     } else if (number != 0) {
         respond_refusal(exchange, passed_refusals[number]);
     } else {
-        /* The events of that member end with its process, so this node records the fault. */
+        /* The killed member loses its own events, so this node records the fault. */
         if (find_fault(name_of(exchange, FAULTS_PREFIX))->inject == fail_process) {
-            observer_note_fault(exchange->server, CLUSTER_EVENT_WARNING, "killed %s", address);
+            observer_record_fault(exchange->server, CLUSTER_EVENT_WARNING, "killed %s", address);
         }
         respond_sandbox(exchange);
         respond(exchange, 200, bytes_of(LINE_TYPE), respond_copy(exchange, line));
@@ -341,7 +344,7 @@ void faults_serve(struct exchange *exchange)
 
 /* ---- /v1/debug ---- */
 
-/* Prints the rows of this replica, also without a quorum. */
+/* Responds with the rows of the local replica, even without a quorum. */
 static void print_rows(struct exchange *exchange)
 {
     exchange->options.consistency = NODE_LOCAL;
@@ -355,7 +358,8 @@ static void print_depth(struct exchange *exchange)
     struct node_status node;
     struct node_group_status group;
     node_get_status(server->node, &node);
-    (void)describe_group(server, &node, describe_data_group(&node), &group); /* or all zeros */
+    /* Without a local replica the status is all zeros. */
+    (void)describe_group(server, &node, describe_data_group(&node), &group);
     json_t *root = json_object();
     json_put_u64(root, "depth", group.raft.commit);
     json_put_u64(root, "tentative", group.raft.last - group.raft.commit);

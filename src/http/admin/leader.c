@@ -1,4 +1,4 @@
-/* leader.c - POST /v1/cluster/leader: leadership of a group is handed over. */
+/* leader.c - POST /v1/cluster/leader: transfers the leadership of a group. */
 
 #include "admin.h"
 
@@ -11,7 +11,7 @@ static void put_address(json_t *root, const char *name, const struct exchange *e
     json_put_string(root, name, describe_address(exchange->server, id));
 }
 
-static void response(struct exchange *exchange, const struct node_leader_transfer *transfer)
+static void respond_report(struct exchange *exchange, const struct node_leader_transfer *transfer)
 {
     const struct node_leader_transfer_report *report = &transfer->report;
     if (report->refusal != NULL && !transfer->is_dry_run) {
@@ -34,7 +34,7 @@ static void response(struct exchange *exchange, const struct node_leader_transfe
 static void on_transferred(struct exchange *exchange, enum tl_err err)
 {
     if (err == TL_OK) {
-        response(exchange, exchange->transfer);
+        respond_report(exchange, exchange->transfer);
     } else if (err == TL_ERR_NOT_FOUND) {
         respond_refusal(exchange, REFUSAL_GROUP);
     } else {

@@ -1,4 +1,4 @@
-/* log.c - /v1/log: the replicated log as a chain of blocks, and the check of the chain. */
+/* log.c - /v1/log: shows the replicated log as a chain of blocks, and verifies the chain. */
 
 #include "admin.h"
 
@@ -165,7 +165,7 @@ static void on_verified(struct exchange *exchange, enum tl_err err,
     if (err == TL_ERR_CORRUPT) {
         item_add_number(&text, ",\"broken_at\":", query->fault.index);
         text_add_string(&text, ",\"file\":");
-        (void)item_add_bytes(&text, bytes_of(query->fault.file)); /* a path may not be UTF-8 */
+        (void)item_add_bytes(&text, bytes_of(query->fault.file)); /* base64 if not UTF-8 */
         text_add_string(&text, ",\"reason\":");
         (void)item_add_bytes(&text, bytes_of(query->fault.reason)); /* always UTF-8 */
     }

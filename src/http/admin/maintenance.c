@@ -1,4 +1,5 @@
-/* maintenance.c - the end of an upgrade, and the scrub and rewrite of this node's tables. */
+/* maintenance.c - finishes an upgrade, and starts scrubs and defragmentation of this node's
+ * tables. */
 
 #include "admin.h"
 
@@ -16,7 +17,7 @@ static void respond_formats(struct exchange *exchange, bool is_changed)
 
 static void on_marked(struct exchange *exchange, enum tl_err err, const struct kv_result *result)
 {
-    (void)result; /* a mark always succeeds */
+    (void)result; /* COMMAND_MARK always succeeds */
     if (err == TL_OK) {
         respond_formats(exchange, true);
     } else {
@@ -42,7 +43,8 @@ static void refuse_member(struct exchange *exchange, const struct node_status *s
     respond_failure(exchange, &failure);
 }
 
-/* After the read of group 0, the node knows all members. */
+/* Enables the newest format version if all members support it. It runs after a linearizable read of
+ * group 0, so the node knows all members. */
 static void on_members_read(struct exchange *exchange, enum tl_err err, struct view_reader *reader)
 {
     (void)reader;

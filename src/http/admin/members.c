@@ -14,7 +14,7 @@
 #define AWAIT_NS 60000000000ull
 
 /* Responds with the report of a change, or with 409 if the change was refused. */
-static void response(struct exchange *exchange, const struct node_change *change)
+static void respond_report(struct exchange *exchange, const struct node_change *change)
 {
     const struct node_change_report *report = &change->report;
     if (report->refusal != NULL && !change->is_dry_run) {
@@ -23,7 +23,7 @@ static void response(struct exchange *exchange, const struct node_change *change
         respond_failure(exchange, &failure);
         return;
     }
-    /* A removal that is not awaited is complete at once only if there was nothing to remove. */
+    /* This request does not wait, so a removal can be complete only if there was no such member. */
     if (change->kind == NODE_CHANGE_REMOVE && report->is_complete) {
         respond_refusal(exchange, REFUSAL_NO_MEMBER);
         return;
@@ -43,8 +43,9 @@ static void response(struct exchange *exchange, const struct node_change *change
     json_put_string(root, "refused", report->refusal_code);
     json_put_string(root, "reason", report->refusal);
     bool is_awaited = change->await_until_ns != 0;
-    bool goes_on = is_awaited ? !report->is_complete : report->is_changed && !change->is_dry_run;
-    respond_document(exchange, goes_on ? 202 : 200, root);
+    bool is_in_progress =
+        is_awaited ? !report->is_complete : report->is_changed && !change->is_dry_run;
+    respond_document(exchange, is_in_progress ? 202 : 200, root);
 }
 
 static void on_changed(struct exchange *exchange, enum tl_err err)
@@ -52,7 +53,7 @@ static void on_changed(struct exchange *exchange, enum tl_err err)
     if (err != TL_OK) {
         respond_failure(exchange, failure_of_err(err));
     } else {
-        response(exchange, exchange->change);
+        respond_report(exchange, exchange->change);
     }
 }
 

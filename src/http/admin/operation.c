@@ -1,4 +1,4 @@
-/* operation.c - what an entry of the log does, as JSON: for /v1/log. */
+/* operation.c - describes the operation of a log entry as JSON, for /v1/log. */
 
 #include "admin.h"
 
@@ -7,7 +7,7 @@
 #include "trilith/wire/conf_entry.h"
 #include "trilith/wire/txn.h"
 
-#define VALUE_SHOWN_BYTES 256u /* only the length of longer values is shown */
+#define VALUE_SHOWN_BYTES 256u /* longer values are shown only by their length */
 
 static void add_bytes(struct text *text, const char *name, const char *encoding, struct bytes bytes)
 {
@@ -124,7 +124,7 @@ static void add_txn(struct text *text, struct bytes encoded)
     struct txn *txn = malloc(sizeof *txn);
     TL_ASSERT(txn != NULL);
     enum tl_err err = txn_decode(encoded, txn);
-    TL_ASSERT(err == TL_OK); /* command_decode() has checked it */
+    TL_ASSERT(err == TL_OK); /* command_decode() has validated the transaction */
     text_add_string(text, ",\"if\":[");
     for (uint32_t i = 0; i < txn->conditions_count; i++) {
         if (i > 0) text_add_string(text, ",");
@@ -186,7 +186,8 @@ static void add_genesis(struct text *text, struct bytes payload)
     text_printf(text, "{\"op\":\"genesis\",\"cluster_id\":\"%s\",\"members\":[", id);
     for (uint32_t i = 0; i < genesis.members_count; i++) {
         text_add_string(text, i == 0 ? "\"" : ",\"");
-        text_add_json(text, bytes_of(genesis.members[i].address)); /* visible ASCII */
+        /* Addresses are printable ASCII. */
+        text_add_json(text, bytes_of(genesis.members[i].address));
         text_add_string(text, "\"");
     }
     text_add_string(text, "]}");
@@ -203,7 +204,8 @@ static void add_ids(struct text *text, const char *name, const raft_id *ids, uin
     text_add_string(text, "]");
 }
 
-/* Adds the members by their ids, because removed members have no address any more. */
+/* Adds a Raft configuration. Members are shown by id, because removed members no longer have an
+ * address. */
 static void add_conf(struct text *text, struct bytes payload)
 {
     struct raft_conf conf;

@@ -6,7 +6,7 @@
  *   token   stores one token of the backup (tokens.c)
  *   end     checks that all groups are sealed, and opens the cluster
  *
- * Each step first makes a linearizable read of group 0, after which the node has the present state
+ * Each step first makes a linearizable read of group 0, after which the node has the current state
  * of the restore. Every step may be repeated, on any node.
  */
 
@@ -16,14 +16,14 @@
 
 #include "trilith/wire/tablet.h"
 
-/* A request, parsed. */
+/* A parsed restore request. */
 struct restore_step {
     void (*run)(struct exchange *exchange); /* called when the state of the restore is known */
     struct restore restore;                 /* the row that `begin` or `end` writes */
     raft_group group;
     struct seal seal;
-    bool is_timed;          /* the rows have deadlines or leases */
-    uint32_t written_count; /* data groups whose revision is not that of a new group */
+    bool is_timed;          /* true if the rows have deadlines or leases */
+    uint32_t written_count; /* the number of data groups that have been written to */
 };
 
 static uint32_t data_groups_count(struct exchange *exchange)
@@ -33,7 +33,7 @@ static uint32_t data_groups_count(struct exchange *exchange)
 
 static void on_state_read(struct exchange *exchange, enum tl_err err, struct view_reader *reader)
 {
-    (void)reader; /* the node keeps a decoded copy of the row */
+    (void)reader; /* unused, because the node keeps the restore's state decoded */
     exchange->has_position = false;
     if (err != TL_OK) {
         respond_failure(exchange, failure_of_err(err));
@@ -42,8 +42,8 @@ static void on_state_read(struct exchange *exchange, enum tl_err err, struct vie
     }
 }
 
-/* Accepts a POST, which names a group in its query if has_group is set. Otherwise responds and
- * returns NULL. */
+/* Checks that the request is a POST, and parses the group in its query if has_group is set.
+ * Responds with an error and returns NULL if the request is invalid. */
 static struct restore_step *take_step(struct exchange *exchange, bool has_group)
 {
     struct query_param group = {.name = "group"};
@@ -83,7 +83,7 @@ static bool require_running(struct exchange *exchange)
     return false;
 }
 
-/* ---- the row of group 0 ---- */
+/* ---- the row in group 0 that records the restore ---- */
 
 static void write_row(struct exchange *exchange, enum command_condition condition,
                       exchange_on_written on_written)
@@ -112,7 +112,7 @@ static void on_revision(struct exchange *exchange, enum tl_err err, uint32_t at,
     if (exchange->waiting == EXCHANGE_IDLE) step->run(exchange);
 }
 
-/* Sets written_count, and then calls `run`. */
+/* Counts the data groups that have been written to in written_count, and then calls `run`. */
 static void count_written_groups(struct exchange *exchange, void (*run)(struct exchange *exchange))
 {
     struct fetch fetches[TABLETS_COUNT];
@@ -142,7 +142,7 @@ static void on_begin_written(struct exchange *exchange, enum tl_err err,
     if (err != TL_OK) {
         respond_failure(exchange, failure_of_err(err));
     } else if (result->status == KV_CONDITION_FAILED) {
-        start_step(exchange, run_begin); /* another request, or a copy of this one, came first */
+        start_step(exchange, run_begin); /* a concurrent request wrote the row first */
     } else {
         respond_begun(exchange);
     }

@@ -10,7 +10,8 @@ void snapshots_serve(struct exchange *exchange)
 {
     raft_group group;
     if (!admin_take_group(exchange, &group)) return;
-    if (node_is_restoring(exchange->server->node)) { /* a backup would look complete, but is not */
+    /* A backup of a partly restored cluster would look complete. */
+    if (node_is_restoring(exchange->server->node)) {
         respond_refusal(exchange, REFUSAL_RESTORING);
         return;
     }

@@ -12,14 +12,15 @@
 
 struct token_change {
     char key[sizeof TOKEN_KEY_PREFIX + TOKEN_NAME_BYTES_MAX];
-    const char *name;            /* the end of `key` */
-    char text[TOKEN_TEXT_BYTES]; /* the new token; otherwise "" */
+    const char *name;            /* the token's name, which is the end of `key` */
+    char text[TOKEN_TEXT_BYTES]; /* the secret of a new token; otherwise "" */
     struct bytes value;          /* the row of a token that is created or restored */
-    uint64_t revision;           /* of group 0 after the change */
-    uint64_t deadline_ns;        /* of the wait for the members */
+    uint64_t revision;           /* group 0's revision after the change */
+    uint64_t deadline_ns;        /* when to stop waiting for the members */
 };
 
-/* Responds with an error and returns false if the name is invalid. */
+/* Begins a change of the named token. Responds with an error and returns false if the name is
+ * invalid. */
 static bool begin_change(struct exchange *exchange, struct bytes name)
 {
     if (!token_name_is_valid(name) || text_is(name, TOKEN_ROOT_NAME)) {
@@ -35,7 +36,8 @@ static bool begin_change(struct exchange *exchange, struct bytes name)
     return true;
 }
 
-/* The write is never repeated, because a late copy could undo a later change of the same name. */
+/* Writes or deletes the token's row. The write is never retried, because a late copy could undo a
+ * later change of the same token. */
 static void write_row(struct exchange *exchange, enum command_type type,
                       exchange_on_written on_written)
 {
@@ -88,7 +90,8 @@ static void on_changed(struct exchange *exchange, enum tl_err err, const struct 
     }
 }
 
-/* Returns true after a successful read of group 0. Otherwise responds with an error. */
+/* Refreshes the token cache after a read of group 0 that ended with `err`. Responds with an error
+ * and returns false if either has failed. */
 static bool has_tokens(struct exchange *exchange, enum tl_err err)
 {
     exchange->has_position = false;
@@ -130,7 +133,7 @@ static bool take_flag(const json_t *flag, bool *out_is_set)
     return flag == NULL || json_is_boolean(flag);
 }
 
-/* The token borrows from `root`. */
+/* Parses the JSON of a new token, which borrows from `root`. Returns false if it is invalid. */
 static bool parse_token(const json_t *root, struct token *out_token)
 {
     enum { NAME, READ, WRITE, ADMIN, CERTIFICATE, FIELDS_COUNT };
@@ -150,7 +153,8 @@ static bool parse_token(const json_t *root, struct token *out_token)
            take_flag(fields[CERTIFICATE], &out_token->is_certificate);
 }
 
-/* Concurrent requests may together exceed TOKENS_MAX, which does no harm. */
+/* Stores the token unless there are too many. Concurrent requests may together exceed TOKENS_MAX,
+ * which does no harm. */
 static void on_read_for_create(struct exchange *exchange, enum tl_err err,
                                struct view_reader *reader)
 {
@@ -168,7 +172,7 @@ static void create(struct exchange *exchange, struct token *token)
     struct token_change *change = exchange->token_change;
     if (!token->is_certificate) {
         bool is_generated = secret_generate_token(change->text);
-        TL_ASSERT(is_generated); /* TLS needs the same random numbers */
+        TL_ASSERT(is_generated); /* TLS already depends on the same random source */
         const struct bytes text = bytes_of(change->text);
         sha256(&text, 1, token->digest);
     }
@@ -245,7 +249,8 @@ void token_serve(struct exchange *exchange)
         return;
     }
     if (!exchange_take_query(exchange, NULL, 0)) return;
-    (void)exchange_take_key(exchange, TOKENS_PREFIX); /* after an error the name is empty */
+    /* An error leaves the name empty, which begin_change() refuses. */
+    (void)exchange_take_key(exchange, TOKENS_PREFIX);
     if (begin_change(exchange, exchange->key)) write_row(exchange, COMMAND_DELETE, on_changed);
 }
 
@@ -267,7 +272,8 @@ static void on_restored(struct exchange *exchange, enum tl_err err, const struct
     }
 }
 
-/* A token of the new cluster stays, because the restore itself may be using it. */
+/* Stores a token of the backup. An existing token with the same name is kept, because the restore
+ * itself may be using it. */
 static void on_read_for_restore(struct exchange *exchange, enum tl_err err,
                                 struct view_reader *reader)
 {
@@ -291,7 +297,8 @@ static bool is_restorable(struct bytes value)
     struct token token;
     if (token_decode(value, &token) != TL_OK) return false;
     for (uint32_t i = 0; i < token.grants_count; i++) {
-        if (!utf8_is_valid(token.grants[i].prefix)) return false; /* it could not be listed */
+        /* GET /v1/tokens could not show such a prefix in JSON. */
+        if (!utf8_is_valid(token.grants[i].prefix)) return false;
     }
     return true;
 }

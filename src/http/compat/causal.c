@@ -51,8 +51,8 @@ bool causal_add_value_text(struct text *text, const struct row_view *row)
 
 int causal_respond_outcome(struct exchange *exchange, const struct failure *failure)
 {
-    struct failure answered = *failure;
-    if (answered.status == 504) answered.status = 503;
-    respond_outcome(exchange, &answered);
-    return answered.status;
+    struct failure sent = *failure;
+    if (sent.status == 504) sent.status = 503;
+    respond_outcome(exchange, &sent);
+    return sent.status;
 }

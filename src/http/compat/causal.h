@@ -1,8 +1,8 @@
-/* causal.h - functions for both of the families /key-value-store and /kvs.
+/* causal.h - functions that the APIs /key-value-store and /kvs share.
  *
- * Role:       Their clients send the time of the last response with each request. Every request is
- *             linearizable, which includes causal consistency, so the time has no effect and no
- *             request waits for it.
+ * Role:       Clients of these APIs send the time of the last response with each request. Every
+ *             request is linearizable, which includes causal consistency, so the time has no effect
+ *             and no request waits for it.
  * Thread:     the loop thread.
  */
 
@@ -15,7 +15,8 @@
  * Returns false for any other text. */
 bool causal_parse_time(struct bytes text, uint64_t *out_time_us);
 
-/* Returns the time at which the write was applied; for a repeated request, that of the original. */
+/* Returns the time at which a write was applied. For a retried request, that is the time of the
+ * original write. */
 uint64_t causal_time_of(const struct kv_result *result);
 
 /* Sets the exchange's key, which is borrowed, and parses conditions and the Idempotency-Key from
@@ -29,9 +30,9 @@ bool causal_add_value(struct text *text, const struct row_view *row);
 /* Like causal_add_value(), but adds JSON content as a string too. */
 bool causal_add_value_text(struct text *text, const struct row_view *row);
 
-/* Adds the headers of an error whose body has the family's own form: whether the request may have
+/* Adds the headers of an error whose body has the API's own format: whether the request may have
  * been executed, and when to retry. Returns the status to send. That is 503 instead of 504, because
- * clients of these families know no other status for a request without a quorum. */
+ * clients of these APIs know no other status for a request without a quorum. */
 int causal_respond_outcome(struct exchange *exchange, const struct failure *failure);
 
 #endif

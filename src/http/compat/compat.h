@@ -9,7 +9,8 @@
 
 #include "../admin/admin.h"
 
-/* The limit of /kvs is independent of --max-value-size. In a form each byte may be escaped. */
+/* The value limit of /kvs, which is independent of --max-value-size. The body may be three times as
+ * large, because a form may escape every byte. */
 #define KVS_VALUE_BYTES_MAX (1536u * 1024u)
 #define KVS_BODY_BYTES_MAX (3u * KVS_VALUE_BYTES_MAX + HTTP_BODY_OVERHEAD_BYTES)
 

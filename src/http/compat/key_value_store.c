@@ -1,8 +1,9 @@
-/* key_value_store.c - /key-value-store/{key}: JSON values, with a time that clients carry along.
+/* key_value_store.c - /key-value-store/{key}: JSON values, with a timestamp that clients send back
+ * as causal metadata.
  *
- * Names, texts and the order of the checks are those that existing clients of such stores know.
- * These clients send no query parameters. Any that arrive are ignored: every request is
- * linearizable, so there is nothing better to ask for.
+ * Names, texts and the order of the checks are what existing clients of this API expect. These
+ * clients send no query parameters. Any that arrive are ignored: every request is linearizable, so
+ * there is no stronger consistency to ask for.
  */
 
 #include "compat.h"
@@ -34,7 +35,8 @@ static struct bytes method_name(const struct exchange *exchange)
     return is_name ? method : bytes_of("an unknown method");
 }
 
-/* `begin` is the text before the error: a brace, and possibly a member. */
+/* Responds with an error. `begin` is the JSON before the member "error": a brace, and possibly
+ * another member. */
 static void refuse(struct exchange *exchange, int status, const char *begin, const char *error)
 {
     struct text text = text_make(exchange->pool, ERROR_BYTES);
@@ -161,7 +163,8 @@ static void on_row(struct exchange *exchange, enum tl_err err, const struct row_
         key_value_store_fail(exchange, failure_of_err(TL_ERR_FULL));
         return;
     }
-    exchange_use_turn(exchange, text.count); /* encoding takes as long as sending */
+    /* Charge the encoding, which costs as much as sending. */
+    exchange_use_turn(exchange, text.count);
     if (row->header.revision != 0) respond_etag(exchange, row->header.revision);
     respond_json(exchange, 200, &text);
 }
@@ -221,7 +224,8 @@ static const char *take_key(struct exchange *exchange)
     return count_points(exchange->key) > KEY_POINTS_MAX ? too_long : NULL;
 }
 
-/* Accepts digits, as a string or as a number. An absent field, null and "" mean no metadata. */
+/* Parses causal metadata, which is digits in a string or a number. An absent field, null and ""
+ * mean no metadata. Returns false for anything else. */
 static bool parse_metadata(struct bytes json, uint64_t *out_time_us)
 {
     *out_time_us = 0;
@@ -252,7 +256,7 @@ static void start(struct exchange *exchange, struct bytes value)
     exchange_write(exchange, &command, on_written);
 }
 
-/* The order of the checks is part of the contract. */
+/* Serves a request for a key. Clients rely on the order of the checks. */
 static void serve_key(struct exchange *exchange)
 {
     struct body_field fields[] = {{.name = "value"}, {.name = "causal-metadata"}};
@@ -283,7 +287,8 @@ static void serve_key(struct exchange *exchange)
 
 void key_value_store_serve(struct exchange *exchange)
 {
-    struct bytes key = bytes_skip(exchange->path, strlen(PATH)); /* with the slash before it */
+    /* The key with its leading slash. */
+    struct bytes key = bytes_skip(exchange->path, strlen(PATH));
     bool is_key =
         key.count == 0 || (key.data[0] == '/' && memchr(key.data + 1, '/', key.count - 1) == NULL);
     if (!is_key) {

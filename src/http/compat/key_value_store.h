@@ -1,6 +1,6 @@
-/* key_value_store.h - shared functions of the family /key-value-store.
+/* key_value_store.h - shared functions of the API /key-value-store.
  *
- * Role:       The fields of their JSON bodies, their errors, and the two forms of shard ids.
+ * Role:       Parses JSON bodies, sends errors, and writes shard ids in their two forms.
  * Thread:     the loop thread.
  */
 
@@ -21,12 +21,12 @@ struct body_field {
 bool key_value_store_take_body(struct exchange *exchange, struct body_field *fields,
                                size_t fields_count);
 
-/* Responds with {"error":error,"message":"Error in PUT"}, with the method of the request. `error`
- * needs no escaping. */
+/* Responds with {"error":error,"message":"Error in METHOD"}, where METHOD is the request's method.
+ * `error` must need no JSON escaping. */
 void key_value_store_refuse(struct exchange *exchange, int status, const char *error);
 void key_value_store_refuse_path(struct exchange *exchange);
 void key_value_store_refuse_method(struct exchange *exchange, const char *allow);
-/* Responds in the same form with an error of the node, or one that all families share. */
+/* Responds with a general failure, in the error format of /key-value-store. */
 void key_value_store_fail(struct exchange *exchange, const struct failure *failure);
 
 /* Adds a shard id as a number, or with --list-format string as a string. SHARD_NONE is "None". */

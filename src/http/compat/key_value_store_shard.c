@@ -154,7 +154,7 @@ static bool is_refusal(const struct exchange *exchange, const char *code)
     return refusal != NULL && strcmp(refusal, code) == 0;
 }
 
-/* Responds with an error that both add-member and reshard can end with. */
+/* Responds to a failed add-member or reshard request with an error that the two have in common. */
 static void refuse_change(struct exchange *exchange, enum tl_err err, const struct failure *failure)
 {
     if (err != TL_OK) {
@@ -182,7 +182,8 @@ static void on_member_added(struct exchange *exchange, enum tl_err err)
     }
 }
 
-/* Without shards every member belongs to the only one, so there is nothing to add. */
+/* Serves add-member. Without shards every member already belongs to the only shard, so there is
+ * nothing to add. */
 static void serve_add_member(struct exchange *exchange)
 {
     struct body_field field = {.name = "socket-address"};
@@ -265,7 +266,7 @@ static void serve_reshard(struct exchange *exchange)
 
 static const struct resource {
     const char *name;
-    bool has_id; /* the id of a shard follows the name */
+    bool has_id; /* true if a shard id follows the name */
     enum http_method method;
     void (*serve)(struct exchange *exchange);
 } resources[] = {

@@ -1,7 +1,9 @@
-/* key_value_store_view.c - /key-value-store-view: the nodes that are up, and changes of them.
+/* key_value_store_view.c - /key-value-store-view: lists the nodes that are up, and adds and removes
+ * nodes.
  *
- * A member that is stopped leaves the view by itself, and enters it when it is back. So a node that
- * is added may be a member that is not up: it is waited for like a new one.
+ * A stopped member drops out of the view automatically, and reappears when it restarts. A node that
+ * is added may therefore be an existing member that is down; the request waits for it as for a new
+ * node.
  */
 
 #include "compat.h"

@@ -17,8 +17,8 @@ static void refuse(struct exchange *exchange, const char *text)
     respond(exchange, 400, bytes_of("text/plain"), bytes_of(text));
 }
 
-/* Responds to a 400 or 415 with this family's own 400. Other errors keep the general form, because
- * this family has no texts for them. */
+/* Responds to a failure. A 400 or 415 becomes the 400 response of /keys. Other errors keep the /v1
+ * format, because /keys defines no texts for them. */
 static void refuse_failure(struct exchange *exchange, const struct failure *failure)
 {
     if (failure->status != 400 && failure->status != 415) {
@@ -113,7 +113,7 @@ static void start_write(struct exchange *exchange, enum command_type type, const
     free(json);
 }
 
-/* The order of the checks is part of the contract. */
+/* Serves the JSON body of a POST. Clients rely on the order of the checks. */
 static void serve_body(struct exchange *exchange, const json_t *body)
 {
     const json_t *value = json_object_get(body, "value");

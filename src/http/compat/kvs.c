@@ -1,8 +1,8 @@
-/* kvs.c - /kvs: texts by key, with a time that clients carry along, and the partitions of the keys.
+/* kvs.c - /kvs: text values by key, with a timestamp that clients send back, and partition queries.
  *
- * Requests are made of fields, in the query of the URL or in a form as body, whatever the method
- * and the Content-Type. Fields that a request does not know are ignored. Every value is a text:
- * clients see it in JSON.
+ * A request's fields are in the URL's query or in a form in the body, whatever the method and the
+ * Content-Type. Unknown fields are ignored. Every value must be text, because it is returned in
+ * JSON.
  */
 
 #include "compat.h"
@@ -12,7 +12,7 @@
 
 #define PREFIX "/kvs/"
 #define KEY_CHARACTERS_MAX 250u
-#define PAYLOAD_BYTES_MAX 64u /* digits of a time, and dots */
+#define PAYLOAD_BYTES_MAX 64u /* the longest causal_payload, including its dots */
 #define TYPE_BYTES_MAX 8u     /* limit of the field `type` of view_update */
 #define ERROR_BYTES 128u
 #define RESPONSE_FIXED_BYTES 192u
@@ -21,7 +21,7 @@ static const char bad_form[] = "the form is not valid";
 
 /* ---- errors ---- */
 
-/* Responds with an error in this family's form. `error` needs no escaping. */
+/* Responds with an error in the format of /kvs. `error` must need no JSON escaping. */
 static void refuse(struct exchange *exchange, int status, const char *error)
 {
     struct text text = text_make(exchange->pool, ERROR_BYTES);
@@ -37,7 +37,7 @@ static void refuse_method(struct exchange *exchange, const char *allow)
     refuse(exchange, 405, "method not allowed");
 }
 
-/* Responds with an error of the node, or one that all families share. */
+/* Responds with a general failure, in the error format of /kvs. */
 static void fail(struct exchange *exchange, const struct failure *failure)
 {
     int status = causal_respond_outcome(exchange, failure);
@@ -150,7 +150,8 @@ static void add_partition(struct text *text, uint32_t shard)
     }
 }
 
-/* The payload is never below the request's, although the log time of the key's tablet may be. */
+/* Adds partition_id, causal_payload and timestamp. The payload is never below the one in the
+ * request, although the log time of the key's tablet may be. */
 static void add_position(struct exchange *exchange, struct text *text, uint64_t key_time_us)
 {
     uint64_t time_us = TL_MAX(key_time_us, exchange->seen_time_us);
@@ -223,7 +224,7 @@ struct kvs_value {
 
 /* Checks the bytes decoded so far. Returns an error message, or NULL if they are valid. The last
  * character may be incomplete until the whole value is decoded. */
-static const char *judge_value(struct kvs_value *value)
+static const char *check_value(struct kvs_value *value)
 {
     const struct form_value *form = &value->form;
     if (form->count > KVS_VALUE_BYTES_MAX) return "value too long";
@@ -234,19 +235,20 @@ static const char *judge_value(struct kvs_value *value)
     return rest_count > (is_complete ? 0 : 3) ? "value is not UTF-8" : NULL;
 }
 
-/* A value of megabytes is decoded over several turns of the loop. */
-static void go_on_with_value(struct exchange *exchange)
+/* Decodes the next piece of the value, and starts the write after the last piece. A large value
+ * takes several turns of the loop. */
+static void continue_value(struct exchange *exchange)
 {
     struct kvs_value *value = exchange->kvs_value;
     size_t raw_at = value->form.raw_at;
-    const char *error = form_decode(&value->form, HTTP_PIECE_BYTES) ? judge_value(value) : bad_form;
+    const char *error = form_decode(&value->form, HTTP_PIECE_BYTES) ? check_value(value) : bad_form;
     if (error != NULL) {
         refuse(exchange, 400, error);
         return;
     }
     exchange_use_turn(exchange, value->form.raw_at - raw_at);
     if (value->form.raw_at < value->form.raw.count) {
-        exchange_pause(exchange, go_on_with_value);
+        exchange_pause(exchange, continue_value);
         return;
     }
     struct command command = {
@@ -267,7 +269,7 @@ static void start_put(struct exchange *exchange, struct bytes raw)
     *exchange->kvs_value = (struct kvs_value){
         .form = {.raw = raw, .data = exchange_alloc(exchange, raw.count)},
     };
-    go_on_with_value(exchange);
+    continue_value(exchange);
 }
 
 static void start(struct exchange *exchange, const struct fields *fields)
@@ -377,7 +379,7 @@ static void serve_partition_members(struct exchange *exchange, const struct fiel
     text_add_string(&text, ",\"partition_members\":[");
     for (uint32_t i = 0; i < count; i++) {
         text_add_string(&text, i > 0 ? ",\"" : "\"");
-        text_add_string(&text, members[i]->address); /* visible ASCII without quotes */
+        text_add_string(&text, members[i]->address); /* printable ASCII, so it needs no escaping */
         text_add_string(&text, "\"");
     }
     text_add_string(&text, "]");
@@ -452,7 +454,7 @@ static void serve_view_update(struct exchange *exchange, const struct fields *fi
 
 static const struct partition_request {
     const char *name;
-    bool is_put; /* otherwise a GET */
+    bool is_put; /* true for PUT, false for GET */
     void (*serve)(struct exchange *exchange, const struct fields *fields);
 } partition_requests[] = {
     {"get_partition_id", false, serve_partition_id},

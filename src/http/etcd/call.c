@@ -3,15 +3,16 @@
 #include "call.h"
 
 #define GRPC_TYPE "application/grpc"
-#define RESPONSE_BYTES 512u /* the first capacity of a text */
+#define RESPONSE_BYTES 512u /* the initial capacity of a response */
 
 struct method {
-    const char *grpc_name;    /* after ETCD_GRPC_PREFIX */
-    const char *gateway_name; /* after /v3/ */
+    const char *grpc_name;    /* the path after ETCD_GRPC_PREFIX */
+    const char *gateway_name; /* the path after /v3/ */
     const ProtobufCMessageDescriptor *request_type;
     void (*serve)(struct etcd_call *call);
     bool is_stream;
-    bool is_public; /* clients send the call before they have a token */
+    /* True if the call needs no token, because clients send it before they have one. */
+    bool is_public;
 };
 
 #define METHOD(grpc, gateway, type, handler)                                                 \
@@ -47,7 +48,8 @@ static bool is_grpc_path(struct bytes path)
     return bytes_have_prefix(path, bytes_of(ETCD_GRPC_PREFIX));
 }
 
-/* The path is one of the room's routes, so that of the gateway has a second slash. */
+/* Returns the method for a path, or NULL. The path has matched an etcd route, so a gateway path
+ * begins with a version such as /v3/. */
 static const struct method *find_method(struct bytes path)
 {
     bool is_grpc = is_grpc_path(path);
@@ -92,7 +94,8 @@ const struct http_field *call_conclude(struct exchange *exchange, struct etcd_er
     exchange->server->counters.etcd_calls[error.code]++;
     *out_count = 0;
     if (!etcd_is_grpc(exchange)) return NULL;
-    respond_count_error(exchange, grpc_http_status(error.code)); /* The HTTP status is 200. */
+    /* Count by the gRPC code, because the HTTP status is always 200. */
+    respond_count_error(exchange, grpc_http_status(error.code));
     struct http_field *fields = exchange_alloc(exchange, 2 * sizeof *fields);
     fields[0] = (struct http_field){bytes_of("grpc-status"), bytes_of(codes[error.code])};
     fields[1] = (struct http_field){bytes_of("grpc-message"), bytes_of(error.text)};
@@ -100,7 +103,8 @@ const struct http_field *call_conclude(struct exchange *exchange, struct etcd_er
     return fields;
 }
 
-/* An error of gRPC is a response without a body, whose head has the fields of the trailer. */
+/* Responds with an error. In gRPC that is a response without a body, which carries the trailer
+ * fields in its headers. */
 static void respond_error(struct exchange *exchange, struct etcd_error error)
 {
     uint32_t count;
@@ -134,7 +138,8 @@ void call_fail_with(struct etcd_call *call, enum tl_err err)
     etcd_respond_failure(call->exchange, failure_of_err(err));
 }
 
-/* Returns the number of parts. None of them is empty. */
+/* Splits the text at the splices, and interleaves the pieces with the spliced ranges. Returns the
+ * number of parts, none of which is empty. */
 static uint32_t join(struct bytes text, const struct splices *splices, struct bytes *out_parts)
 {
     uint32_t count = 0;
@@ -165,7 +170,8 @@ void call_respond(struct etcd_call *call, const void *response)
     if (is_grpc) put_u32_be((uint8_t *)text.data + 1, (uint32_t)(bytes - GRPC_PREFIX_BYTES));
     struct bytes *parts = exchange_alloc(exchange, (2 * splices.count + 1) * sizeof *parts);
     uint32_t parts_count = join(text_bytes(&text), &splices, parts);
-    exchange->decoded_bytes += text.capacity; /* the rows have been reserved, and this is little */
+    /* The text is small and needs no reservation; the rows have been reserved already. */
+    exchange->decoded_bytes += text.capacity;
     exchange->trailers =
         call_conclude(exchange, etcd_error_of(exchange, ETCD_OK), &exchange->trailers_count);
     respond_parts(exchange, 200, is_grpc ? GRPC_TYPE : "application/json", parts, parts_count);
@@ -267,14 +273,14 @@ static enum etcd_status take_request(struct etcd_call *call)
     enum etcd_status status;
     call->request = call_decode(call, body, &arena, &status);
     bool is_allowed = exchange_reserve(exchange, arena.bytes);
-    exchange->decoded_bytes += arena.bytes; /* the pool keeps the memory in any case */
+    exchange->decoded_bytes += arena.bytes; /* counted even if refused, because the pool keeps it */
     exchange->protocol->count(exchange);
     if (call->request == NULL) return status;
     return is_allowed ? ETCD_OK : ETCD_OVERLOADED;
 }
 
-/* Only the local replica can serve reads at a revision, so a node without one sends the client
- * on. */
+/* Returns why this node cannot serve the call, or ETCD_OK. Only a local replica can serve reads at
+ * a revision, so a node without one returns an error that makes the client try another node. */
 static enum etcd_status admit(const struct exchange *exchange, const struct method *method)
 {
     struct http_server *server = exchange->server;

@@ -12,9 +12,10 @@
 #include "etcd.h"
 #include "message.h"
 
-#define GRPC_PREFIX_BYTES 5u /* before each message: the flag `compressed`, and the length */
+#define GRPC_PREFIX_BYTES 5u /* the compressed flag and length before each message */
 
-/* These fields of responses are built from elements (message.h). */
+/* The protobuf numbers of the response fields that are built from pre-encoded elements
+ * (message.h). */
 enum {
     FIELD_KVS = 2,
     FIELD_PREV_KV = 2,
@@ -95,51 +96,53 @@ enum etcd_status {
 #undef ETCD_ERROR_ENUM
 };
 
-/* These functions return the error as the exchange's client gets it. */
+/* These functions return the error in the form in which the exchange's client receives it. */
 struct etcd_error etcd_error_of(const struct exchange *exchange, enum etcd_status status);
 struct etcd_error etcd_error_of_failure(const struct exchange *exchange,
                                         const struct failure *failure);
-int grpc_http_status(enum grpc_code code); /* of the gateway */
+int grpc_http_status(enum grpc_code code); /* returns the JSON gateway's status for the code */
 
 /* ---- call.c ---- */
 
 struct etcd_call {
     struct exchange *exchange;
     const ProtobufCMessageDescriptor *request_type;
-    enum encoding encoding; /* gRPC has protobuf, and the gateway has JSON */
-    void *request;          /* NULL for a stream of gRPC */
-    Etcd__Header header;    /* of the response */
-    bool has_written; /* a write may have had an effect, so a later error has no certain outcome */
-    bool is_wrapped;  /* the gateway's response looks like one of a stream */
+    enum encoding encoding; /* protobuf for gRPC, JSON for the gateway */
+    void *request;          /* the decoded request; NULL for a gRPC stream */
+    Etcd__Header header;    /* the header of the response */
+    /* True if a write may have taken effect, so that a later error has an unknown outcome. */
+    bool has_written;
+    bool is_wrapped;  /* true to wrap the gateway's response in {"result":...}, like a stream's */
     struct text rows; /* the encoded elements of the response, see message.h */
     struct reads *reads;
     struct call_stream *stream;
     void (*on_written)(struct etcd_call *call, const struct kv_result *result);
-    void *state; /* belongs to the handler */
+    void *state; /* the handler's own state */
 };
 
-/* Returns a message with default values. */
+/* Allocates a message with default values in the call's pool. */
 void *call_new(const struct etcd_call *call, const ProtobufCMessageDescriptor *type);
 /* Returns the header of the call's response. A revision of 0 is left out. */
 Etcd__Header *call_header(struct etcd_call *call, uint64_t revision);
 /* Returns the revision of this node's replica. */
 uint64_t call_revision(const struct etcd_call *call);
-/* Decodes a request. Returns NULL with *out_status if it is invalid. */
+/* Decodes a request. Returns NULL and sets *out_status if it is invalid. */
 void *call_decode(const struct etcd_call *call, struct bytes source, struct message_arena *arena,
                   enum etcd_status *out_status);
-/* Changes the memory that is counted in *counted_bytes. Returns false if --client-memory does not
- * allow that. */
+/* Changes an amount of memory that is charged to the call from *counted_bytes to `bytes`. Returns
+ * false if --client-memory does not allow the growth. */
 bool call_hold(struct etcd_call *call, size_t *counted_bytes, size_t bytes);
 
-/* Starts a write. on_written is called only with a result whose status is not an error of
- * leases. */
+/* Starts a write. If the write fails, or its lease is missing or belongs to another token, the call
+ * responds with an error and on_written is not called. */
 typedef void (*call_on_written)(struct etcd_call *call, const struct kv_result *result);
 void call_write(struct etcd_call *call, struct command *command, call_on_written on_written);
 
 void call_respond(struct etcd_call *call, const void *response);
 void call_fail(struct etcd_call *call, enum etcd_status status);
 void call_fail_with(struct etcd_call *call, enum tl_err err);
-/* Counts the outcome of a call. With gRPC, returns the fields of the trailer that has it. */
+/* Counts the outcome of a call. For gRPC, returns the trailer fields that report the outcome;
+ * otherwise returns NULL. */
 const struct http_field *call_conclude(struct exchange *exchange, struct etcd_error error,
                                        uint32_t *out_count);
 
@@ -147,9 +150,9 @@ const struct http_field *call_conclude(struct exchange *exchange, struct etcd_er
 
 struct call_stream {
     /* The handler sets these functions. None of them is called after on_stop. */
-    void (*proceed)(struct etcd_call *call); /* after a request, a sent piece or a tick */
-    void (*on_stop)(struct etcd_call *call); /* the handler releases what it holds */
-    /* These fields may be read. */
+    void (*proceed)(struct etcd_call *call); /* called after a request, a sent piece or a tick */
+    void (*on_stop)(struct etcd_call *call); /* the final call, to free the handler's resources */
+    /* The handler may read these fields. */
     bool has_input_ended;
     bool is_stopped;
     /* These fields are private. */
@@ -157,7 +160,7 @@ struct call_stream {
     struct etcd_error end;
 };
 
-/* Begins the response. `stream` is in the pool. */
+/* Begins a streamed response. `stream` must be in the pool. */
 void call_stream_begin(struct etcd_call *call, struct call_stream *stream);
 /* Returns the next request, decoded into the pool. Returns NULL if there is none now, or if the
  * stream is full or stopped. */
@@ -166,52 +169,57 @@ void *call_stream_take(struct etcd_call *call, h2o_mem_pool_t *pool);
 bool call_stream_is_full(const struct etcd_call *call);
 /* Sends a response. If memory is short, the stream is stopped instead. */
 void call_stream_send(struct etcd_call *call, const void *response);
-/* These functions stop the stream, unless it is stopped. It ends after the unsent responses. */
+/* These functions stop the stream, unless it is already stopped. The stream ends after the queued
+ * responses have been sent. */
 void call_stream_end(struct etcd_call *call, enum etcd_status status);
 void call_stream_fail(struct etcd_call *call, const struct failure *failure);
 
 /* ---- keys.c ---- */
 
-/* The keys of a request. The bounds have at most KEY_BYTES_MAX bytes, although those of etcd may be
- * longer. A range without any possible key has start == end. */
+/* The keys of a request. The bounds have at most KEY_BYTES_MAX bytes, although a request may have
+ * longer ones. A range without any possible key has start == end. */
 struct key_range {
     struct bytes start; /* inclusive; not empty */
-    struct bytes end;   /* exclusive; empty: no bound */
+    struct bytes end;   /* exclusive; empty for no upper bound */
     bool is_single;
 };
 
-/* The key is not empty. The range borrows from the arguments and the pool. */
+/* Converts etcd's key and range_end to a range, which borrows from the arguments and the pool. The
+ * key must not be empty. */
 struct key_range key_range_make(h2o_mem_pool_t *pool, ProtobufCBinaryData key,
                                 ProtobufCBinaryData range_end);
-/* Returns whether the caller has the right to the range. Otherwise it responds. */
+/* Returns whether the caller has the right to the range. If not, it also responds with an error. */
 bool call_authorize(struct etcd_call *call, enum right right, struct key_range range);
-/* Fills in the message, which borrows from the key and from the whole, decoded row. */
+/* Fills in a KeyValue message from a complete row and its decoded header. The message borrows from
+ * `key` and `row`. */
 void key_value_init(Etcd__KeyValue *out_message, struct bytes key, struct bytes row,
                     const struct row_header *header);
 
 /* ---- reads.c: the rows of a response ---- */
 
 struct read {
-    const Etcd__RangeRequest *request; /* its key, range_end and serializable are not used */
+    /* The options; key, range_end and serializable are ignored. */
+    const Etcd__RangeRequest *request;
     struct key_range range;
-    uint32_t events_count; /* the read sees this many events after the revision of the reads */
-    /* The rows become this field of the response. A RangeResponse also gets its count and
-     * `more`. */
+    uint32_t events_count; /* how many events after the base revision this read sees */
+    /* The message that receives the rows, and the number of its field. A RangeResponse also gets
+     * `count` and `more`. */
     ProtobufCMessage *response;
     uint32_t field;
 };
 
-/* Prepares up to `count` reads. It may be called again after they are done. */
+/* Prepares for up to `count` reads. May be called again after the reads are done. */
 void reads_begin(struct etcd_call *call, uint32_t count);
 void reads_add(struct etcd_call *call, struct read read);
-/* Adds the read of the rows that a put or delete has replaced. */
+/* Adds a read of the rows that a put or delete has replaced. */
 void reads_add_previous(struct etcd_call *call, struct key_range range, uint32_t events_count,
                         ProtobufCMessage *response);
-/* Executes the reads at this node's revision, after a read index unless they are serializable.
- * on_done gets that revision. It is not called after an error, to which these functions respond. */
+/* Executes the reads at this node's current revision, linearizably unless is_serializable is set.
+ * on_done receives that revision. After an error the call gets an error response, and on_done is
+ * not called. */
 typedef void (*reads_on_done)(struct etcd_call *call, uint64_t revision);
 void reads_run(struct etcd_call *call, bool is_serializable, reads_on_done on_done);
-/* Executes the reads at `revision`, when this node has applied the write with this result. */
+/* Executes the reads at `revision`, once this node has applied the write that returned `result`. */
 void reads_run_after(struct etcd_call *call, const struct kv_result *result, uint64_t revision,
                      reads_on_done on_done);
 /* Returns why this node cannot read at the revision that a request names, or ETCD_OK. */
@@ -223,7 +231,7 @@ enum etcd_status reads_check_revision(const struct etcd_call *call, int64_t revi
 /* These functions return what is wrong with a request, or ETCD_OK. */
 enum etcd_status range_check(const Etcd__RangeRequest *request);
 enum etcd_status put_check(const Etcd__PutRequest *request);
-/* Executes a checked and authorized put as a transaction. */
+/* Executes a put, which has been validated and authorized, as a transaction. */
 void txn_put(struct etcd_call *call);
 
 /* ---- the handlers ---- */

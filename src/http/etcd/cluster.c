@@ -8,7 +8,7 @@
 #define ETCD_CLUSTER_VERSION "3.5.0"
 #define URL_BYTES (ADDRESS_BYTES_MAX + 16u)
 
-/* Returns a list with one text. */
+/* Returns a list with the single URL SCHEME://ADDRESS. */
 static char **make_url(struct etcd_call *call, const char *scheme, const char *address)
 {
     char **list = exchange_alloc(call->exchange, sizeof *list + URL_BYTES);
@@ -60,7 +60,8 @@ void serve_status(struct etcd_call *call)
     call_respond(call, &response);
 }
 
-/* A node refuses writes only while it lacks space, so there is no alarm to list or to clear. */
+/* Serves Alarm. A node refuses writes only while it lacks space, so there is never an alarm to list
+ * or to clear. */
 void serve_alarm(struct etcd_call *call)
 {
     const Etcd__AlarmRequest *request = call->request;
@@ -73,7 +74,7 @@ void serve_alarm(struct etcd_call *call)
     call_respond(call, &response);
 }
 
-/* The user is the name of a token, and the password is its text. */
+/* Serves Authenticate. The user is the name of a token, and the password is the token's secret. */
 void serve_authenticate(struct etcd_call *call)
 {
     struct http_server *server = call->exchange->server;

@@ -2,7 +2,7 @@
 
 #include "call.h"
 
-/* etcd's Go client repeats a write on another endpoint only after this text. */
+/* etcd's Go client retries a write on another endpoint only if the error has this text. */
 #define RETRY_TEXT "there is no connection available"
 
 static bool requires_leader(const struct exchange *exchange)
@@ -13,8 +13,9 @@ static bool requires_leader(const struct exchange *exchange)
     return false;
 }
 
-/* A Go client that requires a leader gives up its watches and leases when it is told that there is
- * none. So it is told only if that is the reason, and not by a node that starts, stops or lags. */
+/* Returns whether this node is running and knows no leader. A Go client that requires a leader
+ * cancels its watches and leases on the error "no leader", so a node that is only starting,
+ * stopping or lagging must not send that error. */
 static bool lacks_leader(const struct http_server *server)
 {
     if (server->state != SERVER_OPEN || server->tokens.state == TOKENS_WAITING) return false;

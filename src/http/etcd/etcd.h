@@ -1,6 +1,6 @@
 /* etcd.h - etcd's API, over gRPC and over its JSON gateway (docs/etcd.md).
  *
- * Role:       Declares what the router needs. call.h declares what the files of this room share.
+ * Role:       Declares what the router needs. call.h declares what the files of this folder share.
  * Thread:     the loop thread.
  */
 
@@ -10,7 +10,7 @@
 #include "../compat/compat.h"
 
 #define ETCD_GRPC_PREFIX "/etcdserverpb."
-/* A request has at most this size in protobuf. Its body may be larger, because of base64. */
+/* The maximum size of a request in protobuf. A JSON body may be larger, because of base64. */
 #define ETCD_REQUEST_BYTES_MAX (1536u * 1024u)
 #define ETCD_BODY_BYTES_MAX (ETCD_REQUEST_BYTES_MAX / 3 * 4 + HTTP_BODY_OVERHEAD_BYTES)
 
@@ -18,9 +18,9 @@ void etcd_serve(struct exchange *exchange);
 void etcd_version_serve(struct exchange *exchange);
 void etcd_health_serve(struct exchange *exchange);
 
-/* Responds with the error of etcd that corresponds to the failure. */
+/* Responds with the etcd error that corresponds to the failure. */
 void etcd_respond_failure(struct exchange *exchange, const struct failure *failure);
-/* Returns whether the request is a call of gRPC. No browser can send such a request. */
+/* Returns whether the request is a gRPC call. No browser can send such a request. */
 bool etcd_is_grpc(const struct exchange *exchange);
 /* These functions return whether the call with this path needs no token, and whether it has a
  * stream of requests. */

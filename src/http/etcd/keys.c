@@ -2,7 +2,7 @@
 
 #include "call.h"
 
-/* Returns the smallest key above `key` that Trilith can store; empty: there is none. */
+/* Returns the smallest key above `key` that Trilith can store, or an empty key if there is none. */
 static struct bytes successor_of(h2o_mem_pool_t *pool, struct bytes key)
 {
     key.count = TL_MIN(key.count, KEY_BYTES_MAX);

@@ -96,13 +96,13 @@ void serve_put(struct etcd_call *call)
     call_write(call, &command, on_put);
 }
 
-/* ---- DeleteRange: one entry after the other, each with a timeout of its own ---- */
+/* ---- DeleteRange: one log entry per step, each with its own timeout ---- */
 
 struct deletion {
     Etcd__DeleteResponse response;
     struct key_range rest;
     bool is_last;
-    uint8_t next[2][KEY_BYTES_MAX]; /* the two bounds of a step take turns */
+    uint8_t next[2][KEY_BYTES_MAX]; /* alternating buffers for a step's start and end keys */
     uint32_t steps_count;
 };
 

@@ -1,13 +1,13 @@
-/* lease.c - the calls of leases. */
+/* lease.c - the calls of etcd's Lease service. */
 
 #include <stdlib.h>
 
 #include "call.h"
 
 #define TTL_S_MIN 2
-#define RENEWALS_MAX 64u  /* of one stream, at the same time */
-#define SLICE_ITEMS 2048u /* a list looks at this many items in one turn */
-#define ROWS_BYTES 512u   /* the first capacity of call->rows */
+#define RENEWALS_MAX 64u  /* the most concurrent renewals of one stream */
+#define SLICE_ITEMS 2048u /* the most items that a listing examines in one turn */
+#define ROWS_BYTES 512u   /* the initial capacity of call->rows */
 
 /* ---- LeaseGrant and LeaseRevoke ---- */
 
@@ -39,8 +39,8 @@ void serve_grant(struct etcd_call *call)
     if (command.ttl_s > LEASE_TTL_S_MAX) {
         call_fail(call, ETCD_TTL_LARGE);
     } else if (lease_id_is_generated(command.lease) && !exchange_is_admin(call->exchange)) {
-        /* The id may be that of an admin's lease that has ended. Its holder would attach keys to
-         * the new lease, and the caller could list and delete them. */
+        /* The id may belong to an admin's lease that has ended. That admin would attach keys to the
+         * new lease, and the caller could list and delete them. */
         call_fail(call, ETCD_LEASE_EXISTS);
     } else {
         call_write(call, &command, on_granted);
@@ -77,8 +77,9 @@ static void on_view_of_revoked(struct exchange *exchange, enum tl_err err,
     }
 }
 
-/* The leader deletes the rest of a large lease's keys in further entries, but a client of etcd
- * expects that all of them are gone. The request's deadline limits the wait. */
+/* Waits until all keys of a revoked lease are deleted. The leader deletes the rest of a large
+ * lease's keys in further entries, but an etcd client expects that all of them are gone. The
+ * request's deadline limits the wait. */
 static void await_last_key(struct exchange *exchange)
 {
     exchange->is_patient = true;
@@ -110,11 +111,11 @@ void serve_revoke(struct etcd_call *call)
 /* ---- LeaseKeepAlive: the renewals run concurrently, and their responses are sent in order ---- */
 
 struct renewal {
-    struct node_write write; /* its context is the call */
+    struct node_write write; /* the write, whose context is the etcd_call */
     h2o_linklist_t link;
     int64_t id;
     bool is_done;
-    int64_t ttl_s; /* 0: the lease does not exist */
+    int64_t ttl_s; /* 0 if the lease does not exist */
     uint64_t revision;
 };
 
@@ -160,7 +161,8 @@ static void send_renewed(struct etcd_call *call)
 
 static void proceed(struct etcd_call *call);
 
-/* A renewal may be repeated, so any error of the node sends the client to another one. */
+/* Handles the result of a renewal. A renewal is safe to retry, so any error of the node tells the
+ * client to try another node. */
 static void on_renewed(struct node_write *write, enum tl_err err, const struct kv_result *result)
 {
     struct renewal *renewal = TL_CONTAINER_OF(write, struct renewal, write);
@@ -264,8 +266,8 @@ static void on_renewed_once(struct exchange *exchange, enum tl_err err,
     }
 }
 
-/* The gateway's one renewal is not a stream, because its error needs a status of HTTP. Patroni
- * takes the status 200 without a TTL for an expired lease. */
+/* Serves the gateway's single renewal. The response is not streamed, because an error needs an HTTP
+ * status: Patroni treats a 200 without a TTL as an expired lease. */
 static void renew_once(struct etcd_call *call)
 {
     const Etcd__LeaseId *request = call->request;
@@ -297,11 +299,11 @@ void serve_keep_alive(struct etcd_call *call)
 struct listing {
     struct etcd_call *call;
     ProtobufCMessage *response;
-    uint64_t id;          /* the lease whose keys are listed; 0: the leases are listed */
-    uint32_t items_count; /* in this slice */
+    uint64_t id;          /* the lease whose keys are listed; 0 to list the leases */
+    uint32_t items_count; /* items examined in this turn */
     bool is_cut;
     bool is_damaged;
-    size_t next_bytes; /* 0: no slice has run */
+    size_t next_bytes; /* the length of `next`; 0 before the first turn has been cut short */
     uint8_t next[ENV_KEY_BYTES_MAX];
 };
 
@@ -369,7 +371,8 @@ static void list(struct etcd_call *call, struct view_reader *reader)
     }
 }
 
-/* Returns whether the keys of the lease are to be listed. Otherwise it responds. */
+/* Fills in the TimeToLive response. Returns true if the lease's keys still have to be listed;
+ * otherwise responds and returns false. */
 static bool describe_lease(struct etcd_call *call, struct view_reader *reader)
 {
     struct exchange *exchange = call->exchange;

@@ -1,4 +1,4 @@
-/* message.c - protobuf, and what the two encodings share.
+/* message.c - encodes and decodes protobuf, and has the code that protobuf and JSON share.
  *
  * In both encodings an element begins with one byte that separates it from the previous one: the
  * field's tag or a comma. message_set_elements() stores the elements without the first such byte as
@@ -7,7 +7,7 @@
 
 #include "message.h"
 
-#define SPLICED_BYTES_MIN 4096u /* a shorter range is copied */
+#define SPLICED_BYTES_MIN 4096u /* shorter ranges are copied instead of spliced */
 #define VARINT_BYTES_MAX 10u
 
 /* ---- decoding ---- */
@@ -58,7 +58,8 @@ struct output {
     struct splices *splices;
 };
 
-/* protobuf-c passes a long range only if it is a field of the message, and so outlives the call. */
+/* Receives output from protobuf-c. A long range is always a field of the message, so it stays valid
+ * and can be spliced without a copy. */
 static void append(ProtobufCBuffer *base, size_t count, const uint8_t *data)
 {
     struct output *output = TL_CONTAINER_OF(base, struct output, base);

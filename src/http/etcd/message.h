@@ -26,7 +26,8 @@ static inline ProtobufCBinaryData field_of_bytes(struct bytes bytes)
 
 /* ---- decoding ---- */
 
-/* protobuf-c recurses without a limit, but it allocates memory at each level. */
+/* Limits on the allocations for one decoded message. They also bound the recursion of protobuf-c,
+ * which has no depth limit but allocates at each level. */
 #define MESSAGE_BLOCKS_MAX 2048u
 #define MESSAGE_BYTES_MAX (4u * 1024u * 1024u)
 
@@ -35,10 +36,11 @@ struct message_arena {
     h2o_mem_pool_t *pool;
     uint32_t blocks_count;
     size_t bytes;
-    bool is_exhausted; /* the message has exceeded one of the limits */
+    bool is_exhausted; /* true if the message has exceeded one of the limits */
 };
 
-/* Returns NULL if the source is malformed or the arena is exhausted. Is safe for any bytes. */
+/* Decodes a message from untrusted bytes. Returns NULL if they are malformed or the arena is
+ * exhausted. */
 ProtobufCMessage *message_decode(const ProtobufCMessageDescriptor *type, enum encoding encoding,
                                  struct bytes source, struct message_arena *arena);
 
@@ -50,16 +52,17 @@ ProtobufCMessage *message_decode(const ProtobufCMessageDescriptor *type, enum en
 
 #define SPLICES_MAX 128u
 
-/* The large ranges that were left out of a text. */
+/* Large byte ranges that belong in an encoded text but were not copied into it. */
 struct splices {
     uint32_t count;
     struct splice {
-        size_t at; /* the position in the text */
+        size_t at; /* the offset in the text at which the bytes belong */
         struct bytes bytes;
     } all[SPLICES_MAX];
 };
 
-/* Appends the message. If `splices` is NULL, the text gets all of its bytes. */
+/* Appends the encoded message. Large ranges are recorded in `splices` instead of being copied,
+ * unless `splices` is NULL. */
 void message_add(struct text *text, enum encoding encoding, const ProtobufCMessage *message,
                  struct splices *splices);
 /* These functions append an element of the field with the given number, which is below 16. */
@@ -67,14 +70,15 @@ void message_add_element(struct text *text, enum encoding encoding, uint32_t num
                          const ProtobufCMessage *element);
 void message_add_bytes_element(struct text *text, enum encoding encoding, uint32_t number,
                                struct bytes element);
-/* Makes the elements, which are borrowed and may be none, the value of a field of the message. This
- * works for one field of each message. */
+/* Sets a field of the message to the pre-encoded elements, which are borrowed and may be empty.
+ * Only one field of a message can be set this way. */
 void message_set_elements(h2o_mem_pool_t *pool, ProtobufCMessage *message, uint32_t number,
                           struct bytes elements);
 
 /* ---- the files of this module use these functions ---- */
 
-void *message_alloc(struct message_arena *arena, size_t bytes); /* NULL: the arena is exhausted */
+/* Allocates from the arena. Returns NULL if the arena is exhausted. */
+void *message_alloc(struct message_arena *arena, size_t bytes);
 ProtobufCMessage *message_decode_json(const ProtobufCMessageDescriptor *type, struct bytes source,
                                       struct message_arena *arena);
 void message_add_json(struct text *text, const ProtobufCMessage *message, struct splices *splices);

@@ -1,7 +1,7 @@
 /* message_json.c - converts between JSON and the structs of protobuf-c.
  *
- * It handles the types of fields that etcd.proto has: 64-bit integers, bool, enums, strings, bytes
- * and messages.
+ * The conversion handles the field types that etcd.proto uses: 64-bit integers, bool, enums,
+ * strings, bytes and messages.
  */
 
 #include <ctype.h>
@@ -9,7 +9,7 @@
 #include "../syntax/json_reader.h"
 #include "message.h"
 
-#define DEPTH_MAX 32u /* of messages; a transaction at its deepest level has less than 10 */
+#define DEPTH_MAX 32u /* the nesting limit of messages; a valid transaction needs fewer than 10 */
 
 static size_t value_bytes(const ProtobufCFieldDescriptor *field)
 {
@@ -142,7 +142,8 @@ static bool take_value(struct decoder *decoder, const ProtobufCFieldDescriptor *
     }
 }
 
-/* The capacity of the array doubles whenever its count reaches a power of two. */
+/* Decodes a repeated field. The array's capacity doubles whenever its count reaches a power of
+ * two. */
 static bool take_array(struct decoder *decoder, const ProtobufCFieldDescriptor *field,
                        ProtobufCMessage *message)
 {
@@ -244,7 +245,8 @@ static void add_value(struct text *text, const ProtobufCFieldDescriptor *field, 
     }
 }
 
-/* Fields with their default value are left out, because clients test for their presence. */
+/* Returns whether the field is encoded. Fields with their default value are left out, because
+ * clients test for their presence. */
 static bool is_present(const ProtobufCMessage *message, const ProtobufCFieldDescriptor *field)
 {
     static const uint8_t zeros[sizeof(uint64_t)];

@@ -5,8 +5,8 @@
  *
  *   wait for the replica -> for each read: scan, then sort if requested -> attach the rows
  *
- * The work is done in slices. If memory is short, the reads free theirs and begin again when enough
- * is available, so that no two calls wait for each other.
+ * The work is done in slices. If memory is short, the reads free their memory and restart when
+ * enough is available, so that no two calls wait for each other.
  */
 
 #include <stdlib.h>
@@ -17,16 +17,18 @@
 
 #define SLICE_NS 1000000u
 #define SLICE_BYTES (1024u * 1024u)
-#define STEPS_PER_LOOK 32u  /* between two readings of the clock */
-#define STEP_COST_BYTES 32u /* a step uses this much of the turn's budget */
+#define STEPS_PER_CLOCK_READ 32u /* steps between two readings of the clock */
+#define STEP_COST_BYTES 32u      /* the cost of a step, charged to the turn's budget */
 #define PAGE_BYTES_MAX (32u * 1024u * 1024u)
-#define PAGE_MEMORY_SHARE 8u /* of --client-memory; a page that can never fit would always fail */
+/* A page uses at most this fraction of --client-memory, because a page that can never fit would
+ * always fail. */
+#define PAGE_MEMORY_SHARE 8u
 #define RESPONSE_BYTES_MAX (128u * 1024u * 1024u)
-#define ROWS_BYTES 512u /* the first capacity of call->rows */
+#define ROWS_BYTES 512u /* the initial capacity of call->rows */
 
 struct read_state {
     struct read read;
-    size_t rows_at; /* in call->rows */
+    size_t rows_at; /* the offset of this read's rows in call->rows */
     size_t rows_end;
 };
 
@@ -37,20 +39,20 @@ struct reads {
     uint32_t count;
     uint32_t done_count;
     reads_on_done on_done;
-    uint64_t revision;   /* 0: the next view decides it */
-    bool follows_write;  /* the revision is that of a write, and cannot be chosen anew */
-    size_t first_at;     /* call->rows had this size before the reads */
+    uint64_t revision;   /* the revision to read at; 0 to use the next view's */
+    bool follows_write;  /* true if a write has fixed the revision, even for a restart */
+    size_t first_at;     /* the size of call->rows before these reads */
     size_t held_bytes;   /* the memory of the undo set and the sorter */
-    size_t wanted_bytes; /* the reads begin again when this much memory is available */
-    /* These fields belong to the present read. */
+    size_t wanted_bytes; /* the free memory that the reads wait for before a restart */
+    /* These fields belong to the current read. */
     enum { READ_NEW, READ_SCANNING, READ_SORTING } stage;
     struct revision_scan scan;
     struct sorter sorter;   /* rows_max is 0 if the rows are not sorted */
-    uint64_t rows_count;    /* in the range */
+    uint64_t rows_count;    /* rows found in the range */
     uint64_t matched_count; /* rows that have passed the filters */
     uint64_t added_count;   /* rows in the response */
-    /* These fields belong to the present slice. */
-    uint64_t limit_ns; /* 0: the clock has not been read yet */
+    /* These fields belong to the current slice, the work of one turn. */
+    uint64_t limit_ns; /* the end of the slice; 0 until the clock is first read */
     uint32_t steps_count;
     size_t slice_bytes;
 };
@@ -64,7 +66,7 @@ static bool is_time_up(void *context)
 {
     struct reads *reads = context;
     if (reads->slice_bytes >= SLICE_BYTES) return true;
-    if (++reads->steps_count % STEPS_PER_LOOK != 0) return false;
+    if (++reads->steps_count % STEPS_PER_CLOCK_READ != 0) return false;
     uint64_t now_ns = http_now_ns();
     if (reads->limit_ns == 0) reads->limit_ns = now_ns + SLICE_NS;
     if (now_ns >= reads->limit_ns) reads->slice_bytes = SLICE_BYTES;
@@ -88,7 +90,7 @@ static bool is_within(uint64_t revision, int64_t min, int64_t max)
     return (int64_t)revision >= min && (max == 0 || (int64_t)revision <= max);
 }
 
-/* Returns whether a read in the order of the keys needs no more rows. */
+/* Returns whether a read in key order needs no more rows. */
 static bool is_page_full(const struct reads *reads)
 {
     const struct read_state *state = present(reads);
@@ -132,7 +134,7 @@ static bool on_row(void *context, struct bytes key, struct bytes row)
     return true;
 }
 
-/* Returns whether all sorted rows have been added. */
+/* Adds sorted rows to the response until the slice ends. Returns whether all have been added. */
 static bool add_sorted_rows(struct reads *reads)
 {
     for (Etcd__KeyValue *row; sorter_step(&reads->sorter, &row);) {
@@ -212,7 +214,7 @@ static void end_read(struct reads *reads)
     reads->done_count++;
 }
 
-/* Does a part of the present read. Sets *out_is_cut if the slice is over. */
+/* Continues the current read. Sets *out_is_cut if the slice has ended before the read. */
 static enum etcd_status continue_read(struct reads *reads, struct view_reader *reader,
                                       bool *out_is_cut)
 {
@@ -283,13 +285,14 @@ static void handle_error(struct reads *reads, enum etcd_status status)
     if (is_outdated || may_fit) {
         exchange_sleep(call->exchange, restart);
     } else if (status == ETCD_COMPACTED && present(reads)->read.request->revision <= 0) {
-        call_fail(call, ETCD_NOT_EXECUTED); /* the client has not named a revision */
+        call_fail(call, ETCD_NOT_EXECUTED); /* not ETCD_COMPACTED, as no revision was named */
     } else {
         call_fail(call, status);
     }
 }
 
-/* The steps of a DeleteRange add their rows to the same response. */
+/* Attaches the encoded rows to their responses. The first read also gets the rows of earlier steps,
+ * because the steps of a DeleteRange share one response. */
 static void attach_rows(struct reads *reads)
 {
     struct etcd_call *call = reads->call;
@@ -370,7 +373,7 @@ void reads_add_previous(struct etcd_call *call, struct key_range range, uint32_t
                                   .field = is_put ? FIELD_PREV_KV : FIELD_PREV_KVS});
 }
 
-/* Waits until this node has applied the entry with the given time. */
+/* Runs the reads once this node has applied the entry with the given time. */
 static void view_after(struct exchange *exchange, uint64_t time_us)
 {
     bool is_applied = node_applied_time_us(exchange->server->node, NODE_DATA_GROUP) >= time_us;
@@ -399,7 +402,8 @@ void reads_run_after(struct etcd_call *call, const struct kv_result *result, uin
     call->reads->follows_write = true;
     call->reads->on_done = on_done;
     if (call->reads->count > 0) {
-        call->exchange->is_patient = true; /* an error would leave the outcome unknown */
+        /* Wait for a quorum, because an error would leave the outcome of the write unknown. */
+        call->exchange->is_patient = true;
         view_after(call->exchange, result->time_us);
     } else {
         on_done(call, revision);

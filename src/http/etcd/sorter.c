@@ -1,4 +1,4 @@
-/* sorter.c - a heapsort whose root is the last row of the order. */
+/* sorter.c - an incremental heapsort. The root of the heap is the last row in sort order. */
 
 #include "sorter.h"
 

@@ -1,14 +1,14 @@
 /* stream.c - the streams of Watch and LeaseKeepAlive.
  *
- * Encoded responses wait in exchange->kept until the last piece has been sent. A stream of the
+ * Encoded responses wait in exchange->kept until the last piece has been sent. A stream of the JSON
  * gateway has one request, which is the body.
  */
 
 #include "call.h"
 
 #define QUEUE_FULL_BYTES (256u * 1024u)
-#define TEXT_BYTES 1000u /* the first capacity of a response; it fits into a chunk of a pool */
-#define REQUEST_COST_BYTES 512u /* a request uses this much of the turn's budget */
+#define TEXT_BYTES 1000u /* a response's initial capacity; fits in one chunk of an h2o pool */
+#define REQUEST_COST_BYTES 512u /* the cost of a request, charged to the turn's budget */
 
 /* ---- sending ---- */
 
@@ -28,7 +28,8 @@ static void send_end(struct etcd_call *call)
     stream_send(exchange, text_bytes(&text), true);
 }
 
-/* The gateway sends each response as a piece of its own, because some clients parse each chunk. */
+/* Sends queued responses. The gateway sends each response as a separate piece, because some clients
+ * parse each HTTP chunk on its own. */
 static void flush(struct etcd_call *call)
 {
     struct exchange *exchange = call->exchange;
@@ -63,7 +64,8 @@ static bool enqueue(struct exchange *exchange, struct bytes response)
     return true;
 }
 
-/* The text has a pool of its own, because that of the exchange lives as long as the stream. */
+/* The text uses a temporary pool, because the exchange's pool is not freed until the stream
+ * ends. */
 void call_stream_send(struct etcd_call *call, const void *response)
 {
     static const uint8_t prefix[GRPC_PREFIX_BYTES];

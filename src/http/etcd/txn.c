@@ -1,9 +1,9 @@
-/* txn.c - the call Txn.
+/* txn.c - etcd's Txn call.
  *
  *   check -> authorize -> check the revisions of gets -> write -> read the gets and previous rows
  *
- * The command has the comparisons and the writes. Its result names the branches and counts the
- * events of each write, so that each get can be read as of its place in the transaction.
+ * The command contains the comparisons and the writes. Its result names the branches taken and
+ * counts the events of each write, so that each get can be read as of its place in the transaction.
  */
 
 #include "call.h"
@@ -21,7 +21,7 @@ static struct branch branch_of(const Etcd__TxnRequest *request, enum txn_branch 
                              : (struct branch){request->failure, request->n_failure};
 }
 
-/* The operation is not a transaction. */
+/* Returns the keys of an operation, which must not be a nested transaction. */
 static struct key_range range_of(const struct etcd_call *call, const Etcd__RequestOp *op)
 {
     h2o_mem_pool_t *pool = call->exchange->pool;
@@ -48,21 +48,21 @@ static bool is_get(const Etcd__RequestOp *op)
 
 /* ---- checking ---- */
 
-/* What the branches of all levels have. */
+/* A summary of the operations in all branches, including nested ones. */
 struct survey {
     bool has_writes;
-    int64_t revision_min; /* of the gets that name a revision; 0: there is no such get */
+    int64_t revision_min; /* the lowest revision that a get names; 0 if none does */
     int64_t revision_max;
 };
 
-/* The state of the call. */
+/* The state of a Txn call. */
 struct transaction {
     const Etcd__TxnRequest *request;
     struct survey survey;
     Etcd__TxnResponse *response;
-    Etcd__Header before; /* for the operations that precede the first event */
+    Etcd__Header before; /* the header for operations that precede the first event */
     Etcd__Header after;
-    bool is_put; /* the client has sent a Put, and gets only the response of that operation */
+    bool is_put; /* true if the client has sent a Put, and gets only that operation's response */
 };
 
 static enum etcd_status check_comparison(const Etcd__Compare *compare)
@@ -94,8 +94,8 @@ static enum etcd_status check_op(const Etcd__RequestOp *op, struct survey *surve
     return range_check(op->request_range);
 }
 
-/* As in etcd, the longest list of a transaction reduces the limit of those that are nested in
- * it. */
+/* Returns what is wrong with a transaction, or ETCD_OK. As in etcd, the length of its longest list
+ * is subtracted from the limit for nested transactions. */
 static enum etcd_status check_txn(const Etcd__TxnRequest *request, uint32_t depth, size_t count_max,
                                   struct survey *survey)
 {
@@ -144,7 +144,7 @@ static bool authorize(struct etcd_call *call, const Etcd__TxnRequest *request)
 
 /* ---- the command ---- */
 
-/* An operand of another kind than the target counts as 0 or as empty. */
+/* Converts a comparison. An operand whose kind differs from the target counts as 0 or as empty. */
 static struct txn_condition condition_of(const Etcd__Compare *compare)
 {
     static const struct {
@@ -174,8 +174,8 @@ static struct txn_condition condition_of(const Etcd__Compare *compare)
     return condition;
 }
 
-/* A key that is too long to be stored is absent. So its comparison is replaced by one that has the
- * same result for any key. */
+/* Replaces a condition on a key that is too long to be stored. Such a key is always absent, so the
+ * replacement is a condition with the same, constant result. */
 static struct txn_condition without_long_key(struct txn_condition condition)
 {
     if (condition.key.count <= KEY_BYTES_MAX) return condition;
@@ -257,8 +257,8 @@ struct builder {
     struct etcd_call *call;
     struct transaction *transaction;
     struct reader results;
-    uint32_t events_count; /* of the operations so far */
-    bool is_malformed;     /* the results do not fit the request */
+    uint32_t events_count; /* events of the operations so far */
+    bool is_malformed;     /* true if the results do not match the request */
 };
 
 static struct txn_result take_result(struct builder *builder)
@@ -339,7 +339,7 @@ static Etcd__TxnResponse *build(struct builder *builder, const Etcd__TxnRequest 
     return response;
 }
 
-/* `revision` is the one before the transaction. */
+/* Responds after the transaction's reads. `revision` is the revision before the transaction. */
 static void on_read(struct etcd_call *call, uint64_t revision)
 {
     struct transaction *transaction = call->state;
@@ -393,7 +393,8 @@ static void start_write(struct etcd_call *call)
     buf_release(encoded);
 }
 
-/* It is not known yet which branch will be executed, so the gets of all branches are checked. */
+/* Checks the revisions that gets name, and starts the write. The gets of all branches are checked,
+ * because it is not known yet which branch will be executed. */
 static void on_revision(struct etcd_call *call, uint64_t revision)
 {
     const struct survey *survey = &((const struct transaction *)call->state)->survey;

@@ -1,8 +1,8 @@
-/* watch.c - the call Watch: a stream that carries many watches of the node.
+/* watch.c - etcd's Watch call, a stream that carries many watches.
  *
- * Requests are handled in order. A create waits for a read index, and later requests wait for the
- * create. A client resumes after the last revision that it was told, so no message may have a
- * revision above an event that is still to come, or below one that has been sent.
+ * Requests are handled in order. A create request waits for a linearizable read, and later requests
+ * wait behind it. A client resumes after the last revision that it was told, so no message may have
+ * a revision above an event that is still to come, or below one that has been sent.
  */
 
 #include <search.h>
@@ -12,8 +12,8 @@
 
 #define NO_WATCH (-1)        /* the id in a response that concerns no single watch */
 #define NOTIFY_NS 900000000u /* a little less than the time between two ticks of a stream */
-/* A create waits this long for a leader, as an open watch does. A Go client gives up all watches of
- * a stream that ends for lack of a leader, so an election must not end it. */
+/* A create request waits this long for a leader, as an open watch does. A Go client cancels all
+ * watches of a stream that ends for lack of a leader, so an election must not end it. */
 #define LEADER_WAIT_NS 3000000000ull
 #define TREE_NODE_BYTES 160u /* the memory of a watch in the tree of ids and in the node */
 
@@ -24,10 +24,10 @@ struct etcd_watch {
     struct watches *watches;
     struct node_watch node_watch;
     int64_t start; /* the first revision that the client wants */
-    uint64_t told; /* the revision of the last message */
+    uint64_t told; /* the revision of the last message sent to the client */
     bool has_id;
     bool wants_progress;
-    bool skips[2]; /* by Etcd__Filter */
+    bool skips[2]; /* the event types to skip, indexed by Etcd__Filter */
     h2o_linklist_t link;
     h2o_linklist_t blocked;
     uint8_t bounds[];
@@ -36,14 +36,14 @@ struct etcd_watch {
 struct watches {
     struct call_stream stream;
     struct etcd_call *call;
-    void *by_id; /* a tree of tsearch() */
+    void *by_id; /* the watches, in a tsearch() tree by id */
     h2o_linklist_t all;
     h2o_linklist_t blocked; /* watches that wait until the stream is no longer full */
     size_t held_bytes;
     int64_t next_id;
-    struct etcd_watch *created; /* waits for `read`; NULL: none does */
+    struct etcd_watch *created; /* the new watch that waits for `read`, or NULL */
     struct node_read read;
-    uint64_t progress_revision; /* a progress_request waits for this revision; 0: none waits */
+    uint64_t progress_revision; /* the revision that a progress_request waits for, or 0 */
     uint64_t notify_ns;
 };
 
@@ -106,7 +106,8 @@ static Etcd__WatchResponse make_response(struct watches *watches, int64_t id, ui
     return response;
 }
 
-/* The gateway has only one watch, and its clients notice only the end of the stream. */
+/* Sends a watch's cancellation. A gateway stream also ends, because it has only one watch and its
+ * clients notice only the end of the stream. */
 static void send_canceled(struct watches *watches, Etcd__WatchResponse *response)
 {
     response->canceled = true;
@@ -267,8 +268,9 @@ static void maybe_notify(struct watches *watches)
     }
 }
 
-/* A watch that starts beyond the next revision would lose its start, because the client moves all
- * watches of the stream to the revision of the response. */
+/* Responds to a pending progress_request once all watches have caught up. The client moves all
+ * watches to the response's revision, so the response also waits until it cannot move a watch to
+ * before its start. */
 static void maybe_respond_progress(struct watches *watches)
 {
     if (watches->progress_revision == 0 || call_stream_is_full(watches->call)) return;
@@ -339,7 +341,7 @@ static void on_read_ready(struct node_read *read, enum tl_err err)
     if (!watches->stream.is_stopped) proceed(watches->call);
 }
 
-/* Returns NULL if memory is short. */
+/* Allocates a watch for a create request. Returns NULL if memory is short. */
 static struct etcd_watch *create_watch(struct watches *watches, const Etcd__WatchCreate *request,
                                        struct key_range range)
 {
@@ -376,7 +378,7 @@ static struct etcd_watch *create_watch(struct watches *watches, const Etcd__Watc
 }
 
 /* Returns why the watch is refused, or NULL. */
-static const char *judge_create(const struct watches *watches, const Etcd__WatchCreate *request,
+static const char *check_create(const struct watches *watches, const Etcd__WatchCreate *request,
                                 struct bytes key, struct key_range range)
 {
     struct exchange *exchange = watches->call->exchange;
@@ -397,7 +399,7 @@ static void begin_create(struct watches *watches, const Etcd__WatchCreate *reque
     struct http_server *server = watches->call->exchange->server;
     struct bytes key = request->key.len > 0 ? bytes_of_field(request->key) : bytes_make("", 1);
     struct key_range range = key_range_make(pool, field_of_bytes(key), request->range_end);
-    const char *reason = judge_create(watches, request, key, range);
+    const char *reason = check_create(watches, request, key, range);
     if (reason != NULL) {
         refuse_create(watches, reason);
         return;
@@ -409,7 +411,7 @@ static void begin_create(struct watches *watches, const Etcd__WatchCreate *reque
         .on_ready = on_read_ready,
     };
     watches->created = create_watch(watches, request, range);
-    bool is_ready; /* a linearizable read never is */
+    bool is_ready; /* unused, because a linearizable read is never ready at once */
     if (watches->created == NULL || node_read(server->node, &watches->read, &is_ready) != TL_OK) {
         call_stream_end(watches->call, ETCD_NOT_EXECUTED);
     }
@@ -427,7 +429,7 @@ static void cancel(struct watches *watches, int64_t id)
     send_canceled(watches, &response);
 }
 
-/* Returns false if no request can be handled now. */
+/* Handles the next request of the stream. Returns false if no request can be handled now. */
 static bool handle_next(struct watches *watches, h2o_mem_pool_t *pool)
 {
     const Etcd__WatchRequest *request =

@@ -63,7 +63,8 @@ static enum refusal identify_bearer(struct http_server *server, struct bytes aut
     return *out_token != NULL ? REFUSAL_NONE : REFUSAL_UNKNOWN_TOKEN;
 }
 
-/* A certificate stands only for a token that was created for one. */
+/* Finds the token named by the client certificate. Only a token that was created as a certificate
+ * token matches. */
 static enum refusal identify_certificate(struct http_server *server, struct tls *tls,
                                          struct stored_token **out_token)
 {
@@ -109,7 +110,8 @@ void respond_denial(struct exchange *exchange, enum refusal refusal)
 
 /* ---- rights ---- */
 
-/* Returns the rights of the caller. A caller without a token has come to an open node. */
+/* Returns the caller's rights. An anonymous caller is admitted only when authentication is
+ * disabled, and has the rights of root. */
 static const struct token *rights_of(const struct exchange *exchange)
 {
     TL_ASSERT(exchange->is_admitted);
@@ -185,8 +187,9 @@ struct hash128 exchange_hash_idempotency_key(const struct exchange *exchange, st
 
 /* ---- the audit log ---- */
 
-/* Copies the beginning of a client's text, without characters that could forge a log line. The
- * copy ends where a token begins, which a user may have sent in place of its name. */
+/* Copies the beginning of a client's text, without characters that could forge a log line. The copy
+ * is cut off after the prefix of a secret token, because a user may have sent a token instead of
+ * its name. */
 static void copy_for_log(struct bytes text, char out_text[AUDIT_PATH_BYTES])
 {
     size_t count = TL_MIN(text.count, AUDIT_PATH_BYTES - 1);

@@ -124,7 +124,7 @@ bool exchange_accepts(const struct exchange *exchange, const char *media_type)
     return false;
 }
 
-/* Browsers name the type when they open a page. Other clients accept any type. */
+/* Browsers list text/html in Accept when they open a page. Other clients accept any type. */
 bool exchange_is_from_browser(const struct exchange *exchange)
 {
     return exchange_accepts(exchange, "text/html");
@@ -142,8 +142,8 @@ size_t exchange_held_bytes(const struct exchange *exchange)
 
 bool exchange_reserve_growth(const struct exchange *exchange, size_t old_bytes, size_t bytes)
 {
-    /* A connection of HTTP/2 may have thousands of streams, and one write may add to all of them.
-     * So their memory is never too small to be refused. */
+    /* An HTTP/2 connection may have thousands of streams, and one write may add output to all of
+     * them. Their memory is therefore checked against the limit even if it is small. */
     bool is_one_of_many = exchange->stream != NULL && exchange->protocol->peek != NULL;
     if ((bytes <= HTTP_SMALL_BYTES && !is_one_of_many) || bytes <= old_bytes) return true;
     enum http_family family = exchange->family;
@@ -221,8 +221,8 @@ static void on_awaiting_timer(uv_timer_t *timer)
     (void)timer; /* exchanges_resume() follows in the same iteration of the loop */
 }
 
-/* Resumes the exchanges whose wait is over, as far as the turn's limit allows. They are in the
- * order of their deadlines. */
+/* Resumes exchanges that no longer need to wait for the cluster, as far as the turn's budget
+ * allows. The list is sorted by deadline. */
 static void resume_awaiting(struct http_server *server)
 {
     while (!h2o_linklist_is_empty(&server->awaiting)) {
@@ -304,8 +304,8 @@ void exchange_pause(struct exchange *exchange, exchange_on_resume on_resume)
     check(exchange);
 }
 
-/* Continues exchanges of a list until `turn_bytes_max` of the turn are used. One that pauses again
- * waits at the end of its list. */
+/* Resumes the exchanges of a list until the turn has used `turn_bytes_max`. An exchange that pauses
+ * again goes to the end of its list. */
 static void resume(struct http_server *server, h2o_linklist_t *paused, size_t turn_bytes_max)
 {
     const h2o_linklist_t *newest = paused->prev;
@@ -320,8 +320,8 @@ static void resume(struct http_server *server, h2o_linklist_t *paused, size_t tu
 }
 
 /* Continues paused exchanges until the turn's limit is reached, so that any number of them does not
- * delay other work of the loop. Those that have used few bytes come first, so that a small response
- * does not wait for many large ones; half of the turn is reserved for the large ones. */
+ * delay other work of the loop. Exchanges that have used few bytes come first, so that a small
+ * response does not wait for many large ones; half of the turn is reserved for the large ones. */
 bool exchanges_resume(struct http_server *server)
 {
     server->turn_bytes = 0;

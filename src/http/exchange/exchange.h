@@ -35,14 +35,14 @@
 /* Status documents and metrics may exceed held_bytes_max by this much, so that operators can see
  * a node whose memory for clients is used up. */
 #define HTTP_MONITORING_BYTES (4u * 1024u * 1024u)
-/* The budget of one turn of the loop: the bytes of responses that it creates or writes to sockets.
- * They take a few tenths of a millisecond. */
+/* The number of response bytes that one turn of the event loop may create or write to sockets. This
+ * much work takes a few tenths of a millisecond. */
 #define HTTP_TURN_BYTES (128u * 1024u)
-/* A pipelined request uses this much of the budget in addition to its body. Otherwise one client
- * could have hundreds of requests served in a turn while other clients wait. */
+/* The cost of a pipelined request, charged to HTTP_TURN_BYTES in addition to its body. Without this
+ * charge one client could have hundreds of requests served in a turn while others wait. */
 #define HTTP_AHEAD_BYTES 2048u
-#define HTTP_PIECE_BYTES (64u * 1024u)    /* large responses are sent in pieces of this size */
-#define HTTP_STREAMED_BYTES (64u * 1024u) /* a message in a streamed body has at most this size */
+#define HTTP_PIECE_BYTES (64u * 1024u)    /* the size of the pieces of a large response */
+#define HTTP_STREAMED_BYTES (64u * 1024u) /* the maximum size of a message in a streamed body */
 /* A body may exceed the largest value by this much. A value may have JSON escapes, and a client
  * with a slightly too large value should get a response instead of a closed connection. */
 #define HTTP_BODY_OVERHEAD_BYTES (64u * 1024u)
@@ -94,11 +94,11 @@ enum handshake_result {
 };
 
 struct http_counters {
-    uint64_t requests[FAMILIES_COUNT][METHODS_COUNT][STATUSES_COUNT]; /* that got a response */
-    uint64_t etcd_calls[GRPC_CODES_COUNT]; /* that have ended, by their code */
+    uint64_t requests[FAMILIES_COUNT][METHODS_COUNT][STATUSES_COUNT]; /* responses sent */
+    uint64_t etcd_calls[GRPC_CODES_COUNT]; /* finished calls, by gRPC status code */
     uint64_t connections_accepted_count;
     uint64_t accept_failures_count;
-    uint64_t connections_refused_count; /* connections over connections_max */
+    uint64_t connections_refused_count; /* connections refused because of connections_max */
     uint64_t aborted_count;             /* connections closed to free memory, or for bad input */
     uint64_t unreadable_count;          /* requests that the HTTP/1 parser has refused */
     uint64_t bodies_too_large_count;    /* bodies that the HTTP/1 parser has cut off */
@@ -106,15 +106,15 @@ struct http_counters {
     uint64_t abandoned_count;           /* requests whose client disconnected before the response */
     uint64_t scan_rows_count;           /* rows in responses */
     uint64_t scan_pages_cut_count;      /* pages that ended early because their time was up */
-    uint64_t scan_slices_count;         /* turns of counts that were not the last one */
-    uint64_t denials[REFUSALS_COUNT];   /* see respond_denial() */
+    uint64_t scan_slices_count;       /* times that a count of keys was paused until a later turn */
+    uint64_t denials[REFUSALS_COUNT]; /* requests refused by respond_denial(), by reason */
     uint64_t handshakes[HANDSHAKE_RESULTS_COUNT];
     uint64_t bad_records_count; /* TLS connections that failed after their handshake */
     uint64_t anonymous_count;   /* requests that need a token, and were admitted without one */
     uint64_t plain_count;       /* requests that need a token, and were admitted without TLS */
 };
 
-/* These requests for keys have ended since the last sample (status/recorder.c). */
+/* Statistics of the key requests that have ended since the last sample (overview/recorder.c). */
 struct http_traffic {
     uint64_t reads_count;
     uint64_t writes_count;
@@ -122,17 +122,17 @@ struct http_traffic {
     struct histogram latency_us;
 };
 
-/* A token with its name. The cache and the exchanges of its caller hold references. */
+/* A named access token. The token cache and the requests that use the token hold references. */
 struct stored_token {
     uint32_t refs_count;
     char name[TOKEN_NAME_BYTES_MAX + 1];
-    struct token token; /* borrows from `value` */
+    struct token token; /* decoded from `value`, into which it points */
     size_t value_bytes;
     uint8_t value[];
 };
 
 struct token_slot {
-    uint64_t tag; /* the beginning of the token's digest */
+    uint64_t tag; /* the first 8 bytes of the token's digest */
     struct stored_token *stored;
 };
 
@@ -141,16 +141,16 @@ struct token_slot {
 
 struct token_cache {
     enum {
-        TOKENS_WAITING,     /* only root is accepted */
-        TOKENS_UNCONFIRMED, /* the wait is over, but the tokens may be out of date */
-        TOKENS_CONFIRMED    /* a linearizable read has succeeded since the start */
+        TOKENS_WAITING,     /* only the root token is accepted */
+        TOKENS_UNCONFIRMED, /* no read of group 0 succeeded in time; tokens may be stale */
+        TOKENS_CONFIRMED    /* a linearizable read of group 0 has succeeded */
     } state;
     struct stored_token *root;
-    uint64_t revision; /* of group 0 when the slots were loaded; 0: they were not */
+    uint64_t revision; /* group 0's revision when the slots were loaded; 0 if not loaded */
     uint32_t count;
     uint32_t capacity;
-    struct token_slot *slots; /* in the order of the names */
-    uint64_t give_up_ns;      /* the end of TOKENS_WAITING; 0: the node has no cluster yet */
+    struct token_slot *slots;  /* sorted by token name */
+    uint64_t wait_deadline_ns; /* the end of TOKENS_WAITING; 0 until the node has a cluster */
     bool is_reading;
     struct node_read read;
 };
@@ -160,8 +160,8 @@ struct token_cache {
 #define AUDIT_INTERVAL_NS UINT64_C(10000000000)
 
 struct audit_limit {
-    uint64_t end_ns;         /* of the interval */
-    uint64_t refusals_count; /* in the interval, logged or not; 0: no interval has begun */
+    uint64_t end_ns;         /* the end of the current interval */
+    uint64_t refusals_count; /* refusals in the interval, logged or not; 0 if none has begun */
 };
 
 struct http_server {
@@ -175,41 +175,45 @@ struct http_server {
     struct http2 *http2; /* owned; protocol/http2.h */
     uint16_t port;
     char listening[LISTEN_TEXT_BYTES]; /* the bound addresses, for the log */
-    size_t body_bytes_max;             /* the limit of all families except /kvs */
+    size_t body_bytes_max;             /* the maximum request body, for all APIs except /kvs */
     uint64_t opened_ns;
 
     uint32_t listeners_count; /* listeners that are open */
     uv_tcp_t listeners[LISTEN_SOCKETS_MAX];
-    uv_timer_t close_timer; /* runs after http_server_close(), and ends the remaining connections */
+    /* The timer that closes the connections that remain after http_server_close(). */
+    uv_timer_t close_timer;
     uint32_t connections_count;
-    size_t held_bytes; /* memory for clients: bodies that arrive and responses that wait */
+    size_t held_bytes; /* memory held by incomplete request bodies and unsent responses */
     uint32_t exchanges_waiting_count;
     struct view_reader *readers[NODE_GROUPS_MAX]; /* by group; created by the first read */
-    bool has_mode; /* the node has a cluster, and the next two fields are valid */
+    /* True once the node has a cluster; is_sharded and cluster_number are then valid. */
+    bool has_mode;
     bool is_sharded;
     uint64_t cluster_number;  /* the first 8 bytes of the cluster's id */
-    uint64_t written_time_us; /* the latest entry time of a write of a client to NODE_DATA_GROUP */
-    uv_prepare_t turn_watch;  /* runs before each poll, and continues paused exchanges */
-    uv_idle_t busy;           /* while it is active, the loop does not sleep */
-    size_t turn_bytes;        /* the part of HTTP_TURN_BYTES that this turn has used */
-    h2o_linklist_t paused_small; /* paused exchanges that go first, see exchange_pause() */
+    uint64_t written_time_us; /* the latest log time of a client's write to NODE_DATA_GROUP */
+    uv_prepare_t turn_watch;  /* the callback before each poll that resumes paused exchanges */
+    uv_idle_t busy;    /* an idle handle that keeps the loop from sleeping while it is active */
+    size_t turn_bytes; /* the part of HTTP_TURN_BYTES that this turn has used */
+    h2o_linklist_t paused_small; /* paused exchanges with priority; see exchange_pause() */
     h2o_linklist_t paused_large; /* the other paused exchanges */
     h2o_linklist_t awaiting;     /* exchanges that wait for the cluster to form, oldest first */
-    uv_timer_t awaiting_timer;   /* wakes the loop at the deadline of the oldest of these */
-    h2o_linklist_t sleeping;     /* see exchange_sleep() */
-    uv_timer_t sleep_timer;      /* wakes these exchanges, and token_cache_confirm() */
-    h2o_linklist_t streams;      /* in the order of their next ticks */
-    uv_timer_t stream_timer;     /* wakes the loop for the first of these */
+    uv_timer_t awaiting_timer;   /* the timer for the oldest deadline in `awaiting` */
+    h2o_linklist_t sleeping;     /* exchanges that are in exchange_sleep() */
+    uv_timer_t sleep_timer;      /* the timer for `sleeping` and token_cache_confirm() */
+    h2o_linklist_t streams;      /* streamed responses, sorted by the time of their next tick */
+    uv_timer_t stream_timer;     /* the timer for the first tick in `streams` */
     struct token_cache tokens;
     struct audit_limit audit;
     uint32_t closing_count; /* the timers and watchers that libuv has not closed yet */
     struct http_counters counters;
     struct http_traffic traffic;
-    struct recorder *recorder; /* owned, like the next two; overview/overview.h */
+    /* The state of the cluster overview (overview/overview.h); all three are owned. */
+    struct recorder *recorder;
     struct observer *observer;
     struct inquirer *inquirer;
     uv_timer_t sample_timer;
-    uv_timer_t fail_timer; /* ends the process after the reply to a peer's fail-process */
+    /* The timer that ends the process after the reply to a peer's fail-process request. */
+    uv_timer_t fail_timer;
     enum { SERVER_OPEN, SERVER_CLOSING, SERVER_CLOSED } state;
     void (*on_closed)(void *context);
     void *on_closed_context;
@@ -230,24 +234,25 @@ struct http_request {
     struct bytes target;
     struct bytes host; /* HOST[:PORT] */
     struct bytes body;
-    struct tls *tls;                 /* NULL: the connection is plain */
-    const struct http_field *fields; /* the names are in lower case */
+    struct tls *tls;                 /* NULL if the connection does not use TLS */
+    const struct http_field *fields; /* the headers, with names in lower case */
     size_t fields_count;
 };
 
 struct http_protocol {
     /* Sends the status and exchange->response_fields. With a content_length of SIZE_MAX the
      * response has no Content-Length, and has a body only if exchange->stream is set. The protocol
-     * then calls stream_on_client_gone() when that applies. */
+     * then calls stream_on_client_gone() if the client disconnects during the stream. */
     void (*begin)(struct exchange *exchange, int status, size_t content_length);
     /* Sends a piece of the body. Unless the piece is the last one, the protocol calls
-     * respond_on_sent() in a later turn. The piece stays valid until then, and may be empty or have
-     * megabytes. exchange->trailers follow the last piece. */
+     * respond_on_sent() in a later turn. The piece stays valid until then, and may be empty or
+     * megabytes long. exchange->trailers follow the last piece. */
     void (*send)(struct exchange *exchange, struct bytes piece, bool is_last);
     /* Updates server->held_bytes after exchange_held_bytes() has changed. */
     void (*count)(struct exchange *exchange);
     /* Returns whether a block of the exchange may grow from old_bytes to `bytes` without
-     * server->held_bytes exceeding bytes_max. The protocol may disconnect slow clients for that. */
+     * server->held_bytes exceeding bytes_max. The protocol may disconnect slow clients to free
+     * memory. */
     bool (*reserve)(const struct exchange *exchange, size_t old_bytes, size_t bytes,
                     size_t bytes_max);
     /* Returns whether the client has already sent its next request. */
@@ -256,8 +261,9 @@ struct http_protocol {
      * are NULL in a protocol that has neither such requests nor trailers.
      *
      * peek() returns the bytes that have arrived and are not consumed, which are borrowed until the
-     * handler returns or consumes. *out_has_ended: no more will arrive. The protocol buffers at
-     * least HTTP_STREAMED_BYTES, and calls stream_on_input() when the result has changed. */
+     * handler returns or consumes. *out_has_ended is set if no more will arrive. The protocol
+     * buffers at least HTTP_STREAMED_BYTES, and calls stream_on_input() when the result has
+     * changed. */
     struct bytes (*peek)(const struct exchange *exchange, bool *out_has_ended);
     void (*consume)(struct exchange *exchange, size_t count);
 };
@@ -278,7 +284,7 @@ struct request_options {
     bool has_content_type;
 };
 
-#define GROUP_NONE 0u /* group 0 has no keys of clients */
+#define GROUP_NONE 0u /* stands for no group, because group 0 stores no client keys */
 
 /* A row as a reader sees it. The bytes are borrowed until on_row returns. */
 struct row_view {
@@ -286,17 +292,18 @@ struct row_view {
     struct bytes content_type;
     struct bytes value;
 };
-/* err is TL_OK with a row, TL_ERR_NOT_FOUND, or an error of node_read(). */
+/* Receives the result of exchange_read(). err is TL_OK with a row, TL_ERR_NOT_FOUND, or an error of
+ * node_read(). */
 typedef void (*exchange_on_row)(struct exchange *exchange, enum tl_err err,
                                 const struct row_view *row);
-/* The reader has a view of the exchange's group with the requested consistency, which is pinned
- * until on_view returns. The reader is NULL unless err is TL_OK. */
+/* Receives a reader with a view of the exchange's group at the requested consistency. The view is
+ * pinned until the callback returns. The reader is NULL unless err is TL_OK. */
 typedef void (*exchange_on_view)(struct exchange *exchange, enum tl_err err,
                                  struct view_reader *reader);
-/* result is NULL unless err is TL_OK. */
+/* Receives the result of a write. `result` is NULL unless err is TL_OK. */
 typedef void (*exchange_on_written)(struct exchange *exchange, enum tl_err err,
                                     const struct kv_result *result);
-/* Is called when the fetch at `at` has ended. After the last fetch exchange->waiting is
+/* Receives the result of the fetch with the index `at`. After the last fetch exchange->waiting is
  * EXCHANGE_IDLE. An error ends all fetches, and is passed only once. result is borrowed, and is
  * valid only if fetch_has_result(err). */
 typedef void (*exchange_on_fetched)(struct exchange *exchange, enum tl_err err, uint32_t at,
@@ -307,7 +314,7 @@ typedef void (*exchange_on_changed)(struct exchange *exchange, enum tl_err err);
 typedef void (*exchange_on_log)(struct exchange *exchange, enum tl_err err,
                                 const struct node_log_query *query);
 
-/* The chunk is borrowed until on_chunk returns. */
+/* Receives a chunk of a snapshot, which is borrowed until the callback returns. */
 typedef void (*exchange_on_chunk)(struct exchange *exchange, enum tl_err err, struct bytes chunk);
 
 /* The concurrent fetches of an exchange. */
@@ -320,11 +327,13 @@ struct fetching {
 
 /* The state of a response that is sent piece by piece, for an unlimited time. */
 struct stream {
-    /* The handler sets these functions. The first two are called only if the stream is not busy. */
-    exchange_on_resume on_sent;  /* the last piece has been sent */
-    exchange_on_resume on_tick;  /* about a second has passed since the last piece or tick */
-    exchange_on_resume on_stop;  /* the handler releases what it holds; no call follows */
-    exchange_on_resume on_input; /* more of a streamed body has arrived, or its end; may be NULL */
+    /* Callbacks that the handler sets. on_sent and on_tick are called only while the stream is not
+     * busy. */
+    exchange_on_resume on_sent; /* called when the previous piece has been sent */
+    exchange_on_resume on_tick; /* called about a second after the last piece or tick */
+    exchange_on_resume on_stop; /* the final call, in which the handler frees its resources */
+    /* Called when more of a streamed request body, or its end, has arrived; may be NULL. */
+    exchange_on_resume on_input;
     /* These fields are private. */
     struct exchange *exchange;
     struct buf *piece; /* owned; the piece that is being sent */
@@ -347,7 +356,8 @@ enum exchange_waiting {
     EXCHANGE_PAUSED
 };
 
-/* Pointers without a note on ownership point into the pool. */
+/* One request and its response. Unless a field's comment names an owner, pointers point into
+ * `pool`. */
 struct exchange {
     uint32_t magic;
     enum http_family family;
@@ -361,47 +371,49 @@ struct exchange {
     struct bytes path;     /* a part of request.target, not decoded */
     struct bytes query;    /* a part of request.target, not decoded */
     struct bytes key;      /* decoded */
-    raft_group group;      /* the group of the key; GROUP_NONE: no group, or several */
-    bool is_of_tablet;     /* see exchange_note_tablet() */
+    raft_group group;      /* the key's group; GROUP_NONE for none or several */
+    bool is_of_tablet;     /* true after exchange_set_tablet() in a sharded cluster */
     struct request_options options;
 
     /* The caller, and the checks of access that the request has passed. */
-    struct stored_token *caller; /* a reference; NULL: the request has no valid token */
-    bool is_admitted;            /* the caller has a token, or the node is open */
-    bool is_authorized;          /* the caller has all rights that the request needs */
-    bool is_audited;             /* the outcome is still to be logged */
-    const char *audited_name;    /* the token or member that the request changes; NULL: none */
+    struct stored_token *caller; /* a counted reference; NULL without a valid token */
+    bool is_admitted;            /* true if the caller has a token, or authentication is disabled */
+    bool is_authorized;          /* true if the caller has all rights that the request needs */
+    bool is_audited;             /* true until the outcome is written to the audit log */
+    const char *audited_name;    /* the token or member that the request changes, or NULL */
 
     /* A handler sets these fields before it parses the options or starts an operation. */
-    bool ignores_content_headers; /* Content-Type and Content-Encoding have no effect */
-    bool is_patient;              /* the request waits for a quorum until its deadline */
-    /* Set for /key-value-store and /kvs: with --tentative-writes, the local replica serves the
+    bool ignores_content_headers; /* true if Content-Type and Content-Encoding are ignored */
+    bool is_patient;              /* true if the request waits for a quorum until its deadline */
+    /* True for /key-value-store and /kvs. With --tentative-writes, the local replica serves such a
      * request when there is no quorum. */
     bool is_causal;
-    /* The router sets this function for a family whose errors all have another form. */
+    /* A replacement for the JSON error response, or NULL. The router sets it for an API that has
+     * its own error format. */
     void (*respond_failure)(struct exchange *exchange, const struct failure *failure);
-    uint64_t seen_time_us; /* the time in the client's causal metadata; 0: none */
+    uint64_t seen_time_us; /* the time in the client's causal metadata, or 0 */
 
     /* The response. */
     bool has_responded;
-    bool is_position_hidden;            /* the response has no Trilith- headers and no timing */
-    bool is_head_minimal;               /* the response has only the fields that gRPC needs */
+    bool is_position_hidden;            /* true to omit the Trilith- headers and Server-Timing */
+    bool is_head_minimal;               /* true to send only the headers that gRPC needs */
     struct http_field *response_fields; /* the names are spelled as in the documentation */
     uint32_t response_fields_count;
-    const struct http_field *trailers; /* only if the protocol has peek() */
+    const struct http_field *trailers; /* used only if the protocol has peek(), that is, HTTP/2 */
     uint32_t trailers_count;
-    struct stream *stream;            /* NULL: the body is known at the beginning */
+    struct stream *stream;            /* NULL unless the response is streamed */
     struct bytes unsent;              /* the rest of the body; in the pool or static */
-    const struct bytes *unsent_parts; /* these parts follow `unsent` */
+    const struct bytes *unsent_parts; /* the parts of the body that follow `unsent` */
     uint32_t unsent_parts_count;
-    bool has_position; /* revision and causal_token_us belong to a result, not to the present state
-                        */
+    /* True if a result has set revision and causal_token_us; otherwise the response reports the
+     * group's current state. */
+    bool has_position;
     uint64_t revision;
     uint64_t causal_token_us;
     raft_index applied;     /* the applied index of the last view */
-    bool is_tentative;      /* the value that was written or read is only on this node */
-    bool is_without_quorum; /* the read was served without a quorum */
-    uint64_t retry_after_s; /* the value of Retry-After if it is known; 0: the default */
+    bool is_tentative;      /* true if the value written or read exists only on this node */
+    bool is_without_quorum; /* true if the read was served without a quorum */
+    uint64_t retry_after_s; /* the value of Retry-After; 0 for the default */
 
     /* The operation that the exchange waits for, and the state of its handler. */
     enum exchange_waiting waiting;
@@ -418,13 +430,14 @@ struct exchange {
     struct token_change *token_change;
     struct inquiring *inquiring;
     uint64_t begun_ns;
-    uint64_t deadline_ns;   /* shared by all operations; 0: none was started */
+    uint64_t deadline_ns;   /* the deadline of all operations; 0 before the first starts */
     uint64_t fetched_count; /* the keys in the tablets that have been counted so far */
     exchange_on_resume
-        on_resume;         /* set while the exchange is paused, sleeps or awaits the cluster */
-    h2o_linklist_t paused; /* linked in these states */
-    struct buf *kept;      /* owned; see exchange_keep() */
-    size_t used_bytes;     /* the budget that the exchange has used, in all turns */
+        on_resume; /* the continuation while the exchange is paused, sleeps or awaits the cluster */
+    /* The link in the server's list for paused, sleeping or awaiting exchanges. */
+    h2o_linklist_t paused;
+    struct buf *kept;  /* owned; see exchange_keep() */
+    size_t used_bytes; /* the bytes charged to HTTP_TURN_BYTES, over all turns */
     union {
         struct node_write write;
         struct node_read read;
@@ -438,7 +451,7 @@ struct exchange {
     exchange_on_written on_written;
     exchange_on_view on_view;
     exchange_on_row on_row;
-    exchange_on_changed on_changed; /* for a change of the members or a transfer */
+    exchange_on_changed on_changed; /* the callback of a membership change or leader transfer */
     exchange_on_log on_log;
     exchange_on_chunk on_chunk;
     exchange_on_fetched on_fetched;
@@ -447,8 +460,8 @@ struct exchange {
 
 /* ---- shared.c: what the exchanges of a server share ---- */
 
-uint64_t http_now_ns(void);   /* reads the node's clock */
-uint64_t http_clock_ms(void); /* reads the wall clock */
+uint64_t http_now_ns(void);   /* returns the node's monotonic clock */
+uint64_t http_clock_ms(void); /* returns the wall clock */
 /* Returns whether the requests of a family read or write keys. */
 bool http_family_uses_keys(enum http_family family);
 /* Returns a reader of the group, or NULL if this node has no replica of the group. */
@@ -465,52 +478,57 @@ void http_server_stay_awake(struct http_server *server);
 /* ---- token_cache.c: this node's copy of the stored tokens ---- */
 
 void token_cache_init(struct http_server *server);
-/* Continues the read that confirms the tokens. Returns whether the function has to be called again
- * after a while. */
+/* Continues the linearizable read of group 0 that confirms that the cached tokens are current.
+ * Returns true if the function must be called again later. */
 bool token_cache_confirm(struct http_server *server);
-/* Cancels that read. The server is no longer open. */
+/* Cancels the read that token_cache_confirm() has started. Call it once the server is closing. */
 void token_cache_cancel(struct http_server *server);
 void token_cache_deinit(struct token_cache *cache);
-/* Brings the cache up to the applied state. Returns false if group 0 cannot be read. */
+/* Reloads the cache if group 0 has applied changes. Returns false if group 0 cannot be read. */
 bool token_cache_refresh(struct http_server *server);
-/* The result is borrowed until the next refresh. NULL: there is no such token. */
+/* These functions find a token by its secret text or by its name, and return NULL if there is none.
+ * The result is borrowed until the next token_cache_refresh(). */
 struct stored_token *token_cache_find_text(const struct token_cache *cache, struct bytes text);
 struct stored_token *token_cache_find_name(const struct token_cache *cache, struct bytes name);
 void stored_token_release(struct stored_token *stored); /* accepts NULL */
 
 /* ---- access.c: callers and their rights ---- */
 
-/* What a request says about its caller. */
+/* The credentials that a request presents. */
 struct claim {
-    struct tls *tls; /* NULL: the connection is plain */
+    struct tls *tls; /* NULL if the connection does not use TLS */
     uint32_t authorizations_count;
     struct bytes authorization; /* the value of one Authorization header, or of gRPC's `token` */
 };
 
-bool request_is_grpc(const struct http_request *request); /* by its Content-Type */
+bool request_is_grpc(const struct http_request *request); /* checks Content-Type */
 struct claim claim_of(const struct http_request *request);
 
 /* Returns whether the node admits requests without a token. */
 bool http_is_open(const struct http_server *server);
-/* Returns why the caller is not admitted, or REFUSAL_NONE. Then *out_token is borrowed until the
- * next call, and is NULL for a caller without a token on an open node. */
+/* Authenticates a caller. Returns the reason for refusing the caller, or REFUSAL_NONE. On success
+ * *out_token is borrowed until the next call, and is NULL for an anonymous caller on a node without
+ * authentication. */
 enum refusal access_identify(struct http_server *server, const struct claim *claim,
                              struct stored_token **out_token);
-/* Counts a refusal of access, and responds in the form of /v1 with nothing about the node. */
+/* Counts a denial of access, and sends a /v1 error response that reveals nothing about the node. */
 void respond_denial(struct exchange *exchange, enum refusal refusal);
-/* Returns whether the admitted caller has the right admin, as one without a token has. */
+/* Returns whether the authenticated caller has the admin right. An anonymous caller that was
+ * admitted has all rights. */
 bool exchange_is_admin(const struct exchange *exchange);
 /* These functions return whether the caller has the rights. Otherwise they respond with 403. The
  * operations of the node assert that the request was authorized. */
-bool exchange_authorize_key(struct exchange *exchange, enum right right); /* for exchange->key */
+bool exchange_authorize_key(struct exchange *exchange, enum right right); /* checks exchange->key */
 bool exchange_authorize_range(struct exchange *exchange, enum right right,
                               const struct scan_range *range);
-bool exchange_authorize_leases(struct exchange *exchange); /* the state machine checks the owner */
+/* Checks only that the caller may use leases; the state machine checks who owns a lease. */
+bool exchange_authorize_leases(struct exchange *exchange);
 bool exchange_authorize_txn(struct exchange *exchange, const struct txn *txn);
-/* Identifies the caller of a lasting request again. Returns why it may no longer read the range, or
- * use leases if `range` is NULL. Otherwise returns REFUSAL_NONE. */
+/* Authenticates the caller of a long-lived request again. Returns why the caller may no longer read
+ * the range (or use leases, if `range` is NULL), or REFUSAL_NONE. */
 enum refusal exchange_check_again(struct exchange *exchange, const struct scan_range *range);
-struct bytes exchange_caller_name(const struct exchange *exchange); /* empty without a token */
+/* Returns the name of the caller's token, which is empty for an anonymous caller. */
+struct bytes exchange_caller_name(const struct exchange *exchange);
 /* Returns the hash of an Idempotency-Key, which is different for each token. */
 struct hash128 exchange_hash_idempotency_key(const struct exchange *exchange, struct bytes key);
 /* Logs the request if is_audited is set. The status is 0 if the client has disconnected. */
@@ -542,9 +560,10 @@ size_t exchange_held_bytes(const struct exchange *exchange);
 /* Returns whether --client-memory allows the exchange this much more memory. If it does not, the
  * caller responds with TL_ERR_FULL. */
 bool exchange_reserve(const struct exchange *exchange, size_t bytes);
-/* Like exchange_reserve(), for a block that is counted with old_bytes and grows to `bytes`. */
+/* Returns whether --client-memory allows a block that is counted with old_bytes to grow to
+ * `bytes`. */
 bool exchange_reserve_growth(const struct exchange *exchange, size_t old_bytes, size_t bytes);
-/* Like exchange_reserve(), and counts the bytes as decoded copies of the body. */
+/* Reserves memory as exchange_reserve() does, and counts it as decoded copies of the body. */
 bool exchange_reserve_decoded(struct exchange *exchange, size_t bytes);
 /* Takes a reference to the buffer, which may be NULL, and keeps it until the response begins or the
  * next buffer is kept. The caller has reserved the buffer's memory. */
@@ -568,7 +587,7 @@ void exchanges_wake_later(struct http_server *server);
  * exchanges are left for the next turn. */
 bool exchanges_resume(struct http_server *server);
 
-/* The files of this room use these functions to start and end operations of the node. The first
+/* The files of this folder use these functions to start and end operations of the node. The first
  * call of exchange_deadline() starts the request's timeout. */
 uint64_t exchange_deadline(struct exchange *exchange);
 void exchange_wait_begin(struct exchange *exchange, enum exchange_waiting waiting);
@@ -583,14 +602,14 @@ void respond_number(struct exchange *exchange, const char *name, uint64_t value)
 void respond_etag(struct exchange *exchange, uint64_t revision);
 /* Adds the headers of every response to a write. result is NULL if the write has failed. */
 void respond_write_headers(struct exchange *exchange, const struct kv_result *result);
-/* Adds the headers of an error for a family with error bodies of its own: Trilith-Outcome, and
- * Retry-After if the client should try again. */
+/* Adds Trilith-Outcome, and Retry-After if the client should retry. This is for APIs that have
+ * their own error bodies. */
 void respond_outcome(struct exchange *exchange, const struct failure *failure);
-/* Adds the header Allow to a 405 of such a family. */
+/* Adds the Allow header to a 405 response of an API that has its own error bodies. */
 void respond_allow(struct exchange *exchange, const char *methods);
-/* Makes a browser sandbox a response that contains bytes of a client. Otherwise a stored script
- * could act with the rights of the dashboard, which has the same origin. Pages of other origins
- * cannot embed the response either. */
+/* Makes a browser sandbox a response that contains bytes supplied by a client. Otherwise a stored
+ * script could act with the rights of the dashboard, which has the same origin. Pages of other
+ * origins cannot embed the response either. */
 void respond_sandbox(struct exchange *exchange);
 
 /* Returns a text for a response that may be large. The text reserves memory before it grows beyond
@@ -615,10 +634,11 @@ void respond_built(struct exchange *exchange, int status, const char *content_ty
 void respond_json(struct exchange *exchange, int status, const struct text *text);
 void respond_text(struct exchange *exchange, int status, const char *body);
 void respond_empty(struct exchange *exchange, int status);
-/* The protocol calls this function when it can take the next piece of the body. */
+/* The protocol calls this function when it can accept the next piece of the body. */
 void respond_on_sent(struct exchange *exchange);
 
-/* Adds the JSON of an error. `more` is empty, or has further members beginning with a comma. */
+/* Adds the JSON of an error. `more` is empty, or contains further members and begins with a
+ * comma. */
 void failure_add(struct text *text, const struct failure *failure, struct bytes more);
 /* Responds with the JSON of an error, and with Retry-After if the client should try again. */
 void respond_failure(struct exchange *exchange, const struct failure *failure);
@@ -627,7 +647,7 @@ void respond_failure_with(struct exchange *exchange, const struct failure *failu
                           const char *name, uint64_t value);
 void respond_refusal(struct exchange *exchange, enum refusal refusal);
 void respond_method(struct exchange *exchange, const char *allow);
-/* Responds with 412 and the present revision, which is 0 if the key is absent. */
+/* Responds with 412 and the current revision, which is 0 if the key is absent. */
 void respond_condition_failed(struct exchange *exchange, uint64_t revision);
 /* Responds that the transaction has failed because of one operation. */
 void respond_operation_failed(struct exchange *exchange, const struct failure *failure,
@@ -638,17 +658,18 @@ void respond_operation_failed(struct exchange *exchange, const struct failure *f
 /* Begins a response with the status 200. `stream` is in the pool. The first piece follows at once.
  */
 void stream_begin(struct exchange *exchange, struct stream *stream, const char *content_type);
-/* Returns whether a piece is being sent, or on_sent is about to be called. */
+/* Returns whether a piece is being sent, or stream->on_sent is about to be called. */
 bool stream_is_busy(const struct exchange *exchange);
-/* Sends a copy of the piece. The stream is not busy, and the caller has reserved the memory. */
+/* Sends a copy of the piece. The stream must not be busy, and the caller has reserved the
+ * memory. */
 void stream_send(struct exchange *exchange, struct bytes piece, bool is_last);
-/* Brings the next tick forward, to less than a tenth of a second from now. */
+/* Moves the stream's next tick to less than a tenth of a second from now. */
 void stream_tick_soon(struct exchange *exchange);
 /* Makes the ticks of all streams due, so that their handlers notice that the server is closing. */
 void streams_tick_now(struct http_server *server);
 /* Calls the ticks that are due. Returns whether some are left for the next turn. */
 bool streams_tick(struct http_server *server);
-/* These functions are called by the protocol and by this room. */
+/* These functions are called by the protocol and by the files of this folder. */
 void stream_on_sent(struct exchange *exchange);
 void stream_on_input(struct exchange *exchange); /* accepts an exchange without a stream */
 void stream_on_client_gone(struct exchange *exchange);
@@ -667,24 +688,25 @@ bool exchange_take_query(struct exchange *exchange, struct query_param *params,
 /* Returns an error that says "the query parameter NAME must be EXPECTED". */
 const struct failure *exchange_wrong_param(struct exchange *exchange, const char *name,
                                            const char *expected);
-/* Accepts GET or HEAD with these parameters, for a resource that can only be read. */
+/* Checks that the method is GET or HEAD, and parses the query into `params`. */
 bool exchange_take_get(struct exchange *exchange, struct query_param *params, size_t params_count);
-/* Accepts a query that has only these parameters, each with the value 0 or 1. */
+/* Parses a query that may contain only the named flags, each with the value 0 or 1. */
 #define FLAGS_MAX 2u
 bool exchange_take_flags(struct exchange *exchange, const char *const *names, bool *out_flags,
                          size_t count);
-/* Accepts a query that has only the flag dry_run. */
+/* Parses a query that may contain only the flag dry_run. */
 bool exchange_take_dry_run(struct exchange *exchange, bool *out_is_dry_run);
 /* Decodes and checks the key that follows `prefix` in the path. */
 const struct failure *exchange_take_key(struct exchange *exchange, const char *prefix);
 /* Fills exchange->options from the headers, and from the query parameter, which may be NULL. */
 const struct failure *exchange_take_options(struct exchange *exchange,
                                             const struct query_param *consistency);
-/* Adapts the options to a sharded cluster, in which tokens have no meaning. */
-void exchange_forget_token(struct exchange *exchange);
-/* Notes that the authorized request is for keys of this group only. If the group is a tablet, the
- * request counts for its rates, and the response names its leader if that is another node. */
-void exchange_note_tablet(struct exchange *exchange, raft_group group, bool is_write);
+/* Drops the causal token in a sharded cluster, where such tokens have no meaning. */
+void exchange_drop_causal_token(struct exchange *exchange);
+/* Records that the authorized request uses only keys of this group. If the group is a tablet, the
+ * request counts toward the tablet's request rates, and the response names the tablet's leader if
+ * that is another node. */
+void exchange_set_tablet(struct exchange *exchange, raft_group group, bool is_write);
 
 /* ---- write.c, read.c, control.c: operations of the node ----
  *
@@ -692,16 +714,18 @@ void exchange_note_tablet(struct exchange *exchange, raft_group group, bool is_w
  * exchange_write() and exchange_read() first check the caller's right to the key; if that is
  * missing, they respond with 403 and do not call the callback. */
 
-/* Starts a write. Fills in the command's key, condition, idempotency key, token and limits. */
+/* Starts a write. Fills in the command's key, condition, idempotency key, causal token and
+ * limits. */
 void exchange_write(struct exchange *exchange, struct command *command,
                     exchange_on_written on_written);
-/* Like exchange_write(), for an authorized command that is not one for exchange->key. Both
- * functions respond with 503 instead of calling on_written if the cluster lacks the command's
- * formats. */
+/* Starts an authorized write in `group`, for a command that does not use exchange->key. Like
+ * exchange_write(), it responds with 503 instead of calling on_written if the command needs a newer
+ * format version than the cluster has enabled. */
 void exchange_write_in(struct exchange *exchange, raft_group group, struct command *command,
                        exchange_on_written on_written);
 
-/* Starts an operator's write, which has no effect when it is repeated, in any group. */
+/* Starts an administrative write in any group. The write must be idempotent, because the node may
+ * repeat it. */
 void exchange_write_group(struct exchange *exchange, raft_group group, struct command *command,
                           exchange_on_written on_written);
 /* Like exchange_write_group(), for a write that the node must not repeat. */
@@ -717,21 +741,21 @@ bool exchange_is_elsewhere(const struct exchange *exchange);
 /* Reads the exchange's key with its consistency, from another node if the group has no replica on
  * this node. */
 void exchange_read(struct exchange *exchange, exchange_on_row on_row);
-/* Passes a view in which any key of exchange->group can be read. The node must have a replica of
- * the group, or no cluster yet. */
+/* Calls on_view with a view in which any key of exchange->group can be read. The node must have a
+ * replica of the group, or no cluster yet. */
 void exchange_view(struct exchange *exchange, exchange_on_view on_view);
-/* Can be called in on_view, which is then called again in a later turn with a new view that is not
- * older. */
+/* Arranges for on_view to be called again in a later turn, with a view that is at least as recent.
+ * Call it from on_view. */
 void exchange_pause_view(struct exchange *exchange);
 /* Starts 1 to TABLETS_COUNT fetches from data groups. on_fetched is called for each
  * of them. The keys are borrowed until then. */
 void exchange_fetch(struct exchange *exchange, const struct fetch *fetches, uint32_t fetches_count,
                     exchange_on_fetched on_fetched);
-/* Can be called in on_fetched, to cancel the fetches that have not ended yet. */
+/* Cancels the fetches that have not ended yet. May be called from on_fetched. */
 void exchange_cancel_fetches(struct exchange *exchange);
 struct fetch fetch_of_range(enum fetch_kind kind, raft_group group, const struct scan_range *range);
-/* Counts the keys of a range in some tablets: bit n of `groups` is group n. The range is borrowed
- * until on_counted. */
+/* Counts the keys of a range in the tablets that `groups` selects; bit n stands for group n. The
+ * range is borrowed until on_counted. */
 void exchange_count(struct exchange *exchange, uint32_t groups, const struct scan_range *range,
                     exchange_on_counted on_counted);
 

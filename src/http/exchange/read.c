@@ -2,16 +2,17 @@
 
 #include "exchange.h"
 
-/* Returns the tentative write that replaces the row (NULL: the key has none), or NULL. */
-static const struct outbox_entry *find_kept(const struct exchange *exchange,
-                                            const struct row_header *row)
+/* Returns the tentative write that overrides the stored row, or NULL if there is none. `row` is
+ * NULL if the key has no stored row. */
+static const struct outbox_entry *find_tentative(const struct exchange *exchange,
+                                                 const struct row_header *row)
 {
     return node_tentative(exchange->server->node, exchange->is_causal, exchange->key, row);
 }
 
-/* Returns TL_ERR_NOT_FOUND if the write is a deletion. */
-static enum tl_err show_kept(struct exchange *exchange, const struct outbox_entry *kept,
-                             struct row_view *out_row)
+/* Fills *out_row from a tentative write. Returns TL_ERR_NOT_FOUND if the write is a deletion. */
+static enum tl_err show_tentative(struct exchange *exchange, const struct outbox_entry *kept,
+                                  struct row_view *out_row)
 {
     exchange->is_tentative = true;
     *out_row = (struct row_view){
@@ -29,7 +30,7 @@ enum tl_err exchange_view_failed(struct exchange *exchange, enum tl_err err,
     return TL_ERR_DAMAGED;
 }
 
-/* Reads the key from the view and passes the row on while the view is pinned. */
+/* Reads the exchange's key from the view. *out_row is valid while the view is pinned. */
 static enum tl_err read_row(struct exchange *exchange, struct view_reader *reader,
                             struct row_view *out_row)
 {
@@ -44,8 +45,9 @@ static enum tl_err read_row(struct exchange *exchange, struct view_reader *reade
         err = scan_find_ttl(reader, now_us, &out_row->header, &fault);
     }
     if (err != TL_OK && err != TL_ERR_NOT_FOUND) return exchange_view_failed(exchange, err, &fault);
-    const struct outbox_entry *kept = find_kept(exchange, err == TL_OK ? &out_row->header : NULL);
-    if (kept != NULL) return show_kept(exchange, kept, out_row);
+    const struct outbox_entry *kept =
+        find_tentative(exchange, err == TL_OK ? &out_row->header : NULL);
+    if (kept != NULL) return show_tentative(exchange, kept, out_row);
     if (err != TL_OK) return err;
     out_row->content_type = row_content_type(row, &out_row->header);
     out_row->value = row_value(row, &out_row->header);
@@ -60,8 +62,8 @@ bool exchange_is_elsewhere(const struct exchange *exchange)
     return http_has_cluster(server) && !node_serves(server->node, exchange->group);
 }
 
-/* When memory is short, the row's header is read first to learn the size of the value. A refusal
- * must not cost as much as a response. */
+/* Returns whether even the largest value fits in the memory for clients. If not, callers read the
+ * row's header first to learn the value's size, so that a refusal costs less than a response. */
 static bool has_memory_for_any_row(const struct http_server *server)
 {
     return server->held_bytes + VALUE_BYTES_MAX <= server->options.held_bytes_max;
@@ -80,8 +82,8 @@ static bool reserve_for_row(const struct exchange *exchange, struct view_reader 
 
 static void on_view_of_row(struct exchange *exchange, enum tl_err err, struct view_reader *reader)
 {
-    /* The replica has stopped serving meanwhile. It may also lack a tentative write that was sent
-     * since then. */
+    /* Fetch the row from another node if the local replica has stopped serving. Such a replica may
+     * also lack a tentative write that was sent to the group since then. */
     if ((err != TL_OK || exchange->is_causal) && exchange_is_elsewhere(exchange)) {
         fetch_row(exchange);
         return;
@@ -93,7 +95,8 @@ static void on_view_of_row(struct exchange *exchange, enum tl_err err, struct vi
         fetch_row(exchange);
         return;
     }
-    if (err == TL_OK) exchange_use_turn(exchange, row.value.count); /* all of it was checked */
+    /* The read has verified the checksum of the whole value, so charge its full size. */
+    if (err == TL_OK) exchange_use_turn(exchange, row.value.count);
     exchange->on_row(exchange, err, err == TL_OK ? &row : NULL);
 }
 
@@ -290,16 +293,17 @@ static void give_kept_row(struct exchange *exchange)
     give_fetched_row(exchange, buf_bytes(exchange->kept));
 }
 
-/* Passes on the tentative write that replaces a fetched row. Returns false if there is none. */
+/* Calls on_row with the tentative write that overrides a fetched row. Returns false if there is no
+ * such write. */
 static bool give_tentative_row(struct exchange *exchange, struct bytes rows)
 {
     struct reader reader = reader_make(rows);
     struct bytes key;
     struct row_view row;
     bool has_row = fetch_row_next(&reader, &key, &row.header, &row.content_type, &row.value);
-    const struct outbox_entry *kept = find_kept(exchange, has_row ? &row.header : NULL);
+    const struct outbox_entry *kept = find_tentative(exchange, has_row ? &row.header : NULL);
     if (kept == NULL) return false;
-    enum tl_err err = show_kept(exchange, kept, &row);
+    enum tl_err err = show_tentative(exchange, kept, &row);
     exchange->on_row(exchange, err, err == TL_OK ? &row : NULL);
     return true;
 }
@@ -377,8 +381,8 @@ void exchange_read(struct exchange *exchange, exchange_on_row on_row)
     if (!exchange_authorize_key(exchange, RIGHT_READ)) return;
     exchange->on_row = on_row;
     exchange->group = node_group_of_key(exchange->server->node, exchange->key);
-    exchange_note_tablet(exchange, exchange->group, false);
-    exchange_forget_token(exchange);
+    exchange_set_tablet(exchange, exchange->group, false);
+    exchange_drop_causal_token(exchange);
     if (exchange_is_elsewhere(exchange)) {
         fetch_row(exchange);
     } else {

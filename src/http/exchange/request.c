@@ -150,7 +150,7 @@ static const struct failure *take_idempotency_key(struct exchange *exchange, str
     return NULL;
 }
 
-/* The node checks whether the token is ahead of the cluster's time. */
+/* Parses the causal token. The node later checks whether it is ahead of the cluster's time. */
 static const struct failure *take_token(struct request_options *options, struct bytes value)
 {
     if (options->has_token || !parse_u64(value, &options->causal_token_us)) {
@@ -185,7 +185,7 @@ static const struct failure *take_field(struct exchange *exchange, const struct 
             return failure_of_refusal(REFUSAL_CONTENT_ENCODING);
         }
     }
-    /* Only /v1/kv/{key} looks at the If-None-Match of a read, after it has read the row. */
+    /* Reads ignore conditions here. /v1/kv/{key} checks If-None-Match after reading the row. */
     if (exchange->method == METHOD_GET || exchange->method == METHOD_HEAD) return NULL;
     if (text_is(name, "if-match")) return take_if_match(options, value);
     if (text_is(name, "if-none-match")) return take_if_none_match(options, value);
@@ -206,9 +206,9 @@ const struct failure *exchange_take_options(struct exchange *exchange,
     return failure;
 }
 
-/* Each tablet has its own log time, so a token of one tablet has no meaning for another. In a
- * sharded cluster no request waits for a token, and causal reads are linearizable instead. */
-void exchange_forget_token(struct exchange *exchange)
+/* Each tablet has its own log time, so a causal token of one tablet has no meaning for another. In
+ * a sharded cluster no request waits for a token, and causal reads are linearizable instead. */
+void exchange_drop_causal_token(struct exchange *exchange)
 {
     struct request_options *options = &exchange->options;
     if (!http_is_sharded(exchange->server)) return;
@@ -216,7 +216,7 @@ void exchange_forget_token(struct exchange *exchange)
     if (options->consistency == NODE_CAUSAL) options->consistency = NODE_LINEARIZABLE;
 }
 
-void exchange_note_tablet(struct exchange *exchange, raft_group group, bool is_write)
+void exchange_set_tablet(struct exchange *exchange, raft_group group, bool is_write)
 {
     if (!http_is_sharded(exchange->server) || exchange->is_of_tablet) return;
     exchange->is_of_tablet = true;

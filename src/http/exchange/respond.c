@@ -43,10 +43,12 @@ static void add_local(struct exchange *exchange)
     respond_number(exchange, "Trilith-Applied", exchange->applied);
     uint64_t age_ms = node_age_ms(exchange->server->node, exchange->group);
     respond_number(exchange, "Trilith-Age-Ms",
-                   TL_MIN(age_ms, (uint64_t)INT64_MAX)); /* as in JSON */
+                   /* The age is limited to INT64_MAX, as in the JSON documents. */
+                   TL_MIN(age_ms, (uint64_t)INT64_MAX));
 }
 
-/* A step that was not reached counts with no time, and the last one with the remaining time. */
+/* Adds Server-Timing for a write. A step that was not reached has a duration of 0, and the last
+ * step that was reached lasts until now. */
 static void add_server_timing(struct exchange *exchange)
 {
     const struct node_write *write = &exchange->write;
@@ -81,7 +83,8 @@ void respond_write_headers(struct exchange *exchange, const struct kv_result *re
     if (is_replayed) respond_header(exchange, "Trilith-Replayed", bytes_of("true"));
 }
 
-/* The address is copied, because the member may be removed before the response is sent. */
+/* Adds Trilith-Leader if another node leads the tablet. The address is copied, because the member
+ * may be removed before the response is sent. */
 static void add_leader(struct exchange *exchange)
 {
     const struct node *node = exchange->server->node;
@@ -229,7 +232,8 @@ static bool reserve_response(void *context, size_t capacity)
     if (!exchange_reserve_growth(exchange, exchange->response_bytes, capacity)) return false;
     exchange->response_bytes = capacity;
     exchange->protocol->count(exchange);
-    /* A refused response has been read and measured, so it takes a turn as a large one does. */
+    /* A response that was refused memory has already been read and measured, so it is charged a
+     * whole turn, like a large response. */
     if (capacity == 0) exchange_use_turn(exchange, HTTP_TURN_BYTES);
     return true;
 }

@@ -35,7 +35,7 @@ struct view_reader *http_server_reader(struct http_server *server, raft_group gr
     struct views *views = node_views(server->node, group);
     if (views == NULL) return NULL;
     if (view_reader_create(views, reader) != TL_OK) {
-        *reader = NULL; /* no reader slot is free: the read fails, and the next one tries again */
+        *reader = NULL; /* no reader slot is free, so this read fails; the next one retries */
     }
     return *reader;
 }
@@ -68,7 +68,7 @@ bool http_is_sharded(struct http_server *server)
 
 static void on_busy(uv_idle_t *handle)
 {
-    (void)handle; /* the handle only has to be active */
+    (void)handle; /* an active idle handle is enough to keep the loop from sleeping */
 }
 
 void http_server_stay_awake(struct http_server *server)

@@ -1,6 +1,6 @@
-/* stream.c - responses without an end that is known beforehand, such as those of watches.
+/* stream.c - responses of unknown length, such as those of watches.
  *
- * A stream has at most one piece on its way, so a client that does not read costs only that piece.
+ * A stream has at most one piece in flight, so a client that does not read costs only that piece.
  * The streams are listed in the order of their next ticks, and share one timer.
  */
 
@@ -8,8 +8,8 @@
 
 #define TICK_NS 1000000000ull
 #define SOON_NS 10000000ull
-#define TIMER_STEP_MS 50u   /* ticks within one step share a turn */
-#define TICK_COST_BYTES 64u /* a tick uses this much of the turn's budget */
+#define TIMER_STEP_MS 50u   /* the timer's granularity; ticks within a step share a turn */
+#define TICK_COST_BYTES 64u /* the cost of a tick, charged to the turn's budget */
 #define SEND_COST_BYTES 1024u
 
 static void schedule_tick(struct exchange *exchange)
@@ -33,7 +33,7 @@ void stream_tick_soon(struct exchange *exchange)
         later = later->next;
     stream->tick_ns = tick_ns;
     h2o_linklist_insert(later, &stream->link);
-    (void)uv_timer_stop(&server->stream_timer); /* streams_tick() starts it again */
+    (void)uv_timer_stop(&server->stream_timer); /* streams_tick() restarts the timer */
     http_server_stay_awake(server);
 }
 
@@ -80,7 +80,7 @@ void stream_begin(struct exchange *exchange, struct stream *stream, const char *
     stream->exchange = exchange;
     exchange->stream = stream;
     respond_header(exchange, "Content-Type", bytes_of(content_type));
-    respond_header(exchange, "X-Accel-Buffering", bytes_of("no")); /* for a proxy such as nginx */
+    respond_header(exchange, "X-Accel-Buffering", bytes_of("no")); /* tells nginx not to buffer */
     respond_sandbox(exchange);
     respond_begin(exchange, 200, SIZE_MAX);
 }

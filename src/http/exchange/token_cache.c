@@ -1,11 +1,11 @@
 /* token_cache.c - this node's copy of the stored tokens.
  *
- * The copy is loaded again when the applied revision of group 0 has changed, before it is used. So
- * a removal acts on the first request after this node has applied it.
+ * The copy is loaded again when the applied revision of group 0 has changed, before it is used. The
+ * removal of a token therefore takes effect with the first request after this node has applied it.
  *
  * A node may have missed a removal while it was down. It therefore uses no stored token until it
  * has made a linearizable read of group 0. If that is not possible for CONFIRM_TIMEOUT_NS, the node
- * uses the tokens that it has, like a node that is cut off, and keeps trying.
+ * uses the tokens that it has, like a partitioned node, and keeps trying.
  */
 
 #include "exchange.h"
@@ -43,7 +43,7 @@ static void clear(struct token_cache *cache)
     cache->revision = 0;
 }
 
-/* A row that this version cannot decode grants nothing. */
+/* Adds a token's row to the cache. A row that this version cannot decode is skipped. */
 static void on_row(void *context, struct bytes key, const struct row_header *header,
                    struct bytes value)
 {
@@ -105,7 +105,7 @@ bool token_cache_refresh(struct http_server *server)
     return true;
 }
 
-/* ---- look-ups ---- */
+/* ---- lookups ---- */
 
 /* The time of the search depends only on the digest, from which no token can be derived. */
 struct stored_token *token_cache_find_text(const struct token_cache *cache, struct bytes text)
@@ -138,7 +138,7 @@ struct stored_token *token_cache_find_name(const struct token_cache *cache, stru
     return NULL;
 }
 
-/* ---- the read after a start ---- */
+/* ---- confirming the tokens after startup ---- */
 
 static void on_read_ready(struct node_read *read, enum tl_err err)
 {
@@ -172,8 +172,8 @@ bool token_cache_confirm(struct http_server *server)
     struct token_cache *cache = &server->tokens;
     if (cache->state == TOKENS_CONFIRMED || server->state != SERVER_OPEN) return false;
     if (!http_has_cluster(server)) return true;
-    if (cache->give_up_ns == 0) cache->give_up_ns = http_now_ns() + CONFIRM_TIMEOUT_NS;
-    if (cache->state == TOKENS_WAITING && http_now_ns() >= cache->give_up_ns) {
+    if (cache->wait_deadline_ns == 0) cache->wait_deadline_ns = http_now_ns() + CONFIRM_TIMEOUT_NS;
+    if (cache->state == TOKENS_WAITING && http_now_ns() >= cache->wait_deadline_ns) {
         cache->state = TOKENS_UNCONFIRMED;
         log_event(LOG_LEVEL_WARN, "tokens_unconfirmed", "reason=\"%s\"", TOKENS_UNCONFIRMED_TEXT);
     }
@@ -181,7 +181,7 @@ bool token_cache_confirm(struct http_server *server)
     return true;
 }
 
-/* ---- life cycle ---- */
+/* ---- setup and teardown ---- */
 
 void token_cache_init(struct http_server *server)
 {

@@ -1,4 +1,4 @@
-/* write.c - starts the write of an exchange, and takes its result. */
+/* write.c - starts the write of an exchange, and handles its result. */
 
 #include "exchange.h"
 
@@ -21,7 +21,8 @@ static void on_write_done(struct node_write *write, enum tl_err err, const struc
     exchange->on_written(exchange, err, result);
 }
 
-/* The node sends a tentative write with a condition and an Idempotency-Key of its own. */
+/* Returns whether the write may be accepted tentatively. The node later sends such a write with its
+ * own condition and idempotency key, so the request must have neither. */
 static bool may_be_tentative(const struct exchange *exchange)
 {
     const struct request_options *options = &exchange->options;
@@ -62,7 +63,7 @@ void exchange_write(struct exchange *exchange, struct command *command,
     if (!exchange_authorize_key(exchange, RIGHT_WRITE)) return;
     command->key = exchange->key;
     raft_group group = node_group_of_key(exchange->server->node, exchange->key);
-    exchange_note_tablet(exchange, group, true);
+    exchange_set_tablet(exchange, group, true);
     exchange_write_in(exchange, group, command, on_written);
 }
 
@@ -81,7 +82,7 @@ void exchange_write_in(struct exchange *exchange, raft_group group, struct comma
         command->is_admin = exchange_is_admin(exchange);
     }
     exchange->group = group;
-    exchange_forget_token(exchange);
+    exchange_drop_causal_token(exchange);
     command->condition = options->condition;
     command->condition_revision = options->condition_revision;
     command->has_idempotency_key = options->has_idempotency_key;

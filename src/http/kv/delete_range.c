@@ -1,9 +1,9 @@
 /* delete_range.c - DELETE /v1/kv: deletes the keys of a range.
  *
- * One entry deletes a limited number of keys, so the request takes steps: one group after the
- * other, and in each group from the key at which the last step has ended. Each step has a timeout
- * and an idempotency record of its own. A repeated request therefore replays the steps that were
- * executed, and continues after them.
+ * One log entry deletes a limited number of keys, so the request proceeds in steps: group by group,
+ * and within a group from the key at which the previous step ended. Each step has a timeout and an
+ * idempotency record of its own. A repeated request therefore replays the steps that were executed,
+ * and continues after them.
  */
 
 #include "kv.h"
@@ -12,7 +12,7 @@ struct range_deletion {
     struct event_filter bounds;
     uint8_t end[KEY_BYTES_MAX];
     uint8_t next[KEY_BYTES_MAX];
-    struct bytes start; /* of the next step */
+    struct bytes start; /* the first key of the next step */
     struct hash128 idempotency_key;
     uint64_t steps_count;
     uint64_t deleted_count;
@@ -54,7 +54,7 @@ static void on_step(struct exchange *exchange, enum tl_err err, const struct kv_
         respond_json(exchange, 200, &text);
         return;
     }
-    exchange->response_fields_count = 0; /* the response has the headers of the last step */
+    exchange->response_fields_count = 0; /* keep only the headers of the last step */
     exchange->deadline_ns = 0;
     start_step(exchange);
 }

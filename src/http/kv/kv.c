@@ -95,7 +95,7 @@ static bool take_request(struct exchange *exchange, struct params *params, struc
     return failure == NULL;
 }
 
-/* Takes the body as the command's value. Responds with an error and returns false if it is too
+/* Uses the body as the command's value. Responds with an error and returns false if it is too
  * large, or if its Content-Type is JSON and it is not valid JSON. */
 static bool take_value(struct exchange *exchange, struct command *command)
 {
@@ -131,7 +131,7 @@ static void serve_key_delete(struct exchange *exchange)
     start_write(exchange, &command);
 }
 
-/* Returns why the POST is refused, or REFUSAL_NONE. */
+/* Parses the operation of a POST into `command`. Returns why it is refused, or REFUSAL_NONE. */
 static enum refusal take_op(const struct exchange *exchange, const struct params *params,
                             struct command *command)
 {

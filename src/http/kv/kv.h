@@ -21,10 +21,10 @@ void lease_serve(struct exchange *exchange);
 
 /* ---- params.c: each function returns NULL if the parameters are valid ---- */
 
-/* "name", "name=1" and "name=true" set a flag; "name=0" and "name=false" do not. */
+/* Parses a flag. "name", "name=1" and "name=true" set it; "name=0" and "name=false" do not. */
 const struct failure *kv_take_flag(struct exchange *exchange, const struct query_param *param,
                                    bool *out_is_set);
-/* The parameters are prefix, start and end. */
+/* Builds a range from the three parameters prefix, start and end, in this order. */
 const struct failure *kv_take_range(const struct query_param params[3],
                                     struct scan_range *out_range);
 /* Sets the command's ttl_s, lease and is_timed. */

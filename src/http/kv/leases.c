@@ -3,7 +3,7 @@
 #include "kv.h"
 
 #define RESPONSE_BYTES 256u
-#define KEYS_MAX 1000u /* in one response */
+#define KEYS_MAX 1000u /* the most keys listed in one response */
 
 static struct text begin_response(struct exchange *exchange, uint64_t id)
 {
@@ -118,8 +118,8 @@ static void on_view(struct exchange *exchange, enum tl_err err, struct view_read
 
 /* ---- parsing requests ---- */
 
-/* Parses what all requests have, and checks the caller. Responds and returns false after an error.
- */
+/* Parses the parts common to all lease requests, and checks the caller's rights. Responds with an
+ * error and returns false if a check fails. */
 static bool take_request(struct exchange *exchange, struct query_param *param)
 {
     exchange->lease = exchange_alloc(exchange, sizeof *exchange->lease);

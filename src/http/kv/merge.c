@@ -1,4 +1,4 @@
-/* merge.c - see merge.h. */
+/* merge.c - merges pages of several tablets into one page, in key order. */
 
 #include "merge.h"
 
@@ -55,7 +55,7 @@ static struct run *choose(const struct merge *merge, struct run *old, struct run
     return new->has_row ? new : NULL;
 }
 
-static void note_page(struct merge_source *source, struct bytes page, bool is_last)
+static void record_page(struct merge_source *source, struct bytes page, bool is_last)
 {
     struct bytes last = bytes_make(NULL, 0);
     for (struct run run = run_begin(page); run.has_row; run_next(&run)) last = run.key;
@@ -68,7 +68,7 @@ static void note_page(struct merge_source *source, struct bytes page, bool is_la
 struct buf *merge_add(struct merge *merge, uint32_t source, struct bytes page, bool is_last)
 {
     TL_ASSERT(source < TABLETS_COUNT);
-    note_page(&merge->sources[source], page, is_last);
+    record_page(&merge->sources[source], page, is_last);
     struct run old = run_begin(merge->rows);
     struct run new = run_begin(page);
     struct buf *buf = buf_create(merge->rows.count + page.count);
@@ -76,8 +76,8 @@ struct buf *merge_add(struct merge *merge, uint32_t source, struct bytes page, b
     merge->bytes = 0;
     merge->last = bytes_make(NULL, 0);
     for (struct run *run; (run = choose(merge, &old, &new)) != NULL; run_next(run)) {
-        /* If rows were dropped before, the old ones fill the page, so that no new row is added
-         * after them. */
+        /* If an earlier call dropped rows, the old rows alone fill the page, so no new row is added
+         * after the gap. */
         if (is_full(merge)) {
             merge->is_cut = true;
             break;
@@ -103,7 +103,7 @@ bool merge_needs(const struct merge *merge, uint32_t source)
 
 uint32_t merge_count_certain(const struct merge *merge)
 {
-    struct bytes end = bytes_make(NULL, 0); /* the rows of all tablets are known up to here */
+    struct bytes end = bytes_make(NULL, 0); /* all tablets' rows are known up to this key */
     for (uint32_t i = 0; i < TABLETS_COUNT; i++) {
         const struct merge_source *source = &merge->sources[i];
         if (source->is_complete) continue;

@@ -5,7 +5,7 @@
  *             its last one, its next rows are not known yet; merge_needs() returns whether they may
  *             belong to the page.
  * Thread:     pure.
- * Ownership:  the caller keeps the buffer that merge_add() returns until the next one.
+ * Ownership:  the caller keeps the buffer that merge_add() returns until the next call.
  */
 
 #ifndef TL_HTTP_MERGE_H
@@ -16,27 +16,27 @@
 
 /* The state of one tablet's pages. */
 struct merge_source {
-    bool is_complete; /* the tablet has no more rows in the range */
+    bool is_complete; /* true if the tablet has no more rows in the range */
     size_t last_bytes;
-    uint8_t last[KEY_BYTES_MAX]; /* key of the last row received; last_bytes 0: none yet */
+    uint8_t last[KEY_BYTES_MAX]; /* the last key received; none if last_bytes is 0 */
 };
 
 struct merge {
-    /* Set by the caller; all else is zero at first. */
+    /* The caller sets these three fields, and zeroes all others. */
     bool is_reverse;
     uint32_t rows_max; /* >= 1 */
     size_t bytes_max;  /* limit of key and value bytes; the first row may exceed it */
     /* Set by merge_add(). */
-    struct bytes rows; /* in order, for fetch_row_next(); borrowed from its buffer */
+    struct bytes rows; /* the merged rows, for fetch_row_next(); in merge_add()'s buffer */
     uint32_t rows_count;
     size_t bytes;
-    struct bytes last; /* key of the last row; borrowed from the same buffer */
-    bool is_cut;       /* rows after `last` were dropped */
+    struct bytes last; /* the key of the last row in `rows`, into which it points */
+    bool is_cut;       /* true if rows after `last` were dropped */
     struct merge_source sources[TABLETS_COUNT];
 };
 
-/* Takes the next page of a tablet, whose rows are in the range's order. Returns a new buffer, which
- * holds merge->rows from now on; the previous buffer is not needed any more. */
+/* Merges in the next page of a tablet, whose rows are in the range's order. Returns a new buffer,
+ * which holds merge->rows from now on; the previous buffer is not needed any more. */
 struct buf *merge_add(struct merge *merge, uint32_t source, struct bytes page, bool is_last);
 
 /* Returns whether rows of the tablet that have not arrived yet may belong to the page. */

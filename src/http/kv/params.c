@@ -1,4 +1,4 @@
-/* params.c - parses the parameters that several requests of this room have. */
+/* params.c - parses query parameters that several handlers of this folder share. */
 
 #include "kv.h"
 

@@ -15,7 +15,7 @@
 #define LIMIT_MAX 1000u
 #define PAGE_BYTES_MAX (1024u * 1024u)
 #define PAGE_TIME_NS 10000000ull /* the longest time for which a page pins its view */
-#define COUNT_TIME_NS 1000000ull /* per turn */
+#define COUNT_TIME_NS 1000000ull /* the time that a count may run in one turn */
 #define RESPONSE_BYTES 16384u
 #define RESPONSE_HEAD "{\"items\":["
 #define ROUNDS_MAX 2u /* rounds of fetches from the tablets for one page */
@@ -25,13 +25,13 @@ struct scan {
     struct scan_page page;
     bool is_count;
     bool has_content_types;
-    uint64_t limit_ns;            /* when the time for this page or slice is up */
-    uint64_t rows_count;          /* rows counted in earlier slices */
-    struct text text;             /* the response so far */
-    uint8_t after[KEY_BYTES_MAX]; /* the next slice begins after this key */
+    uint64_t limit_ns;   /* the time at which this page, or this turn of a count, must end */
+    uint64_t rows_count; /* rows counted in earlier turns */
+    struct text text;    /* the response so far */
+    uint8_t after[KEY_BYTES_MAX]; /* the key after which a count continues */
     /* These fields are used for a page that is merged from several tablets. */
     struct merge *merge;
-    uint32_t tablets_count; /* tablets that the first round asks */
+    uint32_t tablets_count; /* the number of tablets queried in the first round */
     uint32_t rounds_count;
     uint32_t sources[TABLETS_COUNT]; /* the merge source of each fetch in this round */
 };
@@ -177,7 +177,8 @@ static enum tl_err run(struct exchange *exchange, struct view_reader *reader, ui
 
 static void serve_tablets(struct exchange *exchange);
 
-/* If the replica on this node has stopped serving, another one executes the rest of the scan. */
+/* Handles a failed local read. If the local replica has stopped serving, another replica executes
+ * the rest of the scan; otherwise the error is sent. */
 static void fail_here(struct exchange *exchange, enum tl_err err)
 {
     if (err == TL_ERR_FULL || !exchange_is_elsewhere(exchange)) {
@@ -207,7 +208,7 @@ static void on_page_view(struct exchange *exchange, enum tl_err err, struct view
 
 /* ---- counts ---- */
 
-/* The state machine keeps the count of all rows of the group. */
+/* Responds with the number of all rows of the group, which the state machine maintains. */
 static void respond_count_of_all(struct exchange *exchange)
 {
     struct node_group_status status;
@@ -282,8 +283,9 @@ static void respond_merged(struct exchange *exchange)
     respond_scan(exchange, count);
 }
 
-/* The tablets' shares of a page are nearly equal, so each is asked for slightly more, and a second
- * round is rare. The second round asks for enough rows to avoid a third one. */
+/* Returns how many rows to request from each tablet. The tablets' shares of a page are nearly
+ * equal, so the first round asks for somewhat more than a share, and a second round is rare. The
+ * second round asks for enough rows to avoid a third. */
 static uint32_t rows_to_ask(const struct scan *scan)
 {
     uint32_t limit = scan->page.rows_max;
@@ -317,7 +319,8 @@ static bool ask_tablets(struct exchange *exchange)
     return true;
 }
 
-/* merge_add() replaces the kept buffer with one for the rows so far and those of the new page. */
+/* Reserves memory for the buffer that merge_add() will create from the rows so far and the new
+ * page. */
 static bool reserve_for_merge(const struct exchange *exchange, struct bytes page)
 {
     size_t kept_bytes = exchange->kept != NULL ? exchange->kept->capacity : 0;
@@ -371,8 +374,8 @@ static void serve_tablets(struct exchange *exchange)
 }
 
 /* Returns whether the scan reads the replica on this node. In a sharded cluster only a local scan
- * does. It reads any filled replica, even one that a move is about to remove, because that replica
- * may be the only one left. */
+ * does. It reads any replica that has received its data, even one that a move is about to remove,
+ * because that replica may be the only one left. */
 static bool is_read_here(const struct exchange *exchange)
 {
     struct http_server *server = exchange->server;

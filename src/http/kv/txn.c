@@ -1,4 +1,4 @@
-/* txn.c - POST /v1/txn: several keys in one step. */
+/* txn.c - POST /v1/txn: executes operations on several keys atomically. */
 
 #include "kv.h"
 #include "txn_parse.h"
@@ -107,7 +107,8 @@ static bool only_reads(const struct txn_response *response)
     return true;
 }
 
-/* A transaction that has written cannot be refused, because 429 means that nothing was executed. */
+/* Responds when there is no memory for the results. A transaction that has written gets a response
+ * without results, because 429 would mean that nothing was executed. */
 static void respond_without_memory(struct exchange *exchange)
 {
     if (only_reads(exchange->txn_response)) {
@@ -151,7 +152,7 @@ static size_t results_bytes_max(const struct txn_response *response)
     struct txn_result result;
     size_t bytes = 0;
     for (uint32_t i = 0; i < response->ops_count; i++) {
-        if (txn_result_decode(&results, &result) != TL_OK) break; /* add_step() reports it */
+        if (txn_result_decode(&results, &result) != TL_OK) break; /* add_step() reports errors */
         bytes +=
             RESPONSE_FIXED_BYTES + 6 * (response->ops[i].key.count + result.content_type.count);
         bytes += TL_MAX(text_json_bytes(result.value), (result.value.count + 2) / 3 * 4);
@@ -272,7 +273,7 @@ static void start_write(struct exchange *exchange)
     struct command command = {.type = COMMAND_TXN,
                               .value = buf_bytes(body),
                               .is_timed = txn_traits(exchange->txn).is_timed};
-    exchange_note_tablet(exchange, group, true);
+    exchange_set_tablet(exchange, group, true);
     exchange_write_in(exchange, group, &command, on_written);
     buf_release(body);
 }

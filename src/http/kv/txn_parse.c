@@ -65,12 +65,12 @@ struct parse {
     h2o_mem_pool_t *pool;
     struct json_reader reader;
     uint32_t value_bytes_max;
-    const char *list; /* "if", "then" or "else"; with `position` it locates an error */
+    const char *list; /* "if", "then" or "else"; reported with `position` in errors */
     uint32_t position;
     struct failure *failure;
 };
 
-/* ---- refusing ---- */
+/* ---- errors ---- */
 
 static bool refuse_as(struct parse *parse, int status, const char *code, const char *message)
 {
@@ -235,7 +235,8 @@ static bool take_condition(struct parse *parse, void *item)
 static bool take_content_type(struct parse *parse, const struct object *object, struct txn_op *op)
 {
     if ((object->present & BIT(FIELD_CONTENT_TYPE)) == 0) return true;
-    /* Blanks are removed as in a header; the state machine does not recognize JSON after one. */
+    /* Trim blanks as in a header, because the state machine would not recognize the JSON type after
+     * a leading blank. */
     op->content_type = text_trim(plain_string(parse, object->strings[FIELD_CONTENT_TYPE]));
     if (op->content_type.count > CONTENT_TYPE_BYTES_MAX || !media_type_is_valid(op->content_type)) {
         return refuse(parse, "content_type must be type/subtype with at most 255 bytes");

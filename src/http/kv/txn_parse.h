@@ -13,7 +13,7 @@
 #include "../syntax/failure.h"
 #include "trilith/wire/txn.h"
 
-/* Parses a transaction. Returns NULL if it is invalid; *out_failure then has the reason. */
+/* Parses a transaction. Returns NULL if it is invalid; *out_failure then contains the reason. */
 const struct txn *txn_parse(h2o_mem_pool_t *pool, struct bytes body, uint32_t value_bytes_max,
                             struct failure *out_failure);
 

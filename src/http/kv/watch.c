@@ -2,15 +2,15 @@
  *
  *   read the revisions -> check that the history reaches back to `since` -> stream
  *
- * The node passes on the next events only after the last ones were sent. So the position of a line
- * is always true: all events up to it precede it in the stream.
+ * The node passes on the next events only after the last ones were sent. The position in a line is
+ * therefore always safe to resume from: all events up to it have been sent.
  */
 
 #include "kv.h"
 #include "watch_lines.h"
 
 #define SILENCE_NS_MAX 30000000000ull
-#define TEXT_BYTES 1000u /* the first capacity of a piece; it fits into a chunk of a pool */
+#define TEXT_BYTES 1000u /* a piece's initial capacity; fits in one chunk of an h2o pool */
 /* Events up to this size are encoded at once, and their text is small (HTTP_SMALL_BYTES). */
 #define SMALL_EVENTS_BYTES 2048u
 #define JSON_BYTES_PER_BYTE 6u
@@ -19,12 +19,13 @@ struct watch {
     struct stream stream;
     struct node_watch node_watch;
     struct watch_lines lines;
-    struct scan_range range; /* as the caller's rights are checked */
+    struct scan_range range; /* the range against which the caller's rights are checked */
     uint8_t bound[KEY_BYTES_MAX];
     bool has_since;
-    uint32_t behind;               /* bit n: the position n is below its group's revision */
-    uint64_t sent_ns;              /* when the last piece was sent */
-    const struct failure *failure; /* the stream ends with it after the present events */
+    uint32_t behind;  /* bit n is set if position n is below its group's revision */
+    uint64_t sent_ns; /* when the last piece was sent */
+    /* The error that ends the stream after the pending events, or NULL. */
+    const struct failure *failure;
 };
 
 static const struct failure *failure_of(enum tl_err err)
@@ -34,7 +35,8 @@ static const struct failure *failure_of(enum tl_err err)
 
 /* ---- sending ---- */
 
-/* Builds a piece in a pool of its own, because that of the exchange lives as long as the watch. */
+/* Builds a piece with `add` and sends it. The piece uses a temporary pool, because the exchange's
+ * pool is not freed until the watch ends. */
 static void send_text(struct exchange *exchange, void (*add)(struct watch *, struct text *),
                       bool is_last)
 {
@@ -97,7 +99,8 @@ static bool is_still_allowed(struct exchange *exchange)
     return refusal == REFUSAL_NONE;
 }
 
-/* Takes the node's positions, except the one at `skipped`. Returns whether any has moved. */
+/* Copies the watch's positions from the node, except the one with the index `skipped`. Returns
+ * whether any position has changed. */
 static bool take_positions(struct exchange *exchange, uint32_t skipped)
 {
     struct watch *watch = exchange->watch;
@@ -111,8 +114,8 @@ static bool take_positions(struct exchange *exchange, uint32_t skipped)
     return has_moved;
 }
 
-/* Events may come while a line without events is on its way. They are then kept, like large ones.
- */
+/* Sends new events. Events that are large, or that arrive while a progress line is being sent, are
+ * copied and sent later. */
 static void on_events(struct node_watch *node_watch, uint32_t place, struct bytes events)
 {
     struct exchange *exchange = TL_CAST(exchange, node_watch->context, EXCHANGE_MAGIC);
@@ -220,7 +223,8 @@ static void on_revision(struct exchange *exchange, enum tl_err err, uint32_t at,
     if (exchange->waiting == EXCHANGE_IDLE) probe_histories(exchange);
 }
 
-/* The count of all keys is a linearizable read that reads no row. */
+/* Reads the current revision of each watched group. It does so by counting all keys, which is a
+ * linearizable read that touches no row. */
 static void read_revisions(struct exchange *exchange)
 {
     const struct node_watch *node_watch = &exchange->watch->node_watch;
@@ -264,7 +268,7 @@ static const struct failure *take_keys(struct exchange *exchange, const struct q
     }
     if (key.count == 0) return failure_of_refusal(REFUSAL_KEY_EMPTY);
     if (key.count > KEY_BYTES_MAX) return failure_of_refusal(REFUSAL_KEY_LONG);
-    watch->range.prefix = key; /* rights belong to prefixes, so this needs the key's right */
+    watch->range.prefix = key; /* rights apply to prefixes, so check the key as a prefix */
     event_filter_set_key(&node_watch->filter, key, watch->bound);
     node_watch->first_group = node_group_of_key(exchange->server->node, key);
     node_watch->groups_count = 1;
@@ -314,7 +318,7 @@ void watch_serve(struct exchange *exchange)
         respond_method(exchange, "GET");
         return;
     }
-    if (!http_has_cluster(exchange->server)) { /* the form of a position is not known yet */
+    if (!http_has_cluster(exchange->server)) { /* the number of groups is not known yet */
         respond_failure(exchange, failure_of_err(TL_ERR_STARTING));
         return;
     }

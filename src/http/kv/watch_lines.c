@@ -1,8 +1,8 @@
-/* watch_lines.c - see watch_lines.h. */
+/* watch_lines.c - encodes the positions and events of a watch as lines of JSON. */
 
 #include "watch_lines.h"
 
-#define VALUE_PIECE_BYTES 8192u /* JSON may need six bytes for each */
+#define VALUE_PIECE_BYTES 8192u /* value bytes per step; each may need six bytes in JSON */
 
 bool watch_position_parse(struct bytes text, uint32_t count, uint64_t *out_positions)
 {

@@ -10,32 +10,33 @@
 #include "../syntax/syntax.h"
 #include "trilith/wire/tablet.h"
 
-/* A step adds at most this much text. */
+/* The maximum size of the text that one call of watch_lines_step() adds. */
 #define WATCH_STEP_BYTES_MAX (64u * 1024u)
 
 struct watch_lines {
     /* The owner sets these fields. */
-    bool is_event_stream; /* the lines are sent as server-sent events */
+    bool is_event_stream; /* true if the lines are sent as server-sent events */
     bool has_no_values;
     uint32_t positions_count;
-    uint64_t positions[TABLETS_COUNT]; /* the encoder moves the one of the events' group */
+    /* The revision reached in each watched group. Encoding an event advances its group's entry. */
+    uint64_t positions[TABLETS_COUNT];
     /* These fields are private. */
     uint32_t place;
     struct reader events;
     struct event event;
     bool is_in_line;
     enum { WATCH_STAGE_NEXT, WATCH_STAGE_ROW, WATCH_STAGE_PREVIOUS } stage;
-    struct row_header header; /* of the row whose value is being added */
+    struct row_header header; /* the header of the row whose value is being added */
     struct item_value value;
 };
 
-/* Parses `count` revisions that are joined by dots. Is safe for any bytes. */
+/* Parses a position: `count` revisions joined by dots. Returns false if the text is invalid. */
 bool watch_position_parse(struct bytes text, uint32_t count, uint64_t *out_positions);
 
-/* Begins the lines of whole revisions of one group. The events have passed events_are_right(), and
- * are borrowed until the last step. */
+/* Starts encoding the events of whole revisions of one group, whose index in `positions` is
+ * `place`. The events must have been validated, and are borrowed until the last step. */
 void watch_lines_begin(struct watch_lines *lines, uint32_t place, struct bytes events);
-/* Adds the next part of the lines. Returns false if that was the last one. */
+/* Adds the next part of the lines. Returns false if that was the last part. */
 bool watch_lines_step(struct watch_lines *lines, struct text *text);
 
 /* Adds a line without events. */

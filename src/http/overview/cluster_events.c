@@ -1,4 +1,4 @@
-/* cluster_events.c - see cluster_events.h. */
+/* cluster_events.c - keeps this node's cluster events, and merges those of all nodes. */
 
 #include "cluster_events.h"
 
@@ -24,7 +24,7 @@ void cluster_event_ring_add(struct cluster_event_ring *ring, uint32_t kind,
     TL_ASSERT(kind < CLUSTER_EVENT_KINDS_MAX);
     struct buf *encoded = cluster_event_encode(event);
     if (!cluster_events_are_valid(
-            buf_bytes(encoded))) { /* A peer may have supplied an odd address. */
+            buf_bytes(encoded))) { /* for example, an invalid address from a peer */
         buf_release(encoded);
         return;
     }
@@ -81,7 +81,8 @@ static int compare_keys(const void *left, const void *right)
     return order != 0 ? order : compare_times(left, right);
 }
 
-/* A node notices an occurrence only once, so its second notice describes another one. */
+/* Returns whether `next` reports the same occurrence as `first`. A node records an occurrence only
+ * once, so a second event from the same node is a different occurrence. */
 static bool is_repetition(const struct merged_event *first, const struct merged_event *next)
 {
     if (first->event.key == 0 || first->event.key != next->event.key) return false;

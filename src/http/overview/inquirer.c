@@ -1,7 +1,8 @@
 /* inquirer.c - asks all members one question, and caches their replies.
  *
- * A request begins a round unless a recent one has the same question. So the number of clients does
- * not affect the traffic between nodes, and there is none without clients.
+ * A round is one question sent to all members. A request begins a round unless a recent round has
+ * asked the same question. So the number of clients does not affect the traffic between nodes, and
+ * there is none without clients.
  *
  * Invariants:
  * (1) a round has at most one inquiry under way for each member
@@ -16,41 +17,43 @@
 #include "../syntax/json_reader.h"
 
 #define NS_PER_MS UINT64_C(1000000)
-/* The first two rounds have reports and notices, and the others have the histories of groups. */
+/* Indexes in inquirer.rounds. The first two rounds hold reports and cluster events; each of the
+ * others holds the history of one group. */
 #define ROUND_REPORTS 0u
 #define ROUND_EVENTS 1u
 #define ROUND_HISTORIES 2u
 #define ROUNDS_COUNT (ROUND_HISTORIES + 4u)
 #define HISTORY_KEPT_MS 5000u
-#define SLOW_FAILURE_MS 100u /* A refused connection fails sooner, so waiting for it is cheap. */
+/* A failure that takes longer marks the member as slow; a refused connection fails sooner. */
+#define SLOW_FAILURE_MS 100u
 #define SLOW_KEPT_MS 5000u
-#define REACHABLE_MS 2500u /* A member that has not replied for this long is unreachable. */
+#define REACHABLE_MS 2500u /* the time without a reply after which a member is unreachable */
 #define PASSED_MAX 64u
 #define PASSED_REPLY_BYTES_MAX 1024u
 #define REQUEST_WAIT_MS (INQUIRY_TIMEOUT_MS + 1000u)
 
-/* This fault was passed to another member. */
+/* A fault that was forwarded to another member, and that member's reply. */
 struct passed {
     uint64_t inquiry_id;
     bool is_under_way;
     enum inquiry_end end;
-    struct buf *reply; /* is owned, and may be NULL */
+    struct buf *reply; /* owned; the member's reply, or NULL */
 };
 
 struct inquirer {
     uint64_t last_id;
     struct round rounds[ROUNDS_COUNT];
     uint64_t passed_count;
-    struct passed passed[PASSED_MAX]; /* The oldest element is reused. */
+    struct passed passed[PASSED_MAX]; /* a ring in which the oldest element is reused */
 };
 
-/* A request has this state while it waits. */
+/* The state of a request that waits for replies from other members. */
 struct inquiring {
     enum inquiry_kind kind;
     raft_group group;
     const void *context;
     inquirer_on_round on_round;
-    bool has_joined; /* A round that was recent at the time has had the request's question. */
+    bool has_joined; /* true once the request has begun a round, or joined a recent one */
     const struct passed *passed;
     uint64_t inquiry_id;
     const char *address;
@@ -96,7 +99,8 @@ void inquirer_outdate(struct http_server *server)
     server->inquirer->rounds[ROUND_EVENTS].is_outdated = true;
 }
 
-/* The respondents stay, because they know the inquiries that are under way (1). */
+/* Frees the replies of a round. The respondents are kept, because they track the inquiries in
+ * flight (invariant 1). */
 static void round_drop_replies(struct round *round)
 {
     for (uint32_t i = 0; i < round->respondents_count; i++) {
@@ -120,7 +124,8 @@ bool respondent_is_reachable(const struct respondent *respondent)
            ms_since(respondent->replied_ns) < REACHABLE_MS;
 }
 
-/* Finds the two arrays that reports and histories have, in valid JSON. */
+/* Finds the arrays "samples" and "raft" in a report or history, which must be valid JSON. Returns
+ * false if either is missing. */
 static bool split_reply(struct bytes reply, struct bytes *out_samples, struct bytes *out_raft)
 {
     struct json_reader reader = json_reader_make(reply);
@@ -143,7 +148,8 @@ static bool take_reply(enum inquiry_kind kind, struct bytes reply, struct bytes 
     return json_is_valid(reply) && split_reply(reply, out_samples, out_raft);
 }
 
-/* Takes the reply, which is NULL unless `end` is INQUIRY_REPLIED. */
+/* Records the end of a member's inquiry. Takes ownership of `reply`, which is NULL unless `end` is
+ * INQUIRY_REPLIED. */
 static void respondent_end(struct round *round, struct respondent *respondent, enum inquiry_end end,
                            struct buf *reply)
 {
@@ -193,8 +199,9 @@ void inquirer_on_end(void *context, uint64_t id, enum inquiry_end end, struct by
 
 /* ---- rounds ---- */
 
-/* While a new store replaces that of an emptied disk, two members have the same address. Returns
- * the position of the one that stands for the address, or members_count if none has it. */
+/* Returns the index of the member with this address, or members_count if there is none. While a
+ * node with a wiped disk is being replaced, two members share an address; the connected member is
+ * preferred. */
 static uint32_t find_member(const struct node_status *node, struct bytes address)
 {
     uint32_t found = node->members_count;
@@ -205,7 +212,7 @@ static uint32_t find_member(const struct node_status *node, struct bytes address
     return found;
 }
 
-/* Adds a member to a round, with what `before` knows of it. */
+/* Adds a member to a round, and carries over its state from the previous round, `before`. */
 static void round_add(struct round *round, struct round *before, raft_id id, const char *address)
 {
     struct respondent *respondent = &round->respondents[round->respondents_count++];
@@ -250,7 +257,7 @@ static void round_begin(struct http_server *server, struct round *round,
     const struct inquiry inquiry = {.kind = round->kind, .group = round->group};
     for (uint32_t i = 0; i < round->respondents_count; i++) {
         struct respondent *respondent = &round->respondents[i];
-        if (respondent->inquiry_id != 0) continue; /* (1) */
+        if (respondent->inquiry_id != 0) continue; /* invariant 1 */
         if (ms_since(respondent->asked_ns) > SLOW_KEPT_MS) respondent->is_slow = false;
         respondent->asked_ns = round->begun_ns;
         respondent->group = round->group;
@@ -280,7 +287,8 @@ static bool round_is_awaited(const struct round *round)
     return false;
 }
 
-/* Returns the round with the question, or else one that may be reused, or else NULL. */
+/* Returns the round that has asked the request's question, or else a round that may be reused, or
+ * NULL if all are busy. */
 static struct round *round_find(struct inquirer *inquirer, const struct inquiring *inquiring)
 {
     if (inquiring->kind == INQUIRY_REPORT) return &inquirer->rounds[ROUND_REPORTS];

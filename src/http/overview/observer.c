@@ -1,12 +1,12 @@
-/* observer.c - records changes of the node's status as notices.
+/* observer.c - records changes of the node's status as cluster events.
  *
- * The observer looks at the status after each turn in which the node has logged an event, and once
- * a second. So the node needs no second way to report events, and a turn without them costs one
+ * The observer checks the status after each turn in which the node has logged an event, and once a
+ * second. So the node needs no second way to report events, and a turn without events costs one
  * comparison.
  *
- * Notices are lost when a process ends. Therefore every node records what it sees of the others,
- * and gives these notices a key by which cluster_events_merge() recognizes them. The same change in
- * several groups is collected in a batch, which becomes one notice.
+ * Cluster events are lost when a process ends. Therefore every node records what it sees of the
+ * others, and gives these events a key by which cluster_events_merge() recognizes duplicates. The
+ * same change in several groups is collected in a batch, which becomes one event.
  */
 
 #include "overview.h"
@@ -16,9 +16,11 @@
 
 #define NS_PER_MS 1000000u
 #define BATCHES_MAX (RAFT_MEMBERS_MAX + 8u)
-/* Members notice the loss of a node between one and five seconds after it. */
+/* The time within which reports of different members count as the same occurrence. Members detect
+ * the loss of a node after one to five seconds. */
 #define WINDOW_MS 6000u
-/* A preferred leader gets its tablets back in steps, which are a second apart. */
+/* The quiet time for elections of tablets. A preferred leader gets its tablets back in steps that
+ * are a second apart, and these should become one event. */
 #define TABLET_ELECTIONS_QUIET_MS 1500u
 #define GROUPS_TEXT_BYTES 64u
 
@@ -41,7 +43,8 @@ enum kind {
 };
 _Static_assert(KINDS_COUNT <= CLUSTER_EVENT_KINDS_MAX, "the ring counts every kind");
 
-/* A batch ends after quiet_ms without a further group, or after ten times as long. */
+/* The kinds of cluster events. A batch ends after quiet_ms without a change in another group, and
+ * at the latest after ten times that long. */
 static const struct {
     const char *name;
     enum cluster_event_level level;
@@ -64,12 +67,12 @@ static const struct {
 };
 
 struct batch {
-    uint64_t groups; /* Bit n is group n. A batch without groups is free. */
+    uint64_t groups; /* bit n is set for group n; 0 if the batch is unused */
     enum kind kind;
     raft_id subject;
-    char address[ADDRESS_BYTES_MAX]; /* is that of the subject */
-    raft_group group;                /* is the last data group that was added, or else 0 */
-    raft_term term;                  /* is the term of that group */
+    char address[ADDRESS_BYTES_MAX]; /* the subject's address */
+    raft_group group;                /* the last data group that was added, or 0 */
+    raft_term term;                  /* the Raft term of `group` */
     uint64_t time_ms;
     uint64_t begun_ns;
     uint64_t due_ns;
@@ -79,7 +82,7 @@ struct seen_replica {
     enum raft_role role;
     raft_term term;
     raft_id leader;
-    raft_term elected_term; /* is the last term in which a leader was known */
+    raft_term elected_term; /* the last term in which a leader was known */
     uint64_t installs_count;
     bool is_damaged;
 };
@@ -87,19 +90,20 @@ struct seen_replica {
 struct observer {
     struct cluster_event_ring events;
     uint64_t node_events_count;
-    uint64_t looked_ns;
-    uint64_t resumed_ns; /* is when this node continued after a pause */
-    uint64_t due_ns;     /* is when the next batch ends, or 0 if there is none */
+    uint64_t checked_ns;
+    uint64_t resumed_ns; /* when this node last continued after a pause */
+    uint64_t due_ns;     /* when the next batch ends; 0 if there is none */
     struct batch batches[BATCHES_MAX];
-    /* A node that starts or joins applies old changes of the placement, which are not recorded. */
+    /* True once the node has been ready. Before that, a starting or joining node applies old
+     * placement changes, which must not be recorded. */
     bool was_ready;
-    struct node_status node; /* is the status at the last look */
+    struct node_status node; /* the node's status at the previous check */
     struct seen_replica replicas[NODE_GROUPS_MAX];
-    uint64_t wanted[TABLETS_COUNT]; /* has a checksum of each tablet's wanted replicas */
+    uint64_t wanted[TABLETS_COUNT]; /* a checksum of each tablet's intended replicas */
     bool is_moving;
 };
 
-/* ---- notices ---- */
+/* ---- events ---- */
 
 static struct cluster_event make_event(enum kind kind)
 {
@@ -109,7 +113,8 @@ static struct cluster_event make_event(enum kind kind)
                                   .kind = bytes_of(kinds[kind].name)};
 }
 
-/* Returns a notice that other nodes record, too, with the same subject and detail. */
+/* Returns an event that other nodes record too. Its key is derived from the kind, subject and
+ * detail, so that duplicates can be merged. */
 static struct cluster_event make_shared(enum kind kind, raft_id subject, uint64_t detail,
                                         uint32_t window_ms)
 {
@@ -130,14 +135,14 @@ __attribute__((format(printf, 4, 5))) static void record(struct observer *observ
     char text[CLUSTER_EVENT_TEXT_BYTES_MAX];
     va_list args;
     va_start(args, format);
-    (void)vsnprintf(text, sizeof text, format, args); /* A sentence with two addresses fits. */
+    (void)vsnprintf(text, sizeof text, format, args); /* large enough for two addresses */
     va_end(args);
     event.text = bytes_of(text);
     cluster_event_ring_add(&observer->events, kind, &event);
 }
 
-void observer_note_fault(struct http_server *server, enum cluster_event_level level,
-                         const char *format, ...)
+void observer_record_fault(struct http_server *server, enum cluster_event_level level,
+                           const char *format, ...)
 {
     char text[CLUSTER_EVENT_TEXT_BYTES_MAX];
     va_list args;
@@ -156,8 +161,8 @@ static uint32_t count_data_groups(const struct batch *batch)
     return (uint32_t)__builtin_popcountll(batch->groups >> 1);
 }
 
-/* Names the groups as " of ...". The only data group of a cluster needs no name, and group 0 is
- * named only if it is alone. */
+/* Describes the batch's groups as " of ...". The only data group of an unsharded cluster is not
+ * named, and group 0 is named only if the batch has no data group. */
 static void name_groups(const struct observer *observer, const struct batch *batch,
                         char out_text[GROUPS_TEXT_BYTES])
 {
@@ -221,7 +226,7 @@ static void batch_end(struct http_server *server, struct batch *batch)
     }
 }
 
-/* Returns the batch for this kind and subject, or else a free one. */
+/* Returns the batch for this kind and subject, or else an unused batch. */
 static struct batch *batch_find(struct http_server *server, enum kind kind, raft_id subject)
 {
     struct batch *batches = server->observer->batches;
@@ -245,7 +250,8 @@ static void batch_add(struct http_server *server, enum kind kind, raft_id subjec
     struct batch *batch = batch_find(server, kind, subject);
     uint64_t bit = UINT64_C(1) << status->group;
     uint64_t now_ns = http_now_ns();
-    if ((batch->groups & bit) != 0) batch_end(server, batch); /* This is another occurrence. */
+    /* A repeat for the same group is a new occurrence. */
+    if ((batch->groups & bit) != 0) batch_end(server, batch);
     if (batch->groups == 0) {
         *batch = (struct batch){
             .kind = kind, .subject = subject, .time_ms = http_clock_ms(), .begun_ns = now_ns};
@@ -280,7 +286,7 @@ static void batches_end_due(struct http_server *server)
 
 /* ---- changes ---- */
 
-/* Returns the position of a member, or members_count. */
+/* Returns the index of a member, or members_count if there is no such member. */
 static uint32_t find_member(const struct node_status *node, raft_id id)
 {
     uint32_t at = 0;
@@ -288,8 +294,8 @@ static uint32_t find_member(const struct node_status *node, raft_id id)
     return at;
 }
 
-/* A transfer of leadership raises the term at once, while a replica that misses its leader keeps
- * the term until it has won a pre-vote. */
+/* Returns whether the replica has lost contact with its leader. A leadership transfer raises the
+ * term at once, whereas a replica that has lost contact keeps its term until it wins a pre-vote. */
 static bool has_lost_leader(const struct observer *observer, const struct seen_replica *seen,
                             const struct raft_status *raft)
 {
@@ -302,8 +308,8 @@ static bool has_lost_leader(const struct observer *observer, const struct seen_r
     return !is_changing && raft->term == seen->term && raft->leader == RAFT_ID_NONE;
 }
 
-static void look_at_replica(struct http_server *server, const struct node_status *node,
-                            raft_group group)
+static void check_replica(struct http_server *server, const struct node_status *node,
+                          raft_group group)
 {
     struct observer *observer = server->observer;
     struct seen_replica *seen = &observer->replicas[group];
@@ -312,14 +318,15 @@ static void look_at_replica(struct http_server *server, const struct node_status
     const struct raft_status *raft = &status.raft;
     raft_id self = node_self(server->node);
     if (raft->role != seen->role || raft->term != seen->term || raft->leader != seen->leader) {
-        recorder_note_replica(server, &status);
+        recorder_add_replica(server, &status);
     }
     if (group != 0 && has_lost_leader(observer, seen, raft)) {
         batch_add(server, KIND_LEADER_LOST, seen->leader, &status);
     }
     if (raft->leader != RAFT_ID_NONE && raft->term != seen->elected_term) {
         seen->elected_term = raft->term;
-        /* Nodes have different tablets, so their batches could not be merged. */
+        /* With shards only the new leader records an election, because nodes hold different tablets
+         * and their batches could not be merged. */
         bool is_shared = !node->is_sharded && group == NODE_DATA_GROUP;
         if (is_shared || raft->leader == self)
             batch_add(server, KIND_ELECTION, raft->leader, &status);
@@ -336,11 +343,11 @@ static void look_at_replica(struct http_server *server, const struct node_status
     seen->is_damaged = status.is_damaged;
 }
 
-static void look_at_replicas(struct http_server *server, const struct node_status *node)
+static void check_replicas(struct http_server *server, const struct node_status *node)
 {
     uint64_t held = 0;
     for (uint32_t i = 0; i < node->groups_count; i++) {
-        look_at_replica(server, node, node->groups[i]);
+        check_replica(server, node, node->groups[i]);
         held |= UINT64_C(1) << node->groups[i];
     }
     for (raft_group group = 0; group < NODE_GROUPS_MAX; group++) {
@@ -348,7 +355,7 @@ static void look_at_replicas(struct http_server *server, const struct node_statu
     }
 }
 
-static void look_at_members(struct observer *observer, const struct node_status *node)
+static void check_members(struct observer *observer, const struct node_status *node)
 {
     const struct node_status *before = &observer->node;
     for (uint32_t i = 0; i < node->members_count; i++) {
@@ -375,7 +382,7 @@ static void look_at_members(struct observer *observer, const struct node_status 
     }
 }
 
-static void look_at_tablets(struct http_server *server, const struct node_status *node)
+static void check_tablets(struct http_server *server, const struct node_status *node)
 {
     struct observer *observer = server->observer;
     struct node_tablet_status tablets[TABLETS_COUNT];
@@ -403,7 +410,7 @@ static void look_at_tablets(struct http_server *server, const struct node_status
     }
 }
 
-static void look_at_store(struct http_server *server, const struct node_status *node)
+static void check_store(struct http_server *server, const struct node_status *node)
 {
     struct observer *observer = server->observer;
     const char *address = server->options.address;
@@ -424,13 +431,14 @@ static void look_at_store(struct http_server *server, const struct node_status *
     }
 }
 
-/* After a pause of this node, all members seem silent until their messages have been read. */
-static void excuse_silence(struct observer *observer, struct node_status *node)
+/* Keeps members marked as up for a while after this node was paused, because all members seem
+ * silent until their messages have been read. */
+static void ignore_silence_after_pause(struct observer *observer, struct node_status *node)
 {
-    const uint64_t pause_ns = UINT64_C(2000000) * SAMPLE_INTERVAL_MS; /* is two intervals */
+    const uint64_t pause_ns = UINT64_C(2000000) * SAMPLE_INTERVAL_MS; /* two sample intervals */
     uint64_t now_ns = http_now_ns();
-    if (now_ns - observer->looked_ns > pause_ns) observer->resumed_ns = now_ns;
-    observer->looked_ns = now_ns;
+    if (now_ns - observer->checked_ns > pause_ns) observer->resumed_ns = now_ns;
+    observer->checked_ns = now_ns;
     for (uint32_t i = 0; now_ns - observer->resumed_ns < pause_ns && i < node->members_count; i++) {
         uint32_t at = find_member(&observer->node, store_id_raft(&node->members[i].store_id));
         if (at == observer->node.members_count) continue;
@@ -443,12 +451,12 @@ void observer_check(struct http_server *server)
     struct observer *observer = server->observer;
     struct node_status node;
     node_get_status(server->node, &node);
-    excuse_silence(observer, &node);
-    look_at_store(server, &node);
-    look_at_members(observer, &node);
-    look_at_tablets(server, &node);
+    ignore_silence_after_pause(observer, &node);
+    check_store(server, &node);
+    check_members(observer, &node);
+    check_tablets(server, &node);
     observer->node = node;
-    look_at_replicas(server, &node);
+    check_replicas(server, &node);
     observer->was_ready = observer->was_ready || node_is_ready(server->node);
     batches_end_due(server);
 }
@@ -467,7 +475,7 @@ void observer_create(struct http_server *server)
 {
     server->observer = calloc(1, sizeof *server->observer);
     TL_ASSERT(server->observer != NULL);
-    server->observer->looked_ns = http_now_ns();
+    server->observer->checked_ns = http_now_ns();
     record(server->observer, KIND_STARTED, make_event(KIND_STARTED), "%s started with version %s.",
            server->options.address, server->options.version);
 }

@@ -9,9 +9,10 @@
 #define NS_PER_MS 1000000u
 #define EVENTS_LIMIT_DEFAULT 100u
 #define EVENTS_LIMIT_MAX 1000u
-#define RESPONDENT_HEAD_BYTES 256u /* This much usually holds what surrounds a member's reply. */
+#define RESPONDENT_HEAD_BYTES 256u /* the typical size of the JSON around a reply */
 
-/* Reserves the memory at once, so that the replies are copied only once. */
+/* Begins a response for the replies of a round. All memory is reserved at once, so that the replies
+ * are copied only once. */
 static struct text make_text(struct exchange *exchange, const struct round *round)
 {
     size_t bytes = RESPONDENT_HEAD_BYTES;
@@ -20,7 +21,7 @@ static struct text make_text(struct exchange *exchange, const struct round *roun
         bytes += RESPONDENT_HEAD_BYTES + (reply != NULL ? reply->count : 0);
     }
     struct text text = respond_make_text(exchange, RESPONDENT_HEAD_BYTES);
-    (void)text_reserve(&text, bytes); /* respond_json() handles a refusal. */
+    (void)text_reserve(&text, bytes); /* respond_json() handles a refusal */
     text_add_string(&text, "{\"served_by\":");
     text_add_address(&text, exchange->server->options.address);
     item_add_number(&text, ",\"time_ms\":", http_clock_ms());
@@ -136,13 +137,14 @@ static void add_time(struct text *text, uint64_t time_ms)
 {
     const time_t seconds = (time_t)(time_ms / 1000u);
     struct tm utc = {0};
-    (void)gmtime_r(&seconds, &utc); /* It cannot fail up to CLUSTER_EVENT_TIME_MS_MAX. */
+    (void)gmtime_r(&seconds, &utc); /* cannot fail up to CLUSTER_EVENT_TIME_MS_MAX */
     char stamp[sizeof "9999-12-31T23:59:59"];
     text_add(text, bytes_make(stamp, strftime(stamp, sizeof stamp, "%Y-%m-%dT%H:%M:%S", &utc)));
     text_printf(text, ".%03uZ", (unsigned)(time_ms % 1000u));
 }
 
-/* In a partition each side misses the other one, so the sentence has to say which side it is. */
+/* Appends which members saw a member go down or come up, unless all others did. In a partition each
+ * side reports the other as down, so the text must say which side reports it. */
 static void add_observers(struct text *text, const struct round *round,
                           const struct merged_event *merged)
 {

@@ -1,4 +1,4 @@
-/* recorder.c - the samples and the states of the replicas in the last ten minutes, and this node's
+/* recorder.c - keeps the samples and replica states of the last ten minutes, and builds this node's
  * replies to inquiries. */
 
 #include "overview.h"
@@ -8,9 +8,9 @@
 
 #define NS_PER_MS 1000000u
 #define HISTORY_NS ((uint64_t)SAMPLES_MAX * SAMPLE_INTERVAL_MS * NS_PER_MS)
-/* A replica has a state for each sample, and further ones for elections. */
+/* The capacity of a replica's ring: one state per sample, plus extra states for elections. */
 #define STATES_MAX (SAMPLES_MAX + 120u)
-#define REPLY_BYTES 2048u /* A reply begins with this capacity. */
+#define REPLY_BYTES 2048u /* the initial capacity of a reply */
 #define NO_VALUE UINT64_MAX
 
 struct sample {
@@ -29,7 +29,7 @@ struct sample {
 
 struct replica_state {
     uint64_t time_ms;
-    uint64_t noted_ns;
+    uint64_t recorded_ns;
     enum raft_role role;
     raft_term term;
     raft_id leader;
@@ -40,7 +40,7 @@ struct replica_state {
     struct raft_runs runs;
 };
 
-/* Element n of a ring is at n modulo its capacity. */
+/* The recent states of one replica. State n is stored at index n % STATES_MAX. */
 struct replica_ring {
     uint64_t count;
     struct replica_state states[STATES_MAX];
@@ -49,10 +49,10 @@ struct replica_ring {
 struct recorder {
     uint64_t incarnation;
     uint64_t sampled_ns;
-    struct histogram commits_us; /* is the pump's histogram at the last sample */
+    struct histogram commits_us; /* the pump's histogram of log commits at the last sample */
     uint64_t samples_count;
     struct sample samples[SAMPLES_MAX];
-    struct replica_ring *replicas[NODE_GROUPS_MAX]; /* Each is created with its first state. */
+    struct replica_ring *replicas[NODE_GROUPS_MAX]; /* owned; NULL until the group has a state */
 };
 
 void recorder_create(struct http_server *server)
@@ -79,8 +79,9 @@ static const struct replica_state *newest_state(const struct recorder *recorder,
     return ring != NULL ? &ring->states[(ring->count - 1) % STATES_MAX] : NULL;
 }
 
-/* The core knows only the terms of entries in memory. Two logs with an entry of the same term are
- * equal up to the beginning of that term, so an earlier state supplies the runs before it. */
+/* Extends the state's runs of terms backward. The Raft core knows only the terms of entries in
+ * memory. Two logs with an entry of the same term are equal up to the beginning of that term, so an
+ * earlier state can supply the older runs. */
 static void extend_runs(struct replica_state *state, const struct raft_runs *earlier)
 {
     if (state->runs.count == 0) return;
@@ -102,7 +103,7 @@ static struct replica_state make_state(const struct recorder *recorder,
     const struct raft_status *raft = &status->raft;
     struct replica_state state = {
         .time_ms = http_clock_ms(),
-        .noted_ns = http_now_ns(),
+        .recorded_ns = http_now_ns(),
         .role = raft->role,
         .term = raft->term,
         .leader = raft->leader,
@@ -125,7 +126,7 @@ static bool is_same_state(const struct replica_state *a, const struct replica_st
            memcmp(a->runs.all, b->runs.all, a->runs.count * sizeof a->runs.all[0]) == 0;
 }
 
-void recorder_note_replica(struct http_server *server, const struct node_group_status *status)
+void recorder_add_replica(struct http_server *server, const struct node_group_status *status)
 {
     struct recorder *recorder = server->recorder;
     const struct replica_state state = make_state(recorder, status);
@@ -144,13 +145,14 @@ static uint64_t quantile_us(const struct histogram *histogram, uint32_t permille
     return histogram->count > 0 ? histogram_quantile_us(histogram, permille) : NO_VALUE;
 }
 
-/* The timer is late after a pause of the process. A single request must not be rounded to none. */
+/* Returns a count per second. The span may exceed a second, because the timer is late after a pause
+ * of the process. A nonzero count is never rounded to 0. */
 static uint64_t rate_of(uint64_t count, uint64_t span_ms)
 {
     return TL_MAX((count * 1000u + span_ms / 2) / span_ms, TL_MIN(count, 1u));
 }
 
-/* Returns the log commits since the last call. */
+/* Returns a histogram of the log commits since the previous call. */
 static struct histogram take_commits(struct http_server *server)
 {
     const struct histogram *all = &pump_get_metrics(server->pump)->log_commit_us;
@@ -173,10 +175,10 @@ void recorder_sample(struct http_server *server)
         struct node_group_status group;
         node_get_group_status(server->node, node.groups[i], &group);
         data_bytes += group.map_used_bytes;
-        recorder_note_replica(server, &group);
+        recorder_add_replica(server, &group);
     }
     size_t memory_bytes = 0;
-    (void)uv_resident_set_memory(&memory_bytes); /* It stays 0 if /proc is not mounted. */
+    (void)uv_resident_set_memory(&memory_bytes); /* stays 0 if /proc is not mounted */
     uint64_t now_ns = http_now_ns();
     uint64_t span_ms = TL_MAX((now_ns - recorder->sampled_ns) / NS_PER_MS, SAMPLE_INTERVAL_MS);
     const struct http_traffic *traffic = &server->traffic;
@@ -267,7 +269,8 @@ static void add_state(struct text *text, const struct http_server *server, raft_
     text_add_string(text, "]}");
 }
 
-/* The history begins with the state that the replica had ten minutes ago, however old it is. */
+/* Adds the samples and a replica's states of the last ten minutes. The list begins with the state
+ * that the replica was in ten minutes ago, however long before that it was recorded. */
 static void add_history(struct text *text, const struct http_server *server, raft_group group)
 {
     const struct replica_ring *ring = server->recorder->replicas[group];
@@ -275,7 +278,7 @@ static void add_history(struct text *text, const struct http_server *server, raf
     uint64_t begin = end - TL_MIN(end, (uint64_t)STATES_MAX);
     uint64_t now_ns = http_now_ns();
     while (begin + 1 < end &&
-           now_ns - ring->states[(begin + 1) % STATES_MAX].noted_ns > HISTORY_NS) {
+           now_ns - ring->states[(begin + 1) % STATES_MAX].recorded_ns > HISTORY_NS) {
         begin++;
     }
     text_add_string(text, "{");
@@ -288,7 +291,8 @@ static void add_history(struct text *text, const struct http_server *server, raf
     text_add_string(text, "]}");
 }
 
-/* Adds the document, or only its member of this name, and releases the document. */
+/* Adds a JSON document, or only its member `name` if that is not NULL, and releases the
+ * document. */
 static void add_document(struct text *text, const char *prefix, json_t *json, const char *name)
 {
     text_add_string(text, prefix);

@@ -1,4 +1,4 @@
-/* chunks.c - see chunks.h. */
+/* chunks.c - checks that a chunked body is unambiguous. */
 
 #include "chunks.h"
 
@@ -25,8 +25,8 @@ static void take_digit(struct chunks *chunks, uint8_t byte)
     }
 }
 
-/* Continues a line: CR leads to state_of_cr, text to state_of_text, any other byte to
- * CHUNKS_WRONG. */
+/* Handles a byte within a line. The next state is state_of_cr after a CR, state_of_text after text,
+ * and CHUNKS_WRONG after any other byte. */
 static void take_text(struct chunks *chunks, uint8_t byte, enum chunks_state state_of_text,
                       enum chunks_state state_of_cr)
 {
@@ -71,7 +71,7 @@ static void take_byte(struct chunks *chunks, uint8_t byte)
     case CHUNKS_WRONG:
         break;
     }
-    TL_ASSERT(false); /* chunks_take() handles these */
+    TL_ASSERT(false); /* chunks_take() handles the remaining states */
 }
 
 void chunks_take(struct chunks *chunks, struct bytes received)

@@ -1,8 +1,8 @@
-/* chunks.h - checks that a chunked body can be read in one way only.
+/* chunks.h - checks that a chunked body is unambiguous.
  *
- * Role:       h2o's decoder takes `0x5` for a chunk of no bytes, and a lone LF for a line's end;
- *             a proxy may take them otherwise, and find another end of the request (RFC 9112 7.1).
- *             So the body is checked as it arrives, before h2o decodes it.
+ * Role:       h2o's decoder reads `0x5` as an empty chunk, and a lone LF as a line ending. A proxy
+ *             may read them differently, and disagree on where the request ends (RFC 9112 7.1). So
+ *             the body is checked as it arrives, before h2o decodes it.
  * Thread:     pure.
  */
 
@@ -12,7 +12,7 @@
 #include "trilith/base/buf.h"
 
 enum chunks_state {
-    CHUNKS_SIZE,   /* at the first digit */
+    CHUNKS_SIZE,   /* before the first digit of a chunk's size */
     CHUNKS_DIGITS, /* after at least one digit */
     CHUNKS_EXTENSION,
     CHUNKS_SIZE_LF,
@@ -32,7 +32,7 @@ struct chunks {
     uint64_t left; /* bytes of the current chunk that are still to come */
 };
 
-#define CHUNK_BYTES_MAX (1u << 28) /* seven digits, more than any body may have */
+#define CHUNK_BYTES_MAX (1u << 28) /* seven hex digits; larger than any allowed body */
 
 /* Checks the next bytes of a body. `chunks` is all zeros before the first call. Stops at
  * CHUNKS_END, ignoring what follows, and at CHUNKS_WRONG. */

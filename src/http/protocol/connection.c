@@ -1,11 +1,11 @@
-/* connection.c - connections of clients: accepting them, checking their input, giving them up.
+/* connection.c - accepts client connections, checks their input, and aborts them.
  *
- * Slow clients must not use up the server's memory. Request bodies and responses that have not
- * been transferred completely share one limit, held_bytes_max. When that limit is reached,
- * the connections whose clients have been slow for longest are closed. If no client has been slow,
- * the request that needs more memory is refused with 429. Requests of at most HTTP_SMALL_BYTES are
- * not counted and never refused for this reason. When the number of connections is at its limit,
- * the one that has been idle for longest is closed for a new one. A connection of HTTP/2 has many
+ * Slow clients must not use up the server's memory. Request bodies and responses that have not been
+ * transferred completely share one limit, held_bytes_max. When that limit is reached, the
+ * connections whose clients have been slow for longest are closed. If no client has been slow, the
+ * request that needs more memory is refused with 429. Requests of at most HTTP_SMALL_BYTES are not
+ * counted and never refused for this reason. When the number of connections is at its limit, the
+ * one that has been idle for longest is closed to admit a new one. An HTTP/2 connection has many
  * requests, so all of them are counted, however small they are.
  *
  * Memory is reserved before it is allocated. A response can be six times as large as the values in
@@ -21,7 +21,8 @@
 #include <sys/socket.h>
 #include <unistd.h>
 
-#define GIVE_UP_LOOKS_MAX 64u          /* connections that one search for slow clients examines */
+#define SLOW_CLIENT_CHECKS_MAX \
+    64u /* the most connections that a search for slow clients examines */
 #define UNREADABLE_RESPONSE_BYTES 119u /* size of h2o's response to input that is not HTTP/1 */
 #define REFUSAL_BYTES_MAX 1024u
 #define TRIM_INTERVAL_BYTES (16u * 1024u * 1024u)
@@ -66,8 +67,9 @@ static size_t held_bytes_of(const struct connection *connection)
     return bytes > HTTP_SMALL_BYTES ? bytes : 0;
 }
 
-/* A connection of HTTP/2 may hold memory for days. It is listed only while the server waits for its
- * client, so that it does not hide the slow ones from http_reserve_memory(). */
+/* Updates the place of an HTTP/2 connection in http1->holding. Such a connection may hold memory
+ * for days. It is listed only while the server waits for its client, so that it does not hide slow
+ * clients from http_reserve_memory(). */
 static void list_http2(struct connection *connection)
 {
     uint64_t since_ms = http2_waiting_since_ms(connection->http2);
@@ -147,7 +149,7 @@ static bool is_slow(const struct connection *connection)
 bool http_reserve_memory(struct http_server *server, size_t bytes, size_t bytes_max)
 {
     h2o_linklist_t *link = server->http1->holding.next;
-    for (uint32_t i = 0; i < GIVE_UP_LOOKS_MAX && link != &server->http1->holding; i++) {
+    for (uint32_t i = 0; i < SLOW_CLIENT_CHECKS_MAX && link != &server->http1->holding; i++) {
         if (server->held_bytes + bytes <= bytes_max) break;
         struct connection *connection = TL_CONTAINER_OF(link, struct connection, holding);
         link = link->next;
@@ -165,7 +167,7 @@ static void shut_down(const uv_tcp_t *tcp, int how)
 {
     uv_os_fd_t fd;
     if (uv_fileno((const uv_handle_t *)tcp, &fd) == 0) {
-        (void)shutdown(fd, how); /* ENOTCONN: the client has already closed it */
+        (void)shutdown(fd, how); /* fails only if the client has already disconnected */
     }
 }
 
@@ -265,7 +267,7 @@ static bool refuse_the_rest(struct connection *connection)
     }
     int err = uv_tcp_open(tcp, fd);
     if (err == 0) err = uv_read_start((uv_stream_t *)tcp, allocate_discarded, on_discarded);
-    TL_ASSERT(err == 0); /* it is a connected socket */
+    TL_ASSERT(err == 0); /* cannot fail for a connected socket */
     connection->refusal_timeout = (h2o_timeout_entry_t){.cb = on_refusal_timeout};
     h2o_timeout_link(server->loop, &server->http1->context.one_sec_timeout,
                      &connection->refusal_timeout);
@@ -277,7 +279,8 @@ static void keep_for_refusal(struct connection *connection)
 {
     int fd;
     if (uv_fileno((uv_handle_t *)&connection->tcp, &fd) != 0) return;
-    connection->refused_fd = fcntl(fd, F_DUPFD_CLOEXEC, 0); /* -1: it is closed at once */
+    /* On failure the connection just closes. */
+    connection->refused_fd = fcntl(fd, F_DUPFD_CLOEXEC, 0);
 }
 
 /* Responds to a request that has not arrived completely, which h2o cannot do while it reads. */
@@ -301,7 +304,7 @@ static void send_refusal(struct connection *connection, const struct failure *fa
     const uv_buf_t buffer = uv_buf_init(text.data, (unsigned)text.count);
     if (connection->tls == NULL) {
         (void)uv_try_write((uv_stream_t *)&connection->tcp, &buffer,
-                           1); /* the client may be gone */
+                           1); /* the client may have disconnected */
     } else if (tls_write(connection->tls, &plaintext, 1)) {
         http_tls_end(connection);
     }
@@ -350,7 +353,7 @@ static void on_socket_closed(void *memory)
     if (connection->preface != NULL) return;
     http_tls_on_closed(connection);
     struct http_counters *counters = &connection->server->counters;
-    if (sent_bytes - connection->answered_bytes == UNREADABLE_RESPONSE_BYTES) {
+    if (sent_bytes - connection->responded_bytes == UNREADABLE_RESPONSE_BYTES) {
         connection->server->http1->unparsed_count++;
     }
     if (!connection->has_had_request) counters->requestless_count++;
@@ -358,8 +361,8 @@ static void on_socket_closed(void *memory)
 
 /* ---- the switch to HTTP/2 ---- */
 
-/* h2o waits for more input as long as it has less than these four bytes. It cannot release a socket
- * without closing it, so the connection continues on a duplicate of the descriptor. */
+/* h2o waits for more input until it has the four bytes "PRI ". It cannot release a socket without
+ * closing it, so the connection continues on a duplicate of the descriptor. */
 bool http_connection_maybe_switch(struct connection *connection)
 {
     const h2o_buffer_t *input = connection->socket->input;
@@ -375,12 +378,12 @@ bool http_connection_maybe_switch(struct connection *connection)
     return true;
 }
 
-/* Is called when h2o has closed its descriptor. */
+/* Starts the HTTP/2 session on the duplicated descriptor, after h2o has closed the original. */
 static void continue_as_http2(struct connection *connection)
 {
     struct buf *preface = TL_TAKE(&connection->preface);
     int err = uv_tcp_init(connection->server->loop, &connection->tcp);
-    TL_ASSERT(err == 0); /* opens nothing yet */
+    TL_ASSERT(err == 0); /* cannot fail, because no socket is created yet */
     if (uv_tcp_open(&connection->tcp, connection->preface_fd) == 0) {
         connection->is_aborted = false;
         http2_session_open(connection, buf_bytes(preface));
@@ -417,7 +420,7 @@ const struct failure *http_connection_check(const struct connection *connection)
 {
     const struct head *head = &connection->head;
     if (connection->failure != NULL) return connection->failure;
-    /* h2o has found the end of a request that is not complete. */
+    /* h2o considers the request complete, but the stricter check has not seen its end. */
     if (head->bytes == 0) return failure_of_refusal(REFUSAL_HEAD_LINE);
     bool has_end = !head->is_chunked || connection->chunks.state == CHUNKS_END;
     return has_end ? NULL : failure_of_refusal(REFUSAL_CHUNKS);
@@ -442,9 +445,9 @@ static struct bytes find_target(const h2o_buffer_t *input)
     return take_until(&rest, ' ');
 }
 
-/* Refuses a body, before all of it has arrived, that is too large for its resource or for the
- * memory that is left. */
-static void judge_body(struct connection *connection)
+/* Refuses a partly received body if it is too large for its resource or for the remaining
+ * memory. */
+static void check_body(struct connection *connection)
 {
     struct http_server *server = connection->server;
     const h2o_buffer_t *input = connection->socket->input;
@@ -456,17 +459,17 @@ static void judge_body(struct connection *connection)
     if (server->held_bytes <= server->options.held_bytes_max) return;
     bool has_memory =
         http_reserve_memory(server, HTTP_SMALL_BYTES + 1, server->options.held_bytes_max);
-    /* http_reserve_memory() may have given up this connection itself. */
+    /* http_reserve_memory() may have aborted this very connection. */
     if (has_memory || connection->is_aborted) return;
     http_connection_abort(connection, failure_of_err(TL_ERR_FULL));
 }
 
-/* Only a caller who is admitted can make the node hold a large body. The router judges the caller
- * again when the request is complete. */
-static void maybe_judge_caller(struct connection *connection)
+/* Authenticates the caller before a large body arrives, so that only an admitted caller can make
+ * the node buffer it. The router authenticates the caller again when the request is complete. */
+static void maybe_check_caller(struct connection *connection)
 {
     const struct head *head = &connection->head;
-    if (connection->failure != NULL || !head->has_large_body || connection->is_caller_judged) {
+    if (connection->failure != NULL || !head->has_large_body || connection->is_caller_checked) {
         return;
     }
     const struct claim claim = {
@@ -477,30 +480,30 @@ static void maybe_judge_caller(struct connection *connection)
     };
     struct stored_token *caller;
     enum refusal refusal = access_identify(connection->server, &claim, &caller);
-    connection->is_caller_judged = true;
+    connection->is_caller_checked = true;
     if (refusal == REFUSAL_NONE) return;
     connection->server->counters.denials[refusal]++;
     connection->failure = failure_of_refusal(refusal);
 }
 
-bool http_connection_judge_head(struct connection *connection)
+bool http_connection_check_caller(struct connection *connection)
 {
     bool is_head_alone = connection->socket->input->size == connection->head.bytes;
     if (connection->failure != NULL || !is_head_alone) return true;
-    maybe_judge_caller(connection);
+    maybe_check_caller(connection);
     if (connection->failure == NULL) return true;
     http_connection_abort(connection, connection->failure);
     return false;
 }
 
-void http_connection_judge_input(struct connection *connection)
+void http_connection_check_input(struct connection *connection)
 {
     TL_ASSERT(h2o_socket_is_reading(connection->socket));
-    maybe_judge_caller(connection);
+    maybe_check_caller(connection);
     if (connection->failure != NULL) {
         http_connection_abort(connection, connection->failure);
     } else if (connection->held_bytes > 0) {
-        judge_body(connection);
+        check_body(connection);
     }
 }
 
@@ -524,14 +527,14 @@ void http_connection_on_request_over(h2o_logger_t *logger, h2o_req_t *req)
 {
     (void)logger;
     struct connection *connection = http_connection_of_request(req);
-    connection->answered_bytes = connection->socket->bytes_written;
+    connection->responded_bytes = connection->socket->bytes_written;
     connection->has_had_request = true;
     connection->waiting_since_ms = uv_now(connection->server->loop);
     move_to_end(&connection->server->http1->connections, &connection->link);
     if (req->http1_is_persistent) {
         connection->head = (struct head){0};
         connection->chunks = (struct chunks){0};
-        connection->is_caller_judged = false;
+        connection->is_caller_checked = false;
         return;
     }
     http_tls_end(connection);
@@ -567,11 +570,12 @@ static struct connection *connection_create(struct http_server *server)
     return connection;
 }
 
-/* Closes the connection that has had no request for the longest time. false: none can be closed. */
+/* Closes the connection that has been idle for the longest time. Returns false if none can be
+ * closed. */
 static bool close_idlest(struct http_server *server)
 {
     h2o_linklist_t *link = server->http1->connections.next;
-    for (uint32_t i = 0; i < GIVE_UP_LOOKS_MAX && link != &server->http1->connections; i++) {
+    for (uint32_t i = 0; i < SLOW_CLIENT_CHECKS_MAX && link != &server->http1->connections; i++) {
         struct connection *connection = TL_CONTAINER_OF(link, struct connection, link);
         link = link->next;
         bool has_owner = connection->socket != NULL || connection->http2 != NULL;
@@ -597,12 +601,14 @@ void http_connection_accept(struct http_server *server, uv_stream_t *listener)
         uv_close((uv_handle_t *)stream, on_connection_closed);
         return;
     }
-    (void)uv_tcp_nodelay(&connection->tcp, 1); /* optional: a response is one write anyway */
-    (void)uv_tcp_keepalive(&connection->tcp, 1, HTTP_TCP_KEEPALIVE_S); /* optional too */
+    /* Best effort; a response is a single write anyway. */
+    (void)uv_tcp_nodelay(&connection->tcp, 1);
+    (void)uv_tcp_keepalive(&connection->tcp, 1, HTTP_TCP_KEEPALIVE_S); /* best effort */
     set_limits(&connection->tcp);
     h2o_socket_t *socket = h2o_uv_socket_create(stream, on_connection_closed);
     socket->on_close.cb = on_socket_closed;
     socket->on_close.data = connection;
     h2o_accept(&server->http1->accept, socket);
-    TL_ASSERT(connection->socket == socket); /* h2o reads from it; see http_socket_try() */
+    /* Set by h2o_socket_read_start(); see http_socket_try(). */
+    TL_ASSERT(connection->socket == socket);
 }

@@ -1,11 +1,11 @@
-/* head.c - see head.h. */
+/* head.c - refuses requests with an ambiguous head. */
 
 #include "head.h"
 
 #include "../syntax/parse.h"
 
-/* Counts the header fields that determine where the request ends, which host it is for, and who
- * sends it. */
+/* A summary of the header fields that determine where the request ends, which host it is for, and
+ * who sends it. */
 struct head_fields {
     uint32_t lengths_count; /* Content-Length and Transfer-Encoding */
     bool is_chunked;
@@ -52,7 +52,8 @@ static void count_field(struct bytes line, struct head_fields *fields)
     }
 }
 
-/* Takes a line from the beginning of `rest`, without its CR LF. */
+/* Removes a line from the beginning of `rest`, and stores it without its CR LF. Returns false if
+ * the line is incomplete or does not end with CR LF. */
 static bool take_line(struct bytes *rest, struct bytes *out_line)
 {
     const uint8_t *end = rest->count > 0 ? memchr(rest->data, '\n', rest->count) : NULL;
@@ -114,7 +115,8 @@ static void move_blanks(uint8_t *line, size_t count)
     uint8_t *colon = memchr(line, ':', count);
     if (colon == NULL) return; /* h2o refuses the line */
     size_t blanks_count = 0;
-    while (is_blank(line[count - 1 - blanks_count])) blanks_count++; /* ends at the colon */
+    /* Stops at the colon at the latest. */
+    while (is_blank(line[count - 1 - blanks_count])) blanks_count++;
     uint8_t *value = colon + 1;
     memmove(value + blanks_count, value, (size_t)(line + count - value) - blanks_count);
     memset(value, ' ', blanks_count);

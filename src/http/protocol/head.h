@@ -1,8 +1,8 @@
 /* head.h - refuses requests with an ambiguous head.
  *
- * Role:       Prevents request smuggling (RFC 9112 11.2): h2o's parser is lenient, and a proxy
- *             before the server may find another end of a request. So a request that two parsers
- *             may read differently is refused before it is executed.
+ * Role:       Prevents request smuggling (RFC 9112 11.2): h2o's parser is lenient, and a proxy in
+ *             front of the server may disagree on where a request ends. So a request that two
+ *             parsers may read differently is refused before it is executed.
  * Thread:     pure.
  */
 
@@ -16,12 +16,12 @@
 #define HEAD_SMALL_BODY_BYTES (16u * 1024u)
 
 struct head {
-    size_t bytes;             /* length up to the body; 0: the head is incomplete */
-    bool is_chunked;          /* the body has a Transfer-Encoding */
-    bool has_trailing_blanks; /* a header line ends with a space or a tab */
-    bool has_large_body;      /* the body is chunked, or longer than HEAD_SMALL_BODY_BYTES */
+    size_t bytes;             /* the length of the request line and headers; 0 if incomplete */
+    bool is_chunked;          /* true if the request has a Transfer-Encoding */
+    bool has_trailing_blanks; /* true if a header line ends with a space or a tab */
+    bool has_large_body;      /* true if the body is chunked or exceeds HEAD_SMALL_BODY_BYTES */
     uint32_t authorizations_count;
-    size_t authorization_at; /* the value of the last Authorization header, as a position */
+    size_t authorization_at; /* the offset of the last Authorization header's value */
     size_t authorization_bytes;
 };
 

@@ -9,11 +9,11 @@
 #include <stdlib.h>
 
 #define HTTP_VERSION_1_1 0x101
-#define KEPT_BUFFERS_MAX 128u /* input buffers of 8 KiB that h2o keeps for the next requests */
+#define KEPT_BUFFERS_MAX 128u /* the number of 8 KiB input buffers that h2o keeps for reuse */
 
 struct http1_exchange {
     struct exchange exchange;
-    h2o_req_t *req; /* owns this memory through its pool */
+    h2o_req_t *req; /* the request in whose pool this struct is allocated */
     struct connection *connection;
     h2o_generator_t generator;
 };
@@ -30,7 +30,8 @@ static struct bytes bytes_of_iovec(h2o_iovec_t iovec)
 
 /* ---- struct http_protocol ---- */
 
-/* h2o_add_header() would copy and look up each name. */
+/* Passes the response headers to h2o directly, because h2o_add_header() would copy and look up each
+ * name. */
 static void copy_fields(const struct exchange *exchange, h2o_headers_t *headers)
 {
     size_t count = exchange->response_fields_count;
@@ -82,8 +83,9 @@ static void send_piece(struct exchange *exchange, struct bytes piece, bool is_la
 {
     struct http1_exchange *http1 = http1_of(exchange);
     h2o_iovec_t part = h2o_iovec_init(piece.data, piece.count);
-    /* h2o has decided this when it read the head of the request. It reads the field again when it
-     * sends the head of the response with the first piece, and after the last piece. */
+    /* Turn off keep-alive if needed. h2o set http1_is_persistent when it read the request, but
+     * reads it again when it sends the response headers with the first piece, and after the last
+     * piece. */
     if (exchange->server->state != SERVER_OPEN ||
         credentials_has_client_expired(http1->connection->tls)) {
         http1->req->http1_is_persistent = 0;
@@ -98,7 +100,8 @@ static void count_memory(struct exchange *exchange)
     http_connection_count(http1_of(exchange)->connection);
 }
 
-/* The old block is not counted if the connection has been small so far. */
+/* Implements http_protocol.reserve(). The old block is subtracted only as far as it is counted,
+ * because the memory of a small connection is not counted at all. */
 static bool reserve_memory(const struct exchange *exchange, size_t old_bytes, size_t bytes,
                            size_t bytes_max)
 {
@@ -191,9 +194,9 @@ void http1_create(struct http_server *server,
     h2o_linklist_init_anchor(&http1->written);
     h2o_globalconf_t *config = &http1->config;
     h2o_config_init(config);
-    config->server_name = h2o_iovec_init(NULL, 0); /* respond.c adds the header at less cost */
+    config->server_name = h2o_iovec_init(NULL, 0); /* respond.c adds Server more cheaply */
     h2o_socket_buffer_prototype.allocator.max = KEPT_BUFFERS_MAX;
-    /* This is the largest limit of all families, because h2o reads a body before the request is
+    /* h2o needs the largest body limit of all APIs, because it reads a body before the request is
      * routed. */
     _Static_assert(KVS_BODY_BYTES_MAX >= ETCD_BODY_BYTES_MAX, "/kvs has the largest fixed limit");
     config->max_request_entity_size = TL_MAX(server->body_bytes_max, (size_t)KVS_BODY_BYTES_MAX);
@@ -201,11 +204,12 @@ void http1_create(struct http_server *server,
     /* h2o's own HTTP/2 is off, because libh2o 2.2.5 fails an assertion when a
      * client sends a WINDOW_UPDATE for a stream whose last bytes are being written. */
     config->http1.upgrade_to_http2 = 0;
-    config->http2.callbacks.request_shutdown = NULL; /* would start a timer, also without HTTP/2 */
+    /* h2o's callback would start a timer, even without HTTP/2. */
+    config->http2.callbacks.request_shutdown = NULL;
     h2o_hostconf_t *host =
         h2o_config_register_host(config, h2o_iovec_init(H2O_STRLIT("default")), 65535);
     TL_ASSERT(host != NULL);
-    /* The fallback takes every path, also those that h2o's matching would not give to "/". */
+    /* The fallback handler receives every path, even those that h2o would not match with "/". */
     h2o_create_handler(&host->fallback_path, sizeof(h2o_handler_t))->on_req = on_request;
     h2o_create_logger(&host->fallback_path, sizeof(h2o_logger_t))->log_access =
         http_connection_on_request_over;

@@ -1,12 +1,12 @@
-/* http2.c - the sessions of HTTP/2: their beginning, their work in each turn, and their end.
+/* http2.c - opens HTTP/2 sessions, runs them in each turn, and closes them.
  *
- * h2o accepts every connection, and gives it up when its plaintext begins with "PRI ". The session
- * continues on a duplicate of the descriptor, with the same struct connection, so the limits on
- * memory and connections in connection.c apply to both protocols.
+ * h2o accepts every connection, and hands it over when its plaintext begins with "PRI ". The
+ * session continues on a duplicate of the descriptor, with the same struct connection, so the
+ * limits on memory and connections in connection.c apply to both protocols.
  *
  * A stopping server sends GOAWAY twice (RFC 9113 6.8). The first one tells the client to send no
- * further requests. The second one follows after HTTP_FAREWELL_MS, and names the last request that
- * is served. The session ends when its calls have ended.
+ * further requests. The second one follows after HTTP_CLOSE_GRACE_MS, and names the last request
+ * that is served. The session ends when its calls have ended.
  */
 
 #include "http2.h"
@@ -14,20 +14,21 @@
 #include <stdlib.h>
 #include <sys/socket.h>
 
-/* nghttp2 needs up to this much for any connection. Only more than that is counted. */
+/* The memory that nghttp2 may need for any connection. Only the excess counts against the limit. */
 #define LIBRARY_BASE_BYTES (64u * 1024u)
-/* This many acknowledgements of pings and settings may be unsent. One read brings fewer, so only a
- * client that does not read reaches the limit. */
+/* The limit of unsent acknowledgements of pings and settings. A single read cannot cause this many,
+ * so only a client that does not read reaches the limit. */
 #define UNSENT_ACKS_MAX 10000u
-/* A client that does not read is given up when this many frames wait for it, or the smaller number
- * if memory is short. Resets and window updates are frames that belong to no call. */
+/* A session whose client does not read is aborted when BLOCKED_FRAMES_MAX frames are queued, or
+ * BLOCKED_FRAMES_SHORT_MAX beyond one per call if memory is short. The limit is needed because
+ * resets and window updates belong to no call. */
 #define BLOCKED_FRAMES_MAX (4u * HTTP2_CALLS_MAX)
 #define BLOCKED_FRAMES_SHORT_MAX 64u
-/* nghttp2's limit on resets lies beyond that of http2_request.c, and is never reached. */
+/* nghttp2's limit on resets is set above the limit in http2_request.c, so it is never reached. */
 #define LIBRARY_RESETS_BURST 1000000u
 #define LIBRARY_RESETS_PER_S 1000000u
 
-/* ---- what connection.c needs to know ---- */
+/* ---- queries for connection.c ---- */
 
 size_t http2_held_bytes(const struct http2_session *session)
 {
@@ -57,7 +58,8 @@ void http2_session_wake(struct http2_session *session)
     http_server_stay_awake(session->server);
 }
 
-/* The calls end in the next turn (invariant 1), but their memory is available at once. */
+/* Aborts the session. Its calls end in the next turn (invariant 1 in http2.h), but their memory is
+ * counted as free at once. */
 static void abort_session(struct http2_session *session, uint32_t code)
 {
     session->connection->is_aborted = true;
@@ -111,8 +113,9 @@ static void on_linger_over(h2o_timeout_entry_t *entry)
     close_socket(TL_CONTAINER_OF(entry, struct http2_session, timeout));
 }
 
-/* If the socket were closed while the client is still sending, the client would get a reset and
- * might lose the last frames. So a session that `lingers` discards input for up to a second. */
+/* Destroys the calls and closes the session. If the socket were closed while the client is still
+ * sending, the client would get a reset and might lose the last frames. So a session that `lingers`
+ * discards input for up to a second. */
 static void end_session(struct http2_session *session, bool lingers)
 {
     struct connection *connection = session->connection;
@@ -143,7 +146,8 @@ void http2_session_destroy(struct http2_session *session)
     free(session);
 }
 
-/* Ends an idle session, and the calls whose client has transferred nothing for as long. */
+/* Ends the session if it has been idle for HTTP_IDLE_TIMEOUT_MS, and resets the calls whose client
+ * has transferred nothing for that time. */
 static void on_check(h2o_timeout_entry_t *entry)
 {
     struct http2_session *session = TL_CONTAINER_OF(entry, struct http2_session, timeout);
@@ -169,7 +173,8 @@ static void on_check(h2o_timeout_entry_t *entry)
 
 static bool submit_settings(struct http2_session *session)
 {
-    /* Without the priorities of RFC 7540 a client cannot make nghttp2 rearrange a large tree. */
+    /* Disable the priorities of RFC 7540, with which a client could make nghttp2 rearrange a large
+     * tree. */
     static const nghttp2_settings_entry settings[] = {
         {NGHTTP2_SETTINGS_MAX_CONCURRENT_STREAMS, HTTP2_CALLS_MAX},
         {NGHTTP2_SETTINGS_INITIAL_WINDOW_SIZE, HTTP2_CALL_WINDOW_BYTES},
@@ -191,7 +196,7 @@ void http2_session_open(struct connection *connection, struct bytes received)
     session->connection = connection;
     session->server = server;
     session->last_call_ms = uv_now(server->loop);
-    session->waste_credit = UINT32_MAX; /* the first use lowers it to its maximum */
+    session->waste_credit = UINT32_MAX; /* the first use clamps it to WASTE_BURST */
     session->waste_ms = session->last_call_ms;
     h2o_linklist_t *const lists[] = {&session->calls, &session->queued, &session->has_input,
                                      &session->has_sent, &session->waiting};
@@ -213,7 +218,8 @@ void http2_session_open(struct connection *connection, struct bytes received)
 
 /* ---- turns ---- */
 
-/* Ends the responses that would go on for ever. The handler of a streamed body ends its own. */
+/* Ends the streamed responses, which would otherwise never end. A call with a streamed request body
+ * is ended by its own handler. */
 static void end_streams(struct http2_session *session)
 {
     for (h2o_linklist_t *link = session->calls.next; link != &session->calls; link = link->next) {
@@ -223,7 +229,7 @@ static void end_streams(struct http2_session *session)
     }
 }
 
-static void judge_blocked(struct http2_session *session)
+static void check_blocked(struct http2_session *session)
 {
     struct http_server *server = session->server;
     size_t frames_count = nghttp2_session_get_outbound_queue_size(session->frames);
@@ -234,7 +240,8 @@ static void judge_blocked(struct http2_session *session)
     }
 }
 
-/* A connection cannot be closed for a new one while the server works on one of its calls. */
+/* Moves the connection to the list that fits its state. While the server works on one of its calls,
+ * a connection must not be closed to admit a new one. */
 static void place_connection(struct http2_session *session)
 {
     bool is_working = session->calls_count > session->waiting_count;
@@ -244,8 +251,9 @@ static void place_connection(struct http2_session *session)
     http_connection_place(session->connection, is_working);
 }
 
-/* Returns whether the session has work for the next turn. A session with little to send does not
- * wait for the budget, so that small responses do not wait for the large ones of other clients. */
+/* Serves a session's requests and sends its frames. Returns whether the session has work for the
+ * next turn. A session with little to send does not wait for the budget, so that small responses do
+ * not wait for the large ones of other clients. */
 static bool run_session(struct http2_session *session, size_t *budget_bytes)
 {
     struct connection *connection = session->connection;
@@ -258,7 +266,7 @@ static bool run_session(struct http2_session *session, size_t *budget_bytes)
     size_t bytes = http2_socket_flush(session, bytes_max);
     if (!is_small) *budget_bytes -= TL_MIN(bytes, *budget_bytes);
     bool is_blocked = connection->records != NULL;
-    if (is_blocked && !connection->is_aborted) judge_blocked(session);
+    if (is_blocked && !connection->is_aborted) check_blocked(session);
     h2o_linklist_unlink(&session->active);
     if (connection->is_aborted) {
         end_session(session, session->lingers);
@@ -281,7 +289,8 @@ void http2_end_writes(struct http_server *server)
         struct http2_session *session = TL_CONTAINER_OF(link, struct http2_session, active);
         h2o_linklist_t sent;
         h2o_linklist_init_anchor(&sent);
-        h2o_linklist_insert_list(&sent, &session->has_sent); /* later ones wait for the next turn */
+        /* Calls that are added to has_sent from now on wait for the next turn. */
+        h2o_linklist_insert_list(&sent, &session->has_sent);
         while (!h2o_linklist_is_empty(&sent)) {
             struct http2_call *call = TL_CONTAINER_OF(sent.next, struct http2_call, due);
             h2o_linklist_unlink(&call->due);
@@ -294,7 +303,7 @@ bool http2_on_turn(struct http_server *server)
 {
     h2o_linklist_t *active = &server->http2->active;
     h2o_linklist_t due;
-    h2o_linklist_t served; /* these go after the sessions that got nothing of the budget */
+    h2o_linklist_t served; /* sessions that had budget; queued after those that had none */
     h2o_linklist_init_anchor(&due);
     h2o_linklist_init_anchor(&served);
     h2o_linklist_insert_list(&due, active);

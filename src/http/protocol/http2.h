@@ -6,9 +6,9 @@
  * Thread:     the loop thread.
  *
  * Invariants:
- *   1. nghttp2 reads and writes frames only in the socket's callback and in a turn, never below a
- *      handler. Only these steps and the session's timer destroy calls, so no handler loses its
- *      exchange while it runs.
+ *   1. nghttp2 reads and writes frames only in the socket's callback and in http2_on_turn(), never
+ *      inside a handler. Only these steps and the session's timer destroy calls, so no handler
+ *      loses its exchange while it runs.
  *   2. Handlers start and continue only after nghttp2 has returned.
  *   3. A request that gets REFUSED_STREAM, or lies beyond the last stream of a GOAWAY, is never
  *      served.
@@ -28,22 +28,24 @@
 #define HTTP2_CALLS_MAX 4096u
 #define HTTP2_CALL_WINDOW_BYTES (1024u * 1024u)
 #define HTTP2_SESSION_WINDOW_BYTES (4u * 1024u * 1024u)
-/* A session with this much unsent starts no further request. */
+/* A session starts no further requests while this many response bytes are unsent. */
 #define HTTP2_UNSENT_BYTES_MAX (4u * 1024u * 1024u)
-/* Calls that need at most this much together are counted, but never refused for lack of memory. So
- * a client with few small requests is served while others use up the memory, as in HTTP/1.1. */
+/* A session whose calls together need at most this much memory is never refused memory, although
+ * the memory is counted. A client with a few small requests is therefore served even when others
+ * have used up the memory, as with HTTP/1.1. */
 #define HTTP2_ASSURED_BYTES (2u * HTTP_SMALL_BYTES)
 /* nghttp2 returns at most one frame at a time, with a payload of at most 16 KiB. */
 #define HTTP2_FRAME_BYTES_MAX (17u * 1024u)
 #define HTTP2_SPARE_LISTS 33u
 #define HTTP2_SPARE_STEP_BYTES 32u
 
-/* The state of a server that belongs to this protocol. */
+/* The HTTP/2 state that all sessions of a server share. */
 struct http2 {
     nghttp2_session_callbacks *callbacks;
     nghttp2_option *option;
     h2o_linklist_t active; /* sessions that have work for the next turn */
-    /* List n has free blocks of at least n * HTTP2_SPARE_STEP_BYTES (http2_memory.c). */
+    /* Free lists. The blocks of list n have at least n * HTTP2_SPARE_STEP_BYTES
+     * (http2_memory.c). */
     struct http2_spare *spares[HTTP2_SPARE_LISTS];
     uint32_t spares_counts[HTTP2_SPARE_LISTS];
     /* All sessions share these buffers, which keep nothing between two callbacks. */
@@ -55,18 +57,18 @@ struct http2_session {
     uint32_t magic;
     struct connection *connection;
     struct http_server *server;
-    nghttp2_session *frames; /* owned; NULL: the session has ended, and its socket is closing */
-    h2o_linklist_t active;   /* in http2->active */
+    nghttp2_session *frames; /* owned; NULL once the session has ended and its socket is closing */
+    h2o_linklist_t active;   /* the link in http2->active */
     h2o_timeout_entry_t timeout;
 
     h2o_linklist_t calls;
-    h2o_linklist_t queued;    /* calls that are ready to be served, the oldest first */
+    h2o_linklist_t queued;    /* calls that are ready to be served, oldest first */
     h2o_linklist_t has_input; /* calls for which stream_on_input() is due */
     h2o_linklist_t has_sent;  /* calls for which respond_on_sent() is due */
-    h2o_linklist_t waiting;   /* calls that wait for the client, the longest waiting first */
+    h2o_linklist_t waiting;   /* calls that wait for the client, longest wait first */
     uint32_t calls_count;
     uint32_t waiting_count;
-    uint32_t overdrawn_count; /* calls that have no memory, and exist only for their refusal */
+    uint32_t overdrawn_count; /* calls that were denied memory, and exist only to send a 429 */
 
     size_t calls_bytes;   /* the memory of the calls */
     size_t library_bytes; /* the memory that nghttp2 has allocated */
@@ -74,21 +76,22 @@ struct http2_session {
 
     uint64_t last_call_ms;     /* when the last call ended, or the session began */
     uint64_t blocked_since_ms; /* when connection->records began to wait for the socket */
-    uint64_t waste_credit;     /* the resets and empty frames that the client may still send */
-    uint64_t waste_ms;         /* when that credit was last raised */
+    /* The number of resets and empty frames that the client may still send. */
+    uint64_t waste_credit;
+    uint64_t waste_ms; /* when waste_credit was last refilled */
 
-    bool has_read;     /* the socket was read in this turn */
-    bool has_admitted; /* a caller on this connection has been admitted */
-    bool is_working;   /* the connection is in http1->streaming */
-    bool is_ending;    /* the last GOAWAY is submitted, and new requests are refused */
-    bool is_broken;    /* no frame can be sent any more */
-    bool lingers;      /* the session is given up, and its client should still get the GOAWAY */
+    bool has_read;     /* true if the socket was read in this turn */
+    bool has_admitted; /* true if a caller on this connection has been admitted */
+    bool is_working;   /* true if the connection is in http1->streaming */
+    bool is_ending;    /* true after the final GOAWAY; new requests are then refused */
+    bool is_broken;    /* true if no more frames can be sent */
+    bool lingers; /* true if the session is aborted, but its client should still get the GOAWAY */
 };
 
 enum http2_call_state {
-    CALL_HEAD,   /* its header fields are arriving */
-    CALL_BODY,   /* its body is arriving, and is not streamed */
-    CALL_QUEUED, /* in session->queued */
+    CALL_HEAD,   /* the header fields are arriving */
+    CALL_BODY,   /* the body is arriving, and is not streamed */
+    CALL_QUEUED, /* the call waits in session->queued */
     CALL_SERVED, /* the exchange is initialized */
 };
 
@@ -97,8 +100,8 @@ struct http2_call {
     int32_t id;
     enum http2_call_state state;
     struct http2_session *session;
-    h2o_linklist_t link; /* in session->calls */
-    h2o_linklist_t due;  /* in session->queued, or later in session->has_sent */
+    h2o_linklist_t link; /* the link in session->calls */
+    h2o_linklist_t due;  /* the link in session->queued, or later in session->has_sent */
     h2o_linklist_t has_input;
     h2o_linklist_t waiting;
     uint64_t waiting_since_ms;
@@ -111,25 +114,25 @@ struct http2_call {
     struct http2_head head;
     uint8_t *body; /* owned */
     size_t body_capacity;
-    size_t body_bytes;       /* in use, including the consumed ones */
-    size_t consumed_bytes;   /* at the beginning of a streamed body's buffer */
-    uint64_t received_bytes; /* of the whole body */
+    size_t body_bytes;       /* bytes used in `body`, including consumed_bytes */
+    size_t consumed_bytes;   /* bytes at the start of `body` that the handler has consumed */
+    uint64_t received_bytes; /* bytes of the body received so far */
     size_t body_bytes_max;
     bool is_streamed;
-    bool has_ended; /* the client has sent END_STREAM */
-    bool is_caller_judged;
+    bool has_ended; /* true once the client has sent END_STREAM */
+    bool is_caller_checked;
     bool is_overdrawn;
 
     /* The response. */
     int status;
     size_t content_length;
     struct bytes piece; /* borrowed; the part that nghttp2 has not taken yet */
-    bool has_piece;     /* stays set after the last piece */
+    bool has_piece;     /* true while a piece is pending, and after the last piece */
     bool is_last_piece;
     bool has_sent_head;
-    bool awaits_ping; /* the response is complete, and the request is not */
+    bool awaits_ping; /* true if the call is reset when the client acknowledges a ping */
 
-    struct exchange exchange; /* is the last field, because exchange_init() clears it */
+    struct exchange exchange; /* must be last, because only exchange_init() clears it */
 };
 
 /* ---- http2.c: sessions ---- */
@@ -140,9 +143,9 @@ static inline struct http2_session *http2_session_of(void *context)
     return TL_CAST(http2_session, context, HTTP2_SESSION_MAGIC);
 }
 
-/* Makes the next turn visit the session. */
+/* Schedules the session to be run in the next turn. */
 void http2_session_wake(struct http2_session *session);
-/* Gives up a session because of its client's input. The client gets a GOAWAY with the code. */
+/* Aborts a session because of its client's input. The client gets a GOAWAY with the code. */
 void http2_session_fail(struct http2_session *session, uint32_t code);
 
 /* ---- http2_memory.c ---- */
@@ -151,22 +154,22 @@ void http2_session_fail(struct http2_session *session, uint32_t code);
 nghttp2_mem http2_memory_of(struct http2_session *session);
 void http2_memory_free_spares(struct http2 *http2);
 
-/* ---- http2_socket.c: the bytes of a session ---- */
+/* ---- http2_socket.c: socket I/O of a session ---- */
 
-/* Starts to read. Returns false if the socket has failed. */
+/* Starts reading from the socket. Returns false if the socket has failed. */
 bool http2_socket_start(struct http2_session *session);
 /* Passes plaintext to nghttp2, and then starts the requests that have arrived. */
 void http2_socket_take(struct http2_session *session, struct bytes plaintext);
 /* Sends the frames that are ready, in one write, and stops after the frame that reaches bytes_max.
- * That limit is at most HTTP_TURN_BYTES. Returns the size of the frames. */
+ * bytes_max must be at most HTTP_TURN_BYTES. Returns the size of the frames. */
 size_t http2_socket_flush(struct http2_session *session, size_t bytes_max);
 
 /* ---- http2_request.c: calls and their requests ---- */
 
 void http2_request_set_callbacks(nghttp2_session_callbacks *callbacks);
-/* Returns NULL if the stream has no call, for example after a reset. */
+/* Returns the call of a stream, or NULL if there is none, for example after a reset. */
 struct http2_call *http2_call_of(const struct http2_session *session, int32_t id);
-/* Updates the memory of the call, and whether it waits for the client. */
+/* Recomputes the call's memory use, and whether the call is waiting for the client. */
 void http2_call_count(struct http2_call *call);
 void http2_call_destroy(struct http2_call *call);
 /* Sends RST_STREAM, and destroys the call. */
@@ -182,7 +185,7 @@ extern const struct http_protocol http2_protocol;
 void http2_response_set_callbacks(nghttp2_session_callbacks *callbacks);
 /* Resets the call that has waited for the acknowledgement of this ping, if there is one. */
 void http2_response_on_ping(struct http2_session *session, const nghttp2_ping *ping);
-/* Sends the interim response 100. */
+/* Sends the interim response 100 Continue. */
 void http2_response_continue(struct http2_call *call);
 
 /* ---- lists ---- */
@@ -192,7 +195,7 @@ static inline void http2_unlink(h2o_linklist_t *link)
     if (h2o_linklist_is_linked(link)) h2o_linklist_unlink(link);
 }
 
-/* Appends the link to the list, unless it is linked. */
+/* Appends the link to the list, unless it is already in a list. */
 static inline void http2_link(h2o_linklist_t *list, h2o_linklist_t *link)
 {
     if (!h2o_linklist_is_linked(link)) h2o_linklist_insert(list, link);

@@ -1,4 +1,4 @@
-/* http2_head.c - see http2_head.h. */
+/* http2_head.c - collects and checks the header fields of an HTTP/2 request. */
 
 #include "http2_head.h"
 
@@ -61,8 +61,8 @@ static struct bytes copy(h2o_mem_pool_t *pool, struct bytes text)
                       text.count);
 }
 
-/* Returns false if the field has occurred before. */
-static bool note_once(struct http2_head *head, uint32_t bit)
+/* Marks a field as seen. Returns false if it has occurred before. */
+static bool mark_seen(struct http2_head *head, uint32_t bit)
 {
     bool is_first = (head->seen & bit) == 0;
     head->seen |= bit;
@@ -75,16 +75,16 @@ static bool add_pseudo(struct http2_head *head, h2o_mem_pool_t *pool, struct htt
     struct bytes *place;
     if ((head->seen & SEEN_REGULAR) != 0) return false;
     if (text_is(field.name, ":method")) {
-        if (!note_once(head, SEEN_METHOD) || !is_token(field.value, true)) return false;
+        if (!mark_seen(head, SEEN_METHOD) || !is_token(field.value, true)) return false;
         place = &request->method;
     } else if (text_is(field.name, ":path")) {
-        if (!note_once(head, SEEN_PATH) || !is_path(field.value)) return false;
+        if (!mark_seen(head, SEEN_PATH) || !is_path(field.value)) return false;
         place = &request->target;
     } else if (text_is(field.name, ":authority")) {
-        if (!note_once(head, SEEN_AUTHORITY) || !is_authority(field.value)) return false;
+        if (!mark_seen(head, SEEN_AUTHORITY) || !is_authority(field.value)) return false;
         place = &request->host;
     } else {
-        return text_is(field.name, ":scheme") && note_once(head, SEEN_SCHEME) &&
+        return text_is(field.name, ":scheme") && mark_seen(head, SEEN_SCHEME) &&
                is_token(field.value, true);
     }
     *place = copy(pool, field.value);
@@ -114,7 +114,7 @@ static void append(struct http2_head *head, h2o_mem_pool_t *pool, struct http_fi
 
 static enum refusal add_host(struct http2_head *head, h2o_mem_pool_t *pool, struct bytes host)
 {
-    if (!note_once(head, SEEN_HOST)) return REFUSAL_HOST;
+    if (!mark_seen(head, SEEN_HOST)) return REFUSAL_HOST;
     if ((head->seen & SEEN_AUTHORITY) != 0) {
         return bytes_equal(host, head->request.host) ? REFUSAL_NONE : REFUSAL_HOST;
     }
@@ -131,7 +131,7 @@ static enum refusal add_regular(struct http2_head *head, h2o_mem_pool_t *pool,
     if (is_connection_specific(field)) return REFUSAL_FIELD;
     if (text_is(field.name, "host")) return add_host(head, pool, field.value);
     if (text_is(field.name, "content-length")) {
-        if (!note_once(head, SEEN_LENGTH)) return REFUSAL_HEAD_LENGTH;
+        if (!mark_seen(head, SEEN_LENGTH)) return REFUSAL_HEAD_LENGTH;
         head->has_length = parse_u64(field.value, &head->length);
         return head->has_length ? REFUSAL_NONE : REFUSAL_BODY_LENGTH;
     }

@@ -1,8 +1,8 @@
 /* http2_head.h - collects and checks the header fields of an HTTP/2 request.
  *
- * Role:       nghttp2's own checks are off, because they refuse the :authority that clients of etcd
- *             send. This file checks the other rules of RFC 9113 8.2 and 8.3, so that a handler
- *             gets nothing that it could not get from HTTP/1.1.
+ * Role:       nghttp2's own checks are disabled, because they refuse the :authority that etcd
+ *             clients send. This file checks the other rules of RFC 9113 8.2 and 8.3, so that a
+ *             handler gets nothing that it could not get from HTTP/1.1.
  * Thread:     the loop thread.
  */
 
@@ -16,8 +16,8 @@
 
 /* The struct is all zeros before the first field. */
 struct http2_head {
-    struct http_request request;   /* points into the pool; has neither a body nor tls */
-    const struct failure *failure; /* why the request is refused; NULL: nothing is wrong yet */
+    struct http_request request;   /* the request without body and tls; points into the pool */
+    const struct failure *failure; /* why the request is refused; NULL if valid so far */
     size_t bytes;                  /* the size of the fields, with their overhead */
     uint32_t seen;                 /* one bit for each field that may occur only once */
     struct http_field *fields;

@@ -1,8 +1,9 @@
 /* http2_memory.c - allocates the memory of nghttp2, and counts that memory for each session.
  *
  * nghttp2 allocates several small blocks for each request, and a turn begins or ends many requests
- * together. glibc keeps only seven free blocks of each size at hand, and merges and splits all
- * others, which was a tenth of the time of a gRPC call. So the server keeps small blocks for reuse.
+ * together. glibc keeps only seven free blocks of each size in its cache, and merges and splits all
+ * others, which took a tenth of the time of a gRPC call. So the server keeps small blocks for
+ * reuse.
  */
 
 #include "http2.h"
@@ -10,8 +11,8 @@
 #include <malloc.h>
 #include <stdlib.h>
 
-/* This is the limit of each list. Sanitizer builds keep no blocks and do not round sizes up, so
- * that they detect a use after a free and every overrun. */
+/* The maximum length of each free list. Sanitizer builds keep no blocks and do not round sizes up,
+ * so that they detect a use after a free and every overrun. */
 #ifdef TL_SMALL_MAPS
 static const uint32_t spares_count_max = 0;
 #else

@@ -14,15 +14,16 @@
 #include <stddef.h>
 #include <stdlib.h>
 
-#define POOL_CHUNK_BYTES 4096u /* h2o allocates this much for the first use of a pool */
-/* The calls of a connection on which no caller has been admitted may have this much. A browser
- * requests all files of the dashboard at once, and without a token. */
-#define STRANGER_BYTES_MAX (16u * HTTP_SMALL_BYTES)
-/* A refusal needs memory too. Beyond this number of them, requests get REFUSED_STREAM. */
+#define POOL_CHUNK_BYTES 4096u /* what h2o allocates on the first use of a pool */
+/* The memory limit for the calls of a connection on which no caller has been admitted. It allows
+ * for a browser, which requests all files of the dashboard at once and without a token. */
+#define UNAUTHENTICATED_BYTES_MAX (16u * HTTP_SMALL_BYTES)
+/* The limit of calls that exist only to send a 429, which needs memory too. Further requests get
+ * REFUSED_STREAM. */
 #define OVERDRAWN_CALLS_MAX 4u
-#define START_COST_BYTES 512u /* a request uses this much of the turn's budget, and its body */
-/* A client may send this many resets and empty DATA frames at once, and one more each millisecond.
- */
+#define START_COST_BYTES 512u /* the turn budget that a request costs, besides its body */
+/* The rate limit for resets and empty DATA frames: a burst of this many, plus one per
+ * millisecond. */
 #define WASTE_BURST 10000u
 
 struct http2_call *http2_call_of(const struct http2_session *session, int32_t id)
@@ -33,7 +34,8 @@ struct http2_call *http2_call_of(const struct http2_session *session, int32_t id
 
 /* ---- memory ---- */
 
-/* Input that a handler leaves unconsumed is usually an incomplete message, so it counts too. */
+/* Returns whether the call is waiting for its client. Input that a handler leaves unconsumed counts
+ * as waiting, because it is usually an incomplete message. */
 static bool is_waiting(const struct http2_call *call)
 {
     if (call->state != CALL_SERVED) return call->state != CALL_QUEUED;
@@ -88,13 +90,13 @@ static enum refusal identify_caller(struct http2_call *call)
     return refusal;
 }
 
-/* Returns whether the call may keep what is counted for it, and `bytes` more. */
+/* Returns whether the call may keep its current memory and allocate `bytes` more. */
 static bool reserve(struct http2_call *call, size_t bytes)
 {
     struct http2_session *session = call->session;
     struct http_server *server = session->server;
     if (session->calls_bytes + bytes <= HTTP2_ASSURED_BYTES) return true;
-    if (session->calls_bytes + bytes > STRANGER_BYTES_MAX && !session->has_admitted &&
+    if (session->calls_bytes + bytes > UNAUTHENTICATED_BYTES_MAX && !session->has_admitted &&
         identify_caller(call) != REFUSAL_NONE) {
         return false;
     }
@@ -117,7 +119,8 @@ static void create_call(struct http2_session *session, int32_t id)
     h2o_linklist_insert(&session->calls, &call->link);
     session->calls_count++;
     session->connection->has_had_request = true;
-    (void)nghttp2_session_set_stream_user_data(session->frames, id, call); /* it is open */
+    /* Cannot fail for an open stream. */
+    (void)nghttp2_session_set_stream_user_data(session->frames, id, call);
     http2_call_count(call);
 }
 
@@ -143,7 +146,8 @@ void http2_call_reset(struct http2_call *call, uint32_t code)
 {
     struct http2_session *session = call->session;
     TL_ASSERT(code != NGHTTP2_REFUSED_STREAM || call->state != CALL_SERVED);
-    (void)nghttp2_session_set_stream_user_data(session->frames, call->id, NULL); /* it is open */
+    /* Detach the call from its stream, which cannot fail because the stream is open. */
+    (void)nghttp2_session_set_stream_user_data(session->frames, call->id, NULL);
     if (nghttp2_submit_rst_stream(session->frames, NGHTTP2_FLAG_NONE, call->id, code) != 0) {
         http2_session_fail(session, NGHTTP2_INTERNAL_ERROR);
     }
@@ -158,8 +162,8 @@ static void enqueue(struct http2_call *call)
     http2_call_count(call);
 }
 
-/* Refuses a request, and discards the rest of its body. A call that is being served can only be
- * reset, with the code. */
+/* Refuses a request, and discards the rest of its body. If the call is already being served, it is
+ * reset with `code` instead. */
 static void refuse(struct http2_call *call, const struct failure *failure, uint32_t code)
 {
     if (call->state == CALL_SERVED) {
@@ -177,13 +181,13 @@ static void refuse(struct http2_call *call, const struct failure *failure, uint3
 /* ---- the body ---- */
 
 /* Returns why the call may not have a body of this size, or NULL. Only a caller who is admitted can
- * make the node hold a large body. The router judges the caller again. */
-static const struct failure *judge_body(struct http2_call *call, uint64_t bytes)
+ * make the node hold a large body. The router authenticates the caller again. */
+static const struct failure *check_body(struct http2_call *call, uint64_t bytes)
 {
     struct http_server *server = call->session->server;
     if (call->is_streamed || bytes <= HEAD_SMALL_BODY_BYTES) return NULL;
-    if (!call->is_caller_judged) {
-        call->is_caller_judged = true;
+    if (!call->is_caller_checked) {
+        call->is_caller_checked = true;
         call->body_bytes_max = router_body_bytes_max(server, call->head.request.target);
         enum refusal refusal = identify_caller(call);
         if (refusal != REFUSAL_NONE) {
@@ -201,13 +205,13 @@ static bool grow_body(struct http2_call *call, size_t count)
         call->body_bytes -= call->consumed_bytes;
         memmove(call->body, call->body + call->consumed_bytes, call->body_bytes);
         call->consumed_bytes = 0;
-        count = TL_MAX(count, call->body_bytes / 2); /* so that the next move is far away */
+        count = TL_MAX(count, call->body_bytes / 2); /* grow too, so that moves stay rare */
     }
     size_t needed_bytes = call->body_bytes + count;
     if (needed_bytes <= call->body_capacity) return true;
     size_t capacity = 2 * call->body_capacity;
     if (call->head.has_length) capacity = (size_t)TL_MIN((uint64_t)capacity, call->head.length);
-    if (call->is_caller_judged) capacity = TL_MIN(capacity, call->body_bytes_max);
+    if (call->is_caller_checked) capacity = TL_MIN(capacity, call->body_bytes_max);
     capacity = TL_MAX(capacity, needed_bytes);
     if (!reserve(call, capacity - call->body_capacity)) return false;
     call->body = realloc(call->body, capacity);
@@ -224,7 +228,7 @@ static void take_data(struct http2_call *call, struct bytes data)
         refuse(call, failure_of_refusal(REFUSAL_BODY_LENGTH), NGHTTP2_PROTOCOL_ERROR);
         return;
     }
-    const struct failure *failure = judge_body(call, call->received_bytes);
+    const struct failure *failure = check_body(call, call->received_bytes);
     if (failure == NULL && !grow_body(call, data.count)) failure = failure_of_err(TL_ERR_FULL);
     if (failure != NULL) {
         refuse(call, failure, NGHTTP2_ENHANCE_YOUR_CALM);
@@ -256,7 +260,8 @@ static void end_request(struct http2_call *call)
 
 /* ---- the head ---- */
 
-/* Returns false if the call has been destroyed. */
+/* Checks a complete request head, and queues the call if it is refused or streamed. Returns false
+ * if the call has been destroyed. */
 static bool end_head(struct http2_call *call, bool has_body)
 {
     struct http2_session *session = call->session;
@@ -273,7 +278,7 @@ static bool end_head(struct http2_call *call, bool has_body)
         head->failure = failure_of_err(TL_ERR_FULL);
     }
     call->is_streamed = head->failure == NULL && router_streams_body(head->request.target);
-    if (head->failure == NULL && head->has_length) head->failure = judge_body(call, head->length);
+    if (head->failure == NULL && head->has_length) head->failure = check_body(call, head->length);
     if (head->failure == NULL && has_body && head->expects_continue) http2_response_continue(call);
     call->state = CALL_BODY;
     if (head->failure != NULL || call->is_streamed) enqueue(call);
@@ -283,7 +288,7 @@ static bool end_head(struct http2_call *call, bool has_body)
 /* ---- callbacks of nghttp2 ---- */
 
 /* Ends a flood of frames that cost work and transfer nothing. nghttp2 limits resets too, but it
- * accepts further requests until its GOAWAY is sent, which would break invariant 3. */
+ * accepts further requests until its GOAWAY is sent, which would break invariant 3 in http2.h. */
 static int on_begin_frame(nghttp2_session *frames, const nghttp2_frame_hd *header, void *context)
 {
     (void)frames;
@@ -316,7 +321,7 @@ static int on_begin_headers(nghttp2_session *frames, const nghttp2_frame *frame,
     return err == 0 ? 0 : NGHTTP2_ERR_CALLBACK_FAILURE;
 }
 
-/* The trailers of a request are ignored. */
+/* Adds a header field to its call. The trailers of a request are ignored. */
 static int on_header(nghttp2_session *frames, const nghttp2_frame *frame, const uint8_t *name,
                      size_t name_bytes, const uint8_t *value, size_t value_bytes, uint8_t flags,
                      void *context)

@@ -81,7 +81,8 @@ static int submit_trailers(struct http2_call *call)
 void http2_response_continue(struct http2_call *call)
 {
     const nghttp2_nv status = field_make(bytes_of(":status"), bytes_of("100"));
-    /* A client that does not get this response sends its body after a while. */
+    /* Errors are harmless, because a client that gets no 100 Continue sends its body after a
+     * while. */
     (void)nghttp2_submit_headers(call->session->frames, NGHTTP2_FLAG_NONE, call->id, NULL, &status,
                                  1, NULL);
 }
@@ -114,9 +115,10 @@ static ssize_t read_piece(nghttp2_session *frames, int32_t id, uint8_t *out_byte
     return (ssize_t)count;
 }
 
-/* Tells a client whose response is complete that it need not send the rest (RFC 9113 8.1). curl
- * 7.88 discards a response if it reads that reset together with it. So the reset of a refused
- * upload waits until the client has acknowledged a ping that follows the response. */
+/* Tells a client whose response is complete that it need not send the rest of its request, by
+ * resetting the stream (RFC 9113 8.1). curl 7.88 discards a response if it reads the reset together
+ * with the response. So the reset of a refused upload waits until the client has acknowledged a
+ * ping that follows the response. */
 static int on_frame_sent(nghttp2_session *frames, const nghttp2_frame *frame, void *context)
 {
     if (frame->hd.type != NGHTTP2_HEADERS && frame->hd.type != NGHTTP2_DATA) return 0;
@@ -148,7 +150,8 @@ void http2_response_set_callbacks(nghttp2_session_callbacks *callbacks)
 
 /* ---- struct http_protocol ---- */
 
-/* The head is submitted with the first piece, which decides whether the head ends the stream. */
+/* Records the status and length. The headers are submitted with the first piece, because only then
+ * is it known whether they end the stream. */
 static void begin_response(struct exchange *exchange, int status, size_t content_length)
 {
     struct http2_call *call = call_of(exchange);
@@ -156,12 +159,13 @@ static void begin_response(struct exchange *exchange, int status, size_t content
     call->content_length = content_length;
 }
 
-/* nghttp2 would otherwise send all of a piece before it sends a frame of a later stream. */
+/* Makes nghttp2 interleave this stream's frames with others. By default it sends all of a piece
+ * before any frame of a later stream. */
 static void interleave(const struct http2_call *call)
 {
     const nghttp2_extpri priority = {.urgency = NGHTTP2_EXTPRI_DEFAULT_URGENCY, .inc = 1};
     (void)nghttp2_session_change_extpri_stream_priority(call->session->frames, call->id, &priority,
-                                                        1); /* affects only the order */
+                                                        1); /* a failure affects only the order */
 }
 
 static void send_piece(struct exchange *exchange, struct bytes piece, bool is_last)
@@ -183,7 +187,8 @@ static void send_piece(struct exchange *exchange, struct bytes piece, bool is_la
             http2_session_fail(session, NGHTTP2_INTERNAL_ERROR);
         }
     } else if (call->has_piece) {
-        (void)nghttp2_session_resume_data(session->frames, call->id); /* fails unless deferred */
+        /* Resume sending. The call fails harmlessly if the stream was not deferred. */
+        (void)nghttp2_session_resume_data(session->frames, call->id);
     }
     http2_call_count(call);
     http2_session_wake(session);
@@ -208,7 +213,8 @@ static bool reserve_memory(const struct exchange *exchange, size_t old_bytes, si
            !connection->is_aborted;
 }
 
-/* No request waits for this one. http2_requests_serve() charges each request to the turn. */
+/* Returns false, because in HTTP/2 no request waits behind another. http2_requests_serve() charges
+ * each request to the turn's budget instead. */
 static bool has_next(const struct exchange *exchange)
 {
     (void)exchange;

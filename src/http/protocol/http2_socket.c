@@ -1,7 +1,7 @@
 /* http2_socket.c - moves the bytes of an HTTP/2 session between its socket, TLS and nghttp2.
  *
- * A socket is read once in a turn, also while its output is blocked, because the client's resets
- * and window updates must arrive. All frames of a turn leave in one write. What the kernel does not
+ * A socket is read once per turn, even while its output is blocked, because the client's resets and
+ * window updates must arrive. All frames of a turn leave in one write. What the kernel does not
  * accept waits in connection->records, and no further frames are made until it has been written.
  */
 
@@ -10,8 +10,8 @@
 #include <errno.h>
 #include <sys/socket.h>
 
-/* Closes the connection in the next turn, without a further frame. */
-static void break_off(struct http2_session *session)
+/* Closes the connection in the next turn, without sending another frame. */
+static void break_connection(struct http2_session *session)
 {
     session->is_broken = true;
     session->connection->is_aborted = true;
@@ -25,9 +25,10 @@ static void receive(struct http2_session *session, struct bytes plaintext)
 {
     if (session->connection->is_aborted || plaintext.count == 0) return;
     if (nghttp2_session_mem_recv(session->frames, plaintext.data, plaintext.count) >= 0) return;
-    /* The preface is wrong, or nghttp2 has detected a flood. It must not be called again. */
+    /* The preface is wrong, or nghttp2 has detected a flood. nghttp2 must not be given more
+     * input. */
     if (!session->connection->is_aborted) session->server->counters.aborted_count++;
-    break_off(session);
+    break_connection(session);
 }
 
 static void receive_records(struct http2_session *session)
@@ -39,7 +40,7 @@ static void receive_records(struct http2_session *session)
                 bytes_make(http2->input, tls_read(tls, http2->input, sizeof http2->input)));
     }
     if (tls_state(tls) == TLS_FAILED) session->server->counters.bad_records_count++;
-    if (tls_state(tls) != TLS_ESTABLISHED) break_off(session);
+    if (tls_state(tls) != TLS_ESTABLISHED) break_connection(session);
 }
 
 void http2_socket_take(struct http2_session *session, struct bytes plaintext)
@@ -51,7 +52,8 @@ void http2_socket_take(struct http2_session *session, struct bytes plaintext)
     http2_session_wake(session);
 }
 
-/* An empty buffer makes libuv report UV_ENOBUFS, and try again in the next turn. */
+/* Provides the read buffer. If the socket was already read in this turn, the buffer is empty, which
+ * makes libuv report UV_ENOBUFS and retry in the next turn. */
 static void allocate_input(uv_handle_t *handle, size_t size, uv_buf_t *out_buffer)
 {
     (void)size;
@@ -66,7 +68,7 @@ static void on_input(uv_stream_t *stream, ssize_t count, const uv_buf_t *buffer)
     struct http2_session *session = connection->http2;
     if (count == 0 || count == UV_ENOBUFS) return;
     if (count < 0) {
-        break_off(session);
+        break_connection(session);
         return;
     }
     session->has_read = true;
@@ -93,12 +95,13 @@ static void on_rest_written(uv_write_t *request, int status)
     struct connection *connection = http_connection_of_tcp(request->handle);
     buf_release(TL_TAKE(&connection->records));
     if (uv_is_closing((const uv_handle_t *)request->handle)) return;
-    if (status != 0) break_off(connection->http2);
+    if (status != 0) break_connection(connection->http2);
     http_connection_count(connection);
     http2_session_wake(connection->http2);
 }
 
-/* Returns false if the socket has failed. send() costs less than libuv's write; see socket.c. */
+/* Writes to the socket, and queues what the kernel does not accept. Returns false if the socket has
+ * failed. Uses send(), which costs less than libuv's write; see socket.c. */
 static bool write_socket(struct http2_session *session, struct bytes bytes)
 {
     struct connection *connection = session->connection;
@@ -146,7 +149,7 @@ size_t http2_socket_flush(struct http2_session *session, size_t bytes_max)
         bytes += (size_t)count;
     }
     if (count < 0 || (bytes > 0 && !write_plaintext(session, bytes_make(output, bytes)))) {
-        break_off(session);
+        break_connection(session);
     }
     http_connection_count(session->connection);
     return bytes;

@@ -1,6 +1,6 @@
 /* protocol.h - connections and their sockets, HTTP/1.1 on libh2o, and the entry to HTTP/2.
  *
- * Role:       Turns requests into exchanges. Only this room and server.c include h2o.h.
+ * Role:       Turns requests into exchanges. Only this folder and server.c include h2o.h.
  * Thread:     the loop thread.
  */
 
@@ -21,62 +21,65 @@
 /* A client is slow if the server has waited this long for it. Slow clients are disconnected when
  * memory or connections are short. */
 #define HTTP_PATIENCE_MS 2000u
-#define HTTP_UNSENT_BYTES (2u * HTTP_PIECE_BYTES) /* the kernel buffers this many unsent bytes */
+/* The kernel's limit of unsent bytes per socket. */
+#define HTTP_UNSENT_BYTES (2u * HTTP_PIECE_BYTES)
 #define HTTP_HANDSHAKE_TIMEOUT_MS 10000u
 #define HTTP_HANDSHAKES_MAX 1024u
-#define HTTP2_CHECK_MS 5000u /* the period in which a session of HTTP/2 looks for timeouts */
+#define HTTP2_CHECK_MS 5000u /* the interval at which an HTTP/2 session checks for timeouts */
 
 /* The state of h2o, and the connections of both protocols. */
 struct http1 {
     h2o_globalconf_t config;
     h2o_context_t context;
     h2o_accept_ctx_t accept;
-    h2o_linklist_t connections; /* ordered by the time of their last request */
-    h2o_linklist_t streaming;   /* connections with a stream, which are not in that list */
-    h2o_linklist_t holding;     /* connections that hold memory, the longest waiting first */
-    h2o_linklist_t written;     /* connections whose completed write h2o does not know yet */
-    uint64_t unparsed_count;    /* inputs that h2o has refused without counting them */
-    size_t untrimmed_bytes;     /* growth of the held memory since the heap was last trimmed */
+    h2o_linklist_t connections; /* connections, sorted by the time of their last request */
+    /* Connections with a running stream; these are not in `connections`. */
+    h2o_linklist_t streaming;
+    h2o_linklist_t holding;  /* connections that hold memory, longest wait first */
+    h2o_linklist_t written;  /* connections with a completed write that h2o has not been told of */
+    uint64_t unparsed_count; /* inputs that h2o has refused without counting them */
+    size_t untrimmed_bytes;  /* growth of the held memory since the heap was last trimmed */
     struct admission handshakes;
     h2o_timeout_t handshake_timeout;
-    h2o_timeout_t session_timeout; /* HTTP2_CHECK_MS */
+    h2o_timeout_t session_timeout; /* h2o's timeout queue for HTTP2_CHECK_MS */
     void (*on_connection_closed)(struct http_server *server);
 };
 
-/* An accepted connection. h2o owns it, or later its session of HTTP/2. When the owner closes it, it
- * is removed from the server's list. */
+/* An accepted connection. It is owned by h2o, or by its HTTP/2 session after a switch. When the
+ * owner closes the connection, it is removed from the server's list. */
 struct connection {
     uint32_t magic;
     uv_tcp_t tcp;
     struct http_server *server; /* outlives the connection */
-    h2o_linklist_t link;        /* in http1->connections or http1->streaming */
-    h2o_linklist_t holding;     /* linked while held_bytes > 0 */
+    h2o_linklist_t link;        /* the link in http1->connections or http1->streaming */
+    h2o_linklist_t holding;     /* the link in http1->holding, while held_bytes > 0 */
     size_t held_bytes;          /* the connection's part of server->held_bytes */
     uint64_t waiting_since_ms;  /* when the server began to wait for the client */
-    struct exchange *exchange;  /* the present request; NULL: none has arrived */
-    h2o_socket_t *socket;       /* h2o's, from h2o_socket_read_start() to on_socket_closed() */
-    size_t answered_bytes;      /* bytes that were sent up to the end of the last response */
-    uv_write_t rest;            /* writes the bytes that the kernel did not accept at once */
-    h2o_linklist_t written;     /* in http1->written */
-    const char *write_error;    /* the error of the last write; NULL: none */
-    bool has_received;          /* the first byte has arrived */
-    struct tls *tls;            /* owned; NULL: the connection is plain */
-    struct buf *records;        /* the output of TLS or HTTP/2 that `rest` is writing, or NULL */
-    struct admission_entry handshake;      /* in http1->handshakes during the handshake */
+    struct exchange *exchange;  /* the current request, or NULL */
+    h2o_socket_t *socket; /* h2o's socket; set from h2o_socket_read_start() to on_socket_closed() */
+    size_t responded_bytes;  /* bytes that were sent up to the end of the last response */
+    uv_write_t rest;         /* the write of the bytes that the kernel did not accept at once */
+    h2o_linklist_t written;  /* the link in http1->written */
+    const char *write_error; /* the error of the last write, or NULL */
+    bool has_received;       /* true once the first byte has arrived */
+    struct tls *tls;         /* owned; NULL if the connection does not use TLS */
+    struct buf *records;     /* the output of TLS or HTTP/2 that `rest` is writing, or NULL */
+    struct admission_entry handshake;      /* the link in http1->handshakes, during the handshake */
     h2o_timeout_entry_t handshake_timeout; /* linked during the handshake */
-    struct http2_session *http2;           /* owned; NULL: the protocol is HTTP/1.1 */
+    struct http2_session *http2;           /* owned; NULL for HTTP/1.1 */
     struct buf *preface; /* owned; the input so far, while h2o hands the connection to HTTP/2 */
-    int preface_fd;      /* the duplicate of the descriptor during that time */
-    /* These fields describe the present request. */
-    bool is_caller_judged; /* before the body has arrived */
+    int preface_fd;      /* the duplicated descriptor, while `preface` is set */
+    /* These fields describe the current request. */
+    bool is_caller_checked; /* true if the caller was authenticated before the body arrived */
     struct head head;
     struct chunks chunks;
-    const struct failure *failure; /* why the request is refused; NULL: nothing is wrong yet */
+    const struct failure *failure; /* why the request is refused; NULL if valid so far */
     bool has_had_request;
-    bool has_read;                       /* input has arrived since the last request began */
-    bool is_aborted;                     /* the descriptor is shut down, or h2o has closed it */
-    int refused_fd;                      /* see refuse_the_rest(); -1: none */
-    h2o_timeout_entry_t refusal_timeout; /* linked while `tcp` discards what arrives */
+    bool has_read;   /* true if input has arrived since the last request began */
+    bool is_aborted; /* true if the socket is shut down, or h2o has closed it */
+    int refused_fd;  /* the duplicated descriptor for refuse_the_rest(), or -1 */
+    /* The time limit while `tcp` discards input after a refusal. */
+    h2o_timeout_entry_t refusal_timeout;
 };
 
 /* ---- http1.c ---- */
@@ -84,51 +87,56 @@ struct connection {
 /* Creates server->http1. on_connection_closed is called after each connection has closed. */
 void http1_create(struct http_server *server,
                   void (*on_connection_closed)(struct http_server *server));
-/* Frees server->http1. All connections are closed. */
+/* Frees server->http1. All connections must be closed. */
 void http1_destroy(struct http_server *server);
 /* Completes the writes of the last turn, continues handshakes, and copies h2o's counters to the
  * server. */
 void http1_on_turn(struct http_server *server);
-/* Returns whether the next turn has such work, even if no input arrives. */
+/* Returns whether http1_on_turn() has work to do, even if no input arrives. */
 bool http1_has_work(const struct http_server *server);
 
 /* ---- connection.c ---- */
 
 void http_connection_accept(struct http_server *server, uv_stream_t *listener);
-/* Tells the clients of HTTP/2 that the server is closing. */
+/* Tells HTTP/2 clients that the server is closing. */
 void http_connections_announce_stop(const struct http_server *server);
 /* Calls shutdown() with `how` for every connection. HTTP/2 has to read until its responses are
  * sent, so it gets a GOAWAY instead of SHUT_RD. */
 void http_connections_shut_down(const struct http_server *server, int how);
-struct connection *http_connection_of_tcp(void *tcp); /* takes a uv_tcp_t as any kind of handle */
+/* Returns the connection that contains the uv_tcp_t, which may be passed as any handle type. */
+struct connection *http_connection_of_tcp(void *tcp);
 struct connection *http_connection_of_request(const h2o_req_t *req);
 /* h2o calls this logger when the response has been sent, or the connection ends. */
 void http_connection_on_request_over(h2o_logger_t *logger, h2o_req_t *req);
 /* Checks the last `new_bytes` in the socket's buffer, which holds the request as far as it has
  * arrived. The check comes before h2o sees the bytes, because h2o decodes chunks in place. */
 void http_connection_take_input(struct connection *connection, size_t new_bytes);
-/* Refuses the caller of a large body before h2o sees the head, to which it might respond with 100
- * Continue. Returns false if the connection was given up. */
-bool http_connection_judge_head(struct connection *connection);
-/* Gives up a connection whose request is invalid or too large, while h2o waits for more input. */
-void http_connection_judge_input(struct connection *connection);
+/* Authenticates the sender of a large body before h2o sees the headers, to which h2o might respond
+ * with 100 Continue. Returns false if the connection was aborted. */
+bool http_connection_check_caller(struct connection *connection);
+/* Aborts the connection if its request is invalid or too large. Called while h2o waits for more
+ * input. */
+void http_connection_check_input(struct connection *connection);
 /* Updates held_bytes after the connection's input buffer or exchange has changed. */
 void http_connection_count(struct connection *connection);
-/* Notes that the response is a stream, after which the connection is closed. */
+/* Moves the connection to http1->streaming, and watches for the client to disconnect. */
 void http_connection_begin_stream(struct connection *connection);
-/* Notes that the server waits for the client from now on. */
+/* Records that the server begins to wait for the client now. */
 void http_connection_wait(struct connection *connection);
 /* Returns why the request that has just arrived is ambiguous, or NULL if it is not. */
 const struct failure *http_connection_check(const struct connection *connection);
 /* Returns, at the start of a request, whether the client has disconnected. */
 bool http_connection_is_lost(struct connection *connection);
-/* Closes the connection. A request that has not arrived completely gets `failure` as response. */
+/* Closes the connection. A request that has not arrived completely gets `failure` as its
+ * response. */
 void http_connection_abort(struct connection *connection, const struct failure *failure);
 /* Closes a connection from which h2o is reading, without a response. */
 void http_connection_drop(struct connection *connection);
-/* Takes the connection away from h2o if its input begins like HTTP/2, and then returns true. */
+/* Takes the connection away from h2o if its input begins with the HTTP/2 preface. Returns whether
+ * it did. */
 bool http_connection_maybe_switch(struct connection *connection);
-/* Moves a connection of HTTP/2 to the end of http1->streaming or http1->connections. */
+/* Moves an HTTP/2 connection to the end of http1->streaming if is_working, and otherwise of
+ * http1->connections. */
 void http_connection_place(struct connection *connection, bool is_working);
 /* Closes the socket of a session that has ended, and then destroys the session. */
 void http_connection_close(struct connection *connection);
@@ -139,48 +147,51 @@ bool http_reserve_memory(struct http_server *server, size_t bytes, size_t bytes_
 /* ---- http2.c ---- */
 
 void http2_create(struct http_server *server);
-void http2_destroy(struct http_server *server); /* all connections are closed */
-/* Lets the responses continue whose pieces were sent in the last turn. */
+void http2_destroy(struct http_server *server); /* all connections must be closed */
+/* Continues the responses whose pieces were sent in the previous turn. */
 void http2_end_writes(struct http_server *server);
 /* Starts waiting requests, and sends the output of the turn. Returns whether work is left. */
 bool http2_on_turn(struct http_server *server);
-/* Sets connection->http2. `received` is the plaintext that has arrived so far. */
+/* Creates the session in connection->http2. `received` is the plaintext that has arrived so far. */
 void http2_session_open(struct connection *connection, struct bytes received);
 void http2_session_destroy(struct http2_session *session);
 size_t http2_held_bytes(const struct http2_session *session);
-/* Returns since when the server has waited for the client, or UINT64_MAX if it does not wait. */
+/* Returns the time at which the server began to wait for the client, or UINT64_MAX if it is not
+ * waiting. */
 uint64_t http2_waiting_since_ms(const struct http2_session *session);
-/* Ends the session in the next turn. A handler of the session may be running. */
+/* Ends the session in the next turn. May be called while a handler of the session is running. */
 void http2_abort(struct http2_session *session);
-/* These functions send the first and the second GOAWAY of a server that closes. */
+/* These functions send the first and the second GOAWAY of a closing server. */
 void http2_announce_stop(struct http2_session *session);
 void http2_stop(struct http2_session *session);
 
 /* ---- tls.c ---- */
 
-/* Starts TLS on a connection whose first byte asks for it. If the node has no TLS, the connection
- * stays plain, and h2o responds with 400. */
+/* Starts TLS on a connection whose first byte begins a TLS handshake. If the node has no TLS, the
+ * connection stays plain, and h2o responds with 400. */
 void http_tls_begin(struct connection *connection);
-/* Appends the plaintext of bytes from the socket to h2o's buffer, and returns its size. Returns 0
- * during the handshake, and if the connection was closed. */
+/* Decrypts bytes from the socket into h2o's buffer, and returns the size of the plaintext. Returns
+ * 0 during the handshake, and if the connection was closed. */
 size_t http_tls_receive(struct connection *connection, struct bytes arrived);
-/* Like http_tls_receive(), for a connection whose handshake has waited for this turn. */
+/* Continues a handshake that was postponed to this turn. Returns the size of the new plaintext, as
+ * http_tls_receive() does. */
 size_t http_tls_continue(struct connection *connection);
-/* Sends the output of the session, and returns whether the kernel has accepted all of it. */
+/* Sends the output of the TLS session, and returns whether the kernel has accepted all of it. */
 bool http_tls_send_now(struct connection *connection);
-/* Tells the client that nothing follows, if the connection has TLS and no write is under way. */
+/* Sends the TLS close_notify alert, if the connection has TLS and no write is in progress. */
 void http_tls_end(struct connection *connection);
 void http_tls_on_closed(struct connection *connection);
 
 /* ---- socket.c ---- */
 
-/* Fails if libh2o does not call the functions of socket.c that replace its own. */
+/* Verifies that libh2o calls the replacement functions in socket.c. Returns an error if it does
+ * not. */
 enum tl_err http_socket_try(struct http_server *server, struct tl_fault *out_fault);
-/* Makes sure that the end of the input is noticed, although h2o does not read. */
+/* Watches the socket for a disconnection while h2o is not reading from it. */
 void http_socket_watch_input(struct connection *connection);
-/* Calls h2o for each socket to which everything was written since the last call. */
+/* Calls h2o's write callback for each socket whose write has completed since the last call. */
 void http_socket_end_writes(struct http_server *server);
-/* Continues the TLS handshakes that have waited, as far as the time of a turn allows. */
+/* Continues postponed TLS handshakes, as far as the turn's time budget allows. */
 void http_socket_resume_handshakes(struct http_server *server);
 
 #endif

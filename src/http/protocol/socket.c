@@ -1,15 +1,15 @@
 /* socket.c - reads from and writes to the sockets of clients, in place of libh2o.
  *
- * libh2o 2.2.5 reads requests itself and has no hook for a body that arrives. So this file replaces
- * its h2o_socket_read_start(), h2o_socket_read_stop() and h2o_socket_write(): the dynamic linker
- * prefers a program's definitions to those of a shared library, and they are weak symbols in the
- * static library of scripts/build-h2o. All bytes from clients arrive in on_input(), which has them
- * checked before h2o sees them, and counted.
+ * libh2o 2.2.5 reads requests itself and has no hook for a partly received body. So this file
+ * replaces its h2o_socket_read_start(), h2o_socket_read_stop() and h2o_socket_write(): the dynamic
+ * linker prefers a program's definitions to those of a shared library, and they are weak symbols in
+ * the static library of scripts/build-h2o. All bytes from clients arrive in on_input(), which
+ * checks and counts them before h2o sees them.
  *
  * These functions also save system calls. libh2o stops reading while it handles a request. libuv
  * 1.44 then forgets that epoll watches the socket, and adds it again for the next request, which
- * always fails. And libuv sets the registration anew after each uv_write(), also if all bytes were
- * sent at once. Here the socket stays registered as it is.
+ * always fails. And libuv registers the socket again after each uv_write(), even if all bytes were
+ * sent at once. With these functions the registration never changes.
  */
 
 #include "protocol.h"
@@ -17,7 +17,7 @@
 #include <errno.h>
 #include <sys/socket.h>
 
-#define PARTS_MAX 8u /* parts of one write: a response's head, and h2o's parts of its body */
+#define PARTS_MAX 8u /* the most buffers in one write: the headers and h2o's body parts */
 #define JOINED_BYTES_MAX 2048u
 
 /* ---- reading ---- */
@@ -26,23 +26,24 @@ static void allocate_input(uv_handle_t *handle, size_t size, uv_buf_t *out_buffe
 {
     (void)size;
     h2o_socket_t *socket = http_connection_of_tcp(handle)->socket;
-    h2o_iovec_t room = {NULL, 0}; /* makes libuv report UV_ENOBUFS and read nothing */
+    h2o_iovec_t space = {NULL, 0}; /* an empty buffer makes libuv report UV_ENOBUFS */
     if (h2o_socket_is_reading(socket)) {
-        room = h2o_buffer_reserve(&socket->input, H2O_SOCKET_INITIAL_INPUT_BUFFER_SIZE);
+        space = h2o_buffer_reserve(&socket->input, H2O_SOCKET_INITIAL_INPUT_BUFFER_SIZE);
     }
-    *out_buffer = uv_buf_init(room.base, (unsigned)room.len);
+    *out_buffer = uv_buf_init(space.base, (unsigned)space.len);
 }
 
 /* Checks the input after h2o has seen it. While h2o waits for more, no handler runs that could
  * refuse the request. */
-static void judge_input(struct connection *connection)
+static void check_input(struct connection *connection)
 {
     bool is_over = connection->socket == NULL || connection->is_aborted;
-    if (is_over) return; /* h2o has closed it, or will */
-    if (h2o_socket_is_reading(connection->socket)) http_connection_judge_input(connection);
+    if (is_over) return; /* h2o has closed the connection, or will */
+    if (h2o_socket_is_reading(connection->socket)) http_connection_check_input(connection);
 }
 
-/* Passes on the last new_bytes of h2o's buffer, or the end of the input. */
+/* Checks the last new_bytes of h2o's buffer and passes them to h2o, or reports the end of the
+ * input. */
 static void pass_input(struct connection *connection, size_t new_bytes, bool has_ended)
 {
     h2o_socket_t *socket = connection->socket;
@@ -50,10 +51,10 @@ static void pass_input(struct connection *connection, size_t new_bytes, bool has
     connection->has_read = true;
     socket->bytes_read = new_bytes;
     http_connection_take_input(connection, new_bytes);
-    if (new_bytes > 0 && !http_connection_judge_head(connection)) return;
+    if (new_bytes > 0 && !http_connection_check_caller(connection)) return;
     socket->_cb.read(socket, has_ended ? h2o_socket_error_closed : NULL);
     http_connection_count(connection);
-    judge_input(connection);
+    check_input(connection);
 }
 
 static void pass_plaintext(struct connection *connection, size_t new_bytes)
@@ -66,9 +67,10 @@ static void pass_plaintext(struct connection *connection, size_t new_bytes)
     }
 }
 
-/* Reading stops only when bytes arrive before the response is sent. These stay in the socket: the
- * request points into h2o's buffer, which may move when it grows. During a stream any input means
- * that the client has gone, because no further request would get a response. */
+/* Handles input from a client. Reading stops only if more bytes arrive before the response is sent.
+ * They are left in the socket, because the request points into h2o's buffer, which may move when it
+ * grows. During a stream any input means that the client has disconnected, because no further
+ * request would get a response. */
 static void on_input(uv_stream_t *stream, ssize_t count, const uv_buf_t *buffer)
 {
     struct connection *connection = http_connection_of_tcp(stream);
@@ -98,7 +100,8 @@ static void on_input(uv_stream_t *stream, ssize_t count, const uv_buf_t *buffer)
 
 void http_socket_watch_input(struct connection *connection)
 {
-    /* UV_EALREADY: reading has not stopped. After any other error the next write fails. */
+    /* UV_EALREADY only means that reading had not stopped. After any other error the next write
+     * fails. */
     (void)uv_read_start((uv_stream_t *)&connection->tcp, allocate_input, on_input);
 }
 
@@ -119,9 +122,10 @@ void h2o_socket_read_start(h2o_socket_t *socket, h2o_socket_cb on_read)
     struct connection *connection = TL_CAST(connection, socket->on_close.data, CONNECTION_MAGIC);
     connection->socket = socket;
     socket->_cb.read = on_read;
-    /* UV_EALREADY: reading has not stopped. UV_ENOTCONN: h2o's timeout closes the connection. */
+    /* Errors are harmless. UV_EALREADY means that reading had not stopped, and after UV_ENOTCONN
+     * h2o's timeout closes the connection. */
     (void)uv_read_start((uv_stream_t *)&connection->tcp, allocate_input, on_input);
-    /* The beginning of the next request may have arrived with the last one. */
+    /* The beginning of the next request may have arrived with the previous request. */
     if (connection->head.bytes == 0) http_connection_take_input(connection, socket->input->size);
     http_connection_count(connection);
 }
@@ -141,20 +145,20 @@ static void end_write(struct connection *connection)
     TL_ASSERT(on_written != NULL);
     /* The callback may close the connection, or start a pipelined request. */
     on_written(socket, TL_TAKE(&connection->write_error));
-    judge_input(connection);
+    check_input(connection);
 }
 
 static void on_rest_written(uv_write_t *request, int status)
 {
     struct connection *connection = http_connection_of_tcp(request->handle);
-    if (connection->socket == NULL) return; /* h2o has closed it */
+    if (connection->socket == NULL) return; /* h2o has closed the connection */
     if (status != 0) connection->write_error = h2o_socket_error_io;
     buf_release(TL_TAKE(&connection->records));
     end_write(connection);
 }
 
-/* Fills `out_rest` with what follows the first `sent_bytes` of the parts, which have more. Returns
- * its number of parts. */
+/* Fills `out_rest` with the bytes of `parts` that follow the first `sent_bytes`. Returns the number
+ * of buffers in `out_rest`. */
 static unsigned rest_of(const h2o_iovec_t *parts, size_t count, size_t sent_bytes,
                         uv_buf_t out_rest[PARTS_MAX])
 {
@@ -169,15 +173,17 @@ static unsigned rest_of(const h2o_iovec_t *parts, size_t count, size_t sent_byte
     return rest_count;
 }
 
-/* Returns how many bytes the kernel accepts at once, or libuv's error. A short response is sent in
- * one part, which costs the kernel less than to send two, and by send(), which bypasses the file
- * layer of libuv's write(). libuv has nothing queued, because h2o has one write at a time. */
+/* Writes without blocking. Returns how many bytes the kernel has accepted, or libuv's error. A
+ * short response is sent in one part, which costs the kernel less than two, and by send(), which
+ * bypasses the file layer of libuv's write(). libuv has nothing queued, because h2o has one write
+ * at a time. */
 static int try_parts(uv_stream_t *stream, const h2o_iovec_t *parts, size_t count, size_t bytes)
 {
     char joined[JOINED_BYTES_MAX];
     size_t joined_bytes = 0;
     if (bytes > sizeof joined) {
-        return uv_try_write(stream, (const uv_buf_t *)parts, (unsigned)count); /* the same type */
+        /* h2o_iovec_t has the same layout as uv_buf_t. */
+        return uv_try_write(stream, (const uv_buf_t *)parts, (unsigned)count);
     }
     for (size_t i = 0; i < count; i++) {
         if (parts[i].len > 0) memcpy(joined + joined_bytes, parts[i].base, parts[i].len);
@@ -191,8 +197,8 @@ static int try_parts(uv_stream_t *stream, const h2o_iovec_t *parts, size_t count
     return errno == EINTR || errno == ENOBUFS ? UV_EAGAIN : uv_translate_sys_error(errno);
 }
 
-/* Returns 1 if on_rest_written will be called, 0 if everything was sent, and otherwise libuv's
- * error. */
+/* Writes the parts, and queues what the kernel does not accept. Returns 1 if on_rest_written will
+ * be called, 0 if everything was sent, and otherwise libuv's error. */
 static int write_parts(struct connection *connection, const h2o_iovec_t *parts, size_t count,
                        size_t bytes)
 {
@@ -206,7 +212,8 @@ static int write_parts(struct connection *connection, const h2o_iovec_t *parts, 
     return err == 0 ? 1 : err;
 }
 
-/* Works like write_parts(), and encrypts the parts. They have at most one piece of a body. */
+/* Encrypts the parts and writes them, with the same result as write_parts(). The parts contain at
+ * most one piece of a body. */
 static int write_encrypted(struct connection *connection, const h2o_iovec_t *parts, size_t count)
 {
     struct bytes plaintext[PARTS_MAX];
@@ -251,7 +258,8 @@ void http_socket_end_writes(struct http_server *server)
     h2o_linklist_t written;
     h2o_linklist_init_anchor(&written);
     h2o_linklist_insert_list(&written,
-                             &server->http1->written); /* later ones wait for the next turn */
+                             /* Writes that complete from now on wait for the next turn. */
+                             &server->http1->written);
     while (!h2o_linklist_is_empty(&written)) {
         struct connection *connection = TL_CONTAINER_OF(written.next, struct connection, written);
         h2o_linklist_unlink(&connection->written);
@@ -263,7 +271,7 @@ void http_socket_end_writes(struct http_server *server)
 
 static void on_trial_closed(uv_handle_t *handle)
 {
-    (void)handle; /* its memory is on the stack */
+    (void)handle; /* nothing to free, because the handle is on the stack */
 }
 
 /* h2o starts to read from a connection as soon as it accepts it. So this function lets it accept a
@@ -284,12 +292,12 @@ enum tl_err http_socket_try(struct http_server *server, struct tl_fault *out_fau
     h2o_context_init(&context, &loop, &config);
     h2o_accept_ctx_t accept = {.ctx = &context, .hosts = config.hosts};
     err = uv_tcp_init(&loop, &connection.tcp);
-    TL_ASSERT(err == 0); /* opens nothing yet */
+    TL_ASSERT(err == 0); /* cannot fail, because no socket is created yet */
     h2o_socket_t *socket = h2o_uv_socket_create((uv_stream_t *)&connection.tcp, on_trial_closed);
     socket->on_close.data = &connection;
     h2o_accept(&accept, socket);
-    socket->_cb.read(socket, h2o_socket_error_closed); /* h2o closes it */
-    h2o_context_dispose(&context);                     /* turns the loop */
+    socket->_cb.read(socket, h2o_socket_error_closed); /* h2o closes the socket */
+    h2o_context_dispose(&context);                     /* runs the loop once */
     h2o_config_dispose(&config);
     err = uv_loop_close(&loop);
     TL_ASSERT(err == 0);

@@ -44,12 +44,12 @@ void http_tls_begin(struct connection *connection)
     h2o_timeout_link(server->loop, &http1->handshake_timeout, &connection->handshake_timeout);
 }
 
-/* Returns whether the handshake is complete. May close the connection. */
+/* Continues the TLS handshake, and returns whether it is complete. May close the connection. */
 static bool continue_handshake(struct connection *connection)
 {
     struct http_server *server = connection->server;
     enum tls_state state = admission_handshake(&server->http1->handshakes, connection->tls);
-    /* The kernel's buffer takes every flight of a handshake, unless the client misbehaves. */
+    /* The socket buffer has space for every handshake message, unless the client misbehaves. */
     if (!http_tls_send_now(connection) || state == TLS_FAILED) {
         fail_handshake(connection, HANDSHAKE_FAILED);
         return false;
@@ -67,11 +67,11 @@ size_t http_tls_continue(struct connection *connection)
     h2o_buffer_t **input = &connection->socket->input;
     size_t bytes = 0;
     while (tls_has_input(tls)) {
-        h2o_iovec_t room = h2o_buffer_reserve(input, H2O_SOCKET_INITIAL_INPUT_BUFFER_SIZE);
-        size_t count = room.base != NULL ? tls_read(tls, (uint8_t *)room.base, room.len) : 0;
+        h2o_iovec_t space = h2o_buffer_reserve(input, H2O_SOCKET_INITIAL_INPUT_BUFFER_SIZE);
+        size_t count = space.base != NULL ? tls_read(tls, (uint8_t *)space.base, space.len) : 0;
         (*input)->size += count;
         bytes += count;
-        if (room.base == NULL) break; /* the next read of the socket fails in the same way */
+        if (space.base == NULL) break; /* out of memory; the next read fails too */
     }
     /* Reading may produce an alert. No write is under way while h2o reads. */
     if (http_tls_send_now(connection) && tls_state(tls) != TLS_FAILED) return bytes;
@@ -107,7 +107,7 @@ void http_tls_end(struct connection *connection)
 {
     if (connection->tls == NULL || connection->records != NULL) return;
     tls_end(connection->tls);
-    (void)http_tls_send_now(connection); /* the client may have gone */
+    (void)http_tls_send_now(connection); /* the client may have disconnected */
 }
 
 void http_tls_on_closed(struct connection *connection)

@@ -3,7 +3,7 @@
  * A page of any origin can send a request to any address, also to loopback. It cannot read the
  * response, unless it makes its own DNS name resolve to the node (DNS rebinding). Other clients
  * send neither Sec-Fetch-Site nor Origin. Browsers send Sec-Fetch-Site only to https:// and to
- * loopback, and no Origin with most GET requests; docs/security.md says what follows from that.
+ * loopback, and no Origin with most GET requests; docs/security.md describes the consequences.
  */
 
 #include "router.h"
@@ -35,7 +35,7 @@ static bool is_alias(const struct http_server *server, struct bytes host)
 
 /* ---- other origins ---- */
 
-/* An origin is SCHEME://HOST[:PORT], or "null". */
+/* Returns whether the Origin header (SCHEME://HOST[:PORT], or "null") names this server. */
 static bool is_own_origin(const struct exchange *exchange, struct bytes origin)
 {
     const uint8_t *scheme_end =
@@ -65,8 +65,8 @@ bool browser_is_foreign(const struct exchange *exchange)
 
 /* ---- DNS rebinding ---- */
 
-/* The GET of a page that rebinds its name has neither Sec-Fetch-Site nor Origin. Some browsers let
- * the page replace User-Agent, so Accept-Language counts too, whatever its value is. */
+/* A GET from a page that uses DNS rebinding has neither Sec-Fetch-Site nor Origin. Some browsers
+ * let the page replace User-Agent, so any Accept-Language header also marks a browser. */
 bool browser_is_evident(const struct exchange *exchange)
 {
     static const char agent[] = "Mozilla/";
@@ -119,7 +119,8 @@ bool browser_knows_host(const struct exchange *exchange)
 {
     const struct http_server *server = exchange->server;
     struct bytes host = host_of(exchange->request.host);
-    if (host.count > 0 && host.data[host.count - 1] == '.') host.count--; /* the root of the DNS */
+    /* Drop the trailing dot. */
+    if (host.count > 0 && host.data[host.count - 1] == '.') host.count--;
     return server->options.accepts_any_host || is_private(host) || is_alias(server, host) ||
            equal_nocase(host, host_of(bytes_of(server->options.address))) ||
            is_member(server, host);

@@ -27,18 +27,18 @@ static void split_target(struct bytes target, struct bytes *out_path, struct byt
     *out_query = bytes_skip(target, out_path->count + 1);
 }
 
-/* What a caller needs for a route. NEED_TOKEN and NEED_NONE apply only to GET and HEAD; other
- * methods, and paths without a route, need the right admin. */
+/* The credentials that a route requires. NEED_TOKEN and NEED_NONE apply only to GET and HEAD; other
+ * methods, and paths without a route, need the admin right. */
 enum need {
     NEED_ADMIN,
-    NEED_KEYS, /* any token; the rights to the keys are checked when they have been decoded */
+    NEED_KEYS, /* any token; rights to keys are checked after the keys are decoded */
     NEED_TOKEN,
     NEED_NONE,
 };
 
 struct route {
     const char *path;
-    bool is_prefix; /* anything may follow the path, such as a key */
+    bool is_prefix; /* true if more may follow the path, such as a key */
     enum http_family family;
     enum need need;
     void (*serve)(struct exchange *exchange);
@@ -173,7 +173,8 @@ static bool is_reading(const struct exchange *exchange)
 static enum need need_of(const struct exchange *exchange, const struct route *route)
 {
     if (route == NULL) return NEED_ADMIN;
-    /* On an open node a public call passes the checks against hostile web pages like any other. */
+    /* Without authentication, etcd's public calls must pass the checks against hostile web pages
+     * like any other call. */
     if (route->family == FAMILY_ETCD && !http_is_open(exchange->server) &&
         etcd_is_public(exchange->path))
         return NEED_NONE;
@@ -182,7 +183,8 @@ static enum need need_of(const struct exchange *exchange, const struct route *ro
     return route->serve == readyz_serve && exchange->query.count > 0 ? NEED_TOKEN : route->need;
 }
 
-/* Sets the caller, or returns why the caller is not admitted. */
+/* Authenticates the request and sets exchange->caller. Returns why the caller is refused, or
+ * REFUSAL_NONE. */
 static enum refusal admit(struct exchange *exchange)
 {
     const struct claim claim = claim_of(&exchange->request);
@@ -193,8 +195,9 @@ static enum refusal admit(struct exchange *exchange)
     return refusal;
 }
 
-/* Judges a request without a token on an open node. Probes and scrapers may use any name. */
-static enum refusal judge_anonymous(const struct exchange *exchange)
+/* Checks an anonymous request on a node without authentication. Returns why it is refused, or
+ * REFUSAL_NONE. Health probes and metrics scrapers may use any Host name. */
+static enum refusal check_anonymous(const struct exchange *exchange)
 {
     enum http_family family = exchange->family;
     if (family == FAMILY_TOKENS) {
@@ -208,22 +211,23 @@ static enum refusal judge_anonymous(const struct exchange *exchange)
 }
 
 /* Returns why the request is denied, or REFUSAL_NONE. */
-static enum refusal judge_access(struct exchange *exchange, enum need need)
+static enum refusal check_access(struct exchange *exchange, enum need need)
 {
     struct http_server *server = exchange->server;
     enum refusal refusal = admit(exchange);
     if (need == NEED_NONE) {
-        /* A browser must not send a token from a page that it got without TLS. */
+        /* Refuse plain HTTP, so that a browser never sends a token from a page loaded without
+         * TLS. */
         bool needs_tls = refusal == REFUSAL_TLS_REQUIRED && exchange->family != FAMILY_HEALTH;
         if (needs_tls) return refusal;
         bool is_read = exchange->method == METHOD_GET || exchange->method == METHOD_HEAD;
         return !is_read && browser_is_foreign(exchange) ? REFUSAL_FOREIGN_ORIGIN : REFUSAL_NONE;
     }
     if (refusal != REFUSAL_NONE) return refusal;
-    /* A page cannot read the response to its GET, but it can tell 200 from 404. */
+    /* A page of another origin cannot read the response to its GET, but can tell 200 from 404. */
     if (need != NEED_TOKEN && browser_is_foreign(exchange)) return REFUSAL_FOREIGN_ORIGIN;
     if (exchange->caller == NULL) {
-        refusal = judge_anonymous(exchange);
+        refusal = check_anonymous(exchange);
     } else if (need == NEED_ADMIN && !exchange->caller->token.is_admin) {
         refusal = REFUSAL_ADMIN_RIGHT;
     }
@@ -234,7 +238,8 @@ static enum refusal judge_access(struct exchange *exchange, enum need need)
     return REFUSAL_NONE;
 }
 
-/* A refusal is audited only if the caller has a token, because otherwise it names nobody. */
+/* Decides whether the request goes to the audit log. A refused request is audited only if the
+ * caller has a token, because otherwise the log could not name the caller. */
 static void choose_audit(struct exchange *exchange, enum need need, enum refusal denial)
 {
     struct http_server *server = exchange->server;
@@ -248,7 +253,7 @@ void router_serve(struct exchange *exchange)
     const struct http_server *server = exchange->server;
     const struct route *route = take_route(exchange);
     enum need need = need_of(exchange, route);
-    enum refusal denial = judge_access(exchange, need);
+    enum refusal denial = check_access(exchange, need);
     choose_audit(exchange, need, denial);
     if (denial != REFUSAL_NONE) {
         respond_denial(exchange, denial);
@@ -259,7 +264,8 @@ void router_serve(struct exchange *exchange)
     } else if (http_family_uses_keys(route->family) && node_is_restoring(server->node)) {
         respond_refusal(exchange, REFUSAL_RESTORING);
     } else if (route->family == FAMILY_KEY_VALUE_STORE || route->family == FAMILY_KVS) {
-        /* Scripts for these families start the nodes and send requests without a probe. */
+        /* Scripts that use these APIs send requests right after starting the nodes, without waiting
+         * for readiness. */
         exchange_await_cluster(exchange, route->serve);
     } else {
         route->serve(exchange);

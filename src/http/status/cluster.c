@@ -7,12 +7,12 @@
 
 #include <jansson.h>
 
-/* A voter that lacks no more entries than this gets them from memory, and can complete a quorum
- * after a round trip. */
+/* A voter counts as caught up if it lacks at most this many entries. The leader sends them from
+ * memory, so the voter can complete a quorum after one round trip. */
 #define CAUGHT_UP_ENTRIES_MAX 1024u
 
-/* This node's information about the voters. A leader uses their acknowledgements, other nodes their
- * own connections. */
+/* This node's information about the voters of a group. A leader relies on the voters'
+ * acknowledgements; other nodes rely on the state of their own connections. */
 struct knowledge {
     const struct node_status *node;
     const struct raft_status *raft;
@@ -37,8 +37,8 @@ static bool is_voter(const struct raft_conf *conf, raft_id id)
     return false;
 }
 
-/* Returns whether the replica has diverged. It still stores the log and votes, but serves no
- * requests. */
+/* Returns whether the replica has diverged. A diverged replica still stores the log and votes, but
+ * serves no requests. */
 static bool has_diverged(const struct knowledge *knowledge, raft_id id)
 {
     const struct node_group_status *group = knowledge->group;
@@ -56,8 +56,9 @@ static bool has_diverged(const struct knowledge *knowledge, raft_id id)
     return is_found && voters_count + conf->voters_count / 2 + 1 <= conf->voters_count;
 }
 
-/* Whether the member lacks free space. It has all data, but the next write may make it fail. */
-static bool lacks_room(const struct node_status *node, raft_id id)
+/* Returns whether the member lacks free space. Such a member has all data, but may fail at the next
+ * write. */
+static bool lacks_space(const struct node_status *node, raft_id id)
 {
     for (uint32_t i = 0; i < node->members_count; i++) {
         if (!shard_is_of_store(node, id, store_id_raft(&node->members[i].store_id))) continue;
@@ -77,7 +78,8 @@ static bool is_damaged(const struct knowledge *knowledge, raft_id id)
 static bool is_able(const struct knowledge *knowledge, raft_id id)
 {
     const struct raft_status *raft = knowledge->raft;
-    if (has_diverged(knowledge, id) || is_damaged(knowledge, id) || lacks_room(knowledge->node, id))
+    if (has_diverged(knowledge, id) || is_damaged(knowledge, id) ||
+        lacks_space(knowledge->node, id))
         return false;
     if (shard_is_of_store(knowledge->node, id, knowledge->self)) {
         return !raft->is_installing && raft->last + CAUGHT_UP_ENTRIES_MAX >= raft->leader_commit;
@@ -86,7 +88,7 @@ static bool is_able(const struct knowledge *knowledge, raft_id id)
     for (uint32_t i = 0; i < raft->peers_count; i++) {
         const struct raft_peer_status *peer = &raft->peers[i];
         if (peer->id != id) continue;
-        /* A new leader has no acknowledgements yet. It probes where it expects the log to end. */
+        /* A new leader has no acknowledgements yet. Until they arrive, rely on the connection. */
         if (peer->is_awaited) return is_live(knowledge->node, id);
         raft_index last = peer->state == RAFT_PROBE ? peer->next - 1 : peer->match;
         return peer->is_recently_active && peer->state != RAFT_NEEDS_SNAPSHOT &&
@@ -95,8 +97,7 @@ static bool is_able(const struct knowledge *knowledge, raft_id id)
     return false;
 }
 
-/* Returns the number of voters that may still fail; negative: the number that is missing for a
- * quorum. */
+/* Returns how many more voters may fail. A negative result is the number that a quorum lacks. */
 static int64_t can_lose_of(const struct knowledge *knowledge, const raft_id *voters,
                            uint32_t voters_count)
 {
@@ -162,7 +163,7 @@ static void put_members(json_t *root, const struct node_status *node)
     }
 }
 
-/* Only the leader knows the progress of each member. */
+/* Adds the replication progress of each member, which only the leader knows. */
 static void put_peers(json_t *group, const struct http_server *server,
                       const struct raft_status *raft)
 {
@@ -186,7 +187,7 @@ static void put_group(json_t *array, const struct http_server *server,
                       const struct node_status *node, raft_group id)
 {
     struct node_group_status status;
-    (void)describe_group(server, node, id, &status); /* the replica exists */
+    (void)describe_group(server, node, id, &status); /* Cannot fail, because the replica exists. */
     const struct raft_status *raft = &status.raft;
     json_t *group = json_add_object(array);
     json_put_u64(group, "group", id);

@@ -1,11 +1,11 @@
-/* describe.c - JSON of the node's status for status pages, which need not be fast. */
+/* describe.c - describes the node's status as JSON. Status pages need not be fast. */
 
 #include "status.h"
 
 #include <jansson.h>
 #include <stdlib.h>
 
-#define DOCUMENT_BYTES 4096u /* the first capacity of a response */
+#define DOCUMENT_BYTES 4096u /* the initial capacity of a response */
 
 const char *describe_address(const struct http_server *server, raft_id id)
 {
@@ -24,8 +24,8 @@ static uint32_t find_address(const char *const *addresses, uint32_t count, const
 uint32_t describe_view(const struct http_server *server, const struct node_status *status,
                        const char *out_addresses[RAFT_MEMBERS_MAX])
 {
-    /* While a new store replaces that of an emptied disk, two members have the same address. It is
-     * listed once, at the position of the first one, if one of them is up. */
+    /* While a node with a wiped disk is being replaced by its new store, two members have the same
+     * address. The address is listed once, at the first member's position, if either is up. */
     bool is_up[RAFT_MEMBERS_MAX] = {false};
     uint32_t count = 0;
     for (uint32_t i = 0; i < status->members_count; i++) {
@@ -169,8 +169,9 @@ const char *describe_security_warning(const struct http_server *server,
            "connect; see reload_failed in the log";
 }
 
-/* Takes ownership of `value`. Names are literals, and values are built from numbers and checked
- * text, so jansson can only fail because of a bug or a lack of memory. Both end the process. */
+/* Sets a member of an object, and takes ownership of `value`. Names are literals, and values are
+ * built from numbers and checked text, so jansson can only fail because of a bug or a lack of
+ * memory. Both end the process. */
 static void put(json_t *object, const char *name, json_t *value)
 {
     int err = json_object_set_new(object, name, value);
@@ -192,7 +193,8 @@ void json_put_bool(struct json_t *object, const char *name, bool value)
     put(object, name, json_boolean(value));
 }
 
-/* Addresses come from the operator and from peers; one that is not UTF-8 becomes null. */
+/* A string that is not UTF-8 becomes null. That can happen with addresses, which come from the
+ * operator and from peers. */
 void json_put_string(struct json_t *object, const char *name, const char *value)
 {
     json_t *string = value != NULL ? json_string(value) : NULL;
@@ -356,7 +358,8 @@ void text_add_document(struct text *text, const struct json_t *json)
     TL_ASSERT(err == 0);
 }
 
-/* The report of a change is never refused, because 429 would mean that nothing was executed. */
+/* The response to a change is never refused for lack of memory, because 429 would mean that nothing
+ * was executed. */
 void respond_document(struct exchange *exchange, int status, struct json_t *json)
 {
     bool is_read = exchange->method == METHOD_GET || exchange->method == METHOD_HEAD;

@@ -4,8 +4,8 @@
 
 #include <jansson.h>
 
-/* Any response shows that the process works. It does not depend on a quorum, because otherwise a
- * supervisor would restart healthy nodes during a partition. */
+/* Any response shows that the process works. The response does not depend on a quorum, because
+ * otherwise a supervisor would restart healthy nodes during a partition. */
 void livez_serve(struct exchange *exchange)
 {
     if (!exchange_take_get(exchange, NULL, 0)) return;
@@ -51,7 +51,8 @@ static void put_group(json_t *root, const struct http_server *server, const stru
     raft_group id = health->readiness.group;
     if (id == UINT32_MAX) id = describe_data_group(&health->node);
     struct node_group_status group;
-    (void)describe_group(server, &health->node, id, &group); /* zeros without a replica */
+    /* Without a local replica the status is all zeros. */
+    (void)describe_group(server, &health->node, id, &group);
     json_put_u64(root, "group", id);
     json_put_string(root, "leader", describe_address(server, group.raft.leader));
     json_put_bool(root, "has_quorum", group.raft.has_quorum);

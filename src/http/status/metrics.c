@@ -1,7 +1,8 @@
 /* metrics.c - GET /metrics: Prometheus text exposition 0.0.4.
  *
  * Histograms have four buckets for each power of two, but only one is exported, to keep scrapes
- * small. The CPU time of loop turns has all four, because its bound lies between two powers.
+ * small. The CPU time of loop turns exports all four, because the threshold of interest lies
+ * between two powers.
  */
 
 #include "status.h"
@@ -11,8 +12,8 @@
 #include "trilith/base/log.h"
 
 #define METRICS_BYTES 65536u
-#define LE_BUCKET_FIRST 15u /* <= 31 us */
-#define LE_BUCKET_LAST 99u  /* <= 67 s */
+#define LE_BUCKET_FIRST 15u /* the first exported bucket, <= 31 us */
+#define LE_BUCKET_LAST 99u  /* the last exported bucket, <= 67 s */
 #define LABELS_BYTES_MAX 64u
 _Static_assert(LE_BUCKET_LAST < HISTOGRAM_BUCKETS_COUNT, "a bucket of the histogram");
 _Static_assert(LE_BUCKET_FIRST % 4 == 3 && LE_BUCKET_LAST % 4 == 3, "last quarters of a power");
@@ -48,8 +49,8 @@ static void add_gauge(struct text *text, const char *name, const char *help, uin
     add_line(text, name, "", value);
 }
 
-/* The values are integers in microseconds, or counts with scale 1. labels: "", or pairs followed by
- * a comma. */
+/* Adds the buckets, sum and count of a histogram. `scale` converts its values: 1e-6 for
+ * microseconds, 1 for counts. `labels` is empty, or label pairs followed by a comma. */
 static void add_buckets_of(struct text *text, const char *name, const char *labels,
                            const struct histogram *histogram, double scale, bool is_fine)
 {
@@ -315,7 +316,8 @@ static void get_group_values(const struct http_server *server, const struct node
                              raft_group group, uint64_t out_values[TL_COUNT_OF(group_metrics)])
 {
     struct node_group_status status;
-    (void)describe_group(server, node, group, &status); /* the replica exists */
+    /* Cannot fail, because the replica exists. */
+    (void)describe_group(server, node, group, &status);
     const struct raft_status *raft = &status.raft;
     const uint64_t row[] = {
         raft->term,
@@ -429,7 +431,8 @@ static void add_shards(struct text *text, struct http_server *server,
     add_shard_values(text, "shard_can_lose",
                      "Voters that may fail before a tablet of the shard stops.", shards, count,
                      can_lose_of);
-    uint32_t known_count = 0; /* a sum that lacks a tablet would look like a loss */
+    /* Omit shards with an unknown tablet size, because a partial sum would look like lost data. */
+    uint32_t known_count = 0;
     for (uint32_t i = 0; i < count; i++) {
         if (shards[i].has_sizes) shards[known_count++] = shards[i];
     }

@@ -1,4 +1,4 @@
-/* shard_status.c - see shard_status.h. */
+/* shard_status.c - computes the status of each shard from its tablets. */
 
 #include "shard_status.h"
 
@@ -13,31 +13,31 @@ static uint32_t member_at(const struct node_status *node, raft_id id)
     return at;
 }
 
-/* Returns the number of the tablet's replicas minus a majority. is_live, has_room: counts only
- * replicas for which that is true. */
+/* Returns the number of the tablet's replicas minus a majority. If is_live is set, only live
+ * replicas count; if has_space is set, only those with free space. */
 static int64_t count_spare(const struct node_status *node, const struct node_tablet_status *tablet,
-                           bool is_live, bool has_room)
+                           bool is_live, bool has_space)
 {
     int64_t count = 0;
     for (uint32_t i = 0; i < tablet->replicas_count; i++) {
         uint32_t at = member_at(node, tablet->replicas[i]);
         if (at == node->members_count) continue;
         if (is_live && !describe_is_live(node, at)) continue;
-        if (has_room && node->member_space_lack[at] != TL_OK) continue;
+        if (has_space && node->member_space_lack[at] != TL_OK) continue;
         count++;
     }
     return count - (int64_t)(tablet->replicas_count / 2 + 1);
 }
 
-/* Only a tablet's leader knows which voters are active. Without a recent report, the members that
- * this node considers live are counted. */
+/* Returns how many more voters of the tablet may fail. Only its leader knows which voters are
+ * active. Without a recent report, the members that this node considers live are counted. */
 static int64_t tablet_can_lose(const struct http_server *server, const struct node_status *node,
                                const struct node_tablet_status *tablet)
 {
     struct node_group_status group;
-    bool is_judged_here =
+    bool is_known_here =
         !node->is_sharded || shard_is_of_store(node, tablet->leader, node_self(server->node));
-    if (is_judged_here && describe_group(server, node, tablet->group, &group)) {
+    if (is_known_here && describe_group(server, node, tablet->group, &group)) {
         return cluster_group_can_lose(server, node, &group);
     }
     int64_t spare_count = count_spare(node, tablet, !tablet->has_quorum, true);

@@ -1,7 +1,7 @@
 /* shard_status.h - the status of each shard.
  *
- * Role:       Sums up the tablets of each shard, as this node knows them: those that it leads, and
- *             all others by what their leaders report.
+ * Role:       Sums up the tablets of each shard, using local state for the tablets that this node
+ *             leads, and the leaders' reports for all others.
  * Thread:     the loop thread.
  */
 
@@ -10,21 +10,22 @@
 
 #include "shards.h"
 
-/* Members are numbered as in node_status. In a set of groups bit n is group n. */
+/* The status of one shard. Members are numbered as in node_status. `tablets`, without_leader and
+ * without_quorum are bit sets, in which bit n is group n. */
 struct shard_status {
     uint32_t shard;
     uint32_t tablets;
     uint32_t without_leader; /* tablets without a known leader that has a quorum */
-    uint32_t without_quorum; /* those leaderless tablets with too few connected replicas */
+    uint32_t without_quorum; /* tablets in without_leader with too few connected replicas */
     uint32_t guests; /* the set of members outside the shard that hold one of its replicas */
-    uint32_t led_counts[RAFT_MEMBERS_MAX]; /* tablets that the member leads */
-    int64_t can_lose;                      /* cluster_can_lose() for the shard's tablets */
-    bool has_sizes;                        /* rows_count and bytes are known for every tablet */
+    uint32_t led_counts[RAFT_MEMBERS_MAX]; /* the number of tablets that each member leads */
+    int64_t can_lose; /* how many more voters may fail; see cluster_can_lose() */
+    bool has_sizes;   /* true if rows_count and bytes are known for every tablet */
     uint64_t rows_count;
     uint64_t bytes;         /* total size of the tablets' tables */
-    uint32_t filling_count; /* replicas still to be filled, and the bytes of their tablets */
+    uint32_t filling_count; /* replicas still waiting for their data; filling_bytes is its size */
     uint64_t filling_bytes;
-    bool is_settled; /* every tablet has its wanted replicas */
+    bool is_settled; /* true if every tablet has exactly its intended replicas */
 };
 
 /* Lists the shards in the order of their ids. Returns their number: 0 before this node has a

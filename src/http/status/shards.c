@@ -1,4 +1,4 @@
-/* shards.c - see shards.h. */
+/* shards.c - maps keys and members to shards. */
 
 #include "status.h"
 
@@ -81,7 +81,7 @@ uint32_t shard_members(const struct node_status *status, uint32_t shard,
         if (status->member_roles[i] == MEMBER_LEAVING) continue;
         uint32_t shard_of_it = status->is_sharded ? status->member_shards[i] : SHARD_ONLY;
         if (shard_of_it != shard) continue;
-        /* Two members have the same address while a new store replaces that of an emptied disk. */
+        /* Two members have the same address while a node with a wiped disk is being replaced. */
         const struct member *member = &status->members[i];
         if (!has_address(out_members, count, member->address)) out_members[count++] = member;
     }
@@ -95,7 +95,7 @@ bool shard_is_of_store(const struct node_status *status, raft_id id, raft_id sto
 
 /* ---- keys ---- */
 
-/* The state machine keeps the count of all rows. */
+/* Reports the number of all rows, which the state machine maintains. */
 static void on_view_of_count(struct exchange *exchange, enum tl_err err, struct view_reader *reader)
 {
     (void)reader;

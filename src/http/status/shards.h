@@ -1,6 +1,6 @@
 /* shards.h - which shard holds a key, and what a shard consists of.
  *
- * Role:       The only place of the front end that knows how tablets and members belong to shards.
+ * Role:       The only part of the HTTP server that knows how tablets and members belong to shards.
  *             A cluster without shards counts as one shard, SHARD_ONLY, with all members and keys.
  * Thread:     the loop thread.
  */
@@ -25,16 +25,16 @@ uint32_t shard_of_node(struct http_server *server);
  * shard or does not exist. */
 uint32_t shard_of_member(struct http_server *server, const char *address);
 
-/* Lists the members of a shard in the order of `status`, one for each address, without those that
- * are leaving. They are borrowed from `status`. Returns their number. */
+/* Lists the members of a shard, in the order of `status` and once per address, except those that
+ * are leaving. The members are borrowed from `status`. Returns their number. */
 uint32_t shard_members(const struct node_status *status, uint32_t shard,
                        const struct member *out_members[RAFT_MEMBERS_MAX]);
 
 /* Returns whether `id`, the id of a voter or leader, names `store` or one of its replicas. */
 bool shard_is_of_store(const struct node_status *status, raft_id id, raft_id store);
 
-/* Counts the keys of a shard, each of its tablets linearizably; SHARD_NONE has none. on_counted is
- * called once, now or later. */
+/* Counts the keys of a shard, with a linearizable read of each tablet. SHARD_NONE has no keys.
+ * on_counted is called once, now or later. */
 void shard_count_keys(struct exchange *exchange, uint32_t shard, exchange_on_counted on_counted);
 
 #endif

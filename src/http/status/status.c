@@ -1,4 +1,4 @@
-/* status.c - /v1/status and /admin/status: this node. */
+/* status.c - /v1/status and /admin/status, which describe this node. */
 
 #include "status.h"
 
@@ -11,7 +11,7 @@
 #define FIELD_BYTES_MAX (ADDRESS_BYTES_MAX + 64u)
 #define PARTNER_CONNECTED 2u
 #define PARTNER_LOST 0u
-#define CODE_VERSION 0u /* cluster-wide version of the replicated code; there is only one */
+#define CODE_VERSION 0u /* reported as *_code_version in /admin/status; always 0 */
 
 static uint64_t uptime_s(const struct http_server *server)
 {
@@ -78,8 +78,9 @@ static const char *describe_table(const struct node_group_status *status)
     return status->has_healthy_peer ? "repairing" : "damaged";
 }
 
-/* These hashes have no key. The difference of two digests is the hash of the rows that were written
- * in between, so it lets the caller test guesses of keys and values offline. */
+/* Adds the hashes of a group's state, which only an admin may see, because they are not keyed. The
+ * difference of two digests is the hash of the rows that were written in between, so it lets a
+ * caller test guesses of keys and values offline. */
 static void put_hashes(json_t *group, const struct node_group_status *status)
 {
     json_put_hash(group, "chain_hash", status->state.chain_hash);
@@ -192,7 +193,8 @@ json_t *status_describe(struct http_server *server, bool has_hashes)
     json_t *groups = json_put_array(root, "groups");
     for (uint32_t i = 0; i < node.groups_count; i++) {
         struct node_group_status status;
-        (void)describe_group(server, &node, node.groups[i], &status); /* the replica exists */
+        /* Cannot fail, because the replica exists. */
+        (void)describe_group(server, &node, node.groups[i], &status);
         put_group(groups, server, has_hashes, &status);
     }
     return root;
@@ -206,7 +208,7 @@ void status_serve(struct exchange *exchange)
 
 /* ---- /admin/status: a flat document about the first local data group ---- */
 
-/* Adds a field whose name ends with a partner's address. */
+/* Adds a field named NAME_server_ADDRESS. */
 static void put_of_address(json_t *root, const char *name, const char *address, uint64_t value)
 {
     char field[FIELD_BYTES_MAX];
@@ -227,7 +229,7 @@ static void put_partners(json_t *root, const struct http_server *server,
     }
 }
 
-/* Only a leader knows the progress of the other members. */
+/* Adds the replication progress of the other members, which only a leader knows. */
 static void put_progress(json_t *root, const struct http_server *server,
                          const struct raft_status *raft)
 {
@@ -267,7 +269,8 @@ void admin_serve(struct exchange *exchange)
     struct node_status node;
     struct node_group_status group;
     node_get_status(server->node, &node);
-    (void)describe_group(server, &node, describe_data_group(&node), &group); /* or all zeros */
+    /* Without a local replica the status is all zeros. */
+    (void)describe_group(server, &node, describe_data_group(&node), &group);
     const struct raft_status *raft = &group.raft;
     json_t *root = json_object();
     json_put_string(root, "version", server->options.version);
@@ -288,7 +291,7 @@ void admin_serve(struct exchange *exchange)
     json_put_u64(root, "self_code_version", CODE_VERSION);
     json_put_u64(root, "enabled_code_version", CODE_VERSION);
     json_put_u64(root, "readonly_nodes_count", raft->conf.learners_count);
-    if (node.is_sharded) { /* clients of the other fields know only one group */
+    if (node.is_sharded) { /* say which of the node's groups the fields above describe */
         json_put_u64(root, "group", group.group);
         json_put_shard(root, shard_of_node(exchange->server));
     }

@@ -13,21 +13,21 @@
 
 /* ---- describe.c: the node's status as JSON ---- */
 struct json_t;
-/* Returns the address of a member; NULL for other ids and RAFT_ID_NONE. */
+/* Returns the address of a member, or NULL if the id is not a member's. */
 const char *describe_address(const struct http_server *server, raft_id id);
-/* Fills the view: the addresses of the members that are up, in the order in which they were added.
- * A node without a cluster has only its own address. The texts are borrowed from `status` and
- * `server`. Returns their number. */
+/* Lists the "view" of the older APIs: the addresses of the members that are up, in the order in
+ * which they were added. A node without a cluster has only its own address. The texts are borrowed
+ * from `status` and `server`. Returns their number. */
 uint32_t describe_view(const struct http_server *server, const struct node_status *status,
                        const char *out_addresses[RAFT_MEMBERS_MAX]);
 /* Gets the status of a group. Returns false and zeros if this node has no replica of the group. */
 bool describe_group(const struct http_server *server, const struct node_status *node,
                     raft_group group, struct node_group_status *out_status);
-/* Returns the first group with clients' keys and a replica on this node; NODE_DATA_GROUP without
- * shards. */
+/* Returns the first data group that has a replica on this node. Without shards, that is
+ * NODE_DATA_GROUP. */
 raft_group describe_data_group(const struct node_status *node);
-/* Returns whether the member at this position is connected and sends messages. The connections of a
- * process that hangs stay open. */
+/* Returns whether the member with this index is connected and sends messages. Being connected is
+ * not enough, because the connections of a hung process stay open. */
 bool describe_is_live(const struct node_status *node, uint32_t at);
 const char *describe_role(enum raft_role role);
 const char *describe_op(enum command_type type);
@@ -35,8 +35,8 @@ const char *describe_member_role(enum member_role role);
 /* Adds the snapshots that this node is sending or receiving, as array `transfers`. */
 void describe_transfers(const struct http_server *server, struct json_t *root);
 const char *describe_stage(enum node_stage stage);
-/* Returns a sentence if the node has no cluster yet and has refused peers for their secret, or if
- * it has no valid --tls-cert. Otherwise returns NULL. */
+/* Returns a warning if the node has no cluster yet and has refused peers because their secret
+ * differs, or if it has no valid --tls-cert. Otherwise returns NULL. */
 const char *describe_security_warning(const struct http_server *server,
                                       const struct node_status *node);
 /* Adds the addresses of the nodes whose links are broken by fault injection, as array `name`. */
@@ -50,14 +50,15 @@ void json_put_tentative(struct json_t *root, const struct http_server *server,
 /* Returns "ok", or the error code with which a leader in this state refuses writes of new data. */
 const char *describe_space(enum tl_err lack);
 const char *describe_digests(enum node_digests digests);
-/* Adds the results of comparing a group's digests: digests, differs_at, differing. */
+/* Adds the results of comparing a group's digests, as `digests`, `differs_at` and `differing`. */
 void json_put_digests(struct json_t *group, const struct http_server *server,
                       const struct node_group_status *status);
 void json_put_u64(struct json_t *object, const char *name, uint64_t value);
 void json_put_i64(struct json_t *object, const char *name, int64_t value);
 void json_put_bool(struct json_t *object, const char *name, bool value);
-void json_put_string(struct json_t *object, const char *name, const char *value); /* NULL: null */
-void json_put_shard(struct json_t *object, uint32_t shard); /* as `shard`; 0: null */
+/* Adds a string, or null if `value` is NULL. */
+void json_put_string(struct json_t *object, const char *name, const char *value);
+void json_put_shard(struct json_t *object, uint32_t shard); /* adds `shard`, or null for 0 */
 /* Adds a set of groups, in which bit n is group n, as an array of their numbers. */
 void json_put_groups(struct json_t *object, const char *name, uint64_t groups);
 void json_put_hash(struct json_t *object, const char *name, struct hash128 value);
@@ -67,12 +68,12 @@ void json_put_store_id(struct json_t *object, const char *name, const struct sto
 struct json_t *json_put_object(struct json_t *object, const char *name);
 struct json_t *json_put_array(struct json_t *object, const char *name);
 struct json_t *json_add_object(struct json_t *array);
-/* Adds the addresses of these members; null for other ids. */
+/* Adds an array with the addresses of the members. An id that is not a member's becomes null. */
 void json_put_addresses(struct json_t *object, const char *name, const struct http_server *server,
                         const raft_id *ids, uint32_t ids_count);
 /* Appends a document without white space to a text that has no limit. */
 void text_add_document(struct text *text, const struct json_t *json);
-/* Responds with a JSON document, and takes the reference to `json`. */
+/* Responds with a JSON document, and releases `json`. */
 void respond_document(struct exchange *exchange, int status, struct json_t *json);
 
 /* ---- cluster.c ---- */
@@ -81,7 +82,8 @@ void respond_document(struct exchange *exchange, int status, struct json_t *json
  * number of voters that a quorum lacks. Returns false if the node has no cluster yet. */
 bool cluster_can_lose(const struct http_server *server, const struct node_status *node,
                       int64_t *out_count);
-/* Returns that count for one group with a replica on this node. */
+/* Returns how many more voters of one group may fail. The group must have a replica on this
+ * node. */
 int64_t cluster_group_can_lose(const struct http_server *server, const struct node_status *node,
                                const struct node_group_status *group);
 

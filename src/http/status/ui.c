@@ -27,7 +27,7 @@ static const char *content_type_of(const struct ui_file *file)
     return "text/html; charset=utf-8";
 }
 
-/* Returns NULL if there is no such file. The page itself has the empty name. */
+/* Returns the file with this name, or NULL if there is none. The empty name is index.html. */
 static const struct ui_file *find_file(struct bytes name)
 {
     for (size_t i = 0; i < TL_COUNT_OF(ui_files); i++) {
@@ -49,7 +49,7 @@ void ui_serve(struct exchange *exchange)
     }
 }
 
-/* The location is relative, so that the dashboard also works below a path of a proxy. */
+/* The location is relative, so that the dashboard also works under a proxy's path prefix. */
 void ui_enter(struct exchange *exchange)
 {
     if (!exchange_take_get(exchange, NULL, 0)) return;

@@ -14,7 +14,7 @@ struct failure {
     int status;
     const char *code;    /* the code in the error JSON; clients may switch on it */
     const char *message; /* a sentence; needs no JSON escaping */
-    bool is_unknown;     /* the request may have been executed (outcome "unknown") */
+    bool is_unknown;     /* true if the request may have been executed */
 };
 
 /* Requests that the HTTP layer refuses without the node. X(name, status, code, message) */

@@ -10,8 +10,9 @@ struct scan {
     const uint8_t *at;
     const uint8_t *end;
     uint32_t depth;
-    uint32_t depth_max;                        /* at most JSON_DEPTH_MAX + 1 */
-    uint8_t is_object[JSON_DEPTH_MAX / 8 + 1]; /* one bit per level; clear: an array */
+    uint32_t depth_max; /* at most JSON_DEPTH_MAX + 1 */
+    /* One bit per level: 1 for an object, 0 for an array. */
+    uint8_t is_object[JSON_DEPTH_MAX / 8 + 1];
 };
 
 static void skip_blanks(struct scan *scan)
@@ -176,7 +177,7 @@ static bool is_valid(struct bytes text, uint32_t depth_max)
     scan.at = text.data;
     scan.end = text.data + text.count;
     scan.depth_max = depth_max;
-    scan.depth = 0; /* is_object is written level by level */
+    scan.depth = 0; /* is_object needs no initialization, because push() sets each bit */
     for (;;) {
         bool is_whole = false;
         if (!take_value_begin(&scan, &is_whole)) return false;
@@ -223,7 +224,8 @@ bool json_is_string_list(struct bytes json)
 
 static json_t *load(struct bytes text, size_t further_flags)
 {
-    /* Integers beyond 64 bits are JSON too. A NUL byte is not, but jansson takes it for the end. */
+    /* Integers beyond 64 bits are JSON too. A NUL byte is not, but jansson treats it as the end of
+     * the text. */
     const size_t flags = JSON_DECODE_ANY | JSON_ALLOW_NUL | JSON_DECODE_INT_AS_REAL;
     if (text.count == 0 || memchr(text.data, 0, text.count) != NULL) return NULL;
     return json_loadb((const char *)text.data, text.count, flags | further_flags, NULL);

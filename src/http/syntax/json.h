@@ -12,7 +12,7 @@
 
 #define JSON_DEPTH_MAX 2048u
 
-/* Returns whether the bytes are one JSON text (RFC 8259) of any kind, in UTF-8, without unpaired
+/* Returns whether the bytes are one JSON text (RFC 8259) of any type, in UTF-8, without unpaired
  * surrogates, nested at most JSON_DEPTH_MAX deep. Numbers are not interpreted. The check needs one
  * pass and no allocation, because jansson would block the loop for tens of milliseconds per
  * megabyte. */
@@ -26,7 +26,8 @@ bool json_is_valid_envelope(struct bytes text);
 /* Returns whether a text that passed json_is_valid() is an array of strings. */
 bool json_is_string_list(struct bytes json);
 
-/* Loads a JSON text of any kind; NULL: it is invalid. The caller releases the reference. */
+/* Parses a JSON text of any type. Returns NULL if it is invalid. The caller releases the
+ * reference. */
 struct json_t;
 struct json_t *json_parse(struct bytes text);
 /* Like json_parse(), but an object that repeats a name is invalid. */

@@ -1,4 +1,4 @@
-/* json_reader.c - a cursor over valid JSON, so every byte that it expects is present. */
+/* json_reader.c - a cursor over JSON that has been validated, so it needs no error handling. */
 
 #include "json_reader.h"
 

@@ -5,8 +5,8 @@
  * Thread:     pure.
  *
  *   for (json_reader_enter(&reader); json_reader_more(&reader);) {
- *       struct json_string name = json_reader_name(&reader);   objects only
- *       ... json_reader_kind(), then one of the functions that take a value
+ *       struct json_string name = json_reader_name(&reader);   objects only ... json_reader_kind(),
+ *       then one of the functions that read a value
  *   }
  */
 
@@ -29,7 +29,7 @@ struct json_reader {
     const uint8_t *end;
 };
 
-/* The text between the quotes. */
+/* A JSON string in its raw form: the text between the quotes, with escapes not decoded. */
 struct json_string {
     struct bytes raw;
     bool has_escapes;
@@ -46,13 +46,13 @@ void json_reader_enter(struct json_reader *reader);
 bool json_reader_more(struct json_reader *reader);
 struct json_string json_reader_name(struct json_reader *reader);
 
-/* Reads the next value, which must be of that kind. */
+/* These functions read the next value, which must be of the kind in the function's name. */
 struct json_string json_reader_string(struct json_reader *reader);
-struct bytes json_reader_number(struct json_reader *reader); /* returns its text */
+struct bytes json_reader_number(struct json_reader *reader); /* returns the number's text */
 bool json_reader_bool(struct json_reader *reader);
 /* These functions consume the next value, of any kind. */
 void json_reader_skip(struct json_reader *reader);
-struct bytes json_reader_value(struct json_reader *reader); /* returns its JSON text */
+struct bytes json_reader_value(struct json_reader *reader); /* returns the value's JSON text */
 
 /* Decodes the string to UTF-8 in out_bytes, which holds raw.count bytes. Returns the length. */
 size_t json_string_decode(struct json_string string, uint8_t *out_bytes);

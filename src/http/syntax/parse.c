@@ -1,4 +1,4 @@
-/* parse.c - see parse.h. */
+/* parse.c - parses input of clients: escapes, queries, numbers and header values. */
 
 #include "parse.h"
 

@@ -12,7 +12,7 @@
 #include "trilith/base/base64.h"
 #include "trilith/base/utf8.h"
 
-/* Returns the value of a hex digit; -1: the byte is not one. */
+/* Returns the value of a hex digit, or -1 if the byte is not a hex digit. */
 int hex_digit(uint8_t byte);
 
 /* Decodes %XX once; '+' stays as it is. out_bytes holds source.count bytes and may be the source.
@@ -35,14 +35,14 @@ enum query_error { QUERY_OK, QUERY_UNKNOWN, QUERY_REPEATED, QUERY_ESCAPE, QUERY_
 enum query_error query_parse(struct bytes query, uint8_t *scratch, struct query_param *params,
                              size_t params_count, struct bytes *out_wrong);
 
-/* Parses a form (application/x-www-form-urlencoded), which may have megabytes. Unknown names
- * are ignored, and the values are not decoded; see form_decode(). */
+/* Parses a form (application/x-www-form-urlencoded), which may be megabytes long. Unknown names are
+ * ignored, and the values are not decoded; see form_decode(). */
 bool form_parse(struct bytes form, struct query_param *params, size_t params_count);
 
-/* A value of a form that is decoded in several turns of the loop. */
+/* A form value that is decoded incrementally, over several turns of the loop. */
 struct form_value {
     struct bytes raw; /* not decoded; borrowed */
-    size_t raw_at;    /* the part before this position is decoded */
+    size_t raw_at;    /* the number of bytes of `raw` decoded so far */
     uint8_t *data;    /* buffer for the decoded value */
     size_t count;
 };
@@ -62,8 +62,8 @@ bool parse_lease(struct bytes text, uint64_t *out_id);
 /* Parses 1 to 16 hex digits. */
 bool parse_hex_u64(struct bytes text, uint64_t *out_value);
 
-/* Parses "<revision>" in double quotes, also in the forms that a compressing proxy gives it:
- * W/"7" and "7-gzip". Lists are invalid. */
+/* Parses "<revision>" in double quotes, also in the forms that a compressing proxy produces: W/"7"
+ * and "7-gzip". Lists are invalid. */
 bool parse_etag(struct bytes text, uint64_t *out_revision);
 /* Returns whether the value of If-None-Match is *, or lists the revision. */
 bool etags_have(struct bytes text, uint64_t revision);

@@ -1,6 +1,6 @@
 /* syntax.h - parsers and encoders that need neither a server nor an exchange.
  *
- * Role:       Includes the headers of this room, and declares the functions of items.c.
+ * Role:       Includes the headers of this folder, and declares the functions of items.c.
  * Thread:     pure.
  */
 
@@ -16,9 +16,10 @@
 
 /* Adds the bytes as a JSON string. Returns false if they are not UTF-8 and were added in base64. */
 bool item_add_bytes(struct text *text, struct bytes bytes);
-/* A large value is added in steps: begin, pieces until none is left, end. */
+/* The state for adding a large value in steps. Call item_value_begin(), then item_value_add_piece()
+ * until `left` is empty, then item_value_end(). */
 struct item_value {
-    struct bytes left; /* borrowed */
+    struct bytes left; /* borrowed; the part of the value not yet added */
     bool is_text;
 };
 void item_value_begin(struct text *text, struct bytes value, struct item_value *out_item);
@@ -33,7 +34,7 @@ void item_add_content_type(struct text *text, struct bytes stored);
 void item_add_next(struct text *text, struct bytes key);
 /* Adds the members ttl and lease, each unless it is 0. */
 void item_add_expiry(struct text *text, uint64_t ttl_s, uint64_t lease);
-/* `name` includes the comma, quotes and colon. */
+/* Adds a numeric member. `name` includes the comma, quotes and colon. */
 void item_add_number(struct text *text, const char *name, uint64_t value);
 void item_add_hash(struct text *text, const char *name, struct hash128 hash);
 

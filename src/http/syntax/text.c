@@ -1,4 +1,4 @@
-/* text.c - see text.h. */
+/* text.c - a growing text in which responses are built. */
 
 #include "text.h"
 
@@ -10,8 +10,10 @@
 #include "parse.h"
 
 #define U64_DIGITS_MAX 20u
-#define SPARE_BYTES_MIN 1024u /* enough for the members that follow a large value */
-#define NEAR_BYTES 8u         /* bytes encoded one by one from an escape on, as more often follow */
+#define SPARE_BYTES_MIN 1024u /* enough for the JSON members after a large value */
+/* The number of bytes that are encoded one by one after an escape is found, because escapes tend to
+ * come in clusters. */
+#define NEAR_BYTES 8u
 
 struct text text_make(h2o_mem_pool_t *pool, size_t capacity)
 {
@@ -50,8 +52,9 @@ void text_discard(struct text *text)
     (void)text->reserve(text->context, 0);
 }
 
-/* The text asks for spare capacity, so that it is rarely resized. It asks for less and less if that
- * is refused, so that it fails only if its content does not fit. */
+/* Makes space for `count` more bytes, plus spare capacity so that the text is rarely resized. If
+ * the memory is refused, the spare part is halved down to 0, so that the text fails only if its
+ * content does not fit. */
 static bool text_grow(struct text *text, size_t count)
 {
     if (text->is_refused) return false;
@@ -110,7 +113,7 @@ void text_add_milli(struct text *text, uint64_t thousandths)
     text_add(text, bytes_make(digits, sizeof digits));
 }
 
-/* Returns the number of bytes that a byte of UTF-8 takes in a JSON string. */
+/* Returns the number of bytes that a byte of UTF-8 occupies in a JSON string. */
 static size_t json_byte_bytes(uint8_t byte)
 {
     if (byte < 0x20) return 6;
@@ -139,7 +142,8 @@ static char *put_json_byte(char *to, uint8_t byte)
 /* GCC and clang keep this type in one vector register. */
 typedef uint8_t byte_block __attribute__((vector_size(16)));
 
-/* Escapes are counted 16 bytes at a time, so that it is cheap to refuse a value full of them. */
+/* Escapes are counted 16 bytes at a time, so that it is cheap to refuse a value that is full of
+ * escapes. */
 size_t text_json_bytes(struct bytes utf8)
 {
     size_t at = json_plain_run(utf8.data, utf8.count); /* most texts have no escapes */
@@ -151,7 +155,7 @@ size_t text_json_bytes(struct bytes utf8)
             (byte_block)(((block < 0x20) & 5) | (((block == '"') | (block == '\\')) & 1));
         uint64_t halves[2];
         memcpy(halves, &extra, sizeof halves);
-        /* The product has the sum of all bytes, at most 80, in its highest byte. */
+        /* The multiplication adds up all bytes (at most 80 in total) in the highest byte. */
         count += sizeof block + (size_t)((halves[0] + halves[1]) * 0x0101010101010101u >> 56);
     }
     for (; at < utf8.count; at++) count += json_byte_bytes(utf8.data[at]);

@@ -19,16 +19,18 @@ struct text {
     char *data;
     size_t count;
     size_t capacity;
-    char **block; /* in the pool, and owns `data` after the first growth; otherwise NULL */
-    /* Is called before the capacity changes, and may refuse any capacity but 0. NULL: no limit. */
+    char **block; /* a slot in the pool that owns `data` after the first growth; NULL before */
+    /* A callback that approves each change of capacity, or NULL for no limit. It may refuse any
+     * capacity except 0. */
     bool (*reserve)(void *context, size_t capacity);
     void *context;
-    bool is_refused; /* reserve() has refused: the text is empty, and additions are ignored */
+    /* True after reserve() has refused; the text is then empty and ignores additions. */
+    bool is_refused;
 };
 
 struct text text_make(h2o_mem_pool_t *pool, size_t capacity);
 
-/* Makes the capacity sufficient for `count` more bytes. Returns false if the text is refused. */
+/* Ensures capacity for `count` more bytes. Returns false if the memory is refused. */
 bool text_reserve(struct text *text, size_t count);
 
 /* Frees the memory of a text that has reserve(), and sets is_refused. */
