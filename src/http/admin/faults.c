@@ -170,9 +170,8 @@ static const struct fault {
     const char *name;
     const char *argument; /* the name of the body's only field; NULL if there is no body */
     enum refusal refusal; /* the error for an invalid body */
-    bool (*inject)(struct injection *injection,
-                   /* Injects the fault. Returns false if the argument is invalid. */
-                   const json_t *argument);
+    /* The function that injects the fault; it returns false if the argument is invalid. */
+    bool (*inject)(struct injection *injection, const json_t *argument);
 } faults[] = {
     {"fail-process", NULL, REFUSAL_BODY, fail_process},
     {"fail-link", "to", REFUSAL_FAULT_NODE, fail_link},

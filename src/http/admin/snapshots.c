@@ -31,7 +31,8 @@ void snapshots_serve(struct exchange *exchange)
 static void on_chunk(struct exchange *exchange, enum tl_err err, struct bytes chunk)
 {
     static const struct failure busy = {
-        503, "busy", "the snapshot is being cut, or another of its chunks is being read", false};
+        503, "busy", "the snapshot is still being created, or another of its chunks is being read",
+        false};
     static const struct failure full = {
         507, "disk_full", "this node has too little free space to keep the snapshot", false};
     if (err == TL_OK && !exchange_reserve(exchange, chunk.count)) err = TL_ERR_FULL;

@@ -168,8 +168,8 @@ static struct txn_condition condition_of(const Etcd__Compare *compare)
     if (condition.type == TXN_IF_VALUE) {
         condition.value = bytes_of_field(compare->value);
     } else {
-        condition.number =
-            (uint64_t)compare->version; /* all numbers share this member of the union */
+        /* All numbers share this member of the union. */
+        condition.number = (uint64_t)compare->version;
     }
     return condition;
 }

@@ -432,8 +432,8 @@ struct exchange {
     uint64_t begun_ns;
     uint64_t deadline_ns;   /* the deadline of all operations; 0 before the first starts */
     uint64_t fetched_count; /* the keys in the tablets that have been counted so far */
-    exchange_on_resume
-        on_resume; /* the continuation while the exchange is paused, sleeps or awaits the cluster */
+    /* The continuation while the exchange is paused, sleeps or awaits the cluster. */
+    exchange_on_resume on_resume;
     /* The link in the server's list for paused, sleeping or awaiting exchanges. */
     h2o_linklist_t paused;
     struct buf *kept;  /* owned; see exchange_keep() */

@@ -76,8 +76,8 @@ static bool reserve_for_row(const struct exchange *exchange, struct view_reader 
     struct row_header header;
     enum tl_err err = view_get_header(reader, env_key_make(ENV_KEY_ROW, exchange->key, key_buffer),
                                       &header, NULL);
-    return err != TL_OK ||
-           exchange_reserve(exchange, header.value_bytes); /* read_row() reports errors */
+    /* read_row() reports errors. */
+    return err != TL_OK || exchange_reserve(exchange, header.value_bytes);
 }
 
 static void on_view_of_row(struct exchange *exchange, enum tl_err err, struct view_reader *reader)

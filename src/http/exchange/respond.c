@@ -42,9 +42,8 @@ static void add_local(struct exchange *exchange)
 {
     respond_number(exchange, "Trilith-Applied", exchange->applied);
     uint64_t age_ms = node_age_ms(exchange->server->node, exchange->group);
-    respond_number(exchange, "Trilith-Age-Ms",
-                   /* The age is limited to INT64_MAX, as in the JSON documents. */
-                   TL_MIN(age_ms, (uint64_t)INT64_MAX));
+    /* The age is limited to INT64_MAX, as in the JSON documents. */
+    respond_number(exchange, "Trilith-Age-Ms", TL_MIN(age_ms, (uint64_t)INT64_MAX));
 }
 
 /* Adds Server-Timing for a write. A step that was not reached has a duration of 0, and the last

@@ -181,7 +181,7 @@ static bool has_only(struct parse *parse, const struct object *object, uint32_t 
     uint32_t others = object->present & ~bits;
     if (others == 0) return true;
     const char *name = fields[__builtin_ctz(others)].name;
-    return refuse_field(parse, bytes_of(name), " does not belong here");
+    return refuse_field(parse, bytes_of(name), " is not allowed in this kind of element");
 }
 
 /* ---- conditions ---- */
@@ -336,7 +336,7 @@ static bool take_list(struct parse *parse, struct list *list)
     if (list->is_present) return refuse_field(parse, bytes_of(list->name), " is repeated");
     list->is_present = true;
     if (json_reader_kind(&parse->reader) != JSON_KIND_ARRAY) {
-        return refuse_field(parse, bytes_of(list->name), " is no array");
+        return refuse_field(parse, bytes_of(list->name), " must be an array");
     }
     parse->list = list->name;
     parse->position = 0;

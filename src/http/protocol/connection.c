@@ -21,16 +21,16 @@
 #include <sys/socket.h>
 #include <unistd.h>
 
-#define SLOW_CLIENT_CHECKS_MAX \
-    64u /* the most connections that a search for slow clients examines */
+/* The most connections that a search for slow clients examines. */
+#define SLOW_CLIENT_CHECKS_MAX 64u
 #define UNREADABLE_RESPONSE_BYTES 119u /* size of h2o's response to input that is not HTTP/1 */
 #define REFUSAL_BYTES_MAX 1024u
 #define TRIM_INTERVAL_BYTES (16u * 1024u * 1024u)
 
 struct connection *http_connection_of_tcp(void *tcp)
 {
-    struct connection *connection =
-        TL_CONTAINER_OF((uv_tcp_t *)tcp, struct connection, tcp); /* tcp->data belongs to h2o */
+    /* tcp->data belongs to h2o. */
+    struct connection *connection = TL_CONTAINER_OF((uv_tcp_t *)tcp, struct connection, tcp);
     TL_ASSERT(connection->magic == CONNECTION_MAGIC);
     return connection;
 }
@@ -303,8 +303,8 @@ static void send_refusal(struct connection *connection, const struct failure *fa
     const struct bytes plaintext = text_bytes(&text);
     const uv_buf_t buffer = uv_buf_init(text.data, (unsigned)text.count);
     if (connection->tls == NULL) {
-        (void)uv_try_write((uv_stream_t *)&connection->tcp, &buffer,
-                           1); /* the client may have disconnected */
+        /* The client may have disconnected. */
+        (void)uv_try_write((uv_stream_t *)&connection->tcp, &buffer, 1);
     } else if (tls_write(connection->tls, &plaintext, 1)) {
         http_tls_end(connection);
     }

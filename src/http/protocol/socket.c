@@ -257,9 +257,8 @@ void http_socket_end_writes(struct http_server *server)
 {
     h2o_linklist_t written;
     h2o_linklist_init_anchor(&written);
-    h2o_linklist_insert_list(&written,
-                             /* Writes that complete from now on wait for the next turn. */
-                             &server->http1->written);
+    /* Writes that complete from now on wait for the next turn. */
+    h2o_linklist_insert_list(&written, &server->http1->written);
     while (!h2o_linklist_is_empty(&written)) {
         struct connection *connection = TL_CONTAINER_OF(written.next, struct connection, written);
         h2o_linklist_unlink(&connection->written);

@@ -106,15 +106,15 @@ static void add_disk(struct text *text, const struct node_metrics *metrics,
                      const struct histogram *write_us, const struct node_status *node)
 {
     add_head(text, "log_commit_seconds", "histogram",
-             "Synced commits of the log, by whether a table flush ran beside them.");
+             "Duration of synced log commits, by whether a table flush ran at the same time.");
     add_buckets(text, "log_commit_seconds", "flush=\"0\",", &metrics->log_commit_idle_us, 1e-6);
     add_buckets(text, "log_commit_seconds", "flush=\"1\",", &metrics->log_commit_flush_us, 1e-6);
-    add_seconds(text, "log_write_seconds", "Log commits alone, without waiting for the writer.",
-                write_us);
-    add_head(text, "log_batch_entries", "histogram", "Entries of a log commit.");
+    add_seconds(text, "log_write_seconds",
+                "Duration of log commits, excluding the wait for the log writer.", write_us);
+    add_head(text, "log_batch_entries", "histogram", "Entries per log commit.");
     add_buckets(text, "log_batch_entries", "", &metrics->log_batch_entries, 1);
-    add_seconds(text, "flush_seconds", "Table flushes.", &metrics->flush_us);
-    add_counter(text, "flushes_total", "Generations flushed to the table.", metrics->flushes_count);
+    add_seconds(text, "flush_seconds", "Duration of table flushes.", &metrics->flush_us);
+    add_counter(text, "flushes_total", "Memtables flushed to the table.", metrics->flushes_count);
     add_counter(text, "log_queries_total", "Queries of the log by clients.",
                 metrics->log_queries_count);
     add_counter(text, "log_entries_verified_total", "Log records read back and checked.",
@@ -124,7 +124,7 @@ static void add_disk(struct text *text, const struct node_metrics *metrics,
     add_gauge(text, "log_commit_slow",
               "Whether the oldest unfinished log commit is older than half a second.",
               node->is_log_commit_slow ? 1 : 0);
-    add_counter(text, "log_commits_slow_total", "Log commits older than half a second.",
+    add_counter(text, "log_commits_slow_total", "Log commits that took longer than half a second.",
                 metrics->log_commits_slow_count);
     add_head(text, "member_log_commit_age_seconds", "gauge",
              "Age of the oldest unfinished log commit of a member, as last reported.");
@@ -156,8 +156,8 @@ static void add_space(struct text *text, const struct node_metrics *metrics,
                       const struct node_status *node)
 {
     add_gauge(text, "log_used_bytes", "Bytes of log records kept.", node->log_used_bytes);
-    add_gauge(text, "log_limit_bytes", "The most that the log may hold.", node->log_limit_bytes);
-    add_gauge(text, "map_limit_bytes", "The most that a table may hold (--map-size).",
+    add_gauge(text, "log_limit_bytes", "Maximum size of the log.", node->log_limit_bytes);
+    add_gauge(text, "map_limit_bytes", "Maximum size of a table (--map-size).",
               node->map_limit_bytes);
     add_gauge(text, "free_bytes", "Free space of the data directory's file system.",
               node->free_bytes);
@@ -176,14 +176,15 @@ static void add_space(struct text *text, const struct node_metrics *metrics,
 
 static void add_writes(struct text *text, const struct node_metrics *metrics)
 {
-    add_seconds(text, "write_seconds", "Writes that succeeded, from the request to its result.",
+    add_seconds(text, "write_seconds",
+                "Duration of successful writes, from the request to its result.",
                 &metrics->write_us);
     add_head(text, "writes_total", "counter", "Writes by outcome.");
     add_line(text, "writes_total", "outcome=\"ok\"", metrics->writes_ok_count);
     add_line(text, "writes_total", "outcome=\"refused\"", metrics->writes_refused_count);
     add_line(text, "writes_total", "outcome=\"failed\"", metrics->writes_failed_count);
     add_line(text, "writes_total", "outcome=\"unknown\"", metrics->writes_unknown_count);
-    add_counter(text, "writes_forwarded_total", "Writes sent on to the leader.",
+    add_counter(text, "writes_forwarded_total", "Writes forwarded to the leader.",
                 metrics->writes_forwarded_count);
     add_counter(text, "idempotent_retries_total", "Repeated writes that got the recorded result.",
                 metrics->idempotent_retries_count);
@@ -191,7 +192,7 @@ static void add_writes(struct text *text, const struct node_metrics *metrics)
 
 static void add_reads(struct text *text, const struct node_metrics *metrics)
 {
-    add_seconds(text, "read_seconds", "Reads until this replica could serve them.",
+    add_seconds(text, "read_seconds", "Time that reads waited until this replica could serve them.",
                 &metrics->read_us);
     add_head(text, "reads_total", "counter", "Reads served from this replica, by consistency.");
     add_line(text, "reads_total", "consistency=\"linearizable\"",
@@ -218,7 +219,8 @@ static void add_readiness(struct text *text, const struct http_server *server)
 static void add_node(struct text *text, const struct http_server *server,
                      const struct node_metrics *metrics, const struct node_status *node)
 {
-    add_seconds(text, "turn_seconds", "Turns of the node.", &metrics->turn_us);
+    add_seconds(text, "turn_seconds", "Duration of the node's work in a turn of the event loop.",
+                &metrics->turn_us);
     add_counter(text, "entries_applied_total", "Log entries applied.",
                 metrics->entries_applied_count);
     add_counter(text, "entries_appended_total", "Log entries appended.",
@@ -226,29 +228,31 @@ static void add_node(struct text *text, const struct http_server *server,
     add_counter(text, "bytes_appended_total", "Bytes appended to the log.",
                 metrics->bytes_appended_count);
     add_counter(text, "frames_sent_total", "Frames sent to peers.", metrics->frames_sent_count);
-    add_counter(text, "frames_received_total", "Frames of peers.", metrics->frames_received_count);
-    add_counter(text, "frames_invalid_total", "Frames of peers that did not decode.",
+    add_counter(text, "frames_received_total", "Frames received from peers.",
+                metrics->frames_received_count);
+    add_counter(text, "frames_invalid_total", "Frames from peers that could not be decoded.",
                 metrics->frames_invalid_count);
     add_counter(text, "raft_messages_ignored_total",
-                "Messages of a peer that has an old copy of its disk, or has not said yet what it "
-                "found there.",
+                "Messages ignored because the peer has an outdated copy of its disk, or has not "
+                "yet reported its disk state.",
                 metrics->messages_ignored_count);
     add_readiness(text, server);
     int64_t can_lose;
     if (cluster_can_lose(server, node, &can_lose)) {
         add_head(text, "can_lose", "gauge",
-                 "Voters that may fail before writes stop, as this node sees it; negative: so many "
-                 "are missing.");
+                 "Voters that may fail before writes stop, as seen by this node. If negative, the "
+                 "number that a quorum lacks.");
         text_add_string(text, "trilith_can_lose ");
         text_add_i64(text, can_lose);
         text_add_string(text, "\n");
     }
-    add_gauge(text, "set_aside", "1: the folder set-aside holds the files of a damaged store.",
+    add_gauge(text, "set_aside", "Whether the folder set-aside holds the files of a damaged store.",
               node->has_set_aside ? 1 : 0);
     add_gauge(text, "requests_waiting", "Requests in progress.", node->requests_waiting_count);
     add_gauge(text, "request_bytes_waiting", "Bytes of the requests in progress.",
               node->request_bytes_waiting);
-    add_gauge(text, "members", "Members of the placement, leaving ones too.", node->members_count);
+    add_gauge(text, "members", "Members of the cluster, including those that are leaving.",
+              node->members_count);
     add_gauge(text, "members_removed", "Removed stores that are remembered.", node->removed_count);
     add_gauge(text, "placement_epoch", "Changes of the placement so far.", node->placement_epoch);
     add_counter(text, "confs_proposed_total", "Configurations proposed by this node as a leader.",
@@ -259,19 +263,20 @@ static void add_snapshots(struct text *text, const struct http_server *server,
                           const struct node_metrics *metrics)
 {
     struct node_transfer_status transfers[NODE_TRANSFERS_MAX];
-    add_gauge(text, "snapshot_transfers", "Snapshots on their way from or to this node.",
+    add_gauge(text, "snapshot_transfers", "Snapshots that this node is sending or receiving.",
               node_get_transfers(server->node, transfers));
     add_counter(text, "snapshots_sent_total", "Snapshots sent and installed by the peer.",
                 metrics->snapshots_sent_count);
-    add_counter(text, "snapshots_installed_total", "Snapshots installed here.",
+    add_counter(text, "snapshots_installed_total", "Snapshots installed on this node.",
                 metrics->snapshots_installed_count);
-    add_counter(text, "snapshots_failed_total", "Transfers given up, at either end.",
+    add_counter(text, "snapshots_failed_total", "Snapshot transfers aborted by either side.",
                 metrics->snapshots_failed_count);
-    add_counter(text, "snapshot_resumes_total", "Transfers that went on after a lost connection.",
+    add_counter(text, "snapshot_resumes_total",
+                "Snapshot transfers resumed after a lost connection.",
                 metrics->snapshot_resumes_count);
-    add_counter(text, "snapshot_bytes_sent_total", "Bytes of chunks sent.",
+    add_counter(text, "snapshot_bytes_sent_total", "Snapshot bytes sent.",
                 metrics->snapshot_bytes_sent_count);
-    add_counter(text, "snapshot_bytes_received_total", "Bytes of chunks received.",
+    add_counter(text, "snapshot_bytes_received_total", "Snapshot bytes received.",
                 metrics->snapshot_bytes_received_count);
 }
 
@@ -281,35 +286,38 @@ static const struct {
     const char *type;
     const char *help;
 } group_metrics[] = {
-    {"raft_term", "gauge", "Term."},
+    {"raft_term", "gauge", "Current Raft term."},
     {"raft_role", "gauge", "0 follower, 1 precandidate, 2 candidate, 3 leader."},
-    {"raft_has_quorum", "gauge", "Has heard from a leader, as leader from a quorum."},
+    {"raft_has_quorum", "gauge",
+     "Whether the replica is in contact with a leader, or as leader with a quorum."},
     {"raft_last_index", "gauge", "Last log index."},
-    {"raft_durable_index", "gauge", "Last index on this disk."},
+    {"raft_durable_index", "gauge", "Last log index that is synced to this node's disk."},
     {"raft_commit_index", "gauge", "Commit index."},
     {"raft_applied_index", "gauge", "Applied index."},
-    {"raft_flushed_index", "gauge", "Index of the table."},
-    {"revision", "gauge", "Revision."},
-    {"keys", "gauge", "Keys."},
+    {"raft_flushed_index", "gauge", "Last log index that is flushed to the table."},
+    {"revision", "gauge", "Current revision."},
+    {"keys", "gauge", "Number of keys."},
     {"deadlines", "gauge", "Keys and leases with a deadline."},
-    {"leases", "gauge", "Leases."},
+    {"leases", "gauge", "Number of leases."},
     {"history_first_revision", "gauge", "Oldest revision that this node can show to a watch."},
     {"map_used_bytes", "gauge", "Bytes of the table's pages in use."},
-    {"memtable_bytes", "gauge", "Bytes of the active generation."},
+    {"memtable_bytes", "gauge", "Bytes in the active memtable."},
     {"raft_elections_started_total", "counter", "Elections begun by this node."},
     {"raft_elections_won_total", "counter", "Elections won by this node."},
     {"raft_leader_changes_total", "counter", "New leaders seen."},
     {"raft_messages_dropped_total", "counter",
      "Messages from unknown replicas or for other groups."},
     {"raft_read_rounds_total", "counter", "Quorum rounds for reads begun by this leader."},
-    {"raft_chain_mismatches_total", "counter", "Appends that did not fit the hash chain."},
+    {"raft_chain_mismatches_total", "counter", "Appends that did not match the log's hash chain."},
     {"raft_leader_transfers_total", "counter", "Transfers of leadership begun by this leader."},
     {"raft_disk_stalls_total", "counter", "Transfers of leadership because the disk hung."},
     {"raft_voters", "gauge", "Voters of the newest configuration."},
     {"raft_learners", "gauge", "Learners of the newest configuration."},
-    {"raft_outgoing", "gauge", "Voters of the configuration that is being left; 0: none is."},
-    {"diverged", "gauge", "1: this replica differs from most others; nothing is served."},
-    {"digest_differing_members", "gauge", "Members whose state is not this replica's."},
+    {"raft_outgoing", "gauge",
+     "Voters of the old configuration during a membership change, otherwise 0."},
+    {"diverged", "gauge",
+     "Whether this replica differs from most others, and therefore serves no requests."},
+    {"digest_differing_members", "gauge", "Members whose state differs from this replica's."},
 };
 
 static void get_group_values(const struct http_server *server, const struct node_status *node,
@@ -419,8 +427,7 @@ static void add_shards(struct text *text, struct http_server *server,
     struct shard_status shards[SHARDS_MAX];
     uint32_t count = shards_get_status(server, node, shards);
     if (count == 0) return; /* there is no cluster yet */
-    add_gauge(text, "shard", "The shard that this node belongs to; 0: none.",
-              shard_of_node(server));
+    add_gauge(text, "shard", "The shard that this node belongs to, or 0.", shard_of_node(server));
     add_shard_values(text, "shard_tablets", "Tablets of a shard.", shards, count, count_tablets);
     add_shard_values(text, "shard_tablets_without_leader",
                      "Tablets of a shard without a known leader with a quorum.", shards, count,
@@ -443,7 +450,7 @@ static void add_shards(struct text *text, struct http_server *server,
 
 static void add_transport(struct text *text, const struct pump_metrics *metrics)
 {
-    add_counter(text, "peer_connections_accepted_total", "Connections of peers.",
+    add_counter(text, "peer_connections_accepted_total", "Connections accepted from peers.",
                 metrics->connections_accepted_count);
     add_head(text, "peer_connections_refused_total", "counter", "Connections refused, by reason.");
     uint64_t named_count =
@@ -458,13 +465,14 @@ static void add_transport(struct text *text, const struct pump_metrics *metrics)
     add_counter(text, "peer_connects_total", "Connections to peers.", metrics->connects_count);
     add_counter(text, "peer_connect_failures_total", "Connections to peers that failed.",
                 metrics->connect_failures_count);
-    add_counter(text, "peer_frames_dropped_total", "Frames dropped: queue full, not connected.",
+    add_counter(text, "peer_frames_dropped_total",
+                "Frames dropped because the queue was full or the peer was not connected.",
                 metrics->frames_dropped_count);
     add_counter(text, "peer_bytes_sent_total", "Bytes sent to peers.", metrics->bytes_sent_count);
-    add_counter(text, "peer_bytes_received_total", "Bytes of peers.",
+    add_counter(text, "peer_bytes_received_total", "Bytes received from peers.",
                 metrics->bytes_received_count);
-    add_seconds(text, "loop_lag_seconds", "Turns of the loop, without waiting.",
-                &metrics->loop_lag_us);
+    add_seconds(text, "loop_lag_seconds",
+                "Duration of turns of the event loop, excluding idle time.", &metrics->loop_lag_us);
     add_head(text, "loop_turn_cpu_seconds", "histogram",
              "CPU time of the loop's thread in each of its turns.");
     add_buckets_of(text, "loop_turn_cpu_seconds", "", &metrics->loop_cpu_us, 1e-6, true);
@@ -476,11 +484,11 @@ static void add_faults(struct text *text, const struct http_server *server)
 {
     if (!server->options.has_fault_injection) return;
     const struct member *members;
-    add_gauge(text, "broken_links", "Links to nodes that are broken on purpose.",
+    add_gauge(text, "broken_links", "Links to other nodes that fault injection has broken.",
               fault_broken_links(server->pump, &members));
-    add_gauge_ms(text, "slow_disk_seconds", "How much longer log flushes take on purpose.",
+    add_gauge_ms(text, "slow_disk_seconds", "Delay that fault injection adds to each log flush.",
                  fault_slow_disk_ms(server->pump));
-    add_gauge(text, "full_disk", "Whether the file system counts as full on purpose.",
+    add_gauge(text, "full_disk", "Whether fault injection simulates a full file system.",
               node_is_disk_full(server->node) ? 1 : 0);
 }
 
@@ -608,19 +616,22 @@ static void add_http(struct text *text, const struct http_server *server)
                 counters->connections_accepted_count);
     add_counter(text, "http_accept_failures_total", "Connections that could not be accepted.",
                 counters->accept_failures_count);
-    add_counter(text, "log_lines_dropped_total", "Log lines that stderr did not take in time.",
-                log_dropped_count());
-    add_counter(text, "http_connections_refused_total", "Connections over the limit.",
+    add_counter(text, "log_lines_dropped_total",
+                "Log lines that were dropped because stderr was too slow.", log_dropped_count());
+    add_counter(text, "http_connections_refused_total",
+                "Connections refused because of the connection limit.",
                 counters->connections_refused_count);
-    add_counter(text, "http_connections_without_request_total",
-                "Connections that ended without a request: silent, too slow, not HTTP.",
-                counters->requestless_count);
+    add_counter(
+        text, "http_connections_without_request_total",
+        "Connections that ended without a request, because they were silent, too slow or not HTTP.",
+        counters->requestless_count);
     add_counter(text, "http_connections_aborted_total",
                 "Connections closed to free memory, or because of invalid input.",
                 counters->aborted_count);
-    add_gauge(text, "http_held_bytes", "Memory of bodies and responses that wait for clients.",
-              server->held_bytes);
-    add_gauge(text, "http_held_limit_bytes", "--client-memory.", server->options.held_bytes_max);
+    add_gauge(text, "http_held_bytes",
+              "Memory held by incomplete request bodies and unsent responses.", server->held_bytes);
+    add_gauge(text, "http_held_limit_bytes", "Limit of http_held_bytes (--client-memory).",
+              server->options.held_bytes_max);
     add_gauge(text, "http_connections", "Connections open.", server->connections_count);
     add_gauge(text, "http_waiting", "Requests that wait for the node.",
               server->exchanges_waiting_count);
@@ -628,10 +639,12 @@ static void add_http(struct text *text, const struct http_server *server)
 
 static void add_scans(struct text *text, const struct http_counters *counters)
 {
-    add_counter(text, "scan_rows_total", "Rows returned in pages.", counters->scan_rows_count);
-    add_counter(text, "scan_pages_cut_total", "Pages that ended early because their time was up.",
+    add_counter(text, "scan_rows_total", "Rows returned by scans.", counters->scan_rows_count);
+    add_counter(text, "scan_pages_cut_total",
+                "Scan pages that ended early because of their time limit.",
                 counters->scan_pages_cut_count);
-    add_counter(text, "scan_count_slices_total", "Turns of counts that another turn followed.",
+    add_counter(text, "scan_count_slices_total",
+                "Times that a count of keys was paused to let other work run.",
                 counters->scan_slices_count);
 }
 
@@ -640,9 +653,9 @@ static void add_process(struct text *text, const struct http_server *server)
     size_t resident_bytes = 0;
     (void)uv_resident_set_memory(&resident_bytes); /* 0 where /proc is not mounted */
     add_gauge(text, "resident_memory_bytes", "Resident memory.", resident_bytes);
-    add_gauge(text, "uptime_seconds", "Since this server opened.",
+    add_gauge(text, "uptime_seconds", "Time since the HTTP server started.",
               (http_now_ns() - server->opened_ns) / 1000000000u);
-    add_head(text, "build_info", "gauge", "Version.");
+    add_head(text, "build_info", "gauge", "Always 1; the label has the program's version.");
     char labels[LABELS_BYTES_MAX];
     (void)text_format(labels, sizeof labels, "version=\"%.50s\"", server->options.version);
     add_line(text, "build_info", labels, 1);
@@ -683,11 +696,11 @@ static void add_maintenance(struct text *text, const struct http_server *server,
     add_gauge(text, "scrub_age_seconds",
               "Time since the last complete scrub, or since the start of the process.",
               node->scrub_age_s);
-    add_counter(text, "backup_snapshots_total", "Snapshots that this node has cut for backups.",
+    add_counter(text, "backup_snapshots_total", "Snapshots that this node has created for backups.",
                 metrics->backup_snapshots_count);
-    add_counter(text, "backup_bytes_total", "Bytes of these snapshots that clients have read.",
+    add_counter(text, "backup_bytes_total", "Bytes of backup snapshots that clients have read.",
                 metrics->backup_bytes_count);
-    add_gauge(text, "format_version", "The number with which the cluster's formats are marked.",
+    add_gauge(text, "format_version", "Format version that the cluster has enabled.",
               node->formats);
 }
 

@@ -60,7 +60,7 @@ const struct failure *failure_of_err(enum tl_err err)
         {TL_ERR_AHEAD,
          {400, "causal_token_ahead",
           "Trilith-Causal-Token is more than 10 s ahead of the cluster's time", false}},
-        {TL_ERR_INVALID, {400, "refused", "the leader refuses the command", false}},
+        {TL_ERR_INVALID, {400, "refused", "the leader has refused the command as invalid", false}},
         {TL_ERR_NOT_FOUND, {404, "no_group", "this node has no such group", false}},
         {TL_ERR_COMPACTED,
          {410, "compacted", "the index is below the first entry that the log still has", false}},
@@ -68,7 +68,8 @@ const struct failure *failure_of_err(enum tl_err err)
         {TL_ERR_UNKNOWN,
          {504, "unknown", "the request may have been executed, or may still be executed", true}},
     };
-    static const struct failure internal = {500, "internal", "an internal error", true};
+    static const struct failure internal = {500, "internal", "an internal error has occurred",
+                                            true};
     TL_ASSERT(err != TL_OK);
     for (size_t i = 0; i < TL_COUNT_OF(table); i++) {
         if (table[i].err == err) return &table[i].failure;

@@ -33,8 +33,8 @@ struct failure {
     X(REFUSAL_UNKNOWN_CERTIFICATE, 401, "unauthenticated",                                         \
       "no certificate token has the name in the client's certificate")                             \
     X(REFUSAL_TOKENS_STARTING, 503, "starting",                                                    \
-      "this node is starting, and does not know the present tokens yet")                           \
-    X(REFUSAL_ADMIN_RIGHT, 403, "forbidden", "this request needs a token with the right admin")    \
+      "this node is starting, and does not know the current tokens yet")                           \
+    X(REFUSAL_ADMIN_RIGHT, 403, "forbidden", "this request needs a token with the admin right")    \
     X(REFUSAL_READ_RIGHT, 403, "forbidden", "the token may not read this key")                     \
     X(REFUSAL_WRITE_RIGHT, 403, "forbidden", "the token may not write this key")                   \
     X(REFUSAL_RANGE_RIGHT, 403, "forbidden",                                                       \
@@ -99,7 +99,7 @@ struct failure {
       "the position must be a revision; for a range in a cluster with shards, 24 revisions "       \
       "joined by dots")                                                                            \
     X(REFUSAL_POSITION_AHEAD, 400, "position_ahead",                                               \
-      "the position is above the present revision; it may belong to another cluster")              \
+      "the position is above the current revision; it may belong to another cluster")              \
     X(REFUSAL_COMPACTED, 410, "compacted",                                                         \
       "the history no longer has the changes after the position; watch from now on, and read the " \
       "keys again")                                                                                \
@@ -180,7 +180,7 @@ struct failure {
       "that member has an older version; send the request to its own address")                     \
     X(REFUSAL_NODE_AMBIGUOUS, 409, "ambiguous_node",                                               \
       "several nodes have this port; use the node's full address")                                 \
-    X(REFUSAL_LINKS, 409, "too_many_links", "too many links are broken: fix one first")
+    X(REFUSAL_LINKS, 409, "too_many_links", "too many links are broken; fix one first")
 
 enum refusal {
     REFUSAL_NONE, /* the request is not refused; this value has no failure */

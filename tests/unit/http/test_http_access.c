@@ -291,7 +291,7 @@ Test(http_access_start, only_root_is_accepted_until_group_0_was_read)
     expect_failure(request_as(texts[ADMIN], "GET", "/v1/status", "", NULL), 503, "starting");
     cr_assert_eq(request("GET", "/readyz", "", NULL)->status, 503);
     cr_assert_eq(request_as(SECRET_A_ROOT, "GET", "/v1/status", "", NULL)->status, 200);
-    server->tokens.give_up_ns = 1;
+    server->tokens.wait_deadline_ns = 1;
     while (server->tokens.state == TOKENS_WAITING) server_turn();
     const struct response *response =
         request_as(texts[ANY_TOKEN], "GET", "/readyz?verbose", "", NULL);
