@@ -140,7 +140,7 @@ static void add_command(struct text *text, struct bytes payload)
 {
     struct command command;
     if (command_decode(payload, &command) != TL_OK) {
-        text_add_string(text, "null"); /* a kind that this version does not know */
+        text_add_string(text, "null"); /* a command type that this version does not know */
         return;
     }
     text_printf(text, "{\"op\":\"%s\"", describe_op(command.type));

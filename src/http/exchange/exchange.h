@@ -531,7 +531,7 @@ enum refusal exchange_check_again(struct exchange *exchange, const struct scan_r
 struct bytes exchange_caller_name(const struct exchange *exchange);
 /* Returns the hash of an Idempotency-Key, which is different for each token. */
 struct hash128 exchange_hash_idempotency_key(const struct exchange *exchange, struct bytes key);
-/* Logs the request if is_audited is set. The status is 0 if the client has disconnected. */
+/* Writes the audit log line if is_audited is set. `status` is 0 if the client has disconnected. */
 void exchange_audit(struct exchange *exchange, int status);
 /* Counts a refused request, and returns whether it may be audited. */
 bool audit_take_refusal(struct http_server *server);
@@ -667,7 +667,7 @@ void stream_send(struct exchange *exchange, struct bytes piece, bool is_last);
 void stream_tick_soon(struct exchange *exchange);
 /* Makes the ticks of all streams due, so that their handlers notice that the server is closing. */
 void streams_tick_now(struct http_server *server);
-/* Calls the ticks that are due. Returns whether some are left for the next turn. */
+/* Calls on_tick of the streams that are due. Returns whether some are left for the next turn. */
 bool streams_tick(struct http_server *server);
 /* These functions are called by the protocol and by the files of this folder. */
 void stream_on_sent(struct exchange *exchange);
@@ -680,7 +680,7 @@ void stream_deinit(struct exchange *exchange);
  * A function that returns a failure returns NULL for a valid request. A function that returns bool
  * responds to an invalid request itself, and then returns false. */
 
-/* Fills the parameters, of which there may be none, from the query. */
+/* Parses the query string into `params`, which lists the accepted names and may be empty. */
 const struct failure *exchange_parse_query(struct exchange *exchange, struct query_param *params,
                                            size_t params_count);
 bool exchange_take_query(struct exchange *exchange, struct query_param *params,

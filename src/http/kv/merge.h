@@ -26,7 +26,7 @@ struct merge {
     bool is_reverse;
     uint32_t rows_max; /* >= 1 */
     size_t bytes_max;  /* limit of key and value bytes; the first row may exceed it */
-    /* Set by merge_add(). */
+    /* merge_add() sets the remaining fields. */
     struct bytes rows; /* the merged rows, for fetch_row_next(); in merge_add()'s buffer */
     uint32_t rows_count;
     size_t bytes;

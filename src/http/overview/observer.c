@@ -70,7 +70,7 @@ struct batch {
     uint64_t groups; /* bit n is set for group n; 0 if the batch is unused */
     enum kind kind;
     raft_id subject;
-    char address[ADDRESS_BYTES_MAX]; /* the subject's address */
+    char address[ADDRESS_BYTES_MAX]; /* the address of the member `subject` */
     raft_group group;                /* the last data group that was added, or 0 */
     raft_term term;                  /* the Raft term of `group` */
     uint64_t time_ms;
@@ -303,7 +303,7 @@ static bool has_lost_leader(const struct observer *observer, const struct seen_r
     uint32_t at = find_member(node, seen->leader);
     if (raft->leader == seen->leader || at == node->members_count) return false;
     if (!node->member_is_connected[at]) return true;
-    /* A replica also loses its leader when one of the two is removed from the group. */
+    /* A replica also loses its leader when it or the leader is removed from the group. */
     bool is_changing = observer->is_moving || node->member_roles[at] == MEMBER_LEAVING;
     return !is_changing && raft->term == seen->term && raft->leader == RAFT_ID_NONE;
 }

@@ -194,7 +194,7 @@ void http1_create(struct http_server *server,
     h2o_linklist_init_anchor(&http1->written);
     h2o_globalconf_t *config = &http1->config;
     h2o_config_init(config);
-    config->server_name = h2o_iovec_init(NULL, 0); /* respond.c adds Server more cheaply */
+    config->server_name = h2o_iovec_init(NULL, 0); /* respond.c adds the Server header */
     h2o_socket_buffer_prototype.allocator.max = KEPT_BUFFERS_MAX;
     /* h2o needs the largest body limit of all APIs, because it reads a body before the request is
      * routed. */

@@ -30,7 +30,7 @@ static nghttp2_nv field_make(struct bytes name, struct bytes value)
                         .valuelen = value.count};
 }
 
-/* Writes the digits so that they end at `end`. */
+/* Writes a number in decimal so that it ends just before `end`, and returns the digits. */
 static struct bytes digits_of(uint64_t number, uint8_t *end)
 {
     uint8_t *first = end;

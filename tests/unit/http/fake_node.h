@@ -11,6 +11,8 @@
 
 #include "trilith/net/faults.h"
 #include "trilith/net/inquiries.h"
+#include "trilith/node/admin.h"
+#include "trilith/node/status.h"
 #include "trilith/store/scan.h"
 
 #define FAKE_ADDRESS "one.test:8081"
