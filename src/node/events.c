@@ -16,7 +16,7 @@ static void batch_done(struct node *node, struct node_batch *batch)
                                             : &node->metrics.log_commit_idle_us,
                   spent_us);
     histogram_add(&node->metrics.log_batch_entries, batch->entries_count);
-    node_send_note_commit(node, spent_us);
+    node_send_record_commit(node, spent_us);
     for (uint32_t i = 0; i < batch->log.ops_count; i++) {
         const struct log_op *op = &batch->log.ops[i];
         if (batch->is_genesis) continue;
@@ -80,7 +80,7 @@ void node_on_flush_done(struct node *node, struct node_flush_job *job, enum tl_e
     TL_ASSERT(views_base(group->storage.views) == group->flush.durable_index);
     memmove(&group->flush.frozen_order[0], &group->flush.frozen_order[1],
             sizeof group->flush.frozen_order - sizeof group->flush.frozen_order[0]);
-    node_send_note_flush(group);
+    node_send_record_flush(group);
     node->metrics.flushes_count++;
     histogram_add(&node->metrics.flush_us, (node->now_ns - node->flush.began_ns) / 1000);
 }
@@ -218,7 +218,7 @@ static enum tl_err step_message(struct node *node, struct node_peer *peer, uint6
         raft_message_clear(&message);
         return TL_OK;
     }
-    if (message.to == group->replica.id) node_disk_state_note(peer, incarnation, &message);
+    if (message.to == group->replica.id) node_disk_state_record(peer, incarnation, &message);
     /* For leadership transfers. Only a leader uses this, and it hears from each peer several times
      * a second. So a frame does not change the cores of groups that have no message in it. */
     raft_set_peer_disk_age(raft, message.from, (uint64_t)peer->log_commit_age_ms * 1000000);

@@ -121,7 +121,7 @@ static void describe_members(const struct node *node, const struct node_space *o
         const struct node_space *left = peer->id == node->self ? own_space : &peer->space;
         out_status->member_free_bytes[i] = left->free_bytes;
         out_status->member_map_free_bytes[i] = left->map_free_bytes;
-        out_status->member_space_lack[i] = node_space_judge(node, left);
+        out_status->member_space_lack[i] = node_space_verdict(node, left);
         out_status->members[i] = peer->member;
         out_status->member_formats[i] = node_peer_formats(node, peer);
         out_status->member_group_0_revisions[i] =
@@ -159,7 +159,7 @@ void node_get_status(const struct node *node, struct node_status *out_status)
     struct node_space space;
     node_space_check(node, &space);
     out_status->free_bytes = space.free_bytes;
-    out_status->space_lack = node_space_judge(node, &space);
+    out_status->space_lack = node_space_verdict(node, &space);
     if (node->commits.oldest != NULL) {
         uint64_t age_ns = node_monotonic_ns(node) - node->commits.oldest->log.issued_ns;
         out_status->log_commit_age_ms = (uint32_t)(age_ns / 1000000);

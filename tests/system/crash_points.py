@@ -183,7 +183,7 @@ def compact_past(run, away):
 
 
 def outdated_snapshots(cluster):
-    return sum(node.log_text().count("the log after it is deleted") for node in cluster.nodes)
+    return sum(node.log_text().count("the log entries after the snapshot have been deleted") for node in cluster.nodes)
 
 
 def die_installing(run, point):

@@ -1,13 +1,14 @@
 /* clocks.c - the time that a node uses for the entries that it proposes, and to check causal
- * tokens. Neither depends on the clock of one node alone.
- */
+ * tokens. Neither use depends on a single node's clock. */
 
 #include "peers.h"
 
-#define NODE_CLOCK_APART_US 1000000ull /* accepted difference of the leader's clock to the median */
+/* The maximum distance of a leader's time from the voters' median. */
+#define NODE_CLOCK_APART_US 1000000ull
 
-/* Sorts the clocks of the voters and this node's own; returns their number. Its own counts even
- * when it is not a voter any more, because it leads until its removal is committed. */
+/* Sorts the clocks of the voters and of this node into out_clocks, and returns their number. This
+ * node's clock counts even if it is no longer a voter, because it leads until its removal is
+ * committed. */
 static uint32_t sorted_clocks(const struct node *node, uint64_t own_us,
                               uint64_t out_clocks[RAFT_MEMBERS_MAX + 1])
 {
@@ -41,7 +42,7 @@ uint64_t node_clock_us(const struct node *node)
     return TL_MIN(TL_MAX(own_us, lowest_us), highest_us);
 }
 
-uint64_t node_group_time_us(struct node_group *group, uint64_t wish_us)
+uint64_t node_group_time_us(struct node_group *group, uint64_t wanted_us)
 {
     const struct node *node = group->node;
     TL_ASSERT(raft_role_of(group->raft) == RAFT_LEADER);
@@ -50,7 +51,7 @@ uint64_t node_group_time_us(struct node_group *group, uint64_t wish_us)
     if (time->term != leadership.term) {
         log_time_begin(time, leadership.term, leadership.began_ns, leadership.last_time_us);
     }
-    return log_time_advance(time, node->now_ns, wish_us);
+    return log_time_advance(time, node->now_ns, wanted_us);
 }
 
 uint64_t node_group_time_wait_ns(const struct node_group *group, uint64_t time_us)
@@ -59,8 +60,8 @@ uint64_t node_group_time_wait_ns(const struct node_group *group, uint64_t time_u
     return group->log.time.at_ns + log_time_wait_ns(&group->log.time, time_us);
 }
 
-/* Of two clocks the larger one counts: an invalid token does no harm, but refusing a valid one may.
- */
+/* With an even number of clocks the upper median is used, because accepting an invalid token is
+ * harmless, while refusing a valid token is not. */
 bool node_group_token_is_ahead(const struct node_group *group, uint64_t causal_token_us)
 {
     TL_ASSERT(group->raft != NULL);

@@ -1,31 +1,32 @@
 /* digests.c - compares digests of the groups' states between the members.
  *
  * Equal logs give equal states, unless a node has a fault in its memory, its compiler or this
- * program. The chain of hashes cannot detect that, because it covers the log and not the state. So
+ * program. The log's hash chain cannot detect that, because it covers the log and not the state. So
  * each replica computes a digest of its state at every 256th applied index, and sends it to all
- * others, at most as often as heartbeats and only when there is a new one.
+ * other replicas, at most once per heartbeat interval and only when there is a new digest. A
+ * "point" is a digest with its index.
  *
  *   apply -> own point -> compare with theirs -----+
  *   FRAME_DIGESTS -> a peer's point -> compare ----+--> all equal: nothing
- *                                                  +--> a quorum has ours, a peer not: reported
- *                                                  +--> a quorum has another one: we have diverged
- *                                                  +--> no quorum of anything: reported
+ *                                                  +--> a quorum agrees with us: logged
+ *                                                  +--> a quorum differs from us: we have diverged
+ *                                                  +--> no quorum agrees: logged
  *
  * A node with a diverged replica serves no requests and transfers the leadership of all its groups.
  * It still stores and acknowledges entries and votes: its logs are protected by their hashes, and
  * the others may need it for their quorum. A mark in the data directory prevents it from serving
  * after a restart. Its tables are left as they are, so that the operator can look for the cause.
- * With two voters, or when three differ, the correct state is not known: all report the difference,
- * and continue to serve.
+ * With two voters, or when all three voters differ, the correct state is not known: all report the
+ * difference, and continue to serve.
  *
  * Invariants, checked by digests_check():
- *   1. the first ring is this node's, and holds the digest of digest_index.
- *   2. only a node with a diverged replica, or with the mark of one, is diverged.
+ *   1. the first ring is this node's, and holds the digest at digests.index.
+ *   2. only a node with a diverged replica, or with a marked data directory, is diverged.
  */
 
 #include "peers.h"
 
-/* Keeps the digests of the other members, whose states have not changed. */
+/* The digests of the other members are kept, because their states have not changed. */
 void node_group_reset_digests(struct node_group *group)
 {
     TL_ASSERT(group->node->self != RAFT_ID_NONE);
@@ -50,21 +51,22 @@ static const struct digest_point *find_point(const struct node_digest_ring *ring
     return point->index == index ? point : NULL;
 }
 
-/* Returns the member's ring. A new member gets a free one, or that of a removed member. */
+/* Returns the ring buffer of the member's digests. A new member gets a free ring, or the ring of a
+ * removed member. */
 static struct node_digest_ring *ring_of(struct node_group *group, raft_id id)
 {
     TL_ASSERT(id != RAFT_ID_NONE);
     TL_ASSERT(node_find_peer(group->node, id) != NULL);
-    struct node_digest_ring *room = NULL;
+    struct node_digest_ring *unused = NULL;
     for (uint32_t i = 0; i < NODE_DIGEST_RINGS; i++) {
         struct node_digest_ring *ring = &group->digests.rings[i];
         if (ring->id == id) return ring;
         bool is_free = ring->id == RAFT_ID_NONE || node_find_peer(group->node, ring->id) == NULL;
-        if (room == NULL && is_free && i > 0) room = ring;
+        if (unused == NULL && is_free && i > 0) unused = ring;
     }
-    TL_ASSERT(room != NULL); /* there is a ring for each member, and `id` is a member */
-    *room = (struct node_digest_ring){.id = id};
-    return room;
+    TL_ASSERT(unused != NULL); /* there is a ring for each member, and `id` is a member */
+    *unused = (struct node_digest_ring){.id = id};
+    return unused;
 }
 
 /* ---- comparison ---- */
@@ -104,14 +106,14 @@ static void diverge(struct node_group *group, raft_index index)
     group->digests.diverged_at = index;
     node->digests.is_diverged = true;
     node_log(node, LOG_LEVEL_ERROR, "diverged",
-             "group=%u index=%llu reason=\"the state is not that of most replicas; this node does "
-             "not serve any more\"",
+             "group=%u index=%llu reason=\"the state differs from that of most replicas; this node "
+             "no longer serves requests\"",
              group->id, (unsigned long long)index);
-    node->requests.has_new = true; /* to transfer the leadership of its groups */
+    node->requests.has_new = true; /* run another pass, to transfer leadership */
 }
 
-/* The only file that the loop thread writes. That delays no client, because none is served any
- * more. */
+/* Marks the data directory as diverged. This is the only file that the event loop thread writes;
+ * blocking delays no client, because a diverged node serves none. */
 static void mark_directory(struct node *node)
 {
     TL_ASSERT(node->digests.is_diverged);
@@ -140,14 +142,14 @@ enum tl_err node_recover_diverged(struct node *node, struct tl_fault *out_fault)
         if (node->groups[i]->id == id) node->groups[i]->digests.diverged_at = TL_MAX(index, 1u);
     }
     node_log(node, LOG_LEVEL_ERROR, "diverged",
-             "group=%u index=%llu reason=\"found before the last stop; this node does not serve; "
-             "empty its data directory and start it\"",
+             "group=%u index=%llu reason=\"detected before the restart; this node serves no "
+             "requests; empty its data directory and restart it\"",
              id, (unsigned long long)index);
     return TL_OK;
 }
 
-static void note_difference(struct node_group *group, struct node_digest_ring *ring,
-                            const struct digest_point *own, const struct digest_point *theirs)
+static void record_difference(struct node_group *group, struct node_digest_ring *ring,
+                              const struct digest_point *own, const struct digest_point *theirs)
 {
     TL_ASSERT(own->index == theirs->index);
     TL_ASSERT(ring != &group->digests.rings[0]);
@@ -177,7 +179,7 @@ static void digests_check(const struct node_group *group)
     if (group->digests.diverged_at != 0) TL_ASSERT(group->node->digests.is_diverged); /* (2) */
 }
 
-/* Compares the digests of this replica and another one at an index, if both are known. */
+/* Compares this replica's digest at `index` with a peer's, if both are known. */
 static void compare(struct node_group *group, struct node_digest_ring *ring, raft_index index)
 {
     TL_ASSERT(ring != &group->digests.rings[0]);
@@ -185,15 +187,15 @@ static void compare(struct node_group *group, struct node_digest_ring *ring, raf
     const struct digest_point *theirs = find_point(ring, group, index);
     if (own == NULL || theirs == NULL || group->node->is_failed) return;
     if (!hash_equal(own->digest, theirs->digest)) {
-        note_difference(group, ring, own, theirs);
+        record_difference(group, ring, own, theirs);
     } else if (index > ring->differs_at) {
-        ring->differs_at = 0; /* equal digests are no coincidence: it has got a new state */
+        ring->differs_at = 0; /* the digests match again, so the wrong state has been replaced */
     }
 }
 
 /* ---- points ---- */
 
-void node_group_note_digest(struct node_group *group)
+void node_group_record_digest(struct node_group *group)
 {
     const struct group_state *state = &group->state.group;
     TL_ASSERT(state->index > group->digests.index);
@@ -217,7 +219,7 @@ static void take_report(struct node_group *group, raft_id peer, const struct dig
         const struct digest_point *point = &report->points[i];
         if (point->index % group->node->options.digest_interval != 0) continue;
         struct digest_point *slot = slot_of(ring, group, point->index);
-        if (slot->index > point->index) continue; /* sent again after a new connection */
+        if (slot->index > point->index) continue; /* an old digest, resent after a reconnect */
         *slot = *point;
         compare(group, ring, point->index);
     }
@@ -245,7 +247,7 @@ void node_digests_peer_up(struct node *node, raft_id peer)
     node->digests.has_new = true;
 }
 
-/* The digests of a group that the peer has not been sent yet. */
+/* Fills `report` with the group's digests that have not been sent to the peer yet. */
 static void make_report(struct node_group *group, raft_id peer, struct digest_report *report)
 {
     report->group = group->id;
@@ -262,7 +264,7 @@ static void make_report(struct node_group *group, raft_id peer, struct digest_re
     }
 }
 
-static bool has_news(struct node *node, raft_id peer)
+static bool has_unsent_digests(struct node *node, raft_id peer)
 {
     TL_ASSERT(peer != node->self);
     for (uint32_t i = 0; i < node->groups_count; i++) {
@@ -273,7 +275,7 @@ static bool has_news(struct node *node, raft_id peer)
     return false;
 }
 
-static void tell(struct node *node, struct node_peer *peer)
+static void send_digests(struct node *node, struct node_peer *peer)
 {
     TL_ASSERT(peer->id != node->self);
     TL_ASSERT(peer->is_up[PEER_CLASS_RAFT]);
@@ -307,17 +309,17 @@ void node_digests_step(struct node *node)
     for (uint32_t i = 0; i < node->peers_count; i++) {
         struct node_peer *peer = &node->peers[i];
         if (peer->id == node->self || !peer->is_up[PEER_CLASS_RAFT]) continue;
-        if (!has_news(node, peer->id)) continue;
+        if (!has_unsent_digests(node, peer->id)) continue;
         uint64_t due_ns = peer->digests_ns + node->options.heartbeat_interval_ns;
         if (peer->digests_ns == 0 || node->now_ns >= due_ns) {
-            tell(node, peer);
+            send_digests(node, peer);
         } else {
             node->digests.deadline_ns = TL_MIN(node->digests.deadline_ns, due_ns);
         }
     }
 }
 
-/* ---- consequences ---- */
+/* ---- queries ---- */
 
 static bool differs(const struct node_group *group, raft_id id)
 {

@@ -1,24 +1,27 @@
 /* disk_state.c - detects members whose disk was restored from an old copy.
  *
- * Such a disk has lost votes and acknowledgements on which the others rely. It has the same store
- * id as before, unlike an emptied disk, so the id does not reveal it. Therefore each process sends
- * its position, the state that it found on its disk, once to each peer. A peer refuses the process
- * if an earlier process of that store has promised more.
+ * Such a disk has lost votes and acknowledgements ("promises") on which the other members rely.
+ * Unlike an emptied disk, it has the same store id as before, so the id does not reveal the
+ * problem. Therefore each process sends every peer its disk state: the terms and last indexes that
+ * it found on its disk at startup. A peer refuses the process if an earlier process of that store
+ * has promised more.
  *
- * The promises are recorded from the messages themselves, each of which contains the id of the
- * sending process. So the promises of a process are never compared with its own position, in
- * whatever order and on whichever connections its messages arrive. If the disk has a later term
- * than the promise, it is accepted, because the leader of a later term may have truncated
- * acknowledged entries that were not committed.
+ * The promises are recorded from the Raft messages themselves, each of which contains the
+ * incarnation (the id) of the sending process. So the promises of a process are never compared with
+ * its own disk state, in whatever order and on whichever connections its messages arrive. A disk
+ * with a later term than the promise is accepted, because the leader of a later term may have
+ * truncated acknowledged entries that were not committed.
  *
- * A promise belongs to a replica, and ends when its store reports that the replica was destroyed. A
- * store that neither has nor has destroyed a replica that made a promise is an old copy.
+ * A promise belongs to a replica, and ends when its store reports that the replica was destroyed.
+ * If a replica has made a promise, and its store neither has nor has destroyed that replica, the
+ * store is an old copy.
  *
- * The position is the first frame on each raft connection. Until it is checked, and after it was
- * refused, no message of that process is accepted: two voters of three may need its vote, and would
- * elect a leader without entries that it had acknowledged.
+ * The disk state is the first frame on each Raft connection. Until it has been checked, and after
+ * it has been refused, no message from that process is accepted. Otherwise the process could vote
+ * for a leader that lacks entries which the store had acknowledged.
  *
- * Invariants, checked by promises_check(): a peer's promises are those of different processes.
+ * Invariant, checked by promises_check(): each of a peer's promise records is for a different
+ * process.
  */
 
 #include "peers.h"
@@ -27,8 +30,8 @@ static void send(struct node *node, raft_id peer, const struct disk_state *disk_
 {
     node->metrics.frames_sent_count++;
     struct buf *frame = disk_state_encode(disk_state);
-    /* A position that is lost with its connection is sent again on the next one. It is sent in the
-     * same way as votes, so that they cannot overtake it. */
+    /* If the connection breaks, the disk state is sent again on the next connection. It uses the
+     * same queue as votes, so that they cannot overtake it. */
     (void)node->io.send_urgent(node->io.context, peer, frame);
 }
 
@@ -66,9 +69,9 @@ static void promises_check(const struct node_peer *peer)
     }
 }
 
-/* Returns the promises of this process, and makes them the newest. If there are too many processes,
- * those of the oldest are deleted. They cannot be merged with others, because a position must not
- * be compared with promises of its own process. */
+/* Returns the promise record of the peer's incarnation, creating it if necessary, and makes it the
+ * newest. If there are too many records, the oldest is deleted. Records cannot be merged, because a
+ * disk state must not be compared with the promises of its own incarnation. */
 static struct node_promises *promises_of(struct node_peer *peer, uint64_t incarnation)
 {
     struct node_promises *all = peer->promises;
@@ -91,21 +94,23 @@ static struct node_promises *promises_of(struct node_peer *peer, uint64_t incarn
     return &all[peer->promises_count - 1];
 }
 
-/* Only messages that are sent after the term, and the acknowledged entries, are durable contain
- * promises. */
-void node_disk_state_note(struct node_peer *peer, uint64_t incarnation,
-                          const struct raft_message *message)
+/* A message counts as a promise only if Raft sends it after the term and the acknowledged entries
+ * are durable. */
+void node_disk_state_record(struct node_peer *peer, uint64_t incarnation,
+                            const struct raft_message *message)
 {
     bool is_ack = message->type == RAFT_APPEND_REPLY && message->reject == RAFT_REJECT_NONE;
     bool is_vote = message->type == RAFT_VOTE_REPLY && message->granted;
     bool is_own_term = message->type == RAFT_VOTE || message->type == RAFT_APPEND;
     if (!is_ack && !is_vote && !is_own_term) return;
     TL_ASSERT(message->group < NODE_GROUPS_MAX);
-    if (TL_MAX(message->term, message->index) > RAFT_NUMBER_MAX) return; /* ignored by the core */
+    /* Raft ignores such a message too. */
+    if (TL_MAX(message->term, message->index) > RAFT_NUMBER_MAX) return;
     struct node_promises *promises = promises_of(peer, incarnation);
     raft_term *term = &promises->term[message->group];
     raft_index *index = &promises->index[message->group];
-    if (promises->replica[message->group] != message->from) { /* the previous one was destroyed */
+    /* The peer's previous replica was destroyed, so its promises no longer apply. */
+    if (promises->replica[message->group] != message->from) {
         promises->replica[message->group] = message->from;
         *term = *index = 0;
     }
@@ -115,8 +120,8 @@ void node_disk_state_note(struct node_peer *peer, uint64_t incarnation,
     promises_check(peer);
 }
 
-/* Whether that replica, or a later one, was destroyed by its store. The ids of a store's replicas
- * rise, modulo their range. */
+/* Returns true if the store has destroyed this replica or a later one. The ids of a store's
+ * replicas increase, and wrap around. */
 static bool is_destroyed(raft_id store, raft_id replica, const struct disk_state_replica *known)
 {
     const uint64_t range = UINT64_C(1) << RAFT_ID_REPLICA_BITS;
@@ -129,8 +134,8 @@ static bool lacks_replica(raft_id store, raft_id replica, const struct disk_stat
     return !known->is_held || raft_id_of_replica(store, known->joined) != replica;
 }
 
-static bool breaks(const struct node_peer *peer, const struct node_promises *promises,
-                   const struct disk_state *disk_state)
+static bool breaks_promises(const struct node_peer *peer, const struct node_promises *promises,
+                            const struct disk_state *disk_state)
 {
     for (raft_group id = 0; id < NODE_GROUPS_MAX; id++) {
         if (disk_state->has_replicas && promises->term[id] > 0) {
@@ -148,7 +153,7 @@ static bool breaks(const struct node_peer *peer, const struct node_promises *pro
 }
 
 /* Marks the data directory so that it is never used again. This process may have stored a newer
- * term, with which the next process could not be recognised as an old copy. */
+ * term, which would keep the peers from recognizing the old copy after a restart. */
 static void mark_refused(struct node *node)
 {
     struct tl_fault fault;
@@ -165,9 +170,9 @@ bool node_disk_state_admits(const struct node *node, const struct node_peer *pee
     return incarnation != peer->refused_incarnation && incarnation == peer->judged_incarnation;
 }
 
-/* All replicas evict records by the number in the entry. With the number of the receiving node, a
- * node that keeps fewer records would refuse writes that others accept, and would make the others
- * evict records too early. */
+/* All replicas evict idempotency records according to the limit in the log entry. If the entry had
+ * the limit of the node that received the request, a node with a low limit would refuse writes that
+ * others accept, and would make the others evict records too early. */
 void node_stamp_records(const struct node *node, struct buf *entry, const struct command *command)
 {
     if (!command->has_idempotency_key || node->options.idempotency_records == 0) return;
@@ -189,12 +194,12 @@ enum tl_err node_on_disk_state(struct node *node, struct node_peer *peer, struct
     if (err != TL_OK) return err;
     *out_is_refused = disk_state.is_refused && disk_state.incarnation == node->incarnation;
     if (*out_is_refused) mark_refused(node);
-    if (disk_state.is_refused) return TL_OK; /* by this process, or an earlier one */
+    if (disk_state.is_refused) return TL_OK; /* a refusal is not a disk state of the peer */
     bool is_old_copy = false;
     for (uint32_t i = 0; i < peer->promises_count; i++) {
         const struct node_promises *promises = &peer->promises[i];
         is_old_copy = is_old_copy || (promises->incarnation != disk_state.incarnation &&
-                                      breaks(peer, promises, &disk_state));
+                                      breaks_promises(peer, promises, &disk_state));
     }
     if (!is_old_copy) {
         peer->judged_incarnation = disk_state.incarnation;

@@ -1,7 +1,9 @@
-/* formats.c - the formats that the cluster uses, and those that its members know (formats.h).
+/* formats.c - the format version that the cluster uses, and the versions that its members support
+ * (formats.h).
  *
- * The mark in group 0 decides for the whole cluster. The leader of each data group copies it into
- * its own log, so no step depends on the node that received the operator's request.
+ * The "mark" is the format version that a group has recorded in its log. The mark in group 0
+ * applies to the whole cluster. The leader of each data group copies it into its own log, so no
+ * step of an upgrade depends on the node that received the operator's request.
  */
 
 #include "peers.h"
@@ -28,7 +30,8 @@ void node_group_copy_mark(struct node_group *group)
     uint32_t formats = node_formats(node);
     if (group->state.group.formats >= formats || raft_role_of(group->raft) != RAFT_LEADER) return;
     raft_term term = raft_current_term(group->raft);
-    /* Until an entry of this term is applied, an earlier mark may still be in the log. */
+    /* Until an entry of this term is applied, the log may hold an unapplied COMMAND_MARK of an
+     * earlier leader. */
     if (group->state.group.term != term) return;
     if (group->writes.marked_term == term && group->writes.marked_formats == formats) return;
     struct buf *entry = command_encode(&(struct command){.type = COMMAND_MARK, .by = formats});

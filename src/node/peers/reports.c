@@ -1,24 +1,27 @@
 /* reports.c - periodic reports between all members, and which members are up.
  *
  * In Raft, followers do not send messages to each other. So every member sends a report to every
- * other one, from which each knows which members are up, and which placement they have applied. A
- * report is usually sent in a turn that has another cause, such as a heartbeat. Only if there is no
- * such turn in time, a timer starts one.
+ * other member, from which each learns which members are up, and which placement they have applied.
+ * A report is usually sent when the event loop is awake anyway, for example for a heartbeat. A
+ * timer wakes the loop only if nothing else does so in time.
  */
 
 #include "peers.h"
 
-/* About 100 ms apart, with heartbeats every 50 ms. */
+/* The minimum and maximum interval between reports. With heartbeats every 50 ms, reports are about
+ * 100 ms apart. */
 #define REPORT_EARLY_NS 75000000ull
 #define REPORT_LATE_NS 150000000ull
 
-#define REPORT_FRESH_NS 1000000000ull /* leaders report several times a second */
+#define REPORT_FRESH_NS 1000000000ull /* the maximum age of a report that counts as recent */
 
 #define RATE_WINDOW_MS 2000u
 
-/* A silent member counts as up for this time, because it may be paused, or its link slow. */
+/* A member that sends nothing still counts as up for this long, because it may be paused, or its
+ * link may be slow. */
 #define UP_SILENT_NS 5000000000ull
-/* The same if it refuses connections: its process has ended, but may be restarting. */
+/* A member that refuses connections still counts as up for this long. Its process has ended, but
+ * may be restarting. */
 #define UP_REFUSED_NS 1000000000ull
 
 void node_reports_wake(struct node *node)
@@ -26,8 +29,9 @@ void node_reports_wake(struct node *node)
     node->reports.sent_ns = 0;
 }
 
-/* A new leader reports before its peers can have answered, so it judges them by their stores. */
-static bool is_replica_heard(struct node *node, const struct raft_peer_status *replica)
+/* Returns true if the leader is in contact with the replica. A new leader may report before the
+ * replica can have replied; any recent frame from the replica's node then counts as contact. */
+static bool is_replica_active(struct node *node, const struct raft_peer_status *replica)
 {
     if (!replica->is_awaited) return replica->is_recently_active;
     TL_ASSERT(!replica->is_recently_active);
@@ -71,18 +75,18 @@ static uint64_t find_damaged(const struct node *node)
 
 /* ---- the report of a tablet ---- */
 
-/* The number of voters that may fail while the group keeps its quorum; negative: it has lost it. A
- * damaged replica is not a spare one, but it still counts for the quorum. */
+/* Returns the number of voters that may fail while the group keeps its quorum, or a negative number
+ * if the quorum is lost. A damaged replica counts for the quorum, but not as a spare. */
 static int32_t count_spare(const struct node_group *group, const struct raft_status *status)
 {
-    TL_ASSERT(status->role == RAFT_LEADER); /* only a leader knows its peers */
+    TL_ASSERT(status->role == RAFT_LEADER); /* only a leader tracks its peers */
     int32_t heard_count = 0;
     int32_t damaged_count = 0;
     for (uint32_t i = 0; i < status->conf.voters_count; i++) {
         bool is_heard = status->conf.voters[i] == group->replica.id;
         for (uint32_t k = 0; k < status->peers_count && !is_heard; k++) {
             const struct raft_peer_status *peer = &status->peers[k];
-            is_heard = peer->id == status->conf.voters[i] && is_replica_heard(group->node, peer);
+            is_heard = peer->id == status->conf.voters[i] && is_replica_active(group->node, peer);
         }
         raft_id store = node_store_of(group->node, status->conf.voters[i]);
         heard_count += is_heard ? 1 : 0;
@@ -142,8 +146,9 @@ static bool is_heard(const struct node *node, const struct node_peer *peer)
     return peer != NULL && node->now_ns < peer->heard_ns + node->options.election_timeout_ns;
 }
 
-/* Returns whether this node leads the group with a quorum, or hears a leader that has one. */
-static bool hears_leader(const struct node_group *group)
+/* Returns true if this node leads the group with a quorum, or is in direct contact with a leader
+ * that has a quorum. */
+static bool has_leader_contact(const struct node_group *group)
 {
     const struct node *node = group->node;
     if (group->raft != NULL && raft_leader(group->raft) != RAFT_ID_NONE) {
@@ -161,13 +166,14 @@ raft_id node_group_find_relay(const struct node_group *group)
 {
     const struct node *node = group->node;
     if (group->leader.id == node->self || !node_is_sharded(node)) return RAFT_ID_NONE;
-    /* If the leader has failed, every member has reported that after this time. A write that is
-     * relayed to a failed leader would have an unknown outcome. */
+    /* If the leader has failed, every member has reported its loss within this time. Relaying
+     * earlier could send a write to a failed leader, and leave its outcome unknown. */
     uint64_t silent_ns = node->options.election_timeout_ns + REPORT_LATE_NS;
     if (node->now_ns < group->report.received_ns + silent_ns) return RAFT_ID_NONE;
-    if (hears_leader(group)) return RAFT_ID_NONE;
+    if (has_leader_contact(group)) return RAFT_ID_NONE;
     for (uint32_t i = 0; i < node->peers_count; i++) {
-        /* Each tablet starts at another member, so that the relays share the load. */
+        /* The search starts at a different member for each tablet, to spread the load over
+         * relays. */
         const struct node_peer *peer = &node->peers[(i + group->id) % node->peers_count];
         bool can_relay = (peer->features[PEER_CLASS_FORWARD] & HELLO_FEATURE_RELAY) != 0;
         if (can_relay && (peer->reached >> group->id & 1) != 0 && is_heard(node, peer)) {
@@ -179,7 +185,7 @@ raft_id node_group_find_relay(const struct node_group *group)
 
 bool node_group_reaches_leader(const struct node_group *group)
 {
-    return hears_leader(group) || node_group_find_relay(group) != RAFT_ID_NONE;
+    return has_leader_contact(group) || node_group_find_relay(group) != RAFT_ID_NONE;
 }
 
 bool node_group_serves(const struct node_group *group)
@@ -189,15 +195,16 @@ bool node_group_serves(const struct node_group *group)
     if (group->repair.is_damaged || node_group_is_rewound(group)) return false;
     if (group->id == 0 || !node_is_sharded(node)) return true;
     const struct tablet_replica *listed = placement_replica(node->placement, group->id, node->self);
-    bool is_to_go = listed != NULL && listed->joined == group->replica.joined && listed->left != 0;
-    return !is_to_go && node_group_votes(group) && node_group_find_relay(group) == RAFT_ID_NONE;
+    bool is_leaving =
+        listed != NULL && listed->joined == group->replica.joined && listed->left != 0;
+    return !is_leaving && node_group_votes(group) && node_group_find_relay(group) == RAFT_ID_NONE;
 }
 
 static uint64_t find_reached(const struct node *node)
 {
     uint64_t reached = 0;
     for (uint32_t i = 1; i < node->routes_count && node_is_sharded(node); i++) {
-        if (hears_leader(node->groups[i])) reached |= UINT64_C(1) << node->groups[i]->id;
+        if (has_leader_contact(node->groups[i])) reached |= UINT64_C(1) << node->groups[i]->id;
     }
     return reached;
 }
@@ -243,7 +250,7 @@ bool node_tablet_is_filled(const struct node *node, raft_group tablet,
 {
     TL_ASSERT(node_is_sharded(node));
     struct report_group report;
-    (void)node_tablet_report(node, tablet, &report); /* an old one will do */
+    (void)node_tablet_report(node, tablet, &report); /* an outdated report is good enough */
     raft_id id = raft_id_of_replica(replica->store, replica->joined);
     return report.voters_count == 0 || lists(&report, 0, report.voters_count, id);
 }
@@ -273,7 +280,8 @@ void node_count_request(struct node *node, raft_group tablet, bool is_write)
     counts[tablet - 1]++;
 }
 
-/* The rate is rounded up, so that 0 means no request. */
+/* Returns *count as a rate per second, and resets the count. The rate is rounded up, so that 0
+ * means no requests. */
 static uint32_t take_rate(uint64_t *count, uint64_t span_ms)
 {
     uint64_t per_s = (*count * 1000 + span_ms - 1) / span_ms;
@@ -321,12 +329,13 @@ static void report_tablets(const struct node *node, struct report *report)
     }
 }
 
-static void hear_tablet(struct node *node, raft_id peer, const struct report_group *report)
+static void on_tablet_report(struct node *node, raft_id peer, const struct report_group *report)
 {
     TL_ASSERT(peer != node->self);
     struct node_group *group = node_find_route(node, report->group);
     if (group == NULL || report->term < group->report.content.term) return;
-    /* The next step after a change of the placement may be possible now. */
+    /* The tablet's configuration has changed, so a change of the placement may be able to
+     * proceed. */
     if (report->epoch != group->report.content.epoch ||
         report->is_joint != group->report.content.is_joint) {
         node_member_wake(node);
@@ -404,7 +413,7 @@ enum tl_err node_on_report(struct node *node, struct node_peer *peer, struct byt
     }
     memcpy(peer->rates, report.rates, sizeof peer->rates);
     for (uint32_t i = 0; i < report.groups_count; i++) {
-        hear_tablet(node, peer->id, &report.groups[i]);
+        on_tablet_report(node, peer->id, &report.groups[i]);
     }
     return TL_OK;
 }

@@ -1,17 +1,24 @@
-/* space.c - decides whether there is room for new data, on this node and on the other voters.
+/* space.c - decides whether this node and the other voters have enough free space for a write.
  *
- * Every replica has to write the entries of the log, and a write that fails for lack of space ends
+ * Every replica has to write the entries of the log, and a write that fails for lack of space stops
  * its node. So the leader refuses commands before they are in the log, while every node can still
  * start and serve reads:
- *   - commands that may need more space: below free_bytes_min, or when a table or the log has
- *   reached its limit; - others, such as deletions: only below a last reserve, because they are the
- *   way to free space; - both also if no quorum has the space, because too few voters would be left
- *   when those without it fail.
- * A change of the placement is never refused, because it may bring a node with more space. It has a
- * reserve of its own: blocks that are allocated to the table of group 0 (store/table.c).
+ *   - commands that may need more space are refused below free_bytes_min, or when a table or the
+ *     log has reached its size limit;
+ *   - other commands, such as deletions, are refused only below a last reserve, because they are
+ *     the way to free space;
+ *   - both kinds are also refused if no quorum has the space, because too few voters would be left
+ *     when the full ones fail.
+ *
+ * A change of the placement is never refused, because it may add a node with more space. Such
+ * changes have a reserve of their own: blocks that are allocated to the table of group 0
+ * (store/table.c).
+ *
  * The free pages of a table count as free space for that table, within limits (host/host.c).
- * A silent voter counts as one without free space. host/host.c measures the space of this node. A
- * leader without free space transfers leadership to a voter that has some (leadership/leader.c).
+ *
+ * An unresponsive voter counts as having no free space. host/host.c measures the space of this
+ * node. A leader without free space transfers leadership to a voter that has some
+ * (leadership/leader.c).
  */
 
 #include "peers.h"
@@ -36,7 +43,7 @@ const struct node_space *node_space_of(struct node *node, raft_id id)
     return peer != NULL ? &peer->space : &unknown;
 }
 
-enum tl_err node_space_judge(const struct node *node, const struct node_space *space)
+enum tl_err node_space_verdict(const struct node *node, const struct node_space *space)
 {
     return lack_of(node, space, true);
 }
@@ -62,7 +69,8 @@ enum tl_err node_group_space_lack(const struct node_group *group, raft_id id)
     return lack_in_group(group, id, true);
 }
 
-/* A new leader has not had the time to receive a report from every member. */
+/* Returns true if the member has sent nothing for two election timeouts. Only the time under the
+ * current leader counts, because a new leader may not have received every member's report yet. */
 static bool is_silent(const struct node_group *group, raft_id id)
 {
     struct node *node = group->node;
@@ -113,7 +121,7 @@ bool node_command_is_placement(raft_group group, const struct command *command)
     return group == 0 && bytes_equal(command->key, bytes_of(PLACEMENT_KEY));
 }
 
-/* Group 0 has only a few small rows. */
+/* Commands of group 0 never count as growing, because that group has only a few small rows. */
 bool node_command_may_grow(raft_group group, const struct command *command)
 {
     if (group == 0) return false;
@@ -136,7 +144,7 @@ bool node_command_may_grow(raft_group group, const struct command *command)
     return txn_decode(command->value, &txn) != TL_OK || txn_traits(&txn).may_grow;
 }
 
-/* ---- the log ---- */
+/* ---- logging ---- */
 
 static const char *code_of(enum tl_err lack)
 {
@@ -146,7 +154,7 @@ static const char *code_of(enum tl_err lack)
 static void log_own_space(struct node *node)
 {
     const struct node_space *space = node_space_now(node);
-    enum tl_err lack = node_space_judge(node, space);
+    enum tl_err lack = node_space_verdict(node, space);
     if (lack == node->space_log.own) return;
     node->space_log.own = lack;
     unsigned long long free_bytes = space->free_bytes;
@@ -166,7 +174,8 @@ enum tl_err node_group_refusal(const struct node_group *group, bool may_grow)
     return decides ? node_group_space(group, may_grow) : TL_OK;
 }
 
-/* Lists the members that lack free space, and returns whether there are any. */
+/* Writes the addresses of the members that lack free space to out_text. Returns true if there are
+ * any. */
 static bool list_full_members(struct node *node, char *out_text, size_t text_bytes)
 {
     size_t at = 0;
@@ -175,14 +184,14 @@ static bool list_full_members(struct node *node, char *out_text, size_t text_byt
         const struct node_peer *peer = &node->peers[i];
         const struct node_space *space =
             peer->id == node->self ? node_space_now(node) : &peer->space;
-        if (node_space_judge(node, space) == TL_OK) continue;
+        if (node_space_verdict(node, space) == TL_OK) continue;
         at += text_format(out_text + at, text_bytes - at, "%s%s", at > 0 ? "," : "",
                           peer->member.address);
     }
     return at > 0;
 }
 
-/* A node writes one line for all of its groups, because they share the disks. */
+/* The node logs one line for all of its groups, because they share the disks. */
 void node_space_step(struct node *node)
 {
     log_own_space(node);

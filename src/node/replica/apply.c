@@ -155,7 +155,7 @@ static bool apply_next(struct node_group *group)
     node_group_writes_applied(group, index, entry_term(entry),
                               is_command && is_awaited ? &result : NULL);
     if (index % node->options.digest_interval == 0) {
-        node_group_note_digest(group);
+        node_group_record_digest(group);
         if (node->digests.is_diverged) node_refuse_requests(node);
     }
     return true;

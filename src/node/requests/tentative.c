@@ -150,7 +150,7 @@ static bool find_row(struct node_group *group, struct bytes key, struct row_head
 static bool has_space_for(struct node *node, const struct node_write *write)
 {
     return outbox_has_capacity(&node->outbox.entries, write->entry->count) &&
-           node_space_judge(node, node_space_now(node)) == TL_OK;
+           node_space_verdict(node, node_space_now(node)) == TL_OK;
 }
 
 bool node_group_keep_write(struct node_group *group, struct node_write *write)

@@ -9,8 +9,8 @@ static bool ends_above(const struct event_filter *range, struct bytes key)
     return range->end.count == 0 || bytes_compare(range->end, key) > 0;
 }
 
-/* Equal starts are ordered by priority. Its halves are swapped, so that the order is independent of
- * the depth. */
+/* Returns the side of `parent` on which `interval` belongs. Equal starts are ordered by priority,
+ * with its two 32-bit halves swapped so that the order is independent of the depth in the tree. */
 static int side_of(const struct interval *interval, const struct interval *parent)
 {
     int order = bytes_compare(interval->range->start, parent->range->start);
@@ -32,7 +32,7 @@ static void update(struct interval *interval)
     }
 }
 
-/* Makes the child on that side the root of the subtree. */
+/* Rotates the subtree, so that the child on `side` becomes its root. */
 static void rotate(struct interval **root, int side)
 {
     struct interval *parent = *root;
@@ -82,8 +82,8 @@ void interval_remove(struct interval **root, struct interval *interval)
     update(*root);
 }
 
-/* If a range on the left ends above the key and none there contains the key, that range starts
- * above the key, and so do all ranges on the right. */
+/* One path is enough. If a range in the left subtree ends above the key and no range there contains
+ * the key, that range starts above the key, and so do all ranges in the right subtree. */
 struct interval *interval_find(struct interval *root, struct bytes key)
 {
     while (root != NULL && ends_above(root->highest, key)) {

@@ -1,4 +1,4 @@
-/* interval_tree.h - a set of ranges of keys, which finds those that contain a key.
+/* interval_tree.h - a set of key ranges that can be searched for the ranges containing a key.
  *
  * Role:       A treap (Seidel and Aragon, 1996) in the order of the ranges' starts, in which each
  *             node knows the highest end below it (Cormen et al., section 14.3). Every operation
@@ -15,14 +15,14 @@
 struct interval {
     /* The owner sets these fields, which are constant while the node is in a tree. */
     const struct event_filter *range;
-    uint64_t priority; /* random */
+    uint64_t priority; /* a random number, which balances the tree */
     /* These fields are private. */
     struct interval *children[2];
     const struct event_filter *highest;
 };
 
 void interval_insert(struct interval **root, struct interval *interval);
-/* The interval is in the tree. */
+/* Removes an interval, which must be in the tree. */
 void interval_remove(struct interval **root, struct interval *interval);
 /* Returns any interval that contains the key, or NULL. */
 struct interval *interval_find(struct interval *root, struct bytes key);

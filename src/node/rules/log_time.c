@@ -6,10 +6,11 @@
 
 #define NS_PER_US 1000u
 #define US_PER_S 1000000u
-#define SLOWER_SHARE 8u  /* log time runs at most an eighth slower than the clock */
-#define FASTER_SHARE 32u /* and at most twice as fast, less a 32nd */
+#define SLOWER_SHARE 8u  /* log time runs at least 1 - 1/8 times as fast as the clock */
+#define FASTER_SHARE 32u /* log time runs at most 2 - 1/32 times as fast as the clock */
 
-/* Adds without overflow, because times from logs and clients may have any value. */
+/* Returns the sum, saturated at UINT64_MAX, because times from logs and clients may have any
+ * value. */
 static uint64_t add(uint64_t time_us, uint64_t span_us)
 {
     return time_us > UINT64_MAX - span_us ? UINT64_MAX : time_us + span_us;
@@ -20,8 +21,8 @@ static uint64_t slowest(uint64_t elapsed_us)
     return elapsed_us - elapsed_us / SLOWER_SHARE;
 }
 
-/* The largest increase of log time, rounded down so that many short turns do not allow more than
- * one long turn. */
+/* Returns the largest allowed increase of log time in elapsed_us. The result is rounded down, so
+ * that many short steps do not allow more than one long step. */
 static uint64_t fastest(uint64_t elapsed_us)
 {
     uint64_t lost_us = (elapsed_us + FASTER_SHARE - 1) / FASTER_SHARE;
@@ -35,7 +36,7 @@ void log_time_begin(struct log_time *time, uint64_t term, uint64_t now_ns, uint6
     *time = (struct log_time){.term = term, .at_ns = now_ns, .time_us = last_us};
 }
 
-uint64_t log_time_advance(struct log_time *time, uint64_t now_ns, uint64_t wish_us)
+uint64_t log_time_advance(struct log_time *time, uint64_t now_ns, uint64_t wanted_us)
 {
     TL_ASSERT(time->term > 0);
     uint64_t elapsed_us = now_ns > time->at_ns ? (now_ns - time->at_ns) / NS_PER_US : 0;
@@ -43,7 +44,7 @@ uint64_t log_time_advance(struct log_time *time, uint64_t now_ns, uint64_t wish_
     uint64_t most_us = add(time->time_us, fastest(elapsed_us));
     TL_ASSERT(least_us <= most_us);
     time->at_ns += elapsed_us * NS_PER_US; /* the remaining nanoseconds count in the next call */
-    time->time_us = TL_MIN(TL_MAX(wish_us, least_us), most_us);
+    time->time_us = TL_MIN(TL_MAX(wanted_us, least_us), most_us);
     return time->time_us;
 }
 
@@ -51,7 +52,8 @@ uint64_t log_time_wait_ns(const struct log_time *time, uint64_t time_us)
 {
     if (time_us <= time->time_us) return 0;
     uint64_t missing_us = time_us - time->time_us;
-    /* 1/2 + 1/64 is more than 32/63; 1 is added because fastest() rounds down. */
+    /* This rounds up the inverse of the top speed: 1/2 + 1/64 is more than 32/63, and 1 is added
+     * because fastest() rounds down. */
     uint64_t elapsed_us = missing_us / 2 + missing_us / (2 * FASTER_SHARE) + 1;
     return elapsed_us > UINT64_MAX / NS_PER_US ? UINT64_MAX : elapsed_us * NS_PER_US;
 }

@@ -29,27 +29,28 @@
 
 #include <stdint.h>
 
-/* Log time while one node leads one group, in one term. */
+/* The state of log time (the timestamps in log entries) while one node leads a group for one
+ * term. */
 struct log_time {
-    uint64_t term;    /* of this leadership; 0: none */
+    uint64_t term;    /* the term of this leadership; 0 before the first */
     uint64_t at_ns;   /* monotonic time of the last advance */
-    uint64_t time_us; /* log time at that moment */
+    uint64_t time_us; /* the log time at the last advance */
 };
 
 /* Begins a leadership at `now_ns`; `last_us` is the time of the last entry in the log. */
 void log_time_begin(struct log_time *time, uint64_t term, uint64_t now_ns, uint64_t last_us);
 
-/* Returns the log time that is closest to the wanted one within the bounds. It never decreases; a
- * now_ns below the last one counts as the last one. The first call at a given now_ns decides: an
- * unused increase is lost. Otherwise the entries created in between would age faster than the bound
- * allows. */
-uint64_t log_time_advance(struct log_time *time, uint64_t now_ns, uint64_t wish_us);
+/* Advances log time to the value closest to wanted_us that the rate bounds allow, and returns it.
+ * Log time never decreases, even if now_ns does. Only the first call with a given now_ns can
+ * advance it: an unused allowance is lost, because the entries created in between would otherwise
+ * age too fast. */
+uint64_t log_time_advance(struct log_time *time, uint64_t now_ns, uint64_t wanted_us);
 
-/* Returns the time after the last advance from which `time_us` is within the bounds. */
+/* Returns how long after the last advance log time can first reach time_us. */
 uint64_t log_time_wait_ns(const struct log_time *time, uint64_t time_us);
 
 /* Returns the number of seconds (at least 1) after which log time has certainly increased by
- * `span_us`, if there is a leader all the time. For Retry-After. */
+ * span_us, provided that the group always has a leader. This is used for the Retry-After header. */
 uint64_t log_time_seconds_until(uint64_t span_us);
 
 #endif

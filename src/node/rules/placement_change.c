@@ -1,4 +1,4 @@
-/* placement_change.c - changes of the placement, and the configurations derived from it. */
+/* placement_change.c - changes of the placement, and the Raft configurations derived from it. */
 
 #include "trilith/node/placement_change.h"
 
@@ -98,7 +98,7 @@ static enum placement_verdict changed(struct placement *placement)
 }
 
 /* Checks whether a new store's ids and addresses conflict with those of the members. */
-static enum placement_verdict judge_joiner(const struct placement *placement,
+static enum placement_verdict check_joiner(const struct placement *placement,
                                            const struct member *member)
 {
     const struct genesis *genesis = &placement->genesis;
@@ -126,7 +126,7 @@ static enum placement_verdict judge_joiner(const struct placement *placement,
 enum placement_verdict placement_add(struct placement *placement, const struct member *member)
 {
     TL_ASSERT(store_id_raft(&member->store_id) != RAFT_ID_NONE);
-    enum placement_verdict verdict = judge_joiner(placement, member);
+    enum placement_verdict verdict = check_joiner(placement, member);
     if (verdict != PLACEMENT_CHANGED) return verdict;
     struct placement_member *earlier = find_at(placement, member->address, MEMBER_LEARNER);
     bool is_taken = placement_holder(placement, member->address) != NULL;
@@ -148,7 +148,7 @@ enum placement_verdict placement_seat(struct placement *placement, raft_id id)
     TL_ASSERT(holder != learner);
     holder->role = MEMBER_LEAVING;
     learner->role = MEMBER_VOTER;
-    /* The two change places, so that the order of the addresses does not change. */
+    /* The old and the new member swap places, so that the order of the addresses stays the same. */
     const struct placement_member joiner = *learner;
     *learner = *holder;
     *holder = joiner;
@@ -209,7 +209,7 @@ enum placement_verdict placement_settle(struct placement *placement, raft_id id)
         memmove(removed, removed + 1, (PLACEMENT_REMOVED_MAX - 1) * sizeof removed[0]);
         placement->removed_count--;
     }
-    TL_ASSERT(placement->members_count > 1); /* a voter is left */
+    TL_ASSERT(placement->members_count > 1); /* at least one voter remains */
     TL_ASSERT(!placement_has_removed(placement, id));
     removed[placement->removed_count++] = id;
     placement->members_count--;
@@ -239,7 +239,7 @@ static bool is_learner(const struct raft_conf *conf, raft_id id)
     return contains(conf->learners, conf->learners_count, id);
 }
 
-/* Whether the id is a voter of every data group, and no configuration is joint or unknown. */
+/* Returns true if `id` is a voter of every data group, and no configuration is joint or unknown. */
 static bool votes_in_data_groups(const struct placement_outlook *outlook, raft_id id)
 {
     TL_ASSERT(outlook->group == 0);
@@ -269,8 +269,8 @@ static bool may_vote(const struct placement_outlook *outlook, raft_id id)
     return outlook->group > 0 || votes_in_data_groups(outlook, id);
 }
 
-/* A new store first becomes a member of group 0, from whose placement it learns of the other
- * groups. */
+/* Returns true if the store may become a learner of the group. A new store joins group 0 first,
+ * because it learns about the other groups from the placement in group 0. */
 static bool may_learn(const struct placement_outlook *outlook, raft_id id)
 {
     if (outlook->group == 0) return true;
@@ -278,8 +278,8 @@ static bool may_learn(const struct placement_outlook *outlook, raft_id id)
     return outlook->groups[0] != NULL && raft_conf_is_member(outlook->groups[0], id);
 }
 
-/* A member is removed from group 0 last, because it learns from that group that it is being
- * removed. */
+/* Returns true if the member may be removed from the group now. A member leaves group 0 last,
+ * because it learns from that group that it is being removed. */
 static bool may_leave(const struct placement *placement, const struct placement_outlook *outlook,
                       raft_id id)
 {
@@ -288,10 +288,10 @@ static bool may_leave(const struct placement *placement, const struct placement_
     return placement_is_gone(placement, id, outlook->groups + 1, outlook->groups_count - 1);
 }
 
-/* Whether a majority of the voters in the placement already vote in group 0. A member that was
- * removed from a data group does not know that group's configuration any more, and so cannot decide
- * the next steps as the leader of group 0. Therefore no member is removed before enough of the
- * remaining ones can lead group 0. */
+/* Returns true if a majority of the placement's voters already vote in group 0. A member that was
+ * removed from a data group no longer knows that group's configuration, and so cannot decide the
+ * next steps as the leader of group 0. Therefore no member is removed before enough of the
+ * remaining members can lead group 0. */
 static bool has_successors(const struct placement *placement,
                            const struct placement_outlook *outlook)
 {
@@ -306,7 +306,7 @@ static bool has_successors(const struct placement *placement,
     return successors_count > placement_voters_count(placement) / 2;
 }
 
-/* Whether a new store will replace `member`, but cannot vote yet. */
+/* Returns true if a joining store will replace `member`, but cannot vote yet. */
 static bool waits_for_joiner(const struct placement *placement,
                              const struct placement_outlook *outlook,
                              const struct placement_member *member)
@@ -318,7 +318,7 @@ static bool waits_for_joiner(const struct placement *placement,
     return !is_voter(outlook->conf, id) && !may_vote(outlook, id);
 }
 
-/* Whether a voter of the configuration stays a voter. */
+/* Returns true if a voter of the current configuration has to remain a voter for now. */
 static bool stays_voter(const struct placement *placement, const struct placement_outlook *outlook,
                         raft_id id)
 {
@@ -342,15 +342,16 @@ static bool is_wanted_learner(const struct placement *placement,
     return is_learner(outlook->conf, id) || may_learn(outlook, id);
 }
 
-/* Whether left_count voters are enough, so that the others can be removed. */
+/* Returns true if left_count remaining voters are enough for the other voters to be removed. */
 static bool is_enough(uint32_t left_count, uint32_t wanted_count, const struct raft_conf *conf)
 {
     return left_count > wanted_count / 2 && left_count >= TL_MIN(wanted_count, conf->voters_count);
 }
 
-/* Adds the present voters to the new ones in the target. Those that are being removed are left out
- * only if the others are a majority of the wanted voters, and as many as now or as wanted. So a
- * member is removed only after its replacement votes. */
+/* Adds the current voters to `target`, which already lists the new voters. Voters that are being
+ * removed are left out only if the rest are a majority of the wanted number, and at least as many
+ * as the current or the wanted number. A member is thus removed only after its replacement has
+ * become a voter. */
 static void keep_voters(const struct placement *placement, const struct placement_outlook *outlook,
                         struct raft_conf *target)
 {
@@ -378,9 +379,9 @@ static bool has_same_ids(const raft_id *a, uint32_t a_count, const raft_id *b, u
     return true;
 }
 
-/* Whether a new epoch has to be committed although the members stay the same: a member that is
- * being removed is not in the configuration, but a leader with an older placement could still
- * propose a configuration with it. */
+/* Returns true if a configuration with the new epoch must be committed although its members stay
+ * the same. That is the case if a leaving member is not in the configuration, because a leader with
+ * an older placement could still add that member. */
 static bool needs_fence(const struct placement *placement, const struct raft_conf *conf)
 {
     TL_ASSERT(conf->outgoing_count == 0);
@@ -453,7 +454,8 @@ static bool is_wanted(const struct tablet *tablet, raft_id id)
     return false;
 }
 
-/* Like keep_voters(), for the replicas of a tablet. */
+/* Adds a tablet's current voters to `target`. Replicas that are being removed are left out only if
+ * enough voters remain, as in keep_voters(). */
 static void keep_replicas(const struct tablet *tablet, const struct raft_conf *conf,
                           struct raft_conf *target)
 {
@@ -470,9 +472,9 @@ static void keep_replicas(const struct tablet *tablet, const struct raft_conf *c
     TL_ASSERT(target->voters_count > 0);
 }
 
-/* Like needs_fence(): a leader with an older placement could still propose a configuration with a
- * replica that was taken away.
- */
+/* Returns true if a tablet needs a configuration with the new epoch although its members stay the
+ * same, because a leader with an older placement could still add a replica that has been
+ * removed. */
 static bool needs_replica_fence(const struct tablet *tablet, const struct raft_conf *conf)
 {
     TL_ASSERT(conf->outgoing_count == 0);
@@ -492,7 +494,7 @@ bool placement_follow_tablet(const struct placement *placement,
     const struct tablet *tablet = tablet_of(placement, outlook->group);
     TL_ASSERT(conf->outgoing_count == 0);
     TL_ASSERT(conf->voters_count > 0);
-    if (conf->epoch > placement->epoch) return false; /* a leader had a newer placement */
+    if (conf->epoch > placement->epoch) return false; /* this node's placement is outdated */
     struct raft_conf target = {.epoch = placement->epoch};
     for (uint32_t i = 0; i < tablet->replicas_count; i++) {
         raft_id id = replica_id(&tablet->replicas[i]);

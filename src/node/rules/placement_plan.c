@@ -12,24 +12,28 @@
 
 #include "trilith/node/placement_change.h"
 
-#define SHARD_MEMBERS_MIN 2u /* a plan leaves this many running members in each shard */
-#define REPLICAS_UP_MIN 3u   /* wanted number of running replicas of a tablet, with guests */
+/* The minimum number of running members that a plan leaves in a shard. */
+#define SHARD_MEMBERS_MIN 2u
+/* The wanted number of running replicas of a tablet, including guests (replicas on members of other
+ * shards). */
+#define REPLICAS_UP_MIN 3u
 
 /* A set of members; bit i is members[i] of the placement. */
 typedef uint32_t member_set;
 
 struct plan {
-    member_set members; /* the voters, without members that are being removed or do not vote yet */
+    member_set members; /* the voters, which excludes leaving members and learners */
     member_set up;      /* the voters that are up */
-    uint32_t shards;    /* as in the placement */
+    uint32_t shards;    /* a bit set of the shard numbers in use */
     uint32_t replicas_count;
     member_set own[TABLETS_COUNT + 1]; /* the members of each shard; own[0] is not used */
-    uint32_t tablets[TABLETS_COUNT];   /* the shard of each */
+    uint32_t tablets[TABLETS_COUNT];   /* the shard of each tablet */
     member_set guests[TABLETS_COUNT];
-    bool is_stuck[TABLETS_COUNT];     /* the tablet has no quorum, so its replicas cannot change */
+    /* True if the tablet has no quorum, so that its replicas cannot change. */
+    bool is_stuck[TABLETS_COUNT];
     member_set filled[TABLETS_COUNT]; /* the members that have the tablet's data */
     uint64_t tablet_bytes[TABLETS_COUNT];
-    uint64_t spare_bytes[RAFT_MEMBERS_MAX]; /* the free space above the minimum */
+    uint64_t spare_bytes[RAFT_MEMBERS_MAX]; /* each member's free space above the minimum */
 };
 
 /* ---- sets ---- */
@@ -47,8 +51,8 @@ static member_set set_first(member_set set, uint32_t count)
     return set & ~rest;
 }
 
-/* Returns the first member with the fewest replicas, or with the most. RAFT_MEMBERS_MAX: the set is
- * empty. */
+/* Returns the first member of the set with the fewest replicas, or with the most if has_most is
+ * true. Returns RAFT_MEMBERS_MAX if the set is empty. */
 static uint32_t set_pick(member_set set, const uint32_t loads[RAFT_MEMBERS_MAX], bool has_most)
 {
     uint32_t picked = RAFT_MEMBERS_MAX;
@@ -63,8 +67,8 @@ static uint32_t set_pick(member_set set, const uint32_t loads[RAFT_MEMBERS_MAX],
 
 /* ---- space ---- */
 
-/* Returns the space that a member needs to receive the tablets; bit i is group i + 1. A receiver
- * wants a margin for each snapshot, and the largest one may arrive last. */
+/* Returns the space that a member needs to receive `tablets`, in which bit i is group i + 1. A
+ * receiver requires extra space during each snapshot, and the largest snapshot may arrive last. */
 static uint64_t bytes_to_receive(const uint64_t tablet_bytes[TABLETS_COUNT], uint32_t tablets)
 {
     uint64_t sum = 0;
@@ -77,7 +81,7 @@ static uint64_t bytes_to_receive(const uint64_t tablet_bytes[TABLETS_COUNT], uin
     return sum + (SNAPSHOT_SPACE_FACTOR - 1) * largest;
 }
 
-/* Returns whether the member has space for those of the tablets that it lacks. */
+/* Returns true if the member has space for all of `tablets` that it does not have yet. */
 static bool has_space(const struct plan *plan, uint32_t member, uint32_t tablets)
 {
     for (uint32_t i = 0; i < TABLETS_COUNT; i++) {
@@ -109,7 +113,7 @@ static void remove_shard(struct plan *plan, uint32_t shard)
     plan->own[shard] = 0;
 }
 
-/* Returns the last shard with the fewest members. */
+/* Returns the shard with the fewest members; the highest number wins a tie. */
 static uint32_t smallest_shard(const struct plan *plan)
 {
     uint32_t smallest = 0;
@@ -123,7 +127,7 @@ static uint32_t smallest_shard(const struct plan *plan)
     return smallest;
 }
 
-/* The members without a shard. */
+/* Returns the members that belong to no shard. */
 static member_set unassigned(const struct plan *plan)
 {
     member_set rest = plan->members;
@@ -131,7 +135,7 @@ static member_set unassigned(const struct plan *plan)
     return rest;
 }
 
-/* Returns the position of the shard if they are ordered by size, the largest first, and then by
+/* Returns the shard's position when the shards are sorted by decreasing size, and then by
  * number. */
 static uint32_t rank_of(const struct plan *plan, uint32_t shard)
 {
@@ -185,20 +189,20 @@ static void divide_members(struct plan *plan, uint32_t shards_count)
     plan_check(plan);
 }
 
-/* Uses the smallest number of shards with room for all members. The remaining shards keep their
- * members. */
+/* Divides the members into as few shards as possible, each with at most replicas_count members. The
+ * shards that remain keep their members. */
 static void pack_members(struct plan *plan)
 {
     TL_ASSERT(plan->replicas_count > 0);
-    uint32_t room = plan->replicas_count;
-    uint32_t shards_count = (set_count(plan->members) + room - 1) / room;
+    uint32_t capacity = plan->replicas_count;
+    uint32_t shards_count = (set_count(plan->members) + capacity - 1) / capacity;
     TL_ASSERT(shards_count <= TABLETS_COUNT);
     while (set_count(plan->shards) > shards_count) remove_shard(plan, smallest_shard(plan));
     while (set_count(plan->shards) < shards_count) add_shard(plan);
     member_set spare = unassigned(plan);
     for (uint32_t shard = 1; shard <= TABLETS_COUNT; shard++) {
         if (!has_shard(plan, shard)) continue;
-        member_set added = set_first(spare, room - set_count(plan->own[shard]));
+        member_set added = set_first(spare, capacity - set_count(plan->own[shard]));
         plan->own[shard] |= added;
         spare &= ~added;
     }
@@ -206,8 +210,8 @@ static void pack_members(struct plan *plan)
     plan_check(plan);
 }
 
-/* Returns one of the candidates that no shard needs; 0: there is none. A member without a shard is
- * preferred, and then one of the shard with the most members that are up. */
+/* Returns a set with one candidate that no shard needs, or the empty set. A member without a shard
+ * is preferred, and then a member of the shard that has the most running members. */
 static member_set find_spare(const struct plan *plan, member_set candidates)
 {
     member_set spare = unassigned(plan) & candidates;
@@ -305,8 +309,9 @@ static member_set set_prefer(member_set set, member_set preferred)
     return (set & preferred) != 0 ? set & preferred : set;
 }
 
-/* Adds and removes guests: replicas on members of other shards, while too few of the tablet's own
- * are up. Needed guests are kept, so that no data is copied without need. */
+/* Adds and removes a tablet's guests. Guests are replicas on members of other shards, which are
+ * used while too few members of the tablet's own shard are up. Existing guests are kept if
+ * possible, to avoid copying data. */
 static void change_guests(struct plan *plan, uint32_t tablet, uint32_t loads[RAFT_MEMBERS_MAX])
 {
     TL_ASSERT(!plan->is_stuck[tablet]);
@@ -315,11 +320,11 @@ static void change_guests(struct plan *plan, uint32_t tablet, uint32_t loads[RAF
     uint32_t own_up_count = set_count(own & plan->up);
     uint32_t wanted_count = 0;
     if (plan->replicas_count != 1 && own_up_count < REPLICAS_UP_MIN) {
-        uint32_t room = TABLET_REPLICAS_MAX - set_count(own);
-        wanted_count = TL_MIN(REPLICAS_UP_MIN - own_up_count, room);
+        uint32_t capacity = TABLET_REPLICAS_MAX - set_count(own);
+        wanted_count = TL_MIN(REPLICAS_UP_MIN - own_up_count, capacity);
     }
     member_set with_space = wanted_count > 0 ? find_space_for_tablet(plan, tablet) : 0;
-    /* A guest that waits for space is replaced if another member has space. */
+    /* A guest that lacks space for the tablet is replaced if another member has space. */
     while (set_count(*guests) > wanted_count ||
            ((*guests & ~with_space) != 0 && (plan->up & with_space & ~own & ~*guests) != 0)) {
         member_set candidates = set_prefer(set_prefer(*guests, ~with_space), ~plan->filled[tablet]);
@@ -351,10 +356,10 @@ static void place_guests(struct plan *plan)
     }
 }
 
-/* ---- from a placement, and back ---- */
+/* ---- conversion between placements and plans ---- */
 
-/* Returns the voter with the address of members[i]: this member itself, or the store that has
- * replaced it. */
+/* Returns a set with the voter that has the address of members[i]: that member itself, or the store
+ * that has replaced it. The set is empty if there is no such voter. */
 static member_set seat_of(const struct placement *placement, uint32_t i)
 {
     TL_ASSERT(i < placement->members_count);
@@ -369,7 +374,7 @@ static raft_id store_at(const struct placement *placement, uint32_t i)
     return store_id_raft(&placement->members[i].member.store_id);
 }
 
-/* Returns the position of the store in the tablet's list; replicas_count: it is not there. */
+/* Returns the position of the store in the tablet's replicas, or replicas_count if it is absent. */
 static uint32_t find_replica(const struct tablet *tablet, raft_id store)
 {
     uint32_t at = 0;
@@ -394,8 +399,8 @@ static uint64_t spare_bytes_of(const struct plan_outlook *outlook, raft_id store
     return free_bytes - TL_MIN(free_bytes, outlook->free_bytes_min);
 }
 
-static void note_space(struct plan *plan, const struct placement *placement,
-                       const struct plan_outlook *outlook)
+static void record_space(struct plan *plan, const struct placement *placement,
+                         const struct plan_outlook *outlook)
 {
     memcpy(plan->tablet_bytes, outlook->tablet_bytes, sizeof plan->tablet_bytes);
     for (uint32_t member = 0; member < placement->members_count; member++) {
@@ -410,7 +415,8 @@ static void note_space(struct plan *plan, const struct placement *placement,
     }
 }
 
-/* outlook: NULL when all members are up and no tablet exists yet. */
+/* Returns a plan that describes the current placement. `outlook` is NULL for a new cluster, in
+ * which all members are up and no tablet exists yet. */
 static struct plan plan_make(const struct placement *placement, const struct plan_outlook *outlook)
 {
     TL_ASSERT(genesis_is_sharded(&placement->genesis));
@@ -434,12 +440,12 @@ static struct plan plan_make(const struct placement *placement, const struct pla
         plan.guests[i] &= ~own_replicas(&plan, i);
         plan.is_stuck[i] = outlook != NULL && !outlook->has_quorum(outlook->context, i + 1);
     }
-    if (outlook != NULL) note_space(&plan, placement, outlook);
+    if (outlook != NULL) record_space(&plan, placement, outlook);
     return plan;
 }
 
-/* Returns the first tablet whose replicas would have to change, but cannot; TABLETS_COUNT: there is
- * none. */
+/* Returns the first tablet whose replicas would have to change but cannot, or TABLETS_COUNT if
+ * there is none. */
 static uint32_t find_obstacle(const struct plan *plan, const struct placement *placement)
 {
     for (uint32_t i = 0; i < TABLETS_COUNT; i++) {
@@ -461,16 +467,16 @@ static void add_replica(struct tablet *tablet, raft_id store, uint64_t epoch)
     tablet->replicas[at] = (struct tablet_replica){.store = store, .joined = epoch};
 }
 
-/* A replica that was taken away and is still listed is wanted again as it is: nothing has to be
- * filled. */
-static void take_or_want(struct tablet_replica *replica, uint64_t epoch)
+/* Starts the removal of a replica, or cancels the removal if it has already started. A replica
+ * whose removal is canceled keeps its data, so nothing has to be copied. */
+static void toggle_removal(struct tablet_replica *replica, uint64_t epoch)
 {
     TL_ASSERT(replica->left != 0 || epoch > replica->joined);
     bool is_wanted_again = replica->left != 0;
     replica->left = is_wanted_again ? 0 : epoch;
 }
 
-/* Whether that changed something. */
+/* Makes `holders` the members that hold the tablet's replicas. Returns true if that is a change. */
 static bool set_holders(struct placement *placement, struct tablet *tablet, member_set holders,
                         uint64_t epoch)
 {
@@ -482,13 +488,13 @@ static bool set_holders(struct placement *placement, struct tablet *tablet, memb
         if (at == tablet->replicas_count) {
             add_replica(tablet, store_at(placement, i), epoch);
         } else {
-            take_or_want(&tablet->replicas[at], epoch);
+            toggle_removal(&tablet->replicas[at], epoch);
         }
     }
     return changed != 0;
 }
 
-/* Returns whether the value has changed. */
+/* Sets *number to `value`, and returns true if that is a change. */
 static bool set_number(uint32_t *number, uint32_t value)
 {
     bool is_changed = *number != value;
@@ -509,8 +515,8 @@ static struct plan_result refuse(enum plan_verdict verdict)
     return (struct plan_result){.verdict = verdict};
 }
 
-/* Places the tablets of a plan whose shards have their members, and writes the plan into the
- * placement. If that changes anything, the placement gets this epoch. */
+/* Assigns the tablets to the plan's shards, which must already have their members, and writes the
+ * plan into the placement. If anything changes, the placement gets the given epoch. */
 static struct plan_result plan_finish(struct plan *plan, struct placement *placement,
                                       uint64_t epoch)
 {
@@ -595,7 +601,7 @@ struct plan_result placement_plan_members(struct placement *placement,
     if (plan.replicas_count > 0) pack_members(&plan);
     fill_empty_shards(&plan);
     for (uint32_t i = 0; i < placement->members_count; i++) {
-        uint32_t shard = placement->members[i].shard; /* before this change */
+        uint32_t shard = placement->members[i].shard; /* the member's shard before this change */
         if (has_shard(&plan, shard) && plan.own[shard] == 0) {
             return (struct plan_result){PLAN_LAST_MEMBER, shard};
         }

@@ -7,8 +7,10 @@
 
 #include "trilith/base/assert.h"
 
-#define USUAL_COMMITS_MAX 4096u /* several seconds of a busy node, with a flush of each table */
-#define COMMIT_US_MAX 1000000u  /* a longer commit counts as this; the process may have paused */
+/* The size of the baseline sample: several seconds on a busy node, including a flush of each
+ * table. */
+#define USUAL_COMMITS_MAX 4096u
+#define COMMIT_US_MAX 1000000u /* the cap on a commit's duration, in case the process was paused */
 
 static void send_rate_check(const struct send_rate *rate)
 {
@@ -31,18 +33,18 @@ static uint64_t times_mean_us(const struct commit_times *times)
 
 void send_rate_begin(struct send_rate *rate, uint64_t min, uint64_t now_ns)
 {
-    bool is_known = rate->bytes_per_s > 0 && now_ns < rate->judged_ns + SEND_RATE_KEEP_NS;
+    bool is_known = rate->bytes_per_s > 0 && now_ns < rate->adjusted_ns + SEND_RATE_KEEP_NS;
     if (!is_known) {
         rate->bytes_per_s = SEND_RATE_FIRST;
         rate->recent = (struct commit_times){0};
     }
     rate->min = TL_MIN(TL_MAX(min, SEND_RATE_MIN), SEND_RATE_MAX);
     rate->bytes_per_s = TL_MAX(rate->bytes_per_s, rate->min);
-    rate->judged_ns = now_ns;
+    rate->adjusted_ns = now_ns;
     send_rate_check(rate);
 }
 
-void send_rate_note_commit(struct send_rate *rate, uint64_t spent_us, bool is_sending)
+void send_rate_record_commit(struct send_rate *rate, uint64_t spent_us, bool is_sending)
 {
     if (is_sending) {
         send_rate_check(rate);
@@ -56,9 +58,9 @@ void send_rate_note_commit(struct send_rate *rate, uint64_t spent_us, bool is_se
     rate->usual.sum_us /= 2;
 }
 
-void send_rate_judge(struct send_rate *rate, uint64_t now_ns)
+void send_rate_adjust(struct send_rate *rate, uint64_t now_ns)
 {
-    if (now_ns < rate->judged_ns + SEND_RATE_JUDGE_NS) return;
+    if (now_ns < rate->adjusted_ns + SEND_RATE_ADJUST_NS) return;
     uint64_t present = rate->bytes_per_s;
     uint64_t next = TL_MIN(present + present / 8, SEND_RATE_MAX);
     if (rate->recent.count > 0 && rate->usual.count > 0) {
@@ -68,7 +70,7 @@ void send_rate_judge(struct send_rate *rate, uint64_t now_ns)
     }
     rate->bytes_per_s = TL_MAX(next, rate->min);
     rate->recent = (struct commit_times){0};
-    rate->judged_ns = now_ns;
+    rate->adjusted_ns = now_ns;
     send_rate_check(rate);
 }
 

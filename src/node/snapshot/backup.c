@@ -1,17 +1,18 @@
 /* backup.c - holds snapshots that a client reads chunk by chunk.
  *
  *   READING    a linearizable read: all acknowledged writes get applied
- *   FLUSHING   ... and then flushed to the table
+ *   FLUSHING   the applied writes are flushed to the table
  *   CUTTING    the snapshot thread checks the table and divides it into chunks
  *   READY      the client reads chunks, one at a time
  *   RELEASING  the snapshot has ended or failed, and is being freed
  *
- * A snapshot is spooled if there is space for that. Otherwise its chunks are read from the table's
- * transaction, so that a disk that is more than half full can be saved. That transaction makes a
- * busy table grow, so the snapshot fails when free space gets low.
+ * A snapshot is spooled to a temporary file if there is enough free space. Otherwise its chunks are
+ * read from the table's transaction, so that a node whose disk is more than half full can still be
+ * backed up. That transaction makes a busy table grow, so the snapshot fails when free space gets
+ * low.
  *
  * Invariants:
- *   1. the snapshot belongs to the job while the job is out, and to the backup otherwise.
+ *   1. the snapshot belongs to the job while the job is in flight, and to the backup otherwise.
  *   2. a free slot remembers the id and the error of its last backup, for the next request.
  */
 
@@ -61,7 +62,7 @@ static void end(struct node *node, struct node_backup *backup, enum tl_err err, 
     release(node, backup);
 }
 
-/* ---- the steps up to the cut ---- */
+/* ---- preparing the snapshot ---- */
 
 static void on_read_ready(struct node_read *read, enum tl_err err)
 {
@@ -128,7 +129,7 @@ enum tl_err node_backup_begin(struct node *node, raft_group id, uint64_t *out_id
     bool is_ready = false;
     err = node_read(node, &backup->read, &is_ready);
     if (err != TL_OK) return err;
-    TL_ASSERT(!is_ready); /* a linearizable read always needs a round */
+    TL_ASSERT(!is_ready); /* a linearizable read always needs a Raft read round */
     backup->state = BACKUP_READING;
     backup->group = id;
     backup->id = TL_MAX(prng_next(&node->prng), 1u);
@@ -144,7 +145,7 @@ enum tl_err node_backup_end(struct node *node, uint64_t id)
     node_enter(node);
     struct node_backup *backup = find(node, id);
     if (backup == NULL || !is_open(backup)) return TL_ERR_NOT_FOUND;
-    end(node, backup, TL_ERR_NOT_FOUND, "the client has ended it");
+    end(node, backup, TL_ERR_NOT_FOUND, "the client has ended the backup");
     return TL_OK;
 }
 
@@ -229,7 +230,7 @@ static void step(struct node *node, struct node_backup *backup)
     struct node_group *group = node_find_group(node, backup->group);
     TL_ASSERT(group != NULL); /* a replica is not destroyed while a backup uses it */
     if (node->is_draining) {
-        end(node, backup, TL_ERR_STOPPING, "this node stops");
+        end(node, backup, TL_ERR_STOPPING, "this node is stopping");
     } else if (node->digests.is_diverged) {
         end(node, backup, TL_ERR_DIVERGED, "this node has diverged");
     } else if (group->replica.is_muted) {

@@ -1,10 +1,9 @@
 /* defrag.c - rewrites a table, so that its free pages go back to the file system.
  *
  * LMDB never shrinks a file. The replica therefore sends itself a snapshot: it flushes its table,
- * the snapshot thread copies the table into a new one, and install.c switches to the copy. The
- * replica continues meanwhile, and afterwards applies the entries after the copy's index again.
- * The transfer occupies a struct node_receiving, so no peer sends a snapshot of the group
- * meanwhile.
+ * the snapshot thread copies the table into a new table, and install.c switches to the copy. The
+ * replica continues meanwhile, and afterwards applies the entries after the copy's index again. The
+ * transfer occupies a struct node_receiving, so no peer sends a snapshot of the group meanwhile.
  */
 
 #include "snapshot.h"

@@ -1,18 +1,18 @@
-/* install.c - switches from a group's table to that of a received snapshot.
+/* install.c - replaces a group's table with the table of a received snapshot.
  *
- *   READY        the new table is complete, durable and open, beside the one in use; it waits,
- *                and the group continues, until the core knows that the sender is the leader
- *   no flush     of the group is running; apply, freezes and flushes of it stop
- *   INSTALLING   raft_snapshot_install(); its op, one transaction of the log, is the switch
- *   done         raft_append_done(); readers get the new view, apply continues after the base
+ *   READY        the new table is complete, durable and open; the group keeps using the old table
+ *                until the Raft core knows that the sender is the leader
+ *   no flush     applying, freezing and flushing stop; a running flush of the group finishes
+ *   INSTALLING   raft_snapshot_install(); the switch is a single transaction on the log
+ *   done         raft_append_done(); readers see the new table; applying resumes after its index
  *   retiring     after its last reader has ended, the old table is closed and deleted
  *
- * The snapshot for a repair or a rewrite may be at or below the commit index. The log and the core
- * then stay as they are: the switch only names the new table, and the entries after its index are
- * applied, possibly for the second time.
+ * The snapshot for a repair or a defragmentation may be at or below the commit index. The log and
+ * the Raft core then stay as they are: the switch only records the number of the new table, and the
+ * entries after its index are applied, possibly for the second time.
  *
- * A crash leaves the directory of one table that the log does not name: before the switch the new
- * one, afterwards the old one. The next start deletes it.
+ * A crash leaves the directory of one table that the log does not refer to: the new table before
+ * the switch, and the old table after it. The next startup deletes that directory.
  */
 
 #include "snapshot.h"
@@ -21,7 +21,7 @@
 
 /* ---- before the switch ---- */
 
-/* Returns whether a batch that the log writer still has may delete entries of the group. */
+/* Returns true if a log batch that is still being written may delete entries of the group. */
 static bool may_lose_entries(const struct node_group *group)
 {
     for (const struct node_batch *batch = group->node->commits.oldest; batch != NULL;
@@ -34,7 +34,7 @@ static bool may_lose_entries(const struct node_group *group)
     return false;
 }
 
-/* Switches to a table whose index is committed, and keeps the log. */
+/* Starts switching to a new table whose index is already committed. The log is kept. */
 static void begin_table_switch(struct node_group *group, struct node_receiving *receiving)
 {
     struct node *node = group->node;
@@ -43,10 +43,10 @@ static void begin_table_switch(struct node_group *group, struct node_receiving *
     if (index < group->log.base_index) {
         group->snapshot.installing = NULL;
         node_receive_reply(node, receiving, SNAPSHOT_REPLY_BROKEN, 0);
-        node_receive_end(node, receiving, "the log after it is deleted");
+        node_receive_end(node, receiving, "the log entries after the snapshot have been deleted");
         return;
     }
-    /* The end of each log commit is followed by a turn, which tries again. */
+    /* If the switch has to wait, it is retried in the turn that follows each log commit. */
     if (index > group->core.applicable || may_lose_entries(group)) return;
     receiving->state = RECEIVING_INSTALLING;
     struct node_batch *batch = node_take_batch(node);
@@ -66,7 +66,7 @@ static void begin_install(struct node *node, struct node_receiving *receiving)
     TL_ASSERT(receiving->table != NULL);
     TL_ASSERT(group->snapshot.installing == NULL || group->snapshot.installing == receiving);
     TL_ASSERT(group->log.install == NULL);
-    group->snapshot.installing = receiving; /* stops apply, freezes and flushes of the group */
+    group->snapshot.installing = receiving; /* stops applying, freezing and flushing */
     if (node->flush.group == group) return;
     struct raft *raft = node_group_input(group);
     if (raft == NULL) return;
@@ -96,14 +96,14 @@ static void begin_install(struct node *node, struct node_receiving *receiving)
         return;
     }
     group->snapshot.installing = NULL;
-    /* The next turn tries again; every received frame is followed by one. */
+    /* The installation is retried in the next turn, at the latest when another frame arrives. */
     if (err == TL_ERR_NO_LEADER || (err == TL_ERR_STALE && group->log.is_held)) return;
     TL_ASSERT(err != TL_ERR_BUSY); /* a group installs only one snapshot at a time */
     bool is_stale = err == TL_ERR_STALE;
     node_receive_reply(node, receiving, is_stale ? SNAPSHOT_REPLY_STALE : SNAPSHOT_REPLY_BROKEN, 0);
     node_receive_end(node, receiving,
-                     is_stale ? "the log has what is in it"
-                              : "the log has other bytes at its index");
+                     is_stale ? "the log already covers the snapshot"
+                              : "the log has a different entry at the snapshot's index");
 }
 
 /* ---- after the switch ---- */
@@ -115,7 +115,8 @@ static enum tl_err replace_table(struct node_group *group, struct table *table)
     group->storage.table = table;
     const struct group_state *state = table_state(table);
     struct history *history = group->state.history;
-    /* After a repair or defrag the history in memory usually reaches back further. */
+    /* After a repair or defragmentation, the history in memory usually reaches back further than
+     * the new table's, and is then kept. */
     if (history != NULL && state->revision <= group->state.group.revision &&
         state->revision >= history_first(history)) {
         history_rewind(history, state->revision);
@@ -150,7 +151,8 @@ static void report_installed(struct node_group *group, const struct node_receivi
              (unsigned long long)((node->now_ns - receiving->began_ns) / 1000000));
 }
 
-/* Any snapshot repairs the replica, also one that the leader has sent for another reason. */
+/* Marks a damaged replica as repaired. Any installed snapshot repairs it, even a snapshot that the
+ * leader has sent for another reason. */
 static void end_repair(struct node_group *group)
 {
     struct node *node = group->node;
@@ -173,7 +175,7 @@ void node_install_done(struct node_group *group)
     bool keeps_log = TL_TAKE(&group->log.install) == NULL;
     if (!keeps_log) group->log.base_index = info->state.index;
     raft_index before = group->state.group.index;
-    node_group_drop_replay(group); /* the new table contains these entries */
+    node_group_drop_replay(group); /* the pending log reads were for the old table */
     memcpy(group->storage.table_dir, receiving->job.dir, sizeof group->storage.table_dir);
     group->storage.table_number = receiving->table_number;
     enum tl_err err = replace_table(group, TL_TAKE(&receiving->table));
@@ -214,11 +216,11 @@ static void step(struct node *node, struct node_receiving *receiving)
     } else if (receiving->state == RECEIVING_STAGING &&
                !node_receive_is_wanted(group, receiving->info.state.index)) {
         node_receive_reply(node, receiving, SNAPSHOT_REPLY_STALE, 0);
-        node_receive_end(node, receiving, "the log has what is in it");
+        node_receive_end(node, receiving, "the log already covers the snapshot");
     }
     if (node_receive_is_waiting(node, receiving) &&
         node->now_ns > receiving->heard_ns + SNAPSHOT_SILENCE_NS) {
-        node_receive_end(node, receiving, "the sender is silent");
+        node_receive_end(node, receiving, "the sender has stopped responding");
     }
 }
 
@@ -251,7 +253,7 @@ void node_install_retired(struct node *node, enum tl_err err, const struct tl_fa
     TL_ASSERT(node->snapshots.retiring.table == NULL);
     node->store.space_read_ns = 0;
     if (err == TL_OK) return;
-    /* The group does not use this table any more; the next start tries again to delete it. */
+    /* The group no longer uses this table, and the next startup retries the deletion. */
     node_log(node, LOG_LEVEL_WARN, "table_not_deleted", "dir=\"%s\" reason=\"%s\"",
              node->snapshots.retiring.dir, node_snapshot_reason(err, fault));
 }

@@ -1,5 +1,5 @@
-/* job.c - the work of the snapshot thread, which accesses only the job, nothing else of the node.
- * Chunks are read on the background thread. */
+/* job.c - the jobs of the snapshot thread, which accesses the job and no other state of the node.
+ * Jobs that read a chunk run on the background thread instead. */
 
 #include "snapshot.h"
 
@@ -7,7 +7,8 @@
 
 #include "trilith/base/crash_point.h"
 
-/* What each kind of job needs. The snapshot thread takes it, and returns it in the same fields. */
+/* Asserts that the job has the inputs that its kind needs. The snapshot thread takes them over, and
+ * returns its results in the same fields. */
 static void job_check(const struct node_snapshot_job *job)
 {
     switch (job->kind) {
@@ -107,12 +108,12 @@ static bool cut_is_stopped(void *context)
     uint64_t now_ns = job->io->now_ns(job->io->context);
     bool is_writing = job->is_spooled || job->kind == SNAPSHOT_JOB_COPY;
     if (atomic_load(&job->is_canceled)) {
-        job->stop_reason = "not wanted any more";
+        job->stop_reason = "the job was canceled";
     } else if (is_writing && data_dir_free_bytes(job->data_dir) < job->free_bytes_min) {
         job->stop_reason = "too little space is left";
         job->lacks_space = true;
     } else if (now_ns > job->began_ns + job->cut_ns_max) {
-        job->stop_reason = "the cut took too long";
+        job->stop_reason = "reading the table took too long";
     }
     return job->stop_reason != NULL;
 }
@@ -120,7 +121,7 @@ static bool cut_is_stopped(void *context)
 static enum tl_err cut(struct node_snapshot_job *job, struct tl_fault *out_fault)
 {
     TL_ASSERT(job->cut_ns_max >= SNAPSHOT_CUT_NS);
-    job->began_ns = job->io->now_ns(job->io->context); /* excludes the wait for the thread */
+    job->began_ns = job->io->now_ns(job->io->context); /* excludes the time in the queue */
     job->stop_reason = NULL;
     job->lacks_space = false;
     const struct snapshot_cut_options options = {
@@ -142,8 +143,8 @@ static enum tl_err cut(struct node_snapshot_job *job, struct tl_fault *out_fault
     return err;
 }
 
-/* Also seals the chunk, because hashing it on the loop thread would take as long as a short turn.
- */
+/* Reads a chunk. A chunk for a peer also gets its frame header and checksum now, because hashing it
+ * would delay the event loop. */
 static enum tl_err read_chunk(struct node_snapshot_job *job, struct tl_fault *out_fault)
 {
     if (job->is_for_client) {
@@ -170,7 +171,7 @@ static enum tl_err stage(struct node_snapshot_job *job, struct tl_fault *out_fau
 
 static enum tl_err open_table(struct node_snapshot_job *job, struct tl_fault *out_fault)
 {
-    TL_ASSERT(job->table == NULL); /* it would be lost */
+    TL_ASSERT(job->table == NULL); /* an open table would be leaked */
     const struct table_options options = {
         .dir = job->dir,
         .group = job->group,
@@ -198,9 +199,9 @@ static enum tl_err finish(struct node_snapshot_job *job, struct tl_fault *out_fa
     if (err != TL_OK) return err;
     err = open_table(job, out_fault);
     if (err != TL_OK) {
-        /* A complete copy of the table would occupy the space that the next one needs. */
+        /* The unusable table would occupy the disk space that the next attempt needs. */
         enum tl_err delete_err = table_delete(job->dir, NULL);
-        (void)delete_err; /* the next start deletes the remaining files */
+        (void)delete_err; /* the next startup deletes any remaining files */
     }
     return err;
 }
@@ -228,7 +229,8 @@ static enum tl_err copy_chunk(struct node_snapshot_job *job, uint32_t number,
     return err;
 }
 
-/* After an error the job may return a stage, which the caller aborts. */
+/* Copies a table into a new, compact table. After an error, job->stage may hold an incomplete copy,
+ * which the caller must abort. */
 static enum tl_err copy(struct node_snapshot_job *job, struct tl_fault *out_fault)
 {
     enum tl_err err = cut(job, out_fault);

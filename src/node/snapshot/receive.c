@@ -1,8 +1,8 @@
 /* receive.c - receives snapshots.
  *
- * A chunk is acknowledged when it is stored in the stage, so the sender is not faster than the
- * disk; at most SNAPSHOT_WINDOW_CHUNKS wait in memory. An error of a stage does not affect the
- * node's state: the stage is deleted, and the sender begins again.
+ * A chunk is acknowledged when it is stored in the stage (the incomplete new table), so the sender
+ * cannot outrun the disk; at most SNAPSHOT_WINDOW_CHUNKS wait in memory. An error in a stage does
+ * not affect the node's state: the stage is deleted, and the sender begins again.
  *
  * Invariants, checked by receiving_check():
  *   1. stored <= arrived <= the number of chunks; those between wait in the queue or in the job.
@@ -40,7 +40,7 @@ static struct node_receiving *find_free(struct node *node)
 static void reply(struct node *node, raft_id peer, const struct snapshot_ack *ack)
 {
     node->metrics.frames_sent_count++;
-    /* If the answer is lost with its connection, the sender offers the snapshot again. */
+    /* If the connection breaks and the reply is lost, the sender offers the snapshot again. */
     (void)node->io.send(node->io.context, peer, PEER_CLASS_BULK, snapshot_ack_encode(ack));
 }
 
@@ -88,7 +88,7 @@ static void push(struct node_receiving *receiving, struct bytes chunk)
     receiving_check(receiving);
 }
 
-/* Gives the next chunk to the snapshot thread, unless it has one. */
+/* Passes the next queued chunk to the snapshot thread, unless the previous job is still running. */
 static void work(struct node *node, struct node_receiving *receiving)
 {
     struct node_snapshot_job *job = &receiving->job;
@@ -173,7 +173,7 @@ void node_receive_done(struct node *node, struct node_receiving *receiving, enum
     receiving->table = TL_TAKE(&job->table);
     receiving_check(receiving);
     if (receiving->state == RECEIVING_DROPPING) {
-        /* The next start deletes what could not be deleted. */
+        /* If the deletion has failed, the next startup deletes the files. */
         node_receive_end(node, receiving, NULL);
     } else if (err != TL_OK) {
         failed(node, receiving, err, fault);
@@ -186,11 +186,12 @@ void node_receive_done(struct node *node, struct node_receiving *receiving, enum
     }
 }
 
-/* ---- frames of the sender ---- */
+/* ---- frames from the sender ---- */
 
-/* A new replica must not make the node full. A voter may do so, because its group needs it, and
- * because its old table is deleted afterwards. If the space is not enough, the sender keeps its
- * snapshot for a while, and offers it again. */
+/* Returns true if there is enough disk space to receive the snapshot. A new replica must leave
+ * free_bytes_min free. A voter may go down to the last reserve, because its group needs it and its
+ * old table is deleted afterwards. A refused sender keeps its snapshot for a while, and offers it
+ * again. */
 static bool has_space(const struct node_group *group, raft_id peer,
                       const struct snapshot_info *info)
 {
@@ -202,7 +203,7 @@ static bool has_space(const struct node_group *group, raft_id peer,
     if (node->now_ns >= node->snapshots.refused_ns) {
         node->snapshots.refused_ns = node->now_ns + SNAPSHOT_REFUSED_NS;
         node_log(node, LOG_LEVEL_WARN, "snapshot_refused",
-                 "group=%u from=%s bytes=%llu reason=\"no space left for it\"", info->group,
+                 "group=%u from=%s bytes=%llu reason=\"not enough free space\"", info->group,
                  address_of(node, peer), (unsigned long long)info->bytes);
     }
     return false;
@@ -210,7 +211,7 @@ static bool has_space(const struct node_group *group, raft_id peer,
 
 bool node_receive_is_wanted(const struct node_group *group, raft_index index)
 {
-    /* The log continues from any index at or above its base. */
+    /* A repair can use any snapshot after which the log still contains all entries. */
     if (group->repair.is_damaged) return index >= group->log.base_index;
     return raft_snapshot_is_wanted(group->raft, index);
 }
@@ -264,7 +265,7 @@ static enum tl_err begin(struct node_group *group, raft_id peer, const struct sn
     return TL_OK;
 }
 
-/* Continues the snapshot that is already being received, after a lost connection or from another
+/* Resumes the transfer of a snapshot that is offered again, after a lost connection or by another
  * sender. */
 static void resume(struct node *node, struct node_receiving *receiving, raft_id peer)
 {
@@ -279,8 +280,6 @@ static void resume(struct node *node, struct node_receiving *receiving, raft_id 
     node_receive_reply(node, receiving, SNAPSHOT_REPLY_NEXT, receiving->arrived);
 }
 
-/* Whether the transfer waits for a chunk, or for the core to know that the sender is the leader.
- * Then another snapshot may replace it. */
 bool node_receive_is_waiting(const struct node *node, const struct node_receiving *receiving)
 {
     bool is_held_back = receiving->state == RECEIVING_READY &&
@@ -288,7 +287,8 @@ bool node_receive_is_waiting(const struct node *node, const struct node_receivin
     return receiving->state == RECEIVING_STAGING || is_held_back;
 }
 
-/* Tables with the same state may have histories of different sizes. */
+/* Returns true if both snapshots have the same chunks. Equal ids are not enough, because tables
+ * with the same state may keep different amounts of event history. */
 static bool is_same_snapshot(const struct snapshot_info *one, const struct snapshot_info *other)
 {
     return hash_equal(one->id, other->id) && one->items_count == other->items_count &&
@@ -307,10 +307,11 @@ static enum tl_err on_offer(struct node *node, raft_id peer, struct bytes chunk)
         return TL_ERR_INVALID;
     }
     struct node_receiving *receiving = node_receive_find(node, info.group);
-    if (receiving != NULL) TL_ASSERT(group != NULL); /* a replica that receives is not destroyed */
+    /* A replica is not destroyed while it receives a snapshot.. */
+    if (receiving != NULL) TL_ASSERT(group != NULL);
     if (group == NULL || group->replica.is_muted ||
         (receiving != NULL && receiving->peer == node->self)) {
-        reply(node, peer, &busy); /* the replica is being created, destroyed or rewritten */
+        reply(node, peer, &busy); /* the replica is being created, destroyed or defragmented */
     } else if (receiving == NULL) {
         return begin(group, peer, &info, chunk);
     } else if (is_same_snapshot(&receiving->info, &info) &&
@@ -319,7 +320,7 @@ static enum tl_err on_offer(struct node *node, raft_id peer, struct bytes chunk)
     } else {
         bool is_quiet = node->now_ns > receiving->heard_ns + SNAPSHOT_REPLACE_NS;
         if (node_receive_is_waiting(node, receiving) && (peer == receiving->peer || is_quiet)) {
-            node_receive_end(node, receiving, "another one is offered");
+            node_receive_end(node, receiving, "a different snapshot was offered");
         }
         reply(node, peer, &busy);
     }
@@ -336,14 +337,14 @@ enum tl_err node_receive_on_chunk(struct node *node, raft_id peer, struct bytes 
     struct node_receiving *receiving = node_receive_find(node, chunk.group);
     if (receiving == NULL || receiving->peer == node->self ||
         !hash_equal(receiving->info.id, chunk.id) || receiving->state == RECEIVING_DROPPING) {
-        /* The chunk was requested by an earlier process, or for an earlier stage. */
+        /* The chunk belongs to a transfer from before a restart, or to an aborted transfer. */
         const struct snapshot_ack unknown = {
             .group = chunk.group, .reply = SNAPSHOT_REPLY_NEXT, .next = 0, .id = chunk.id};
         reply(node, peer, &unknown);
         return TL_OK;
     }
     if (receiving->state != RECEIVING_STAGING || chunk.number != receiving->arrived) {
-        return TL_OK; /* a duplicate, or after a lost chunk: the sender offers again */
+        return TL_OK; /* a duplicate, or a chunk after a gap; the sender will offer again */
     }
     if (chunk.number >= receiving->info.chunks_count ||
         receiving->chunks_count == SNAPSHOT_QUEUE_CHUNKS) {

@@ -1,24 +1,25 @@
 /* repair.c - asks other replicas for a snapshot that replaces a damaged table.
  *
- *   damaged replica                                 sound replica, leader or follower
- *   FRAME_REPAIR, repeated  --------------------->  flushes if its table is too old, and cuts
+ *   damaged replica                                 healthy replica, leader or follower
+ *   FRAME_REPAIR, repeated  --------------------->  flushes if its table is too old, and sends
  *                           <----- confirmation
  *   receive.c, install.c    <-------- chunk 0 ...   send.c
  *
- * The log and the vote of the replica are intact, so it still stores entries and votes. It neither
+ * The damaged replica's log and vote are intact, so it still stores entries and votes. It neither
  * applies entries, campaigns, serves reads nor sends snapshots, and its log deletes nothing. No
- * data is discarded before a sound copy is durable (Alagappan et al., "Protocol-Aware Recovery for
- * Consensus-Based Storage", FAST '18).
+ * data is discarded before an intact copy is durable (Alagappan et al., "Protocol-Aware Recovery
+ * for Consensus-Based Storage", FAST '18).
  *
  * The repair needs no leader. Otherwise a group would stall when its leader fails while only the
- * damaged replica has the last entry: the other replica cannot be elected, and this one must not
- * be.
+ * damaged replica has the last entry: the other replica cannot be elected, and the damaged replica
+ * must not be.
  */
 
 #include "snapshot.h"
 
-#define REPAIR_ASK_NS 250000000ull      /* between two requests */
-#define REPAIR_CONFIRM_NS 1000000000ull /* without a confirmation, the next replica is asked */
+#define REPAIR_ASK_NS 250000000ull /* the interval between repair requests */
+/* The time without a confirmation after which the next replica is asked. */
+#define REPAIR_CONFIRM_NS 1000000000ull
 
 static void send(struct node *node, raft_id peer, const struct repair_request *request)
 {
@@ -35,7 +36,8 @@ static bool may_ask(const struct node_group *group, const struct node_peer *peer
            (peer->features[PEER_CLASS_RAFT] & HELLO_FEATURE_BACKUP) != 0;
 }
 
-/* Returns the next peer after the present source that may have a sound replica, or NULL. */
+/* Returns the next peer after the current repair source that may have a healthy replica, or
+ * NULL. */
 static const struct node_peer *choose_source(const struct node_group *group)
 {
     const struct node *node = group->node;

@@ -1,9 +1,9 @@
 /* scrub.c - reads all tables and logs of the node in the background, to find damage early.
  *
  * Without a scrub, damage in rows that no client reads stays hidden until another replica needs a
- * snapshot, which is the worst moment. A pass takes one group after the other:
+ * snapshot, which is the worst moment. A pass checks one group at a time:
  *
- *   TABLE  the snapshot thread checks the table in slices of one read transaction
+ *   TABLE  the snapshot thread checks the table in slices, within one read transaction
  *   LOG    the hash chain of the log is checked (requests/log_query.c)
  *
  * LMDB reuses no pages while the transaction is open. If that makes the file grow too much, the
@@ -13,12 +13,14 @@
 #include "snapshot.h"
 
 #define SCRUB_SLICE_BYTES (1024u * 1024u)
-#define SCRUB_PAUSE_NS 100000000ull  /* between two slices of a pass that nobody waits for */
-#define SCRUB_RETRY_NS 5000000000ull /* after a table has grown too much */
-#define SCRUB_GROWTH_SHARE 10u       /* a table may grow by this share of its file, ... */
-#define SCRUB_GROWTH_BYTES (128u * 1024u * 1024u) /* ... or by the pages of two full flushes */
-/* A process begins its first pass within this share of the interval, at a random time. So a node
- * that is restarted every day is still scrubbed, and the nodes do not all scrub at once. */
+#define SCRUB_PAUSE_NS 100000000ull  /* the pause between slices, unless the scrub is urgent */
+#define SCRUB_RETRY_NS 5000000000ull /* the retry delay after a table has grown too much */
+#define SCRUB_GROWTH_SHARE 10u       /* a table may grow by 1/10 of its size during its check */
+/* The growth that is allowed for any table during its check: the pages of two full flushes. */
+#define SCRUB_GROWTH_BYTES (128u * 1024u * 1024u)
+/* The first scrub begins at a random time within 1/SCRUB_FIRST_SHARE of the scrub interval after
+ * startup. A node that is restarted every day is thus still scrubbed, and the nodes do not all
+ * scrub at once. */
 #define SCRUB_FIRST_SHARE 8u
 
 void node_scrub_init(struct node *node)
@@ -36,7 +38,7 @@ enum tl_err node_scrub(struct node *node, uint64_t *out_number)
     enum tl_err err = node_admit_request(node);
     if (err != TL_OK) return err;
     struct node_scrub *scrub = &node->scrub;
-    /* A pass that has already begun may have missed new damage, so another one follows it. */
+    /* A pass that is already running may have missed new damage, so a second pass follows it. */
     *out_number = node->metrics.scrubs_count + (scrub->pending != 0 ? 2 : 1);
     scrub->is_requested = true;
     scrub->is_urgent = true;
@@ -74,8 +76,8 @@ static void begin_log(struct node_group *group)
     if (!node_group_is_checking_log(group)) node_group_check_log(group);
 }
 
-/* Begins with the next pending group after the last one, so that a delayed group does not keep the
- * others waiting. */
+/* Starts checking the next pending group in round-robin order, so that a group whose check is
+ * retried does not hold up the others. */
 static void begin_group(struct node *node)
 {
     struct node_scrub *scrub = &node->scrub;
@@ -112,7 +114,7 @@ static void step_table(struct node *node)
 {
     struct node_scrub *scrub = &node->scrub;
     struct node_group *group = node_find_group(node, scrub->job.group);
-    /* A table that has replaced the one being read was checked when it was built. */
+    /* A new table that has replaced the table being read was already checked when it was built. */
     bool is_replaced = group->storage.table_number != scrub->table_number;
     if (group->replica.is_muted || group->repair.is_damaged || is_replaced) {
         node_snapshot_job_clear(&scrub->job);

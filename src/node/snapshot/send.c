@@ -1,17 +1,18 @@
 /* send.c - sends snapshots to peers.
  *
- * A node has up to SNAPSHOT_SENDING_MAX transfers, each of another group, so that it cuts the next
- * snapshot while it sends the last one. They share the send rate. A group has only one transfer at
- * a time, because two would share the disk and the network, and both would take longer.
+ * A node has up to SNAPSHOT_SENDING_MAX transfers, each for a different group, so that it can cut
+ * the next snapshot while it sends the previous one. The transfers share the send rate. A group has
+ * only one transfer at a time, because two would share the disk and the network, and both would
+ * take longer.
  *
- * The core reports only that some peer needs a snapshot. The peer is chosen from the core's status
+ * The Raft core reports only that some peer needs a snapshot. The peer is chosen from Raft's status
  * when a transfer can begin, so that the choice is never out of date.
  *
  * Invariants, checked by sending_check():
- *   1. the snapshot belongs to the job while this is out, and to the transfer otherwise.
+ *   1. the snapshot belongs to the job while the job is in flight, and to the transfer otherwise.
  *   2. acked <= sent <= the number of chunks.
  *   3. the log is kept for the transfer until it ends.
- *   4. no other transfer is of the same group.
+ *   4. no two transfers are for the same group.
  */
 
 #include "snapshot.h"
@@ -22,7 +23,8 @@
 
 enum send_outcome { SEND_DONE, SEND_USELESS, SEND_FAILED };
 
-/* `sending->peer` and `trail.peer` are ids of replicas, as in the core. */
+/* Returns the address of the member that holds a replica. Note that sending->peer and trail.peer
+ * are Raft replica ids, not store ids. */
 static const char *address_of(const struct node *node, raft_id replica)
 {
     const struct member *member = node_member(node, node_store_of(node, replica));
@@ -48,7 +50,7 @@ static const struct raft_peer_status *find_status(const struct raft_status *stat
     return NULL;
 }
 
-/* The transfer of the group's snapshot, or NULL. */
+/* Returns the outgoing transfer of the group's snapshot, or NULL. */
 static struct node_sending *find(struct node *node, raft_group group)
 {
     for (uint32_t i = 0; i < SNAPSHOT_SENDING_MAX; i++) {
@@ -68,7 +70,7 @@ static struct node_sending *find_idle(struct node *node)
 
 /* ---- end of a transfer ---- */
 
-/* Not between the end of a job and what follows from it. */
+/* Asserts the invariants of a transfer. They do not hold while a completed job is being handled. */
 static void sending_check(struct node *node, const struct node_sending *sending)
 {
     if (sending->state != SENDING_IDLE) TL_ASSERT(find(node, sending->group) == sending); /* (4) */
@@ -109,7 +111,7 @@ static void release(struct node *node, struct node_sending *sending)
 
 static void keep_log_for_peer(struct node_group *group, const struct node_sending *sending)
 {
-    TL_ASSERT(sending->info.chunks_count > 0); /* the snapshot was cut */
+    TL_ASSERT(sending->info.chunks_count > 0); /* the snapshot has been divided into chunks */
     group->snapshot.trail = (struct snapshot_trail){
         .peer = sending->peer,
         .from = sending->info.state.index + 1,
@@ -117,9 +119,10 @@ static void keep_log_for_peer(struct node_group *group, const struct node_sendin
     };
 }
 
-/* The pause after a failed attempt is at least as long as its cut, the expensive part. So cuts take
- * at most half of the time even if all attempts fail. */
-static void put_off(struct node *node, raft_group group, raft_id id, uint64_t cut_ns)
+/* Delays the next attempt after a failure, with exponential backoff. The delay includes the time
+ * that cutting the snapshot took, so that this expensive step uses at most half of the time even if
+ * all attempts fail. */
+static void delay_retry(struct node *node, raft_group group, raft_id id, uint64_t cut_ns)
 {
     TL_ASSERT(group < NODE_GROUPS_MAX);
     struct node_peer *peer = peer_of(node, id);
@@ -145,7 +148,7 @@ static void end(struct node *node, struct node_sending *sending, enum send_outco
     struct node_group *group = node_find_group(node, sending->group);
     TL_ASSERT(sending->state != SENDING_IDLE);
     TL_ASSERT(sending->state != SENDING_RELEASING);
-    TL_ASSERT(group != NULL); /* a replica whose snapshot is being sent is not destroyed */
+    TL_ASSERT(group != NULL); /* a replica is not destroyed while it sends a snapshot */
     atomic_store(&sending->job.is_canceled, true);
     node_log(node, outcome == SEND_FAILED ? LOG_LEVEL_WARN : LOG_LEVEL_INFO, "snapshot_send_end",
              "group=%u to=%s outcome=%s reason=\"%s\" chunks=%u of=%u ms=%llu", sending->group,
@@ -153,7 +156,7 @@ static void end(struct node *node, struct node_sending *sending, enum send_outco
              sending->info.chunks_count,
              (unsigned long long)((node->now_ns - sending->began_ns) / 1000000));
     group->snapshot.check_ns = node->now_ns;
-    group->snapshot.is_wanted = true; /* checked again, because other peers may need one */
+    group->snapshot.is_wanted = true; /* other peers may need a snapshot too */
     raft_id peer = sending->peer;
     if (group->snapshot.repair.replica == peer) group->snapshot.repair_until_ns = 0;
     if (outcome == SEND_DONE) {
@@ -164,7 +167,7 @@ static void end(struct node *node, struct node_sending *sending, enum send_outco
     } else {
         node->metrics.snapshots_failed_count++;
     }
-    if (outcome == SEND_FAILED) put_off(node, group->id, peer, sending->cut_ns);
+    if (outcome == SEND_FAILED) delay_retry(node, group->id, peer, sending->cut_ns);
     raft_index index = sending->info.state.index;
     release(node, sending);
     struct raft *raft = node_group_input(group);
@@ -176,7 +179,7 @@ static void end(struct node *node, struct node_sending *sending, enum send_outco
     }
 }
 
-/* ---- begin of a transfer ---- */
+/* ---- start of a transfer ---- */
 
 static bool has_repair_request(const struct node_group *group)
 {
@@ -189,7 +192,7 @@ bool node_send_accept_repair(struct node_group *group, const struct repair_reque
     if (node->is_draining || node->digests.is_diverged || group->replica.is_muted) return false;
     if (group->repair.is_damaged || group->state.group.index < request->index_min) return false;
     if (has_repair_request(group) && group->snapshot.repair.replica != request->replica) {
-        return false; /* one replica is repaired after the other */
+        return false; /* only one replica is repaired at a time */
     }
     if (node->now_ns < peer_of(node, request->replica)->snapshots[group->id].retry_ns) return false;
     group->snapshot.repair = *request;
@@ -213,8 +216,8 @@ static void begin(struct node_sending *sending, struct node_group *group, raft_i
     sending->peer = peer;
     sending->is_repair = has_repair_request(group) && group->snapshot.repair.replica == peer;
     sending->info = (struct snapshot_info){.group = group->id};
-    sending->keep_from =
-        group->flush.durable_index + 1; /* the snapshot contains this flush, or a later one */
+    /* The snapshot contains at least the entries that have been flushed so far. */
+    sending->keep_from = group->flush.durable_index + 1;
     sending->acked = sending->sent = sending->offers_count = sending->flushes_count = 0;
     sending->began_ns = sending->progress_ns = sending->heard_ns = node->now_ns;
     sending->reached_ns = node->now_ns;
@@ -228,8 +231,8 @@ static void begin(struct node_sending *sending, struct node_group *group, raft_i
 }
 
 struct choice {
-    raft_id peer; /* RAFT_ID_NONE: no peer can be served now */
-    bool is_any;  /* a peer needs a snapshot */
+    raft_id peer; /* the chosen replica; RAFT_ID_NONE if no peer can be served now */
+    bool is_any;  /* true if any peer needs a snapshot */
 };
 
 static bool may_begin(const struct node_group *group, raft_id replica)
@@ -239,8 +242,8 @@ static bool may_begin(const struct node_group *group, raft_id replica)
            node->now_ns >= peer_of(node, replica)->snapshots[group->id].retry_ns;
 }
 
-/* A repair goes first. Chooses the other peers in turn, starting after the transfer's last one, so
- * that a peer that fails does not delay the others. */
+/* Chooses the peer that gets the group's next snapshot. A repair request has priority. The other
+ * peers are chosen in round-robin order, so that a failing peer does not hold up the rest. */
 static struct choice choose(const struct node_sending *sending, const struct node_group *group)
 {
     TL_ASSERT(group->raft != NULL);
@@ -268,14 +271,14 @@ static struct choice choose(const struct node_sending *sending, const struct nod
     return choice;
 }
 
-/* Whether a peer may need a snapshot of the group, and no transfer of it is under way. */
+/* Returns true if a peer may need a snapshot of the group, and none is being sent. */
 static bool is_wanted(const struct node_group *group)
 {
     return group->snapshot.is_wanted && !group->repair.is_damaged &&
            find(group->node, group->id) == NULL;
 }
 
-static void look(struct node *node, struct node_sending *sending)
+static void start_next_transfer(struct node *node, struct node_sending *sending)
 {
     TL_ASSERT(sending->state == SENDING_IDLE);
     if (node->is_draining || node->digests.is_diverged) return;
@@ -314,7 +317,7 @@ static void send_chunk(struct node *node, struct node_sending *sending, uint32_t
 {
     TL_ASSERT(number < sending->info.chunks_count);
     bool is_offer = sending->state == SENDING_OFFERING;
-    if (number != (is_offer ? 0 : sending->sent)) { /* read for an earlier state */
+    if (number != (is_offer ? 0 : sending->sent)) { /* the chunk is no longer needed next */
         buf_release(frame);
         return;
     }
@@ -363,7 +366,8 @@ void node_send_done(struct node *node, struct node_sending *sending, enum tl_err
     TL_ASSERT(sending->state != SENDING_IDLE);
     struct buf *chunk = TL_TAKE(&job->chunk);
     sending->snapshot = TL_TAKE(&job->snapshot);
-    table_reader_destroy(TL_TAKE(&job->reader)); /* the cut was not made */
+    /* The reader is left over if the job did not run. */
+    table_reader_destroy(TL_TAKE(&job->reader));
     bool is_cut = job->kind == SNAPSHOT_JOB_CUT;
     if (err == TL_ERR_CORRUPT || err == TL_ERR_NEWER_FORMAT) {
         node_group_fail(node_find_group(node, sending->group), err, fault);
@@ -384,17 +388,17 @@ void node_send_done(struct node *node, struct node_sending *sending, enum tl_err
     }
 }
 
-/* ---- answers of the receiver ---- */
+/* ---- replies from the receiver ---- */
 
-/* Only now, because the rate has no influence on commits that are slow during a cut. */
+/* Starts sending chunks, from chunk `next`. Rate control begins only now, because the send rate has
+ * no effect on commits that are slow while the snapshot is being cut. */
 static void begin_chunks(struct node *node, struct node_sending *sending, uint32_t next)
 {
     TL_ASSERT(sending->state == SENDING_OFFERING);
     sending->state = SENDING_CHUNKS;
     sending->acked = sending->sent = next;
     sending->progress_ns = node->now_ns;
-    /* Each attempt that was too slow for the log's retention doubles the minimum rate of the next
-     * one. */
+    /* The minimum rate doubles with each attempt that took longer than the log is kept. */
     struct node_snapshots *all = &node->snapshots;
     send_rate_begin(&all->rate, SEND_RATE_MIN << all->outdated_count, node->now_ns);
 }
@@ -430,7 +434,7 @@ enum tl_err node_send_on_reply(struct node *node, raft_id peer, struct bytes pay
         sending != NULL && (sending->state == SENDING_OFFERING || sending->state == SENDING_CHUNKS);
     if (!is_open || node_store_of(node, sending->peer) != peer ||
         !hash_equal(sending->info.id, ack.id)) {
-        return TL_OK; /* for a transfer that has ended */
+        return TL_OK; /* a late reply, for a transfer that has ended */
     }
     sending_check(node, sending);
     sending->heard_ns = node->now_ns;
@@ -441,15 +445,15 @@ enum tl_err node_send_on_reply(struct node *node, raft_id peer, struct bytes pay
         end(node, sending, SEND_DONE, "installed");
         break;
     case SNAPSHOT_REPLY_STALE:
-        end(node, sending, SEND_DONE, "the peer has what is in it");
+        end(node, sending, SEND_DONE, "the peer already has the snapshot's entries");
         break;
     case SNAPSHOT_REPLY_BUSY:
         /* There is no backoff: an offer costs little, and the receiver would be idle meanwhile. */
         offer_again(sending, node->now_ns + SNAPSHOT_BUSY_NS);
-        sending->offers_count = 0; /* the peer has nothing that the next offer would resume */
+        sending->offers_count = 0; /* the next offer does not count as a resumption */
         break;
     case SNAPSHOT_REPLY_BROKEN:
-        end(node, sending, SEND_FAILED, "the peer could not take it");
+        end(node, sending, SEND_FAILED, "the peer could not store the snapshot");
         break;
     }
     return TL_OK;
@@ -461,13 +465,13 @@ void node_send_link_lost(struct node *node, raft_id peer)
         struct node_sending *sending = &node->snapshots.sendings[i];
         sending_check(node, sending);
         if (node_store_of(node, sending->peer) != peer) continue;
-        /* Offers again at once, because the answer may be lost. */
+        /* The snapshot is offered again at once, because a reply may have been lost. */
         bool is_open = sending->state == SENDING_OFFERING || sending->state == SENDING_CHUNKS;
         if (is_open) offer_again(sending, node->now_ns);
     }
 }
 
-/* A peer that is connected again is served at once, unless its last attempts have all failed. */
+/* A peer that reconnects is served at once, unless two or more attempts in a row have failed. */
 void node_send_link_up(struct node_peer *peer)
 {
     for (raft_group group = 0; group < NODE_GROUPS_MAX; group++) {
@@ -477,9 +481,9 @@ void node_send_link_up(struct node_peer *peer)
 
 /* ---- each turn ---- */
 
-/* Whether another peer could be served instead while this one is not connected, or does not accept
- * the snapshot. */
-static bool is_in_the_way(struct node *node, const struct node_sending *sending)
+/* Returns true if the transfer's receiver has been disconnected or has not accepted the snapshot
+ * for SNAPSHOT_LOST_NS, and another peer could be served instead. */
+static bool blocks_other_peer(struct node *node, const struct node_sending *sending)
 {
     TL_ASSERT(sending->state != SENDING_IDLE);
     uint64_t since_ns = sending->reached_ns;
@@ -487,40 +491,43 @@ static bool is_in_the_way(struct node *node, const struct node_sending *sending)
     if (node->now_ns < since_ns + SNAPSHOT_LOST_NS) return false;
     for (uint32_t i = 0; i < node->groups_count; i++) {
         const struct node_group *group = node->groups[i];
-        bool is_its = group->id == sending->group;
-        /* Another group waits for this transfer only if no other one is idle. */
+        bool is_same_group = group->id == sending->group;
+        /* Another group is blocked by this transfer only if no transfer slot is idle. */
         bool is_waiting =
-            is_its ? group->snapshot.is_wanted : is_wanted(group) && find_idle(node) == NULL;
+            is_same_group ? group->snapshot.is_wanted : is_wanted(group) && find_idle(node) == NULL;
         if (!is_waiting) continue;
-        raft_id peer = choose(sending, group).peer; /* the same peer only if there is no other */
-        if (peer != RAFT_ID_NONE && !(is_its && peer == sending->peer)) return true;
+        /* choose() returns the current receiver only if no other peer needs a snapshot. */
+        raft_id peer = choose(sending, group).peer;
+        if (peer != RAFT_ID_NONE && !(is_same_group && peer == sending->peer)) return true;
     }
     return false;
 }
 
-/* Returns why the transfer is useless; NULL: it is not. If the peer has stored chunks, a node
- * continues even if it is not the leader any more: a snapshot contains only committed entries, and
- * the next leader's snapshot would start again from chunk 0. The peer answers SNAPSHOT_REPLY_STALE
- * if it does not need the snapshot any more. */
-static const char *find_needless(const struct node_group *group, const struct node_sending *sending,
-                                 const struct raft_status *status)
+/* Returns why the transfer is no longer needed, or NULL if it is needed. Once the peer has stored
+ * chunks, the sender continues even if it loses leadership: a snapshot contains only committed
+ * entries, and the next leader's snapshot would start again from chunk 0. The peer replies
+ * SNAPSHOT_REPLY_STALE if it no longer needs the snapshot. */
+static const char *why_unneeded(const struct node_group *group, const struct node_sending *sending,
+                                const struct raft_status *status)
 {
     if (sending->is_repair) {
         bool is_needed = sending->acked > 0 || has_repair_request(group);
-        return is_needed ? NULL : "the peer does not ask for it any more";
+        return is_needed ? NULL : "the peer no longer requests a repair";
     }
     if (status->role != RAFT_LEADER) {
-        return sending->acked > 0 ? NULL : "this node does not lead any more";
+        return sending->acked > 0 ? NULL : "this node is no longer the leader";
     }
     const struct raft_peer_status *peer = find_status(status, sending->peer);
-    if (peer == NULL) return "the peer is no member any more";
-    /* In state PROBE a new leader does not know yet whether the peer needs one. */
-    if (peer->state == RAFT_REPLICATE) return "the peer needs none any more";
+    if (peer == NULL) return "the peer is no longer a member";
+    /* The transfer continues in the state RAFT_PROBE, in which a new leader does not know yet
+     * whether the peer needs a snapshot. */
+    if (peer->state == RAFT_REPLICATE) return "the peer no longer needs a snapshot";
     return NULL;
 }
 
-/* A node without space for a spool sends from its read transaction, so that it can always give
- * replicas away. Flushes cannot reuse pages meanwhile, and must not take the last reserve. */
+/* Returns true if the transfer makes the table grow into the last reserve of disk space. A node
+ * without space for a temporary copy sends from a read transaction, so that replicas can always be
+ * moved off it, but flushes cannot reuse pages meanwhile. */
 static bool fills_disk(const struct node_group *group, const struct node_sending *sending)
 {
     struct node *node = group->node;
@@ -537,24 +544,26 @@ static bool end_if_over(struct node *node, struct node_sending *sending)
     raft_get_status(group->raft, &status);
     bool is_cut = sending->state != SENDING_CUTTING;
     bool is_all = is_cut && sending->acked == sending->info.chunks_count;
-    const char *needless = find_needless(group, sending, &status);
-    if (peer_of(node, sending->peer) == NULL) needless = "the peer is no member any more";
-    /* A wrong state must not be copied. */
+    const char *unneeded = why_unneeded(group, sending, &status);
+    if (peer_of(node, sending->peer) == NULL) unneeded = "the peer is no longer a member";
+    /* A diverged or damaged replica must not be copied. */
     bool is_ending = node->is_draining || node->digests.is_diverged || group->repair.is_damaged;
-    if (is_ending) needless = node->is_draining ? "this node stops" : "this replica is not sound";
-    if (needless != NULL) {
-        end(node, sending, is_all && !is_ending ? SEND_DONE : SEND_USELESS, needless);
+    if (is_ending)
+        unneeded =
+            node->is_draining ? "this node is stopping" : "this replica is damaged or has diverged";
+    if (unneeded != NULL) {
+        end(node, sending, is_all && !is_ending ? SEND_DONE : SEND_USELESS, unneeded);
     } else if (is_cut && status.role == RAFT_LEADER && !sending->is_repair &&
                group->log.base_index > sending->info.state.index) {
         node->snapshots.outdated_count =
             TL_MIN(node->snapshots.outdated_count + 1, OUTDATED_COUNT_MAX);
-        end(node, sending, SEND_FAILED, "the log after it is deleted");
+        end(node, sending, SEND_FAILED, "the log entries after the snapshot have been deleted");
     } else if (is_cut && node->now_ns > sending->progress_ns + SNAPSHOT_PROGRESS_NS) {
         end(node, sending, SEND_FAILED, "no progress");
     } else if (fills_disk(group, sending)) {
         end(node, sending, SEND_FAILED, "the table grows, and the disk is nearly full");
-    } else if (is_in_the_way(node, sending)) {
-        end(node, sending, SEND_FAILED, "the peer does not take it, and another one waits");
+    } else if (blocks_other_peer(node, sending)) {
+        end(node, sending, SEND_FAILED, "the peer is unavailable, and another peer is waiting");
     }
     return sending->state == SENDING_RELEASING || sending->state == SENDING_IDLE;
 }
@@ -575,7 +584,7 @@ static void step_trail(struct node_group *group)
     trail->from = TL_MAX(trail->from, peer->match + 1);
 }
 
-/* Returns the first entry that the log has to keep for a snapshot; 0: none. */
+/* Returns the first entry that the log must keep because of a snapshot, or 0 if there is none. */
 static raft_index keep_from(const struct node_group *group)
 {
     const struct node_sending *sending = find(group->node, group->id);
@@ -601,7 +610,7 @@ static void maybe_spool(struct node *node, struct node_sending *sending)
 {
     if (sending->job.is_in_flight || sending->flushes_count < SNAPSHOT_UNSPOOLED_FLUSHES_MAX)
         return;
-    sending->flushes_count--; /* the free space is checked once after each further flush */
+    sending->flushes_count--;             /* check the free space again after the next flush */
     TL_ASSERT(sending->snapshot != NULL); /* (1) */
     if (sending->job.is_spooled) return;
     if (!node_snapshot_has_spool_space(node_find_group(node, sending->group))) return;
@@ -615,7 +624,7 @@ static void step(struct node *node, struct node_sending *sending)
     TL_ASSERT(sending->state != SENDING_IDLE);
     if (is_reached(node, sending->peer)) sending->reached_ns = node->now_ns;
     if (sending->state == SENDING_RELEASING || end_if_over(node, sending)) return;
-    if (sending->state == SENDING_CHUNKS) send_rate_judge(&node->snapshots.rate, node->now_ns);
+    if (sending->state == SENDING_CHUNKS) send_rate_adjust(&node->snapshots.rate, node->now_ns);
     if (sending->state == SENDING_CHUNKS && node->now_ns > sending->heard_ns + SNAPSHOT_REPLY_NS) {
         sending->heard_ns = node->now_ns;
         offer_again(sending, node->now_ns);
@@ -629,8 +638,9 @@ static void step(struct node *node, struct node_sending *sending)
     }
 }
 
-/* keep_from is updated only here. Between two turns it may keep too many entries, but never too
- * few: a transfer begins only here, and then needs fewer and fewer entries. */
+/* Only this function updates log.keep_from. Between two calls the log may keep too many entries,
+ * but never too few, because transfers begin only in this function, and then need fewer and fewer
+ * entries. */
 void node_send_step(struct node *node)
 {
     for (uint32_t i = 0; i < SNAPSHOT_SENDING_MAX; i++) {
@@ -639,14 +649,14 @@ void node_send_step(struct node *node)
         if (sending->state != SENDING_IDLE) step(node, sending);
     }
     struct node_sending *idle = find_idle(node);
-    if (idle != NULL) look(node, idle);
+    if (idle != NULL) start_next_transfer(node, idle);
     for (uint32_t i = 0; i < node->groups_count; i++) {
         step_trail(node->groups[i]);
         node->groups[i]->log.keep_from = keep_from(node->groups[i]);
     }
 }
 
-static uint64_t look_deadline(const struct node *node)
+static uint64_t next_transfer_deadline(const struct node *node)
 {
     uint64_t deadline_ns = NODE_NEVER;
     if (node->is_draining || node->digests.is_diverged) return deadline_ns;
@@ -663,7 +673,7 @@ static uint64_t sending_deadline(const struct node *node, const struct node_send
     if (sending->state != SENDING_OFFERING && sending->state != SENDING_CHUNKS) return NODE_NEVER;
     uint64_t deadline_ns = sending->progress_ns + SNAPSHOT_PROGRESS_NS;
     if (sending->job.is_in_flight) return deadline_ns;
-    /* If the peer is not connected, nothing happens before it is. */
+    /* While the peer is disconnected, no offer or chunk is due. */
     bool is_up = is_reached((struct node *)node, sending->peer);
     uint64_t lost_ns = sending->reached_ns + SNAPSHOT_LOST_NS;
     if (!is_up && lost_ns > node->now_ns) deadline_ns = TL_MIN(deadline_ns, lost_ns);
@@ -680,7 +690,7 @@ static uint64_t sending_deadline(const struct node *node, const struct node_send
 uint64_t node_send_deadline(const struct node *node)
 {
     bool is_any_idle = find_idle((struct node *)node) != NULL;
-    uint64_t deadline_ns = is_any_idle ? look_deadline(node) : NODE_NEVER;
+    uint64_t deadline_ns = is_any_idle ? next_transfer_deadline(node) : NODE_NEVER;
     for (uint32_t i = 0; i < SNAPSHOT_SENDING_MAX; i++) {
         const struct node_sending *sending = &node->snapshots.sendings[i];
         deadline_ns = TL_MIN(deadline_ns, sending_deadline(node, sending));
@@ -692,7 +702,7 @@ uint64_t node_send_deadline(const struct node *node)
     return deadline_ns;
 }
 
-void node_send_note_commit(struct node *node, uint64_t spent_us)
+void node_send_record_commit(struct node *node, uint64_t spent_us)
 {
     bool is_any = false;
     bool is_sending = false;
@@ -701,10 +711,10 @@ void node_send_note_commit(struct node *node, uint64_t spent_us)
         is_any = is_any || state != SENDING_IDLE;
         is_sending = is_sending || state == SENDING_CHUNKS;
     }
-    if (is_sending || !is_any) send_rate_note_commit(&node->snapshots.rate, spent_us, is_sending);
+    if (is_sending || !is_any) send_rate_record_commit(&node->snapshots.rate, spent_us, is_sending);
 }
 
-void node_send_note_flush(const struct node_group *group)
+void node_send_record_flush(const struct node_group *group)
 {
     TL_ASSERT(group->storage.table != NULL);
     struct node_sending *sending = find(group->node, group->id);

@@ -1,5 +1,9 @@
 /* snapshot.h - the transfer of a group's table from one node to another.
  *
+ * To "cut" a snapshot is to read a table in one transaction and divide it into chunks. To "spool" a
+ * snapshot is to copy it into a temporary file, so that the transaction can end. A "stage" is the
+ * receiver's incomplete new table.
+ *
  *   job.c       the work of the snapshot thread: cut, spool, read, stage, open, delete
  *   send.c      the sender: chooses the peer and the next chunk, continues or ends the transfer
  *   receive.c   the receiver: offers, chunks in order, the finished table
@@ -20,16 +24,16 @@
  *             end         <----------------- installed   INSTALLING one transaction of the log
  *
  * After a lost connection the transfer continues: the sender offers the snapshot again, and the
- * receiver answers with the next chunk that it needs. The id of a snapshot is a hash of its
- * content, so both sides can check that they mean the same one. If one of the processes ends, its
- * part is lost. The other one notices this from the answer to its next chunk or offer, and starts
- * from the beginning.
+ * receiver replies with the next chunk that it needs. The id of a snapshot is a hash of its
+ * content, so both sides can check that they mean the same snapshot. If either process ends, its
+ * progress is lost. The other side detects this from the reply to its next chunk or offer, and
+ * starts from the beginning.
  *
- * A node cuts the next group's snapshot while it sends the last one.
+ * A node cuts the next group's snapshot while it sends the previous one.
  *
  * The log keeps the entries after the snapshot during the transfer, and until the peer has caught
  * up. Otherwise a follower that is slower than the log's retention would need one snapshot after
- * the other (hashicorp/raft#212).
+ * another (hashicorp/raft#212).
  */
 
 #ifndef TL_NODE_SNAPSHOT_H
@@ -37,30 +41,41 @@
 
 #include "../replica/replica.h"
 
-#define SNAPSHOT_RETRY_NS 1000000000ull     /* pause after a failed attempt */
-#define SNAPSHOT_RETRY_SHIFT_MAX 4u         /* the pause is doubled at most this often */
-#define SNAPSHOT_CHECK_NS 50000000ull       /* between two searches for a connected peer */
-#define SNAPSHOT_OFFER_NS 2000000000ull     /* until an offer without an answer is repeated */
-#define SNAPSHOT_BUSY_NS 100000000ull       /* ... and one that was answered with BUSY */
-#define SNAPSHOT_REPLY_NS 10000000000ull    /* without any answer: offer the snapshot again */
-#define SNAPSHOT_PROGRESS_NS 60000000000ull /* without progress: end the transfer */
-#define SNAPSHOT_LOST_NS 5000000000ull      /* without a receiver: another peer may be served */
-#define SNAPSHOT_SILENCE_NS 60000000000ull  /* receiver: without a chunk: end the transfer */
-#define SNAPSHOT_REPLACE_NS 3000000000ull   /* receiver: then a silent sender may be replaced */
-#define SNAPSHOT_REFUSED_NS 10000000000ull /* receiver: between two log lines about missing space */
-#define SNAPSHOT_CATCH_UP_NS 120000000000ull /* the log is kept for so long after a snapshot */
+#define SNAPSHOT_RETRY_NS 1000000000ull /* the delay after a failed attempt */
+#define SNAPSHOT_RETRY_SHIFT_MAX 4u     /* the maximum number of doublings of the retry delay */
+/* The interval between searches for a peer that needs a snapshot. */
+#define SNAPSHOT_CHECK_NS 50000000ull
+#define SNAPSHOT_OFFER_NS 2000000000ull /* the delay before repeating an offer that got no reply */
+/* The delay before repeating an offer that got the reply BUSY. */
+#define SNAPSHOT_BUSY_NS 100000000ull
+/* The time without any reply after which the sender offers the snapshot again. */
+#define SNAPSHOT_REPLY_NS 10000000000ull
+/* The time without progress after which the sender aborts a transfer. */
+#define SNAPSHOT_PROGRESS_NS 60000000000ull
+/* The time after which a sender may abandon an unavailable receiver for another peer. */
+#define SNAPSHOT_LOST_NS 5000000000ull
+/* The time without a chunk after which the receiver aborts a transfer. */
+#define SNAPSHOT_SILENCE_NS 60000000000ull
+/* The time without a chunk after which the receiver accepts another sender's offer. */
+#define SNAPSHOT_REPLACE_NS 3000000000ull
+/* The minimum interval between a receiver's warnings about low disk space. */
+#define SNAPSHOT_REFUSED_NS 10000000000ull
+/* The maximum time for which the log is kept while a peer catches up after a snapshot. */
+#define SNAPSHOT_CATCH_UP_NS 120000000000ull
 
-/* The time limit for a cut. The time to send the table at SEND_RATE_MIN is added. */
+/* The base time limit for cutting a snapshot (reading the table and dividing it into chunks). The
+ * time to send the table at SEND_RATE_MIN is added. */
 #define SNAPSHOT_CUT_NS 30000000000ull
 
-/* A table up to this size is sent from its read transaction. A larger one is spooled by its cut,
- * because no chunk is sent while a snapshot is being spooled. */
+/* A table up to this size is sent directly from its read transaction. A larger table is spooled to
+ * a temporary file at the start, because spooling it later would interrupt the transfer. */
 #define SNAPSHOT_UNSPOOLED_BYTES_MAX (64u * 1024u * 1024u)
-/* A snapshot is spooled after so many flushes of its table. LMDB keeps the pages of the last two
- * transactions anyway; from the second flush on, a reader makes the file grow with each. */
+/* A snapshot is spooled to a temporary file after this many flushes of its table. LMDB keeps the
+ * pages of the last two transactions anyway; from the second flush on, an open read transaction
+ * makes the file grow with each flush. */
 #define SNAPSHOT_UNSPOOLED_FLUSHES_MAX 2u
 
-#define SNAPSHOT_REPAIR_NS 3000000000ull /* a request for a repair is valid for this time */
+#define SNAPSHOT_REPAIR_NS 3000000000ull /* the time for which a repair request stays valid */
 
 /* ---- backup.c ---- */
 void node_backups_step(struct node *node);
@@ -73,7 +88,8 @@ void node_backups_close(struct node *node);
 /* ---- defrag.c ---- */
 /* Advances a transfer in the state RECEIVING_COPYING. */
 void node_defrag_step(struct node *node, struct node_receiving *receiving);
-/* Records the outcome. `reason` says why the rewrite has failed; NULL: it has succeeded. */
+/* Records and logs the outcome of a defragmentation. `reason` says why it has failed, or is NULL if
+ * it has succeeded. */
 void node_defrag_end(struct node *node, const char *reason);
 
 /* ---- repair.c ---- */
@@ -90,38 +106,40 @@ bool node_scrub_is_using(const struct node_group *group);
 
 /* ---- install.c ---- */
 void node_receive_step(struct node *node);
-/* Called when the switch is durable and the core was notified. */
+/* Replaces the group's table with the new one, after the log has durably recorded the switch and
+ * the Raft core has been notified. */
 void node_install_done(struct node_group *group);
-/* Closes and deletes a replaced table without readers. Called once per turn, after views_collect().
- */
+/* Closes and deletes a replaced table that has no readers left. The event loop calls this once per
+ * turn, after views_collect(). */
 void node_install_retire(struct node *node);
 void node_install_retired(struct node *node, enum tl_err err, const struct tl_fault *fault);
 void node_install_close(struct node *node);
 
 /* ---- job.c ---- */
-/* Passes the job to the snapshot thread, which then owns its contents. */
+/* Passes the job to the snapshot thread, which owns the job's contents until it completes. */
 void node_snapshot_give(struct node *node, struct node_snapshot_job *job,
                         enum snapshot_job_kind kind);
-/* The time limit for a cut of this size. */
+/* Returns the time limit for cutting a snapshot of a table of this size. */
 uint64_t node_snapshot_cut_ns_max(uint64_t table_bytes);
-/* Sets the fields of a CUT or COPY of the group's table, except is_spooled. Returns false if the
- * table has no free slot for a reader. */
+/* Prepares a SNAPSHOT_JOB_CUT or SNAPSHOT_JOB_COPY for the group's table; the caller sets
+ * is_spooled. Returns false if the table has no free reader slot. */
 TL_MUST_CHECK bool node_snapshot_prepare_cut(const struct node_group *group,
                                              struct node_snapshot_job *job);
-/* Returns whether a spool fits without making this node refuse writes for lack of space. */
+/* Returns true if a temporary copy of the table fits on the disk without making this node refuse
+ * writes for lack of space. */
 bool node_snapshot_has_spool_space(const struct node_group *group);
-/* A text with the reason why a job has failed. */
+/* Returns a description of why a job has failed. */
 const char *node_snapshot_reason(enum tl_err err, const struct tl_fault *fault);
-/* Frees the contents of a job that will not be carried out. */
+/* Frees the contents of a job that will not be executed. */
 void node_snapshot_job_clear(struct node_snapshot_job *job);
 
 /* ---- receive.c ---- */
 TL_MUST_CHECK enum tl_err node_receive_on_chunk(struct node *node, raft_id peer,
                                                 struct bytes payload);
-/* Returns the transfer that replaces the group's table, or NULL. */
+/* Returns the incoming transfer that will replace the group's table, or NULL. */
 struct node_receiving *node_receive_find(struct node *node, raft_group group);
-/* Prepares a free transfer for the group; the caller sets its state and info. NULL: none is
- * free. */
+/* Prepares a free transfer slot for the group; the caller sets its state and info. Returns NULL if
+ * no slot is free. */
 struct node_receiving *node_receive_take(const struct node_group *group, raft_id peer);
 /* Returns whether a snapshot at this index could replace the group's table. */
 bool node_receive_is_wanted(const struct node_group *group, raft_index index);
@@ -130,29 +148,33 @@ void node_receive_done(struct node *node, struct node_receiving *receiving, enum
                        const struct tl_fault *fault);
 void node_receive_reply(struct node *node, const struct node_receiving *receiving,
                         enum snapshot_reply reply, uint32_t next);
-/* Ends a transfer and logs the reason. NULL: the snapshot is installed, and its table belongs to
- * the group. */
+/* Ends an incoming transfer and logs the reason. A NULL reason means that the snapshot has been
+ * installed, and its table now belongs to the group. */
 void node_receive_end(struct node *node, struct node_receiving *receiving, const char *reason);
 void node_receive_close(struct node *node);
-/* Whether the transfer waits for a chunk, or for the core to know that the sender is the leader. */
+/* Returns true if the transfer is waiting for a chunk, or for Raft to recognize the sender as the
+ * leader. Another snapshot may replace such a transfer. */
 bool node_receive_is_waiting(const struct node *node, const struct node_receiving *receiving);
 
 /* ---- send.c ---- */
-/* Called once per turn, before the passes. */
+/* Advances the outgoing transfers, and starts new ones. The event loop calls this at the start of
+ * each turn. */
 void node_send_step(struct node *node);
 uint64_t node_send_deadline(const struct node *node);
 void node_send_done(struct node *node, struct node_sending *sending, enum tl_err err,
                     const struct tl_fault *fault);
 TL_MUST_CHECK enum tl_err node_send_on_reply(struct node *node, raft_id peer, struct bytes payload);
-/* Returns whether this replica will send the snapshot that a damaged one has asked for. */
+/* Accepts a damaged replica's request for a snapshot. Returns false if this replica cannot send the
+ * snapshot now. */
 bool node_send_accept_repair(struct node_group *group, const struct repair_request *request);
 void node_send_link_lost(struct node *node, raft_id peer);
-/* Called when the peer is connected; it may be a new process. */
+/* Cancels the retry delays of a peer that has just connected, and so may have restarted. */
 void node_send_link_up(struct node_peer *peer);
-void node_send_note_commit(struct node *node, uint64_t spent_us);
-/* Called after each flush of the group's table. */
-void node_send_note_flush(const struct node_group *group);
-/* Whether a snapshot of the group is being sent, or its log is kept for a peer that got one. */
+void node_send_record_commit(struct node *node, uint64_t spent_us);
+/* Counts a flush of the group's table, which may cause an outgoing snapshot to be spooled. */
+void node_send_record_flush(const struct node_group *group);
+/* Returns true if a snapshot of the group is being sent, or if the log is being kept for a peer
+ * that has received a snapshot. */
 bool node_send_is_using(const struct node_group *group);
 void node_send_close(struct node *node);
 

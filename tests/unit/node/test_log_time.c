@@ -25,8 +25,8 @@ Test(log_time, follows_a_wish_within_its_bounds)
 {
     struct log_time time = begun(10 * S, START_US);
     for (uint64_t i = 1; i < 1000; i++) {
-        uint64_t wish_us = START_US + i * 10000;
-        cr_assert_eq(log_time_advance(&time, 10 * S + i * 10 * MS, wish_us), wish_us);
+        uint64_t wanted_us = START_US + i * 10000;
+        cr_assert_eq(log_time_advance(&time, 10 * S + i * 10 * MS, wanted_us), wanted_us);
     }
 }
 
@@ -57,8 +57,8 @@ Test(log_time, goes_on_when_clocks_stand_still_or_are_set_back)
 {
     struct log_time time = begun(0, START_US);
     for (uint64_t i = 1; i <= 100; i++) {
-        uint64_t wish_us = i % 2 == 0 ? START_US : START_US - 8 * HOUR_US;
-        uint64_t at_us = log_time_advance(&time, i * 10 * S, wish_us);
+        uint64_t wanted_us = i % 2 == 0 ? START_US : START_US - 8 * HOUR_US;
+        uint64_t at_us = log_time_advance(&time, i * 10 * S, wanted_us);
         cr_assert_geq(at_us, START_US + i * 10 * S_US * 7 / 8);
         cr_assert_leq(at_us, START_US + i * 10 * S_US);
     }
@@ -147,8 +147,8 @@ static uint64_t real_us_of_keep(struct prng *prng, uint64_t span_max_us, uint64_
         for (uint64_t i = 1; i <= steps_count; i++) {
             uint64_t elapsed_us = span_us * i / steps_count;
             uint64_t clock_us = elapsed_us + elapsed_us * fast_ppm / 1000000;
-            uint64_t wish_us = prng_chance(prng, 200000) ? 0 : START_US + 24 * HOUR_US;
-            uint64_t time_us = log_time_advance(&time, S + clock_us * US, wish_us);
+            uint64_t wanted_us = prng_chance(prng, 200000) ? 0 : START_US + 24 * HOUR_US;
+            uint64_t time_us = log_time_advance(&time, S + clock_us * US, wanted_us);
             last_us = TL_MAX(time_us, last_us + 1);
         }
         real_us += span_us;

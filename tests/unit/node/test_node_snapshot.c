@@ -552,7 +552,7 @@ Test(node_snapshot, a_cut_that_takes_too_long_ends_and_is_reported)
     cluster_heal(scene.cluster);
     cluster_pass(scene.cluster, CLUSTER_S);
     cr_assert_geq(metrics_of(&scene, scene.leader)->snapshots_failed_count, 1);
-    cr_assert_not_null(strstr(leader->warning, "reason=\"the cut took too long\""), "%s",
+    cr_assert_not_null(strstr(leader->warning, "reason=\"reading the table took too long\""), "%s",
                        leader->warning);
     leader->cut_chunk_ns = CLUSTER_MS;
     assert_level(&scene);
@@ -593,7 +593,7 @@ Test(node_snapshot, what_a_receiver_has_no_room_for_is_offered_again_and_not_cut
     cluster_pass(scene.cluster, 10 * CLUSTER_S);
     uint32_t cuts_count = leader->cuts_count;
     cr_assert_geq(cuts_count, 1);
-    cr_assert_not_null(strstr(away->warning, "no space left for it"));
+    cr_assert_not_null(strstr(away->warning, "not enough free space"));
     cluster_pass(scene.cluster, 30 * CLUSTER_S);
     cr_assert_eq(metrics_of(&scene, scene.leader)->snapshots_failed_count, 0);
     restart_with_free_bytes_min(away, free_bytes_min);
