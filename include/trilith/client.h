@@ -2,8 +2,8 @@
  *
  * Role:       Sends requests to a list of endpoints, tries the next one after a failure, and
  *             retries requests that were certainly not executed. The client adds an Idempotency-Key
- *             to writes: so it can repeat one whose response was lost, and the write still takes
- *             effect once.
+ *             to writes, so it can repeat a write whose response was lost, and the write still
+ *             takes effect once.
  * Routing:    in a cluster with shards, a client that makes more than a few requests sends each key
  *             to the leader of its tablet: see trilith_client_set_routing().
  * Security:   trilith_client_set_credentials() gives a client TLS and a token. A client uses no
@@ -27,14 +27,14 @@ extern "C" {
 
 #define TRILITH_MESSAGE_BYTES 512
 
-/* The `code` of a response with TRILITH_UNAVAILABLE if no endpoint can be used, because each has a
- * certificate that fails the check, or has no TLS. It is useless to repeat such a request. */
+/* The `code` of a response with TRILITH_UNAVAILABLE if no endpoint can be used, because each has an
+ * invalid certificate or no TLS. Repeating such a request is useless. */
 #define TRILITH_CODE_TLS_FAILED "tls_failed"
-/* The `code` of a watch that ends with TRILITH_UNAVAILABLE because some endpoints no longer have
- * its position, and the others do not serve. */
+/* The `code` of a watch that ends with TRILITH_UNAVAILABLE because some endpoints have discarded
+ * the changes after its position, and the others are unavailable. */
 #define TRILITH_CODE_PARTLY_COMPACTED "partly_compacted"
 
-#define TRILITH_POSITION_BYTES 512 /* the longest position of a watch, and its NUL */
+#define TRILITH_POSITION_BYTES 512 /* size of a watch position, including the NUL */
 
 struct trilith_client;
 struct trilith_credentials;
@@ -42,12 +42,12 @@ struct trilith_decoded;
 
 enum trilith_status {
     TRILITH_OK = 0,
-    TRILITH_ERROR = 1, /* refused: see http_status, code, message */
-    TRILITH_USAGE = 2, /* an argument is wrong; nothing was sent */
+    TRILITH_ERROR = 1, /* the request was refused; see http_status, code and message */
+    TRILITH_USAGE = 2, /* an argument is invalid; nothing was sent */
     TRILITH_NOT_FOUND = 3,
     TRILITH_CONDITION_FAILED = 4,
-    TRILITH_UNAVAILABLE = 5, /* certainly not executed */
-    TRILITH_UNKNOWN = 6,     /* may have been executed */
+    TRILITH_UNAVAILABLE = 5, /* the request was certainly not executed */
+    TRILITH_UNKNOWN = 6,     /* the request may have been executed */
 };
 
 struct trilith_header {
@@ -56,19 +56,19 @@ struct trilith_header {
 };
 
 struct trilith_response {
-    int http_status; /* 0: no response arrived */
+    int http_status; /* 0 if no response arrived */
     uint8_t *body;   /* followed by a NUL, which body_bytes does not count */
     size_t body_bytes;
     char content_type[256];
-    uint64_t revision; /* the revision in the ETag; 0: none */
-    uint32_t ttl_s;    /* about the seconds that the key has left, or a lease's TTL; 0: none */
-    uint64_t lease;    /* the key's lease, or the lease that the request was about; 0: none */
+    uint64_t revision; /* the revision in the ETag, or 0 */
+    uint32_t ttl_s;    /* the key's approximate remaining seconds, or a lease's TTL; 0 if none */
+    uint64_t lease;    /* the key's lease, or the lease that the request was about; 0 if none */
     bool replayed;
-    char node[280];        /* Trilith-Node */
-    char leader[280];      /* Trilith-Leader; "": there was none */
-    char causal_token[64]; /* Trilith-Causal-Token */
+    char node[280];        /* the Trilith-Node header */
+    char leader[280];      /* the Trilith-Leader header, or "" */
+    char causal_token[64]; /* the Trilith-Causal-Token header */
     char code[64];         /* the error code, if any */
-    /* Unless TRILITH_OK: the error message, or why no response arrived. */
+    /* The error message, or the reason why no response arrived. Not set for TRILITH_OK. */
     char message[TRILITH_MESSAGE_BYTES];
     uint32_t attempts_count;
     struct trilith_decoded *decoded; /* private */
@@ -80,8 +80,8 @@ struct trilith_response {
 struct trilith_client *trilith_client_create(const char *endpoints, uint32_t timeout_ms);
 void trilith_client_destroy(struct trilith_client *client); /* accepts NULL */
 
-/* Where a token and the trusted CAs come from. Each field may be NULL. Messages call the last three
- * by their options on the command line: --token-file, --ca and --secret-file. */
+/* The sources of the access token and of the trusted CAs. Each field may be NULL. Error messages
+ * refer to the last three by their command-line options: --token-file, --ca and --secret-file. */
 struct trilith_credentials_options {
     const char *token;      /* the text of a token; it takes precedence over the files */
     const char *token_file; /* a regular file with one line, the token */
@@ -94,68 +94,69 @@ struct trilith_credentials_options {
  * unless secret_file is set. Empty variables are ignored. Returns whether any field is set
  * afterwards. No other function reads these variables. */
 bool trilith_credentials_complete(struct trilith_credentials_options *options);
-/* Reads the files, once. Without a ca_file and a secret_file, the CAs of the system are trusted.
- * After an error it returns NULL; the message then quotes nothing of a token or a secret. */
+/* Creates credentials by reading the files once. Without a ca_file and a secret_file, the CAs of
+ * the system are trusted. Returns NULL after an error; the message never quotes a token or a
+ * secret. */
 struct trilith_credentials *trilith_credentials_create(
     const struct trilith_credentials_options *options, char out_message[TRILITH_MESSAGE_BYTES]);
 void trilith_credentials_destroy(struct trilith_credentials *credentials); /* accepts NULL */
 
-/* From now on the client sends the token, and uses TLS for all endpoints that do not begin with
- * http://. The certificate must be for the host in the endpoint. A request that a node refuses with
- * 401 or 403 is not retried, and ends with TRILITH_ERROR, or with TRILITH_UNKNOWN if an earlier
- * attempt may have been executed.
+/* Makes the client send the token, and use TLS for all endpoints that do not begin with http://.
+ * The certificate must be for the host in the endpoint. A request that a node refuses with 401 or
+ * 403 is not retried, and ends with TRILITH_ERROR, or with TRILITH_UNKNOWN if an earlier attempt
+ * may have been executed.
  *
  * The client keeps a copy of the credentials. Call the function again after the files have changed,
  * or with NULL to use none. Returns false, and changes nothing, if memory is exhausted. */
 bool trilith_client_set_credentials(struct trilith_client *client,
                                     const struct trilith_credentials *credentials);
 
-/* Returns the endpoint that gets the next request first: the one that responded last. Valid until
- * the next request. */
+/* Returns the endpoint that the next request tries first, which is the last that responded. The
+ * string is valid until the next request. */
 const char *trilith_client_endpoint(const struct trilith_client *client);
 
-/* Sets how long a node may send nothing before the client tries the next one. 0, the default: the
- * time left, divided by the number of endpoints, but at least one second, and at least six for a
- * count, because a node may take five seconds for it. */
+/* Sets how long a node may send nothing before the client tries the next endpoint. The default, 0,
+ * means the remaining time divided by the number of endpoints, but at least one second, or six for
+ * a scan with count_only, which may take a node five seconds. */
 void trilith_client_set_idle_timeout(struct trilith_client *client, uint32_t seconds);
 
-/* Sets how long the look-up of an endpoint's name may take before the timeout of a request begins.
- * 0, the default: the timeout includes the look-up. */
+/* Sets how long the DNS lookup of an endpoint may take before the timeout of a request begins. With
+ * the default, 0, the lookup counts toward the request's timeout. */
 void trilith_client_set_resolve_timeout(struct trilith_client *client, uint32_t seconds);
 
-/* Routing is on by default. After eight responses have named another node as the leader of a key,
- * the client sends requests for single keys directly to the leaders, except for local reads. It
- * first checks that the node at a leader's address is in the cluster of the endpoints. If a leader
- * fails or cannot be reached, the request goes to the endpoints, and that address is left alone for
- * up to ten minutes. A leader gets TLS if the endpoint does, and must then have a certificate for
- * its address. A client that sends a token without TLS, or makes single attempts, does not
- * route. */
+/* Turns routing on (the default) or off. After eight responses have named another node as the
+ * leader of a key, the client sends requests for single keys directly to the leaders, except for
+ * local reads. It first checks that the node at a leader's address is in the cluster of the
+ * endpoints. If a leader fails or cannot be reached, the request goes to the endpoints, and that
+ * address is not used for up to ten minutes. A leader gets TLS if the endpoint does, and must then
+ * have a certificate for its address. A client that sends a token without TLS, or makes single
+ * attempts, does not route. */
 void trilith_client_set_routing(struct trilith_client *client, bool is_on);
 
-/* From now on each request is sent only once, to the endpoint that responded last, or to the first
- * one: for requests that must not happen twice and accept no Idempotency-Key. */
+/* Makes the client send each request only once, to the endpoint that responded last, or to the
+ * first endpoint. This is for requests that must not happen twice and accept no Idempotency-Key. */
 void trilith_client_set_single_attempt(struct trilith_client *client);
-/* From now on, when nodes refuse a request after waiting for a leader or a quorum, the client gives
- * up once it has tried every endpoint. */
+/* Makes the client stop retrying after one round over the endpoints, if a node has refused the
+ * request after waiting for a leader or a quorum. */
 void trilith_client_set_single_round(struct trilith_client *client);
-/* From now on the client does not fail over into another cluster. Before it sends a request to
- * another endpoint, it reads the cluster id there. If the id differs, the request ends with
- * TRILITH_ERROR, or with TRILITH_UNKNOWN if an earlier attempt may have been executed. Requests
- * that the first endpoint serves cost nothing extra.
+/* Prevents failover into another cluster. Before the client sends a request to another endpoint, it
+ * reads the cluster id there. If the id differs, the request ends with TRILITH_ERROR, or with
+ * TRILITH_UNKNOWN if an earlier attempt may have been executed. Requests that the first endpoint
+ * serves cost nothing extra.
  *
- * cluster_id  the expected id; "": the first failover compares all endpoints that respond */
+ * cluster_id  the expected id, or "" to compare all responding endpoints at the first failover */
 void trilith_client_set_cluster(struct trilith_client *client, const char *cluster_id);
-/* From now on a request, a watch or the wait for a lock ends early when `is_stopped` returns true.
- * The client calls it about once a second or more often, on its own thread. It can read a flag that
- * a signal handler or another thread sets. A request ends as if its timeout had passed. NULL
- * removes the function. */
+/* Makes a request, a watch or the wait for a lock end early when `is_stopped` returns true. The
+ * client calls the function about once a second or more often, on its own thread. It can read a
+ * flag that a signal handler or another thread sets. A request ends as if its timeout had passed.
+ * NULL removes the function. */
 void trilith_client_set_stop(struct trilith_client *client, bool (*is_stopped)(void *context),
                              void *context);
 
 /* Sends one request, and retries it until the timeout before it returns TRILITH_UNAVAILABLE or
  * TRILITH_UNKNOWN. A write of unknown outcome is retried for at most a minute, because the nodes
- * may forget its key after that. A read never returns TRILITH_UNKNOWN. A request that needs
- * `trilith upgrade finish` ends with TRILITH_ERROR once every endpoint has had its turn.
+ * may forget its idempotency key after that. A read never returns TRILITH_UNKNOWN. A request that
+ * needs `trilith upgrade finish` ends with TRILITH_ERROR once every endpoint has been tried.
  *
  * path      raw, begins with '/'
  * body      may be NULL
@@ -177,15 +178,16 @@ enum trilith_status trilith_get(struct trilith_client *client, const void *key, 
                                 const char *consistency, struct trilith_response *out_response);
 
 struct trilith_write_options {
-    const char *content_type;    /* NULL: application/octet-stream */
-    const char *idempotency_key; /* NULL: the client generates one */
-    uint64_t if_match;           /* revision; 0: no condition */
+    const char *content_type;    /* NULL for application/octet-stream */
+    const char *idempotency_key; /* NULL to let the client generate a key */
+    uint64_t if_match;           /* the revision that the key must have; 0 for no condition */
     bool if_absent;
-    /* At most one of these is set, and not for a delete. Without them, a put makes the key
-     * permanent, and append and incr keep its deadline. */
-    uint32_t ttl_s; /* the key expires after this time */
-    uint64_t lease; /* the key is deleted when this lease ends */
-    /* Only for a transaction: one of its keys, by which it is routed. NULL: it is not routed. */
+    /* At most one of ttl_s and lease may be set, and neither for a delete. Without them, a put
+     * makes the key permanent, and append and incr keep its deadline. */
+    uint32_t ttl_s; /* seconds until the key expires */
+    uint64_t lease; /* the lease whose end deletes the key */
+    /* For a transaction only: any of its keys, used to route it to the leader; NULL for no
+     * routing. */
     const void *routing_key;
     size_t routing_key_bytes;
 };
@@ -200,7 +202,7 @@ enum trilith_status trilith_append(struct trilith_client *client, const void *ke
 enum trilith_status trilith_incr(struct trilith_client *client, const void *key, size_t key_bytes,
                                  int64_t by, const struct trilith_write_options *options,
                                  struct trilith_response *out_response);
-/* Returns the new value from the response of trilith_incr(), or false if the response has none. */
+/* Reads the new value from the response of trilith_incr(). Returns false if there is no value. */
 bool trilith_incr_result(const struct trilith_response *response, int64_t *out_value);
 enum trilith_status trilith_delete(struct trilith_client *client, const void *key, size_t key_bytes,
                                    const struct trilith_write_options *options,
@@ -210,7 +212,7 @@ enum trilith_status trilith_touch(struct trilith_client *client, const void *key
                                   const struct trilith_write_options *options,
                                   struct trilith_response *out_response);
 
-/* Keys of a range; NULL: no such bound. */
+/* The key range and the options of a scan. A NULL bound is absent. */
 struct trilith_scan_options {
     const void *prefix;
     size_t prefix_bytes;
@@ -220,13 +222,13 @@ struct trilith_scan_options {
     size_t end_bytes;
     const void *after; /* `next` of the previous page */
     size_t after_bytes;
-    uint32_t limit; /* 1 to 1,000; 0: 100 */
+    uint32_t limit; /* 1 to 1,000; 0 means 100 */
     bool reverse;
     bool keys_only;
     bool count_only;
     bool has_content_types;
-    uint32_t group;          /* scans only this tablet; 0: all tablets */
-    const char *consistency; /* NULL: linearizable */
+    uint32_t group;          /* the only tablet to scan; 0 for all tablets */
+    const char *consistency; /* NULL for a linearizable read */
 };
 /* Reads one page, which trilith_scan_result() decodes. A page may have fewer items than the limit,
  * or none, although more pages follow. */
@@ -239,20 +241,20 @@ enum trilith_status trilith_scan(struct trilith_client *client,
 struct trilith_item {
     const char *key;
     size_t key_bytes;
-    const char *value; /* NULL: the response has no value */
+    const char *value; /* NULL if the response has no value */
     size_t value_bytes;
-    const char *content_type; /* NULL: the response has none */
-    uint64_t revision;        /* 0: the key does not exist */
+    const char *content_type; /* NULL if the response has no content type */
+    uint64_t revision;        /* 0 if the key does not exist */
     uint64_t version;
-    uint64_t ttl_s; /* in a scan, about the seconds that the key has left; 0: no TTL */
-    uint64_t lease; /* in a scan, the key's lease; 0: none */
+    uint64_t ttl_s; /* in a scan, the key's approximate remaining seconds; 0 without a TTL */
+    uint64_t lease; /* in a scan, the key's lease, or 0 */
 };
 
 struct trilith_page {
     const struct trilith_item *items;
     size_t items_count;
     uint64_t keys_count; /* with count_only, the keys that were counted; otherwise items_count */
-    const char *next;    /* `after` for the next page; NULL: this is the last page */
+    const char *next;    /* the `after` option for the next page; NULL on the last page */
     size_t next_bytes;
 };
 
@@ -274,7 +276,7 @@ struct trilith_condition {
     enum trilith_condition_kind kind;
     const void *key;
     size_t key_bytes;
-    uint64_t number;   /* the revision or the version; 0: the key does not exist */
+    uint64_t number;   /* the expected revision or version; 0 means that the key does not exist */
     const void *value; /* for TRILITH_IF_VALUE */
     size_t value_bytes;
 };
@@ -310,14 +312,14 @@ struct trilith_transaction {
     size_t else_ops_count;
 };
 
-/* Executes one branch atomically. TRILITH_CONDITION_FAILED means that it was the `else` branch. If
- * `idempotency_key` is NULL, the client generates one. */
+/* Executes one branch of a transaction atomically. Returns TRILITH_CONDITION_FAILED if the `else`
+ * branch was executed. If `idempotency_key` is NULL, the client generates a key. */
 enum trilith_status trilith_txn(struct trilith_client *client,
                                 const struct trilith_transaction *txn, const char *idempotency_key,
                                 struct trilith_response *out_response);
-/* Executes a transaction {"if":[...],"then":[...],"else":[...]}. TRILITH_CONDITION_FAILED: the
- * `else` branch was executed. The response's body is JSON. Only the idempotency key of the options
- * is used; NULL: the client makes one. */
+/* Executes a transaction {"if":[...],"then":[...],"else":[...]}. Returns TRILITH_CONDITION_FAILED
+ * if the `else` branch was executed. The response's body is JSON. Only the idempotency key and the
+ * routing key of the options are used; without an idempotency key, the client generates one. */
 enum trilith_status trilith_txn_json(struct trilith_client *client, const char *json,
                                      size_t json_bytes, const struct trilith_write_options *options,
                                      struct trilith_response *out_response);
@@ -368,15 +370,15 @@ enum trilith_status trilith_delete_range(struct trilith_client *client,
 struct trilith_watch_line {
     const char *json; /* {"position":"17","events":[...]}, followed by a NUL */
     size_t json_bytes;
-    const char *position; /* as `since`, it continues a watch after this line */
+    const char *position; /* the `since` option that continues a watch after this line */
     bool has_events;
 };
 
 struct trilith_watch_options {
-    const void *key; /* NULL: the watch is for the range */
+    const void *key; /* the key to watch; NULL to watch `range` */
     size_t key_bytes;
     struct trilith_range range;
-    const char *since; /* a position; NULL: the watch begins now */
+    const char *since; /* the position to continue from; NULL to begin now */
     bool has_previous;
     bool keys_only;
     /* Returns whether the watch continues. It must not use the client of the watch. */
@@ -389,24 +391,25 @@ struct trilith_watch_options {
  * watch continues on the next endpoint after the last complete line.
  *
  * TRILITH_OK           on_line or the function of trilith_client_set_stop() has ended the watch.
- * TRILITH_UNAVAILABLE  No endpoint has served it for the time of the timeout. The caller can
- *                      continue it with the last position.
- * TRILITH_ERROR        It was refused. The code is "compacted" if every endpoint lacks changes
- *                      after the position; the caller then has to read the keys again. */
+ * TRILITH_UNAVAILABLE  No endpoint has served the watch within the timeout. The caller can continue
+ *                      it with the last position.
+ * TRILITH_ERROR        The watch was refused. The code is "compacted" if every endpoint lacks
+ *                      changes after the position; the caller then has to read the keys again. */
 enum trilith_status trilith_watch(struct trilith_client *client,
                                   const struct trilith_watch_options *options,
                                   struct trilith_response *out_response);
 
 /* ---- leases ----
  *
- * The response's body is JSON, and its `lease` and `ttl_s` are set from it. A lease that has ended
- * is TRILITH_NOT_FOUND. Only the idempotency key of the options is used; they may be NULL. */
+ * The response's body is JSON, and its `lease` and `ttl_s` are set from that body. A lease that has
+ * ended is TRILITH_NOT_FOUND. Only the idempotency key of the options is used; `options` may be
+ * NULL. */
 
 enum trilith_status trilith_lease_grant(struct trilith_client *client, uint32_t ttl_s,
                                         const struct trilith_write_options *options,
                                         struct trilith_response *out_response);
-/* `ttl_s` is the lease's TTL if the caller knows it, or 0. With it, the client leaves a node that
- * does not respond early enough to renew the lease at another one. */
+/* Renews a lease. `ttl_s` is the lease's TTL if the caller knows it, or 0. Given the TTL, the
+ * client abandons an unresponsive node in time to renew the lease at another node. */
 enum trilith_status trilith_lease_renew(struct trilith_client *client, uint64_t lease,
                                         uint32_t ttl_s, struct trilith_response *out_response);
 /* Reads the lease with one page of its keys. `after` is `next` of the previous page, or NULL. */
@@ -428,25 +431,27 @@ struct trilith_lock {
     /* The fencing token, which is higher for each later holder. It is the only protection against
      * a holder that is paused for longer than the TTL. */
     uint64_t fence;
-    /* When the last successful request was first sent, by trilith_lock_clock_ms(). The lock does
-     * not expire until ttl_s after that. */
+    /* The time (trilith_lock_clock_ms()) at which the last successful request was first sent. The
+     * lock does not expire until ttl_s after that time. */
     uint64_t renewed_ms;
     char value[128]; /* private */
 };
 
 /* Returns CLOCK_BOOTTIME, which also counts the time in which the machine is suspended. */
 uint64_t trilith_lock_clock_ms(void);
-/* Takes the lock. After TRILITH_OK, at least two thirds of the TTL were left when the last response
- * arrived. TRILITH_CONDITION_FAILED means that another client holds the lock, and that the caller
- * does not wait or was stopped. Waiters have no order. After TRILITH_UNKNOWN the key may exist: the
- * next call with this struct recognizes it, and otherwise it expires. */
+/* Acquires the lock. After TRILITH_OK, at least two thirds of the TTL were left when the last
+ * response arrived. TRILITH_CONDITION_FAILED means that another client holds the lock, and that the
+ * caller does not wait or was stopped. Waiters have no order. After TRILITH_UNKNOWN the key may
+ * exist: the next call with this struct recognizes it, and otherwise it expires. */
 enum trilith_status trilith_lock_acquire(struct trilith_client *client, struct trilith_lock *lock,
                                          bool waits, struct trilith_response *out_response);
-/* Call this after each third of the TTL. It may block beyond the end of the TTL, so another thread
- * or process has to stop the protected work in time. TRILITH_CONDITION_FAILED: the lock is lost. */
+/* Renews the lock; call it after each third of the TTL. The call may block beyond the end of the
+ * TTL, so another thread or process has to stop the protected work in time. Returns
+ * TRILITH_CONDITION_FAILED if the lock is lost. */
 enum trilith_status trilith_lock_renew(struct trilith_client *client, struct trilith_lock *lock,
                                        struct trilith_response *out_response);
-/* TRILITH_CONDITION_FAILED: the lock was lost before. After other failures it expires. */
+/* Releases the lock. Returns TRILITH_CONDITION_FAILED if the lock was already lost. After other
+ * failures the lock expires with its TTL. */
 enum trilith_status trilith_lock_release(struct trilith_client *client, struct trilith_lock *lock,
                                          struct trilith_response *out_response);
 

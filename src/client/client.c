@@ -1,20 +1,20 @@
 /* client.c - requests with retries.
  *
- * Each attempt ends in a verdict (enum client_verdict). What certainly did not happen is
- * tried on the next endpoint; what may have happened is tried again too, because every write
- * carries an Idempotency-Key, which makes the repeat harmless for as long as the cluster is sure to
- * remember the key. A node from which nothing is heard for its share of the time is left for the
- * next one: it may be stopped and still accept connections. Between rounds over all endpoints the
- * client waits, 20 ms at first and at most 200 ms, until the timeout of the request.
+ * Each attempt ends in a verdict (enum client_verdict). A request that was certainly not executed
+ * is retried on the next endpoint. So is a request that may have been executed, because every write
+ * carries an Idempotency-Key, which makes the retry harmless for as long as the cluster is sure to
+ * remember the key. The client abandons a node that sends nothing for its share of the timeout,
+ * because a stopped process still accepts connections. Between rounds over all endpoints the client
+ * waits, 20 ms at first and at most 200 ms, until the timeout of the request.
  *
- * A node that refuses with 503 only after some time has waited itself, for a leader or a quorum.
- * Its answer is the last one when there is no time to wait as long again.
+ * A node that refuses with 503 only after some time has already waited for a leader or a quorum.
+ * Its response is final if there is no time to wait as long again.
  *
  * A certificate that fails the check, or a port without TLS, is an error of the configuration. The
  * next endpoint is tried, but the client does not wait when all endpoints have such an error.
  *
- * A request for a key may have one attempt at the leader of its tablet before all this. The
- * endpoints get the request if that attempt fails in any way, so routing adds no errors.
+ * A request for a key may have one attempt at the leader of its tablet before the endpoints are
+ * tried. The endpoints get the request if that attempt fails in any way, so routing adds no errors.
  */
 
 #include <curl/curl.h>
@@ -35,48 +35,52 @@
 #define CONNECT_TLS_TIMEOUT_MS 1500L /* a handshake adds up to two round trips */
 #define PAUSE_MS_MIN 20u
 #define PAUSE_MS_MAX 200u
-#define WAITED_MS_MIN 400u       /* a refusal that comes sooner is of the node, not the cluster */
-#define KEY_REMEMBERED_MS 60000u /* at least, however many keys there are (docs/api.md) */
-#define COMPARE_MS_MAX 500u      /* for the cluster id of an endpoint that is not needed yet */
-#define HURRIED_MS_MIN 500u      /* for an attempt to renew something, however short its TTL is */
-#define CHECK_MS_MAX 1000u       /* for the name and the cluster id of a leader */
-#define ROUTED_MS_MAX 2000u      /* for an attempt at a leader; the endpoints can wait longer */
+/* A 503 that arrives sooner means that the node has not waited for a leader or a quorum. */
+#define WAITED_MS_MIN 400u
+/* The minimum time for which nodes keep an idempotency key (docs/api.md). */
+#define KEY_REMEMBERED_MS 60000u
+/* Timeout for reading the cluster id of an endpoint that is not in use yet. */
+#define COMPARE_MS_MAX 500u
+#define RENEWAL_MS_MIN 500u /* minimum timeout of one attempt to renew a lease or a lock */
+#define CHECK_MS_MAX 1000u  /* timeout for resolving a leader's name and reading its cluster id */
+/* Timeout of an attempt at a leader; attempts at endpoints may take longer. */
+#define ROUTED_MS_MAX 2000u
 #define CLUSTER_ID_BYTES 40u
 #define BODY_BYTES_MAX (64u * 1024u * 1024u)
 
 struct trilith_client {
     CURL *curl;
     uint32_t timeout_ms;
-    uint32_t silence_s; /* 0: a share of the time */
+    uint32_t idle_s; /* the idle timeout; 0 for a share of the request's timeout */
     uint32_t endpoints_count;
-    uint32_t endpoint; /* the one that answered last */
+    uint32_t endpoint; /* index of the current endpoint, normally the last that responded */
     char endpoints[ENDPOINTS_MAX][ENDPOINT_BYTES_MAX];
     char addresses[ENDPOINTS_MAX][ENDPOINT_BYTES_MAX]; /* the endpoints without their schemes */
-    struct client_names *names;                        /* owned; of the addresses */
+    struct client_names *names;                        /* owned; the DNS cache for `addresses` */
     struct trilith_credentials *credentials;           /* owned; may be NULL */
     bool is_single_attempt;
     bool is_single_round;
-    uint32_t lookup_s;                 /* for the first look-up, beside the request's time */
-    uint64_t attempt_ms;               /* the limit of one attempt; 0: none */
+    uint32_t lookup_s;   /* time for the first DNS lookup, in addition to the request's timeout */
+    uint64_t attempt_ms; /* the timeout of one attempt; 0 if none */
     bool (*is_stopped)(void *context); /* may be NULL */
     void *stop_context;
     bool checks_cluster;
-    char cluster_id[CLUSTER_ID_BYTES]; /* "": it is not known yet */
-    uint32_t trusted;    /* the endpoint that needs no check of its cluster; ENDPOINTS_MAX: none */
+    char cluster_id[CLUSTER_ID_BYTES]; /* "" if not known yet */
+    uint32_t trusted;    /* the endpoint whose cluster id needs no check; ENDPOINTS_MAX if none */
     uint32_t silent;     /* bit n is set if the last request to endpoint n got no response */
     uint32_t tls_failed; /* bit n is set if the last attempt at endpoint n had CLIENT_TLS_FAILED */
     bool is_routing;
     struct client_routes routes;
     /* The remaining fields describe the present transfer. */
     bool is_routed;
-    bool is_connected; /* libcurl has had a connection, so it may have sent the request */
+    bool is_connected; /* true once libcurl has connected, and so may have sent the request */
     char error[CURL_ERROR_SIZE];
-    struct client_stream *stream; /* NULL: the response is collected */
+    struct client_stream *stream; /* NULL if the whole body is collected in the response */
     struct trilith_response *response;
-    uint64_t silent_at_ms; /* a stream is given up at this time, unless more of it arrives */
+    uint64_t idle_deadline_ms; /* the time at which a stream is aborted unless more data arrives */
 };
 
-/* One request as trilith_request() got it. */
+/* The arguments and the deadline of one request. */
 struct request {
     const char *method;
     const char *path;
@@ -84,13 +88,14 @@ struct request {
     size_t body_bytes;
     struct curl_slist *headers;
     bool is_write;
-    bool is_once;           /* the write has no Idempotency-Key, so it must not arrive twice */
-    uint32_t silence_s_min; /* how long a healthy node may need before it answers */
+    bool is_once; /* true for a write without an Idempotency-Key, which must not arrive twice */
+    uint32_t idle_s_min; /* the time that a healthy node may need before it responds */
     uint64_t begin_ms;
-    uint64_t deadline_ms;         /* for a stream, only of its beginning */
+    uint64_t deadline_ms;         /* for a stream, the deadline of its first data */
     struct client_stream *stream; /* may be NULL */
-    uint32_t tablet;              /* of its keys; 0: the request is not routed */
-    bool is_routed;               /* this attempt goes to a leader, on the checked connection */
+    uint32_t tablet; /* the tablet of the request's keys; 0 if the request is not routed */
+    /* True if this attempt goes to a leader, on the connection whose cluster id was checked. */
+    bool is_routed;
 };
 
 static uint64_t clock_ms(void)
@@ -174,7 +179,8 @@ bool trilith_client_set_credentials(struct trilith_client *client,
     if (credentials != NULL && (copy = client_credentials_copy(credentials)) == NULL) return false;
     trilith_credentials_destroy(client->credentials);
     client->credentials = copy;
-    client_routes_clear(&client->routes); /* they may have come without TLS */
+    /* The leaders' addresses may have been received without TLS. */
+    client_routes_clear(&client->routes);
     client->tls_failed = 0;
     return true;
 }
@@ -186,7 +192,7 @@ const char *trilith_client_endpoint(const struct trilith_client *client)
 
 void trilith_client_set_idle_timeout(struct trilith_client *client, uint32_t seconds)
 {
-    client->silence_s = seconds;
+    client->idle_s = seconds;
 }
 
 void trilith_client_set_resolve_timeout(struct trilith_client *client, uint32_t seconds)
@@ -227,11 +233,12 @@ bool client_is_stopped(const struct trilith_client *client)
     return client->is_stopped != NULL && client->is_stopped(client->stop_context);
 }
 
-/* A renewal has a third of the TTL. Half of that leaves time for another node. */
-void client_hurry(struct trilith_client *client, uint32_t ttl_s)
+/* A renewal must finish within a third of the TTL. An attempt gets half of that, which leaves time
+ * to try another node. */
+void client_limit_attempts(struct trilith_client *client, uint32_t ttl_s)
 {
     uint64_t attempt_ms = (uint64_t)ttl_s * 1000u / 6;
-    if (attempt_ms < HURRIED_MS_MIN) attempt_ms = HURRIED_MS_MIN;
+    if (attempt_ms < RENEWAL_MS_MIN) attempt_ms = HURRIED_MS_MIN;
     client->attempt_ms = ttl_s != 0 && client->endpoints_count > 1 ? attempt_ms : 0;
 }
 
@@ -260,8 +267,8 @@ static size_t on_stream(char *data, size_t size, size_t count, void *context)
     (void)curl_easy_getinfo(client->curl, CURLINFO_RESPONSE_CODE, &status);
     if (status != 200) return on_body(data, size, count, client->response);
     if (!client->stream->take(client->stream, data, size * count)) return 0;
-    /* The clock is read afterwards, because a slow consumer is not a silent node. */
-    client->silent_at_ms = clock_ms() + client->stream->silence_ms;
+    /* The clock is read after take(), so that a slow consumer is not mistaken for an idle node. */
+    client->idle_deadline_ms = clock_ms() + client->stream->idle_ms;
     return size * count;
 }
 
@@ -274,8 +281,8 @@ static int on_progress(void *context, curl_off_t download_bytes, curl_off_t down
     (void)upload_bytes;
     (void)uploaded_bytes;
     const struct trilith_client *client = context;
-    bool is_silent = client->stream != NULL && clock_ms() >= client->silent_at_ms;
-    return is_silent || client_is_stopped(client);
+    bool is_idle = client->stream != NULL && clock_ms() >= client->idle_deadline_ms;
+    return is_idle || client_is_stopped(client);
 }
 
 /* A program that the caller starts must not inherit the connections. A routed request opens no
@@ -330,7 +337,8 @@ static size_t on_header(char *data, size_t size, size_t count, void *context)
     return bytes;
 }
 
-/* The server's HTTP parser refuses a request with a line of plain text, or without a body. */
+/* Sets the message for an error response without JSON. The server's HTTP parser refuses a request
+ * with a line of plain text, or without a body. */
 static void take_plain_reason(struct trilith_response *response)
 {
     const char *text = response->body != NULL ? (const char *)response->body : "";
@@ -339,7 +347,7 @@ static void take_plain_reason(struct trilith_response *response)
                    count > 0 ? ", " : "", response->http_status);
 }
 
-/* Reads code, message and outcome of an error body; without one only a message is made. */
+/* Reads the code, message and outcome of a JSON error body. Other errors get only a message. */
 static void parse_error(struct trilith_response *response, char *out_outcome, size_t outcome_bytes)
 {
     out_outcome[0] = '\0';
@@ -361,7 +369,7 @@ static void parse_error(struct trilith_response *response, char *out_outcome, si
     json_decref(root);
 }
 
-enum client_verdict client_judge(int http_status, const char *outcome)
+enum client_verdict client_classify(int http_status, const char *outcome)
 {
     /* A proxy responds with 502 also if it loses the node after it has sent the request. */
     if (http_status == 502 || http_status == 504 ||
@@ -371,15 +379,16 @@ enum client_verdict client_judge(int http_status, const char *outcome)
     switch (http_status) {
     case 429:
     case 503:
-    case 507: /* of this leader's disk; another one may have room */
+    case 507: /* this leader's disk is full; another leader may have free space */
         return CLIENT_NOT_EXECUTED;
     default:
         return CLIENT_FINAL;
     }
 }
 
-/* Describes a handshake that a repeat would not complete either. Returns false for other errors,
- * such as a node that ends during the handshake. libcurl tells these apart only in its text. */
+/* Sets the message and returns true if the TLS handshake failed in a way that a retry cannot fix.
+ * Returns false for other errors, such as a node that exits during the handshake. libcurl
+ * distinguishes the two only in its error text. */
 static bool describe_tls_failure(const struct trilith_client *client, const char *endpoint,
                                  CURLcode code, struct trilith_response *response)
 {
@@ -390,7 +399,8 @@ static bool describe_tls_failure(const struct trilith_client *client, const char
                        client_certificate_advice(error));
         return true;
     }
-    /* OpenSSL says this, depending on its version, when it reads HTTP in place of a record. */
+    /* OpenSSL reports one of these errors, depending on its version, when it reads plain HTTP in
+     * place of a TLS record. */
     bool is_plain = strstr(error, "wrong version number") != NULL ||
                     strstr(error, "packet length too long") != NULL ||
                     strstr(error, "record layer failure") != NULL;
@@ -400,15 +410,17 @@ static bool describe_tls_failure(const struct trilith_client *client, const char
     return true;
 }
 
-/* The error code alone does not show that the request was not delivered: if a reused connection
- * breaks after the request, libcurl connects again, and returns the error of that attempt. */
-static enum client_verdict judge_transport(const struct trilith_client *client,
-                                           const char *endpoint, CURLcode code,
-                                           struct trilith_response *response)
+/* Classifies a libcurl error. The error code alone does not show that the request was not
+ * delivered: if a reused connection breaks after the request, libcurl connects again, and returns
+ * the error of that attempt. */
+static enum client_verdict classify_transport_error(const struct trilith_client *client,
+                                                    const char *endpoint, CURLcode code,
+                                                    struct trilith_response *response)
 {
     bool is_tls_failure = describe_tls_failure(client, endpoint, code, response);
     if (!is_tls_failure) {
-        if (code == CURLE_ABORTED_BY_CALLBACK) code = CURLE_OPERATION_TIMEDOUT; /* on_progress() */
+        /* Aborted by on_progress(). */
+        if (code == CURLE_ABORTED_BY_CALLBACK) code = CURLE_OPERATION_TIMEDOUT;
         (void)snprintf(response->message, sizeof response->message, "%s: %s", endpoint,
                        curl_easy_strerror(code));
     }
@@ -421,7 +433,8 @@ static bool has_token(const struct trilith_client *client)
     return client->credentials != NULL && client->credentials->token[0] != '\0';
 }
 
-/* The node's own message is written for users of curl. */
+/* Adds advice about credentials to an error, because the node's own message is written for users of
+ * curl. */
 static void advise(const struct trilith_client *client, const char *endpoint,
                    struct trilith_response *response)
 {
@@ -442,13 +455,13 @@ static void response_begin(struct trilith_response *response)
     *response = (struct trilith_response){.attempts_count = attempts_count};
 }
 
-/* How long a node may send nothing before the client continues with the next one. */
-static uint32_t silence_s_of(const struct trilith_client *client, const struct request *request,
-                             uint64_t left_ms)
+/* Returns how long a node may send nothing before the client tries the next endpoint. */
+static uint32_t idle_timeout_s(const struct trilith_client *client, const struct request *request,
+                               uint64_t left_ms)
 {
-    if (client->silence_s != 0) return client->silence_s;
+    if (client->idle_s != 0) return client->idle_s;
     uint32_t share_s = (uint32_t)(left_ms / 1000 / client->endpoints_count);
-    return share_s > request->silence_s_min ? share_s : request->silence_s_min;
+    return share_s > request->idle_s_min ? share_s : request->idle_s_min;
 }
 
 static int on_connected(void *context, char *remote_ip, char *local_ip, int remote_port,
@@ -462,7 +475,8 @@ static int on_connected(void *context, char *remote_ip, char *local_ip, int remo
     return CURL_PREREQFUNC_OK;
 }
 
-/* An error must end the transfer, because libcurl would otherwise trust the CAs of the system. */
+/* Sets the TLS options. The caller must abort the transfer after an error, because libcurl would
+ * otherwise trust the CAs of the system. */
 static CURLcode set_tls(struct trilith_client *client)
 {
     CURL *curl = client->curl;
@@ -477,13 +491,14 @@ static CURLcode set_tls(struct trilith_client *client)
     return curl_easy_setopt(curl, CURLOPT_CAINFO_BLOB, &blob);
 }
 
-/* A stream has no timeout. on_progress() ends it when the node is silent. */
+/* Sets the options for a stream, which has no total timeout. on_progress() aborts it when it is
+ * idle. */
 static void set_stream(struct trilith_client *client, const struct request *request,
                        struct trilith_response *response, uint64_t left_ms)
 {
-    uint64_t silence_ms = (uint64_t)silence_s_of(client, request, left_ms) * 1000u;
+    uint64_t idle_ms = (uint64_t)idle_timeout_s(client, request, left_ms) * 1000u;
     client->response = response;
-    client->silent_at_ms = clock_ms() + (silence_ms < left_ms ? silence_ms : left_ms);
+    client->idle_deadline_ms = clock_ms() + (idle_ms < left_ms ? idle_ms : left_ms);
     (void)curl_easy_setopt(client->curl, CURLOPT_TIMEOUT_MS, 0L);
     (void)curl_easy_setopt(client->curl, CURLOPT_LOW_SPEED_LIMIT, 0L);
     (void)curl_easy_setopt(client->curl, CURLOPT_LOW_SPEED_TIME, 0L);
@@ -531,7 +546,7 @@ static void set_request(struct trilith_client *client, const struct request *req
     } else if (client->endpoints_count > 1) {
         (void)curl_easy_setopt(curl, CURLOPT_LOW_SPEED_LIMIT, 1L);
         (void)curl_easy_setopt(curl, CURLOPT_LOW_SPEED_TIME,
-                               (long)silence_s_of(client, request, left_ms));
+                               (long)idle_timeout_s(client, request, left_ms));
     }
     (void)curl_easy_setopt(curl, CURLOPT_HTTPHEADER, request->headers);
     (void)curl_easy_setopt(curl, CURLOPT_WRITEFUNCTION, on_body);
@@ -572,14 +587,14 @@ static enum client_verdict transfer(struct trilith_client *client, const char *e
     (void)curl_easy_setopt(client->curl, CURLOPT_RESOLVE, NULL);
     curl_slist_free_all(hints);
     free(url);
-    if (code != CURLE_OK) return judge_transport(client, endpoint, code, response);
+    if (code != CURLE_OK) return classify_transport_error(client, endpoint, code, response);
     long status = 0;
     (void)curl_easy_getinfo(client->curl, CURLINFO_RESPONSE_CODE, &status);
     response->http_status = (int)status;
     char outcome[32];
     parse_error(response, outcome, sizeof outcome);
     advise(client, endpoint, response);
-    return client_judge(response->http_status, outcome);
+    return client_classify(response->http_status, outcome);
 }
 
 static enum client_verdict send_to(struct trilith_client *client, uint32_t index, const char *hint,
@@ -593,7 +608,8 @@ static enum client_verdict send_to(struct trilith_client *client, uint32_t index
     return verdict;
 }
 
-/* Clears the response. The id is "" if the response has none, or the node has no cluster yet. */
+/* Extracts the cluster id from the response, and clears the response. The id is "" if the response
+ * has none, or if the node has no cluster yet. */
 static void take_cluster_id(struct trilith_response *response, char out_id[CLUSTER_ID_BYTES])
 {
     json_t *root = json_loadb((const char *)response->body, response->body_bytes, 0, NULL);
@@ -605,7 +621,7 @@ static void take_cluster_id(struct trilith_response *response, char out_id[CLUST
 }
 
 /* Reads the id of the endpoint's cluster, which is "" if the node has no cluster yet. Unless the
- * verdict is CLIENT_FINAL, the node does not respond, and the message of *answer has the reason. */
+ * verdict is CLIENT_FINAL, the request has failed, and response->message contains the reason. */
 static enum client_verdict read_cluster_id(struct trilith_client *client, uint32_t index,
                                            const char *hint, uint64_t deadline_ms,
                                            char out_id[CLUSTER_ID_BYTES],
@@ -613,7 +629,7 @@ static enum client_verdict read_cluster_id(struct trilith_client *client, uint32
 {
     const struct request request = {.method = "GET",
                                     .path = "/v1/status",
-                                    .silence_s_min = CLIENT_SILENCE_S_MIN,
+                                    .idle_s_min = CLIENT_IDLE_S_MIN,
                                     .deadline_ms = deadline_ms};
     struct trilith_response status = {.attempts_count = 0};
     enum client_verdict verdict = send_to(client, index, hint, &request, &status);
@@ -623,8 +639,8 @@ static enum client_verdict read_cluster_id(struct trilith_client *client, uint32
     return verdict;
 }
 
-/* Returns whether all other endpoints that respond are in the cluster `id`. They get at most half
- * of the remaining time, and endpoints that have just failed to respond get none. */
+/* Returns whether all other endpoints that respond are in the cluster `id`. Uses at most half of
+ * the remaining time, and skips endpoints that have just failed to respond. */
 static bool are_others_in(struct trilith_client *client, const char *id, uint64_t deadline_ms,
                           struct trilith_response *response)
 {
@@ -651,7 +667,8 @@ static bool are_others_in(struct trilith_client *client, const char *id, uint64_
     return true;
 }
 
-/* Returns CLIENT_FINAL if the present endpoint may get the request. */
+/* Checks the cluster id of the current endpoint. Returns CLIENT_FINAL if the request may be
+ * sent. */
 static enum client_verdict check_cluster(struct trilith_client *client, const char *hint,
                                          uint64_t deadline_ms, struct trilith_response *response)
 {
@@ -686,7 +703,7 @@ static enum client_verdict attempt(struct trilith_client *client, const struct r
     response_begin(response);
     char hint[CLIENT_HINT_BYTES];
     if (!client_names_await(client->names, &client->endpoint, request->deadline_ms, hint)) {
-        (void)snprintf(response->message, sizeof response->message, "%s: the name is not found",
+        (void)snprintf(response->message, sizeof response->message, "%s: cannot resolve the name",
                        client->endpoints[client->endpoint]);
         return CLIENT_NOT_EXECUTED;
     }
@@ -707,8 +724,9 @@ static bool uses_tls_now(const struct trilith_client *client)
     return client_uses_tls(client->endpoints[client->endpoint], client->credentials);
 }
 
-/* Without TLS, nothing shows that a leader's address is true, so it must not get a token. A renewal
- * in a hurry has no time for an additional attempt. */
+/* Returns whether the request may go directly to a leader. Without TLS a leader's address cannot be
+ * trusted, so it must not get a token. A renewal with limited attempts has no time for an
+ * additional attempt. */
 static bool may_route(const struct trilith_client *client, const struct request *request)
 {
     if (request->tablet == 0 || !client->is_routing) return false;
@@ -724,21 +742,21 @@ static void learn_leader(struct trilith_client *client, const struct request *re
     client_routes_learn(&client->routes, request->tablet, response->leader);
 }
 
-/* The id is "" after any failure. */
+/* Reads the cluster id of the node at `endpoint`. The id is "" after any failure. */
 static void ask_cluster_id(struct trilith_client *client, const char *endpoint, const char *hint,
                            uint64_t deadline_ms, char out_id[CLUSTER_ID_BYTES])
 {
     const struct request request = {.method = "GET",
                                     .path = "/v1/tablets",
-                                    .silence_s_min = CLIENT_SILENCE_S_MIN,
+                                    .idle_s_min = CLIENT_IDLE_S_MIN,
                                     .deadline_ms = deadline_ms};
     struct trilith_response response = {.attempts_count = 0};
     (void)transfer(client, endpoint, hint, &request, &response);
     take_cluster_id(&response, out_id);
 }
 
-/* Returns whether the node at `endpoint` is in the cluster of the present endpoint. Where the
- * client runs, a member's address may belong to a node of another cluster. */
+/* Returns whether the node at `endpoint` is in the cluster of the present endpoint. In the client's
+ * network, a member's address may belong to a node of another cluster. */
 static bool is_in_cluster(struct trilith_client *client, const char *endpoint, const char *hint,
                           uint64_t deadline_ms)
 {
@@ -791,7 +809,7 @@ static enum client_verdict attempt_routed(struct trilith_client *client,
     int status = response->http_status;
     if (status == 0) {
         uint64_t now_ms = clock_ms();
-        client_routes_note_failure(&client->routes, leader, now_ms - begin_ms, now_ms);
+        client_routes_record_failure(&client->routes, leader, now_ms - begin_ms, now_ms);
         return verdict == CLIENT_MAYBE_EXECUTED ? verdict : CLIENT_NOT_EXECUTED;
     }
     /* These refusals may be due to this node, for example if it does not know a new token yet. */
@@ -800,7 +818,7 @@ static enum client_verdict attempt_routed(struct trilith_client *client,
         client->routes.of_tablets[whole->tablet - 1] = NULL;
         return verdict;
     }
-    client_routes_note_success(&client->routes, leader);
+    client_routes_record_success(&client->routes, leader);
     learn_leader(client, whole, response);
     return verdict;
 }
@@ -827,14 +845,14 @@ bool client_is_over(uint64_t elapsed_ms, uint64_t timeout_ms, bool is_unknown)
     return elapsed_ms >= timeout_ms || (is_unknown && elapsed_ms >= KEY_REMEMBERED_MS);
 }
 
-/* The last refusal by a node that had waited itself, for a leader or a quorum. */
+/* The last 503 from a node that had already waited for a leader or a quorum. */
 struct refusal {
-    uint64_t waited_ms;               /* 0: there was none */
+    uint64_t waited_ms; /* how long the node took to refuse; 0 if there was no refusal */
     struct trilith_response response; /* without its body */
 };
 
-static void note_refusal(struct refusal *refusal, const struct trilith_response *response,
-                         uint64_t waited_ms)
+static void record_refusal(struct refusal *refusal, const struct trilith_response *response,
+                           uint64_t waited_ms)
 {
     if (response->http_status != 503 || waited_ms < WAITED_MS_MIN) return;
     refusal->waited_ms = waited_ms;
@@ -843,10 +861,11 @@ static void note_refusal(struct refusal *refusal, const struct trilith_response 
     refusal->response.body_bytes = 0;
 }
 
-/* Whether the refusal is the answer: everyone has been asked, or there is no time to be refused
- * like that again, and an attempt that is given up would make "unknown" of "not executed". */
-static bool is_last_word(const struct trilith_client *client, const struct request *request,
-                         const struct refusal *refusal, bool is_round_over)
+/* Returns whether the refusal ends the request: a single-round client has tried all endpoints, or
+ * there is no time to wait as long again. An attempt that timed out would turn the outcome "not
+ * executed" into "unknown". */
+static bool is_refusal_final(const struct trilith_client *client, const struct request *request,
+                             const struct refusal *refusal, bool is_round_over)
 {
     if (refusal->waited_ms == 0) return false;
     uint64_t now_ms = clock_ms();
@@ -855,8 +874,8 @@ static bool is_last_word(const struct trilith_client *client, const struct reque
            (client->is_single_round && is_round_over);
 }
 
-/* Notes the verdict for the present endpoint, and returns whether TLS has failed at all of them. */
-static bool note_tls(struct trilith_client *client, enum client_verdict verdict)
+/* Records the verdict for the current endpoint. Returns whether TLS has failed at all endpoints. */
+static bool record_tls(struct trilith_client *client, enum client_verdict verdict)
 {
     client->tls_failed &= ~(1u << client->endpoint);
     if (verdict == CLIENT_TLS_FAILED) client->tls_failed |= 1u << client->endpoint;
@@ -865,15 +884,15 @@ static bool note_tls(struct trilith_client *client, enum client_verdict verdict)
     return true;
 }
 
-/* Only an operator can end this refusal. Each endpoint has a turn, because a node may not have
- * applied the end of the upgrade yet. */
+/* Returns whether the request ends with "not_enabled", which only an operator can fix. Every
+ * endpoint is tried first, because a node may not have applied the end of the upgrade yet. */
 static bool is_not_enabled(const struct trilith_client *client,
                            const struct trilith_response *response, uint32_t tried)
 {
     return tried >= client->endpoints_count && strcmp(response->code, "not_enabled") == 0;
 }
 
-/* Attempts until an answer is final, repeating is not allowed, or the time is over. */
+/* Makes attempts until a response is final, a retry is not allowed, or the timeout has passed. */
 static enum trilith_status run(struct trilith_client *client, const struct request *request,
                                struct trilith_response *response)
 {
@@ -887,7 +906,7 @@ static enum trilith_status run(struct trilith_client *client, const struct reque
     for (uint32_t tried = 1;; tried++) {
         uint64_t asked_ms = clock_ms();
         enum client_verdict verdict = attempt(client, request, response);
-        if (note_tls(client, verdict)) {
+        if (record_tls(client, verdict)) {
             (void)snprintf(response->code, sizeof response->code, TRILITH_CODE_TLS_FAILED);
             return is_unknown ? TRILITH_UNKNOWN : TRILITH_UNAVAILABLE;
         }
@@ -908,10 +927,11 @@ static enum trilith_status run(struct trilith_client *client, const struct reque
         if (is_not_enabled(client, response, tried)) {
             return is_unknown ? TRILITH_UNKNOWN : TRILITH_ERROR;
         }
-        if (verdict == CLIENT_NOT_EXECUTED) note_refusal(&refusal, response, clock_ms() - asked_ms);
+        if (verdict == CLIENT_NOT_EXECUTED)
+            record_refusal(&refusal, response, clock_ms() - asked_ms);
         client->endpoint = (client->endpoint + 1) % client->endpoints_count;
         bool is_round_over = tried % client->endpoints_count == 0;
-        if (!is_unknown && is_last_word(client, request, &refusal, is_round_over)) {
+        if (!is_unknown && is_refusal_final(client, request, &refusal, is_round_over)) {
             refusal.response.attempts_count = response->attempts_count;
             free(response->body);
             *response = refusal.response;
@@ -921,7 +941,8 @@ static enum trilith_status run(struct trilith_client *client, const struct reque
         if (client->is_single_attempt || (request->is_once && is_unknown) ||
             client_is_stopped(client) ||
             client_is_over(elapsed_ms, client->timeout_ms, is_unknown)) {
-            /* This explains more than that the last endpoint is down. */
+            /* An earlier TLS error is more informative than the last endpoint's failure to
+             * respond. */
             if (!is_unknown && response->http_status == 0 && tls_failure[0] != '\0') {
                 memcpy(response->message, tls_failure, sizeof tls_failure);
             }
@@ -939,8 +960,9 @@ static enum trilith_status run(struct trilith_client *client, const struct reque
 struct following {
     struct client_stream *stream;
     uint64_t deadline_ms; /* some endpoint has to serve the stream before this time */
-    uint32_t tried;       /* the attempts since the position has moved */
-    uint32_t compacted;   /* bit n is set if endpoint n lacks the present position */
+    uint32_t tried;       /* number of attempts since the position last advanced */
+    /* Bit n is set if endpoint n has discarded the changes after the current position. */
+    uint32_t compacted;
 };
 
 /* Makes one attempt. Returns whether the stream has ended for good, and then sets *out_status. */
@@ -956,12 +978,12 @@ static bool follow_once(struct trilith_client *client, struct following *followi
         *out_status = client_fail(response, TRILITH_ERROR, "out of memory");
         return true;
     }
-    /* However long the timeout is, a node that hangs is left in time. */
-    uint64_t limit_ms = clock_ms() + CLIENT_WATCH_SILENCE_MS;
+    /* A hung node is abandoned after the idle timeout, even if the client's timeout is longer. */
+    uint64_t limit_ms = clock_ms() + CLIENT_WATCH_IDLE_MS;
     if (limit_ms > following->deadline_ms) limit_ms = following->deadline_ms;
     const struct request request = {.method = "GET",
                                     .path = path,
-                                    .silence_s_min = CLIENT_SILENCE_S_MIN,
+                                    .idle_s_min = CLIENT_IDLE_S_MIN,
                                     .deadline_ms = limit_ms,
                                     .stream = stream};
     enum client_verdict verdict = attempt(client, &request, response);
@@ -983,7 +1005,7 @@ static bool follow_once(struct trilith_client *client, struct following *followi
     }
     following->tried++;
     *out_status = TRILITH_UNAVAILABLE;
-    if (note_tls(client, verdict)) {
+    if (record_tls(client, verdict)) {
         (void)snprintf(response->code, sizeof response->code, TRILITH_CODE_TLS_FAILED);
         return true;
     }
@@ -1013,7 +1035,7 @@ enum trilith_status client_follow(struct trilith_client *client, struct client_s
         trilith_response_clear(out_response);
         status = client_fail(out_response, TRILITH_UNAVAILABLE,
                              "some endpoints no longer have the changes after the position, and "
-                             "the others do not serve");
+                             "the others are unavailable");
         (void)snprintf(out_response->code, sizeof out_response->code,
                        TRILITH_CODE_PARTLY_COMPACTED);
         break;
@@ -1049,7 +1071,8 @@ static bool append_header(struct curl_slist **list, const char *name, const char
     return true;
 }
 
-/* 128 random bits as text, so that no two requests of any clients have the same key. */
+/* Adds an Idempotency-Key of 128 random bits, so that no two requests of any clients have the same
+ * key. */
 static bool append_idempotency_key(struct curl_slist **list)
 {
     uint64_t words[2];
@@ -1087,7 +1110,8 @@ static enum trilith_status submit(struct trilith_client *client, struct request 
 {
     *out_response = (struct trilith_response){.attempts_count = 0};
     if (request->path == NULL || request->path[0] != '/') {
-        (void)snprintf(out_response->message, sizeof out_response->message, "a path begins with /");
+        (void)snprintf(out_response->message, sizeof out_response->message,
+                       "the path must begin with /");
         return TRILITH_USAGE;
     }
     if (client->lookup_s > 0) {
@@ -1111,14 +1135,14 @@ static enum trilith_status submit(struct trilith_client *client, struct request 
 enum trilith_status client_request(struct trilith_client *client, const char *method,
                                    const char *path, const void *body, size_t body_bytes,
                                    const struct trilith_header *headers, bool is_write,
-                                   uint32_t silence_s_min, struct trilith_response *out_response)
+                                   uint32_t idle_s_min, struct trilith_response *out_response)
 {
     struct request request = {.method = method,
                               .path = path,
                               .body = body,
                               .body_bytes = body_bytes,
                               .is_write = is_write,
-                              .silence_s_min = silence_s_min};
+                              .idle_s_min = idle_s_min};
     return submit(client, &request, headers, out_response);
 }
 
@@ -1132,7 +1156,7 @@ enum trilith_status client_request_routed(struct trilith_client *client, uint32_
                               .body = body,
                               .body_bytes = body_bytes,
                               .is_write = is_write,
-                              .silence_s_min = CLIENT_SILENCE_S_MIN,
+                              .idle_s_min = CLIENT_IDLE_S_MIN,
                               .tablet = tablet};
     return submit(client, &request, headers, out_response);
 }
@@ -1157,7 +1181,7 @@ enum trilith_status trilith_request(struct trilith_client *client, const char *m
                                     struct trilith_response *out_response)
 {
     return client_request(client, method, path, body, body_bytes, headers, is_write,
-                          CLIENT_SILENCE_S_MIN, out_response);
+                          CLIENT_IDLE_S_MIN, out_response);
 }
 
 enum trilith_status client_fail(struct trilith_response *out_response, enum trilith_status status,

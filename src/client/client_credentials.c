@@ -9,7 +9,7 @@
 #include <string.h>
 
 #define TOKEN_FILE_BYTES_MAX 4096u
-#define CA_FILE_BYTES_MAX (1024u * 1024u) /* the bundle of a system has about 200 KiB */
+#define CA_FILE_BYTES_MAX (1024u * 1024u) /* a system's CA bundle has about 200 KiB */
 #define HEX_DIGITS "0123456789abcdef"
 #define BLANKS " \t\r\n"
 #define TOKEN_FORM TOKEN_TEXT_PREFIX " and 64 hex digits"
@@ -41,7 +41,8 @@ static const char *get_variable(const char *name)
 
 bool trilith_credentials_complete(struct trilith_credentials_options *options)
 {
-    if (options->secret_file != NULL) return true; /* it stands for the other two as well */
+    /* The secret file provides both the token and the CAs. */
+    if (options->secret_file != NULL) return true;
     options->secret_file = get_variable("TRILITH_SECRET_FILE");
     if (options->ca_file == NULL) options->ca_file = get_variable("TRILITH_CA");
     if (options->token == NULL && options->token_file == NULL) {
@@ -53,7 +54,8 @@ bool trilith_credentials_complete(struct trilith_credentials_options *options)
 
 /* ---- files ---- */
 
-/* The message omits a path that may be a token or a secret, given in place of its file. */
+/* Writes an error message about a file, and returns false. The message omits a path that looks like
+ * a token or a secret, which the user may have given in place of the file name. */
 static bool refuse(char out_message[TRILITH_MESSAGE_BYTES], const char *what, const char *path,
                    const char *reason)
 {
@@ -68,7 +70,7 @@ static bool refuse(char out_message[TRILITH_MESSAGE_BYTES], const char *what, co
     return false;
 }
 
-/* `text` is followed by a NUL. Blanks and empty lines may surround the token. */
+/* Parses a token, which blanks and empty lines may surround. `text` must be followed by a NUL. */
 static bool parse_token(const char *text, size_t bytes, char out_token[TOKEN_TEXT_BYTES])
 {
     const char *token = text + strspn(text, BLANKS);
@@ -110,12 +112,12 @@ static bool has_certificates(const char *pem)
     return has_one && is_at_end;
 }
 
-/* ---- life cycle ---- */
+/* ---- creation and destruction ---- */
 
 /* The parts of the credentials while they are being read. */
 struct parts {
     char token[TOKEN_TEXT_BYTES];
-    char *authorities; /* owned; NULL: the CAs of the system */
+    char *authorities; /* owned; NULL for the CAs of the system */
 };
 
 static bool read_authorities(const char *path, struct parts *parts,

@@ -1,13 +1,13 @@
 /* client_lock.c - locks: a key with a TTL, whose revision is the fencing token.
  *
- * Two things can go wrong with the response to the PUT that takes a lock:
+ * Two things can go wrong with the response to the PUT that acquires a lock:
  *
  * - It arrives late, or is the replay of an earlier attempt. The lock may have expired since, so
  *   time is counted from the first sending, and a lock that is not fresh is renewed before the
  *   caller gets it.
  * - It is lost. The next PUT then finds the caller's own key. The value is unique, so the caller
- *   recognizes the key and does not wait for it to expire. Each value is used for one holding only,
- *   because a delayed release must not delete a key that is in use again.
+ *   recognizes the key and does not wait for it to expire. Each value is used for only one
+ *   acquisition, because a delayed release must not delete a key that is in use again.
  */
 
 #include <jansson.h>
@@ -19,7 +19,7 @@
 
 #include "client_internal.h"
 
-#define LATE_RENEWALS_MAX 8u /* after so many, the TTL is too short for this cluster */
+#define LATE_RENEWALS_MAX 8u /* after this many late renewals, the TTL is considered too short */
 
 uint64_t trilith_lock_clock_ms(void)
 {
@@ -36,10 +36,10 @@ static enum trilith_status change(struct trilith_client *client, const struct tr
     if (lock->fence == 0) return client_fail(out_response, TRILITH_USAGE, "the lock is not held");
     const struct trilith_write_options options = {.if_match = lock->fence,
                                                   .ttl_s = is_release ? 0 : lock->ttl_s};
-    client_hurry(client, lock->ttl_s);
+    client_limit_attempts(client, lock->ttl_s);
     enum trilith_status status = (is_release ? trilith_delete : trilith_touch)(
         client, lock->key, lock->key_bytes, &options, out_response);
-    client_hurry(client, 0);
+    client_limit_attempts(client, 0);
     return status == TRILITH_NOT_FOUND ? TRILITH_CONDITION_FAILED : status;
 }
 
@@ -62,7 +62,8 @@ enum trilith_status trilith_lock_release(struct trilith_client *client, struct t
 
 /* ---- one attempt ---- */
 
-/* The host and the process tell an operator who holds the lock. */
+/* Generates a unique value for the lock. Its host name and pid tell an operator who the holder
+ * is. */
 static bool make_value(struct trilith_lock *lock)
 {
     uint64_t words[2];
@@ -74,7 +75,8 @@ static bool make_value(struct trilith_lock *lock)
     return true;
 }
 
-/* Sets the fence if the existing key was written by an earlier attempt. */
+/* Adopts and renews the lock if an earlier attempt of this caller wrote the existing key. Returns
+ * TRILITH_CONDITION_FAILED otherwise. */
 static enum trilith_status recognize(struct trilith_client *client, struct trilith_lock *lock,
                                      struct trilith_response *response)
 {
@@ -100,10 +102,10 @@ static enum trilith_status try_once(struct trilith_client *client, struct trilit
     const struct trilith_write_options options = {
         .content_type = "text/plain", .if_absent = true, .ttl_s = lock->ttl_s};
     lock->renewed_ms = trilith_lock_clock_ms();
-    client_hurry(client, lock->ttl_s);
+    client_limit_attempts(client, lock->ttl_s);
     enum trilith_status status = trilith_put(client, lock->key, lock->key_bytes, lock->value,
                                              strlen(lock->value), &options, out_response);
-    client_hurry(client, 0);
+    client_limit_attempts(client, 0);
     lock->fence = status == TRILITH_OK ? out_response->revision : 0;
     if (status == TRILITH_CONDITION_FAILED && may_exist) {
         status = recognize(client, lock, out_response);
@@ -124,14 +126,15 @@ static enum trilith_status try_once(struct trilith_client *client, struct trilit
 /* ---- waiting ---- */
 
 struct waiter {
-    char position[TRILITH_POSITION_BYTES]; /* it precedes the last attempt; "": there is none */
+    /* A watch position from before the last attempt, or "". */
+    char position[TRILITH_POSITION_BYTES];
 };
 
 static bool has_deletion(const struct trilith_watch_line *line)
 {
     json_t *root = json_loadb(line->json, line->json_bytes, JSON_ALLOW_NUL, NULL);
     const json_t *events = json_object_get(root, "events");
-    bool is_found = root == NULL; /* an attempt too many is harmless */
+    bool is_found = root == NULL; /* an unnecessary attempt to acquire the lock is harmless */
     for (size_t i = 0; i < json_array_size(events); i++) {
         const char *op = json_string_value(json_object_get(json_array_get(events, i), "op"));
         is_found |= op != NULL && strcmp(op, "delete") == 0;
@@ -140,8 +143,8 @@ static bool has_deletion(const struct trilith_watch_line *line)
     return is_found;
 }
 
-/* The first line ends the wait too, because the key may have been deleted before the watch
- * began. */
+/* Ends the watch when the key is deleted. The first line of a new watch ends it too, because the
+ * key may have been deleted before the watch began. */
 static bool on_line(void *context, const struct trilith_watch_line *line)
 {
     struct waiter *waiter = context;
@@ -150,7 +153,7 @@ static bool on_line(void *context, const struct trilith_watch_line *line)
     return !is_first && !(line->has_events && has_deletion(line));
 }
 
-/* Returns TRILITH_OK when it is time for another attempt. */
+/* Waits until the lock may be free. Returns TRILITH_OK when it is time for another attempt. */
 static enum trilith_status wait_for_deletion(struct trilith_client *client,
                                              const struct trilith_lock *lock, struct waiter *waiter,
                                              struct trilith_response *out_response)
@@ -164,7 +167,7 @@ static enum trilith_status wait_for_deletion(struct trilith_client *client,
                                                   .context = waiter};
     enum trilith_status status = trilith_watch(client, &options, out_response);
     if (status == TRILITH_OK || !has_position) return status;
-    /* If the error was not about the position, it occurs again without one. */
+    /* Retry without the position. An error with another cause will occur again. */
     waiter->position[0] = '\0';
     return TRILITH_OK;
 }
@@ -175,7 +178,7 @@ enum trilith_status trilith_lock_acquire(struct trilith_client *client, struct t
     if (lock->ttl_s == 0) return client_fail(out_response, TRILITH_USAGE, "a lock needs a TTL");
     bool may_exist = lock->value[0] != '\0';
     if (!may_exist && !make_value(lock)) {
-        return client_fail(out_response, TRILITH_ERROR, "there are no random numbers");
+        return client_fail(out_response, TRILITH_ERROR, "cannot get random bytes");
     }
     struct waiter waiter = {.position = ""};
     for (;;) {

@@ -1,14 +1,13 @@
-/* client_names.c - the addresses of the endpoints' names.
+/* client_names.c - resolves and caches the host names of the endpoints.
  *
- * libcurl counts a look-up as part of connecting, and drops an answer that comes after the connect
- * timeout. That is half a second here. A dead first name server costs five seconds by the default
- * of resolv.conf(5), so such a client would never resolve a name. Therefore this file looks the
- * names up, each in a thread of its own, and gives the addresses to libcurl, which tries them in
- * turn. A look-up cannot be cancelled: its thread shares only struct client_names with the client,
- * and that is freed by its last user.
+ * libcurl counts a DNS lookup as part of connecting, and drops a result that arrives after the
+ * connect timeout of half a second. A dead first name server costs five seconds by the default of
+ * resolv.conf(5), so libcurl would never resolve a name in that case. Therefore this file resolves
+ * each name in a thread of its own, and gives the addresses to libcurl, which tries them in turn. A
+ * lookup cannot be cancelled. Its thread shares only struct client_names with the client, and the
+ * last user frees that struct.
  *
- * The URL keeps the name, so libcurl checks the certificate against it and not against an address.
- */
+ * The URL keeps the name, so libcurl checks the certificate against the name, not an address. */
 
 #include <arpa/inet.h>
 #include <netdb.h>
@@ -21,24 +20,24 @@
 #include "client_internal.h"
 
 #define ADDRESSES_MAX 8u
-#define FRESH_MS 60000u /* older addresses are looked up again, and used until the answer comes */
+#define FRESH_MS 60000u /* age at which addresses are resolved again; they stay in use meanwhile */
 #define HEAD_START_MS 100u
 
 struct name {
-    bool is_needed; /* false: the host is a literal */
+    bool is_needed; /* true if the host is a name and not an IP address */
     bool is_looking_up;
-    bool has_failed; /* the last look-up */
+    bool has_failed; /* true if the last lookup failed */
     uint64_t known_ms;
     char host[256];
     char port[8];
-    char hint[CLIENT_HINT_BYTES]; /* "HOST:PORT:ADDRESS,..."; "": not known */
+    char hint[CLIENT_HINT_BYTES]; /* "HOST:PORT:ADDRESS,..."; "" if unknown */
 };
 
 struct client_names {
     pthread_mutex_t lock;
     pthread_cond_t changed;
-    /* Guarded by lock. */
-    uint32_t users_count; /* the client and the look-ups under way */
+    /* `lock` protects the remaining fields. */
+    uint32_t users_count; /* reference count: the client and each running lookup */
     uint32_t count;
     struct name names[CLIENT_ENDPOINTS_MAX];
 };
@@ -48,7 +47,7 @@ struct lookup {
     uint32_t place;
 };
 
-static void names_leave(struct client_names *names)
+static void names_release(struct client_names *names)
 {
     bool is_last = --names->users_count == 0;
     (void)pthread_mutex_unlock(&names->lock);
@@ -98,7 +97,7 @@ void client_names_destroy(struct client_names *names)
 {
     if (names == NULL) return;
     (void)pthread_mutex_lock(&names->lock);
-    names_leave(names);
+    names_release(names);
 }
 
 static void hint_append(char hint[CLIENT_HINT_BYTES], const char *prefix, const char *text,
@@ -108,7 +107,8 @@ static void hint_append(char hint[CLIENT_HINT_BYTES], const char *prefix, const 
     (void)snprintf(hint + at, CLIENT_HINT_BYTES - at, "%s%s%s", prefix, text, suffix);
 }
 
-/* "": there is no answer. */
+/* Resolves the host, and formats its addresses for CURLOPT_RESOLVE. The hint is "" after a
+ * failure. */
 static void look_up(const char *host, const char *port, char out_hint[CLIENT_HINT_BYTES])
 {
     const struct addrinfo hints = {.ai_socktype = SOCK_STREAM, .ai_flags = AI_NUMERICSERV};
@@ -155,11 +155,11 @@ static void *lookup_main(void *context)
         memcpy(name->hint, hint, sizeof hint);
     }
     (void)pthread_cond_broadcast(&names->changed);
-    names_leave(names);
+    names_release(names);
     return NULL;
 }
 
-/* Under the lock. */
+/* Starts a thread that resolves the name at `place`. The caller holds the lock. */
 static void lookup_start(struct client_names *names, uint32_t place)
 {
     struct name *name = &names->names[place];
@@ -178,8 +178,8 @@ static void lookup_start(struct client_names *names, uint32_t place)
     names->users_count++;
 }
 
-/* Starts a look-up of the name unless its addresses are recent or a look-up is under way. Under the
- * lock. */
+/* Starts a lookup of the name unless its addresses are recent or a lookup is running. The caller
+ * holds the lock. */
 static void name_want(struct client_names *names, uint32_t place)
 {
     const struct name *name = &names->names[place];
@@ -199,8 +199,9 @@ static bool wait_until(struct client_names *names, uint64_t time_ms)
     return pthread_cond_timedwait(&names->changed, &names->lock, &time) == 0;
 }
 
-/* Waits for the wanted name alone at first, then for any name, and sets *place to the first
- * resolved one. false: the wanted name does not resolve, or the time is over. Under the lock. */
+/* Waits for the name at *place, and after HEAD_START_MS for any name. Sets *place to the first name
+ * that is resolved. Returns false if the wanted name does not resolve, or at the deadline. The
+ * caller holds the lock. */
 static bool names_choose(struct client_names *names, uint32_t *place, uint64_t deadline_ms)
 {
     uint32_t wanted = *place;

@@ -16,7 +16,7 @@ static bool is_unreserved(uint8_t c)
            c == '_' || c == '.' || c == '~' || c == '/';
 }
 
-/* Appends the bytes percent-encoded; `at` has room for three times as many. Returns the end. */
+/* Percent-encodes the bytes into `at`, which must hold three times as many. Returns the end. */
 static char *client_escape(char *at, const void *bytes, size_t bytes_count)
 {
     static const char hex[] = "0123456789ABCDEF";
@@ -45,7 +45,8 @@ char *client_kv_path(const void *key, size_t key_bytes, const char *suffix)
     return path;
 }
 
-/* A local read asks for the replica of the endpoint, so it is not routed. */
+/* Returns whether the read is local. Such a read is for the endpoint's replica, and is not
+ * routed. */
 static bool is_local_read(const struct trilith_header *headers)
 {
     for (; headers->name != NULL; headers++) {
@@ -178,7 +179,7 @@ enum trilith_status trilith_touch(struct trilith_client *client, const void *key
 /* ---- scans ---- */
 
 #define SCAN_PREFIX "/v1/kv?"
-#define SCAN_FIXED_BYTES 160u /* names, flags and the limit */
+#define SCAN_FIXED_BYTES 160u /* the path, the parameter names, the flags and the limit */
 
 static char *add_text(char *at, const char *text)
 {
@@ -236,10 +237,9 @@ enum trilith_status trilith_scan(struct trilith_client *client,
     const struct trilith_header headers[] = {
         {options->consistency != NULL ? "Trilith-Consistency" : NULL, options->consistency},
         {NULL, NULL}};
-    uint32_t silence_s_min =
-        options->count_only ? CLIENT_COUNT_SILENCE_S_MIN : CLIENT_SILENCE_S_MIN;
+    uint32_t idle_s_min = options->count_only ? CLIENT_COUNT_IDLE_S_MIN : CLIENT_IDLE_S_MIN;
     enum trilith_status status =
-        client_request(client, "GET", path, NULL, 0, headers, false, silence_s_min, out_response);
+        client_request(client, "GET", path, NULL, 0, headers, false, idle_s_min, out_response);
     free(path);
     return status;
 }
@@ -273,19 +273,17 @@ char *client_watch_path(const struct trilith_watch_options *options, const char 
     return path;
 }
 
-/* Sends a write that has no body and takes only the idempotency key of the options. */
+/* Sends a write that has no body and uses only the idempotency key of the options. */
 static enum trilith_status write_plain(struct trilith_client *client, const char *method,
                                        const char *path,
                                        const struct trilith_write_options *options,
-                                       uint32_t silence_s_min,
-                                       struct trilith_response *out_response)
+                                       uint32_t idle_s_min, struct trilith_response *out_response)
 {
     const char *key = options != NULL ? options->idempotency_key : NULL;
     const struct trilith_header headers[] = {{key != NULL ? "Idempotency-Key" : NULL, key},
                                              {NULL, NULL}};
     const char *body = strcmp(method, "POST") == 0 ? "" : NULL;
-    return client_request(client, method, path, body, 0, headers, true, silence_s_min,
-                          out_response);
+    return client_request(client, method, path, body, 0, headers, true, idle_s_min, out_response);
 }
 
 enum trilith_status trilith_delete_range(struct trilith_client *client,
@@ -302,7 +300,7 @@ enum trilith_status trilith_delete_range(struct trilith_client *client,
     at = range != NULL ? add_range(at, range) : add_text(at, "all=1");
     *at = '\0';
     enum trilith_status status =
-        write_plain(client, "DELETE", path, options, CLIENT_COUNT_SILENCE_S_MIN, out_response);
+        write_plain(client, "DELETE", path, options, CLIENT_COUNT_IDLE_S_MIN, out_response);
     free(path);
     return status;
 }
@@ -336,9 +334,8 @@ enum trilith_status trilith_lease_grant(struct trilith_client *client, uint32_t 
 {
     char path[LEASE_PATH_BYTES];
     (void)snprintf(path, sizeof path, "/v1/leases?ttl=%u", (unsigned)ttl_s);
-    return take_lease(
-        write_plain(client, "POST", path, options, CLIENT_SILENCE_S_MIN, out_response),
-        out_response);
+    return take_lease(write_plain(client, "POST", path, options, CLIENT_IDLE_S_MIN, out_response),
+                      out_response);
 }
 
 enum trilith_status trilith_lease_renew(struct trilith_client *client, uint64_t lease,
@@ -346,10 +343,10 @@ enum trilith_status trilith_lease_renew(struct trilith_client *client, uint64_t 
 {
     char path[LEASE_PATH_BYTES];
     make_lease_path(lease, path);
-    client_hurry(client, ttl_s);
+    client_limit_attempts(client, ttl_s);
     enum trilith_status status =
-        write_plain(client, "POST", path, NULL, CLIENT_SILENCE_S_MIN, out_response);
-    client_hurry(client, 0);
+        write_plain(client, "POST", path, NULL, CLIENT_IDLE_S_MIN, out_response);
+    client_limit_attempts(client, 0);
     return take_lease(status, out_response);
 }
 
@@ -373,7 +370,6 @@ enum trilith_status trilith_lease_revoke(struct trilith_client *client, uint64_t
 {
     char path[LEASE_PATH_BYTES];
     make_lease_path(lease, path);
-    return take_lease(
-        write_plain(client, "DELETE", path, options, CLIENT_SILENCE_S_MIN, out_response),
-        out_response);
+    return take_lease(write_plain(client, "DELETE", path, options, CLIENT_IDLE_S_MIN, out_response),
+                      out_response);
 }

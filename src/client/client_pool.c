@@ -15,17 +15,17 @@ struct pool_thread {
 struct client_pool {
     void (*run)(void *context, struct trilith_client *client, void *job);
     void *context;
-    pthread_mutex_t mutex; /* It protects `job`, `jobs_count` and `is_ending`. */
+    pthread_mutex_t mutex; /* the lock for `job`, `jobs_count` and `is_ending` */
     pthread_cond_t has_job;
-    pthread_cond_t has_progress; /* A thread has taken a job, or has finished a job. */
+    pthread_cond_t has_progress; /* signaled when a thread takes or finishes a job */
     void *job;
-    uint32_t jobs_count; /* These jobs have been submitted, and have not finished. */
+    uint32_t jobs_count; /* number of submitted jobs that have not finished */
     bool is_ending;
     uint32_t threads_count;
     struct pool_thread threads[];
 };
 
-/* Returns NULL when the pool ends and no job is left. */
+/* Waits for the next job. Returns NULL when the pool is being destroyed and no job is left. */
 static void *take_job(struct client_pool *pool)
 {
     (void)pthread_mutex_lock(&pool->mutex);
@@ -58,7 +58,8 @@ static void *run_thread(void *argument)
     return NULL;
 }
 
-/* The thread blocks all signals, so that a signal interrupts the system calls of the caller. */
+/* Starts a thread with all signals blocked, so that a signal interrupts the caller's system
+ * calls. */
 static bool start_thread(struct pool_thread *thread)
 {
     sigset_t all, previous;

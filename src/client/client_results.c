@@ -18,7 +18,7 @@ struct trilith_decoded {
 struct decoder {
     json_t *root;
     struct trilith_decoded *block;
-    uint8_t *free_space; /* receives the next string */
+    uint8_t *free_space; /* the position in the block for the next string */
     bool is_malformed;
 };
 

@@ -1,9 +1,9 @@
 /* client_routes.c - the leaders of the tablets, as far as responses have named them.
  *
  * The members' own addresses may be of no use to a client, for example behind a proxy. After a
- * failure an address is therefore left alone for a thousand times as long as the attempt took, and
- * twice as long as the time before. Until some leader has served, such a pause applies to all of
- * them, because the others are probably out of reach as well.
+ * failure an address is therefore not used for a thousand times as long as the attempt took, and at
+ * least twice as long as after the previous failure. Until some leader has served a request, this
+ * pause applies to all leaders, because the others are probably unreachable as well.
  */
 
 #include <stdio.h>
@@ -17,8 +17,8 @@
 #define PAUSE_FACTOR 1000u
 #define ADDRESS_CHARACTERS "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789.-_:[]"
 
-/* This repeats src/wire/tablet.c, so that a program needs none of the server's libraries. The
- * function can never change, and a test compares the two. */
+/* This function duplicates the hash of src/wire/tablet.c, so that a program needs none of the
+ * server's libraries. The hash can never change, and a test compares the two implementations. */
 uint32_t client_tablet_of_key(const void *key, size_t key_bytes)
 {
     const char *text = key;
@@ -49,8 +49,8 @@ static void forget_tablets(struct client_routes *routes, const struct client_lea
     }
 }
 
-/* A new address replaces the one that has not been named for the longest time. */
-static struct client_leader *take_place(struct client_routes *routes, const char *address)
+/* Returns the slot of the address. A new address replaces the least recently named leader. */
+static struct client_leader *find_slot(struct client_routes *routes, const char *address)
 {
     struct client_leader *oldest = &routes->leaders[0];
     for (uint32_t i = 0; i < CLIENT_LEADERS_MAX; i++) {
@@ -71,7 +71,7 @@ void client_routes_learn(struct client_routes *routes, uint32_t tablet, const ch
     size_t count = strspn(address, ADDRESS_CHARACTERS);
     if (address[count] != '\0' || count >= CLIENT_ENDPOINT_BYTES_MAX) return;
     if (strchr(address, ':') == NULL) return;
-    struct client_leader *leader = take_place(routes, address);
+    struct client_leader *leader = find_slot(routes, address);
     leader->named_at = ++routes->hops_count;
     routes->of_tablets[tablet - 1] = leader;
 }
@@ -86,14 +86,14 @@ struct client_leader *client_routes_find(struct client_routes *routes, uint32_t 
     return leader->names != NULL ? leader : NULL;
 }
 
-void client_routes_note_success(struct client_routes *routes, struct client_leader *leader)
+void client_routes_record_success(struct client_routes *routes, struct client_leader *leader)
 {
     routes->has_reached = true;
     leader->pause_ms = 0;
 }
 
-void client_routes_note_failure(struct client_routes *routes, struct client_leader *leader,
-                                uint64_t lost_ms, uint64_t now_ms)
+void client_routes_record_failure(struct client_routes *routes, struct client_leader *leader,
+                                  uint64_t lost_ms, uint64_t now_ms)
 {
     uint64_t pause_ms = lost_ms * PAUSE_FACTOR;
     if (pause_ms < 2 * leader->pause_ms) pause_ms = 2 * leader->pause_ms;

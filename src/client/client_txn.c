@@ -11,7 +11,7 @@
 
 static bool has_failed_condition(const struct trilith_response *response)
 {
-    /* What `else` read may have NUL bytes. */
+    /* The values that the branch has read may contain NUL bytes. */
     json_t *root =
         json_loadb((const char *)response->body, response->body_bytes, JSON_ALLOW_NUL, NULL);
     bool is_failed = json_is_false(json_object_get(root, "succeeded"));
@@ -101,7 +101,7 @@ static bool add_op(json_t *array, const struct trilith_op *op)
         is_set &= set_bytes(element, "value", "encoding", op->value, op->value_bytes);
     }
     if (op->kind == TRILITH_OP_INCR) is_set &= set_member(element, "by", json_integer(op->by));
-    /* The server refuses these members for the operations that do not have them. */
+    /* The server refuses the following members in operations that do not support them. */
     if (op->content_type != NULL) {
         is_set &= set_member(element, "content_type", json_string(op->content_type));
     }

@@ -1,6 +1,7 @@
 /* client_watch.c - watches: divides the stream into lines, and remembers the last position.
  *
- * A line can have tens of MiB, so it is not parsed here. Its position is at its beginning.
+ * A line can have tens of MiB, so this file does not parse the JSON. The position is the first
+ * member of each line.
  */
 
 #include <jansson.h>
@@ -18,13 +19,14 @@
 
 struct watch {
     const struct trilith_watch_options *options;
-    char position[TRILITH_POSITION_BYTES]; /* of the last complete line; "": there is none yet */
-    char *line;                            /* owned; what has arrived of the next line */
+    char position[TRILITH_POSITION_BYTES]; /* the position of the last complete line, or "" */
+    char *line;                            /* owned; the part of the next line that has arrived */
     size_t line_bytes;
     size_t capacity_bytes;
 };
 
-/* The part of a line that an earlier attempt has left is dropped, because it is sent again. */
+/* Returns the path for the next attempt. Drops an incomplete line, which the node will send
+ * again. */
 static char *begin(struct client_stream *stream)
 {
     struct watch *watch = stream->context;
@@ -62,7 +64,8 @@ static void take_error(const struct watch *watch, struct trilith_response *failu
     json_decref(root);
 }
 
-/* Returns whether the attempt continues. */
+/* Passes a complete line to the callback, or records its error. Returns whether the attempt
+ * continues. */
 static bool take_line(struct client_stream *stream, struct watch *watch)
 {
     bool has_head = strncmp(watch->line, LINE_HEAD, strlen(LINE_HEAD)) == 0;
@@ -107,7 +110,7 @@ static bool take(struct client_stream *stream, const char *data, size_t bytes)
 }
 
 enum trilith_status client_watch(struct trilith_client *client,
-                                 const struct trilith_watch_options *options, uint32_t silence_ms,
+                                 const struct trilith_watch_options *options, uint32_t idle_ms,
                                  struct trilith_response *out_response)
 {
     struct watch watch = {.options = options};
@@ -122,7 +125,7 @@ enum trilith_status client_watch(struct trilith_client *client,
         memcpy(watch.position, options->since, count + 1);
     }
     struct client_stream stream = {
-        .begin = begin, .take = take, .context = &watch, .silence_ms = silence_ms};
+        .begin = begin, .take = take, .context = &watch, .idle_ms = idle_ms};
     enum trilith_status status = client_follow(client, &stream, out_response);
     free(watch.line);
     return status;
@@ -132,5 +135,5 @@ enum trilith_status trilith_watch(struct trilith_client *client,
                                   const struct trilith_watch_options *options,
                                   struct trilith_response *out_response)
 {
-    return client_watch(client, options, CLIENT_WATCH_SILENCE_MS, out_response);
+    return client_watch(client, options, CLIENT_WATCH_IDLE_MS, out_response);
 }

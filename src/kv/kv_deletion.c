@@ -24,7 +24,7 @@ enum tl_err kv_deletion_add(struct kv_apply *apply, struct kv_deletion *deletion
     struct kv_row old;
     enum tl_err err = kv_row_read(apply, key, &old);
     if (err != TL_OK) return err;
-    if (!old.is_there) return kv_apply_corrupt(apply, "the row of a deadline or lease is missing");
+    if (!old.exists) return kv_apply_corrupt(apply, "the row of a deadline or lease is missing");
     if (deletion->bytes + old.header.value_bytes > KV_DELETION_BYTES_MAX) return TL_OK;
     deletion->bytes += old.header.value_bytes;
     deletion->rows[deletion->count++] = (struct kv_deleted){key, old, is_expired};
@@ -57,7 +57,8 @@ static bool on_item(void *context, struct bytes env_key, struct bytes value)
     if (!bytes_have_prefix(env_key, range->prefix)) return false;
     struct bytes key = bytes_skip(env_key, range->prefix.count);
     if (range->end.count > 0 && bytes_compare(key, range->end) >= 0) return false;
-    if (value.data == NULL || key.count == 0) return true; /* a lease precedes its keys */
+    /* Skip deleted items, and the lease's own item, which precedes its keys. */
+    if (value.data == NULL || key.count == 0) return true;
     if (is_added_earlier(range, key)) return true;
     bool is_added;
     walk->err = kv_deletion_add(walk->apply, walk->deletion, key, range->is_expired, &is_added);

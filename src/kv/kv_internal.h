@@ -13,27 +13,29 @@
 #include "trilith/wire/formats.h"
 #include "trilith/wire/txn.h"
 
-/* One entry that is being applied. `group` replaces the state's when the entry has succeeded. */
+/* The working state while one log entry is applied. On success, `group` replaces kv_state.group. */
 struct kv_apply {
     struct kv_table *table;
     struct group_state group;
     raft_index index;
     uint64_t time_us;
-    uint64_t revision;       /* of everything this entry changes */
-    struct buf **results;    /* the state's, for those of a transaction */
-    bool needs_results;      /* a request waits for them, or a record will hold them */
-    uint64_t cost_bytes;     /* so far */
-    struct history *history; /* the state's; may be NULL */
-    size_t previous_bytes;   /* the previous rows in the events of this entry so far */
-    bool has_begun_history;  /* the entry has raised `formats` to FORMATS_WATCH or above */
-    bool is_stamped;         /* these three become the state's */
+    uint64_t revision;    /* the revision of all changes that this entry makes */
+    struct buf **results; /* points to kv_state.results, the buffer for a transaction's results */
+    /* True if a request waits for the results, or an idempotency record will store them. */
+    bool needs_results;
+    uint64_t cost_bytes;     /* the cost of this entry so far; see kv_state.cost_bytes */
+    struct history *history; /* kv_state.history; may be NULL */
+    size_t previous_bytes; /* total size of the previous rows in this entry's watch events so far */
+    bool has_begun_history; /* true if this entry has raised `formats` to FORMATS_WATCH or above */
+    bool is_stamped; /* this field and the next two are copied to struct kv_state on success */
     uint32_t expired_count;
     uint64_t first_deadline_us;
     const char *fault_reason; /* set with TL_ERR_CORRUPT; static */
-    bool is_entry_invalid;    /* the reason refers to the entry, not to the table */
+    bool is_entry_invalid;    /* true if fault_reason refers to the log entry, not to the table */
 };
 
-/* Returns the key checksum for a new row or record: 0 until the group is marked. */
+/* Returns the key checksum for a new row or record, or 0 if the group's format is older than
+ * FORMATS_BACKUP. */
 static inline uint64_t kv_apply_key_checksum(const struct kv_apply *apply, struct bytes env_key)
 {
     return apply->group.formats >= FORMATS_BACKUP ? env_key_checksum(env_key) : 0;
@@ -47,22 +49,22 @@ void kv_apply_check(const struct kv_apply *apply);
 
 /* ---- kv_records.c ---- */
 
-/* The record under `key`, if there is one. */
+/* Looks up the idempotency record with the hash `key`. */
 TL_MUST_CHECK enum tl_err kv_records_find(struct kv_apply *apply, struct hash128 key,
                                           bool *out_is_found, struct record *out_record);
 
-/* Evicts at most RECORD_EVICT_MAX old records; *out_has_room: one more record fits. */
+/* Evicts at most RECORD_EVICT_MAX old records. Sets *out_has_capacity if one more record fits. */
 TL_MUST_CHECK enum tl_err kv_records_make_capacity(struct kv_apply *apply, uint32_t records_max,
-                                                   bool *out_has_room);
-/* How far log time has to rise until a full queue has room for another record. */
+                                                   bool *out_has_capacity);
+/* Computes how far log time has to advance until the full queue can accept another record. */
 TL_MUST_CHECK enum tl_err kv_records_wait(struct kv_apply *apply, uint32_t records_max,
                                           uint64_t *out_wait_us);
 
-/* Adds the outcome of a request; there is no record under its key. */
+/* Records the outcome of a request, whose idempotency key must not have a record yet. */
 void kv_records_add(struct kv_apply *apply, const struct command *command,
                     const struct kv_result *result);
 
-/* ---- kv_value.c: pure ---- */
+/* ---- kv_value.c (pure functions) ---- */
 
 #define KV_VALUE_PARTS_MAX 4u
 #define KV_INTEGER_TEXT_BYTES_MAX 20u /* "-9223372036854775808" */
@@ -74,20 +76,21 @@ struct kv_value {
     struct bytes parts[KV_VALUE_PARTS_MAX];
     uint32_t parts_count;
     char number_text[KV_INTEGER_TEXT_BYTES_MAX];
-    int64_t number;       /* for struct kv_result */
+    int64_t number;       /* the new length after an append, or the new value after an increment */
     struct expiry expiry; /* set by kv_row_new_value() */
 };
 
 size_t kv_value_bytes(const struct kv_value *value);
 
-/* The present value; content_type and value are not set for a put. Borrowed. */
+/* The current value of a key. content_type and value are borrowed, and are not set for a put. */
 struct kv_present {
-    bool is_there;
+    bool exists;
     struct bytes content_type;
     struct bytes value;
 };
 
-/* Compute the new value: KV_CREATED or KV_REPLACED with *out_value, or the reason for a refusal. */
+/* These functions compute a new value. They return KV_CREATED or KV_REPLACED and set *out_value, or
+ * return the reason for a refusal. */
 enum kv_status kv_value_put(const struct command *command, const struct kv_present *present,
                             struct kv_value *out_value);
 enum kv_status kv_value_append(const struct command *command, const struct kv_present *present,
@@ -101,19 +104,19 @@ enum kv_status kv_value_increment(const struct command *command, const struct kv
 
 /* A key's row as it is before the request. */
 struct kv_row {
-    bool is_there;
-    struct bytes row; /* whole; borrowed until kv_table_end() */
+    bool exists;
+    struct bytes row; /* the whole encoded row; borrowed until kv_table_end() */
     struct row_header header;
 };
 TL_MUST_CHECK enum tl_err kv_row_read(struct kv_apply *apply, struct bytes key,
                                       struct kv_row *out_old);
 
-/* The value of a row that is there, checked. */
+/* Verifies the checksum of an existing row's value, and returns the value in *out_value. */
 TL_MUST_CHECK enum tl_err kv_row_value(struct kv_apply *apply, const struct kv_row *row,
                                        struct bytes *out_value);
 
-/* Computes the new value of the row for a command that is not a delete: KV_CREATED or KV_REPLACED
- * with *out_value, or the reason for a refusal. */
+/* Computes the new value of the row for a command that is not a delete. Sets *out_status to
+ * KV_CREATED or KV_REPLACED together with *out_value, or to the reason for a refusal. */
 TL_MUST_CHECK enum tl_err kv_row_new_value(struct kv_apply *apply, const struct command *command,
                                            const struct kv_row *old, struct kv_value *out_value,
                                            enum kv_status *out_status);
@@ -123,7 +126,7 @@ TL_MUST_CHECK enum tl_err kv_row_new_value(struct kv_apply *apply, const struct 
 void kv_row_write(struct kv_apply *apply, const struct command *command, const struct kv_row *old,
                   const struct kv_value *value, struct kv_result *result);
 
-/* Deletes the row if it exists; sets status, too. */
+/* Deletes the row if it exists, and sets result->status to KV_DELETED or KV_NOT_FOUND. */
 TL_MUST_CHECK enum tl_err kv_row_delete(struct kv_apply *apply, const struct command *command,
                                         const struct kv_row *old, struct kv_result *result);
 
@@ -140,7 +143,7 @@ TL_MUST_CHECK enum tl_err kv_row_touch(struct kv_apply *apply, const struct comm
 /* The rows that an entry is going to delete. */
 struct kv_deletion {
     uint32_t count;
-    size_t bytes; /* of their values */
+    size_t bytes; /* total size of the rows' values */
     struct kv_deleted {
         struct bytes key; /* borrowed until kv_table_end() */
         struct kv_row old;
@@ -153,24 +156,27 @@ struct kv_deletion *kv_deletion_create(void); /* the caller calls free() */
 TL_MUST_CHECK enum tl_err kv_deletion_add(struct kv_apply *apply, struct kv_deletion *deletion,
                                           struct bytes key, bool is_expired, bool *out_is_added);
 
-/* The keys in [start, end) for which an item has the env key `prefix` and the key. */
+/* A range [start, end) of keys. It selects the table items whose env key is `prefix` followed by a
+ * key in the range. */
 struct kv_range {
     struct bytes prefix;
     struct bytes start;
-    struct bytes end; /* empty: no bound */
+    struct bytes end; /* empty if there is no upper bound */
     bool is_expired;
-    /* The keys in the ranges of these operations are left out, because they have been added. */
+    /* The earlier operations of the transaction. Keys in the ranges that they delete are skipped,
+     * because the deletion already contains them. */
     const struct txn_op *earlier;
     uint32_t earlier_count;
 };
-/* Adds the rows of the range. *out_next is the first key that has not fitted, or is empty. */
+/* Adds the rows of the range to the deletion. Sets *out_next to the first key that did not fit, or
+ * to an empty key. */
 TL_MUST_CHECK enum tl_err kv_deletion_add_range(struct kv_apply *apply,
                                                 struct kv_deletion *deletion,
                                                 const struct kv_range *range,
                                                 struct bytes *out_next);
 TL_MUST_CHECK enum tl_err kv_deletion_execute(struct kv_apply *apply,
                                               const struct kv_deletion *deletion);
-/* Deletes `count` of the rows, from the one at `first` on. */
+/* Deletes `count` rows of the deletion, starting at index `first`. */
 TL_MUST_CHECK enum tl_err kv_deletion_execute_part(struct kv_apply *apply,
                                                    const struct kv_deletion *deletion,
                                                    uint32_t first, uint32_t count);
@@ -192,9 +198,9 @@ void kv_expiry_change(struct kv_apply *apply, struct bytes key, struct expiry ol
 
 /* A lease as it is before the request. */
 struct kv_lease {
-    bool is_there;
+    bool exists;
     struct bytes value; /* borrowed until kv_table_end() */
-    struct lease lease; /* has the id in any case */
+    struct lease lease; /* the decoded lease; its id is set even if the lease does not exist */
 };
 TL_MUST_CHECK enum tl_err kv_lease_read(struct kv_apply *apply, uint64_t id,
                                         struct kv_lease *out_old);
@@ -209,13 +215,14 @@ TL_MUST_CHECK enum tl_err kv_lease_tick(struct kv_apply *apply, struct kv_result
 
 /* ---- kv_restore.c ---- */
 
-/* Stores the rows and leases of a COMMAND_LOAD: KV_CREATED, or KV_CONDITION_FAILED if the group is
- * sealed. */
+/* Stores the rows and leases of a COMMAND_LOAD. The status is KV_CREATED, or KV_CONDITION_FAILED if
+ * a COMMAND_SEAL has already completed the restore. */
 TL_MUST_CHECK enum tl_err kv_restore_load(struct kv_apply *apply, const struct command *command,
                                           struct kv_result *result);
 
-/* Executes a COMMAND_SEAL: KV_CREATED, KV_REPLACED if the group was sealed before, or
- * KV_CONDITION_FAILED if the group has other rows, or if its lease clock has run. */
+/* Executes a COMMAND_SEAL, which completes a restore. The status is KV_CREATED; KV_REPLACED if the
+ * group was already sealed; or KV_CONDITION_FAILED if the rows differ from the backup's, or if the
+ * lease clock has already advanced. */
 void kv_restore_seal(struct kv_apply *apply, const struct command *command,
                      struct kv_result *result);
 

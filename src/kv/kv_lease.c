@@ -1,7 +1,7 @@
 /* kv_lease.c - deadlines of keys, leases, and the ticks that expire both.
  *
- * The state machine reads no clock. Its time is the group's lease_time_us, the highest stamp so
- * far, and only a tick deletes what is due.
+ * The state machine reads no clock. Its time is the group's lease_time_us, the highest timestamp in
+ * any command so far. Only a COMMAND_TICK deletes expired keys and leases.
  *
  * Invariants, which table_sums.c checks:
  *   L1  each row with a deadline and each lease has exactly one deadline item
@@ -14,7 +14,7 @@
 
 #include <stdlib.h>
 
-/* A tick passes at most this many deleted items in its search for the next deadline. */
+/* The maximum number of deleted items that a tick skips in its search for the next deadline. */
 #define SKIPPED_MAX 1024u
 
 static const struct bytes no_key;
@@ -46,18 +46,18 @@ static void index_replace(struct kv_apply *apply, struct bytes old_key, struct b
 void kv_expiry_change(struct kv_apply *apply, struct bytes key, struct expiry old,
                       struct expiry new)
 {
-    uint8_t old_space[ENV_KEY_BYTES_MAX];
-    uint8_t new_space[ENV_KEY_BYTES_MAX];
-    index_replace(apply, expiry_key_make(old, key, old_space),
-                  expiry_key_make(new, key, new_space));
+    uint8_t old_buffer[ENV_KEY_BYTES_MAX];
+    uint8_t new_buffer[ENV_KEY_BYTES_MAX];
+    index_replace(apply, expiry_key_make(old, key, old_buffer),
+                  expiry_key_make(new, key, new_buffer));
 }
 
 /* ---- the items of leases ---- */
 
 enum tl_err kv_lease_read(struct kv_apply *apply, uint64_t id, struct kv_lease *out_old)
 {
-    uint8_t space[ENV_KEY_BYTES_MAX];
-    struct bytes env_key = lease_key_make(id, no_key, space);
+    uint8_t buffer[ENV_KEY_BYTES_MAX];
+    struct bytes env_key = lease_key_make(id, no_key, buffer);
     *out_old = (struct kv_lease){.lease.id = id};
     apply->cost_bytes += KV_ROW_COST_BYTES;
     enum tl_err err = kv_table_get(apply->table, env_key, &out_old->value);
@@ -65,29 +65,29 @@ enum tl_err kv_lease_read(struct kv_apply *apply, uint64_t id, struct kv_lease *
     if (lease_decode(env_key, out_old->value, &out_old->lease) != TL_OK) {
         return kv_apply_corrupt(apply, "a lease failed its check");
     }
-    out_old->is_there = true;
+    out_old->exists = true;
     return TL_OK;
 }
 
-static struct bytes deadline_key_of(const struct lease *lease, uint8_t space[ENV_KEY_BYTES_MAX])
+static struct bytes deadline_key_of(const struct lease *lease, uint8_t buffer[ENV_KEY_BYTES_MAX])
 {
     if (lease == NULL) return no_key;
     return deadline_key_make(&(struct deadline){.time_us = lease->deadline_us, .lease = lease->id},
-                             space);
+                             buffer);
 }
 
 void kv_lease_write(struct kv_apply *apply, const struct kv_lease *old, const struct lease *lease)
 {
     struct group_state *group = &apply->group;
-    uint8_t key_space[ENV_KEY_BYTES_MAX];
-    struct bytes env_key = lease_key_make(old->lease.id, no_key, key_space);
-    if (old->is_there) {
+    uint8_t key_buffer[ENV_KEY_BYTES_MAX];
+    struct bytes env_key = lease_key_make(old->lease.id, no_key, key_buffer);
+    if (old->exists) {
         digest_remove(&group->records_digest, record_element(env_key, old->value));
         group->leases_count--;
     }
     if (lease != NULL) {
-        uint8_t space[LEASE_BYTES_MAX];
-        struct bytes value = lease_encode(lease, space);
+        uint8_t buffer[LEASE_BYTES_MAX];
+        struct bytes value = lease_encode(lease, buffer);
         memcpy(kv_table_put(apply->table, apply->index, env_key, value.count, old->value.count),
                value.data, value.count);
         digest_add(&group->records_digest, record_element(env_key, value));
@@ -95,10 +95,10 @@ void kv_lease_write(struct kv_apply *apply, const struct kv_lease *old, const st
     } else {
         kv_table_delete(apply->table, apply->index, env_key);
     }
-    uint8_t old_space[ENV_KEY_BYTES_MAX];
-    uint8_t new_space[ENV_KEY_BYTES_MAX];
-    index_replace(apply, deadline_key_of(old->is_there ? &old->lease : NULL, old_space),
-                  deadline_key_of(lease, new_space));
+    uint8_t old_buffer[ENV_KEY_BYTES_MAX];
+    uint8_t new_buffer[ENV_KEY_BYTES_MAX];
+    index_replace(apply, deadline_key_of(old->exists ? &old->lease : NULL, old_buffer),
+                  deadline_key_of(lease, new_buffer));
 }
 
 /* Reads the command's lease. Sets *out_status only if the command may not use the lease. */
@@ -107,7 +107,7 @@ static enum tl_err use_lease(struct kv_apply *apply, const struct command *comma
 {
     enum tl_err err = kv_lease_read(apply, command->lease, out_old);
     if (err != TL_OK) return err;
-    if (!out_old->is_there || out_old->lease.deadline_us == 0) {
+    if (!out_old->exists || out_old->lease.deadline_us == 0) {
         *out_status = KV_NO_LEASE;
     } else if (!command->is_admin && !lease_is_owned_by(&out_old->lease, command->caller)) {
         *out_status = KV_NOT_OWNER;
@@ -134,12 +134,12 @@ enum tl_err kv_expiry_choose(struct kv_apply *apply, const struct command *comma
 
 /* ---- the end of a lease ---- */
 
-/* Adds the keys of the lease to the deletion. *out_is_whole: all of them have fitted. */
+/* Adds the keys of the lease to the deletion. Sets *out_is_whole if all of them fit. */
 static enum tl_err add_lease_keys(struct kv_apply *apply, struct kv_deletion *deletion, uint64_t id,
                                   bool is_expired, bool *out_is_whole)
 {
-    uint8_t space[ENV_KEY_BYTES_MAX];
-    struct bytes prefix = lease_key_make(id, no_key, space);
+    uint8_t buffer[ENV_KEY_BYTES_MAX];
+    struct bytes prefix = lease_key_make(id, no_key, buffer);
     const struct kv_range range = {.prefix = prefix, .is_expired = is_expired};
     struct bytes next;
     enum tl_err err = kv_deletion_add_range(apply, deletion, &range, &next);
@@ -147,7 +147,8 @@ static enum tl_err add_lease_keys(struct kv_apply *apply, struct kv_deletion *de
     return err;
 }
 
-/* Deletes the lease if all of its keys are being deleted, and otherwise leaves it to ticks. */
+/* Deletes the lease if all of its keys are being deleted. Otherwise marks it as ended, so that
+ * later ticks delete the remaining keys. */
 static void end_lease(struct kv_apply *apply, const struct kv_lease *old, bool is_whole,
                       bool is_revoked)
 {
@@ -159,8 +160,8 @@ static void end_lease(struct kv_apply *apply, const struct kv_lease *old, bool i
 
 /* ---- the commands of leases ---- */
 
-/* The id depends on the entry's hash, so it differs from those of an earlier cluster, and a client
- * does not use a lease of another one by mistake. */
+/* Creates a lease. A generated id depends on the entry's hash, so that a client cannot mistake a
+ * lease of an earlier cluster for a lease of this cluster. */
 static enum tl_err grant(struct kv_apply *apply, const struct command *command,
                          struct kv_result *result)
 {
@@ -171,7 +172,7 @@ static enum tl_err grant(struct kv_apply *apply, const struct command *command,
     for (;; id++) {
         enum tl_err err = kv_lease_read(apply, id, &old);
         if (err != TL_OK) return err;
-        if (!old.is_there) break;
+        if (!old.exists) break;
         if (command->lease != 0) return TL_OK;
     }
     const struct lease lease = {
@@ -226,15 +227,16 @@ enum tl_err kv_lease_do(struct kv_apply *apply, const struct command *command,
 
 struct tick {
     struct kv_apply *apply;
-    uint64_t next_us; /* no deadline after those in `due` is earlier */
+    uint64_t next_us; /* a lower bound on the deadlines after those in `due` */
     uint32_t skipped_count;
     bool is_damaged;
     uint32_t due_count;
     struct deadline due[KV_DELETION_KEYS_MAX];
 };
 
-/* Replicas have different numbers of deleted items in memory. So that number may end the search for
- * the next deadline, but never that for the deadlines that are due. */
+/* Collects the deadlines that are due. Replicas have different numbers of deleted items in memory,
+ * so SKIPPED_MAX may end the search for the next future deadline, but never the search for due
+ * deadlines. */
 static bool on_deadline(void *context, struct bytes env_key, struct bytes value)
 {
     struct tick *tick = context;
@@ -266,14 +268,15 @@ static enum tl_err find_due(struct kv_apply *apply, struct tick *tick)
                                             : err;
 }
 
-/* The keys of a lease are deleted in one revision if they fit into one. */
+/* Expires a lease. Its keys are deleted in a single revision if they fit, even if that means
+ * waiting for the next tick. */
 static enum tl_err expire_lease(struct kv_apply *apply, struct kv_deletion *deletion, uint64_t id,
                                 bool *out_is_done)
 {
     struct kv_lease old;
     enum tl_err err = kv_lease_read(apply, id, &old);
     if (err != TL_OK) return err;
-    if (!old.is_there) return kv_apply_corrupt(apply, "the lease of a deadline is missing");
+    if (!old.exists) return kv_apply_corrupt(apply, "the lease of a deadline is missing");
     uint32_t count_before = deletion->count;
     err = add_lease_keys(apply, deletion, id, !old.lease.is_revoked, out_is_done);
     if (err != TL_OK) return err;

@@ -20,7 +20,7 @@ static enum tl_err load_row(struct kv_apply *apply, struct bytes env_key, struct
     err = row_decode(row, true, &header);
     TL_ASSERT(err == TL_OK); /* command_decode() has checked the items */
     kv_expiry_change(apply, key, old.header.expiry, header.expiry);
-    if (old.is_there) {
+    if (old.exists) {
         digest_remove(&group->rows_digest, row_element(key, old.row));
     } else {
         group->rows_count++;
@@ -64,9 +64,9 @@ enum tl_err kv_restore_load(struct kv_apply *apply, const struct command *comman
     return err;
 }
 
-/* An entry raises a revision by at most one, and log time by at least a microsecond. So the time
- * in microseconds is above every revision that the old cluster has given out, even after the
- * backup, unless clocks were set back. */
+/* The new revision is at least the log time in microseconds. An entry raises the revision by at
+ * most one, and log time by at least a microsecond. So that time is above every revision that the
+ * old cluster has assigned, even after the backup, unless clocks were set back. */
 void kv_restore_seal(struct kv_apply *apply, const struct command *command,
                      struct kv_result *result)
 {
@@ -79,7 +79,8 @@ void kv_restore_seal(struct kv_apply *apply, const struct command *command,
         return;
     }
     if (group->revision == command->condition_revision) {
-        /* The loaded deadlines count from 0, so they would expire early. */
+        /* The loaded deadlines assume a lease clock of 0; with a later clock they would expire
+         * early. */
         if (group->lease_time_us > 0 && group->deadlines_count > 0) return;
         apply->revision = TL_MAX(apply->time_us, TL_MAX(seal.revision, group->revision) + 1);
         group->revision = apply->revision;

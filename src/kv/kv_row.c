@@ -1,4 +1,4 @@
-/* kv_row.c - one row before and after a request. */
+/* kv_row.c - reads, writes and deletes a single row. */
 
 #include "kv_internal.h"
 
@@ -6,11 +6,11 @@ enum tl_err kv_row_read(struct kv_apply *apply, struct bytes key, struct kv_row 
 {
     TL_ASSERT(key.count > 0);
     TL_ASSERT(key.count <= KEY_BYTES_MAX);
-    uint8_t room[ENV_KEY_BYTES_MAX];
-    *out_old = (struct kv_row){.is_there = false};
+    uint8_t buffer[ENV_KEY_BYTES_MAX];
+    *out_old = (struct kv_row){.exists = false};
     apply->cost_bytes += KV_ROW_COST_BYTES;
     enum tl_err err =
-        kv_table_get(apply->table, env_key_make(ENV_KEY_ROW, key, room), &out_old->row);
+        kv_table_get(apply->table, env_key_make(ENV_KEY_ROW, key, buffer), &out_old->row);
     if (err == TL_ERR_NOT_FOUND) {
         return TL_OK;
     }
@@ -21,19 +21,19 @@ enum tl_err kv_row_read(struct kv_apply *apply, struct bytes key, struct kv_row 
     if (err == TL_ERR_CORRUPT) {
         return kv_apply_corrupt(apply, "a row's header failed its check");
     }
-    out_old->is_there = err == TL_OK;
+    out_old->exists = err == TL_OK;
     return err;
 }
 
-/* `row` is empty for a deletion. The previous row is kept although no watch here may want it,
- * because a watch may come here from another node. */
+/* Adds a change to the watch history. `row` is empty for a deletion. The previous row is kept even
+ * if no current watch needs it, because a watch may fail over from another node. */
 static void add_event(struct kv_apply *apply, struct bytes key, struct bytes row,
                       const struct kv_row *old, bool is_expired)
 {
     if (apply->history == NULL) return;
     struct event event = {
         .revision = apply->revision, .key = key, .row = row, .is_expired = is_expired};
-    if (old->is_there) {
+    if (old->exists) {
         apply->previous_bytes += old->row.count;
         event.is_previous_dropped = apply->previous_bytes > EVENT_PREVIOUS_BYTES_MAX;
         if (!event.is_previous_dropped) event.previous = old->row;
@@ -46,46 +46,46 @@ void kv_row_write(struct kv_apply *apply, const struct command *command, const s
                   const struct kv_value *value, struct kv_result *result)
 {
     kv_apply_check(apply);
-    /* A larger row would not decode again. */
+    /* A larger row could not be decoded. */
     TL_ASSERT(kv_value_bytes(value) <= VALUE_BYTES_MAX);
     TL_ASSERT(value->content_type.count <= CONTENT_TYPE_BYTES_MAX);
-    TL_ASSERT(result->status == (old->is_there ? KV_REPLACED : KV_CREATED));
+    TL_ASSERT(result->status == (old->exists ? KV_REPLACED : KV_CREATED));
     struct group_state *group = &apply->group;
     group->revision = apply->revision;
-    uint8_t key_room[ENV_KEY_BYTES_MAX];
-    struct bytes env_key = env_key_make(ENV_KEY_ROW, command->key, key_room);
+    uint8_t key_buffer[ENV_KEY_BYTES_MAX];
+    struct bytes env_key = env_key_make(ENV_KEY_ROW, command->key, key_buffer);
     struct row_header header = {
         .time_us = apply->time_us,
         .origin = command->origin,
-        .create_revision = old->is_there ? old->header.create_revision : group->revision,
+        .create_revision = old->exists ? old->header.create_revision : group->revision,
         .revision = group->revision,
-        .version = old->is_there ? old->header.version + 1 : 1,
+        .version = old->exists ? old->header.version + 1 : 1,
         .expiry = value->expiry,
         .key_checksum = kv_apply_key_checksum(apply, env_key),
         .value_bytes = (uint32_t)kv_value_bytes(value),
         .content_type_bytes = (uint16_t)value->content_type.count,
     };
-    if (old->is_there) {
+    if (old->exists) {
         digest_remove(&group->rows_digest, row_element(command->key, old->row));
     } else {
         group->rows_count++;
     }
 
     /* The value is written first, because the header holds its checksum. */
-    uint8_t *room =
+    uint8_t *buffer =
         kv_table_put(apply->table, apply->index, env_key, row_bytes(&header), old->row.count);
     size_t at = ROW_HEADER_BYTES + header.content_type_bytes;
     for (uint32_t i = 0; i < value->parts_count; i++) {
         if (value->parts[i].count > 0) {
-            memcpy(room + at, value->parts[i].data, value->parts[i].count);
+            memcpy(buffer + at, value->parts[i].data, value->parts[i].count);
         }
         at += value->parts[i].count;
     }
     TL_ASSERT(at == row_bytes(&header));
-    struct bytes row = bytes_make(room, row_bytes(&header));
+    struct bytes row = bytes_make(buffer, row_bytes(&header));
     apply->cost_bytes += row.count;
     header.value_checksum = hash_checksum(row_value(row, &header));
-    row_encode_head(&header, value->content_type, room);
+    row_encode_head(&header, value->content_type, buffer);
     digest_add(&group->rows_digest, row_element(command->key, row));
     if (expiry_is_set(old->header.expiry) || expiry_is_set(header.expiry)) {
         kv_expiry_change(apply, command->key, old->header.expiry, header.expiry);
@@ -101,7 +101,7 @@ void kv_row_write(struct kv_apply *apply, const struct command *command, const s
 enum tl_err kv_row_remove(struct kv_apply *apply, struct bytes key, const struct kv_row *old,
                           bool is_expired)
 {
-    TL_ASSERT(old->is_there);
+    TL_ASSERT(old->exists);
     kv_apply_check(apply);
     struct group_state *group = &apply->group;
     if (group->rows_count == 0) {
@@ -110,8 +110,8 @@ enum tl_err kv_row_remove(struct kv_apply *apply, struct bytes key, const struct
     digest_remove(&group->rows_digest, row_element(key, old->row));
     add_event(apply, key, bytes_make(NULL, 0), old, is_expired);
     kv_expiry_change(apply, key, old->header.expiry, (struct expiry){0, 0});
-    uint8_t room[ENV_KEY_BYTES_MAX];
-    kv_table_delete(apply->table, apply->index, env_key_make(ENV_KEY_ROW, key, room));
+    uint8_t buffer[ENV_KEY_BYTES_MAX];
+    kv_table_delete(apply->table, apply->index, env_key_make(ENV_KEY_ROW, key, buffer));
     group->rows_count--;
     group->revision = apply->revision;
     apply->expired_count += is_expired;
@@ -121,7 +121,7 @@ enum tl_err kv_row_remove(struct kv_apply *apply, struct bytes key, const struct
 enum tl_err kv_row_delete(struct kv_apply *apply, const struct command *command,
                           const struct kv_row *old, struct kv_result *result)
 {
-    if (!old->is_there) {
+    if (!old->exists) {
         result->status = KV_NOT_FOUND;
         return TL_OK;
     }
@@ -136,16 +136,16 @@ enum tl_err kv_row_delete(struct kv_apply *apply, const struct command *command,
 enum tl_err kv_row_touch(struct kv_apply *apply, const struct command *command,
                          const struct kv_row *old, struct kv_result *result)
 {
-    result->status = old->is_there ? KV_REPLACED : KV_NOT_FOUND;
-    if (!old->is_there) return TL_OK;
+    result->status = old->exists ? KV_REPLACED : KV_NOT_FOUND;
+    if (!old->exists) return TL_OK;
     struct row_header header = old->header;
     struct bytes value;
     enum tl_err err = kv_expiry_choose(apply, command, old, &header.expiry, &result->status);
     if (err != TL_OK || result->status != KV_REPLACED) return err;
     err = kv_row_value(apply, old, &value);
     if (err != TL_OK) return err;
-    uint8_t key_space[ENV_KEY_BYTES_MAX];
-    struct bytes env_key = env_key_make(ENV_KEY_ROW, command->key, key_space);
+    uint8_t key_buffer[ENV_KEY_BYTES_MAX];
+    struct bytes env_key = env_key_make(ENV_KEY_ROW, command->key, key_buffer);
     uint8_t *row =
         kv_table_put(apply->table, apply->index, env_key, old->row.count, old->row.count);
     memcpy(row, old->row.data, old->row.count);
@@ -159,7 +159,7 @@ enum tl_err kv_row_touch(struct kv_apply *apply, const struct command *command,
 
 enum tl_err kv_row_value(struct kv_apply *apply, const struct kv_row *row, struct bytes *out_value)
 {
-    TL_ASSERT(row->is_there);
+    TL_ASSERT(row->exists);
     apply->cost_bytes += row->header.value_bytes;
     if (!row_value_is_valid(row->row, &row->header)) {
         return kv_apply_corrupt(apply, "a row's value failed its check");
@@ -168,13 +168,13 @@ enum tl_err kv_row_value(struct kv_apply *apply, const struct kv_row *row, struc
     return TL_OK;
 }
 
-/* Only appends and increments read the old value, so its checksum is computed only for them. */
+/* Only appends and increments read the old value, so its checksum is verified only for them. */
 enum tl_err kv_row_new_value(struct kv_apply *apply, const struct command *command,
                              const struct kv_row *old, struct kv_value *out_value,
                              enum kv_status *out_status)
 {
-    struct kv_present present = {.is_there = old->is_there};
-    if (old->is_there && command->type != COMMAND_PUT) {
+    struct kv_present present = {.exists = old->exists};
+    if (old->exists && command->type != COMMAND_PUT) {
         enum tl_err err = kv_row_value(apply, old, &present.value);
         if (err != TL_OK) {
             return err;
@@ -198,7 +198,7 @@ enum tl_err kv_row_new_value(struct kv_apply *apply, const struct command *comma
         TL_ASSERT(false); /* the other commands write no value */
         break;
     }
-    if (*out_status == KV_CREATED) TL_ASSERT(!old->is_there);
-    if (*out_status == KV_REPLACED) TL_ASSERT(old->is_there);
+    if (*out_status == KV_CREATED) TL_ASSERT(!old->exists);
+    if (*out_status == KV_REPLACED) TL_ASSERT(old->exists);
     return kv_expiry_choose(apply, command, old, &out_value->expiry, out_status);
 }

@@ -1,8 +1,8 @@
-/* kv_state.c - the replicated state machine: one entry in, new rows and a new state out.
+/* kv_state.c - the replicated state machine: applies one log entry to the rows and the state.
  *
- * A command with an idempotency key is applied in this order: find its record, make room for a new
- * one, execute the request, add the record. A request that is answered from its record, or refused
- * because there is no room, is not executed. An entry never deletes and adds the same record.
+ * A command with an idempotency key is applied in this order: find its record, evict old records,
+ * execute the request, add the record. A request that is served from its record, or refused because
+ * the queue of records is full, is not executed. An entry never deletes and adds the same record.
  *
  * The new state is built in struct kv_apply and replaces the old one when the entry has succeeded.
  * After an error its rows stay in the table unpublished, because the table is not used again.
@@ -43,7 +43,7 @@ static void kv_state_check(const struct kv_state *state)
     TL_ASSERT(state->group.records_first <= state->group.records_next); /* K1 */
 }
 
-/* What an entry may change of the counters. */
+/* Asserts that one entry has changed the record counters within the limits of K3. */
 static void check_step(const struct group_state *before, const struct group_state *after)
 {
     TL_ASSERT(after->records_next - before->records_next <= 1);                  /* K3 */
@@ -69,14 +69,14 @@ static bool condition_holds(const struct command *command, const struct kv_row *
     case CONDITION_NONE:
         return true;
     case CONDITION_REVISION:
-        return old->is_there && old->header.revision == command->condition_revision;
+        return old->exists && old->header.revision == command->condition_revision;
     case CONDITION_EXISTS:
-        return old->is_there;
+        return old->exists;
     case CONDITION_ABSENT:
         break;
     }
     TL_ASSERT(command->condition == CONDITION_ABSENT);
-    return !old->is_there;
+    return !old->exists;
 }
 
 static enum tl_err do_key_request(struct kv_apply *apply, const struct command *command,
@@ -88,8 +88,8 @@ static enum tl_err do_key_request(struct kv_apply *apply, const struct command *
     if (err != TL_OK) {
         return err;
     }
-    result->revision = old.is_there ? old.header.revision : 0;
-    result->version = old.is_there ? old.header.version : 0;
+    result->revision = old.exists ? old.header.revision : 0;
+    result->version = old.exists ? old.header.version : 0;
     if (!condition_holds(command, &old)) {
         result->status = KV_CONDITION_FAILED;
         return TL_OK;
@@ -132,11 +132,12 @@ static enum tl_err do_request(struct kv_apply *apply, const struct command *comm
 
 /* ---- at most once ---- */
 
-/* Answers from the record of an earlier request with this key. */
+/* Fills the result from the record of an earlier request with the same idempotency key. */
 static void result_from_record(const struct command *command, const struct record *record,
                                struct kv_result *result)
 {
-    TL_ASSERT(kv_status_is_recorded((enum kv_status)record->status)); /* by kv_records_find() */
+    /* Checked by kv_records_find(). */
+    TL_ASSERT(kv_status_is_recorded((enum kv_status)record->status));
     if (!hash_equal(record->fingerprint, command->fingerprint)) {
         result->status = KV_KEY_REUSED;
         return;
@@ -165,12 +166,12 @@ static enum tl_err do_keyed_request(struct kv_apply *apply, const struct command
         return TL_OK;
     }
 
-    bool has_room;
-    err = kv_records_make_capacity(apply, command->records_max, &has_room);
+    bool has_capacity;
+    err = kv_records_make_capacity(apply, command->records_max, &has_capacity);
     if (err != TL_OK) {
         return err;
     }
-    if (!has_room) {
+    if (!has_capacity) {
         uint64_t wait_us;
         err = kv_records_wait(apply, command->records_max, &wait_us);
         if (err != TL_OK) {
@@ -188,8 +189,8 @@ static enum tl_err do_keyed_request(struct kv_apply *apply, const struct command
     return TL_OK;
 }
 
-/* The history is not cut, because its size is limited anyway, and because a watch that is a few
- * entries behind would lose its next events. */
+/* Sets the compacted revision. The watch history is not truncated, because its size is limited
+ * anyway, and because a watch that lags by a few entries would lose its next events. */
 static void compact(struct kv_apply *apply, uint64_t revision, struct kv_result *result)
 {
     struct group_state *group = &apply->group;
@@ -203,10 +204,9 @@ static enum tl_err do_command(struct kv_apply *apply, const struct command *comm
 {
     switch (command->type) {
     case COMMAND_MARK:
-        /* The table has events from this mark on. With a revision of its own, a watch can always
-         * begin at the group's present revision. A group that a restore may fill keeps its
-         * revision.
-         */
+        /* The mark that enables watch events gets a revision of its own, so that a watch can always
+         * begin at the group's current revision. A group that has never been written keeps revision
+         * 1, because a restore may still fill it. */
         if (apply->has_begun_history && apply->group.revision > 1) {
             apply->group.revision = apply->revision;
         }

@@ -2,9 +2,10 @@
  *
  * There are three passes: the conditions, a plan of every operation of the branch, the writes. All
  * rows are read before the first is written, so conditions and gets see the state before the
- * transaction, and an operation that fails (an increment of a text) has no effect. A branch writes
- * a key at most once, so no write has to see another one. A nested transaction is the only
- * operation of its branch, so the conditions of all levels select one list of plain operations.
+ * transaction, and an operation that fails (such as an increment of a non-integer) has no effect. A
+ * branch writes a key at most once, so no write has to see another one. A nested transaction is the
+ * only operation of its branch, so the conditions of all levels select one list of plain
+ * operations.
  *
  * Invariants:
  *   X1  a branch is executed only if all of its steps succeed in the plan
@@ -18,8 +19,8 @@
 /* The plan of an operation. */
 struct step {
     struct kv_row old;
-    struct kv_value value;  /* of a write that is not a delete */
-    uint32_t deleted_first; /* of a DELETE_RANGE: its first row in the deletion */
+    struct kv_value value;  /* the new value, for a write that is not a delete */
+    uint32_t deleted_first; /* for a DELETE_RANGE, the index of its first row in plan.deletion */
     struct txn_result result;
 };
 
@@ -27,14 +28,14 @@ struct step {
 struct plan {
     uint32_t depth; /* the number of transactions whose conditions were checked */
     enum txn_branch branches[TXN_DEPTH_MAX];
-    const struct txn_op *ops; /* of the innermost branch */
+    const struct txn_op *ops; /* the operations of the innermost chosen branch */
     uint32_t ops_count;
-    size_t effect_bytes;          /* that the operations write and return */
-    struct kv_deletion *deletion; /* owned; NULL: no operation has deleted a range */
+    size_t effect_bytes;          /* bytes that the operations write and return */
+    struct kv_deletion *deletion; /* owned; NULL if no operation deletes a range */
     struct step steps[TXN_LIST_MAX];
 };
 
-/* The operation as a request of its own. */
+/* Converts an operation of a transaction to a stand-alone command. */
 static struct command step_command(const struct command *command, const struct txn_op *op)
 {
     TL_ASSERT(op->type != COMMAND_TXN); /* choose_ops() has resolved it */
@@ -56,7 +57,8 @@ static struct command step_command(const struct command *command, const struct t
 
 /* ---- conditions ---- */
 
-/* The header of an absent row is zero. */
+/* Returns the number that a condition of this type compares. The header of an absent row is
+ * zero. */
 static uint64_t number_of(const struct kv_row *row, enum txn_condition_type type)
 {
     switch (type) {
@@ -73,7 +75,7 @@ static uint64_t number_of(const struct kv_row *row, enum txn_condition_type type
         break;
     }
     TL_ASSERT(type == TXN_IF_EXISTS);
-    return row->is_there;
+    return row->exists;
 }
 
 static enum tl_err condition_holds(struct kv_apply *apply, const struct txn_condition *condition,
@@ -90,7 +92,7 @@ static enum tl_err condition_holds(struct kv_apply *apply, const struct txn_cond
         return TL_OK;
     }
     bool has_other_length = row.header.value_bytes != condition->value.count;
-    if (!row.is_there || (condition->comparison == TXN_EQUAL && has_other_length)) return TL_OK;
+    if (!row.exists || (condition->comparison == TXN_EQUAL && has_other_length)) return TL_OK;
     struct bytes value;
     err = kv_row_value(apply, &row, &value);
     if (err != TL_OK) return err;
@@ -139,12 +141,12 @@ static enum tl_err choose_ops(struct kv_apply *apply, struct bytes encoded, stru
 
 /* ---- the plan ---- */
 
-/* The value itself is read only when a request or a record needs its bytes. Other replicas need
- * only its size. */
+/* Plans a get. The value is read only if a waiting request or an idempotency record needs it; other
+ * replicas need only its size. */
 static enum tl_err plan_get(struct kv_apply *apply, struct step *step, size_t *effect_bytes)
 {
-    step->result.status = step->old.is_there ? KV_FOUND : KV_NOT_FOUND;
-    if (!step->old.is_there) {
+    step->result.status = step->old.exists ? KV_FOUND : KV_NOT_FOUND;
+    if (!step->old.exists) {
         return TL_OK;
     }
     *effect_bytes += step->old.header.value_bytes;
@@ -157,8 +159,8 @@ static enum tl_err plan_get(struct kv_apply *apply, struct step *step, size_t *e
     return kv_row_value(apply, &step->old, &step->result.value);
 }
 
-/* The events of the deleted keys count as written bytes, which keeps the size of a revision within
- * EVENT_REVISION_BYTES_MAX. */
+/* Plans a range deletion. The watch events of the deleted keys count as written bytes, which keeps
+ * the size of a revision within EVENT_REVISION_BYTES_MAX. */
 static enum tl_err plan_delete_range(struct kv_apply *apply, struct plan *plan, uint32_t position)
 {
     static const uint8_t kind = ENV_KEY_ROW;
@@ -188,7 +190,7 @@ static enum tl_err plan_write(struct kv_apply *apply, const struct command *comm
 {
     const struct kv_row *old = &step->old;
     struct command single = step_command(command, op);
-    if ((op->keeps_value || op->keeps_expiry) && !old->is_there) {
+    if ((op->keeps_value || op->keeps_expiry) && !old->exists) {
         step->result.status = KV_CONDITION_FAILED;
         return TL_OK;
     }
@@ -221,15 +223,15 @@ static enum tl_err plan_step(struct kv_apply *apply, const struct command *comma
     return TL_OK;
 }
 
-static bool step_goes(const struct step *step)
+static bool step_succeeds(const struct step *step)
 {
     enum kv_status status = step->result.status;
     return status == KV_CREATED || status == KV_REPLACED || status == KV_NOT_FOUND ||
            status == KV_FOUND || status == KV_DELETED;
 }
 
-/* Plans the whole branch. result->status is KV_TXN when all operations succeed; otherwise it is the
- * reason of the first that fails, and result->number its position. */
+/* Plans the whole branch. Sets result->status to KV_TXN if all operations succeed. Otherwise sets
+ * it to the status of the first failed operation, and result->number to that operation's index. */
 static enum tl_err plan_branch(struct kv_apply *apply, const struct command *command,
                                struct plan *plan, struct kv_result *result)
 {
@@ -242,7 +244,7 @@ static enum tl_err plan_branch(struct kv_apply *apply, const struct command *com
         }
         result->number = i;
         result->status = steps[i].result.status;
-        if (!step_goes(&steps[i])) {
+        if (!step_succeeds(&steps[i])) {
             return TL_OK;
         }
         if (plan->effect_bytes > TXN_EFFECT_BYTES_MAX) {
@@ -263,7 +265,7 @@ static enum tl_err do_step(struct kv_apply *apply, const struct command *command
 {
     const struct txn_op *op = &plan->ops[position];
     struct step *step = &plan->steps[position];
-    TL_ASSERT(step_goes(step)); /* X1 */
+    TL_ASSERT(step_succeeds(step)); /* X1 */
     if (op->type == COMMAND_DELETE_RANGE) {
         return kv_deletion_execute_part(apply, plan->deletion, step->deleted_first,
                                         (uint32_t)step->result.number);
@@ -312,7 +314,7 @@ static enum tl_err execute(struct kv_apply *apply, const struct command *command
     enum tl_err err = plan_branch(apply, command, plan, result);
     if (err != TL_OK) return err;
     TL_ASSERT(result->status == KV_TXN ||
-              result->number < (int64_t)plan->ops_count); /* the failed one */
+              result->number < (int64_t)plan->ops_count); /* the failed operation */
     if (plan->branches[0] == TXN_ELSE) result->flags |= KV_RESULT_ELSE;
     for (uint32_t i = 0; i < plan->ops_count && result->status == KV_TXN; i++) {
         err = do_step(apply, command, plan, i);

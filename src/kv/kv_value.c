@@ -46,7 +46,8 @@ static size_t skip_space(struct bytes text, size_t at)
     return at;
 }
 
-/* Whether the media type is application/json, in any case, with any parameters (RFC 9110 8.3.1). */
+/* Returns whether the media type is application/json, ignoring case and parameters (RFC 9110
+ * 8.3.1). */
 static bool is_json_type(struct bytes content_type)
 {
     struct bytes json = application_json();
@@ -72,7 +73,7 @@ static bool is_hex_digit(uint8_t c)
     return (c >= '0' && c <= '9') || (c >= 'a' && c <= 'f') || (c >= 'A' && c <= 'F');
 }
 
-/* The end of the escape whose backslash is at `at`; 0: it is malformed. */
+/* Returns the end of the escape sequence whose backslash is at `at`, or 0 if it is malformed. */
 static size_t escape_end(struct bytes text, size_t at)
 {
     TL_ASSERT(text.data[at] == '\\');
@@ -94,7 +95,7 @@ static size_t escape_end(struct bytes text, size_t at)
     return at + 6;
 }
 
-/* The end of the JSON string that starts at `at`; 0: there is none. */
+/* Returns the end of the JSON string that starts at `at`, or 0 if there is no valid string. */
 static size_t string_end(struct bytes text, size_t at)
 {
     if (at >= text.count || text.data[at] != '"') {
@@ -117,7 +118,8 @@ static size_t string_end(struct bytes text, size_t at)
     return 0;
 }
 
-/* Finds the array's closing bracket. false: the text does not begin and end with a bracket. */
+/* Finds the array's closing bracket. Returns false unless the text begins and ends with a
+ * bracket. */
 static bool find_array(struct bytes text, size_t *out_close_at, bool *out_is_empty)
 {
     size_t open_at = skip_space(text, 0);
@@ -132,7 +134,7 @@ static bool find_array(struct bytes text, size_t *out_close_at, bool *out_is_emp
     return true;
 }
 
-/* Whether the whole text is an array of strings. */
+/* Returns whether the whole text is a JSON array of strings. */
 static bool is_string_list(struct bytes text)
 {
     size_t close_at;
@@ -181,12 +183,13 @@ enum kv_status kv_value_put(const struct command *command, const struct kv_prese
     TL_ASSERT(command->type == COMMAND_PUT);
     *out_value = (struct kv_value){.content_type = command->content_type};
     add_part(out_value, command->value);
-    return present->is_there ? KV_REPLACED : KV_CREATED;
+    return present->exists ? KV_REPLACED : KV_CREATED;
 }
 
 /* ---- appends ---- */
 
-/* The limit is that of the node that received the command, but at most what a row can hold. */
+/* Checks the size of an appended value, and sets its `number` to that size. The limit is that of
+ * the node that received the command, but at most what a row can hold. */
 static enum kv_status finish_append(const struct command *command, enum kv_status status,
                                     struct kv_value *value)
 {
@@ -205,7 +208,7 @@ enum kv_status kv_value_append(const struct command *command, const struct kv_pr
 {
     TL_ASSERT(command->type == COMMAND_APPEND);
     *out_value = (struct kv_value){.parts_count = 0};
-    if (!present->is_there) {
+    if (!present->exists) {
         out_value->content_type = command->content_type;
         add_part(out_value, command->value);
         return finish_append(command, KV_CREATED, out_value);
@@ -236,7 +239,7 @@ enum kv_status kv_value_list_append(const struct command *command, const struct 
     if (element_end == 0 || element_end != command->value.count) {
         return KV_NOT_LIST;
     }
-    bool has_value = present->is_there && present->value.count > 0;
+    bool has_value = present->exists && present->value.count > 0;
     if (has_value && (!is_json_type(present->content_type) || !is_string_list(present->value))) {
         return KV_NOT_LIST;
     }
@@ -256,12 +259,12 @@ enum kv_status kv_value_list_append(const struct command *command, const struct 
         out_value->content_type = present->content_type;
         splice(present->value, close_at, is_empty, command->value, out_value);
     }
-    return finish_append(command, present->is_there ? KV_REPLACED : KV_CREATED, out_value);
+    return finish_append(command, present->exists ? KV_REPLACED : KV_CREATED, out_value);
 }
 
 /* ---- integers ---- */
 
-/* An optional sign and decimal digits, nothing else, in the range of int64_t. */
+/* Parses an optional sign and decimal digits. Returns false for other text, or on overflow. */
 static bool integer_parse(struct bytes text, int64_t *out_number)
 {
     if (text.count == 0 || text.count > KV_INTEGER_TEXT_BYTES_MAX) {
@@ -272,7 +275,8 @@ static bool integer_parse(struct bytes text, int64_t *out_number)
     if (at == text.count) {
         return false;
     }
-    /* Downwards from 0: INT64_MIN has no positive counterpart. */
+    /* The number is accumulated as a negative value, because INT64_MIN has no positive
+     * counterpart. */
     int64_t number = 0;
     for (; at < text.count; at++) {
         if (text.data[at] < '0' || text.data[at] > '9') {
@@ -315,7 +319,7 @@ enum kv_status kv_value_increment(const struct command *command, const struct kv
     TL_ASSERT(command->type == COMMAND_INCR);
     *out_value = (struct kv_value){.content_type = text_plain()};
     int64_t number = 0;
-    if (present->is_there) {
+    if (present->exists) {
         if (!integer_parse(present->value, &number)) {
             return KV_NOT_INTEGER;
         }
@@ -326,5 +330,5 @@ enum kv_status kv_value_increment(const struct command *command, const struct kv
     }
     out_value->number = number;
     add_part(out_value, integer_format(number, out_value->number_text));
-    return present->is_there ? KV_REPLACED : KV_CREATED;
+    return present->exists ? KV_REPLACED : KV_CREATED;
 }

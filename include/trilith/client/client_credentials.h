@@ -12,8 +12,8 @@
 #include "trilith/security/secret.h"
 
 struct trilith_credentials {
-    char token[TOKEN_TEXT_BYTES]; /* "": there is none */
-    char authorities[];           /* PEM text; "": the CAs of the system */
+    char token[TOKEN_TEXT_BYTES]; /* "" if there is no token */
+    char authorities[];           /* trusted CAs as PEM text; "" for the CAs of the system */
 };
 
 /* Returns a copy, or NULL if memory is exhausted. */
@@ -22,13 +22,13 @@ struct trilith_credentials *client_credentials_copy(const struct trilith_credent
 #define CLIENT_SCHEME_PLAIN "http://"
 #define CLIENT_SCHEME_TLS "https://"
 
-/* Returns the scheme with which the endpoint begins: one of the two above, or "". */
+/* Returns the endpoint's prefix: CLIENT_SCHEME_PLAIN, CLIENT_SCHEME_TLS or "". */
 const char *client_scheme_of(const char *endpoint);
 /* Returns whether the endpoint gets TLS. `credentials` may be NULL. An endpoint without TLS gets
  * the token only if the user has written http://, because credentials imply TLS otherwise. */
 bool client_uses_tls(const char *endpoint, const struct trilith_credentials *credentials);
 
-/* These sentences end the messages about a node that needs other credentials. */
+/* Advice that is appended to error messages about TLS and credentials. */
 #define CLIENT_ADVICE_CA "name the cluster's CA with --ca or --secret-file"
 #define CLIENT_ADVICE_NAME "use a name that the certificate has, or add this one to --alias there"
 #define CLIENT_ADVICE_DATES "renew the certificate of the node, or check the clock of this machine"

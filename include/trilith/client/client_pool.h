@@ -19,7 +19,7 @@ struct client_pool *client_pool_create(
     void (*run)(void *context, struct trilith_client *client, void *job), void *context);
 
 /* Passes a job, which is not NULL, to the next free thread. At most one job waits for a thread, so
- * the call blocks while an earlier one does. */
+ * the call blocks while an earlier job is still waiting. */
 void client_pool_submit(struct client_pool *pool, void *job);
 
 /* Waits until all jobs have run. The caller may use the clients until it submits the next job. */

@@ -18,32 +18,35 @@
 #include "trilith/store/kv_table.h"
 
 #define RECORDS_MAX_DEFAULT 262144u
-#define RECORD_KEEP_US (5ull * 60 * 1000000) /* older records may be evicted */
-#define RECORD_KEEP_MIN_US (60ull * 1000000) /* younger ones are never evicted */
-#define RECORD_EVICT_MAX 4u                  /* evictions per entry */
-#define KV_ROW_COST_BYTES 2048u /* looking up a row costs as much as copying so many bytes */
-/* One entry deletes at most this many keys of a range, of a lease, or because they have expired,
- * whose values have at most this size together. */
+/* Age after which an idempotency record may be evicted. */
+#define RECORD_KEEP_US (5ull * 60 * 1000000)
+#define RECORD_KEEP_MIN_US (60ull * 1000000) /* age below which a record is never evicted */
+#define RECORD_EVICT_MAX 4u     /* maximum number of records that one log entry evicts */
+#define KV_ROW_COST_BYTES 2048u /* the cost of a row lookup, expressed as bytes copied */
+/* Limits on the keys that one log entry deletes for a range, a lease or expiry: their number, and
+ * the total size of their values. */
 #define KV_DELETION_KEYS_MAX 1024u
 #define KV_DELETION_BYTES_MAX (4u * 1024u * 1024u)
 
 struct kv_state {
     struct group_state group;
-    /* The reason of the last TL_ERR_CORRUPT; NULL: see kv_table_fault(). Static. */
+    /* The reason for the last TL_ERR_CORRUPT, as a static string. If NULL, see kv_table_fault(). */
     const char *fault_reason;
-    bool is_entry_invalid; /* that error refers to the entry; otherwise the table is damaged */
-    struct buf *results;   /* results of the last transaction; owned; NULL before the first one */
+    /* True if that TL_ERR_CORRUPT was due to the log entry, not to the table. */
+    bool is_entry_invalid;
+    struct buf *results; /* results of the last transaction; owned; NULL before the first one */
     /* Cost of the last entry: bytes read and written, and KV_ROW_COST_BYTES for each row. */
     uint64_t cost_bytes;
-    bool is_stamped;        /* the last entry was a timed command */
-    uint32_t expired_count; /* the keys that the last entry has deleted because they had expired */
-    /* No deadline is earlier. The bound differs between replicas, and affects no result. */
+    bool is_stamped;        /* true if the last entry was a command with a lease-clock stamp */
+    uint32_t expired_count; /* number of expired keys that the last entry deleted */
+    /* A lower bound on all deadlines. It differs between replicas, and affects no result. */
     uint64_t first_deadline_us;
-    /* Gets an event for each changed row. The caller sets and owns it; NULL: no events are kept. */
+    /* The watch history, which gets an event for each changed row. Set and owned by the caller;
+     * NULL if no events are kept. */
     struct history *history;
 };
 
-/* Starts from `from`, the state of the table. */
+/* Initializes the state machine from the group state that belongs to the table. */
 void kv_state_init(struct kv_state *state, const struct group_state *from);
 void kv_state_deinit(struct kv_state *state);
 
@@ -52,9 +55,8 @@ void kv_state_deinit(struct kv_state *state);
  * index, term, time and hash. Any entry may raise `formats` (entry_formats()).
  *
  * out_result  set for ENTRY_COMMAND; its results are borrowed until kv_table_end() or the next
- * call.
- *             NULL: no request waits for the result, so the gets of a transaction read no values.
- *             */
+ *             call. NULL if no request waits for the result; the gets of a transaction then read no
+ *             values. */
 TL_MUST_CHECK enum tl_err kv_state_apply(struct kv_state *state, struct kv_table *table,
                                          const struct buf *entry, struct kv_result *out_result);
 

@@ -41,19 +41,19 @@ Test(client, scan_path_has_what_is_asked_for_and_no_more)
 
 Test(client, only_a_definite_refusal_is_not_executed)
 {
-    cr_assert_eq(client_judge(200, ""), CLIENT_FINAL);
-    cr_assert_eq(client_judge(404, ""), CLIENT_FINAL);
-    cr_assert_eq(client_judge(429, "not_executed"), CLIENT_NOT_EXECUTED);
-    cr_assert_eq(client_judge(503, "not_executed"), CLIENT_NOT_EXECUTED);
-    cr_assert_eq(client_judge(503, "unknown"), CLIENT_MAYBE_EXECUTED);
-    cr_assert_eq(client_judge(504, "unknown"), CLIENT_MAYBE_EXECUTED);
-    cr_assert_eq(client_judge(500, "unknown"), CLIENT_MAYBE_EXECUTED);
-    cr_assert_eq(client_judge(507, "not_executed"), CLIENT_NOT_EXECUTED);
+    cr_assert_eq(client_classify(200, ""), CLIENT_FINAL);
+    cr_assert_eq(client_classify(404, ""), CLIENT_FINAL);
+    cr_assert_eq(client_classify(429, "not_executed"), CLIENT_NOT_EXECUTED);
+    cr_assert_eq(client_classify(503, "not_executed"), CLIENT_NOT_EXECUTED);
+    cr_assert_eq(client_classify(503, "unknown"), CLIENT_MAYBE_EXECUTED);
+    cr_assert_eq(client_classify(504, "unknown"), CLIENT_MAYBE_EXECUTED);
+    cr_assert_eq(client_classify(500, "unknown"), CLIENT_MAYBE_EXECUTED);
+    cr_assert_eq(client_classify(507, "not_executed"), CLIENT_NOT_EXECUTED);
 }
 
 Test(client, a_write_that_a_proxy_reports_as_bad_gateway_may_have_been_executed)
 {
-    cr_assert_eq(client_judge(502, ""), CLIENT_MAYBE_EXECUTED);
+    cr_assert_eq(client_classify(502, ""), CLIENT_MAYBE_EXECUTED);
 }
 
 Test(client, unknown_write_is_repeated_only_while_its_key_is_remembered)
@@ -545,7 +545,7 @@ Test(client, look_up_is_part_of_the_time_unless_it_has_a_time_of_its_own, .timeo
     names_set("node.test", "127.0.0.1");
     names_set_delay("node.test", 900);
     cr_assert_eq(get_from("node.test", 500, 0, &response), TRILITH_UNAVAILABLE);
-    cr_assert_not_null(strstr(response.message, "the name is not found"), "%s", response.message);
+    cr_assert_not_null(strstr(response.message, "cannot resolve the name"), "%s", response.message);
     trilith_response_clear(&response);
     cr_assert_eq(get_from("node.test", 500, 5, &response), TRILITH_OK, "%s", response.message);
     trilith_response_clear(&response);

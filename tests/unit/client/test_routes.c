@@ -60,12 +60,12 @@ Test(routes, malformed_addresses_are_ignored)
 Test(routes, a_failure_pauses_all_leaders_until_one_has_served)
 {
     learn_both();
-    client_routes_note_failure(&routes, client_routes_find(&routes, 1, 0), 500, 0);
+    client_routes_record_failure(&routes, client_routes_find(&routes, 1, 0), 500, 0);
     cr_assert_null(client_routes_find(&routes, 2, 499999));
-    client_routes_note_success(&routes, client_routes_find(&routes, 2, 500000));
+    client_routes_record_success(&routes, client_routes_find(&routes, 2, 500000));
     cr_assert_null(client_routes_find(&routes, 1, 500000), "it has to be named again");
     learn_both();
-    client_routes_note_failure(&routes, client_routes_find(&routes, 1, 500000), 500, 500000);
+    client_routes_record_failure(&routes, client_routes_find(&routes, 1, 500000), 500, 500000);
     cr_assert_not_null(client_routes_find(&routes, 2, 500000));
 }
 
@@ -77,7 +77,7 @@ Test(routes, the_pause_doubles_up_to_its_limit)
     for (uint32_t i = 0; i < 12; i++) {
         struct client_leader *leader = client_routes_find(&routes, 1, now_ms);
         cr_assert_not_null(leader);
-        client_routes_note_failure(&routes, leader, 0, now_ms);
+        client_routes_record_failure(&routes, leader, 0, now_ms);
         learn_both();
         now_ms += pause_ms;
         cr_assert_null(client_routes_find(&routes, 1, now_ms - 1));
