@@ -238,7 +238,7 @@ bool client_is_stopped(const struct trilith_client *client)
 void client_limit_attempts(struct trilith_client *client, uint32_t ttl_s)
 {
     uint64_t attempt_ms = (uint64_t)ttl_s * 1000u / 6;
-    if (attempt_ms < RENEWAL_MS_MIN) attempt_ms = HURRIED_MS_MIN;
+    if (attempt_ms < RENEWAL_MS_MIN) attempt_ms = RENEWAL_MS_MIN;
     client->attempt_ms = ttl_s != 0 && client->endpoints_count > 1 ? attempt_ms : 0;
 }
 

@@ -1,7 +1,7 @@
 /* address_list.c - the addresses of a host, in the order in which they are used.
  *
- * Families alternate (RFC 8305, 4): if one of them does not work, the second attempt already uses
- * the other one, whatever the number of addresses of the first.
+ * IPv4 and IPv6 addresses alternate (RFC 8305, 4): if one of them does not work, the second attempt
+ * already uses the other one, whatever the number of addresses of the first.
  */
 
 #include "net_internal.h"
@@ -39,7 +39,8 @@ bool address_list_find(const struct address_list *list, const union socket_addre
     return false;
 }
 
-/* Adds the next address of this family that is not in the list yet, from *at on. false: none. */
+/* Adds the next address of this family that is not in the list yet, searching from *at. Returns
+ * false if there is none. */
 static bool address_list_add(struct address_list *list, const struct addrinfo **at, int family)
 {
     for (; *at != NULL; *at = (*at)->ai_next) {

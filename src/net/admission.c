@@ -32,7 +32,8 @@ static uint32_t source_of(const uv_tcp_t *tcp)
         struct sockaddr_in6 v6;
     } from;
     int from_bytes = sizeof from;
-    if (uv_tcp_getpeername(tcp, &from.any, &from_bytes) != 0) return 0; /* it was reset */
+    /* getpeername() fails if the client has already reset the connection. */
+    if (uv_tcp_getpeername(tcp, &from.any, &from_bytes) != 0) return 0;
     struct bytes address = bytes_make(&from.v4.sin_addr, sizeof from.v4.sin_addr);
     if (from.any.sa_family == AF_INET6) {
         const struct in6_addr *ip = &from.v6.sin6_addr;

@@ -1,6 +1,6 @@
 /* background.c - the thread that reads old log entries: for lagging peers, for the replay after a
- * start, for clients, and for checks. Its read transaction ends with each job (log_reader_read), so
- * a slow peer never keeps LMDB from reusing pages.
+ * start, for clients, and for checks. The thread's read transaction ends with each job
+ * (log_reader_read), so a slow peer never keeps LMDB from reusing pages.
  *
  * It also reads the chunks of the snapshot that is sent. On the snapshot thread they would wait
  * while a received table is flushed. */

@@ -1,10 +1,10 @@
 /* connection.c - the life cycle of a TCP connection, and the bytes that it receives.
  *
  * Every wait has a deadline, because an unreachable peer must not block anything
- * (cockroachdb/cockroach #80713: requests stayed blocked on one although there was a new leader).
- * Before the connection is up a timer limits the look-up, each address and the hello. Afterwards
- * the kernel detects a dead connection, by keepalive when it is idle and by TCP_USER_TIMEOUT when
- * bytes were sent; Raft has its own timeouts, too.
+ * (cockroachdb/cockroach #80713: requests stayed blocked on such a peer although there was a new
+ * leader). Before the connection is up a timer limits the DNS lookup, each address and the hello.
+ * Afterwards the kernel detects a dead connection, by keepalive when it is idle and by
+ * TCP_USER_TIMEOUT when bytes were sent; Raft has its own timeouts, too.
  *
  * The addresses of a name are tried in turn, beginning with the one that worked last.
  */
@@ -95,7 +95,7 @@ static void connection_unuse(struct connection *connection)
         tls_destroy(connection->tls);
         connection->magic = 0;
         free(connection);
-        pump_let_go(pump);
+        pump_release(pump);
     }
 }
 
@@ -111,7 +111,7 @@ static bool connection_is_stranger(const struct connection *connection)
            (connection->state == CONNECTION_GREETING || connection->state == CONNECTION_DRAINING);
 }
 
-/* The address that is being tried, or is connected to. */
+/* Returns the address that is being tried, or is connected to. */
 static const union socket_address *connection_where(const struct connection *connection)
 {
     TL_ASSERT(connection->tried_count > 0);
@@ -121,12 +121,12 @@ static const union socket_address *connection_where(const struct connection *con
 
 void connection_worked(struct connection *connection)
 {
-    if (connection->endpoint != NULL) { /* ours */
+    if (connection->endpoint != NULL) { /* opened by this node */
         endpoint_worked(connection->endpoint, connection_where(connection));
     }
 }
 
-void connection_misled(struct connection *connection)
+void connection_wrong_node(struct connection *connection)
 {
     if (connection->endpoint != NULL) {
         endpoint_failed(connection->endpoint, connection_where(connection));
@@ -177,8 +177,8 @@ void connection_end(struct connection *connection, enum connection_end how)
     } else if (probed != NULL) {
         peer_on_probe_end(probed, how);
     } else if (connection->purpose == CONNECTION_ASK) {
-        (void)node_on_bootstrap_reply(transport->node, connection->address,
-                                      NULL); /* none answered */
+        /* NULL reports that no reply has arrived. */
+        (void)node_on_bootstrap_reply(transport->node, connection->address, NULL);
         pump_wake(transport->pump);
     } else if (connection->purpose == CONNECTION_INQUIRY) {
         inquiry_on_lost(connection);
@@ -221,7 +221,7 @@ void connection_set_deadline(struct connection *connection, uint64_t timeout_ms)
 
 void connection_silence(struct connection *connection)
 {
-    if (connection->state < CONNECTION_GREETING) { /* nothing has been said yet */
+    if (connection->state < CONNECTION_GREETING) { /* the handshake has not begun */
         connection_end(connection, END_LOST);
         return;
     }
@@ -249,11 +249,12 @@ static void on_alloc(uv_handle_t *handle, size_t suggested_bytes, uv_buf_t *out_
     struct connection *connection = TL_CAST(connection, handle->data, CONNECTION_MAGIC);
     size_t wanted = TL_MAX((size_t)CONNECTION_RECEIVE_BYTES, connection->received_needed);
     connection_reserve(connection, wanted);
-    size_t room = connection->received_capacity - connection->received_count;
-    if (connection->tls != NULL) room = TL_MIN(room, (size_t)READ_BYTES_MAX); /* they are copied */
-    TL_ASSERT(room > 0);
-    *out_buffer =
-        uv_buf_init((char *)connection->received + connection->received_count, (unsigned)room);
+    size_t free_bytes = connection->received_capacity - connection->received_count;
+    /* TLS copies the bytes that are read, so their amount is limited. */
+    if (connection->tls != NULL) free_bytes = TL_MIN(free_bytes, (size_t)READ_BYTES_MAX);
+    TL_ASSERT(free_bytes > 0);
+    *out_buffer = uv_buf_init((char *)connection->received + connection->received_count,
+                              (unsigned)free_bytes);
 }
 
 static enum tl_err on_part(struct connection *connection, enum frame_type type, struct bytes part)
@@ -297,15 +298,15 @@ static void on_frame(struct connection *connection, enum frame_type type, struct
     }
 }
 
-/* Decodes the frame at the beginning of `left`. TL_OK: it is complete and passes its checksum.
- * TL_ERR_NOT_FOUND: it is not complete; received_needed is its length if the header has arrived.
- * TL_ERR_INVALID: garbage. */
+/* Decodes the frame at the beginning of `left`. Returns TL_OK if the frame is complete and passes
+ * its checksum, and TL_ERR_INVALID if it is malformed. Returns TL_ERR_NOT_FOUND if it is
+ * incomplete; received_needed is then its length if the header has arrived. */
 static enum tl_err frame_take(struct connection *connection, struct bytes left,
                               struct frame_header *out_header)
 {
     connection->received_needed = 0;
     if (left.count >= sizeof(uint32_t) && get_u32(left.data) != FRAME_MAGIC) {
-        return TL_ERR_INVALID; /* also a line of text too short for a header */
+        return TL_ERR_INVALID; /* this also catches a line of text that is shorter than a header */
     }
     if (left.count < FRAME_HEADER_BYTES) {
         return TL_ERR_NOT_FOUND;
@@ -333,7 +334,7 @@ static enum tl_err frame_take(struct connection *connection, struct bytes left,
     return TL_OK;
 }
 
-/* Keeps the `left` bytes from `begin` on for the next read. */
+/* Discards the first `begin` received bytes, and keeps the rest for the next read. */
 static void received_keep(struct connection *connection, size_t begin)
 {
     connection->received_count -= begin;
@@ -377,7 +378,7 @@ static void frames_handle(struct connection *connection)
  * shows that its sender is alive, so the node is notified, as long as the bytes arrive at least at
  * the minimum rate (CONNECTION_PARTIAL_BYTES_PER_S). A peer that sends more slowly than that counts
  * as silent in the end. */
-static void note_partial(struct connection *connection, size_t count)
+static void record_partial(struct connection *connection, size_t count)
 {
     bool is_partial = connection->received_count > 0 || connection->reassembly.count > 0;
     if (!is_partial || connection->link->class != PEER_CLASS_RAFT) {
@@ -412,12 +413,12 @@ static void take_read_share(struct connection *connection, size_t bytes)
     connection->read_bytes += bytes;
     if (connection->read_bytes < READ_BYTES_MAX) return;
     connection_hold_reads(connection);
-    transport->has_held_reads = true; /* transport_work() reads on, before the next poll */
+    transport->has_held_reads = true; /* transport_work() resumes reading before the next poll */
 }
 
 static void on_read(uv_stream_t *stream, ssize_t count, const uv_buf_t *buffer)
 {
-    (void)buffer; /* it is connection->received */
+    (void)buffer; /* it points into connection->received */
     struct connection *connection = TL_CAST(connection, stream->data, CONNECTION_MAGIC);
     if (count < 0) {
         connection_end(connection, END_LOST);
@@ -428,7 +429,7 @@ static void on_read(uv_stream_t *stream, ssize_t count, const uv_buf_t *buffer)
     connection->transport->pump->metrics.bytes_received_count += (uint64_t)count;
     connection_take_bytes(connection, (size_t)count);
     frames_handle(connection);
-    if (connection->state == CONNECTION_UP) note_partial(connection, (size_t)count);
+    if (connection->state == CONNECTION_UP) record_partial(connection, (size_t)count);
     if (connection->state == CONNECTION_UP) take_read_share(connection, (size_t)count);
     connection_check(connection);
 }
@@ -440,7 +441,7 @@ static bool start_reading(struct connection *connection)
     return rc == 0;
 }
 
-void connection_read_on(struct connection *connection)
+void connection_resume_reads(struct connection *connection)
 {
     if (!connection->is_read_held || connection->state != CONNECTION_UP) return;
     if (link_holds_back(connection)) return;
@@ -458,29 +459,30 @@ void connection_resume_handshake(struct connection *connection)
 
 /* ---- connecting and accepting ---- */
 
-/* These options fail only on kernels that do not have them, which are not supported. */
+/* Sets the TCP options of a peer connection. They fail only on unsupported kernels. */
 static void tcp_set_options(struct connection *connection)
 {
     int rc = uv_tcp_nodelay(&connection->tcp, 1);
     TL_ASSERT(rc == 0);
-    (void)uv_tcp_keepalive(&connection->tcp, 1,
-                           KEEPALIVE_S); /* an optimization: Raft's timeouts suffice */
+    /* A failure is ignored, because Raft's timeouts also detect a dead peer. */
+    (void)uv_tcp_keepalive(&connection->tcp, 1, KEEPALIVE_S);
     uv_os_fd_t fd;
     rc = uv_fileno((uv_handle_t *)&connection->tcp, &fd);
     TL_ASSERT(rc == 0);
     int interval_s = KEEPALIVE_S;
     unsigned user_timeout_ms = PUMP_USER_TIMEOUT_MS;
     unsigned unsent_bytes = CONNECTION_UNSENT_BYTES;
-    /* These detect a dead connection earlier; without them Raft's timeouts still work. */
+    /* These options detect a dead connection earlier; without them Raft's timeouts still work. */
     (void)setsockopt(fd, IPPROTO_TCP, TCP_KEEPINTVL, &interval_s, sizeof interval_s);
     (void)setsockopt(fd, IPPROTO_TCP, TCP_USER_TIMEOUT, &user_timeout_ms, sizeof user_timeout_ms);
-    /* Without this limit the kernel's buffer grows to megabytes. On a slow link these take seconds,
-     * and urgent frames cannot overtake them. */
+    /* Without this limit the kernel's buffer grows to megabytes. On a slow link that takes seconds
+     * to send, and urgent frames cannot overtake it. */
     (void)setsockopt(fd, IPPROTO_TCP, TCP_NOTSENT_LOWAT, &unsent_bytes, sizeof unsent_bytes);
 }
 
-/* The peer may have handed over to a successor before its hello arrives here. The link is lost if
- * the successor is closed then, whereas waiting costs nothing while the predecessor works. */
+/* Returns the timeout of the handshake. A successor gets a long timeout, because the peer may
+ * switch to it before the peer's hello arrives. Closing it then would lose the link, whereas
+ * waiting costs nothing while the predecessor works. */
 static uint64_t greeting_timeout_ms(const struct connection *connection)
 {
     if (connection->is_successor) return PUMP_SUCCESSION_TIMEOUT_MS;
@@ -498,9 +500,10 @@ static void begin(struct connection *connection)
     if (connection->state != CONNECTION_CLOSING) handshake_begin(connection);
 }
 
-/* A port of the ephemeral range at which nothing listens yet can be given to the very socket that
- * connects to it, which is then connected to itself (RFC 9293, 3.5: simultaneous open) and keeps
- * the port from its owner. It is reset, so that not even a TIME_WAIT is left. */
+/* Returns whether the socket is connected to itself. That can happen when nothing listens yet at a
+ * port of the ephemeral range, and the kernel picks the same port as the source (RFC 9293, 3.5:
+ * simultaneous open). Such a socket keeps the peer from binding the port, so it is set to close
+ * with a reset, which leaves no TIME_WAIT. */
 static bool is_to_itself(struct connection *connection)
 {
     union socket_address own;
@@ -515,7 +518,8 @@ static bool is_to_itself(struct connection *connection)
         return false;
     }
     const struct linger reset = {.l_onoff = 1, .l_linger = 0};
-    (void)setsockopt(fd, SOL_SOCKET, SO_LINGER, &reset, sizeof reset); /* else it ends later */
+    /* A failure only delays the release of the port. */
+    (void)setsockopt(fd, SOL_SOCKET, SO_LINGER, &reset, sizeof reset);
     return true;
 }
 
@@ -523,7 +527,7 @@ static void on_connect(uv_connect_t *request, int status)
 {
     struct connection *connection = TL_CAST(connection, request->data, CONNECTION_MAGIC);
     if (connection->state == CONNECTION_CLOSING || status == UV_ECANCELED) {
-        return; /* it has ended, or tries another address */
+        return; /* the connection has ended, or is trying another address */
     }
     if (status == 0 && is_to_itself(connection)) status = UV_ECONNREFUSED;
     if (status != 0) {
@@ -536,7 +540,7 @@ static void on_connect(uv_connect_t *request, int status)
     }
 }
 
-/* Starts to connect. 0: the attempt is under way. Otherwise an error of libuv; the caller closes
+/* Starts to connect. Returns 0 if the attempt has begun, or a libuv error; the caller then closes
  * the handle if it is open. */
 static int connect_to(struct connection *connection, const union socket_address *where)
 {
@@ -581,8 +585,9 @@ static void on_address_closed(uv_handle_t *handle)
     }
 }
 
-/* Whether this machine has no route to the address. That shows nothing about the peer's process. */
-static bool is_no_way(int reason)
+/* Returns whether the error means that this machine has no route to the address. Such an error says
+ * nothing about the peer's process. */
+static bool is_unroutable(int reason)
 {
     return reason == UV_ENETUNREACH || reason == UV_EADDRNOTAVAIL || reason == UV_EAFNOSUPPORT;
 }
@@ -592,7 +597,7 @@ static void connect_failed(struct connection *connection, int reason)
 {
     TL_ASSERT(connection->state == CONNECTION_CONNECTING);
     connection->is_refused |= reason == UV_ECONNREFUSED;
-    connection->is_lost |= reason != UV_ECONNREFUSED && !is_no_way(reason);
+    connection->is_lost |= reason != UV_ECONNREFUSED && !is_unroutable(reason);
     int rc = uv_timer_stop(&connection->deadline);
     TL_ASSERT(rc == 0);
     if (connection->has_tcp) {
@@ -611,7 +616,7 @@ void connection_on_looked_up(struct connection *connection)
         connection_end(connection, END_LOST);
         return;
     }
-    connection->addresses = endpoint->list; /* a copy, because a look-up may change the list */
+    connection->addresses = endpoint->list; /* a copy, because a lookup may change the list */
     connection->first = 0;
     (void)address_list_find(&endpoint->list, &endpoint->first, &connection->first);
     connection->state = CONNECTION_CONNECTING;
@@ -623,8 +628,8 @@ void connection_start(struct connection *connection)
     TL_ASSERT(connection->state == CONNECTION_RESOLVING);
     if (connection->purpose != CONNECTION_INQUIRY &&
         link_is_broken(connection->transport, connection->address)) {
-        connection_set_deadline(connection,
-                                PUMP_CONNECT_TIMEOUT_MS); /* as if no packet was answered */
+        /* Time out, as if all packets were lost. */
+        connection_set_deadline(connection, PUMP_CONNECT_TIMEOUT_MS);
         return;
     }
     connection->endpoint = endpoint_acquire(&connection->transport->resolver, connection->address);

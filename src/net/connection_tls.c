@@ -1,8 +1,8 @@
 /* connection_tls.c - TLS below the frames of a connection.
  *
  * The connecting side uses the first line of the secret file: TLS with that secret, or plaintext
- * for `open`. On the accepting side the first byte decides. No failure leads to plaintext. Frames
- * wait in their lanes until the handshake is complete.
+ * for `open`. The accepting side detects TLS by the first byte. A failure never causes a fallback
+ * to plaintext. Frames wait in their lanes until the handshake is complete.
  */
 
 #include "net_internal.h"
@@ -57,7 +57,8 @@ void connection_tls_continue(struct connection *connection)
     if (connection->state != CONNECTION_CLOSING) decrypt(connection);
 }
 
-/* Returns false if the connection was rejected. */
+/* Chooses TLS or plaintext by the first byte of an accepted connection. Returns false if the
+ * connection was rejected. */
 static bool take_first_byte(struct connection *connection, uint8_t byte)
 {
     const struct credentials *credentials = connection->transport->credentials;

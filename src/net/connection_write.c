@@ -6,10 +6,10 @@
  * turn, and a slow one a bounded queue.
  *
  * Later frames have to wait for the frame that was begun. On a slow link a heartbeat must not wait
- * for 8 MiB of entries. So such a frame is sent in parts (frame_parts.h) if the peer supports
- * that. An urgent frame then waits for at most one part, and for the bytes that the kernel has
- * accepted and not sent. TCP_NOTSENT_LOWAT bounds these (connection.c): above the bound the kernel
- * answers EAGAIN (tcp_stream_memory_free()), and the socket becomes writable again when half of the
+ * for 8 MiB of entries. So such a frame is sent in parts (frame_parts.h) if the peer supports that.
+ * An urgent frame then waits for at most one part, and for the bytes that the kernel has accepted
+ * and not sent. TCP_NOTSENT_LOWAT bounds those bytes (connection.c): above the bound the kernel
+ * returns EAGAIN (tcp_stream_memory_free()), and the socket becomes writable again when half of the
  * bytes are sent; libuv polls for that, as for a full buffer. Urgent frames are small, and do not
  * depend on the frames that they overtake.
  *
@@ -20,8 +20,8 @@
 
 #include "net_internal.h"
 
-/* Bytes of a large frame in one part. A link of 20 Mbit/s takes 26 ms to send them, for which a
- * heartbeat may have to wait. */
+/* The size of the parts of a large frame. A link of 20 Mbit/s takes 26 ms to send a part, and a
+ * heartbeat may have to wait that long. */
 #define PART_BYTES (64u * 1024u)
 _Static_assert(PART_BYTES <= FRAME_PART_BYTES_MAX, "the peer takes it");
 #define RECORDS_BYTES_MAX (PART_BYTES + FRAME_HEADER_BYTES)
@@ -86,7 +86,7 @@ bool connection_queue(struct connection *connection, enum connection_lane name, 
     TL_ASSERT(connection->state < CONNECTION_CLOSING);
     TL_ASSERT(frame->count >= FRAME_HEADER_BYTES);
     TL_ASSERT(frame->count <= FRAME_HEADER_BYTES + FRAME_PAYLOAD_BYTES_MAX);
-    if (connection->is_silenced) { /* the network has lost it */
+    if (connection->is_silenced) { /* simulate packet loss */
         buf_release(frame);
         return true;
     }
@@ -125,8 +125,8 @@ static void cursor_pass(struct lane_cursor *cursor, const struct lane *lane, siz
     }
 }
 
-/* Parts cost a copy and two checksums, and no urgent frame waits for the chunks of a snapshot, or
- * for the reply to an inquiry. */
+/* Returns whether the frame is split into parts. Parts cost a copy and two checksums, so snapshot
+ * chunks and inquiry replies, which delay no urgent frame, are sent whole. */
 static bool goes_in_parts(const struct connection *connection, const struct buf *frame)
 {
     const struct link *link = connection->link;
@@ -201,7 +201,7 @@ static uint32_t pieces_ranges(const struct piece *pieces, uint32_t count, uv_buf
     return ranges_count;
 }
 
-/* The kernel has accepted the whole piece. */
+/* Advances the lane after the kernel has accepted a whole piece. */
 static void piece_end(struct connection *connection, const struct piece *piece)
 {
     struct lane *lane = &connection->lanes[piece->lane];
@@ -211,7 +211,8 @@ static void piece_end(struct connection *connection, const struct piece *piece)
     connection->piece.bytes = 0;
     bool is_below = connection_backlog(connection) < NODE_BACKLOG_BYTES_MAX;
     if (is_below && backlog_before >= NODE_BACKLOG_BYTES_MAX) {
-        pump_wake(connection->transport->pump); /* the node has held back entries */
+        /* The node may have held back entries because of the backlog. */
+        pump_wake(connection->transport->pump);
     }
 }
 
@@ -335,7 +336,7 @@ static size_t send_encrypted(struct connection *connection)
         connection_end(connection, END_LOST);
         return 0;
     }
-    (void)pieces_consume(connection, pieces, count, bytes); /* it notes where to continue */
+    (void)pieces_consume(connection, pieces, count, bytes); /* records where to continue */
     send_records(connection);
     return bytes;
 }
@@ -350,7 +351,7 @@ void connection_flush(struct connection *connection)
     connection_check(connection);
     if (connection->is_silenced) return;
     struct tls *tls = connection->tls;
-    if (tls != NULL && can_send(connection)) send_records(connection); /* those of the handshake */
+    if (tls != NULL && can_send(connection)) send_records(connection); /* handshake records */
     if (tls != NULL && (tls_state(tls) == TLS_HANDSHAKING || tls_state(tls) == TLS_FAILED)) return;
     for (size_t flushed_bytes = 0; can_send(connection) && !is_queue_empty(connection);) {
         if (flushed_bytes >= FLUSH_BYTES_MAX) {

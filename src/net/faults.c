@@ -1,11 +1,11 @@
 /* faults.c - injected faults: broken links, and their effect on connections.
  *
  * A broken link behaves like a network that loses every packet, not like a closed connection: a
- * peer would notice the latter earlier than it can notice a real partition. So the connections with
- * that node are silenced. A silenced connection drops all frames in both directions, and ends when
- * the kernel would have closed it. It is never used again, because its stream lacks frames. Once
- * the link is fixed, new connections replace it. Inquiries are not affected, so that an operator
- * can see both sides of a partition, and can end it.
+ * peer would detect a closed connection earlier than it can detect a real partition. So the
+ * connections with that node are silenced. A silenced connection drops all frames in both
+ * directions, and ends when the kernel would have closed it. It is never used again, because its
+ * stream lacks frames. Once the link is fixed, new connections replace it. Inquiries are not
+ * affected, so that an operator can see both sides of a partition, and can end it.
  */
 
 #include <signal.h>
@@ -64,7 +64,8 @@ static void search_in(struct search *search, const struct member *members, uint3
     }
 }
 
-/* A node that was removed can still have a broken link. */
+/* Finds the node that `name` refers to. The broken links are searched too, because a node that was
+ * removed can still have one. */
 static enum fault_link find(const struct transport *transport, const char *name,
                             struct member *out_member)
 {
@@ -101,14 +102,14 @@ enum fault_link fault_break_link(struct pump *pump, const char *name)
     broken->members[broken->count++] = member;
     struct connection *next;
     for (struct connection *each = transport->connections; each != NULL; each = next) {
-        next = each->next; /* `each` may end */
+        next = each->next; /* `each` may be removed from the list */
         if (is_with(each, &member)) connection_silence(each);
     }
     return FAULT_LINK_CHANGED;
 }
 
-/* Connections that the peer has opened, and whose hello was not answered, do not belong to a link
- * yet and stay open until the peer closes them. */
+/* Connections that the peer has opened, and whose hello got no reply, do not belong to a link yet
+ * and stay open until the peer closes them. */
 enum fault_link fault_fix_link(struct pump *pump, const char *name)
 {
     struct transport *transport = &pump->transport;

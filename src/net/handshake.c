@@ -3,8 +3,8 @@
  * The first frame of both sides is a hello with the cluster's id, both store ids and the class.
  * Nodes are identified by store ids, not by addresses: an address can be given to another machine,
  * and a node whose disk was emptied has a new id, so that it is not mistaken for the voter that has
- * acknowledged entries. A node without a cluster sends a birth note instead; after the answer the
- * connection is closed. So is the connection of an inquiry (inquiries.c).
+ * acknowledged entries. A node without a cluster sends a bootstrap message instead, and the
+ * connection is closed after the reply. The same holds for an inquiry (inquiries.c).
  */
 
 #include "net_internal.h"
@@ -21,12 +21,12 @@ static struct buf *make_hello(const struct transport *transport, const struct li
     return hello_encode(&hello);
 }
 
-static void say_hello(struct connection *connection, const struct link *link, bool is_successor)
+static void send_hello(struct connection *connection, const struct link *link, bool is_successor)
 {
     struct buf *hello = make_hello(connection->transport, link, is_successor);
     /* The hello uses the urgent lane, so that no other frame is sent before it. */
     bool is_queued = connection_queue(connection, LANE_URGENT, hello);
-    TL_ASSERT(is_queued); /* the first frame of a connection */
+    TL_ASSERT(is_queued); /* the queue of a new connection is empty */
 }
 
 bool handshake_finish(struct connection *connection)
@@ -38,7 +38,7 @@ bool handshake_finish(struct connection *connection)
 void handshake_begin(struct connection *connection)
 {
     if (connection->purpose == CONNECTION_LINK) {
-        say_hello(connection, connection->link, connection->is_successor);
+        send_hello(connection, connection->link, connection->is_successor);
         connection_flush(connection);
     } else if (connection->greeting != NULL) {
         bool is_queued = connection_queue(connection, LANE_URGENT, TL_TAKE(&connection->greeting));
@@ -47,9 +47,10 @@ void handshake_begin(struct connection *connection)
     }
 }
 
-/* Why the hello is not acceptable, for the log; or NULL, and *out_peer is the sender. */
-static const char *hello_objection(const struct connection *connection, const struct hello *hello,
-                                   struct peer **out_peer)
+/* Returns the reason for refusing the hello, for the log. If the hello is acceptable, returns NULL
+ * and sets *out_peer to the sender. */
+static const char *hello_refusal_reason(const struct connection *connection,
+                                        const struct hello *hello, struct peer **out_peer)
 {
     struct transport *transport = connection->transport;
     if (store_id_is_zero(&transport->cluster_id)) {
@@ -78,15 +79,15 @@ static const char *hello_objection(const struct connection *connection, const st
 
 /* Closes a connection that is not for this node. The reply does not reveal this node's ids. */
 static void refuse(struct connection *connection, const struct hello *hello, uint64_t *counter,
-                   const char *objection)
+                   const char *reason)
 {
     if (connection->purpose == CONNECTION_ACCEPTED) {
         const struct hello reply = {.class = hello->class, .is_refused = true};
         bool is_queued = connection_queue(connection, LANE_URGENT, hello_encode(&reply));
-        TL_ASSERT(is_queued);         /* the first frame of a connection */
+        TL_ASSERT(is_queued);         /* the queue of a new connection is empty */
         connection_flush(connection); /* bytes that the socket does not accept at once are lost */
     }
-    connection_reject(connection, counter, objection);
+    connection_reject(connection, counter, reason);
 }
 
 static void on_hello(struct connection *connection, const struct hello *hello)
@@ -94,11 +95,11 @@ static void on_hello(struct connection *connection, const struct hello *hello)
     struct transport *transport = connection->transport;
     struct pump_metrics *metrics = &transport->pump->metrics;
     struct peer *peer = NULL;
-    const char *objection = hello_objection(connection, hello, &peer);
-    if (objection != NULL) {
+    const char *reason = hello_refusal_reason(connection, hello, &peer);
+    if (reason != NULL) {
         bool is_foreign = !store_id_is_zero(&transport->cluster_id) &&
                           !store_id_equal(&hello->cluster_id, &transport->cluster_id);
-        refuse(connection, hello, is_foreign ? &metrics->foreign_cluster_count : NULL, objection);
+        refuse(connection, hello, is_foreign ? &metrics->foreign_cluster_count : NULL, reason);
         return;
     }
     peer->lacks_inquiries = (hello->features & HELLO_FEATURE_INQUIRY) == 0;
@@ -112,7 +113,7 @@ static void on_hello(struct connection *connection, const struct hello *hello)
     bool is_successor = hello->is_successor && link_accepts_successor(link);
     if (connection->purpose == CONNECTION_ACCEPTED) {
         admission_remove(&transport->strangers, &connection->stranger);
-        say_hello(connection, link, is_successor);
+        send_hello(connection, link, is_successor);
     }
     connection->features = hello->features & HELLO_FEATURES;
     connection->state = CONNECTION_UP;
@@ -122,9 +123,9 @@ static void on_hello(struct connection *connection, const struct hello *hello)
 
 static bool is_of_broken_link(struct transport *transport, struct bytes bootstrap)
 {
-    struct bootstrap_message note;
-    return transport->broken.count > 0 && bootstrap_message_decode(bootstrap, &note) == TL_OK &&
-           link_is_broken(transport, note.peer_address);
+    struct bootstrap_message message;
+    return transport->broken.count > 0 && bootstrap_message_decode(bootstrap, &message) == TL_OK &&
+           link_is_broken(transport, message.peer_address);
 }
 
 static void on_bootstrap(struct connection *connection, struct bytes payload)
@@ -177,13 +178,13 @@ void handshake_on_frame(struct connection *connection, enum frame_type type, str
             return;
         }
         if (is_ask) {
-            bool is_of_use =
+            bool is_useful =
                 node_on_bootstrap_reply(transport->node, connection->address, &payload);
             pump_wake(transport->pump);
-            if (is_of_use) {
+            if (is_useful) {
                 connection_worked(connection);
             } else {
-                connection_misled(connection);
+                connection_wrong_node(connection);
             }
             connection_close(connection);
             return;

@@ -58,7 +58,7 @@ static bool is_from_member(struct transport *transport, const struct inquiry *in
            store_id_equal(&inquiry->to, &transport->self);
 }
 
-/* The connection remains a stranger, so PUMP_STRANGERS_MAX bounds the replies that wait. */
+/* The connection stays in transport->strangers, so PUMP_STRANGERS_MAX bounds the unsent replies. */
 void inquiry_on_frame(struct connection *connection, struct bytes payload)
 {
     struct transport *transport = connection->transport;
@@ -82,7 +82,7 @@ void inquiry_on_frame(struct connection *connection, struct bytes payload)
     struct buf *frame = frame_create(FRAME_INQUIRY_REPLY, buf_bytes(reply));
     buf_release(reply);
     bool is_queued = connection_queue(connection, LANE_URGENT, frame);
-    TL_ASSERT(is_queued); /* It is the first frame of the connection. */
+    TL_ASSERT(is_queued); /* the queue of a new connection is empty */
     connection->state = CONNECTION_DRAINING;
     connection_set_deadline(connection, INQUIRY_TIMEOUT_MS);
     connection_flush(connection);

@@ -11,7 +11,7 @@
 #include "net_internal.h"
 #include "trilith/base/log.h"
 
-#define LISTEN_BACKLOG 1024 /* clients that connect at the same time after a restart */
+#define LISTEN_BACKLOG 1024 /* large, because many clients connect at once after a restart */
 
 _Static_assert(LISTEN_SOCKETS_MAX >= ADDRESS_LIST_MAX, "one for each address");
 
@@ -42,11 +42,11 @@ static int set_options(int fd, const union socket_address *where, bool is_alone)
     int on = 1; /* a restarted node need not wait for connections in TIME_WAIT */
     if (setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, &on, sizeof on) != 0) return -1;
     if (where->any.sa_family != AF_INET6) return 0;
-    int is_v6_only = is_alone ? 0 : 1; /* whatever net.ipv6.bindv6only says */
+    int is_v6_only = is_alone ? 0 : 1; /* overrides net.ipv6.bindv6only */
     return setsockopt(fd, IPPROTO_IPV6, IPV6_V6ONLY, &is_v6_only, sizeof is_v6_only);
 }
 
-/* The socket; -1: errno says why not. */
+/* Returns a listening socket, or -1 with errno set. */
 static int listen_at(const union socket_address *where, bool is_alone)
 {
     int fd = socket(where->any.sa_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
@@ -54,21 +54,21 @@ static int listen_at(const union socket_address *where, bool is_alone)
     if (set_options(fd, where, is_alone) != 0 || bind(fd, &where->any, address_bytes(where)) != 0 ||
         listen(fd, LISTEN_BACKLOG) != 0) {
         int reason = errno;
-        (void)close(fd); /* nothing was written */
+        (void)close(fd); /* no data can be lost, so an error is ignored */
         errno = reason;
         return -1;
     }
     return fd;
 }
 
-/* Whether the address can be skipped. A name may have addresses that this machine does not have:
- * /etc/hosts lists ::1 even if the machine has no IPv6. */
-static bool is_of_no_use(int reason)
+/* Returns whether this error allows skipping the address. A name may have addresses that this
+ * machine does not have: /etc/hosts lists ::1 even if the machine has no IPv6. */
+static bool is_address_unavailable(int reason)
 {
     return reason == EADDRNOTAVAIL || reason == EAFNOSUPPORT;
 }
 
-/* 0, or why not. */
+/* Listens at all addresses of the list that this machine has. Returns 0 or an errno value. */
 static int listen_at_all(struct address_list *list, uint16_t port, struct listen_sockets *sockets)
 {
     int reason = 0;
@@ -78,7 +78,7 @@ static int listen_at_all(struct address_list *list, uint16_t port, struct listen
         if (fd >= 0) {
             sockets->fds[sockets->count++] = fd;
             if (port == 0) port = bound_port(fd);
-        } else if (is_of_no_use(errno)) {
+        } else if (is_address_unavailable(errno)) {
             reason = errno;
         } else {
             return errno;
@@ -105,7 +105,7 @@ enum tl_err listen_sockets_open(const char *host, uint16_t port, struct listen_s
         listen_sockets_close(&sockets);
         tl_fault_set(out_fault, "", UINT32_MAX, 0, "cannot listen on %s port %u: %s", name,
                      (unsigned)port, strerror(reason));
-        if (is_of_no_use(reason)) return TL_ERR_NOT_FOUND;
+        if (is_address_unavailable(reason)) return TL_ERR_NOT_FOUND;
         if (reason == EACCES || reason == EPERM) return TL_ERR_INVALID;
         return reason == EADDRINUSE ? TL_ERR_IN_USE : TL_ERR_FULL;
     }
@@ -116,7 +116,7 @@ enum tl_err listen_sockets_open(const char *host, uint16_t port, struct listen_s
 void listen_sockets_close(struct listen_sockets *sockets)
 {
     for (uint32_t i = 0; i < sockets->count; i++) {
-        if (sockets->fds[i] >= 0) (void)close(sockets->fds[i]); /* a socket without a connection */
+        if (sockets->fds[i] >= 0) (void)close(sockets->fds[i]); /* no data can be lost */
     }
     sockets->count = 0;
 }
@@ -132,13 +132,14 @@ void listen_sockets_describe(const struct listen_sockets *sockets, char out_text
         if (getsockname(sockets->fds[i], &address.any, &bytes) != 0) continue;
         bool is_v6 = address.any.sa_family == AF_INET6;
         const void *binary = is_v6 ? (const void *)&address.v6.sin6_addr : &address.v4.sin_addr;
-        (void)inet_ntop(address.any.sa_family, binary, host, sizeof host); /* "?" will do */
+        /* After a failure, `host` stays "?". */
+        (void)inet_ntop(address.any.sa_family, binary, host, sizeof host);
         at += text_format(out_text + at, LISTEN_TEXT_BYTES - at, is_v6 ? "%s[%s]:%u" : "%s%s:%u",
                           at > 0 ? "," : "", host, (unsigned)bound_port(sockets->fds[i]));
     }
 }
 
-/* ---- an own name that others cannot use ---- */
+/* ---- host names that resolve to loopback ---- */
 
 static bool is_loopback(const union socket_address *address)
 {
@@ -146,7 +147,7 @@ static bool is_loopback(const union socket_address *address)
     return ntohl(address->v4.sin_addr.s_addr) >> 24 == IN_LOOPBACKNET;
 }
 
-/* Whether it resolves, to addresses of loopback alone. */
+/* Returns whether the host resolves, and only to loopback addresses. */
 static bool host_is_loopback(const char *host)
 {
     struct address_list list = {.count = 0};

@@ -15,7 +15,7 @@
 
 #define READ_BYTES 4096u
 #define FLUSH_S 1
-#define END_MARK '\0' /* no line contains it */
+#define END_MARK '\0' /* a byte that no log line contains; it ends the relay thread */
 
 static struct {
     int read_fd;
@@ -59,7 +59,7 @@ static void relay_flush(void)
 {
     const char mark = END_MARK;
     if (atomic_exchange(&relay.is_ending, true)) {
-        (void)sleep(FLUSH_S); /* another thread ends the process */
+        (void)sleep(FLUSH_S); /* another thread is flushing, and will end the process */
         return;
     }
     if (write(relay.write_fd, &mark, 1) != 1) return;
@@ -67,7 +67,7 @@ static void relay_flush(void)
         if (pthread_tryjoin_np(relay.thread, NULL) == 0) return;
         (void)usleep(1000); /* waking early is harmless */
     }
-    (void)pthread_detach(relay.thread); /* it ends with the process */
+    (void)pthread_detach(relay.thread); /* the thread ends with the process */
 }
 
 enum tl_err log_relay_start(void)

@@ -45,10 +45,10 @@ static void scatter(const struct log_writer *writer, const struct job_list *part
     }
 }
 
-/* Delays the completion, in short sleeps because the fault may be ended meanwhile. Jobs that were
- * taken together are delayed once, whatever the number of their transactions, because the node ends
- * when a commit takes 20 s. */
-static void be_slow(const struct log_writer *writer, uint64_t since_ns)
+/* Applies the injected disk delay, in short sleeps because the fault may be removed meanwhile. Jobs
+ * that were dequeued together are delayed once, whatever the number of their transactions, because
+ * the node exits when a commit takes 20 s. */
+static void apply_delay(const struct log_writer *writer, uint64_t since_ns)
 {
     const struct timespec slice = {.tv_nsec = 1000000};
     while (clock_boottime_ns() - since_ns < atomic_load(&writer->delay_ms) * 1000000ull) {
@@ -68,7 +68,7 @@ void log_writer_execute(struct worker *worker, struct job_list *jobs)
         uint64_t began_ns = clock_boottime_ns();
         enum tl_err err = log_store_commit(writer->store, ops, ops_count, &fault);
         if (slow_since_ns == 0) slow_since_ns = clock_boottime_ns();
-        be_slow(writer, slow_since_ns);
+        apply_delay(writer, slow_since_ns);
         uint64_t duration_ns = clock_boottime_ns() - began_ns;
         if (ops == writer->ops) {
             scatter(writer, &part);
@@ -80,8 +80,8 @@ void log_writer_execute(struct worker *worker, struct job_list *jobs)
                 job->fault = fault;
             }
         }
-        /* After an error the store is latched, so the remaining jobs fail in the same way. The node
-         * ends the process when it receives the first one. */
+        /* After an error the store refuses all commits, so the remaining jobs fail in the same way.
+         * The node ends the process when it receives the first failure. */
         completions_post(worker->completions, &part);
     }
 }

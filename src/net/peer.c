@@ -4,12 +4,12 @@
  * other at the same time. It tries the raft class alone until that is up, so that an unreachable
  * peer costs one attempt for each back-off, not three.
  *
- * When the first line of the secret file changes, the connecting side opens a successor of each
- * connection. Closing a connection instead would leave the writes that were forwarded on it with an
- * unknown outcome. After the successor's hello each side queues its frames there, and ends the
- * frames of the predecessor with another hello. It reads from the successor only after the peer's
- * last frame, so no frame is lost or overtaken, and the node is not notified. If either connection
- * fails meanwhile, the link is lost as usual.
+ * When the first line of the secret file changes, the connecting side opens a replacement (a
+ * successor) for each connection. Closing a connection instead would leave the writes that were
+ * forwarded on it with an unknown outcome. After the successor's hello each side queues its frames
+ * there, and ends the frames of the predecessor with another hello. It reads from the successor
+ * only after the peer's last frame, so no frame is lost or overtaken, and the node is not notified.
+ * If either connection fails meanwhile, the link is lost as usual.
  *
  * A lost connection has many possible causes: a cable, a pause, a crash. But when a new connection
  * is refused, the peer's machine is up and its process has ended. The node learns that hundreds of
@@ -116,7 +116,7 @@ struct peer *peer_create(struct transport *transport, const struct member *membe
         link->class = (enum peer_class)i;
         link->peer = peer;
         link->backoff_ms = PUMP_BACKOFF_MIN_MS;
-        link->is_refusal_reported = true; /* it was never up, so there is nothing to report */
+        link->is_refusal_reported = true; /* the link was never up, so there is nothing to report */
         int rc = uv_timer_init(transport->loop, &link->backoff);
         TL_ASSERT(rc == 0);
         link->backoff.data = link;
@@ -136,7 +136,7 @@ static void on_backoff_closed(uv_handle_t *handle)
     if (peer->timers_open_count == 0) {
         struct pump *pump = peer->transport->pump;
         free(peer);
-        pump_let_go(pump);
+        pump_release(pump);
     }
 }
 
@@ -255,12 +255,12 @@ static void peer_probe(struct peer *peer)
     }
 }
 
-/* No process listens at the peer's address. Reports that to the node for each class, once. */
+/* Tells the node, once for each class, that no process listens at the peer's address. */
 static void peer_on_refused(struct peer *peer)
 {
     for (uint32_t i = 0; i < PEER_CLASSES_COUNT; i++) {
         if (peer->links[i].connection != NULL) {
-            return; /* the process is up, whatever refuses at its address */
+            return; /* a connection is up, so the peer's process is alive */
         }
     }
     for (uint32_t i = 0; i < PEER_CLASSES_COUNT; i++) {

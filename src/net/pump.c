@@ -3,7 +3,8 @@
  *   RUNNING --pump_stop--> DRAINING --drained or timeout--> ENDING_WORKERS --all ended--> CLOSING
  *                                                             --all handles closed--> CLOSED
  *
- * pump_hand_over() comes before and changes nothing here: the node serves until pump_stop().
+ * pump_hand_over() is called before pump_stop() and does not change the stage: the node serves
+ * until pump_stop().
  *
  * No job is lost: threads finish their queues before they end, and the node receives all
  * completions before the handles are closed.
@@ -38,7 +39,7 @@ void pump_hold(struct pump *pump)
     pump->holds_count++;
 }
 
-void pump_let_go(struct pump *pump)
+void pump_release(struct pump *pump)
 {
     TL_ASSERT(pump->holds_count > 0);
     pump->holds_count--;
@@ -59,7 +60,7 @@ static void on_handle_closed(uv_handle_t *handle)
 {
     struct pump *pump = TL_CAST(pump, handle->data, PUMP_MAGIC);
     handle->data = NULL;
-    pump_let_go(pump);
+    pump_release(pump);
 }
 
 void pump_close_handle(struct pump *pump, uv_handle_t *handle)
@@ -72,7 +73,8 @@ void pump_close_handle(struct pump *pump, uv_handle_t *handle)
 
 static struct pump *pump_create(struct uv_loop_s *loop)
 {
-    struct pump *pump = calloc(1, sizeof *pump); /* zeroed: a handle without data is not open */
+    /* Zeroed, because a handle with NULL data counts as not open. */
+    struct pump *pump = calloc(1, sizeof *pump);
     TL_ASSERT(pump != NULL);
     pump->magic = PUMP_MAGIC;
     pump->loop = loop;
@@ -92,13 +94,14 @@ static struct pump *pump_create(struct uv_loop_s *loop)
     return pump;
 }
 
-/* Starts the threads last, so that no later step can fail. */
+/* Starts the timers, the transport and the threads. The threads come last, so that no later step
+ * can fail. */
 static enum tl_err start(struct pump *pump, struct listen_sockets *sockets,
                          struct tl_fault *out_fault)
 {
     enum tl_err err = turns_open(pump);
     if (err != TL_OK) {
-        tl_fault_set(out_fault, "", UINT32_MAX, 0, "the event loop takes no more handles");
+        tl_fault_set(out_fault, "", UINT32_MAX, 0, "cannot add a timer to the event loop");
         return err;
     }
     int rc = uv_timer_init(pump->loop, &pump->stop_timer);
@@ -111,7 +114,7 @@ static enum tl_err start(struct pump *pump, struct listen_sockets *sockets,
     }
     err = log_reader_create(node_log_store(pump->node), &pump->background.reader);
     if (err != TL_OK) {
-        tl_fault_set(out_fault, "", UINT32_MAX, 0, "no reader of the log left");
+        tl_fault_set(out_fault, "", UINT32_MAX, 0, "cannot create a reader for the log");
         return err;
     }
     pump->log_writer.store = node_log_store(pump->node);
@@ -155,7 +158,7 @@ static void handles_close(struct pump *pump)
     transport_close(&pump->transport);
     turns_close(pump);
     pump_close_handle(pump, (uv_handle_t *)&pump->stop_timer);
-    pump_let_go(pump);
+    pump_release(pump);
 }
 
 static void ignore_stopped(void *context)
@@ -163,8 +166,8 @@ static void ignore_stopped(void *context)
     (void)context;
 }
 
-/* Handles are closed by the loop, so it is run until all are closed; without blocking, because the
- * caller's own handles may never become idle. */
+/* Only the loop can close handles, so this function runs the loop until all are closed. It does not
+ * block, because the caller's own handles may never become idle. */
 void pump_abandon(struct pump *pump)
 {
     TL_ASSERT(pump->stage == PUMP_RUNNING);
@@ -193,7 +196,7 @@ static enum tl_err bind_peers(const struct pump_options *options, const char *pe
     return listen_sockets_open(host, port, out_sockets, out_fault);
 }
 
-static void note_view(struct transport *transport, const struct node_options *options)
+static void record_view(struct transport *transport, const struct node_options *options)
 {
     TL_ASSERT(options->view_count <= RAFT_MEMBERS_MAX);
     for (uint32_t i = 0; i < options->view_count; i++) {
@@ -217,7 +220,7 @@ enum tl_err pump_open(const struct pump_options *options, struct uv_loop_s *loop
     }
     pump->transport.node = pump->node;
     pump->transport.credentials = options->credentials;
-    note_view(&pump->transport, &options->node);
+    record_view(&pump->transport, &options->node);
     struct listen_sockets sockets = {.count = 0};
     err = bind_peers(options, node_peer_address(pump->node), &sockets, out_fault);
     if (err == TL_OK) {
@@ -329,7 +332,7 @@ void pump_stop(struct pump *pump, uint64_t timeout_ns, void (*on_stopped)(void *
 static void jobs_discard(struct job_list *list)
 {
     for (struct job *job; (job = job_list_pop(list)) != NULL;) {
-        if (job->kind != JOB_WORKER_ENDED) { /* part of its worker */
+        if (job->kind != JOB_WORKER_ENDED) { /* JOB_WORKER_ENDED is embedded in its worker */
             free(job);
         }
     }

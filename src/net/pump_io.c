@@ -60,7 +60,7 @@ static uint64_t io_clock_us(void *context)
     struct timespec now;
     int rc = clock_gettime(CLOCK_REALTIME, &now);
     TL_ASSERT(rc == 0);
-    if (now.tv_sec < 0) return 0; /* converted, a time before 1970 would be far in the future */
+    if (now.tv_sec < 0) return 0; /* a time before 1970 would wrap around to the far future */
     return (uint64_t)now.tv_sec * 1000000u + (uint64_t)now.tv_nsec / 1000u;
 }
 
@@ -70,7 +70,7 @@ static void io_random(void *context, void *out_bytes, size_t count)
     uint8_t *at = out_bytes;
     while (count > 0) {
         ssize_t got = getrandom(at, count, 0);
-        TL_ASSERT(got > 0 || errno == EINTR); /* no other failure for a valid range */
+        TL_ASSERT(got > 0 || errno == EINTR); /* no other error is possible with a valid buffer */
         if (got > 0) {
             at += got;
             count -= (size_t)got;

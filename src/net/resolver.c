@@ -1,12 +1,12 @@
 /* resolver.c - resolves the names of peers, and keeps their addresses.
  *
  * Each HOST:PORT to connect to is an endpoint, which keeps the addresses of its last successful
- * look-up, so that a connection waits only for the first one. Each attempt to connect also starts a
- * new look-up, so that the next attempt finds a host whose address has changed. Late answers are
+ * lookup, so that a connection waits only for the first lookup. Each attempt to connect also starts
+ * a new lookup, so that the next attempt finds a host whose address has changed. Late results are
  * kept, too: by the default of resolv.conf(5) the second name server is asked after five seconds,
- * and its answer has to serve all following attempts.
+ * and its result has to serve all following attempts.
  *
- * A look-up cannot be cancelled, and lasts until the name servers answer or time out. So each has a
+ * A lookup cannot be cancelled, and lasts until the name servers respond or time out. So each has a
  * thread of its own, at most one for each endpoint. Then dead name servers delay neither other
  * names, as they would in libuv's pool, which resolves two names at a time, nor the end of the
  * process. A thread shares only the mailbox with the loop; the last user frees the mailbox.
@@ -22,18 +22,19 @@
 struct mailbox {
     pthread_mutex_t lock;
     /* Guarded by lock. */
-    uint32_t users_count;   /* the resolver and the look-ups under way */
-    uv_async_t *async;      /* the resolver's; NULL: it is closed, and answers are dropped */
-    struct lookup *lookups; /* that have ended */
+    uint32_t users_count; /* reference count: the resolver and each running lookup */
+    /* The handle that wakes the loop; NULL after resolver_close(), when results are dropped. */
+    uv_async_t *async;
+    struct lookup *lookups; /* list of completed lookups */
 };
 
-/* Owned by the thread of the look-up, then by the mailbox, then by the loop. */
+/* One DNS lookup. Owned by its thread, then by the mailbox, then by the loop. */
 struct lookup {
-    struct mailbox *mailbox; /* outlives it */
+    struct mailbox *mailbox; /* outlives the lookup */
     struct lookup *next;
-    char text[ADDRESS_BYTES_MAX]; /* of the endpoint */
+    char text[ADDRESS_BYTES_MAX]; /* the endpoint's HOST:PORT */
     struct address address;
-    struct address_list list; /* empty: there is no answer */
+    struct address_list list; /* the addresses found; empty if the lookup failed */
 };
 
 /* ---- the thread ---- */
@@ -50,8 +51,9 @@ static void mailbox_unlock(struct mailbox *mailbox)
     TL_ASSERT(rc == 0);
 }
 
-/* Ends the caller's use of the mailbox. The caller has the lock, which this function releases. */
-static void mailbox_leave(struct mailbox *mailbox)
+/* Drops the caller's reference to the mailbox, and releases the lock, which the caller must
+ * hold. */
+static void mailbox_release(struct mailbox *mailbox)
 {
     TL_ASSERT(mailbox->users_count > 0);
     mailbox->users_count--;
@@ -80,7 +82,7 @@ static void *lookup_main(void *context)
     } else {
         free(lookup);
     }
-    mailbox_leave(mailbox);
+    mailbox_release(mailbox);
     return NULL;
 }
 
@@ -95,9 +97,9 @@ static bool lookup_start(struct resolver *resolver, const struct endpoint *endpo
     resolver->mailbox->users_count++;
     mailbox_unlock(resolver->mailbox);
     pthread_t thread;
-    if (thread_start(&thread, "name look-up", lookup_main, lookup) != TL_OK) {
+    if (thread_start(&thread, "name lookup", lookup_main, lookup) != TL_OK) {
         mailbox_lock(resolver->mailbox);
-        mailbox_leave(resolver->mailbox); /* the resolver is still there */
+        mailbox_release(resolver->mailbox); /* not freed, because the resolver has a reference */
         free(lookup);
         return false;
     }
@@ -117,7 +119,7 @@ static struct endpoint *endpoint_find(struct resolver *resolver, const char *tex
     return NULL;
 }
 
-/* Makes room by removing the least recently used endpoint. false: all are in use. */
+/* Removes the least recently used endpoint. Returns false if all endpoints are in use. */
 static bool endpoint_evict(struct resolver *resolver)
 {
     uint32_t oldest = ENDPOINTS_MAX;
@@ -191,12 +193,12 @@ void endpoint_failed(struct endpoint *endpoint, const union socket_address *addr
 static void endpoint_on_looked_up(struct transport *transport, const struct lookup *lookup)
 {
     struct endpoint *endpoint = endpoint_find(&transport->resolver, lookup->text);
-    TL_ASSERT(endpoint != NULL); /* an endpoint is not removed during its look-up */
+    TL_ASSERT(endpoint != NULL); /* an endpoint is not removed during its lookup */
     TL_ASSERT(endpoint->is_looking_up);
     endpoint->is_looking_up = false;
     endpoint->looked_up_ns = clock_boottime_ns();
     if (lookup->list.count > 0)
-        endpoint->list = lookup->list; /* otherwise the old ones may still work */
+        endpoint->list = lookup->list; /* after a failure the old addresses may still work */
     connections_on_looked_up(transport, endpoint);
 }
 
@@ -239,7 +241,7 @@ void resolver_close(struct transport *transport)
     mailbox_lock(mailbox);
     mailbox->async = NULL;
     struct lookup *lookups = TL_TAKE(&mailbox->lookups);
-    mailbox_leave(mailbox);
+    mailbox_release(mailbox);
     while (lookups != NULL) {
         struct lookup *lookup = lookups;
         lookups = lookup->next;

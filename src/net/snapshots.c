@@ -1,5 +1,6 @@
-/* snapshots.c - the thread that cuts and stages snapshots. It is separate from the background
- * thread, because a cut reads a whole table, and lagging peers wait for the background thread.
+/* snapshots.c - the thread that creates snapshots and stores received ones. It is separate from the
+ * background thread, because creating a snapshot reads a whole table, and lagging peers wait for
+ * the background thread.
  *
  * It has a lower priority than the other threads, because no request waits for a snapshot. */
 

@@ -13,12 +13,12 @@ enum tl_err thread_start(pthread_t *out_thread, const char *name, void *(*run)(v
     /* A fault whose signal is blocked ends the process without calling the handler. */
     (void)sigdelset(&all, SIGSEGV);
     (void)sigdelset(&all, SIGBUS);
-    int rc = pthread_sigmask(SIG_SETMASK, &all, &present); /* the new thread inherits it */
+    int rc = pthread_sigmask(SIG_SETMASK, &all, &present); /* the new thread inherits the mask */
     TL_ASSERT(rc == 0);
     int created = pthread_create(out_thread, NULL, run, context);
     rc = pthread_sigmask(SIG_SETMASK, &present, NULL);
     TL_ASSERT(rc == 0);
     if (created != 0) return TL_ERR_FULL;
-    (void)pthread_setname_np(*out_thread, name); /* only shown in tools */
+    (void)pthread_setname_np(*out_thread, name); /* the name is only for tools such as top */
     return TL_OK;
 }

@@ -99,7 +99,8 @@ void transport_flush_later(struct transport *transport, struct connection *conne
     list_push(&transport->dirty_later, connection); /* the loop polls without sleeping (turn.c) */
 }
 
-/* False: it is not in the list. */
+/* Removes the connection from a list linked by next_dirty. Returns false if it is not in the
+ * list. */
 static bool list_remove(struct connection **list, struct connection *connection)
 {
     struct connection **at = list;
@@ -179,8 +180,9 @@ void transport_set_peers(struct transport *transport, const struct store_id *clu
     transport->is_members_changed = true;
 }
 
-/* Replaces the birth note of a connection whose address is still being resolved: the node repeats
- * its question, and the connections would pile up while name servers do not answer. */
+/* Replaces the bootstrap message of a connection whose address is still being resolved, and returns
+ * whether there was such a connection. The node repeats its message, so connections would otherwise
+ * pile up while name servers do not respond. */
 static bool ask_replace(struct transport *transport, const char *peer_address, struct buf *frame)
 {
     for (struct connection *each = transport->connections; each != NULL; each = each->next) {
@@ -250,7 +252,8 @@ static void peers_remove_old(struct transport *transport)
     }
 }
 
-/* Replaces the peer of a member whose address has changed. */
+/* Updates the peers to match the members. The peer of a member whose address has changed is
+ * replaced. */
 static void peers_renew(struct transport *transport)
 {
     transport->is_members_changed = false;
@@ -273,7 +276,8 @@ void transport_resume_handshakes(struct transport *transport)
     }
 }
 
-/* A connection that is not up yet is checked when its first frame arrives. */
+/* Only connections that are up are checked. The others are checked when their first frame
+ * arrives. */
 void transport_apply_secrets(struct transport *transport)
 {
     for (uint32_t i = 0; i < transport->peers_count; i++) {
@@ -311,7 +315,7 @@ void transport_work(struct transport *transport)
         struct connection *next = NULL;
         for (struct connection *each = transport->connections; each != NULL; each = next) {
             next = each->next; /* `each` may end and be removed */
-            connection_read_on(each);
+            connection_resume_reads(each);
         }
     }
     struct connection *later = TL_TAKE(&transport->dirty_later);

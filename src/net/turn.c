@@ -24,7 +24,7 @@
 #include <time.h>
 #include <unistd.h>
 
-static void note_work(struct pump *pump)
+static void record_work(struct pump *pump)
 {
     if (pump->work_since_ns == 0) {
         pump->work_since_ns = clock_boottime_ns();
@@ -33,7 +33,7 @@ static void note_work(struct pump *pump)
 
 void pump_wake(struct pump *pump)
 {
-    note_work(pump);
+    record_work(pump);
     pump->is_turn_due = true;
 }
 
@@ -43,7 +43,7 @@ void turns_set_timer(struct pump *pump, uint64_t deadline_ns)
 }
 
 /* Marks a turn as due when the deadline has passed, and clears the deadline. */
-static void notice_deadline(struct pump *pump)
+static void check_deadline(struct pump *pump)
 {
     if (pump->deadline_ns != UINT64_MAX && pump->deadline_ns <= clock_boottime_ns()) {
         pump->deadline_ns = UINT64_MAX;
@@ -56,9 +56,9 @@ static void turn(struct pump *pump)
     if (pump->stage >= PUMP_ENDING_WORKERS) {
         return;
     }
-    notice_deadline(pump);
+    check_deadline(pump);
     if (pump->is_turn_due) {
-        note_work(pump);
+        record_work(pump);
         pump->is_turn_due = false;
         node_turn(pump->node);
     }
@@ -83,7 +83,7 @@ static void arm_timer(struct pump *pump)
     if (pump->deadline_ns >= pump->armed_ns) {
         return;
     }
-    uint64_t at_ns = TL_MAX(pump->deadline_ns, 1u); /* 0 would disarm */
+    uint64_t at_ns = TL_MAX(pump->deadline_ns, 1u); /* a time of 0 would disarm the timer */
     struct itimerspec when = {.it_value = {.tv_sec = (time_t)(at_ns / 1000000000u),
                                            .tv_nsec = (long)(at_ns % 1000000000u)}};
     int rc = timerfd_settime(pump->timer_fd, TFD_TIMER_ABSTIME, &when, NULL);
@@ -91,8 +91,9 @@ static void arm_timer(struct pump *pump)
     pump->armed_ns = at_ns;
 }
 
-/* Measures a turn of the loop: all work from one poll to the next, with the poll's callbacks. */
-static void note_cpu(struct pump *pump)
+/* Records the CPU time of one turn of the loop: all work from one poll to the next, including the
+ * poll's callbacks. */
+static void record_cpu(struct pump *pump)
 {
     uint64_t cpu_ns = clock_thread_cpu_ns();
     if (pump->cpu_ns > 0) {
@@ -106,10 +107,10 @@ static void on_idle(uv_idle_t *handle)
     (void)handle; /* an active idle handle keeps the poll from blocking */
 }
 
-/* Pauses the loop, as a fault. Signals, too, are handled only after it. */
+/* Executes an injected pause of the loop. Signals, too, are handled only after the pause. */
 static void take_pause(struct pump *pump)
 {
-    note_work(pump);
+    record_work(pump);
     uint64_t until_ns = clock_boottime_ns() + pump->pause_ms * 1000000ull;
     const struct timespec until = {.tv_sec = (time_t)(until_ns / 1000000000u),
                                    .tv_nsec = (long)(until_ns % 1000000000u)};
@@ -126,7 +127,7 @@ static void on_prepare(uv_prepare_t *handle)
         transport_resume_handshakes(&pump->transport);
         transport_work(&pump->transport);
     }
-    notice_deadline(pump);
+    check_deadline(pump);
     int rc = 0;
     bool has_work = pump->is_turn_due || pump->transport.dirty_later != NULL ||
                     pump->transport.has_held_reads ||
@@ -143,7 +144,7 @@ static void on_prepare(uv_prepare_t *handle)
         histogram_add(&pump->metrics.loop_lag_us, length_ns / 1000u);
         pump->work_since_ns = 0;
     }
-    note_cpu(pump);
+    record_cpu(pump);
 }
 
 static void on_timer(uv_poll_t *handle, int status, int events)
@@ -176,7 +177,7 @@ static void complete(struct pump *pump, struct job *job)
     case JOB_SNAPSHOT:
         node_on_snapshot_done(pump->node, job->snapshot, job->err, &job->fault);
         break;
-    case JOB_WORKER_ENDED: /* part of its worker */
+    case JOB_WORKER_ENDED: /* embedded in its worker, so not released */
         pump_on_worker_ended(pump);
         return;
     }
@@ -187,7 +188,7 @@ static void complete(struct pump *pump, struct job *job)
 static void on_completions(uv_async_t *handle)
 {
     struct pump *pump = TL_CAST(pump, handle->data, PUMP_MAGIC);
-    note_work(pump);
+    record_work(pump);
     struct job_list done = completions_take(&pump->completions);
     for (struct job *job; (job = job_list_pop(&done)) != NULL;) {
         complete(pump, job);
@@ -197,7 +198,7 @@ static void on_completions(uv_async_t *handle)
 enum tl_err turns_open(struct pump *pump)
 {
     pump->armed_ns = UINT64_MAX;
-    pump->is_turn_due = true; /* the first turn: node_open() sends nothing */
+    pump->is_turn_due = true; /* node_open() sends nothing, so a first turn is needed */
     pump->timer_fd = timerfd_create(CLOCK_BOOTTIME, TFD_NONBLOCK | TFD_CLOEXEC);
     if (pump->timer_fd < 0) {
         return TL_ERR_FULL;
@@ -239,7 +240,7 @@ void turns_close(struct pump *pump)
     pump_close_handle(pump, (uv_handle_t *)&pump->completions.async);
     pump_close_handle(pump, (uv_handle_t *)&pump->timer);
     if (pump->timer_fd >= 0) {
-        (void)close(pump->timer_fd); /* nothing was written to it; uv_close() has left epoll */
+        (void)close(pump->timer_fd); /* safe, because uv_close() has removed it from epoll */
         pump->timer_fd = -1;
     }
 }

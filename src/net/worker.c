@@ -33,7 +33,7 @@ struct job *job_list_pop(struct job_list *list)
     return job;
 }
 
-/* Empties `tail`. */
+/* Moves all jobs of `tail` to the end of `list`. */
 static void job_list_append(struct job_list *list, struct job_list *tail)
 {
     if (tail->first == NULL) {
@@ -48,7 +48,7 @@ static void job_list_append(struct job_list *list, struct job_list *tail)
     *tail = (struct job_list){NULL, NULL};
 }
 
-/* These locks fail only when they are misused. */
+/* Locking a mutex fails only if the mutex is misused. */
 static void lock_acquire(pthread_mutex_t *lock)
 {
     int rc = pthread_mutex_lock(lock);
@@ -110,7 +110,8 @@ void worker_deinit(struct worker *worker)
     worker->magic = 0;
 }
 
-/* Waits for jobs and takes all of them. false: the worker is stopped and its queue is empty. */
+/* Waits for jobs and takes all of them. Returns false if the worker is stopping and its queue is
+ * empty. */
 static bool worker_take(struct worker *worker, struct job_list *out_jobs)
 {
     lock_acquire(&worker->lock);

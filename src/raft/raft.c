@@ -8,7 +8,8 @@
  *   T3  no other node leads in a term in which this node leads (two leaders: raft_hear_leader)
  *   T4  a node that campaigns knows no leader; only a leader transfers leadership
  *   C1  the commit index does not fall, and is <= the last index
- *   C2  applied <= min(commit, durable), and does not fall: what was served cannot be lost here
+ *   C2  applied <= min(commit, durable), and does not fall: what was served cannot be lost on this
+ *       node
  *   L1  a leader appends only: its last index does not fall while it leads a term
  *   L2  no entry at or below the commit index is truncated
  *   L3  the entry at min(commit, durable) and all entries above it are in memory (or it is the
@@ -16,8 +17,8 @@
  *   L4  no entry of the log has a term above the current one
  *   M1  the active configuration is the newest in the log; the committed one is the newest at or
  *       below the commit index (raft_check_membership)
- *   M2  a leader appends a configuration only after it has committed the one before and an entry of
- *       its own term; every member of the active configuration is a peer
+ *   M2  a leader appends a configuration only after it has committed the previous configuration and
+ *       an entry of its own term; every member of the active configuration is a peer
  *   P1  match < next, match <= last, and match does not fall within a term; P2 to P4 of a leader's
  *       peers are in raft_replication.c
  *   S1  only a follower installs a snapshot, and it does not campaign until that is done
@@ -26,8 +27,8 @@
  *       truncated to one (raft_ops_check)
  *   D2  the hard state in the newest op is never ahead of the core (raft_ops_check)
  *
- * A message is stepped in three stages: whether it is for this core, what its term means, then by
- * type. Entries are sent at the end of the turn (raft_output).
+ * A message is processed in three stages: its addresses are checked, its term is compared, and it
+ * is dispatched by type. Entries are sent at the end of the turn (raft_output).
  */
 
 #include "raft_internal.h"
@@ -79,7 +80,7 @@ static void check_role(const struct raft *raft)
     if (raft->role != RAFT_FOLLOWER) TL_ASSERT(raft->install.state == RAFT_INSTALL_NONE); /* S1 */
 }
 
-/* What must hold between any two inputs. */
+/* Asserts the invariants that hold between any two inputs. */
 static void raft_check(struct raft *raft)
 {
     check_monotone(raft); /* T1, C1, C2, L1 */
@@ -174,7 +175,7 @@ void raft_destroy(struct raft *raft)
 
 /* ---- helpers of all files ---- */
 
-/* raft->peers_count when `id` is not another member. */
+/* Returns the index of a peer in raft->peers, or peers_count if `id` is not a peer. */
 static uint32_t peer_place(const struct raft *raft, raft_id id)
 {
     uint32_t i = 0;
@@ -188,7 +189,7 @@ struct raft_peer *raft_peer_find(struct raft *raft, raft_id id)
     return i < raft->peers_count ? &raft->peers[i] : NULL;
 }
 
-const struct raft_peer *raft_peer_look(const struct raft *raft, raft_id id)
+const struct raft_peer *raft_peer_find_const(const struct raft *raft, raft_id id)
 {
     uint32_t i = peer_place(raft, id);
     return i < raft->peers_count ? &raft->peers[i] : NULL;
@@ -201,8 +202,8 @@ struct raft_message raft_message_make(const struct raft *raft, enum raft_message
         .type = type, .group = raft->group, .from = raft->self, .to = to, .term = raft->term};
 }
 
-/* Takes the entries. Messages are dropped, as a network may drop them, when the host ignores
- * raft_must_output(). */
+/* Adds a message to the output, and takes ownership of its entries. If the host has ignored
+ * raft_must_output() and the buffer is full, the message is dropped, as a network may drop it. */
 void raft_send(struct raft *raft, const struct raft_message *message)
 {
     TL_ASSERT(message->from == raft->self);
@@ -275,8 +276,8 @@ void raft_advance(struct raft *raft, uint64_t now_ns)
         raft_advance_leader(raft);
     } else if (raft->now_ns >= raft->election_deadline_ns && raft->ops.count == 0 &&
                raft_can_campaign(raft)) {
-        /* Not while an own write is in flight: a node with a slow disk should not lead, and its
-         * own delay does not mean that the leader is silent (LogCabin #200). */
+        /* A node does not campaign while a local write is in flight: a node with a slow disk should
+         * not lead, and its own delay does not mean that the leader is silent (LogCabin #200). */
         raft_campaign(raft);
     }
     raft_reads_advance(raft);
@@ -304,8 +305,8 @@ static bool is_for_us(struct raft *raft, const struct raft_message *message)
            (is_member || is_vote_request(message->type) || is_of_leader(message->type));
 }
 
-/* A message of an older term. The reply carries the current term, by which an old leader steps down
- * and a candidate catches up. */
+/* Handles a message of an older term. The reply carries the current term, which makes an old leader
+ * step down and a candidate catch up. */
 static void step_older_term(struct raft *raft, const struct raft_message *message)
 {
     TL_ASSERT(message->term < raft->term);
@@ -331,8 +332,8 @@ static void step_older_term(struct raft *raft, const struct raft_message *messag
     }
 }
 
-/* Whether the term of the message is one that its sender may reach, not one that it is in. A vote
- * request is of this kind because step_vote() decides by more than the term. */
+/* Returns whether the message's term is only a proposal, which the receiver must not adopt
+ * automatically. This includes vote requests, because step_vote() may ignore a higher term. */
 static bool is_of_wanted_term(const struct raft_message *message)
 {
     return is_vote_request(message->type) ||
@@ -418,7 +419,7 @@ enum tl_err raft_propose(struct raft *raft, struct buf *entry, uint64_t time_us,
 {
     raft_check(raft);
     TL_ASSERT(entry_type_of(entry) != ENTRY_GENESIS);
-    TL_ASSERT(entry_type_of(entry) != ENTRY_CONF); /* raft_propose_conf() */
+    TL_ASSERT(entry_type_of(entry) != ENTRY_CONF); /* use raft_propose_conf() */
     enum tl_err err = raft_may_propose(raft, entry->count);
     if (err != TL_OK) {
         return err;
@@ -455,7 +456,8 @@ void raft_applied(struct raft *raft, raft_index index)
     raft_check(raft);
     TL_ASSERT(index >= raft->applied);
     TL_ASSERT(index <= TL_MIN(raft->commit, raft->ops.durable)); /* C2 */
-    TL_ASSERT(raft->install.state != RAFT_INSTALL_ISSUED);       /* the op replaces the state */
+    /* The install replaces the applied state. */
+    TL_ASSERT(raft->install.state != RAFT_INSTALL_ISSUED);
     raft->applied = index;
     raft_update_evictable(raft);
     raft_check(raft);
@@ -474,7 +476,7 @@ void raft_verified(struct raft *raft)
 {
     raft_check(raft);
     TL_ASSERT(raft->verify.index != 0);
-    TL_ASSERT(raft->verify.is_given_out);
+    TL_ASSERT(raft->verify.is_requested);
     if (raft->verify.reply.to != RAFT_ID_NONE && raft->verify.term == raft->term) {
         raft_send(raft, &raft->verify.reply);
     }
@@ -490,7 +492,8 @@ void raft_peer_lost(struct raft *raft, raft_id peer_id)
         raft_peer_to_probe(peer, peer->match + 1); /* the appends in flight are lost */
     }
     if (raft->role == RAFT_FOLLOWER && raft->leader == peer_id && peer_id != RAFT_ID_NONE) {
-        /* All followers notice at the same moment, so this needs jitter too (cockroach #128642). */
+        /* All followers detect the loss at the same moment, so this needs jitter too (cockroach
+         * #128642). */
         raft_become_follower(raft, raft->term, RAFT_ID_NONE);
         raft->is_leader_lost = true;
         raft->election_deadline_ns =
@@ -551,10 +554,10 @@ const struct raft_output *raft_output(struct raft *raft)
 
     output->messages = raft->messages;
     output->messages_count = raft->messages_count;
-    raft->messages_count = 0; /* the host clears them */
+    raft->messages_count = 0; /* the host clears the messages */
     output_progress(raft, output);
-    output->verify_index = raft->verify.is_given_out ? 0 : raft->verify.index;
-    raft->verify.is_given_out = true;
+    output->verify_index = raft->verify.is_requested ? 0 : raft->verify.index;
+    raft->verify.is_requested = true;
     output->is_chain_broken = raft->is_chain_broken;
     output->deadline_ns = raft->is_started ? deadline_of(raft) : raft->now_ns;
     raft_check(raft);
@@ -585,8 +588,8 @@ static void status_peers(const struct raft *raft, struct raft_status *out_status
             .next = peer->next,
             .state = peer->state,
             .is_recently_active = raft_is_heard(raft, peer->id),
-            .is_awaited =
-                !peer->has_spoken && raft->now_ns - peer->heard_ns < raft->election_timeout_ns,
+            .is_awaited = !peer->has_sent_message &&
+                          raft->now_ns - peer->heard_ns < raft->election_timeout_ns,
             .is_caught_up = raft_peer_is_caught_up(raft, peer),
             .has_timeout_now = peer->timeout_now_term == raft->term,
         };

@@ -12,8 +12,9 @@
 
 #include "raft_internal.h"
 
-/* The largest index that may match: no higher than asked, its term no higher than the leader's
- * there, which skips a whole term per round trip (thesis 3.5). Committed entries match. */
+/* Sets the hint of a rejection to the largest index that may match the leader's log: at most the
+ * append's index, with a term of at most the append's log_term. This skips a whole term per round
+ * trip (thesis 3.5). Committed entries always match. */
 static void set_hint(const struct raft *raft, const struct raft_message *append,
                      struct raft_message *reply)
 {
@@ -35,9 +36,9 @@ static void reject(struct raft *raft, const struct raft_message *append)
     raft_send(raft, &reply);
 }
 
-/* Equal index and term, but other bytes; `index` is the last entry that both logs seemed to share.
- * Either this node's record is damaged or the leader's is, so this node checks its own record
- * before it reports the mismatch. */
+/* Handles an entry that has the same index and term as the leader's, but other bytes. `index` is
+ * the last entry that both logs seemed to share. Either this node's entry is damaged or the
+ * leader's is, so this node checks its own entry on disk before it reports the mismatch. */
 static void report_chain_mismatch(struct raft *raft, const struct raft_message *append,
                                   raft_index index)
 {
@@ -49,20 +50,20 @@ static void report_chain_mismatch(struct raft *raft, const struct raft_message *
     reply.reject = RAFT_REJECT_CHAIN_MISMATCH;
     reply.hint_index = index;
     if (index <= raft->log.base.index || index > raft->ops.durable) {
-        raft_send(raft, &reply); /* there is no record to check */
+        raft_send(raft, &reply); /* the entry is not on disk, so it cannot be checked */
     } else if (raft->verify.index == 0) {
         raft->verify.index = index;
-        raft->verify.is_given_out = false;
+        raft->verify.is_requested = false;
         raft->verify.term = raft->term;
         raft->verify.reply = reply;
     }
 }
 
-/* When the leader has committed the next entry, a quorum has accepted it, so it is this log that
- * differs: no entry can be appended to it any more, and the applied state may be wrong. The leader
- * checks its own record when the mismatch is reported, and has an election timeout to find that its
- * memory is damaged. */
-static void judge_own_chain(struct raft *raft, const struct raft_message *append, raft_index index)
+/* Sets is_chain_broken if a mismatch persists for an election timeout. When the leader has
+ * committed the next entry, a quorum has accepted it, so it is this log that differs: no entry can
+ * be appended to it any more, and the applied state may be wrong. The leader checks its own record
+ * when the mismatch is reported, and has an election timeout to find that its memory is damaged. */
+static void check_own_chain(struct raft *raft, const struct raft_message *append, raft_index index)
 {
     TL_ASSERT(index <= raft->log.last);
     if (append->commit <= index) return;
@@ -75,10 +76,10 @@ static void judge_own_chain(struct raft *raft, const struct raft_message *append
     }
 }
 
-enum verdict { SAME, APPEND, CONFLICT, BROKEN, NO_ROOM };
+enum verdict { SAME, APPEND, CONFLICT, BROKEN, LOG_FULL };
 
-/* Decides about an entry whose predecessor is in the log and equal. */
-static enum verdict judge(const struct raft *raft, const struct buf *entry)
+/* Decides what to do with a received entry whose predecessor matches this log. */
+static enum verdict classify_entry(const struct raft *raft, const struct buf *entry)
 {
     raft_index index = entry_index(entry);
     const struct raft_log *log = &raft->log;
@@ -102,27 +103,28 @@ static enum verdict judge(const struct raft *raft, const struct buf *entry)
     if (index <= log->last) {
         return CONFLICT;
     }
-    return raft_log_capacity(log) > 0 ? APPEND : NO_ROOM;
+    return raft_log_capacity(log) > 0 ? APPEND : LOG_FULL;
 }
 
-/* Sets how many entries of the message the log now holds; false: the chain is broken. */
+/* Appends the entries of the message, and sets how many of them the log now contains. Returns false
+ * if the hash chain does not match. */
 static bool take_entries(struct raft *raft, const struct raft_message *append,
                          uint32_t *out_taken_count)
 {
     uint32_t i = 0;
     for (; i < append->entries_count; i++) {
         struct buf *entry = append->entries[i];
-        enum verdict verdict = judge(raft, entry);
+        enum verdict verdict = classify_entry(raft, entry);
         if (verdict == BROKEN) {
             report_chain_mismatch(raft, append, append->index + i);
-            judge_own_chain(raft, append, append->index + i);
+            check_own_chain(raft, append, append->index + i);
             return false;
         }
         if (verdict == CONFLICT) {
             raft_truncate(raft, entry_index(entry));
-            verdict = raft_log_capacity(&raft->log) > 0 ? APPEND : NO_ROOM;
+            verdict = raft_log_capacity(&raft->log) > 0 ? APPEND : LOG_FULL;
         }
-        if (verdict == NO_ROOM) {
+        if (verdict == LOG_FULL) {
             break; /* the leader sends the rest again */
         }
         if (verdict == APPEND) {
@@ -134,14 +136,14 @@ static bool take_entries(struct raft *raft, const struct raft_message *append,
     return true;
 }
 
-/* Checks what a peer sent: the order of the entries, and that configurations decode. */
+/* Returns whether the append's entries are in order, and its configurations decode. */
 static bool is_well_formed(const struct raft_message *append)
 {
     raft_term term = append->log_term;
     for (uint32_t i = 0; i < append->entries_count; i++) {
         const struct buf *entry = append->entries[i];
         if (entry_index(entry) != append->index + 1 + i || entry_term(entry) < term ||
-            !raft_is_entry_right(entry)) {
+            !raft_is_entry_valid(entry)) {
             return false;
         }
         term = entry_term(entry);
@@ -170,7 +172,7 @@ void raft_step_append(struct raft *raft, const struct raft_message *append)
         return;
     }
     if (is_known && !is_equal) {
-        report_chain_mismatch(raft, append, append->index); /* the entry is committed here */
+        report_chain_mismatch(raft, append, append->index); /* another term at a committed index */
         return;
     }
     uint32_t taken_count = 0;
@@ -190,13 +192,13 @@ void raft_step_append(struct raft *raft, const struct raft_message *append)
     }
     struct raft_message reply = raft_message_make(raft, RAFT_APPEND_REPLY, append->from);
     reply.index = TL_MAX(verified, raft->commit);
-    TL_ASSERT(reply.index <= log->last); /* an acknowledgement names entries that are here */
+    TL_ASSERT(reply.index <= log->last); /* only entries in the log are acknowledged */
     reply.sequence = append->sequence;
     raft_send_after(raft, &reply);
 }
 
-/* An append of an older term, from a leader that has failed or has not yet heard of the new term.
- * Its entries are kept where they continue the log: over a slow link they have taken long to
+/* Handles an append of an older term, from a leader that has failed or has not yet heard of the new
+ * term. Its entries are kept where they continue the log: over a slow link they have taken long to
  * arrive, and the new leader need not send them again.
  *
  * This is safe although this node may have voted in a newer term since. Raft forbids that the old
@@ -220,7 +222,7 @@ void raft_keep_older_append(struct raft *raft, const struct raft_message *append
     }
     for (uint32_t i = 0; i < append->entries_count; i++) {
         struct buf *entry = append->entries[i];
-        enum verdict verdict = judge(raft, entry);
+        enum verdict verdict = classify_entry(raft, entry);
         bool is_kept = verdict == APPEND && entry_type_of(entry) != ENTRY_CONF;
         if (!is_kept && verdict != SAME) return;
         if (is_kept) raft_append_entry(raft, buf_acquire(entry));
@@ -240,7 +242,7 @@ void raft_step_heartbeat(struct raft *raft, const struct raft_message *heartbeat
 {
     TL_ASSERT(heartbeat->term == raft->term);
     raft_hear_leader(raft, heartbeat->from);
-    /* A leader of an earlier version sends index 0. */
+    /* A leader that runs an earlier version sends 0 in heartbeat->index. */
     raft->leader_commit = TL_MAX(raft->leader_commit, TL_MAX(heartbeat->index, heartbeat->commit));
     /* The leader's commit index may be above what it shares with this log. */
     raft_index commit = TL_MIN(heartbeat->commit, raft_common_index(raft));

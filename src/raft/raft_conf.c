@@ -59,14 +59,14 @@ static raft_index half_quorum_index(const raft_id *ids, uint32_t ids_count,
     if (ids_count == 0) {
         return 0;
     }
-    raft_index sorted[RAFT_MEMBERS_MAX]; /* descending, by insertion: at most 16 */
+    raft_index sorted[RAFT_MEMBERS_MAX]; /* descending; insertion sort suffices for 16 members */
     for (uint32_t i = 0; i < ids_count; i++) {
         raft_index index = match(context, ids[i]);
         uint32_t at = i;
         for (; at > 0 && sorted[at - 1] < index; at--) sorted[at] = sorted[at - 1];
         sorted[at] = index;
     }
-    return sorted[ids_count / 2]; /* ids_count / 2 + 1 voters have at least this */
+    return sorted[ids_count / 2]; /* ids_count / 2 + 1 voters have reached this index */
 }
 
 raft_index raft_conf_quorum_index(const struct raft_conf *conf,

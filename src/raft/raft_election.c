@@ -18,7 +18,8 @@
 
 /* ---- liveness ---- */
 
-/* Whether the member was heard from within an election timeout. `context` is a struct raft *. */
+/* Returns whether the member has sent a message within an election timeout. A new leader counts all
+ * peers as active for one timeout. `context` is a struct raft *. */
 static bool raft_is_active(const void *context, raft_id id)
 {
     const struct raft *raft = context;
@@ -35,8 +36,8 @@ static bool raft_is_active(const void *context, raft_id id)
 bool raft_is_heard(const void *context, raft_id id)
 {
     const struct raft *raft = context;
-    const struct raft_peer *peer = raft_peer_look(raft, id);
-    if (peer != NULL) return peer->has_spoken && raft_is_active(raft, id);
+    const struct raft_peer *peer = raft_peer_find_const(raft, id);
+    if (peer != NULL) return peer->has_sent_message && raft_is_active(raft, id);
     return id == raft->self;
 }
 
@@ -49,7 +50,7 @@ bool raft_has_active_quorum(const struct raft *raft)
 bool raft_has_live_leader(const struct raft *raft)
 {
     if (raft->role == RAFT_LEADER) {
-        return true; /* by CheckQuorum: otherwise it would have stepped down */
+        return true; /* CheckQuorum makes a leader without a quorum step down */
     }
     TL_ASSERT(raft->leader_heard_ns <= raft->now_ns);
     return raft->leader != RAFT_ID_NONE &&
@@ -126,9 +127,10 @@ void raft_hear_partial(struct raft *raft, raft_id peer, uint64_t now_ns)
 
 /* ---- campaigning ---- */
 
-/* A voter, or a node that the newest configuration has removed while that configuration is not
- * committed: it may be the only node that has the entry, and then no other node can be elected
- * (thesis 4.2.2, figure 4.6). Its own vote does not count in that case. */
+/* Returns whether this node may be elected: it is a voter, or a node that the newest configuration
+ * has removed while that configuration is not committed. Such a node may be the only node that has
+ * the entry, and then no other node can be elected (thesis 4.2.2, figure 4.6). Its own vote does
+ * not count in that case. */
 static bool is_electable(const struct raft *raft)
 {
     return raft_conf_is_voter(&raft->conf, raft->self) ||
@@ -138,7 +140,7 @@ static bool is_electable(const struct raft *raft)
 
 bool raft_can_campaign(const struct raft *raft)
 {
-    /* A leader needs a slot for its no-op. */
+    /* A new leader needs a free slot in the in-memory log for its no-op entry. */
     return raft->role != RAFT_LEADER && !raft->is_chain_broken && !raft_is_disk_stalled(raft) &&
            raft->install.state == RAFT_INSTALL_NONE && is_electable(raft) &&
            raft->log.last - raft->log.evictable + 1 < RAFT_LOG_RING_ENTRIES;
@@ -147,7 +149,7 @@ bool raft_can_campaign(const struct raft *raft)
 static bool has_granted(const void *context, raft_id id)
 {
     const struct raft *raft = context;
-    const struct raft_peer *peer = raft_peer_look(raft, id);
+    const struct raft_peer *peer = raft_peer_find_const(raft, id);
     if (peer != NULL) return peer->tally == RAFT_TALLY_GRANTED;
     return id == raft->self && raft->has_own_vote;
 }
@@ -155,7 +157,7 @@ static bool has_granted(const void *context, raft_id id)
 static bool can_still_grant(const void *context, raft_id id)
 {
     const struct raft *raft = context;
-    const struct raft_peer *peer = raft_peer_look(raft, id);
+    const struct raft_peer *peer = raft_peer_find_const(raft, id);
     if (peer != NULL) return peer->tally != RAFT_TALLY_REFUSED;
     return id == raft->self;
 }
@@ -243,7 +245,8 @@ void raft_campaign(struct raft *raft)
     raft_count_votes(raft);
 }
 
-/* The leader itself asks for the election, so no pre-vote is needed to protect it. */
+/* The leader itself asks for this election, so the pre-vote, which protects a live leader, is
+ * skipped. */
 void raft_step_timeout_now(struct raft *raft, const struct raft_message *message)
 {
     TL_ASSERT(message->term == raft->term);
@@ -289,7 +292,7 @@ static void step_vote(struct raft *raft, const struct raft_message *request)
         }
         raft_become_follower(raft, request->term, RAFT_ID_NONE);
     }
-    TL_ASSERT(request->term == raft->term); /* step_older_term() answers the others */
+    TL_ASSERT(request->term == raft->term); /* step_older_term() handles older terms */
     struct raft_message reply = raft_message_make(raft, RAFT_VOTE_REPLY, request->from);
     bool is_free = raft->vote == RAFT_ID_NONE && raft->leader == RAFT_ID_NONE;
     if ((is_free || raft->vote == request->from) && is_up_to_date(raft, request)) {
@@ -310,8 +313,9 @@ void raft_step_vote_request(struct raft *raft, const struct raft_message *messag
     }
 }
 
-/* Whether the reply belongs to the current campaign, by its type and its term. Late replies to the
- * pre-vote must not count in the election that followed it (canonical/raft #386: two leaders). */
+/* Returns whether the reply belongs to the current campaign, by its type and its term. Late replies
+ * to the pre-vote must not count in the election that followed it (canonical/raft #386: two
+ * leaders). */
 static bool replies_to_campaign(const struct raft *raft, const struct raft_message *reply)
 {
     if (raft->role == RAFT_PRECANDIDATE) {

@@ -5,12 +5,13 @@
  *          \_____ only learners change: one entry _______________________________/
  *
  * A configuration is in force as soon as its entry is in the log, committed or not, until the entry
- * is truncated (thesis 4.1). Truncation never reaches below the commit index, so two are kept: the
- * newest in the log, and the newest committed one, which is in force again after a truncation.
- * After a restart there may be others between them, which are found by reading the log.
+ * is truncated (thesis 4.1). Truncation never reaches below the commit index, so two configurations
+ * are kept: the newest in the log, and the newest committed one, which is in force again after a
+ * truncation. After a restart there may be others between them, which are found by reading the log.
  *
  * Voters are changed by joint consensus only: there is one path for one change and for many, and
- * the replacement of a member never passes through a group that is smaller or even (thesis 4.3).
+ * the replacement of a member never passes through a group with fewer voters or an even number of
+ * voters (thesis 4.3).
  */
 
 #include "raft_internal.h"
@@ -20,7 +21,7 @@ static bool is_conf(const struct buf *entry)
     return entry_type_of(entry) == ENTRY_CONF || entry_type_of(entry) == ENTRY_GENESIS;
 }
 
-bool raft_is_entry_right(const struct buf *entry)
+bool raft_is_entry_valid(const struct buf *entry)
 {
     struct raft_conf conf;
     return !is_conf(entry) || conf_payload_decode(entry_payload(entry), &conf) == TL_OK;
@@ -30,7 +31,7 @@ static struct raft_conf conf_of(const struct buf *entry)
 {
     struct raft_conf conf;
     enum tl_err err = conf_payload_decode(entry_payload(entry), &conf);
-    TL_ASSERT(err == TL_OK); /* own, or passed raft_is_entry_right() */
+    TL_ASSERT(err == TL_OK); /* created locally, or checked by raft_is_entry_valid() */
     return conf;
 }
 
@@ -77,7 +78,8 @@ static void add_peers(struct raft *raft, const raft_id *ids, uint32_t ids_count)
     }
 }
 
-/* Keeps the state of peers that remain members. Pointers to peers are invalid afterwards. */
+/* Rebuilds the peers from the active and the committed configuration, keeping the state of those
+ * that remain. Pointers to peers are invalid afterwards. */
 static void update_peers(struct raft *raft)
 {
     const struct raft_conf *confs[] = {&raft->conf, &raft->conf_committed};
@@ -103,12 +105,13 @@ static void update_peers(struct raft *raft)
         raft->has_departing |= !raft_conf_is_member(confs[0], raft->peers[i].id);
     }
     bool is_target_peer = raft_peer_find(raft, raft->transfer.target) != NULL;
-    TL_ASSERT(raft->transfer.target == RAFT_ID_NONE || is_target_peer); /* it gets a message */
+    /* The target must stay a peer to get its TIMEOUT_NOW. */
+    TL_ASSERT(raft->transfer.target == RAFT_ID_NONE || is_target_peer);
 }
 
-/* ---- along the log ---- */
+/* ---- tracking the configuration in the log ---- */
 
-/* The newest configuration in [first, last], or NULL. All of these entries are in memory. */
+/* Returns the newest configuration entry in [first, last], or NULL. The range must be in memory. */
 static const struct buf *find_conf(const struct raft *raft, raft_index first, raft_index last)
 {
     TL_ASSERT(first > 0);
@@ -156,7 +159,8 @@ raft_index raft_append_own(struct raft *raft, struct buf *entry, uint64_t time_u
     if (is_conf(entry)) {
         TL_ASSERT(raft->conf_index <= raft->commit);                      /* M2 */
         TL_ASSERT(raft_log_term(&raft->log, raft->commit) == raft->term); /* M2 */
-        TL_ASSERT(raft->transfer.target == RAFT_ID_NONE); /* the target has the whole log */
+        /* The log must not grow during a transfer. */
+        TL_ASSERT(raft->transfer.target == RAFT_ID_NONE);
     }
     struct entry_header header = {
         .group = raft->group,
@@ -206,7 +210,7 @@ void raft_membership_on_commit(struct raft *raft, raft_index commit_before)
     }
 }
 
-/* ---- changing it ---- */
+/* ---- changing the configuration ---- */
 
 static bool is_in(const raft_id *ids, uint32_t ids_count, raft_id id)
 {
@@ -215,7 +219,7 @@ static bool is_in(const raft_id *ids, uint32_t ids_count, raft_id id)
     return i < ids_count;
 }
 
-/* Whether the parts hold the same ids, each of which is in a part once. */
+/* Returns whether two arrays, neither of which has duplicates, contain the same ids. */
 static bool is_same_part(const raft_id *a, uint32_t a_count, const raft_id *b, uint32_t b_count)
 {
     for (uint32_t i = 0; i < a_count; i++) {
@@ -237,9 +241,9 @@ static bool is_same(const struct raft_conf *a, const struct raft_conf *b)
            is_same_part(a->learners, a->learners_count, b->learners, b->learners_count);
 }
 
-/* New voters are active and have caught up, because the new configuration must be able to commit
- * from its first entry on. Present voters may have failed: otherwise a failed voter could not be
- * replaced (etcd #21640). */
+/* Returns whether the target configuration can commit from its first entry on: a quorum is active,
+ * and all new voters have caught up. Existing voters may have failed, because otherwise a failed
+ * voter could not be replaced (etcd #21640). */
 static bool can_take_over(struct raft *raft, const struct raft_conf *target)
 {
     for (uint32_t i = 0; i < target->voters_count; i++) {
@@ -309,9 +313,9 @@ static void leave_joint(struct raft *raft)
     raft_maybe_commit(raft); /* a smaller quorum may have all entries already */
 }
 
-/* A leader that is no longer a voter has led until the other nodes committed the configuration
- * without it. It sends them the commit index before it steps down: members that do not know that
- * the change is committed would go on asking the removed node for votes (openraft #2091). */
+/* Steps down once the configuration without this leader is committed. The leader first sends the
+ * commit index, because members that do not know that the change is committed would go on asking
+ * the removed node for votes (openraft #2091). */
 static void leave_group(struct raft *raft)
 {
     TL_ASSERT(raft->conf_index <= raft->commit);
@@ -319,8 +323,9 @@ static void leave_group(struct raft *raft)
     raft_become_follower(raft, raft->term, RAFT_ID_NONE);
 }
 
-/* A leader that is being removed hands over once, so that a remaining voter leaves the joint
- * configuration. When no voter has taken over after an election timeout, it does so itself. */
+/* Makes a leader that is being removed try one leadership transfer, so that a remaining voter
+ * leaves the joint configuration. Returns whether a transfer is in progress. If no voter takes over
+ * within an election timeout, this leader leaves the joint configuration itself. */
 static bool hand_over_first(struct raft *raft)
 {
     if (raft->conf_handed_over_index != raft->conf_index &&
@@ -346,9 +351,9 @@ static void lead_change(struct raft *raft)
     }
 }
 
-/* A removed node is sent the commit index of its removal: otherwise it would campaign after every
- * election timeout, in vain. The leader tries for an election timeout, because the node may have
- * failed. */
+/* Returns whether the removed peers may be dropped. A removed node is first sent the commit index
+ * of its removal, because otherwise it would campaign after every election timeout, in vain. The
+ * leader tries for an election timeout, because the node may have failed. */
 static bool is_departure_known(const struct raft *raft)
 {
     if (raft->role != RAFT_LEADER ||

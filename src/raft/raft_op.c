@@ -7,8 +7,8 @@
  * Completion is bound to the op, never to an index. A follower may append entry 7, replace it, and
  * append another 7, all before the disk has written the first. A completion that said "7 is
  * durable" would then acknowledge an entry that is not there (etcd-io/raft, "append ABA race"). So
- * an acknowledgement is complete when it is made, and is only delayed; and valid_last of an op is
- * lowered when a later decision truncates entries that the op writes.
+ * an acknowledgement gets its final content when it is created, and is only delayed; and valid_last
+ * of an op is lowered when a later decision truncates entries that the op writes.
  *
  * Vote requests wait, too. A vote is granted to a candidate's log as the request describes it. If
  * part of that log were lost in a crash, the restarted candidate could ask again in the same term,
@@ -108,7 +108,7 @@ void raft_ops_on_truncate(struct raft *raft, raft_index from)
     ops->durable = TL_MIN(ops->durable, from - 1);
     if (ops->issued_last >= from) {
         ops->issued_last = from - 1;
-        ops->truncate_from = from; /* below that of an earlier truncation, if there was one */
+        ops->truncate_from = from; /* lower than any earlier pending truncation */
     }
 }
 
@@ -120,7 +120,8 @@ void raft_ops_on_install(struct raft *raft)
     ops->durable = raft->log.last;
 }
 
-/* The newest acknowledgement or vote covers an older one that waits for the same op. */
+/* Returns whether a newer acknowledgement or vote supersedes an older message that waits for the
+ * same op. */
 static bool replaces(const struct raft_message *newer, const struct raft_message *older)
 {
     return newer->type == older->type && newer->to == older->to && newer->term >= older->term;
@@ -167,7 +168,7 @@ void raft_send_after(struct raft *raft, const struct raft_message *message)
         return;
     }
     if (ops->after_count == RAFT_AFTER_MESSAGES_MAX) {
-        raft->messages_dropped_count++; /* as a network may do: the peer asks again */
+        raft->messages_dropped_count++; /* as a network may drop it; the peer asks again */
         return;
     }
     ops->after_count++;
@@ -175,7 +176,8 @@ void raft_send_after(struct raft *raft, const struct raft_message *message)
     *after_at(ops, ops->after_count - 1) = *message;
 }
 
-/* Takes contiguous room for `count` pointers, and the slots skipped at the ring's end; or NULL. */
+/* Allocates `count` contiguous slots of the pointer ring, or returns NULL. *out_taken includes the
+ * slots skipped at the ring's end. */
 static struct buf **take_pointers(struct raft_ops *ops, uint32_t count, uint32_t *out_taken)
 {
     uint32_t end = (ops->pointers_begin + ops->pointers_used) % RAFT_OP_POINTERS_MAX;
@@ -188,7 +190,8 @@ static struct buf **take_pointers(struct raft_ops *ops, uint32_t count, uint32_t
     return &ops->pointers[(end + skipped) % RAFT_OP_POINTERS_MAX];
 }
 
-/* The install's op follows everything that was decided before it, and contains nothing else. */
+/* Returns whether a snapshot's install op can be issued. That op follows all earlier changes, and
+ * contains nothing else. */
 static bool is_install_due(const struct raft *raft)
 {
     return raft->install.state == RAFT_INSTALL_WANTED && !raft_ops_is_dirty(raft);
@@ -202,18 +205,19 @@ static uint32_t next_entries_count(const struct raft *raft)
 
 bool raft_ops_can_issue(const struct raft *raft)
 {
-    /* Twice, because in the worst case as many slots are skipped at the ring's end as are taken. */
+    /* Twice the slots are needed, because in the worst case as many are skipped at the ring's end
+     * as are used. */
     return raft->install.state != RAFT_INSTALL_ISSUED &&
            (raft_ops_is_dirty(raft) || is_install_due(raft)) &&
            raft->ops.count < RAFT_OPS_IN_FLIGHT_MAX &&
            raft->ops.pointers_used + 2 * RAFT_OP_ENTRIES_MAX <= RAFT_OP_POINTERS_MAX;
 }
 
-/* The commit index need not be durable. It is written so that fewer entries have to be in memory
- * after a restart, whenever it has advanced far enough, and never alone. With a configuration it is
- * always written: the host has the members' addresses from the applied state. A restarted node that
- * did not know that this state is committed could neither reach the members nor, without them,
- * commit. */
+/* Returns whether the next op must write the hard state. The commit index need not be durable. It
+ * is written, never alone, whenever it has advanced far enough, so that fewer entries have to be in
+ * memory after a restart. It is always written with a configuration entry, because the host takes
+ * the members' addresses from the applied state. A restarted node that did not know that this state
+ * is committed could not reach the members, and so could not commit. */
 static bool has_hard_state(const struct raft *raft, raft_index last)
 {
     const struct raft_hard_state *issued = &raft->ops.hard_issued;
@@ -223,9 +227,9 @@ static bool has_hard_state(const struct raft *raft, raft_index last)
            raft->commit > issued->commit + lag_max;
 }
 
-/* The commit index to write. It stays below the base of a waiting install: the log store does not
- * install a snapshot at or below its stored commit index, and an op of a new term could raise that
- * index first. The install itself then sets it to the base. */
+/* Returns the commit index to write. It stays below the base of a waiting install: the log store
+ * does not install a snapshot at or below its stored commit index, and an op of a new term could
+ * raise that index first. The install itself then sets it to the base. */
 static raft_index writable_commit(const struct raft *raft, raft_index last)
 {
     raft_index commit = TL_MIN(raft->commit, last);
@@ -269,7 +273,8 @@ const struct raft_append_op *raft_ops_issue(struct raft *raft)
     ops->truncate_from = 0;
     if (is_install) {
         TL_ASSERT(entries_count == 0);
-        op->op.has_hard_state = false; /* only the commit hint could be due */
+        /* Term and vote are already issued, and the commit index is optional. */
+        op->op.has_hard_state = false;
         op->op.install = &raft->install.install;
         raft->install.state = RAFT_INSTALL_ISSUED;
     }
@@ -292,7 +297,7 @@ static void release_message(struct raft *raft, struct raft_message *message)
 {
     if (message->type == RAFT_VOTE &&
         (raft->role != RAFT_CANDIDATE || message->term != raft->term)) {
-        return; /* its election is over */
+        return; /* the election that this request belongs to is over */
     }
     raft_send(raft, message);
 }

@@ -7,17 +7,15 @@
  *               confirmed:   a quorum has echoed a sequence >= the round's, in this term
  *     follower  asks its leader with a fresh token; its read joins the leader's gathering round
  *
- * The echo answers a message that was sent after all reads of the round had arrived, so at some
- * moment in between this node was the leader of the newest term: no write above its commit index
- * could have been acknowledged before. The argument needs no clock. A token is never used for two
- * tries: a late answer to the first would confirm reads that arrived after it (etcd #20418). That
- * holds across restarts, too, so tokens count up from a random number.
+ * The echo is the reply to a message that was sent after all reads of the round had arrived, so at
+ * some moment in between this node was the leader of the newest term: no write above its commit
+ * index could have been acknowledged before. The argument needs no clock. A token is never used for
+ * two tries: a late reply to the first would confirm reads that arrived after it (etcd #20418).
+ * That holds across restarts, too, so tokens count up from a random number.
  *
- * Invariants:
- * (1) done <= asked <= wanted, and done < asked while an answer is awaited
- * (2) only a leader has a quorum round in flight; its sequence was sent, its index is committed
- * (3) a token that still counts is not newer than the last one sent
- * (4) rounds and tries began in the past
+ * Invariants: (1) done <= asked <= wanted, and done < asked while a reply is awaited (2) only a
+ * leader has a quorum round in flight; its sequence was sent, its index is committed (3) a token
+ * that still counts is not newer than the last one sent (4) rounds and tries began in the past
  */
 
 #include "raft_internal.h"
@@ -40,9 +38,9 @@ static void raft_reads_check(const struct raft *raft)
     TL_ASSERT(reads->round_ns <= raft->now_ns);            /* (4) */
 }
 
-/* Each process begins with another token: a leader may still answer a try of this node from before
- * its restart, and that read index is too old for present reads. The token has a generator of its
- * own, because scenarios replay the numbers of the jitter's. */
+/* Chooses a random first read token. A leader may still reply to a request from before this node's
+ * restart, and that read index is too old for current reads. The token has its own generator, so
+ * that it does not disturb the jitter sequence that the scenario tests replay. */
 void raft_reads_init(struct raft *raft, uint64_t seed)
 {
     struct prng prng;
@@ -62,8 +60,8 @@ uint64_t raft_read(struct raft *raft)
     return reads->wanted;
 }
 
-/* The open rounds are asked for again, together with reads that join them from now on. Answers to
- * older tries do not count any more, because they would be too old for those reads. */
+/* The open rounds are asked for again, together with reads that join them from now on. Replies to
+ * older requests do not count any more, because they would be too old for those reads. */
 void raft_reads_drop(struct raft *raft)
 {
     raft->reads.is_asking = false;
@@ -74,7 +72,7 @@ void raft_reads_drop(struct raft *raft)
 
 /* ---- leader ---- */
 
-/* Rounds <= `round` may be served at `index`. */
+/* Marks this node's read rounds up to `round` as ready to be served at `index`. */
 static void finish_own(struct raft *raft, uint64_t round, raft_index index)
 {
     struct raft_reads *reads = &raft->reads;
@@ -115,7 +113,7 @@ static void finish_round(struct raft *raft)
 static bool has_echoed(const void *context, raft_id id)
 {
     const struct raft *raft = context;
-    const struct raft_peer *peer = raft_peer_look(raft, id);
+    const struct raft_peer *peer = raft_peer_find_const(raft, id);
     if (peer != NULL) return peer->sequence_acked >= raft->reads.round_sequence;
     return id == raft->self;
 }
@@ -123,7 +121,7 @@ static bool has_echoed(const void *context, raft_id id)
 static bool was_asked(const void *context, raft_id id)
 {
     const struct raft *raft = context;
-    const struct raft_peer *peer = raft_peer_look(raft, id);
+    const struct raft_peer *peer = raft_peer_find_const(raft, id);
     if (peer != NULL) return peer->sequence_sent >= raft->reads.round_sequence;
     return id == raft->self;
 }
@@ -145,7 +143,8 @@ static void begin_round(struct raft *raft)
     for (uint32_t i = 0; i < raft->peers_count; i++) {
         is_any = is_any || raft->peers[i].read_gathering != 0;
     }
-    /* Before its own-term commit a leader may not know the newest commit index (etcd #7331). */
+    /* Until it has committed an entry of its own term, a leader may not know the newest commit
+     * index (etcd #7331). */
     if (!is_any || reads->is_round || raft_log_term(&raft->log, raft->commit) != raft->term) {
         return;
     }
@@ -193,8 +192,8 @@ void raft_step_read(struct raft *raft, const struct raft_message *message)
         return;
     }
     peer->heard_ns = raft->now_ns;
-    peer->has_spoken = true;
-    peer->read_gathering = message->context; /* the newest try covers the older ones */
+    peer->has_sent_message = true;
+    peer->read_gathering = message->context; /* the newest request covers the older ones */
 }
 
 void raft_step_read_reply(struct raft *raft, const struct raft_message *message)
@@ -207,8 +206,9 @@ void raft_step_read_reply(struct raft *raft, const struct raft_message *message)
     if (commit > raft->commit) {
         raft_commit_to(raft, commit);
     }
-    /* The answer to any remembered try counts, for the rounds it was made for. If only the last try
-     * counted, a quorum that is slower than the retry interval would never answer in time. */
+    /* The reply to any recent request counts, for the rounds that the request covered. If only the
+     * last request counted, a quorum that is slower than the retry interval would never reply in
+     * time. */
     bool is_remembered = message->context >= reads->context_first &&
                          message->context <= reads->context &&
                          reads->context - message->context < RAFT_READ_TRIES_MAX;
@@ -218,7 +218,7 @@ void raft_step_read_reply(struct raft *raft, const struct raft_message *message)
     raft_reads_check(raft);
 }
 
-/* ---- both ---- */
+/* ---- leader and follower ---- */
 
 void raft_reads_begin(struct raft *raft)
 {
@@ -231,7 +231,7 @@ void raft_reads_begin(struct raft *raft)
     raft_reads_check(raft);
 }
 
-/* The peer to ask next: of those not yet asked, the one heard from most recently. */
+/* Returns the most recently active voter that the read round has not asked yet, or NULL. */
 static struct raft_peer *next_to_ask(struct raft *raft)
 {
     TL_ASSERT(raft->reads.is_round);
@@ -248,7 +248,8 @@ static struct raft_peer *next_to_ask(struct raft *raft)
     return best;
 }
 
-/* Sends heartbeats until a quorum is asked; the appends of this turn have asked their receivers. */
+/* Sends heartbeats until the read round has asked a quorum. Peers that got an append in this turn
+ * count as asked. */
 void raft_reads_ask(struct raft *raft)
 {
     if (!raft->reads.is_round) {
@@ -269,12 +270,12 @@ void raft_reads_advance(struct raft *raft)
     raft_reads_check(raft);
     if (raft->role != RAFT_LEADER) {
         if (reads->is_asking && raft->now_ns - reads->asked_ns >= RAFT_READ_RETRY_NS) {
-            reads->is_retry_due = true; /* at the end of the turn */
+            reads->is_retry_due = true; /* the request is repeated at the end of the turn */
         }
         return;
     }
-    /* The peers that have echoed may be a quorum of a configuration that is in force since then; a
-     * leader that is the only voter of it receives no further echo. */
+    /* After a configuration change, the peers that have already echoed may form a quorum. A leader
+     * that has become the only voter would receive no further echo. */
     raft_reads_confirm(raft);
     if (!reads->is_round || reads->is_widened ||
         raft->now_ns - reads->round_ns < RAFT_READ_WIDEN_NS) {

@@ -5,10 +5,11 @@
  *     NEEDS_SNAPSHOT  the next entry is deleted; back to PROBE by an ack at or above the base
  *
  * The leader asks a peer in NEEDS_SNAPSHOT at every heartbeat whether it has the base, because the
- * acks of entries on its disk may have been lost. It sends a snapshot only after a negative answer.
+ * acks of entries on its disk may have been lost. It sends a snapshot only after a negative reply.
  *
- * Appends leave in the turn in which their entries are appended, in parallel with the leader's own
- * write (thesis 10.2.1): raft_replicate() sends each peer all that it may receive, once per output.
+ * Appends are sent in the turn in which their entries are appended, in parallel with the leader's
+ * own write (thesis 10.2.1): raft_replicate() sends each peer all that it may receive, once per
+ * output.
  *
  * Invariants of a leader's peer, besides P1 (raft.c):
  *   P2  appends are in flight in REPLICATE only, in order, and end right before `next`
@@ -21,7 +22,8 @@
 
 #include <stdlib.h>
 
-/* A probe of at most this size is sent again soon. */
+/* A probe of at most this size is resent after half a heartbeat interval; a larger probe only after
+ * an election timeout. */
 #define PROBE_SMALL_BYTES (64u * 1024u)
 
 static void raft_peer_check(const struct raft *raft, const struct raft_peer *peer)
@@ -110,10 +112,10 @@ static void pause_probe(const struct raft *raft, struct raft_peer *peer, raft_in
     peer->probe_bytes = bytes;
 }
 
-/* Whether an unacknowledged probe may be lost, now that the peer has answered a heartbeat. A probe
- * that has just been sent is not. Heartbeats overtake data that waits for a slow link, so the
- * leader waits for a large probe until long after its last byte has left: to send it again would
- * delay the messages after it. */
+/* Returns whether an unacknowledged probe may be lost, now that the peer has replied to a
+ * heartbeat. Heartbeats overtake data that waits for a slow link, so the leader waits for a large
+ * probe until long after its last byte was sent. Resending it early would delay the later
+ * messages. */
 static bool may_probe_be_lost(const struct raft *raft, const struct raft_peer *peer)
 {
     if (peer->backlog_bytes > 0) return false;
@@ -152,8 +154,8 @@ void raft_peer_begin(const struct raft *raft, struct raft_peer *peer)
     peer->match = 0;
     peer->match_at_heartbeat = 0;
     peer->is_chain_broken = false;
-    peer->heard_ns = raft->now_ns; /* a new leader has an election timeout to hear a quorum */
-    peer->has_spoken = false;
+    peer->heard_ns = raft->now_ns; /* a new leader has one election timeout to reach a quorum */
+    peer->has_sent_message = false;
     peer->round_index = raft->log.last;
     peer->round_ns = raft->now_ns;
     peer->round_took_ns = UINT64_MAX;
@@ -178,8 +180,8 @@ bool raft_peer_is_caught_up(const struct raft *raft, const struct raft_peer *pee
            (peer->match >= raft->commit || is_round_short);
 }
 
-/* The next heartbeat is at most an interval away, so that followers never wait longer for it than
- * they would without a phase. */
+/* Schedules the next heartbeat at the next time that matches heartbeat_phase_ns. That time is at
+ * most one interval away, so followers never wait longer than they would without a phase. */
 static void schedule_heartbeat(struct raft *raft)
 {
     uint64_t interval_ns = raft->heartbeat_interval_ns;
@@ -196,7 +198,7 @@ void raft_start_leading(struct raft *raft)
     schedule_heartbeat(raft);
     raft->commit_notify_ns = 0;
 
-    /* Entries of older terms are not committed by counting, and no read can be answered, before an
+    /* Entries of older terms are not committed by counting, and no read can be served, before an
      * entry of this term is committed (thesis 3.6.2, 6.4). */
     (void)raft_append_own(raft, entry_create(ENTRY_NOOP, 0), 0);
 }
@@ -204,7 +206,7 @@ void raft_start_leading(struct raft *raft)
 static raft_index match_of(const void *context, raft_id id)
 {
     const struct raft *raft = context;
-    const struct raft_peer *peer = raft_peer_look(raft, id);
+    const struct raft_peer *peer = raft_peer_find_const(raft, id);
     if (peer != NULL) return peer->match;
     TL_ASSERT(id == raft->self);
     return raft->ops.durable;
@@ -242,14 +244,14 @@ static void hear_peer(struct raft *raft, struct raft_peer *peer, uint64_t sequen
 {
     TL_ASSERT(raft->role == RAFT_LEADER);
     peer->heard_ns = raft->now_ns;
-    peer->has_spoken = true;
+    peer->has_sent_message = true;
     if (sequence > peer->sequence_acked && sequence <= raft->reads.sequence) {
         peer->sequence_acked = sequence;
         raft_reads_confirm(raft);
     }
 }
 
-/* The largest own index that can match the follower's hint. */
+/* Returns the index after the largest index of this log that can match the follower's hint. */
 static raft_index next_by_hint(const struct raft *raft, const struct raft_message *reply)
 {
     raft_index index = TL_MIN(reply->hint_index, raft->log.last);
@@ -266,12 +268,12 @@ static void step_mismatch(struct raft *raft, struct raft_peer *peer,
                           const struct raft_message *reply)
 {
     if (peer->state == RAFT_NEEDS_SNAPSHOT) {
-        /* The base may have advanced since the append that this answers. */
+        /* The base may have advanced since the rejected append was sent. */
         raft_index next = TL_MIN(next_by_hint(raft, reply), reply->index);
         peer->is_snapshot_due = next <= raft->log.base.index;
         return;
     }
-    /* A late reply answers an append that newer acknowledgements have overtaken. */
+    /* A late reply belongs to an append that newer acknowledgements have overtaken. */
     bool is_late = peer->state == RAFT_REPLICATE ? reply->index <= peer->match
                                                  : reply->index + 1 != peer->next;
     if (is_late) {
@@ -284,13 +286,13 @@ static void step_mismatch(struct raft *raft, struct raft_peer *peer,
 static bool is_chain_broken_at(const void *context, raft_id id)
 {
     const struct raft *raft = context;
-    const struct raft_peer *peer = raft_peer_look(raft, id);
+    const struct raft_peer *peer = raft_peer_find_const(raft, id);
     if (peer != NULL) return peer->is_chain_broken;
     return false;
 }
 
-/* The peer has checked its own record and found it intact. A single peer may still be wrong, but
- * when a quorum reports the mismatch, this leader's log differs. */
+/* Handles a CHAIN_MISMATCH reply. The peer has checked its own entry and found it intact. A single
+ * peer may still be wrong, but when a quorum reports the mismatch, this leader's log differs. */
 static void step_chain_mismatch(struct raft *raft, struct raft_peer *peer,
                                 const struct raft_message *reply)
 {
@@ -303,10 +305,11 @@ static void step_chain_mismatch(struct raft *raft, struct raft_peer *peer,
         raft_become_follower(raft, raft->term, RAFT_ID_NONE);
         return;
     }
-    raft_index index = reply->hint_index + 1; /* the check includes the record before it */
+    /* Checking an entry also checks the entry before it. */
+    raft_index index = reply->hint_index + 1;
     if (raft->verify.index == 0 && index > raft->log.base.index && index <= raft->ops.durable) {
         raft->verify.index = index;
-        raft->verify.is_given_out = false;
+        raft->verify.is_requested = false;
         raft->verify.term = raft->term;
         raft->verify.reply = (struct raft_message){.to = RAFT_ID_NONE};
     }
@@ -328,7 +331,7 @@ static void step_ack(struct raft *raft, struct raft_peer *peer, raft_index match
         raft_maybe_commit(raft);
     }
     if (peer->state == RAFT_PROBE && peer->is_paused && match >= peer->probe_last) {
-        /* The peer has accepted the whole probe: it matches, and the peer has room. */
+        /* The peer has accepted the whole probe, so its log matches and has free capacity. */
         peer_to_replicate(peer);
     } else if (peer->state == RAFT_NEEDS_SNAPSHOT && match >= raft->log.base.index) {
         raft_peer_to_probe(peer, peer->match + 1);
@@ -400,7 +403,7 @@ void raft_send_heartbeat(struct raft *raft, struct raft_peer *peer)
     raft_send(raft, &message);
 }
 
-/* Sends an append of `entries_count` entries after `previous`, with references of its own. */
+/* Sends an append of `entries_count` entries after `previous`, and acquires references to them. */
 static void send_append(struct raft *raft, struct raft_peer *peer, raft_index previous,
                         raft_term previous_term, struct buf *const *entries, uint32_t entries_count)
 {
@@ -437,7 +440,7 @@ static void send_append(struct raft *raft, struct raft_peer *peer, raft_index pr
     raft_send(raft, &message);
 }
 
-/* How many of `entries` fit into one message; at least one, whatever its size. */
+/* Returns how many of `entries` fit into one message; at least one, whatever its size. */
 static uint32_t fitting_count(const struct raft *raft, struct buf *const *entries,
                               uint32_t entries_count)
 {
@@ -466,8 +469,9 @@ static void send_from_memory(struct raft *raft, struct raft_peer *peer)
                 fitting_count(raft, entries, count));
 }
 
-/* The peer's next entry is not in memory. It is read from the log, one read at a time. */
-static void read_or_give_up(struct raft *raft, struct raft_peer *peer)
+/* Handles a peer whose next entry is not in memory. Asks the host to read the entry from the log,
+ * one read at a time, or moves the peer to NEEDS_SNAPSHOT if the entry is deleted. */
+static void read_log_or_need_snapshot(struct raft *raft, struct raft_peer *peer)
 {
     if (peer->next <= raft->log.base.index) {
         peer->state = RAFT_NEEDS_SNAPSHOT;
@@ -507,7 +511,7 @@ static bool may_send(const struct raft *raft, const struct raft_peer *peer)
     return peer->is_append_due;
 }
 
-static bool has_message_room(const struct raft *raft)
+static bool has_message_capacity(const struct raft *raft)
 {
     return raft->messages_count + RAFT_STEP_MESSAGES_MAX < RAFT_OUTPUT_MESSAGES_MAX;
 }
@@ -523,13 +527,13 @@ void raft_replicate(struct raft *raft)
         peer->output_bytes = 0;
         while (may_send(raft, peer)) {
             if (has_backlog(peer)) {
-                /* The bytes of this output may leave at once, so the host has to report the backlog
-                 * in the next turn. */
+                /* The host may be able to send this output at once, so request another turn, in
+                 * which it reports the real backlog. */
                 bool is_reported = peer->backlog_bytes >= RAFT_BACKLOG_BYTES_MAX;
                 raft->is_output_short = raft->is_output_short || !is_reported;
                 break;
             }
-            if (!has_message_room(raft)) {
+            if (!has_message_capacity(raft)) {
                 raft->is_output_short = true;
                 return;
             }
@@ -542,7 +546,7 @@ void raft_replicate(struct raft *raft)
                 raft_log_has(&raft->log, peer->next - 1) &&
                 (peer->next > raft->log.last || raft_log_entry(&raft->log, peer->next) != NULL);
             if (!is_in_memory) {
-                read_or_give_up(raft, peer);
+                read_log_or_need_snapshot(raft, peer);
                 if (peer->state == RAFT_NEEDS_SNAPSHOT) {
                     continue;
                 }
@@ -564,7 +568,7 @@ void raft_log_read_done(struct raft *raft, raft_id peer_id, struct buf *const *e
     peer->log_read_first = 0;
     bool is_wanted = raft->role == RAFT_LEADER && peer->state != RAFT_NEEDS_SNAPSHOT &&
                      peer->next == first && may_send(raft, peer);
-    if (!is_wanted || !has_message_room(raft)) {
+    if (!is_wanted || !has_message_capacity(raft)) {
         return;
     }
     if (entries_count == 0) {
@@ -591,7 +595,8 @@ void raft_log_read_done(struct raft *raft, raft_id peer_id, struct buf *const *e
 
 /* ---- time ---- */
 
-/* When a quorum will have been silent for an election timeout, if no peer is heard from before. */
+/* Returns the next time at which some peer will have been silent for an election timeout, so that
+ * the quorum must be checked again. */
 uint64_t raft_quorum_deadline_ns(const struct raft *raft)
 {
     uint64_t deadline_ns = UINT64_MAX;
@@ -619,8 +624,8 @@ void raft_advance_leader(struct raft *raft)
 {
     TL_ASSERT(raft->role == RAFT_LEADER);
     if (!raft_has_active_quorum(raft)) {
-        /* It sends no further heartbeats: they would keep the nodes that receive them from electing
-         * another leader (openraft #2080). */
+        /* A leader without a quorum sends no further heartbeats, because they would keep the nodes
+         * that receive them from electing another leader (openraft #2080). */
         raft_become_follower(raft, raft->term, RAFT_ID_NONE);
         return;
     }

@@ -17,10 +17,10 @@
  * because no entry of the log would conflict with them, and the leader would send snapshot after
  * snapshot (hashicorp/raft #697).
  *
- * The deleted entries may have been acknowledged to the leader of an older term. Nodes that know of
- * that take a log that became shorter within a term for an old copy of the disk. So the log becomes
- * shorter only in a term in which the sender is known to lead, or with a snapshot of a newer term,
- * which is written before the switch.
+ * The deleted entries may have been acknowledged to the leader of an older term. If a log becomes
+ * shorter within a term, nodes that saw the acknowledgement conclude that the disk was restored
+ * from an old copy. So the log becomes shorter only in a term in which the sender is known to lead,
+ * or with a snapshot of a newer term, which is written before the switch.
  */
 
 #include "raft_internal.h"
@@ -43,22 +43,24 @@ void raft_ask_snapshots(struct raft *raft)
     }
 }
 
-static struct raft_peer *find_needy(struct raft *raft, raft_id peer_id)
+static struct raft_peer *find_snapshot_peer(struct raft *raft, raft_id peer_id)
 {
     struct raft_peer *peer = raft_peer_find(raft, peer_id);
-    bool is_needy = raft->role == RAFT_LEADER && peer != NULL && peer->state == RAFT_NEEDS_SNAPSHOT;
-    return is_needy ? peer : NULL;
+    bool needs_snapshot =
+        raft->role == RAFT_LEADER && peer != NULL && peer->state == RAFT_NEEDS_SNAPSHOT;
+    return needs_snapshot ? peer : NULL;
 }
 
 void raft_snapshot_sent(struct raft *raft, raft_id peer_id, raft_index index)
 {
-    struct raft_peer *peer = find_needy(raft, peer_id);
+    struct raft_peer *peer = find_snapshot_peer(raft, peer_id);
     if (peer == NULL) {
         return;
     }
-    TL_ASSERT(index <= raft->applied); /* it is a snapshot of this node's state */
+    TL_ASSERT(index <= raft->applied); /* the snapshot is of this node's applied state */
     if (index < raft->log.base.index) {
-        raft_snapshot_failed(raft, peer_id); /* the base has advanced: another one is needed */
+        /* The base has advanced, so a newer snapshot is needed. */
+        raft_snapshot_failed(raft, peer_id);
     } else {
         raft_peer_to_probe(peer, TL_MAX(index, peer->match) + 1);
     }
@@ -66,7 +68,7 @@ void raft_snapshot_sent(struct raft *raft, raft_id peer_id, raft_index index)
 
 void raft_snapshot_failed(struct raft *raft, raft_id peer_id)
 {
-    struct raft_peer *peer = find_needy(raft, peer_id);
+    struct raft_peer *peer = find_snapshot_peer(raft, peer_id);
     if (peer != NULL) {
         peer->is_snapshot_due = false; /* until the peer reports again that it lacks the base */
         peer->is_snapshot_asked = false;
@@ -87,7 +89,8 @@ static bool has_last_entry(const struct raft *raft, const struct raft_base *base
     return base->index <= raft->log.last && raft_log_term(&raft->log, base->index) == base->term;
 }
 
-/* Whether the log loses entries that this node may have acknowledged in the present term. */
+/* Returns whether the snapshot would delete entries that this node may have acknowledged in the
+ * current term. */
 static bool makes_shorter(const struct raft *raft, const struct raft_base *base, bool keeps_suffix)
 {
     return !keeps_suffix && base->index < raft->log.last && base->term <= raft->term;

@@ -1,8 +1,8 @@
 /* raft_transfer.c - leadership transfer (thesis 3.10), by request or because of a slow disk.
  *
- *     raft_transfer() -> proposals are refused -> the target has the whole log
- *         -> TIMEOUT_NOW, again every heartbeat -> the target campaigns without a pre-vote,
- *            and its vote requests are answered although a leader is active
+ *     raft_transfer() -> proposals are refused -> the target has the whole log -> TIMEOUT_NOW,
+ *     again every heartbeat -> the target campaigns without a pre-vote, and its vote requests are
+ *     considered although a leader is active
  *     after an election timeout the transfer ends, and proposals are accepted again
  *
  * A late TIMEOUT_NOW does no harm: a node obeys it in its own term only, and reads depend on no
@@ -26,13 +26,13 @@ static bool may_take_over(const struct raft *raft, const struct raft_peer *peer)
 static bool has_healthy_disk(const struct raft *raft, const struct raft_peer *peer)
 {
     TL_ASSERT(peer->disk_heard_ns <= raft->now_ns);
-    bool was_sick =
-        peer->disk_sick_ns != 0 && raft->now_ns - peer->disk_sick_ns < RAFT_DISK_STALLED_NS;
-    return !was_sick && peer->disk_heard_ns != 0 && peer->disk_age_ns < RAFT_DISK_HEALTHY_NS &&
+    bool was_unhealthy = peer->disk_unhealthy_ns != 0 &&
+                         raft->now_ns - peer->disk_unhealthy_ns < RAFT_DISK_STALLED_NS;
+    return !was_unhealthy && peer->disk_heard_ns != 0 && peer->disk_age_ns < RAFT_DISK_HEALTHY_NS &&
            raft->now_ns - peer->disk_heard_ns <= RAFT_DISK_REPORT_NS;
 }
 
-/* The voter that can take over soonest; RAFT_ID_NONE: no voter is active. */
+/* Returns the active voter that can take over soonest, or RAFT_ID_NONE if there is none. */
 static raft_id best_target(const struct raft *raft)
 {
     const struct raft_peer *best = NULL;
@@ -86,7 +86,8 @@ enum tl_err raft_transfer(struct raft *raft, raft_id target)
     return TL_OK;
 }
 
-/* Proposals are refused during a transfer, so the last entry does not change. */
+/* Sends TIMEOUT_NOW once the target has the whole log. Proposals are refused during a transfer, so
+ * the last entry does not change. */
 void raft_transfer_step(struct raft *raft)
 {
     raft_id target = raft->transfer.target;
@@ -99,7 +100,8 @@ void raft_transfer_step(struct raft *raft)
     if (peer->match < raft->log.last) {
         return;
     }
-    raft->transfer.next_ns = raft->now_ns + raft->heartbeat_interval_ns; /* it may be lost */
+    /* TIMEOUT_NOW is repeated at every heartbeat interval, in case it is lost. */
+    raft->transfer.next_ns = raft->now_ns + raft->heartbeat_interval_ns;
     peer->timeout_now_term = raft->term;
     struct raft_message message = raft_message_make(raft, RAFT_TIMEOUT_NOW, target);
     message.index = raft->log.last;
@@ -126,7 +128,7 @@ void raft_set_peer_disk_age(struct raft *raft, raft_id peer_id, uint64_t age_ns)
     if (peer != NULL) {
         peer->disk_age_ns = age_ns;
         peer->disk_heard_ns = raft->now_ns;
-        if (age_ns >= RAFT_DISK_HEALTHY_NS) peer->disk_sick_ns = TL_MAX(raft->now_ns, 1u);
+        if (age_ns >= RAFT_DISK_HEALTHY_NS) peer->disk_unhealthy_ns = TL_MAX(raft->now_ns, 1u);
     }
 }
 
@@ -141,7 +143,8 @@ bool raft_is_disk_stalled(const struct raft *raft)
     return disk_age_ns(raft) > RAFT_DISK_STALLED_NS;
 }
 
-/* The voter with a healthy disk that has the most entries, and all committed ones. */
+/* Returns the most up-to-date voter that has a healthy disk and all committed entries, or
+ * RAFT_ID_NONE. */
 static raft_id healthy_target(const struct raft *raft)
 {
     const struct raft_peer *best = NULL;
@@ -168,8 +171,8 @@ static void handle_slow_disk(struct raft *raft)
         begin(raft, target);
     } else if (raft->disk_acted_ns > raft->disk_began_ns &&
                disk_age_ns(raft) > RAFT_DISK_SILENT_NS) {
-        /* The transfer because of this stall has failed. Without heartbeats the others elect a
-         * leader. */
+        /* The leadership transfer for this stall has failed. Stepping down stops the heartbeats, so
+         * the other nodes elect a leader. */
         raft_become_follower(raft, raft->term, RAFT_ID_NONE);
     }
 }
@@ -193,7 +196,7 @@ uint64_t raft_transfer_deadline_ns(const struct raft *raft)
     TL_ASSERT(raft->role == RAFT_LEADER);
     uint64_t deadline_ns = UINT64_MAX;
     if (raft->transfer.target != RAFT_ID_NONE) {
-        /* A message that is due but not sent waits for an acknowledgement, not for a time. */
+        /* A TIMEOUT_NOW that is overdue waits for the target's acknowledgement, not for a timer. */
         deadline_ns =
             TL_MIN(raft->transfer.deadline_ns, later_than(raft->transfer.next_ns, raft->now_ns));
     }

@@ -2,8 +2,8 @@
  *
  * Role:       A pipe that no process reads, or a stopped terminal, would block the thread that
  *             logs, and so the node. The relay's thread writes the lines instead. Up to 64 KiB of
- *             them wait for it; further lines are dropped and counted (log.h).
- * Thread:     the main thread, before others start.
+ *             lines are buffered; further lines are dropped and counted (log.h).
+ * Thread:     the main thread, before other threads start.
  */
 
 #ifndef TL_LOG_RELAY_H
@@ -11,8 +11,8 @@
 
 #include "trilith/base/error.h"
 
-/* Starts the relay, which log.h then uses until the process ends. TL_ERR_FULL: no pipe or thread
- * could be created, and lines are written as before. */
+/* Starts the relay, which log.h then uses until the process ends. Returns TL_ERR_FULL if no pipe or
+ * thread could be created; lines are then written directly to stderr. */
 TL_MUST_CHECK enum tl_err log_relay_start(void);
 
 #endif

@@ -21,28 +21,31 @@ struct uv_loop_s;
 
 /* An unreachable peer is tried again after at most PUMP_BACKOFF_MAX_MS: longer waits prolong an
  * outage (etcd-io/etcd#14653: after a partition of 12-20 s there was no leader for 26 s). */
-#define PUMP_CONNECT_TIMEOUT_MS 200u /* at each address of a peer's name */
-/* A resolver asks its second name server after five seconds, the default of resolv.conf(5), and
- * does so for each name of the search list. The timeout is longer than that. */
+#define PUMP_CONNECT_TIMEOUT_MS 200u /* timeout for connecting to one address of a peer */
+/* Timeout of a DNS lookup. It is long because a resolver asks its second name server only after
+ * five seconds, the default of resolv.conf(5), and does so for each name of the search list. */
 #define PUMP_LOOKUP_TIMEOUT_MS 30000u
 #define PUMP_BACKOFF_MIN_MS 20u
 #define PUMP_BACKOFF_MAX_MS 250u
-#define PUMP_USER_TIMEOUT_MS 2000u /* sent bytes not acknowledged by the other kernel */
+/* How long sent bytes may stay unacknowledged (TCP_USER_TIMEOUT). */
+#define PUMP_USER_TIMEOUT_MS 2000u
 #define PUMP_HELLO_TIMEOUT_MS 1000u
-#define PUMP_ASK_TIMEOUT_MS 1000u         /* for the reply to a birth note, after connecting */
-#define PUMP_SUCCESSION_TIMEOUT_MS 10000u /* for the last frames of a replaced connection */
+/* Timeout for the reply to a bootstrap message, after connecting. */
+#define PUMP_ASK_TIMEOUT_MS 1000u
+#define PUMP_SUCCESSION_TIMEOUT_MS 10000u /* timeout for the last frames of a replaced connection */
 /* Limits of the frames that wait to be sent on one connection. */
 #define PUMP_QUEUE_BYTES_MAX (32u * 1024u * 1024u)
 #define PUMP_QUEUE_FRAMES_MAX 4096u
-/* Limit of accepted connections without a hello. For a further one, the oldest connection of the
- * address that has the most is closed. */
+/* Limit of accepted connections that have not sent a hello. At the limit, a new connection closes
+ * the oldest connection of the source address that has the most. */
 #define PUMP_STRANGERS_MAX 128u
 
 struct pump_options {
     struct node_options node;
-    const char *peer_listen_host; /* as listen_sockets_open(); NULL: host of the peer address */
-    uint16_t peer_listen_port;    /* 0: port of the peer address */
-    const struct credentials *credentials; /* borrowed until pump_destroy(); NULL: no TLS */
+    /* The host for listen_sockets_open(); NULL for the host of the peer address. */
+    const char *peer_listen_host;
+    uint16_t peer_listen_port;             /* 0 for the port of the peer address */
+    const struct credentials *credentials; /* borrowed until pump_destroy(); NULL for no TLS */
     /* A function that is called just before a storage failure ends the process; may be NULL. */
     void (*on_storage_failure)(void);
 };
@@ -50,22 +53,24 @@ struct pump_options {
 /* Counters of the transport, for /metrics. */
 struct pump_metrics {
     uint64_t connections_accepted_count;
-    /* Closed because of garbage, a wrong cluster, an unknown store id, a wrong version, or no hello
-     * within PUMP_HELLO_TIMEOUT_MS. */
+    /* Connections closed because of invalid data, a wrong cluster, an unknown store id, a wrong
+     * version, or no hello within PUMP_HELLO_TIMEOUT_MS. */
     uint64_t connections_refused_count;
     uint64_t garbage_count;         /* connections refused for an invalid frame */
     uint64_t foreign_cluster_count; /* connections refused as coming from another cluster */
     uint64_t secret_count;          /* connections refused because the secrets differ */
     uint64_t connects_count;
     uint64_t connect_failures_count;
-    uint64_t frames_dropped_count; /* the peer's queue was full, or there was no connection */
+    /* Frames dropped because the peer's queue was full or it had no connection. */
+    uint64_t frames_dropped_count;
     uint64_t bytes_sent_count;
     uint64_t bytes_received_count;
-    struct histogram loop_lag_us;   /* length of loop turns, poll excluded */
-    struct histogram loop_cpu_us;   /* thread CPU time of loop turns, poll included */
-    struct histogram log_commit_us; /* log_store_commit() alone, without waiting for the writer */
-    uint64_t log_queue_depth;       /* batches that wait for their commit */
-    uint64_t node_events_count;     /* events that the node has logged, at any level */
+    struct histogram loop_lag_us; /* length of loop turns, poll excluded */
+    struct histogram loop_cpu_us; /* thread CPU time of loop turns, poll included */
+    /* Duration of log_store_commit(), without the time in the writer's queue. */
+    struct histogram log_commit_us;
+    uint64_t log_queue_depth;   /* batches that wait for their commit */
+    uint64_t node_events_count; /* events that the node has logged, at any level */
 };
 
 /* Opens the node, binds the peer port, starts the threads. The loop is borrowed; turns happen while
@@ -80,14 +85,14 @@ struct node *pump_node(struct pump *pump);
 const char *pump_listening(const struct pump *pump);
 const struct pump_metrics *pump_get_metrics(const struct pump *pump);
 
-/* Closes the connections that depend on a line that the secret file no longer has, and replaces
- * those that do not use its first line. The caller calls this after each credentials_reload(). */
+/* Closes the peer connections whose secret has been removed from the secret file, and replaces
+ * those that do not use the file's first line. Must be called after each credentials_reload(). */
 void pump_apply_secrets(struct pump *pump);
 /* Returns the number of connections to peers that do not use the first line of the secret file. */
 uint32_t pump_count_outdated(const struct pump *pump);
 
-/* Requests a turn of the node before the loop sleeps. The HTTP front end calls this after a call of
- * the node. Cheap, idempotent. */
+/* Requests a turn of the node before the loop sleeps. The HTTP front end calls this after each call
+ * into the node. It is cheap and idempotent. */
 void pump_wake(struct pump *pump);
 
 /* Transfers the leadership of the node's groups (node_hand_over()), then calls on_handed_over on

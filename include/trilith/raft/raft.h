@@ -4,10 +4,13 @@
  *             PreVote and CheckQuorum. It uses no disk, network, clock or thread: the host passes
  *             inputs, then takes one output per turn and executes it. Same inputs, same outputs.
  * Thread:     pure; the loop thread in production.
- * Ownership:  per call. Entry bufs and messages move into the core where a parameter says `taken`.
- * Errors:     raft_message() is total: no bytes that decode can stop the core, except where a
- *             safety property is already broken (two leaders of one term), which is asserted.
- * Limits:     the RAFT_*_MAX below. No allocation after raft_create() but for message entry arrays.
+ * Ownership:  documented for each call. The core takes ownership of an entry or message that is
+ *             described as `taken`.
+ * Errors:     raft_message() accepts any input: no decodable message can stop the core, except
+ *             where a safety property is already broken (two leaders of one term), which is
+ *             asserted.
+ * Limits:     the RAFT_*_MAX below. No allocation after raft_create() except for message entry
+ *             arrays.
  *
  * One turn of the host:
  *     raft_set_disk_began() when it has changed; raft_advance(now); any of the other inputs
@@ -32,18 +35,20 @@
 #include "trilith/base/prng.h"
 #include "trilith/wire/raft_message.h"
 
-#define RAFT_LOG_RING_ENTRIES 65536u /* entries held in memory, a power of two */
+#define RAFT_LOG_RING_ENTRIES 65536u /* capacity of the in-memory log; a power of two */
 #define RAFT_UNCOMMITTED_BYTES_MAX (32u * 1024u * 1024u)
 #define RAFT_UNCOMMITTED_ENTRIES_MAX 32768u
 /* Limit of the bytes of entries in memory that are committed and durable, applied or not. */
 #define RAFT_CACHE_BYTES_MAX (16u * 1024u * 1024u)
 #define RAFT_OPS_IN_FLIGHT_MAX 64u
 #define RAFT_OP_ENTRIES_MAX 4096u
-#define RAFT_INFLIGHT_BYTES_MAX (8u * 1024u * 1024u) /* appends unacknowledged by one peer */
+/* Limit of the appends that one peer has not acknowledged. */
+#define RAFT_INFLIGHT_BYTES_MAX (8u * 1024u * 1024u)
 #define RAFT_INFLIGHT_MESSAGES_MAX 256u
 /* A peer is sent no further entries while this many bytes for it wait at the host. */
 #define RAFT_BACKLOG_BYTES_MAX (256u * 1024u)
-#define RAFT_PEERS_MAX (2u * RAFT_MEMBERS_MAX) /* members of a configuration and of the last one */
+/* The members of the newest and of the committed configuration. */
+#define RAFT_PEERS_MAX (2u * RAFT_MEMBERS_MAX)
 
 enum raft_role {
     RAFT_FOLLOWER = 0,
@@ -52,16 +57,17 @@ enum raft_role {
     RAFT_LEADER = 3,
 };
 
-/* These functions query a struct raft_conf (conf_entry.h). */
-bool raft_conf_is_voter(const struct raft_conf *conf, raft_id id);  /* in either half */
+/* Returns whether `id` is a voter, in either half if the configuration (conf_entry.h) is joint. */
+bool raft_conf_is_voter(const struct raft_conf *conf, raft_id id);
 bool raft_conf_is_member(const struct raft_conf *conf, raft_id id); /* voter or learner */
 
-/* Returns whether the members for which holds(context, id) is true are a quorum (of both
- * halves). */
+/* Returns whether the members for which holds(context, id) is true are a quorum (in both halves of
+ * a joint configuration). */
 bool raft_conf_has_quorum(const struct raft_conf *conf, bool (*holds)(const void *, raft_id),
                           const void *context);
 
-/* Returns the largest index that a quorum has reached, `match(context, id)` being each voter's. */
+/* Returns the largest index that a quorum has reached. `match(context, id)` returns a voter's
+ * index. */
 raft_index raft_conf_quorum_index(const struct raft_conf *conf,
                                   raft_index (*match)(const void *, raft_id), const void *context);
 
@@ -72,7 +78,8 @@ struct raft_hard_state {
     raft_index commit; /* a lower bound of the commit index, <= the durable last index */
 };
 
-/* The newest deleted entry, after which the log begins; {0, 0, zero hash, 0} for a whole log. */
+/* The newest entry that compaction has deleted; the log begins after it. All zeros if no entry has
+ * been deleted. */
 struct raft_base {
     raft_index index;
     raft_term term;
@@ -88,16 +95,18 @@ struct raft_options {
     uint64_t seed;
     uint64_t election_timeout_ns;   /* T: timeouts are uniform in [T, 2T); default 300 ms */
     uint64_t heartbeat_interval_ns; /* default 50 ms */
-    /* Heartbeats are sent when the time modulo the interval is this. The groups of a host have the
-     * same phase, so that one turn and one frame to each peer have the heartbeats of all groups. */
+    /* Heartbeats are sent when the time modulo the interval equals this offset. The groups of a
+     * host have the same phase, so that one turn and one frame to each peer have the heartbeats of
+     * all groups. */
     uint64_t heartbeat_phase_ns;
-    /* The newest configuration at or below max(hard_state.commit, applied); those above are read
-     * from `entries`. All 0 for a node that waits to be added. */
+    /* The newest configuration at or below max(hard_state.commit, applied); newer configurations
+     * are read from `entries`. All zeros for a node that waits to be added. */
     struct raft_conf conf;
 
-    struct raft_hard_state hard_state; /* as recovered */
-    struct raft_base base;             /* as recovered */
-    raft_index applied;                /* the table's index; base.index <= applied <= last_index */
+    struct raft_hard_state hard_state; /* the hard state recovered from disk */
+    struct raft_base base;             /* the base recovered from disk */
+    /* The last index applied to the table; base.index <= applied <= last_index. */
+    raft_index applied;
     raft_index last_index;
     /* Entries (max(hard_state.commit, applied) - 1, last_index], or (base.index, last_index] when
      * that is less; borrowed during create. entries[0] may be at or below commit, because the core
@@ -105,14 +114,14 @@ struct raft_options {
     struct buf *const *entries;
     uint32_t entries_count;
 
-    /* 0: the constants above. With smaller values a simulator reaches partial messages, full
-     * windows and reads of evicted entries in a short log. */
-    uint32_t append_entries_max;    /* RAFT_MESSAGE_ENTRIES_MAX */
-    uint32_t inflight_messages_max; /* RAFT_INFLIGHT_MESSAGES_MAX */
-    uint64_t message_bytes_max;     /* RAFT_MESSAGE_BYTES_MAX */
-    uint64_t inflight_bytes_max;    /* RAFT_INFLIGHT_BYTES_MAX */
-    uint64_t uncommitted_bytes_max; /* RAFT_UNCOMMITTED_BYTES_MAX */
-    uint64_t cache_bytes_max;       /* RAFT_CACHE_BYTES_MAX */
+    /* Limits, for which 0 selects the default named beside each. With smaller values a simulator
+     * reaches partial messages, full windows and reads of evicted entries in a short log. */
+    uint32_t append_entries_max;    /* default RAFT_MESSAGE_ENTRIES_MAX */
+    uint32_t inflight_messages_max; /* default RAFT_INFLIGHT_MESSAGES_MAX */
+    uint64_t message_bytes_max;     /* default RAFT_MESSAGE_BYTES_MAX */
+    uint64_t inflight_bytes_max;    /* default RAFT_INFLIGHT_BYTES_MAX */
+    uint64_t uncommitted_bytes_max; /* default RAFT_UNCOMMITTED_BYTES_MAX */
+    uint64_t cache_bytes_max;       /* default RAFT_CACHE_BYTES_MAX */
 };
 
 /* The switch to a snapshot (raft_snapshot_install()): an op without entries, truncation and hard
@@ -122,19 +131,21 @@ struct raft_options {
  * configuration, and keeps the log's entries above the base or deletes all. */
 struct raft_install {
     struct raft_base base;
-    struct raft_conf conf; /* in force at base.index */
-    bool keeps_suffix;     /* the log has the entry (base.index, base.term): those above it stay */
+    struct raft_conf conf; /* the configuration in force at base.index */
+    /* True if the log contains entry (base.index, base.term), so later entries are kept. */
+    bool keeps_suffix;
 };
 
 /* One atomic write to the log. Owned by the core until raft_append_done(sequence). */
 struct raft_append_op {
-    uint64_t sequence;        /* rises by one */
-    raft_index truncate_from; /* delete entries >= this first; 0: none */
-    uint32_t entries_count;   /* may be 0 */
-    struct buf **entries;     /* sealed, contiguous */
+    uint64_t sequence; /* one more than the previous op's sequence */
+    /* Entries from this index on are deleted first; 0 for no truncation. */
+    raft_index truncate_from;
+    uint32_t entries_count; /* may be 0 */
+    struct buf **entries;   /* sealed entries with consecutive indexes */
     bool has_hard_state;
     struct raft_hard_state hard_state;  /* valid if has_hard_state */
-    const struct raft_install *install; /* not NULL: this op is the switch to a snapshot */
+    const struct raft_install *install; /* the snapshot that this op switches to, or NULL */
 };
 
 /* Entries that a lagging peer needs and that are no longer in memory. The host reads the entries
@@ -143,13 +154,14 @@ struct raft_log_read {
     raft_id peer;
     raft_index first;
     raft_index last_max; /* inclusive */
-    size_t bytes_max;    /* at least entry `first` is read even if larger */
+    size_t bytes_max;    /* size limit; entry `first` is read even if it is larger */
 };
 
-/* A peer that needs deleted entries, and so a snapshot at or above `index`. Each request is given
- * out once; the next one follows after raft_snapshot_sent() or raft_snapshot_failed(). Until the
- * peer has installed the snapshot the host keeps the log from there on. It gives up when the peer's
- * state is no longer RAFT_NEEDS_SNAPSHOT. */
+/* A request to send a snapshot at or above `index` to a peer that needs deleted entries. Each
+ * request is output once; the next follows only after raft_snapshot_sent() or
+ * raft_snapshot_failed(). Until the peer has installed the snapshot, the host keeps the log from
+ * that index on. The host aborts the transfer when the peer's state is no longer
+ * RAFT_NEEDS_SNAPSHOT. */
 struct raft_snapshot_wanted {
     raft_id peer;
     raft_index index;
@@ -160,9 +172,9 @@ struct raft_snapshot_wanted {
 /* The work of the host in this turn. Overwritten by the next raft_output(). */
 struct raft_output {
     uint32_t messages_count;
-    struct raft_message *messages; /* the host clears each one after encoding it */
+    struct raft_message *messages; /* messages to send; the host clears each after encoding it */
 
-    const struct raft_append_op *op; /* NULL: nothing to write */
+    const struct raft_append_op *op; /* NULL if there is nothing to write */
 
     uint32_t log_reads_count;
     struct raft_log_read log_reads[RAFT_PEERS_MAX];
@@ -171,59 +183,61 @@ struct raft_output {
     struct raft_snapshot_wanted snapshots[RAFT_PEERS_MAX];
 
     raft_index commit;
-    raft_index applicable; /* min(commit, last durable index): apply up to here */
+    raft_index applicable; /* the last index that may be applied: min(commit, last durable index) */
 
-    /* Read rounds <= reads_ready_round may be served once applied >= read_index. Both only rise. */
+    /* Read rounds <= reads_ready_round may be served once applied >= read_index. Neither value ever
+     * decreases. */
     uint64_t reads_ready_round;
     raft_index read_index;
 
-    /* Not 0: this log and a peer's differ around this index. The host checks the record
-     * verify_index on disk: if it is damaged, the process ends (exit 4), otherwise the host calls
-     * raft_verified(). Given out once per check, one check at a time. */
+    /* If not 0, an index near which this log and a peer's log differ. The host checks that entry on
+     * disk: if it is damaged, the process ends (exit 4), otherwise the host calls raft_verified().
+     * Each check is output once, and only one is pending at a time. */
     raft_index verify_index;
-    /* This log differs from those of the other nodes: a majority has reported that to this leader,
-     * which has stepped down, or for an election timeout a leader has committed entries that do not
-     * follow from this log. The process must end. */
+    /* True if this log differs from those of the other nodes: a majority has reported that to this
+     * leader, which has stepped down, or for an election timeout a leader has committed entries
+     * that do not follow from this log. The process must end. */
     bool is_chain_broken;
 
-    uint64_t deadline_ns; /* call raft_advance() at this time at the latest; UINT64_MAX: never */
+    uint64_t deadline_ns; /* the latest time for the next raft_advance(); UINT64_MAX for never */
 };
 
 struct raft;
 
-/* Creates a follower from the recovered state. Never fails on memory (process policy); asserts the
- * relations between the options that recovery has checked. Time is 0 until raft_advance(). */
+/* Creates a follower from the recovered state. Aborts the process if memory is exhausted, or if the
+ * options are inconsistent (recovery has checked them). Time is 0 until raft_advance(). */
 struct raft *raft_create(const struct raft_options *options);
 void raft_destroy(struct raft *raft); /* accepts NULL */
 
 /* Sets the time (monotonic, ns; a smaller one than before is ignored) and fires due timers. */
 void raft_advance(struct raft *raft, uint64_t now_ns);
 
-/* Steps one message of a peer. `message` is taken: cleared on return. Messages of another group or
- * to another id are dropped and counted. So are messages of an id that is not a member, except vote
- * requests (thesis 4.2.3) and those that only a leader sends (4.2.2: a lagging node does not yet
- * know the configuration of which its leader is a member). */
+/* Processes one message from a peer. `message` is taken: cleared on return. Messages of another
+ * group or to another id are dropped and counted. So are messages of an id that is not a member,
+ * except vote requests (thesis 4.2.3) and those that only a leader sends (4.2.2: a lagging node
+ * does not yet know the configuration of which its leader is a member). */
 void raft_message(struct raft *raft, struct raft_message *message);
 
-/* Seals `entry` (made by entry_create) as the next of this leader's log.
+/* Seals `entry` (made by entry_create) and appends it to this leader's log.
  *
  * time_us     the wanted time of the entry, which gets max(time_us, last entry's time + 1). The
  *             caller bounds how fast it rises (src/node/rules/log_time.h).
- * out_index, out_term   of the entry. It is lost when an entry of another term commits there.
+ * out_index   with out_term, the entry's position. The entry is lost if an entry of another term
+ *             commits at that index.
  *
- * TL_OK takes `entry`; on an error it stays the caller's.
+ * On TL_OK the core takes ownership of `entry`; after an error the caller keeps it.
  * TL_ERR_NOT_LEADER  nothing was proposed: this node does not lead, or transfers leadership.
  * TL_ERR_FULL        the uncommitted tail is at its limit; nothing was proposed.
  */
 TL_MUST_CHECK enum tl_err raft_propose(struct raft *raft, struct buf *entry, uint64_t time_us,
                                        raft_index *out_index, raft_term *out_term);
 
-/* Changes to the voters, learners and epoch of `target`, whose outgoing half is empty. A change of
- * voters uses a joint configuration (thesis 4.3), which this or any later leader leaves by itself;
- * other changes take one entry. A configuration is in force from its append until it is truncated.
- * After any outcome the caller derives the next change from status.conf.
+/* Proposes a change to the voters, learners and epoch of `target`, which must not be joint. A
+ * change of voters uses a joint configuration (thesis 4.3), which this or any later leader leaves
+ * by itself; other changes take one entry. A configuration is in force from its append until it is
+ * truncated. After any outcome the caller derives the next change from status.conf.
  *
- * out_index, out_term   of the first entry.
+ * *out_index and *out_term are set to the position of the change's first entry.
  *
  * TL_ERR_NOT_LEADER  as in raft_propose().
  * TL_ERR_BUSY        the active configuration is joint or not committed, or no entry of this term
@@ -242,7 +256,8 @@ TL_MUST_CHECK enum tl_err raft_propose_conf(struct raft *raft, const struct raft
 
 /* Transfers leadership to `target`, or with RAFT_ID_NONE to the best active voter. Until that is
  * done or an election timeout has passed (status.transfer_target), proposals are refused; reads
- * continue. Another target replaces the present one; the same one changes nothing.
+ * continue. A call with another target replaces the current transfer; a call with the same target
+ * changes nothing.
  *
  * TL_ERR_NOT_LEADER  this node does not lead.
  * TL_ERR_INVALID     the target is this node, not a member, a learner, or a voter that is being
@@ -250,20 +265,20 @@ TL_MUST_CHECK enum tl_err raft_propose_conf(struct raft *raft, const struct raft
  * TL_ERR_NO_QUORUM   no target was named, and no other voter is active. */
 TL_MUST_CHECK enum tl_err raft_transfer(struct raft *raft, raft_id target);
 
-/* Sets when the oldest unfinished log commit of this node began, by the clock of raft_advance();
- * 0: no commit is in flight. Called when it changes, before raft_advance(). A node whose commit is
- * older than 500 ms does not campaign. A leader then transfers leadership if an up-to-date voter
- * has reported a healthy disk, at most once in ten seconds, and steps down when that has not
- * succeeded after a second. */
+/* Sets when the oldest unfinished log commit of this node began, by the clock of raft_advance(), or
+ * 0 if no commit is in flight. Called when that time changes, before raft_advance(). A node whose
+ * commit is older than 500 ms does not campaign. A leader then transfers leadership if an
+ * up-to-date voter has reported a healthy disk, at most once in ten seconds, and steps down when
+ * that has not succeeded after a second. */
 void raft_set_disk_began(struct raft *raft, uint64_t began_ns);
 
-/* Sets the age of the peer's oldest unfinished log commit, as the frame of its last message
- * reports; 0: none. Called with each message of the peer. */
+/* Sets the age of the peer's oldest unfinished log commit (0 if none), as reported in the frame of
+ * its last message. Called with each message of the peer. */
 void raft_set_peer_disk_age(struct raft *raft, raft_id peer, uint64_t age_ns);
 
-/* Sets whether the host has a reason why the peer should not lead. Then only a transfer that names
- * the peer goes to it. Called repeatedly, like raft_set_peer_disk_age(), because the state of a
- * peer begins anew when it is added again. */
+/* Sets whether the host considers the peer unfit to lead. Leadership is transferred to such a peer
+ * only if raft_transfer() names it. Called repeatedly, like raft_set_peer_disk_age(), because the
+ * state of a peer is reset when it is added again. */
 void raft_set_peer_unfit(struct raft *raft, raft_id peer, bool is_unfit);
 
 /* Sets how many bytes of the messages to the peer have not left the host, 0 at first. Called before
@@ -284,8 +299,8 @@ uint64_t raft_read(struct raft *raft);
 void raft_append_done(struct raft *raft, uint64_t sequence);
 
 /* Completes a raft_log_read. entries[0] is entry first - 1 unless that is the base. The core
- * acquires references of its own; array and entries stay the caller's. entries_count 0: the entries
- * were deleted meanwhile. The peer may have been removed. */
+ * acquires references of its own; the caller keeps the array and its references. An entries_count
+ * of 0 means that the entries were deleted meanwhile. The peer may have been removed. */
 void raft_log_read_done(struct raft *raft, raft_id peer, struct buf *const *entries,
                         uint32_t entries_count);
 
@@ -337,11 +352,11 @@ void raft_peer_lost(struct raft *raft, raft_id peer);
  * below. */
 const struct raft_output *raft_output(struct raft *raft);
 
-/* Returns whether the message buffer could overflow in another step: then call raft_output()
- * first. */
+/* Returns whether another input could overflow the message buffer. If so, the host must call
+ * raft_output() first. */
 bool raft_must_output(const struct raft *raft);
 
-/* ---- queries: change nothing ---- */
+/* ---- queries, which change no state ---- */
 
 /* Returns the entry, borrowed until the next call; NULL when it is not in memory (read it from the
  * log). */
@@ -350,7 +365,7 @@ struct buf *raft_entry(const struct raft *raft, raft_index index);
 enum raft_progress_state {
     RAFT_PROBE = 0,
     RAFT_REPLICATE = 1,
-    RAFT_NEEDS_SNAPSHOT = 2, /* the entries that it needs are deleted */
+    RAFT_NEEDS_SNAPSHOT = 2, /* the entries that the peer needs have been deleted */
 };
 
 struct raft_peer_status {
@@ -358,34 +373,42 @@ struct raft_peer_status {
     raft_index match;
     raft_index next;
     enum raft_progress_state state;
-    bool is_recently_active; /* heard from within an election timeout */
-    bool is_awaited;         /* not heard yet, in its first election timeout with this leader */
-    bool is_caught_up;       /* active, lags at most an election timeout: may become a voter */
-    bool has_timeout_now;    /* was sent a TIMEOUT_NOW in this term, and may still campaign */
+    bool is_recently_active; /* true if the peer has sent a message within an election timeout */
+    /* True if the peer has sent nothing yet, but has been tracked for less than an election
+     * timeout. */
+    bool is_awaited;
+    /* True if the peer is active and lags by at most an election timeout, so it may become a
+     * voter. */
+    bool is_caught_up;
+    /* True if the peer was sent a TIMEOUT_NOW in this term, and may still campaign. */
+    bool has_timeout_now;
 };
 
 struct raft_status {
     enum raft_role role;
     raft_term term;
     raft_id vote;
-    raft_id leader; /* RAFT_ID_NONE: none known */
-    /* Heard from a leader within an election timeout; as leader: from a quorum. */
+    raft_id leader; /* RAFT_ID_NONE if unknown */
+    /* True if a message has arrived within an election timeout from the leader or, on the leader,
+     * from a quorum. */
     bool has_quorum;
     raft_index first; /* base.index + 1 */
     raft_index last;
-    raft_index durable; /* last index whose op is done */
+    raft_index durable; /* the last index that is durable on this node */
     raft_index commit;
     raft_index applied;
-    raft_index leader_commit; /* the highest one received from a leader; own commit as leader */
-    uint64_t last_time_us;    /* time of the last entry */
+    /* The highest commit index received from a leader, or this leader's own. */
+    raft_index leader_commit;
+    uint64_t last_time_us; /* time of the last entry */
     uint64_t uncommitted_bytes;
     uint64_t memory_bytes; /* size of the entries in memory */
-    struct raft_conf conf; /* the newest in the log */
-    raft_index conf_index; /* index of conf's entry; 0: older than what the core was given */
+    struct raft_conf conf; /* the newest configuration in the log */
+    /* Index of conf's entry; 0 if it precedes the entries that the core was given. */
+    raft_index conf_index;
     bool is_conf_committed;
-    bool is_installing;      /* a snapshot is being installed */
-    raft_id transfer_target; /* leader: RAFT_ID_NONE when none is under way */
-    uint32_t peers_count;    /* leader only, else 0 */
+    bool is_installing;      /* true while a snapshot is being installed */
+    raft_id transfer_target; /* the target of a leadership transfer in progress, or RAFT_ID_NONE */
+    uint32_t peers_count;    /* 0 unless this node leads */
     struct raft_peer_status peers[RAFT_PEERS_MAX];
     /* Counters since raft_create(). */
     uint64_t elections_started_count;
@@ -395,7 +418,7 @@ struct raft_status {
     uint64_t read_rounds_count; /* quorum rounds for reads that this node began as leader */
     uint64_t chain_mismatches_count;
     uint64_t transfers_count;   /* leadership transfers begun, requested or not */
-    uint64_t disk_stalls_count; /* transfers begun because the disk hung */
+    uint64_t disk_stalls_count; /* leadership transfers begun because the disk hung */
     uint64_t installs_count;
 };
 
@@ -416,12 +439,12 @@ void raft_get_runs(const struct raft *raft, struct raft_runs *out_runs);
 
 /* Returns the newest configuration in the log, borrowed until the next call. */
 const struct raft_conf *raft_newest_conf(const struct raft *raft);
-raft_id raft_transfer_target(const struct raft *raft); /* RAFT_ID_NONE: none is under way */
+raft_id raft_transfer_target(const struct raft *raft); /* RAFT_ID_NONE if there is no transfer */
 
 /* These functions return single fields of the status, without the cost of the rest. */
 enum raft_role raft_role_of(const struct raft *raft);
 raft_id raft_leader(const struct raft *raft);
-bool raft_hears_quorum(const struct raft *raft); /* has_quorum */
+bool raft_hears_quorum(const struct raft *raft); /* returns status.has_quorum */
 raft_term raft_current_term(const struct raft *raft);
 raft_index raft_applied_index(const struct raft *raft);
 uint64_t raft_last_time_us(const struct raft *raft); /* time of the last entry */
@@ -430,7 +453,8 @@ uint64_t raft_last_time_us(const struct raft *raft); /* time of the last entry *
  * moment. */
 struct raft_leadership {
     raft_term term;
-    uint64_t began_ns; /* by the clock of raft_advance(); after that entry was made */
+    /* By the clock of raft_advance(); later than the creation of that last entry. */
+    uint64_t began_ns;
     uint64_t last_time_us;
 };
 struct raft_leadership raft_leadership_of(const struct raft *raft);
