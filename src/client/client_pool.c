@@ -1,4 +1,4 @@
-/* client_pool.c - see client_pool.h. */
+/* client_pool.c - threads that send requests in parallel, each with its own client. */
 
 #include "trilith/client/client_pool.h"
 

@@ -1,4 +1,4 @@
-/* inquiries.c - see inquiries.h. */
+/* inquiries.c - sends inquiries to other members, and replies to theirs. */
 
 #include "net_internal.h"
 

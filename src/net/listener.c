@@ -116,7 +116,7 @@ enum tl_err listen_sockets_open(const char *host, uint16_t port, struct listen_s
 void listen_sockets_close(struct listen_sockets *sockets)
 {
     for (uint32_t i = 0; i < sockets->count; i++) {
-        if (sockets->fds[i] >= 0) (void)close(sockets->fds[i]); /* no data can be lost */
+        if (sockets->fds[i] >= 0) (void)close(sockets->fds[i]);
     }
     sockets->count = 0;
 }

@@ -35,7 +35,7 @@ static void write_all(const char *data, size_t count)
             struct pollfd stream = {.fd = STDERR_FILENO, .events = POLLOUT};
             (void)poll(&stream, 1, -1);
         } else if (errno != EINTR) {
-            return; /* there is no other stream for an error */
+            return; /* stderr has failed, so the error cannot be reported */
         }
     }
 }

@@ -353,7 +353,7 @@ void raft_update_evictable(struct raft *raft);
 void raft_truncate(struct raft *raft, raft_index from);
 
 /* raft_conf.c */
-/* True for a voter of the new half of a joint configuration, or of a simple one. */
+/* Returns whether `id` is a voter, not counting the old half of a joint configuration. */
 bool raft_conf_is_incoming(const struct raft_conf *conf, raft_id id);
 
 /* raft_membership.c */

@@ -453,7 +453,8 @@ uint64_t raft_last_time_us(const struct raft *raft); /* time of the last entry *
  * moment. */
 struct raft_leadership {
     raft_term term;
-    /* By the clock of raft_advance(); later than the creation of that last entry. */
+    /* When this node was elected, by the clock of raft_advance(). The entry with last_time_us was
+     * created before this time. */
     uint64_t began_ns;
     uint64_t last_time_us;
 };
