@@ -109,8 +109,8 @@ Test(node_bootstrap, two_addresses_of_one_store_are_not_formed_with)
         bytes_make(own->data + FRAME_HEADER_BYTES, own->count - FRAME_HEADER_BYTES);
     cr_assert_eq(bootstrap_message_decode(payload, &reply), TL_OK);
     snprintf(reply.address, sizeof reply.address, "%s", cluster->sites[1].address);
-    struct buf *reply = bootstrap_message_encode(&reply);
-    struct bytes reply_bytes = buf_bytes(reply);
+    struct buf *frame = bootstrap_message_encode(&reply);
+    struct bytes reply_bytes = buf_bytes(frame);
     for (uint32_t i = 0; i < 3; i++) {
         node_turn(site->node);
         node_on_bootstrap_reply(site->node, cluster->sites[1].peer_address, &reply_bytes);
@@ -121,7 +121,7 @@ Test(node_bootstrap, two_addresses_of_one_store_are_not_formed_with)
     cr_assert_str_eq(waits_for(site), "two addresses of the view are one store");
     buf_release(own);
     buf_release(question);
-    buf_release(reply);
+    buf_release(frame);
     cluster_destroy(cluster);
 }
 

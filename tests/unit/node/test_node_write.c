@@ -386,8 +386,9 @@ Test(node_write, follower_refuses_a_forward_and_the_asker_tries_again)
     struct effort effort;
     start_put(&effort, asker, "b", "1");
     node_turn(asker->node);
-    struct forward_reply reply = {.request_id = effort.write.request_id, .err = TL_ERR_NOT_LEADER};
-    struct buf *reply = forward_reply_encode(&reply);
+    struct forward_reply refusal = {.request_id = effort.write.request_id,
+                                    .err = TL_ERR_NOT_LEADER};
+    struct buf *reply = forward_reply_encode(&refusal);
     struct bytes answer_bytes =
         bytes_make(reply->data + FRAME_HEADER_BYTES, reply->count - FRAME_HEADER_BYTES);
     cr_assert_eq(node_on_frame(asker->node, follower->id, FRAME_FORWARD_REPLY, answer_bytes),
