@@ -1,12 +1,13 @@
-/* clocks.c - wrong wall clocks, machines that sleep, requests that are repeated late, and the
- * checks of log time. The checks do not use the code that they check.
+/* clocks.c - wrong wall clocks, suspended machines, requests that are repeated late, and the checks
+ * of log time. The checks do not use the code that they check.
  *
- * Real time is the time of a correct monotonic clock: virtual time plus the time slept.
+ * Real time is the time of a correct monotonic clock: virtual time plus the time spent suspended.
+ * These invariants of docs/correctness.md are checked:
  *
  *   41  the same Idempotency-Key does not take effect twice within its promised time
  *   42  while a node leads, log time rises at most twice as fast as real time
- *   43  and at least three quarters as fast, for any wall clocks
- *   44  nor does it along the committed log, across leaders
+ *   43  while a node leads, log time rises at least 3/4 as fast as real time, for any wall clocks
+ *   44  the limit of 42 also holds along the committed log, across leaders
  */
 
 #include "sim_internal.h"

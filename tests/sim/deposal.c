@@ -1,11 +1,11 @@
-/* deposal.c - isolates nodes at critical moments:
+/* deposal.c - isolates these nodes at critical moments:
  *
  *   - a leader in the turn in which it is elected, while its first proposals are being sent;
- *   - a leader that transfers leadership, so that it does not learn of its successor. In both cases
- *   earlier partitions are healed
- *     first. So many leaders follow one another, and each may commit or replace entries of the
- *     previous ones;
- *   - the receiver of a snapshot, for longer than the sender waits for its answer.
+ *   - a leader that transfers leadership, so that it does not learn of its successor;
+ *   - the receiver of a snapshot, for longer than the sender waits for a reply.
+ *
+ * Earlier partitions are healed first. So many leaders follow one another, and each may commit or
+ * replace entries of the previous ones.
  */
 
 #include "sim_internal.h"

@@ -1,5 +1,4 @@
-/* event_heap.c - binary heap in an array that doubles; the children of i are at 2i + 1 and 2i + 2.
- */
+/* event_heap.c - a binary heap in a growing array. The children of i are at 2i + 1 and 2i + 2. */
 
 #include "event_heap.h"
 

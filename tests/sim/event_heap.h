@@ -19,7 +19,7 @@ struct sim_event {
     uint64_t sequence; /* set by event_heap_push() */
     uint32_t kind;
     uint32_t node;        /* the node that it concerns; NODE_NONE: none */
-    uint32_t incarnation; /* of that node when it was made */
+    uint32_t incarnation; /* the node's incarnation when the event was created */
     uint32_t peer;
     uint64_t a;
     uint64_t b;

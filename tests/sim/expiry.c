@@ -1,12 +1,13 @@
 /* expiry.c - the checks of the lease clock, in real time (clocks.c). They see the stamps of the
- * committed log and the turns of the nodes, but never a node's lease clock.
+ * committed log and the turns of the nodes, but never a node's lease clock. The numbers are those
+ * of the invariants in docs/correctness.md.
  *
- *   97  nothing expires less than its TTL after the request that set or renewed it was sent
- *   98  between two stamps the lease time rises by no more than the led time. That is the real time
- *       which lies at most an election timeout before a turn of a replica that hears a leader or a
- *       quorum. So it excludes most of a time without a leader, and most of a pause of all nodes
- *   99  a leader that no fault delays expires what is due, and records its clock after its first
- *       second and then every 5 s, so that a TTL does not begin again with each restart
+ *   97  Nothing expires less than its TTL after the request that set or renewed it was sent.
+ *   98  Between two stamps the lease time rises by no more than the led time. That is the real time
+ *       which lies at most an election timeout before a turn of a replica that is in contact with
+ *       a leader or a quorum. It excludes most of a time without a leader or with all nodes paused.
+ *   99  A leader that no fault delays expires what is due. It records its clock after its first
+ *       second and then every 5 s, so that a TTL does not begin again with each restart.
  */
 
 #include "sim_internal.h"

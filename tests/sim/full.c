@@ -1,16 +1,18 @@
-/* full.c - full file systems and maps, of one machine or of all, which get free space again.
+/* full.c - fills the file systems or LMDB maps of one machine or of all, and frees them later.
  *
- *   near   less space than the reserve is left on all machines: writes are refused as not executed,
- *   and no process ends full   almost no space is left: a necessary write ends its process (exit
- *   4), which starts again when there is space maps   the log or the tables have reached their
- *   limits: new writes are refused too; those in progress use the headroom
+ *   near   All machines have less free space than the reserve. Writes are refused as not executed,
+ *          and no process exits.
+ *   full   Almost no space is left. A write that cannot be refused ends its process (exit code 4),
+ *          which is restarted when there is free space.
+ *   maps   The map of the log or of the tables has reached its limit. New writes are refused, and
+ *          writes in progress use the headroom.
  */
 
 #include "sim_internal.h"
 
 #include <inttypes.h>
 
-/* A leader looks at its file system once a second. */
+/* The time until a leader has detected a change of its free space, which it checks every second. */
 #define SEEN_NS (1500 * SIM_MS)
 #define LENGTH_MIN_NS (2 * SIM_S)
 
@@ -21,8 +23,8 @@ static bool is_low(const struct sim *sim, const struct sim_node *node)
     return mem_disk_free_bytes(node->disk) < sim->swarm.free_bytes_min;
 }
 
-/* Where all entries are kept, logs may have outgrown the headroom: their map would end the process
- * before the node has seen that it is full. */
+/* Returns whether the logs fit into half of the headroom. In runs that keep all entries they may
+ * not, and a full map would then end the process before the node has detected it. */
 static bool has_headroom(const struct mem_disk *disk)
 {
     uint64_t bytes = 0;
@@ -119,7 +121,7 @@ static uint64_t batch_bytes(const struct node_log_batch *batch)
     return bytes;
 }
 
-static enum tl_err room_for(struct sim_node *node, uint64_t map_bytes, uint64_t bytes)
+static enum tl_err check_space(struct sim_node *node, uint64_t map_bytes, uint64_t bytes)
 {
     if (!mem_disk_takes(node->disk, bytes)) return TL_ERR_NO_SPACE;
     bool is_in_map = map_bytes + bytes <= SIM_MAP_BYTES + SIM_MAP_HEADROOM_BYTES;
@@ -130,13 +132,13 @@ enum tl_err full_stops_log(struct sim *sim, struct sim_node *node,
                            const struct node_log_batch *batch)
 {
     uint64_t map_bytes = log_store_used_bytes(node_log_store(node->node));
-    return stop(sim, node, room_for(node, map_bytes, batch_bytes(batch)));
+    return stop(sim, node, check_space(node, map_bytes, batch_bytes(batch)));
 }
 
 enum tl_err full_stops_flush(struct sim *sim, struct sim_node *node)
 {
     uint64_t map_bytes = table_data_bytes(node->flush->table);
-    return stop(sim, node, room_for(node, map_bytes, memtable_bytes(node->flush->memtable)));
+    return stop(sim, node, check_space(node, map_bytes, memtable_bytes(node->flush->memtable)));
 }
 
 void full_on_stopped(struct sim *sim, struct sim_node *node)
@@ -155,8 +157,8 @@ bool full_is_over(const struct sim *sim)
     return sim->swarm.full_weight == 0 || sim->now_ns >= sim->full.ended_ns + 2 * SEEN_NS;
 }
 
-/* In an idle cluster: leaves the data group's leader less space than the reserve, while the others
- * have room. Returns the leader; NULL: there is no other node that could lead. */
+/* Fills the disk or a map of the data group's leader in an idle cluster. Returns the leader, or
+ * NULL if no other node could lead. */
 struct sim_node *full_fill_leader(struct sim *sim)
 {
     for (uint32_t i = 0; i < sim->swarm.nodes_count; i++) {
@@ -165,7 +167,7 @@ struct sim_node *full_fill_leader(struct sim *sim)
         if (!node->is_wanted) continue;
         node_get_group_status(node->node, NODE_DATA_GROUP, &status);
         if (status.raft.role != RAFT_LEADER || status.raft.conf.voters_count < 3) continue;
-        sim->full.number++; /* the end of the last such time is not the end of this one */
+        sim->full.number++; /* ignore the pending end of the previous period */
         if (prng_chance(&sim->more_random, 500000)) {
             fill_map(sim, node);
         } else {
@@ -189,7 +191,7 @@ void full_judge_shrinking(struct sim *sim, enum command_type type, enum tl_err e
              (int)type);
 }
 
-/* Begun when every node must have seen for a while that it has no room for it. */
+/* Checks only writes that began after every node must have detected the lack of space. */
 void full_judge_write(struct sim *sim, const struct attempt *attempt)
 {
     const struct sim_full *full = &sim->full;

@@ -10,9 +10,9 @@
 #include "trilith/base/crash_point.h"
 #include "trilith/node/placement_change.h"
 
-#define DRAIN_NS (5 * SIM_S)       /* as long as the server waits before it just ends */
-#define COMMIT_MAX_NS (19 * SIM_S) /* by its clock 20: a process whose commit hangs longer ends */
-#define TIMERS_PAST_MAX 1000u      /* turns in a row that ask for the next one at once */
+#define DRAIN_NS (5 * SIM_S)       /* the server's time limit for draining */
+#define COMMIT_MAX_NS (19 * SIM_S) /* a process exits when a commit hangs for 20 s by its clock */
+#define TIMERS_PAST_MAX 1000u      /* the limit of consecutive timers that are already due */
 #define EXIT_EXPELLED 3
 #define EXIT_STORAGE 4
 
@@ -229,7 +229,7 @@ static void io_set_timer(void *context, uint64_t deadline_ns)
     sim_push(sim_of, time_ns, &event);
 }
 
-/* Of a commit, by the clock that counts what was slept. */
+/* Returns whether a commit has exceeded its time limit, including the time spent suspended. */
 static bool has_waited_for(const struct sim *sim, const struct node_log_batch *batch)
 {
     return batch != NULL && clocks_real_ns(sim) > batch->issued_ns + COMMIT_MAX_NS;
@@ -267,7 +267,7 @@ static void io_log(void *context, enum log_level level, const char *event, const
     sim_trace(sim_of, "n%u log %d %s %s", node->number, (int)level, event, text);
     if (strcmp(event, "tentative_write_dropped") == 0) tentative_on_log(sim_of, node, text);
     /* Invariant 26. */
-    /* Of one whose last entry was written wrongly they may tell it first. */
+    /* After an entry was altered, other nodes may report the mismatch first. */
     if (sim_of->result->counters.entries_altered > 0) return;
     if (strcmp(event, "diverged") == 0 || strcmp(event, "digests_differ") == 0) {
         sim_fail(sim_of, "[26] node %u: %s %s", node->number, event, text);
@@ -322,7 +322,8 @@ bool host_has(const struct sim_node *node, raft_group group)
     return node->node != NULL && node_views(node->node, group) != NULL;
 }
 
-/* Most followers are idle in a turn. Of leaders each entry counts as soon as they have it. */
+/* Most followers are idle in a turn, so an unchanged follower is inspected only at this interval.
+ * Leaders are inspected in every turn. */
 #define LOOK_EVERY 8u
 
 bool host_has_news(const struct sim_node *node, raft_group group, struct sim_look *last)
@@ -397,7 +398,8 @@ bool host_leads_data(const struct sim *sim, const struct sim_node *node)
     return false;
 }
 
-/* Counter at_stage_chunk is of the point "stage-chunk". */
+/* Returns whether the counter belongs to the crash point, as at_stage_chunk does to "stage-chunk".
+ */
 static bool is_named(const char *counter, const char *point)
 {
     if (strncmp(counter, "at_", 3) != 0) return false;
@@ -447,7 +449,7 @@ static void add_store(struct sim *sim, struct sim_node *node)
     node->store = sim->stores_count;
     struct sim_store *store = &sim->stores[sim->stores_count++];
     *store = (struct sim_store){.id = node->id, .node = node->number, .disk = node->disk};
-    for (raft_group g = 0; g < SIM_GROUPS_MAX; g++) { /* of an older copy */
+    for (raft_group g = 0; g < SIM_GROUPS_MAX; g++) { /* an older copy may have groups */
         const struct mem_log *log = &node->disk->logs[g];
         store->past[g].has_destroyed = log->has_destroyed;
         store->past[g].destroyed = log->destroyed;
@@ -498,7 +500,7 @@ void host_init(struct sim *sim)
     }
 }
 
-/* A running member to join through, any of them; NULL: none. */
+/* Returns a random running member to join through, or NULL. */
 static const struct sim_node *draw_introducer(struct sim *sim, const struct sim_node *node)
 {
     const struct sim_node *found = NULL;
@@ -518,7 +520,7 @@ static void set_member(struct member *member, const struct sim_node *node)
     (void)snprintf(member->peer_address, sizeof member->peer_address, "%s", node->peer_address);
 }
 
-/* view has room for all machines. The view of a node that joins contains the node itself, followed
+/* view can hold all machines. The view of a node that joins contains the node itself, followed
  * by the member that it asks. */
 static void fill_options(struct sim *sim, struct sim_node *node, struct member *view,
                          struct node_options *options)
@@ -613,7 +615,7 @@ void host_start(struct sim *sim, struct sim_node *node)
     host_wake(sim, node);
 }
 
-/* An error of the disk: what was to be written may be there or not. */
+/* Returns whether to inject a disk error, after which the data may or may not have been written. */
 static bool fails(struct sim *sim, struct sim_node *node)
 {
     if (sim_is_quiet(sim)) return false;
@@ -642,8 +644,8 @@ static void commit_flush(struct sim *sim, struct sim_node *node)
     node->flush_is_durable = true;
 }
 
-/* What was under way when the process died is on disk or not, as a whole; of several commits, a
- * prefix. */
+/* Decides which writes in progress survive a crash. Each write is atomic, and of several commits a
+ * prefix survives. */
 static void settle_writes(struct sim *sim, struct sim_node *node)
 {
     struct sim_counters *counters = &sim->result->counters;
@@ -763,7 +765,7 @@ void host_deinit(struct sim *sim)
 
 /* ---- events ---- */
 
-/* The process has to end, whatever else it has to do. */
+/* Fails a log commit, after which the process must exit. */
 static void fail_commit(struct sim *sim, struct sim_node *node, struct node_log_batch *batch,
                         enum tl_err err)
 {
@@ -779,7 +781,7 @@ static void fail_commit(struct sim *sim, struct sim_node *node, struct node_log_
         sim_push(sim, sim->now_ns + SIM_TELL_DELAY_NS, &event);
         batch = next;
     }
-    node->disk->is_cut_off = true; /* the store takes nothing any more */
+    node->disk->is_cut_off = true; /* the store accepts no more writes */
 }
 
 static void on_log_done(struct sim *sim, struct sim_node *node, struct node_log_batch *batch,
@@ -789,7 +791,7 @@ static void on_log_done(struct sim *sim, struct sim_node *node, struct node_log_
     bool has_failed = err != TL_OK;
     tl_fault_set(&fault, node->data_dir, UINT32_MAX, 0, "a simulated error of the disk");
     node->has_failed = has_failed;
-    sim->at_disk = node; /* a snapshot may be switched to: it can die at that */
+    sim->at_disk = node; /* switching to a snapshot has crash points */
     node_on_log_done(node->node, batch, err, &fault);
     sim->at_disk = NULL;
     if (node->is_crashing) {
@@ -924,7 +926,8 @@ static void on_snapshot_done(struct sim *sim, struct sim_node *node)
     host_wake(sim, node);
 }
 
-/* Of replicas that are to be destroyed, as the HTTP server does: they wait for that. */
+/* Releases the readers of replicas that are to be destroyed, as the HTTP server does. The
+ * destruction waits for that. */
 static void forget_readers(struct sim_node *node)
 {
     for (raft_group g = 0; g < SIM_GROUPS_MAX; g++) {
@@ -940,7 +943,7 @@ static void on_turn(struct sim *sim, struct sim_node *node)
     run_turn(sim, node);
     sim->at_disk = NULL;
     forget_readers(node);
-    oracle_observe(sim, node); /* what it said before it died may tell what it knew */
+    oracle_observe(sim, node); /* checks the state that its last messages reflect */
     node->turn_ns = sim->now_ns;
     conf_on_turn(sim, node);
     watchers_observe(sim, node);
@@ -971,7 +974,7 @@ void host_on_event(struct sim *sim, struct sim_node *node, const struct sim_even
         on_flush_commit(sim, node);
         break;
     case EVENT_FLUSH_DONE:
-        /* A reader that met the flush may have brought the news already. */
+        /* A reader that raced with the flush may have delivered the completion already. */
         if (event->a != 0) {
             tell_flush_failed(sim, node, (enum tl_err) - (int)event->a);
         } else if (node->flush != NULL && node->flush_is_durable) {

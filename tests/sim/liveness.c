@@ -1,14 +1,15 @@
-/* liveness.c - after the storm: everything is healed, and the cluster has to recover.
+/* liveness.c - checks that the cluster recovers after the storm, when all faults are healed.
  *
- *   SETTLE   a second more of load, then clients start nothing new.
- *   RECOVER  within RECOVER_NS: every client answered, one leader per group that all know, all
- *            replicas at the end of the log with equal states (the judges of safety compare them).
- *   YIELD    where disks run full: the leader has no room, and hands over within YIELD_NS; it has
- *            room again, and all recover once more.
- *   PROBE    one write and one read through every node: each succeeds at once.
- *   REST     for REST_NS no election, no change of leader (TigerBeetle's liveness mode; Raft thesis
- *            3.4: a leader that reaches its followers stays). The watchers catch up, and
- *            keys expire on time.
+ *   SETTLE   The load continues for a second. Then clients start no new operations.
+ *   RECOVER  Within RECOVER_NS every client has its response, all members of a group know the same
+ *            leader, and all replicas have applied the whole log (oracle.c compares their states).
+ *   YIELD    Only in runs with full disks: the leader's disk is filled, and the leader must hand
+ *            over within YIELD_NS. Then the space is freed, and RECOVER is repeated.
+ *   PROBE    One write and one read through every node must succeed at the first attempt.
+ *   REST     For REST_NS there is no election and no change of leader (TigerBeetle's liveness
+ *            mode; Raft thesis 3.4: a leader that reaches its followers stays). The watchers
+ *            catch up, and keys expire on time.
+ *   MOST     Replaces the other stages if all disks but one were emptied: no cluster may form.
  */
 
 #include "sim_internal.h"
@@ -17,12 +18,12 @@
 
 #define SETTLE_NS SIM_S
 #define RECOVER_NS (20 * SIM_S)
-#define RECOVER_MEMBERS_NS (60 * SIM_S) /* a lost store's seat is kept for ten seconds */
-#define MOST_ALONE_NS (12 * SIM_S)      /* all but one are emptied, and that one is down */
+#define RECOVER_MEMBERS_NS (60 * SIM_S) /* a lost store stays a member for ten seconds */
+#define MOST_ALONE_NS (12 * SIM_S)      /* the downtime of the only node that kept its disk */
 #define MOST_NS (30 * SIM_S)
 #define REST_NS (3 * SIM_S)
-#define TRANSFER_NS SIM_S    /* of a leadership, at the end of that */
-#define YIELD_NS (4 * SIM_S) /* it looks once a second, and pauses for three between attempts */
+#define TRANSFER_NS SIM_S    /* the additional time for a leadership transfer after REST */
+#define YIELD_NS (4 * SIM_S) /* a leader checks every second; handovers are 3 s apart */
 #define CHECK_NS (20 * SIM_MS)
 
 enum stage { STAGE_SETTLE, STAGE_RECOVER, STAGE_YIELD, STAGE_PROBE, STAGE_REST, STAGE_MOST };
@@ -69,7 +70,7 @@ static bool has_tentative_writes(const struct sim *sim, const struct sim_node *n
     return status.tentative_count > 0;
 }
 
-/* NULL: the group has settled; else what is missing, of which node. */
+/* Returns NULL if the group has settled. Otherwise describes the problem of node *out_node. */
 static const char *find_unsettled(struct sim *sim, raft_group group, uint32_t *out_node)
 {
     raft_id leader = RAFT_ID_NONE;
@@ -147,7 +148,7 @@ static void check_yield(struct sim *sim)
     }
 }
 
-/* One probe at a time; their number is kept in probes_count: even a write, odd a read. */
+/* Sends one probe at a time: a write if probes_count is even, and otherwise a read. */
 static void check_probe(struct sim *sim)
 {
     if (!workload_is_idle(sim)) return;
@@ -173,7 +174,7 @@ static void check_probe(struct sim *sim)
 }
 
 /* The only node that still has the data has no quorum. The others must not form a new cluster,
- * whether it answers them or not. */
+ * whether it replies to them or not. */
 static void check_most(struct sim *sim)
 {
     uint64_t since_ns = sim->now_ns - sim->liveness_stage_ns;

@@ -79,7 +79,7 @@ static struct hash128 last_hash(const struct mem_log *log)
     return entry_hash(log->entries[log->last - 1]);
 }
 
-/* Room for entry `index`. */
+/* Grows the array so that it can hold entry `index`. */
 static void log_reserve(struct mem_log *log, raft_index index)
 {
     size_t capacity = TL_MAX(log->entries_capacity, 256);
@@ -206,7 +206,7 @@ static void log_destroy(struct mem_disk *disk, struct mem_log *log)
     };
 }
 
-/* The op is about the replica as a whole. */
+/* Applies an operation that creates or destroys a whole replica. */
 static void log_change_replica(struct mem_disk *disk, struct mem_log *log, const struct log_op *op)
 {
     if (op->replica == LOG_REPLICA_NEW_TABLE) {
@@ -333,7 +333,7 @@ static enum tl_err check_record(struct mem_disk *disk, raft_group group, raft_in
     return TL_OK;
 }
 
-/* The hash in front of `index`, as the record before it says. */
+/* Gets the chain hash of the record before `index`. */
 static enum tl_err previous_hash(struct mem_disk *disk, raft_group group, raft_index index,
                                  struct hash128 *out_hash, struct tl_fault *fault)
 {
@@ -343,7 +343,8 @@ static enum tl_err previous_hash(struct mem_disk *disk, raft_group group, raft_i
     return check_record(disk, group, index - 1, NULL, out_hash, fault);
 }
 
-/* What opening a log looks at: hard state and base, the last record, and the last configuration. */
+/* Checks what opening a log reads: hard state and base, the last record, and the last
+ * configuration. */
 static enum tl_err check_ends(struct mem_disk *disk, const struct mem_log *log, raft_group group,
                               struct tl_fault *fault)
 {

@@ -1,5 +1,5 @@
-/* mem_snapshot.c - what snapshots stand on (spool.h, table_builder.h) over the simulated disks: cut
- * and stage themselves are the server's own. */
+/* mem_snapshot.c - implements spool.h and table_builder.h over the simulated disks. The code that
+ * cuts and stages snapshots on top of them is the server's own. */
 
 #include <stdlib.h>
 

@@ -1,6 +1,6 @@
-/* mem_table.c - table.h (and what src/store asks of it beyond) over the simulated disks: a table
- * is an array of rows in key order, every flush makes a new one, and a reader keeps the one it
- * began with, as an LMDB transaction does. */
+/* mem_table.c - implements table.h and the internal table functions of src/store over the simulated
+ * disks. A table is an array of rows in key order. Every flush creates a new array, and a reader
+ * keeps the array that it began with, as an LMDB transaction does. */
 
 #include <stdlib.h>
 
@@ -48,7 +48,7 @@ static struct bytes meta_key(void)
     return bytes_make(&key, 1);
 }
 
-/* First item whose key is >= key. */
+/* Returns the position of the first item whose key is >= key. */
 static size_t version_search(const struct mem_table_version *version, struct bytes key)
 {
     size_t low = 0;
@@ -221,7 +221,7 @@ static void merge_keep(struct merge *merge)
     merge_push(merge, buf_acquire(item->key), buf_acquire(item->value))->is_damaged = is_damaged;
 }
 
-/* Takes over the old items before `key` and skips the one it replaces. */
+/* Copies the old items before `key`, and skips an old item with that key. */
 static void merge_up_to(struct merge *merge, struct bytes key)
 {
     while (merge->old_at < merge->old->items_count) {
@@ -460,7 +460,7 @@ enum tl_err table_cursor_open(struct table_cursor *cursor, struct table_reader *
 {
     TL_ASSERT(reader->version != NULL);
     *cursor = (struct table_cursor){.reader = reader, .is_reverse = is_reverse};
-    /* Before the first item: SIZE_MAX, where nothing is either. */
+    /* The position before the first item is SIZE_MAX, which is also past the end. */
     size_t at = version_search(reader->version, start) - (is_reverse ? 1 : 0);
     return cursor_set(cursor, at, out_fault);
 }

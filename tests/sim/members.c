@@ -1,9 +1,9 @@
-/* members.c - an operator that adds and removes machines, emptied disks, and the check that the
+/* members.c - an operator that adds and removes machines and empties disks, and the check that the
  * cluster finally has the wanted members.
  *
  * A machine is wanted from when it is started to join, until the committed placement does not
  * contain its address any more. The result of a change is read from the placement, because the
- * answer to the request may be lost.
+ * response to the request may be lost.
  */
 
 #include "sim_internal.h"
@@ -12,7 +12,7 @@
 #include <stdlib.h>
 
 #define CHANGE_TIMEOUT_NS (3 * SIM_S)
-#define AWAITED_PPM 500000u   /* the others are followed by the next one at once */
+#define AWAITED_PPM 500000u   /* the share of changes whose completion the operator awaits */
 #define VOTERS_MIN_TO_WIPE 3u /* two voters cannot replace one of them */
 
 static void push_operator(struct sim *sim)
@@ -200,7 +200,7 @@ static bool conf_bears(const struct losses *losses, const struct raft_conf *conf
            half_bears(losses, conf->outgoing, conf->outgoing_count);
 }
 
-/* Whether every configuration that may be in force has a majority besides. */
+/* Returns whether every configuration that may be in force keeps a majority after the losses. */
 static bool group_bears(struct sim *sim, raft_group group, const struct losses *losses)
 {
     const struct ghost_log *ghost = &sim->ghosts[group];
@@ -393,7 +393,7 @@ static void add(struct sim *sim, struct sim_node *node)
 
 static void remove_seat(struct sim *sim, const struct sim_node *node)
 {
-    /* Those that are to replace a wiped one need a quorum of the others. */
+    /* Replacing a node whose disk was emptied needs a quorum of the other nodes. */
     uint32_t seats_min = sim->swarm.wipe_weight > 0 ? VOTERS_MIN_TO_WIPE + 1 : 2;
     if (!has_seat(sim, node) || count_seats(sim) < seats_min) return;
     ask_for(sim, NODE_CHANGE_REMOVE, node, 0);
@@ -411,8 +411,8 @@ static void change_shards(struct sim *sim, const struct sim_node *node)
     ask_for(sim, is_reshard ? NODE_CHANGE_RESHARD : NODE_CHANGE_ASSIGN, node, shards);
 }
 
-/* The step that changes the placement. What follows from it is judged by the committed one, that of
- * a sharded cluster too (tablets.c). */
+/* Requests a random change of the placement. The checks use only the committed placement, also in
+ * a sharded cluster (tablets.c). */
 void members_on_event(struct sim *sim, const struct sim_event *event)
 {
     TL_ASSERT(event->kind == EVENT_OPERATOR);

@@ -1,5 +1,5 @@
-/* model.c - the sequential machine. Linear searches throughout: a run has a handful of keys, and a
- * model must be easy to believe. */
+/* model.c - the sequential reference model. It uses only linear searches, because a run has few
+ * keys and the model must be obviously correct. */
 
 #include "model.h"
 

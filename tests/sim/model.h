@@ -1,9 +1,9 @@
-/* model.h - the key/value semantics once more, as plainly as possible: the sequential machine every
- * answer and every replica is compared with.
+/* model.h - a second, deliberately simple implementation of the key/value semantics. Every response
+ * and every replica is compared with this sequential model.
  *
- * Role:       Takes the committed entries in order; says for each what its answer must be, and for
- *             each key and lease what it held at any index, and for each revision its events. Keeps
- *             everything, knows no storage.
+ * Role:       Applies the committed entries in order. Provides the expected result of each entry,
+ *             the state of each key and lease at any index, and the events of each revision.
+ *             Keeps everything in memory.
  * Thread:     pure.
  */
 
@@ -13,15 +13,15 @@
 #include "trilith/kv/kv_state.h"
 #include "trilith/wire/txn.h"
 
-/* What a key held from an index on. */
+/* The state of a key from one index until its next version. */
 struct model_version {
     raft_index index;
     bool exists;
     struct row_header header; /* the checksums are not filled in */
     struct buf *value;        /* NULL when it does not exist */
-    const char *content_type; /* the workload sends none; increments make text of absent keys */
+    const char *content_type; /* set only by an increment of an absent key */
     raft_index ttl_index;     /* the entry that has set header.expiry.deadline_us */
-    uint64_t ttl_s;           /* with this time to live */
+    uint64_t ttl_s;           /* the time to live that this entry has set */
 };
 
 /* A lease from its grant or from one renewal until the next renewal or its end. */
@@ -31,7 +31,7 @@ struct model_lease {
     uint64_t deadline_us;
     char owner[LEASE_OWNER_BYTES_MAX + 1];
     raft_index index;
-    raft_index end_index; /* the first entry after which it does not hold; 0: it still holds */
+    raft_index end_index; /* the entry that renewed or ended it; 0 if it is current */
 };
 
 struct model_event {
@@ -57,21 +57,22 @@ struct model_key {
     size_t versions_capacity;
 };
 
-/* What one entry came to. */
+/* The result of one entry, and the group's state after it. */
 struct model_step {
     enum entry_type type;
     uint64_t time_us;
-    uint64_t origin;         /* of a command: which attempt of the workload wrote it */
-    struct kv_result result; /* of a command */
-    struct buf *results;     /* of a transaction that was carried out here; else NULL */
-    uint64_t revision;       /* of the group, after it */
+    uint64_t origin;         /* for a command, the number of the attempt that wrote it */
+    struct kv_result result; /* for a command, its result */
+    struct buf *results;     /* the results of a transaction that this entry executed, or NULL */
+    uint64_t revision;       /* the group's revision after the entry */
     uint64_t rows_count;
     uint64_t records_count;
     uint64_t formats;
     uint64_t lease_time_us;
-    uint64_t deadlines_count; /* of keys and leases */
+    uint64_t deadlines_count; /* the number of keys and leases with a deadline */
     uint64_t leases_count;
-    uint64_t first_deadline_us; /* UINT64_MAX: there is none */
+    /* UINT64_MAX if there is no deadline. */
+    uint64_t first_deadline_us;
 };
 
 struct model_record {
@@ -87,10 +88,10 @@ struct model {
     struct model_step *steps; /* steps[i] is entry i + 1 */
     size_t steps_count;
     size_t steps_capacity;
-    struct model_record *records; /* in order of their making */
+    struct model_record *records; /* the idempotency records, oldest first */
     size_t records_count;
     size_t records_capacity;
-    size_t records_first; /* oldest not evicted yet */
+    size_t records_first; /* the oldest record that is not evicted */
     uint64_t revision;
     uint64_t rows_count;
     uint64_t evictions_count;
@@ -98,16 +99,16 @@ struct model {
     uint64_t formats;
     uint64_t marked_revision; /* the revision from which on tables keep the events */
     uint64_t lease_time_us;
-    struct hash128 entry_hash;  /* of the entry that is being applied */
+    struct hash128 entry_hash;  /* the hash of the entry that is being applied */
     struct model_lease *leases; /* in the order of their indexes */
     size_t leases_count;
     size_t leases_capacity;
-    size_t leases_first; /* all earlier ones have ended */
+    size_t leases_first; /* the position before which all leases have ended */
     struct model_event *events;
     size_t events_count;
     size_t events_capacity;
     uint64_t events_bytes;
-    struct model_expiry *expiries; /* of the last entry */
+    struct model_expiry *expiries; /* the keys and leases that the last entry expired */
     size_t expiries_count;
     size_t expiries_capacity;
 };
@@ -115,10 +116,10 @@ struct model {
 void model_init(struct model *model);
 void model_deinit(struct model *model);
 
-/* Applies the next entry. TL_ERR_CORRUPT: its payload does not decode. */
+/* Applies the next entry. Returns TL_ERR_CORRUPT if its payload cannot be decoded. */
 TL_MUST_CHECK enum tl_err model_apply(struct model *model, const struct buf *entry);
 
-/* The key as of `index`; NULL: never written until then. */
+/* Returns the key's version at `index`, or NULL if the key was not written until then. */
 const struct model_version *model_find(const struct model *model, struct bytes key,
                                        raft_index index);
 const struct model_step *model_step(const struct model *model, raft_index index);

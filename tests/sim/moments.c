@@ -1,11 +1,10 @@
-/* moments.c - faults at the n-th time that something happens: crashes that time alone finds late,
- * as what they have to meet is short. One moment is waited for at a time; another one is drawn a
- * while after its fault.
- */
+/* moments.c - injects a fault at the n-th occurrence of an event, such as a vote or a flush.
+ * Randomly timed faults rarely hit such short windows. The simulator waits for one kind of event at
+ * a time, and draws the next kind some time after the fault. */
 
 #include "sim_internal.h"
 
-#define WAIT_NS (2 * SIM_S) /* for a moment; then another one is drawn */
+#define WAIT_NS (2 * SIM_S) /* the longest wait for a moment before another is drawn */
 
 enum fault { FAULT_CRASH, FAULT_ISOLATE, FAULT_PAUSE, FAULT_HANG };
 
@@ -37,7 +36,7 @@ static void draw(struct sim *sim)
     push_next(sim, WAIT_NS);
 }
 
-/* Mostly the node that it happens in is concerned. */
+/* Returns the node that gets the fault, which is usually the node where the event occurred. */
 static uint32_t draw_victim(struct sim *sim, const struct sim_node *node)
 {
     if (prng_chance(&sim->more_random, 800000)) return node->number;

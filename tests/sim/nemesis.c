@@ -1,16 +1,18 @@
-/* nemesis.c - the faults: crashes, stops, partitions, pauses, clock jumps, resets. Crashes are
- * aimed: a write under way draws its own, ten times as often as time alone does. */
+/* nemesis.c - injects the faults: crashes, stops, partitions, pauses, clock jumps and connection
+ * resets. Besides crashes at random times, each disk write in progress may trigger a crash, which
+ * makes crashes during writes much more likely. */
 
 #include "sim_internal.h"
 
-#define PAUSE_AFTER_STORM_NS (3 * SIM_S) /* so far may one reach beyond it */
-#define PAUSE_AGAIN_NS (150 * SIM_US)    /* so soon after it went on */
+#define PAUSE_AFTER_STORM_NS (3 * SIM_S) /* the longest that a pause outlasts the storm */
+/* The delay between the end of a pause and a repeated pause. */
+#define PAUSE_AGAIN_NS (150 * SIM_US)
 #define PAUSE_AGAIN_MEAN_NS (3 * SIM_S)
 #define ISOLATED_APART_NS (2 * SIM_S)
-#define HUNG_NS (5 * SIM_S) /* the log commits of a leader */
+#define HUNG_NS (5 * SIM_S) /* the duration of a hang of a leader's log commits */
 #define HUNG_APART_NS (16 * SIM_S)
 #define HUNG_CHECK_NS (50 * SIM_MS)
-#define HUNG_MAX_NS (2 * SIM_S) /* it has gone after that */
+#define HUNG_MAX_NS (2 * SIM_S) /* the time in which such a leader must step down */
 
 enum fault_kind {
     FAULT_CRASH,
@@ -56,7 +58,7 @@ void nemesis_on_end(struct sim *sim, struct sim_node *node)
     uint64_t down = sim_exponential(&sim->fault_random, sim->swarm.down_mean_ns);
     struct sim_event event = {.kind = EVENT_START, .node = node->number};
     if (node->is_off) {
-        /* Sometimes it is started once more, and has to end again. */
+        /* A removed node is sometimes restarted, and must exit again. */
         bool is_tried = members_has_removed(sim, node->id) && !sim->is_calm;
         if (!is_tried || prng_chance(&sim->fault_random, 700000)) return;
         event.a = 1;
@@ -81,7 +83,8 @@ static bool leads_any(const struct sim *sim, const struct sim_node *node)
     return host_leads(sim, node, 0) || host_leads_data(sim, node);
 }
 
-/* From here on leadership has to stay where it is, if it has been there for a while. */
+/* Records that the leaders must not change from now on. Returns false if a group has no stable
+ * leader yet. */
 static bool keep_leaders(struct sim *sim)
 {
     for (raft_group g = 0; g < sim->groups_count; g++) {
@@ -163,14 +166,15 @@ static bool is_in_shape(enum cut_shape shape, uint32_t victim, uint64_t side, ui
            (to == victim && from == (victim + 1) % SIM_NODES_MAX);
 }
 
-/* One at a time, that leads nothing. */
+/* Returns whether the victim may be isolated: it leads no group, and no other node is isolated. */
 static bool may_isolate(struct sim *sim, const struct sim_node *victim)
 {
     bool is_over = sim->now_ns >= sim->isolated_until_ns + ISOLATED_APART_NS;
     return is_over && !leads_any(sim, victim) && keep_leaders(sim);
 }
 
-/* A cable that is pulled cuts them all; a rule of a firewall, or a connection that hangs, one. */
+/* Returns the classes of connections that a partition cuts, as bits. A pulled cable cuts all
+ * classes; a firewall rule or a hanging connection cuts only some. */
 static uint8_t draw_classes(struct sim *sim)
 {
     if (!prng_chance(&sim->more_random, sim->swarm.class_cut_ppm)) return ALL_CLASSES;
@@ -246,7 +250,7 @@ static void pause_node(struct sim *sim, struct sim_node *node, uint64_t length)
     node->paused_until_ns = TL_MAX(node->paused_until_ns, sim->now_ns + length);
     sim_trace(sim, "n%u pauses %.3f ms", node->number, (double)length / (double)SIM_MS);
     if (!prng_chance(&sim->more_random, sim->swarm.pause_again_ppm)) return;
-    /* Before it may have heard what its disk has done meanwhile. */
+    /* The node may be paused again before it has seen the completions of its disk. */
     struct sim_event event = {.kind = EVENT_PAUSE, .node = SIM_WORLD, .peer = node->number};
     uint64_t range_ns = sim->swarm.turn_delay_ns + PAUSE_AGAIN_NS;
     sim_push(sim, node->paused_until_ns + prng_below(&sim->more_random, range_ns), &event);
@@ -278,7 +282,7 @@ void nemesis_hang(struct sim *sim, struct sim_node *node)
     hang(sim, node, sim_exponential(&sim->more_random, sim->swarm.hang_mean_ns));
 }
 
-/* A disk that has nothing to write looks as if it were well, and then nothing is sure. */
+/* A disk with nothing to write appears healthy, and then a change of leader is allowed. */
 static bool hang_all_alike(struct sim *sim)
 {
     for (uint32_t i = 0; i < sim->swarm.nodes_count; i++) {
@@ -287,7 +291,7 @@ static bool hang_all_alike(struct sim *sim)
     return keep_leaders(sim);
 }
 
-/* The log commits of one that leads: it acts on that once in ten seconds. */
+/* Makes a leader's log commits hang. A leader reacts to that at most once in ten seconds. */
 static void hang_leader(struct sim *sim, struct sim_node *victim)
 {
     bool is_again = sim->hung_ns != 0 && sim->now_ns - sim->hung_ns < HUNG_APART_NS;
@@ -313,7 +317,7 @@ static void judge_hung(struct sim *sim, const struct sim_event *event)
              node->number, (double)(sim->now_ns - node->taken_ns) / (double)SIM_MS);
 }
 
-/* The log commits of one node, of some or of all stand still: one cause, one length. */
+/* Makes the log commits of one node, some nodes or all nodes hang for the same time. */
 static void hang_disks(struct sim *sim, struct sim_node *victim)
 {
     if (sim->swarm.hangs_leader) {

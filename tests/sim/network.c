@@ -1,13 +1,13 @@
-/* network.c - connections between nodes: three per pair, as the transport of the server keeps them.
+/* network.c - the connections between nodes: three per pair, as in the server's transport.
  *
- * A link's life: maintenance finds both ends alive, acquainted and not cut off, and brings it up at
- * both. It breaks when it is reset, when a frame of a stream meets a partition, or when a process
- * dies; from then on nothing gets through, and each end notices at a time of its own. When both
- * have, maintenance may bring it up again, as a new generation.
+ * Periodic maintenance connects a link if both ends run, know each other and are not partitioned.
+ * The link breaks when it is reset, when a frame of a stream meets a partition, or when a process
+ * dies. Then it delivers nothing, and each end detects that after its own delay. When both have
+ * detected it, maintenance may connect the link again, with a new generation number.
  *
- * Frames of forwarded writes always go as over TCP: in order, each once, and lost only with the
- * link. Raft frames do the same, but that urgent ones overtake others, or (swarm.is_datagram) are
- * lost, doubled and reordered one by one, which the core must survive too.
+ * Frames of forwarded writes always travel as over TCP: in order, exactly once, and lost only with
+ * the link. So do Raft frames, except that urgent frames overtake others. With swarm.is_datagram,
+ * single Raft frames are lost, duplicated and reordered, which the core must also survive.
  */
 
 #include "sim_internal.h"
@@ -48,7 +48,7 @@ static bool knows(const struct sim_node *node, raft_id id)
     return false;
 }
 
-/* Of two machines with the disks that they have. */
+/* Returns a number that identifies the current stores of the two machines. */
 static uint64_t stores_of(const struct sim *sim, uint32_t from, uint32_t to)
 {
     return (uint64_t)sim->nodes[from].stores_count << 32 | sim->nodes[to].stores_count;
@@ -141,7 +141,7 @@ static void on_maintenance(struct sim *sim, const struct sim_event *event)
     }
 }
 
-/* Nothing gets through any more; each end notices within `notice_ns`. */
+/* Stops all delivery on a link. Each end detects that within `notice_ns`. */
 static void break_link(struct sim *sim, uint32_t a, uint32_t b, enum peer_class class,
                        uint64_t notice_ns)
 {
@@ -213,7 +213,8 @@ static void on_refused(struct sim *sim, const struct sim_event *event)
     maybe_refuse(sim, node, &sim->nodes[event->peer], (enum peer_class)event->b);
 }
 
-/* The dead process's ends are gone at once; the others learn it by a reset, or, cut off, late. */
+/* Closes the links of a dead process. Its peers get a reset, or detect the loss late if they are
+ * partitioned from it. */
 void network_on_crash(struct sim *sim, struct sim_node *node)
 {
     for (uint32_t p = 0; p < sim->swarm.nodes_count; p++) {
@@ -230,7 +231,8 @@ void network_on_crash(struct sim *sim, struct sim_node *node)
 
 /* ---- frames ---- */
 
-/* What is said once on a connection, and is not said again, goes as over TCP also then. */
+/* Returns whether a frame may be lost, duplicated or reordered. Frames that are sent only once per
+ * connection always travel as over TCP. */
 static bool goes_as_datagram(const struct sim *sim, enum peer_class class, const struct buf *frame)
 {
     return sim->swarm.is_datagram && class == PEER_CLASS_RAFT && frame->data[4] == FRAME_RAFT;
@@ -242,7 +244,8 @@ static void send_datagram(struct sim *sim, uint32_t from, uint32_t to, enum peer
     if (prng_chance(&sim->net_random, sim->swarm.duplicate_ppm)) {
         sim->result->counters.frames_duplicated++;
         uint64_t late = sim_exponential(&sim->net_random, sim->swarm.duplicate_delay_ns);
-        /* Not when all is healed: a node asked to campaign, once more, obeys. */
+        /* A duplicate must arrive during the storm, because a repeated request to campaign starts
+         * an election. */
         uint64_t arrival = TL_MIN(leave_ns + draw_delay(sim) + late, sim->swarm.storm_ns);
         push_frame(sim, EVENT_FRAME, from, to, arrival, stores_of(sim, from, to), class,
                    buf_acquire(frame));
@@ -286,7 +289,7 @@ bool network_send(struct sim *sim, struct sim_node *from, raft_id to, enum peer_
     TL_ASSERT(peer != from);
     struct sim_link *link = peer == NULL ? NULL : link_of(sim, from->number, peer->number, class);
     bool is_up = link != NULL && link->is_up[side_of(from->number, peer->number)];
-    /* A connection to the machine whose disk is another one now is not one to the new store. */
+    /* A connection belongs to a store, so it is not valid after the peer's disk was replaced. */
     if (!is_up || link->ids[side_of(peer->number, from->number)] != to) {
         buf_release(frame);
         return false;
@@ -406,7 +409,7 @@ static void on_bootstrap_ask(struct sim *sim, const struct sim_event *event)
         struct frame_header header;
         answer = node_on_bootstrap(node->node, payload_of(frame, &header));
         host_wake(sim, node);
-        bool is_ending = node->has_failed; /* it ends soon, and does not answer any more */
+        bool is_ending = node->has_failed; /* it exits soon, and no longer replies */
         if (answer == NULL && !is_ending) {
             sim_fail(sim, "node %u finds a birth note garbage", event->node);
         }

@@ -1,7 +1,7 @@
-/* oracle.c - the checks of safety. Each group has a ghost log with its committed entries. An entry
- * is added when the first node has a commit index that covers it; at that moment a quorum must have
- * it on disk. Everything else is compared with the ghost log, and with the sequential model that
- * applies it. The numbers in the comments are those of docs/correctness.md.
+/* oracle.c - the safety checks. Each group has a ghost log, the simulator's own record of the
+ * committed entries. An entry is added when the first node has a commit index that covers it; at
+ * that moment a quorum must have it on disk. Everything else is compared with the ghost log, and
+ * with the sequential model that applies it. The invariants are numbered as in docs/correctness.md.
  */
 
 #include "sim_internal.h"
@@ -39,7 +39,7 @@ static void check_hard_state(struct sim *sim, uint32_t node, const struct mem_lo
                  "[6] group %" PRIu32 ": the term of node %u falls from %" PRIu64 " to %" PRIu64,
                  op->group, node, old->term, new->term);
     }
-    /* Also of a store whose disk went back to an older copy: what it was before is kept. */
+    /* The disk of a rolled-back store is included, in its state before the rollback. */
     for (uint32_t i = 0; i < sim->stores_count; i++) {
         const struct mem_log *other = &sim->stores[i].disk->logs[op->group];
         if (sim->stores[i].id != sim->nodes[node].id || other->joined != log->joined) continue;
@@ -107,7 +107,7 @@ static void check_install(struct sim *sim, uint32_t node, const struct mem_log *
     }
 }
 
-/* The index the durable table in use by a group is at. */
+/* Returns the index of the durable table that the group uses. */
 static raft_index table_index(const struct mem_disk *disk, raft_group group)
 {
     char name[64];
@@ -261,7 +261,7 @@ static void check_table_item(struct table_check *check, const struct mem_table_i
     }
 }
 
-/* Invariant 23: the table at index F holds exactly what the log up to F makes. */
+/* Invariant 23: the table at index F contains exactly the result of applying the log up to F. */
 static void on_table_open(void *context, struct mem_disk *disk, raft_group group,
                           const struct mem_table_version *version)
 {
@@ -343,8 +343,8 @@ void oracle_deinit(struct sim *sim)
 
 /* ---- the ghost log ---- */
 
-/* Invariant 14: what is said to have certainly not happened did not, and what has no key happened
- * once. */
+/* Invariant 14: a write that was reported as not executed is not committed, and a write without an
+ * Idempotency-Key is committed at most once. */
 static void note_command(struct sim *sim, raft_group group, raft_index index)
 {
     uint64_t number = model_step(&sim->models[group], index)->origin;
@@ -424,7 +424,7 @@ static const struct buf *find_quorum_entry(struct sim *sim, raft_group group, ra
         const struct mem_log *log = &sim->stores[i].disk->logs[group];
         holding.entry = mem_log_entry(log, index);
         if (holding.entry == NULL) continue;
-        /* Entry 1 is decided by one node before there is a group: the genesis, or what follows from
+        /* One node decides entry 1 before the group exists. It is the genesis or is derived from
          * it. */
         if (index == 1) return holding.entry;
         if (conf == NULL) continue;
@@ -459,7 +459,7 @@ static void take_command(struct sim *sim, raft_group group, const struct buf *en
 {
     struct command command;
     enum tl_err err = command_decode(entry_payload(entry), &command);
-    TL_ASSERT(err == TL_OK); /* the model has taken it */
+    TL_ASSERT(err == TL_OK); /* the model has already decoded it */
     const struct model *model = &sim->models[group];
     raft_index index = entry_index(entry);
     if (entry_formats(entry) > model->formats) {
@@ -511,7 +511,8 @@ static void ghost_extend(struct sim *sim, const struct sim_node *node, raft_grou
 
 /* ---- a node after its turn ---- */
 
-/* Invariants 1 and 4: one leader a term, and the newest has all that is committed. */
+/* Invariants 1 and 4: a term has at most one leader, and the newest leader has all committed
+ * entries. */
 static void check_leader(struct sim *sim, const struct sim_node *node, raft_group group,
                          const struct raft_status *status)
 {
@@ -553,7 +554,8 @@ static void check_leader(struct sim *sim, const struct sim_node *node, raft_grou
     }
 }
 
-/* Invariants 6, 10, 12: what only rises, and what bounds what. */
+/* Invariants 6, 10, 12: terms and indexes never decrease, and the indexes are in the required
+ * order. */
 static void check_order(struct sim *sim, struct sim_node *node, raft_group group,
                         const struct node_group_status *status)
 {
@@ -607,7 +609,8 @@ static void check_memory(struct sim *sim, const struct sim_node *node, raft_grou
     }
 }
 
-/* Invariants 2, 8: its disk holds the committed log wherever it says so. */
+/* Invariants 2, 8: the entries that a node regards as committed are on its disk and equal the ghost
+ * log. */
 static void check_prefix(struct sim *sim, struct sim_node *node, raft_group group,
                          const struct raft_status *status)
 {
@@ -692,7 +695,8 @@ void oracle_observe(struct sim *sim, struct sim_node *node)
         if (!host_has_news(node, g, &seen->look)) continue;
         struct node_group_status status;
         host_get_status(node, g, &status);
-        if (!node->has_failed) check_order(sim, node, g, &status); /* it may have amid a step */
+        /* A failed node may have stopped within a step. */
+        if (!node->has_failed) check_order(sim, node, g, &status);
         seen->role = status.raft.role;
         seen->conf_index = status.raft.conf_index;
         ghost_extend(sim, node, g, &status.raft);
@@ -702,11 +706,12 @@ void oracle_observe(struct sim *sim, struct sim_node *node)
         clocks_observe(sim, node, g, &status.raft);
         if (node->disk->is_altered) {
             rot_observe(sim, node, g, &status.raft);
-            continue; /* it cannot know better */
+            continue; /* the node cannot detect the altered entry */
         }
         check_prefix(sim, node, g, &status.raft);
         check_memory(sim, node, g, &status.raft);
-        if (!status.is_damaged) check_state(sim, node, g, &status.state); /* it has no state */
+        /* A damaged replica has no state. */
+        if (!status.is_damaged) check_state(sim, node, g, &status.state);
     }
     for (size_t i = 0; i < sim->judgements_count; i++) {
         struct judgement *judgement = &sim->judgements[i];
@@ -798,8 +803,8 @@ static bool result_equals(const struct kv_result *a, const struct kv_result *b)
            bytes_equal(a->results, b->results);
 }
 
-/* Invariants 13 and 16: an acknowledged write is committed, with that result, after all that was
- * acknowledged before it was asked. */
+/* Invariants 13 and 16: an acknowledged write is committed with the reported result, after all
+ * writes that were acknowledged before it was sent. */
 static void judge_write(struct sim *sim, const struct judgement *judgement)
 {
     raft_index index = judgement->result.index;
@@ -861,7 +866,7 @@ static void judge_read_key(struct sim *sim, const struct judgement *judgement, u
              exists ? "there" : "absent", exists ? version->header.revision : 0);
 }
 
-/* Whether the key is in the scan's range and there at its index. */
+/* Returns whether the key is in the scan's range and exists at the scan's index. */
 static bool is_expected(const struct sim *sim, const struct judgement *judgement, uint32_t number)
 {
     const struct sim_scan *scan = &judgement->scan;
@@ -911,8 +916,8 @@ static void judge_count(struct sim *sim, const struct judgement *judgement)
              judgement->attempt, judgement->applied, judgement->rows_count, count);
 }
 
-/* A row that another node has not found: at some index since the one that was acknowledged before
- * it was asked, the key was not there. */
+/* Checks a "not found" from another node. The key must have been absent at some index at or after
+ * the last index that was acknowledged before the read was sent. */
 static void judge_absent(struct sim *sim, const struct judgement *judgement)
 {
     const struct model *model = &sim->models[judgement->group];
@@ -955,7 +960,7 @@ static void judge_read(struct sim *sim, const struct judgement *judgement)
         sim_fail(sim, "[19] the causal read %" PRIu64 " at %" PRIu64 " does not cover its token",
                  judgement->attempt, applied);
     }
-    if (judgement->is_kept) return; /* over what the model has */
+    if (judgement->is_kept) return; /* a value from an outbox is not in the model yet */
     for (uint32_t i = 0; i < judgement->keys_count; i++) judge_read_key(sim, judgement, i);
     if (judgement->is_count) {
         judge_count(sim, judgement);

@@ -41,7 +41,7 @@ void ack_on_sent(struct sim *sim, const struct sim_node *from, const struct raft
              message->group, from->number, message->index, ack->install.term, message->term);
 }
 
-/* A leader that sends an append has asked. */
+/* Records that a leader's append was delivered, which is a request for an acknowledgement. */
 void ack_on_frame(struct sim *sim, const struct sim_node *to, struct bytes payload)
 {
     struct sim_ack *acks = sim->stores[to->store].acks;

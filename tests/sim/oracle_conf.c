@@ -9,7 +9,7 @@
 #include <inttypes.h>
 #include <stdlib.h>
 
-#define DEAF_TIMEOUTS 4u /* a leader leads on for so many election timeouts without a quorum */
+#define DEAF_TIMEOUTS 4u /* the election timeouts that a leader may lead without a quorum */
 
 /* ---- quorums ---- */
 
@@ -53,7 +53,7 @@ static bool is_in_subset(void *context, raft_id id)
     return (subset->bits >> at & 1) == subset->wanted;
 }
 
-/* Whether no quorum of one is disjoint from one of the other: by trying all. */
+/* Returns whether every quorum of `a` intersects every quorum of `b`, by trying all subsets. */
 static bool quorums_meet(const struct raft_conf *a, const struct raft_conf *b)
 {
     struct subset subset = {.count = 0};
@@ -238,7 +238,8 @@ static bool is_heard(void *context, raft_id id)
     return false;
 }
 
-/* A leader that hears no quorum steps down (thesis 6.2): its clients would wait for ever. */
+/* Checks that a leader without contact to a quorum steps down (thesis 6.2). Otherwise its clients
+ * would wait forever. */
 static void check_hearing(struct sim *sim, struct sim_node *node, raft_group group)
 {
     struct sim_node_group *seen = &node->groups[group];

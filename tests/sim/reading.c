@@ -1,5 +1,5 @@
-/* reading.c - a client's read through a view_reader, as the HTTP layer does it, with the flusher's
- * thread at work between the steps of view_begin(). */
+/* reading.c - executes a client's read through a view_reader, as the HTTP layer does. A flush may
+ * run between the steps of view_begin(), as it can on the flusher's thread. */
 
 #include "sim_internal.h"
 
@@ -10,8 +10,8 @@
 static struct sim *meeting_sim;
 static struct sim_node *meeting_node;
 
-/* On a thread of its own, a reader can meet both the flush and the loop's turn that hears of it. On
- * the loop it can meet only the flush. */
+/* A reader on its own thread can race with both the flush and the turn that handles its completion.
+ * A reader on the loop can race only with the flush. */
 static void on_view_begin_step(int step)
 {
     (void)step;
@@ -24,7 +24,7 @@ static void on_view_begin_step(int step)
     meeting_node = node;
 }
 
-/* What the node keeps over its row. false: nothing. */
+/* Reads a tentative write of the node that supersedes its row. Returns false if there is none. */
 static bool read_kept(const struct sim_node *node, struct bytes key, const struct row_header *row,
                       struct judgement *judgement, uint32_t i)
 {

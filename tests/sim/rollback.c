@@ -1,10 +1,11 @@
 /* rollback.c - replaces disks by an older copy of themselves, like a restored backup.
  *
- * Such a store has lost votes and acknowledgements, but has the same id. A member to which it had
- * promised more detects that, and refuses it. Before that it can do harm: with its vote a candidate
- * that lacks committed entries may win. So a disk is replaced only when a running member can detect
- * it and no other fault is present, and no other fault is injected until it is refused, which must
- * happen soon. Then the disk is emptied, and a new store takes its place as after any other loss.
+ * Such a store has lost votes and acknowledgements, but has the same id. A member to which the
+ * store had promised more detects that, and refuses the store. Until then the store can do harm:
+ * with its vote a candidate that lacks committed entries may win. So a disk is replaced only when a
+ * running member can detect it and no other fault is present. No other fault is injected until the
+ * store is refused, which must happen soon. Then the disk is emptied, and a new store takes its
+ * place.
  *
  * Whether a member can detect the copy is decided from the delivered messages, not from the state
  * of the nodes.
@@ -16,9 +17,9 @@
 
 #include "trilith/wire/frame.h"
 
-#define QUIET_NS (2 * SIM_S)   /* before the disk is replaced, so that other faults can end */
-#define ELECT_NS (3 * SIM_S)   /* if it led: the others elect another before it comes back */
-#define REFUSAL_NS (5 * SIM_S) /* after it has come back */
+#define QUIET_NS (2 * SIM_S)   /* the time for other faults to end before the rollback */
+#define ELECT_NS (3 * SIM_S)   /* the downtime of a leader, so that another is elected */
+#define REFUSAL_NS (5 * SIM_S) /* the time from the restart until the node must be refused */
 
 static void push_step(struct sim *sim, uint64_t delay_ns)
 {

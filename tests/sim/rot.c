@@ -1,16 +1,16 @@
 /* rot.c - disks that return other bytes than those written.
  *
- *   damage      a bit of a log record, of a row or of another item of the table in use, or of the
- *               hard state is another one: no checksum fits any more
- *   alteration  the last entry of a log has other bytes under a chain hash that is right, as after
- *               an error of the memory while it was encoded: only the other replicas can tell
+ *   damage      A bit is flipped in a log record, in an item of the table in use, or in the hard
+ *               state, so that a checksum fails.
+ *   alteration  The last entry of a log has other bytes and a valid chain hash, as after a memory
+ *               error during encoding. Only a comparison with other replicas detects that.
  *
  * Only one disk is damaged at a time, and only while the others have all acknowledged data. A
  * replica whose table is damaged must be repaired by a peer, at the latest after a scrub. A process
- * that reads damaged bytes of a log or of group 0 must end (exit 4), without serving, applying,
- * sending, truncating or repairing them. When it is started again, it ends again. After its disk
- * was emptied, the node replaces its old store. Damage that is never read is not found. So at the
- * end all nodes are restarted and check their logs, and the operator empties the remaining damaged
+ * that reads damaged bytes of a log or of group 0 must exit with code 4, without serving, applying,
+ * sending, truncating or repairing them. After a restart it must exit again. After its disk was
+ * emptied, the node replaces its old store. Damage that is never read is not found. So at the end
+ * all nodes are restarted and check their logs, and the operator empties the remaining damaged
  * disks.
  */
 
@@ -19,9 +19,10 @@
 #include <inttypes.h>
 #include <stdio.h>
 
-#define END_NS (3 * SIM_S) /* after it was found, a second of which is for telling a client */
+/* The time from finding damage to the exit, including a second for responding to a client. */
+#define END_NS (3 * SIM_S)
 #define WRONG_NS (8 * SIM_S)
-#define ALTERED_NS (10 * SIM_S) /* after all was healed */
+#define ALTERED_NS (10 * SIM_S) /* the time to detect an altered entry after the storm */
 
 bool rot_explains(const struct sim_node *node)
 {
@@ -48,7 +49,7 @@ static struct buf *flip_bit(struct sim *sim, const struct buf *buf)
     return damaged;
 }
 
-/* A committed one, often one of the last. */
+/* Damages a committed log record, often one of the last. */
 static bool damage_record(struct sim *sim, struct sim_node *node, raft_group group)
 {
     struct mem_log *log = &node->disk->logs[group];
@@ -144,7 +145,8 @@ void rot_inject(struct sim *sim, struct sim_node *node)
 
 /* ---- alteration ---- */
 
-/* Whether the others cannot be made to take what this disk has: every one has what was written. */
+/* Returns whether all other disks have the original entry, so that the altered entry cannot spread
+ * to them. */
 static bool have_others(const struct sim *sim, const struct sim_node *node, raft_index index)
 {
     struct hash128 hash = sim->ghosts[NODE_DATA_GROUP].entries[index - 1].hash;
@@ -158,7 +160,7 @@ static bool have_others(const struct sim *sim, const struct sim_node *node, raft
     return true;
 }
 
-/* The same with another byte in its value; NULL: it has none. */
+/* Returns a copy of the entry with one byte of its value changed, or NULL if it has no value. */
 static struct buf *alter(const struct buf *entry, struct hash128 previous_hash)
 {
     struct command command;
@@ -225,7 +227,7 @@ void rot_on_event(struct sim *sim, const struct sim_event *event)
     sim_fail(sim, "[45] node %u goes on after it has found damage", node->number);
 }
 
-/* It may be started again as it is: it has to end again. */
+/* The node may be restarted with the damaged disk, and must then exit again. */
 void rot_on_ended(struct sim *sim, struct sim_node *node)
 {
     struct sim_event event = {.kind = EVENT_START, .node = node->number};
@@ -237,14 +239,14 @@ void rot_on_ended(struct sim *sim, struct sim_node *node)
     members_empty_disk(sim, node);
 }
 
-/* The others tell it when it leads: it has to end then. */
+/* A leader with an altered entry learns of the mismatch from its followers, and must then exit. */
 void rot_observe(struct sim *sim, struct sim_node *node, raft_group group,
                  const struct raft_status *status)
 {
     if (group != NODE_DATA_GROUP) return;
     struct mem_disk *disk = node->disk;
     if (disk->is_alteration_gone && status->applied > disk->altered_index) {
-        disk->is_altered = false; /* the snapshot that it has installed is right */
+        disk->is_altered = false; /* it has installed an intact snapshot */
         return;
     }
     bool is_wrong = status->role == RAFT_LEADER && status->has_quorum;
@@ -256,7 +258,7 @@ void rot_observe(struct sim *sim, struct sim_node *node, raft_group group,
     }
 }
 
-/* What is sent of the committed log is what was written. */
+/* Checks that the committed entries in a message equal the original entries. */
 void rot_check_sent(struct sim *sim, const struct sim_node *from,
                     const struct raft_message *message)
 {

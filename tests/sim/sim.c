@@ -1,5 +1,5 @@
-/* sim.c - the clock: takes the next event, hands it to the part it concerns, until the cluster has
- * recovered or a judge has found something. */
+/* sim.c - the main loop. It passes each event to the module that handles it, until the cluster has
+ * recovered or a check has failed. */
 
 #include "sim_internal.h"
 
@@ -69,12 +69,12 @@ uint64_t sim_exponential(struct prng *prng, uint64_t mean_ns)
     uint64_t bits = prng_next(prng) | 1;
     uint64_t zeros = (uint64_t)__builtin_clzll(bits);
     uint64_t rest = (bits << zeros) >> 11;                            /* 53 bits, the top one set */
-    uint64_t fraction = rest - (1ull << 52);                          /* of 2^52 */
+    uint64_t fraction = rest - (1ull << 52);                          /* in units of 2^-52 */
     uint64_t scaled = 1000 * (zeros + 1) - ((fraction * 1000) >> 52); /* -log2(u) in thousandths */
     return TL_MIN(mean_ns * 10, mean_ns / 1000 * scaled * 693 / 1000);
 }
 
-/* The events a paused process does not see until it goes on. */
+/* Returns whether events of this kind are held back while their process is paused. */
 static bool is_of_process(uint32_t kind)
 {
     return kind != EVENT_START && kind != EVENT_CRASH;
@@ -116,8 +116,8 @@ static void run_events(struct sim *sim)
         sim->now_ns = event.time_ns;
         if (event.node != SIM_WORLD && is_of_process(event.kind) &&
             sim->nodes[event.node].paused_until_ns > sim->now_ns) {
-            /* Timers come first when it goes on, what the disk has done after them; both sooner
-             * than what the disk does from then on. */
+            /* When the process resumes, its timers come first, then the completions of its disk,
+             * and then any completions after the pause. */
             bool is_late = event.kind == EVENT_LOG_DONE || event.kind == EVENT_FLUSH_DONE;
             uint64_t late_ns = is_late ? SIM_TELL_DELAY_NS / 2 : 0;
             sim_push(sim, sim->nodes[event.node].paused_until_ns + late_ns, &event);

@@ -1,8 +1,10 @@
 /* sim.h - the deterministic simulator of a whole cluster: nodes, disks, network, clients, faults
- * and the judges, in virtual time (docs/correctness.md).
+ * and checks, in virtual time (docs/correctness.md).
  *
- * Role:       Runs one seed: a storm in which only safety is judged, then a healed world in which
- *             the cluster has to recover. Same seed and options, same trace.
+ * Role:       Runs one seed. The first phase, the storm, injects faults and checks only safety.
+ * Then
+ *             all faults are healed, and the cluster must recover. The same seed and options
+ *             produce the same trace.
  * Thread:     one at a time in a process.
  */
 
@@ -12,7 +14,7 @@
 #include <stdbool.h>
 #include <stdint.h>
 
-/* What happened, so that a batch of seeds can be seen to have tested something. */
+/* Event counters, which show whether a batch of seeds has exercised each feature. */
 #define SIM_COUNTERS(X)         \
     X(events)                   \
     X(elections_started)        \
@@ -199,21 +201,20 @@ struct sim_counters {
 
 struct sim_options {
     uint64_t seed;
-    const char *profile; /* NULL: drawn from the seed; else a name of SIM_PROFILES */
-    bool has_trace;      /* compute the hash of the trace, which takes a tenth of the time */
-    bool is_traced;      /* also print every event */
+    const char *profile; /* a profile's name, or NULL to draw it from the seed */
+    bool has_trace;      /* true to hash the trace, which takes a tenth of the run time */
+    bool is_traced;      /* true to also print every event */
 };
 
 struct sim_result {
     bool is_violated;
     char violation[768];
     uint64_t trace_hash; /* 0 without has_trace */
-    uint64_t end_ns;     /* virtual */
+    uint64_t end_ns;     /* the virtual time at the end */
     struct sim_counters counters;
 };
 
-/* Runs one seed. An assertion that fails inside is a violation too; the memory of that run is lost
- * to the process then. */
+/* Runs one seed. A failed assertion also counts as a violation, and leaks the memory of the run. */
 void sim_run(const struct sim_options *options, struct sim_result *out_result);
 
 bool sim_profile_exists(const char *name);

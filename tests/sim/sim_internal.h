@@ -1,15 +1,12 @@
-/* sim_internal.h - the parts of the simulator and what they share.
+/* sim_internal.h - the modules of the simulator and their shared state.
  *
- * Role:       sim.c runs the clock and the phases; host.c owns the nodes and their disks; network.c
- *             the connections, bandwidth.c what they take; nemesis.c the faults; moments.c those at
- *             the n-th time that something happens; members.c the operator's changes, and disks
- *             that are emptied; rollback.c disks that go back to older copies; rot.c disks that
- *             give back other bytes; full.c disks without room; workload.c the clients; oracle.c
- *             the judges, oracle_conf.c those of configurations; clocks.c wrong clocks and the
- *             judges of log time; tablets.c the tablets of a sharded cluster, and reads that other
- *             nodes carry out; tentative.c writes that are taken without a quorum; upgrade.c
- *             marks an older cluster; watchers.c has the watches and their checks, expiry.c the
- *             checks of the lease clock; swarm.c draws a seed's options; liveness.c judges the end.
+ * Role:       The run:      sim.c (main loop), swarm.c (parameters of a seed)
+ *             The cluster:  host.c (nodes, disks), network.c, bandwidth.c, tablets.c (sharding)
+ *             The users:    workload.c and reading.c (clients), watchers.c, members.c and upgrade.c
+ *                           (the operator)
+ *             The faults:   nemesis.c, moments.c, deposal.c, clocks.c, and for disks rollback.c,
+ *                           rot.c and full.c
+ *             The checks:   oracle*.c (safety), expiry.c (lease clock), tentative.c, liveness.c
  * Thread:     one.
  */
 
@@ -34,16 +31,17 @@
 #define SIM_WATCHERS_MAX 6u
 #define SIM_LEASES_MAX 3u /* the clients use the leases that were granted last */
 #define SIM_HISTORY_AMPLE_BYTES (256u << 20)
-#define SIM_GROUPS_MAX (1u + TABLETS_COUNT) /* sim.groups_count has how many there are */
+#define SIM_GROUPS_MAX (1u + TABLETS_COUNT) /* the actual number is sim.groups_count */
 #define SIM_READ_KEYS_MAX 3u
-/* One per transfer, a table that is deleted, and that of a replica which comes or goes. */
+/* One job per transfer, one for a table's deletion, and one for creating or destroying a replica.
+ */
 #define SIM_SNAPSHOT_JOBS_MAX 6u
-#define SIM_PAST_MAX 16u     /* keyed requests of a client that it may repeat late */
-#define SIM_WORLD UINT32_MAX /* node of an event that concerns none */
+#define SIM_PAST_MAX 16u     /* the keyed requests that a client may repeat late */
+#define SIM_WORLD UINT32_MAX /* the `node` of an event that concerns no node */
 
 #define SIM_MAP_BYTES (1u << 30)
 #define SIM_MAP_HEADROOM_BYTES (1u << 20)
-/* Until a node hears what its disk has done. Pauses are longer. */
+/* The delay until a node is notified that a disk operation is complete. Pauses are longer. */
 #define SIM_TELL_DELAY_NS (100 * SIM_US)
 #define SIM_NEVER UINT64_MAX
 #define SIM_VALUE_BYTES_MAX 4096u
@@ -56,11 +54,11 @@ enum event_kind {
     EVENT_TURN,
     EVENT_TIMER,      /* a: token */
     EVENT_LOG_COMMIT, /* the writer's commit is durable */
-    EVENT_LOG_DONE,   /* data: the batch; a: the error it has failed with, as below */
+    EVENT_LOG_DONE,   /* data: the batch; a: the error, as for EVENT_FLUSH_DONE */
     EVENT_FLUSH_COMMIT,
-    EVENT_FLUSH_DONE, /* a: the error it has failed with, as a positive number; 0: none */
+    EVENT_FLUSH_DONE, /* a: the error as a positive number, or 0 */
     EVENT_LOG_READ,
-    EVENT_SNAPSHOT, /* the job at the head of the queue is carried out */
+    EVENT_SNAPSHOT, /* the job at the head of the queue is executed */
     EVENT_SNAPSHOT_DONE,
     EVENT_FRAME, /* data: buf; a: connection generation; b: class */
     EVENT_BOOTSTRAP_ASK,
@@ -79,13 +77,13 @@ enum event_kind {
     EVENT_FAULT,
     EVENT_HEAL, /* a: partition number */
     EVENT_OPERATOR,
-    EVENT_ROLLBACK, /* a: its number */
-    EVENT_HUNG,     /* node: whose log commits hang */
+    EVENT_ROLLBACK, /* a: the number of the rollback */
+    EVENT_HUNG,     /* node: the node whose log commits hang */
     EVENT_DEPOSAL,  /* peer: the node that is cut off; a: enum deposal */
-    EVENT_MOMENT,   /* peer: the node in which it has come; a: the fault; b: its incarnation */
+    EVENT_MOMENT,   /* peer: the victim; a: the fault; b: the victim's incarnation */
     EVENT_MOMENT_NEXT,
-    EVENT_SPACE, /* a: number of the time that file systems are full */
-    EVENT_PAUSE, /* peer: the node, which has just gone on */
+    EVENT_SPACE, /* a: the number of the period with full file systems */
+    EVENT_PAUSE, /* peer: the node that has just resumed */
     EVENT_ROT,   /* peer: the node that has found damage; a: its incarnation */
     EVENT_UPGRADE,
     EVENT_WATCHER,      /* peer: the watcher */
@@ -94,13 +92,13 @@ enum event_kind {
     EVENT_LIVENESS_CHECK,
 };
 
-/* What a seed draws. Times in ns unless named otherwise. */
+/* The parameters of a run, drawn from its seed. The storm is the phase with faults. */
 struct swarm {
     uint32_t nodes_count;    /* machines */
-    uint32_t founders_count; /* of these, in the view */
-    /* What the cluster is born with; both 0: it is not sharded. */
+    uint32_t founders_count; /* the machines that are started with the initial view */
+    /* The initial sharding; both fields are 0 in an unsharded cluster. */
     uint16_t shards_count;
-    uint16_t replicas_count; /* of each shard */
+    uint16_t replicas_count; /* replicas per shard */
     uint32_t clients_count;
     uint32_t keys_count;
     uint64_t storm_ns;
@@ -114,7 +112,7 @@ struct swarm {
     uint32_t snapshot_chunk_bytes;
     bool has_snapshots; /* the log is deleted, so that members need snapshots */
     /* network */
-    bool is_datagram; /* raft frames are lost, doubled and reordered one by one */
+    bool is_datagram; /* true if single Raft frames are lost, duplicated and reordered */
     uint64_t delay_min_ns;
     uint64_t delay_mean_ns;
     uint32_t loss_ppm;
@@ -129,10 +127,10 @@ struct swarm {
     uint64_t snapshot_mean_ns; /* per job */
     uint32_t stall_ppm;
     uint64_t stall_mean_ns;
-    /* turns: how long inputs gather */
+    /* turns: the time for which inputs accumulate before a turn */
     uint64_t turn_delay_ns;
     int32_t clock_ppm_max;
-    /* faults: mean time between them, and the weight of each kind; 0: not in this seed */
+    /* faults: the mean time between faults, and the weight of each kind (0 disables the kind) */
     uint64_t fault_mean_ns;
     uint32_t crash_weight;
     uint32_t crash_all_weight;
@@ -141,32 +139,32 @@ struct swarm {
     uint32_t pause_weight;
     uint32_t clock_weight;
     uint32_t reset_weight;
-    uint32_t hang_weight;      /* log commits of one, some or all nodes stand still */
-    uint32_t transfer_weight;  /* leadership is asked to move */
-    uint32_t wipe_weight;      /* a node's disk is emptied */
-    uint32_t rollback_weight;  /* a disk goes back to an older copy of itself */
-    uint64_t operator_mean_ns; /* between changes of the membership; 0: none */
-    bool delays_scans;         /* scans outlive the replica on which they became ready */
-    uint32_t reshard_ppm;      /* of these: the shards change, or a member's */
+    uint32_t hang_weight;      /* hanging log commits on one, some or all nodes */
+    uint32_t transfer_weight;  /* requested leadership transfers */
+    uint32_t wipe_weight;      /* emptied disks */
+    uint32_t rollback_weight;  /* disks replaced by an older copy */
+    uint64_t operator_mean_ns; /* the mean time between membership changes; 0 for none */
+    bool delays_scans;         /* true if scans outlive the replica on which they became ready */
+    uint32_t reshard_ppm;      /* the share of the operator's changes that concern shards */
     uint64_t hang_mean_ns;
     uint32_t class_cut_ppm;  /* partitions that cut some classes of connections only */
-    uint64_t moment_mean_ns; /* between faults at a moment; 0: none */
-    uint32_t full_weight;    /* file systems run full */
+    uint64_t moment_mean_ns; /* the mean time between faults of moments.c; 0 for none */
+    uint32_t full_weight;    /* full file systems */
     uint64_t free_bytes_min; /* the nodes' reserve */
-    uint32_t rot_weight;     /* what is on a disk is damaged */
-    uint64_t bytes_per_s[PEER_CLASSES_COUNT]; /* of each direction of a link; 0: no limit */
-    uint64_t queue_bytes_max;                 /* that wait for it */
-    uint32_t limits_divisor;                  /* of the nodes' limits in bytes */
-    uint32_t padding_max;                     /* of values */
-    uint32_t alter_ppm;  /* per end of a process: the last entry was written wrongly */
-    bool hangs_all;      /* all nodes at once, or none */
-    bool hangs_leader;   /* the leader's alone: it has to go */
-    uint32_t depose_ppm; /* per new leader, and per transfer: it is cut off */
-    uint32_t absent_ppm; /* per frame of a snapshot: the receiver is cut off for long */
+    uint32_t rot_weight;     /* damaged disks */
+    uint64_t bytes_per_s[PEER_CLASSES_COUNT]; /* the rate per direction; 0 for no limit */
+    uint64_t queue_bytes_max;                 /* the limit of a link's send queue */
+    uint32_t limits_divisor;                  /* the divisor of the nodes' byte limits */
+    uint32_t padding_max;                     /* the most bytes of padding in a value */
+    uint32_t alter_ppm;  /* the chance that a process's last entry is altered when it ends */
+    bool hangs_all;      /* true if commits hang on all nodes or on none */
+    bool hangs_leader;   /* true if only the leader's commits hang */
+    uint32_t depose_ppm; /* the chance of isolating a leader at its election or transfer */
+    uint32_t absent_ppm; /* the chance per snapshot frame of isolating the receiver for long */
     uint64_t pause_max_ns;
-    uint32_t pause_again_ppm; /* per pause: another one as soon as it is over */
-    bool isolates;            /* cuts off one that leads nothing: no leader has to go */
-    bool wipes_most;          /* at the end all but one are emptied: they have to wait for ever */
+    uint32_t pause_again_ppm; /* the chance that another pause follows a pause at once */
+    bool isolates;            /* true if partitions isolate only nodes that lead no group */
+    bool wipes_most;          /* true if all disks but one are emptied at the end */
     uint32_t commit_error_ppm;
     uint32_t crash_in_commit_ppm; /* per commit */
     uint32_t crash_in_flush_ppm;
@@ -180,23 +178,23 @@ struct swarm {
     uint64_t think_mean_ns;
     uint32_t keyed_ppm;
     uint32_t read_ppm;
-    uint32_t causal_ppm; /* of plain writes, and of reads of one key; 0: the option is off */
+    uint32_t causal_ppm; /* the share of plain writes and single reads that are causal */
     uint64_t request_timeout_ns;
     uint32_t records_max;
-    uint32_t future_token_ppm; /* writes whose token moves the log's time ahead by a minute */
-    uint32_t late_repeat_ppm;  /* writes that are an earlier keyed request once more */
-    bool has_wild_clocks;      /* all of them, from the beginning, by hours or days */
-    bool reads_are_inline;     /* in the callback, or on a thread of their own a little later */
+    uint32_t future_token_ppm; /* writes with a causal token from the future */
+    uint32_t late_repeat_ppm;  /* writes that repeat an earlier keyed request */
+    bool has_wild_clocks;      /* true if all wall clocks start hours or days off */
+    bool reads_are_inline;     /* true to read in the callback, not later on another thread */
     /* formats, watches and expiry */
     uint8_t bootstrap_formats;
-    uint64_t upgrade_ns; /* when an older cluster is marked; it may be after the storm: never */
+    uint64_t upgrade_ns; /* when an older cluster is upgraded; never if after the storm */
     size_t history_bytes;
     uint32_t watchers_count;
-    uint32_t timed_ppm; /* of writes: they have a TTL or a lease, or delete a range */
+    uint32_t timed_ppm; /* writes that have a TTL or a lease, or delete a range */
     uint32_t ttl_s_max;
     bool has_fast_clocks;       /* some monotonic clocks gain a 64th */
     uint32_t pause_in_turn_ppm; /* per reading of the monotonic clock in a turn */
-    bool is_punctual;           /* no fault delays a leader, so expiry has to be on time */
+    bool is_punctual;           /* true if no fault delays a leader, so expiry must be on time */
 };
 
 struct request;
@@ -211,7 +209,7 @@ struct sim_ack {
     struct raft_base install;
 };
 
-/* A disk with an identity: of a machine now, or of one whose disk was emptied. */
+/* A disk with an identity. It is in a machine, or was until the machine's disk was emptied. */
 struct sim_store {
     raft_id id;
     uint32_t node;
@@ -220,7 +218,7 @@ struct sim_store {
     struct replica_past past[SIM_GROUPS_MAX]; /* the newest replica that it has destroyed */
 };
 
-/* Log time as a leader gave it last (clocks.c). */
+/* The last log time that a leader has assigned (clocks.c). */
 struct clock_lead {
     raft_term term;
     uint64_t time_us;
@@ -228,7 +226,7 @@ struct clock_lead {
     uint64_t unseen_us; /* the leadership may have begun this much earlier */
 };
 
-/* What shows that a replica is not as it was. */
+/* The values that host_has_news() compares to detect that a replica has changed. */
 struct sim_look {
     enum raft_role role;
     uint32_t frozen_count;
@@ -237,30 +235,30 @@ struct sim_look {
     raft_index applied;
     raft_index flushed;
     raft_index durable;
-    uint64_t count; /* of looks */
+    uint64_t count; /* the number of comparisons so far */
 };
 
 struct sim_node_group {
     uint64_t rewound_table;  /* the last table that has set the applied index back */
     raft_index rewound_from; /* the core's applied index at that time */
     struct sim_look look;
-    raft_id replica;   /* that all this is about: a store may have another one later */
-    raft_index commit; /* highest seen since this start */
+    raft_id replica;   /* the replica that these fields describe */
+    raft_index commit; /* the highest commit index since the process started */
     raft_index applied;
-    raft_index verified; /* its disk equals the ghost log up to here */
+    raft_index verified; /* the index up to which its disk equals the ghost log */
     raft_term term;
-    raft_index conf_index; /* after its last turn, of the configuration in force */
-    enum raft_role role;   /* likewise */
+    raft_index conf_index; /* the index of the active configuration after the last turn */
+    enum raft_role role;   /* the role after the last turn */
     uint32_t frozen_count;
-    /* As leader: since when, with this term and configuration. */
+    /* For a leader, its term and configuration, and since when it has led with both. */
     raft_term led_term;
     raft_index led_conf;
     uint64_t led_since_ns;
     struct clock_lead lead;
 };
 
-/* What a store has promised to a process, from what was delivered: its highest term, and the last
- * entry that it acknowledged in that, by its newest replica of each group. */
+/* What a store has promised to a process in delivered messages. For its newest replica of each
+ * group, this is the highest term and the last entry acknowledged in that term. */
 struct sim_promise {
     raft_id id;
     raft_id replica[SIM_GROUPS_MAX];
@@ -274,42 +272,43 @@ struct sim_node {
     char peer_address[32];
     char data_dir[32];
     struct mem_disk *disk;
-    struct mem_disk *copy; /* an older state of some disk it has had, or NULL */
+    struct mem_disk *copy; /* an older copy of one of its disks, or NULL */
     raft_id id;            /* 0 until its disk has an identity */
     uint32_t incarnation;
     struct prng random;
     int32_t clock_ppm;
     int64_t clock_offset_us;
-    uint64_t clock_stopped_us; /* its wall clock is stopped at this time; 0: it runs */
+    uint64_t clock_stopped_us; /* the time at which its wall clock stands still, or 0 */
     uint64_t paused_until_ns;
     bool is_crashing; /* its node is being destroyed: callbacks have no effect */
     bool is_draining;
-    bool is_wanted;       /* it is to be a member in the end */
-    bool is_founder;      /* started with the view, not through a member */
-    bool is_off;          /* not to be started: its store was removed, or it waits for its part */
-    bool has_failed;      /* its process has said that it must end */
-    raft_term wrong_term; /* that it leads with a log that is not the others' */
+    bool is_wanted;       /* true if it must be a member at the end */
+    bool is_founder;      /* true if started with the view, not through a member */
+    bool is_off;          /* true if it must not be started: removed, or not needed yet */
+    bool has_failed;      /* true if the node has reported that it must exit */
+    raft_term wrong_term; /* the term that it leads with an altered log, or 0 */
     uint64_t wrong_since_ns;
-    uint32_t stores_count;             /* disks it has had */
-    uint64_t hangs_until_ns;           /* its log commits */
-    uint32_t store;                    /* the newest of them, in sim.stores */
-    uint64_t heard_ns[SIM_STORES_MAX]; /* frames for consensus */
-    uint64_t turn_ns;                  /* of its last turn that was observed */
-    uint64_t frame_ns;                 /* when it was given the last frame of any kind */
+    uint32_t stores_count;             /* the number of disks that it has had */
+    uint64_t hangs_until_ns;           /* the time until which its log commits hang */
+    uint32_t store;                    /* the position of its current disk in sim.stores */
+    uint64_t heard_ns[SIM_STORES_MAX]; /* the time of each store's last Raft frame */
+    uint64_t turn_ns;                  /* the time of its last observed turn */
+    uint64_t frame_ns;                 /* the time of its last received frame of any kind */
 
-    /* All below: of this incarnation. */
-    struct node *node; /* NULL: down */
+    /* The remaining fields describe the current incarnation. */
+    /* NULL while the process is down. */
+    struct node *node;
     uint64_t timer_token;
-    uint32_t timers_past; /* set one after the other for a time that has passed */
+    uint32_t timers_past; /* consecutive timers that were already due when set */
     bool has_turn_coming;
     struct node_log_batch *queue; /* given to the writer, not yet taken */
-    struct node_log_batch *taken; /* in the commit under way */
-    uint64_t taken_ns;            /* when that began */
+    struct node_log_batch *taken; /* the batches of the commit in progress */
+    uint64_t taken_ns;            /* when that commit began */
     struct node_log_batch *done;  /* durable, but the node was not notified yet */
     struct node_flush_job *flush;
     bool flush_is_durable;
-    bool flush_is_of_storm; /* its latency was drawn in the storm */
-    struct node_snapshot_job *snapshots[SIM_SNAPSHOT_JOBS_MAX]; /* a queue, the first at work */
+    bool flush_is_of_storm; /* true if its latency was drawn in the storm */
+    struct node_snapshot_job *snapshots[SIM_SNAPSHOT_JOBS_MAX]; /* a queue; the first is running */
     uint32_t snapshots_count;
     enum tl_err snapshot_err;
     struct tl_fault snapshot_fault;
@@ -318,16 +317,16 @@ struct sim_node {
     struct view_reader *readers[SIM_GROUPS_MAX]; /* by group; NULL: none yet */
     struct sim_node_group groups[SIM_GROUPS_MAX];
     uint64_t replayed_count;
-    struct sim_promise promises[SIM_NODES_MAX]; /* by the machine they come from */
+    struct sim_promise promises[SIM_NODES_MAX]; /* by sending machine */
 };
 
-/* Connection of one class of a pair; sides: 0 the lower number, 1 the higher. */
+/* The connection of one class between two machines. Side 0 is the machine with the lower number. */
 struct sim_link {
     uint64_t generation;
     bool is_up[2];
-    bool is_broken;                 /* nothing gets through any more; the sides are yet to notice */
-    uint64_t last_arrival_ns[2][2]; /* by side; of urgent frames, which overtake others, apart */
-    uint64_t free_ns[2];            /* when all that waits has left */
+    bool is_broken; /* true if nothing is delivered, but a side has not detected it */
+    uint64_t last_arrival_ns[2][2]; /* by side, and separately for urgent frames */
+    uint64_t free_ns[2];            /* when each side's send queue will be empty */
     raft_id ids[2];                 /* the connected stores */
 };
 
@@ -341,17 +340,17 @@ struct attempt {
     uint64_t begun_ns;
     uint64_t begun_real_ns; /* clocks_real_ns() at that time */
     raft_index first_index; /* its index in the committed log; 0: not committed */
-    /* Of the causal families. */
+    /* The remaining fields concern requests of the older causal APIs. */
     bool is_causal;
     uint8_t key;
-    uint64_t kept_number; /* in the outbox of the store; 0: it was not acknowledged from there */
+    uint64_t kept_number; /* its number in the store's outbox; 0 if it was not tentative */
     uint32_t store;
     uint64_t kept_ns;
     uint32_t effects_count;
     bool is_dropped;
 };
 
-/* What a scan asks for; keys by their numbers. */
+/* The parameters of a scan. Keys are given by their numbers. */
 struct sim_scan {
     bool is_scan;
     bool is_reverse;
@@ -365,10 +364,10 @@ struct sim_scan {
 struct client {
     uint32_t number;
     bool is_busy;
-    bool is_waiting;         /* between two attempts */
-    uint64_t attempt;        /* the one it waits for */
-    uint32_t attempts_count; /* of this operation */
-    struct command command;  /* its key and value stand below */
+    bool is_waiting;         /* true between two attempts */
+    uint64_t attempt;        /* the attempt whose response it awaits */
+    uint32_t attempts_count; /* the attempts of the current operation */
+    struct command command;  /* its key and value point to the next two fields */
     uint8_t key[16];
     uint8_t value[SIM_VALUE_BYTES_MAX + 48];
     bool is_read;
@@ -376,22 +375,22 @@ struct client {
     uint32_t read_keys_count;
     uint8_t read_keys[SIM_READ_KEYS_MAX];
     struct sim_scan scan;
-    struct buf *txn;  /* what the command's value points to; NULL: it is none */
-    raft_index floor; /* a linearizable answer is at or above this */
+    struct buf *txn;  /* the transaction that the command's value points to, or NULL */
+    raft_index floor; /* the lowest index allowed for a linearizable response */
     uint64_t causal_token_us;
-    bool is_causal;   /* of the causal families; the operation's */
-    uint64_t seen_us; /* the time that these carry along */
+    bool is_causal;   /* true if the operation uses the older causal APIs */
+    uint64_t seen_us; /* the newest time in their responses, sent with each request */
     uint64_t ops_count;
     uint64_t ops_answered_count;
 };
 
-/* What an entry of the committed log is. */
+/* An entry of the ghost log, which is the simulator's own record of the committed log. */
 struct ghost_entry {
     raft_term term;
     raft_term committed_term; /* term of the first node that reported it as committed */
     struct hash128 hash;
     uint64_t time_us;
-    bool has_state; /* the first replica that stopped here said: */
+    bool has_state; /* true if the digests were set by the first replica seen at this index */
     struct hash128 rows_digest;
     struct hash128 records_digest;
 };
@@ -409,73 +408,75 @@ struct ghost_log {
     raft_id *leaders; /* per term */
     size_t leaders_count;
     raft_term leader_term_max;
-    uint64_t leader_since_ns; /* when its leader was seen first */
-    raft_term kept_term;      /* of a leader that has no reason to go; 0: nothing is sure */
+    uint64_t leader_since_ns; /* when the leader of that term was first seen */
+    raft_term kept_term;      /* the term of a leader that must stay, or 0 */
     struct ghost_conf *confs;
     size_t confs_count;
-    struct buf *newest_payload; /* of some log's newest configuration; NULL: none yet */
+    struct buf *newest_payload; /* the payload that newest_conf was decoded from, or NULL */
     struct raft_conf newest_conf;
 };
 
 /* The operator that changes the members: one change at a time. */
 struct sim_operator {
     bool is_busy;
-    uint32_t node; /* that is asked */
+    uint32_t node; /* the node that receives the request */
     uint32_t target;
     struct node_change change;
     bool is_transferring;
     struct node_leader_transfer transfer;
 };
 
-/* When a fault may be due: the n-th time that this happens. */
+/* The kinds of events whose n-th occurrence can trigger a fault (moments.c). */
 enum sim_moment {
     MOMENT_NONE,
-    MOMENT_LOG_COMMIT, /* of one that leads, counted from when it began to */
+    MOMENT_LOG_COMMIT, /* a leader commits to its log; counted from its election */
     MOMENT_CONF,       /* a configuration is about to be durable */
-    MOMENT_TRUNCATION, /* a truncation is */
+    MOMENT_TRUNCATION, /* a truncation is about to be durable */
     MOMENT_CHUNK,      /* a part of a snapshot is sent */
     MOMENT_INSTALL,    /* the switch to a snapshot is about to be durable */
-    MOMENT_ELECTION,   /* one leads a new term */
+    MOMENT_ELECTION,   /* a node becomes the leader of a new term */
     MOMENT_TRANSFER,   /* a leader tells another to take over */
-    MOMENT_VOTE,       /* a vote leaves */
+    MOMENT_VOTE,       /* a vote is sent */
     MOMENT_FREEZE,
     MOMENT_FLUSH_BEGIN,
     MOMENT_FLUSH_DONE,
-    MOMENT_FORWARD, /* a write leaves for the leader */
+    MOMENT_FORWARD, /* a write is forwarded to the leader */
     MOMENTS_COUNT,
 };
 
-/* The moment that is waited for. */
+/* The event that triggers the next fault of moments.c. */
 struct sim_trigger {
-    enum sim_moment moment; /* MOMENT_NONE: none is */
-    uint32_t left;          /* times */
+    /* MOMENT_NONE while no event is awaited. */
+    enum sim_moment moment;
+    uint32_t left; /* the occurrences left until the fault */
     uint32_t step;
-    uint64_t number; /* of the moments waited for so far */
+    uint64_t number; /* the number of moments awaited so far */
 };
 
-/* A disk that goes back to an older copy. Until it is refused nothing else happens. */
+/* The replacement of a disk by an older copy. No other fault is injected until the copy is refused.
+ */
 struct sim_rollback {
     struct sim_node *node; /* NULL: none */
     uint64_t number;
-    bool is_done;         /* the copy is in the machine */
-    uint64_t incarnation; /* of the process that has it; 0: it has said nothing yet */
+    bool is_done;         /* true if the copy is in the machine */
+    uint64_t incarnation; /* the incarnation that runs on the copy; 0 until it sends a frame */
     bool knows_better[SIM_NODES_MAX];
 };
 
 /* File systems that are full. */
 struct sim_full {
     bool is_active;
-    bool is_near;      /* all have something left */
+    bool is_near;      /* true if all have some free space left */
     bool is_of_maps;   /* LMDB maps are full, and not file systems */
-    uint64_t number;   /* of such times so far */
-    uint64_t since_ns; /* 0: not all are */
-    uint64_t ended_ns; /* when there was room again */
+    uint64_t number;   /* the number of such periods so far */
+    uint64_t since_ns; /* when all machines became full; 0 if only one did */
+    uint64_t ended_ns; /* when the space was freed */
     bool is_leader_tested;
-    struct sim_node *leader; /* the one that was filled at rest */
+    struct sim_node *leader; /* the leader whose disk was filled after the recovery */
 };
 
-/* An answer that is checked when the ghost log has reached the applied index of the node that gave
- * it. */
+/* A response that is checked when the ghost log has reached the applied index of the responding
+ * node. */
 struct judgement {
     bool is_read;
     raft_group group;
@@ -490,16 +491,16 @@ struct judgement {
     uint8_t keys[SIM_KEYS_MAX];
     struct row_header headers[SIM_KEYS_MAX];
     struct buf *values[SIM_KEYS_MAX]; /* NULL: absent */
-    /* scans: keys are those that were seen, in this order */
+    /* scans: `keys` lists the returned keys in order */
     struct sim_scan scan;
     bool is_last_page;
-    bool is_of_altered; /* given by one that cannot know better */
+    bool is_of_altered; /* true if the responding node has an altered entry */
     bool is_causal;
-    bool is_kept;   /* the value of the one key comes from an outbox */
-    bool is_absent; /* the key is absent, at an index that the response omits */
-    bool is_count;  /* of the rows that the scan's range has: rows_count */
+    bool is_kept;   /* true if the value of the single key comes from an outbox */
+    bool is_absent; /* true if the key is absent, at an index that the response omits */
+    bool is_count;  /* true if the scan only counts its rows, in rows_count */
     uint64_t rows_count;
-    /* transactions: a copy of what result has */
+    /* transactions: a copy of the results in `result` */
     struct buf *results;
 };
 
@@ -518,7 +519,7 @@ struct clock_map {
     size_t count;
 };
 
-/* How far log time may have come along the committed log. */
+/* The upper limit of log time along the committed log. */
 struct clock_chain {
     uint64_t limit_us;
     uint64_t real_ns; /* 0: nothing is committed */
@@ -532,16 +533,17 @@ struct sim_past {
 struct sim_clocks {
     struct prng random;
     int64_t jump_max_us;
-    uint64_t slept_ns; /* of all machines: their monotonic clocks have counted it */
+    uint64_t slept_ns; /* the total time for which all machines were suspended */
     uint64_t slept_last_ns;
     const struct sim_node *paused_in_turn; /* the last turn was this node's, and had a pause */
     struct clock_map made;                 /* by entry: when it was seen first */
-    struct clock_map effects; /* by Idempotency-Key: when it took effect last, and as which */
+    struct clock_map effects; /* by Idempotency-Key: the time and number of its last effect */
     uint64_t effects_count;
     struct clock_chain chains[SIM_GROUPS_MAX];
     struct sim_past past[SIM_CLIENTS_MAX][SIM_PAST_MAX];
     uint32_t past_count[SIM_CLIENTS_MAX];
-    struct buf *repeated[SIM_CLIENTS_MAX]; /* what its command borrows from, or NULL; owned */
+    /* Owned; the entry that the command borrows from, or NULL. */
+    struct buf *repeated[SIM_CLIENTS_MAX];
 };
 
 /* ---- expiry.c ---- */
@@ -569,7 +571,7 @@ struct sim_expiry {
     bool has_limit;
     uint64_t limit_us;
     uint64_t limit_led_ns;
-    raft_term tick_term; /* of the last tick */
+    raft_term tick_term; /* the term of the last tick */
     /* The leader of steady_term has had deadlines and no fault since steady_ns, so its clock was at
      * least floor_us at floor_ns. */
     raft_term steady_term; /* 0: there is no such leader */
@@ -599,9 +601,9 @@ struct sim {
     struct prng disk_random;
     struct prng fault_random;
     struct prng work_random;
-    struct prng more_random; /* of what came later: the seeds of what was there stay as they were */
-    struct prng timed_random; /* of formats, watches and expiry */
-    struct prng drain_random; /* of crashes in drains of the tail */
+    struct prng more_random;  /* for newer features, so that old seeds keep their runs */
+    struct prng timed_random; /* for formats, watches and expiry */
+    struct prng drain_random; /* for crashes in drains of the tail */
 
     struct sim_node nodes[SIM_NODES_MAX];
     struct sim_node *at_disk; /* the node that may crash at a crash point now; NULL: none */
@@ -612,36 +614,36 @@ struct sim {
     struct sim_rollback rollback;
     struct sim_upgrade upgrade;
     struct sim_expiry expiries[SIM_GROUPS_MAX];
-    struct watcher *watchers;   /* swarm.watchers_count of them */
+    struct watcher *watchers;   /* an array of swarm.watchers_count items */
     bool is_in_turn;            /* a node has its turn, and has not been paused in it */
     uint64_t turn_real_ns;      /* when the last turn began */
-    uint64_t isolated_until_ns; /* of the node that was cut off last */
+    uint64_t isolated_until_ns; /* the end of the most recent isolation */
     uint64_t hung_ns;           /* when the leader's log commits hung last; 0: never */
     struct sim_link links[SIM_NODES_MAX][SIM_NODES_MAX][PEER_CLASSES_COUNT]; /* [low][high] */
-    /* Partitions that cut from -> to. */
+    /* The number of partitions that block each direction, indexed [from][to][class]. */
     uint32_t blocked[SIM_NODES_MAX][SIM_NODES_MAX][PEER_CLASSES_COUNT];
     uint8_t cuts[64][SIM_NODES_MAX][SIM_NODES_MAX]; /* per partition number: the classes, as bits */
     uint32_t partitions_count;
     struct sim_trigger trigger;
     struct sim_full full;
     struct node_log_query log_check;
-    bool is_log_checked; /* log_check is under way */
+    bool is_log_checked; /* true while log_check is in progress */
 
     struct client clients[SIM_CLIENTS_MAX];
     struct attempt *attempts; /* attempts[i] has number i + 1 */
     size_t attempts_count;
     size_t attempts_capacity;
-    struct request *requests;             /* at nodes, and not yet answered */
-    uint64_t last_revision[SIM_KEYS_MAX]; /* of acknowledged writes: for conditions */
-    uint64_t leases[SIM_LEASES_MAX];      /* of acknowledged grants; 0: none yet */
-    bool takes_no_more;                   /* clients start nothing new */
-    /* By group: the highest index any client has had an answer from. */
+    struct request *requests;             /* the requests that await a node's response */
+    uint64_t last_revision[SIM_KEYS_MAX]; /* the last acknowledged revisions, for conditions */
+    uint64_t leases[SIM_LEASES_MAX];      /* the ids from acknowledged grants; 0 if unused */
+    bool takes_no_more;                   /* true if clients start no new operations */
+    /* By group, the highest index in any response to a client. */
     raft_index acked_index[SIM_GROUPS_MAX];
 
     uint32_t groups_count;
     struct ghost_log ghosts[SIM_GROUPS_MAX];
-    struct placement *placement;         /* as committed; NULL: as genesis says */
-    struct model models[SIM_GROUPS_MAX]; /* of the data groups: together, all keys */
+    struct placement *placement; /* the committed placement; NULL until it differs from genesis */
+    struct model models[SIM_GROUPS_MAX]; /* one model per data group */
     struct judgement *judgements;
     size_t judgements_count;
     size_t judgements_capacity;
@@ -654,14 +656,14 @@ struct sim {
     raft_id settled_leader[SIM_GROUPS_MAX];
     uint32_t probes_count;
     bool has_probed;
-    uint64_t probes_answered_count; /* client 0's answers before the probe under way */
+    uint64_t probes_answered_count; /* client 0's responses before the current probe */
 };
 
 /* ---- sim.c ---- */
 void sim_push(struct sim *sim, uint64_t time_ns, const struct sim_event *event);
 __attribute__((format(printf, 2, 3))) void sim_fail(struct sim *sim, const char *format, ...);
 __attribute__((format(printf, 2, 3))) void sim_trace(struct sim *sim, const char *format, ...);
-/* Exponential with this mean, capped at ten times of it. */
+/* Returns an exponentially distributed time with this mean, capped at ten times the mean. */
 uint64_t sim_exponential(struct prng *prng, uint64_t mean_ns);
 
 /* ---- swarm.c ---- */
@@ -673,37 +675,40 @@ void host_deinit(struct sim *sim);
 void host_start(struct sim *sim, struct sim_node *node);
 void host_crash(struct sim *sim, struct sim_node *node);
 void host_stop(struct sim *sim, struct sim_node *node); /* drains, then ends */
-/* To be called after anything was done to its node: a turn will follow. */
+/* Schedules a turn of the node. Must be called after every call into the node. */
 void host_wake(struct sim *sim, struct sim_node *node);
 void host_on_event(struct sim *sim, struct sim_node *node, const struct sim_event *event);
-/* What the flusher's thread may do while a reader is on its way. */
+/* Completes a pending flush at once, as the flusher's thread may during a read. With `also_tell`,
+ * also notifies the node and runs a turn. */
 void host_run_flush_now(struct sim *sim, struct sim_node *node, bool also_tell);
-/* The machine that has this store, or the store of this replica; NULL: it never existed, or is no
- * more. */
+/* Returns the machine that has the store or replica with this id, or NULL if there is none. */
 struct sim_node *host_find(struct sim *sim, raft_id id);
 /* Puts an empty disk into a machine that is down. */
 void host_empty_disk(struct sim *sim, struct sim_node *node);
 /* Puts the copy of its disk into a machine that is down. */
 void host_put_back(struct sim *sim, struct sim_node *node);
 uint64_t host_node_time(const struct sim_node *node, uint64_t world_ns);
-uint64_t host_clock_us(const struct sim_node *node); /* its wall clock now */
+uint64_t host_clock_us(const struct sim_node *node); /* the node's current wall clock */
 bool host_is_born(const struct sim_node *node);
-/* Whether it runs and has a replica of the group. */
+/* Returns whether the node runs and has a replica of the group. */
 bool host_has(const struct sim_node *node, raft_group group);
-/* Whether the replica has to be looked at again: it is not as it was, or was not for a while. */
+/* Returns whether the replica must be checked again, because it leads, has changed, or has not been
+ * checked for some turns. */
 bool host_has_news(const struct sim_node *node, raft_group group, struct sim_look *last);
-/* What the judges need, of a group that it has a replica of. Members have the ids of their
- * replicas, not of their stores. */
+/* Gets the status that the checks need. The node must have a replica of the group. Members are
+ * identified by the ids of their replicas, not of their stores. */
 void host_get_status(const struct sim_node *node, raft_group group,
                      struct node_group_status *out_status);
-/* Returns the first revision of the history of its replica of the group; UINT64_MAX: it has
- * none. */
+/* Returns the first revision in the history of the node's replica, or UINT64_MAX if there is no
+ * history. */
 uint64_t host_history_first(const struct sim_node *node, raft_group group);
-/* Of its replica of the group. Borrowed until the node is called. */
+/* Returns the newest configuration of the node's replica, borrowed until the next call into the
+ * node. */
 const struct raft_conf *host_newest_conf(const struct sim_node *node, raft_group group);
-/* Whether it leads the group in the newest term there is. */
+/* Returns whether the node leads the group in the group's newest term. */
 bool host_leads(const struct sim *sim, const struct sim_node *node, raft_group group);
-bool host_leads_data(const struct sim *sim, const struct sim_node *node); /* any of it */
+/* Returns whether the node leads any data group. */
+bool host_leads_data(const struct sim *sim, const struct sim_node *node);
 
 /* ---- network.c ---- */
 void network_init(struct sim *sim);
@@ -712,47 +717,50 @@ bool network_send(struct sim *sim, struct sim_node *from, raft_id to, enum peer_
 size_t network_backlog(struct sim *sim, struct sim_node *from, raft_id to);
 void network_ask(struct sim *sim, struct sim_node *from, const char *peer_address,
                  struct buf *frame);
-bool network_is_whole(const struct sim *sim); /* all links between members are up */
-/* Closes what the node has to machines it does not know any more. */
+bool network_is_whole(const struct sim *sim); /* true if all links between members are up */
+/* Closes the node's links to machines that it no longer knows. */
 void network_on_peers(struct sim *sim, struct sim_node *node);
 void network_on_crash(struct sim *sim, struct sim_node *node);
 void network_reset_link(struct sim *sim, uint32_t a, uint32_t b, enum peer_class class);
 void network_on_event(struct sim *sim, const struct sim_event *event);
 
 /* ---- bandwidth.c ---- */
-/* The time when a frame's last byte is sent, after the bytes in the queue; SIM_NEVER: the queue is
- * full. */
+/* Returns the time when a frame's last byte is sent, after the bytes in the queue, or SIM_NEVER if
+ * the queue is full. */
 uint64_t bandwidth_leave(struct sim *sim, uint64_t *free_ns, enum peer_class class, bool is_urgent,
                          size_t bytes);
-/* Bytes of a direction that have not left by now. */
+/* Returns the number of bytes in one direction's queue that are not sent yet. */
 uint64_t bandwidth_waiting(const struct sim *sim, uint64_t free_ns, enum peer_class class);
 
 /* ---- nemesis.c ---- */
 void nemesis_init(struct sim *sim);
 void nemesis_on_event(struct sim *sim, const struct sim_event *event);
-void nemesis_calm(struct sim *sim);                          /* heals everything */
-void nemesis_on_end(struct sim *sim, struct sim_node *node); /* a process ended: start it again */
+void nemesis_calm(struct sim *sim); /* heals everything */
+/* Schedules the restart of a process that has ended. */
+void nemesis_on_end(struct sim *sim, struct sim_node *node);
 void nemesis_maybe_crash_in(struct sim *sim, struct sim_node *node, uint32_t ppm,
                             uint64_t latency_ns);
 
-/* Heals what is cut and cuts the victim off, or only what comes to it. */
+/* Heals all partitions and isolates the victim. With `is_deaf_only`, blocks only frames to the
+ * victim. */
 void nemesis_cut_off(struct sim *sim, uint32_t victim, bool is_deaf_only, uint64_t length_ns);
 
 /* ---- deposal.c ---- */
-void deposal_on_leader(struct sim *sim, const struct sim_node *node); /* first seen in its term */
+/* Called when a leader is first seen in its term. */
+void deposal_on_leader(struct sim *sim, const struct sim_node *node);
 void deposal_on_sent(struct sim *sim, const struct sim_node *from,
                      const struct raft_message *message);
-/* A frame that takes its time is sent: of a snapshot, or the answer to one. */
+/* Called when a snapshot frame or the reply to one is sent. */
 void deposal_on_bulk(struct sim *sim, const struct sim_node *from, raft_id to);
 void deposal_on_event(struct sim *sim, const struct sim_event *event);
-/* Cuts the node off, for as long as partitions last. */
+/* Isolates the node for the usual duration of a partition. */
 void nemesis_isolate(struct sim *sim, const struct sim_node *node);
 void nemesis_pause(struct sim *sim, struct sim_node *node);
-void nemesis_hang(struct sim *sim, struct sim_node *node); /* its log commits */
+void nemesis_hang(struct sim *sim, struct sim_node *node); /* makes its log commits hang */
 
 /* ---- moments.c ---- */
 void moments_init(struct sim *sim);
-/* It happens, in this node: a fault may follow at once, or in the moment after. */
+/* Counts an event in the node. A fault may follow at once or within 2 ms. */
 void moments_note(struct sim *sim, const struct sim_node *node, enum sim_moment moment);
 void moments_note_ops(struct sim *sim, const struct sim_node *node, const struct log_op *ops,
                       uint32_t ops_count);
@@ -762,34 +770,37 @@ void moments_on_event(struct sim *sim, const struct sim_event *event);
 void full_inject(struct sim *sim, struct sim_node *node);
 void full_on_event(struct sim *sim, const struct sim_event *event);
 void full_calm(struct sim *sim);
-/* Not TL_OK: disk or map has no room for it, and the process has to end. */
+/* These two functions return an error if the disk or map has no space for the write. The process
+ * must then exit. */
 enum tl_err full_stops_log(struct sim *sim, struct sim_node *node,
                            const struct node_log_batch *batch);
 enum tl_err full_stops_flush(struct sim *sim, struct sim_node *node);
 void full_on_stopped(struct sim *sim, struct sim_node *node);
 struct sim_node *full_fill_leader(struct sim *sim);
 bool full_is_over(const struct sim *sim);
-/* A write that may grow was executed. */
+/* Checks that some node had free space for an executed write that may grow the data. */
 void full_judge_write(struct sim *sim, const struct attempt *attempt);
-/* A write that needs no space has ended with `err`. */
+/* Checks that a write which needs no space was not refused for lack of space. */
 void full_judge_shrinking(struct sim *sim, enum command_type type, enum tl_err err);
 
 /* ---- rot.c ---- */
-void rot_inject(struct sim *sim, struct sim_node *node); /* if it can be borne */
-/* The process has ended: what it wrote last may not be what it was to write. */
+/* Damages the node's disk, if the cluster can survive its loss. */
+void rot_inject(struct sim *sim, struct sim_node *node);
+/* Sometimes alters the last log entry of a process that has ended. */
 void rot_alter(struct sim *sim, struct sim_node *node);
 void rot_on_found(struct sim *sim, struct sim_node *node);
-void rot_on_ended(struct sim *sim, struct sim_node *node); /* the process, because of it */
+/* Called when a process has exited because of damage. */
+void rot_on_ended(struct sim *sim, struct sim_node *node);
 void rot_on_event(struct sim *sim, const struct sim_event *event);
-/* Of a node whose last entry was written wrongly. */
+/* Checks a node whose last entry was altered. */
 void rot_observe(struct sim *sim, struct sim_node *node, raft_group group,
                  const struct raft_status *status);
 void rot_check_sent(struct sim *sim, const struct sim_node *from,
                     const struct raft_message *message);
-/* Whether the process may end for its disk's sake. */
+/* Returns whether damage or an altered entry justifies an exit of the process. */
 bool rot_explains(const struct sim_node *node);
 void rot_calm(struct sim *sim);
-/* What is still wrong with its disk; NULL: nothing. */
+/* Describes the remaining damage of the node's disk. Returns NULL if there is none. */
 const char *rot_find_left(struct sim *sim, struct sim_node *node);
 
 /* ---- workload.c ---- */
@@ -808,87 +819,96 @@ void oracle_deinit(struct sim *sim);
 void oracle_on_start(struct sim *sim, struct sim_node *node);
 void oracle_observe(struct sim *sim, struct sim_node *node);
 void oracle_observe_message(struct sim *sim, struct sim_node *from, struct bytes frame);
-/* `judgement` is taken. */
+/* Checks a response, now or when the ghost log has caught up. Takes ownership of the buffers in
+ * `judgement`. */
 void oracle_judge(struct sim *sim, const struct judgement *judgement);
 void oracle_on_attempt_done(struct sim *sim, uint64_t attempt, enum attempt_state state);
 
 /* ---- clocks.c ---- */
 void clocks_init(struct sim *sim);
 void clocks_deinit(struct sim *sim);
-uint64_t clocks_real_ns(const struct sim *sim); /* virtual time, and what was slept */
+uint64_t clocks_real_ns(const struct sim *sim); /* virtual time plus the time spent suspended */
 void clocks_jump(struct sim *sim, struct sim_node *node);
 void clocks_sleep(struct sim *sim);
-/* A node reads its monotonic clock in a turn. All machines may have been suspended just before. */
+/* Called when a node reads its monotonic clock in a turn. May suspend all machines first. */
 void clocks_maybe_pause_in_turn(struct sim *sim, struct sim_node *node);
-/* A write that is drawn gets a token from the future, or meets sleeping machines. */
+/* Gives a new write a causal token from the future, or suspends all machines. */
 void clocks_disturb(struct sim *sim, struct command *command);
-/* The client's operation is over. */
+/* Records a client's finished keyed write, so that it can be repeated later. */
 void clocks_note_past(struct sim *sim, const struct client *client);
-/* Whether the client's next write is an earlier one of its own; then it is drawn. */
+/* Sometimes makes the client's next write a repetition of an earlier write, and then returns true.
+ */
 bool clocks_draw_repeat(struct sim *sim, struct client *client);
-void clocks_on_made(struct sim *sim, const struct buf *entry); /* or seen for the first time */
-/* In order, when the model has taken it. */
+/* Records when an entry was created or first seen. */
+void clocks_on_made(struct sim *sim, const struct buf *entry);
+/* Checks each committed entry in order, after the model has applied it. */
 void clocks_on_committed(struct sim *sim, raft_group group, const struct buf *entry);
 void clocks_observe(struct sim *sim, struct sim_node *node, raft_group group,
                     const struct raft_status *status);
 
 /* ---- oracle_ack.c ---- */
-/* Before a switch to a snapshot becomes durable. */
+/* Called before a switch to a snapshot becomes durable. */
 void ack_on_install(struct sim *sim, uint32_t node, const struct mem_log *log,
                     const struct log_op *op);
 void ack_on_sent(struct sim *sim, const struct sim_node *from, const struct raft_message *message);
-/* Before a frame of consensus is given to the node. */
+/* Called before a Raft frame is delivered to the node. */
 void ack_on_frame(struct sim *sim, const struct sim_node *to, struct bytes payload);
 
 /* ---- oracle_conf.c ---- */
-/* Whether a quorum of the configuration, counted here and not by the core, holds. */
+/* Returns whether `holds` is true for a quorum of the configuration. Does not use the core's code.
+ */
 bool conf_holds(const struct raft_conf *conf, bool (*holds)(void *context, raft_id id),
                 void *context);
-/* The committed configuration in force at `index`; NULL: none yet. */
+/* Returns the committed configuration in force at `index`, or NULL if there is none yet. */
 const struct raft_conf *conf_at(const struct sim *sim, raft_group group, raft_index index);
 void conf_on_committed(struct sim *sim, raft_group group, const struct buf *entry);
-/* Before an op with configurations becomes durable. */
+/* Called before an operation with configurations becomes durable. */
 void conf_on_log_op(struct sim *sim, uint32_t node, const struct mem_log *log,
                     const struct log_op *op);
 void conf_observe(struct sim *sim, const struct sim_node *node, const struct raft_status *status,
                   raft_group group);
-/* The node has had its turn: what the time asks of it is done. */
+/* Checks after a turn that the node does not keep leading without a quorum. */
 void conf_on_turn(struct sim *sim, struct sim_node *node);
 
 /* ---- members.c ---- */
 void members_init(struct sim *sim);
 void members_deinit(struct sim *sim);
 void members_on_event(struct sim *sim, const struct sim_event *event);
-void members_on_committed(struct sim *sim, const struct buf *entry); /* of group 0 */
-void members_wipe(struct sim *sim, struct sim_node *node);           /* if it can be borne */
-/* Whether the others have all that is promised when this one's disk is lost. */
+/* Called for each committed entry of group 0. */
+void members_on_committed(struct sim *sim, const struct buf *entry);
+/* Empties the node's disk, if the cluster can survive that. */
+void members_wipe(struct sim *sim, struct sim_node *node);
+/* Returns whether every group keeps a quorum if the node's disk is lost. */
 bool members_can_lose(struct sim *sim, const struct sim_node *node);
-/* Its store is no more: it is to take its seat again. The machine is down. */
+/* Empties the disk of a machine that is down, and chooses how the machine rejoins. */
 void members_empty_disk(struct sim *sim, struct sim_node *node);
-/* All but one that has the cluster; false: there is none. */
+/* Empties all disks but one that has the cluster's data. Returns false if no disk has any. */
 bool members_wipe_most(struct sim *sim);
-/* Asks `node` to see to it that `target` leads one of the groups. */
+/* Asks `node` to transfer the leadership of a random group to `target`. */
 void members_transfer(struct sim *sim, struct sim_node *node, const struct sim_node *target);
-/* The process of `node` says that its store is no member any more. */
+/* Called when a node reports that its store was removed from the cluster. */
 void members_on_expelled(struct sim *sim, struct sim_node *node);
 bool members_has_removed(const struct sim *sim, raft_id id);
-/* What is missing of the membership that is wanted; NULL: nothing. */
+/* Describes how the group differs from the wanted membership. Returns NULL if it does not. */
 const char *members_find_unsettled(struct sim *sim, raft_group group, uint32_t *out_node);
 
 /* ---- rollback.c ---- */
-/* Copies the node's disk, or begins to put it back to its copy, if that can be borne. */
+/* Copies the node's disk, or begins a rollback to the copy if the cluster can survive that. */
 void rollback_inject(struct sim *sim, struct sim_node *node);
 void rollback_on_event(struct sim *sim, const struct sim_event *event);
 void rollback_on_frame(struct sim *sim, struct sim_node *to, const struct sim_node *from,
-                       struct bytes payload); /* a frame of consensus that is delivered */
-/* Whether the node has an old copy, and so has to be refused. */
+                       struct bytes payload); /* a delivered Raft frame */
+/* Returns whether the node runs on an old copy of its disk, and so must be refused. */
 bool rollback_explains(const struct sim *sim, const struct sim_node *node);
-void rollback_on_refused(struct sim *sim, struct sim_node *node); /* its process has ended */
-void rollback_on_sent(struct sim *sim, const struct buf *frame);  /* by the one it is about */
-/* A frame of consensus was given to a node, which ignored so many of its messages. */
+/* Called when the refused process has exited. */
+void rollback_on_refused(struct sim *sim, struct sim_node *node);
+/* Called for each frame that the rolled-back node sends. */
+void rollback_on_sent(struct sim *sim, const struct buf *frame);
+/* Called after a Raft frame was delivered to a node, which ignored `ignored_count` of its messages.
+ */
 void rollback_on_taken(struct sim *sim, const struct sim_node *by, struct bytes payload,
                        uint64_t ignored_count);
-bool sim_is_quiet(const struct sim *sim); /* no fault is injected */
+bool sim_is_quiet(const struct sim *sim); /* true while no fault may be injected */
 
 /* ---- tablets.c ---- */
 struct key_range {
@@ -897,40 +917,42 @@ struct key_range {
 };
 bool sim_is_sharded(const struct sim *sim);
 raft_group tablets_group_of(const struct sim *sim, uint32_t key);
-/* All keys that the clients use in the key's group. */
+/* Returns all keys that the clients use in the key's group. */
 struct key_range tablets_keys_with(const struct sim *sim, uint32_t key);
-/* The first placement follows from the genesis, the entry given. */
+/* Derives the first placement from the genesis entry. */
 void tablets_on_genesis(struct sim *sim, const struct buf *entry);
 /* Whether the committed placement gives the machine a replica of the group. */
 bool tablets_are_to_have(const struct sim *sim, const struct sim_node *node, raft_group group);
-/* Whether the replica is the one that is to lead the tablet when it can. */
+/* Returns whether the replica is the tablet's preferred leader. */
 bool tablets_prefer(const struct sim *sim, raft_group group, raft_id replica);
-/* The replica of the group on the machine's disk, as the cores name it; RAFT_ID_NONE: none. */
+/* Returns the Raft id of the store's replica of the group, or RAFT_ID_NONE. */
 raft_id tablets_replica_on(const struct sim_store *store, raft_group group);
-/* A replica is about to be created or destroyed as a whole. */
+/* Checks an operation that is about to create or destroy a whole replica. */
 void tablets_on_log_op(struct sim *sim, uint32_t node, const struct log_op *op);
-/* The committed configuration names no replica that was destroyed. */
+/* Checks that a committed configuration names no destroyed replica. */
 void tablets_check_conf(struct sim *sim, raft_group group, const struct raft_conf *conf);
-void tablets_check_placement(struct sim *sim); /* the committed one */
-/* What is missing of the replicas that are wanted; NULL: nothing. */
+void tablets_check_placement(struct sim *sim); /* checks the committed placement */
+/* Describes how the group's replicas differ from the placement. Returns NULL if they do not. */
 const char *tablets_find_unsettled(struct sim *sim, raft_group group, uint32_t *out_node);
-/* Every key of the command is one of the group's. */
+/* Checks that every key of the command belongs to the group. */
 void tablets_check_command(struct sim *sim, raft_group group, const struct buf *entry);
-/* A read as node_fetch() takes it; its texts are in `rooms`. */
-void tablets_make_fetch(struct sim *sim, const struct judgement *judgement, uint8_t rooms[2][16],
+/* Builds the argument of node_fetch() for a read. Its keys are stored in `buffers`. */
+void tablets_make_fetch(struct sim *sim, const struct judgement *judgement, uint8_t buffers[2][16],
                         struct fetch *out_fetch);
-/* What it came to; err: TL_OK, or TL_ERR_NOT_FOUND of a row. */
+/* Stores the result of a fetch in `judgement`. `err` is TL_OK, or TL_ERR_NOT_FOUND for an absent
+ * row. */
 void tablets_take_result(struct sim *sim, const struct fetch *fetch, enum tl_err err,
                          const struct fetch_result *result, struct judgement *judgement);
 
 /* ---- tentative.c ---- */
-/* The attempt is acknowledged by this node alone. */
+/* Records that the node has acknowledged attempt `number` as a tentative write. */
 void tentative_on_kept(struct sim *sim, const struct sim_node *node, uint64_t number,
                        uint64_t kept_number);
 void tentative_on_log(struct sim *sim, const struct sim_node *node, const char *text);
-/* A command, in order, when the model has taken it. */
+/* Checks each committed command in order, after the model has applied it. */
 void tentative_on_committed(struct sim *sim, raft_group group, const struct buf *entry);
-/* Nothing is kept any more. */
+/* Checks that every tentative write was either committed once or dropped. All outboxes must be
+ * empty. */
 void tentative_judge_all(struct sim *sim);
 
 /* ---- upgrade.c ---- */
@@ -941,7 +963,8 @@ void upgrade_on_event(struct sim *sim);
 void watchers_init(struct sim *sim);
 void watchers_deinit(struct sim *sim); /* after all nodes were closed */
 void watchers_on_event(struct sim *sim, const struct sim_event *event);
-/* Checks what the node's watches have got. The ghost logs have all that the node has applied. */
+/* Checks the events that the node's watches have received. The ghost logs must contain all entries
+ * that the node has applied. */
 void watchers_observe(struct sim *sim, const struct sim_node *node);
 void watchers_begin_rest(struct sim *sim);
 /* Checks that every watcher has reached the revisions of watchers_begin_rest(). */
@@ -951,11 +974,12 @@ void watchers_check_caught_up(struct sim *sim);
 void expiry_deinit(struct sim *sim);
 void expiry_before_turn(struct sim *sim, const struct sim_node *node);
 void expiry_after_turn(struct sim *sim, const struct sim_node *node);
-/* Gets the commands of a data group in order, when the model has taken them. */
+/* Checks each committed command of a data group in order, after the model has applied it. */
 void expiry_on_committed(struct sim *sim, raft_group group, const struct buf *entry);
 
 /* ---- reading.c ---- */
-/* Reads the keys of a judgement through the node's own reader; false: it has no view. */
+/* Reads the keys of a judgement through the node's own reader. Returns false if there is no view.
+ */
 bool reading_read(struct sim *sim, struct sim_node *node, struct judgement *judgement);
 
 /* ---- liveness.c ---- */

@@ -1,5 +1,6 @@
-/* swarm.c - what a seed is like: every seed draws its own subset of features and its own
- * parameters, so that rare combinations are somewhere (swarm testing: Groce et al., ISSTA 2012). */
+/* swarm.c - draws the configuration of a run from its seed. Every seed has its own subset of
+ * features and its own parameters, so that rare combinations occur in some seeds (swarm testing:
+ * Groce et al., ISSTA 2012). */
 
 #include "sim_internal.h"
 
@@ -16,7 +17,7 @@ static uint64_t pick(struct draw *draw, const uint64_t *values, size_t count)
     pick((draw), (const uint64_t[]){__VA_ARGS__}, \
          sizeof((const uint64_t[]){__VA_ARGS__}) / sizeof(uint64_t))
 
-/* 0 half of the time: the feature is not in this seed. */
+/* Returns the weight of a fault. Half of the time it is 0, which disables the fault. */
 static uint32_t weight(struct draw *draw, uint32_t weight_max)
 {
     if (prng_chance(&draw->prng, 500000)) return 0;
@@ -99,7 +100,8 @@ static void draw_workload(struct draw *draw, struct swarm *swarm)
     swarm->late_repeat_ppm = swarm->future_token_ppm > 0 ? 100000 : 0;
 }
 
-/* What came later has draws of its own: the seeds of what was there stay as they were. */
+/* Draws the parameters that were added later, separately, so that existing seeds keep their values.
+ */
 static void draw_more(struct draw *draw, struct swarm *swarm)
 {
     swarm->class_cut_ppm = (uint32_t)PICK(draw, 0, 0, 300000, 700000);
@@ -204,7 +206,7 @@ static void profile_membership(struct swarm *swarm)
     swarm->commit_mean_ns = TL_MIN(swarm->commit_mean_ns, 5 * SIM_MS);
 }
 
-/* Disks are emptied; the nodes come back to their seats by themselves. */
+/* Disks are emptied, and their nodes rejoin without an operator. */
 static void profile_wipes(struct swarm *swarm)
 {
     swarm->founders_count = 3 + 2 * (swarm->clients_count % 2);
@@ -237,7 +239,7 @@ static void profile_rollback(struct swarm *swarm)
     swarm->commit_mean_ns = TL_MIN(swarm->commit_mean_ns, 5 * SIM_MS);
 }
 
-/* Both, with room for five voters. */
+/* Membership changes and emptied disks together, with up to five voters. */
 static void profile_churn(struct swarm *swarm)
 {
     profile_membership(swarm);
@@ -257,7 +259,7 @@ static void profile_hangs(struct swarm *swarm)
     swarm->crash_all_weight = 0;
 }
 
-/* A healthy world with clients enough that there is always something to write. */
+/* Disables the faults, and runs enough clients that there is always something to write. */
 static void make_healthy(struct swarm *swarm)
 {
     profile_calm(swarm);
@@ -290,7 +292,7 @@ static void profile_stalls(struct swarm *swarm)
     swarm->commit_mean_ns = 20 * SIM_MS;
 }
 
-/* Log commits that hang at one that leads, and nothing else: it has to go. */
+/* Only a leader's log commits hang, so that leader must step down. */
 static void profile_handover(struct swarm *swarm)
 {
     make_healthy(swarm);
@@ -300,7 +302,8 @@ static void profile_handover(struct swarm *swarm)
     swarm->hang_weight = 1;
     swarm->fault_mean_ns = SIM_S;
     swarm->commit_min_ns = 100 * SIM_US;
-    swarm->commit_mean_ns = TL_MIN(swarm->commit_mean_ns, 5 * SIM_MS); /* others are well */
+    /* The other disks are fast. */
+    swarm->commit_mean_ns = TL_MIN(swarm->commit_mean_ns, 5 * SIM_MS);
 }
 
 /* Isolates one node at a time that leads no group, and heals it. That must have no effect on the
@@ -316,7 +319,7 @@ static void profile_isolation(struct swarm *swarm)
     swarm->think_mean_ns = 20 * SIM_MS;
 }
 
-/* Leadership that is asked to move, again and again, and nodes that stop and hand over. */
+/* Frequent leadership transfers, and nodes that stop and hand over. */
 static void profile_transfers(struct swarm *swarm)
 {
     swarm->transfer_weight = 8;
@@ -349,8 +352,8 @@ static void profile_clocks(struct swarm *swarm)
     swarm->records_max = swarm->records_max == 8 ? 100 : swarm->records_max;
 }
 
-/* Leaders that are cut off in the moment in which they are elected, or while they hand over, and
- * whose writes others bring through, or a snapshot does. */
+/* Leaders are isolated when they are elected or while they hand over. Their writes are then
+ * committed by other leaders or arrive in a snapshot. */
 static void profile_deposals(struct swarm *swarm)
 {
     profile_calm(swarm);
@@ -376,7 +379,7 @@ static void profile_deposals(struct swarm *swarm)
     swarm->memtable_rows_max = 4;
 }
 
-/* Crashes, and now and then something else, at the n-th time that something happens. */
+/* Faults, mostly crashes, at the n-th occurrence of an event (moments.c). */
 static void profile_moments(struct swarm *swarm)
 {
     swarm->has_snapshots = true;
@@ -404,7 +407,7 @@ static void profile_rot(struct swarm *swarm)
     swarm->rot_weight = 3;
     swarm->alter_ppm = 700000;
     swarm->crash_weight = 3;
-    swarm->crash_all_weight = 3; /* then one whose last entry is wrong may be elected */
+    swarm->crash_all_weight = 3; /* so a node with an altered last entry may be elected */
     swarm->stop_weight = 1;
     swarm->partition_weight = 1;
     swarm->wipe_weight = 0;
@@ -414,7 +417,7 @@ static void profile_rot(struct swarm *swarm)
     swarm->loss_ppm = TL_MIN(swarm->loss_ppm, 20000);
 }
 
-/* Large values, small windows, links that take their time and queues that are full. */
+/* Large values, small windows, slow links and full queues. */
 static void profile_large(struct swarm *swarm)
 {
     swarm->nodes_count = TL_MAX(swarm->nodes_count, 3);
@@ -437,7 +440,7 @@ static void profile_large(struct swarm *swarm)
     swarm->storm_ns = TL_MIN(swarm->storm_ns, 12 * SIM_S);
 }
 
-/* File systems that run full and have room again. */
+/* File systems that become full and are freed again. */
 static void profile_full(struct swarm *swarm)
 {
     swarm->founders_count = swarm->nodes_count = TL_MAX(swarm->nodes_count, 3);
@@ -451,7 +454,8 @@ static void profile_full(struct swarm *swarm)
     swarm->partition_mean_ns = TL_MIN(swarm->partition_mean_ns, 500 * SIM_MS);
 }
 
-/* A process is stopped for longer than its log commit may take, and has to hear of that first. */
+/* A process is paused for longer than a log commit may take. It must see the commit's completion
+ * before it checks the timeout. */
 static void profile_pauses(struct swarm *swarm)
 {
     make_healthy(swarm);
@@ -515,11 +519,12 @@ static void profile_shards(struct swarm *swarm)
     swarm->wipe_weight = swarm->rollback_weight = swarm->rot_weight = swarm->full_weight = 0;
     swarm->future_token_ppm = 0; /* tokens do not move the log time of tablets */
     swarm->limits_divisor = 1;
-    memset(swarm->bytes_per_s, 0, sizeof swarm->bytes_per_s); /* links that bear all heartbeats */
+    /* Unlimited, for the many heartbeats. */
+    memset(swarm->bytes_per_s, 0, sizeof swarm->bytes_per_s);
 }
 
-/* Nodes that lose their quorum for longer than they wait before they go on alone, with clients of
- * the causal families on both sides, which write the same few keys. */
+/* Nodes lose their quorum for so long that they accept tentative writes. Clients of the causal APIs
+ * write the same few keys on both sides of the partition. */
 static void profile_tentative(struct swarm *swarm)
 {
     profile_calm(swarm);
@@ -538,7 +543,7 @@ static void profile_tentative(struct swarm *swarm)
     swarm->crash_all_weight = swarm->hang_weight = swarm->wipe_weight = 0;
     swarm->rot_weight = swarm->full_weight = 0;
     swarm->future_token_ppm = 0;
-    swarm->records_max = 0; /* a full queue of records would hold up what is kept */
+    swarm->records_max = 0; /* a full queue of records would delay tentative writes */
     swarm->request_timeout_ns = 2 * SIM_S;
     swarm->down_mean_ns = 200 * SIM_MS;
     swarm->crash_in_commit_ppm = 2000;
@@ -550,7 +555,8 @@ static void profile_tentative(struct swarm *swarm)
     swarm->keys_count = SIM_KEYS_MAX; /* in several tablets */
     swarm->storm_ns = 8 * SIM_S;
     swarm->limits_divisor = 1;
-    memset(swarm->bytes_per_s, 0, sizeof swarm->bytes_per_s); /* links that bear all heartbeats */
+    /* Unlimited, for the many heartbeats. */
+    memset(swarm->bytes_per_s, 0, sizeof swarm->bytes_per_s);
 }
 
 /* Tablets get other replicas all the time: shards, members and disks change, also while an earlier
@@ -561,7 +567,7 @@ static void profile_rebalance(struct swarm *swarm)
     bool has_wipes = swarm->clients_count % 2 == 0;
     profile_shards(swarm);
     swarm->nodes_count = SIM_NODES_MAX;
-    if (swarm->shards_count > 0) { /* a larger one, that can give a member away */
+    if (swarm->shards_count > 0) { /* a larger cluster, which can lose a member */
         swarm->founders_count = SIM_NODES_MAX - 1;
         swarm->shards_count = 2;
     }
@@ -694,15 +700,16 @@ static void profile_calm(struct swarm *swarm)
     swarm->moment_mean_ns = 0;
 }
 
-/* Of a mixture's first draw. Newer ones have draws of their own, so that seeds that are written
- * down stay what they were; the last are for asking only, but for those of maybe_shard(). */
+/* The number of profiles in the first draw of a mixed run. Newer profiles are drawn separately, so
+ * that recorded seeds keep their behaviour. The last profiles run only on request, except those
+ * that maybe_shard() selects. */
 #define PROFILES_DRAWN 11u
 #define PROFILES_DRAWN_LATER 3u
 #define PROFILES_DRAWN_LAST 7u
 #define SHARDS_PPM 500000u
 #define PROFILES_TIMED 3u /* the last ones of the list */
 #define TIMED_PPM 120000u
-#define MIRROR_PPM 500000u /* of the seeds with tablets */
+#define MIRROR_PPM 500000u /* the share of the seeds with tablets that have mirrors */
 
 static const struct profile {
     const char *name;

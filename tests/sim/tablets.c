@@ -1,8 +1,8 @@
-/* tablets.c - a sharded cluster: which keys are in which tablet, which machines are to hold it, and
- * reads that the node which is asked leaves to another one.
+/* tablets.c - sharded clusters: which keys are in which tablet, which machines must hold each
+ * tablet, and reads that a node forwards to another node.
  *
- * All tablets exist, and those of the clients' keys have traffic. The placement is the committed
- * one: what is judged here follows whatever changes it.
+ * All tablets exist, but only those of the clients' keys have traffic. The checks use the committed
+ * placement, so they follow every change of it.
  */
 
 #include "sim_internal.h"
@@ -50,7 +50,7 @@ void tablets_check_command(struct sim *sim, raft_group group, const struct buf *
     struct command command;
     if (!sim_is_sharded(sim) || entry_type_of(entry) != ENTRY_COMMAND) return;
     enum tl_err err = command_decode(entry_payload(entry), &command);
-    TL_ASSERT(err == TL_OK); /* the model has taken it */
+    TL_ASSERT(err == TL_OK); /* the model has already decoded it */
     if (command.type == COMMAND_MARK || command.type == COMMAND_TICK) return;
     if (command.type == COMMAND_DELETE_RANGE) return; /* its bounds need not be keys of the group */
     bool is_valid = command.type == COMMAND_TXN || is_of_group(command.key, group);
@@ -85,7 +85,7 @@ void tablets_on_genesis(struct sim *sim, const struct buf *entry)
     placement_plan_first(sim->placement, &genesis);
 }
 
-/* The replica that the machine is to have; RAFT_ID_NONE: none. */
+/* Returns the replica that the placement assigns to the machine, or RAFT_ID_NONE. */
 static raft_id find_replica(const struct sim *sim, const struct sim_node *node, raft_group group)
 {
     if (sim->placement == NULL) return RAFT_ID_NONE;
@@ -136,7 +136,8 @@ static bool names(const struct raft_conf *conf, raft_id id)
     return is_voter(conf, id);
 }
 
-/* Invariant 91: a replica is not made twice. Invariant 89: one that goes is in no configuration. */
+/* Invariant 91: a replica is not created twice. Invariant 89: a destroyed replica is in no
+ * configuration. */
 void tablets_on_log_op(struct sim *sim, uint32_t node, const struct log_op *op)
 {
     struct sim_store *store = &sim->stores[sim->nodes[node].store];
@@ -195,7 +196,8 @@ void tablets_check_placement(struct sim *sim)
     }
 }
 
-/* What a member has of tablets that it is not to have, or of earlier replicas; NULL: nothing. */
+/* Describes a member's leftovers of unassigned tablets or earlier replicas. Returns NULL if there
+ * are none. */
 static const char *find_remains(const struct sim *sim, const struct sim_node *node,
                                 raft_group group)
 {
@@ -238,15 +240,15 @@ const char *tablets_find_unsettled(struct sim *sim, raft_group group, uint32_t *
 
 /* ---- reads that any node may carry out ---- */
 
-/* Of scans some only count. */
-void tablets_make_fetch(struct sim *sim, const struct judgement *judgement, uint8_t rooms[2][16],
+/* Some scans only count their rows. */
+void tablets_make_fetch(struct sim *sim, const struct judgement *judgement, uint8_t buffers[2][16],
                         struct fetch *out_fetch)
 {
     const struct sim_scan *scan = &judgement->scan;
     *out_fetch = (struct fetch){.group = judgement->group, .kind = FETCH_ROW};
     if (!scan->is_scan) {
-        size_t count = workload_key(sim, judgement->keys[0], rooms[0]);
-        out_fetch->key = bytes_make(rooms[0], count);
+        size_t count = workload_key(sim, judgement->keys[0], buffers[0]);
+        out_fetch->key = bytes_make(buffers[0], count);
         return;
     }
     bool is_count = prng_chance(&sim->work_random, 300000);
@@ -254,10 +256,10 @@ void tablets_make_fetch(struct sim *sim, const struct judgement *judgement, uint
     out_fetch->is_reverse = scan->is_reverse;
     out_fetch->rows_max = scan->rows_max;
     if (scan->has_start) {
-        out_fetch->start = bytes_make(rooms[0], workload_key(sim, scan->start, rooms[0]));
+        out_fetch->start = bytes_make(buffers[0], workload_key(sim, scan->start, buffers[0]));
     }
     if (scan->has_end) {
-        out_fetch->end = bytes_make(rooms[1], workload_key(sim, scan->end, rooms[1]));
+        out_fetch->end = bytes_make(buffers[1], workload_key(sim, scan->end, buffers[1]));
     }
 }
 

@@ -1,7 +1,6 @@
-/* tentative.c - the judges of writes that a node takes without a quorum. Invariants 89 to 92 of
- * docs/correctness.md: each takes effect once, or is dropped for a reason that the committed log
- * shows; and it takes nothing back that was written after it.
- */
+/* tentative.c - the checks of writes that a node accepts without a quorum (invariants 89 to 92 of
+ * docs/correctness.md). Each such write takes effect once, or is dropped for a reason that the
+ * committed log shows, and it never overwrites a later write. */
 
 #include "sim_internal.h"
 
@@ -58,7 +57,7 @@ static bool follows(const struct sim *sim, const struct attempt *attempt,
     return true;
 }
 
-/* What stood at the key before entry `index`: the attempt that wrote it; NULL: nothing did. */
+/* Returns the attempt that last wrote the key before entry `index`, or NULL. */
 static const struct attempt *find_old(const struct sim *sim, raft_group group, struct bytes key,
                                       raft_index index)
 {
@@ -71,7 +70,7 @@ void tentative_on_committed(struct sim *sim, raft_group group, const struct buf 
 {
     struct command command;
     enum tl_err err = command_decode(entry_payload(entry), &command);
-    TL_ASSERT(err == TL_OK); /* the model has taken it */
+    TL_ASSERT(err == TL_OK); /* the model has already decoded it */
     struct attempt *attempt = &sim->attempts[command.origin - 1];
     if (!attempt->is_causal) return;
     raft_index index = entry_index(entry);

@@ -1,5 +1,6 @@
-/* upgrade.c - the operator of a cluster that was born with older formats marks it during the storm,
- * as `trilith upgrade finish` does. The leaders of the data groups then copy the mark. */
+/* upgrade.c - in a cluster that was bootstrapped with older formats, the operator writes the mark
+ * that allows the newest formats during the storm, as `trilith upgrade finish` does. The leaders of
+ * the data groups then copy the mark. */
 
 #include "sim_internal.h"
 

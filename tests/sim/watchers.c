@@ -1,15 +1,16 @@
-/* watchers.c - clients that watch a key or a range on any node, and the checks of what they get.
+/* watchers.c - clients that watch a key or a range on any node, and the checks of their events.
  *
  * A watcher keeps its positions when its watch ends, and resumes from them on another node. After
- * `compacted`, and sometimes without a reason, it begins anew with another range.
+ * `compacted`, and sometimes at random, it restarts with another range. These invariants of
+ * docs/correctness.md are checked:
  *
- *   93  a watch gets the model's events of each group once, in order, and in whole revisions
- *   94  its position never goes back, and never passes an event that it has not got
+ *   93  a watch receives the model's events of each group once, in order, and in whole revisions
+ *   94  its position never decreases, and never passes an event that it has not received
  *   95  it ends only with a documented error, and is not compacted while the events must exist
- *   96  it does not stay silent: it ends on a node that is cut off, and catches up at rest
+ *   96  it does not stall: it ends on an isolated node, and catches up in a recovered cluster
  *
  * A node may apply an entry in the turn in which the entry is committed, before the model has it.
- * So the callbacks only record what they get, and watchers_observe() checks it after the turn.
+ * So the callbacks only record the events, and watchers_observe() checks them after the turn.
  */
 
 #include "sim_internal.h"
@@ -46,7 +47,7 @@ struct watcher {
     bool has_range;
     uint64_t positions[TABLETS_COUNT]; /* all events up to these were checked */
     uint64_t goals[TABLETS_COUNT];     /* the revisions at the beginning of the rest */
-    struct sim_node *node;             /* of the last watch, until its end was checked */
+    struct sim_node *node;             /* the last watch's node, until its end was checked */
     uint64_t watches_count;
     bool is_open;
     bool is_resumed;

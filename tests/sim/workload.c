@@ -1,8 +1,7 @@
-/* workload.c - the clients. Each has one operation at a time, on any node, writes unique values,
- * and repeats keyed requests on other nodes after a timeout. The code between client and node does
- * the same as the HTTP layer: it encodes the command, calls node_write() or node_read(), reads
- * through a view_reader, and answers.
- */
+/* workload.c - the clients. Each runs one operation at a time on any node, writes unique values,
+ * and retries requests with an Idempotency-Key on other nodes after a timeout. The code between
+ * client and node does the same as the HTTP layer: it encodes the command, calls node_write() or
+ * node_read(), reads through a view_reader, and responds. */
 
 #include "sim_internal.h"
 
