@@ -51,7 +51,7 @@ void node_on_log_done(struct node *node, struct node_log_batch *log, enum tl_err
 {
     node_enter(node);
     struct node_batch *batch = TL_CONTAINER_OF(log, struct node_batch, log);
-    TL_ASSERT(batch == node->commits.oldest); /* batches end in their order, each once */
+    TL_ASSERT(batch == node->commits.oldest); /* batches complete in order, each once */
     node->commits.oldest = batch->next;
     if (node->commits.oldest == NULL) node->commits.newest = NULL;
     if (err != TL_OK) node_store_fail(node, err, fault);
@@ -75,7 +75,8 @@ void node_on_flush_done(struct node *node, struct node_flush_job *job, enum tl_e
     }
     if (node->is_failed) return;
     group->flush.durable_index = node->flush.index;
-    node->store.space_read_ns = 0; /* the table may have been replaced */
+    /* Measure the free space again, because the flush may have changed it. */
+    node->store.space_read_ns = 0;
     views_flushed(group->storage.views);
     TL_ASSERT(views_base(group->storage.views) == group->flush.durable_index);
     memmove(&group->flush.frozen_order[0], &group->flush.frozen_order[1],
@@ -93,8 +94,9 @@ static void peer_read_done(struct node_group *group, struct node_job *job, enum 
     if (raft != NULL) raft_log_read_done(raft, job->read.peer, job->read.entries, entries_count);
 }
 
-/* The record is intact, or was deleted meanwhile, after its flush to the table. The entry in
- * memory, which is sent to peers, has to be equal to it. */
+/* Compares a log record that was read from the disk with the entry in memory, which is sent to
+ * peers, and fails the node if they differ. The record has passed its checks, or was deleted after
+ * its flush to the table. */
 static void verify_read_done(struct node_group *group, struct node_job *job)
 {
     TL_ASSERT(group->log.is_verifying);
@@ -109,7 +111,7 @@ static void verify_read_done(struct node_group *group, struct node_job *job)
     } else {
         struct tl_fault fault;
         tl_fault_set(&fault, "log", group->id, job->read.first,
-                     "an entry in memory is not the one on the disk: the memory is at fault");
+                     "an entry in memory differs from its copy on the disk; the memory is faulty");
         node_fail(group->node, &fault);
     }
     node_free_job(group->node, job);
@@ -127,10 +129,10 @@ void node_on_log_read_done(struct node *node, struct node_log_read *read, enum t
         return;
     }
     struct node_group *group = node_find_group(node, read->group);
-    /* For apply, a deleted entry is a missing one: the job returns no entries. */
+    /* TL_ERR_COMPACTED is not a storage error; the job then returns no entries. */
     if (err != TL_OK && err != TL_ERR_COMPACTED) node_store_fail(node, err, fault);
     if (node->is_failed) return;
-    TL_ASSERT(group != NULL); /* ... nor before its reads are done */
+    TL_ASSERT(group != NULL); /* a replica is not destroyed before its log reads are done */
     switch (read->purpose) {
     case NODE_LOG_READ_PEER:
         peer_read_done(group, job, err);
@@ -153,7 +155,7 @@ void node_on_snapshot_done(struct node *node, struct node_snapshot_job *job, enu
     node_enter(node);
     TL_ASSERT(job->is_in_flight);
     job->is_in_flight = false;
-    if (node->is_failed) return; /* node_close() releases its contents */
+    if (node->is_failed) return; /* node_close() releases the job's contents */
     if (job->is_for_client) {
         node_backup_done(node, TL_CONTAINER_OF(job, struct node_backup, job), err, fault);
     } else if (job == &node->scrub.job) {
@@ -172,7 +174,7 @@ void node_on_snapshot_done(struct node *node, struct node_snapshot_job *job, enu
 
 /* ---- frames and connections ---- */
 
-/* A peer's state changes only with its connections and frames. */
+/* Asserts the invariants of a peer's state, which changes only with its connections and frames. */
 static void peer_check(const struct node *node, const struct node_peer *peer)
 {
     TL_ASSERT((peer->up_since_ns != 0) == peer->is_up[PEER_CLASS_RAFT]);
@@ -183,7 +185,8 @@ static void peer_check(const struct node *node, const struct node_peer *peer)
     }
 }
 
-/* `is_unfit`: the peer should not lead. */
+/* Decodes one Raft message and passes it to its group's core. `is_unfit` is true if the peer should
+ * not lead. */
 static enum tl_err step_message(struct node *node, struct node_peer *peer, uint64_t incarnation,
                                 bool is_unfit, struct reader *reader)
 {
@@ -219,8 +222,9 @@ static enum tl_err step_message(struct node *node, struct node_peer *peer, uint6
         return TL_OK;
     }
     if (message.to == group->replica.id) node_disk_state_record(peer, incarnation, &message);
-    /* For leadership transfers. Only a leader uses this, and it hears from each peer several times
-     * a second. So a frame does not change the cores of groups that have no message in it. */
+    /* The core needs these two values for leadership transfers. Only a leader uses them, and a
+     * leader gets messages from each peer several times a second. So it is enough to update the
+     * cores of the groups that have a message in the frame. */
     raft_set_peer_disk_age(raft, message.from, (uint64_t)peer->log_commit_age_ms * 1000000);
     raft_set_peer_unfit(raft, message.from, is_unfit || (peer->damaged >> group->id & 1) != 0);
     raft_message(raft, &message);
@@ -263,7 +267,8 @@ static enum tl_err on_position(struct node *node, struct node_peer *peer, struct
     return err;
 }
 
-/* The switch has no default, so that the compiler reports a missing frame type. */
+/* Dispatches a frame by its type. The switch has no default, so that the compiler reports a missing
+ * frame type. */
 static enum tl_err frame_take(struct node *node, struct node_peer *peer, enum frame_type type,
                               struct bytes payload)
 {
@@ -296,7 +301,7 @@ static enum tl_err frame_take(struct node *node, struct node_peer *peer, enum fr
         return node_on_fetch_reply(node, peer->id, payload);
     case FRAME_REPAIR:
         return node_on_repair(node, peer->id, payload);
-    case FRAME_HELLO: /* only between transports */
+    case FRAME_HELLO: /* these types are handled by the transport (src/net) */
     case FRAME_BOOTSTRAP:
     case FRAME_PART_FIRST:
     case FRAME_PART_NEXT:

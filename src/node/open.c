@@ -25,9 +25,9 @@ void node_options_init(struct node_options *options)
         .history_bytes = (size_t)64 * 1024 * 1024,
         .scrub_interval_ns = 24ull * 3600 * 1000000000,
         .bootstrap_formats = FORMATS_NEWEST,
-        /* Room for the data in memory that still has to be written: three memtables of 32 MiB,
-         * and LMDB's copies of the pages of one flush. A write that fails for lack of space ends
-         * the node. */
+        /* This is enough for the data in memory that still has to be written: three memtables of 32
+         * MiB, and LMDB's copies of the pages of one flush. A write that fails for lack of space
+         * ends the node. */
         .free_bytes_min = 128ull * 1024 * 1024,
     };
 }
@@ -53,13 +53,13 @@ static void copy_options(struct node *node, const struct node_options *options)
     node->options.address = text_copy(options->address);
     node->options.peer_address = text_copy(options->peer_address);
     node->options.data_dir = text_copy(options->data_dir);
-    node->options.view = NULL; /* node->birth.view has a copy */
+    node->options.view = NULL; /* node->bootstrap.view has a copy */
     node->options.join = NULL;
     node->options.bootstrap_refusal = NULL;
 }
 
-/* Deletes the directory of every table that the log does not name. A crash leaves such directories
- * while a table is being installed or replaced. */
+/* Deletes the directory of every table that the log env does not list. A crash leaves such
+ * directories while a table is being installed or replaced. */
 static enum tl_err delete_leftovers(struct node *node, struct tl_fault *out_fault)
 {
     raft_group groups[LOG_STORE_GROUPS_MAX];
@@ -119,8 +119,8 @@ static enum tl_err open_stores(struct node *node, struct tl_fault *out_fault)
 }
 
 /* Reads the genesis from the first entry of group 0, or from the group's configuration if that is
- * still the first one. TL_ERR_NOT_FOUND: neither exists any more, and the placement has the same
- * information. */
+ * still the first one. Returns TL_ERR_NOT_FOUND if neither exists any more; the placement then
+ * contains the same information. */
 static enum tl_err recover_genesis(struct node *node, struct tl_fault *out_fault)
 {
     const struct node_group *group = node->groups[0];
@@ -150,7 +150,7 @@ static enum tl_err recover_members(struct node *node, struct tl_fault *out_fault
     err = node_member_load(node, out_fault);
     if (err != TL_OK && err != TL_ERR_NOT_FOUND) return err;
     if (node->placement == NULL) {
-        tl_fault_set(out_fault, dir, 0, 1, "group 0 holds neither genesis nor placement");
+        tl_fault_set(out_fault, dir, 0, 1, "group 0 contains neither genesis nor placement");
         return TL_ERR_CORRUPT;
     }
     if (!placement_has_removed(node->placement, node->self)) return TL_OK;
@@ -159,7 +159,8 @@ static enum tl_err recover_members(struct node *node, struct tl_fault *out_fault
     return TL_ERR_FOREIGN;
 }
 
-/* Opens the group in the next free place, if its log is here. */
+/* Opens the group as node->groups[*count] and increments *count, if this store has the group's
+ * log. */
 static enum tl_err recover_group(struct node *node, raft_group id, uint32_t *count,
                                  struct tl_fault *out_fault)
 {
@@ -168,8 +169,8 @@ static enum tl_err recover_group(struct node *node, raft_group id, uint32_t *cou
     enum tl_err err = log_store_recover(node->store.log, id, &info, out_fault);
     if (err != TL_OK) return err;
     if (!info.exists) {
-        /* The node has no cluster yet, or no replica of this tablet. Only the log tells which,
-         * because the placement may be older. */
+        /* The node has no cluster yet, or no replica of this tablet. Only the log determines which
+         * replicas exist, because the recovered placement may be outdated. */
         if (id == 0 || node_is_sharded(node)) return TL_OK;
         tl_fault_set(out_fault, data_dir_path(node->store.data_dir), id, 0,
                      "the group's log is missing");
@@ -195,7 +196,8 @@ static enum tl_err recover_past(struct node_group *group, struct tl_fault *out_f
     return TL_OK;
 }
 
-/* Uses the address in the placement, where the peers expect this node, not that of the options. */
+/* Replaces the peer address of the options by the address in the placement, where the peers expect
+ * this node. */
 static void recover_peer_address(struct node *node)
 {
     const struct placement_member *found = placement_find(node->placement, node->self);
@@ -244,7 +246,8 @@ static void init_random(struct node *node)
     node->forwards.slots_free_count = NODE_SLOTS_MAX;
 }
 
-/* Keeps an earlier mark, because a failed recovery may know only the first members, or none. */
+/* Marks the store as damaged after a failed recovery. Keeps an earlier mark and its list of
+ * members, because a failed recovery may know only the initial members, or none. */
 static void mark_at_open(struct node *node)
 {
     struct data_dir_members marked;
@@ -321,7 +324,7 @@ static void free_jobs(struct node *node)
 void node_close(struct node *node)
 {
     if (node == NULL) return;
-    node->is_failed = true; /* so that nothing is sent while the requests are answered */
+    node->is_failed = true; /* so that nothing is sent while the requests are ended */
     node_writes_close(node);
     node_forwards_close(node);
     node_watches_close(node);
@@ -337,7 +340,7 @@ void node_close(struct node *node)
     node_log_queries_close(node);
     node_leader_transfers_close(node);
     node_outbox_close(node);
-    TL_ASSERT(node->requests.clients.count == 0); /* every request has had its answer */
+    TL_ASSERT(node->requests.clients.count == 0); /* every request has ended */
     TL_ASSERT(node->requests.admin.count == 0);
     for (uint32_t i = 0; i < NODE_GROUPS_MAX; i++) {
         node_group_close(node->groups[i]);
@@ -359,7 +362,8 @@ void node_close(struct node *node)
 
 void node_abandon(struct node *node)
 {
-    TL_ASSERT(node->commits.sequence == 0); /* no other node relies on this store */
+    /* nothing was written, so no other node relies on this store */
+    TL_ASSERT(node->commits.sequence == 0);
     node->is_abandoned = true;
     node_close(node);
 }

@@ -13,8 +13,9 @@
 
 /* ---- one pass over the groups ---- */
 
-/* A replica that is being filled, or is not in the configuration, may get no messages from its
- * leader in the core. It then uses the leader's reports. */
+/* Returns the store that leads the group, or RAFT_ID_NONE. If the Raft core knows no leader, uses
+ * the leader's recent report, because a replica that is being filled, or is not in the
+ * configuration, may get no Raft messages. */
 static raft_id leader_of(const struct node_group *group)
 {
     TL_ASSERT(group->raft != NULL);
@@ -26,7 +27,7 @@ static raft_id leader_of(const struct node_group *group)
     return is_fresh ? group->report.from : RAFT_ID_NONE;
 }
 
-/* Notes the core's leader, and wakes everything that waited for a new one. */
+/* Records a change of the group's leader, and wakes everything that waited for a new leader. */
 static void note_leader(struct node_group *group)
 {
     struct node *node = group->node;
@@ -46,13 +47,13 @@ static void note_leader(struct node_group *group)
     /* Another pass handles the requests that waited for this leader. */
     if (group->writes.queued.first != NULL || node->leadership.transfers_count > 0)
         node->requests.has_new = true;
-    /* Reads that have waited long enough for a leader are answered now. */
+    /* Reads that have waited long enough for a leader fail now. */
     if (leader == RAFT_ID_NONE)
         node->requests.check_ns = TL_MIN(node->requests.check_ns, node->now_ns);
 }
 
-/* Forwards the writes of a group without a replica on this node. Its leader is known only from
- * reports. */
+/* Forwards the writes of a group without a replica on this node. The group's leader is known only
+ * from reports. */
 static void route_writes(struct node_group *group)
 {
     TL_ASSERT(group->raft == NULL);
@@ -123,8 +124,8 @@ void node_drain(struct node *node)
     node->is_draining = true;
 }
 
-/* Flushes everything that is applied when the last request has been answered. Later writes of other
- * nodes are not waited for. */
+/* When the last request of a draining node has ended, schedules a flush of everything applied so
+ * far. The drain does not wait for later writes of other nodes. */
 static void drain_step(struct node *node)
 {
     if (!node->is_draining || node->flush.has_drain_index) return;
@@ -146,7 +147,7 @@ bool node_is_drained(const struct node *node)
     if (!node->flush.has_drain_index || node->flush.group != NULL) return false;
     for (uint32_t i = 0; i < node->groups_count; i++) {
         const struct node_group *group = node->groups[i];
-        if (group->repair.is_damaged) continue; /* its log has the entries */
+        if (group->repair.is_damaged) continue; /* nothing to flush; the log keeps the entries */
         if (group->flush.durable_index < group->flush.drain_index) return false;
     }
     return true;

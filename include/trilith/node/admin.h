@@ -9,7 +9,7 @@
 
 #include "trilith/node/requests.h"
 
-#define NODE_CHANGES_MAX 64u /* changes of the membership at the same time */
+#define NODE_CHANGES_MAX 64u /* limit of concurrent membership changes */
 #define NODE_LEADER_TRANSFERS_MAX 64u
 
 /* ---- the membership ---- */
@@ -24,40 +24,43 @@ enum node_change_kind {
 
 /* The result of a change, or of its dry run. */
 struct node_change_report {
-    bool is_changed; /* false: refused, or nothing to change */
+    bool is_changed; /* false if the change was refused, or there was nothing to change */
     uint64_t epoch;  /* the placement's epoch after the change */
-    /* How many more voters may fail, given those that are up. Negative: how many are missing. */
+    /* The number of voters that may still fail, given the members that are up. A negative value is
+     * the number of voters missing for a quorum. */
     int32_t can_lose_before;
     int32_t can_lose_after;
     uint64_t bytes_to_move;   /* estimate of the data that new replicas receive */
-    const char *refusal_code; /* static; NULL: not refused */
-    const char *refusal;      /* a sentence; valid as long as the node_change */
+    const char *refusal_code; /* static string; NULL if the change was not refused */
+    const char *refusal;      /* the reason as a sentence; valid as long as the node_change */
     uint32_t shard;           /* the shard that a refusal refers to; otherwise 0 */
-    bool is_complete;         /* awaited changes only: all groups have carried out the change */
+    bool is_complete;         /* true if the change was awaited and all groups have executed it */
 };
 
-/* A request to change the placement. Lifetime and cancellation as for node_write. */
+/* A request to change the placement (the cluster's members and shards). Lifetime and cancellation
+ * are as for node_write. */
 struct node_change {
     /* Set by the caller. */
     enum node_change_kind kind;
     char address[ADDRESS_BYTES_MAX];
-    char peer_address[ADDRESS_BYTES_MAX]; /* ADD: where the node is asked for its store id */
-    uint32_t shards;                      /* RESHARD: how many; ASSIGN: the number of the shard */
+    /* ADD: the address at which the new node is asked for its store id */
+    char peer_address[ADDRESS_BYTES_MAX];
+    uint32_t shards; /* RESHARD: the number of shards; ASSIGN: the target shard */
     bool is_dry_run;
     uint64_t deadline_ns;
-    /* 0: the request ends when the placement is changed. Otherwise the change is awaited: the
-     * request ends when the change is complete, at this time at the latest, and a node to add that
-     * does not reply is asked again until deadline_ns.
+    /* The time until which the request waits for the change to be complete, or 0 if the request
+     * ends as soon as the placement is written. If this is not 0, the change is "awaited", and a
+     * node to be added that does not reply is asked again until deadline_ns.
      *
      * A change is complete when every member that is up has applied the placement, and
-     *   an addition  when a member with the address is up and votes in every group
-     *   a removal    when no member has the address
-     *   any change of a sharded cluster  when the changed tablets have their wanted replicas,
-     *                except those on members that are not up. */
+     *   - for an addition, a member with the address is up and votes in every group;
+     *   - for a removal, no member has the address;
+     *   - in a sharded cluster, the changed tablets have their wanted replicas, except replicas
+     *     on members that are not up. */
     uint64_t await_until_ns;
     void (*on_done)(struct node_change *change, enum tl_err err);
     void *context;
-    /* Valid in on_done with TL_OK. */
+    /* The result; valid in on_done if err is TL_OK. */
     struct node_change_report report;
     /* Private to the node. */
     struct node *node;
@@ -66,59 +69,59 @@ struct node_change {
     uint64_t quorum_until_ns;
     char refusal_text[ADDRESS_BYTES_MAX + 160];
     raft_id joiner_id;
-    uint32_t tablets; /* the changed ones: bit n - 1 is group n */
+    uint32_t tablets; /* the set of changed tablets; bit n - 1 is group n */
     struct node_read read;
     struct node_write write;
     struct node_change *next;
     struct node_change *previous;
 };
 
-/* Starts a change. TL_OK: on_done is called exactly once, later, with
+/* Starts a change of the placement. If this returns TL_OK, on_done is called once, later, with
  *   TL_OK  the placement is changed (the groups then follow it by themselves), or already was as
- *          requested, or the change is refused, or it was a dry run. Also for an awaited change
- *          that is not complete in time; it continues.
+ *          requested, or the change is refused, or it was a dry run. An awaited change that is
+ *          not complete in time also gets TL_OK, and continues.
  *   an error of node_read() or node_write()
- * Returned errors as node_write(). */
+ * Returns the same errors as node_write(). */
 TL_MUST_CHECK enum tl_err node_change(struct node *node, struct node_change *change);
 void node_change_cancel(struct node *node, struct node_change *change);
 
 /* ---- leadership ---- */
 
 struct node_leader_transfer_report {
-    bool is_changed;          /* the transfer has succeeded; dry run: it would be started */
-    raft_id from;             /* the leader before; RAFT_ID_NONE: not known */
-    raft_id to;               /* the leader now; dry run: the node that would become leader */
-    const char *refusal_code; /* static; NULL: not refused */
-    const char *refusal;      /* a sentence */
+    bool is_changed;          /* true if the transfer succeeded, or if a dry run would start it */
+    raft_id from;             /* the previous leader, or RAFT_ID_NONE if unknown */
+    raft_id to;               /* the new leader; in a dry run, the node that would become leader */
+    const char *refusal_code; /* static string; NULL if the transfer was not refused */
+    const char *refusal;      /* the reason for the refusal, as a sentence */
 };
 
-/* A request to transfer a group's leadership. Lifetime and cancellation as for node_write. */
+/* A request to transfer a group's leadership. Lifetime and cancellation are as for node_write. */
 struct node_leader_transfer {
     /* Set by the caller. */
     raft_group group;
-    char address[ADDRESS_BYTES_MAX]; /* the target; "": the leader chooses the best voter */
+    char address[ADDRESS_BYTES_MAX]; /* the target, or "" to let the leader choose the best voter */
     bool is_dry_run;
     uint64_t deadline_ns;
     void (*on_done)(struct node_leader_transfer *transfer, enum tl_err err);
     void *context;
-    /* Valid in on_done with TL_OK. */
+    /* The result; valid in on_done if err is TL_OK. */
     struct node_leader_transfer_report report;
     /* Private to the node. */
     struct node *node;
     uint32_t state;
-    bool is_inbound;  /* came from a peer: it is not forwarded again */
-    bool is_stranger; /* no member has the address */
+    bool is_inbound;  /* true if a peer forwarded the request; it is not forwarded again */
+    bool is_stranger; /* true if no member has the target address */
     raft_id target;
     raft_id asked;
     uint64_t request_id;
     uint64_t begun_ns;
-    uint64_t retry_ns; /* not sent to a leader again before this time */
+    uint64_t retry_ns; /* the earliest time to send the request to a leader again */
     struct node_leader_transfer *next;
     struct node_leader_transfer *previous;
 };
 
-/* Starts a transfer; any node of the cluster may lead the group. TL_OK: on_done is called exactly
- * once, later, with
+/* Starts a leadership transfer; the group's leader may be any node of the cluster. If this returns
+ * TL_OK, on_done is called exactly once, later, with
  *   TL_OK           the target is the leader now or already was, or the transfer is refused, or it
  *                   was a dry run
  *   TL_ERR_TIMEOUT  the target did not catch up within an election timeout, and was not asked to
@@ -128,8 +131,8 @@ struct node_leader_transfer {
  *                   no transfer was started
  *   TL_ERR_UNKNOWN  the leader has not replied, or the target was asked to campaign and is not the
  *                   leader yet
- * Returned: TL_ERR_STARTING, TL_ERR_STOPPING, TL_ERR_DIVERGED, TL_ERR_FULL, TL_ERR_NOT_FOUND (no
- * such group). */
+ * May return TL_ERR_STARTING, TL_ERR_STOPPING, TL_ERR_DIVERGED, TL_ERR_FULL, or TL_ERR_NOT_FOUND if
+ * there is no such group. */
 TL_MUST_CHECK enum tl_err node_leader_transfer(struct node *node,
                                                struct node_leader_transfer *transfer);
 void node_leader_transfer_cancel(struct node *node, struct node_leader_transfer *transfer);
@@ -142,48 +145,50 @@ void node_leader_transfer_cancel(struct node *node, struct node_leader_transfer 
 
 enum node_log_query_kind { NODE_LOG_ENTRIES = 0, NODE_LOG_VERIFY = 1 };
 
-/* A query of a group's durable log: returns some entries, or checks the whole hash chain. Entries
- * that are not in memory are read on the background thread, one slice at a time for all queries of
- * the node, so that neither lagging peers nor log commits wait for a long check. Lifetime and
- * cancellation as for node_write. */
+/* A query of a group's durable log, which either returns some entries or checks the whole hash
+ * chain. Entries that are not in memory are read on the background thread, one slice at a time for
+ * all queries of the node, so that neither lagging peers nor log commits wait for a long check.
+ * Lifetime and cancellation are as for node_write. */
 struct node_log_query {
     /* Set by the caller. */
     raft_group group;
     enum node_log_query_kind kind;
-    raft_index from; /* ENTRIES: the first index; 0: the newest entries */
-    uint32_t limit;  /* ENTRIES: 1 ... NODE_LOG_QUERY_ENTRIES_MAX */
-    /* Limits the whole query for ENTRIES, but each slice for VERIFY, because a log may be long. */
+    raft_index from; /* ENTRIES: the first index to return, or 0 for the newest entries */
+    uint32_t limit;  /* ENTRIES: the most entries to return, 1 ... NODE_LOG_QUERY_ENTRIES_MAX */
+    /* The time limit of the whole query for ENTRIES, but of each slice for VERIFY, because a log
+     * may be long. */
     uint64_t timeout_ns;
     void (*on_done)(struct node_log_query *query, enum tl_err err);
     void *context;
     /* Set by the node, valid in on_done. */
-    raft_index first;  /* ENTRIES: the log has first ... last; none when last < first */
-    raft_index last;   /* VERIFY: first ... last were checked */
-    raft_index commit; /* entries above it may still be replaced */
-    /* ENTRIES: borrowed until on_done returns. */
+    raft_index first; /* the first index of the log (ENTRIES) or of the checked range (VERIFY) */
+    raft_index last;  /* the last index of the log or checked range; below `first` if it is empty */
+    raft_index commit; /* the commit index; later entries may still be replaced */
+    /* ENTRIES: the entries that were read; borrowed until on_done returns. */
     struct buf *const *entries;
     uint32_t entries_count;
     struct hash128 previous_hash; /* hash of the entry before entries[0] */
     struct hash128 last_hash;     /* VERIFY: hash of entry `last` */
-    struct tl_fault fault;        /* TL_ERR_CORRUPT: where, and why */
+    struct tl_fault fault;        /* the location and cause of a TL_ERR_CORRUPT */
     /* Private to the node. */
     uint32_t state;
     uint64_t deadline_ns;
-    raft_index next_index; /* VERIFY: the next slice begins here; 0: not begun */
-    int32_t outcome;       /* enum tl_err of the completed read */
+    /* VERIFY: the first index of the next slice, or 0 before the first slice */
+    raft_index next_index;
+    int32_t outcome; /* enum tl_err of the completed read */
     struct node_log_read *read;
     struct node_log_query *next;
     struct node_log_query *previous;
 };
 
-/* Starts a query. TL_OK: on_done is called exactly once, later, with
+/* Starts a query of the log. If this returns TL_OK, on_done is called exactly once, later, with
  *   TL_OK             ENTRIES: the entries; VERIFY: the chain is intact
  *   TL_ERR_COMPACTED  ENTRIES: `from` is below `first`
  *   TL_ERR_CORRUPT    a record failed its check; `fault` names it. The node has reported it and
  *                     ends (exit 4) NODE_DAMAGE_GRACE_NS later, so that the client gets a response
  *   TL_ERR_TIMEOUT, TL_ERR_STOPPING
- * Returned: TL_ERR_NOT_FOUND (no such group), TL_ERR_STARTING (also while the log is replayed: its
- * reads go first), TL_ERR_STOPPING, TL_ERR_FULL; on_done is then never called. */
+ * May return TL_ERR_NOT_FOUND (no such group), TL_ERR_STARTING (also during the log replay, whose
+ * reads have priority), TL_ERR_STOPPING or TL_ERR_FULL; on_done is then never called. */
 TL_MUST_CHECK enum tl_err node_log_query(struct node *node, struct node_log_query *query);
 void node_log_query_cancel(struct node *node, struct node_log_query *query);
 #define NODE_DAMAGE_GRACE_NS 1000000000ull
@@ -193,17 +198,18 @@ void node_log_query_cancel(struct node *node, struct node_log_query *query);
 #define NODE_BACKUPS_MAX 2u
 #define NODE_BACKUP_IDLE_NS 60000000000ull /* a backup ends after this time without a request */
 
-/* Begins to cut a snapshot of the group that contains every write acknowledged before this call.
- * *out_id, which is never 0, names it in the following functions.
+/* Begins to take a snapshot of the group that contains every write acknowledged before this call.
+ * *out_id, which is never 0, identifies the snapshot in node_chunk_read() and node_backup_end().
  *
  * TL_ERR_NOT_FOUND  this node has no replica that serves the group
  * TL_ERR_FULL       NODE_BACKUPS_MAX snapshots are held
  * TL_ERR_DAMAGED, and the errors that node_read() returns */
 TL_MUST_CHECK enum tl_err node_backup_begin(struct node *node, raft_group group, uint64_t *out_id);
-/* Releases the snapshot. TL_ERR_NOT_FOUND: it is unknown, or has already ended. */
+/* Releases a backup's snapshot. Returns TL_ERR_NOT_FOUND if the id is unknown or the backup has
+ * already ended. */
 TL_MUST_CHECK enum tl_err node_backup_end(struct node *node, uint64_t id);
 
-/* A request for a chunk of such a snapshot. Lifetime and cancellation as for node_write. */
+/* A request for a chunk of a backup's snapshot. Lifetime and cancellation are as for node_write. */
 struct node_chunk_read {
     uint64_t id;
     uint32_t number;
@@ -212,16 +218,17 @@ struct node_chunk_read {
     void (*on_done)(struct node_chunk_read *read, enum tl_err err, struct bytes chunk);
     void *context;
 };
-/* Starts the request. TL_OK: on_done is called exactly once, later. These errors are returned, or
- * passed to on_done:
- *   TL_ERR_BUSY       another request for the snapshot waits, or it was not cut before the deadline
+/* Starts to read a chunk. If this returns TL_OK, on_done is called exactly once, later. These
+ * errors are returned, or passed to on_done:
+ *   TL_ERR_BUSY       another request waits for the snapshot, or it was not ready by the deadline
  *   TL_ERR_NOT_FOUND  there is no such snapshot or chunk
  *   any other         the snapshot has ended because of this error: one of node_read(), TL_ERR_IO,
  *                     TL_ERR_NO_SPACE or TL_ERR_DAMAGED */
 TL_MUST_CHECK enum tl_err node_chunk_read(struct node *node, struct node_chunk_read *read);
 void node_chunk_read_cancel(struct node *node, struct node_chunk_read *read);
 
-/* Returns the applied row RESTORE_KEY of group 0, borrowed until the next turn. */
+/* Returns the state of the cluster's restore (the applied row RESTORE_KEY of group 0), borrowed
+ * until the next turn. */
 const struct restore *node_get_restore(const struct node *node);
 /* Returns whether clients must not use the keys, because a restore is awaited or under way. */
 bool node_is_restoring(const struct node *node);
@@ -231,7 +238,7 @@ uint64_t node_unwritten_revision(const struct node *node);
 /* ---- maintenance ---- */
 
 /* Starts to check all tables and logs of this node. The check is complete when scrubs_count of the
- * metrics has reached *out_number. Returned errors as node_read(). */
+ * metrics has reached *out_number. Returns the same errors as node_read(). */
 TL_MUST_CHECK enum tl_err node_scrub(struct node *node, uint64_t *out_number);
 
 /* Starts to rewrite the table of a data group; node_status.defrag shows the outcome.
@@ -242,8 +249,8 @@ TL_MUST_CHECK enum tl_err node_scrub(struct node *node, uint64_t *out_number);
  * TL_ERR_DAMAGED, and the errors that node_read() returns */
 TL_MUST_CHECK enum tl_err node_defrag(struct node *node, raft_group group);
 
-/* ---- an injected fault (faults.h has the others) ---- */
-/* While it is set, the node treats the data directory's file system as full. */
+/* ---- fault injection (faults.h declares the other faults) ---- */
+/* Makes the node treat the data directory's file system as full, or ends that simulated fault. */
 void node_set_disk_full(struct node *node, bool is_full);
 bool node_is_disk_full(const struct node *node);
 

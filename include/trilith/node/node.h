@@ -1,14 +1,14 @@
 /* node.h - the host of a node's Raft groups: an event-driven object between the consensus cores and
  * the outside (HTTP, sockets, threads, disks), which it uses through an I/O table.
  *
- * Role:       Birth and restart, turns of the cores, applying, freezing and flushing, forwarding,
- *             outcomes, reads, status. Uses no thread, lock, socket or clock: production (src/net)
- *             and the simulator drive the same code.
+ * Role:       Bootstraps and restarts the node, drives the Raft cores, applies entries, flushes
+ *             memtables, forwards writes and serves reads. Uses no thread, lock, socket or clock,
+ *             so production (src/net) and the simulator drive the same code.
  * Thread:     the loop thread; node_io functions are called on it and never call back into the node
  *             before they return.
- * Ownership:  per call and field.
+ * Ownership:  documented at each function and field.
  * Errors:     a storage error ends the process through io.fail (exit 4); nothing is acknowledged
- *             after it. Only a damaged table of a data group does not: a peer replaces it.
+ *             after it. The exception is a damaged table of a data group, which a peer replaces.
  * See also:   requests.h, admin.h and status.h declare what the HTTP front end asks of the node.
  *
  * A turn consists of any number of node_on_* and client calls, and then one node_turn(). That makes
@@ -33,32 +33,36 @@
 #include "trilith/node/placement_change.h"
 
 #define NODE_GROUPS_MAX LOG_STORE_GROUPS_MAX
-#define NODE_DATA_GROUP 1u                   /* the group of all keys in a cluster without shards */
-#define NODE_APPLY_TURN_MAX 512u             /* entries applied in one turn */
-#define NODE_APPLY_TURN_BYTES (512u * 1024u) /* no further entry is applied after this cost */
-/* A turn proposes or forwards no further write after this many bytes. */
+#define NODE_DATA_GROUP 1u       /* the group of all keys in a cluster without shards */
+#define NODE_APPLY_TURN_MAX 512u /* limit of entries applied in one turn */
+/* The limit of the total cost, in bytes, of the entries applied in one turn. */
+#define NODE_APPLY_TURN_BYTES (512u * 1024u)
+/* The limit of the bytes of writes that one turn proposes or forwards. */
 #define NODE_PUSH_TURN_BYTES (512u * 1024u)
 #define NODE_BOOTSTRAP_ASK_INTERVAL_NS 100000000ull
-#define NODE_HAND_OVER_MAX_NS 1000000000ull  /* a stopping leader waits this long for a successor */
+/* The longest time that a stopping leader waits for its successor. */
+#define NODE_HAND_OVER_MAX_NS 1000000000ull
 #define NODE_LOG_COMMIT_SLOW_NS 500000000ull /* a log commit that takes longer is reported */
 
-/* A peer is sent no further entries while this many bytes for it wait in a connection. Entries that
- * are not queued there cost no memory, and the core can still decide not to send them. */
+/* The unsent bytes in a peer's connection at which the peer is sent no further entries. Entries
+ * that are not queued in the connection cost no memory, and the Raft core can still decide not to
+ * send them. */
 #define NODE_BACKLOG_BYTES_MAX RAFT_BACKLOG_BYTES_MAX
 
 struct node;
 
-/* The log ops of one pass. Owned by the node; the log writer borrows it until node_on_log_done().
- */
+/* The log operations of one pass over the groups. The node owns the batch; the log writer borrows
+ * it until node_on_log_done(). */
 struct node_log_batch {
     uint32_t ops_count;
     struct log_op ops[NODE_GROUPS_MAX];
     uint64_t issued_ns;
     uint64_t sequence;
-    struct node_log_batch *next; /* for the writer's queue */
+    struct node_log_batch *next; /* link in the log writer's queue */
 };
 
-/* A flush: table_flush(table, memtable). Owned by the node until node_on_flush_done(). */
+/* A job that calls table_flush(table, memtable). The node owns the job, which stays valid until
+ * node_on_flush_done(). */
 struct node_flush_job {
     raft_group group;
     struct table *table;
@@ -79,108 +83,118 @@ struct node_log_read {
         NODE_LOG_READ_QUERY
     } purpose;
     raft_id peer;
-    bool keeps_last_only; /* reads and checks all entries, but returns only the last one */
+    bool keeps_last_only; /* true to read and check all entries, but return only the last one */
     /* Filled by node_log_read_execute(); the node releases the entries. */
     struct buf *entries[NODE_LOG_READ_ENTRIES_MAX];
     uint32_t entries_count;
     struct hash128 previous_hash; /* hash of the entry before entries[0], if entries_count > 0 */
     struct node_log_read *next;
 };
-/* Executes a log read, on the thread of the reader. Errors as log_reader_read(). */
+/* Executes a log read, on the thread of the reader. Returns the errors of log_reader_read(). */
 TL_MUST_CHECK enum tl_err node_log_read_execute(struct node_log_read *read,
                                                 struct log_reader *reader,
                                                 struct tl_fault *out_fault);
 
-/* A step of a snapshot's transfer: cutting, reading, staging, opening or deleting a table. */
+/* A step of a snapshot transfer: taking (cutting), reading or staging a snapshot, or opening or
+ * deleting a table. */
 struct node_snapshot_job;
 
-/* The node's access to the outside. Every job is completed exactly once, later, by its node_on_*
- * function. */
+/* The I/O table, through which the node reaches clocks, disks and the network. Every job is
+ * completed exactly once, later, by its node_on_* function. */
 struct node_io {
     void *context;
-    uint64_t (*now_ns)(void *context);   /* monotonic, suspend included */
+    uint64_t (*now_ns)(void *context);   /* monotonic clock that includes suspended time */
     uint64_t (*clock_us)(void *context); /* wall clock; never used for safety */
     void (*random)(void *context, void *out_bytes, size_t count);
     /* Queues the batch for log_store_commit(). Batches are committed in order, and several waiting
-     * ones in one commit; then node_on_log_done() follows for each, in order. */
+     * batches share a commit. node_on_log_done() is then called for each batch, in order. */
     void (*log_commit)(void *context, struct node_log_batch *batch);
     void (*flush)(void *context, struct node_flush_job *job);
     void (*log_read)(void *context, struct node_log_read *job);
     /* Queues the job for node_snapshot_job_run(); node_on_snapshot_done() follows. Jobs run one at
-     * a time, in order, and on a thread of their own, because a cut reads the whole table. Those
-     * that are short (node_snapshot_job_is_short()) may run beside them. */
+     * a time, in order, and on a thread of their own, because taking a snapshot reads the whole
+     * table. Short jobs (node_snapshot_job_is_short()) may run concurrently with the others. */
     void (*snapshot)(void *context, struct node_snapshot_job *job);
-    /* Sends a sealed frame, which is taken. Without a connection it is dropped silently. false: it
-     * was not given to a connection, so the peer certainly does not receive it. */
+    /* Sends a sealed frame and takes ownership of it. Returns false if the frame was dropped for
+     * lack of a connection, so that the peer certainly does not receive it. */
     bool (*send)(void *context, raft_id peer, enum peer_class class, struct buf *frame);
-    /* Like `send` for a small frame of the raft class, which may overtake frames sent before it. */
+    /* Sends a small frame of the raft class like `send`, but the frame may overtake earlier
+     * frames. */
     bool (*send_urgent)(void *context, raft_id peer, struct buf *frame);
-    /* Returns how many bytes of the peer's raft class are not sent yet. When they fall below
+    /* Returns the number of unsent bytes in the peer's raft connection. When the number falls below
      * NODE_BACKLOG_BYTES_MAX, another node_turn() follows. */
     size_t (*backlog)(void *context, raft_id peer);
     /* Sets the members to connect to; connections to others are closed. `members` is borrowed and
      * may contain this node, which is ignored. */
     void (*set_peers)(void *context, const struct store_id *cluster_id,
                       const struct member *members, uint32_t members_count);
-    /* Sends a FRAME_BOOTSTRAP (sealed, taken) to peer_address. node_on_bootstrap_reply() follows
-     * with the payload of the reply, or with NULL if the connection is refused or closed, no reply
-     * comes within a second, or the name is not resolved within 30 s. A second call for an address
-     * whose name is still being resolved is merged with the first. */
+    /* Sends a sealed FRAME_BOOTSTRAP to peer_address and takes ownership of it.
+     * node_on_bootstrap_reply() follows with the payload of the reply, or with NULL if the
+     * connection is refused or closed, no reply comes within a second, or the name is not resolved
+     * within 30 s. A second call for an address whose name is still being resolved is merged with
+     * the first. */
     void (*ask)(void *context, const char *peer_address, struct buf *frame);
     /* Sets the monotonic time by which node_turn() has to be called; replaces the previous one. */
     void (*set_timer)(void *context, uint64_t deadline_ns);
-    /* Returns whether a fetch that is ready waits for a later turn, as it does after the long scans
-     * of many other clients. Only tests set this function; NULL: fetches never wait. */
+    /* Returns whether a fetch that is ready must wait for a later turn, as it does after the long
+     * scans of many other clients. Only tests set this function; if it is NULL, no fetch is
+     * delayed. */
     bool (*delays_fetch)(void *context, const struct fetch *fetch);
-    /* Prints the fault and ends the process with this exit code: 4, storage has failed; 3, this
-     * store was removed from the cluster. May return before the process ends. */
+    /* Prints the fault and ends the process with exit_code, which is 4 if storage has failed and 3
+     * if this store was removed from the cluster. May return before the process ends. */
     void (*fail)(void *context, int exit_code, const struct tl_fault *fault);
     void (*log)(void *context, enum log_level level, const char *event, const char *format,
                 va_list args);
 };
 
 struct node_options {
-    const char *address;       /* "host:port"; copied, as all strings */
-    const char *peer_address;  /* for peers: "host:port"; a member uses that of the placement */
-    const struct member *view; /* initial members in order, self included; store ids zero */
+    const char *address; /* this node's "host:port"; copied, like all strings in the options */
+    /* The "host:port" for peers; a member uses the address in the placement instead. */
+    const char *peer_address;
+    /* initial members in order, including this node; store ids are zero */
+    const struct member *view;
     uint32_t view_count;       /* >= 1 */
-    const struct member *join; /* a member of a running cluster to join through; NULL: none */
-    bool waits_to_be_added;    /* a node without a cluster neither forms one nor looks for one */
-    /* Limits the addresses that this node adds to a cluster without shards; 0: no limit. Earlier
-     * versions formed such a cluster with --replicas. */
+    const struct member *join; /* a member of a running cluster to join through, or NULL */
+    bool waits_to_be_added;    /* true if a node without a cluster neither forms nor seeks one */
+    /* The most addresses to which this node lets a cluster without shards grow, or 0 for no limit.
+     * Earlier versions formed such clusters with --replicas. */
     uint32_t voters_max;
-    /* For a cluster that this node forms with its view. Both 0: without shards. */
+    /* The shards of a cluster that this node forms from its view; both 0 for no shards. */
     uint16_t shards_count;   /* --shards */
     uint16_t replicas_count; /* --replicas: members in each shard */
-    const char
-        *bootstrap_refusal; /* why `view` and `join` are invalid for a node without a cluster;
-                                * NULL: they are valid, as far as is known */
+    /* The reason why `view` and `join` are invalid for a node without a cluster, or NULL if they
+     * are not known to be invalid. */
+    const char *bootstrap_refusal;
     const char *data_dir;
     bool allow_any_fs;
-    uint32_t data_groups_count;     /* default 1 */
-    uint64_t log_retain_bytes;      /* 128 MiB */
-    uint64_t log_prefill_bytes;     /* 128 MiB */
-    size_t log_map_bytes;           /* limit of the log: 64 GiB */
-    size_t table_map_bytes;         /* limit of each table, --map-size: 1 TiB */
-    size_t map_headroom_bytes;      /* each map exceeds its limit by this: 64 GiB */
-    uint64_t election_timeout_ns;   /* 300 ms */
-    uint64_t heartbeat_interval_ns; /* 50 ms */
-    uint64_t memtable_age_ns;       /* from first entry to freeze: 5 s; up to 6 times if busy */
-    uint64_t flush_bytes;           /* --flush-memory: 256 MiB */
-    uint32_t digest_interval;       /* entries between two digests: 256; less in the simulator */
-    uint32_t memtable_rows_max;     /* 0: MEMTABLE_ROWS_MAX; smaller in the simulator */
-    uint64_t log_cache_bytes;       /* 0: RAFT_CACHE_BYTES_MAX; smaller in the simulator */
-    uint32_t limits_divisor;        /* of byte limits, for small machines and tests; 0, 1: none */
-    uint32_t snapshot_chunk_bytes;  /* 0: SNAPSHOT_CHUNK_LIMIT_DEFAULT; smaller in the simulator */
-    uint32_t idempotency_records;   /* --idempotency-records; 0: as each command says */
-    bool has_tentative_writes;      /* --tentative-writes */
-    size_t history_bytes;           /* --history: 64 MiB */
-    bool awaits_restore;            /* --await-restore */
-    uint64_t scrub_interval_ns;     /* --scrub-interval: 24 h; 0: only on request */
-    uint8_t
-        bootstrap_formats; /* the limit of a new cluster's mark: FORMATS_NEWEST; less in tests */
-    /* A leader accepts writes that may need more space while it and a quorum have this much free
-     * space, and other writes down to a quarter of it: 128 MiB. */
+    uint32_t data_groups_count;   /* default 1 */
+    uint64_t log_retain_bytes;    /* size of the log that is retained; default 128 MiB */
+    uint64_t log_prefill_bytes;   /* size of the log's file that is preallocated; default 128 MiB */
+    size_t log_map_bytes;         /* size limit of the log; default 64 GiB */
+    size_t table_map_bytes;       /* size limit of each table (--map-size); default 1 TiB */
+    size_t map_headroom_bytes;    /* size of each LMDB map beyond its limit; default 64 GiB */
+    uint64_t election_timeout_ns; /* default 300 ms */
+    uint64_t heartbeat_interval_ns; /* default 50 ms */
+    /* The time from a memtable's first entry until it is frozen; default 5 s. Under load the time
+     * is up to 6 times as long. */
+    uint64_t memtable_age_ns;
+    uint64_t flush_bytes; /* --flush-memory; default 256 MiB */
+    /* entries between two state digests; default 256, less in the simulator */
+    uint32_t digest_interval;
+    uint32_t memtable_rows_max; /* 0 for MEMTABLE_ROWS_MAX; smaller in the simulator */
+    uint64_t log_cache_bytes;   /* 0 for RAFT_CACHE_BYTES_MAX; smaller in the simulator */
+    uint32_t limits_divisor;    /* divisor of byte limits for small machines and tests; 0 means 1 */
+    /* 0 for SNAPSHOT_CHUNK_LIMIT_DEFAULT; smaller in the simulator */
+    uint32_t snapshot_chunk_bytes;
+    uint32_t idempotency_records; /* --idempotency-records; 0 to use the limit in each command */
+    bool has_tentative_writes;    /* --tentative-writes */
+    size_t history_bytes;         /* --history; default 64 MiB */
+    bool awaits_restore;          /* --await-restore */
+    uint64_t scrub_interval_ns;   /* --scrub-interval; default 24 h; 0 to scrub only on request */
+    /* The highest format version of a new cluster; default FORMATS_NEWEST, less in tests. */
+    uint8_t bootstrap_formats;
+    /* The free space that the leader and a quorum need to accept writes that may add data; default
+     * 128 MiB. Other writes are accepted down to a quarter of this amount. */
     uint64_t free_bytes_min;
 };
 
@@ -189,18 +203,19 @@ void node_options_init(struct node_options *options);
 
 /* Opens the data directory, recovers the log and all groups, and logs how many entries have to be
  * replayed (event=recovered). Sends nothing before the first node_turn(). `io` and `options` are
- * copied, with their strings. Every option is in range (node_options_init).
+ * copied, with their strings. Every option must be in range (node_options_init).
  *
- * Errors as data_dir_open(), log_store_open(), table_open(); and
+ * Returns the errors of data_dir_open(), log_store_open() and table_open(), and
  *   TL_ERR_INVALID  the store has no cluster, and there is a bootstrap_refusal, or the view does
- * not contain `address`, contains an address twice, or is too long TL_ERR_FOREIGN  the store was
- * removed from its cluster TL_ERR_CORRUPT  log and table contradict each other */
+ *                   not contain `address`, contains an address twice, or is too long
+ *   TL_ERR_FOREIGN  the store was removed from its cluster
+ *   TL_ERR_CORRUPT  log and table contradict each other */
 TL_MUST_CHECK enum tl_err node_open(const struct node_options *options, const struct node_io *io,
                                     struct node **out_node, struct tl_fault *out_fault);
-/* Frees the node. All jobs have completed, or the threads that had them have ended. Requests that
- * still wait end with TL_ERR_STOPPING or TL_ERR_UNKNOWN. Accepts NULL. */
+/* Frees the node. All jobs must have completed, or the threads that ran them must have ended.
+ * Requests that still wait end with TL_ERR_STOPPING or TL_ERR_UNKNOWN. Accepts NULL. */
 void node_close(struct node *node);
-/* Like node_close(), for a node whose start has failed before its first turn. Also deletes the
+/* Frees a node whose start has failed before its first turn, like node_close(). Also deletes the
  * store if node_open() has created it. */
 void node_abandon(struct node *node);
 
@@ -224,29 +239,30 @@ void node_on_log_read_done(struct node *node, struct node_log_read *job, enum tl
                            const struct tl_fault *fault);
 void node_on_snapshot_done(struct node *node, struct node_snapshot_job *job, enum tl_err err,
                            const struct tl_fault *fault);
-/* Executes a snapshot job. Any thread; accesses the job and no other part of the node. */
+/* Executes a snapshot job. May be called on any thread, and accesses only the job. */
 TL_MUST_CHECK enum tl_err node_snapshot_job_run(struct node_snapshot_job *job,
                                                 struct tl_fault *out_fault);
 /* Returns whether the job only reads a chunk of the snapshot that is sent. */
 bool node_snapshot_job_is_short(const struct node_snapshot_job *job);
-/* Handles the payload (borrowed) of a frame from `peer`, as the connection's hello names it.
- * TL_ERR_INVALID: the caller closes the connection and counts the frame as garbage. */
+/* Handles the borrowed payload of a frame. `peer` is the sender according to the connection's
+ * hello. If this returns TL_ERR_INVALID, the caller closes the connection and counts the frame as
+ * garbage. */
 TL_MUST_CHECK enum tl_err node_on_frame(struct node *node, raft_id peer, enum frame_type type,
                                         struct bytes payload);
 /* Reports that part of a frame has arrived on the raft connection of `peer`. */
 void node_on_partial_frame(struct node *node, raft_id peer);
 /* Reports that the connection of a class to a peer came up or went down.
  *
- * features    of the connection, until it goes down (enum hello_feature)
- * is_refused  false: the connection was lost, reported at once. true: a new connection was refused,
- *             so the peer's process has ended; this is a second call for the same class. */
+ * features    the connection's feature bits (enum hello_feature), valid until it goes down
+ * is_refused  false in the call that reports the loss of the connection. True in a second call for
+ *             the same class if a new connection was refused, so the peer's process has ended. */
 void node_on_peer_up(struct node *node, raft_id peer, enum peer_class class, uint32_t features);
 void node_on_peer_down(struct node *node, raft_id peer, enum peer_class class, bool is_refused);
-/* Handles a FRAME_BOOTSTRAP from any node: returns the sealed reply, or NULL if it does not decode.
- */
+/* Handles a FRAME_BOOTSTRAP from any node. Returns the sealed reply, or NULL if the payload does
+ * not decode. */
 struct buf *node_on_bootstrap(struct node *node, struct bytes payload);
-/* Handles the reply to node_io.ask(). Returns false if the next address is to be asked, in case the
- * name in `peer_address` has several. */
+/* Handles the reply to node_io.ask(). Returns false if the name in `peer_address` resolves to
+ * several addresses and the next request should go to the next of them. */
 bool node_on_bootstrap_reply(struct node *node, const char *peer_address,
                              const struct bytes *payload);
 
@@ -257,7 +273,7 @@ bool node_on_bootstrap_reply(struct node *node, const char *peer_address,
 void node_hand_over(struct node *node);
 bool node_is_handed_over(const struct node *node);
 /* Refuses new requests with TL_ERR_STOPPING, and flushes all applied entries. node_is_drained() is
- * true when no request waits and all is flushed. */
+ * true when no request waits and the flushes are complete. */
 void node_drain(struct node *node);
 bool node_is_drained(const struct node *node);
 

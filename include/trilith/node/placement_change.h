@@ -1,17 +1,17 @@
 /* placement_change.h - changes of the placement, and the configurations that groups derive from it.
  *
- * Role:       Decisions without effects. Every step is derived from the placement and the groups'
- *             configurations alone, not from messages, time or disk, so any leader can continue
- *             after any crash.
- * Thread:     pure.
+ * Role:       Makes decisions and does no I/O. Every step is derived from the placement and the
+ *             groups' configurations alone, not from messages, time or disk, so any leader can
+ *             continue after any crash.
+ * Thread:     any; the functions use only their arguments.
  *
  *   placement_add      adds a store: as a voter, or as a learner if another store has its address
- *   placement_seat     that learner replaces the other store, which leaves
- *   placement_remove   the stores of an address leave
+ *   placement_seat     replaces that other store by the learner, and marks the old store as leaving
+ *   placement_remove   marks the stores of an address as leaving
  *   placement_settle   removes a leaving store that is in no configuration any more
- *   placement_follow   the next configuration of a group
+ *   placement_follow   derives the next configuration of a group
  *
- * The seat of an address is the membership that its stores have one after the other.
+ * The "seat" of an address is its membership, which passes to a new store when a disk is replaced.
  */
 
 #ifndef TL_PLACEMENT_CHANGE_H
@@ -20,66 +20,74 @@
 #include "trilith/wire/placement.h"
 #include "trilith/raft/raft.h"
 
-/* The result of a change. After any other than PLACEMENT_CHANGED the placement is unchanged. */
+/* The result of a change. Only PLACEMENT_CHANGED means that the placement was modified. */
 enum placement_verdict {
-    PLACEMENT_CHANGED = 0,   /* the epoch has risen by one */
-    PLACEMENT_SAME,          /* the placement already was as requested */
-    PLACEMENT_REMOVED,       /* the store was removed, or its id clashes with that of a member
-                              * (genesis_ids_clash): it needs an emptied directory */
+    PLACEMENT_CHANGED = 0, /* the epoch has risen by one */
+    PLACEMENT_SAME,        /* the placement already was as requested */
+    /* The store was removed, or its id clashes with a member's id (genesis_ids_clash()). Its
+     * directory must be emptied. */
+    PLACEMENT_REMOVED,
     PLACEMENT_OTHER_ADDRESS, /* the store is a member under another address */
-    PLACEMENT_OTHER_PORT,    /* a member has the same address with another peer address, or the
-                              * same peer address with another address */
-    PLACEMENT_FULL,          /* RAFT_MEMBERS_MAX members; sharded: SHARDED_MEMBERS_MAX addresses */
-    PLACEMENT_UNKNOWN,       /* no member has this address */
-    PLACEMENT_LAST,          /* the last voter cannot leave */
+    /* A member has the same address with another peer address, or the same peer address with
+     * another address. */
+    PLACEMENT_OTHER_PORT,
+    /* The placement has RAFT_MEMBERS_MAX members, or is sharded and has SHARDED_MEMBERS_MAX
+     * addresses. */
+    PLACEMENT_FULL,
+    PLACEMENT_UNKNOWN, /* no member has this address */
+    PLACEMENT_LAST,    /* the last voter cannot leave */
 };
 
-/* Returns the member with this id; NULL: none. */
+/* Returns the member with this id, or NULL. */
 const struct placement_member *placement_find(const struct placement *placement, raft_id id);
-/* Returns the store's replica of the tablet, wanted or not; NULL: the list has none. */
+/* Returns the store's replica of the tablet, even if it is being removed, or NULL if the tablet
+ * lists none. */
 const struct tablet_replica *placement_replica(const struct placement *placement, raft_group tablet,
                                                raft_id store);
 uint32_t placement_voters_count(const struct placement *placement);
 /* Returns whether the placement lists a replica of the group on the store. */
 bool placement_gives(const struct placement *placement, raft_id store, raft_group group);
 bool placement_has_removed(const struct placement *placement, raft_id id);
-/* Returns the voter that has the address; NULL: none. */
+/* Returns the voter that has the address, or NULL. */
 const struct placement_member *placement_holder(const struct placement *placement,
                                                 const char *address);
-/* Returns the learner that is to replace the voter of the address; NULL: none. */
+/* Returns the learner that is to replace the voter with this address, or NULL. */
 const struct placement_member *placement_successor(const struct placement *placement,
                                                    const char *address);
 
-/* Adds a store. It becomes a voter if no voter has its address. Otherwise it becomes a learner that
- * is to replace that voter, and an earlier such learner leaves. */
+/* Adds a store to the placement. The store becomes a voter if no voter has its address. Otherwise
+ * it becomes a learner that is to replace that voter, and any earlier learner with the address is
+ * marked as leaving. */
 enum placement_verdict placement_add(struct placement *placement, const struct member *member);
 
-/* Makes the learner `id` the voter of its address; the present voter leaves. PLACEMENT_UNKNOWN:
- * `id` is not a learner, or its address has no voter. */
+/* Makes the learner `id` the voter of its address, and marks the present voter as leaving. Returns
+ * PLACEMENT_UNKNOWN if `id` is not a learner, or its address has no voter. */
 enum placement_verdict placement_seat(struct placement *placement, raft_id id);
 
-/* Makes all stores of the address leave. PLACEMENT_SAME: they are leaving already.
- * PLACEMENT_UNKNOWN: no member has the address; a repeated request gets this after the removal is
- * complete. */
+/* Marks all stores with the address as leaving. Returns PLACEMENT_SAME if they are leaving already.
+ * Returns PLACEMENT_UNKNOWN if no member has the address, as when a request is repeated after the
+ * removal is complete. */
 enum placement_verdict placement_remove(struct placement *placement, const char *address);
 
-/* Makes the leaving store `id` a voter again. It keeps its log and its votes, so a group that has
- * left it out already adds it like any other member. PLACEMENT_SAME: its address has a voter. */
+/* Makes the leaving store `id` a voter again. The store keeps its log and its votes, so a group
+ * that has already removed it adds it like any other member. Returns PLACEMENT_SAME if its address
+ * has a voter. */
 enum placement_verdict placement_keep(struct placement *placement, raft_id id);
 
-/* Moves the leaving store `id` to the removed ones. PLACEMENT_UNKNOWN: it is not leaving, or a
- * tablet still lists a replica of it. When there are more than PLACEMENT_REMOVED_MAX removed
- * stores, the oldest is forgotten. Such a store no longer learns that it was removed, but it cannot
- * come back: a store that has this cluster's id and is not a member is refused as removed, and a
- * store without a cluster id has never acknowledged anything. */
+/* Moves the leaving store `id` to the list of removed stores. Returns PLACEMENT_UNKNOWN if the
+ * store is not leaving, or a tablet still lists a replica on it. When there are more than
+ * PLACEMENT_REMOVED_MAX removed stores, the oldest is forgotten. A forgotten store no longer learns
+ * that it was removed, but it cannot come back: a store that has this cluster's id and is not a
+ * member is refused as removed, and a store without a cluster id has never acknowledged
+ * anything. */
 enum placement_verdict placement_settle(struct placement *placement, raft_id id);
 
 /* What a group's leader knows when it derives the next configuration. */
 struct placement_outlook {
     raft_group group;
-    const struct raft_conf *conf; /* the group's active one: committed, not joint */
-    /* The latest committed configuration that this node knows of each group, groups_count of them;
-     * NULL: unknown. That of `group` is not used. */
+    const struct raft_conf *conf; /* the group's active configuration; committed, not joint */
+    /* For each of groups_count groups, the latest committed configuration that this node knows, or
+     * NULL if unknown. The element for `group` is not used. */
     const struct raft_conf *const *groups;
     uint32_t groups_count;
     /* Returns whether a learner in `conf` has caught up, so that it may become a voter. */
@@ -87,8 +95,8 @@ struct placement_outlook {
     const void *context;
 };
 
-/* Derives the configuration to propose, with the placement's epoch. false: there is no step to take
- * now.
+/* Derives the next configuration that a group's leader proposes, with the placement's epoch.
+ * Returns false if there is no step to take now.
  *
  * A new member becomes a learner of group 0, then a learner and later a voter of the data groups,
  * and last a voter of group 0. A leaving member is removed from the data groups first, then from
@@ -102,11 +110,12 @@ struct placement_outlook {
 bool placement_follow(const struct placement *placement, const struct placement_outlook *outlook,
                       struct raft_conf *out_target);
 
-/* Like placement_follow(), for a tablet: derived from its replicas in the placement; `groups` is
- * not used. New replicas become learners first, and voters when they have caught up. A replica is
- * removed only if the remaining voters are a majority of the replicas wanted and, while further
- * replicas are to be added, not fewer than now. When a replica that was taken away is not in the
- * configuration, the same configuration is proposed with the newer epoch. */
+/* Derives the next configuration of a tablet from its replicas in the placement, like
+ * placement_follow(); outlook->groups is not used. New replicas become learners first, and voters
+ * when they have caught up. A replica is removed only if the remaining voters are a majority of the
+ * replicas wanted and, while further replicas are to be added, not fewer than now. When a replica
+ * that is being removed is not in the configuration, the same configuration is proposed with the
+ * newer epoch. */
 bool placement_follow_tablet(const struct placement *placement,
                              const struct placement_outlook *outlook, struct raft_conf *out_target);
 
@@ -118,16 +127,16 @@ bool placement_is_followed(const struct placement *placement, raft_group tablet,
 /* The replicas of a tablet that a store has had before. */
 struct replica_past {
     bool has_destroyed;
-    uint64_t destroyed; /* `joined` of the newest destroyed one */
+    uint64_t destroyed; /* the epoch at which the newest destroyed replica had joined */
 };
 
-/* Returns the replica that a store without one has to create: the placement lists it, and the store
- * has not destroyed it before. NULL: none. */
+/* Returns the replica of the tablet that a store without one has to create, or NULL. That is a
+ * replica which the placement lists and the store has not destroyed before. */
 const struct tablet_replica *placement_missing(const struct placement *placement, raft_group tablet,
                                                raft_id store, const struct replica_past *past);
 
 /* Returns whether the store has to destroy its replica of the tablet, because the placement does
- * not list it any more. false if the placement is older than the replica. */
+ * not list it any more. Returns false if the placement is older than the replica. */
 bool placement_has_forgotten(const struct placement *placement, raft_group tablet, raft_id store,
                              uint64_t joined);
 
@@ -138,8 +147,8 @@ bool placement_has_forgotten(const struct placement *placement, raft_group table
 bool placement_is_gone(const struct placement *placement, raft_id id,
                        const struct raft_conf *const *groups, uint32_t groups_count);
 
-/* Returns how many voters may still fail: the number of able ones beyond a majority. Negative: how
- * many are missing for a quorum. */
+/* Returns how many voters may still fail, which is the number of voters that satisfy is_able()
+ * beyond a majority. A negative result is the number missing for a quorum. */
 int32_t placement_can_lose(const struct placement *placement,
                            bool (*is_able)(const void *context, raft_id id), const void *context);
 

@@ -15,14 +15,16 @@
 /* Separate limits for requests of group 0, which change the membership. */
 #define NODE_ADMIN_REQUESTS_MAX 64u
 #define NODE_ADMIN_REQUEST_BYTES_MAX (4u * 1024u * 1024u)
-/* This many touches and renewals of leases are accepted besides the other requests, so that a busy
- * node does not let leases expire. */
+/* The number of lease touches and renewals that are accepted in addition to the other requests, so
+ * that a busy node does not let leases expire. */
 #define NODE_RENEWALS_MAX 1024u
-/* A request that is not patient (is_patient) waits at most this long for a leader. */
+/* The longest time that a request without is_patient waits for a leader. */
 #define NODE_LEADER_WAIT_NS 800000000ull
-/* With --tentative-writes a replica that has not heard a quorum for this time serves without it. */
+/* With --tentative-writes, the time without contact to a quorum after which a replica serves
+ * requests on its own. */
 #define NODE_TENTATIVE_AFTER_NS 500000000ull
-#define NODE_CAUSAL_TOKEN_AHEAD_US 10000000ull /* a causal token further ahead is refused */
+/* The limit of how far in the future a causal token may be. */
+#define NODE_CAUSAL_TOKEN_AHEAD_US 10000000ull
 
 /* ---- writes and reads ---- */
 
@@ -30,129 +32,133 @@
 struct node_write {
     /* Set by the caller. */
     raft_group group;
-    struct buf *entry;    /* from command_encode(); taken by node_write() when it returns TL_OK */
-    uint64_t deadline_ns; /* the request's deadline (--request-timeout) */
+    /* from command_encode(); owned by the node once node_write() returns TL_OK */
+    struct buf *entry;
+    uint64_t deadline_ns;     /* the request's deadline (--request-timeout) */
     uint64_t causal_token_us; /* the command's causal token */
-    bool is_keyed;   /* has an Idempotency-Key: may be sent again after a lost connection */
-    bool is_patient; /* waits for a leader up to its deadline */
-    /* Set for a put or delete of /key-value-store or /kvs without condition and Idempotency-Key.
-     * Without a quorum this node may store the write and send it later, if the client has seen
-     * nothing newer than this node has (docs/older-apis.md). */
+    bool is_keyed; /* true with an Idempotency-Key, which allows a resend after a lost connection */
+    bool is_patient; /* true to wait for a leader until the deadline */
+    /* True for a put or delete of /key-value-store or /kvs that has no condition and no
+     * Idempotency-Key. Without a quorum this node may store such a write and send it later, if the
+     * client has seen nothing newer than this node has (docs/older-apis.md). */
     bool may_be_tentative;
     uint64_t seen_us; /* the latest time that the client has seen */
     void (*on_done)(struct node_write *write, enum tl_err err, const struct kv_result *result);
     void *context;
-    /* Set by the node, with TL_OK: the write is only stored in this node's outbox. The result then
-     * has only a status and a time. */
+    /* Set by the node before on_done with TL_OK: true if the write is only stored in this node's
+     * outbox. The result then has only a status and a time. */
     bool is_tentative;
-    /* Set by the node: monotonic times for Server-Timing; 0 where it did not get that far. */
+    /* Set by the node: monotonic times for the Server-Timing header; 0 for steps not reached. */
     uint64_t submitted_ns;
-    uint64_t proposed_ns; /* proposed to the core, or sent to the leader */
+    uint64_t proposed_ns; /* when the write was proposed to the Raft core or sent to the leader */
     uint64_t committed_ns;
     /* Private to the node. */
     uint32_t state;
-    bool is_inbound; /* came from a peer */
-    bool is_relayed; /* ... which has asked this node to forward it to the leader */
+    bool is_inbound; /* true if a peer forwarded the write */
+    bool is_relayed; /* true if a peer has asked this node to pass the write on to the leader */
     bool has_renewal_slot;
-    bool may_be_executed; /* it was sent to a leader, and the connection was lost */
-    int32_t outcome;      /* enum tl_err, in the last state */
-    uint64_t retry_ns;    /* not sent to forwarded_to again before this time */
+    bool may_be_executed; /* true if the write was sent to a leader and the connection was lost */
+    int32_t outcome;      /* the enum tl_err for on_done; set when the request ends */
+    uint64_t retry_ns;    /* the earliest time to send the write to forwarded_to again */
     uint64_t request_id;
     raft_index index;
     raft_term term;
     raft_id forwarded_to;
-    bool waits_for_time;         /* at the leader, until log time reaches its token */
-    uint64_t causal_token_round; /* the read round that shows whether the token's entry exists; 0:
-                                    none */
+    bool waits_for_time; /* true while the leader waits for log time to reach the causal token */
+    /* The read round that shows whether an entry with the causal token's time exists, or 0. */
+    uint64_t causal_token_round;
     size_t entry_bytes;
-    uint64_t kept_number; /* the write completes when the outbox is durable up to this number */
+    /* a tentative write's outbox number, which must be durable before on_done */
+    uint64_t kept_number;
     uint64_t kept_time_us;
     uint32_t kept_status; /* enum kv_status */
     struct node_write *next;
     struct node_write *previous;
 };
 
-/* Starts a write. TL_OK: on_done is called exactly once, later, with
- *   TL_OK           the result
- *   TL_ERR_UNKNOWN  it may have been executed, or still be
+/* Starts a write. If this returns TL_OK, on_done is called exactly once, later, with
+ *   TL_OK           and the result
+ *   TL_ERR_UNKNOWN  if the write may have been executed, or may still be executed
+ * or with one of these errors, after which the write is certainly not executed:
  *   TL_ERR_NO_LEADER, TL_ERR_NO_QUORUM, TL_ERR_STARTING, TL_ERR_STOPPING, TL_ERR_FULL,
  *   TL_ERR_REPLACED, TL_ERR_TIMEOUT, TL_ERR_INVALID (the leader refuses the command),
- *   TL_ERR_AHEAD (no entry has the time of its token),
+ *   TL_ERR_AHEAD (no entry has the time of the causal token),
  *   TL_ERR_NO_SPACE (the leader, or too many voters, are below free_bytes_min),
  *   TL_ERR_MAP_FULL (the leader, or too many voters, have reached table_map_bytes or
  *   log_map_bytes), TL_ERR_STALLED (the leader cannot freeze a memtable before a flush ends),
  *   TL_ERR_DIVERGED (this replica's state differs from that of the others),
- *   TL_ERR_DAMAGED (this replica is damaged, and no other one leads)
- *                   certainly not executed
- * Returned: TL_ERR_FULL, TL_ERR_STARTING, TL_ERR_STOPPING, TL_ERR_DIVERGED; on_done is then never
- * called, and the entry stays the caller's. on_done may start and cancel requests. */
+ *   TL_ERR_DAMAGED (this replica is damaged, and no other replica leads).
+ * May return TL_ERR_FULL, TL_ERR_STARTING, TL_ERR_STOPPING or TL_ERR_DIVERGED; on_done is then
+ * never called, and the caller keeps the entry. on_done may start and cancel requests. */
 TL_MUST_CHECK enum tl_err node_write(struct node *node, struct node_write *write);
-/* Cancels the request, whose client has disconnected: on_done will not be called. The write may
+/* Cancels a write whose client has disconnected, so that on_done will not be called. The write may
  * still be executed. */
 void node_write_cancel(struct node *node, struct node_write *write);
 
 enum node_consistency { NODE_LINEARIZABLE = 0, NODE_CAUSAL = 1, NODE_LOCAL = 2 };
 
-/* A read request. on_ready with TL_OK: the applied state is now recent enough, and the caller reads
- * with its own view_reader, in the same turn or after node_read_is_valid(). Lifetime and
- * cancellation are as for node_write. */
+/* A read request. When on_ready is called with TL_OK, the applied state is recent enough, and the
+ * caller reads it with its own view_reader, in the same turn or after checking
+ * node_read_is_valid(). Lifetime and cancellation are as for node_write. */
 struct node_read {
     raft_group group;
     enum node_consistency consistency;
-    uint64_t causal_token_us; /* 0: none; causal reads wait for it */
+    uint64_t causal_token_us; /* the log time that a causal read waits for, or 0 */
     uint64_t deadline_ns;
-    bool is_patient; /* waits for a leader up to its deadline */
-    /* Set for /key-value-store and /kvs: with --tentative-writes, the local replica serves the read
-     * when there is no quorum. */
+    bool is_patient; /* true to wait for a leader until the deadline */
+    /* True for reads of /key-value-store and /kvs. With --tentative-writes, the local replica
+     * serves such a read when there is no quorum. */
     bool may_be_tentative;
     uint64_t seen_us;
     void (*on_ready)(struct node_read *read, enum tl_err err);
     void *context;
-    bool is_tentative; /* set by the node, with TL_OK: the read is served without a quorum */
+    bool is_tentative; /* set by the node; true if the read is served without a quorum */
     /* Private to the node. */
     uint64_t submitted_ns;
     uint32_t state;
-    int32_t outcome; /* enum tl_err, in the last state */
+    int32_t outcome; /* the enum tl_err for on_ready; set when the request ends */
     uint64_t round;
-    raft_index read_index; /* once the read is ready: the applied index at that time */
-    raft_id replica;       /* once the read is ready: the replica that may serve it */
+    raft_index read_index; /* the applied index at the time when the read became ready */
+    raft_id replica;       /* the replica that may serve the read; set when the read is ready */
     struct node_read *next;
     struct node_read *previous;
 };
-/* Starts a read. Returned errors as node_write(). If no wait is needed, for a local read or a
- * causal one whose token is already applied, *out_is_ready is true and on_ready is not called.
- * on_ready gets the errors of node_write but not TL_ERR_UNKNOWN and TL_ERR_REPLACED. TL_ERR_AHEAD:
- * a read round that began after the request has shown that no entry has the token's time.
- * TL_ERR_DAMAGED, also returned: this replica is damaged; use node_fetch(). */
+/* Starts a read. Returns the same errors as node_write(), or TL_ERR_DAMAGED. If no wait is needed,
+ * for a local read or a causal read whose token is already applied, *out_is_ready is true and
+ * on_ready is not called. on_ready gets the errors of a write, except TL_ERR_UNKNOWN and
+ * TL_ERR_REPLACED. TL_ERR_AHEAD means that a read round that began after the request has shown that
+ * no entry has the token's time. TL_ERR_DAMAGED means that this replica is damaged; use
+ * node_fetch(). */
 TL_MUST_CHECK enum tl_err node_read(struct node *node, struct node_read *read, bool *out_is_ready);
 void node_read_cancel(struct node *node, struct node_read *read);
-/* Returns whether a read that was ready in an earlier turn may still be served: the node has the
- * same replica of the group, and that has applied at least as much as then. While a read pauses,
- * its replica may be destroyed and replaced by an empty one. */
+/* Returns whether a read that was ready in an earlier turn may still be served, because the node
+ * has the same replica of the group and that replica has applied at least as much as then. While a
+ * read pauses, its replica may be destroyed and replaced by an empty one. */
 bool node_read_is_valid(const struct node *node, const struct node_read *read);
 /* Reports that reading a view of the group has failed with this error. If the table is damaged, the
- * replica stops serving, and node_fetch() reads another one. Otherwise the node fails. */
+ * replica stops serving, and node_fetch() reads from another replica. Otherwise the node fails. */
 void node_report_read_error(struct node *node, raft_group group, enum tl_err err,
                             const struct tl_fault *fault);
 /* Returns the newest tentative write on this node that replaces `row`, which has just been read
- * from a view or fetched (NULL: the key has no row). Returns NULL if there is none, or if the read
- * is not for /key-value-store or /kvs (is_causal). The entry is borrowed until the next turn. */
+ * from a view or fetched, and is NULL if the key has no row. Returns NULL if there is no such
+ * write, or if the read is not for /key-value-store or /kvs (is_causal). The entry is borrowed
+ * until the next turn. */
 const struct outbox_entry *node_tentative(const struct node *node, bool is_causal, struct bytes key,
                                           const struct row_header *row);
 
-/* Returns the formats that the cluster may use (formats.h), as far as this node knows. */
+/* Returns the format version that the cluster may use (formats.h), as far as this node knows. */
 uint32_t node_formats(const struct node *node);
 
 /* Returns the lease clock of the group's replica on this node, or 0 if there is none. */
 uint64_t node_lease_time_us(const struct node *node, raft_group id);
 
-/* Returns the group's views. NULL if this node has no replica of the group yet, and when the
- * replica is about to be destroyed: the owner of a view_reader then destroys it in the same turn of
- * the loop. */
+/* Returns the group's views. Returns NULL if this node has no replica of the group yet, or if the
+ * replica is about to be destroyed; the owner of a view_reader must then destroy the reader in the
+ * same turn of the loop. */
 struct views *node_views(struct node *node, raft_group group);
-/* Returns whether the replica on this node should serve reads of the group. If it is missing, still
- * being filled, damaged, to be removed, or cut off from a leader that other nodes reach, reads
- * would wait for it: use node_fetch(). */
+/* Returns whether the replica on this node should serve reads of the group. Returns false if the
+ * replica is missing, still being filled, damaged, to be removed, or cut off from a leader that
+ * other nodes reach; node_read() would then wait, so use node_fetch(). */
 bool node_serves(const struct node *node, raft_group group);
 /* Returns the time of the last applied entry, which is the causal token of the present state. */
 uint64_t node_applied_time_us(const struct node *node, raft_group group);
@@ -165,8 +171,8 @@ uint64_t node_applied_revision(const struct node *node, raft_group group);
  * also if the replica is damaged. */
 const struct group_state *node_applied_state(const struct node *node, raft_group group);
 struct history *node_history(const struct node *node, raft_group group);
-/* Returns the possible age of a local read in ms: the time since this replica last was known to be
- * caught up with a leader. */
+/* Returns how stale a local read may be, in ms. That is the time since this replica was last known
+ * to be caught up with a leader. */
 uint64_t node_age_ms(const struct node *node, raft_group group);
 
 /* ---- tablets ---- */
@@ -174,39 +180,42 @@ uint64_t node_age_ms(const struct node *node, raft_group group);
 /* Counts a request that a client has sent to this node for keys of the tablet. */
 void node_count_request(struct node *node, raft_group tablet, bool is_write);
 
-/* Returns the group of a key: NODE_DATA_GROUP without shards. */
+/* Returns the group that stores the key, which is NODE_DATA_GROUP in a cluster without shards. */
 raft_group node_group_of_key(const struct node *node, struct bytes key);
 
-/* A read of any group, which another node executes if this one has no replica of the group. Also
- * for requests that read several groups. Lifetime and cancellation as for node_write. */
+/* A read of any group, which another node executes if this node has no replica of the group.
+ * Requests that read several groups use fetches too. Lifetime and cancellation are as for
+ * node_write. */
 struct node_fetch {
-    /* Set by the caller; the texts are borrowed until on_done or node_fetch_cancel(). */
-    struct fetch fetch; /* without request_id and timeout_ms */
+    /* Set by the caller; the byte strings are borrowed until on_done or node_fetch_cancel(). */
+    struct fetch fetch; /* what to read; the node sets request_id and timeout_ms */
     uint64_t deadline_ns;
-    bool is_patient; /* waits for a leader up to its deadline */
-    /* Gets TL_ERR_NOT_FOUND, with a result, if the row does not exist. Other errors are those of
-     * node_read(), and have no result. The result is borrowed until on_done returns. */
+    bool is_patient; /* true to wait for a leader until the deadline */
+    /* The completion callback. err is TL_ERR_NOT_FOUND, with a result, if the row does not exist.
+     * The other errors are those of node_read(), and have no result. The result is borrowed until
+     * on_done returns. */
     void (*on_done)(struct node_fetch *fetch, enum tl_err err, const struct fetch_result *result);
     void *context;
     /* Private to the node. */
     uint64_t submitted_ns;
     uint32_t state;
-    bool is_inbound; /* came from a peer: it is not forwarded again */
-    int32_t outcome; /* enum tl_err, in the last state */
-    raft_id asked;   /* the node that it was last sent to; RAFT_ID_NONE: none yet */
+    bool is_inbound; /* true if a peer sent the fetch; it is not forwarded again */
+    int32_t outcome; /* the enum tl_err for on_done; set when the request ends */
+    raft_id asked;   /* the node that the fetch was last sent to, or RAFT_ID_NONE */
     uint64_t retry_ns;
-    uint32_t compacted_count; /* peers whose history lacks the events */
+    uint32_t compacted_count; /* number of peers whose history lacks the requested events */
     bool is_compacted_here;
-    struct node_read read; /* while this node executes it */
-    uint64_t rows_count;   /* counted so far */
-    uint32_t seen_bytes;   /* length of `seen`, the last key that this node has read; 0: none yet */
+    struct node_read read; /* the local read, while this node executes the fetch */
+    uint64_t rows_count;   /* the rows counted so far */
+    uint32_t seen_bytes;   /* length of `seen`, the last key that this node has read; 0 if none */
     uint8_t seen[KEY_BYTES_MAX];
     struct node_fetch *next;
     struct node_fetch *previous;
 };
-/* Starts a fetch. If a node refuses it or the connection is lost, the next node with a replica gets
- * it, until the deadline. Without a quorum of the replicas it ends with TL_ERR_NO_QUORUM, like a
- * read. Returned errors as node_read(). on_done is never called before this function returns. */
+/* Starts a fetch. If a node refuses the fetch or the connection is lost, the fetch is sent to the
+ * next node with a replica, until the deadline. Without a quorum of the replicas it ends with
+ * TL_ERR_NO_QUORUM, like a read. Returns the same errors as node_read(). on_done is never called
+ * before this function returns. */
 TL_MUST_CHECK enum tl_err node_fetch(struct node *node, struct node_fetch *fetch);
 void node_fetch_cancel(struct node *node, struct node_fetch *fetch);
 
@@ -214,27 +223,27 @@ void node_fetch_cancel(struct node *node, struct node_fetch *fetch);
 
 #define NODE_WATCHES_MAX 100000u
 
-/* A watch shows each revision that changes its range exactly once, in order and whole. That holds
- * for each of its groups; groups have no common order. */
+/* A watch of a key range. For each of its groups, the watch delivers every revision that changes
+ * the range exactly once, in order and complete. There is no order between groups. */
 struct node_watch {
-    /* Set by the caller; the bounds are borrowed until on_end or node_watch_close(). */
+    /* Set by the caller; the filter's keys are borrowed until on_end or node_watch_close(). */
     struct event_filter filter;
-    raft_group first_group; /* the watch follows groups_count data groups from this one on */
+    raft_group first_group; /* the first of the groups_count consecutive data groups to watch */
     uint32_t groups_count;
-    /* Gets the events of one or more whole revisions of group first_group + place, which are
-     * borrowed. It is called once after each node_watch_resume(), and may close the watch. */
+    /* The callback for the borrowed events of one or more whole revisions of group first_group +
+     * place. It is called once after each node_watch_resume(), and may close the watch. */
     void (*on_events)(struct node_watch *watch, uint32_t place, struct bytes events);
-    /* May be NULL. Is asked before the watch is served. If it returns true, the last
-     * node_watch_resume() is void. */
+    /* An optional callback that is called before events are delivered. If it returns true, the last
+     * node_watch_resume() is revoked. */
     bool (*is_blocked)(struct node_watch *watch);
-    /* The node has closed the watch. TL_ERR_COMPACTED: no replica that can be asked has the next
-     * revision. TL_ERR_NO_LEADER: a group has not been known to be current for 3 s. The other
-     * errors are those of node_watch_open(). */
+    /* The callback that reports that the node has closed the watch. err is TL_ERR_COMPACTED if no
+     * reachable replica has the next revision, TL_ERR_NO_LEADER if a group has not been known to be
+     * current for 3 s, or an error of node_watch_open(). */
     void (*on_end)(struct node_watch *watch, enum tl_err err);
     void *context;
     /* Private to the node. */
-    struct watch_part *parts; /* NULL: the watch is closed */
-    uint32_t behind;          /* a bit for each part */
+    struct watch_part *parts; /* one part for each group; NULL if the watch is closed */
+    uint32_t behind;          /* the set of parts that may have undelivered events; one bit each */
     uint32_t turn;            /* the part that was served last */
     bool is_wanted;
     bool is_ready;
@@ -243,17 +252,18 @@ struct node_watch {
     struct node_watch *next;
     struct node_watch *previous;
 };
-/* Opens a watch after `positions`, a revision for each group, which may be in the future. No
- * callback is called from these functions. Errors as node_read(); TL_ERR_FULL: NODE_WATCHES_MAX are
- * open. */
+/* Opens a watch that begins after `positions`, which has a revision for each group; a revision may
+ * be in the future. No node_watch_*() function calls a callback. Returns the errors of node_read(),
+ * or TL_ERR_FULL if NODE_WATCHES_MAX watches are open. */
 TL_MUST_CHECK enum tl_err node_watch_open(struct node *node, struct node_watch *watch,
                                           const uint64_t *positions);
-/* Says that the caller can take the next events. Returns whether the node needs a turn for that. */
+/* Tells the node that the caller can accept the watch's next events. Returns whether the node needs
+ * a turn to deliver them. */
 bool node_watch_resume(struct node *node, struct node_watch *watch);
 /* Returns the revision of a group up to which all events have been passed to on_events. */
 uint64_t node_watch_position(const struct node *node, const struct node_watch *watch,
                              uint32_t place);
-/* Does nothing if the watch is closed or zeroed. */
+/* Closes the watch. Does nothing if it is already closed or zeroed. */
 void node_watch_close(struct node *node, struct node_watch *watch);
 
 #endif

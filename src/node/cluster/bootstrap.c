@@ -1,27 +1,27 @@
-/* bootstrap.c - an empty data directory becomes that of a member.
+/* bootstrap.c - makes a node with an empty data directory a member of a new or existing cluster.
  *
  *   the node repeatedly asks every address of its view, or the node to join through
- *     | one has a placement that       | all answer: no cluster, same view; ids differ
+ *     | one has a placement that       | all reply: no cluster, same view; ids differ
  *     v lists this store               v (only the first address of the view checks this)
  *   write its genesis durably <- make a genesis
  *     v  node_bootstrap_written
  *   member: cores exist, peers are connected, the view is not used any more
  *
- * A store that asks to be added belongs to that cluster for ever. So the first note to each address
- * contains an invalid cluster id, with which a member only answers its own cluster's id. When all
- * addresses have answered or timed out, and the answers name exactly one cluster, the node asks
- * that cluster to add the store. A view with nodes of two clusters is an error that only the
- * operator can correct.
+ * A store that asks to be added belongs to that cluster permanently. So the first message to each
+ * address is a probe with an invalid cluster id, to which a member only replies with its own
+ * cluster's id. When all addresses have replied or timed out, and the replies name exactly one
+ * cluster, the node asks that cluster to add the store. A view with nodes of two clusters is an
+ * error that only the operator can correct.
  *
- * A member that is asked by a store it does not know calls it back (joiner.c), has it added to
- * the placement, and answers with that once it is: joining is being asked about until one is in.
- * The same question finds lost members again: one that has no leader asks the others, and hears of
- * the newest placement, or that it was removed.
+ * A member that gets a request from an unknown store calls the store back (joiner.c), and adds it
+ * to the placement. The joining node repeats its request until the placement lists it, and the
+ * reply then contains the placement. A member without a leader sends the same request to the other
+ * members, and so learns the newest placement, or that it was removed.
  *
  * A store that waits to be added asks no node. After it was added, the leader of group 0 sends it
  * the placement until they are connected.
  *
- * A cluster is formed only when every address of the view has just answered that it has none,
+ * A cluster is formed only when every address of the view has just replied that it has none,
  * because an unreachable member may have data. Two nodes cannot form different clusters from one
  * view: only its first address forms one, and only once, because its own genesis is durable before
  * it sends it, and a genesis lists all members by store id.
@@ -35,7 +35,8 @@
 
 #define BOOTSTRAP_WAIT_NS 3000000000ull
 
-/* The genesis with which this node would form a cluster, as far as its options determine it. */
+/* Returns the genesis with which this node would form a cluster, as far as its options determine
+ * it. */
 static struct genesis genesis_of_options(const struct node *node)
 {
     const struct node_options *options = &node->options;
@@ -67,13 +68,13 @@ static const char *judge_view(struct node *node)
         text_bytes += strlen(member->address) + strlen(member->peer_address);
         for (uint32_t k = 0; k < i; k++) {
             if (strcmp(node->bootstrap.view[k].member.address, member->address) == 0) {
-                return "an address is twice in the view";
+                return "the view contains an address twice";
             }
         }
         node->bootstrap.view[i].is_self = strcmp(member->address, options->address) == 0;
         if (node->bootstrap.view[i].is_self) selves_count++;
     }
-    if (selves_count != 1) return "the view does not hold this node's address";
+    if (selves_count != 1) return "the view does not contain this node's address";
     bool is_sharded = options->shards_count > 0 || options->replicas_count > 0;
     if (is_sharded && options->view_count > SHARDED_MEMBERS_MAX) {
         return "the view has too many addresses for a cluster with shards";
@@ -82,7 +83,7 @@ static const char *judge_view(struct node *node)
     if (has_few && !node->bootstrap.is_joining) {
         return "each of several shards needs two addresses of the view";
     }
-    /* Every flush writes the genesis in the group's state. */
+    /* The genesis must fit into the group's state, which every flush writes. */
     size_t genesis_bytes_max = text_bytes + 64 + (size_t)options->view_count * 64;
     if (genesis_bytes_max > GROUP_STATE_CONF_BYTES_MAX) return "the view's addresses are too long";
     return NULL;
@@ -96,9 +97,10 @@ static bool is_in_view(const struct node *node, const struct member *member)
     return false;
 }
 
-/* A node that has set a store aside only joins, also through the members that this store knew.
- * Otherwise damage on all nodes would end in a new, empty cluster. Its notes have no view hash, so
- * no other node forms a cluster with it either. */
+/* Makes a node that has set a damaged store aside join its cluster again, also through the members
+ * that the old store knew. Such a node never forms a cluster, or else damage on all nodes would end
+ * in a new, empty cluster. Its messages have no view hash, so no other node forms a cluster with it
+ * either. */
 static void begin_rejoining(struct node *node)
 {
     struct data_dir_members former;
@@ -129,11 +131,11 @@ enum tl_err node_bootstrap_init(struct node *node, const char *refusal, struct t
     return TL_OK;
 }
 
-/* ---- writing and taking a genesis ---- */
+/* ---- writing and accepting a genesis ---- */
 
-/* Writes entry 1 of every group that the genesis gives this store in one commit, so it has all of
- * them or none. A newer placement is not used here, because the others may need this node's votes.
- */
+/* Writes entry 1 of every group that the genesis places on this store. The entries are in one
+ * commit, so the store has all of them or none. A newer placement is not used for this, because the
+ * other members may need this node's votes. */
 static void write_genesis(struct node *node, const struct genesis *genesis)
 {
     static const struct raft_hard_state hard_state = {.term = 1, .vote = 0, .commit = 1};
@@ -208,7 +210,8 @@ static void draw_id(struct node *node, struct store_id *out_id)
     } while (store_id_is_zero(out_id));
 }
 
-/* Forms the cluster if this node is the first address of the view and all others have agreed. */
+/* Forms the cluster if this node is the first address of the view, and all other addresses have
+ * replied that they have no cluster and the same view. */
 static void maybe_form(struct node *node)
 {
     TL_ASSERT(node->groups_count == 0);
@@ -225,10 +228,11 @@ static void maybe_form(struct node *node)
     for (uint32_t i = 1; i < node->options.view_count; i++) {
         genesis.formats = TL_MIN(genesis.formats, node->bootstrap.view[i].formats);
     }
-    /* A wrong time is corrected slowly by the leaders (log_time.h). */
+    /* If this clock is wrong, the leaders slowly correct the log time (log_time.h). */
     genesis.time_us = TL_MIN(node->io.clock_us(node->io.context), GENESIS_TIME_MAX_US);
     draw_id(node, &genesis.cluster_id);
-    if (genesis_is_valid(&genesis)) write_genesis(node, &genesis); /* otherwise two ids clash */
+    /* The genesis is invalid only if two store ids clash. */
+    if (genesis_is_valid(&genesis)) write_genesis(node, &genesis);
 }
 
 static bool lists_this_store(const struct node *node, const struct placement *placement)
@@ -238,9 +242,8 @@ static bool lists_this_store(const struct node *node, const struct placement *pl
            strcmp(found->member.address, node->options.address) == 0;
 }
 
-/* Finds the first address of the view with a cluster, and the first with another cluster; NULL:
- * none.
- */
+/* Sets *out_one to the first address of the view that has a cluster, and *out_other to the first
+ * that has a different cluster. Each is NULL if there is no such address. */
 static void find_clusters(const struct node *node, const struct bootstrap_address **out_one,
                           const struct bootstrap_address **out_other)
 {
@@ -265,12 +268,13 @@ static bool has_two_clusters(const struct node *node)
     return other != NULL;
 }
 
-/* Becomes a member of the cluster whose placement lists this store; false: it does not. */
+/* Makes this node a member of the cluster whose placement is in the message. Returns false if that
+ * placement is invalid or does not list this store. */
 static bool take_placement(struct node *node, const struct bootstrap_message *note)
 {
     TL_ASSERT(node->groups_count == 0);
     if (node->bootstrap.is_writing || node->is_draining || has_two_clusters(node)) {
-        return true; /* not now */
+        return true; /* ignore the placement for now; it will be sent again */
     }
     struct placement *placement = malloc(sizeof *placement);
     TL_ASSERT(placement != NULL);
@@ -283,7 +287,7 @@ static bool take_placement(struct node *node, const struct bootstrap_message *no
         return false;
     }
     const struct genesis genesis = placement->genesis;
-    if (placement->epoch > 0) { /* the peers are those of today */
+    if (placement->epoch > 0) { /* connect to the current members, not to those of the genesis */
         free(node->membership.hint);
         node->membership.hint = TL_TAKE(&placement);
     }
@@ -292,8 +296,9 @@ static bool take_placement(struct node *node, const struct bootstrap_message *no
     return true;
 }
 
-/* If a cluster has another store with this address, the disk of an added node was emptied. The node
- * then joins through the member that has answered, as if its options named that member. */
+/* Makes a node that waits to be added join through the sender of the message, as if its options
+ * named that member, if the sender's cluster has another store with this node's address. That
+ * happens when the disk of an added node was emptied. */
 static void maybe_join_through(struct node *node, const struct bootstrap_message *note)
 {
     TL_ASSERT(node->options.view_count < TL_COUNT_OF(node->bootstrap.view));
@@ -312,9 +317,9 @@ static void maybe_join_through(struct node *node, const struct bootstrap_message
     free(placement);
 }
 
-/* ---- questions and answers ---- */
+/* ---- requests and replies ---- */
 
-/* Whether the node may ask the only cluster of the view to add this store. */
+/* Returns whether the node may ask the only cluster of the view to add this store. */
 static bool may_join(const struct node *node)
 {
     TL_ASSERT(node->groups_count == 0);
@@ -375,7 +380,8 @@ uint64_t node_bootstrap_deadline(const struct node *node)
     return node->bootstrap.ask_ns;
 }
 
-/* A member's answer to the store that asks. */
+/* Returns the join status with which this member replies to a bootstrap message. Begins to admit
+ * the sender if it is a new store. */
 static enum join_status judge_asker(struct node *node, const struct bootstrap_message *note)
 {
     TL_ASSERT(node->groups_count > 0);
@@ -392,7 +398,8 @@ static enum join_status judge_asker(struct node *node, const struct bootstrap_me
         bool is_late = member->role == MEMBER_LEAVING && !has_cluster;
         return is_late ? JOIN_STATUS_REMOVED : JOIN_STATUS_MEMBER;
     }
-    if (has_cluster) return JOIN_STATUS_NONE; /* of another cluster, or not known here yet */
+    /* The sender belongs to another cluster, or this node does not know of its addition yet. */
+    if (has_cluster) return JOIN_STATUS_NONE;
     struct member joiner = {.store_id = note->store_id};
     memcpy(joiner.address, note->address, sizeof joiner.address);
     memcpy(joiner.peer_address, note->peer_address, sizeof joiner.peer_address);
@@ -420,7 +427,7 @@ struct buf *node_on_bootstrap(struct node *node, struct bytes payload)
         }
         word = judge_asker(node, &note);
     } else if (note.placement.count > 0 && !take_placement(node, &note)) {
-        maybe_join_through(node, &note); /* the answer contains this store's id */
+        maybe_join_through(node, &note); /* the reply tells the sender this store's id */
     }
     return node_bootstrap_make_reply(node, &note, word);
 }
@@ -453,18 +460,19 @@ static void judge_note(struct node *node, struct bootstrap_address *address,
     }
 }
 
-/* A member's answer to a member. */
+/* Handles a bootstrap reply on a node that is already a member. */
 static void hear_member(struct node *node, const struct bootstrap_message *note)
 {
     TL_ASSERT(node->groups_count > 0);
     if (!is_of_this_cluster(node, note)) return;
-    (void)node_member_hear(node, note->placement); /* empty, or not newer: nothing new */
+    (void)node_member_hear(node, note->placement); /* ignores an empty or outdated placement */
     if (note->word == JOIN_STATUS_REMOVED || note->word == JOIN_STATUS_OTHER_ADDRESS) {
         node_member_removed(node, node_join_status_text(note->word));
     }
 }
 
-/* A service's name may lead to this node itself, and to others that have no cluster either. */
+/* Returns whether the reply came from a node that can help this node. A DNS name with several
+ * addresses may lead to this node itself, or to other nodes that have no cluster either. */
 static bool is_of_use(const struct node *node, const struct bootstrap_message *note)
 {
     if (store_id_equal(&note->store_id, &node->store.id)) return false;
@@ -506,7 +514,7 @@ static const char *answer_text(const struct bootstrap_address *address)
     case BOOTSTRAP_OTHER_VIEW:
         return "another view";
     case BOOTSTRAP_OTHER_ADDRESS:
-        return "calls itself by another address";
+        return "reports a different address";
     case BOOTSTRAP_NOT_LISTED:
         return "its cluster does not know this store";
     case BOOTSTRAP_BAD_GENESIS:
@@ -519,7 +527,7 @@ static const char *answer_text(const struct bootstrap_address *address)
     return "?";
 }
 
-/* false: the view has nodes of at most one cluster. */
+/* Writes an error text and returns true if the view has nodes of two different clusters. */
 static bool describe_two_clusters(const struct node *node, char *out_text, size_t text_bytes)
 {
     const struct bootstrap_address *one;
@@ -531,8 +539,8 @@ static bool describe_two_clusters(const struct node *node, char *out_text, size_
     store_id_format(&one->cluster_id, id);
     store_id_format(&other->cluster_id, other_id);
     (void)text_format(out_text, text_bytes,
-                      "the view names nodes of two clusters, and none is joined: %s is of %s, %s "
-                      "of %s",
+                      "the view names nodes of two clusters, so this node joins neither: %s "
+                      "belongs to %s, %s to %s",
                       one->member.address, id, other->member.address, other_id);
     return true;
 }
@@ -567,7 +575,7 @@ void node_bootstrap_waits_for(const struct node *node, char *out_text, size_t te
         (void)text_format(out_text, text_bytes, "waiting for %s to form the cluster", first);
     } else {
         struct genesis genesis = genesis_of_options(node);
-        genesis.cluster_id = node->store.id; /* any */
+        genesis.cluster_id = node->store.id; /* any nonzero id will do for this check */
         if (genesis_is_valid(&genesis)) return;
         (void)text_format(out_text, text_bytes, "two addresses of the view are one store");
     }

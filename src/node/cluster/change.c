@@ -1,7 +1,7 @@
 /* change.c - changes of the members and of the shards by request of an operator.
  *
- *   READING   group 0 is read linearizably: the placement on this node is the newest
- *     |  \_ add: ASKING   the node at the address answers its store id
+ *   READING   a linearizable read of group 0 ensures that this node has the newest placement
+ *     |  \_ add: ASKING   the node at the address replies with its store id
  *     v  v
  *   decision based on the placement --- dry run, refused, nothing to change ---> done
  *     v
@@ -9,18 +9,18 @@
  *     v
  *   done; an awaited change: FOLLOWING   until all groups have followed ---> done
  *
- * If a condition may be temporary, the change is RESTING for a while and then READING again, until
- * its deadline: an awaited change if the node to add does not answer or a shard has no quorum, and
- * every removal of a member that still has to send its tentative writes.
+ * If a condition may be temporary, the change is WAITING for a while and then READING again, until
+ * its deadline. This applies to an awaited change if the node to add does not reply or a shard has
+ * no quorum, and to every removal of a member that still has to send its tentative writes.
  *
  * A repeated request finds the change in the placement and reports that. A change is refused only
  * here, based on what this node knows of the others. Afterwards the groups follow the placement,
  * and each of their steps needs a quorum of the group.
  *
  * Invariants, checked by change_check():
- *   1. a dry run writes nothing, and has nothing to follow.
- *   2. only an awaited change follows the groups.
- *   3. only the address of a new node is asked for its store.
+ *   1. a dry run is never WRITING or FOLLOWING.
+ *   2. only an awaited change is FOLLOWING.
+ *   3. only an addition is ASKING.
  */
 
 #include "../requests/list.h"
@@ -38,8 +38,9 @@ enum change_state {
 
 #define CHANGE_NO_QUORUM "shard_without_quorum"
 #define CHANGE_ELECTION_NS 1000000000ull /* how long a change waits for a shard's quorum */
-#define CHANGE_RETRY_NS 200000000ull     /* after no node has answered */
-/* Reports and placements wake a FOLLOWING change; configurations do not. */
+#define CHANGE_RETRY_NS 200000000ull     /* delay before a change is tried again */
+/* The interval at which a FOLLOWING change is checked. Reports and new placements wake such a
+ * change, but new configurations do not. */
 #define CHANGE_CHECK_NS 50000000ull
 
 static void change_check(const struct node_change *change)
@@ -67,8 +68,9 @@ static void change_check(const struct node_change *change)
 
 REQUEST_LIST_DEFINE(change_list, node_change);
 
-/* A loop over the changes uses walk_first() and walk_next(), because on_done may cancel the next
- * change. forget() then moves node->changes.next to the one after it. NULL: the end. */
+/* Begins a loop over the changes, which walk_next() continues; both return NULL at the end. The
+ * loop is safe if on_done cancels the next change, because forget() then advances
+ * node->changes.next. */
 static struct node_change *walk_first(struct node *node)
 {
     struct node_change *change = node->changes.list.first;
@@ -114,8 +116,8 @@ static void check_again(struct node *node, uint64_t time_ns)
     node->changes.check_ns = TL_MIN(node->changes.check_ns, time_ns);
 }
 
-/* Checks the groups of which every member has a replica; tablets are checked by the reports of
- * their leaders. */
+/* Returns whether the store is a voter in all groups of which every member has a replica. Tablets
+ * are checked separately, from the reports of their leaders. */
 static bool votes_in_all_groups(const struct node *node, raft_id id)
 {
     TL_ASSERT(node->groups_count > 0);
@@ -140,8 +142,8 @@ static bool is_added(const struct node_change *change)
     return peer != NULL && node_peer_is_up(node, peer) && votes_in_all_groups(node, id);
 }
 
-/* Whether no member has the address. A store that is removed gets no later placement than the one
- * that lists it as leaving, so this is enough if it is this store. */
+/* Returns whether no member has the change's address any more. If this store is the one being
+ * removed, it is enough that it is listed as leaving, because it will get no later placement. */
 static bool is_gone(const struct node_change *change)
 {
     TL_ASSERT(change->kind == NODE_CHANGE_REMOVE);
@@ -184,7 +186,7 @@ static bool is_complete(const struct node_change *change)
     return true;
 }
 
-/* The placement is as requested: ends the change, unless it is awaited. */
+/* Ends a change whose placement is as requested, or moves an awaited change to FOLLOWING. */
 static void end_or_follow(struct node_change *change)
 {
     TL_ASSERT(change->report.refusal == NULL);
@@ -208,7 +210,7 @@ static void follow(struct node_change *change)
     }
 }
 
-/* false: the deadline is too near, so the change is refused now. */
+/* Schedules another attempt of the change. Returns false if the deadline is too near. */
 static bool rest_until_deadline(struct node_change *change)
 {
     TL_ASSERT(change->state == CHANGE_READING || change->state == CHANGE_ASKING);
@@ -221,13 +223,15 @@ static bool rest_until_deadline(struct node_change *change)
     return true;
 }
 
-/* Rests because no node answers at the address. false: as rest_until_deadline(). */
+/* Schedules a retry because the new node has not replied. Returns false if the caller does not
+ * wait, or the deadline is too near. */
 static bool rest_for_reply(struct node_change *change)
 {
     return change->await_until_ns != 0 && rest_until_deadline(change);
 }
 
-/* Rests because a shard has no quorum, usually during an election. */
+/* Schedules a retry because a shard has no quorum, usually during an election. Returns false if the
+ * change may not wait any longer. */
 static bool rest_for_quorum(struct node_change *change)
 {
     bool may_wait = change->await_until_ns != 0 || change->node->now_ns < change->quorum_until_ns;
@@ -241,7 +245,7 @@ static void refuse_by_verdict(struct node_change *change, enum placement_verdict
     switch (verdict) {
     case PLACEMENT_CHANGED:
     case PLACEMENT_SAME:
-    case PLACEMENT_UNKNOWN: /* a removal that has happened */
+    case PLACEMENT_UNKNOWN: /* the removal has already happened */
         break;
     case PLACEMENT_REMOVED:
         refuse(change, "store_removed",
@@ -252,10 +256,11 @@ static void refuse_by_verdict(struct node_change *change, enum placement_verdict
         break;
     case PLACEMENT_OTHER_PORT:
         refuse(change, "other_peer_port",
-               "a member has this address, or this peer address, together with another");
+               "a member has this address with another peer address, or this peer address with "
+               "another address");
         break;
     case PLACEMENT_FULL:
-        refuse(change, "too_many_members", "the cluster has the largest number of members");
+        refuse(change, "too_many_members", "the cluster has the maximum number of members");
         break;
     case PLACEMENT_LAST:
         refuse(change, "last_voter", "the last voter cannot be removed");
@@ -266,7 +271,7 @@ static void refuse_by_verdict(struct node_change *change, enum placement_verdict
 static void refuse_by_plan(struct node_change *change, struct plan_result result)
 {
     static const struct {
-        const char *code; /* NULL: no refusal */
+        const char *code; /* NULL if the verdict is not a refusal */
         const char *reason;
     } refusals[] = {
         [PLAN_CHANGED] = {NULL, NULL},
@@ -280,7 +285,8 @@ static void refuse_by_plan(struct node_change *change, struct plan_result result
         [PLAN_UNKNOWN_SHARD] = {"unknown_shard", "there is no such shard"},
         [PLAN_UNKNOWN_MEMBER] = {"unknown_member", "no member has this address"},
         [PLAN_SHARD_TOO_SMALL] =
-            {"shard_too_small", "the member's present shard would keep fewer than two that are up"},
+            {"shard_too_small",
+             "the member's present shard would keep fewer than two members that are up"},
         [PLAN_LAST_MEMBER] = {"last_of_shard",
                               "the node is the last member of its shard, and no other node can "
                               "replace it; add a node or reduce the number of shards first"},
@@ -302,7 +308,7 @@ static bool is_able(const void *context, raft_id id)
     return peer != NULL && peer->is_up[PEER_CLASS_RAFT];
 }
 
-/* The report of a change that is refused before it is tried. */
+/* Fills the change's report from the current placement, for a change that modifies nothing. */
 static void describe_now(struct node_change *change)
 {
     const struct placement *placement = change->node->placement;
@@ -314,8 +320,10 @@ static void describe_now(struct node_change *change)
     };
 }
 
-/* Removing a store that does not answer never reduces the number of nodes that do. It may be one of
- * several that were added and never started; the placement then lists more voters than vote. */
+/* Returns whether the voter with the change's address is reachable. Removing an unreachable store
+ * never reduces the number of reachable nodes, so it is not refused for loss of the quorum. The
+ * store may be one of several that were added and never started; the placement then lists more
+ * voters than actually vote. */
 static bool is_holder_able(const struct node_change *change)
 {
     const struct placement_member *holder =
@@ -323,7 +331,7 @@ static bool is_holder_able(const struct node_change *change)
     return holder != NULL && is_able(change, store_id_raft(&holder->member.store_id));
 }
 
-/* The bytes that the new member, or the new replicas of tablets, have to receive. */
+/* Returns the bytes that the new member, or the new replicas of tablets, have to receive. */
 static uint64_t bytes_to_move(const struct node_change *change, const struct placement *next)
 {
     TL_ASSERT(change->report.is_changed);
@@ -350,8 +358,8 @@ static bool is_same_tablet(const struct tablet *a, const struct tablet *b)
            memcmp(a->replicas, b->replicas, a->replicas_count * sizeof a->replicas[0]) == 0;
 }
 
-/* The set of tablets that get other replicas. For a change that was made before, all tablets with a
- * quorum, because any of them may still be following it. */
+/* Returns the set of tablets whose replicas change. If the placement was already as requested,
+ * returns all tablets with a quorum, because any of them may still be executing that change. */
 static uint32_t find_tablets(const struct node_change *change, const struct placement *next)
 {
     const struct node *node = change->node;
@@ -382,7 +390,8 @@ static void write_change(struct node_change *change, const struct placement *nex
     if (err != TL_OK) finish(change, err);
 }
 
-/* Several stores may be leaving at one address, of which at most one still runs. */
+/* Cancels the removal of the member with the change's address. Several stores may be leaving at one
+ * address, of which at most one still runs. */
 static enum placement_verdict keep_member(struct node_change *change, struct placement *next)
 {
     enum placement_verdict verdict = PLACEMENT_UNKNOWN;
@@ -401,7 +410,7 @@ static enum placement_verdict keep_member(struct node_change *change, struct pla
     return verdict;
 }
 
-/* Changes the members in the placement. The shards are derived from them. */
+/* Applies an addition, a removal or a canceled removal to `next`, and adjusts the shards. */
 static enum placement_verdict plan_members(struct node_change *change, struct placement *next,
                                            const struct member *joiner,
                                            const struct plan_outlook *outlook)
@@ -436,7 +445,7 @@ static enum placement_verdict plan_shards(struct node_change *change, struct pla
     return result.verdict == PLAN_CHANGED ? PLACEMENT_CHANGED : PLACEMENT_SAME;
 }
 
-/* Whether the member to remove is up and has writes that no other node has. */
+/* Returns whether the member to be removed is up and has writes that no other node has. */
 static bool has_tentative_writes(const struct node_change *change)
 {
     const struct node *node = change->node;
@@ -484,8 +493,8 @@ static void check_space(struct node_change *change, const struct placement *next
     }
 }
 
-/* Makes `next` the placement after the change, and fills the report: also with the reason if the
- * change is refused. */
+/* Applies the change to `next` and fills the change's report, including the reason for a
+ * refusal. */
 static enum placement_verdict plan_change(struct node_change *change, struct placement *next,
                                           const struct member *joiner)
 {
@@ -512,8 +521,8 @@ static enum placement_verdict plan_change(struct node_change *change, struct pla
     return verdict;
 }
 
-/* Refuses a removal while the member has tentative writes. true: the change rests instead, for this
- * reason or for the lack of a quorum. */
+/* Refuses a removal while the member has tentative writes. Returns true if a retry was scheduled
+ * instead of a refusal, because of such writes or because a shard has no quorum. */
 static bool has_to_rest(struct node_change *change)
 {
     bool has_to_send = has_tentative_writes(change);
@@ -525,7 +534,8 @@ static bool has_to_rest(struct node_change *change)
            (lacks_quorum(change) && rest_for_quorum(change));
 }
 
-/* Decides the change. The placement is the newest, and the store id of a node to add is known. */
+/* Refuses or writes the change. The node must have the newest placement, and `joiner` must contain
+ * the store id of a node to be added. */
 static void decide(struct node_change *change, const struct member *joiner)
 {
     TL_ASSERT(change->state == CHANGE_READING || change->state == CHANGE_ASKING);
@@ -561,7 +571,8 @@ static void begin_asking(struct node_change *change)
     node->io.ask(node->io.context, change->peer_address, node_bootstrap_make_probe(node));
 }
 
-/* Also counts a store that is about to replace another one. */
+/* Returns whether a store with the address is up, including a store that is about to replace
+ * another. */
 static bool is_address_up(const struct node *node, const char *address)
 {
     for (uint32_t i = 0; i < node->peers_count; i++) {
@@ -581,7 +592,8 @@ static void refuse_silent(struct node_change *change)
     finish(change, TL_OK);
 }
 
-/* A voter has the address already, so no node has to be asked. */
+/* Handles the addition of an address that a voter already has, so no node has to be asked for its
+ * store id. */
 static void end_with_holder(struct node_change *change, const struct placement_member *holder)
 {
     TL_ASSERT(holder->role == MEMBER_VOTER);
@@ -606,7 +618,8 @@ static void on_read(struct node_read *read, enum tl_err err)
         return;
     }
     const struct placement_member *holder = placement_holder(node->placement, change->address);
-    change->report = (struct node_change_report){.epoch = 0}; /* it may be the second time */
+    /* clear the report of an earlier attempt */
+    change->report = (struct node_change_report){.epoch = 0};
     if (change->kind != NODE_CHANGE_ADD) {
         decide(change, NULL);
     } else if (holder != NULL) {
@@ -628,7 +641,7 @@ static enum tl_err read_placement(struct node_change *change)
     };
     bool is_ready = false;
     enum tl_err err = node_read(change->node, &change->read, &is_ready);
-    TL_ASSERT(err != TL_OK || !is_ready); /* linearizable reads take a round */
+    TL_ASSERT(err != TL_OK || !is_ready); /* a linearizable read always waits for a read round */
     return err;
 }
 
@@ -647,8 +660,9 @@ static void on_written(struct node_write *write, enum tl_err err, const struct k
     }
 }
 
-/* Handles a store that has a cluster. A store of this cluster that is not a member was removed,
- * possibly long ago: only the ids of the newest removed stores are remembered. */
+/* Refuses to add a store that belongs to another cluster, or was removed from this one. A store
+ * that has this cluster's id and is not a member was removed, even if the placement no longer lists
+ * it among the most recently removed stores. */
 static void judge_belonging(struct node_change *change, const struct bootstrap_message *note)
 {
     TL_ASSERT(!store_id_is_zero(&note->cluster_id));
@@ -670,7 +684,7 @@ static void on_reply(struct node_change *change, const struct bootstrap_message 
         return;
     }
     if (strcmp(note->address, change->address) != 0) {
-        refuse(change, "other_address", "the node there calls itself by another address");
+        refuse(change, "other_address", "the node at this address reports a different address");
     } else if (store_id_equal(&note->store_id, &node->store.id)) {
         refuse(change, "own_address", "the address leads to this node");
     } else if (!store_id_is_zero(&note->cluster_id)) {
@@ -698,7 +712,7 @@ void node_change_on_bootstrap_reply(struct node *node, const char *peer_address,
     }
 }
 
-/* ---- calls from outside, and of each turn ---- */
+/* ---- entry points and the step of each turn ---- */
 
 static void step(struct node_change *change)
 {
@@ -763,9 +777,8 @@ void node_change_cancel(struct node *node, struct node_change *change)
     forget(node, change);
 }
 
-/* Reads and writes have been answered; the remaining changes wait for a node's answer, or for the
- * groups.
- */
+/* Ends all changes when the node is closed. Reads and writes have already ended, so the remaining
+ * changes wait for a node's reply, for a retry or for the groups. */
 void node_changes_close(struct node *node)
 {
     TL_ASSERT(node->is_failed);

@@ -2,7 +2,7 @@
  *
  *   the placement is applied
  *     v  each group's leader proposes one change at a time (raft_propose_conf)
- *   the change is applied (ENTRY_CONF): the next step, of this group or of one that waits for it
+ *   the change is applied (ENTRY_CONF): this group, or a group that waits for it, takes its next step
  *
  * The steps have no state: each is derived from the placement and the configurations, so any leader
  * can continue after a crash.
@@ -14,19 +14,20 @@
 
 #include "trilith/base/crash_point.h"
 
-#define MEMBER_PENDING_NS 100000000ull /* until a member has caught up */
+#define MEMBER_PENDING_NS 100000000ull /* interval of checks while a change is in progress */
 
 /* ---- following the placement ---- */
 
 /* This node's knowledge of all groups during one step. */
 struct knowledge {
-    struct raft_status group; /* of the one that is looked at */
+    struct raft_status group; /* the status of the group that is being examined */
     struct raft_conf confs[NODE_GROUPS_MAX];
-    const struct raft_conf *known[NODE_GROUPS_MAX]; /* into confs; NULL: not committed here */
+    /* pointers into confs; NULL if not known to be committed */
+    const struct raft_conf *known[NODE_GROUPS_MAX];
 };
 
-/* The number of groups whose members are those of the cluster, from the first group on. The tablets
- * of a sharded cluster have replicas of their own. */
+/* Returns the number of groups, from group 0 on, in which every member of the cluster has a
+ * replica. The tablets of a sharded cluster have their own lists of replicas, and do not count. */
 static uint32_t followers_count(const struct node *node)
 {
     TL_ASSERT(node->groups_count > 0);
@@ -61,7 +62,7 @@ static void propose(struct node_group *group, const struct raft_conf *target)
     struct node *node = group->node;
     TL_ASSERT(raft_role_of(group->raft) == RAFT_LEADER);
     TL_ASSERT(target->voters_count > 0);
-    TL_ASSERT(target->outgoing_count == 0); /* the core makes it joint if it has to be */
+    TL_ASSERT(target->outgoing_count == 0); /* the Raft core adds a joint configuration if needed */
     raft_index index = 0;
     raft_term term = 0;
     uint64_t time_us = node_group_time_us(group, node_clock_us(node));
@@ -78,7 +79,7 @@ static void propose(struct node_group *group, const struct raft_conf *target)
              target->learners_count);
 }
 
-/* Whether the configuration is the one that the placement wants. */
+/* Returns whether the configuration is the one that the placement wants. */
 static bool is_settled(const struct placement *placement, const struct raft_conf *conf)
 {
     if (conf->outgoing_count > 0) return false;
@@ -147,7 +148,8 @@ static void follow_tablet(struct node_group *group)
 
 /* ---- further tasks of group 0's leader ---- */
 
-/* Whether the store has been silent for long, while this node was able to receive its messages. */
+/* Returns whether the store has sent nothing for MEMBER_SEAT_SILENT_NS while this node was the
+ * leader of group 0, and so would have received its messages. */
 static bool is_silent(struct node *node, raft_id id)
 {
     if (id == node->self) return false;
@@ -166,8 +168,8 @@ static bool names(const struct report_group *report, raft_id replica)
     return false;
 }
 
-/* Whether the tablet has committed a configuration without a replica that was taken away. Then no
- * later configuration contains that replica, and its store may destroy it. */
+/* Returns whether the tablet has committed a configuration without a replica that is being removed.
+ * Then no later configuration contains that replica, and its store may destroy it. */
 static bool is_left_out(const void *context, raft_group tablet,
                         const struct tablet_replica *replica)
 {
@@ -183,7 +185,8 @@ static bool is_left_out(const void *context, raft_group tablet,
     return is_final && !names(&report, raft_id_of_replica(replica->store, replica->joined));
 }
 
-/* The next change of the placement that follows from this node's knowledge; NULL: none. */
+/* Returns the next placement that this node should write, which the caller owns, or NULL if no
+ * change is due. */
 static struct placement *next_placement(struct node *node, const struct knowledge *knowledge)
 {
     TL_ASSERT(!node->membership.is_writing);
@@ -213,7 +216,7 @@ static struct placement *next_placement(struct node *node, const struct knowledg
         struct member_outlook outlook;
         node_member_look(node, RAFT_ID_NONE, &outlook);
         if (placement_plan_members(next, &outlook.plan).verdict != PLAN_NO_QUORUM) return next;
-        *next = *node->placement; /* a tablet has no quorum: later */
+        *next = *node->placement; /* a tablet has no quorum, so undo the change and retry later */
         node_member_wake_in(node, MEMBER_PENDING_NS);
     }
     free(next);
@@ -273,8 +276,8 @@ static bool is_peer_address(const struct node *node, const char *peer_address)
     return false;
 }
 
-/* Asks the nodes that the options name, because all members that this node knows may have been
- * removed while it was away. */
+/* Sends a bootstrap message to the nodes that the options name, because all members that this node
+ * knows may have been removed while it was down. */
 static void ask_named(struct node *node)
 {
     for (uint32_t i = 0; i < node->bootstrap.view_count; i++) {
@@ -287,9 +290,9 @@ static void ask_named(struct node *node)
     }
 }
 
-/* A member without a leader may have been removed, or all others may have new addresses. So it asks
- * the nodes that it knows. The note contains its placement, in case that the others have an older
- * one. */
+/* Asks the known nodes for the newest placement, at intervals. A member without a leader may have
+ * been removed, or all other members may have new addresses. The message contains this node's
+ * placement, in case the others have an older one. */
 static void ask_members(struct node *node)
 {
     TL_ASSERT(node->placement != NULL);
@@ -357,7 +360,7 @@ void node_member_step(struct node *node)
     } else if (!node->is_failed && is_lost(knowledge)) {
         ask_members(node);
     } else if (!is_connected(node, knowledge->group.leader)) {
-        /* This is repeated for ever if this node is not a voter any more. */
+        /* If this node is not a voter any more, this check repeats indefinitely. */
         node_member_wake_in(node, MEMBER_PENDING_NS);
     }
     free(knowledge);

@@ -1,13 +1,13 @@
 /* joiner.c - the admission of a new store that asks to become a member.
  *
- * The address in its birth note may be wrong, for example in a container whose address is
- * translated. A store that the members cannot connect to would count as a voter and never
- * acknowledge anything. So the member that receives the note calls the store back first: it asks
- * at the peer address which store is there. The newcomer repeats its note meanwhile, and each
- * reply has the present state:
+ * The address in the store's bootstrap message may be wrong, for example in a container whose
+ * address is translated. A store that the members cannot connect to would count as a voter and
+ * never acknowledge anything. So the member that receives the request calls the store back first:
+ * it asks at the peer address which store is there. The joining node repeats its request meanwhile,
+ * and each reply contains the present status:
  *
- *   note -> calling --the same store--> admitted, if the placement permits it
- *              \---another, or none---> refused, and called again while it repeats its note
+ *   request -> calling --the same store--> admitted, if the placement permits it
+ *                 \---another, or none---> refused, and called again while it repeats its request
  *
  * The work that unknown senders can cause is bounded: NODE_JOINERS_MAX calls at a time, and one
  * a second for each store and address.
@@ -18,16 +18,17 @@
 #include <stdlib.h>
 
 #define CALL_INTERVAL_NS 1000000000ull
-#define CALL_KEPT_NS 5000000000ull /* an answer is valid for this time */
+#define CALL_KEPT_NS 5000000000ull /* the time for which the result of a callback is valid */
 
-/* ---- the call ---- */
+/* ---- calling the store back ---- */
 
 static bool is_free(const struct node_joiner *joiner)
 {
     return store_id_is_zero(&joiner->store_id);
 }
 
-/* The place of the store, or else the one with the oldest answer. NULL: all are being called. */
+/* Returns the slot of the joining store, reusing the slot with the oldest result if the store has
+ * none. Returns NULL if all slots wait for a reply. */
 static struct node_joiner *take_place(struct node *node, const struct member *member)
 {
     struct node_joiner *oldest = NULL;
@@ -41,19 +42,19 @@ static struct node_joiner *take_place(struct node *node, const struct member *me
         if (!place->is_called && is_older) oldest = place;
     }
     if (oldest == NULL) return NULL;
-    TL_ASSERT(!oldest->is_called); /* its answer would be taken for that of the new store */
+    TL_ASSERT(!oldest->is_called); /* a late reply would be mistaken for the new store's reply */
     *oldest = (struct node_joiner){.store_id = member->store_id};
     memcpy(oldest->peer_address, member->peer_address, sizeof oldest->peer_address);
     return oldest;
 }
 
-/* Whether the store answers at its peer address. JOIN_STATUS_NONE: it does; _WAIT: it is being
- * called; _UNREACHED: nothing answers there, or another store; _OLD_VERSION: the store does not
- * know the cluster's formats. */
+/* Checks that the store replies at its peer address. Returns JOIN_STATUS_NONE if it does, _WAIT
+ * while the reply is outstanding, _UNREACHED if nothing or another store replies, and _OLD_VERSION
+ * if the store does not support the cluster's format version. */
 static enum join_status call_back(struct node *node, const struct member *member)
 {
-    TL_ASSERT(
-        !store_id_is_zero(&member->store_id)); /* bootstrap_message_decode() takes no such note */
+    /* bootstrap_message_decode() rejects a zero id */
+    TL_ASSERT(!store_id_is_zero(&member->store_id));
     struct node_joiner *joiner = take_place(node, member);
     if (joiner == NULL) return JOIN_STATUS_WAIT;
     bool was_called = joiner->called_ns != 0;
@@ -94,7 +95,7 @@ static enum join_status word_of(enum placement_verdict verdict)
 {
     switch (verdict) {
     case PLACEMENT_CHANGED:
-    case PLACEMENT_SAME: /* this node has it in its placement, the store does not yet */
+    case PLACEMENT_SAME: /* already added, but the store has not received the placement yet */
         return JOIN_STATUS_WAIT;
     case PLACEMENT_REMOVED:
         return JOIN_STATUS_REMOVED;
@@ -117,8 +118,8 @@ static bool is_of_two(const struct node *node, const raft_id *voters, uint32_t v
            (node_store_of(node, voters[0]) == id || node_store_of(node, voters[1]) == id);
 }
 
-/* Whether a group with two voters has this store as one of them, so that it cannot commit without
- * it. This depends on the configurations, because the placement may be newer. */
+/* Returns whether the store is one of only two voters of some group, which then cannot commit
+ * without it. This reads the configurations, because the placement may be newer than they are. */
 static bool is_half_of_a_group(const struct node *node, raft_id id)
 {
     for (uint32_t i = 0; i < node->groups_count; i++) {
@@ -131,8 +132,9 @@ static bool is_half_of_a_group(const struct node *node, raft_id id)
     return false;
 }
 
-/* Decides whether a new store may replace the one of its address. It may only if that store is
- * down, and not if another new store has just come to replace it. JOIN_STATUS_NONE: it may. */
+/* Decides whether a new store may replace the store that has its address. That requires that the
+ * old store is down, and that no other new store has just begun to replace it. Returns
+ * JOIN_STATUS_NONE if the replacement is allowed. */
 static enum join_status judge_seat(struct node *node, const char *address)
 {
     const struct placement_member *successor = placement_successor(node->placement, address);

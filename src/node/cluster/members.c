@@ -1,6 +1,6 @@
-/* members.c - the members: the placement, a row of group 0.
+/* members.c - reads and writes the placement, the row of group 0 that lists the members.
  *
- *   an operator's change, a new store that asks, a replaced store, a completed removal
+ *   an operator's change, a store's request to join, a replaced store, a completed removal
  *     v  node_member_write: a conditional put of that row
  *   applied on every node (node_member_load): peers are connected, leaders wake up
  *     v  follow.c: derives the groups' configurations
@@ -9,7 +9,7 @@
  * only for the addresses of the members.
  *
  * Invariants, checked by members_check(): the hint is newer than the applied placement, and the
- * peers are the members of the newer one.
+ * peers are the members of the hint if there is one, or else of the applied placement.
  */
 
 #include "cluster.h"
@@ -80,7 +80,7 @@ void node_member_begin(struct node *node, const struct genesis *genesis)
     refresh_peers(node);
 }
 
-/* Makes `placement` (taken) the applied one. */
+/* Makes `placement` the applied placement, and takes ownership of it. */
 static void set_placement(struct node *node, struct placement *placement, uint64_t revision)
 {
     TL_ASSERT(placement != node->placement);
@@ -106,7 +106,7 @@ static enum tl_err load_failed(const struct node_group *group, const char *reaso
     return TL_ERR_CORRUPT;
 }
 
-/* Reads and checks a row of group 0, inside kv_table_begin/end. */
+/* Reads and checks a row of group 0. Must be called between kv_table_begin() and kv_table_end(). */
 static enum tl_err read_row(struct node_group *group, const char *key, uint64_t *out_revision,
                             struct bytes *out_value, struct tl_fault *out_fault)
 {
@@ -228,7 +228,7 @@ enum tl_err node_member_write(struct node *node, struct node_write *write,
     return err;
 }
 
-/* ---- the outlook for plans ---- */
+/* ---- the input of plans (struct plan_outlook) ---- */
 
 #define PLAN_SILENT_NS 1000000000ull /* a member that is silent for this time gets no replicas */
 
@@ -249,7 +249,8 @@ static bool has_quorum(const void *context, raft_group tablet)
     return node_tablet_report(outlook->node, tablet, &report) && report.can_lose >= 0;
 }
 
-/* A replica that was added in a plan that is not written yet is empty. */
+/* Returns whether the replica contains the tablet's data. A replica that was added by a plan that
+ * is not written yet is empty. */
 static bool is_filled(const void *context, raft_group tablet, const struct tablet_replica *replica)
 {
     const struct node *node = ((const struct member_outlook *)context)->node;
@@ -277,12 +278,13 @@ void node_member_look(const struct node *node, raft_id joiner, struct member_out
     };
     for (raft_group tablet = 1; tablet <= TABLETS_COUNT && node_is_sharded(node); tablet++) {
         struct report_group report;
-        (void)node_tablet_report(node, tablet, &report); /* an old size will do */
+        (void)node_tablet_report(node, tablet, &report); /* an outdated size is good enough */
         out_outlook->plan.tablet_bytes[tablet - 1] = report.bytes;
     }
 }
 
-/* Counts the store's wanted replicas that are not filled, in tablets that wait for them. */
+/* Counts the replicas that the store has still to receive, in tablets whose move is not
+ * complete. */
 static uint32_t count_awaited(const struct node *node, raft_id store)
 {
     uint32_t count = 0;
@@ -330,7 +332,6 @@ static void on_placement_written(struct node_write *write, enum tl_err err,
     node_member_wake_in(node, MEMBER_RETRY_NS);
 }
 
-/* Takes `placement`, the next one. */
 void node_member_write_next(struct node *node, struct placement *placement)
 {
     TL_ASSERT(placement != node->placement);
@@ -356,7 +357,7 @@ struct placement *node_placement_copy(const struct node *node)
 bool node_member_is_surplus(const struct node *node, const char *address)
 {
     uint32_t voters_max = node->options.voters_max;
-    if (node_is_sharded(node)) return false; /* another shard is created for it */
+    if (node_is_sharded(node)) return false; /* a sharded cluster creates another shard instead */
     if (voters_max == 0 || placement_holder(node->placement, address) != NULL) return false;
     return placement_voters_count(node->placement) >= voters_max;
 }

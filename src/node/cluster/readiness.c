@@ -22,8 +22,9 @@
 /* A starting node waits this long for the leaders of group 0 and of its guest replicas, because
  * their first messages may arrive later than those of the other leaders. */
 #define LEADER_WAIT_NS 1000000000ull
-/* Members call a member without a connection once per MEMBER_ASK_INTERVAL_NS. A new one-node
- * cluster waits for one such call, and a call counts for several intervals. */
+/* Members send a bootstrap message to each unconnected member once per MEMBER_ASK_INTERVAL_NS. A
+ * new one-node cluster waits long enough to receive such a message from a cluster that lists its
+ * address, and remembers the message for several intervals. */
 #define CLAIM_WAIT_NS (MEMBER_ASK_INTERVAL_NS * 3 / 2)
 #define CLAIM_KEPT_NS (MEMBER_ASK_INTERVAL_NS * 5)
 
@@ -38,11 +39,12 @@ static uint64_t bit_of(raft_group group)
 /* The sets of groups of which the placement wants a replica on this node. */
 struct wanted {
     uint64_t all;
-    uint64_t own; /* without group 0 and without guests */
+    uint64_t own; /* `all` without group 0 and without tablets of other shards (guests) */
 };
 
-/* In a joint configuration the outgoing voters still need their own majority, to which a new voter
- * does not contribute. */
+/* Returns whether this node's replica votes in a committed configuration that is not joint. In a
+ * joint configuration the outgoing voters still need their own majority, to which a new voter does
+ * not contribute. */
 static bool counts_for_quorum(const struct node_group *group)
 {
     struct raft_status status;
@@ -79,7 +81,7 @@ static void survey_group(const struct node_group *group, const struct placement_
     }
 }
 
-/* Fills the sets of *readiness. */
+/* Fills the sets of groups in *readiness, and returns the groups wanted on this node. */
 static struct wanted survey(const struct node *node, struct node_readiness *readiness)
 {
     struct wanted wanted = {.all = 0};
@@ -139,7 +141,7 @@ static void set_reason(struct node_readiness *readiness, const char *reason)
     (void)text_format(readiness->reason, sizeof readiness->reason, "%s", reason);
 }
 
-/* Names the first of the groups. */
+/* Sets a reason that describes the lowest group in the set `groups`. */
 static void set_group_reason(struct node_readiness *readiness, uint64_t groups)
 {
     TL_ASSERT(groups != 0);
@@ -154,8 +156,8 @@ static void set_group_reason(struct node_readiness *readiness, uint64_t groups)
                       lack);
 }
 
-/* Sets the reason if a starting node still has to wait. Returns true if it waits only for groups
- * without a leader that it may do without. */
+/* Sets the reason if a starting node still has to wait. Returns true if the node waits only for the
+ * leaders of optional groups. */
 static bool judge_start(const struct node *node, struct wanted wanted,
                         struct node_readiness *readiness)
 {
@@ -182,7 +184,8 @@ static bool judge_start(const struct node *node, struct wanted wanted,
     return false;
 }
 
-/* Returns the result of judge_start(), or false. */
+/* Fills *out_readiness. Returns true if a starting node waits only for the leaders of optional
+ * groups. */
 static bool judge(const struct node *node, struct node_readiness *out_readiness)
 {
     *out_readiness = (struct node_readiness){.group = UINT32_MAX};
@@ -220,7 +223,7 @@ void node_describe_strangers(const struct node *node, char *out_text, size_t tex
 {
     TL_ASSERT(text_bytes > 0);
     out_text[0] = '\0';
-    if (!node->readiness.has_started) return; /* the placement may be old */
+    if (!node->readiness.has_started) return; /* a starting node's placement may be outdated */
     size_t at = 0;
     uint32_t count = TL_MIN(node->options.view_count, node->bootstrap.view_count);
     for (uint32_t i = 0; i < count; i++) {

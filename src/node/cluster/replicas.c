@@ -6,36 +6,38 @@
  *   one transaction of the log env: an empty log, and the number of the replica
  *     v
  *   a replica without a configuration, which the tablet's leader fills
- *     v  taken away, removed from the configuration, and deleted from the placement's list
+ *     v  a plan removes it; it leaves the configuration, and then the placement's list
  *   muted: it sends nothing any more, and its outstanding jobs and requests end
  *     v
  *   one transaction of the log env: the log is gone, and the replica is recorded as destroyed
  *     v
  *   the snapshot thread deletes the table
  *
- * A crash may leave a directory that the log env does not name; the next start deletes it. Between
+ * A crash may leave a directory that the log env does not list; the next start deletes it. Between
  * the two transactions only the log env determines which replicas exist on this node, because a
  * restarted node may have an earlier placement. For the same reason a replica is destroyed only if
  * a placement that is not older than the replica does not list it at all.
  *
  * Invariants, checked by replica_job_check(): while a replica is being created or destroyed, its
- * group has none, and its table belongs to the job.
+ * group has no Raft core, and its table belongs to the job.
  */
 
 #include "cluster.h"
 
 #include "trilith/base/crash_point.h"
 
-#define REPLICA_JOB_RETRY_NS 1000000000ull /* after a table could not be created, or lacked space */
-#define REPLICA_JOB_CHECK_NS \
-    5000000ull /* while jobs or requests of a muted replica are outstanding */
+/* The delay before a replica is created again after an error or a lack of free space. */
+#define REPLICA_JOB_RETRY_NS 1000000000ull
+/* The interval of checks while a replica to be destroyed still has jobs or requests. */
+#define REPLICA_JOB_CHECK_NS 5000000ull
 
 void node_replicas_wake(struct node *node)
 {
     node->replica_job.check_ns = node->now_ns;
 }
 
-/* Not between the end of a job and what follows from it. */
+/* Asserts the invariants of the replica job. They do not hold between the completion of a step and
+ * its handling. */
 static void replica_job_check(const struct node_replica_job *replica_job)
 {
     const struct node_snapshot_job *job = &replica_job->job;
@@ -151,7 +153,7 @@ static bool has_job_out(const struct node *node, raft_group id)
     return node->flush.group != NULL && node->flush.group->id == id;
 }
 
-/* Cancels a snapshot for the replica. true: that is under way. */
+/* Returns whether a snapshot for the group is being received, and cancels it if possible. */
 static bool is_receiving(struct node *node, raft_group id)
 {
     bool is_any = false;
@@ -160,7 +162,7 @@ static bool is_receiving(struct node *node, raft_group id)
         if (receiving->state == RECEIVING_FREE || receiving->group != id) continue;
         is_any = true;
         if (node_receive_is_waiting(node, receiving)) {
-            node_receive_end(node, receiving, "the replica is given up");
+            node_receive_end(node, receiving, "the replica is being destroyed");
         }
     }
     return is_any;
@@ -175,7 +177,8 @@ static bool has_log_query(const struct node *node, raft_group id)
     return false;
 }
 
-/* Whether the log writer, another thread, a client or a peer still uses the muted replica. */
+/* Returns whether the log writer, another thread, a client or a peer still uses a replica that is
+ * to be destroyed. */
 static bool is_in_use(struct node_group *group)
 {
     TL_ASSERT(group->replica.is_muted);
@@ -184,8 +187,8 @@ static bool is_in_use(struct node_group *group)
     if (node_backup_is_using(group) || node_scrub_is_using(group)) return true;
     if (raft_role_of(group->raft) == RAFT_LEADER || has_job_out(node, group->id)) return true;
     if (group->writes.proposed.first != NULL || has_log_query(node, group->id)) return true;
-    /* Replaced tables are deleted one after the other; after the last one no deletion is under way.
-     */
+    /* Replaced tables are deleted one after another, so none is left if no deletion is in
+     * flight. */
     return node->snapshots.retiring.is_in_flight || views_has_readers(group->storage.views);
 }
 
@@ -229,13 +232,13 @@ static void table_deleted(struct node *node, enum tl_err err, const struct tl_fa
     replica_job->state = REPLICA_JOB_NONE;
     node_replicas_wake(node);
     if (err == TL_OK) return;
-    /* The log env does not name it, so the next start tries again. */
+    /* The log env does not list the table, so the next start tries to delete it again. */
     node_log(node, LOG_LEVEL_WARN, "table_not_deleted", "dir=\"%s\" reason=\"%s\"",
              replica_job->job.dir, node_snapshot_reason(err, fault));
 }
 
-/* Mutes the replicas that have to be destroyed, and starts to destroy one that is not in use. true:
- * it has started. */
+/* Mutes the replicas that have to be destroyed, and starts to destroy one that is not in use.
+ * Returns whether a destruction has started. */
 static bool give_up_one(struct node *node)
 {
     TL_ASSERT(node->replica_job.state == REPLICA_JOB_NONE);
@@ -295,7 +298,8 @@ void node_replicas_step(struct node *node)
         const struct tablet_replica *missing =
             placement_missing(node->placement, group->id, node->self, &group->replica.past);
         if (missing == NULL) continue;
-        /* The leader may fill the replica from its log, and appends are not refused for space. */
+        /* Do not create a replica on a full disk, because the leader may fill it from its log, and
+         * appends are never refused for lack of space. */
         if (node_space_lack(node, node->self) == TL_ERR_NO_SPACE) {
             replica_job->check_ns = node->now_ns + REPLICA_JOB_RETRY_NS;
         } else {

@@ -1,7 +1,7 @@
 /* spare.c - decides whether the cluster can do without a store whose log is damaged.
  *
  * A leader on another store has every committed entry, and a quorum without the store can replace
- * it. The store's node asks before it sets its files aside (trilithd/set_aside.c).
+ * the store. The damaged node asks a member before it sets its files aside (trilithd/set_aside.c).
  */
 
 #include "cluster.h"

@@ -1,8 +1,8 @@
-/* core.c - executes the cores' outputs: log batches, log reads and frames.
+/* core.c - executes the outputs of the Raft cores: log batches, log reads and frames.
  *
  *   raft_output() of every group -> one log batch with the ops of all groups
  *                                -> a frame for each peer with the messages of all groups; appends
- *                                   are in a separate frame, which the other may overtake
+ *                                   are in a separate frame, which the first frame may overtake
  *
  * The batch is issued before the frames are encoded, so that the disk works meanwhile. A leader's
  * entries may be sent before they are durable on its own disk (thesis 10.2.1). Messages that have
@@ -44,7 +44,7 @@ static void add_op(struct node_group *group, struct node_batch *batch)
     metrics->entries_appended_count += op->entries_count;
     for (uint32_t k = 0; k < op->entries_count; k++) {
         metrics->bytes_appended_count += op->entries[k]->count;
-        /* After a failure the batch is not issued. */
+        /* If the node fails, node_execute() does not issue the batch. */
         if (!node_require_formats(group->node, entry_formats(op->entries[k]))) return;
     }
 }
@@ -63,14 +63,14 @@ static void read_for_peer(struct node_group *group, const struct raft_log_read *
     TL_ASSERT(wanted->peer != group->replica.id);
     TL_ASSERT(wanted->first <= wanted->last_max);
     struct node_job *job = node_take_job(group->node);
-    /* The core checks the hash chain from the previous entry on; the store has the hash of the
-     * base. */
+    /* Read the previous entry too, because the core checks the hash chain from there. That is not
+     * needed at the log's base, whose hash the store keeps. */
     raft_index first =
         wanted->first - 1 > group->log.base_index ? wanted->first - 1 : wanted->first;
     job->read.group = group->id;
     job->read.first = first;
     job->read.last = wanted->last_max;
-    /* More by one entry, so that the previous entry never takes the room of `first`. */
+    /* Allow for one more entry, so that the previous entry cannot use up the limit. */
     job->read.bytes_max = wanted->bytes_max + ENTRY_HEADER_BYTES + ENTRY_PAYLOAD_BYTES_MAX;
     job->read.purpose = NODE_LOG_READ_PEER;
     job->read.peer = wanted->peer;
@@ -104,9 +104,10 @@ static void tell_backlogs(struct node_group *group)
     }
 }
 
-/* A diverged or damaged replica stores its log and votes, but does not lead, because it would
- * refuse all requests. So this removes the messages of leaders and candidates from the output. Not
- * during a leadership transfer, and not if there is no other voter that could lead instead. */
+/* Removes the messages of leaders and candidates from the core's output. A diverged or damaged
+ * replica stores its log and votes, but must not lead, because it would refuse all requests. The
+ * messages are kept during a leadership transfer, and if no other voter could lead instead. A
+ * replica that is being destroyed loses all its messages. */
 static void mute(struct node_group *group)
 {
     TL_ASSERT(group->core.output != NULL);
@@ -129,7 +130,7 @@ static void mute(struct node_group *group)
         case RAFT_HEARTBEAT:
         case RAFT_READ_REPLY:
         case RAFT_TIMEOUT_NOW:
-            raft_message_clear(message); /* it has no receiver now */
+            raft_message_clear(message); /* a cleared message has no receiver, so it is not sent */
             break;
         default:
             break;
@@ -177,17 +178,17 @@ static void take_output(struct node_group *group, struct node_batch **batch)
 struct message_cursor {
     uint32_t group;
     uint32_t message;
-    bool is_urgent; /* the kind of messages to be found */
+    bool is_urgent; /* true to visit only urgent messages, false to visit only appends */
 };
 
-/* Whether the message may overtake others on a slow link. An append may not: if it arrives before
- * the previous one, it is refused, and both are sent again. */
+/* Returns whether the message may overtake others on a slow link. An append may not, because it is
+ * refused if it arrives before the previous append, and both are then sent again. */
 static bool is_urgent(const struct raft_message *message)
 {
     return message->type != RAFT_APPEND;
 }
 
-/* Whether the store `to` has the replica that the message is for. */
+/* Returns whether the store `to` has the replica that the message is for. */
 static bool goes_to(const struct node *node, const struct raft_message *message, raft_id to)
 {
     TL_ASSERT(to != node->self);
@@ -195,7 +196,8 @@ static bool goes_to(const struct node *node, const struct raft_message *message,
     return message->group > 0 && node_is_sharded(node) && raft_id_is_same_store(message->to, to);
 }
 
-/* Moves the cursor to the next message for `to`; NULL: there is none. */
+/* Moves the cursor to the next message for `to` and returns that message, or NULL if there is
+ * none. */
 static const struct raft_message *cursor_seek(const struct node *node,
                                               struct message_cursor *cursor, raft_id to)
 {
@@ -246,7 +248,7 @@ static void send_frame(struct node *node, raft_id to, struct message_cursor *cur
     TL_ASSERT(frame->count == FRAME_HEADER_BYTES + bytes);
     frame_seal(frame, FRAME_RAFT);
     node->metrics.frames_sent_count++;
-    /* A frame without a connection counts as lost: the core sends its messages again. */
+    /* If there is no connection, the frame is lost, and the core sends its messages again. */
     if (cursor->is_urgent) {
         (void)node->io.send_urgent(node->io.context, to, frame);
     } else {
@@ -266,7 +268,7 @@ static void send_messages(struct node *node)
     }
     for (uint32_t i = 0; i < node->groups_count; i++) {
         const struct raft_output *output = TL_TAKE(&node->groups[i]->core.output);
-        if (output == NULL) continue; /* the node has failed before */
+        if (output == NULL) continue; /* the node failed before this group's output was taken */
         for (uint32_t k = 0; k < output->messages_count; k++) {
             raft_message_clear(&output->messages[k]);
         }

@@ -1,11 +1,13 @@
-/* host.c - functions for all rooms: time, log lines, failure, groups and peers, jobs, free space.
- */
+/* host.c - helpers for all of src/node: time, logging, failures, groups, peers, jobs, free
+ * space. */
 
 #include "host.h"
 
 #include <stdlib.h>
 
-#define NODE_SPACE_AGE_NS 1000000000ull /* far fewer bytes than the reserve are written in it */
+/* The time for which a measurement of the free space is cached. Far fewer bytes than free_bytes_min
+ * are written in this time. */
+#define NODE_SPACE_AGE_NS 1000000000ull
 
 void node_group_check(const struct node_group *group)
 {
@@ -30,7 +32,7 @@ void node_group_check(const struct node_group *group)
     if (group->apply.replay != NULL) TL_ASSERT(!group->apply.replay->is_in_flight);
 }
 
-/* The limits, which the counts never exceed, whatever clients and peers ask for. */
+/* Asserts that the numbers of requests and peers are within their limits. */
 static void check_counts(const struct node *node)
 {
     TL_ASSERT(node->requests.clients.count <= NODE_REQUESTS_MAX);
@@ -121,7 +123,8 @@ void node_fail(struct node *node, const struct tl_fault *fault)
 
 void node_mark_damaged(struct node *node)
 {
-    if (node->membership.is_row_invalid) return; /* a new store would get the same row */
+    /* a replacement store would get the same invalid row */
+    if (node->membership.is_row_invalid) return;
     struct data_dir_members known = {.count = node->peers_count};
     for (uint32_t i = 0; i < node->peers_count; i++) known.members[i] = node->peers[i].member;
     struct tl_fault fault;
@@ -138,7 +141,8 @@ void node_store_fail(struct node *node, enum tl_err err, const struct tl_fault *
 void node_group_fail(struct node_group *group, enum tl_err err, const struct tl_fault *fault)
 {
     struct node *node = group->node;
-    /* The identity file has shown that no newer version has written to the directory. */
+    /* TL_ERR_NEWER_FORMAT also means damage, because the identity file has shown that no newer
+     * version has written to the directory. */
     bool is_damage = err == TL_ERR_CORRUPT || err == TL_ERR_NEWER_FORMAT;
     if (!is_damage || group->id == 0) {
         node_store_fail(node, err, fault);
@@ -157,7 +161,7 @@ void node_group_fail(struct node_group *group, enum tl_err err, const struct tl_
              group->storage.table_dir, fault->reason);
     struct tl_fault mark_fault;
     if (table_mark_damaged(group->storage.table_dir, &mark_fault) != TL_OK) {
-        /* A process that starts without the mark finds the damage again. */
+        /* If the table is not marked, the next process detects the damage again. */
         node_log(node, LOG_LEVEL_WARN, "table_not_marked", "group=%u reason=\"%s\"", group->id,
                  mark_fault.reason);
     }
@@ -192,7 +196,8 @@ bool node_require_formats(struct node *node, uint32_t formats)
     return !node->is_failed;
 }
 
-/* If a node has replicas of all groups, the place of each group is its number. */
+/* Returns the group `id` among the first `count` groups, or NULL. If the node has replicas of all
+ * groups, each group's index is its id. */
 static struct node_group *find(const struct node *node, uint32_t count, raft_group id)
 {
     TL_ASSERT(count <= NODE_GROUPS_MAX);
@@ -248,7 +253,8 @@ raft_id node_group_replica(const struct node_group *group, raft_id store)
 {
     if (group->id == 0 || store == RAFT_ID_NONE || !node_is_sharded(group->node)) return store;
     TL_ASSERT(group->raft != NULL);
-    raft_id leader = raft_leader(group->raft); /* may be of a configuration not received yet */
+    /* The leader may belong to a configuration that this replica has not received yet. */
+    raft_id leader = raft_leader(group->raft);
     if (raft_id_is_same_store(leader, store)) return leader;
     const struct raft_conf *conf = raft_newest_conf(group->raft);
     raft_id id = find_replica(conf->voters, conf->voters_count, store);
@@ -309,8 +315,8 @@ uint64_t node_unwritten_revision(const struct node *node)
     return node_is_sharded(node) ? 0 : 1;
 }
 
-/* A leader begins its term with an entry. Until it is applied, the commit index may not cover all
- * entries that earlier leaders committed (thesis 6.4). */
+/* A leader begins its term with an entry. Until that entry is applied, the commit index may not
+ * cover all entries that earlier leaders committed (Raft thesis, section 6.4). */
 bool node_group_has_applied(const struct node_group *group, raft_index commit, raft_term term)
 {
     return group->state.group.term >= term && group->state.group.index >= commit;
@@ -394,11 +400,11 @@ void node_free_job(struct node *node, struct node_job *job)
     node->jobs.free = job;
 }
 
-/* ---- room on the disk ---- */
+/* ---- free space on the disk ---- */
 
-#define LOW_FACTOR 2u         /* below this multiple of free_bytes_min memtables are small */
-#define LAST_RESERVE_SHARE 4u /* of free_bytes_min */
-#define LOG_SLACK_SHARE 8u    /* the log's file may exceed the retention by this share of it */
+#define LOW_FACTOR 2u         /* memtables are kept small below this multiple of free_bytes_min */
+#define LAST_RESERVE_SHARE 4u /* the last reserve is free_bytes_min divided by this */
+#define LOG_SLACK_SHARE 8u /* the log's file may exceed log_retain_bytes by one part in this many */
 
 static uint64_t left_of(uint64_t limit_bytes, uint64_t used_bytes)
 {
@@ -426,8 +432,9 @@ uint64_t node_last_reserve_bytes(const struct node *node)
     return node->options.free_bytes_min / LAST_RESERVE_SHARE;
 }
 
-/* Finds the groups that may take new data although the file system is nearly full. LMDB reuses the
- * free pages of a table before it extends the file, but they are of no use to the log. */
+/* Returns the set of groups that can accept new data although the file system is nearly full. LMDB
+ * reuses the free pages of a table before it extends the file, but the log cannot use those
+ * pages. */
 static uint64_t find_reusing(const struct node *node, uint64_t free_bytes)
 {
     const struct node_options *options = &node->options;

@@ -1,7 +1,7 @@
 /* log_batch.c - the batches of the log writer, and their durations.
  *
- * A batch contains the ops of all groups of one pass, for one flushed transaction. Batches complete
- * in order. A disk that hangs ends the node, because other nodes can lead.
+ * A batch contains the log operations of all groups from one pass, for one flushed transaction.
+ * Batches complete in order. If the disk hangs, the node exits, because other nodes can lead.
  *
  * Invariants, checked by batches_check():
  *   1. the batches in flight are numbered in their order, and the newest has the last number.
@@ -13,8 +13,9 @@
 #include <stdlib.h>
 
 #define NODE_LOG_COMMIT_MAX_NS 20000000000ull
-#define NODE_LOG_COMMIT_GRACE_NS 1000000000ull /* after the timeout was first noticed */
-#define NODE_LOG_COMMIT_CHECK_NS 250000000ull  /* between two checks meanwhile */
+/* The time between detecting that a log commit is overdue and ending the node. */
+#define NODE_LOG_COMMIT_GRACE_NS 1000000000ull
+#define NODE_LOG_COMMIT_CHECK_NS 250000000ull /* interval of checks while a commit is overdue */
 
 static void batches_check(const struct node *node)
 {
@@ -36,7 +37,8 @@ struct node_batch *node_take_batch(struct node *node)
     if (batch != NULL) {
         node->commits.free = batch->next;
     } else {
-        /* Bounded by the cores: RAFT_OPS_IN_FLIGHT_MAX ops a group, one op of a group a batch. */
+        /* The number of batches is bounded, because each core has at most RAFT_OPS_IN_FLIGHT_MAX
+         * operations in flight and a batch has one operation for each group. */
         batch = malloc(sizeof *batch);
         TL_ASSERT(batch != NULL);
     }
@@ -89,8 +91,8 @@ void node_check_log_commit(struct node *node)
                  (unsigned long long)(age_ns / 1000000));
     }
     if (age_ns < NODE_LOG_COMMIT_MAX_NS) return;
-    /* The process itself may have been paused for that time, and the completions of its disk arrive
-     * only after this turn. So there is a grace period after each pause. */
+    /* The process itself may have been paused for that time, and the disk's completions then arrive
+     * only after this turn. So a new grace period begins after each pause. */
     bool was_stopped = node->now_ns - node->commits.overdue_check_ns > 2 * NODE_LOG_COMMIT_CHECK_NS;
     if (oldest->sequence > node->commits.overdue_sequence || was_stopped) {
         node->commits.overdue_sequence = oldest->sequence;

@@ -11,10 +11,10 @@
  * Another leader transfers leadership to it when it has been connected for a while. Only one tablet
  * at a time does so, because a group accepts no proposals during a transfer.
  *
- * A leader without room for new data transfers leadership to a voter with more room than the limit,
- * if a quorum has room. Otherwise it stays the leader, and serves reads and accepts deletions. The
- * margin, and a pause after each attempt, prevent repeated transfers between two nodes that are
- * near the limit.
+ * A leader without free space for new data transfers leadership to a voter whose free space exceeds
+ * the limit by a margin, if a quorum has free space. Otherwise it stays the leader, serves reads
+ * and accepts deletions. The margin, and a pause after each attempt, prevent repeated transfers
+ * between two nodes that are near the limit.
  */
 
 #include "leadership.h"
@@ -23,13 +23,18 @@
 
 #define NODE_LOG_COMMIT_HEALTHY_MS 100u
 
-#define LEAVING_PAUSE_NS 1000000000ull /* between two attempts of a leader that is being removed */
+/* The pause between two transfer attempts of a leader that is being removed. */
+#define LEAVING_PAUSE_NS 1000000000ull
 
-#define NO_ROOM_PAUSE_NS 3000000000ull /* ... of a leader without room for new data */
-#define NO_ROOM_MARGIN_SHARE 4u        /* of free_bytes_min, above it */
+/* The pause between two transfer attempts of a leader without free space for new data. */
+#define NO_ROOM_PAUSE_NS 3000000000ull
+/* A successor's free space must exceed free_bytes_min by one part in this many. */
+#define NO_ROOM_MARGIN_SHARE 4u
 
 #define PREFER_CHECK_NS 1000000000ull
-#define PREFER_UP_NS 10000000000ull /* a member that was down may soon be down again */
+/* How long a preferred leader must have been connected before it gets the leadership, because a
+ * member that was down may soon be down again. */
+#define PREFER_UP_NS 10000000000ull
 
 /* ---- the next leader ---- */
 
@@ -74,7 +79,8 @@ static bool is_better(struct node *node, const struct raft_peer_status *peer,
     return peer->match > best->match;
 }
 
-/* Whether the replica stays a voter; for a tablet according to the tablet's list of replicas. */
+/* Returns whether the placement keeps the replica as a voter. For a tablet, the tablet's list of
+ * replicas must want it too. */
 static bool stays(const struct node_group *group, raft_id replica)
 {
     TL_ASSERT(replica != group->replica.id);
@@ -106,7 +112,7 @@ raft_id node_group_successor(struct node_group *group, const struct raft_status 
 
 /* ---- a node that is being stopped, or has diverged ---- */
 
-/* Whether the group has another active voter, so that a transfer may succeed. */
+/* Returns whether the group has another active voter, so that a transfer may succeed. */
 static bool has_other_voter(const struct node_group *group, const struct raft_status *status)
 {
     TL_ASSERT(status->role == RAFT_LEADER);
@@ -118,11 +124,11 @@ static bool has_other_voter(const struct node_group *group, const struct raft_st
     return false;
 }
 
-/* The time between two attempts, each of which takes an election timeout. There are pauses, because
- * the group accepts no proposals during an attempt, also if several nodes are being stopped at
- * once. A diverged node does not know which others have diverged, and could always choose such a
- * successor. So it is silent (core.c, mute()) for longer than the two election timeouts that a
- * follower waits at most. */
+/* Returns the time between two transfer attempts, each of which takes an election timeout. The
+ * attempts are separated by pauses, because the group accepts no proposals during an attempt, and
+ * several nodes may be stopping at once. A diverged node does not know which others have diverged,
+ * and could always choose such a successor. So it stays silent (mute() in host/core.c) for longer
+ * than the two election timeouts that a follower waits at most. */
 static uint64_t handover_interval_ns(const struct node_group *group)
 {
     const struct node *node = group->node;
@@ -143,7 +149,7 @@ void node_group_hand_over(struct node_group *group)
     TL_ASSERT(successor != group->replica.id);
     group->transfer.retry_ns = node->now_ns + handover_interval_ns(group);
     enum tl_err err = raft_transfer(group->raft, successor);
-    TL_ASSERT(err == TL_OK); /* it leads, and the successor is a voter that stays */
+    TL_ASSERT(err == TL_OK); /* this node leads, and the successor remains a voter */
     const struct member *member = node_member(node, node_store_of(node, successor));
     node_log(node, LOG_LEVEL_INFO, "leadership_handover", "group=%u to=%s", group->id,
              member != NULL ? member->address : "-");
@@ -175,7 +181,7 @@ bool node_is_handed_over(const struct node *node)
 
 /* ---- a member that is being removed ---- */
 
-/* Whether this node is a member of every data group, and so knows its configuration. */
+/* Returns whether this node is a member of every data group, and so knows their configurations. */
 static bool hears_data_groups(const struct node *node)
 {
     TL_ASSERT(!node_is_sharded(node));
@@ -187,7 +193,7 @@ static bool hears_data_groups(const struct node *node)
     return true;
 }
 
-/* Chooses any voter that has caught up, also one that is being removed. */
+/* Returns a random voter that has caught up, even one that is being removed, or RAFT_ID_NONE. */
 static raft_id draw_successor(struct node *node, const struct raft_status *status)
 {
     TL_ASSERT(status->role == RAFT_LEADER);
@@ -201,12 +207,12 @@ static raft_id draw_successor(struct node *node, const struct raft_status *statu
     return drawn;
 }
 
-/* A leader that is being removed transfers leadership first, for two reasons. If its own entry
- * removes it, it may be the only node that knows that the entry is committed. And when it is not a
- * member of a data group any more, it does not know that group's configuration, which the leader of
- * group 0 needs. If none of the remaining members can replace such a leader, another one that is
- * being removed may. (With shards all members know the tablets from reports.) The transfer is
- * repeated, because the node may be elected again. true: it is under way. */
+/* A leader that is being removed transfers leadership first, for two reasons. If it proposed its
+ * own removal, it might be the only node that knows that the entry is committed. And once it has
+ * left a data group, it no longer knows that group's configuration, which the leader of group 0
+ * needs. If no remaining member can replace such a leader, another member that is being removed may
+ * do so. (With shards, all members know the tablets' configurations from reports.) The transfer is
+ * repeated, because the node may be elected again. */
 bool node_group_leave(struct node_group *group, const struct raft_status *status)
 {
     TL_ASSERT(status->role == RAFT_LEADER);
@@ -224,9 +230,9 @@ bool node_group_leave(struct node_group *group, const struct raft_status *status
     return raft_transfer(group->raft, successor) == TL_OK;
 }
 
-/* ---- a leader without room ---- */
+/* ---- a leader without free space ---- */
 
-/* Whether the member has so much room that leadership can stay there. */
+/* Returns whether the member has enough free space, with a margin, to remain leader for a while. */
 static bool has_ample_room(struct node *node, raft_id store)
 {
     const struct node_space *space = node_space_of(node, store);
@@ -244,7 +250,8 @@ void node_group_yield(struct node_group *group)
     if (raft_role_of(group->raft) != RAFT_LEADER || node->now_ns < group->transfer.space_retry_ns)
         return;
     if (node_group_space_lack(group, node->self) == TL_OK) return;
-    if (node_group_quorum_space(group, true) != TL_OK) return; /* others would refuse it too */
+    /* Without a quorum that has free space, another leader would refuse new data too. */
+    if (node_group_quorum_space(group, true) != TL_OK) return;
     struct raft_status status;
     raft_get_status(group->raft, &status);
     if (status.transfer_target != RAFT_ID_NONE) return;
@@ -255,7 +262,7 @@ void node_group_yield(struct node_group *group)
     TL_ASSERT(successor != group->replica.id);
     group->transfer.space_retry_ns = node->now_ns + NO_ROOM_PAUSE_NS;
     enum tl_err err = raft_transfer(group->raft, successor);
-    TL_ASSERT(err == TL_OK); /* it leads, and the successor is a voter that stays */
+    TL_ASSERT(err == TL_OK); /* this node leads, and the successor remains a voter */
     const struct member *member = node_member(node, node_store_of(node, successor));
     node_log(
         node, LOG_LEVEL_WARN, "leadership_handover",
@@ -277,7 +284,8 @@ static bool is_preferable(struct node *node, const struct raft_status *status, r
            node_judge_successor(status, replica) == TRANSFER_DONE;
 }
 
-/* true: the transfer has begun, or an earlier one is under way. */
+/* Transfers the tablet's leadership to its preferred leader if possible. Returns true if a transfer
+ * has begun or was already in progress. */
 static bool hand_to_preferred(struct node_group *group)
 {
     TL_ASSERT(group->id >= 1 && group->id <= TABLETS_COUNT);
@@ -288,7 +296,8 @@ static bool hand_to_preferred(struct node_group *group)
     raft_get_status(group->raft, &status);
     if (status.transfer_target != RAFT_ID_NONE) return true;
     if (preferred == NULL || preferred->store == node->self) return false;
-    if (node_send_is_using(group)) return false; /* the next leader would cut a snapshot again */
+    /* A snapshot is being sent, and the next leader would have to begin it again. */
+    if (node_send_is_using(group)) return false;
     raft_id replica = raft_id_of_replica(preferred->store, preferred->joined);
     if (node_group_is_damaged_at(group, preferred->store)) return false;
     if (!is_preferable(node, &status, replica)) return false;

@@ -6,20 +6,22 @@
 #include "../snapshot/snapshot.h"
 
 /* ---- leader.c ---- */
-/* The best target for a leadership transfer: an active voter with the longest log that is not being
- * removed. RAFT_ID_NONE: no voter could lead soon. */
+/* Returns the best target for a leadership transfer, which is an active voter that is not being
+ * removed, preferably with a fast disk, free space and the longest log. Returns RAFT_ID_NONE if no
+ * voter could lead soon. */
 raft_id node_group_successor(struct node_group *group, const struct raft_status *status);
-/* Transfers the leadership of a leader without room if another voter has room. */
+/* Transfers the group's leadership if this node lacks free space and another voter has enough. */
 void node_group_yield(struct node_group *group);
 /* Transfers the leadership of a tablet to its preferred leader if possible, one tablet at a time.
  */
 void node_prefer_leaders(struct node *node);
-/* Transfers the leadership of a leader that is being removed. true: that is under way. */
+/* Transfers the group's leadership if this leader is being removed. Returns true if a transfer is
+ * in progress. */
 bool node_group_leave(struct node_group *group, const struct raft_status *status);
-/* Whether the voter can become leader: TRANSFER_DONE, or the reason why it cannot. */
+/* Returns TRANSFER_DONE if the target can become leader, or else the reason why it cannot. */
 enum transfer_verdict node_judge_successor(const struct raft_status *status, raft_id target);
-/* On a node that is being stopped or has diverged: transfers the group's leadership if another
- * voter can lead. */
+/* Transfers the group's leadership if another voter can lead. Called when the node is stopping or
+ * has diverged, or the replica is damaged. */
 void node_group_hand_over(struct node_group *group);
 
 /* ---- transfer.c ---- */

@@ -2,21 +2,21 @@
  *
  *   SEEKING   this node knows no leader, or the node that got the request is not the leader
  *     |  \
- *     |   ASKED   the leader, another node, has the request: its reply, or a new leader, ends this
+ *     |   ASKED   the request was forwarded to the leader; its reply or a new leader ends this state
  *     v
  *   MOVING    this node was the leader, and its core transfers leadership. This ends when another
  *             node is the leader, or when the core's timeout has passed and it accepts proposals
  *             again. Then nothing has happened, unless the target was sent a TIMEOUT_NOW: it may
  *             still campaign when it receives that.
  *
- * There is one target at a time, because the core would replace the first by the second, and the
- * first may have been sent a TIMEOUT_NOW. Impossible transfers are refused before the core starts
- * them, because it accepts no proposals during a transfer. Waiting writes go to the next leader as
- * usual (requests/write.c).
+ * There is one target at a time, because the core would replace the first target by a second, and
+ * the first may already have been sent a TIMEOUT_NOW. Impossible transfers are refused before the
+ * core starts them, because it accepts no proposals during a transfer. Waiting writes go to the
+ * next leader as usual (requests/write.c).
  *
  * Invariants, checked by transfer_check():
- *   1. only the request of a client is sent on, and never to this node itself.
- *   2. a dry run moves no leader.
+ *   1. only the request of a client is forwarded, and never to this node itself.
+ *   2. a dry run is never MOVING.
  */
 
 #include "../requests/list.h"
@@ -30,7 +30,7 @@ enum wish_state {
     WISH_MOVING = 2,
 };
 
-/* A transfer by request of a peer. */
+/* A transfer request that a peer has forwarded to this node. */
 struct inbound_transfer {
     struct node_leader_transfer transfer;
     raft_id peer;
@@ -79,12 +79,13 @@ static void finish(struct node_leader_transfer *transfer, enum tl_err err)
 /* ---- verdicts ---- */
 
 static const struct {
-    const char *code; /* NULL: no refusal */
+    const char *code; /* NULL if the verdict is not a refusal */
     const char *reason;
 } refusals[TRANSFER_VERDICTS_COUNT] = {
     [TRANSFER_NOT_VOTER] = {"not_a_voter", "the node does not vote, or is being removed"},
-    [TRANSFER_SILENT] = {"target_unreachable", "the leader does not hear from the node"},
-    [TRANSFER_LAGGING] = {"not_caught_up", "the node lacks too much of the log"},
+    [TRANSFER_SILENT] = {"target_unreachable",
+                         "the leader has not received messages from the node recently"},
+    [TRANSFER_LAGGING] = {"not_caught_up", "the node's log is too far behind the leader's"},
     [TRANSFER_NO_SUCCESSOR] = {"no_successor", "no other voter could take over"},
     [TRANSFER_OTHER] = {"other_elected", "another node was elected meanwhile"},
     [TRANSFER_NO_SPACE] = {"no_space",
@@ -106,8 +107,7 @@ static enum transfer_verdict verdict_of(const struct node_leader_transfer_report
 static void finish_with(struct node_leader_transfer *transfer, enum transfer_verdict verdict,
                         raft_id to)
 {
-    TL_ASSERT(verdict <
-              TRANSFER_VERDICTS_COUNT); /* also one that a peer has sent: it was decoded */
+    TL_ASSERT(verdict < TRANSFER_VERDICTS_COUNT); /* the decoder has checked a peer's verdict */
     struct node_leader_transfer_report *report = &transfer->report;
     report->is_changed = verdict == TRANSFER_DONE;
     report->to = to;
@@ -118,8 +118,8 @@ static void finish_with(struct node_leader_transfer *transfer, enum transfer_ver
 
 /* ---- the steps ---- */
 
-/* Whether the refusal may be temporary: a new leader has not received messages from its peers yet.
- */
+/* Returns whether the refusal may be temporary, because a new leader may not have received messages
+ * from its peers yet. */
 static bool may_pass(const struct node_leader_transfer *transfer, enum transfer_verdict verdict)
 {
     TL_ASSERT(transfer->state == WISH_SEEKING);
@@ -129,7 +129,7 @@ static bool may_pass(const struct node_leader_transfer *transfer, enum transfer_
     return is_passing && node->now_ns - transfer->begun_ns < node->options.election_timeout_ns;
 }
 
-/* This node leads. */
+/* Starts or refuses the transfer on the group's leader. */
 static void begin_moving(struct node_group *group, struct node_leader_transfer *transfer)
 {
     struct node *node = group->node;
@@ -161,7 +161,7 @@ static void begin_moving(struct node_group *group, struct node_leader_transfer *
         node_log(node, LOG_LEVEL_INFO, "transfer", "group=%u to=%s", group->id,
                  node_member(node, store) != NULL ? node_member(node, store)->address : "-");
         enum tl_err err = raft_transfer(group->raft, target);
-        TL_ASSERT(err == TL_OK); /* it leads, and the target is a voter that stays */
+        TL_ASSERT(err == TL_OK); /* this node leads, and the target remains a voter */
         transfer->target = store;
         transfer->state = WISH_MOVING;
     } else {
@@ -186,7 +186,8 @@ static void ask_leader(struct node_group *group, struct node_leader_transfer *tr
     };
     if (!node->io.send(node->io.context, group->leader.id, PEER_CLASS_FORWARD,
                        leader_transfer_encode(&wish))) {
-        transfer->retry_ns = node->now_ns + NODE_FORWARD_RETRY_NS; /* never left this node */
+        /* The request was not sent, so it is safe to retry. */
+        transfer->retry_ns = node->now_ns + NODE_FORWARD_RETRY_NS;
         return;
     }
     node->metrics.frames_sent_count++;
@@ -219,7 +220,8 @@ static void seek(struct node_group *group, struct node_leader_transfer *transfer
     }
 }
 
-/* The reply may be lost with its connection, but this node learns the next leader anyway. */
+/* Ends a forwarded transfer once this node sees the requested new leader, because the old leader's
+ * reply may be lost with its connection. */
 static void watch_asked(struct node_group *group, struct node_leader_transfer *transfer)
 {
     TL_ASSERT(transfer->state == WISH_ASKED);
@@ -237,7 +239,7 @@ static bool has_timeout_now(const struct node *node, const struct raft_status *s
         if (node_store_of(node, status->peers[i].id) == target)
             return status->peers[i].has_timeout_now;
     }
-    return true; /* not a member any more: it is unknown */
+    return true; /* the target is no longer a member, so assume it got a TIMEOUT_NOW */
 }
 
 static void watch_moving(struct node_group *group, struct node_leader_transfer *transfer)
@@ -268,7 +270,7 @@ static void step(struct node_leader_transfer *transfer)
         finish(transfer, was_tried ? TL_ERR_UNKNOWN : TL_ERR_TIMEOUT);
         return;
     }
-    if (group == NULL) { /* its replica was destroyed */
+    if (group == NULL) { /* the local replica was destroyed */
         finish(transfer, transfer->state == WISH_SEEKING ? TL_ERR_NOT_LEADER : TL_ERR_UNKNOWN);
         return;
     }
@@ -285,10 +287,10 @@ static void step(struct node_leader_transfer *transfer)
     }
 }
 
-/* ---- of the node ---- */
+/* ---- entry points and the step of each turn ---- */
 
-/* on_done may start and cancel others, so the walk starts again after each completed one. true: one
- * has ended. */
+/* Advances the transfers until one ends, and returns whether one has ended. The caller then begins
+ * again at the head of the list, because on_done may start and cancel other transfers. */
 static bool step_one(struct node *node)
 {
     for (struct node_leader_transfer *transfer = node->leadership.transfers.first; transfer != NULL;
@@ -314,7 +316,8 @@ uint64_t node_leader_transfers_deadline(const struct node *node)
 {
     uint64_t deadline_ns = NODE_NEVER;
     if (node->leadership.is_leaving && node->now_ns < node->leadership.leaving_until_ns) {
-        /* Also tried again as soon as a voter has caught up. */
+        /* Check at every heartbeat, so that the handover begins soon after a voter has caught
+         * up. */
         deadline_ns = TL_MIN(node->now_ns + node->options.heartbeat_interval_ns,
                              node->leadership.leaving_until_ns);
     }
@@ -347,7 +350,8 @@ static void start(struct node *node, struct node_leader_transfer *transfer)
     transfer_check(node, transfer);
 }
 
-/* Finds the voter with the address; a store that is about to replace it has the same address. */
+/* Sets the transfer's target to the member with its address. Prefers the voter, because a store
+ * that is about to replace the voter has the same address. */
 static void find_target(struct node *node, struct node_leader_transfer *transfer)
 {
     transfer->target = RAFT_ID_NONE;
@@ -459,7 +463,7 @@ static void take_reply(struct node_leader_transfer *transfer,
         finish_with(transfer, answer->verdict, answer->leader);
         break;
     case TL_ERR_NOT_LEADER:
-    case TL_ERR_STOPPING: /* it transfers leadership: another node will be the leader */
+    case TL_ERR_STOPPING: /* the leader is stopping, so another node will lead */
         transfer->state = WISH_SEEKING;
         transfer->retry_ns = node->now_ns + NODE_FORWARD_RETRY_NS;
         break;
@@ -487,5 +491,5 @@ enum tl_err node_on_leader_transfer_reply(struct node *node, raft_id peer, struc
         take_reply(transfer, &answer);
         return TL_OK;
     }
-    return TL_OK; /* late */
+    return TL_OK; /* a late reply to a request that has ended */
 }

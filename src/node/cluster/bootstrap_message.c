@@ -1,9 +1,10 @@
-/* note.c - the birth notes that a node sends. */
+/* bootstrap_message.c - builds the bootstrap messages that a node sends. */
 
 #include "cluster.h"
 
-/* No cluster has this id. It also asks for the receiver's formats. Older versions, which would
- * refuse a reply that has them, send their probes with 0xff in the last byte. */
+/* The cluster id in a probe, which is a message that asks only for the receiver's cluster id and
+ * format version. No real cluster has this id. Older versions, which would refuse a reply with a
+ * format version, send their probes with 0xff in the last byte. */
 static const struct store_id probe_id = {.bytes = {0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff,
                                                    0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xfe}};
 
@@ -12,7 +13,8 @@ static void begin_note(const struct node *node, struct bootstrap_message *out_no
     TL_ASSERT(!store_id_is_zero(&node->store.id));
     *out_note = (struct bootstrap_message){.store_id = node->store.id,
                                            .view_hash = node->bootstrap.view_hash};
-    /* The options were checked against the data directory, whose identity has the same bound. */
+    /* The address fits, because the data directory's identity file has the same length limit and
+     * the options were checked against it. */
     text_format(out_note->address, sizeof out_note->address, "%s", node->options.address);
     text_format(out_note->peer_address, sizeof out_note->peer_address, "%s",
                 node->options.peer_address);
@@ -29,7 +31,8 @@ static struct buf *note_frame(const struct bootstrap_message *note)
 static struct buf *make_note(const struct node *node, enum join_status word, bool has_placement,
                              uint8_t formats)
 {
-    TL_ASSERT(word == JOIN_STATUS_NONE || node->groups_count > 0); /* only a member has one */
+    /* Only a member of a cluster sends a join status. */
+    TL_ASSERT(word == JOIN_STATUS_NONE || node->groups_count > 0);
     struct bootstrap_message note;
     begin_note(node, &note);
     note.word = word;
@@ -81,7 +84,7 @@ const char *node_join_status_text(enum join_status word)
     case JOIN_STATUS_REMOVED:
         return "this store was removed from its cluster; empty the directory to join again";
     case JOIN_STATUS_UNREACHED:
-        return "its cluster has not found this store at its own peer address: nothing answers "
+        return "its cluster has not found this store at its own peer address: nothing replies "
                "there, or another store does; see --address and --peer-listen";
     case JOIN_STATUS_OTHER_ADDRESS:
         return "its cluster knows this store by another address";
@@ -93,11 +96,12 @@ const char *node_join_status_text(enum join_status word)
         return "its cluster has two voters, of which this address is one: the other alone cannot "
                "replace it";
     case JOIN_STATUS_FULL:
-        return "its cluster has the largest number of members";
+        return "its cluster has the maximum number of members";
     case JOIN_STATUS_OLD_VERSION:
         return "its cluster uses the formats of a newer version; upgrade trilithd";
     case JOIN_STATUS_OTHER_PORT:
-        return "its cluster knows this address, or this peer address, together with another";
+        return "its cluster knows this address with another peer address, or this peer address "
+               "with another address";
     }
     return "?";
 }
