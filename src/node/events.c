@@ -259,7 +259,7 @@ static enum tl_err on_digests(struct node *node, struct node_peer *peer, struct 
     return err;
 }
 
-static enum tl_err on_position(struct node *node, struct node_peer *peer, struct bytes payload)
+static enum tl_err on_disk_state(struct node *node, struct node_peer *peer, struct bytes payload)
 {
     bool is_refused = false;
     enum tl_err err = node_on_disk_state(node, peer, payload, &is_refused);
@@ -288,7 +288,7 @@ static enum tl_err frame_take(struct node *node, struct node_peer *peer, enum fr
     case FRAME_DIGESTS:
         return on_digests(node, peer, payload);
     case FRAME_DISK_STATE:
-        return on_position(node, peer, payload);
+        return on_disk_state(node, peer, payload);
     case FRAME_LEADER_TRANSFER:
         return node_on_leader_transfer(node, peer->id, payload);
     case FRAME_LEADER_TRANSFER_REPLY:

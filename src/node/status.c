@@ -167,7 +167,7 @@ void node_get_status(const struct node *node, struct node_status *out_status)
     }
     node_bootstrap_waits_for(node, out_status->waits_for, sizeof out_status->waits_for);
     if (node->placement == NULL) return;
-    node_describe_strangers(node, out_status->warning, sizeof out_status->warning);
+    node_describe_non_members(node, out_status->warning, sizeof out_status->warning);
     if (out_status->has_set_aside && out_status->warning[0] == '\0') {
         (void)text_format(out_status->warning, sizeof out_status->warning,
                           "the folder set-aside in the data directory holds a damaged store; check "

@@ -28,7 +28,7 @@ static raft_id leader_of(const struct node_group *group)
 }
 
 /* Records a change of the group's leader, and wakes everything that waited for a new leader. */
-static void note_leader(struct node_group *group)
+static void update_leader(struct node_group *group)
 {
     struct node *node = group->node;
     TL_ASSERT(!node->is_failed);
@@ -85,7 +85,7 @@ static void run_pass(struct node *node)
     node_leader_transfers_step(node);
     node_execute(node);
     for (uint32_t i = 0; i < node->groups_count && !node->is_failed; i++) {
-        note_leader(node->groups[i]);
+        update_leader(node->groups[i]);
         node_group_writes_committed(node->groups[i]);
     }
     for (uint32_t i = 0; i < node->groups_count && !node->is_failed; i++) {

@@ -109,8 +109,8 @@ struct node_leader_transfer {
     /* Private to the node. */
     struct node *node;
     uint32_t state;
-    bool is_inbound;  /* true if a peer forwarded the request; it is not forwarded again */
-    bool is_stranger; /* true if no member has the target address */
+    bool is_inbound;         /* true if a peer forwarded the request; it is not forwarded again */
+    bool is_unknown_address; /* true if no member has the target address */
     raft_id target;
     raft_id asked;
     uint64_t request_id;

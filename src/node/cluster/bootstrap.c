@@ -40,7 +40,7 @@
 static struct genesis genesis_of_options(const struct node *node)
 {
     const struct node_options *options = &node->options;
-    TL_ASSERT(options->view_count <= RAFT_MEMBERS_MAX); /* checked by judge_view() */
+    TL_ASSERT(options->view_count <= RAFT_MEMBERS_MAX); /* checked by check_view() */
     struct genesis genesis = {
         .groups_count = 1 + options->data_groups_count,
         .members_count = options->view_count,
@@ -53,7 +53,7 @@ static struct genesis genesis_of_options(const struct node *node)
     return genesis;
 }
 
-static const char *judge_view(struct node *node)
+static const char *check_view(struct node *node)
 {
     const struct node_options *options = &node->options;
     if (options->view_count > RAFT_MEMBERS_MAX) return "the view has too many addresses";
@@ -117,7 +117,7 @@ static void begin_rejoining(struct node *node)
 enum tl_err node_bootstrap_init(struct node *node, const char *refusal, struct tl_fault *out_fault)
 {
     TL_ASSERT(node->groups_count == 0);
-    const char *reason = refusal != NULL ? refusal : judge_view(node);
+    const char *reason = refusal != NULL ? refusal : check_view(node);
     if (reason != NULL) {
         tl_fault_set(out_fault, data_dir_path(node->store.data_dir), UINT32_MAX, 0, "%s", reason);
         return TL_ERR_INVALID;
@@ -270,7 +270,7 @@ static bool has_two_clusters(const struct node *node)
 
 /* Makes this node a member of the cluster whose placement is in the message. Returns false if that
  * placement is invalid or does not list this store. */
-static bool take_placement(struct node *node, const struct bootstrap_message *note)
+static bool take_placement(struct node *node, const struct bootstrap_message *message)
 {
     TL_ASSERT(node->groups_count == 0);
     if (node->bootstrap.is_writing || node->is_draining || has_two_clusters(node)) {
@@ -278,9 +278,9 @@ static bool take_placement(struct node *node, const struct bootstrap_message *no
     }
     struct placement *placement = malloc(sizeof *placement);
     TL_ASSERT(placement != NULL);
-    bool is_taken = placement_decode(note->placement, placement) == TL_OK &&
+    bool is_taken = placement_decode(message->placement, placement) == TL_OK &&
                     placement->genesis.groups_count <= NODE_GROUPS_MAX &&
-                    store_id_equal(&placement->genesis.cluster_id, &note->cluster_id) &&
+                    store_id_equal(&placement->genesis.cluster_id, &message->cluster_id) &&
                     lists_this_store(node, placement);
     if (!is_taken) {
         free(placement);
@@ -299,19 +299,19 @@ static bool take_placement(struct node *node, const struct bootstrap_message *no
 /* Makes a node that waits to be added join through the sender of the message, as if its options
  * named that member, if the sender's cluster has another store with this node's address. That
  * happens when the disk of an added node was emptied. */
-static void maybe_join_through(struct node *node, const struct bootstrap_message *note)
+static void maybe_join_through(struct node *node, const struct bootstrap_message *message)
 {
     TL_ASSERT(node->options.view_count < TL_COUNT_OF(node->bootstrap.view));
     struct bootstrap_address *through = &node->bootstrap.view[node->options.view_count];
     if (!node->options.waits_to_be_added) return;
-    if (strcmp(through->member.peer_address, note->peer_address) == 0) return;
+    if (strcmp(through->member.peer_address, message->peer_address) == 0) return;
     struct placement *placement = malloc(sizeof *placement);
     TL_ASSERT(placement != NULL);
-    if (placement_decode(note->placement, placement) == TL_OK &&
+    if (placement_decode(message->placement, placement) == TL_OK &&
         placement_holder(placement, node->options.address) != NULL) {
         *through = (struct bootstrap_address){.reply = BOOTSTRAP_SILENT};
-        memcpy(through->member.address, note->address, sizeof note->address);
-        memcpy(through->member.peer_address, note->peer_address, sizeof note->peer_address);
+        memcpy(through->member.address, message->address, sizeof message->address);
+        memcpy(through->member.peer_address, message->peer_address, sizeof message->peer_address);
         node->bootstrap.view_count = node->options.view_count + 1;
     }
     free(placement);
@@ -382,17 +382,17 @@ uint64_t node_bootstrap_deadline(const struct node *node)
 
 /* Returns the join status with which this member replies to a bootstrap message. Begins to admit
  * the sender if it is a new store. */
-static enum join_status judge_asker(struct node *node, const struct bootstrap_message *note)
+static enum join_status join_status_for(struct node *node, const struct bootstrap_message *message)
 {
     TL_ASSERT(node->groups_count > 0);
     const struct placement *placement = node_member_newest(node);
-    raft_id id = store_id_raft(&note->store_id);
+    raft_id id = store_id_raft(&message->store_id);
     if (placement_has_removed(placement, id)) return JOIN_STATUS_REMOVED;
     const struct placement_member *member = placement_find(placement, id);
-    bool has_cluster = !store_id_is_zero(&note->cluster_id);
+    bool has_cluster = !store_id_is_zero(&message->cluster_id);
     if (member != NULL) {
-        if (!store_id_equal(&member->member.store_id, &note->store_id) ||
-            strcmp(member->member.address, note->address) != 0) {
+        if (!store_id_equal(&member->member.store_id, &message->store_id) ||
+            strcmp(member->member.address, message->address) != 0) {
             return JOIN_STATUS_OTHER_ADDRESS;
         }
         bool is_late = member->role == MEMBER_LEAVING && !has_cluster;
@@ -400,60 +400,61 @@ static enum join_status judge_asker(struct node *node, const struct bootstrap_me
     }
     /* The sender belongs to another cluster, or this node does not know of its addition yet. */
     if (has_cluster) return JOIN_STATUS_NONE;
-    struct member joiner = {.store_id = note->store_id};
-    memcpy(joiner.address, note->address, sizeof joiner.address);
-    memcpy(joiner.peer_address, note->peer_address, sizeof joiner.peer_address);
+    struct member joiner = {.store_id = message->store_id};
+    memcpy(joiner.address, message->address, sizeof joiner.address);
+    memcpy(joiner.peer_address, message->peer_address, sizeof joiner.peer_address);
     return node_joiner_admit(node, &joiner);
 }
 
-static bool is_of_this_cluster(const struct node *node, const struct bootstrap_message *note)
+static bool is_of_this_cluster(const struct node *node, const struct bootstrap_message *message)
 {
-    return store_id_equal(&note->cluster_id, &node->placement->genesis.cluster_id);
+    return store_id_equal(&message->cluster_id, &node->placement->genesis.cluster_id);
 }
 
 struct buf *node_on_bootstrap(struct node *node, struct bytes payload)
 {
     node_enter(node);
-    struct bootstrap_message note;
-    if (node->is_failed || bootstrap_message_decode(payload, &note) != TL_OK) return NULL;
-    enum join_status word = JOIN_STATUS_NONE;
-    if (store_id_equal(&note.cluster_id, &bootstrap_spare_id)) {
-        if (node_can_spare(node, &note.store_id)) word = JOIN_STATUS_SPARE;
+    struct bootstrap_message message;
+    if (node->is_failed || bootstrap_message_decode(payload, &message) != TL_OK) return NULL;
+    enum join_status status = JOIN_STATUS_NONE;
+    if (store_id_equal(&message.cluster_id, &bootstrap_spare_id)) {
+        if (node_can_spare(node, &message.store_id)) status = JOIN_STATUS_SPARE;
     } else if (node->groups_count > 0) {
-        if (is_of_this_cluster(node, &note)) {
-            (void)node_member_hear(node, note.placement);
+        if (is_of_this_cluster(node, &message)) {
+            (void)node_member_learn_placement(node, message.placement);
         } else {
-            node_readiness_on_foreign_note(node, &note);
+            node_readiness_on_foreign_message(node, &message);
         }
-        word = judge_asker(node, &note);
-    } else if (note.placement.count > 0 && !take_placement(node, &note)) {
-        maybe_join_through(node, &note); /* the reply tells the sender this store's id */
+        status = join_status_for(node, &message);
+    } else if (message.placement.count > 0 && !take_placement(node, &message)) {
+        maybe_join_through(node, &message); /* the reply tells the sender this store's id */
     }
-    return node_bootstrap_make_reply(node, &note, word);
+    return node_bootstrap_make_reply(node, &message, status);
 }
 
-static void judge_note(struct node *node, struct bootstrap_address *address,
-                       const struct bootstrap_message *note)
+static void record_reply(struct node *node, struct bootstrap_address *address,
+                         const struct bootstrap_message *message)
 {
     TL_ASSERT(node->groups_count == 0);
     TL_ASSERT(!address->is_self);
-    address->member.store_id = note->store_id;
+    address->member.store_id = message->store_id;
     address->has_replied = true;
-    address->formats = note->formats;
-    address->cluster_id = note->cluster_id;
-    bool has_cluster = !store_id_is_zero(&note->cluster_id);
+    address->formats = message->formats;
+    address->cluster_id = message->cluster_id;
+    bool has_cluster = !store_id_is_zero(&message->cluster_id);
     if (has_cluster && address->is_probe) {
         address->reply = BOOTSTRAP_FOUND;
-    } else if (note->placement.count > 0) {
-        if (!take_placement(node, note)) address->reply = BOOTSTRAP_BAD_GENESIS;
+    } else if (message->placement.count > 0) {
+        if (!take_placement(node, message)) address->reply = BOOTSTRAP_BAD_GENESIS;
     } else if (has_cluster) {
-        address->reply = note->word == JOIN_STATUS_NONE ? BOOTSTRAP_NOT_LISTED : BOOTSTRAP_TOLD;
-        address->word = note->word;
+        address->reply =
+            message->word == JOIN_STATUS_NONE ? BOOTSTRAP_NOT_LISTED : BOOTSTRAP_HAS_STATUS;
+        address->status = message->word;
     } else if (node->bootstrap.is_joining) {
         address->reply = BOOTSTRAP_NO_CLUSTER;
-    } else if (!hash_equal(note->view_hash, node->bootstrap.view_hash)) {
+    } else if (!hash_equal(message->view_hash, node->bootstrap.view_hash)) {
         address->reply = BOOTSTRAP_OTHER_VIEW;
-    } else if (strcmp(note->address, address->member.address) != 0) {
+    } else if (strcmp(message->address, address->member.address) != 0) {
         address->reply = BOOTSTRAP_OTHER_ADDRESS;
     } else {
         address->reply = BOOTSTRAP_NO_CLUSTER;
@@ -461,23 +462,24 @@ static void judge_note(struct node *node, struct bootstrap_address *address,
 }
 
 /* Handles a bootstrap reply on a node that is already a member. */
-static void hear_member(struct node *node, const struct bootstrap_message *note)
+static void on_member_reply(struct node *node, const struct bootstrap_message *message)
 {
     TL_ASSERT(node->groups_count > 0);
-    if (!is_of_this_cluster(node, note)) return;
-    (void)node_member_hear(node, note->placement); /* ignores an empty or outdated placement */
-    if (note->word == JOIN_STATUS_REMOVED || note->word == JOIN_STATUS_OTHER_ADDRESS) {
-        node_member_removed(node, node_join_status_text(note->word));
+    if (!is_of_this_cluster(node, message)) return;
+    (void)node_member_learn_placement(
+        node, message->placement); /* ignores an empty or outdated placement */
+    if (message->word == JOIN_STATUS_REMOVED || message->word == JOIN_STATUS_OTHER_ADDRESS) {
+        node_member_removed(node, node_join_status_text(message->word));
     }
 }
 
 /* Returns whether the reply came from a node that can help this node. A DNS name with several
  * addresses may lead to this node itself, or to other nodes that have no cluster either. */
-static bool is_of_use(const struct node *node, const struct bootstrap_message *note)
+static bool is_useful_reply(const struct node *node, const struct bootstrap_message *message)
 {
-    if (store_id_equal(&note->store_id, &node->store.id)) return false;
+    if (store_id_equal(&message->store_id, &node->store.id)) return false;
     bool is_outside = node->bootstrap.is_joining && node->groups_count == 0;
-    return !is_outside || !store_id_is_zero(&note->cluster_id);
+    return !is_outside || !store_id_is_zero(&message->cluster_id);
 }
 
 bool node_on_bootstrap_reply(struct node *node, const char *peer_address,
@@ -485,26 +487,26 @@ bool node_on_bootstrap_reply(struct node *node, const char *peer_address,
 {
     node_enter(node);
     if (node->is_failed) return true;
-    struct bootstrap_message note;
-    bool is_note = payload != NULL && bootstrap_message_decode(*payload, &note) == TL_OK;
-    bool is_useful = is_note && is_of_use(node, &note);
-    node_joiner_replied(node, peer_address, is_note ? &note : NULL);
-    node_change_on_bootstrap_reply(node, peer_address, is_note ? &note : NULL);
-    if (node->groups_count > 0 && is_note) hear_member(node, &note);
+    struct bootstrap_message message;
+    bool has_message = payload != NULL && bootstrap_message_decode(*payload, &message) == TL_OK;
+    bool is_useful = has_message && is_useful_reply(node, &message);
+    node_joiner_replied(node, peer_address, has_message ? &message : NULL);
+    node_change_on_bootstrap_reply(node, peer_address, has_message ? &message : NULL);
+    if (node->groups_count > 0 && has_message) on_member_reply(node, &message);
     for (uint32_t i = 0; i < node->bootstrap.view_count; i++) {
         struct bootstrap_address *address = &node->bootstrap.view[i];
         if (address->is_self || strcmp(address->member.peer_address, peer_address) != 0) continue;
         address->is_asked = false;
         if (node->groups_count > 0 || node->bootstrap.is_writing) continue;
         address->reply = BOOTSTRAP_SILENT;
-        if (is_note) judge_note(node, address, &note);
+        if (has_message) record_reply(node, address, &message);
     }
     return is_useful;
 }
 
 /* ---- the status text ---- */
 
-static const char *answer_text(const struct bootstrap_address *address)
+static const char *reply_text(const struct bootstrap_address *address)
 {
     switch (address->reply) {
     case BOOTSTRAP_SILENT:
@@ -519,8 +521,8 @@ static const char *answer_text(const struct bootstrap_address *address)
         return "its cluster does not know this store";
     case BOOTSTRAP_BAD_GENESIS:
         return "its cluster knows this store by another address";
-    case BOOTSTRAP_TOLD:
-        return node_join_status_text(address->word);
+    case BOOTSTRAP_HAS_STATUS:
+        return node_join_status_text(address->status);
     case BOOTSTRAP_FOUND:
         return "has a cluster";
     }
@@ -562,7 +564,7 @@ void node_bootstrap_waits_for(const struct node *node, char *out_text, size_t te
         if (address->is_self || is_valid) continue;
         at += text_format(out_text + at, text_bytes - at, "%s%s (%s)",
                           at == 0 ? "waiting for " : ", ", address->member.address,
-                          answer_text(address));
+                          reply_text(address));
     }
     if (at > 0) return;
     const char *first = node->bootstrap.view[0].member.address;

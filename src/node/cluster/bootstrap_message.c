@@ -8,73 +8,73 @@
 static const struct store_id probe_id = {.bytes = {0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff,
                                                    0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xfe}};
 
-static void begin_note(const struct node *node, struct bootstrap_message *out_note)
+static void begin_message(const struct node *node, struct bootstrap_message *out_message)
 {
     TL_ASSERT(!store_id_is_zero(&node->store.id));
-    *out_note = (struct bootstrap_message){.store_id = node->store.id,
-                                           .view_hash = node->bootstrap.view_hash};
+    *out_message = (struct bootstrap_message){.store_id = node->store.id,
+                                              .view_hash = node->bootstrap.view_hash};
     /* The address fits, because the data directory's identity file has the same length limit and
      * the options were checked against it. */
-    text_format(out_note->address, sizeof out_note->address, "%s", node->options.address);
-    text_format(out_note->peer_address, sizeof out_note->peer_address, "%s",
+    text_format(out_message->address, sizeof out_message->address, "%s", node->options.address);
+    text_format(out_message->peer_address, sizeof out_message->peer_address, "%s",
                 node->options.peer_address);
 }
 
-static struct buf *note_frame(const struct bootstrap_message *note)
+static struct buf *message_frame(const struct bootstrap_message *message)
 {
-    struct buf *payload = bootstrap_message_encode(note);
+    struct buf *payload = bootstrap_message_encode(message);
     struct buf *frame = frame_create(FRAME_BOOTSTRAP, buf_bytes(payload));
     buf_release(payload);
     return frame;
 }
 
-static struct buf *make_note(const struct node *node, enum join_status word, bool has_placement,
-                             uint8_t formats)
+static struct buf *make_message(const struct node *node, enum join_status status,
+                                bool has_placement, uint8_t formats)
 {
     /* Only a member of a cluster sends a join status. */
-    TL_ASSERT(word == JOIN_STATUS_NONE || node->groups_count > 0);
-    struct bootstrap_message note;
-    begin_note(node, &note);
-    note.word = word;
-    note.formats = formats;
+    TL_ASSERT(status == JOIN_STATUS_NONE || node->groups_count > 0);
+    struct bootstrap_message message;
+    begin_message(node, &message);
+    message.word = status;
+    message.formats = formats;
     struct buf *placement = NULL;
     if (node->groups_count > 0) {
-        note.cluster_id = node->placement->genesis.cluster_id;
+        message.cluster_id = node->placement->genesis.cluster_id;
         if (has_placement) {
             placement = placement_encode(node_member_newest(node));
-            note.placement = buf_bytes(placement);
+            message.placement = buf_bytes(placement);
         }
     }
-    struct buf *frame = note_frame(&note);
+    struct buf *frame = message_frame(&message);
     buf_release(placement);
     return frame;
 }
 
 struct buf *node_bootstrap_make_reply(const struct node *node,
                                       const struct bootstrap_message *request,
-                                      enum join_status word)
+                                      enum join_status status)
 {
     bool is_probe = store_id_equal(&request->cluster_id, &probe_id);
-    return make_note(node, word, word == JOIN_STATUS_MEMBER, is_probe ? FORMATS_NEWEST : 0);
+    return make_message(node, status, status == JOIN_STATUS_MEMBER, is_probe ? FORMATS_NEWEST : 0);
 }
 
-struct buf *node_bootstrap_make_message(const struct node *node, enum join_status word,
+struct buf *node_bootstrap_make_message(const struct node *node, enum join_status status,
                                         bool has_placement)
 {
-    return make_note(node, word, has_placement, 0);
+    return make_message(node, status, has_placement, 0);
 }
 
 struct buf *node_bootstrap_make_probe(const struct node *node)
 {
-    struct bootstrap_message note;
-    begin_note(node, &note);
-    note.cluster_id = probe_id;
-    return note_frame(&note);
+    struct bootstrap_message message;
+    begin_message(node, &message);
+    message.cluster_id = probe_id;
+    return message_frame(&message);
 }
 
-const char *node_join_status_text(enum join_status word)
+const char *node_join_status_text(enum join_status status)
 {
-    switch (word) {
+    switch (status) {
     case JOIN_STATUS_NONE:
     case JOIN_STATUS_MEMBER:
     case JOIN_STATUS_SPARE:

@@ -32,7 +32,7 @@ enum change_state {
     CHANGE_READING = 0,
     CHANGE_ASKING = 1,
     CHANGE_WRITING = 2,
-    CHANGE_RESTING = 3,
+    CHANGE_WAITING = 3,
     CHANGE_FOLLOWING = 4,
 };
 
@@ -56,7 +56,7 @@ static void change_check(const struct node_change *change)
     case CHANGE_WRITING:
         TL_ASSERT(!change->is_dry_run); /* (1) */
         break;
-    case CHANGE_RESTING:
+    case CHANGE_WAITING:
         TL_ASSERT(change->retry_ns < change->deadline_ns);
         break;
     case CHANGE_FOLLOWING:
@@ -211,13 +211,13 @@ static void follow(struct node_change *change)
 }
 
 /* Schedules another attempt of the change. Returns false if the deadline is too near. */
-static bool rest_until_deadline(struct node_change *change)
+static bool schedule_retry(struct node_change *change)
 {
     TL_ASSERT(change->state == CHANGE_READING || change->state == CHANGE_ASKING);
     struct node *node = change->node;
     uint64_t retry_ns = node->now_ns + CHANGE_RETRY_NS;
     if (retry_ns >= change->deadline_ns) return false;
-    change->state = CHANGE_RESTING;
+    change->state = CHANGE_WAITING;
     change->retry_ns = retry_ns;
     check_again(node, retry_ns);
     return true;
@@ -225,17 +225,17 @@ static bool rest_until_deadline(struct node_change *change)
 
 /* Schedules a retry because the new node has not replied. Returns false if the caller does not
  * wait, or the deadline is too near. */
-static bool rest_for_reply(struct node_change *change)
+static bool retry_for_reply(struct node_change *change)
 {
-    return change->await_until_ns != 0 && rest_until_deadline(change);
+    return change->await_until_ns != 0 && schedule_retry(change);
 }
 
 /* Schedules a retry because a shard has no quorum, usually during an election. Returns false if the
  * change may not wait any longer. */
-static bool rest_for_quorum(struct node_change *change)
+static bool retry_for_quorum(struct node_change *change)
 {
     bool may_wait = change->await_until_ns != 0 || change->node->now_ns < change->quorum_until_ns;
-    return may_wait && rest_until_deadline(change);
+    return may_wait && schedule_retry(change);
 }
 
 /* ---- decisions ---- */
@@ -502,7 +502,7 @@ static enum placement_verdict plan_change(struct node_change *change, struct pla
     struct node_change_report *report = &change->report;
     change->joiner_id = joiner != NULL ? store_id_raft(&joiner->store_id) : RAFT_ID_NONE;
     struct member_outlook outlook;
-    node_member_look(node, change->joiner_id, &outlook);
+    node_member_get_outlook(node, change->joiner_id, &outlook);
     report->can_lose_before = placement_all_can_lose(next, is_able, change);
     bool takes_away = change->kind == NODE_CHANGE_REMOVE && is_holder_able(change);
     bool is_of_members = change->kind != NODE_CHANGE_RESHARD && change->kind != NODE_CHANGE_ASSIGN;
@@ -523,15 +523,15 @@ static enum placement_verdict plan_change(struct node_change *change, struct pla
 
 /* Refuses a removal while the member has tentative writes. Returns true if a retry was scheduled
  * instead of a refusal, because of such writes or because a shard has no quorum. */
-static bool has_to_rest(struct node_change *change)
+static bool retry_if_blocked(struct node_change *change)
 {
     bool has_to_send = has_tentative_writes(change);
     if (has_to_send) {
         refuse(change, "tentative_writes",
                "the node has tentative writes that it has still to send; try again");
     }
-    return (has_to_send && rest_until_deadline(change)) ||
-           (lacks_quorum(change) && rest_for_quorum(change));
+    return (has_to_send && schedule_retry(change)) ||
+           (lacks_quorum(change) && retry_for_quorum(change));
 }
 
 /* Refuses or writes the change. The node must have the newest placement, and `joiner` must contain
@@ -542,7 +542,7 @@ static void decide(struct node_change *change, const struct member *joiner)
     struct node_change_report *report = &change->report;
     struct placement *next = node_placement_copy(change->node);
     enum placement_verdict verdict = plan_change(change, next, joiner);
-    if (has_to_rest(change)) {
+    if (retry_if_blocked(change)) {
         free(next);
         return;
     }
@@ -586,7 +586,7 @@ static bool is_address_up(const struct node *node, const char *address)
 static void refuse_silent(struct node_change *change)
 {
     TL_ASSERT(change->kind == NODE_CHANGE_ADD);
-    if (rest_for_reply(change)) return;
+    if (retry_for_reply(change)) return;
     refuse(change, "node_unreachable",
            "no node responds at this address; start it with --join first");
     finish(change, TL_OK);
@@ -663,52 +663,52 @@ static void on_written(struct node_write *write, enum tl_err err, const struct k
 /* Refuses to add a store that belongs to another cluster, or was removed from this one. A store
  * that has this cluster's id and is not a member was removed, even if the placement no longer lists
  * it among the most recently removed stores. */
-static void judge_belonging(struct node_change *change, const struct bootstrap_message *note)
+static void check_cluster_id(struct node_change *change, const struct bootstrap_message *message)
 {
-    TL_ASSERT(!store_id_is_zero(&note->cluster_id));
+    TL_ASSERT(!store_id_is_zero(&message->cluster_id));
     const struct placement *placement = change->node->placement;
-    if (!store_id_equal(&note->cluster_id, &placement->genesis.cluster_id)) {
+    if (!store_id_equal(&message->cluster_id, &placement->genesis.cluster_id)) {
         refuse(change, "other_cluster", "the node there belongs to another cluster");
-    } else if (placement_find(placement, store_id_raft(&note->store_id)) == NULL) {
+    } else if (placement_find(placement, store_id_raft(&message->store_id)) == NULL) {
         refuse_by_verdict(change, PLACEMENT_REMOVED);
     }
 }
 
-static void on_reply(struct node_change *change, const struct bootstrap_message *note)
+static void on_reply(struct node_change *change, const struct bootstrap_message *message)
 {
     TL_ASSERT(change->state == CHANGE_ASKING);
     struct node *node = change->node;
     describe_now(change);
-    if (note == NULL) {
+    if (message == NULL) {
         refuse_silent(change);
         return;
     }
-    if (strcmp(note->address, change->address) != 0) {
+    if (strcmp(message->address, change->address) != 0) {
         refuse(change, "other_address", "the node at this address reports a different address");
-    } else if (store_id_equal(&note->store_id, &node->store.id)) {
+    } else if (store_id_equal(&message->store_id, &node->store.id)) {
         refuse(change, "own_address", "the address leads to this node");
-    } else if (!store_id_is_zero(&note->cluster_id)) {
-        judge_belonging(change, note);
-    } else if (note->formats < node_formats(node)) {
+    } else if (!store_id_is_zero(&message->cluster_id)) {
+        check_cluster_id(change, message);
+    } else if (message->formats < node_formats(node)) {
         refuse(change, "old_version", "the node's version is too old for this cluster's formats");
     }
     if (change->report.refusal != NULL) {
         finish(change, TL_OK);
         return;
     }
-    struct member joiner = {.store_id = note->store_id};
-    memcpy(joiner.address, note->address, sizeof joiner.address);
+    struct member joiner = {.store_id = message->store_id};
+    memcpy(joiner.address, message->address, sizeof joiner.address);
     memcpy(joiner.peer_address, change->peer_address, sizeof joiner.peer_address);
     decide(change, &joiner);
 }
 
 void node_change_on_bootstrap_reply(struct node *node, const char *peer_address,
-                                    const struct bootstrap_message *note)
+                                    const struct bootstrap_message *message)
 {
     TL_ASSERT(!node->is_failed);
     for (struct node_change *change = walk_first(node); change != NULL; change = walk_next(node)) {
         if (change->state != CHANGE_ASKING) continue;
-        if (strcmp(change->peer_address, peer_address) == 0) on_reply(change, note);
+        if (strcmp(change->peer_address, peer_address) == 0) on_reply(change, message);
     }
 }
 
@@ -720,9 +720,9 @@ static void step(struct node_change *change)
     struct node *node = change->node;
     if (change->state == CHANGE_FOLLOWING) {
         follow(change);
-    } else if (change->state == CHANGE_RESTING && node->now_ns < change->retry_ns) {
+    } else if (change->state == CHANGE_WAITING && node->now_ns < change->retry_ns) {
         check_again(node, change->retry_ns);
-    } else if (change->state == CHANGE_RESTING) {
+    } else if (change->state == CHANGE_WAITING) {
         enum tl_err err = read_placement(change);
         if (err != TL_OK) finish(change, err);
     }

@@ -29,7 +29,7 @@ uint64_t node_bootstrap_deadline(const struct node *node);
 /* Passes a bootstrap reply to the changes that wait for it. `message` is NULL if no valid reply has
  * arrived. */
 void node_change_on_bootstrap_reply(struct node *node, const char *peer_address,
-                                    const struct bootstrap_message *note);
+                                    const struct bootstrap_message *message);
 /* Checks the awaited changes for completion, and retries waiting changes, when that is due. */
 void node_changes_step(struct node *node);
 /* Ends the awaited removals, because this store is not a member any more and gets no further
@@ -57,7 +57,7 @@ TL_MUST_CHECK enum tl_err node_member_load(struct node *node, struct tl_fault *o
 void node_member_refresh(struct node *node);
 /* Handles an encoded placement from another node. Returns true if it is newer than the known
  * placement. */
-bool node_member_hear(struct node *node, struct bytes encoded);
+bool node_member_learn_placement(struct node *node, struct bytes encoded);
 /* Returns the newest placement that this node knows, applied or not. The node must have a
  * cluster. */
 const struct placement *node_member_newest(const struct node *node);
@@ -74,7 +74,8 @@ struct member_outlook {
     raft_id joiner; /* a new store that has just replied and counts as up, or RAFT_ID_NONE */
 };
 /* Fills *out_outlook, which must not be copied, because it contains pointers to itself. */
-void node_member_look(const struct node *node, raft_id joiner, struct member_outlook *out_outlook);
+void node_member_get_outlook(const struct node *node, raft_id joiner,
+                             struct member_outlook *out_outlook);
 /* Returns a copy of the applied placement, which the caller frees. */
 struct placement *node_placement_copy(const struct node *node);
 /* Writes a placement change that the node itself has decided. Takes ownership of `placement`. */
@@ -86,7 +87,7 @@ enum join_status node_joiner_admit(struct node *node, const struct member *membe
 /* Handles the reply of a joining store that was called back. `message` is NULL if no valid reply
  * has arrived. */
 void node_joiner_replied(struct node *node, const char *peer_address,
-                         const struct bootstrap_message *note);
+                         const struct bootstrap_message *message);
 
 /* ---- spare.c ---- */
 /* Returns whether the store is a member, and every group has a leader and a quorum without it. */
@@ -94,12 +95,12 @@ bool node_can_spare(struct node *node, const struct store_id *store_id);
 
 /* ---- bootstrap_message.c ---- */
 /* Returns a frame with a bootstrap message that describes this node and its cluster. */
-struct buf *node_bootstrap_make_message(const struct node *node, enum join_status word,
+struct buf *node_bootstrap_make_message(const struct node *node, enum join_status status,
                                         bool has_placement);
 struct buf *node_bootstrap_make_reply(const struct node *node,
                                       const struct bootstrap_message *request,
-                                      enum join_status word);
-const char *node_join_status_text(enum join_status word);
+                                      enum join_status status);
+const char *node_join_status_text(enum join_status status);
 /* Returns a frame with a bootstrap message that asks only for the receiver's cluster id and format
  * version. */
 struct buf *node_bootstrap_make_probe(const struct node *node);
@@ -109,9 +110,9 @@ struct buf *node_bootstrap_make_probe(const struct node *node);
 void node_readiness_step(struct node *node);
 uint64_t node_readiness_deadline(const struct node *node);
 /* Handles a bootstrap message from a member of another cluster. */
-void node_readiness_on_foreign_note(struct node *node, const struct bootstrap_message *note);
+void node_readiness_on_foreign_message(struct node *node, const struct bootstrap_message *message);
 /* Writes a sentence that names the addresses of the view that are not members; "" if all are. */
-void node_describe_strangers(const struct node *node, char *out_text, size_t text_bytes);
+void node_describe_non_members(const struct node *node, char *out_text, size_t text_bytes);
 
 /* ---- replicas.c ---- */
 void node_replicas_step(struct node *node);

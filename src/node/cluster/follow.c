@@ -2,7 +2,7 @@
  *
  *   the placement is applied
  *     v  each group's leader proposes one change at a time (raft_propose_conf)
- *   the change is applied (ENTRY_CONF): this group, or a group that waits for it, takes its next step
+ *   the change is applied (ENTRY_CONF): this group, or one that waits for it, takes a step
  *
  * The steps have no state: each is derived from the placement and the configurations, so any leader
  * can continue after a crash.
@@ -214,7 +214,7 @@ static struct placement *next_placement(struct node *node, const struct knowledg
         }
         if (verdict != PLACEMENT_CHANGED) continue;
         struct member_outlook outlook;
-        node_member_look(node, RAFT_ID_NONE, &outlook);
+        node_member_get_outlook(node, RAFT_ID_NONE, &outlook);
         if (placement_plan_members(next, &outlook.plan).verdict != PLAN_NO_QUORUM) return next;
         *next = *node->placement; /* a tablet has no quorum, so undo the change and retry later */
         node_member_wake_in(node, MEMBER_PENDING_NS);

@@ -29,17 +29,17 @@ static bool is_free(const struct node_joiner *joiner)
 
 /* Returns the slot of the joining store, reusing the slot with the oldest result if the store has
  * none. Returns NULL if all slots wait for a reply. */
-static struct node_joiner *take_place(struct node *node, const struct member *member)
+static struct node_joiner *take_slot(struct node *node, const struct member *member)
 {
     struct node_joiner *oldest = NULL;
     for (uint32_t i = 0; i < NODE_JOINERS_MAX; i++) {
-        struct node_joiner *place = &node->bootstrap.joiners[i];
-        if (store_id_equal(&place->store_id, &member->store_id) &&
-            strcmp(place->peer_address, member->peer_address) == 0) {
-            return place;
+        struct node_joiner *slot = &node->bootstrap.joiners[i];
+        if (store_id_equal(&slot->store_id, &member->store_id) &&
+            strcmp(slot->peer_address, member->peer_address) == 0) {
+            return slot;
         }
-        bool is_older = oldest == NULL || place->called_ns < oldest->called_ns;
-        if (!place->is_called && is_older) oldest = place;
+        bool is_older = oldest == NULL || slot->called_ns < oldest->called_ns;
+        if (!slot->is_called && is_older) oldest = slot;
     }
     if (oldest == NULL) return NULL;
     TL_ASSERT(!oldest->is_called); /* a late reply would be mistaken for the new store's reply */
@@ -55,7 +55,7 @@ static enum join_status call_back(struct node *node, const struct member *member
 {
     /* bootstrap_message_decode() rejects a zero id */
     TL_ASSERT(!store_id_is_zero(&member->store_id));
-    struct node_joiner *joiner = take_place(node, member);
+    struct node_joiner *joiner = take_slot(node, member);
     if (joiner == NULL) return JOIN_STATUS_WAIT;
     bool was_called = joiner->called_ns != 0;
     if (node->now_ns - joiner->called_ns > CALL_KEPT_NS) joiner->has_reply = false;
@@ -71,7 +71,7 @@ static enum join_status call_back(struct node *node, const struct member *member
 }
 
 void node_joiner_replied(struct node *node, const char *peer_address,
-                         const struct bootstrap_message *note)
+                         const struct bootstrap_message *message)
 {
     for (uint32_t i = 0; i < NODE_JOINERS_MAX; i++) {
         struct node_joiner *joiner = &node->bootstrap.joiners[i];
@@ -79,19 +79,20 @@ void node_joiner_replied(struct node *node, const char *peer_address,
         TL_ASSERT(!is_free(joiner));
         joiner->is_called = false;
         joiner->has_reply = true;
-        joiner->is_reached = note != NULL && store_id_equal(&note->store_id, &joiner->store_id);
+        joiner->is_reached =
+            message != NULL && store_id_equal(&message->store_id, &joiner->store_id);
         if (!joiner->is_reached) continue;
-        joiner->formats = note->formats;
-        if (note->formats >= node_formats(node)) continue;
+        joiner->formats = message->formats;
+        if (message->formats >= node_formats(node)) continue;
         node_log(node, LOG_LEVEL_WARN, "member_refused",
                  "address=%s reason=\"its version is too old for the formats of this cluster\"",
-                 note->address);
+                 message->address);
     }
 }
 
 /* ---- the decision ---- */
 
-static enum join_status word_of(enum placement_verdict verdict)
+static enum join_status status_of(enum placement_verdict verdict)
 {
     switch (verdict) {
     case PLACEMENT_CHANGED:
@@ -135,7 +136,7 @@ static bool is_half_of_a_group(const struct node *node, raft_id id)
 /* Decides whether a new store may replace the store that has its address. That requires that the
  * old store is down, and that no other new store has just begun to replace it. Returns
  * JOIN_STATUS_NONE if the replacement is allowed. */
-static enum join_status judge_seat(struct node *node, const char *address)
+static enum join_status check_replacement(struct node *node, const char *address)
 {
     const struct placement_member *successor = placement_successor(node->placement, address);
     if (successor != NULL) {
@@ -157,17 +158,17 @@ static enum join_status judge_seat(struct node *node, const char *address)
 enum join_status node_joiner_admit(struct node *node, const struct member *member)
 {
     TL_ASSERT(node->groups_count > 0);
-    enum join_status word = judge_seat(node, member->address);
-    if (word != JOIN_STATUS_NONE) return word;
+    enum join_status status = check_replacement(node, member->address);
+    if (status != JOIN_STATUS_NONE) return status;
     if (node_member_is_surplus(node, member->address)) return JOIN_STATUS_FULL;
     if (node->groups[0]->leader.id == RAFT_ID_NONE || node->is_draining)
         return JOIN_STATUS_NO_LEADER;
-    word = call_back(node, member);
-    if (word != JOIN_STATUS_NONE) return word;
+    status = call_back(node, member);
+    if (status != JOIN_STATUS_NONE) return status;
     struct placement *next = node_placement_copy(node);
     enum placement_verdict verdict = placement_add(next, member);
     struct member_outlook outlook;
-    node_member_look(node, store_id_raft(&member->store_id), &outlook);
+    node_member_get_outlook(node, store_id_raft(&member->store_id), &outlook);
     bool is_now = verdict == PLACEMENT_CHANGED && !node->membership.is_writing &&
                   placement_plan_members(next, &outlook.plan).verdict != PLAN_NO_QUORUM;
     if (is_now) {
@@ -177,5 +178,5 @@ enum join_status node_joiner_admit(struct node *node, const struct member *membe
     } else {
         free(next);
     }
-    return word_of(verdict);
+    return status_of(verdict);
 }

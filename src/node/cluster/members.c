@@ -185,7 +185,7 @@ void node_member_refresh(struct node *node)
     if (err != TL_OK && err != TL_ERR_NOT_FOUND) node_store_fail(node, err, &fault);
 }
 
-bool node_member_hear(struct node *node, struct bytes encoded)
+bool node_member_learn_placement(struct node *node, struct bytes encoded)
 {
     TL_ASSERT(node->placement != NULL);
     if (encoded.count == 0) return false;
@@ -264,7 +264,8 @@ static uint64_t free_bytes_of(const void *context, raft_id store)
     return node_space_of((struct node *)outlook->node, store)->free_bytes;
 }
 
-void node_member_look(const struct node *node, raft_id joiner, struct member_outlook *out_outlook)
+void node_member_get_outlook(const struct node *node, raft_id joiner,
+                             struct member_outlook *out_outlook)
 {
     *out_outlook = (struct member_outlook){
         .plan = {.is_up = is_up,
@@ -302,7 +303,7 @@ uint32_t node_get_obstacles(const struct node *node,
 {
     if (node->groups_count == 0 || !node_is_sharded(node)) return 0;
     struct member_outlook outlook;
-    node_member_look(node, RAFT_ID_NONE, &outlook);
+    node_member_get_outlook(node, RAFT_ID_NONE, &outlook);
     uint32_t count = 0;
     for (uint32_t i = 0; i < node->peers_count; i++) {
         const struct node_peer *peer = &node->peers[i];

@@ -158,8 +158,8 @@ static void set_group_reason(struct node_readiness *readiness, uint64_t groups)
 
 /* Sets the reason if a starting node still has to wait. Returns true if the node waits only for the
  * leaders of optional groups. */
-static bool judge_start(const struct node *node, struct wanted wanted,
-                        struct node_readiness *readiness)
+static bool assess_start(const struct node *node, struct wanted wanted,
+                         struct node_readiness *readiness)
 {
     const struct node_readiness_state *state = &node->readiness;
     uint64_t now_ns = node_monotonic_ns(node);
@@ -186,7 +186,7 @@ static bool judge_start(const struct node *node, struct wanted wanted,
 
 /* Fills *out_readiness. Returns true if a starting node waits only for the leaders of optional
  * groups. */
-static bool judge(const struct node *node, struct node_readiness *out_readiness)
+static bool assess(const struct node *node, struct node_readiness *out_readiness)
 {
     *out_readiness = (struct node_readiness){.group = UINT32_MAX};
     struct wanted wanted = {.all = 0};
@@ -206,7 +206,7 @@ static bool judge(const struct node *node, struct node_readiness *out_readiness)
     } else if ((data_groups & ~out_readiness->without_leader) == 0) {
         set_group_reason(out_readiness, data_groups);
     } else if (!node->readiness.has_started) {
-        waits_for_leaders = judge_start(node, wanted, out_readiness);
+        waits_for_leaders = assess_start(node, wanted, out_readiness);
     }
     out_readiness->is_ready = out_readiness->reason[0] == '\0';
     return waits_for_leaders;
@@ -214,12 +214,12 @@ static bool judge(const struct node *node, struct node_readiness *out_readiness)
 
 void node_get_readiness(const struct node *node, struct node_readiness *out_readiness)
 {
-    (void)judge(node, out_readiness);
+    (void)assess(node, out_readiness);
 }
 
 /* ---- other clusters ---- */
 
-void node_describe_strangers(const struct node *node, char *out_text, size_t text_bytes)
+void node_describe_non_members(const struct node *node, char *out_text, size_t text_bytes)
 {
     TL_ASSERT(text_bytes > 0);
     out_text[0] = '\0';
@@ -235,21 +235,21 @@ void node_describe_strangers(const struct node *node, char *out_text, size_t tex
     }
 }
 
-void node_readiness_on_foreign_note(struct node *node, const struct bootstrap_message *note)
+void node_readiness_on_foreign_message(struct node *node, const struct bootstrap_message *message)
 {
     TL_ASSERT(node->groups_count > 0);
-    if (node->peers_count > 1 || note->placement.count == 0) return;
+    if (node->peers_count > 1 || message->placement.count == 0) return;
     struct placement *theirs = node_placement_copy(node);
-    bool is_listed = placement_decode(note->placement, theirs) == TL_OK &&
+    bool is_listed = placement_decode(message->placement, theirs) == TL_OK &&
                      placement_holder(theirs, node->options.address) != NULL;
     free(theirs);
     if (!is_listed) return;
     if (!node_is_claimed(node)) {
         node_log(node, LOG_LEVEL_ERROR, "other_cluster",
-                 "member=%s reason=\"its cluster has this address as a member\"", note->address);
+                 "member=%s reason=\"its cluster has this address as a member\"", message->address);
     }
     node->readiness.claimed_until_ns = node->now_ns + CLAIM_KEPT_NS;
-    memcpy(node->readiness.claimed_by, note->address, sizeof note->address);
+    memcpy(node->readiness.claimed_by, message->address, sizeof message->address);
 }
 
 /* ---- steps of the node ---- */
@@ -260,7 +260,7 @@ void node_readiness_step(struct node *node)
     if (state->has_started) return;
     state->is_replacing = state->is_replacing || has_predecessor(node);
     struct node_readiness readiness;
-    if (!judge(node, &readiness)) {
+    if (!assess(node, &readiness)) {
         state->waits_since_ns = 0;
     } else if (state->waits_since_ns == 0) {
         state->waits_since_ns = TL_MAX(node->now_ns, 1u);
@@ -268,10 +268,10 @@ void node_readiness_step(struct node *node)
     if (!readiness.is_ready) return;
     state->has_started = true;
     node_log(node, LOG_LEVEL_INFO, "ready", NULL);
-    char strangers[NODE_TEXT_BYTES];
-    node_describe_strangers(node, strangers, sizeof strangers);
-    if (strangers[0] == '\0') return;
-    node_log(node, LOG_LEVEL_WARN, "view_differs", "reason=\"%s\"", strangers);
+    char non_members[NODE_TEXT_BYTES];
+    node_describe_non_members(node, non_members, sizeof non_members);
+    if (non_members[0] == '\0') return;
+    node_log(node, LOG_LEVEL_WARN, "view_differs", "reason=\"%s\"", non_members);
 }
 
 uint64_t node_readiness_deadline(const struct node *node)

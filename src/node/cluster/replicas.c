@@ -139,7 +139,7 @@ static bool is_forgotten(const struct node_group *group)
            placement_has_forgotten(node->placement, group->id, node->self, group->replica.joined);
 }
 
-static bool has_job_out(const struct node *node, raft_group id)
+static bool has_job_in_flight(const struct node *node, raft_group id)
 {
     for (const struct node_job *job = node->jobs.all; job != NULL; job = job->next_all) {
         if (job->is_in_flight && job->read.group == id) return true;
@@ -185,7 +185,7 @@ static bool is_in_use(struct node_group *group)
     struct node *node = group->node;
     if (is_receiving(node, group->id) || node_send_is_using(group)) return true;
     if (node_backup_is_using(group) || node_scrub_is_using(group)) return true;
-    if (raft_role_of(group->raft) == RAFT_LEADER || has_job_out(node, group->id)) return true;
+    if (raft_role_of(group->raft) == RAFT_LEADER || has_job_in_flight(node, group->id)) return true;
     if (group->writes.proposed.first != NULL || has_log_query(node, group->id)) return true;
     /* Replaced tables are deleted one after another, so none is left if no deletion is in
      * flight. */
@@ -239,7 +239,7 @@ static void table_deleted(struct node *node, enum tl_err err, const struct tl_fa
 
 /* Mutes the replicas that have to be destroyed, and starts to destroy one that is not in use.
  * Returns whether a destruction has started. */
-static bool give_up_one(struct node *node)
+static bool destroy_one(struct node *node)
 {
     TL_ASSERT(node->replica_job.state == REPLICA_JOB_NONE);
     for (uint32_t i = 0; i < node->groups_count; i++) {
@@ -292,7 +292,7 @@ void node_replicas_step(struct node *node)
     replica_job_check(replica_job);
     if (node->now_ns < replica_job->check_ns || replica_job->state != REPLICA_JOB_NONE) return;
     replica_job->check_ns = NODE_NEVER;
-    if (!node_is_sharded(node) || node->is_draining || give_up_one(node)) return;
+    if (!node_is_sharded(node) || node->is_draining || destroy_one(node)) return;
     for (uint32_t i = node->groups_count; i < node->routes_count; i++) {
         struct node_group *group = node->groups[i];
         const struct tablet_replica *missing =

@@ -396,7 +396,7 @@ struct node_peer {
     uint64_t heard_ns;        /* when the peer's last frame arrived, or when it became a member */
     uint64_t up_since_ns;     /* when the raft connection came up; 0 while it is down */
     bool is_refusing;         /* true if the peer refuses connections, so its process has ended */
-    bool is_gone;             /* true if the last log line about the peer reported it as down */
+    bool is_gone;             /* true if the peer was last logged as down */
     uint64_t placement_epoch; /* the epoch of the peer's applied placement, as last reported */
     /* The revision of group 0 that the peer has applied, as last reported; unused for this node. */
     uint64_t group_0_revision;
@@ -615,14 +615,14 @@ enum bootstrap_reply {
     BOOTSTRAP_OTHER_ADDRESS = 3, /* the node reports another address for itself */
     BOOTSTRAP_NOT_LISTED = 4,    /* the node has a cluster of which this store is not a member */
     BOOTSTRAP_BAD_GENESIS = 5,   /* the node's genesis lists this store with another address */
-    BOOTSTRAP_TOLD = 6,          /* the node is a member of a cluster and has sent a join status */
+    BOOTSTRAP_HAS_STATUS = 6,    /* the node is a member of a cluster and has sent a join status */
     BOOTSTRAP_FOUND = 7, /* the node has a cluster, which was not yet asked to add this store */
 };
 
 struct bootstrap_address {
     struct member member;
     enum bootstrap_reply reply;
-    enum join_status word; /* the status in the reply, if `reply` is BOOTSTRAP_TOLD */
+    enum join_status status; /* the status in the reply, if `reply` is BOOTSTRAP_HAS_STATUS */
     bool is_self;
     bool is_asked; /* true while a reply is outstanding */
     bool is_probe; /* true if the last request asked only for the cluster's id */

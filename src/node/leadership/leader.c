@@ -27,9 +27,9 @@
 #define LEAVING_PAUSE_NS 1000000000ull
 
 /* The pause between two transfer attempts of a leader without free space for new data. */
-#define NO_ROOM_PAUSE_NS 3000000000ull
+#define NO_SPACE_PAUSE_NS 3000000000ull
 /* A successor's free space must exceed free_bytes_min by one part in this many. */
-#define NO_ROOM_MARGIN_SHARE 4u
+#define NO_SPACE_MARGIN_SHARE 4u
 
 #define PREFER_CHECK_NS 1000000000ull
 /* How long a preferred leader must have been connected before it gets the leadership, because a
@@ -46,7 +46,7 @@ static bool is_incoming(const struct raft_conf *conf, raft_id id)
     return false;
 }
 
-enum transfer_verdict node_judge_successor(const struct raft_status *status, raft_id target)
+enum transfer_verdict node_check_successor(const struct raft_status *status, raft_id target)
 {
     TL_ASSERT(target != RAFT_ID_NONE);
     TL_ASSERT(status->role == RAFT_LEADER); /* only a leader knows its peers */
@@ -74,8 +74,8 @@ static bool is_better(struct node *node, const struct raft_peer_status *peer,
     raft_id best_store = node_store_of(node, best->id);
     bool is_healthy = has_healthy_disk(node, store);
     if (is_healthy != has_healthy_disk(node, best_store)) return is_healthy;
-    bool has_room = node_space_lack(node, store) == TL_OK;
-    if (has_room != (node_space_lack(node, best_store) == TL_OK)) return has_room;
+    bool has_space = node_space_lack(node, store) == TL_OK;
+    if (has_space != (node_space_lack(node, best_store) == TL_OK)) return has_space;
     return peer->match > best->match;
 }
 
@@ -104,7 +104,7 @@ raft_id node_group_successor(struct node_group *group, const struct raft_status 
         if (peer->id == group->replica.id || !stays(group, peer->id)) continue;
         raft_id store = node_store_of(node, peer->id);
         if (node_differs(node, store) || node_group_is_damaged_at(group, store)) continue;
-        if (node_judge_successor(status, peer->id) != TRANSFER_DONE) continue;
+        if (node_check_successor(status, peer->id) != TRANSFER_DONE) continue;
         if (best == NULL || is_better(node, peer, best)) best = peer;
     }
     return best != NULL ? best->id : RAFT_ID_NONE;
@@ -182,7 +182,7 @@ bool node_is_handed_over(const struct node *node)
 /* ---- a member that is being removed ---- */
 
 /* Returns whether this node is a member of every data group, and so knows their configurations. */
-static bool hears_data_groups(const struct node *node)
+static bool is_in_all_data_groups(const struct node *node)
 {
     TL_ASSERT(!node_is_sharded(node));
     for (raft_group id = 1; id < node->groups_count; id++) {
@@ -222,7 +222,7 @@ bool node_group_leave(struct node_group *group, const struct raft_status *status
     if (node->now_ns < group->transfer.retry_ns) return false;
     raft_id successor = node_group_successor(group, status);
     bool leads_all = group->id == 0 && !node_is_sharded(node);
-    if (successor == RAFT_ID_NONE && leads_all && !hears_data_groups(node)) {
+    if (successor == RAFT_ID_NONE && leads_all && !is_in_all_data_groups(node)) {
         successor = draw_successor(node, status);
     }
     if (successor == RAFT_ID_NONE) return false;
@@ -233,10 +233,10 @@ bool node_group_leave(struct node_group *group, const struct raft_status *status
 /* ---- a leader without free space ---- */
 
 /* Returns whether the member has enough free space, with a margin, to remain leader for a while. */
-static bool has_ample_room(struct node *node, raft_id store)
+static bool has_ample_space(struct node *node, raft_id store)
 {
     const struct node_space *space = node_space_of(node, store);
-    uint64_t margin = node->options.free_bytes_min / NO_ROOM_MARGIN_SHARE;
+    uint64_t margin = node->options.free_bytes_min / NO_SPACE_MARGIN_SHARE;
     uint64_t map_margin = TL_MIN(margin, node->options.table_map_bytes / 16);
     if (space->map_free_bytes <= map_margin) return false;
     if (space->free_bytes < margin) return false;
@@ -256,11 +256,11 @@ void node_group_yield(struct node_group *group)
     raft_get_status(group->raft, &status);
     if (status.transfer_target != RAFT_ID_NONE) return;
     raft_id successor = node_group_successor(group, &status);
-    if (successor == RAFT_ID_NONE || !has_ample_room(node, node_store_of(node, successor))) {
+    if (successor == RAFT_ID_NONE || !has_ample_space(node, node_store_of(node, successor))) {
         return;
     }
     TL_ASSERT(successor != group->replica.id);
-    group->transfer.space_retry_ns = node->now_ns + NO_ROOM_PAUSE_NS;
+    group->transfer.space_retry_ns = node->now_ns + NO_SPACE_PAUSE_NS;
     enum tl_err err = raft_transfer(group->raft, successor);
     TL_ASSERT(err == TL_OK); /* this node leads, and the successor remains a voter */
     const struct member *member = node_member(node, node_store_of(node, successor));
@@ -281,7 +281,7 @@ static bool is_preferable(struct node *node, const struct raft_status *status, r
     if (peer == NULL || peer->up_since_ns == 0) return false;
     return node->now_ns >= peer->up_since_ns + PREFER_UP_NS && has_healthy_disk(node, id) &&
            node_space_lack(node, id) == TL_OK && !node_differs(node, id) &&
-           node_judge_successor(status, replica) == TRANSFER_DONE;
+           node_check_successor(status, replica) == TRANSFER_DONE;
 }
 
 /* Transfers the tablet's leadership to its preferred leader if possible. Returns true if a transfer

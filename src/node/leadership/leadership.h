@@ -19,7 +19,7 @@ void node_prefer_leaders(struct node *node);
  * in progress. */
 bool node_group_leave(struct node_group *group, const struct raft_status *status);
 /* Returns TRANSFER_DONE if the target can become leader, or else the reason why it cannot. */
-enum transfer_verdict node_judge_successor(const struct raft_status *status, raft_id target);
+enum transfer_verdict node_check_successor(const struct raft_status *status, raft_id target);
 /* Transfers the group's leadership if another voter can lead. Called when the node is stopping or
  * has diverged, or the replica is damaged. */
 void node_group_hand_over(struct node_group *group);

@@ -2,7 +2,7 @@
  *
  *   SEEKING   this node knows no leader, or the node that got the request is not the leader
  *     |  \
- *     |   ASKED   the request was forwarded to the leader; its reply or a new leader ends this state
+ *     |   ASKED   the request was forwarded; the leader's reply or a new leader ends this state
  *     v
  *   MOVING    this node was the leader, and its core transfers leadership. This ends when another
  *             node is the leader, or when the core's timeout has passed and it accepts proposals
@@ -24,10 +24,10 @@
 
 #include <stdlib.h>
 
-enum wish_state {
-    WISH_SEEKING = 0,
-    WISH_ASKED = 1,
-    WISH_MOVING = 2,
+enum transfer_state {
+    TRANSFER_STATE_SEEKING = 0,
+    TRANSFER_STATE_ASKED = 1,
+    TRANSFER_STATE_MOVING = 2,
 };
 
 /* A transfer request that a peer has forwarded to this node. */
@@ -42,15 +42,15 @@ static void transfer_check(const struct node *node, const struct node_leader_tra
     TL_ASSERT(transfer->node == node);
     TL_ASSERT(transfer->on_done != NULL);
     TL_ASSERT(transfer->begun_ns <= node->now_ns);
-    switch ((enum wish_state)transfer->state) {
-    case WISH_SEEKING:
+    switch ((enum transfer_state)transfer->state) {
+    case TRANSFER_STATE_SEEKING:
         break;
-    case WISH_ASKED:
+    case TRANSFER_STATE_ASKED:
         TL_ASSERT(!transfer->is_inbound); /* (1) */
         TL_ASSERT(transfer->asked != RAFT_ID_NONE);
         TL_ASSERT(transfer->asked != node->self); /* (1) */
         break;
-    case WISH_MOVING:
+    case TRANSFER_STATE_MOVING:
         TL_ASSERT(!transfer->is_dry_run); /* (2) */
         TL_ASSERT(transfer->target != RAFT_ID_NONE);
         TL_ASSERT(transfer->target != node->self);
@@ -118,15 +118,16 @@ static void finish_with(struct node_leader_transfer *transfer, enum transfer_ver
 
 /* ---- the steps ---- */
 
-/* Returns whether the refusal may be temporary, because a new leader may not have received messages
- * from its peers yet. */
-static bool may_pass(const struct node_leader_transfer *transfer, enum transfer_verdict verdict)
+/* Returns whether to delay a refusal that may be temporary, because a new leader may not have
+ * received messages from its peers yet. */
+static bool may_be_temporary(const struct node_leader_transfer *transfer,
+                             enum transfer_verdict verdict)
 {
-    TL_ASSERT(transfer->state == WISH_SEEKING);
+    TL_ASSERT(transfer->state == TRANSFER_STATE_SEEKING);
     const struct node *node = transfer->node;
-    bool is_passing = verdict == TRANSFER_SILENT || verdict == TRANSFER_LAGGING ||
-                      verdict == TRANSFER_NO_SUCCESSOR;
-    return is_passing && node->now_ns - transfer->begun_ns < node->options.election_timeout_ns;
+    bool is_temporary = verdict == TRANSFER_SILENT || verdict == TRANSFER_LAGGING ||
+                        verdict == TRANSFER_NO_SUCCESSOR;
+    return is_temporary && node->now_ns - transfer->begun_ns < node->options.election_timeout_ns;
 }
 
 /* Starts or refuses the transfer on the group's leader. */
@@ -134,7 +135,7 @@ static void begin_moving(struct node_group *group, struct node_leader_transfer *
 {
     struct node *node = group->node;
     TL_ASSERT(raft_role_of(group->raft) == RAFT_LEADER);
-    TL_ASSERT(transfer->state == WISH_SEEKING);
+    TL_ASSERT(transfer->state == TRANSFER_STATE_SEEKING);
     struct raft_status status;
     raft_get_status(group->raft, &status);
     transfer->report.from = node->self;
@@ -151,11 +152,11 @@ static void begin_moving(struct node_group *group, struct node_leader_transfer *
     }
     if (target == RAFT_ID_NONE) target = node_group_successor(group, &status);
     enum transfer_verdict verdict = TRANSFER_NO_SUCCESSOR;
-    if (target != RAFT_ID_NONE) verdict = node_judge_successor(&status, target);
+    if (target != RAFT_ID_NONE) verdict = node_check_successor(&status, target);
     if (verdict == TRANSFER_DONE && node_space_lack(node, node_store_of(node, target)) != TL_OK) {
         verdict = TRANSFER_NO_SPACE;
     }
-    if (may_pass(transfer, verdict)) return;
+    if (may_be_temporary(transfer, verdict)) return;
     raft_id store = node_store_of(node, target);
     if (verdict == TRANSFER_DONE && !transfer->is_dry_run) {
         node_log(node, LOG_LEVEL_INFO, "transfer", "group=%u to=%s", group->id,
@@ -163,7 +164,7 @@ static void begin_moving(struct node_group *group, struct node_leader_transfer *
         enum tl_err err = raft_transfer(group->raft, target);
         TL_ASSERT(err == TL_OK); /* this node leads, and the target remains a voter */
         transfer->target = store;
-        transfer->state = WISH_MOVING;
+        transfer->state = TRANSFER_STATE_MOVING;
     } else {
         finish_with(transfer, verdict, verdict == TRANSFER_DONE ? store : node->self);
     }
@@ -177,7 +178,7 @@ static void ask_leader(struct node_group *group, struct node_leader_transfer *tr
     TL_ASSERT(!transfer->is_inbound);          /* (1) */
     if (node->now_ns < transfer->retry_ns) return;
     uint64_t left_ms = (transfer->deadline_ns - node->now_ns) / 1000000;
-    const struct leader_transfer wish = {
+    const struct leader_transfer request = {
         .request_id = ++node->leadership.transfer_sequence,
         .group = group->id,
         .timeout_ms = (uint32_t)TL_MIN(left_ms, UINT32_MAX),
@@ -185,16 +186,16 @@ static void ask_leader(struct node_group *group, struct node_leader_transfer *tr
         .is_dry_run = transfer->is_dry_run,
     };
     if (!node->io.send(node->io.context, group->leader.id, PEER_CLASS_FORWARD,
-                       leader_transfer_encode(&wish))) {
+                       leader_transfer_encode(&request))) {
         /* The request was not sent, so it is safe to retry. */
         transfer->retry_ns = node->now_ns + NODE_FORWARD_RETRY_NS;
         return;
     }
     node->metrics.frames_sent_count++;
-    transfer->request_id = wish.request_id;
+    transfer->request_id = request.request_id;
     transfer->asked = group->leader.id;
     transfer->report.from = group->leader.id;
-    transfer->state = WISH_ASKED;
+    transfer->state = TRANSFER_STATE_ASKED;
 }
 
 static void seek(struct node_group *group, struct node_leader_transfer *transfer)
@@ -203,7 +204,7 @@ static void seek(struct node_group *group, struct node_leader_transfer *transfer
     struct node *node = group->node;
     if (node->is_draining) {
         finish(transfer, TL_ERR_STOPPING);
-    } else if (transfer->is_stranger) {
+    } else if (transfer->is_unknown_address) {
         finish_with(transfer, TRANSFER_NOT_VOTER, group->leader.id);
     } else if (raft_role_of(group->raft) == RAFT_LEADER) {
         begin_moving(group, transfer);
@@ -224,7 +225,7 @@ static void seek(struct node_group *group, struct node_leader_transfer *transfer
  * reply may be lost with its connection. */
 static void watch_asked(struct node_group *group, struct node_leader_transfer *transfer)
 {
-    TL_ASSERT(transfer->state == WISH_ASKED);
+    TL_ASSERT(transfer->state == TRANSFER_STATE_ASKED);
     if (transfer->is_dry_run || group->leader.id == RAFT_ID_NONE) return;
     bool is_over = group->leader.id != transfer->asked &&
                    (transfer->target == RAFT_ID_NONE || transfer->target == group->leader.id);
@@ -244,7 +245,7 @@ static bool has_timeout_now(const struct node *node, const struct raft_status *s
 
 static void watch_moving(struct node_group *group, struct node_leader_transfer *transfer)
 {
-    TL_ASSERT(transfer->state == WISH_MOVING);
+    TL_ASSERT(transfer->state == TRANSFER_STATE_MOVING);
     const struct node *node = group->node;
     if (raft_role_of(group->raft) == RAFT_LEADER) {
         struct raft_status status;
@@ -266,22 +267,23 @@ static void step(struct node_leader_transfer *transfer)
     struct node_group *group = node_find_group(node, transfer->group);
     transfer_check(node, transfer);
     if (node->now_ns >= transfer->deadline_ns) {
-        bool was_tried = transfer->state != WISH_SEEKING && !transfer->is_dry_run;
+        bool was_tried = transfer->state != TRANSFER_STATE_SEEKING && !transfer->is_dry_run;
         finish(transfer, was_tried ? TL_ERR_UNKNOWN : TL_ERR_TIMEOUT);
         return;
     }
     if (group == NULL) { /* the local replica was destroyed */
-        finish(transfer, transfer->state == WISH_SEEKING ? TL_ERR_NOT_LEADER : TL_ERR_UNKNOWN);
+        finish(transfer,
+               transfer->state == TRANSFER_STATE_SEEKING ? TL_ERR_NOT_LEADER : TL_ERR_UNKNOWN);
         return;
     }
-    switch ((enum wish_state)transfer->state) {
-    case WISH_SEEKING:
+    switch ((enum transfer_state)transfer->state) {
+    case TRANSFER_STATE_SEEKING:
         seek(group, transfer);
         break;
-    case WISH_ASKED:
+    case TRANSFER_STATE_ASKED:
         watch_asked(group, transfer);
         break;
-    case WISH_MOVING:
+    case TRANSFER_STATE_MOVING:
         watch_moving(group, transfer);
         break;
     }
@@ -324,7 +326,7 @@ uint64_t node_leader_transfers_deadline(const struct node *node)
     for (const struct node_leader_transfer *transfer = node->leadership.transfers.first;
          transfer != NULL; transfer = transfer->next) {
         deadline_ns = TL_MIN(deadline_ns, transfer->deadline_ns);
-        if (transfer->state != WISH_SEEKING) continue;
+        if (transfer->state != TRANSFER_STATE_SEEKING) continue;
         const uint64_t waits_ns[] = {transfer->retry_ns, transfer->begun_ns + NODE_LEADER_WAIT_NS,
                                      transfer->begun_ns + node->options.election_timeout_ns};
         for (uint32_t i = 0; i < TL_COUNT_OF(waits_ns); i++) {
@@ -338,7 +340,7 @@ static void start(struct node *node, struct node_leader_transfer *transfer)
 {
     TL_ASSERT(node->leadership.transfers_count < NODE_LEADER_TRANSFERS_MAX);
     transfer->node = node;
-    transfer->state = WISH_SEEKING;
+    transfer->state = TRANSFER_STATE_SEEKING;
     transfer->asked = RAFT_ID_NONE;
     transfer->request_id = 0;
     transfer->begun_ns = node->now_ns;
@@ -355,7 +357,7 @@ static void start(struct node *node, struct node_leader_transfer *transfer)
 static void find_target(struct node *node, struct node_leader_transfer *transfer)
 {
     transfer->target = RAFT_ID_NONE;
-    transfer->is_stranger = false;
+    transfer->is_unknown_address = false;
     if (transfer->address[0] == '\0') return;
     const struct node_peer *found = NULL;
     for (uint32_t i = 0; i < node->peers_count; i++) {
@@ -363,7 +365,7 @@ static void find_target(struct node *node, struct node_leader_transfer *transfer
         if (strcmp(peer->member.address, transfer->address) != 0) continue;
         if (found == NULL || peer->role == MEMBER_VOTER) found = peer;
     }
-    transfer->is_stranger = found == NULL;
+    transfer->is_unknown_address = found == NULL;
     if (found != NULL) transfer->target = found->id;
 }
 
@@ -392,60 +394,60 @@ void node_leader_transfers_close(struct node *node)
 {
     TL_ASSERT(node->is_failed);
     while (node->leadership.transfers.first != NULL) {
-        bool was_tried = node->leadership.transfers.first->state != WISH_SEEKING;
+        bool was_tried = node->leadership.transfers.first->state != TRANSFER_STATE_SEEKING;
         finish(node->leadership.transfers.first, was_tried ? TL_ERR_UNKNOWN : TL_ERR_STOPPING);
     }
 }
 
 /* ---- requests of peers, at the leader ---- */
 
-static void reply(struct node *node, raft_id peer, const struct leader_transfer_reply *answer)
+static void send_reply(struct node *node, raft_id peer, const struct leader_transfer_reply *reply)
 {
     if (node->is_failed) return;
     node->metrics.frames_sent_count++;
     /* If the reply is lost, the other node learns the next leader, or reaches its deadline. */
     (void)node->io.send(node->io.context, peer, PEER_CLASS_FORWARD,
-                        leader_transfer_reply_encode(answer));
+                        leader_transfer_reply_encode(reply));
 }
 
 static void on_inbound_done(struct node_leader_transfer *transfer, enum tl_err err)
 {
     TL_ASSERT(transfer->is_inbound);
     struct inbound_transfer *inbound = TL_CONTAINER_OF(transfer, struct inbound_transfer, transfer);
-    struct leader_transfer_reply answer = {
+    struct leader_transfer_reply reply = {
         .request_id = inbound->peer_request_id,
         .err = err,
         .verdict = err == TL_OK ? verdict_of(&transfer->report) : TRANSFER_NONE,
         .leader = transfer->report.to,
     };
-    reply(transfer->node, inbound->peer, &answer);
+    send_reply(transfer->node, inbound->peer, &reply);
     free(inbound);
 }
 
 enum tl_err node_on_leader_transfer(struct node *node, raft_id peer, struct bytes payload)
 {
-    struct leader_transfer wish;
-    enum tl_err err = leader_transfer_decode(payload, &wish);
+    struct leader_transfer request;
+    enum tl_err err = leader_transfer_decode(payload, &request);
     if (err != TL_OK) return err;
-    struct leader_transfer_reply refusal = {.request_id = wish.request_id};
-    if (node_find_group(node, wish.group) == NULL) refusal.err = TL_ERR_NOT_LEADER;
+    struct leader_transfer_reply refusal = {.request_id = request.request_id};
+    if (node_find_group(node, request.group) == NULL) refusal.err = TL_ERR_NOT_LEADER;
     if (node->is_draining) refusal.err = TL_ERR_STOPPING;
     if (node->leadership.transfers_count == NODE_LEADER_TRANSFERS_MAX) refusal.err = TL_ERR_FULL;
     if (refusal.err != TL_OK) {
-        reply(node, peer, &refusal);
+        send_reply(node, peer, &refusal);
         return TL_OK;
     }
     struct inbound_transfer *inbound = calloc(1, sizeof *inbound);
     TL_ASSERT(inbound != NULL);
     inbound->peer = peer;
-    inbound->peer_request_id = wish.request_id;
+    inbound->peer_request_id = request.request_id;
     inbound->transfer = (struct node_leader_transfer){
-        .group = wish.group,
-        .is_dry_run = wish.is_dry_run,
-        .deadline_ns = node->now_ns + (uint64_t)wish.timeout_ms * 1000000,
+        .group = request.group,
+        .is_dry_run = request.is_dry_run,
+        .deadline_ns = node->now_ns + (uint64_t)request.timeout_ms * 1000000,
         .on_done = on_inbound_done,
         .is_inbound = true,
-        .target = wish.target,
+        .target = request.target,
     };
     start(node, &inbound->transfer);
     return TL_OK;
@@ -454,23 +456,23 @@ enum tl_err node_on_leader_transfer(struct node *node, raft_id peer, struct byte
 /* ---- replies of the leader ---- */
 
 static void take_reply(struct node_leader_transfer *transfer,
-                       const struct leader_transfer_reply *answer)
+                       const struct leader_transfer_reply *reply)
 {
-    TL_ASSERT(transfer->state == WISH_ASKED);
+    TL_ASSERT(transfer->state == TRANSFER_STATE_ASKED);
     struct node *node = transfer->node;
-    switch (answer->err) {
+    switch (reply->err) {
     case TL_OK:
-        finish_with(transfer, answer->verdict, answer->leader);
+        finish_with(transfer, reply->verdict, reply->leader);
         break;
     case TL_ERR_NOT_LEADER:
     case TL_ERR_STOPPING: /* the leader is stopping, so another node will lead */
-        transfer->state = WISH_SEEKING;
+        transfer->state = TRANSFER_STATE_SEEKING;
         transfer->retry_ns = node->now_ns + NODE_FORWARD_RETRY_NS;
         break;
     case TL_ERR_TIMEOUT:
     case TL_ERR_BUSY:
     case TL_ERR_FULL:
-        finish(transfer, answer->err);
+        finish(transfer, reply->err);
         break;
     default:
         finish(transfer, TL_ERR_UNKNOWN);
@@ -480,15 +482,16 @@ static void take_reply(struct node_leader_transfer *transfer,
 
 enum tl_err node_on_leader_transfer_reply(struct node *node, raft_id peer, struct bytes payload)
 {
-    struct leader_transfer_reply answer;
-    enum tl_err err = leader_transfer_reply_decode(payload, &answer);
+    struct leader_transfer_reply reply;
+    enum tl_err err = leader_transfer_reply_decode(payload, &reply);
     if (err != TL_OK) return err;
     for (struct node_leader_transfer *transfer = node->leadership.transfers.first; transfer != NULL;
          transfer = transfer->next) {
-        bool is_it = transfer->state == WISH_ASKED && transfer->request_id == answer.request_id;
+        bool is_it =
+            transfer->state == TRANSFER_STATE_ASKED && transfer->request_id == reply.request_id;
         if (!is_it) continue;
         if (transfer->asked != peer) return TL_ERR_INVALID;
-        take_reply(transfer, &answer);
+        take_reply(transfer, &reply);
         return TL_OK;
     }
     return TL_OK; /* a late reply to a request that has ended */
