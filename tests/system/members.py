@@ -81,7 +81,7 @@ def more_writes(load, count=50):
 def assert_waits(cluster, emptied):
     """The emptied nodes report for which nodes they wait, have formed no cluster, and accept no writes."""
     reasons = ", ".join(f"{n.address} (its cluster has no leader that could add this store)" if n.running
-                        else f"{n.address} (no answer)" for n in cluster.nodes if n not in emptied)
+                        else f"{n.address} (no reply)" for n in cluster.nodes if n not in emptied)
     for node in (n for n in emptied if n.running):
         wait_for(lambda: waits_for(node) == f"waiting for {reasons}", 20, f"the node to wait for {reasons}", node)
         r = node.request("GET", "/readyz")

@@ -175,7 +175,7 @@ struct node_log_query {
     uint64_t deadline_ns;
     /* VERIFY: the first index of the next slice, or 0 before the first slice */
     raft_index next_index;
-    int32_t outcome; /* enum tl_err of the completed read */
+    int32_t outcome; /* the enum tl_err of the completed log read */
     struct node_log_read *read;
     struct node_log_query *next;
     struct node_log_query *previous;

@@ -153,7 +153,7 @@ struct node_options {
     const char *peer_address;
     /* initial members in order, including this node; store ids are zero */
     const struct member *view;
-    uint32_t view_count;       /* >= 1 */
+    uint32_t view_count;       /* number of members in `view`; at least 1 */
     const struct member *join; /* a member of a running cluster to join through, or NULL */
     bool waits_to_be_added;    /* true if a node without a cluster neither forms nor seeks one */
     /* The most addresses to which this node lets a cluster without shards grow, or 0 for no limit.
@@ -167,14 +167,14 @@ struct node_options {
     const char *bootstrap_refusal;
     const char *data_dir;
     bool allow_any_fs;
-    uint32_t data_groups_count;   /* default 1 */
+    uint32_t data_groups_count;   /* number of data groups without shards; default 1 */
     uint64_t log_retain_bytes;    /* size of the log that is retained; default 128 MiB */
     uint64_t log_prefill_bytes;   /* size of the log's file that is preallocated; default 128 MiB */
     size_t log_map_bytes;         /* size limit of the log; default 64 GiB */
     size_t table_map_bytes;       /* size limit of each table (--map-size); default 1 TiB */
     size_t map_headroom_bytes;    /* size of each LMDB map beyond its limit; default 64 GiB */
-    uint64_t election_timeout_ns; /* default 300 ms */
-    uint64_t heartbeat_interval_ns; /* default 50 ms */
+    uint64_t election_timeout_ns; /* Raft's election timeout; default 300 ms */
+    uint64_t heartbeat_interval_ns; /* Raft's heartbeat interval; default 50 ms */
     /* The time from a memtable's first entry until it is frozen; default 5 s. Under load the time
      * is up to 6 times as long. */
     uint64_t memtable_age_ns;

@@ -42,7 +42,7 @@ struct node_write {
      * Idempotency-Key. Without a quorum this node may store such a write and send it later, if the
      * client has seen nothing newer than this node has (docs/older-apis.md). */
     bool may_be_tentative;
-    uint64_t seen_us; /* the latest time that the client has seen */
+    uint64_t seen_us; /* the latest log time that the client has seen */
     void (*on_done)(struct node_write *write, enum tl_err err, const struct kv_result *result);
     void *context;
     /* Set by the node before on_done with TL_OK: true if the write is only stored in this node's
@@ -71,7 +71,7 @@ struct node_write {
     /* a tentative write's outbox number, which must be durable before on_done */
     uint64_t kept_number;
     uint64_t kept_time_us;
-    uint32_t kept_status; /* enum kv_status */
+    uint32_t kept_status; /* the enum kv_status of a tentative write */
     struct node_write *next;
     struct node_write *previous;
 };
@@ -244,10 +244,10 @@ struct node_watch {
     /* Private to the node. */
     struct watch_part *parts; /* one part for each group; NULL if the watch is closed */
     uint32_t behind;          /* the set of parts that may have undelivered events; one bit each */
-    uint32_t turn;            /* the part that was served last */
+    uint32_t turn;            /* index of the part whose events were delivered last */
     bool is_wanted;
     bool is_ready;
-    int32_t outcome; /* enum tl_err */
+    int32_t outcome; /* the enum tl_err for on_end */
     struct watch_fetch *fetch;
     struct node_watch *next;
     struct node_watch *previous;

@@ -138,7 +138,7 @@ struct node_tablet_status {
     bool has_quorum; /* true if a recent report shows a leader in contact with a quorum */
     bool has_sizes;  /* true if rows_count and bytes are known */
     uint32_t replicas_count;
-    raft_id replicas[RAFT_MEMBERS_MAX]; /* stores with a wanted replica, guests included */
+    raft_id replicas[RAFT_MEMBERS_MAX]; /* stores that should have a replica, in any shard */
     /* The recent request rates (node_count_request()), summed over the members that are
      * reporting. */
     uint64_t reads_per_s;
@@ -170,8 +170,9 @@ struct node_obstacle {
 uint32_t node_get_obstacles(const struct node *node,
                             struct node_obstacle out_obstacles[RAFT_MEMBERS_MAX]);
 
-/* A snapshot that this node sends or receives. */
 #define NODE_TRANSFERS_MAX 4u
+
+/* A snapshot that this node sends or receives. */
 struct node_transfer_status {
     bool is_outgoing;
     raft_group group;
@@ -188,8 +189,9 @@ struct node_transfer_status {
 uint32_t node_get_transfers(const struct node *node,
                             struct node_transfer_status out_transfers[NODE_TRANSFERS_MAX]);
 
-/* A waiting write, from a client of this node or forwarded by a peer. */
 #define NODE_WAITING_WRITES_MAX 100u
+
+/* A waiting write, from a client of this node or forwarded by a peer. */
 struct node_waiting_write {
     const char *state; /* "queued", "proposed" or "forwarded" */
     raft_index index;  /* the log index of a proposed write; otherwise 0 */
@@ -240,7 +242,7 @@ struct node_metrics {
     uint64_t ticks_count;          /* expiry entries (ticks) that this node has proposed */
     uint64_t keys_expired_count;   /* keys that have expired in the replicas on this node */
     uint64_t watches_count;        /* watches that are open now */
-    uint64_t watch_messages_count; /* calls of on_events */
+    uint64_t watch_messages_count; /* batches of events delivered to watches */
     uint64_t writes_ok_count;
     uint64_t writes_refused_count; /* writes refused at once with TL_ERR_FULL */
     uint64_t writes_failed_count;  /* writes that failed and were certainly not executed */

@@ -510,7 +510,7 @@ static const char *reply_text(const struct bootstrap_address *address)
 {
     switch (address->reply) {
     case BOOTSTRAP_SILENT:
-        return "no answer";
+        return "no reply";
     case BOOTSTRAP_NO_CLUSTER:
         return "has no cluster";
     case BOOTSTRAP_OTHER_VIEW:

@@ -119,8 +119,7 @@ static void follow(struct node_group *group, struct knowledge *knowledge)
     if (placement_follow(node->placement, &outlook, &target)) propose(group, &target);
 }
 
-/* Proposes the next configuration of a tablet, which depends only on its replicas in the placement.
- */
+/* Proposes the next configuration of a tablet, derived from its replicas in the placement. */
 static void follow_tablet(struct node_group *group)
 {
     TL_ASSERT(group->id >= 1 && group->id <= TABLETS_COUNT);

@@ -146,7 +146,7 @@ struct group_watches {
     struct watch_part *waiting_last;
     uint32_t waiting_count;
     uint32_t recheck_count; /* the number of parts to wake at the head of the waiting list */
-    uint64_t reported;      /* the highest revision of the leaders' reports */
+    uint64_t reported;      /* the highest revision that a leader has reported */
 };
 
 struct watch_list {
@@ -414,7 +414,7 @@ struct node_peer {
     uint32_t records_max; /* the peer's --idempotency-records, or 0 if not reported */
     /* The peer's process whose disk was found to contain all that the peer had acknowledged, or
      * 0. */
-    uint64_t judged_incarnation;
+    uint64_t verified_incarnation;
     /* the peer's process whose disk was found to be an old copy, or 0 */
     uint64_t refused_incarnation;
 };
@@ -519,7 +519,7 @@ struct group_repair {
     uint64_t ask_ns;       /* the time of the next request */
 };
 
-/* Snapshots of this group (snapshot/). */
+/* The state of sending and installing this group's snapshots (snapshot/). */
 struct group_snapshot {
     /* The snapshot being installed, or NULL. During an installation nothing is applied, frozen or
      * flushed. */
@@ -687,7 +687,7 @@ struct node_changes {
     uint32_t count;
     /* the next change of a loop over the list; NULL at its end, or if none runs */
     struct node_change *next;
-    uint64_t check_ns; /* time of the next check */
+    uint64_t check_ns; /* when to next check the waiting changes */
 };
 
 /* Transfers of leadership: by request of operators (leadership/transfer.c), or by decision of this
@@ -762,12 +762,12 @@ struct node_membership {
     uint64_t placement_revision; /* the revision of the placement's row, or 0 if there is no row */
     bool is_row_invalid; /* true if an intact row does not decode, as on every other replica */
     raft_index placement_index; /* group 0's applied index when the row was last read */
-    struct restore restore;     /* the applied row RESTORE_KEY */
+    struct restore restore;     /* the state of a restore from a backup (row RESTORE_KEY) */
     struct placement *hint; /* a newer placement from another member, not yet applied; or NULL */
     bool is_writing;
     struct node_write write; /* the write of a placement change that this node has decided itself */
     bool has_new_peers;      /* true if io.set_peers() has to be called */
-    uint64_t check_ns;       /* time of the next check */
+    uint64_t check_ns;       /* when node_member_step() is next due */
     uint64_t ask_ns; /* when to next ask other nodes for the placement, or send it to them */
     uint64_t leader_lost_ns; /* since when group 0 has had no known leader; 0 while it has one */
     uint64_t leads_since_ns; /* since when this node has led group 0; valid while it leads */
@@ -839,7 +839,7 @@ struct node_requests {
     struct node_load clients;
     struct node_load admin;  /* the requests of group 0, which have limits of their own */
     uint32_t renewals_count; /* lease touches and renewals that use their reserved slots */
-    uint64_t check_ns;       /* time of the next check */
+    uint64_t check_ns;       /* when to next check the requests for timeouts */
     bool has_new;            /* true if a request needs another pass over the groups */
     struct write_list writes_ending;
     struct read_list reads_ending;
@@ -878,7 +878,7 @@ struct node {
     /* `groups` begins with the groups_count groups that have a replica on this node, ordered by id;
      * group 0 is one of them. The groups without a replica follow, whose writes are forwarded.
      * There are routes_count groups in total. */
-    uint32_t groups_count; /* 0 until this node is a member */
+    uint32_t groups_count; /* number of local replicas; 0 until this node is a member */
     uint32_t routes_count;
     struct node_group *groups[NODE_GROUPS_MAX];
     uint64_t replayed_count;

@@ -12,8 +12,7 @@
 raft_id node_group_successor(struct node_group *group, const struct raft_status *status);
 /* Transfers the group's leadership if this node lacks free space and another voter has enough. */
 void node_group_yield(struct node_group *group);
-/* Transfers the leadership of a tablet to its preferred leader if possible, one tablet at a time.
- */
+/* Transfers tablets' leadership to their preferred leaders if possible, one tablet at a time. */
 void node_prefer_leaders(struct node *node);
 /* Transfers the group's leadership if this leader is being removed. Returns true if a transfer is
  * in progress. */

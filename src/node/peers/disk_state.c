@@ -167,7 +167,7 @@ bool node_disk_state_admits(const struct node *node, const struct node_peer *pee
                             uint64_t incarnation)
 {
     TL_ASSERT(peer->id != node->self);
-    return incarnation != peer->refused_incarnation && incarnation == peer->judged_incarnation;
+    return incarnation != peer->refused_incarnation && incarnation == peer->verified_incarnation;
 }
 
 /* All replicas evict idempotency records according to the limit in the log entry. If the entry had
@@ -202,7 +202,7 @@ enum tl_err node_on_disk_state(struct node *node, struct node_peer *peer, struct
                                       breaks_promises(peer, promises, &disk_state));
     }
     if (!is_old_copy) {
-        peer->judged_incarnation = disk_state.incarnation;
+        peer->verified_incarnation = disk_state.incarnation;
         peer->records_max = disk_state.records_max;
         return TL_OK;
     }

@@ -45,7 +45,7 @@ static void form_in_order(const uint32_t order[CLUSTER_NODES])
         cr_assert(!is_in_cluster(site));
         const char *missing = cluster->sites[order[CLUSTER_NODES - 1]].address;
         cr_assert_not_null(strstr(waits_for(site), missing), "%s", waits_for(site));
-        cr_assert_not_null(strstr(waits_for(site), "no answer"), "%s", waits_for(site));
+        cr_assert_not_null(strstr(waits_for(site), "no reply"), "%s", waits_for(site));
         struct glance glance;
         cr_assert_eq(glance_start(&glance, site, NODE_LOCAL, 0, CLUSTER_S), TL_ERR_STARTING);
     }

@@ -485,7 +485,7 @@ static bool is_admitted(struct site *site, raft_id peer, uint64_t incarnation,
         bytes_make(frame->data + FRAME_HEADER_BYTES, frame->count - FRAME_HEADER_BYTES);
     cr_assert_eq(node_on_frame(site->node, peer, FRAME_DISK_STATE, payload), TL_OK);
     buf_release(frame);
-    return node_find_peer(site->node, peer)->judged_incarnation == incarnation;
+    return node_find_peer(site->node, peer)->verified_incarnation == incarnation;
 }
 
 Test(node_replicas, a_promise_ends_with_its_replica)
