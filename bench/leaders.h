@@ -18,7 +18,7 @@ struct leaders {
     const struct trilith_credentials *credentials; /* borrowed; may be NULL */
     bool uses_tls;
     char cluster_id[40];
-    char addresses[TABLETS_COUNT][LEADERS_ADDRESS_BYTES]; /* from tablet 1 on; "": not known */
+    char addresses[TABLETS_COUNT][LEADERS_ADDRESS_BYTES]; /* from tablet 1 on; "" if unknown */
 };
 
 /* Returns false if the load cannot be routed: the targets have no tablets or do not respond, or a

@@ -34,13 +34,13 @@
 #include "trilith/security/tls.h"
 
 #define TARGETS_MAX 16u
-#define LEADERS_MAX 32u                             /* further addresses are not used */
+#define LEADERS_MAX 32u                             /* the most leader addresses that are used */
 #define CONNECTIONS_MAX (8u * LOAD_CONNECTIONS_MAX) /* a cluster has at most 7 shards */
 #define OTHER_FILES_MAX 24u
 #define SECOND_NS 1000000000ull
 #define WARMUP_NS SECOND_NS
-#define SILENCE_NS 10000000000ull /* a node answers within its --request-timeout, 5 s */
-#define GIVE_UP_NS 30000000000ull /* without any answer */
+#define SILENCE_NS 10000000000ull /* a node responds within its --request-timeout, 5 s */
+#define ABORT_NS 30000000000ull   /* the time without any response that aborts the load */
 #define SAMPLES_MAX (64u * 1024u * 1024u)
 #define FAILURES_MAX 100000u
 
@@ -70,7 +70,7 @@ struct leader {
 };
 
 struct connection {
-    int fd; /* -1: an idle connection has been closed */
+    int fd; /* -1 if an idle connection has been closed */
     struct target *target;
     struct connection *next_idle;
     uint32_t watched; /* events that epoll reports for it */
@@ -78,12 +78,14 @@ struct connection {
     size_t request_bytes;
     size_t request_sent;
     bool is_busy;
-    enum load_mode mode; /* of the present request; never mixed */
+    enum load_mode mode; /* the mode of the current request; never the mixed mode */
     uint64_t key;
-    raft_group tablet;   /* of the key; only with routing */
-    char *request;       /* NULL: the connection is idle */
-    struct tls *tls;     /* NULL: the connection is plain */
-    struct buf *records; /* being sent, or NULL */
+    raft_group tablet; /* the key's tablet; only with routing */
+    /* NULL if the connection is idle. */
+    char *request;
+    /* NULL without TLS. */
+    struct tls *tls;
+    struct buf *records; /* the TLS records that are being sent, or NULL */
     size_t records_sent;
     struct response response;
 };
@@ -93,28 +95,29 @@ static struct {
     int epoll;
     struct prng prng;
     struct target targets[TARGETS_MAX];
-    struct tls_trust *trust;                   /* NULL: no target uses TLS */
-    char authorization[TOKEN_TEXT_BYTES + 32]; /* a line of the head, or "" */
+    /* NULL if no target uses TLS. */
+    struct tls_trust *trust;
+    char authorization[TOKEN_TEXT_BYTES + 32]; /* the Authorization header line, or "" */
     uint32_t targets_count;
     bool is_routing;
-    struct leaders map; /* at the beginning of the load */
+    struct leaders map; /* the map at the beginning of the load */
     struct leader leaders[LEADERS_MAX];
     uint32_t leaders_count;
-    struct leader *routes[TABLETS_COUNT]; /* usable ones, from tablet 1 on; NULL: there is none */
-    struct connection *connections;       /* CONNECTIONS_MAX */
+    struct leader *routes[TABLETS_COUNT]; /* the usable leader of each tablet from 1 on, or NULL */
+    struct connection *connections;       /* an array of CONNECTIONS_MAX items */
     uint32_t connections_count;
-    uint32_t connections_max; /* by the limit of open files */
-    char *body;               /* of each put */
+    uint32_t connections_max; /* derived from the limit of open files */
+    char *body;               /* the body of every put */
     size_t body_bytes;
     uint64_t start_ns;
     uint64_t end_ns;
-    uint64_t answered_ns; /* the last time, on any connection */
+    uint64_t responded_ns; /* the time of the last response on any connection */
     uint64_t checked_ns;
-    uint32_t next_key;                  /* of those that are asked once */
-    uint64_t failed_keys[FAILURES_MAX]; /* of those; they are asked again after all others */
+    uint32_t next_key;                  /* with is_once, the next key to request */
+    uint64_t failed_keys[FAILURES_MAX]; /* with is_once, the keys to retry after all others */
     uint32_t failed_keys_count;
     uint32_t busy_count;
-    uint32_t *latencies_us; /* SAMPLES_MAX; later ones are counted, not kept */
+    uint32_t *latencies_us; /* the first SAMPLES_MAX latencies */
     size_t latencies_count;
     struct load_result result;
 } bench;
@@ -126,7 +129,7 @@ static uint64_t clock_ns(void)
     return (uint64_t)now.tv_sec * 1000000000u + (uint64_t)now.tv_nsec;
 }
 
-/* Keys that are asked once are all asked, unless something stops the load. */
+/* Returns whether the load must end. With is_once there is no time limit. */
 static bool is_over(uint64_t now_ns)
 {
     const volatile sig_atomic_t *is_stopped = bench.settings->is_stopped;
@@ -134,7 +137,7 @@ static bool is_over(uint64_t now_ns)
     return !bench.settings->is_once && now_ns >= bench.end_ns;
 }
 
-/* The name has a colon. Returns the result of getaddrinfo(). */
+/* Resolves a name of the form HOST:PORT. Returns the result of getaddrinfo(). */
 static int resolve_target(struct target *target, const char *name)
 {
     target->uses_tls = client_uses_tls(name, bench.settings->credentials);
@@ -326,7 +329,7 @@ static void write_request(struct connection *c)
     c->sent_ns = clock_ns();
 }
 
-/* false: none is left. */
+/* Chooses the next key in order. Returns false if no key is left. */
 static bool choose_next_key(struct connection *c)
 {
     if (bench.next_key < bench.settings->keys_count) {
@@ -338,7 +341,7 @@ static bool choose_next_key(struct connection *c)
     return true;
 }
 
-/* false: every key has been asked, and none is to be asked again. */
+/* Chooses the connection's next request. Returns false if no key is left to request or retry. */
 static bool choose_request(struct connection *c)
 {
     const struct load_settings *settings = bench.settings;
@@ -449,7 +452,7 @@ static void next_request(struct connection *c)
         return;
     }
     struct target *target = choose_target(c);
-    if (target != c->target && c->fd < 0) c->target = target; /* its first request */
+    if (target != c->target && c->fd < 0) c->target = target; /* the connection's first request */
     if (target != c->target) c = hand_over(c, target);
     if (c->fd < 0) connect_start(c);
     write_request(c);
@@ -464,7 +467,8 @@ static void connect_start(struct connection *c)
         err(1, "socket");
     }
     int on = 1;
-    (void)setsockopt(c->fd, IPPROTO_TCP, TCP_NODELAY, &on, sizeof on); /* slower without */
+    /* A failure only costs speed. */
+    (void)setsockopt(c->fd, IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
     /* epoll reports an error, and the request counts as failed then. */
     (void)connect(c->fd, (const struct sockaddr *)&target->address, target->address_bytes);
     if (target->uses_tls) {
@@ -521,7 +525,7 @@ static void count_response(struct connection *c)
 {
     uint64_t now = clock_ns();
     int status = c->response.status;
-    bench.answered_ns = now;
+    bench.responded_ns = now;
     bench.result.responses_count++;
     if (status == 200 || status == 201) {
         if (bench.settings->is_once || c->sent_ns >= bench.start_ns + WARMUP_NS) {
@@ -578,7 +582,7 @@ static bool take_http(struct response *response, const char *data, size_t count)
     return response->body_left == 0;
 }
 
-/* Returns whether the answer is complete. */
+/* Consumes received bytes. Returns whether the response is complete. */
 static bool take(struct connection *c, const char *data, size_t count)
 {
     const struct protocol *protocol = bench.settings->family->protocol;
@@ -600,7 +604,7 @@ static void continue_handshake(struct connection *c, struct bytes received)
     }
 }
 
-/* Returns whether the answer is complete. */
+/* Consumes received TLS records. Returns whether the response is complete. */
 static bool take_records(struct connection *c, struct bytes received)
 {
     tls_feed(c->tls, received);
@@ -638,8 +642,8 @@ static void on_readable(struct connection *c)
     }
 }
 
-/* A node that is stopped, or behind a link that drops everything, would keep the load from ending.
- */
+/* Drops connections that get no response. Otherwise a stopped node or a broken link would keep the
+ * load from ending. */
 static void drop_silent(uint64_t now)
 {
     if (now < bench.checked_ns + SECOND_NS) return;
@@ -666,15 +670,16 @@ static void begin_connections(void)
     }
 }
 
-/* false: there are too many failures, no answers, or a denial. */
+/* Runs the event loop. Returns false after too many failures, a long time without responses, or a
+ * denial. */
 static bool run(void)
 {
-    bench.start_ns = bench.answered_ns = bench.checked_ns = clock_ns();
+    bench.start_ns = bench.responded_ns = bench.checked_ns = clock_ns();
     bench.end_ns = bench.start_ns + WARMUP_NS + bench.settings->seconds * SECOND_NS;
     begin_connections();
     while (bench.busy_count > 0) {
         struct epoll_event events[256];
-        int count = epoll_wait(bench.epoll, events, 256, 1000); /* -1: a signal */
+        int count = epoll_wait(bench.epoll, events, 256, 1000); /* -1 after a signal */
         for (int i = 0; i < count; i++) {
             struct connection *c = events[i].data.ptr;
             if (!c->is_busy) {
@@ -689,7 +694,7 @@ static bool run(void)
         drop_silent(now);
         if (bench.result.failed_count > FAILURES_MAX || bench.result.denial[0] != '\0')
             return false;
-        if (now > bench.answered_ns + GIVE_UP_NS) return false;
+        if (now > bench.responded_ns + ABORT_NS) return false;
     }
     return true;
 }
@@ -714,7 +719,7 @@ static void sum_up(struct load_result *out_result)
     uint64_t end_ns = bench.settings->is_once ? now : TL_MIN(now, bench.end_ns);
     qsort(bench.latencies_us, bench.latencies_count, sizeof *bench.latencies_us, compare_u32);
     *out_result = bench.result;
-    if (end_ns > begin_ns) { /* it may have been stopped before */
+    if (end_ns > begin_ns) { /* the load may have been stopped in the warm-up */
         out_result->seconds = (double)(end_ns - begin_ns) / 1e9;
         out_result->ok_per_s = (double)bench.result.ok_count / out_result->seconds;
     }
@@ -733,7 +738,7 @@ void load_print_json(const struct load_result *result)
                  result->seconds, result->p50_us, result->p99_us, result->max_us);
 }
 
-/* A value of random letters and what the family writes around it. */
+/* Builds the body of a put: random letters, in the envelope of the API family. */
 static void make_body(void)
 {
     const struct load_family *family = bench.settings->family;
@@ -752,7 +757,7 @@ static void make_body(void)
     memcpy(bench.body + begin_bytes + value_bytes, family->value_end, end_bytes);
 }
 
-/* Of a load that was given up, connections are still open. */
+/* Frees everything, including the connections that an aborted load has left open. */
 static void free_all(void)
 {
     for (uint32_t i = 0; i < bench.connections_count; i++) {
@@ -783,7 +788,7 @@ bool load_run(const struct load_settings *settings, struct load_result *out_resu
         err(1, "epoll_create1");
     }
     make_body();
-    /* Untouched pages of these cost nothing. */
+    /* Pages of these large arrays use no memory until they are touched. */
     bench.connections = malloc(CONNECTIONS_MAX * sizeof *bench.connections);
     bench.latencies_us = malloc(SAMPLES_MAX * sizeof *bench.latencies_us);
     if (bench.connections == NULL || bench.latencies_us == NULL) {

@@ -1,6 +1,6 @@
 /* load.h - a closed-loop load generator: N keep-alive connections, one request at a time on each.
  *
- * Role:       A connection sends its next request when the answer to the last one has arrived, so
+ * Role:       A connection sends its next request when the response to the last one has arrived, so
  *             the offered load follows the server. With shards each key goes to its leader.
  *             There are then still N requests in flight, but up to N connections to each leader.
  * Thread:     one.
@@ -24,14 +24,15 @@
 
 enum load_mode { LOAD_PUT, LOAD_GET, LOAD_MIXED, LOAD_DELETE };
 
-/* The path of keys, and the text around a value, which needs no escapes. */
+/* An API under load: the path of its keys, and the text around a value, which needs no escapes. */
 struct load_family {
     const char *name;
-    const char *path; /* ten digits follow */
+    const char *path; /* the prefix of a key's path; ten digits follow */
     const char *value_begin;
     const char *value_end;
-    const struct protocol *protocol; /* NULL: HTTP/1.1 */
-    const char *key; /* the part of `path` that belongs to the key; NULL: keys are not routed */
+    /* NULL for HTTP/1.1. */
+    const struct protocol *protocol;
+    const char *key; /* the part of `path` that belongs to the key; NULL if keys are not routed */
 };
 extern const struct load_family load_families[]; /* ends with a name that is NULL */
 
@@ -45,8 +46,8 @@ struct load_settings {
     uint32_t value_bytes;
     enum load_mode mode;
     const struct load_family *family;
-    bool is_once;      /* each key in order, again if that failed; not random ones for some time */
-    bool is_unrouted;  /* all keys go to the targets */
+    bool is_once;      /* true to request each key in order until it succeeds, not random keys */
+    bool is_unrouted;  /* true to send all requests to the targets, not to the leaders */
     const char *query; /* appended to each path */
     uint64_t seed;
     const volatile sig_atomic_t *is_stopped; /* NULL, or becomes true when the load has to end */
@@ -62,11 +63,11 @@ struct load_settings {
      .seed = 1}
 
 struct load_result {
-    uint64_t responses_count; /* all of them, those while warming up too */
+    uint64_t responses_count; /* all responses, including those of the warm-up */
     uint64_t ok_count;
     uint64_t not_found_count;
     uint64_t failed_count;
-    uint64_t forwarded_count; /* answers that named another node as the leader */
+    uint64_t forwarded_count; /* responses that named another node as the leader */
     double seconds;
     double ok_per_s;
     uint32_t p50_us;
@@ -75,9 +76,9 @@ struct load_result {
     char denial[TRILITH_MESSAGE_BYTES]; /* why the credentials have ended the load; otherwise "" */
 };
 
-/* Ends the program where it has no memory or sockets, or a target cannot be resolved. false: so
- * many connections failed that the load was given up, or the result has a denial. */
+/* Runs the load. Returns false if it was aborted because too many connections failed, or if the
+ * result has a denial. Exits if memory or sockets run out, or a target cannot be resolved. */
 bool load_run(const struct load_settings *settings, struct load_result *out_result);
-void load_print_json(const struct load_result *result); /* one line */
+void load_print_json(const struct load_result *result); /* prints one line */
 
 #endif

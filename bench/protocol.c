@@ -24,7 +24,8 @@ static size_t write_redis(struct response *response, char *out_request, const ch
     return (size_t)count + value_bytes + 2;
 }
 
-/* +OK, -error, or $LENGTH with a value of that length, -1 for none. */
+/* Parses the first line of a Redis response: +OK, -error, or $LENGTH of the value that follows (-1
+ * for none). */
 static void read_redis_head(struct response *response)
 {
     long value_bytes = response->head[0] == '$' ? strtol(response->head + 1, NULL, 10) : -1;
@@ -57,8 +58,8 @@ const struct protocol redis_protocol = {
 /* ---- etcd: gRPC on HTTP/2 (RFC 9113, 7541) ----
  *
  * Each request is a stream: HEADERS and one DATA frame. The first one puts the headers that never
- * change into the dynamic table of HPACK, later ones refer to them. The windows for answers are as
- * large as they can be. Requests are far smaller than the server's, which it opens again as it
+ * change into the dynamic table of HPACK, later ones refer to them. The receive windows are as
+ * large as they can be. Requests are far smaller than the server's window, which it reopens as it
  * reads.
  */
 
@@ -103,8 +104,8 @@ static char *write_frame(char *out, size_t payload_bytes, enum frame_type type, 
     return write_u32(out, stream);
 }
 
-/* A length and the text; both the texts of HPACK and the fields of protobuf are shorter than 128
- * bytes where this is used. */
+/* Writes a one-byte length and the text. All HPACK strings and protobuf fields written this way are
+ * shorter than 128 bytes. */
 static char *write_text(char *out, const char *text)
 {
     size_t count = strlen(text);
@@ -151,10 +152,10 @@ static char *write_headers(char *out, const char *path, bool is_first)
     *out++ = 0x04;       /* :path, not indexed */
     out = write_text(out, path);
     if (!is_first) {
-        memcpy(out, "\xc0\xbf\xbe", 3); /* the three below */
+        memcpy(out, "\xc0\xbf\xbe", 3); /* the indexes of the three headers below */
         return out + 3;
     }
-    *out++ = 0x41; /* :authority, indexed from now on; likewise: */
+    *out++ = 0x41; /* :authority; this header and the next two are added to the table */
     out = write_text(out, "bench");
     *out++ = 0x5f; /* content-type */
     out = write_text(out, "application/grpc");
@@ -170,7 +171,7 @@ static size_t write_etcd(struct response *response, char *out_request, const cha
     char *out = is_first ? write_greeting(out_request) : write_owed(response, out_request);
     response->stream = is_first ? 1 : response->stream + 2;
     response->is_get = value == NULL;
-    response->status = 500; /* until there is data: errors come without */
+    response->status = 500; /* until data arrives, because errors have none */
     const char *path = value == NULL ? "/etcdserverpb.KV/Range" : "/etcdserverpb.KV/Put";
     char *headers = out + FRAME_HEADER_BYTES;
     char *end = write_headers(headers, path, is_first);
@@ -205,11 +206,11 @@ static bool has_row(const char *message, size_t count)
     return count >= 2 && message[0] == 0x0a && 2 + (size_t)message[1] < count;
 }
 
-/* Returns whether the answer ends with the frame in `head`. */
+/* Handles the frame in `head`. Returns whether the frame ends the response. */
 static bool take_frame(struct response *response)
 {
     const char *payload = response->head + FRAME_HEADER_BYTES;
-    size_t payload_bytes = response->head_bytes - FRAME_HEADER_BYTES; /* kept of it */
+    size_t payload_bytes = response->head_bytes - FRAME_HEADER_BYTES; /* the part that was kept */
     unsigned flags = (unsigned char)response->head[4];
     switch ((enum frame_type)response->head[3]) {
     case FRAME_DATA:

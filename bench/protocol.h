@@ -1,6 +1,6 @@
-/* protocol.h - requests and answers of other stores, for comparisons with them.
+/* protocol.h - requests and responses of other stores, for comparisons with them.
  *
- * Role:       The bytes of a put or a get, and where its answer ends: RESP (Redis), and gRPC on
+ * Role:       The bytes of a put or a get, and where its response ends: RESP (Redis), and gRPC on
  *             HTTP/2 without TLS (etcd). One request at a time on a connection.
  * Thread:     one.
  */
@@ -13,33 +13,35 @@
 #include <stdint.h>
 
 #define RESPONSE_HEAD_BYTES_MAX 8192u
-/* A request has room for its value and this. */
+/* The maximum size of a request without its value. */
 #define REQUEST_HEAD_BYTES_MAX 1024u
 
-/* The answer that a connection waits for, and what later requests on it depend on. All zeros for a
+/* The response that a connection waits for, and the connection's protocol state. All zeros for a
  * new connection. */
 struct response {
-    int status; /* once it is complete, as of HTTP: 200, 201; 404: no such key; else: failed */
-    size_t head_bytes; /* in `head` */
+    /* The outcome of a complete response as an HTTP status: 200 or 201 for success, 404 for an
+     * absent key, and any other value for a failure. */
+    int status;
+    size_t head_bytes; /* the bytes used in `head` */
     size_t body_left;  /* valid once the head is complete */
-    size_t leader_at;  /* of the value of Trilith-Leader in `head`; 0: there is none */
+    size_t leader_at;  /* the offset of Trilith-Leader's value in `head`, or 0 */
     bool is_head_done;
     char head[RESPONSE_HEAD_BYTES_MAX];
     /* HTTP/2 */
-    uint32_t stream; /* of the last request; 0: none yet */
+    uint32_t stream; /* the stream of the last request, or 0 */
     bool is_get;
-    bool owes_settings; /* an acknowledgement, sent with the next request; likewise: */
+    bool owes_settings; /* true if the next request must acknowledge SETTINGS */
     bool owes_ping;
     char ping[8];
-    uint64_t unacknowledged_bytes; /* received, of the connection's window */
+    uint64_t unacknowledged_bytes; /* received bytes not yet returned to the connection's window */
 };
 
 struct protocol {
     size_t value_bytes_max;
-    /* Writes the request, returns its length. value NULL: a get. */
+    /* Writes a put, or a get if `value` is NULL. Returns the length of the request. */
     size_t (*write)(struct response *response, char *out_request, const char *key,
                     const char *value, size_t value_bytes);
-    /* Takes what has arrived; true: the answer is complete. */
+    /* Consumes received bytes. Returns true if the response is complete. */
     bool (*take)(struct response *response, const char *data, size_t count);
 };
 

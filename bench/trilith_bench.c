@@ -17,7 +17,7 @@ enum { OPTION_TOKEN_FILE = 256, OPTION_CA, OPTION_SECRET_FILE, OPTION_NO_ROUTING
 struct arguments {
     struct load_settings settings;
     struct trilith_credentials_options credentials;
-    bool has_credentials; /* on the command line */
+    bool has_credentials; /* true if credentials were given on the command line */
 };
 
 static const struct argp_option options[] = {

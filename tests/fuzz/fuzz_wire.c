@@ -1,5 +1,5 @@
-/* fuzz_wire.c - any bytes for every decoder: they give an error, or a value that encodes to them
- * again.
+/* fuzz_wire.c - feeds arbitrary bytes to every decoder, which must return an error or a value that
+ * encodes to the same bytes.
  *
  * `make fuzz` links it with libFuzzer. Kinds with a checksum are tried twice: unchanged, and with a
  * corrected checksum, because a fuzzer cannot find a matching hash.

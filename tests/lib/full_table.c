@@ -1,4 +1,4 @@
-/* full_table.c - rows "r<number>", records, and their queue. */
+/* full_table.c - see full_table.h. The rows have the keys "r<number>". */
 
 #include "full_table.h"
 

@@ -1,4 +1,4 @@
-/* lmdb_fault.c - the wrappers. */
+/* lmdb_fault.c - the wrappers of LMDB functions that inject failures (lmdb_fault.h). */
 
 #include "lmdb_fault.h"
 

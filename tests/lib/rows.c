@@ -1,4 +1,4 @@
-/* rows.c - encoded through row.h, as apply does it. */
+/* rows.c - see rows.h. Rows are encoded through row.h, as the state machine does. */
 
 #include "rows.h"
 

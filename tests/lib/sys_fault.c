@@ -1,4 +1,4 @@
-/* sys_fault.c - the wrappers. */
+/* sys_fault.c - the wrappers of system calls that inject failures (sys_fault.h). */
 
 #include "sys_fault.h"
 

@@ -1,4 +1,4 @@
-/* tmpdir.c - made by mkdtemp, removed by walking it. */
+/* tmpdir.c - creates test directories with mkdtemp(), and removes them recursively. */
 
 #include "tmpdir.h"
 

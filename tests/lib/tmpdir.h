@@ -1,6 +1,6 @@
 /* tmpdir.h - a directory of a test's own, below UNIT_TEST_DIR, or else the working directory.
  *
- * Role:       Not in /tmp, which may be too small. What is in memory costs less time.
+ * Role:       Avoids /tmp, which may be too small. A directory on a tmpfs makes tests faster.
  * Thread:     any.
  */
 

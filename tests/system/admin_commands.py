@@ -1,6 +1,6 @@
 #!/usr/bin/python3
-"""The command line tells the truth in trouble: members can-stop, the identity of endpoints and members, endpoints outside
-the cluster's network, broken links, full disks, and the exit codes of status and --dry-run."""
+"""Checks what the command line reports about a cluster with problems: members can-stop, the identity of endpoints and
+members, endpoints outside the cluster's network, broken links, full disks, and the exit codes of status and --dry-run."""
 
 import json
 import subprocess

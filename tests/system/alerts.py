@@ -2,8 +2,8 @@
 """The alert rules of docs/alerts.yml and the PromQL of docs/operations/monitor.md, on the metrics of real nodes.
 
 - Every metric that they and the other pages name exists.
-- A healthy cluster raises no alert; one that has lost its majority raises those that it should.
-- Each alert is raised by its cause: values that are changed in the metrics of the healthy cluster.
+- A healthy cluster raises no alert; a cluster that has lost its majority raises the expected alerts.
+- Each alert is raised when the test changes the corresponding values in the metrics of the healthy cluster.
 - Each query of the page has a result, and its example of a configuration is valid.
 - Each query of docs/grafana.json has a result, with the labels that its legend shows.
 

@@ -1,11 +1,11 @@
 #!/usr/bin/python3
-"""docs/api_description.yml is valid OpenAPI 3.0, and describes what running nodes answer.
+"""docs/api_description.yml is valid OpenAPI 3.0, and describes the responses of running nodes.
 
-Each operation of the file is asked for each of its statuses, by the table in operations() below. The status, the media
-type, the headers and all fields of every answer have to be in the file; every field, header and parameter of the file
+The test causes each status of each operation in the file, using the table in operations() below. The status, the media
+type, the headers and all fields of every response have to be in the file; every field, header and parameter of the file
 has to be seen at least once; every route of the server has to be in the file. STATUSES_NOT_TRIED and FIELDS_NOT_SEEN
 list what the test cannot cause, with the reason. Each operation is also sent without a token, without TLS, and with a
-foreign Host; the file has to have exactly the denials that it gets.
+foreign Host; the file has to list exactly the resulting denials.
 """
 # Debian's python3 and not the first one in PATH, which may lack these modules: scripts/install-packages has them.
 

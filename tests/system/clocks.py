@@ -1,10 +1,11 @@
 #!/usr/bin/env python3
-"""Exactly once, and an end to every 429, under clocks that are hours and days off (clock_shim.so).
+"""Checks that keyed requests take effect once, and that every 429 ends, with clocks that are hours or days off.
 
-Each seed is a cluster of its own: clocks are off by up to an hour or a day, are set back and forth and
-stopped, while leadership moves and nodes are killed; time passes ten times as fast. Clients append keyed
-tokens and repeat earlier requests at other nodes, all within the 150 s for which outcomes are kept. Every
-answer to a repeat is the first one's, every token is there once, and no token of an answer is refused.
+Each seed has its own cluster. clock_shim.so shifts the clocks by up to an hour or a day, sets them back and forth, stops
+them, and makes time pass ten times as fast. Meanwhile leadership moves and nodes are killed. Clients append unique
+strings with an Idempotency-Key and repeat earlier requests at other nodes, within the 150 s for which outcomes are kept.
+Every repetition must get the original response, every string must occur once, and no causal token from a response may
+be refused.
 """
 
 import argparse

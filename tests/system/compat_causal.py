@@ -1,14 +1,14 @@
 #!/usr/bin/env python3
-"""The family /key-value-store on three nodes: a first session, and what it costs beside /v1/kv.
+"""Tests the /key-value-store API on three nodes, and compares its performance with /v1/kv.
 
 compat_causal.py [--rounds N] [--seconds N]
 
-session  the answers of each request, also without a quorum
-chain    600 writes, one node after the other, each with the metadata of the answer before it; each value is read
-         from the next node at once. Beside it the same without metadata.
-load     trilith-bench with 64 connections, puts and gets, in turns with the same through /kvs and /v1/kv
+session  the response to each request, also without a quorum
+chain    600 writes, one node after the other, each with the metadata of the previous response; each value is read
+         from the next node at once. The same without metadata is the baseline.
+load     trilith-bench with 64 connections, puts and gets, alternating with the same load on /kvs and /v1/kv
 
-Judged is that answers and values are right; the ratios are figures of limits.py.
+The test asserts that responses and values are correct. The ratios are checked only by limits.py.
 """
 
 import argparse

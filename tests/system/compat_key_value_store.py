@@ -1,13 +1,13 @@
 #!/usr/bin/env python3
-"""What users of /key-value-store do with three nodes, each in a network namespace of its own.
+"""Runs typical scenarios of /key-value-store on three nodes, each in a network namespace of its own.
 
-The nodes are started with the variables that these users know, and with nothing else.
+The nodes are started with only the environment variables of that API.
 
-- A node is stopped and its disk deleted: it leaves the view, and writes go on. It is started again: it is back in its
+- A node is stopped and its disk deleted: it leaves the view, and writes go on. After a restart it is back in its
   old place in the view, with all keys.
 - Each node in turn is cut off from the network, a key is written elsewhere, the node is connected again, and at once
-  the key is written there with the newer metadata: it is taken, and all nodes agree.
-- A node is added while it starts: when the answer comes, every node has it in its view. It is deleted again.
+  the key is written there with the newer metadata: the write is accepted, and all nodes agree.
+- A node is added while it starts: when the response arrives, every node has it in its view. It is deleted again.
 """
 
 import http.client

@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
-"""/kvs on real processes that are started as its users do: by the variables ip_port, VIEW and K.
+"""Tests /kvs on real processes that are configured by the variables ip_port, VIEW and K.
 
-- Three nodes and K=3: what is written on one node is read on the next one at once, a value of 1.5 MiB goes both ways,
-  and the partition is described.
-- Two nodes and K=3: a third one that is started without a view waits, also over a restart. view_update adds it, it has
+- Three nodes and K=3: what is written on one node is read on the next one at once, a value of 1.5 MiB is written and
+  read, and the partition is described.
+- Two nodes and K=3: a third one that is started without a view waits, also after a restart. view_update adds it, it has
   all keys, and is removed again. Without a quorum and without tentative writes, requests get 503.
 """
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""kill -9 under load: leader, follower, all at once. Nothing acknowledged is lost.
+"""Sends SIGKILL to the leader, a follower or all nodes under load, and checks that no acknowledged write is lost.
 
 crash.py [--rounds N] [--seed S] [--nodes N]
 """

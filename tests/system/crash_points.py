@@ -7,7 +7,9 @@ They are also killed while they drain the shared tail of the log.
 After each kill, under load: the killed nodes become ready again, no acknowledged write is lost, digests are
 equal, no incomplete table is left, no configuration is joint, and the voters are the expected ones.
 
-crash_points.py [--seed S]; of a build with --enable-verify
+crash_points.py [--seed S]
+
+The test needs a build with --enable-verify.
 """
 
 import argparse

@@ -2,7 +2,7 @@
 """`trilith demo` and `trilith bench`, in a network namespace of its own, where the ports of the demo are free.
 
 - On a terminal: a node that was killed comes back; `trilith bench` measures without it, and leaves no key.
-- Meanwhile from a pipe: it leaves the ports of others alone, answers, and leaves no process and no file.
+- Meanwhile from a pipe: the demo avoids ports that are in use, responds, and leaves no process and no file.
 - Nothing is left either after SIGTERM, after SIGKILL, and after a start that failed.
 """
 

@@ -2,16 +2,16 @@
 """A cluster whose nodes know each other by names, with the first name server dead.
 
 Runs in namespaces of its own (user, mount, network), with its own resolv.conf, hosts and name servers on
-loopback: the first answers until the test stops it, the second always. A resolver then asks the second one
+loopback: the first responds until the test stops it, the second always. A resolver then asks the second one
 after two seconds; the default is five, which takes longer and shows no more.
 
 - A rolling restart with the first server dead: each node is ready again, and writes go on meanwhile.
-- The command line finds a node by its name, and says of none that it is down.
-- `localhost` has two families: HTTP and peers are served on both.
+- The command line finds a node by its name, and reports no node as down.
+- `localhost` has an IPv4 and an IPv6 address: HTTP and peers are served on both.
 - Debian's /etc/hosts gives the own name to loopback: a node that knows others by its view, or joins one, listens at every
   address.
 - A start waits for its own name, and for its own address, and says so once.
-- A port that the process may not use: exit code 2, and the options that name one.
+- A port that the process may not use: exit code 2, and the message names the options that set a port.
 """
 
 import http.client

@@ -1,16 +1,17 @@
 #!/usr/bin/env python3
-"""The commands of README.md and of the pages in docs/, taken from the text and run, and their answers compared with the
-pages, in a network namespace of its own. docs/experiments.md has its own test.
+"""Runs the commands of README.md and of the pages in docs/ in a private network namespace, and compares their output
+with the pages. docs/experiments.md has its own test.
 
 documents.py [PAGE...]
 
 A page says in comments what its commands need, <!-- test: DIRECTIVE ARGUMENT... -->: the directives are the methods of
-Setting. A command that nothing is said about fails the test. Each command line of `trilithd` is run, too: its nodes have to
+Setting. A command without a directive fails the test. Each command line of `trilithd` is run, too: its nodes have to
 form a cluster.
 
 Blocks of the kind `sh` are for an installed node, and package.py runs them. The directive `block` runs such a block here too.
 
-Numbers may differ, and which node has a role. Those of exports, imports, restores and requests with an Idempotency-Key may not.
+Numbers and the roles of nodes may differ. The numbers of exports, imports, restores and requests with an
+Idempotency-Key may not.
 """
 
 import argparse

@@ -3,7 +3,7 @@
 
 Each request goes through gRPC or through the JSON gateway, and to any node. One watch that is open all the time, and
 watches from past revisions, must return the same events. The reference is Debian's etcd, 3.4 or 3.5. The functions
-under "differences" have all exceptions.
+under "differences" list all exceptions.
 """
 # Debian's python3 and not the first one in PATH, which may lack hpack: scripts/install-packages has it.
 

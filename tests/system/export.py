@@ -2,11 +2,11 @@
 """Export and import: every byte of every key, value and content type, between clusters with and without shards.
 
 - A cluster without shards is exported into one with shards, and that one into a third without: the first and the last
-  file are the same. What the families of the API and the shell have written is among it, and the largest values.
+  file are the same. The data includes values written by every API and by the shell, and values of the maximum size.
 - An import is killed and repeated; a repeat writes nothing that is equal. Each refused line is reported.
 - The output of etcdctl and of Consul is imported. The real etcdctl is used if it is installed.
 - Both commands continue after an outage. Nodes with prepared responses show that, and the choice of a replica.
-- An export while clients write has each key that is there all the time once, with a value that it had meanwhile.
+- An export during writes contains each key that exists throughout exactly once, with a value from that period.
 - Without their quorum, a cluster and a shard are exported from the replicas that are left, also during a move.
 """
 

@@ -1,5 +1,6 @@
 #!/usr/bin/env python3
-"""How long a cluster is without a leader: kill -9, then SIGSTOP and SIGCONT; and a load that has to write every key.
+"""Measures how long a cluster has no leader after SIGKILL, and after SIGSTOP and SIGCONT. Also checks that a load
+writes every key despite a failover.
 
 failover.py [--tries N]
 """

@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
-"""A cluster that is broken on purpose: links, disks, pauses and crashes by `trilith fault`, by HTTP and on the server's
-own terminal.
+"""Tests fault injection: broken links, disk faults, pauses and crashes, requested by `trilith fault`, by HTTP and on
+the server's own terminal.
 
 faults.py [PART...]
 """

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""No write is acknowledged before its log flush on a majority: counted and held up by sync_shim.so."""
+"""Checks that no write is acknowledged before a majority has flushed it. sync_shim.so counts and delays the flushes."""
 
 import os
 import threading

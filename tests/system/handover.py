@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Leadership moves: by request, by SIGTERM, and away from a disk that hangs.
+"""Tests leadership transfers: on request, on SIGTERM, and when the leader's disk hangs.
 
 handover.py [--tries N] [--rounds N] [--long] [PART...]
 """

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""What hostile clients cost the others: three nodes under one attack after the other.
+"""Runs a series of attacks on three nodes, and measures their effect on other clients.
 
 hostile.py [--seconds N] [--only ATTACK[,ATTACK...]] [--seed S]
 
@@ -7,15 +7,15 @@ uploads     bodies of 1 MiB whose last byte never comes
 answers     a hundred requests for 1 MB each on every connection, and nothing is read
 escapes     pages, transactions and values in JSON that are six times as large as the stored value, and nothing is read
 gone        thousands of requests on a connection that is reset at once
-heads       more connections than a node takes, each with a request whose head does not end
+heads       more connections than a node accepts, each with a request whose head does not end
 ambiguous   requests that two parsers may read differently, and media types that are headers
 bodies      endless bodies for resources that take none
 
-Each goes on for --seconds, and until other clients have had their answers. No node ends, nothing that was acknowledged
-is lost, and a node's anonymous memory grows by no more than --client-memory and what malloc() keeps. How long others
-wait is compared with a control run, in which the same attack goes on against another cluster: the attackers take CPU time
-from everything on this machine. `make check-timing` alone judges it. The attack `escapes` is repeated against a
-cluster with shards, where pages are merged and rows are fetched from other nodes.
+Each attack lasts for --seconds, and until the other clients have their responses. No node exits, nothing that was
+acknowledged is lost, and a node's anonymous memory grows by no more than --client-memory and what malloc() keeps. How
+long others wait is compared with a control run, in which the same attack goes on against another cluster: the attackers
+take CPU time from everything on this machine. Only `make check-timing` enforces that limit. The attack `escapes` is
+repeated against a cluster with shards, where pages are merged and rows are fetched from other nodes.
 """
 
 import argparse

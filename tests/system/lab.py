@@ -3,9 +3,9 @@
 
 lab.py [--loopback | --namespaces]
 
-Two nodes against three with the leader on either side, the leader alone, and two pairs that only one node joins. On a
-side without a majority no write is acknowledged and the term does not change; the majority continues. When the network is
-whole again, the majority keeps its leader, and all nodes become equal.
+Two nodes against three with the leader on either side, the leader alone, and two pairs that are connected only through
+the fifth node. On a side without a majority no write is acknowledged and the term does not change; the majority
+continues. When the network is healed, the majority keeps its leader, and all nodes become equal.
 """
 
 import argparse

@@ -1,5 +1,6 @@
 #!/usr/bin/env python3
-"""Many rows, kill -9 of all, restart: ready soon, replaying only what was not flushed.
+"""Kills all nodes of a cluster with many rows. They must be ready soon after the restart, and replay only unflushed
+entries.
 
 large_restart.py [--rows N]
 """

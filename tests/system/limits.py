@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
-"""What depends on the machine: times, rates and elections under load, and their limits.
+"""Checks the limits that depend on the machine: times, rates and elections under load.
 
-A system test asserts what must hold on any machine. What it measures, it passes to at_most() and at_least(), which
-print a figure that is beyond its limit and judge nothing. `make check-timing` runs this file on a quiet machine: it
-runs the tests of MEASURING one after the other, collects their figures, and prints a table with a verdict for each.
+A system test asserts what must hold on any machine. It passes its measurements to at_most() and at_least(), which
+print a figure that is beyond its limit but do not fail the test. `make check-timing` runs this file on a quiet machine:
+it runs the tests of MEASURING one after the other, collects their figures, and prints a table with a verdict for each.
 
 limits.py [--only TEST[,TEST...]]
 """

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Clients that share keys, and a check whether their operations are linearizable.
 
-The check needs no search, because every answer contains its position. A write returns its revision (ETag), which is
+The check needs no search, because every response contains its position. A write returns its revision (ETag), which is
 one more than that of the previous write in the whole data group. An operation that reads, or changes nothing, returns
 the revision of the group at which it was executed (Trilith-Revision), and the revision of the key that it found. So the
 order of the operations is known, and judge() checks it:

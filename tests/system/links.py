@@ -7,11 +7,11 @@ A measurement, with limits for a quiet machine (limits.py). At each rate, with e
   large values   values of 1 and 2 MiB are written through the leader and through a follower: each is
                  acknowledged, and there is no election
   load           clients write large and small values for some seconds: there is no election
-  catching up    a follower lacks 15 MB when it starts again, and another node is killed at different moments
+  catching up    a follower lacks 15 MB when it restarts, and another node is killed at different moments
                  while it catches up: a write is acknowledged within missing bytes / bandwidth + 2 s, after at
                  most one election
 
-With --etcd the same is measured with etcd, where it is installed, beside it: one table at the end.
+With --etcd the test also measures etcd, if it is installed, and prints one table of both at the end.
 
 The data directories are in memory, unless TRILITH_TEST_DIR is set. The test and each node have a network
 namespace of their own, which ends with its last process. Each pair of nodes is connected by a veth pair with

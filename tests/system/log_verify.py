@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
-"""The log as a chain of blocks: looked at, verified on all nodes, over what retention has deleted;
-and one flipped byte named by index, by `trilith inspect` and by the node at its start.
+"""Tests the log's hash chain: showing entries, and verifying them on all nodes, also after retention has deleted some.
+`trilith inspect` and a starting node must both report the index of an entry with a flipped byte.
 
 log_verify.py [--entries N] [--log-retain SIZE]
 """

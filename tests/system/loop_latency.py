@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""What a turn of a node's loop costs in CPU time while requests are large, and that no leader loses its place by it.
+"""Measures the CPU time of a turn of a node's loop under large requests, and checks that they cause no election.
 
 loop_latency.py [--seconds N] [--only LOAD] [--connections N]
 
@@ -8,7 +8,7 @@ put    16 connections with puts of 1 MiB
 get    64 connections with gets of 1 MB, at all three nodes
 mixed  64 connections with small puts and gets
 
-For each: every answer is a right one. On a quiet machine there is no election, and the 99.9th percentile of the
+Under each load every response must be correct. On a quiet machine there is no election, and the 99.9th percentile of the
 CPU time of a turn, as trilith_loop_turn_cpu_seconds counts it, is at most CPU_MS_MAX on every node.
 """
 

@@ -1,11 +1,11 @@
 #!/usr/bin/env python3
-"""Nodes come and go on real processes: 3 -> 5 -> 3 under load, emptied disks, what is refused.
+"""Tests membership changes on real processes: 3 -> 5 -> 3 nodes under load, emptied disks, and refused changes.
 
 members.py [--no-kills] [--rounds N] [--seed S] [PART...]
 
-  --no-kills   without the kill -9 of a node every two seconds while nodes come and go
-  --rounds  how often they do
-  PART      refused, old_copy, inspected, two_emptied, orders, emptied, come_and_go: all by default
+  --no-kills  do not kill a node every two seconds while nodes are added and removed
+  --rounds    how often nodes are added and removed
+  PART        refused, old_copy, inspected, two_emptied, orders, emptied, come_and_go: all by default
 """
 
 import argparse

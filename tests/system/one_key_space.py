@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
-"""The table "One key space" of docs/older-apis.md, carried out on a node: each value is written as its row says and read as its
-columns say, and the answers have to be those of the cells.
+"""Checks the table "One key space" of docs/older-apis.md on a node. Each value is written as its row says and read as
+its columns say, and the responses must match the cells.
 
 A cell is a status, unless it is 200, and in code spans the body, or the member `"value":…` of a larger one, and the
 Content-Type where it is given. %FF is a byte.

@@ -1,15 +1,15 @@
 #!/usr/bin/env python3
-"""Power cuts under load: the disks of one node, several or all lose what was not flushed. Nothing that
-was acknowledged may be lost, and whatever a cut leaves, the next start goes on from.
+"""Power cuts under load: the disks of one node, several or all lose what was not flushed. No
+acknowledged write may be lost, and a node must be able to start from whatever a cut leaves.
 
-Clusters live one after the other, several at a time: each is cut in its birth, then under load, with
-followers brought back by snapshots and members coming and going meanwhile. Clients outside know what was
+The test runs a series of clusters, several at a time. Each loses power during its bootstrap and then under load,
+while followers catch up by snapshots and members are added and removed. Clients outside know what was
 acknowledged (lib/load.py, linear.py): puts, appends with Idempotency-Key, conditional puts, deletes, and
 values of 1 MiB, which also make the tables be flushed and the log be deleted all the time.
 
 The clusters of every third worker have tablets, so that the cuts meet the shared tail of the log and its draining.
 
-A failure names its life, W.L: --seed S --life W.L has the same plan again.
+A failure names its cluster as W.L (worker and sequence number). --seed S --life W.L repeats that cluster's plan.
 
 power_cut.py [--cuts N] [--seed S] [--workers N] [--life W.L]
 power_cut.py --expect-loss 40|41      planted: 40 the table's, 41 the log's flush is missing (sync_shim.c)

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """scripts/quickstart, with the programs of this build, in a network namespace of its own, where its ports are free.
 
-- A port that another program has: it says which, starts nothing, and sends no request to that program.
+- If another program uses a port, the script names the port, starts nothing, and sends no request to that program.
 - It reads a key before and after a restart, prints the URL of the dashboard, and keeps running. After SIGTERM, and a
   second one, no process and no file is left.
 """

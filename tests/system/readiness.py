@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Readiness: /readyz is true enough to route requests by, and to decide when the next node may be stopped.
+"""Checks that /readyz is accurate enough to route requests, and to decide when the next node may be stopped.
 
 The tests spend most of their time waiting for the replacement of a store, so they run in parallel.
 

@@ -1,23 +1,23 @@
 #!/usr/bin/env python3
-"""Replicas of tablets come and go on real processes: other numbers of shards, nodes that are added, removed and killed.
+"""Tests moves of tablets on real processes: changed numbers of shards, nodes that are added, removed and killed.
 
 resharding.py [--seed S] [--kills N] [--rows N]
 
-Nodes of the first two have a network namespace of their own each.
+In the first two parts each node has its own network namespace.
 
 - /key-value-store: six nodes with SHARD_COUNT=2 are started one after the other: they are two shards of three. 600 keys
-  are written round robin, each with the metadata of the answer before it, and each is read from the next node at once.
+  are written round robin, each with the metadata of the previous response, and each is read from the next node at once.
   A seventh node gets a shard, then there are three shards, two, three and two. Every node is restarted, one after the
   other. A node is deleted, so that the shards have four and two; one of the two dies, and is replaced. All keys stay
-  where clients find them, and each shard has its share. This in both forms of lists.
+  where clients find them, and each shard has its share. This runs with both list formats.
 - /kvs with K=2: nodes are added to four and removed again, one after the other; one that is dead, and both nodes of a
-  partition. After each answer the partitions have all keys together.
-- Eight nodes: 32 clients write, a node is killed and started again each second, and the number of shards becomes three
+  partition. After each response the partitions have all keys together.
+- Eight nodes: 32 clients write, a node is killed and restarted each second, and the number of shards becomes three
   and two, again and again. Every key is linearizable, nothing acknowledged is lost, and no append with an
-  Idempotency-Key is there twice. In the end no node has a file of a replica that it gave up.
+  Idempotency-Key is there twice. In the end no node has a file of a replica that was moved away.
 
-With --rows the rate at which so many rows of 256 bytes are copied to other nodes is measured instead, and what is left
-to clients meanwhile.
+With --rows the test instead measures how fast that many rows of 256 bytes are copied to other nodes, and the throughput
+of clients meanwhile.
 """
 
 import argparse

@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
-"""What a supervisor and its operator use: --check-config, --log-level, --election-timeout, SIGHUP, the warning of
-unknown variables, the version, and the pause after storage failures."""
+"""Tests the features for running under a supervisor: --check-config, --log-level, --election-timeout, SIGHUP, the
+warning of unknown variables, the version, and the pause after storage failures."""
 
 import os
 import pty

@@ -1,20 +1,20 @@
 #!/usr/bin/env python3
-"""Shards: what users of /kvs do with several of them, and six nodes that are killed under load.
+"""Tests sharded clusters: typical scenarios of /kvs, and six nodes that are killed under load.
 
 shards.py [--seed S] [--kills N] [--throughput SECONDS [--shards N,...] [--keys N] [--no-routing]]
 
 Nodes whose links are cut have a network namespace of their own each.
 
 - Four nodes with K=2: without both nodes of a partition a request for one of its keys fails soon; with one of the two
-  it is answered again. What is written while one node is cut off is there when that node is back and the other one is
+  it succeeds again. What is written while one node is cut off is there when that node is back and the other one is
   cut off.
 - Six nodes with K=3: what is written on one replica is read on another one at once.
 - Six nodes with three shards of two: each node in turn is dead until every tablet has taken a write without it. Then
-  32 clients write, and a node is killed and started again each second; in the end all of them at once. Every key is
+  32 clients write, and a node is killed and restarted each second; in the end all of them at once. Every key is
   linearizable, nothing acknowledged is lost, and no append with an Idempotency-Key is there twice. Scans, whose pages
-  are of all tablets and come from any node, have each key that is there all the time once, in order.
+  span all tablets and come from any node, return each key that exists throughout once, in order.
 
-- Three nodes with K=2 have a replica of each tablet. What an idle one of them costs is measured.
+- Three nodes with K=2 have a replica of each tablet. The test measures the cost of an idle node.
 
 With --throughput, clusters with three nodes for each shard are measured instead, with trilith-bench and 512 requests in
 flight. The CPU time of the busiest node for a request predicts the rate on separate machines. It includes the flushes of the

@@ -1,7 +1,6 @@
 #!/usr/bin/python3
-"""What an operator sees of a sharded cluster: trilith shards, status and members, /v1/cluster and /metrics, while all is
-well, with a node that is down, with a shard that has lost its quorum, when all are back, and while the number of shards
-changes; and of a cluster without shards."""
+"""Checks trilith shards, status and members, /v1/cluster and /metrics on a sharded cluster: while it is healthy, with a
+node down, with a shard without quorum, after recovery, and during resharding. Also checks a cluster without shards."""
 
 import json
 import re

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
-"""`trilith shell` on a real cluster: literals, node failures, /v1 beside it, and a terminal.
+"""`trilith shell` on a real cluster: literals, node failures, use together with /v1, and a terminal.
 
-Python is the judge: what ast.literal_eval() and repr() say of a literal is what the shell has to say.
+Python is the reference: the shell must parse and print literals like ast.literal_eval() and repr().
 """
 
 import argparse

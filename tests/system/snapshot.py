@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
-"""A follower that was away while the log went on past its retention comes back by a snapshot.
+"""A follower that was down for longer than the log is retained catches up by a snapshot.
 
-First with writes going on, whose speed is compared with that before; then with ten kill -9 during
-the transfer, at the receiver and at the sender in turn. Digests are equal at the end.
+The first part compares the write rate during the transfer with the rate before it. The second sends SIGKILL ten times
+during the transfer, at the receiver and at the sender in turn. Digests are equal at the end.
 
 snapshot.py [--rows N] [--kills N]
 """

@@ -1,15 +1,15 @@
 #!/usr/bin/env python3
-"""Room for new data: what a full disk, or a table at its --map-size, stops, and what goes on.
+"""Checks which operations fail and which continue when a disk is full or a table has reached --map-size.
 
 space.py [--only PART]
 
 map    three nodes are filled to --map-size: 507 map_full, reads and deletions go on, also after all were killed
-       and started again, and deletions make room
+       and restarted, and deletions free space
 disk   (root or sudo, loop devices) file systems of one node each are filled: the leader hands over and no write fails; when
-       all are nearly full, 507 disk_full, reads and deletions; then room again, and a node that is really full.
+       all are nearly full, 507 disk_full, reads and deletions; then space is freed, and a disk becomes completely full.
        When the tables fill the disks and nearly all keys are deleted, writes are accepted again. A defrag is
        refused while the live data does not fit, and returns the space afterwards
-options  ranges: what cannot work is refused with 2
+options  values that cannot work are refused with exit code 2
 """
 
 import argparse

@@ -1,14 +1,14 @@
 #!/usr/bin/env python3
-"""Tentative: nodes with tentative writes, each in a network namespace of its own, that lose their quorum.
+"""Tests tentative writes on nodes that lose their quorum. Each node has its own network namespace.
 
 The nodes get their addresses from SOCKET_ADDRESS or ip_port, so tentative writes are the default.
 
 tentative.py [--rounds N] [--seed S]
 
-- Two of three nodes are cut off: the third one takes a write. Of two nodes with K=2 one is cut off: the other one takes a
-  write, and the first one has it after the heal.
+- Two of three nodes are cut off: the third one accepts a write. Of two nodes with K=2 one is cut off: the other one
+  accepts a write, and the first one has it after the heal.
 - Each row of the table in docs/older-apis.md: both sides write a key, one deletes it, both create it; the node that was
-  alone is started again, loses its disk, is removed.
+  alone is restarted, loses its disk, is removed.
 - The node that was alone is killed before, while and after it sends its writes, N times: each that was acknowledged is
   committed exactly once, or dropped because a quorum had written its key.
 """

@@ -3,9 +3,9 @@
 
 upgrade.py [--old DIR] [--revision REV] [--rounds N]
 
-Three nodes of the old version; each in turn is stopped and started as one of the new version, then each
-in turn as one of the old again, while clients write small values and values of 1 MiB. Whichever versions
-are mixed: what was acknowledged is there at the end, and no client waits long for a write.
+Three nodes start with the old version. Each in turn is restarted with the new version, and then with the old again,
+while clients write small values and values of 1 MiB. Whichever versions are mixed: what was acknowledged is there at
+the end, and no client waits long for a write.
 
 Then the upgrade is finished. `trilith upgrade finish` is refused while a member is old or down, and a restore is refused
 before it. After it, the old version refuses the data directories, and an old node is not admitted.

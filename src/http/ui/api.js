@@ -7,7 +7,7 @@ const TOKEN_ITEM = "trilith-token";
 /* Dispatches "unauthenticated" when the node asks for a token. */
 export const session = new EventTarget();
 
-/* A browser that blocks the data of sites throws here, and can still show an open node. */
+/* A browser that blocks the data of sites throws here, and can still show a node without tokens. */
 export function storedToken() {
     try {
         return sessionStorage.getItem(TOKEN_ITEM);

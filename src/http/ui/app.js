@@ -34,16 +34,16 @@ const VIEWS = new Map([
 
 const state = {
     view: "overview",
-    group: DATA_GROUP, // The Raft view shows this group.
-    cluster: null, // model.js makes it from the last overview.
-    failure: null, // It says why the last poll has failed.
-    nowMs: 0, // It is the time on the node's clock.
-    isAdmin: null, // It is null until the node has shown what the token may do.
+    group: DATA_GROUP, // The group that the Raft view shows.
+    cluster: null, // The result of model.js for the last overview.
+    failure: null, // The reason why the last poll has failed, or null.
+    nowMs: 0, // The time on the node's clock.
+    isAdmin: null, // Null until the node has shown what the token may do.
     events: [],
     elections: [],
 };
 
-let receivedMs = 0; // This is performance.now() at the last overview.
+let receivedMs = 0; // The value of performance.now() at the last overview.
 
 function showFrame({cluster, view}) {
     for (const link of $("views").querySelectorAll("a")) {

@@ -20,7 +20,7 @@ import {count, plural} from "./format.js";
 
 const BINARY_BYTES_SHOWN = 256;
 const REREAD_MS = 500;
-const ABSENT = 0; // This is the revision of a key that does not exist.
+const ABSENT = 0; // The revision of a key that does not exist.
 
 /* Dispatches "open" when another key is opened. */
 export const editor = new EventTarget();
@@ -28,13 +28,13 @@ export const editor = new EventTarget();
 const keyField = $("reader").elements.key;
 const fields = $("editor").elements;
 
-/* This describes the key that was read, or is null. `binary` is a value that cannot be edited. */
+/* The key that was read, or null. `binary` is a value that cannot be edited. */
 let opened = null;
-let lineEnd = "\n"; // This is the line end of the value, because a text field changes it to "\n".
+let lineEnd = "\n"; // The line end of the value, because a text field changes it to "\n".
 let isEdited = false;
 let isTtlEdited = false;
 let isChanging = false;
-let theirRevision = null; // This is the revision that conflicts with the user's text.
+let theirRevision = null; // The revision that conflicts with the user's text.
 let rereadTimer = null;
 
 export const openedKey = () => opened?.key;
@@ -170,7 +170,7 @@ async function findConflict(key) {
     if (revision !== null && target().key === key) showConflict(revision);
 }
 
-/* Takes an event of the watch. The new value is shown unless the user is working on the old one. */
+/* Handles an event of the watch. The new value is shown unless the user is working on the old one. */
 export function noteChange(key, {op, revision}) {
     if (isChanging || key !== opened?.key || revision <= opened.revision) return;
     if (op === "delete" && opened.revision === ABSENT) return;

@@ -1,4 +1,4 @@
-/* events.js - lists what has happened in the cluster. The nodes word and merge the events. */
+/* events.js - lists what has happened in the cluster. The nodes merge and describe the events. */
 
 import {requestJson} from "./api.js";
 import {$, badge, html, update} from "./dom.js";
@@ -12,7 +12,7 @@ const LEVEL_KINDS = {info: "note", warning: "warn", error: "bad"};
 
 let loadedVersion = null;
 let isLoading = false;
-let unreachable = []; // The events of these nodes are missing.
+let unreachable = []; // The nodes whose events are missing.
 
 /* Stores the events in the state if a node has new ones. Resolves to whether it has done so. */
 export async function loadEvents(state) {

@@ -9,7 +9,7 @@ const PAUSE_MS = 3000;
 const SLOW_DISK_MS = 300;
 const STRANDED_KEY = "stranded";
 
-let shown = null; // It is the state of app.js.
+let shown = null; // The state of app.js.
 
 const acceptsFaults = node => node.isReporting && node.report.fault_injection;
 const isBroken = (a, b) => hasBroken(a, b) || hasBroken(b, a);
@@ -129,7 +129,7 @@ function linkCell(a, b) {
 // ---- disks and processes ----
 
 async function kill(node) {
-    const question = `Kill ${node.address}? This page cannot start it again.`;
+    const question = `Kill ${node.address}? This page cannot restart it.`;
     if (!(await confirmed(question, "Kill"))) return "";
     try {
         await inject(node, "fail-process");

@@ -10,7 +10,7 @@ import {requestJson} from "./api.js";
 export const HISTORY_MS = 600000;
 const SAMPLE_GAP_MS_MAX = 2500; // A node without a sample for longer was not running.
 
-const tracks = new Map(); // It maps an address to {samples, states}, both in the order of time.
+const tracks = new Map(); // A map from an address to {samples, states}, both in the order of time.
 let trackedGroup = null;
 let needsLoad = true;
 

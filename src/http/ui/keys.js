@@ -17,10 +17,10 @@ const RETRY_MS = 2000;
 const FORBIDDEN = "This token may not list these keys. Enter a prefix that it may read.";
 
 let prefix = "";
-let starts = [""]; // These are the first keys of the pages up to the one that is shown.
+let starts = [""]; // The first keys of the pages up to the one that is shown.
 let page = {rows: [], next: null};
 let isOutdated = false;
-let following = null; // This controller ends the watch and the listing.
+let following = null; // The controller that ends the watch and the listing.
 
 /* Returns the folder directly below the prefix that contains the key, or null. */
 function folderOf(key) {

@@ -18,8 +18,8 @@ const TIMELINE_STEPS = 300;
 const EVENTS_MAX = 6;
 const RING = {width: 300, height: 250, radius: 88, nodeRadius: 21};
 
-let shown = null; // It is the state of app.js.
-let pastMs = null; // It is the time that the slider has chosen, or null for the present.
+let shown = null; // The state of app.js.
+let pastMs = null; // The time that the slider has chosen, or null for the present.
 
 const termClass = term => (term === undefined ? "color-none" : `color-${term % COLORS_COUNT}`);
 const addressesOf = logs => logs.map(log => log.node.address);

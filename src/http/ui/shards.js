@@ -6,7 +6,7 @@ import {incomingOf, largest, replicaOf} from "./model.js";
 
 let replicasToFillMax = 0; // The progress bar begins at the most that the page has seen.
 
-function judgeShard(shard, groups, isMoving) {
+function shardCondition(shard, groups, isMoving) {
     const having = state => groups.filter(group => group.state === state).length;
     if (having("lost") > 0) return ["bad", `${plural(having("lost"), "tablet")} without a quorum`];
     if (groups.some(group => group.refusesData)) return ["bad", "refuses new data"];
@@ -28,7 +28,7 @@ function shardCard(shard, {dataGroups, isMoving}) {
             "header",
             {},
             html("h3", {}, `Shard ${shard.id}`),
-            badge(...judgeShard(shard, groups, isMoving)),
+            badge(...shardCondition(shard, groups, isMoving)),
         ),
         html(
             "p",

@@ -12,7 +12,7 @@ const KINDS = ["bad", "warn", "busy", "good", "note"];
 const RECENT_ELECTION_MS = 120000;
 const HANDOVER_MS_MAX = 3000; // A move changes leaders, so a group may lack one for a moment.
 
-let electingSince = new Map(); // It maps each group without a leader to when that was first seen.
+let electingSince = new Map(); // A map from each group without a leader to when that was first seen.
 
 const idsOf = groups => groups.map(group => group.id);
 const nodesWhere = (cluster, test) => addressesOf(cluster.reporting.filter(test));
@@ -196,7 +196,7 @@ function describeElection(cluster, elections) {
     return isRecent && isSettled && ["note", `At ${clock(last.time_ms)}, ${last.text}`];
 }
 
-function judge(cluster, elections) {
+function collectFindings(cluster, elections) {
     if (!cluster.isFormed) {
         const {waits_for: waitsFor} = cluster.self.report.status;
         return [["warn", `This node has no cluster yet${waitsFor ? `: ${waitsFor}` : "."}`]];
@@ -231,7 +231,7 @@ function show([[kind, headline], ...details]) {
 }
 
 export function showSummary({cluster, elections, failure, nowMs}) {
-    if (failure === null) return show(judge(cluster, elections));
+    if (failure === null) return show(collectFindings(cluster, elections));
     const age =
         cluster &&
         `The page shows what it reported ${duration(nowMs - cluster.timeMs)} ago,` +

@@ -1,7 +1,7 @@
 """A cluster of real trilithd processes on loopback, for the system tests.
 
-Everything it starts it ends, by pid; ports are free ones of 127.0.0.1; data lives under a directory of
-its own that is removed unless TRILITH_TEST_KEEP is set.
+It ends every process that it starts, by pid, and uses free ports of 127.0.0.1. The data is in a private directory,
+which is removed unless TRILITH_TEST_KEEP is set.
 """
 
 import hmac

@@ -4,8 +4,8 @@ EXT4_IOC_SHUTDOWN with NOLOGFLUSH stops all input and output of the file system 
 flushed is not there after the next mount. The device itself keeps what it was given: a volatile cache
 that loses completed writes is not modelled.
 
-A file system that another mount namespace has as well outlives its unmount, so enter() makes a private
-one first. All of it goes with the last process in it: the loop devices are released by the kernel.
+An unmounted file system stays active while another mount namespace has it, so enter() first creates a private
+namespace. When the last process in it ends, the kernel releases the mounts and the loop devices.
 """
 
 import ctypes

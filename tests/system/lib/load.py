@@ -1,8 +1,8 @@
-"""Clients that write while nodes die, and remember enough to say afterwards what was lost.
+"""Clients that write while nodes die, and record enough to detect lost writes afterwards.
 
 Each client owns a set of keys, so that its own record of what was acknowledged is the truth:
   register/<client>/<i>   puts of rising numbers, without Idempotency-Key
-  list/<client>           keyed appends of unique tokens, repeated under the same key until definite
+  list/<client>           keyed appends of unique tokens, repeated under the same key until the outcome is known
 """
 
 import http.client

@@ -1,4 +1,4 @@
-"""Namespaces of its own for a system test: what it mounts and connects in them ends with its last process."""
+"""Private namespaces for a system test. Their mounts and links disappear when the test's last process ends."""
 
 import os
 import subprocess

@@ -1,4 +1,4 @@
-/* routes: which leader a client uses, and when it leaves one alone. */
+/* routes: which leader a client uses, and when it avoids a leader. */
 
 #include <criterion/criterion.h>
 #include <stdio.h>

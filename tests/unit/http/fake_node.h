@@ -1,7 +1,7 @@
 /* fake_node.h - scripted versions of the functions of node.h, pump.h and view.h that the HTTP front
  * end calls.
  *
- * Role:       A test can request every answer of a node, also those that a real cluster gives very
+ * Role:       A test can request every result of a node, also those that a real cluster gives very
  *             rarely.
  * Thread:     the test's.
  */

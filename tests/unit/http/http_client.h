@@ -1,5 +1,5 @@
 /* http_client.h - a client in the server's own thread. It sends raw bytes, and runs the loop and
- * the fake node until the answer has arrived.
+ * the fake node until the response has arrived.
  *
  * Role:       A test controls every byte that is sent, and gets every byte that is received.
  * Thread:     the test's.

@@ -1,4 +1,4 @@
-/* notices: the ring keeps rare kinds, and a merge has one notice for each occurrence. */
+/* Cluster events: the ring keeps rare kinds, and a merge has one event for each occurrence. */
 
 #include <criterion/criterion.h>
 

@@ -1,4 +1,4 @@
-/* What one client can make the server hold, and what that costs the others. */
+/* The limits on the memory that one client can occupy, and their effect on other clients. */
 
 #include <criterion/criterion.h>
 #include <stdio.h>

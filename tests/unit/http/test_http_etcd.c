@@ -1,5 +1,5 @@
-/* etcd's API tells a client truly whether its call may have had an effect. These tests use the JSON
- * gateway, and errors that a real cluster gives rarely. */
+/* etcd's API correctly tells a client whether its call may have had an effect. These tests use the
+ * JSON gateway, and errors that a real cluster gives rarely. */
 
 #include <criterion/criterion.h>
 

@@ -1,4 +1,4 @@
-/* /v1/kv/{key} over HTTP: the requests for the node, and the answers to the client. */
+/* /v1/kv/{key} over HTTP: the requests for the node, and the responses to the client. */
 
 #include <criterion/criterion.h>
 #include <jansson.h>

@@ -1,4 +1,4 @@
-/* Answers are formatted exactly as documented, with any initial capacity. */
+/* Responses are formatted exactly as documented, with any initial capacity. */
 
 #include <criterion/criterion.h>
 #include <stdio.h>

@@ -1,4 +1,4 @@
-/* POST /v1/txn over HTTP: the requests for the node, the answers to the client, and refusals. */
+/* POST /v1/txn over HTTP: the requests for the node, the responses to the client, and refusals. */
 
 #include <criterion/criterion.h>
 #include <jansson.h>

@@ -1,4 +1,4 @@
-/* The dashboard: GET / and /ui/. What its page shows is made by the browser, of other resources. */
+/* The dashboard: GET / and /ui/. The browser builds the page's content from other resources. */
 
 #include <criterion/criterion.h>
 #include <regex.h>

@@ -1,4 +1,4 @@
-/* TLS between peers: frames of any size, other secrets, and connections that get a successor. */
+/* TLS between peers: frames of any size, other secrets, and connections that are replaced. */
 
 #include <criterion/criterion.h>
 

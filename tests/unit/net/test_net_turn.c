@@ -1,4 +1,4 @@
-/* Turns, timer and threads: the node gets a turn only after an event, every job is answered once
+/* Turns, timer and threads: the node gets a turn only after an event, every job is completed once
  * and in order, and no job is lost when the pump is stopped. */
 
 #include <criterion/criterion.h>

@@ -1,4 +1,4 @@
-/* node: messages of a process are ignored until its position has been checked. */
+/* node: messages of a process are ignored until its disk state has been checked. */
 
 #include <criterion/criterion.h>
 

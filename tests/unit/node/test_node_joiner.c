@@ -1,4 +1,4 @@
-/* node: a store that asks to be taken in is called back before it is. */
+/* node: the cluster connects back to a joining store before it admits the store. */
 
 #include <criterion/criterion.h>
 #include <stdio.h>

@@ -1,4 +1,4 @@
-/* node: the writes that a leader without space refuses, its transfers, and the errors that it
+/* node: the writes that a leader without free space refuses, its transfers, and the errors that it
  * sends. */
 
 #include <criterion/criterion.h>

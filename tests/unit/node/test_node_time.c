@@ -1,4 +1,4 @@
-/* node: entry times with wrong clocks, and the checks of tokens. */
+/* node: entry times with wrong clocks, and the checks of causal tokens. */
 
 #include <criterion/criterion.h>
 

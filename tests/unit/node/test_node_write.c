@@ -1,4 +1,4 @@
-/* node: every write has exactly one outcome, and the outcome is true. */
+/* node: every write has exactly one outcome, and the outcome is correct. */
 
 #include <criterion/criterion.h>
 #include <signal.h>

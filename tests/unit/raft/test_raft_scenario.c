@@ -6,9 +6,9 @@
  * instead. Before a commit, read each line of the resulting diff.
  *
  *     cache BYTES                     of entries that a core keeps in memory, when it starts
- *     window COUNT                    of appends that a peer may leave unanswered, when it starts
+ *     window COUNT                    of appends to a peer that may await a reply, when a core starts
  *     nodes V [learners L] [spares S] [seed S]   voters 1 ... V, then learners, then nodes that
- *                                     wait to be added; ends the cluster before
+ *                                     wait to be added; ends the previous cluster
  *     fill N T T ...                  writes entries 1, 2, ... with these terms to N's disk
  *     term N T                        its durable term
  *     conf N V L                      the configuration on its disk: V voters, then L learners
@@ -22,7 +22,7 @@
  *     cut A B · isolate N · heal      messages from A to B are lost from now on
  *     write N [COUNT]                 finishes ops of N's disk
  *     beats A B COUNT                 advances A's clock by heartbeat intervals; only the first
- *                                     message of each turn reaches B, whose answer is delivered
+ *                                     message of each turn reaches B, whose reply is delivered
  *     settle [quiet]                  delivers and writes until there is nothing to do
  *     propose N TEXT · read N
  *     change N V V ... [learners L L ...] [epoch E]   N proposes this configuration

@@ -1,4 +1,4 @@
-/* The history in memory, and its way through a table. */
+/* The history in memory, and how it is flushed to a table and read back. */
 
 #include <criterion/criterion.h>
 #include <stdlib.h>

@@ -1,7 +1,7 @@
 /* log_store: every call into LMDB and the file system fails once, and the promises still hold.
  *
  * Method: round n makes the n-th call fail; the sweep ends with the round in which none did. So no
- *         call has to be named here, and a new one is swept by being there.
+ *         call has to be named here, and new calls are covered automatically.
  */
 
 #include <criterion/criterion.h>

@@ -1,4 +1,4 @@
-/* import_row: lines of an export, right and wrong ones, and the transactions made of them. */
+/* import_row: lines of an export, valid and invalid, and the transactions made of them. */
 
 #include <criterion/criterion.h>
 #include <stdio.h>

@@ -1,4 +1,4 @@
-/* fetch: decoders accept only valid reads of peers, and only valid answers. */
+/* fetch: decoders accept only valid reads of peers, and only valid replies. */
 
 #include <criterion/criterion.h>
 

@@ -1,4 +1,4 @@
-/* inquiry: inquiries and notices have the documented bytes, and invalid ones are refused. */
+/* inquiry: inquiries and cluster events have the documented bytes, and invalid ones are refused. */
 
 #include <criterion/criterion.h>
 
