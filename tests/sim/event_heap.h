@@ -18,7 +18,7 @@ struct sim_event {
     uint64_t time_ns;
     uint64_t sequence; /* set by event_heap_push() */
     uint32_t kind;
-    uint32_t node;        /* the node that it concerns; NODE_NONE: none */
+    uint32_t node;        /* the node that it concerns, or SIM_WORLD */
     uint32_t incarnation; /* the node's incarnation when the event was created */
     uint32_t peer;
     uint64_t a;
@@ -36,7 +36,7 @@ struct event_heap {
 void event_heap_init(struct event_heap *heap);
 void event_heap_deinit(struct event_heap *heap);
 void event_heap_push(struct event_heap *heap, const struct sim_event *event);
-/* false: empty. */
+/* Removes the earliest event. Returns false if the heap is empty. */
 bool event_heap_pop(struct event_heap *heap, struct sim_event *out_event);
 
 #endif

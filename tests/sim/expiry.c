@@ -16,7 +16,7 @@
 #include <stdlib.h>
 
 #define ROUNDING_US 10u
-#define LATE_US 500000u /* for the commit of a tick; the promise is a second */
+#define LATE_US 500000u /* the time allowed to commit a tick; a second is promised */
 #define FIRST_TICK_US 1000000u
 #define TICK_INTERVAL_US 5000000u
 
@@ -205,13 +205,13 @@ void expiry_on_committed(struct sim *sim, raft_group group, const struct buf *en
 {
     struct command command;
     enum tl_err err = command_decode(entry_payload(entry), &command);
-    TL_ASSERT(err == TL_OK); /* the model has taken it */
+    TL_ASSERT(err == TL_OK); /* the model has already decoded it */
     struct sim_expiry *expiry = &sim->expiries[group];
     raft_index index = entry_index(entry);
     raft_term term = entry_term(entry);
     const struct model_step *step = model_step(&sim->models[group], index);
     count_command(sim, command.type, &step->result);
-    if (step->deadlines_count == 0) expiry->steady_term = 0; /* the clock stands */
+    if (step->deadlines_count == 0) expiry->steady_term = 0; /* the lease clock stops */
     if (!command.is_timed) return;
     sim_trace(sim, "g%" PRIu32 " entry %" PRIu64 " of type %d has the stamp %" PRIu64, group, index,
               (int)command.type, command.stamp_us);

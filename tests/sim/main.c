@@ -14,7 +14,7 @@
 #include "sim.h"
 
 #define REPEAT_EVERY 20u
-#define COVERAGE_SEEDS_MIN 2000u /* a batch this large must have met everything */
+#define COVERAGE_SEEDS_MIN 2000u /* a batch this large must exercise every counter */
 
 struct arguments {
     struct sim_options options;

@@ -186,7 +186,8 @@ static bool half_bears(const struct losses *losses, const raft_id *ids, uint32_t
     return count == 0 || 2 * lost < count;
 }
 
-/* Learners that are lost count as voters too: they may become that before the leader notices. */
+/* Lost learners count as voters, because they may be promoted before the leader detects the loss.
+ */
 static bool conf_bears(const struct losses *losses, const struct raft_conf *conf)
 {
     raft_id later[RAFT_MEMBERS_MAX];
@@ -308,7 +309,7 @@ static const char *name_of(enum node_change_kind kind)
     return names[kind];
 }
 
-/* shards: as in node_change. */
+/* Requests a change from a random node. `shards` has the same meaning as in struct node_change. */
 static void ask_for(struct sim *sim, enum node_change_kind kind, const struct sim_node *target,
                     uint32_t shards)
 {
@@ -399,8 +400,8 @@ static void remove_seat(struct sim *sim, const struct sim_node *node)
     ask_for(sim, NODE_CHANGE_REMOVE, node, 0);
 }
 
-/* Mostly one shard where there are more, or two where there is one; sometimes more than the members
- * allow, which is refused. */
+/* Requests a change of the shards: usually to one shard if there are several, and otherwise to two.
+ * Sometimes requests more shards than the members allow, which is refused. */
 static void change_shards(struct sim *sim, const struct sim_node *node)
 {
     bool is_reshard = prng_chance(&sim->fault_random, 700000);

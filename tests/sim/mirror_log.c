@@ -7,7 +7,7 @@
  * that the model has deleted. Its base is never above the base of the model.
  */
 
-#include "mirror_store.h" /* It renames declarations of the other headers, so it comes first. */
+#include "mirror_store.h" /* first, because it renames declarations of the other headers */
 
 #include "mirror_log.h"
 
@@ -30,10 +30,10 @@ struct mirror_log {
 };
 
 static struct mirror_run {
-    bool is_active; /* The run has mirrors, and none of them has differed. */
+    bool is_active; /* true if the run has mirrors and none has differed */
     struct mirror_options options;
     struct prng prng;
-    char dir[TMPDIR_PATH_BYTES_MAX]; /* It has one subdirectory per mirror. */
+    char dir[TMPDIR_PATH_BYTES_MAX]; /* the directory with one subdirectory per mirror */
     struct mirror_log mirrors[MEM_DISKS_MAX];
     uint32_t mirrors_count;
     const struct mem_disk *committing; /* NULL outside of mirror_log_commit() */

@@ -51,7 +51,7 @@ void mirror_log_compare_state(struct mirror_log *mirror, raft_group group);
 /* Compares all entries above the model's base, and runs log_reader_verify() on the mirror. */
 void mirror_log_compare_entries(struct mirror_log *mirror, raft_group group);
 
-/* This struct holds the arguments of a log_reader_read() that has succeeded in the model. */
+/* The arguments of a log_reader_read() that has succeeded in the model. */
 struct mirror_read {
     raft_group group;
     raft_index first;

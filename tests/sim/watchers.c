@@ -19,7 +19,7 @@
 #include <stdlib.h>
 
 #define STEP_MEAN_NS (150 * SIM_MS)
-#define MOVE_PPM 30000u /* per step: it closes its watch */
+#define MOVE_PPM 30000u /* the chance per step that a watcher closes its watch */
 #define SLOW_MEAN_NS (400 * SIM_MS)
 /* A replica counts as current for a second, and its watches end 3 s after it last was. */
 #define SILENT_NS (4500 * SIM_MS)
@@ -34,7 +34,7 @@ enum pace { PACE_IN_CALLBACK, PACE_PROMPT, PACE_SLOW, PACES_COUNT };
 struct message {
     uint32_t place;
     struct buf *events;
-    uint64_t position; /* as node_watch_position() has said in the callback */
+    uint64_t position; /* the result of node_watch_position() in the callback */
     struct message *next;
 };
 
@@ -46,14 +46,15 @@ struct watcher {
     enum pace pace;
     bool has_range;
     uint64_t positions[TABLETS_COUNT]; /* all events up to these were checked */
-    uint64_t goals[TABLETS_COUNT];     /* the revisions at the beginning of the rest */
+    uint64_t goals[TABLETS_COUNT];     /* the revisions at the beginning of the REST stage */
     struct sim_node *node;             /* the last watch's node, until its end was checked */
     uint64_t watches_count;
     bool is_open;
     bool is_resumed;
     bool is_opened_at_rest;
-    enum tl_err end;     /* TL_OK: it has not ended, or has ended with its process */
-    uint64_t excused_ns; /* the last time at which its node did not need to hear another one */
+    /* TL_OK if the watch runs, or has ended with its process. */
+    enum tl_err end;
+    uint64_t excused_ns; /* the last time at which its node needed no contact with a peer */
     uint64_t installs_count;
     struct message *messages;
 };
@@ -203,7 +204,7 @@ static bool is_kept_by_one(const struct watcher *watcher, uint32_t place)
     return false;
 }
 
-/* At rest every replica can be asked, so one that has the events is enough. */
+/* In a recovered cluster every replica is reachable, so one replica with the events is enough. */
 static bool may_be_compacted(const struct watcher *watcher)
 {
     if (watcher->sim->result->counters.items_damaged > 0) return true;
@@ -389,7 +390,7 @@ static void draw_range(struct watcher *watcher)
     filter->has_no_values = prng_chance(prng, 300000);
     uint32_t key = (uint32_t)prng_below(prng, sim->swarm.keys_count);
     filter->start = bytes_make(watcher->bounds[0], workload_key(sim, key, watcher->bounds[0]));
-    if (prng_chance(prng, 400000)) { /* the key that follows it has a zero byte more */
+    if (prng_chance(prng, 400000)) { /* the next possible key has an additional zero byte */
         filter->end =
             bytes_make(watcher->bounds[1], workload_key(sim, key, watcher->bounds[1]) + 1);
         watch->first_group = tablets_group_of(sim, key);
