@@ -6,7 +6,7 @@
  * instead. Before a commit, read each line of the resulting diff.
  *
  *     cache BYTES                     of entries that a core keeps in memory, when it starts
- *     window COUNT                    of appends to a peer that may await a reply, when a core starts
+ *     window COUNT                    of appends in flight to a peer, when a core starts
  *     nodes V [learners L] [spares S] [seed S]   voters 1 ... V, then learners, then nodes that
  *                                     wait to be added; ends the previous cluster
  *     fill N T T ...                  writes entries 1, 2, ... with these terms to N's disk
