@@ -13,9 +13,9 @@
 #include "trilith/base/duration.h"
 #include "trilith/wire/lease.h"
 
-#define TIMEOUT_S_MAX 1000000 /* in milliseconds it fits 32 bits */
+#define TIMEOUT_S_MAX 1000000 /* the timeout in milliseconds must fit into 32 bits */
 #define BENCH_KEYS_DEFAULT 10000u
-#define BENCH_KEYS_MAX 1000000 /* each is written once and deleted */
+#define BENCH_KEYS_MAX 1000000 /* bench writes and deletes every key once */
 
 const struct argp_option command_options[] = {
     {"endpoints", OPTION_ENDPOINTS, "LIST", 0,
@@ -23,14 +23,14 @@ const struct argp_option command_options[] = {
      "https://",
      0},
     {"config", OPTION_CONFIG, "FILE", 0,
-     "take the nodes and the credentials from this configuration file of a node", 0},
+     "read the endpoints and credentials from a node's configuration file", 0},
     {"output", OPTION_OUTPUT, "FORMAT", 0, "table (on a terminal), raw (in a pipe) or json", 0},
     {"token-file", OPTION_TOKEN_FILE, "FILE", 0, "send the token in this file", 0},
-    {"ca", OPTION_CA, "FILE", 0, "trust only the CAs in this file (those of the system)", 0},
+    {"ca", OPTION_CA, "FILE", 0, "trust only the CAs in this file (default: the system's CAs)", 0},
     {"secret-file", OPTION_SECRET_FILE, "FILE", 0,
      "derive the root token and the CAs from the nodes' secret file", 0},
     {"timeout", OPTION_TIMEOUT, "TIME", 0,
-     "for the request and its retries (10s, and more for verbs that take long)", 0},
+     "time limit for the request and its retries (10s; longer for slow verbs)", 0},
     {"help", OPTION_HELP, NULL, 0, "print the help of the program, or of the verb", 0},
     {"usage", OPTION_USAGE, NULL, 0, "list the options of all verbs", 0},
     {"version", OPTION_VERSION, NULL, 0, "print the version", 0},
@@ -38,51 +38,52 @@ const struct argp_option command_options[] = {
     {"consistency", OPTION_CONSISTENCY, "LEVEL", 0, "linearizable (the default), causal or local",
      0},
     {"type", OPTION_TYPE, "MEDIA-TYPE", 0, "the content type of the value", 0},
-    {"by", OPTION_BY, "N", 0, "what to add (1)", 0},
+    {"by", OPTION_BY, "N", 0, "the amount to add (1)", 0},
     {"if-match", OPTION_IF_MATCH, "REVISION", 0, "only if the key has this revision", 0},
     {"if-absent", OPTION_IF_ABSENT, NULL, 0, "only if the key is absent", 0},
-    {"ttl", OPTION_TTL, "TIME", 0, "the time to live (of a lock: 10s)", 0},
-    {"lease", OPTION_LEASE, "ID", 0, "the key ends with this lease", 0},
-    {"prefix", OPTION_PREFIX, "PREFIX", 0, "the keys that begin with this", 0},
-    {"start", OPTION_START, "KEY", 0, "from this key on", 0},
-    {"end", OPTION_END, "KEY", 0, "up to this key, exclusive", 0},
+    {"ttl", OPTION_TTL, "TIME", 0, "the time to live (for lock: 10s)", 0},
+    {"lease", OPTION_LEASE, "ID", 0, "delete the key when this lease ends", 0},
+    {"prefix", OPTION_PREFIX, "PREFIX", 0, "the keys that begin with PREFIX", 0},
+    {"start", OPTION_START, "KEY", 0, "the first key of the range", 0},
+    {"end", OPTION_END, "KEY", 0, "the end of the range, exclusive", 0},
     {"all", OPTION_ALL, NULL, 0, "all keys", 0},
     {"yes", OPTION_YES, NULL, 0, "with --all: do not ask for confirmation on a terminal", 0},
     {"since", OPTION_SINCE, "POSITION", 0, "continue after the line with this position", 0},
-    {"previous", OPTION_PREVIOUS, NULL, 0, "with the previous values", 0},
+    {"previous", OPTION_PREVIOUS, NULL, 0, "include the previous values", 0},
     {"dry-run", OPTION_DRY_RUN, NULL, 0,
      "say what would happen; exits with 1 if it would be refused", 0},
     {"idempotency-key", OPTION_IDEMPOTENCY_KEY, "KEY", 0,
-     "this Idempotency-Key instead of a random one", 0},
-    {"group", OPTION_GROUP, "N", 0, "only this Raft group (all; of the log: 1)", 0},
+     "send this Idempotency-Key instead of a random one", 0},
+    {"group", OPTION_GROUP, "N", 0, "only this Raft group (default: all; for log: 1)", 0},
     {"from", OPTION_FROM, "INDEX", 0, "the index of the first entry to show", 0},
     {"cluster", OPTION_CLUSTER, NULL, 0, "verify the log of every member, and compare the logs", 0},
     {"limit", OPTION_LIMIT, "N", 0,
      "end after N keys or N lines of a watch (no limit), or show N entries of the log (20) or N "
      "events of the cluster (100)",
      0},
-    {"reverse", OPTION_REVERSE, NULL, 0, "from the last key to the first", 0},
-    {"keys-only", OPTION_KEYS_ONLY, NULL, 0, "without values", 0},
+    {"reverse", OPTION_REVERSE, NULL, 0, "list keys in descending order", 0},
+    {"keys-only", OPTION_KEYS_ONLY, NULL, 0, "omit the values", 0},
     {"count", OPTION_COUNT, NULL, 0, "print only the number of keys", 0},
     {"dir", OPTION_DIR, "DIR", 0, "read the data directory of a stopped node", 0},
     {"allow-missing", OPTION_ALLOW_MISSING, NULL, 0,
      "accept that some groups are in none of the backups", 0},
     {"nodes", OPTION_NODES, "N", 0, "how many nodes to start (3 for each shard)", 0},
     {"shards", OPTION_SHARDS, "N", 0, "form a cluster with N shards (none)", 0},
-    {"secure", OPTION_SECURE, NULL, 0, "make a secret, and require TLS and tokens", 0},
+    {"secure", OPTION_SECURE, NULL, 0, "create a secret, and require TLS and tokens", 0},
     {"read", OPTION_READ, "PREFIX", 0, "the new token may read these keys; repeatable", 0},
-    {"write", OPTION_WRITE, "PREFIX", 0, "it may read and write these keys; repeatable", 0},
-    {"admin", OPTION_ADMIN, NULL, 0, "it may do everything", 0},
+    {"write", OPTION_WRITE, "PREFIX", 0, "the token may read and write these keys; repeatable", 0},
+    {"admin", OPTION_ADMIN, NULL, 0, "the token may do everything", 0},
     {"certificate", OPTION_CERTIFICATE, NULL, 0,
-     "it is for client certificates with NAME as their common name", 0},
+     "grant the rights to client certificates whose common name is NAME", 0},
     {"mode", OPTION_MODE, "MODE", 0, "put (the default), get or mixed", 0},
-    {"connections", OPTION_CONNECTIONS, "N", 0, "each has one request at a time (64)", 0},
+    {"connections", OPTION_CONNECTIONS, "N", 0,
+     "the number of connections, each with one request at a time (64)", 0},
     {"seconds", OPTION_SECONDS, "TIME", 0, "the measured time, after one second of warm-up (10s)",
      0},
     {"keys", OPTION_KEYS, "N", 0, "how many keys to write (10000)", 0},
-    {"value-bytes", OPTION_VALUE_BYTES, "N", 0, "the size of the values (256)", 0},
-    {"no-routing", OPTION_NO_ROUTING, NULL, 0, "send keys to the endpoints, not to their leaders",
-     0},
+    {"value-bytes", OPTION_VALUE_BYTES, "N", 0, "the size of each value in bytes (256)", 0},
+    {"no-routing", OPTION_NO_ROUTING, NULL, 0,
+     "send requests to the endpoints, not to the leader of each key's tablet", 0},
     {"tablets", OPTION_TABLETS, NULL, 0, "show the leader, keys and requests of each tablet", 0},
     {0},
 };
@@ -100,7 +101,8 @@ bool command_refuse(struct command *command, const char *format, ...)
 {
     va_list args;
     va_start(args, format);
-    (void)vsnprintf(command->error, sizeof command->error, format, args); /* It may be cut off. */
+    /* Truncation is acceptable. */
+    (void)vsnprintf(command->error, sizeof command->error, format, args);
     va_end(args);
     return false;
 }
@@ -114,7 +116,8 @@ static bool refuse_with_usage(struct command *command, const char *reason)
     return command_refuse(command, "%s; usage: %s", reason, synopsis);
 }
 
-/* The message does not quote the word, which may be a token. `typed` is NULL if it is missing. */
+/* Reports an unknown action, or a missing one if `typed` is NULL. The message does not quote the
+ * word, which may be a secret token. */
 static bool refuse_action(struct command *command, const char *typed)
 {
     const char *name = command->verb->name;
@@ -161,8 +164,7 @@ bool command_add_word(struct command *command, char *word)
 
 /* ---- options ----
  *
- * The functions that parse a value return one in any case. They report a mistake in command->error.
- */
+ * The parse_ functions always return a value. They report errors in command->error. */
 
 struct value {
     struct command *command;
@@ -244,7 +246,8 @@ static void set_flag(struct cli *cli, int key)
     cli->rights.is_certificate |= key == OPTION_CERTIFICATE;
 }
 
-/* These options name keys, which may contain any byte. Returns false for another option. */
+/* Stores an option whose value is a key, which may contain any byte. Returns false if the option is
+ * of another kind. */
 static bool set_key_option(struct command *command, int key, const char *text, size_t count)
 {
     struct cli *cli = command->cli;
@@ -303,7 +306,7 @@ static void set_common_option(struct command *command, int key, const struct val
     }
 }
 
-/* Sets the size of a demo, or the load of bench. */
+/* Stores an option that sets the size of a demo cluster or the load of `bench`. */
 static void set_size_option(struct command *command, int key, const struct value *value)
 {
     static const char *const modes[] = {

@@ -9,7 +9,7 @@
 #include "common/cli.h"
 #include "load.h"
 
-/* The keys of the options. Every verb takes those up to OPTION_TIMEOUT. */
+/* The argp keys of the options. Every verb accepts the options up to OPTION_TIMEOUT. */
 enum {
     OPTION_HELP = '?',
     OPTION_VERSION = 'V',
@@ -63,33 +63,33 @@ enum {
 };
 _Static_assert(OPTION_COUNT - OPTION_TIMEOUT < 64, "a set of options has 64 bits");
 
-/* Sets contain only the options after OPTION_TIMEOUT. */
+/* An option's bit in a set of options. Sets contain only the options after OPTION_TIMEOUT. */
 #define BIT(option) (UINT64_C(1) << ((option) - OPTION_TIMEOUT))
 
 /* ---- verb_table.c ---- */
 
-/* A verb with actions, such as `lease grant`, has one of these for each action. */
+/* A row of the table of verbs. A verb with actions, such as `lease`, has one row per action. */
 struct verb {
     const char *name;
-    const char *action;    /* NULL: it has none. Otherwise this is its first argument. */
-    const char *arguments; /* those after the action, as the help shows them */
+    const char *action;    /* the first argument, such as "grant"; NULL if there is no action */
+    const char *arguments; /* the arguments after the action, as the help shows them */
     const char *help;
     int (*run)(struct cli *cli);
-    int args_min; /* with the action */
+    int args_min; /* the minimum number of arguments, including the action */
     int args_max;
-    uint64_t options;    /* beside those of every verb; others are refused */
-    uint32_t timeout_ms; /* without --timeout; 0: the usual one */
-    bool is_offline;     /* it uses no client */
-    const char *heading; /* of the part of the help that begins with this verb, or NULL */
+    uint64_t options;    /* the set of options accepted in addition to the common ones */
+    uint32_t timeout_ms; /* the default of --timeout; 0 for the general default */
+    bool is_offline;     /* true if the verb needs no client */
+    const char *heading; /* the title of the help section that begins with this verb, or NULL */
 };
 
-extern const struct verb verbs[]; /* ends with a name that is NULL */
+extern const struct verb verbs[]; /* terminated by a row whose name is NULL */
 
-/* Returns the verb with this action, or without an action the first of the name. NULL: there is
- * none. */
+/* Returns the row with this name and action, or the name's first row if `action` is NULL. Returns
+ * NULL if there is no such row. */
 const struct verb *verb_find(const char *name, const char *action);
 bool verb_has_actions(const char *name);
-/* These return what the user has probably meant, or NULL. */
+/* These return the verb or action that the user probably meant, or NULL. */
 const char *verb_suggest(const char *typed);
 const char *verb_suggest_action(const char *name, const char *typed);
 
@@ -98,24 +98,24 @@ const char *verb_suggest_action(const char *name, const char *typed);
 #define COMMAND_ERROR_BYTES 256u
 
 struct command {
-    struct cli *cli;         /* gets the arguments and most options, and borrows their texts */
-    const struct verb *verb; /* NULL: it has not been named yet */
-    uint64_t given;          /* the set of options so far */
+    struct cli *cli;         /* the parsed arguments and most options; their texts are borrowed */
+    const struct verb *verb; /* NULL until the verb has been parsed */
+    uint64_t given;          /* the set of options parsed so far */
     struct load_settings load;
     struct trilith_credentials_options credentials;
-    const char *config_file;         /* NULL: not given */
-    char error[COMMAND_ERROR_BYTES]; /* why a function has returned false */
+    const char *config_file;         /* NULL if not given */
+    char error[COMMAND_ERROR_BYTES]; /* the reason why a function returned false */
 };
 
-extern const struct argp_option command_options[]; /* ends with a name that is NULL */
+extern const struct argp_option command_options[]; /* terminated by a row whose name is NULL */
 
 void command_init(struct command *command, struct cli *cli);
 /* Sets command->error, and returns false. */
 __attribute__((format(printf, 2, 3))) bool command_refuse(struct command *command,
                                                           const char *format, ...);
-/* Takes the next word that is no option: the verb, its action, or an argument. */
+/* Adds the next word that is not an option: the verb, its action, or an argument. */
 bool command_add_word(struct command *command, char *word);
-/* Takes an option that does not ask for help or the version. `text` is NULL for a flag. Otherwise
+/* Stores an option other than --help, --usage and --version. `text` is NULL for a flag. Otherwise
  * it has `count` bytes and is followed by a NUL. */
 bool command_set_option(struct command *command, int key, const char *text, size_t count);
 /* Checks that the command is complete, and that its parts fit each other. */
@@ -128,16 +128,16 @@ bool command_is_offline(const struct command *command);
 
 #define VERB_SYNOPSIS_BYTES 96u
 
-/* Writes the name, the action and the arguments. */
+/* Formats the verb's name, action and arguments as the help shows them. */
 void verb_format_synopsis(const struct verb *verb, char out_text[VERB_SYNOPSIS_BYTES]);
-/* Returns whether help was asked for this row of the table: all rows if the topic has no verb, and
- * all actions of its verb if it has no action. */
+/* Returns whether the help topic covers this row of the table of verbs. A topic without a verb
+ * covers all rows, and a topic without an action covers all actions of its verb. */
 bool help_is_about(const struct command *topic, const struct verb *verb);
-/* Prints the synopsis, and beside it what the verb does. */
+/* Prints the verb's synopsis and, beside it, its description. */
 void help_print_row(const struct verb *verb);
 /* Prints the options of the set below a heading, or nothing if it is empty. */
 void help_print_own_options(uint64_t set);
-/* Prints the help of the topic's verb, or without one that of the program. */
+/* Prints the help of the topic's verb, or of the program if the topic has no verb. */
 void help_print(const struct command *topic);
 /* Runs the verb `help`, which passes the topic of its arguments to `print`. */
 int help_run(const struct cli *cli, void (*print)(const struct command *topic));

@@ -18,17 +18,17 @@ static const char epilogue[] =
     "\n"
     "Endpoints also come from TRILITH_ENDPOINTS, and credentials from\n"
     "TRILITH_TOKEN_FILE, TRILITH_CA and TRILITH_SECRET_FILE. With credentials,\n"
-    "every endpoint gets TLS unless it begins with http://. Without endpoints,\n"
+    "every endpoint uses TLS unless it begins with http://. Without endpoints,\n"
     "the nodes and the credentials come from " NODE_CONFIG_PATH " if it\n"
     "can be read and has an address. Otherwise the endpoint is 127.0.0.1:8081.\n"
     "\n"
     "A TIME is a whole number with a unit: 500ms, 30s, 5m or 2h. Without a unit it\n"
-    "counts seconds, or milliseconds in a fault.\n"
+    "is in seconds, or in milliseconds for `fault`.\n"
     "\n"
     "Exit codes: 0 ok, 1 error, 2 usage, 3 not found, 4 condition failed,\n"
     "5 unavailable, 6 outcome unknown.";
 
-/* Prints the text beside a head that has been printed, or below it if the head is too wide. */
+/* Prints word-wrapped text beside a label that was just printed, or below a wide label. */
 static void print_description(int head_columns, const char *text)
 {
     int column = head_columns;

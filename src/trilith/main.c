@@ -15,17 +15,18 @@
 #include "trilith/base/variables.h"
 
 #define DEFAULT_ENDPOINT "127.0.0.1:8081"
-#define RANGE_TIMEOUT_MS 60000u /* the nodes remember the steps of a deletion for so long */
+#define RANGE_TIMEOUT_MS 60000u /* nodes remember the steps of a range deletion for this long */
 
 const char *argp_program_version = "trilith " TL_VERSION;
 
 struct parse {
     struct command command;
-    int question;       /* OPTION_HELP, OPTION_USAGE or OPTION_VERSION; 0: none was given */
-    bool is_after_verb; /* the question may be a key or a value that was taken for an option */
+    int info_option;    /* OPTION_HELP, OPTION_USAGE or OPTION_VERSION; 0 if none was given */
+    bool is_after_verb; /* true if that option followed the verb, and so may be a key or a value */
 };
 
-/* The command of lock begins after the first "--" after the key. */
+/* Adds a word to the command. For `lock`, everything after the first "--" that follows the key is
+ * the command to run. */
 static bool parse_word(struct argp_state *state, struct command *command, char *word)
 {
     bool has_lock_key = command_has_arguments(command) && command->verb->run == cli_lock;
@@ -39,11 +40,12 @@ static bool parse_word(struct argp_state *state, struct command *command, char *
     return true;
 }
 
-/* A script that runs `put "$key" "$value"` must not get the exit code 0 for a page of help. */
-static bool check_question(struct parse *parse)
+/* Refuses --help, --usage or --version where it may have been meant as a key or a value. A script
+ * that runs `put "$key" "$value"` must not get a page of help and the exit code 0. */
+static bool check_info_option(struct parse *parse)
 {
     if (!parse->is_after_verb) return true;
-    if (parse->question == OPTION_HELP && !command_has_arguments(&parse->command)) return true;
+    if (parse->info_option == OPTION_HELP && !command_has_arguments(&parse->command)) return true;
     return command_refuse(&parse->command,
                           "nothing was done; write -- before an argument that begins with -, or "
                           "run `trilith %s --help` for help",
@@ -56,12 +58,12 @@ static error_t parse_option(int key, char *text, struct argp_state *state)
     struct command *command = &parse->command;
     bool is_ok = true;
     if (key == OPTION_HELP || key == OPTION_USAGE || key == OPTION_VERSION) {
-        parse->question = key;
+        parse->info_option = key;
         parse->is_after_verb = command->verb != NULL;
     } else if (key == ARGP_KEY_ARG) {
         is_ok = parse_word(state, command, text);
     } else if (key == ARGP_KEY_END) {
-        is_ok = parse->question != 0 ? check_question(parse) : command_check(command);
+        is_ok = parse->info_option != 0 ? check_info_option(parse) : command_check(command);
     } else if (key <= OPTION_COUNT) { /* The other keys of argp itself are higher. */
         is_ok = command_set_option(command, key, text, text != NULL ? strlen(text) : 0);
     } else {
@@ -74,12 +76,12 @@ static error_t parse_option(int key, char *text, struct argp_state *state)
 static const struct argp argp = {
     .options = command_options, .parser = parse_option, .args_doc = "VERB [ARGUMENT...]"};
 
-static int answer_question(const struct parse *parse)
+static int print_information(const struct parse *parse)
 {
     static char name[] = "trilith";
-    if (parse->question == OPTION_VERSION) {
+    if (parse->info_option == OPTION_VERSION) {
         (void)puts(argp_program_version);
-    } else if (parse->question == OPTION_USAGE) {
+    } else if (parse->info_option == OPTION_USAGE) {
         argp_help(&argp, stdout, ARGP_HELP_USAGE, name);
     } else {
         help_print(&parse->command);
@@ -102,7 +104,8 @@ static bool choose_endpoints(struct command *command, struct node_config *config
     return true;
 }
 
-/* A token or a secret of the user takes precedence over the secret of the configuration file. */
+/* Loads the credentials. A token or secret that the user names takes precedence over the secret of
+ * the configuration file. */
 static bool load_credentials(struct command *command, const struct node_config *config)
 {
     struct trilith_credentials_options *options = &command->credentials;
@@ -175,10 +178,11 @@ int main(int argc, char **argv)
         .format = isatty(STDOUT_FILENO) != 0 ? CLI_FORMAT_TABLE : CLI_FORMAT_RAW,
         .timeout_ms = 10000,
     };
-    struct parse parse = {.question = 0};
+    struct parse parse = {.info_option = 0};
     command_init(&parse.command, &cli);
     argp_err_exit_status = TRILITH_USAGE;
-    /* This exits with 2 on any error. argp's own --help would exit with 0 wherever it stands. */
+    /* argp exits with 2 on any error. Its built-in --help is disabled, because it would exit with 0
+     * wherever it appears. */
     (void)argp_parse(&argp, argc, argv, ARGP_IN_ORDER | ARGP_NO_HELP, NULL, &parse);
-    return cli_flush(parse.question != 0 ? answer_question(&parse) : run_verb(&parse.command));
+    return cli_flush(parse.info_option != 0 ? print_information(&parse) : run_verb(&parse.command));
 }

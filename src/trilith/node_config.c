@@ -40,8 +40,8 @@ static const char *string_of(const struct text *text)
 struct reading {
     struct node_config *config;
     FILE *file;
-    bool is_indented; /* inih passes such a line under the name of the previous setting */
-    bool is_cut;      /* a line is longer than inih accepts */
+    bool is_indented; /* true for a continuation line, which inih passes under the previous name */
+    bool is_cut;      /* true if a line is longer than inih accepts */
 };
 
 static char *read_line(char *out_text, int text_bytes, void *context)
@@ -88,7 +88,8 @@ static bool parse_file(struct node_config *config, FILE *file)
                   line, config->path);
 }
 
-/* Whoever can write the file chooses a secret file and the hosts that get its token. */
+/* Checks that only root or the caller can write the file, because its author chooses a secret file
+ * and the hosts that receive the root token. */
 static bool check_owner(const struct node_config *config, FILE *file)
 {
     struct stat status;
@@ -111,7 +112,8 @@ static void add_endpoint(struct text *list, struct bytes endpoint)
     text_add(list, endpoint);
 }
 
-/* The parser refuses URLs, so the file cannot turn TLS off with http://. */
+/* Adds a comma-separated list of nodes to the endpoints. URLs are refused, so the file cannot turn
+ * TLS off with http://. */
 static bool add_nodes(struct node_config *config, const char *name, const struct text *nodes)
 {
     for (const char *at = string_of(nodes); at != NULL;) {
@@ -129,8 +131,8 @@ static bool add_nodes(struct node_config *config, const char *name, const struct
     return true;
 }
 
-/* Behind NAT, a machine may not reach its own address. The place where the node listens is then
- * used, unless the node's certificate lacks that name. */
+/* Adds the node's listen address to the endpoints, unless the node's certificate lacks that name.
+ * Behind NAT, a machine may be unable to reach its own public address. */
 static bool add_listener(struct node_config *config)
 {
     const char *text = string_of(&config->listen);
@@ -184,14 +186,16 @@ void node_config_clear(struct node_config *config)
 
 /* ---- credentials ---- */
 
-/* A relative path would let the files of the working directory decide whom the client trusts. */
+/* Checks that the path is absolute. A relative path would let files in the working directory decide
+ * whom the client trusts. */
 static bool check_path(const struct node_config *config, const char *name, const struct text *path)
 {
     return path->data == NULL || path->data[0] == '/' ||
            refuse(config, "%s must be an absolute path", name);
 }
 
-/* While the first line is `open`, all members admit plain requests, and some may have no TLS. */
+/* Finds out whether the first line of the secret file is `open`. In that state all members accept
+ * plain requests, and some may have no TLS. */
 static bool read_is_open(const struct node_config *config, bool *out_is_open)
 {
     const char *path = string_of(&config->secret_file);
@@ -206,8 +210,8 @@ static bool read_is_open(const struct node_config *config, bool *out_is_open)
                   is_denied ? "run the command with sudo, or " : "provide the file, or ");
 }
 
-/* A node with tls-cert presents that chain, so its certificates are trusted beside the secret's
- * CAs. Without the chain, the other members may still be reached. */
+/* Adds the chain in tls-cert, which the node presents, to the trusted CAs. An unreadable chain is
+ * only a warning, because the other members may still be reachable. */
 static void trust_certificates(const struct node_config *config, struct cli *cli)
 {
     const struct trilith_credentials_options options = {.ca_file =

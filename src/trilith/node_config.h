@@ -8,10 +8,10 @@
 
 #define NODE_CONFIG_PATH "/etc/trilith/trilith.conf"
 
-/* The settings that concern a client. A text without data is a setting that the file lacks. */
+/* The settings of a node that concern a client. A text's data is NULL if the file lacks it. */
 struct node_config {
     const char *path;      /* borrowed */
-    struct text endpoints; /* each as HOST:PORT; the node itself comes first */
+    struct text endpoints; /* comma-separated HOST:PORT; the node itself comes first */
     struct text address;
     struct text listen;
     struct text view;

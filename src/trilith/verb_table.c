@@ -35,7 +35,7 @@ static int run_version(struct cli *cli)
     return TRILITH_OK;
 }
 
-/* The rows of one name are adjacent. A row without an action comes first among them. */
+/* Rows with the same name are adjacent, and a row without an action comes first among them. */
 const struct verb verbs[] = {
     {"get", NULL, "KEY", "print a value", cli_get, 1, 1, .options = BIT(OPTION_CONSISTENCY),
      .heading = "Keys"},
@@ -59,12 +59,11 @@ const struct verb verbs[] = {
 
     {"lease", "grant", "", "create a lease with --ttl, and print its id", cli_lease, 1, 1,
      .options = BIT(OPTION_TTL) | BIT(OPTION_IDEMPOTENCY_KEY), .heading = "Leases and locks"},
-    {"lease", "renew", "ID", "start the time to live of a lease again", cli_lease, 2, 2,
+    {"lease", "renew", "ID", "restart a lease's time to live", cli_lease, 2, 2, .options = 0},
+    {"lease", "keep", "ID", "renew a lease until this command is interrupted", cli_lease, 2, 2,
      .options = 0},
-    {"lease", "keep", "ID", "renew a lease until this command is ended", cli_lease, 2, 2,
-     .options = 0},
-    {"lease", "show", "ID", "print its time to live, the time left and its keys", cli_lease, 2, 2,
-     .options = 0},
+    {"lease", "show", "ID", "print a lease's time to live, remaining time and keys", cli_lease, 2,
+     2, .options = 0},
     {"lease", "revoke", "ID", "end a lease, and delete its keys", cli_lease, 2, 2,
      .options = BIT(OPTION_IDEMPOTENCY_KEY)},
     {"lock", NULL, "KEY -- COMMAND...",
@@ -72,7 +71,7 @@ const struct verb verbs[] = {
      .options = BIT(OPTION_TTL)},
 
     {"backup", NULL, "FILE|-", "save all keys of the cluster, or of a stopped node", cli_backup, 1,
-     1, .options = BIT(OPTION_DIR), .timeout_ms = LONG_TIMEOUT_MS, .heading = "Copies"},
+     1, .options = BIT(OPTION_DIR), .timeout_ms = LONG_TIMEOUT_MS, .heading = "Backup and export"},
     {"verify", NULL, "FILE|-", "check a backup; needs no cluster", cli_verify, 1, 1,
      .is_offline = true},
     {"restore", NULL, "FILE...|-", "load backups into a new cluster", cli_restore, 1, CLI_ARGS_MAX,
@@ -96,23 +95,25 @@ const struct verb verbs[] = {
      .options = BIT(OPTION_DRY_RUN)},
     {"members", NULL, "", "list the members of the cluster", cli_members, 0, 0, .options = 0},
     {"members", "list", "", "the same as members", cli_members, 1, 1, .options = 0},
-    {"members", "add", "ADDRESS", "add the node that waits at ADDRESS", cli_members, 2, 2,
-     .options = BIT(OPTION_DRY_RUN)},
+    {"members", "add", "ADDRESS", "add the node at ADDRESS, started with trilithd --join",
+     cli_members, 2, 2, .options = BIT(OPTION_DRY_RUN)},
     {"members", "remove", "ADDRESS", "remove a node; its data directory cannot be used again",
      cli_members, 2, 2, .options = BIT(OPTION_DRY_RUN)},
     {"members", "keep", "ADDRESS", "cancel a removal that is not complete", cli_members, 2, 2,
      .options = BIT(OPTION_DRY_RUN)},
     {"members", "can-stop", "ADDRESS", "exit with 0 if no group needs this node for its quorum",
      cli_can_stop, 2, 2, .options = 0},
-    {"leader", "transfer", "[ADDRESS]", "transfer leadership to this node, or to the best one",
-     cli_leader, 1, 2, .options = BIT(OPTION_DRY_RUN) | BIT(OPTION_GROUP)},
+    {"leader", "transfer", "[ADDRESS]",
+     "transfer leadership to this node, or to the most suitable voter", cli_leader, 1, 2,
+     .options = BIT(OPTION_DRY_RUN) | BIT(OPTION_GROUP)},
     {"upgrade", "finish", "",
-     "enable the new formats after all members were upgraded; older versions cannot be started "
-     "after it",
+     "enable the new formats once all members are upgraded; older versions cannot be "
+     "started afterwards",
      cli_upgrade, 1, 1, .options = 0},
 
     {"init", NULL, "DIR",
-     "write a secret for the nodes, unless DIR has one, and its ca.pem and root.token for clients",
+     "create the cluster's secret in DIR unless it exists, and derive ca.pem and "
+     "root.token for clients",
      cli_init, 1, 1, .is_offline = true, .heading = "Security"},
     {"secret", "wait", "FILE",
      "wait until every member uses the first line of this secret file, accepts exactly its lines, "
@@ -129,9 +130,10 @@ const struct verb verbs[] = {
     {"defrag", NULL, "",
      "rewrite the tables, one replica at a time, to return their free space to the file system",
      cli_defrag, 0, 0, .options = BIT(OPTION_GROUP)},
-    {"log", "show", "", "show the newest entries of the log, or those --from an index on", cli_log,
-     1, 1, .options = OPTIONS_LOG_SHOW},
-    {"log", "verify", "", "check the hash chain of a log; with --cluster, of all", cli_log, 1, 1,
+    {"log", "show", "", "show the newest entries of the log, or the entries starting at --from",
+     cli_log, 1, 1, .options = OPTIONS_LOG_SHOW},
+    {"log", "verify", "",
+     "check the hash chain of one node's log, or with --cluster of every member's", cli_log, 1, 1,
      .options = BIT(OPTION_GROUP) | BIT(OPTION_CLUSTER)},
     {"inspect", NULL, "DIR", "check the data directory of a stopped node", cli_inspect, 1, 1,
      .is_offline = true},
@@ -142,9 +144,9 @@ const struct verb verbs[] = {
      .options = 0},
     {"fault", "fixLink", "ADDRESS|PORT", "restore the traffic with another node", cli_fault, 2, 2,
      .options = 0},
-    {"fault", "pause", "TIME", "stop the node's event loop for so long", cli_fault, 2, 2,
+    {"fault", "pause", "TIME", "stop the node's event loop for TIME", cli_fault, 2, 2,
      .options = 0},
-    {"fault", "slowDisk", "TIME", "delay each log flush by so much; 0 ends it", cli_fault, 2, 2,
+    {"fault", "slowDisk", "TIME", "delay each log flush by TIME; 0 ends the delay", cli_fault, 2, 2,
      .options = 0},
     {"fault", "fullDisk", "on|off", "treat the node's file system as full", cli_fault, 2, 2,
      .options = 0},
@@ -153,10 +155,10 @@ const struct verb verbs[] = {
      "brokenLinks (bl)",
      cli_fault, 2, 2, .options = 0},
 
-    {"shell", NULL, "", "read verbs line by line", cli_shell, 0, 0, .heading = "Other verbs"},
-    {"demo", NULL, "", "start nodes here, and a shell; both end together", cli_demo, 0, 0,
+    {"shell", NULL, "", "start an interactive shell", cli_shell, 0, 0, .heading = "Other verbs"},
+    {"demo", NULL, "", "start a temporary local cluster and a shell for it", cli_demo, 0, 0,
      .options = BIT(OPTION_NODES) | BIT(OPTION_SHARDS) | BIT(OPTION_SECURE), .is_offline = true},
-    {"bench", NULL, "", "measure the cluster with keys of its own", cli_bench, 0, 0,
+    {"bench", NULL, "", "measure throughput and latency, using temporary keys", cli_bench, 0, 0,
      .options = OPTIONS_BENCH},
     {"help", NULL, "[VERB [ACTION]]", "list the verbs, or show the options of one", cli_help, 0, 2,
      .is_offline = true},
@@ -185,7 +187,7 @@ bool verb_has_actions(const char *name)
 
 const char *verb_suggest(const char *typed)
 {
-    /* These are the verbs of other programs. By its spelling, set would become get. */
+    /* Verbs of other programs. By spelling alone, `get` would be suggested for `set`. */
     static const struct {
         const char *theirs, *ours;
     } synonyms[] = {{"set", "put"}, {"rm", "delete"}, {"remove", "delete"}, {"list", "scan"}};

@@ -20,7 +20,8 @@
 #define UNDELAYED_FAILURES_MAX 2u
 #define FIRST_DELAY_S 10u
 #define DELAY_S_MAX 300u
-#define SERIES_GAP_S_MAX (3 * DELAY_S_MAX) /* the time without a failure that ends a series */
+/* A series of failures ends after this long without one. */
+#define SERIES_GAP_S_MAX (3 * DELAY_S_MAX)
 
 static char path[PATH_MAX];
 
@@ -46,7 +47,7 @@ void backoff_count_failure(void)
     if (fstat(fd, &status) == 0) {
         bool continues_series = age_s_of(&status) <= SERIES_GAP_S_MAX;
         (void)!ftruncate(fd, continues_series ? status.st_size + 1 : 1);
-        (void)futimens(fd, NULL); /* the length may not have changed */
+        (void)futimens(fd, NULL); /* record the time even if the length is unchanged */
     }
     (void)close(fd);
 }

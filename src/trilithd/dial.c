@@ -48,7 +48,7 @@ static bool receive_records(const struct dial *dial)
     return count > 0;
 }
 
-static bool shake_hands(const struct dial *dial)
+static bool handshake(const struct dial *dial)
 {
     for (;;) {
         enum tls_state state = tls_handshake(dial->tls);
@@ -67,17 +67,17 @@ bool dial_open(struct dial *dial, const struct addrinfo *place, struct tls *tls,
         .deadline_ns = uv_hrtime() + timeout_ns,
     };
     if (dial->fd < 0) return false;
-    (void)connect(dial->fd, place->ai_addr, place->ai_addrlen); /* SO_ERROR has the result */
+    (void)connect(dial->fd, place->ai_addr, place->ai_addrlen); /* SO_ERROR reports the result */
     int error = 0;
     socklen_t error_bytes = sizeof error;
     return wait_for(dial, POLLOUT) &&
            getsockopt(dial->fd, SOL_SOCKET, SO_ERROR, &error, &error_bytes) == 0 && error == 0 &&
-           (tls == NULL || shake_hands(dial));
+           (tls == NULL || handshake(dial));
 }
 
 void dial_close(struct dial *dial)
 {
-    if (dial->fd >= 0) (void)close(dial->fd); /* no response is awaited any more */
+    if (dial->fd >= 0) (void)close(dial->fd); /* no response is expected any more */
     dial->fd = -1;
     tls_destroy(TL_TAKE(&dial->tls));
 }

@@ -1,6 +1,6 @@
 /* dial.h - a blocking connection with a deadline, with or without TLS.
  *
- * Role:       Serves the parts of the server that run outside the loop.
+ * Role:       Used by the parts of the server that run outside the event loop.
  * Thread:     any, but one thread for each connection.
  */
 
@@ -17,8 +17,9 @@ struct dial {
     uint64_t deadline_ns;
 };
 
-/* Connects, and completes the handshake of `tls`, which is taken and may be NULL. The timeout is
- * for the whole life of the connection. The caller calls dial_close() after a failure, too. */
+/* Connects, and completes the handshake of `tls`, which may be NULL. The connection takes ownership
+ * of `tls`. The timeout covers the connection's whole lifetime. The caller must call dial_close()
+ * even after a failure. */
 bool dial_open(struct dial *dial, const struct addrinfo *place, struct tls *tls,
                uint64_t timeout_ns);
 void dial_close(struct dial *dial);

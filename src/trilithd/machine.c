@@ -29,7 +29,7 @@ static uint64_t read_limit(const char *dir, const char *name)
     if (file == NULL) return UINT64_MAX;
     uint64_t bytes;
     if (fscanf(file, "%" SCNu64, &bytes) != 1) bytes = UINT64_MAX;
-    (void)fclose(file); /* it was only read */
+    (void)fclose(file); /* the file was only read */
     return bytes;
 }
 
@@ -75,7 +75,7 @@ uint64_t machine_cgroup_memory_bytes(const char *root)
         }
         bytes = TL_MIN(bytes, limit_bytes);
     }
-    (void)fclose(file); /* it was only read */
+    (void)fclose(file); /* the file was only read */
     return bytes;
 }
 
@@ -113,7 +113,8 @@ static bool can_map(const struct map_sizes *sizes, uint32_t tables_count)
     return mapped_count == count;
 }
 
-/* Halves all sizes, down to their minimums, until the maps fit. A failure changes nothing. */
+/* Halves all map sizes, down to their minimums, until the maps fit. Returns false, and leaves the
+ * options unchanged, if the minimums do not fit. */
 static bool fit_tables(struct options *options, uint32_t tables_count)
 {
     const struct map_sizes *min = &options->maps_min;
@@ -131,7 +132,7 @@ static bool fit_tables(struct options *options, uint32_t tables_count)
     return true;
 }
 
-/* Any node may turn out to join a cluster with shards, so the sizes allow for that if they can. */
+/* Prefers sizes that suffice for a sharded cluster, because a new node may later join one. */
 bool machine_fit_maps(struct options *options, bool is_sharded,
                       char out_message[OPTIONS_MESSAGE_BYTES])
 {

@@ -1,9 +1,9 @@
-/* main.c - the server: options, process settings, node and HTTP on one loop, and its end.
+/* main.c - the server: options, process settings, node and HTTP on one loop, and shutdown.
  *
  *   start   options -> process -> pause after storage failures -> secret -> pump_open (directory,
  *           recovery, peer port, threads) -> http_server_open -> loop
  *   stop    SIGTERM or SIGINT -> the node transfers the leadership of its groups -> it refuses new
- *           requests, HTTP answers those in progress and closes -> the node drains and flushes
+ *           requests, HTTP finishes those in progress and closes -> the node drains and flushes
  *           -> threads end -> exit 0. A second SIGINT ends the process at once.
  *   SIGHUP  rereads the credential files. On a terminal it stops the node, because the terminal
  *           was closed.
@@ -40,22 +40,23 @@
 #include "version.h"
 
 #define PROGRAM_MAGIC 0x474f5250u
-/* These two limits and NODE_HAND_OVER_MAX_NS are together below the ten seconds after which Docker
- * and many supervisors kill a process. */
+/* The sum of these two timeouts and NODE_HAND_OVER_MAX_NS is below the ten seconds after which
+ * Docker and many supervisors kill a process. */
 #define HTTP_CLOSE_TIMEOUT_MS 4000u
 #define DRAIN_TIMEOUT_NS 4000000000ull
 #define FILES_MAX ((rlim_t)1 << 20)
 #define START_RETRY_US 200000u
-#define FILES_RESERVED 256u /* for storage and peers: clients must not use these up */
+#define FILES_RESERVED 256u /* descriptors for storage and peers, not for clients */
 #define FILES_MIN (2 * FILES_RESERVED)
-#define MEMORY_PER_CONNECTION_BYTES (128u * 1024u) /* a small request holds about a seventh */
+/* The memory budget of a client connection. A small request uses about a seventh of it. */
+#define MEMORY_PER_CONNECTION_BYTES (128u * 1024u)
 
 #define MMAP_THRESHOLD_OPENING (128 * 1024) /* see tune_malloc() */
 #define MMAP_THRESHOLD_SERVING (16 * 1024 * 1024)
 #define TRIM_THRESHOLD (64 * 1024 * 1024)
 
-/* A supervisor restarts the node after every code except EXIT_USAGE and EXIT_DIR. So these two are
- * only for causes that cannot pass without an operator (docs/operations/upgrade.md). */
+/* A supervisor restarts the node after every code except EXIT_USAGE and EXIT_DIR, so these two are
+ * only for problems that an operator must fix (docs/operations/upgrade.md). */
 enum exit_code {
     EXIT_STOPPED = 0,
     EXIT_FAILED = 1,
@@ -67,7 +68,7 @@ enum exit_code {
 const char *argp_program_version = "trilithd " TL_VERSION;
 
 static const int stop_signals[] = {SIGTERM, SIGINT, SIGHUP};
-static bool is_on_terminal; /* is set before any handler of signals */
+static bool is_on_terminal; /* set before any signal handler is installed */
 
 struct program {
     uint32_t magic;
@@ -79,7 +80,7 @@ struct program {
     uv_signal_t signals[TL_COUNT_OF(stop_signals)];
     uv_timer_t http_guard; /* ends the wait for open HTTP connections */
     uv_check_t ready_watch;
-    bool is_damage_handled; /* this start has found the mark `damaged`, and acted on it */
+    bool is_damage_handled; /* true once this process has handled the marker file `damaged` */
     bool is_stopping;
     bool is_pump_stopping;
     bool is_pump_stopped;
@@ -112,13 +113,14 @@ static void on_invalid_access(int number, siginfo_t *info, void *context)
     bool is_fault = info->si_code > 0; /* otherwise kill(2) has sent the signal */
     if (is_fault && table_note_crash(info->si_addr)) exit_with(&table_line);
     if (number == SIGBUS) exit_with(&sigbus_line);
-    /* A fault occurs again after the return, and then has its usual effect. */
+    /* A real fault recurs when the handler returns, and then reaches the original handler. */
     (void)sigaction(SIGSEGV, &usual_sigsegv, NULL);
     if (!is_fault) (void)raise(SIGSEGV);
 }
 
-/* Before the loop runs there is nothing to finish. Without a handler process 1 of a container would
- * not get the signal, and a start may wait for a minute. */
+/* Handles a stop signal that arrives before the event loop runs, when there is nothing to shut
+ * down. Without a handler, process 1 of a container would ignore the signal, and startup may wait
+ * for a minute. */
 static void on_early_signal(int number)
 {
     if (number == SIGHUP && !is_on_terminal) return;
@@ -126,7 +128,8 @@ static void on_early_signal(int number)
     _exit(EXIT_STOPPED);
 }
 
-/* Addresses need no escapes in JSON. */
+/* Formats a log line in advance, so that a signal handler can write it. The node's address needs no
+ * escaping in JSON. */
 static void prepare_line(const struct options *options, const char *reason,
                          struct prepared_line *out_line)
 {
@@ -177,7 +180,7 @@ static void raise_files_limit(void)
     if (getrlimit(RLIMIT_NOFILE, &limit) == 0 &&
         limit.rlim_cur < TL_MIN(limit.rlim_max, FILES_MAX)) {
         limit.rlim_cur = TL_MIN(limit.rlim_max, FILES_MAX);
-        (void)setrlimit(RLIMIT_NOFILE, &limit); /* else fewer connections */
+        (void)setrlimit(RLIMIT_NOFILE, &limit); /* a failure only allows fewer connections */
     }
 }
 
@@ -189,7 +192,8 @@ static uint32_t files_max(void)
     return (uint32_t)TL_MIN(limit.rlim_cur, FILES_MAX);
 }
 
-/* --client-memory does not count small requests, so their number must be limited by the memory. */
+/* Returns the limit on client connections. It depends on the memory as well as on the file
+ * descriptors, because --client-memory does not count small requests. */
 static uint32_t connections_max(const struct options *options)
 {
     uint32_t descriptors_count = TL_MAX(files_max(), FILES_MIN) - FILES_RESERVED;
@@ -202,7 +206,7 @@ static uint32_t connections_max(const struct options *options)
  * glibc gives every thread its own arena. But some memory is allocated by one thread and freed by
  * another (entries read in the background, LMDB's dirty pages), so each arena would keep its own
  * peak. Two arenas are enough for four threads that seldom allocate. Blocks of a few megabytes are
- * kept in the heap: answers, entries, and the 8 MiB in which h2o receives a large form. If they
+ * kept in the heap: responses, entries, and the 8 MiB in which h2o receives a large form. If they
  * were mapped each time, the kernel would spend more time on clearing their pages than the server
  * on using them. The top of the heap is trimmed late, because the next turn needs it again. Chunks
  * of memtables have their own maps (arena.c).
@@ -234,7 +238,7 @@ static int exit_code_of(enum tl_err err)
 }
 
 /* Returns the options or limits that may fix a failed start, or NULL. */
-static const char *remedy_of(enum tl_err err, const struct tl_fault *fault)
+static const char *hint_of(enum tl_err err, const struct tl_fault *fault)
 {
     if (err == TL_ERR_NO_MEMORY) return "--map-size, ulimit -v";
     if (err == TL_ERR_FULL) return "--map-size, ulimit -n, ulimit -u";
@@ -248,7 +252,7 @@ static void log_start_fault(enum log_level level, const char *event, enum tl_err
 {
     char fields[sizeof *fault + 160];
     const char *reason = fault->reason[0] != '\0' ? fault->reason : tl_err_text(err);
-    const char *remedy = remedy_of(err, fault);
+    const char *hint = hint_of(err, fault);
     size_t at = text_format(fields, sizeof fields, "reason=\"%s\"", reason);
     if (fault->file[0] != '\0') {
         at += text_format(fields + at, sizeof fields - at, " file=\"%s\"", fault->file);
@@ -257,7 +261,7 @@ static void log_start_fault(enum log_level level, const char *event, enum tl_err
         at += text_format(fields + at, sizeof fields - at, " group=%lu index=%llu",
                           (unsigned long)fault->group, (unsigned long long)fault->index);
     }
-    if (remedy != NULL) (void)text_format(fields + at, sizeof fields - at, " see=\"%s\"", remedy);
+    if (hint != NULL) (void)text_format(fields + at, sizeof fields - at, " see=\"%s\"", hint);
     log_event(level, event, "%s", fields);
 }
 
@@ -305,11 +309,12 @@ static void on_http_guard(uv_timer_t *timer)
 {
     struct program *program = TL_CAST(program, timer->data, PROGRAM_MAGIC);
     log_event(LOG_LEVEL_WARN, "http_close_timeout", NULL);
-    program->is_http_aborted = true; /* its connections are closed when the process ends */
+    program->is_http_aborted = true; /* process exit closes the remaining connections */
     stop_pump(program);
 }
 
-/* From now on requests are answered as not executed, so that the clients use another node. */
+/* Continues the shutdown after leadership was handed over. New requests are now refused as not
+ * executed, so that clients retry on another node. */
 static void on_handed_over(void *context)
 {
     struct program *program = TL_CAST(program, context, PROGRAM_MAGIC);
@@ -357,8 +362,8 @@ static void watch_signals(struct program *program)
     }
 }
 
-/* Changes the threshold of malloc when the node is ready for the first time (tune_malloc()), or
- * when a restore begins, because a node is not ready before the end of a restore. */
+/* Raises malloc's mmap threshold (see tune_malloc()) when the node first becomes ready, or when a
+ * restore begins, because a node is not ready until its restore ends. */
 static void on_ready_watch(uv_check_t *handle)
 {
     struct program *program = TL_CAST(program, handle->data, PROGRAM_MAGIC);
@@ -447,7 +452,8 @@ static void log_listening(const struct program *program)
               pump_listening(program->pump));
 }
 
-/* Refuses invalid options for a node without data before the data directory is created. */
+/* Returns false, with a message, if the node has no data and its options can neither form nor join
+ * a cluster. The check runs before the data directory is created. */
 static bool may_open(const struct options *options, char out_message[OPTIONS_MESSAGE_BYTES])
 {
     if (options->bootstrap_refusal[0] == '\0' || data_dir_is_made(options->data_dir)) return true;
@@ -504,7 +510,7 @@ static void warn_of_unknown_variables(void)
     }
 }
 
-static void offer_faults(const struct program *program)
+static void enable_fault_injection(const struct program *program)
 {
     if (!program->options.has_fault_injection) return;
     log_event(
@@ -515,8 +521,8 @@ static void offer_faults(const struct program *program)
     if (isatty(STDIN_FILENO) == 1) terminal_open(host, program->http, &program->security.files);
 }
 
-/* Where the options do not say where to listen, and the host of --address would keep the other
- * members out, that is everywhere. */
+/* Makes the node listen on all interfaces if other members could not reach it at the host of
+ * --address. Explicit --listen and --peer-listen options are left unchanged. */
 static void widen_listeners(struct options *options)
 {
     struct member members[RAFT_MEMBERS_MAX + 1];
@@ -533,7 +539,7 @@ static void widen_listeners(struct options *options)
     }
 }
 
-/* Checks that both ports can be listened on now. */
+/* Checks that the HTTP port and the peer port can both be bound now. */
 static enum tl_err try_ports(const struct options *options, struct tl_fault *out_fault)
 {
     struct address peers = options->peer_listen;
@@ -542,16 +548,16 @@ static enum tl_err try_ports(const struct options *options, struct tl_fault *out
     if (options->peer_listen.host[0] != '\0') {
         memcpy(peers.host, options->peer_listen.host, sizeof peers.host);
     }
-    /* Both at the same time: they may be one port, of a name and of its address. */
+    /* Bind both at once: a host name and its IP address may denote the same socket address. */
     struct listen_sockets http;
-    struct listen_sockets of_peers = {.count = 0};
+    struct listen_sockets peer_sockets = {.count = 0};
     enum tl_err err =
         listen_sockets_open(options->listen.host, options->listen.port, &http, out_fault);
     if (err == TL_OK) {
-        if (has_peers) err = listen_sockets_open(peers.host, peers.port, &of_peers, out_fault);
+        if (has_peers) err = listen_sockets_open(peers.host, peers.port, &peer_sockets, out_fault);
         listen_sockets_close(&http);
     }
-    listen_sockets_close(&of_peers);
+    listen_sockets_close(&peer_sockets);
     if (err != TL_OK) {
         size_t at = strlen(out_fault->reason);
         (void)text_format(out_fault->reason + at, sizeof out_fault->reason - at,
@@ -560,8 +566,8 @@ static enum tl_err try_ports(const struct options *options, struct tl_fault *out
     return err;
 }
 
-/* Sets a damaged store aside first, if that is possible. An open that finds damage leaves the mark,
- * so it is followed by a second attempt. */
+/* Opens the node, after setting a damaged store aside if possible. If opening finds new damage, it
+ * writes the marker file `damaged`, and this function tries once more. */
 static enum tl_err open_healthy_pump(struct program *program, struct tl_fault *out_fault)
 {
     if (program->is_damage_handled) return open_pump(program, out_fault);
@@ -577,7 +583,8 @@ static enum tl_err open_healthy_pump(struct program *program, struct tl_fault *o
     return err == TL_OK ? open_pump(program, out_fault) : err;
 }
 
-/* Both, or neither: then the data directory is as it was before. */
+/* Opens the node and the HTTP server. After a failure neither is open, and the data directory is as
+ * it was before. */
 static enum tl_err open_both(struct program *program, struct tl_fault *out_fault)
 {
     enum tl_err err = open_healthy_pump(program, out_fault);
@@ -588,15 +595,16 @@ static enum tl_err open_both(struct program *program, struct tl_fault *out_fault
     return err;
 }
 
-static bool may_pass(enum tl_err err)
+static bool is_transient(enum tl_err err)
 {
     return err == TL_ERR_IN_USE || err == TL_ERR_NOT_FOUND;
 }
 
-/* Retries what may pass: the previous process may still be ending, and the secret file, a name, an
- * address or a network may arrive after this process has started. No port is open before the secret
- * is loaded. In the last attempt a node with data opens its directory before its ports, so that a
- * second process on one directory reports the directory as the problem. */
+/* Opens the node, and retries transient errors until --start-timeout has passed: the previous
+ * process may still be exiting, and the secret file, a DNS name, an address or a network may appear
+ * late. No port is opened before the secret is loaded. In the last attempt a node with data opens
+ * its directory before its ports, so that a second process on the same directory reports the
+ * directory as the problem. */
 static enum tl_err open_in_time(struct program *program, struct tl_fault *out_fault)
 {
     struct options *options = &program->options;
@@ -609,7 +617,7 @@ static enum tl_err open_in_time(struct program *program, struct tl_fault *out_fa
         enum tl_err err = security_open(&program->security, options, out_fault);
         if (err == TL_OK && !(is_last && has_data)) err = try_ports(options, out_fault);
         if (err == TL_OK) err = open_both(program, out_fault);
-        if (is_last || !may_pass(err)) return err;
+        if (is_last || !is_transient(err)) return err;
         if (strcmp(logged, out_fault->reason) != 0) {
             log_start_fault(LOG_LEVEL_WARN, "start_delayed", err, out_fault);
             memcpy(logged, out_fault->reason, sizeof logged);
@@ -637,7 +645,7 @@ static int run(struct program *program)
               (long)getpid(), program->options.data_dir);
     log_client_defaults(&program->options);
     log_sizes(&program->options);
-    if (files_max() < FILES_MIN) { /* a node could fail later, at a flush or with many tablets */
+    if (files_max() < FILES_MIN) { /* fail now rather than later, for example in a flush */
         tl_fault_set(&fault, "", UINT32_MAX, 0, "it may open %u files, and needs %u", files_max(),
                      FILES_MIN);
         log_start_failed(TL_ERR_FULL, &fault);
@@ -660,9 +668,9 @@ static int run(struct program *program)
     watch_signals(program);
     watch_ready(program);
     log_listening(program);
-    /* This cannot wait for a quorum: the first node of a cluster would never finish starting. */
+    /* READY=1 must not wait for a quorum: a cluster's first node would never finish starting. */
     notify_manager("READY=1");
-    offer_faults(program);
+    enable_fault_injection(program);
     (void)uv_run(&program->loop, UV_RUN_DEFAULT); /* open handles end with the process */
     if (program->is_http_closed) {                /* otherwise HTTP still reads the node's views */
         http_server_destroy(TL_TAKE(&program->http));

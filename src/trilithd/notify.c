@@ -14,8 +14,8 @@
 
 #include "trilith/base/log.h"
 
-/* The manager's queue may be full for a moment while a machine boots. A lost READY=1 would fail the
- * start, so the node waits, but a manager that hangs must not stop the loop for good. */
+/* The service manager's queue may be briefly full while a machine boots. A lost READY=1 would fail
+ * the start, so sending blocks, but only this long, in case the manager hangs. */
 #define SEND_TIMEOUT_S 1
 
 /* Returns 0 or an errno. The name is a path, or "@" and a name in the abstract namespace. */

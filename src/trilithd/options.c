@@ -14,18 +14,18 @@
 #define GIB (1024 * MIB)
 #define TIB (1024 * GIB)
 
-#define SHARDS_COUNT_MAX (SHARDED_MEMBERS_MAX / 2) /* each of several shards has two members */
-#define STRING_LISTS_PORT 8080u /* clients of the older dialect of /key-value-store use it */
+#define SHARDS_COUNT_MAX (SHARDED_MEMBERS_MAX / 2) /* with several shards, each needs two nodes */
+#define STRING_LISTS_PORT 8080u /* the port that clients of the older /key-value-store API use */
 #define DAY_NS (UINT64_C(86400) * 1000000000)
 #define LOG_RETAIN_DEFAULT (128 * MIB)
 #define IDEMPOTENCY_RECORDS_DEFAULT 262144u
 #define CLIENT_MEMORY_DEFAULT (256 * MIB)
-#define CLIENT_MEMORY_MIN (32 * MIB) /* the largest request and its answer have room */
+#define CLIENT_MEMORY_MIN (32 * MIB) /* enough for the largest request and its response */
 #define FLUSH_MEMORY_DEFAULT (256 * MIB)
 #define FLUSH_MEMORY_MIN (16 * MIB)
 #define FLUSH_MEMORY_MAX (384 * MIB) /* LMDB keeps at most 512 MiB of dirty pages */
 #define HISTORY_DEFAULT (64 * MIB)
-#define HISTORY_MIN (16 * MIB) /* the largest revision fits */
+#define HISTORY_MIN (16 * MIB) /* enough for the largest revision */
 #define HISTORY_MAX (1024 * GIB)
 #define CLIENT_MEMORY_MAX (1024 * GIB)
 #define IDEMPOTENCY_RECORDS_MAX (16u * 1024u * 1024u)
@@ -37,26 +37,29 @@
 #else
 #define TABLE_MAP_DEFAULT (1 * TIB)
 #define LOG_MAP_BYTES (64 * GIB)
-/* Far more than what is accepted and not flushed, and the pages that flushes replace while the
- * table is being copied. It costs address space only. */
+/* The size of a map beyond its limit. It is far larger than the unflushed writes plus the pages
+ * that flushes replace while the table is being copied, and costs only address space. */
 #define MAP_HEADROOM_BYTES (64 * GIB)
 #endif
 /* A small address space reduces the headroom, the log's limit and the default of --map-size down to
  * this size. */
 #define REDUCED_MAP_MIN (1 * GIB)
-/* Six tables of this size fit into the 128 TiB of a process, whatever lies between them. */
+/* The largest --map-size. Six such maps fit into a 128 TiB address space despite other mappings. */
 #define TABLE_MAP_MAX (16 * TIB)
-/* A record, its place in the queue, and the share of pages that are not full. */
+/* The table space per idempotency record, including its queue entry and partly filled pages. */
 #define IDEMPOTENCY_RECORD_BYTES 256u
-/* A slow follower may need four times the retained log, and freed pages come back late. */
+/* The ratio of the log's map to --log-retain. A slow follower may need four times the retained log,
+ * and LMDB reuses freed pages only after a delay. */
 #define LOG_MAP_FACTOR 8u
 #define LOG_RETAIN_MAX (LOG_MAP_BYTES / LOG_MAP_FACTOR)
-/* With this divisor the queues still hold the largest entry. */
+/* The largest divisor of the memory limits with which the queues still hold the largest entry. */
 #define MEMORY_DIVISOR_MAX 8u
-/* The memory that has no option: a part that is constant, and the memtables and queues. */
+/* The memory that no option controls: a constant part, and a part for memtables and queues that is
+ * divided by memory_divisor. */
 #define MEMORY_CONSTANT_BYTES (32 * MIB)
 #define MEMORY_DIVIDED_BYTES (256 * MIB)
-/* However low its limits are, a tablet may hold a value in each memtable, and one in its log. */
+/* The number of maximum-size values that a tablet may hold however low its limits are: one in each
+ * memtable, and one in its log. */
 #define TABLET_VALUES_IN_MEMORY 4u
 
 struct unit {
@@ -67,7 +70,7 @@ static const struct unit size_units[] = {
     {"", 1}, {"KiB", KIB}, {"MiB", MIB}, {"GiB", GIB}, {"TiB", TIB}};
 static const struct unit plain_units[] = {{"", 1}};
 
-/* Digits and a unit, nothing else: no sign, no space, no fraction. */
+/* Parses digits followed by one of the units. Signs, spaces and fractions are refused. */
 static bool parse_quantity(const char *text, const struct unit *units, size_t units_count,
                            uint64_t *out_value)
 {
@@ -109,7 +112,7 @@ static enum tl_err get_size(struct settings *settings, enum setting_id id, uint6
     return TL_OK;
 }
 
-/* Idempotency records are rows of the table: they must not fill it by themselves. */
+/* Checks that the idempotency records, which are rows of the table, cannot fill it on their own. */
 static enum tl_err check_records(struct settings *settings, const struct options *options)
 {
     uint64_t bytes = (uint64_t)options->idempotency_records * IDEMPOTENCY_RECORD_BYTES;
@@ -192,8 +195,8 @@ static void format_peer_address(const char *address, uint32_t peer_port,
                       (unsigned)peer_port);
 }
 
-/* Notes why the view or the node to join through is invalid. This is an error only for a node
- * without data, because others do not use them. The first reason is kept. */
+/* Records why --view, --join or a related option is invalid. This is an error only for a node
+ * without data, because other nodes ignore these options. The first reason is kept. */
 __attribute__((format(printf, 2, 3))) static void refuse_bootstrap(struct options *options,
                                                                    const char *format, ...)
 {
@@ -201,14 +204,14 @@ __attribute__((format(printf, 2, 3))) static void refuse_bootstrap(struct option
     va_list args;
     va_start(args, format);
     (void)vsnprintf(options->bootstrap_refusal, sizeof options->bootstrap_refusal, format,
-                    args); /* may be cut */
+                    args); /* truncation is acceptable */
     va_end(args);
 }
 
 struct view_entry {
     char address[ADDRESS_BYTES_MAX]; /* without the peer port */
     uint32_t port;
-    uint32_t peer_port; /* 0: not named */
+    uint32_t peer_port; /* 0 if not given */
 };
 
 static bool parse_view_entry(struct bytes text, struct view_entry *out_entry)
@@ -305,7 +308,8 @@ static enum tl_err get_view(struct settings *settings, struct options *options,
     return TL_OK;
 }
 
-/* Without a peer address only a node with data can start, because its data contain the address. */
+/* Sets options->peer_address, or leaves it empty if no valid port can be derived. Only a node with
+ * data can start in that case, because it has stored its peer address. */
 static void find_peer_address(struct options *options, const struct view_entry *self)
 {
     uint32_t peer_port = peer_port_of(self, options->peer_listen.port);
@@ -326,7 +330,7 @@ static bool is_same(const struct address *a, const struct address *b)
     return a->port == b->port && strcmp(a->host, b->host) == 0;
 }
 
-/* HTTP and the peers need a port each. */
+/* Checks that HTTP and peer traffic do not use the same host and port. */
 static enum tl_err check_ports(struct settings *settings, struct options *options)
 {
     const struct setting *peer_listen = &settings->all[SETTING_PEER_LISTEN];
@@ -344,8 +348,8 @@ static enum tl_err check_ports(struct settings *settings, struct options *option
     return TL_OK;
 }
 
-/* An IP address without a port gets the port of --address, which `listen` contains before this
- * call. */
+/* Parses --listen into options->listen, which holds --address before the call. An IP address
+ * without a port keeps the port of --address. */
 static enum tl_err get_listen(struct settings *settings, struct options *options)
 {
     const char *text = settings->all[SETTING_LISTEN].text;
@@ -421,8 +425,8 @@ static enum tl_err get_join(struct settings *settings, struct options *options)
     return TL_OK;
 }
 
-/* Either option forms tablets, even for one shard. A node with data ignores both options, so a
- * combination that cannot form a cluster is an error only for a node without data. */
+/* Parses --shards and --replicas. Either option creates tablets, even for one shard. A node with
+ * data ignores both, so an impossible combination is an error only for a node without data. */
 static enum tl_err get_shards(struct settings *settings, struct options *options)
 {
     const struct setting *shards = &settings->all[SETTING_SHARDS];
@@ -463,7 +467,7 @@ static enum tl_err get_data_dir(struct settings *settings, struct options *optio
                           (unsigned)address.port);
         return TL_OK;
     }
-    /* The longest name below it is DIR/kv.<group>.<n>/data.mdb. */
+    /* Leave space for the longest path inside the directory, DIR/kv.<group>.<n>/data.mdb. */
     if (dir->text[0] == '\0' || strlen(dir->text) > sizeof options->data_dir - 64) {
         return settings_refuse(settings, "%s: empty or too long", dir->source);
     }
@@ -471,7 +475,7 @@ static enum tl_err get_data_dir(struct settings *settings, struct options *optio
     return TL_OK;
 }
 
-/* The value is "yes" or "no"; an option without a value means "yes". */
+/* Parses a boolean option: yes, true, no or false. The default is no. */
 static enum tl_err get_flag(struct settings *settings, enum setting_id id, bool *out_is_set)
 {
     const struct setting *setting = &settings->all[id];
@@ -494,7 +498,7 @@ static enum tl_err get_log_level(struct settings *settings, enum log_level *out_
                            setting->text);
 }
 
-/* The value is one of two words; the first is the default. */
+/* Parses an option whose value is either `usual`, the default, or `other`. */
 static enum tl_err get_word(struct settings *settings, enum setting_id id, const char *usual,
                             const char *other, bool *out_is_other)
 {
@@ -597,8 +601,9 @@ static enum tl_err get_security(struct settings *settings, struct options *optio
 
 /* ---- defaults and limits ---- */
 
-/* Only scripts for /key-value-store and /kvs set the address by SOCKET_ADDRESS or ip_port. These
- * scripts cannot pass options, so the defaults are the ones that their clients expect. */
+/* Changes some defaults if the address comes from SOCKET_ADDRESS or ip_port. Only deployment
+ * scripts for /key-value-store and /kvs set these variables. They cannot pass options, so they get
+ * the behavior that their clients expect. */
 static void set_client_defaults(const struct settings *settings, struct options *options)
 {
     const char *variable = settings->all[SETTING_ADDRESS].other_variable;
@@ -614,8 +619,8 @@ static void set_client_defaults(const struct settings *settings, struct options 
     }
 }
 
-/* With less than ample memory, each default keeps its share of the memory. Together they take less
- * than half of it, which leaves the rest to the page cache. */
+/* Parses the memory options. Below OPTIONS_MEMORY_AMPLE_BYTES the defaults shrink in proportion.
+ * Together they use less than half of the memory, which leaves the rest to the page cache. */
 static enum tl_err get_memory(struct settings *settings, struct options *options)
 {
     const struct {
@@ -650,7 +655,7 @@ static enum tl_err get_maps(struct settings *settings, struct options *options)
         err = get_size(settings, SETTING_MAP_SIZE, TABLE_MAP_DEFAULT, TABLE_MAP_MIN, TABLE_MAP_MAX,
                        &table_bytes);
     }
-    table_bytes &= ~(uint64_t)0xffff; /* whole pages of any machine */
+    table_bytes &= ~(uint64_t)0xffff; /* round down to a multiple of any page size */
     options->maps = (struct map_sizes){.table_bytes = table_bytes,
                                        .log_bytes = LOG_MAP_BYTES,
                                        .headroom_bytes = MAP_HEADROOM_BYTES};

@@ -17,7 +17,7 @@
 #define OPTIONS_PATH_BYTES 1024u
 #define OPTIONS_VALUE_BYTES_MAX (2u * 1024u * 1024u)
 #define OPTIONS_ALIASES_MAX 16u
-/* The memory for which the defaults are made, and below which they are reduced. */
+/* The memory size that the defaults assume. With less memory they are reduced. */
 #define OPTIONS_MEMORY_AMPLE_BYTES ((uint64_t)2 << 30)
 
 /* The sizes of LMDB's maps. */
@@ -29,22 +29,24 @@ struct map_sizes {
 
 struct options {
     char address[ADDRESS_BYTES_MAX]; /* the address that clients and peers use */
-    char
-        peer_address[ADDRESS_BYTES_MAX]; /* the address for peers; "" only with bootstrap_refusal */
-    struct address listen;               /* where to bind HTTP */
-    bool has_listen;                     /* --listen says so, not --address */
-    struct address peer_listen;          /* where to bind Raft; port 0: peer_address */
-    /* Why a node without data cannot start with this view, or join through this member: one line.
-     * "": it can. */
+    /* The address for peers. It is empty only if bootstrap_refusal is set. */
+    char peer_address[ADDRESS_BYTES_MAX];
+    struct address listen;      /* where to bind HTTP */
+    bool has_listen;            /* true if --listen was given */
+    struct address peer_listen; /* where to bind for peers; port 0 means peer_address */
+    /* The reason why a node without data cannot start with these options, as one line; empty if the
+     * node can start. */
     char bootstrap_refusal[OPTIONS_MESSAGE_BYTES];
-    uint32_t view_count;                  /* >= 1, itself included unless bootstrap_refusal */
-    struct member view[RAFT_MEMBERS_MAX]; /* store ids zero */
+    /* At least 1. The view includes this node unless bootstrap_refusal is set. */
+    uint32_t view_count;
+    struct member view[RAFT_MEMBERS_MAX]; /* the initial members; their store ids are zero */
     bool has_join;
-    struct member join; /* store id zero */
-    /* --shards and --replicas; 0: not given. Without either, a new cluster has no tablets. */
+    struct member join; /* the member named by --join; its store id is zero */
+    /* The values of --shards and --replicas; 0 if not given. Without either, a new cluster has no
+     * tablets. */
     uint32_t shards_count;
     uint32_t replicas_count;
-    bool waits_to_be_added; /* --replicas without a view and without a node to join through */
+    bool waits_to_be_added; /* true if --replicas is given without --view and --join */
     char data_dir[OPTIONS_PATH_BYTES];
     /* These paths are "" if their option is not set. */
     char secret_file[OPTIONS_PATH_BYTES];
@@ -54,7 +56,7 @@ struct options {
     bool allows_plain_http;
     uint32_t aliases_count;
     char aliases[OPTIONS_ALIASES_MAX][ADDRESS_HOST_BYTES_MAX]; /* IPv6 without brackets */
-    bool accepts_any_host;                                     /* an alias is "*" */
+    bool accepts_any_host;                                     /* true if an alias is "*" */
     bool allow_any_fs;
     bool has_fault_injection;
     /* "SOCKET_ADDRESS" or "ip_port" (static) if the address comes from that variable, which changes
@@ -66,7 +68,7 @@ struct options {
     bool has_string_lists;
     bool is_log_json;
     enum log_level log_level;
-    bool is_check_only; /* --check-config */
+    bool is_check_only; /* true with --check-config */
     uint64_t log_retain_bytes;
     struct map_sizes maps;
     struct map_sizes maps_min; /* the sizes down to which machine_fit_maps() may reduce `maps` */
@@ -83,14 +85,15 @@ struct options {
     uint32_t memory_divisor; /* the divisor of the limits that have no option; 1 to 8 */
 };
 
-/* Reads all sources, a later one winning over an earlier: file, other variables (SOCKET_ADDRESS and
+/* Reads all sources, in ascending order of precedence: file, other variables (SOCKET_ADDRESS and
  * the like), TRILITH_ variables, command line. An empty variable counts as not set.
  *
  * environment   NULL-terminated NAME=VALUE texts, borrowed.
  * memory_bytes  the memory that the process may use, from which some defaults follow.
  * out_message   on an error: what is wrong, one line.
  *
- * TL_ERR_NOT_FOUND  the file of --config cannot be read, which may pass. Not with --check-config.
+ * TL_ERR_NOT_FOUND  the file of --config cannot be read, but may appear later. With
+ *                   --check-config this is TL_ERR_INVALID.
  * TL_ERR_INVALID    a value is wrong.
  *
  * --help, and --version if argp_program_version is set, print and exit with 0; an option that does

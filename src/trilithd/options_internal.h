@@ -53,15 +53,17 @@ enum setting_rank { SETTING_UNSET, SETTING_FILE, SETTING_OTHER, SETTING_VARIABLE
 
 struct setting {
     enum setting_rank rank;
-    const char *text;                     /* NULL when unset; borrowed, or `owned` */
-    char *owned;                          /* a text from the file */
-    const char *other_variable;           /* its name with SETTING_OTHER (static); otherwise NULL */
-    char source[OPTIONS_PATH_BYTES + 64]; /* "--view", "TRILITH_VIEW", "node.ini:3: view" */
+    const char *text; /* NULL if unset; borrowed, or equal to `owned` */
+    char *owned;      /* the text if it comes from the file; otherwise NULL */
+    /* The variable's name (static) if the rank is SETTING_OTHER; otherwise NULL. */
+    const char *other_variable;
+    /* The value's origin, for messages: "--view", "variable TRILITH_VIEW" or "node.ini:3: view". */
+    char source[OPTIONS_PATH_BYTES + 64];
 };
 
 struct settings {
     struct setting all[SETTINGS_COUNT];
-    char *message; /* OPTIONS_MESSAGE_BYTES */
+    char *message; /* the first error; a buffer of OPTIONS_MESSAGE_BYTES */
 };
 
 TL_MUST_CHECK enum tl_err settings_collect(struct settings *settings, int argc, char **argv,

@@ -77,7 +77,8 @@ static void log_credentials(const struct credentials *credentials)
     if (secrets->has_open) log_open("the secret file has the line `open`");
 }
 
-/* Logs a failure once, and again only when its reason changes. Returns whether one has ended. */
+/* Logs a failed reload of one part of the credentials once, and again only if its reason changes.
+ * Returns true if the part has just recovered from a failure. */
 static bool log_failure(struct security *security, enum credentials_part part)
 {
     struct tl_fault *logged = &security->logged_faults[part];
@@ -125,7 +126,7 @@ enum tl_err security_start(struct security *security, uv_loop_t *loop, struct pu
     if (err != TL_OK) return err;
     log_credentials(security->credentials);
     for (enum credentials_part part = 0; part < CREDENTIALS_PARTS_COUNT; part++) {
-        (void)log_failure(security, part); /* no earlier failure can have ended */
+        (void)log_failure(security, part); /* nothing can have recovered at startup */
     }
     security->pump = pump;
     int rc = uv_timer_init(loop, &security->timer);

@@ -15,8 +15,8 @@ struct security {
     const struct options *options;
     struct address self;
     const char *aliases[OPTIONS_ALIASES_MAX];
-    struct credentials_options files; /* without a secret_file if the node has none */
-    struct credentials *credentials;  /* NULL: the node has no --secret-file */
+    struct credentials_options files; /* the paths; secret_file is NULL on an open node */
+    struct credentials *credentials;  /* NULL if the node has no --secret-file */
     struct pump *pump;
     uv_timer_t timer;
     /* Why the last reload of each part has failed; zeros after a success. */
@@ -32,13 +32,14 @@ TL_MUST_CHECK enum tl_err security_open(struct security *security, const struct 
                                         struct tl_fault *out_fault);
 /* Checks for --check-config that all files can be used now. */
 TL_MUST_CHECK enum tl_err security_check(const struct options *options, struct tl_fault *out_fault);
-/* Marks the data directory, logs the state and starts to reload. The pump is open, and the loop has
- * not run yet. Errors are those of data_dir_mark_secured(). */
+/* Marks the data directory as used with a secret, logs the credentials, and starts the reload
+ * timer. The pump must be open, and the loop must not have run yet. Errors are those of
+ * data_dir_mark_secured(). */
 TL_MUST_CHECK enum tl_err security_start(struct security *security, uv_loop_t *loop,
                                          struct pump *pump, struct tl_fault *out_fault);
 /* Reloads the files now, after security_start(). */
 void security_reload(struct security *security);
-/* The loop has stopped, and the pump is destroyed. */
+/* Frees the credentials. The loop must have stopped, and the pump must have been destroyed. */
 void security_close(struct security *security);
 
 #endif

@@ -21,17 +21,17 @@
 
 #define ASK_TIMEOUT_NS 5000000000ull
 #define REPLY_TIMEOUT_NS 1000000000ull
-/* A member must confirm for this long. Another damaged node looks sound for a moment after its
- * start, until the check of its log reaches the damage. */
+/* The time for which a member must keep confirming. Another damaged node appears healthy for a
+ * moment after it starts, until its log check reaches the damage. */
 #define CONFIRM_NS 1000000000ull
 #define ASK_PAUSE_US 100000u
-#define REPLY_BYTES_MAX 1024u /* a reply to this question has no placement */
+#define REPLY_BYTES_MAX 1024u /* sufficient, because this reply contains no placement */
 
 /* ---- one question ---- */
 
 struct question {
     struct bytes frame;
-    const struct credentials *credentials; /* NULL: the node is open */
+    const struct credentials *credentials; /* NULL if the node uses no TLS */
 };
 
 static bool receive(struct dial *dial, uint8_t *at, size_t bytes)
@@ -53,9 +53,10 @@ static bool receives_yes(struct dial *dial)
         return false;
     }
     struct bytes payload = bytes_make(reply, header.payload_bytes);
-    struct bootstrap_message note;
+    struct bootstrap_message message;
     return frame_payload_is_valid(&header, payload) &&
-           bootstrap_message_decode(payload, &note) == TL_OK && note.word == JOIN_STATUS_SPARE;
+           bootstrap_message_decode(payload, &message) == TL_OK &&
+           message.word == JOIN_STATUS_SPARE;
 }
 
 static bool ask_at(const struct addrinfo *place, const struct question *question)
@@ -118,17 +119,18 @@ static void add_candidates(struct candidates *candidates, const struct options *
 
 static struct buf *make_question(const struct options *options, const struct data_dir *dir)
 {
-    struct bootstrap_message note = {.store_id = *data_dir_store_id(dir),
-                                     .cluster_id = bootstrap_spare_id};
-    memcpy(note.address, options->address, sizeof note.address);
-    memcpy(note.peer_address, options->peer_address, sizeof note.peer_address);
-    struct buf *payload = bootstrap_message_encode(&note);
+    struct bootstrap_message message = {.store_id = *data_dir_store_id(dir),
+                                        .cluster_id = bootstrap_spare_id};
+    memcpy(message.address, options->address, sizeof message.address);
+    memcpy(message.peer_address, options->peer_address, sizeof message.peer_address);
+    struct buf *payload = bootstrap_message_encode(&message);
     struct buf *frame = frame_create(FRAME_BOOTSTRAP, buf_bytes(payload));
     buf_release(payload);
     return frame;
 }
 
-/* Returns the member that has confirmed, or NULL. */
+/* Asks the known members whether the cluster can do without this store. Returns the first member
+ * that confirms, or NULL. */
 static const struct member *ask_all(const struct options *options, const struct data_dir *dir,
                                     const struct data_dir_members *marked,
                                     const struct credentials *credentials)
@@ -194,7 +196,8 @@ static enum tl_err set_aside(const struct options *options, const struct data_di
     }
     char count[16];
     count_tentative(options, count, sizeof count);
-    /* The line comes first, because a start that finishes the move cannot count the writes. */
+    /* Log before moving the files: after a crash, the next start completes the move but can no
+     * longer count the writes. */
     log_event(LOG_LEVEL_WARN, "set_aside", "confirmed_by=%s tentative_writes_lost=%s",
               member->address, count);
     log_flush();

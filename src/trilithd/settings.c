@@ -14,8 +14,8 @@
 
 static const struct {
     const char *name;
-    const char *argument;     /* NULL: a flag, whose argument is optional */
-    const char *variables[2]; /* beside TRILITH_NAME; the second wins */
+    const char *argument;     /* NULL for a flag, whose argument is optional */
+    const char *variables[2]; /* alternatives to TRILITH_NAME; the second takes precedence */
     const char *help;
 } table[SETTINGS_COUNT] = {
     [SETTING_ADDRESS] = {"address",
@@ -25,35 +25,41 @@ static const struct {
     [SETTING_VIEW] = {"view",
                       "HOST:PORT[/PEERPORT],...",
                       {"VIEW", NULL},
-                      "Initial members, this node included; the same everywhere. Without it the "
-                      "node is a cluster of its own"},
+                      "Initial members, including this node; the same list on every "
+                      "node (default: a cluster of only this node)"},
     [SETTING_LISTEN] = {"listen",
                         "HOST:PORT|IP",
                         {NULL, NULL},
-                        "Where to listen for HTTP: every address of the host; an IP alone takes "
-                        "the port of --address (default: --address)"},
+                        "Where to listen for HTTP. A host name means all of its local "
+                        "addresses; an IP address without a port uses the port of "
+                        "--address (default: --address)"},
     [SETTING_PEER_LISTEN] = {"peer-listen",
                              "HOST:PORT",
                              {NULL, NULL},
-                             "Where to listen for peers, likewise (default: host of --address, "
-                             "its port + 10000)"},
-    [SETTING_DATA_DIR] = {"data-dir", "DIR", {NULL, NULL}, "Default: ./data/HOST_PORT"},
+                             "Where to listen for other nodes (default: the host of "
+                             "--address, with its port + 10000)"},
+    [SETTING_DATA_DIR] = {"data-dir",
+                          "DIR",
+                          {NULL, NULL},
+                          "Directory for the node's data (./data/HOST_PORT)"},
     [SETTING_SHARDS] = {"shards",
                         "N",
                         {"SHARD_COUNT", NULL},
-                        "Form a cluster with N shards, 1 to 7; each of several shards needs two "
-                        "nodes. The cluster can be resharded later. Even with 1, a transaction "
+                        "Form a cluster with N shards, 1 to 7; with more than one, "
+                        "each shard needs two nodes. The cluster can be resharded "
+                        "later. Even with 1, a transaction "
                         "is limited to the keys of one {tag}"},
     [SETTING_REPLICAS] = {"replicas",
                           "K",
                           {"K", NULL},
-                          "In place of --shards: form a cluster with shards of at most K nodes, "
-                          "whose number follows the number of nodes. Without a view the node "
-                          "waits to be added to a running cluster"},
+                          "Instead of --shards: form a cluster with shards of at most K "
+                          "nodes; the number of shards follows the number of nodes. "
+                          "Without --view and --join, the node waits to be added to a "
+                          "running cluster"},
     [SETTING_JOIN] = {"join",
                       "HOST:PORT[/PEERPORT]",
                       {NULL, NULL},
-                      "A member of the running cluster to join; in place of --view"},
+                      "Instead of --view: join the running cluster to which this member belongs"},
     [SETTING_AWAIT_RESTORE] = {"await-restore",
                                NULL,
                                {NULL, NULL},
@@ -62,74 +68,81 @@ static const struct {
     [SETTING_SECRET_FILE] = {"secret-file",
                              "FILE",
                              {NULL, NULL},
-                             "The secret of the cluster, from `trilith init`: both ports use TLS, "
-                             "and clients need tokens. Without it the node is open to everyone"},
+                             "The cluster's secret, created by `trilith init`. With it, "
+                             "both ports use TLS and clients need tokens. Without it, "
+                             "anyone can read and change all data"},
     [SETTING_ALIAS] = {"alias",
                        "HOST,...",
                        {NULL, NULL},
-                       "Further names or IP addresses by which clients reach this node; * lets an "
-                       "open node accept any Host header"},
+                       "Additional names or IP addresses by which clients reach this "
+                       "node; * lets a node without a secret accept any Host header"},
     [SETTING_TLS_CERT] =
         {"tls-cert",
          "FILE",
          {NULL, NULL},
-         "PEM certificate chain for clients (default: a certificate that the secret signs)"},
+         "PEM certificate chain for clients (default: a certificate derived from the secret)"},
     [SETTING_TLS_KEY] = {"tls-key", "FILE", {NULL, NULL}, "PEM key of --tls-cert"},
     [SETTING_TLS_CLIENT_CA] =
         {"tls-client-ca",
          "FILE",
          {NULL, NULL},
-         "PEM certificates of the CAs whose client certificates may stand for tokens"},
+         "PEM certificates of the CAs whose client certificates are accepted instead of tokens"},
     [SETTING_ALLOW_PLAIN_HTTP] =
         {"allow-plain-http",
          NULL,
          {NULL, NULL},
          "Accept clients without TLS, such as a proxy; they still need tokens"},
-    [SETTING_CONFIG] = {"config", "FILE", {NULL, NULL}, "INI file: lines of OPTION = VALUE"},
-    [SETTING_CHECK_CONFIG] =
-        {"check-config",
-         NULL,
-         {NULL, NULL},
-         "Check the options and the files that they name, and exit with 0 or 2"},
+    [SETTING_CONFIG] = {"config",
+                        "FILE",
+                        {NULL, NULL},
+                        "Configuration file with lines of the form OPTION = VALUE"},
+    [SETTING_CHECK_CONFIG] = {"check-config",
+                              NULL,
+                              {NULL, NULL},
+                              "Check the options and the files that they name, then exit: 0 "
+                              "if they are valid, otherwise 2"},
     [SETTING_LOG_RETAIN] = {"log-retain",
                             "SIZE",
                             {NULL, NULL},
-                            "Log to keep for nodes that come back (128MiB)"},
+                            "Amount of Raft log to keep, so that a lagging node can catch "
+                            "up without a snapshot (128MiB)"},
     [SETTING_MAP_SIZE] = {"map-size",
                           "SIZE",
                           {NULL, NULL},
-                          "What each table may hold, at most 16TiB (1TiB, or what fits into the "
+                          "Maximum size of each table, at most 16TiB (1TiB, or what fits into the "
                           "address space)"},
     [SETTING_SCRUB_INTERVAL] = {"scrub-interval",
                                 "TIME",
                                 {NULL, NULL},
-                                "Time between two background checks of all stored data; 0s: only "
-                                "on request (24h)"},
+                                "Time between two background checks of all stored data; 0s "
+                                "disables them (24h)"},
     [SETTING_REQUEST_TIMEOUT] = {"request-timeout",
                                  "TIME",
                                  {NULL, NULL},
-                                 "Every request gets a response within this time (5s)"},
+                                 "Maximum time until a request gets a response (5s)"},
     [SETTING_START_TIMEOUT] =
         {"start-timeout",
          "TIME",
          {NULL, NULL},
-         "How long a start waits for its secret file, its own name and address, "
-         "its ports and its data directory, and the longest delay after "
-         "repeated storage failures; 0s: not at all (60s)"},
+         "How long startup waits for the secret file, the node's name "
+         "and address, its ports and its data directory; also the "
+         "longest startup delay after repeated storage failures. 0s disables both "
+         "the wait and the delay (60s)"},
     [SETTING_ELECTION_TIMEOUT] = {"election-timeout",
                                   "TIME",
                                   {NULL, NULL},
-                                  "Silence of a leader after which the others elect a new one, "
+                                  "Time without a message from the leader after which followers "
+                                  "start an election, "
                                   "from 300ms to 5s; raise it on slow networks (300ms)"},
     [SETTING_MAX_VALUE_SIZE] = {"max-value-size",
                                 "SIZE",
                                 {NULL, NULL},
-                                "Largest value, at most 2MiB (1MiB)"},
+                                "Maximum size of a value, at most 2MiB (1MiB)"},
     [SETTING_CLIENT_MEMORY] = {"client-memory",
                                "SIZE",
                                {NULL, NULL},
-                               "What may wait for clients: bodies that have not arrived, and "
-                               "answers that are not taken (256MiB)"},
+                               "Memory limit for incomplete request bodies and unsent "
+                               "responses (256MiB)"},
     [SETTING_HISTORY] = {"history",
                          "SIZE",
                          {NULL, NULL},
@@ -143,37 +156,38 @@ static const struct {
     [SETTING_IDEMPOTENCY_RECORDS] = {"idempotency-records",
                                      "N",
                                      {NULL, NULL},
-                                     "Keyed requests remembered (262144); the largest number of "
-                                     "the members holds"},
+                                     "Number of requests with an Idempotency-Key to remember; the "
+                                     "largest value among the members applies (262144)"},
     [SETTING_LOG_FORMAT] = {"log-format",
                             "text|json",
                             {NULL, NULL},
-                            "Event lines on stderr (text)"},
+                            "Format of the log on standard error (text)"},
     [SETTING_LOG_LEVEL] = {"log-level",
                            "info|warn|error",
                            {NULL, NULL},
-                           "The least important events that are logged (info)"},
+                           "Lowest severity that is logged (info)"},
     [SETTING_LIST_FORMAT] = {"list-format",
                              "array|string",
                              {NULL, NULL},
-                             "Lists and shard ids in /key-value-store (array); string for clients "
-                             "of its older dialect"},
+                             "Format of lists and shard ids in the /key-value-store API; "
+                             "older clients need string (array)"},
     [SETTING_TENTATIVE_WRITES] = {"tentative-writes",
                                   NULL,
                                   {NULL, NULL},
-                                  "/key-value-store and /kvs go on without a quorum: such writes "
-                                  "are on this node alone until it can send them, and may be "
-                                  "dropped then"},
+                                  "Let /key-value-store and /kvs accept writes without a "
+                                  "quorum. Only this node stores them until a quorum returns, "
+                                  "and conflicting ones are then dropped"},
     [SETTING_ALLOW_ANY_FS] = {"allow-any-fs",
                               NULL,
                               {NULL, NULL},
-                              "Accept a data directory on a file system where a flush means "
-                              "nothing (tmpfs, overlay, FUSE, NFS): for tests"},
+                              "Accept a data directory on a file system where fsync does "
+                              "not guarantee durability (tmpfs, overlay, FUSE, NFS); for "
+                              "tests only"},
     [SETTING_FAULT_INJECTION] = {"enable-fault-injection",
                                  NULL,
                                  {NULL, NULL},
-                                 "Allow every client to inject faults into this node: for studies "
-                                 "and tests"},
+                                 "Allow clients to inject faults into this node; for "
+                                 "experiments and tests only"},
 };
 
 enum tl_err settings_refuse(struct settings *settings, const char *format, ...)
@@ -181,14 +195,15 @@ enum tl_err settings_refuse(struct settings *settings, const char *format, ...)
     if (settings->message[0] == '\0') {
         va_list args;
         va_start(args, format);
-        (void)vsnprintf(settings->message, OPTIONS_MESSAGE_BYTES, format, args); /* may be cut */
+        /* Truncation is acceptable. */
+        (void)vsnprintf(settings->message, OPTIONS_MESSAGE_BYTES, format, args);
         va_end(args);
     }
     return TL_ERR_INVALID;
 }
 
-/* Clears and returns the setting if a value of this rank replaces its present one; otherwise NULL.
- */
+/* Clears and returns the setting if a value of this rank overrides its current value. Returns NULL
+ * otherwise. */
 static struct setting *setting_claim(struct settings *settings, size_t id, enum setting_rank rank)
 {
     struct setting *setting = &settings->all[id];
@@ -244,9 +259,10 @@ static enum tl_err collect_arguments(struct settings *settings, int argc, char *
         .options = options,
         .parser = on_argp,
         .doc = "A node of Trilith, a durable, replicated key/value database.\v"
-               "Every option is also a variable (--log-retain: TRILITH_LOG_RETAIN) and a line of "
-               "the file. An option wins over a TRILITH_ variable, that over SOCKET_ADDRESS, "
-               "ip_port, VIEW, SHARD_COUNT and K, and those over the file.\n"
+               "Defaults are in parentheses. Every option can also be set by an environment "
+               "variable (TRILITH_LOG_RETAIN for --log-retain) or in the --config file. The order "
+               "of precedence is: command line; TRILITH_ variables; the variables SOCKET_ADDRESS, "
+               "ip_port, VIEW, SHARD_COUNT and K; the file.\n"
                "Without --shards and --replicas a cluster is one Raft group: every node has every "
                "key, a transaction may use any keys, and the cluster cannot be resharded.\n"
                "With either option a cluster has neither etcd's API nor leases.\n"
@@ -275,7 +291,7 @@ void settings_name_variable(enum setting_id id, char out_variable[SETTING_VARIAB
     }
 }
 
-/* Returns the variable's value; NULL: it is not set, or empty. */
+/* Returns the variable's value, or NULL if the variable is unset or empty. */
 static const char *variable_find(char *const *environment, const char *name)
 {
     size_t count = strlen(name);
@@ -314,12 +330,12 @@ struct file_reading {
     const char *path;
     unsigned line;
     unsigned value_line; /* the last line that had an option or a continuation */
-    bool is_indented;    /* a continuation: inih gives it under the name of the line before */
-    bool is_cut;         /* a line longer than inih takes */
+    bool is_indented; /* true for a continuation line, which inih passes under the previous name */
+    bool is_cut;      /* true if a line was longer than inih accepts */
     bool was_seen[SETTINGS_COUNT];
 };
 
-/* fgets() that counts lines and notices when one does not fit. */
+/* Reads a line like fgets(), counts it, and reports an error if it is too long. */
 static char *read_line(char *out_text, int text_bytes, void *context)
 {
     struct file_reading *reading = context;
@@ -332,8 +348,8 @@ static char *read_line(char *out_text, int text_bytes, void *context)
     if (strchr(text, '\n') == NULL && !feof(reading->file) && !reading->is_cut) {
         reading->is_cut = true;
         (void)settings_refuse(reading->settings,
-                              "%s:%u: the line is longer than %d characters (go on in an indented "
-                              "line)",
+                              "%s:%u: the line is longer than %d characters (continue it on "
+                              "an indented line)",
                               reading->path, reading->line, text_bytes - 2);
     }
     return text;
@@ -393,7 +409,8 @@ static int on_pair(void *context, const char *section, const char *name, const c
     return 1;
 }
 
-/* The file may still arrive, so only --check-config treats its absence as a wrong option. */
+/* Reports that the configuration file cannot be read. The file may still appear, so only
+ * --check-config treats this as a usage error. */
 static enum tl_err refuse_unreadable(struct settings *settings, int error)
 {
     const struct setting *config = &settings->all[SETTING_CONFIG];
@@ -415,7 +432,7 @@ static enum tl_err collect_file(struct settings *settings)
     }
     int rc = ini_parse_stream(read_line, &reading, on_pair, &reading);
     int error = ferror(reading.file) != 0 ? errno : 0;
-    (void)fclose(reading.file); /* was only read */
+    (void)fclose(reading.file); /* the file was only read */
     if (error != 0) {
         return refuse_unreadable(settings, error);
     }

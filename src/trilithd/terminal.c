@@ -28,10 +28,10 @@
 static struct {
     char host[ADDRESS_HOST_BYTES_MAX];
     char port[8];
-    const struct credentials_options *files; /* constant */
+    const struct credentials_options *files; /* borrowed; never modified */
 } server;
 
-/* The thread reads the files itself for each command, so it follows a change of the secret. Returns
+/* Reads the credential files anew for each command, so that a changed secret takes effect. Returns
  * false if a file cannot be used. *out_trust stays NULL if the node needs no TLS and no token. */
 static bool load_credentials(struct tls_trust **out_trust, char out_header[LINE_BYTES])
 {
@@ -78,8 +78,8 @@ static int close_response(void *context)
     return 0;
 }
 
-/* Returns a stream with the response, which closes `dial`, or NULL. The request is HTTP/1.0, so the
- * body ends with the connection. */
+/* Sends the command as an HTTP request. Returns a stream with the response, or NULL. Closing the
+ * stream closes `dial`. The request is HTTP/1.0, so the body ends with the connection. */
 static FILE *ask(const struct fault_command *command, struct dial *dial)
 {
     struct tls_trust *trust = NULL;
@@ -99,7 +99,7 @@ static FILE *ask(const struct fault_command *command, struct dial *dial)
     return stream;
 }
 
-/* Returns the status, and leaves the stream at the body. 0: there is no answer. */
+/* Reads the response head, and returns the HTTP status, or 0 if there is no response. */
 static int read_head(FILE *stream)
 {
     char line[LINE_BYTES];
@@ -112,7 +112,8 @@ static int read_head(FILE *stream)
     return status;
 }
 
-/* The message needs no escapes in JSON (src/http/syntax/failure.h). */
+/* Prints the message of an error response. Messages contain no JSON escapes
+ * (src/http/syntax/failure.h). */
 static void print_error(FILE *stream)
 {
     static const char begin[] = "\"message\":\"";
@@ -160,7 +161,7 @@ static void execute(char *line)
     } else {
         print_error(stream);
     }
-    if (stream != NULL) (void)fclose(stream); /* all that matters has been read */
+    if (stream != NULL) (void)fclose(stream); /* the stream was only read */
 }
 
 static void read_commands(void *context)

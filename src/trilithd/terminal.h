@@ -1,6 +1,6 @@
 /* terminal.h - fault injection from the terminal of the server.
  *
- * Thread:     the main thread; reads and answers on one of its own.
+ * Thread:     the main thread; commands are read and executed on a separate thread.
  */
 
 #ifndef TL_TRILITHD_TERMINAL_H
@@ -8,9 +8,8 @@
 
 #include "trilith/http/http_server.h"
 
-/* Starts to read commands from standard input, line by line until its end or an error, and prints
- * the answers to standard output. Each command is a request to this server, which listens at
- * `host`. */
+/* Starts a thread that reads commands from standard input, until its end or an error, and prints
+ * the responses to standard output. Each command becomes a request to this server at `host`. */
 void terminal_open(const char *host, const struct http_server *http,
                    const struct credentials_options *files);
 

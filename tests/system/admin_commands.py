@@ -98,7 +98,7 @@ def commands_match_endpoints_to_members_by_id(cluster):
     proxies = [proxy(node) for node in cluster.nodes]
     expect(proxies, ["status"], 0, *names.values(), "Can lose 1 more node.", absent=["unreachable"])
     expect(proxies, ["members", "can-stop", "node1.invalid:8080"], 0)
-    expect(proxies, ["log", "verify", "--cluster"], 0, "are whole and agree")
+    expect(proxies, ["log", "verify", "--cluster"], 0, "are intact and agree")
     expect(proxies, ["leader", "transfer", "--group", "0", "node1.invalid:8080"], 0, "node1.invalid:8080 leads")
     for node in proxies:
         node.close()

@@ -76,7 +76,7 @@ def run(command):
 VARYING = (
     (r"node\d", "NODE"),
     (r"\d+\.\d+\.\d+~dev\S*", "0.1.0"),
-    (r"leads(, before it NODE:8080| already)", "leads"),
+    (r"leads(, previously NODE:8080| already)", "leads"),
     # The code depends on whether the node has noticed yet that its peers are gone. The outcome does not.
     (r'"code":"(no_quorum|no_leader)","message":"[^"]*"', "NO MAJORITY"),
     (r"\d+(\.\d+)?", "N"),

@@ -83,7 +83,7 @@ def verified_everywhere(cluster):
     counts = [node["result"]["count"] for node in result["nodes"]]
     at_most("verification of the chain on three nodes", spent, 30, " s")
     code, out, _ = trilith(*on(cluster), "-o", "table", "log", "verify", "--cluster")
-    assert code == 0 and "are whole and agree up to index" in out, out
+    assert code == 0 and "are intact and agree up to index" in out, out
     latencies.sort()
     print(f"log_verify: {counts} entries verified on three nodes in {spent:.2f} s; {len(latencies)} writes beside it, "
           f"p99 {latencies[int(len(latencies) * 0.99)] * 1000:.1f} ms", flush=True)
@@ -103,7 +103,7 @@ def shown_on_the_command_line(cluster):
     assert trilith(*on(cluster), "log", "show", "--group", "9")[0] == 3
     assert trilith(*on(cluster), "log", "verify", "--group", "9")[0] == 3
     code, out, _ = trilith(*on(cluster), "-o", "table", "log", "verify", "--cluster", "--group", "9")
-    assert code == 3 and out.count("has no group 9.") == 3 and "does not answer" not in out, (code, out)
+    assert code == 3 and out.count("has no group 9.") == 3 and "does not respond" not in out, (code, out)
 
 
 def shown_whatever_bytes_a_key_has(cluster):
@@ -116,7 +116,7 @@ def shown_whatever_bytes_a_key_has(cluster):
     assert code == 0 and json.loads(out)["blocks"][0]["operation"]["value"] == "a\0b", (code, out)
     cluster.wait_equal()
     code, out, _ = trilith(*on(cluster), "-o", "table", "log", "verify", "--cluster")
-    assert code == 0 and "are whole and agree up to index" in out, (code, out)
+    assert code == 0 and "are intact and agree up to index" in out, (code, out)
 
 
 def shown_over_pages_that_are_cut(cluster):
@@ -173,7 +173,7 @@ def a_flipped_byte_is_named(cluster):
     named = rf"event=(start|storage)_failed .*data.mdb.* group=1 index={index} "
     assert re.search(named, victim.log_text()[logged:])
     code, out, _ = trilith(*on(cluster), "-o", "table", "log", "verify", "--cluster")
-    assert code == 5 and f"{victim.address} does not answer" in out, (code, out)
+    assert code == 5 and f"{victim.address} does not respond" in out, (code, out)
 
 
 def a_differing_node_is_named():

@@ -393,7 +393,7 @@ def alone(args, chance):
             health = node.request("GET", "/readyz?verbose").json()
             assert health["damaged"] == [1] and not health["ready"], health
             assert "is damaged; the replica waits" in trilith(5, [node], "status")
-            assert "1 waiting without a sound peer" in trilith(1, [node], "scrub")
+            assert "1 waiting without a healthy peer" in trilith(1, [node], "scrub")
             assert table_dirs(node, 1) == [directory] and os.path.exists(os.path.join(directory, "data.mdb"))
     print("repair: a single node reports its damaged table and keeps its files, also after a restart")
 

@@ -433,12 +433,12 @@ def test_demo(scratch):
                           stderr=subprocess.PIPE, text=True, env=environment) as demo:
         try:
             greeting = ""
-            while "For this one" not in greeting:
+            while "In this shell" not in greeting:
                 line = demo.stderr.readline()
                 assert line, greeting
                 greeting += line
             assert not re.search("[0-9a-f]{64}", greeting) and "Dashboard: https://" in greeting, greeting
-            commands = greeting.split("For another terminal:")[1].split("For this one")[0]
+            commands = greeting.split("For another terminal:")[1].split("In this shell")[0]
             output = subprocess.run(["sh", "-ec", commands], capture_output=True, text=True, timeout=PATIENCE_S)
             assert output.returncode == 0 and "granite" in output.stdout and "Secrets of" in output.stdout, output
             expect(1, "only over TLS", "-e", re.search(r"https://(\S+)", greeting)[1], "get", "stone")

@@ -161,7 +161,7 @@ def check_reshard(nodes):
                               run_trilith([a], "reshard", "1", "--dry-run", text=True).stdout),
              30, "all shards to have a quorum")
     assert "too_few_members" in trilith(a, "reshard", "3", code=1)
-    assert 'a number of shards is 1 to 24, not "x"' in trilith(a, "reshard", "x", code=2)
+    assert 'the number of shards must be from 1 to 24, not "x"' in trilith(a, "reshard", "x", code=2)
     done, shown = run_on_terminal([program("trilith"), "-e", a.address, "reshard", "1"])
     assert done.returncode == 0, done
     check_end(a, done.stdout.decode(), "The cluster has 1 shard.")

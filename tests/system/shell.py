@@ -236,7 +236,7 @@ def test_every_verb(cluster):
              f"export '{base}/an export'": "", f"import '{base}/an export'": "Imported", f"backup {base}/backup": "",
              f"verify {base}/backup": "key", f"txn {base}/txn": "All conditions hold", 'txn -o json {"if": []}': '"succeeded"',
              f"init {base}/keys": "ca.pem", "scrub": address, "upgrade finish": "formats", "version": "trilith ",
-             "leader transfer --dry-run": "Group 1", "bench --seconds 1 --keys 5 --connections 1": "ANSWERS/S",
+             "leader transfer --dry-run": "Group 1", "bench --seconds 1 --keys 5 --connections 1": "RESPONSES/S",
              "help": "members add ADDRESS", "help incr": "incr KEY [N]", "backup --help": "--dir"}
     with open(f"{base}/lines", "w+") as file:
         file.writelines(f"{line}\nget foo\n" for line in lines)

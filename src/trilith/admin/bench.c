@@ -1,4 +1,4 @@
-/* bench.c - bench: measures a running cluster with keys of its own, which it deletes afterwards. */
+/* bench.c - the verb bench: measures a running cluster with temporary keys. */
 
 #include <inttypes.h>
 #include <signal.h>
@@ -18,7 +18,8 @@ static void on_signal(int number)
     is_stopped = 1;
 }
 
-/* The first signal ends the measurement, so that the keys are deleted; a second one the program. */
+/* Installs signal handlers. The first signal ends the measurement, so that the keys are still
+ * deleted. A second signal ends the program. */
 static void catch_signals(void)
 {
     struct sigaction action = {.sa_handler = on_signal, .sa_flags = (int)SA_RESETHAND};
@@ -29,7 +30,7 @@ static void catch_signals(void)
     }
 }
 
-/* Returns whether the credentials have ended the load, and prints why. */
+/* Returns whether the load ended because the credentials were refused, and prints the reason. */
 static bool report_denial(const struct load_result *result)
 {
     if (result->denial[0] == '\0') return false;
@@ -37,7 +38,7 @@ static bool report_denial(const struct load_result *result)
     return true;
 }
 
-/* Sends one request for each key. Returns how many were carried out. */
+/* Sends one request for each key, and returns how many succeeded. */
 static uint64_t ask_each_key(const struct load_settings *load, enum load_mode mode)
 {
     struct load_settings each = *load;
@@ -56,7 +57,7 @@ static void print_result(const struct cli *cli, const struct load_result *result
         load_print_json(result);
         return;
     }
-    static const char *const heads[] = {"ANSWERS/S", "P50", "P99", "MAX", "FAILED"};
+    static const char *const heads[] = {"RESPONSES/S", "P50", "P99", "MAX", "FAILED"};
     static struct cli_table table;
     cli_table_begin(&table, heads, TL_COUNT_OF(heads));
     cli_table_set(&table, 1, 0, "%.0f", result->ok_per_s);

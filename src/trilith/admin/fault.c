@@ -1,4 +1,4 @@
-/* fault.c - fault ...: fault injection. */
+/* fault.c - the verb fault: injects a fault into one node. */
 
 #include "trilith/base/fault_command.h"
 
@@ -17,8 +17,8 @@ static uint64_t clock_ms(void)
     return (uint64_t)now.tv_sec * 1000u + (uint64_t)now.tv_nsec / 1000000u;
 }
 
-/* Uses only the first endpoint, because the others are other nodes, which must not get the fault
- * instead. */
+/* Creates a client for the first endpoint only, so that a failover cannot inject the fault into
+ * another node. */
 static struct trilith_client *connect_first(const struct cli *cli)
 {
     char *endpoint = strndup(cli->endpoints, strcspn(cli->endpoints, ","));
@@ -33,7 +33,7 @@ static struct trilith_client *connect_first(const struct cli *cli)
     return client;
 }
 
-/* A node responds with a sentence, or to `print` with JSON. */
+/* Prints the node's response, which is a sentence or, for `fault print`, JSON. */
 static void print_text(const struct cli *cli, const char *text)
 {
     int count = (int)strlen(text);

@@ -24,7 +24,8 @@ static bool make_path(const char *dir, const char *name, char out_path[PATH_MAX]
     return (length > 0 && length < PATH_MAX) || fail(dir, strerror(ENAMETOOLONG));
 }
 
-/* A secret that another process writes at the same time is kept, too. */
+/* Creates the secret file unless it exists. A secret that another process creates concurrently is
+ * never overwritten. */
 static bool create_secret(struct key_files *files)
 {
     struct stat status;

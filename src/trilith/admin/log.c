@@ -1,9 +1,9 @@
-/* log.c - log verify: whether the replicated log's chain of hashes is whole, and the same on every
- * node.
+/* log.c - log verify: checks that the replicated log's hash chain is intact, and the same on
+ * every node.
  *
  * Each entry's hash covers the one before. Two nodes with the same hash at an index have the same
- * log up to there, and once they differ they differ for good: the first entry in which they do is
- * found by bisection, a few requests however long the log is.
+ * log up to there, and once they differ all later hashes differ too. So bisection finds the first
+ * differing entry with a few requests, however long the log is.
  */
 
 #include <inttypes.h>
@@ -14,23 +14,23 @@
 
 #include "../cluster/cluster.h"
 
-#define PROBE_TIMEOUT_MS 1000u    /* a node that is down is not waited for */
+#define PROBE_TIMEOUT_MS 1000u    /* short, so that a node that is down is skipped quickly */
 #define VERIFY_TIMEOUT_MS 120000u /* gigabytes may have to come from the disk */
 #define NODES_MAX 16u
 #define PATH_BYTES 128u
 #define HASH_TEXT_BYTES 40u
 
-/* A node and what its check said. */
+/* A node, and the result of verifying its log. */
 struct checked {
     char address[280];
     struct trilith_client *client;
-    json_t *result; /* NULL: see status and message */
+    json_t *result; /* NULL after an error, which `status` and `message` describe */
     enum trilith_status status;
     char message[512];
-    bool is_whole; /* its chain has no break */
+    bool is_intact; /* true if the hash chain is unbroken */
     uint64_t first;
-    uint64_t decided;      /* the last entry that cannot be replaced any more */
-    uint64_t differs_from; /* first entry that is not the others'; 0: none */
+    uint64_t decided;      /* the last entry that is both stored and committed */
+    uint64_t differs_from; /* the first entry that differs from the other nodes; 0 if none */
 };
 
 static void verify_path(const struct cli *cli, char out_path[PATH_BYTES])
@@ -46,7 +46,7 @@ static uint32_t verify_timeout_ms(const struct cli *cli)
 static void take_result(struct checked *node, json_t *result)
 {
     node->result = result;
-    node->is_whole = json_is_true(json_object_get(result, "ok"));
+    node->is_intact = json_is_true(json_object_get(result, "ok"));
     node->first = cli_json_number(result, "first");
     uint64_t last = cli_json_number(result, "last");
     uint64_t commit = cli_json_number(result, "commit");
@@ -60,7 +60,7 @@ static void add_checked(struct cli_table *table, const struct checked *node)
     if (node->result == NULL) {
         cli_table_set(table, row, 5, "%s",
                       node->status == TRILITH_NOT_FOUND     ? "no such group"
-                      : node->status == TRILITH_UNAVAILABLE ? "no answer"
+                      : node->status == TRILITH_UNAVAILABLE ? "no response"
                                                             : "error");
         return;
     }
@@ -68,7 +68,7 @@ static void add_checked(struct cli_table *table, const struct checked *node)
     cli_table_set(table, row, 2, "%llu", cli_json_number(node->result, "last"));
     cli_table_set(table, row, 3, "%llu", cli_json_number(node->result, "count"));
     cli_table_set(table, row, 4, "%s", cli_json_text(node->result, "hash"));
-    if (!node->is_whole) {
+    if (!node->is_intact) {
         cli_table_set(table, row, 5, "broken at %llu", cli_json_number(node->result, "broken_at"));
     } else if (node->differs_from != 0) {
         cli_table_set(table, row, 5, "differs from %" PRIu64 " on", node->differs_from);
@@ -86,8 +86,8 @@ static void print_checked(const struct checked *nodes, uint32_t nodes_count)
     cli_table_print(&table);
 }
 
-/* Nothing is heard from a node until it has read its whole log: one that answers at all is found
- * first, and is then given all the time. */
+/* Verifies the log of the first endpoint that responds. A node sends nothing until it has read its
+ * whole log, so a live node is found first with a short timeout, and then gets the long one. */
 static json_t *verify_some_node(const struct cli *cli, struct trilith_client *client,
                                 struct trilith_response *response, enum trilith_status *out_status)
 {
@@ -137,7 +137,7 @@ static void check_node(const struct cli *cli, struct checked *node, const struct
                        bool is_sharded)
 {
     const char *address = member->address;
-    *node = (struct checked){.status = TRILITH_UNAVAILABLE, .message = "no answer"};
+    *node = (struct checked){.status = TRILITH_UNAVAILABLE, .message = "no response"};
     (void)snprintf(node->address, sizeof node->address, "%s", address);
     if (member->status == NULL) return;
     node->client = cli_connect(cli, member->endpoint, verify_timeout_ms(cli));
@@ -155,7 +155,7 @@ static void check_node(const struct cli *cli, struct checked *node, const struct
     trilith_response_clear(&response);
 }
 
-/* The hash of an entry; false: the node does not say. */
+/* Fetches the hash of the node's entry at `index`. Returns false if the node does not return it. */
 static bool hash_at(const struct cli *cli, const struct checked *node, uint64_t index,
                     char out_hash[HASH_TEXT_BYTES])
 {
@@ -175,8 +175,9 @@ static bool hash_at(const struct cli *cli, const struct checked *node, uint64_t 
     return is_there;
 }
 
-/* The first index of (low, high] at which the two differ; they do at `high`. 0: one of them does
- * not say. `low` is the index before the first that both have. */
+/* Returns the first index in (low, high] at which the two logs differ, or 0 if a node does not
+ * return a hash. The logs must differ at `high`. `low` is the index before the first entry that
+ * both have. */
 static uint64_t bisect(const struct cli *cli, const struct checked *one,
                        const struct checked *other, uint64_t low, uint64_t high)
 {
@@ -195,11 +196,11 @@ static uint64_t bisect(const struct cli *cli, const struct checked *one,
 
 /* The common part of the nodes' logs, and whether they differ in it. */
 struct comparison {
-    uint64_t first; /* of the entries that all answering nodes with undamaged logs have */
+    uint64_t first; /* the first entry that all responding nodes with intact logs have */
     uint64_t last;
     uint32_t nodes_count;
-    bool is_possible; /* two nodes at least, and a common range */
-    bool is_complete; /* every requested hash was returned */
+    bool is_possible; /* true if at least two nodes have a common range of entries */
+    bool is_complete; /* true if every requested hash was returned */
     bool has_differing;
 };
 
@@ -208,7 +209,7 @@ static void find_common(const struct checked *nodes, uint32_t nodes_count,
 {
     comparison->last = UINT64_MAX;
     for (uint32_t i = 0; i < nodes_count; i++) {
-        if (nodes[i].result == NULL || !nodes[i].is_whole) continue;
+        if (nodes[i].result == NULL || !nodes[i].is_intact) continue;
         comparison->nodes_count++;
         if (nodes[i].first > comparison->first) comparison->first = nodes[i].first;
         if (nodes[i].decided < comparison->last) comparison->last = nodes[i].decided;
@@ -216,7 +217,7 @@ static void find_common(const struct checked *nodes, uint32_t nodes_count,
     comparison->is_possible = comparison->nodes_count >= 2 && comparison->first <= comparison->last;
 }
 
-/* The node whose hash most others share; the first of several. */
+/* Returns the index of the node whose hash is the most common; the first one in a tie. */
 static uint32_t find_reference(char (*hashes)[HASH_TEXT_BYTES], uint32_t nodes_count)
 {
     uint32_t best = 0;
@@ -241,7 +242,7 @@ static void compare(const struct cli *cli, struct checked *nodes, uint32_t nodes
     if (!comparison->is_possible) return;
     char hashes[NODES_MAX][HASH_TEXT_BYTES] = {{0}};
     for (uint32_t i = 0; i < nodes_count; i++) {
-        if (nodes[i].result == NULL || !nodes[i].is_whole) continue;
+        if (nodes[i].result == NULL || !nodes[i].is_intact) continue;
         if (!hash_at(cli, &nodes[i], comparison->last, hashes[i])) {
             comparison->is_complete = false;
         }
@@ -261,7 +262,7 @@ static void print_why_unchecked(const struct cli *cli, const struct checked *nod
     if (node->status == TRILITH_NOT_FOUND) {
         (void)printf("%s has no group %" PRId64 ".\n", node->address, cli->group);
     } else if (node->status == TRILITH_UNAVAILABLE) {
-        (void)printf("%s does not answer.\n", node->address);
+        (void)printf("%s does not respond.\n", node->address);
     } else {
         (void)printf("%s could not be checked: %s.\n", node->address, node->message);
     }
@@ -274,7 +275,7 @@ static void print_sentences(const struct cli *cli, const struct checked *nodes,
         const struct checked *node = &nodes[i];
         if (node->result == NULL) {
             print_why_unchecked(cli, node);
-        } else if (!node->is_whole) {
+        } else if (!node->is_intact) {
             (void)printf("The chain of %s breaks at index %llu: %s.\n", node->address,
                          cli_json_number(node->result, "broken_at"),
                          cli_json_text(node->result, "reason"));
@@ -284,12 +285,12 @@ static void print_sentences(const struct cli *cli, const struct checked *nodes,
         }
     }
     if (!comparison->is_possible) {
-        (void)printf("There are no two whole chains with common indexes to compare.\n");
+        (void)printf("There are no two intact chains with common indexes to compare.\n");
     } else if (!comparison->is_complete) {
         (void)printf("Not every node returned its hash at index %" PRIu64 ".\n", comparison->last);
     } else if (!comparison->has_differing) {
         (void)printf("In group %" PRId64 ", the chains of %" PRIu32
-                     " nodes are whole and agree up to index %" PRIu64 ".\n",
+                     " nodes are intact and agree up to index %" PRIu64 ".\n",
                      cli->group, comparison->nodes_count, comparison->last);
     }
 }
@@ -310,7 +311,7 @@ static void print_json(const struct cli *cli, const struct checked *nodes, uint3
         cli_json_put(node, "differs_from",
                      nodes[i].differs_from != 0 ? json_integer((json_int_t)nodes[i].differs_from)
                                                 : json_null());
-        (void)json_array_append_new(array, node); /* as in put() */
+        (void)json_array_append_new(array, node); /* a failure only omits the node */
     }
     cli_json_put(root, "nodes", array);
     if (comparison->is_possible) {
@@ -331,7 +332,7 @@ static int code_of(const struct checked *nodes, uint32_t nodes_count,
     bool is_absent = false;
     for (uint32_t i = 0; i < nodes_count; i++) {
         if (nodes[i].result != NULL) {
-            if (!nodes[i].is_whole) return TRILITH_ERROR;
+            if (!nodes[i].is_intact) return TRILITH_ERROR;
         } else if (nodes[i].status == TRILITH_UNAVAILABLE) {
             is_down = true;
         } else if (nodes[i].status == TRILITH_NOT_FOUND) {
@@ -356,7 +357,7 @@ static int verify_cluster(struct cli *cli)
     }
     static struct checked nodes[NODES_MAX];
     uint32_t nodes_count = 0;
-    bool is_sharded = cli_is_sharded(survey.cluster); /* then a group is on some nodes only */
+    bool is_sharded = cli_is_sharded(survey.cluster); /* then only some nodes have the group */
     for (size_t i = 0; i < survey.members_count && nodes_count < NODES_MAX; i++) {
         struct checked *node = &nodes[nodes_count++];
         check_node(cli, node, &survey.members[i], is_sharded);

@@ -10,10 +10,10 @@
 #include "../common/text.h"
 
 #define ENTRIES_DEFAULT 20u
-#define PAGE_ENTRIES 200u      /* what a table holds */
-#define PAGE_ENTRIES_MAX 1000u /* what the server takes */
+#define PAGE_ENTRIES 200u      /* the entries per page of table output; they fit into one table */
+#define PAGE_ENTRIES_MAX 1000u /* the largest page that the server allows */
 #define KEY_SHOWN_BYTES 40u
-#define HASH_SHOWN 16 /* digits, in tables */
+#define HASH_SHOWN 16 /* the hex digits of a hash that a table shows */
 #define PATH_BYTES 128u
 
 static void add_key(struct text *text, const json_t *key)
@@ -60,7 +60,7 @@ static void add_block(struct cli_table *table, const json_t *block)
     cli_table_set(table, row, 8, "%s", cli_json_text(block, "status"));
 }
 
-/* A table for each page, so that no number of entries is too large. */
+/* Prints one page as its own table, so that any number of entries can be shown. */
 static void print_page(const json_t *page)
 {
     static const char *const heads[] = {"INDEX", "TERM", "TYPE",     "TIME",  "OP",
@@ -81,8 +81,8 @@ static uint64_t entries_wanted(const struct cli *cli)
     return cli->limit != 0 ? cli->limit : ENTRIES_DEFAULT;
 }
 
-/* GET /v1/log, the newest entries when `from` is 0. NULL: *out_code is the exit code of what has
- * been reported. */
+/* Fetches a page of GET /v1/log; the newest entries if `from` is 0. Returns NULL after reporting an
+ * error; *out_code is then the exit code. */
 static json_t *get_page(struct cli *cli, uint64_t from, uint64_t limit, int *out_code)
 {
     char path[PATH_BYTES];
@@ -99,7 +99,8 @@ static json_t *get_page(struct cli *cli, uint64_t from, uint64_t limit, int *out
     return page;
 }
 
-/* The pages are one document: the head is that of the first, `next` that of the last. */
+/* Prints a page as part of a single JSON document, which takes its leading fields from the first
+ * page and `next` from the last. */
 static void print_json_page(const json_t *page, bool is_first)
 {
     if (is_first) {
@@ -129,7 +130,8 @@ static void print_json_end(uint64_t next)
     }
 }
 
-/* The server cuts a page that gets large: what counts is what came. */
+/* Prints the entries page by page. The server may shorten a large page, so the loop counts the
+ * entries that it actually received. */
 static int show_pages(struct cli *cli, uint64_t from)
 {
     bool is_table = cli->format != CLI_FORMAT_JSON;
@@ -155,7 +157,7 @@ static int show_pages(struct cli *cli, uint64_t from)
     return TRILITH_OK;
 }
 
-/* Where the newest `limit` entries begin. */
+/* Finds the index at which the newest --limit entries begin. Returns an exit code. */
 static int find_newest(struct cli *cli, uint64_t *out_from)
 {
     int code = TRILITH_OK;

@@ -23,7 +23,8 @@ static void pause_between_polls(void)
     (void)nanosleep(&pause, NULL); /* Waking early is harmless. */
 }
 
-/* Returns the JSON of the response, or NULL. All three requests may be repeated without harm. */
+/* Sends a POST request, and returns the response's JSON or NULL. The requests of this file are safe
+ * to retry. */
 static json_t *post(struct trilith_client *client, const char *path, const char *body,
                     struct trilith_response *response, enum trilith_status *out_status)
 {
@@ -78,9 +79,9 @@ int cli_upgrade(struct cli *cli)
 struct job {
     const struct cli_member *member;
     struct trilith_client *client;
-    unsigned long long number; /* The node has given this number to the job. */
-    json_t *status;            /* This is the newest /v1/status of the node. */
-    char error[ERROR_BYTES];   /* It is empty unless the job has failed. */
+    unsigned long long number; /* the number that the node has assigned to the job */
+    json_t *status;            /* the node's latest /v1/status */
+    char error[ERROR_BYTES];   /* empty unless the job has failed */
 };
 
 static bool has_failed(const struct job *job)
@@ -93,8 +94,8 @@ static void fail(struct job *job, const char *reason)
     (void)snprintf(job->error, sizeof job->error, "%s", reason);
 }
 
-/* Like post(), but a lack of free space is final. The library would retry that refusal until the
- * timeout, because it expects another leader. */
+/* Sends a POST request to one member, and retries it unless the node lacks free space (507). The
+ * library would retry that refusal until the timeout, because it expects another leader. */
 static json_t *post_to_member(const struct cli *cli, const char *endpoint, const char *path,
                               const char *body, struct trilith_response *response)
 {
@@ -112,7 +113,8 @@ static json_t *post_to_member(const struct cli *cli, const char *endpoint, const
     return root;
 }
 
-/* Starts the job. The caller ends it in any case. */
+/* Starts a scrub or a rewrite on the member. The caller must call job_end(), even after a
+ * failure. */
 static void job_begin(const struct cli *cli, const struct cli_member *member, const char *path,
                       const char *body, struct job *out_job)
 {
@@ -165,7 +167,7 @@ static void job_end(struct job *job)
     json_decref(job->status);
 }
 
-/* Finds the members. The caller ends the survey in any case. */
+/* Surveys the members. The caller must call cli_survey_end(), even after an error. */
 static int find_members(struct cli *cli, const char *verb, struct cli_survey *out_survey)
 {
     int code = cli_survey_begin(cli, verb, out_survey);
@@ -195,7 +197,8 @@ static long long count_since_start(const struct job *job, const char *name)
     return count > 0 ? count : 0; /* A restart resets the counters. */
 }
 
-/* Adds the member's result to the array, or prints it. Returns whether the member is sound. */
+/* Adds the member's scrub result to the array, or prints it. Returns whether the member is
+ * healthy. */
 static bool report_scrub(const struct cli *cli, const struct job *job, json_t *results)
 {
     const char *address = job->member->address;
@@ -217,7 +220,7 @@ static bool report_scrub(const struct cli *cli, const struct job *job, json_t *r
         (void)printf("%s: no damage.\n", address);
     } else {
         (void)printf("%s: %lld damaged table%s found, %lld repaired, %d being repaired, %d waiting "
-                     "without a sound peer.\n",
+                     "without a healthy peer.\n",
                      address, found, found == 1 ? "" : "s", repaired,
                      __builtin_popcountll(repairing), __builtin_popcountll(waiting));
     }
@@ -264,7 +267,7 @@ struct defrag {
     const struct cli *cli;
     json_t *results;
     bool has_failure;
-    bool is_stopped; /* A replica may be out of service, so no other one is rewritten. */
+    bool is_stopped; /* true if a replica may be out of service, so no other may be rewritten */
 };
 
 /* Waits until the replica has applied what was committed when its rewrite ended. The timeout begins
@@ -302,7 +305,8 @@ static json_t *await_rewrite(struct job *job)
     return NULL;
 }
 
-/* `id` is negative if the groups of the member are not known. */
+/* Records and prints the result of one rewrite. `id` is the group, or negative if the member's
+ * groups are unknown. */
 static void report_defrag(struct defrag *defrag, const struct job *job, long long id,
                           const json_t *report)
 {

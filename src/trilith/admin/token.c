@@ -132,7 +132,8 @@ static int remove_token(const struct cli *cli, const char *name)
 
 /* ---- list ---- */
 
-/* The prefixes are JSON strings, so that the empty one and control characters are visible. */
+/* Prints a token's prefixes as JSON strings, so that an empty prefix and control characters are
+ * visible. */
 static void print_prefixes(const json_t *token, const char *right, const char **separator)
 {
     size_t i;
@@ -148,7 +149,8 @@ static void print_prefixes(const json_t *token, const char *right, const char **
     }
 }
 
-/* A struct cli_table would cut off both the rows and the prefixes. */
+/* Prints the tokens as a table. A struct cli_table would truncate both the rows and the
+ * prefixes. */
 static void print_tokens(const json_t *tokens)
 {
     size_t width = strlen("NAME");

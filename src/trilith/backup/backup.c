@@ -1,4 +1,4 @@
-/* backup.c - the verb backup: its output, its summary, and its end after a signal. */
+/* backup.c - the verb backup: its output file, its summary, and its handling of signals. */
 
 #include "backup.h"
 
@@ -30,7 +30,8 @@ static void on_signal(int number)
     }
 }
 
-/* Without SA_RESTART, a signal also ends a write that waits for the reader of a pipe. */
+/* Installs the handlers without SA_RESTART, so that a signal also interrupts a write that is
+ * blocked on a pipe. */
 static void catch_signals(void)
 {
     const struct sigaction action = {.sa_handler = on_signal};
@@ -52,7 +53,7 @@ bool backup_is_interrupted(void)
 static uint64_t clock_us(clockid_t clock)
 {
     struct timespec now;
-    (void)clock_gettime(clock, &now); /* It cannot fail with a valid clock and pointer. */
+    (void)clock_gettime(clock, &now); /* cannot fail with these arguments */
     return (uint64_t)now.tv_sec * 1000000u + (uint64_t)now.tv_nsec / 1000u;
 }
 
@@ -127,7 +128,7 @@ static bool commit(struct backup_output *output)
     return false;
 }
 
-/* The summary goes to standard error, because standard output may be the backup. */
+/* Prints the summary on standard error, because standard output may carry the backup. */
 static void print_summary(const struct cli *cli, const struct backup_output *output)
 {
     const struct backup_summary *summary = backup_writer_summary(output->writer);
@@ -172,7 +173,8 @@ int cli_backup(struct cli *cli)
                       path);
         return TRILITH_USAGE;
     }
-    /* A closed pipe and a limit of the file size then cause errors that can be reported. */
+    /* Make a closed pipe or a file size limit cause a write error instead of killing the
+     * process. */
     (void)signal(SIGPIPE, SIG_IGN);
     (void)signal(SIGXFSZ, SIG_IGN);
     struct backup_output output = {.writer = NULL};

@@ -1,7 +1,7 @@
 /* backup.h - the parts that backup, verify and restore share.
  *
  * Errors:     A function that returns false has printed the reason on standard error.
- * Thread:     one, except for backup_is_interrupted() and the functions of time.
+ * Thread:     one, except for backup_is_interrupted() and the clock and pause functions.
  */
 
 #ifndef TRILITH_BACKUP_H
@@ -16,11 +16,11 @@
 
 struct backup_output {
     struct output_file file;
-    struct backup_writer *writer; /* It is NULL before backup_output_begin(). */
+    struct backup_writer *writer; /* NULL before backup_output_begin() */
     struct progress progress;
 };
 
-/* Creates the writer. The time of the head is set here. */
+/* Creates the output's writer, and sets the time in the file's head to now. */
 void backup_output_begin(struct backup_output *output, struct backup_head head);
 /* Adds a chunk like backup_writer_add(), and draws the progress bar. It reports TL_ERR_IO. */
 TL_MUST_CHECK enum tl_err backup_output_add(struct backup_output *output, struct bytes chunk);
@@ -28,18 +28,18 @@ TL_MUST_CHECK enum tl_err backup_output_add(struct backup_output *output, struct
 bool backup_is_interrupted(void);
 
 uint64_t backup_clock_ms(void);
-void backup_pause(void); /* It waits between two attempts of a request. */
+void backup_pause(void); /* Sleeps briefly between two attempts of a request. */
 
 #define BACKUP_GROUPS_TEXT_BYTES 96u
-/* Writes a set that is not empty as "group 3" or "groups 1, 13-24". */
+/* Formats a non-empty set of groups as "group 3" or "groups 1, 13-24". */
 void backup_format_groups(uint32_t groups, char out_text[BACKUP_GROUPS_TEXT_BYTES]);
 /* Returns the numbers of a set as a new JSON array. */
 struct json_t *backup_groups_json(uint32_t groups);
 
 /* ---- backup_cluster.c and backup_dir.c ---- */
 
-/* Both functions add all chunks to the open output, and return an exit code. If the second one has
- * to leave out damaged groups, it succeeds and sets *out_is_partial. */
+/* Both functions add all chunks to the open output, and return an exit code. If backup_from_dir()
+ * has to omit damaged groups, it succeeds and sets *out_is_partial. */
 int backup_from_cluster(struct cli *cli, struct backup_output *output);
 int backup_from_dir(const char *path, struct backup_output *output, bool *out_is_partial);
 
@@ -47,10 +47,10 @@ int backup_from_dir(const char *path, struct backup_output *output, bool *out_is
 
 struct backup_input {
     const char *verb;
-    const char *name; /* Messages use this name. */
+    const char *name; /* the input's name, for messages */
     FILE *in;
-    bool is_file; /* The input is a regular file, so it can be read again. */
-    off_t start;  /* The backup begins at this offset of a regular file. */
+    bool is_file; /* true for a regular file, which can be read twice */
+    off_t start;  /* the backup's offset in a regular file */
     uint64_t bytes;
     struct backup_reader *reader;
 };
@@ -58,8 +58,8 @@ struct backup_input {
 /* Opens a path or "-", and reads the head. The caller closes the input in any case. */
 bool backup_input_open(struct backup_input *out_input, const char *verb, const char *path);
 void backup_input_close(struct backup_input *input);
-/* Reads to the end, with a progress bar. If on_item is not NULL, it gets each item after its
- * check. When it returns false, so does this function, without a message. */
+/* Reads the backup to its end, with a progress bar, and passes each checked item to on_item unless
+ * that is NULL. If on_item returns false, so does this function, without a message. */
 bool backup_input_read(struct backup_input *input, const char *what,
                        bool (*on_item)(void *context, const struct backup_item *item),
                        void *context);

@@ -1,10 +1,9 @@
 /* backup_cluster.c - fetches a snapshot of each group from a running cluster.
  *
- * A snapshot exists on one node only, so each member has a client of its own that never fails over.
- * After a failure the group starts again on the best remaining member. The snapshot of the next
- * group is requested early, so that its node cuts it while the present one is read. A second thread
- * likewise requests the next chunk while the present chunk is checked and written.
- */
+ * A snapshot exists on one node only, so each member has its own client, which never fails over.
+ * After a failure the group restarts on the best remaining member. The snapshot of the next group
+ * is requested early, so that its node prepares it while the current one is read. Similarly, a
+ * second thread requests the next chunk while the current chunk is checked and written. */
 
 #include <inttypes.h>
 #include <jansson.h>
@@ -15,34 +14,35 @@
 #include "../cluster/cluster.h"
 #include "trilith/client/client_pool.h"
 
-#define REQUEST_TIMEOUT_MS_MIN 7000u /* A node waits 5 s for a cut before it responds. */
-#define REQUEST_TIMEOUT_SHARE 3u     /* A node that hangs leaves time for others. */
+#define REQUEST_TIMEOUT_MS_MIN 7000u /* above the 5 s that a node waits for a snapshot */
+/* A request gets --timeout divided by this, so that a hung node leaves time for others. */
+#define REQUEST_TIMEOUT_SHARE 3u
 #define QUICK_FAILURE_MS 1000u
-#define REPEATS_MAX 2u  /* A request is repeated so often after a lost connection. */
-#define RENEWALS_MAX 8u /* So many failed snapshots of a group can count as progress. */
+#define REPEATS_MAX 2u  /* the retries of a request after a lost connection */
+#define RENEWALS_MAX 8u /* the failed snapshots of a group that may extend its deadline */
 #define SNAPSHOT_ID_BYTES 16u
 #define PATH_BYTES 64u
 
 struct source {
     const struct cli_member *member;
-    struct trilith_client *client; /* It is created at the first use. */
-    bool is_checked;               /* The node has named our cluster and has responded since. */
-    uint32_t failures_count;       /* This counts the failures in the present group. */
+    struct trilith_client *client; /* created on first use */
+    bool is_checked;         /* true if the node reported our cluster id and has responded since */
+    uint32_t failures_count; /* the failures for the current group */
 };
 
-/* This is a snapshot that a node holds for this command. */
+/* A snapshot that a node holds for this command. */
 struct held {
-    struct source *source; /* NULL means that there is none. */
+    struct source *source; /* the node that holds the snapshot; NULL if there is no snapshot */
     char id[SNAPSHOT_ID_BYTES + 1];
 };
 
-/* This is a request for a chunk, with its result. */
+/* A request for one chunk of a snapshot, and its result. */
 struct chunk_request {
     const struct held *held;
     uint32_t number;
     struct trilith_response response;
     bool is_ok;
-    uint64_t busy_ms; /* The node has last shown at this time that it is cutting, or 0. */
+    uint64_t busy_ms; /* when the node last reported that it is preparing the snapshot, or 0 */
 };
 
 struct fetch {
@@ -51,14 +51,15 @@ struct fetch {
     struct source *sources;
     size_t sources_count;
     raft_group last_group;
-    struct held ahead; /* This is the snapshot of the next group. */
-    /* The remaining fields describe the present group. */
+    struct held ahead; /* the snapshot of the next group, requested early */
+    /* The remaining fields describe the current group. */
     raft_group group;
-    struct hash128 written_id; /* The output has chunks of this snapshot. */
+    struct hash128 written_id; /* the id of the snapshot whose chunks the output contains */
     uint32_t written_count;
-    uint64_t progress_ms; /* The present attempt has last advanced at this time, or 0. */
-    bool is_denied;       /* A node has refused the token. */
-    /* The present attempt has ended. The thread of the pool reads only this field. */
+    uint64_t progress_ms; /* when the current attempt last made progress, or 0 */
+    bool is_denied;       /* true if a node has refused the token */
+    /* True once the current attempt has ended. This is the only field that the pool's thread
+     * reads. */
     atomic_bool is_abandoned;
     char error[1024];
 };
@@ -66,7 +67,7 @@ struct fetch {
 enum outcome {
     OUTCOME_DONE,
     OUTCOME_RETRY,  /* The snapshot has failed, and fetch->error has the reason. */
-    OUTCOME_BROKEN, /* The group would have to start again, but the output is a pipe. */
+    OUTCOME_BROKEN, /* The group would have to restart, but the output is a pipe. */
     OUTCOME_FATAL,  /* The output has failed, or a signal has arrived. */
 };
 
@@ -77,9 +78,10 @@ static void set_error(struct fetch *fetch, const struct source *source, const ch
     (void)snprintf(fetch->error, sizeof fetch->error, "%s: %s", source->member->endpoint, reason);
 }
 
-/* A member without a replica says nothing about the cause, so it does not replace an error. */
-static void note_failure(struct fetch *fetch, const struct source *source,
-                         const struct trilith_response *response)
+/* Records why a request failed. The error no_group, from a member without a replica, says nothing
+ * about the cause, so it does not replace an earlier error. */
+static void record_failure(struct fetch *fetch, const struct source *source,
+                           const struct trilith_response *response)
 {
     if (strcmp(response->code, "no_group") == 0 && fetch->error[0] != '\0') return;
     fetch->is_denied |= response->http_status == 401 || response->http_status == 403;
@@ -116,13 +118,14 @@ static json_t *request_json(struct fetch *fetch, struct source *source, const ch
         root = json_loadb((const char *)response.body, response.body_bytes, 0, NULL);
         if (root == NULL) set_error(fetch, source, "the response is not JSON");
     } else {
-        note_failure(fetch, source, &response);
+        record_failure(fetch, source, &response);
     }
     trilith_response_clear(&response);
     return root;
 }
 
-/* After a lost connection, a node of another cluster may have the member's address. */
+/* Creates the source's client if necessary, and checks the node's cluster id. After a lost
+ * connection, a node of another cluster may have the member's address. */
 static bool connect_source(struct fetch *fetch, struct source *source)
 {
     if (source->client == NULL) {
@@ -147,7 +150,8 @@ static bool connect_source(struct fetch *fetch, struct source *source)
 
 /* ---- snapshots ---- */
 
-/* A lower rank is better. Followers come first, because a leader has more work. */
+/* Ranks a member as the source of a group's snapshot; lower is better. Followers are preferred,
+ * because a leader has more work. */
 static uint64_t rank_source(const struct source *source, raft_group group, bool is_ahead)
 {
     const json_t *replica = cli_find_group(source->member->status, group);
@@ -191,7 +195,8 @@ static struct held hold(struct fetch *fetch, struct source *source, raft_group g
     return held;
 }
 
-/* A node that does not respond is not asked. It drops the snapshot after a minute. */
+/* Deletes a snapshot on its node. An unresponsive node is skipped; it drops the snapshot by itself
+ * after a minute. */
 static void release(struct held *held)
 {
     struct source *source = TL_TAKE(&held->source);
@@ -203,8 +208,9 @@ static void release(struct held *held)
     trilith_response_clear(&response);
 }
 
-/* Gets a chunk, and waits as long as the node is cutting. The first `busy` is no progress, because
- * the node may still be waiting for a quorum. A thread of the pool runs this function. */
+/* Fetches a chunk on the pool's thread, and retries while the node is preparing the snapshot. The
+ * first `busy` response does not count as progress, because the node may still be waiting for a
+ * quorum. */
 static void get_chunk(void *context, struct trilith_client *client, void *job)
 {
     const struct fetch *fetch = context;
@@ -218,7 +224,7 @@ static void get_chunk(void *context, struct trilith_client *client, void *job)
         uint64_t begun_ms = backup_clock_ms();
         get->is_ok = request(source, "GET", path, NULL, &get->response);
         if (get->is_ok) {
-            source->is_checked = true; /* Only the same process knows the snapshot. */
+            source->is_checked = true; /* Only the process that we checked knows the snapshot. */
             return;
         }
         uint64_t now_ms = backup_clock_ms();
@@ -249,7 +255,8 @@ static enum outcome write_chunk(struct fetch *fetch, const struct held *held, st
     return OUTCOME_DONE;
 }
 
-/* Snapshots with equal ids have the same chunks, so a group that has not changed can continue. */
+/* Processes chunk 0 of a snapshot. Snapshots with equal ids have the same chunks, so a partly
+ * written group resumes if the id is unchanged, and otherwise restarts. */
 static enum outcome take_first_chunk(struct fetch *fetch, const struct held *held,
                                      struct bytes chunk, uint32_t *out_chunks_count)
 {
@@ -278,13 +285,13 @@ static enum outcome take_first_chunk(struct fetch *fetch, const struct held *hel
     return write_chunk(fetch, held, chunk);
 }
 
-/* Writes the chunk that a finished request has brought, or notes why the request has failed. */
+/* Writes the chunk of a finished request, or records why the request failed. */
 static enum outcome take_chunk(struct fetch *fetch, const struct chunk_request *get,
                                uint32_t *chunks_count)
 {
     fetch->progress_ms = TL_MAX(fetch->progress_ms, get->busy_ms);
     if (!get->is_ok) {
-        note_failure(fetch, get->held->source, &get->response);
+        record_failure(fetch, get->held->source, &get->response);
         return OUTCOME_RETRY;
     }
     struct bytes chunk = bytes_make(get->response.body, get->response.body_bytes);
@@ -292,7 +299,8 @@ static enum outcome take_chunk(struct fetch *fetch, const struct chunk_request *
                             : write_chunk(fetch, get->held, chunk);
 }
 
-/* Chunk 0 decides with which chunk the group continues, so no request overlaps its processing. */
+/* Fetches and writes all chunks, with the next request in flight meanwhile. Chunk 0 is not
+ * overlapped, because it decides which chunk comes next. */
 static enum outcome read_chunks(struct fetch *fetch, const struct held *held,
                                 struct client_pool *pool)
 {
@@ -307,12 +315,12 @@ static enum outcome read_chunks(struct fetch *fetch, const struct held *held,
             client_pool_submit(pool, &next);
         }
         client_pool_wait(pool);
-        struct chunk_request present = next;
+        struct chunk_request current = next;
         next = (struct chunk_request){.held = held, .number = number + 1};
-        is_requested = present.is_ok && next.number < chunks_count && !backup_is_interrupted();
+        is_requested = current.is_ok && next.number < chunks_count && !backup_is_interrupted();
         if (is_requested) client_pool_submit(pool, &next);
-        outcome = take_chunk(fetch, &present, &chunks_count);
-        trilith_response_clear(&present.response);
+        outcome = take_chunk(fetch, &current, &chunks_count);
+        trilith_response_clear(&current.response);
         if (backup_is_interrupted()) outcome = OUTCOME_FATAL;
     }
     atomic_store(&fetch->is_abandoned, true);
@@ -335,7 +343,8 @@ static enum outcome read_snapshot(struct fetch *fetch, const struct held *held)
     return outcome;
 }
 
-/* If the early request fails, the group is requested again in its turn. */
+/* Requests the next group's snapshot early. If that fails, it is requested again when the group is
+ * reached. */
 static void hold_ahead(struct fetch *fetch)
 {
     if (fetch->group == fetch->last_group || fetch->ahead.source != NULL) return;
@@ -359,7 +368,7 @@ static enum outcome attempt(struct fetch *fetch, struct held *held)
     if (outcome == OUTCOME_RETRY) {
         /* A snapshot that was requested early may just have expired. */
         if (is_new) source->failures_count++;
-        release(&fetch->ahead); /* Its place on the node may be needed. */
+        release(&fetch->ahead); /* The node may need that snapshot slot. */
     }
     return backup_is_interrupted() ? OUTCOME_FATAL : outcome;
 }

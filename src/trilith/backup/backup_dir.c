@@ -19,10 +19,10 @@
 #include "replay.h"
 
 #define EXIT_NOT_OURS 3      /* The same code is used by inspect and trilithd. */
-#define TEMPORARY_BYTES 200u /* The name must fit into the file name of a fault. */
+#define TEMPORARY_BYTES 200u /* short enough for the field `file` of struct tl_fault */
 #define COPY_DIR_BYTES (TEMPORARY_BYTES + 16u)
 
-/* A child writes this into memory that it shares with its parent. */
+/* The result of a child process, in memory that the child shares with its parent. */
 struct report {
     struct replay_result result;
     bool is_finished;
@@ -35,7 +35,7 @@ struct rescue {
     struct report *report;
     struct backup_head head;
     bool has_genesis;
-    bool is_partial; /* The backup lacks data that the cluster had, or was to get. */
+    bool is_partial; /* true if the backup lacks some of the cluster's data */
 };
 
 static bool fail_errno(const char *what)
@@ -91,7 +91,8 @@ static void remove_temporary(const struct rescue *rescue)
 
 /* ---- replaying ---- */
 
-/* Returns the wait status of the child, or -1 after an error that it has reported. */
+/* Replays one group in a child process. Returns the child's wait status, or -1 after reporting an
+ * error. */
 static int run_child(const struct rescue *rescue, raft_group group, const char *copy_dir)
 {
     struct report *report = rescue->report;
@@ -113,7 +114,8 @@ static int run_child(const struct rescue *rescue, raft_group group, const char *
     return -1;
 }
 
-/* Returns false if the backup must fail. Otherwise only the group is left out. */
+/* Reports that a group could not be replayed. Returns false if the whole backup must fail, and true
+ * if only this group is omitted. */
 static bool take_failure(struct rescue *rescue, raft_group group, int status)
 {
     const struct report *report = rescue->report;

@@ -22,51 +22,51 @@
 _Static_assert(AT_CHECKSUM + HASH_BYTES == BACKUP_HEAD_BYTES, "the layout fills the head");
 #define LENGTH_BYTES 4u
 
-/* This is the state of the checks between two chunks. */
+/* The validation state between two chunks of a backup. */
 struct position {
-    raft_group group; /* It is BACKUP_GROUPS_MAX after the last group. */
-    uint32_t next;    /* The next chunk must have this number. */
-    uint64_t bytes;   /* This counts the group's chunks after chunk 0. */
+    raft_group group; /* the current group; BACKUP_GROUPS_MAX after the last one */
+    uint32_t next;    /* the number that the next chunk must have */
+    uint64_t bytes;   /* the total size of the group's chunks after chunk 0 */
     uint64_t items_count;
     struct table_sums sums;
-    struct snapshot_info info; /* It is valid if next > 0. */
+    struct snapshot_info info; /* the content of chunk 0; valid if next > 0 */
 };
 
-/* The writer and the reader have this part in common. */
+/* The state that the writer and the reader have in common. */
 struct stream {
     FILE *file;
-    EVP_MD_CTX *hash; /* It is NULL while a reader merges. */
+    EVP_MD_CTX *hash; /* the running SHA-256; NULL while a reader merges */
     struct position position;
     struct backup_summary summary;
 };
 
 struct backup_writer {
     struct stream stream;
-    EVP_MD_CTX *mark_hash; /* The hash had this state before the present group. */
+    EVP_MD_CTX *mark_hash; /* the state of the hash before the current group */
     uint64_t mark_bytes;
 };
 
-/* The first pass notes where a group begins, and the merge continues the group from there. */
+/* A cursor over one group for the merge. The first pass records where the group begins. */
 struct run {
-    /* The group's next chunk is so many bytes after the beginning of the backup. */
+    /* The offset of the group's next chunk from the beginning of the backup. */
     uint64_t offset;
     struct hash128 id;
     struct position position;
     struct buf *chunk;
-    struct reader items; /* These items of the chunk follow `item`. */
+    struct reader items; /* the chunk's items after `item` */
     struct backup_item item;
 };
 
 struct backup_reader {
     struct stream stream;
     struct run runs[BACKUP_GROUPS_MAX];
-    struct buf *chunk;   /* The first pass uses this buffer for all groups. */
-    struct reader items; /* These items of that chunk have not been returned yet. */
+    struct buf *chunk;   /* the first pass's buffer, shared by all groups */
+    struct reader items; /* the items of `chunk` that have not been returned yet */
     raft_group items_group;
     bool is_merging;
     off_t start;
-    uint32_t open_runs;  /* Bit n is set if the run of group n has not ended. */
-    uint32_t spent_runs; /* Bit n is set if the run of group n has to move to its next item. */
+    uint32_t open_runs;  /* bit n is set if the run of group n has not ended */
+    uint32_t spent_runs; /* bit n is set if the run of group n must advance to its next item */
 };
 
 /* ---- SHA-256 ---- */
@@ -425,22 +425,22 @@ static enum tl_err read_end(struct stream *stream)
     return ferror(stream->file) != 0 ? fail(stream, TL_ERR_IO, "%s", strerror(errno)) : TL_OK;
 }
 
-static enum tl_err read_chunk(struct stream *stream, struct buf *space,
+static enum tl_err read_chunk(struct stream *stream, struct buf *buffer,
                               struct snapshot_chunk *out_chunk)
 {
     uint8_t length[LENGTH_BYTES];
     enum tl_err err = read_hashed(stream, length, sizeof length);
     if (err != TL_OK) return err;
     uint32_t count = get_u32(length);
-    if (count > space->capacity) {
+    if (count > buffer->capacity) {
         return fail_chunk(stream, TL_ERR_INVALID, "its length exceeds the limit");
     }
-    err = read_hashed(stream, space->data, count);
+    err = read_hashed(stream, buffer->data, count);
     if (err != TL_OK) return err;
-    return take_chunk(stream, bytes_make(space->data, count), out_chunk);
+    return take_chunk(stream, bytes_make(buffer->data, count), out_chunk);
 }
 
-/* Chunk 0 has no items. */
+/* Returns a reader for the chunk's items. Chunk 0 has none. */
 static struct reader items_of(const struct snapshot_chunk *chunk)
 {
     return reader_make(chunk->number > 0 ? chunk->payload : bytes_make(NULL, 0));
@@ -475,9 +475,9 @@ static enum tl_err next_in_file(struct backup_reader *reader, struct backup_item
     return TL_OK;
 }
 
-/* The id of a snapshot covers the digests of its items, and take_chunk() compares these digests
- * with the items. So a file that was damaged or replaced since the first pass is refused, at the
- * latest with the last chunk of the group. */
+/* Reads the next chunk of a run in the second pass. A snapshot's id covers the digests of its
+ * items, and take_chunk() checks these digests. So a file that was damaged or replaced since the
+ * first pass is refused, at the latest with the group's last chunk. */
 static enum tl_err read_run(struct backup_reader *reader, struct run *run)
 {
     struct stream *stream = &reader->stream;

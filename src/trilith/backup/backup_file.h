@@ -24,10 +24,10 @@
 #define BACKUP_GROUPS_MAX (1u + TABLETS_COUNT)
 
 struct backup_head {
-    struct store_id cluster_id; /* It is zero if damage has made the id unreadable. */
-    uint64_t time_us;           /* The backup began at this Unix time. */
-    uint32_t data_groups_count; /* The cluster has 1 or TABLETS_COUNT data groups. */
-    uint32_t groups;            /* Bit n is set if the file contains group n. */
+    struct store_id cluster_id; /* all zeros if damage has made the id unreadable */
+    uint64_t time_us;           /* the Unix time at which the backup began */
+    uint32_t data_groups_count; /* the cluster's data groups: 1 or TABLETS_COUNT */
+    uint32_t groups;            /* bit n is set if the file contains group n */
 };
 
 /* Returns the set of all groups that the cluster has, including group 0. */
@@ -37,11 +37,11 @@ uint32_t backup_all_groups(const struct backup_head *head);
 void backup_hash_heads(const struct backup_head *heads, uint32_t heads_count,
                        char out_text[BACKUP_HASH_TEXT_BYTES]);
 
-/* This describes the part of a file that has been written or read so far. */
+/* A description of the part of a backup that has been written or read so far. */
 struct backup_summary {
     struct backup_head head;
-    struct group_state states[BACKUP_GROUPS_MAX]; /* A state is zero until its group begins. */
-    uint64_t group_bytes[BACKUP_GROUPS_MAX];      /* Chunk 0 announces this size. */
+    struct group_state states[BACKUP_GROUPS_MAX]; /* each group's state; zero until it begins */
+    uint64_t group_bytes[BACKUP_GROUPS_MAX];      /* each group's size according to its chunk 0 */
     uint64_t bytes;
     char reason[256];
 };
@@ -60,7 +60,7 @@ struct backup_writer;
 /* Creates a writer at the beginning of `out`, which is borrowed. The head lists at least one
  * group. */
 struct backup_writer *backup_writer_create(FILE *out, const struct backup_head *head);
-void backup_writer_destroy(struct backup_writer *writer); /* It accepts NULL. */
+void backup_writer_destroy(struct backup_writer *writer); /* accepts NULL */
 const struct backup_summary *backup_writer_summary(const struct backup_writer *writer);
 
 /* Checks and writes the next chunk. The groups of the head follow each other in ascending order.
@@ -80,9 +80,9 @@ TL_MUST_CHECK enum tl_err backup_writer_finish(struct backup_writer *writer);
 
 struct backup_reader;
 
-/* Creates a reader at the present position of `in`, which is borrowed. */
+/* Creates a reader at the current position of `in`, which is borrowed. */
 struct backup_reader *backup_reader_create(FILE *in);
-void backup_reader_destroy(struct backup_reader *reader); /* It accepts NULL. */
+void backup_reader_destroy(struct backup_reader *reader); /* accepts NULL */
 const struct backup_summary *backup_reader_summary(const struct backup_reader *reader);
 
 /* Reads and checks the head. After an error of this function or the next one, the reader can only
@@ -93,7 +93,7 @@ const struct backup_summary *backup_reader_summary(const struct backup_reader *r
  * TL_ERR_NEWER_FORMAT, TL_ERR_IO */
 TL_MUST_CHECK enum tl_err backup_reader_begin(struct backup_reader *reader);
 
-/* This is an item of a group's table. Its bytes are borrowed until the next call of the reader. */
+/* An item of a group's table. Its bytes are borrowed until the next call to the reader. */
 struct backup_item {
     raft_group group;
     struct bytes env_key;

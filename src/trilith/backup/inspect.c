@@ -19,15 +19,15 @@
 #include "trilith/wire/placement.h"
 #include "trilith/store/table.h"
 
-#define EXIT_NOT_OURS 3 /* in use, or not a data directory; the same code as of trilithd */
-#define MAP_BYTES ((size_t)1 << 30) /* LMDB takes more by itself when the file is larger */
+#define EXIT_NOT_OURS 3 /* in use, or not a data directory; the same code as trilithd's */
+#define MAP_BYTES ((size_t)1 << 30) /* LMDB enlarges the map to the size of the file */
 #define PATH_BYTES 4096u
 #define DAMAGES_MAX 64u
 
 /* The data of one group. */
 struct group_report {
     raft_group group;
-    struct log_group_info info; /* without its conf */
+    struct log_group_info info; /* the log's metadata; `conf` is NULL */
     raft_term last_term;
     struct hash128 last_hash;
     uint64_t log_bytes;
@@ -50,7 +50,7 @@ struct inspect {
     raft_index diverged_index;
     uint32_t groups_count;
     struct group_report *groups[LOG_STORE_GROUPS_MAX];
-    uint32_t damages_count; /* all of them; the first DAMAGES_MAX are kept */
+    uint32_t damages_count; /* the total; only the first DAMAGES_MAX are kept */
     struct tl_fault damages[DAMAGES_MAX];
 };
 
@@ -62,7 +62,7 @@ static void add_damage(struct inspect *inspect, const struct tl_fault *fault)
 
 /* ---- progress ---- */
 
-/* One line, on a terminal in place of the bar. */
+/* Prints a one-line result, which replaces the progress bar on a terminal. */
 static void progress_end(const struct progress *progress, uint64_t count, const char *unit,
                          enum tl_err err)
 {
@@ -73,7 +73,7 @@ static void progress_end(const struct progress *progress, uint64_t count, const 
 
 /* ---- the log ---- */
 
-/* One entry, the caller's; NULL: there is none. */
+/* Reads one log entry, which the caller must release. *out_entry is NULL if there is none. */
 static enum tl_err read_entry(struct inspect *inspect, raft_group group, raft_index index,
                               struct buf **out_entry, struct tl_fault *fault)
 {
@@ -91,13 +91,13 @@ static void set_cluster_id(struct inspect *inspect, const struct genesis *genesi
     inspect->has_cluster_id = true;
 }
 
-/* From the first entry of group 0, or its configuration while that is still the genesis. When both
- * are gone, the placement in its table says it. */
+/* Finds the cluster id in group 0's configuration while that is still the genesis, or in the
+ * group's first entry. If both are gone, find_placement() gets the id from the table. */
 static void find_genesis(struct inspect *inspect, const struct log_group_info *info)
 {
     struct genesis genesis;
     struct buf *entry = NULL;
-    struct tl_fault ignored; /* damage is named by the check of the whole log */
+    struct tl_fault ignored; /* the check of the whole log reports any damage */
     if (info->conf != NULL && genesis_decode(buf_bytes(info->conf), &genesis) == TL_OK) {
         set_cluster_id(inspect, &genesis);
     } else if (info->base.index == 0 && info->last_index > 0 &&
@@ -108,7 +108,7 @@ static void find_genesis(struct inspect *inspect, const struct log_group_info *i
     buf_release(entry);
 }
 
-/* Term and hash of the last entry. */
+/* Reads the term and the hash of the log's last entry into the report. */
 static enum tl_err read_end(struct inspect *inspect, struct group_report *report,
                             struct tl_fault *fault)
 {
@@ -125,7 +125,7 @@ static enum tl_err read_end(struct inspect *inspect, struct group_report *report
     return TL_OK;
 }
 
-static void look_at_log(struct inspect *inspect, struct group_report *report)
+static void check_log(struct inspect *inspect, struct group_report *report)
 {
     struct tl_fault fault;
     enum tl_err err = log_store_recover(inspect->log, report->group, &report->info, &fault);
@@ -164,7 +164,7 @@ static enum tl_err check_relation(struct inspect *inspect, const struct group_re
     if (state->index > info->base.index) {
         struct buf *entry = NULL;
         enum tl_err err = read_entry(inspect, report->group, state->index, &entry, fault);
-        if (err != TL_OK) return TL_OK; /* damage of the log, named already */
+        if (err != TL_OK) return TL_OK; /* the log check has already reported this damage */
         if (entry != NULL) hash = entry_hash(entry);
         buf_release(entry);
     }
@@ -174,11 +174,12 @@ static enum tl_err check_relation(struct inspect *inspect, const struct group_re
     return TL_ERR_CORRUPT;
 }
 
-/* Inside table_reader_begin/end, in a table of group 0 that is whole. */
+/* Finds the cluster id in the placement row of group 0's table, which must be intact. The caller
+ * has called table_reader_begin(). */
 static void find_placement(struct inspect *inspect, struct table_reader *reader)
 {
-    uint8_t room[ENV_KEY_BYTES_MAX];
-    struct bytes key = env_key_make(ENV_KEY_ROW, bytes_of(PLACEMENT_KEY), room);
+    uint8_t buffer[ENV_KEY_BYTES_MAX];
+    struct bytes key = env_key_make(ENV_KEY_ROW, bytes_of(PLACEMENT_KEY), buffer);
     struct bytes row;
     struct row_header header;
     struct tl_fault ignored;
@@ -215,8 +216,8 @@ static enum tl_err verify_table(struct inspect *inspect, struct table *table,
     return err;
 }
 
-static enum tl_err look_at_open_table(struct inspect *inspect, struct table *table,
-                                      struct group_report *report, struct tl_fault *fault)
+static enum tl_err check_open_table(struct inspect *inspect, struct table *table,
+                                    struct group_report *report, struct tl_fault *fault)
 {
     report->has_table = true;
     report->state = *table_state(table);
@@ -225,7 +226,7 @@ static enum tl_err look_at_open_table(struct inspect *inspect, struct table *tab
     return check_relation(inspect, report, fault);
 }
 
-static void look_at_table(struct inspect *inspect, struct group_report *report)
+static void check_table(struct inspect *inspect, struct group_report *report)
 {
     struct tl_fault fault;
     const struct data_dir_table name = {.group = report->group,
@@ -246,7 +247,7 @@ static void look_at_table(struct inspect *inspect, struct group_report *report)
         tl_fault_set(&fault, report->table_dir, report->group, report->info.base.index,
                      "the table is missing, and the log does not reach back to the beginning");
     }
-    if (err == TL_OK) err = look_at_open_table(inspect, table, report, &fault);
+    if (err == TL_OK) err = check_open_table(inspect, table, report, &fault);
     if (err != TL_OK) add_damage(inspect, &fault);
     table_close(table);
 }
@@ -273,7 +274,8 @@ static void print_identity(const struct inspect *inspect)
                      inspect->diverged_group, inspect->diverged_index);
     }
     if (inspect->is_refused) {
-        (void)printf("refused     an old copy, as the cluster has found: no node starts on it\n");
+        (void)printf(
+            "refused     the cluster has found this to be an old copy: no node starts on it\n");
     }
     (void)printf("\n");
 }
@@ -436,12 +438,12 @@ static void print_json(const struct inspect *inspect)
     if (inspect->is_refused) cli_json_put(root, "refused", json_true());
     json_t *groups = json_array();
     for (uint32_t i = 0; i < inspect->groups_count; i++) {
-        (void)json_array_append_new(groups, json_of_group(inspect->groups[i])); /* likewise */
+        (void)json_array_append_new(groups, json_of_group(inspect->groups[i]));
     }
     cli_json_put(root, "groups", groups);
     json_t *damages = json_array();
     for (uint32_t i = 0; i < TL_MIN(inspect->damages_count, DAMAGES_MAX); i++) {
-        (void)json_array_append_new(damages, json_of_damage(&inspect->damages[i])); /* likewise */
+        (void)json_array_append_new(damages, json_of_damage(&inspect->damages[i]));
     }
     cli_json_put(root, "damage", damages);
     cli_json_put(root, "ok", json_boolean(inspect->damages_count == 0));
@@ -458,7 +460,7 @@ static int by_number(const void *one, const void *other)
     return (a > b) - (a < b);
 }
 
-static void look_at_groups(struct inspect *inspect)
+static void check_groups(struct inspect *inspect)
 {
     raft_group ids[LOG_STORE_GROUPS_MAX];
     uint32_t count = log_store_groups(inspect->log, ids);
@@ -468,13 +470,13 @@ static void look_at_groups(struct inspect *inspect)
         TL_ASSERT(report != NULL);
         report->group = ids[i];
         inspect->groups[inspect->groups_count++] = report;
-        look_at_log(inspect, report);
-        look_at_table(inspect, report);
+        check_log(inspect, report);
+        check_table(inspect, report);
     }
 }
 
-/* The directory is locked from here on. */
-static void look(struct inspect *inspect)
+/* Checks the marker files, the log and all tables. The caller has locked the directory. */
+static void check_directory(struct inspect *inspect)
 {
     struct tl_fault fault;
     enum tl_err err =
@@ -489,7 +491,7 @@ static void look(struct inspect *inspect)
     const struct log_store_options options = {
         .dir = path, .map_bytes = MAP_BYTES, .is_read_only = true};
     err = log_store_open(&options, &inspect->log, &fault);
-    if (err == TL_ERR_NOT_FOUND) return; /* killed before it had one */
+    if (err == TL_ERR_NOT_FOUND) return; /* the node was killed before it created a log */
     if (err == TL_OK) {
         err = log_reader_create(inspect->log, &inspect->reader);
         if (err != TL_OK) tl_fault_set(&fault, path, UINT32_MAX, 0, "no reader");
@@ -498,7 +500,7 @@ static void look(struct inspect *inspect)
         add_damage(inspect, &fault);
         return;
     }
-    look_at_groups(inspect);
+    check_groups(inspect);
 }
 
 static void inspect_close(struct inspect *inspect)
@@ -521,7 +523,7 @@ int cli_inspect(struct cli *cli)
         return is_not_ours ? EXIT_NOT_OURS : TRILITH_ERROR;
     }
     inspect.format = cli->format;
-    look(&inspect);
+    check_directory(&inspect);
     if (inspect.format == CLI_FORMAT_JSON) {
         print_json(&inspect);
     } else {

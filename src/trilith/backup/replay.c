@@ -21,7 +21,7 @@
 #define READ_MAP_BYTES ((size_t)1 << 30) /* LMDB enlarges the map to the size of the file. */
 /* The address space for the growth of a copy while the log is applied. */
 #define COPY_HEADROOM_BYTES ((size_t)16 << 30)
-#define COPY_EXPANSION 3u /* the size of a table's pages, at most, over that of its snapshot */
+#define COPY_EXPANSION 3u /* the maximum ratio of a table's size to its snapshot's size */
 #define READERS_MAX 8u
 #define CHUNK_LIMIT (1024u * 1024u)
 #define READ_ENTRIES_MAX 1024u
@@ -32,7 +32,7 @@ struct replay {
     struct replay_result *result;
     struct tl_fault *fault;
     char log_dir[PATH_MAX];
-    char table_dir[PATH_MAX]; /* This is the directory of the original. */
+    char table_dir[PATH_MAX]; /* the directory of the original table */
     struct log_store *log;
     struct log_reader *reader;
     struct log_group_info info;
@@ -40,7 +40,7 @@ struct replay {
     struct views *views;
     struct kv_table *rows;
     struct kv_state state;
-    uint32_t batch_max; /* This many entries are read at a time. */
+    uint32_t batch_max; /* the number of entries to read at a time */
 };
 
 static enum tl_err fail(const struct replay *replay, const char *file, raft_index index,
@@ -84,14 +84,15 @@ enum tl_err replay_cut(struct table *table, raft_group group, struct snapshot **
 
 /* ---- the identity of the cluster ---- */
 
-static void note_genesis(struct replay_result *result, const struct genesis *genesis)
+static void record_genesis(struct replay_result *result, const struct genesis *genesis)
 {
     result->cluster_id = genesis->cluster_id;
     result->is_sharded = genesis_is_sharded(genesis);
     result->has_genesis = true;
 }
 
-/* The genesis is the first entry and the first configuration of each group except the tablets. */
+/* Finds the cluster's genesis, which is the first entry and the first configuration of each group
+ * except the tablets. */
 static void find_genesis(const struct replay *replay)
 {
     struct genesis genesis;
@@ -100,12 +101,12 @@ static void find_genesis(const struct replay *replay)
     struct tl_fault ignored;
     const struct buf *conf = replay->info.conf;
     if (conf != NULL && genesis_decode(buf_bytes(conf), &genesis) == TL_OK) {
-        note_genesis(replay->result, &genesis);
+        record_genesis(replay->result, &genesis);
     } else if (log_reader_read(replay->reader, replay->group, 1, 1, 1, 1, &entry, &count,
                                &ignored) == TL_OK &&
                count == 1) {
         if (genesis_decode(entry_payload(entry), &genesis) == TL_OK) {
-            note_genesis(replay->result, &genesis);
+            record_genesis(replay->result, &genesis);
         }
         buf_release(entry);
     }
@@ -123,7 +124,8 @@ static struct bytes read_value(const struct replay *replay, const char *key)
     return is_read ? row_value(row, &header) : bytes_make(NULL, 0);
 }
 
-/* After the first change of the members, the placement in group 0 contains the genesis. */
+/* Reads from group 0 whether a restore is in progress, and the genesis if it is still unknown.
+ * After the first membership change, the placement contains the genesis. */
 static void read_group_0(const struct replay *replay)
 {
     if (kv_table_begin(replay->rows) != TL_OK) return;
@@ -131,7 +133,7 @@ static void read_group_0(const struct replay *replay)
     TL_ASSERT(placement != NULL);
     if (!replay->result->has_genesis &&
         placement_decode(read_value(replay, PLACEMENT_KEY), placement) == TL_OK) {
-        note_genesis(replay->result, &placement->genesis);
+        record_genesis(replay->result, &placement->genesis);
     }
     free(placement);
     struct restore restore;
@@ -171,7 +173,8 @@ static enum tl_err stage_chunks(const struct replay *replay, struct snapshot *sn
     return err;
 }
 
-/* A table that was never flushed may be missing. The caller checks that the log covers it. */
+/* Copies the group's table into `copy_dir`. A table that was never flushed may be missing; the
+ * caller checks that the log then covers all entries. */
 static enum tl_err copy_table(struct replay *replay, const struct data_dir *dir,
                               const char *copy_dir)
 {
@@ -195,7 +198,8 @@ static enum tl_err copy_table(struct replay *replay, const struct data_dir *dir,
 
 /* ---- applying the log ---- */
 
-/* Every flush stores the newest configuration, because only the last state is used. */
+/* Flushes the applied entries to the copy. Every flush stores the newest configuration, because
+ * only the final state is used. */
 static enum tl_err flush(struct replay *replay)
 {
     if (replay->state.group.index == views_base(replay->views)) return TL_OK;
@@ -258,7 +262,8 @@ static enum tl_err apply_batch(struct replay *replay)
     return err;
 }
 
-/* The stored commit index lags behind the acknowledgements, so all entries are applied. */
+/* Applies the whole log to the copy, even beyond the stored commit index, which lags behind the
+ * acknowledged writes. */
 static enum tl_err apply_log(struct replay *replay)
 {
     const struct group_state *state = &replay->state.group;
@@ -296,7 +301,8 @@ static enum tl_err update_copy(struct replay *replay, const char *copy_dir)
 
 /* ---- one group ---- */
 
-/* A diverged table has valid checksums, but not the rows that the cluster had. */
+/* Refuses a replica that is marked as diverged. Its table has valid checksums, but not the rows
+ * that the cluster had. */
 static enum tl_err check_not_diverged(const struct replay *replay, const struct data_dir *dir)
 {
     raft_group group = 0;

@@ -13,15 +13,16 @@
 #include "trilith/store/data_dir.h"
 #include "trilith/store/snapshot.h"
 
-/* The fields are set as soon as they are known, so they are useful after a crash, too. */
+/* The result of replay_group(). Each field is set as soon as it is known, so the result is useful
+ * even after a crash. */
 struct replay_result {
     bool is_log_open;
-    bool has_replica; /* The node has a replica that is not empty. */
-    bool has_genesis; /* The next two fields are valid. */
+    bool has_replica; /* true if the node has a non-empty replica of the group */
+    bool has_genesis; /* true if cluster_id and is_sharded are valid */
     struct store_id cluster_id;
     bool is_sharded;
-    bool is_restoring;    /* Group 0 says that a restore has begun and is not complete. */
-    raft_index cut_index; /* The log is damaged after this entry, as `fault` says; 0: it is not. */
+    bool is_restoring;    /* true if group 0 records an incomplete restore */
+    raft_index cut_index; /* the last entry before damage in the log (see `fault`), or 0 */
     struct tl_fault fault;
 };
 
@@ -34,7 +35,8 @@ TL_MUST_CHECK enum tl_err replay_group(const struct data_dir *dir, raft_group gr
 TL_MUST_CHECK enum tl_err replay_open_table(const char *path, raft_group group, bool is_read_only,
                                             struct table **out_table, struct tl_fault *out_fault);
 
-/* Checks and cuts a table that is not empty. The snapshot reads from the table. */
+/* Checks a non-empty table and creates a snapshot of it. The snapshot keeps reading from the
+ * table. */
 TL_MUST_CHECK enum tl_err replay_cut(struct table *table, raft_group group,
                                      struct snapshot **out_snapshot, struct tl_fault *out_fault);
 

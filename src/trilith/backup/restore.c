@@ -23,16 +23,16 @@
 #define READY_REQUEST_MS 1000u
 #define PATH_BYTES 64u
 
-/* This is the body of one request for rows. */
+/* The body of one request that sends rows. */
 struct batch {
     raft_group group;
     size_t count;
     uint8_t data[];
 };
 
-/* This is a data group of the new cluster. */
+/* A data group of the new cluster. */
 struct target {
-    struct batch *batch; /* It is being filled, or is NULL. */
+    struct batch *batch; /* the batch that is being filled, or NULL */
     uint64_t rows_count;
     struct hash128 digest;
 };
@@ -40,7 +40,7 @@ struct target {
 struct saved_token {
     char name[TOKEN_NAME_BYTES_MAX + 1];
     struct text value;
-    bool is_stored; /* Otherwise the new cluster has another token of this name, which stays. */
+    bool is_stored; /* false if the new cluster has kept its own token of this name */
 };
 
 struct restore {
@@ -48,18 +48,18 @@ struct restore {
     uint32_t inputs_count;
     struct backup_input inputs[CLI_ARGS_MAX];
     struct backup_head heads[CLI_ARGS_MAX];
-    uint32_t chosen[CLI_ARGS_MAX]; /* Bit n is set if the input provides group n. */
-    uint32_t missing;              /* No input has these groups. */
-    uint32_t present;              /* This is the index of the input that is being sent. */
-    uint64_t revision;             /* No data group of any input has a higher one. */
+    uint32_t chosen[CLI_ARGS_MAX]; /* for each input, the set of groups that it provides */
+    uint32_t missing;              /* the set of groups that no input contains */
+    uint32_t current;              /* the index of the input that is being sent */
+    uint64_t revision;             /* the highest revision in any data group of any input */
     uint32_t targets_count;
-    struct target targets[TABLETS_COUNT]; /* Group n has the element n - 1. */
-    /* Group 0 comes first in a backup, but its tokens are sent last, when all input is verified. A
-     * cluster has about TOKENS_MAX at most. */
+    struct target targets[TABLETS_COUNT]; /* indexed by the group number minus 1 */
+    /* The backup's tokens; at most about TOKENS_MAX. Group 0 comes first in a backup, but its
+     * tokens are sent last, when all input is verified. */
     struct saved_token *tokens;
     size_t tokens_count;
     struct client_pool *pool;
-    /* The first request that fails for good sets the flag and then the text. */
+    /* The first permanent failure of a request. The flag is set before the text. */
     atomic_bool is_failed;
     char error[768];
 };
@@ -127,14 +127,15 @@ static bool is_newer(const struct group_state *one, const struct group_state *ot
     return one->term != other->term ? one->term > other->term : one->index > other->index;
 }
 
-static void note_revisions(struct restore *restore, uint32_t input)
+static void record_revisions(struct restore *restore, uint32_t input)
 {
     for (raft_group group = 1; group < BACKUP_GROUPS_MAX; group++) {
         restore->revision = TL_MAX(restore->revision, state_of(restore, input, group)->revision);
     }
 }
 
-/* The state of a group that an input lacks is zero, so any other one is newer. */
+/* Verifies the input files, and chooses the newest snapshot of each group. The state of a group
+ * that an input lacks is zero, so any real snapshot is newer. */
 static bool verify_and_choose(struct restore *restore)
 {
     if (!restore->inputs[0].is_file) {
@@ -143,7 +144,7 @@ static bool verify_and_choose(struct restore *restore)
     }
     for (uint32_t i = 0; i < restore->inputs_count; i++) {
         if (!backup_input_read(&restore->inputs[i], "verify", NULL, NULL)) return false;
-        note_revisions(restore, i);
+        record_revisions(restore, i);
     }
     for (raft_group group = 0; group < BACKUP_GROUPS_MAX; group++) {
         uint32_t best = 0;
@@ -157,7 +158,8 @@ static bool verify_and_choose(struct restore *restore)
 
 /* ---- requests ---- */
 
-/* The client makes one attempt for each call, each on the next endpoint after a failure. */
+/* Creates a client that makes one attempt per call, and moves to the next endpoint after a
+ * failure. */
 static struct trilith_client *create_client(const struct cli *cli)
 {
     struct trilith_client *client = cli_connect(cli, cli->endpoints, cli->timeout_ms);
@@ -167,7 +169,7 @@ static struct trilith_client *create_client(const struct cli *cli)
     return client;
 }
 
-static void note_failure(struct restore *restore, const struct trilith_response *response)
+static void record_failure(struct restore *restore, const struct trilith_response *response)
 {
     if (atomic_exchange(&restore->is_failed, true)) return;
     if (response->code[0] == '\0' || response->http_status == 0) {
@@ -178,7 +180,8 @@ static void note_failure(struct restore *restore, const struct trilith_response 
     }
 }
 
-/* Returns the JSON of the response, or NULL after a failure. Any thread may call it. */
+/* Sends a POST request with retries, and returns the response's JSON, or NULL after a failure. Any
+ * thread may call this function. */
 static json_t *post(struct restore *restore, struct trilith_client *client, const char *path,
                     const char *content_type, struct bytes body)
 {
@@ -202,7 +205,7 @@ static json_t *post(struct restore *restore, struct trilith_client *client, cons
         root = json_loadb((const char *)response.body, response.body_bytes, 0, NULL);
         (void)snprintf(response.message, sizeof response.message, "the response is not JSON");
     }
-    if (root == NULL) note_failure(restore, &response);
+    if (root == NULL) record_failure(restore, &response);
     trilith_response_clear(&response);
     return root;
 }
@@ -277,7 +280,7 @@ static bool seal_and_end(struct restore *restore, struct trilith_client *client)
 
 /* ---- rows ---- */
 
-/* A thread of the pool runs this function. */
+/* Sends a batch of rows and frees it. Runs on a thread of the pool. */
 static void send_batch(void *context, struct trilith_client *client, void *job)
 {
     struct restore *restore = context;
@@ -337,18 +340,20 @@ static void add_row(struct restore *restore, struct bytes env_key, struct bytes 
     buf_release(copy);
 }
 
-/* The new cluster derives the other items of this kind from the rows. */
+/* Adds the item to the batch if it is a lease. The new cluster derives the other ENV_KEY_LEASE
+ * items from the rows. */
 static void maybe_add_lease(struct restore *restore, struct bytes env_key, struct bytes value,
                             uint64_t lease_time_us)
 {
     struct lease lease;
-    uint8_t space[LEASE_BYTES_MAX];
+    uint8_t buffer[LEASE_BYTES_MAX];
     if (lease_decode(env_key, value, &lease) != TL_OK) return;
     lease.deadline_us = move_deadline(lease.deadline_us, lease_time_us);
-    add_item(restore, &restore->targets[0], env_key, lease_encode(&lease, space));
+    add_item(restore, &restore->targets[0], env_key, lease_encode(&lease, buffer));
 }
 
-/* The other rows of group 0 describe the old cluster, and are not restored. */
+/* Saves a row of group 0 if it is a token. The other rows describe the old cluster, and are not
+ * restored. Returns false after reporting a malformed token. */
 static bool maybe_save_token(struct restore *restore, struct bytes key, struct bytes row)
 {
     size_t prefix_bytes = strlen(TOKEN_KEY_PREFIX);
@@ -358,7 +363,7 @@ static bool maybe_save_token(struct restore *restore, struct bytes key, struct b
     struct row_header header;
     if (!token_name_is_valid(name) || row_decode(row, true, &header) != TL_OK) {
         (void)fprintf(stderr, "trilith: restore: %s: group 0 has a malformed token\n",
-                      restore->inputs[restore->present].name);
+                      restore->inputs[restore->current].name);
         return false;
     }
     restore->tokens =
@@ -374,7 +379,7 @@ static bool maybe_save_token(struct restore *restore, struct bytes key, struct b
 static bool take_item(void *context, const struct backup_item *item)
 {
     struct restore *restore = context;
-    uint64_t lease_time_us = state_of(restore, restore->present, item->group)->lease_time_us;
+    uint64_t lease_time_us = state_of(restore, restore->current, item->group)->lease_time_us;
     uint8_t kind = item->env_key.data[0];
     if (kind == ENV_KEY_ROW && item->group == 0) {
         return maybe_save_token(restore, bytes_skip(item->env_key, 1), item->value);
@@ -390,9 +395,9 @@ static bool send_input(struct restore *restore, uint32_t index)
     if (input->is_file) {
         backup_reader_begin_merge(input->reader, input->start, restore->chosen[index]);
     }
-    restore->present = index;
+    restore->current = index;
     if (!backup_input_read(input, "restore", take_item, restore)) return false;
-    note_revisions(restore, index);
+    record_revisions(restore, index);
     return true;
 }
 
@@ -428,7 +433,8 @@ static bool is_restoring(struct trilith_client *client)
     return is_closed;
 }
 
-/* Each node learns of the end from group 0, so a client could otherwise still be refused. */
+/* Waits until every endpoint has learned from group 0 that the restore is complete. Until then a
+ * node still refuses clients. */
 static void await_endpoints(const struct cli *cli)
 {
     uint64_t deadline_ms = backup_clock_ms() + cli->timeout_ms;
@@ -504,7 +510,8 @@ static void print_summary(const struct restore *restore)
     }
 }
 
-/* The leases of a file are known before the restore begins. Those of a pipe are refused later. */
+/* Refuses to restore leases into a sharded cluster. Only the leases of files are known in advance;
+ * those of a pipe are refused later. */
 static bool check_leases(const struct restore *restore, struct trilith_client *client)
 {
     uint64_t leases_count = 0;

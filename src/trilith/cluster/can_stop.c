@@ -1,8 +1,8 @@
 /* can_stop.c - members can-stop: whether every group keeps its quorum without one member.
  *
  * Only a group's leader knows which replicas are complete. A replica counts if the leader
- * replicates to it, it has the committed entries, and its node responds here with the expected
- * store, is ready, and has a sound table.
+ * replicates to it, it has the committed entries, and its node responds to this command with the
+ * expected store, is ready, and has an intact table.
  *
  * The check runs twice, and the second result decides. The pause lets the leaders notice a failure
  * that has just happened. It also lets followers, which always lag a little under load, reach the
@@ -23,15 +23,15 @@
 #define GROUPS_COUNT (TABLETS_COUNT + 1u)
 #define PAUSE_MS 700 /* more than two default election timeouts */
 
-/* A later value is the worse result. */
+/* The reasons why a member must not be stopped. A higher value is a worse result. */
 enum obstacle { NO_OBSTACLE, LOSES_QUORUM, LOSES_LAST_COPY, IS_UNKNOWN, OBSTACLES_COUNT };
 
 struct check {
-    const char *address; /* of the member that is to stop */
+    const char *address; /* the address of the member to be stopped */
     struct cli_survey survey;
-    long long commits[GROUPS_COUNT]; /* the first commit index seen of each group; 0: none yet */
+    long long commits[GROUPS_COUNT]; /* the first commit index seen for each group; 0 if none yet */
     uint64_t groups[OBSTACLES_COUNT];
-    json_t *uncounted; /* maps the address of each voter that is missed to the reason */
+    json_t *uncounted; /* maps the address of each voter that does not count to the reason */
 };
 
 /* ---- replicas ---- */
@@ -63,7 +63,8 @@ static bool lists(const json_t *addresses, const char *address)
     return false;
 }
 
-/* Returns why the replica at this address does not count; NULL: it counts. */
+/* Returns the reason why the replica at this address does not count toward the quorum, or NULL if
+ * it counts. */
 static const char *find_defect(const struct check *check, const struct cli_member *leader,
                                uint32_t id, const char *address)
 {
@@ -116,8 +117,9 @@ static size_t count_connected(const struct cli_member *const *members, size_t co
     return most;
 }
 
-/* Judges one half of a configuration. */
-static enum obstacle judge_voters(struct check *check, const struct cli_member *leader, uint32_t id,
+/* Checks whether one set of voters (one half of a joint configuration) keeps its majority without
+ * the member to be stopped. */
+static enum obstacle check_voters(struct check *check, const struct cli_member *leader, uint32_t id,
                                   const json_t *voters)
 {
     if (!lists(voters, check->address)) return NO_OBSTACLE;
@@ -128,7 +130,7 @@ static enum obstacle judge_voters(struct check *check, const struct cli_member *
     json_t *voter;
     json_array_foreach(voters, i, voter)
     {
-        const char *address = json_string_value(voter); /* NULL: the store was removed */
+        const char *address = json_string_value(voter); /* NULL if the store was removed */
         if (address == NULL || strcmp(address, check->address) == 0) continue;
         const char *defect = find_defect(check, leader, id, address);
         if (defect != NULL) {
@@ -144,7 +146,7 @@ static enum obstacle judge_voters(struct check *check, const struct cli_member *
     return count == 0 ? LOSES_LAST_COPY : LOSES_QUORUM;
 }
 
-static enum obstacle judge_group(struct check *check, uint32_t id)
+static enum obstacle check_group(struct check *check, uint32_t id)
 {
     const struct cli_survey *survey = &check->survey;
     const struct cli_member *leader = cli_survey_leader(survey, id);
@@ -165,7 +167,7 @@ static enum obstacle judge_group(struct check *check, uint32_t id)
         static const char *const halves[] = {"voters", "outgoing"};
         for (size_t k = 0; k < 2; k++) {
             enum obstacle obstacle =
-                judge_voters(check, leader, id, json_object_get(group, halves[k]));
+                check_voters(check, leader, id, json_object_get(group, halves[k]));
             if (obstacle > worst) worst = obstacle;
         }
     }
@@ -180,7 +182,8 @@ static int code_of(const struct check *check)
     return check->groups[IS_UNKNOWN] != 0 ? TRILITH_UNAVAILABLE : TRILITH_OK;
 }
 
-/* Fills the sets of groups. Returns an exit code other than 0 if there is no result. */
+/* Surveys the cluster, and sorts each group into check->groups by its obstacle. Returns a nonzero
+ * exit code if there is no result. */
 static int run_check(struct cli *cli, struct check *check)
 {
     cli_survey_end(&check->survey);
@@ -200,7 +203,7 @@ static int run_check(struct cli *cli, struct check *check)
     (void)json_object_clear(check->uncounted);
     uint32_t groups_count = cli_is_sharded(check->survey.cluster) ? GROUPS_COUNT : 2;
     for (uint32_t id = 0; id < groups_count; id++) {
-        check->groups[judge_group(check, id)] |= UINT64_C(1) << id;
+        check->groups[check_group(check, id)] |= UINT64_C(1) << id;
     }
     return TRILITH_OK;
 }

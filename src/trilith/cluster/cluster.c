@@ -1,4 +1,4 @@
-/* cluster.c - GET /v1/cluster for the verbs that show it, and sentences about problems. */
+/* cluster.c - builds the view of the cluster that the verbs show, and prints its problems. */
 
 #include <jansson.h>
 #include <limits.h>
@@ -24,12 +24,11 @@ void cli_table_set_shard(struct cli_table *table, uint32_t row, uint32_t column,
     }
 }
 
-/* ---- what the other members know ----
+/* ---- corrections from the other members ----
  *
- * Only a group's leader knows which voters are caught up; other nodes count their connections. A
- * node with a broken link also takes the node at the other end for down, and that node's groups for
- * groups without a leader.
- */
+ * Only a group's leader knows which voters are caught up; other nodes just count their connections.
+ * A node with a broken link also believes that the node at the other end is down, and that the
+ * groups which that node leads have no leader. */
 
 bool cli_reaches_leader(const struct cli_member *member, long long group)
 {
@@ -37,7 +36,7 @@ bool cli_reaches_leader(const struct cli_member *member, long long group)
     const json_t *without = json_object_get(member->status, "without_leader");
     if (without != NULL)
         return group >= 0 && group < 64 && (cli_group_set(without) >> group & 1) == 0;
-    /* A node of an older version does not send that list. */
+    /* Older versions do not send `without_leader`. */
     return json_is_true(json_object_get(cli_find_group(member->status, group), "has_quorum"));
 }
 
@@ -61,7 +60,7 @@ static void correct_group(const struct cli_survey *survey, json_t *group)
     }
 }
 
-/* Removes the tablets that have a leader from a list of the shard. */
+/* Removes the tablets whose leader some member reaches from a JSON array of tablet numbers. */
 static void remove_reached(const struct cli_survey *survey, json_t *tablets)
 {
     for (size_t i = json_array_size(tablets); i > 0; i--) {
@@ -85,11 +84,12 @@ static void count_leader(json_t *leaders, const char *address)
 
 bool cli_is_out_of_space(const json_t *object)
 {
-    const char *room = json_string_value(json_object_get(object, "space"));
-    return room != NULL && strcmp(room, "ok") != 0; /* only leaders send it for a group */
+    const char *space = json_string_value(json_object_get(object, "space"));
+    return space != NULL && strcmp(space, "ok") != 0; /* only leaders send it for a group */
 }
 
-/* Keeps the first node's values for tablets whose leader does not respond. */
+/* Corrects a shard's entry with the reports of its tablets' leaders. A tablet whose leader does not
+ * respond keeps the values of the first node. */
 static void correct_shard(const struct cli_survey *survey, json_t *shard)
 {
     uint64_t tablets = cli_group_set(json_object_get(shard, "tablets"));
@@ -113,7 +113,8 @@ static void correct_shard(const struct cli_survey *survey, json_t *shard)
     remove_reached(survey, json_object_get(shard, "without_quorum"));
 }
 
-/* Returns `live` of the member in the document of `viewer`; NULL: the viewer does not know it. */
+/* Returns the member's field `live` as `viewer` reports it, or NULL if the viewer does not know the
+ * member. */
 static const json_t *live_for(const struct cli_member *viewer, const struct cli_member *member)
 {
     const char *store_id = cli_json_text(member->entry, "store_id");
@@ -127,7 +128,8 @@ static const json_t *live_for(const struct cli_member *viewer, const struct cli_
     return NULL;
 }
 
-/* A member is live if any other member is connected to it. */
+/* Marks a member as live if any other member is connected to it, and copies details from its own
+ * status into its entry. */
 static void correct_member(const struct cli_survey *survey, const struct cli_member *member)
 {
     for (size_t i = 0; i < survey->members_count; i++) {
@@ -199,7 +201,7 @@ int cli_get_cluster(struct cli *cli, const char *verb, struct cli_survey *out_su
 
 /* ---- sentences ---- */
 
-/* `count` tablets of the shard lack something. */
+/* Prints that `count` tablets of the shard have no quorum or no leader, and the effect. */
 static void print_lack(const json_t *shard, size_t count, const char *lack, const char *effect)
 {
     size_t tablets_count = json_array_size(json_object_get(shard, "tablets"));
@@ -260,7 +262,7 @@ static bool is_any_out_of_space(const json_t *cluster, const char *name)
 bool cli_is_full(const json_t *cluster)
 {
     if (is_any_out_of_space(cluster, "shards")) return true;
-    /* If a leader does not respond, the free space of the members has to suffice as evidence. */
+    /* A leader that does not respond cannot report a full group, so use the members' free space. */
     size_t i;
     json_t *shard;
     json_array_foreach(json_object_get(cluster, "shards"), i, shard)

@@ -7,17 +7,17 @@
 
 /* ---- survey.c ---- */
 
-/* A member, and what the node that has its store says. */
+/* A member of the cluster, and the responses of the node that has the member's store. */
 struct cli_member {
     struct json_t *entry;              /* borrowed from `members` of the survey's cluster */
     const char *address;               /* borrowed from the entry */
     char endpoint[CLI_ENDPOINT_BYTES]; /* the endpoint that has its store, or else its address */
-    bool is_endpoint;                  /* the user has named it as an endpoint */
-    struct json_t *status;             /* its /v1/status; NULL: the store does not respond */
-    struct json_t *cluster;            /* its /v1/cluster; NULL likewise */
+    bool is_endpoint;                  /* true if the user has named the member as an endpoint */
+    struct json_t *status;             /* the member's /v1/status; NULL if it does not respond */
+    struct json_t *cluster;            /* the member's /v1/cluster; NULL if it does not respond */
     struct json_t *other;              /* the /v1/status of another store at its address, or NULL */
     struct json_t *denial; /* a string that says why the credentials fail there, or NULL */
-    bool is_open_alone;    /* it serves without TLS and tokens, although other members have TLS */
+    bool is_open_alone; /* true if it serves without TLS and tokens while other members use TLS */
 };
 
 struct cli_survey {
@@ -33,14 +33,15 @@ int cli_check_cluster(struct cli *cli, const char *verb, const char *endpoint,
                       const struct json_t *document);
 /* Checks that all endpoints that respond are in one cluster, and binds cli->client to it. */
 int cli_check_endpoints(struct cli *cli, const char *verb);
-/* Checks the endpoints, and queries every member. The caller ends the survey in any case. */
+/* Checks the endpoints, and queries every member. The caller must call cli_survey_end(), even after
+ * an error. */
 int cli_survey_begin(struct cli *cli, const char *verb, struct cli_survey *out_survey);
 void cli_survey_end(struct cli_survey *survey);
 /* Checks that no member's address leads to another cluster or to another node. */
 int cli_survey_check(struct cli *cli, const char *verb, const struct cli_survey *survey);
-/* Returns the member with this address, preferably one that responds; NULL: there is none. */
+/* Returns the member with this address, preferably one that responds, or NULL if there is none. */
 const struct cli_member *cli_survey_find(const struct cli_survey *survey, const char *address);
-/* Returns the member that says that it leads the group with a quorum; NULL: none does. */
+/* Returns the member that reports leading the group with a quorum, or NULL if none does. */
 const struct cli_member *cli_survey_leader(const struct cli_survey *survey, long long group);
 /* Returns the element of the document's `groups` with this number, or NULL. */
 struct json_t *cli_find_group(const struct json_t *document, long long group);
@@ -50,35 +51,36 @@ uint64_t cli_group_set(const struct json_t *array);
 struct json_t *cli_group_array(uint64_t set);
 /* Returns the set of groups in a /v1/status whose `table` has this state. */
 uint64_t cli_groups_with_table(const struct json_t *status, const char *state);
-/* Returns the set of groups in a /v1/status whose table is damaged, with or without a sound
- * peer. */
+/* Returns the set of groups in a /v1/status whose table is damaged, whether or not a peer is
+ * repairing it. */
 uint64_t cli_damaged_groups(const struct json_t *status);
 
 /* ---- cluster.c ---- */
 
-/* Makes a checked survey, and corrects its `cluster` with what the other members know. The caller
- * ends the survey in any case. */
+/* Surveys and checks the cluster, and corrects the survey's `cluster` with the reports of the other
+ * members. The caller must call cli_survey_end(), even after an error. */
 int cli_get_cluster(struct cli *cli, const char *verb, struct cli_survey *out_survey);
 /* Returns whether the member reaches a leader of the group, directly or through a relay. */
 bool cli_reaches_leader(const struct cli_member *member, long long group);
 /* Returns whether one of the members reports that it has no connection to the other one. */
 bool cli_is_link_down(const struct cli_member *one, const struct cli_member *other);
-/* Returns whether the object, such as a group or a disk, has a field `space` that is not "ok". */
+/* Returns whether a JSON object, such as a group or a disk, reports a lack of free space. */
 bool cli_is_out_of_space(const struct json_t *object);
 /* Returns whether some group refuses new data for lack of space. */
 bool cli_is_full(const struct json_t *cluster);
 bool cli_is_sharded(const struct json_t *cluster);
 /* Prints a sentence for each shard without a quorum or a leader. */
 void cli_print_shard_problems(const struct json_t *cluster);
-/* Prints why a move waits, and the way out, for an element of the cluster's `waiting_for`. */
+/* Prints why a replica move is blocked and how to fix that, for an element of the cluster's
+ * `waiting_for`. */
 void cli_print_obstacle(FILE *file, const struct json_t *obstacle);
 /* Prints which nodes are open, and which secrets the nodes have. */
 void cli_print_security(const struct cli_survey *survey);
 /* Returns whether the client's node responds, and says that it admits requests without a token. */
 bool cli_is_open(struct trilith_client *client);
-/* How many nodes may still fail, as a sentence. */
+/* Prints a sentence that says how many more nodes may fail. */
 void cli_print_can_lose(const struct json_t *cluster);
-/* The number in the member's `shard`, or "none". */
+/* Sets a table cell to the member's shard number, or to "none". */
 void cli_table_set_shard(struct cli_table *table, uint32_t row, uint32_t column,
                          const struct json_t *member);
 

@@ -1,4 +1,4 @@
-/* events.c - events: what has happened in the cluster, in sentences. */
+/* events.c - the verb events: lists what has happened in the cluster. */
 
 #include <inttypes.h>
 #include <jansson.h>
@@ -18,7 +18,7 @@ static void print_plain(FILE *file, const char *text)
     }
 }
 
-/* The sentences are too long and too many for a struct cli_table. */
+/* Prints the events as a table. Their texts are too long and too many for a struct cli_table. */
 static void print_events(const json_t *events)
 {
     (void)printf("%-24s  %-7s  %s\n", "TIME", "LEVEL", "EVENT");

@@ -24,7 +24,7 @@ static void print_transfer(const struct cli *cli, long long group, const json_t 
     } else if (!json_is_true(json_object_get(root, "changed"))) {
         (void)printf("Group %lld: %s leads already.\n", group, text(root, "leader"));
     } else {
-        (void)printf("Group %lld: %s %s, before it %s.\n", group, text(root, "leader"),
+        (void)printf("Group %lld: %s %s, previously %s.\n", group, text(root, "leader"),
                      cli->is_dry_run ? "would lead" : "leads", text(root, "from"));
     }
 }
@@ -37,7 +37,8 @@ static char *make_body(const char *address, long long group)
     return body;
 }
 
-/* NULL: *out_code is the exit code of what has been reported. */
+/* Requests a leadership transfer, and returns the response's JSON. Returns NULL after reporting an
+ * error; *out_code is then the exit code. */
 static json_t *ask(struct cli *cli, long long group, const char *address, bool is_dry_run,
                    int *out_code)
 {
@@ -66,9 +67,9 @@ static json_t *ask(struct cli *cli, long long group, const char *address, bool i
     return root;
 }
 
-/* Returns the best successor as JSON with a `leader`. The transfer then names this node: if the
- * answer is lost and the request is repeated, it has no further effect. A repeated request without
- * a name would move the leadership once more. */
+/* Finds the best successor with a dry run, and returns JSON with a field `leader`. The real request
+ * then names that node, so a retry after a lost response has no further effect. A retried request
+ * without a name would move the leadership again. */
 static json_t *find_successor(struct cli *cli, long long group, int *out_code)
 {
     json_t *root = ask(cli, group, NULL, true, out_code);

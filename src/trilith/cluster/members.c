@@ -87,7 +87,8 @@ static int finish(const struct cli *cli, enum trilith_status status,
     return code;
 }
 
-/* A member's address needs no escapes: the server takes no others. */
+/* Builds the request path for a member. Returns false if the address would need URL escapes, which
+ * no valid address does. */
 static bool make_path(const struct cli *cli, const char *address, char out_path[PATH_BYTES_MAX])
 {
     int length = snprintf(out_path, PATH_BYTES_MAX, PATH "%s%s%s", address[0] != '\0' ? "/" : "",

@@ -1,4 +1,4 @@
-/* reshard.c - reshard: divides a cluster into other shards, and waits until that is done. */
+/* reshard.c - the verb reshard: changes the number of shards, and waits until that is done. */
 
 #include <errno.h>
 #include <jansson.h>
@@ -13,11 +13,11 @@
 #include "trilith/wire/tablet.h"
 
 #define PATH "/v1/cluster/reshard"
-#define LOOK_MS 200u
-/* What a replica costs beside the bytes that it is sent: a table, a configuration. */
+#define POLL_MS 200u
+/* The fixed cost of creating a replica, expressed in bytes for the progress bar. */
 #define REPLICA_BYTES (1024u * 1024u)
 
-/* 0: it is none. */
+/* Parses a number of shards. Returns 0 if the text is not a valid number. */
 static unsigned long parse_count(const char *text)
 {
     char *end;
@@ -27,7 +27,8 @@ static unsigned long parse_count(const char *text)
     return is_valid && count <= TABLETS_COUNT ? count : 0;
 }
 
-/* What the change comes to. NULL: it has been reported, *out_code is the exit code. */
+/* Sends the reshard request, and returns the node's report. Returns NULL after reporting an error;
+ * *out_code is then the exit code. */
 static json_t *ask(struct cli *cli, unsigned long count, int *out_code)
 {
     static const struct trilith_header headers[] = {{"Content-Type", "application/json"},
@@ -50,17 +51,17 @@ static json_t *ask(struct cli *cli, unsigned long count, int *out_code)
     return report;
 }
 
-/* ---- until it is done ---- */
+/* ---- waiting for completion ---- */
 
-struct rest {
-    unsigned long long replicas_count; /* still to be filled */
+struct remaining {
+    unsigned long long replicas_count; /* the replicas that remain to be filled */
     unsigned long long bytes;
     bool is_done;
 };
 
-static struct rest look(const json_t *cluster, long long epoch)
+static struct remaining count_remaining(const json_t *cluster, long long epoch)
 {
-    struct rest rest = {
+    struct remaining remaining = {
         .is_done = cli_json_integer(cluster, "placement_epoch") >= epoch &&
                    json_is_true(json_object_get(cluster, "placement_applied")),
     };
@@ -68,25 +69,26 @@ static struct rest look(const json_t *cluster, long long epoch)
     json_t *shard;
     json_array_foreach(json_object_get(cluster, "shards"), i, shard)
     {
-        rest.replicas_count += cli_json_number(shard, "replicas_to_fill");
-        rest.bytes += cli_json_number(shard, "bytes_to_fill");
-        if (!json_is_true(json_object_get(shard, "settled"))) rest.is_done = false;
+        remaining.replicas_count += cli_json_number(shard, "replicas_to_fill");
+        remaining.bytes += cli_json_number(shard, "bytes_to_fill");
+        if (!json_is_true(json_object_get(shard, "settled"))) remaining.is_done = false;
     }
-    return rest;
+    return remaining;
 }
 
-static void draw(struct progress *progress, const struct rest *rest, uint64_t *most)
+static void draw(struct progress *progress, const struct remaining *remaining, uint64_t *most)
 {
-    uint64_t left = rest->bytes + rest->replicas_count * REPLICA_BYTES;
+    uint64_t left = remaining->bytes + remaining->replicas_count * REPLICA_BYTES;
     if (left > *most) *most = left;
     (void)snprintf(progress->note, sizeof progress->note, "%llu replica%s, %llu MiB to fill",
-                   rest->replicas_count, rest->replicas_count == 1 ? "" : "s",
-                   rest->bytes / (1024 * 1024));
-    /* Before the tablets have begun it is not known how much there will be. */
+                   remaining->replicas_count, remaining->replicas_count == 1 ? "" : "s",
+                   remaining->bytes / (1024 * 1024));
+    /* The total is unknown until the tablets have begun to move. */
     (void)progress_draw(progress, *most - left, *most > 0 ? *most : 1);
 }
 
-/* Says once for each node and each shard why the change waits for it. `told` has their names. */
+/* Explains why resharding is blocked, once for each node and each shard. `told` is the set of those
+ * already reported. */
 static void explain_waiting(const json_t *cluster, struct progress *progress, json_t *told)
 {
     char name[320];
@@ -123,10 +125,10 @@ static uint64_t clock_ms(void)
     return (uint64_t)now.tv_sec * 1000u + (uint64_t)now.tv_nsec / 1000000u;
 }
 
-/* However long it takes, unless --timeout was given. */
+/* Waits until resharding is complete, without a time limit unless --timeout was given. */
 static int follow(struct cli *cli, long long epoch, json_t *told)
 {
-    static const struct timespec pause = {.tv_nsec = LOOK_MS * 1000000L};
+    static const struct timespec pause = {.tv_nsec = POLL_MS * 1000000L};
     struct progress progress = progress_begin(0, "reshard");
     uint64_t end_ms = clock_ms() + cli->timeout_ms;
     uint64_t most = 0;
@@ -134,20 +136,20 @@ static int follow(struct cli *cli, long long epoch, json_t *told)
         struct trilith_response response;
         enum trilith_status status;
         json_t *cluster = cli_get_json(cli->client, "/v1/cluster", &response, &status);
-        struct rest rest = look(cluster, epoch);
+        struct remaining remaining = count_remaining(cluster, epoch);
         explain_waiting(cluster, &progress, told);
         json_decref(cluster);
-        if (cluster != NULL) draw(&progress, &rest, &most);
+        if (cluster != NULL) draw(&progress, &remaining, &most);
         bool is_over = cli->has_timeout && clock_ms() >= end_ms;
-        if (cluster == NULL || rest.is_done || is_over) progress_clear(&progress);
+        if (cluster == NULL || remaining.is_done || is_over) progress_clear(&progress);
         int code = cluster == NULL ? cli_report(&response, status, "reshard") : TRILITH_OK;
         trilith_response_clear(&response);
-        if (code != TRILITH_OK || rest.is_done) return code;
+        if (code != TRILITH_OK || remaining.is_done) return code;
         if (is_over) {
             (void)fprintf(stderr,
-                          "trilith: reshard: still under way, and goes on by itself: %llu replicas "
-                          "to fill\n",
-                          rest.replicas_count);
+                          "trilith: reshard: still in progress, and continues in the background: "
+                          "%llu replicas to fill\n",
+                          remaining.replicas_count);
             return TRILITH_UNAVAILABLE;
         }
         (void)nanosleep(&pause, NULL); /* waking early is harmless */
@@ -186,7 +188,8 @@ int cli_reshard(struct cli *cli)
 {
     unsigned long count = parse_count(cli->args[0]);
     if (count == 0) {
-        (void)fprintf(stderr, "trilith: reshard: a number of shards is 1 to %u, not \"%s\"\n",
+        (void)fprintf(stderr,
+                      "trilith: reshard: the number of shards must be from 1 to %u, not \"%s\"\n",
                       TABLETS_COUNT, cli->args[0]);
         return TRILITH_USAGE;
     }

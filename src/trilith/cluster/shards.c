@@ -1,5 +1,5 @@
-/* shards.c - shards: the members, leaders, keys and bytes of each, and what is wrong. With
- * --tablets: the leader, keys and requests of each tablet. */
+/* shards.c - the verb shards: shows the members, leaders, keys, bytes and problems of each shard,
+ * or with --tablets the leader, keys and request rates of each tablet. */
 
 #include <jansson.h>
 #include <stdio.h>
@@ -9,7 +9,7 @@
 
 enum column { SHARD, NODE, ROLE, LIVE, LEADS, TABLETS, KEYS, BYTES, CAN_LOSE, COLUMNS_COUNT };
 
-/* The row of a shard's first node also has the columns that concern the whole shard. */
+/* Fills the columns that concern the whole shard. They go into the row of its first node. */
 static void add_shard(struct cli_table *table, uint32_t row, const json_t *shard)
 {
     cli_table_set(table, row, SHARD, "%lld", cli_json_integer(shard, "id"));
@@ -26,7 +26,7 @@ static void add_shard(struct cli_table *table, uint32_t row, const json_t *shard
     cli_table_set(table, row, CAN_LOSE, "%lld", cli_json_integer(shard, "can_lose"));
 }
 
-/* The object of an array with this address; NULL: there is none. */
+/* Returns the array's object with this address, or NULL if there is none. */
 static const json_t *find(const json_t *array, const char *address)
 {
     size_t i;
@@ -58,7 +58,7 @@ static void add_members(struct cli_table *table, const json_t *cluster, const js
     }
 }
 
-/* One row for all: they may be every other node there is. */
+/* Adds a single row for all guests of the shard, because every other node may be a guest. */
 static void add_guests(struct cli_table *table, const json_t *cluster, const json_t *shard)
 {
     const json_t *guests = json_object_get(shard, "guests");

@@ -12,7 +12,7 @@
 
 #define NOTES_BYTES 16384u
 
-/* Sentences below the table. */
+/* The messages that are printed below the table. */
 struct notes {
     char text[NOTES_BYTES];
     size_t count;
@@ -59,7 +59,7 @@ static void note_digests(struct notes *notes, const char *address, const json_t 
         note(
             notes,
             "%s has diverged: from index %llu on its group %llu is not what most replicas have. It "
-            "does not serve;\nempty its data directory and start it again.\n",
+            "does not serve;\nempty its data directory and restart it.\n",
             address, cli_json_number(group, "differs_at"), cli_json_number(group, "group"));
         return;
     }
@@ -69,7 +69,7 @@ static void note_digests(struct notes *notes, const char *address, const json_t 
     {
         note(notes, "%s says that group %llu of %s differs from its own, from index %llu on.\n",
              address, cli_json_number(group, "group"),
-             json_is_string(other) ? json_string_value(other) : "a stranger",
+             json_is_string(other) ? json_string_value(other) : "an unknown node",
              cli_json_number(group, "differs_at"));
     }
 }
@@ -81,15 +81,15 @@ static void note_damage(struct notes *notes, const char *address, const json_t *
     note(notes, "The table of group %llu on %s is damaged; %s.\n", cli_json_number(group, "group"),
          address,
          has_peer ? "it is being repaired from a peer"
-                  : "the replica waits, because no peer with a sound copy is connected");
+                  : "the replica waits, because no peer with an intact copy is connected");
 }
 
-static void note_room(struct notes *notes, const char *address, const json_t *root)
+static void note_space(struct notes *notes, const char *address, const json_t *root)
 {
     const json_t *disk = json_object_get(root, "disk");
-    const char *room = json_string_value(json_object_get(disk, "space"));
-    if (room == NULL || strcmp(room, "ok") == 0) return;
-    if (strcmp(room, "map_full") == 0) {
+    const char *space = json_string_value(json_object_get(disk, "space"));
+    if (space == NULL || strcmp(space, "ok") == 0) return;
+    if (strcmp(space, "map_full") == 0) {
         note(notes, "%s has no free space for new data: its --map-size of %llu bytes is reached.\n",
              address, cli_json_number(disk, "map_limit_bytes"));
     } else {
@@ -106,7 +106,7 @@ static void note_tentative(struct notes *notes, const char *address, const json_
          count, count == 1 ? "" : "s", count == 1 ? "it" : "them");
 }
 
-/* Notes why the node is not ready, and its warning. */
+/* Adds notes with the reason why the node is not ready, and with its warning. */
 static void note_readiness(struct notes *notes, const char *address, const json_t *root)
 {
     const char *waits_for = json_string_value(json_object_get(root, "waits_for"));
@@ -138,7 +138,7 @@ static void add_node_without_groups(struct cli_table *table, struct notes *notes
     }
 }
 
-/* Notes a member whose address has another store now. */
+/* Adds a note if the node at the member's address now has a different store. */
 static void note_other_store(struct notes *notes, const struct cli_survey *survey,
                              const struct cli_member *member)
 {
@@ -149,7 +149,8 @@ static void note_other_store(struct notes *notes, const struct cli_survey *surve
     if (!has_own_row) note_readiness(notes, member->address, member->other);
 }
 
-/* `root` is the node's /v1/status, NULL when it does not answer. only_group -1: all of them. */
+/* Adds a row for each group of a node, or only for `only_group` unless that is -1. `root` is the
+ * node's /v1/status, or NULL if the node does not respond. */
 static void add_groups(struct cli_table *table, struct notes *notes, const json_t *member,
                        const json_t *root, int64_t only_group)
 {
@@ -166,20 +167,20 @@ static void add_groups(struct cli_table *table, struct notes *notes, const json_
         note_digests(notes, address, group);
     }
     if (json_array_size(groups) > 0) {
-        note_room(notes, address, root);
+        note_space(notes, address, root);
         note_tentative(notes, address, root);
     } else {
         add_node_without_groups(table, notes, member, root);
     }
 }
 
-/* ---- of a sharded cluster ---- */
+/* ---- sharded clusters ---- */
 
-/* The sum of a node's groups. */
+/* The totals over a node's groups. */
 struct summary {
     uint32_t tablets_count;
     uint32_t led_count;
-    uint64_t lag; /* entries that are committed, and not applied here */
+    uint64_t lag; /* the entries that are committed but not yet applied on this node */
     bool is_diverged;
 };
 
@@ -189,7 +190,7 @@ static void sum_up(struct summary *summary, const json_t *group)
     unsigned long long applied = cli_json_number(group, "applied");
     if (commit > applied) summary->lag += commit - applied;
     if (is_diverged(group)) summary->is_diverged = true;
-    if (cli_json_number(group, "group") == 0) return; /* it has no keys */
+    if (cli_json_number(group, "group") == 0) return; /* group 0 is not a tablet */
     summary->tablets_count++;
     if (strcmp(cli_json_text(group, "role"), "leader") == 0) summary->led_count++;
 }
@@ -212,7 +213,7 @@ static void add_summary(struct cli_table *table, struct notes *notes, const json
             note_damage(notes, address, group);
             note_digests(notes, address, group);
         }
-        note_room(notes, address, root);
+        note_space(notes, address, root);
         note_tentative(notes, address, root);
         const char *state = cli_json_text(root, "stage");
         if (summary.is_diverged) {
@@ -232,9 +233,10 @@ static void add_summary(struct cli_table *table, struct notes *notes, const json
     cli_table_set_shard(table, row, 1, member);
 }
 
-/* ---- the sentence at the end ---- */
+/* ---- the summary below the table ---- */
 
-/* Of the group with the members alone: the tablets have their own sentences. */
+/* Reports a missing quorum of group 0, which stores the membership. Tablets are reported
+ * separately. */
 static void print_members_problem(const json_t *cluster)
 {
     const json_t *group = json_array_get(json_object_get(cluster, "groups"), 0);
@@ -347,7 +349,7 @@ static void print_problems(const struct cli_survey *survey)
     }
 }
 
-/* Returns the exit code. */
+/* Prints the status table and the notes below it. Returns the exit code. */
 static int print_table(const struct cli *cli, const struct cli_survey *survey)
 {
     const json_t *cluster = survey->cluster;
@@ -378,11 +380,12 @@ static int print_table(const struct cli *cli, const struct cli_survey *survey)
                  json_string_value(member->denial));
         }
     }
-    if (survey->members_count == 0) { /* it has no cluster yet, and so no members */
+    if (survey->members_count == 0) { /* the node is not in a cluster yet */
         struct trilith_response response;
         enum trilith_status status;
         json_t *root = cli_get_json(cli->client, "/v1/status", &response, &status);
-        if (root != NULL) add_groups(&table, &notes, root, root, -1); /* it has its address, too */
+        /* The node's status serves as its member entry too, because it contains the address. */
+        if (root != NULL) add_groups(&table, &notes, root, root, -1);
         note_readiness(&notes, cli_json_text(root, "address"), root);
         trilith_response_clear(&response);
         json_decref(root);

@@ -1,4 +1,4 @@
-/* status_security.c - the sentences of status about open nodes and secrets, and secret wait. */
+/* status_security.c - what `status` reports about open nodes and secrets, and `secret wait`. */
 
 #include <jansson.h>
 #include <stdio.h>
@@ -9,11 +9,12 @@
 #include "../common/retry.h"
 #include "trilith/security/secret.h"
 
-#define WAIT_PAUSES_COUNT 5u /* of retry_pause(), between two surveys */
-#define ID_SHOWN_BYTES 8     /* of the 32 hex digits; JSON output has all of them */
+#define WAIT_PAUSES_COUNT 5u /* calls of retry_pause() between two surveys */
+#define ID_SHOWN_BYTES 8     /* the hex digits shown of a secret's id; JSON has all 32 */
 #define OPEN_MEANS "anyone who reaches a port can read and change all data"
 
-/* Returns NULL if the member does not respond, or runs a version without security. */
+/* Returns the field `security` of the member's status, or NULL if the member does not respond or
+ * runs a version without security. */
 static const json_t *security_of(const struct cli_member *member)
 {
     return json_object_get(member->status, "security");
@@ -51,7 +52,7 @@ static bool accepts(const json_t *security, const json_t *id)
     return false;
 }
 
-/* The order of the lines after the first has no effect. */
+/* Returns whether two nodes use the same secret and accept the same set, in any order. */
 static bool have_same_secrets(const json_t *one, const json_t *other)
 {
     const json_t *ids = json_object_get(one, "secrets");
@@ -85,7 +86,8 @@ static void print_secrets(const char *who, const json_t *security)
                  count == 1 ? "" : "s");
 }
 
-/* The secret file is the first in the list. A wrong TLS file does not hold back a rotation. */
+/* Returns whether the node failed to reload its secret file, which comes first in `not_reloaded`.
+ * An invalid TLS file does not block a rotation. */
 static bool has_wrong_secret_file(const json_t *security)
 {
     const json_t *first = json_array_get(json_object_get(security, "not_reloaded"), 0);
@@ -104,7 +106,8 @@ static void print_reload_failures(const struct cli_member *member)
     }
 }
 
-/* There is one line for all nodes only when a step of a rotation is complete. */
+/* Prints the secrets of each member, or a single line for all if they agree and no rotation step is
+ * in progress. */
 static void print_all_secrets(const struct cli_survey *survey)
 {
     const json_t *first = NULL;
@@ -177,7 +180,8 @@ static json_t *read_wanted(const char *path)
     return wanted;
 }
 
-/* The survey has the member list of one node, which may lack a member that has just been added. */
+/* Returns whether the member knows a member that the survey lacks. The survey has the list of only
+ * one node, which may not yet know a new member. */
 static bool knows_further_member(const struct cli_survey *survey, const struct cli_member *member)
 {
     size_t i;
@@ -189,7 +193,7 @@ static bool knows_further_member(const struct cli_survey *survey, const struct c
     return false;
 }
 
-/* Returns why the member does not count yet, or NULL. */
+/* Returns the reason why the member has not finished switching to the wanted secrets, or NULL. */
 static const char *find_obstacle(const struct cli_survey *survey, const struct cli_member *member,
                                  const json_t *wanted)
 {

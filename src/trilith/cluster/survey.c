@@ -14,9 +14,10 @@
 #include "trilith/client/client_credentials.h"
 
 #define NODE_TIMEOUT_MS 1000u
-#define NODE_LOOKUP_S 10u /* enough for a slow name server */
+#define NODE_LOOKUP_S 10u /* the DNS timeout; enough for a slow name server */
 
-/* Adds the document to `node` under `name`, or else the node's `denial`, if there is one. */
+/* Fetches a JSON document and adds it to `node` under `name`. If the credentials are refused, adds
+ * the reason as `denial`. Returns whether the document was fetched. */
 static bool add_document(struct trilith_client *client, const char *path, json_t *node,
                          const char *name)
 {
@@ -52,7 +53,8 @@ static bool have_same(const json_t *one, const json_t *other, const char *name)
 
 /* ---- endpoints ---- */
 
-/* Returns NULL if the node has no cluster yet; its id then consists of zeros. */
+/* Returns the document's cluster id, or NULL if the id is all zeros: the node has no cluster
+ * yet. */
 static const char *cluster_id_of(const json_t *document)
 {
     const char *id = json_string_value(json_object_get(document, "cluster_id"));
@@ -182,7 +184,8 @@ static bool serves_openly(const char *endpoint)
     return is_open;
 }
 
-/* Returns false if the member's denial does not have the old advice. */
+/* Replaces the advice `old` at the end of the member's denial message with `advice`. Returns false
+ * if the message does not contain `old`. */
 static bool replace_advice(struct cli_member *member, const char *old, const char *advice)
 {
     const char *text = json_string_value(member->denial);
@@ -194,8 +197,8 @@ static bool replace_advice(struct cli_member *member, const char *old, const cha
     return true;
 }
 
-/* A client knows only one node, and so advises other options. If these options work with another
- * member, the fault lies with the node. */
+/* Corrects the advice in TLS errors. The client library sees only one node, and so suggests other
+ * client options. If the same options work with another member, the node is at fault. */
 static void correct_advice(const struct cli *cli, struct cli_survey *survey)
 {
     bool has_verified = false;
@@ -249,8 +252,8 @@ void cli_survey_end(struct cli_survey *survey)
     *survey = (struct cli_survey){.cluster = NULL};
 }
 
-/* A new store with the member's address and without another cluster is not an error, because the
- * replacement of a disk passes through that state. */
+/* A new store at the member's address is not an error unless it belongs to another cluster, because
+ * replacing a disk passes through that state. */
 int cli_survey_check(struct cli *cli, const char *verb, const struct cli_survey *survey)
 {
     int code = TRILITH_OK;
@@ -303,7 +306,7 @@ const struct cli_member *cli_survey_leader(const struct cli_survey *survey, long
     for (size_t i = 0; i < survey->members_count; i++) {
         const struct cli_member *member = &survey->members[i];
         const json_t *own = cli_find_group(member->cluster, group);
-        bool leads = json_object_get(own, "peers") != NULL && /* only a leader lists them */
+        bool leads = json_object_get(own, "peers") != NULL && /* only a leader lists its peers */
                      json_is_true(json_object_get(own, "has_quorum"));
         if (!leads || cli_json_integer(own, "term") <= term) continue;
         leader = member;

@@ -13,7 +13,7 @@
 enum cli_format { CLI_FORMAT_TABLE, CLI_FORMAT_JSON, CLI_FORMAT_RAW, CLI_FORMAT_LITERAL };
 
 #define CLI_ARGS_MAX 32u  /* A restore takes one file from each surviving node. */
-#define CLI_NODES_MAX 15u /* of a demo, as of a cluster with shards */
+#define CLI_NODES_MAX 15u /* the most nodes of a demo, and of any sharded cluster */
 
 #define CLI_ENDPOINT_BYTES 280u
 #define CLI_ID_BYTES 40u
@@ -38,46 +38,46 @@ struct cli_rights {
 
 /* The cluster that the command works on. The first node that names a cluster defines it. */
 struct cli_identity {
-    char cluster_id[CLI_ID_BYTES];     /* "": no node has named one yet */
-    char endpoint[CLI_ENDPOINT_BYTES]; /* of that node */
+    char cluster_id[CLI_ID_BYTES];     /* empty until a node has reported the id */
+    char endpoint[CLI_ENDPOINT_BYTES]; /* the node that reported the id */
 };
 
 /* The parsed command line. All strings are borrowed from argv or the environment. */
 struct cli {
-    const char *endpoints; /* NULL until main() has chosen them, unless the user has named some */
-    struct trilith_credentials *credentials; /* NULL: there are none; main() destroys them */
+    const char *endpoints; /* the user's endpoints, or NULL until main() has chosen the default */
+    struct trilith_credentials *credentials; /* NULL if there are none; destroyed by main() */
     enum cli_format format;
     uint32_t timeout_ms;
     struct trilith_write_options write;
-    const char *consistency; /* NULL: the server's default */
+    const char *consistency; /* NULL for the server's default */
     int64_t by;
     bool is_dry_run;
-    int64_t group; /* -1: not given */
-    uint64_t from; /* 0: the newest */
+    int64_t group; /* --group; -1 if not given */
+    uint64_t from; /* --from; 0 for the newest entries */
     bool whole_cluster;
     bool has_timeout;                 /* --timeout was given */
     struct trilith_scan_options scan; /* without after, limit and consistency */
-    uint64_t limit;                   /* 0: not given */
+    uint64_t limit;                   /* --limit; 0 if not given */
     bool count;
     bool is_all;       /* --all was given */
     bool is_confirmed; /* --yes was given */
-    const char *since; /* NULL: not given */
+    const char *since; /* --since; NULL if not given */
     bool has_previous;
-    char *const *command; /* of lock; it ends with NULL */
-    const char *dir;      /* NULL means that a backup reads from the cluster. */
+    char *const *command; /* the command that `lock` runs; NULL-terminated */
+    const char *dir;      /* --dir; NULL if a backup reads from the cluster */
     bool allows_missing;
-    bool is_unrouted; /* keys go to the endpoints, and not to their leaders */
+    bool is_unrouted; /* true if keys go to the endpoints, not to their tablets' leaders */
     bool shows_tablets;
-    bool is_secure; /* of a demo */
+    bool is_secure; /* true with `demo --secure` */
     struct cli_rights rights;
-    uint32_t nodes_count;             /* 0: not given */
-    uint32_t shards_count;            /* 0: not given */
-    const struct load_settings *load; /* without targets and family */
-    int args_count;                   /* after the verb */
+    uint32_t nodes_count;             /* --nodes; 0 if not given */
+    uint32_t shards_count;            /* --shards; 0 if not given */
+    const struct load_settings *load; /* the options of `bench`; targets and family are unset */
+    int args_count;                   /* the number of arguments after the verb */
     char *args[CLI_ARGS_MAX];
     struct trilith_client *client;
-    bool (*is_stopped)(
-        void *context); /* says that Ctrl-C has ended a verb of the shell; may be NULL */
+    /* A callback that tells whether Ctrl-C has interrupted a verb of the shell, or NULL. */
+    bool (*is_stopped)(void *context);
     struct cli_identity identity;
 };
 
@@ -112,16 +112,17 @@ int cli_log(struct cli *cli);
 int cli_log_show(struct cli *cli);
 int cli_inspect(struct cli *cli);
 int cli_leader(struct cli *cli);
-int cli_fault(struct cli *cli); /* at the first endpoint */
+int cli_fault(struct cli *cli); /* uses only the first endpoint */
 int cli_shell(struct cli *cli);
-int cli_demo(struct cli *cli); /* uses no client, and leaves the endpoints of the nodes */
+int cli_demo(struct cli *cli); /* uses no client; sets cli->endpoints to the nodes that it starts */
 int cli_bench(struct cli *cli);
 int cli_init(struct cli *cli);
 int cli_token(struct cli *cli);
 int cli_secret_wait(struct cli *cli);
 int cli_help(struct cli *cli);
 
-/* These are for the shell, whose keys are not C strings. A watch without a key is for the range. */
+/* These variants serve the shell, whose keys are not C strings. cli_watch_key() watches the range
+ * of the options if it gets no key. */
 int cli_watch_key(struct cli *cli, const void *key, size_t key_bytes);
 int cli_lock_key(struct cli *cli, const void *key, size_t key_bytes);
 int cli_delete_range(struct cli *cli);
@@ -143,7 +144,7 @@ bool cli_load_credentials(struct cli *cli, const struct trilith_credentials_opti
 /* Creates a client with the command's credentials. Returns NULL as trilith_client_create() does. */
 struct trilith_client *cli_connect(const struct cli *cli, const char *endpoints,
                                    uint32_t timeout_ms);
-/* Makes an endpoint of an address that the cluster has named. It inherits the endpoints' scheme. */
+/* Converts a member's address into an endpoint, with the scheme of the command's endpoints. */
 void cli_member_endpoint(const struct cli *cli, const char *address,
                          char out_endpoint[CLI_ENDPOINT_BYTES]);
 
@@ -153,10 +154,10 @@ void cli_member_endpoint(const struct cli *cli, const char *address,
 int cli_report(const struct trilith_response *response, enum trilith_status status,
                const char *what);
 
-/* Returns whether a request has failed because of the credentials, so that a repeat is useless. */
+/* Returns whether a request failed because of the credentials, so that a retry is useless. */
 bool cli_is_denied(const struct trilith_response *response);
 
-/* A table with a head. The columns are as wide as their widest cell. */
+/* A text table with a header row. Each column is as wide as its widest cell. */
 #define CLI_TABLE_COLUMNS_MAX 12u
 #define CLI_TABLE_ROWS_MAX 256u
 #define CLI_TABLE_CELL_BYTES_MAX 128u
@@ -168,38 +169,38 @@ struct cli_table {
 };
 __attribute__((format(printf, 4, 5))) void cli_table_set(struct cli_table *table, uint32_t row,
                                                          uint32_t column, const char *format, ...);
-/* A byte of a text in UTF-8 as a terminal may get it: a dot in place of those of control
- * characters, which it would obey. These are C0, DEL, and C1 (c2 80 to c2 9f). */
+/* Returns the byte at `at` of a UTF-8 text, or a dot if the byte belongs to a control character
+ * that a terminal would interpret: C0, DEL or C1 (c2 80 to c2 9f). */
 char cli_plain_byte(const uint8_t *text, size_t count, size_t at);
-/* Sets a cell to text from the cluster, on one line, by cli_plain_byte(). */
+/* Sets a cell to untrusted text, with control characters replaced by cli_plain_byte(). */
 void cli_table_set_bytes(struct cli_table *table, uint32_t row, uint32_t column, const void *bytes,
                          size_t count);
 /* Empties the table and sets its first row. */
 void cli_table_begin(struct cli_table *table, const char *const *heads, uint32_t heads_count);
 void cli_table_print(const struct cli_table *table);
 
-/* ---- JSON answers ---- */
+/* ---- JSON responses ---- */
 
 struct json_t;
-/* Returns the answer's JSON. NULL: *out_status and answer->message contain the error. The caller
- * clears the answer in both cases. */
+/* Sends a GET request, and returns the parsed body. Returns NULL after an error, which is described
+ * by *out_status and response->message. The caller clears the response in both cases. */
 struct json_t *cli_get_json(struct trilith_client *client, const char *path,
                             struct trilith_response *response, enum trilith_status *out_status);
-unsigned long long cli_json_number(const struct json_t *object, const char *name); /* 0: none */
-long long cli_json_integer(const struct json_t *object, const char *name);         /* 0: none */
-const char *cli_json_text(const struct json_t *object, const char *name);          /* "-": none */
+unsigned long long cli_json_number(const struct json_t *object, const char *name); /* 0 if absent */
+long long cli_json_integer(const struct json_t *object, const char *name);         /* 0 if absent */
+const char *cli_json_text(const struct json_t *object, const char *name); /* "-" if absent */
 /* Returns whether the report of a dry run says that the action would be refused. */
 bool cli_is_refused(const struct json_t *report);
 
 /* ---- items.c ---- */
 
 struct cli_bytes {
-    uint8_t *data; /* malloced */
+    uint8_t *data; /* allocated with malloc() */
     size_t count;
     bool is_text;
 };
-/* The member `name`, by the encoding that another member names; data NULL: it is not there, or is
- * malformed. */
+/* Decodes the field `name`, which is base64 if the field `encoding_name` says so. The result's data
+ * is NULL if the field is absent or malformed. */
 struct cli_bytes cli_decode(const struct json_t *object, const char *name,
                             const char *encoding_name);
 /* Returns the page in the response to a scan, and clears the response. It returns NULL after it has
@@ -207,21 +208,23 @@ struct cli_bytes cli_decode(const struct json_t *object, const char *name,
 struct json_t *cli_take_page(struct trilith_response *response, enum trilith_status status,
                              const char *verb, int *out_code);
 
-/* Adds the Python literal of an item's key, of GET /v1/kv. */
+/* Appends the key of an item of GET /v1/kv to `out`, as a Python literal. */
 struct text;
 void cli_key_literal(const struct json_t *item, struct text *out);
 
 void cli_print_json(const struct json_t *root);
-/* Writes JSON text, whose strings may hold DEL and C1: these are escaped. */
+/* Writes JSON text to standard output, and escapes the control characters DEL and C1. */
 void cli_write_json(const char *text);
 
-/* Adds the value, which is taken. If there is no memory, the field is missing. */
+/* Adds a field to the object, and takes ownership of `value`. Omits the field if memory runs
+ * out. */
 void cli_json_put(struct json_t *object, const char *name, struct json_t *value);
 
 /* Flushes standard output. Returns `code`, or an error after it has reported one. */
 int cli_flush(int code);
 
-/* Reads a file to its end; "-" is standard input. false: it cannot be read or is over the limit. */
+/* Reads a whole file; "-" is standard input. Returns false if the file cannot be read or is too
+ * large for a value. */
 bool cli_read_input(const char *path, uint8_t **out_data, size_t *out_bytes);
 
 #endif

@@ -25,7 +25,8 @@ struct trilith_client *cli_connect(const struct cli *cli, const char *endpoints,
     return NULL;
 }
 
-/* If the endpoints differ, the members get TLS, so that no token is exposed by accident. */
+/* Returns the URL scheme for members' addresses. If any endpoint uses TLS, the members do too, so
+ * that no token is exposed by accident. */
 static const char *scheme_of_members(const struct cli *cli)
 {
     const char *scheme = client_scheme_of(cli->endpoints);

@@ -9,11 +9,11 @@
 
 struct scheme {
     const char *name;
-    const char *port; /* the default; NULL: the endpoint must have one */
+    const char *port; /* the default port; NULL if the endpoint must name a port */
     bool is_plain;
 };
 
-/* Every endpoint begins with one of these. */
+/* The accepted URL schemes. The last entry matches an endpoint without a scheme. */
 static const struct scheme schemes[] = {
     {"http://", ":80", true}, {"https://", ":443", false}, {"", NULL, false}};
 
@@ -30,7 +30,8 @@ static bool is_port(const char *text)
     return text[strspn(text, "0123456789")] == '\0' && port >= 1 && port <= PORT_MAX;
 }
 
-/* `address` is what follows the scheme. Its final slash is removed. */
+/* Appends an endpoint to `out`. `address` is the part after the scheme; its final slash is removed.
+ * Returns NULL, or the reason why the endpoint is invalid. */
 static const char *add_endpoint(const struct scheme *scheme, char *address, struct text *out)
 {
     if (strstr(address, "://") != NULL) return "the scheme of a URL must be http:// or https://";
@@ -40,7 +41,7 @@ static const char *add_endpoint(const struct scheme *scheme, char *address, stru
     char *path = address + strcspn(address, "/?#");
     if (path[0] != '\0' && strcmp(path, "/") != 0) return "a URL cannot have a path or a query";
     path[0] = '\0';
-    const char *bracket = strchr(address, ']'); /* It ends an IPv6 address. */
+    const char *bracket = strchr(address, ']'); /* the end of an IPv6 address */
     const char *colon = strrchr(bracket != NULL ? bracket : address, ':');
     if (address[0] == '\0' || colon == address) return "the host is missing";
     if (colon == NULL && scheme->port == NULL) return "the port is missing";

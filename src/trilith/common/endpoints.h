@@ -8,7 +8,7 @@
 /* Adds the list to `out`, with each endpoint as HOST:PORT, http://HOST:PORT or https://HOST:PORT.
  * A URL may end with a slash, and without a port it has that of its scheme.
  *
- * has_ca  the user has asked for certificates to be checked, so some endpoint must have TLS
+ * has_ca  true if the user gave --ca, in which case some endpoint must use TLS
  *
  * Returns NULL, or why the list is refused. The reason does not quote the list, because a URL may
  * contain a password. */

@@ -1,4 +1,4 @@
-/* items.c - keys and values as the HTTP API gives them: text, or base64 where they are no UTF-8. */
+/* items.c - decodes the keys and values in responses: text, or base64 if they are not UTF-8. */
 
 #include <errno.h>
 #include <jansson.h>

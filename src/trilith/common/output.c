@@ -1,4 +1,4 @@
-/* output.c - tables, errors, JSON answers and standard input. */
+/* output.c - tables, errors, JSON responses and standard input. */
 
 #include <errno.h>
 #include <jansson.h>
@@ -122,7 +122,7 @@ bool cli_is_refused(const json_t *report)
 
 void cli_write_json(const char *text)
 {
-    const char *begin = text; /* of what is not written yet */
+    const char *begin = text; /* the start of the text that is not written yet */
     for (const char *at = text; *at != '\0'; at++) {
         bool is_c1 = (uint8_t)at[0] == 0xc2 && (uint8_t)at[1] >= 0x80 && (uint8_t)at[1] < 0xa0;
         if (!is_c1 && *at != 0x7f) continue;
@@ -190,6 +190,6 @@ bool cli_read_input(const char *path, uint8_t **out_data, size_t *out_bytes)
         return false;
     }
     bool is_read = read_file(file, path, out_data, out_bytes);
-    (void)fclose(file); /* It was only read. */
+    (void)fclose(file); /* The file was only read. */
     return is_read;
 }

@@ -66,7 +66,8 @@ static void on_signal(int number)
     (void)raise(number);
 }
 
-/* A signal that is ignored, as under nohup, remains ignored. */
+/* Installs signal handlers that remove the file at `path`. A signal that is ignored, as under
+ * nohup, remains ignored. */
 static void guard_begin(const char *path)
 {
     TL_ASSERT(guarded_path[0] == '\0');
@@ -88,7 +89,8 @@ static void guard_end(void)
 
 /* ---- opening ---- */
 
-/* Signals are blocked until the handler knows the name, so that none leaves the file behind. */
+/* Creates the temporary file. Signals are blocked until the handler knows its name, so that an
+ * interruption cannot leak the file. */
 static int create_temporary(struct output_file *file)
 {
     sigset_t all, previous;
@@ -128,7 +130,8 @@ static bool is_stream_type(mode_t mode)
     return S_ISFIFO(mode) || S_ISCHR(mode);
 }
 
-/* The type is checked again, because the path may lead to another file by now. */
+/* Opens a FIFO or a character device. The type is checked again after open(), because the path may
+ * have been replaced meanwhile. */
 static bool open_stream(struct output_file *file)
 {
     struct stat status;
@@ -173,8 +176,8 @@ static bool flush_and_close(struct output_file *file)
     return is_ok;
 }
 
-/* A directory that is writable but not readable cannot be opened (EACCES), and some file systems
- * cannot flush directories (EINVAL). Neither is an error, because the user cannot do better. */
+/* Flushes the file's directory. EACCES (a directory that is writable but not readable) and EINVAL
+ * (a file system that cannot flush directories) are ignored, because the user cannot avoid them. */
 static bool flush_directory(const struct output_file *file)
 {
     char path[PATH_MAX];
@@ -201,7 +204,7 @@ bool output_file_commit(struct output_file *file)
     return flush_directory(file);
 }
 
-/* Some file systems do not support RENAME_NOREPLACE. The file then keeps its name too. */
+/* On a file system without RENAME_NOREPLACE, the file also keeps its temporary name. */
 bool output_file_commit_beside(struct output_file *file, const char **out_name)
 {
     TL_ASSERT(file->out != NULL);

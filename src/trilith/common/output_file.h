@@ -16,11 +16,11 @@
 #include <stdio.h>
 
 struct output_file {
-    FILE *out;        /* The caller writes here. It is NULL when the file is not open. */
-    bool is_stream;   /* The output is written directly, and cannot be rewound or discarded. */
-    const char *verb; /* Error messages name this command. The string is borrowed. */
-    const char *path; /* The string is borrowed. */
-    char temporary[PATH_MAX]; /* It is empty for a stream. */
+    FILE *out;      /* the stream to write to; NULL if the file is not open */
+    bool is_stream; /* true if the output is written directly, and cannot be rewound or discarded */
+    const char *verb;         /* borrowed; the command's name, for error messages */
+    const char *path;         /* borrowed */
+    char temporary[PATH_MAX]; /* the temporary file's path; empty for a stream */
 };
 
 /* Opens the output. After a success, the caller must commit or discard it. */

@@ -15,7 +15,7 @@
 #define BYTES_BAR_CELLS 20
 #define TIME_LEFT_BYTES 48u
 #define INTERVAL_MS 100u
-#define ESTIMATE_MS 1000u /* a shorter time says little about the rest */
+#define ESTIMATE_MS 1000u /* the elapsed time before the remaining time is estimated */
 
 static uint64_t clock_ms(void)
 {
@@ -35,7 +35,7 @@ struct progress progress_begin(uint64_t first, const char *format, ...)
     return progress;
 }
 
-/* The estimate assumes that the rest goes as fast as the part that is done. */
+/* Formats an estimate of the remaining time, assuming that the rate so far continues. */
 static void format_time_left(uint64_t spent_ms, uint64_t part, uint64_t all,
                              char out_text[TIME_LEFT_BYTES])
 {
@@ -49,8 +49,8 @@ static void format_time_left(uint64_t spent_ms, uint64_t part, uint64_t all,
     }
 }
 
-/* Returns whether the bar must be drawn now, and notes the time if so. */
-static bool take_turn(struct progress *progress, bool is_last)
+/* Returns whether the bar must be redrawn now, and if so records the time. */
+static bool is_redraw_due(struct progress *progress, bool is_last)
 {
     if (!progress->is_terminal) return false;
     uint64_t now_ms = clock_ms();
@@ -59,7 +59,7 @@ static bool take_turn(struct progress *progress, bool is_last)
     return true;
 }
 
-/* The line is one write, because both commands of a pipeline may draw on the same terminal. */
+/* Draws the bar with a single write, because two commands of a pipeline may share the terminal. */
 static void draw(const struct progress *progress, uint64_t part, uint64_t all, int what_columns,
                  int cells_count)
 {
@@ -77,7 +77,7 @@ static void draw(const struct progress *progress, uint64_t part, uint64_t all, i
 bool progress_draw(void *context, uint64_t done, uint64_t end)
 {
     struct progress *progress = context;
-    if (!take_turn(progress, done >= end)) return true;
+    if (!is_redraw_due(progress, done >= end)) return true;
     uint64_t all = end > progress->first ? end - progress->first : 0;
     uint64_t part = done > progress->first ? done - progress->first : 0;
     draw(progress, part, all, WHAT_COLUMNS, BAR_CELLS);
@@ -86,7 +86,7 @@ bool progress_draw(void *context, uint64_t done, uint64_t end)
 
 void progress_draw_bytes(struct progress *progress, uint64_t done, uint64_t end)
 {
-    if (!take_turn(progress, false)) return;
+    if (!is_redraw_due(progress, false)) return;
     uint64_t spent_ms = progress->drawn_ms - progress->begun_ms;
     (void)snprintf(progress->note, sizeof progress->note, "%.1f MB, %.1f MB/s", (double)done / 1e6,
                    spent_ms > 0 ? (double)done / 1e3 / (double)spent_ms : 0);

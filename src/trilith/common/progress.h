@@ -1,7 +1,7 @@
-/* progress.h - how far a long piece of work is: a bar on a terminal.
+/* progress.h - a progress bar for long operations.
  *
- * Role:       Draws on standard error, at most ten times a second, and nothing where that is no
- *             terminal.
+ * Role:       Draws on standard error, at most ten times a second, and only if standard error
+ *             is a terminal.
  * Thread:     one.
  */
 
@@ -13,19 +13,20 @@
 
 struct progress {
     char what[64];
-    char note[64]; /* follows the bar; may be changed at any time */
+    char note[64]; /* text shown after the bar; may be changed at any time */
     bool is_terminal;
-    uint64_t first; /* what counts as nothing done */
+    uint64_t first; /* the value of `done` that corresponds to 0 % */
     uint64_t begun_ms;
     uint64_t drawn_ms;
 };
 
 __attribute__((format(printf, 2, 3))) struct progress progress_begin(uint64_t first,
                                                                      const char *format, ...);
-/* `context` is the progress. Always true: the work goes on. */
+/* Redraws the bar. `context` is the struct progress. Always returns true, which tells a caller that
+ * uses this function as a callback to continue. */
 bool progress_draw(void *context, uint64_t done, uint64_t end);
-/* Draws a bar with the megabytes done and their rate. An `end` of 0 is not known yet. */
+/* Draws a bar with the megabytes done and their rate. `end` is 0 if the total is unknown. */
 void progress_draw_bytes(struct progress *progress, uint64_t done, uint64_t end);
-void progress_clear(const struct progress *progress); /* takes the bar away */
+void progress_clear(const struct progress *progress); /* erases the bar */
 
 #endif

@@ -11,7 +11,7 @@
 static uint64_t clock_ms(void)
 {
     struct timespec now;
-    (void)clock_gettime(CLOCK_MONOTONIC, &now); /* It cannot fail with these arguments. */
+    (void)clock_gettime(CLOCK_MONOTONIC, &now); /* cannot fail with these arguments */
     return (uint64_t)now.tv_sec * 1000u + (uint64_t)now.tv_nsec / 1000000u;
 }
 

@@ -10,7 +10,8 @@
 #include "trilith/base/assert.h"
 
 #define WORD_BYTES_MAX 32u
-#define SHORT_WORD_BYTES 4u /* Two edits would make almost any other word of such a one. */
+/* Words up to this length may differ by only one edit, because two would match almost anything. */
+#define SHORT_WORD_BYTES 4u
 #define PREFIX_BYTES_MIN 3u
 
 static bool is_same(char a, char b)
@@ -45,7 +46,7 @@ void spelling_offer(struct spelling *spelling, const char *word)
     if (typed_count > WORD_BYTES_MAX || word_count > WORD_BYTES_MAX) return;
     size_t edits_count = count_edits(spelling->typed, typed_count, word, word_count);
     if (typed_count >= PREFIX_BYTES_MIN && strncasecmp(word, spelling->typed, typed_count) == 0) {
-        edits_count = TL_MIN(edits_count, (size_t)1); /* It is an abbreviation. */
+        edits_count = TL_MIN(edits_count, (size_t)1); /* An abbreviation counts as one edit. */
     }
     if (edits_count > (typed_count <= SHORT_WORD_BYTES ? 1u : 2u)) return;
     if (spelling->best != NULL && edits_count >= spelling->best_edits_count) return;

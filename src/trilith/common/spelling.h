@@ -5,14 +5,15 @@
 
 #include <stddef.h>
 
-/* Begin with {.typed = word}, and offer every word that exists. All strings are borrowed. */
+/* A search for the word that is most similar to `typed`. Initialize it with {.typed = word}, and
+ * call spelling_offer() for every valid word. All strings are borrowed. */
 struct spelling {
     const char *typed;
-    const char *best; /* NULL: no word so far is similar enough */
+    const char *best; /* the most similar word so far; NULL if none is similar enough */
     size_t best_edits_count;
 };
 
-/* Of equally similar words, the first one is kept. */
+/* Considers a candidate word. Among equally similar words, the first is kept. */
 void spelling_offer(struct spelling *spelling, const char *word);
 
 #endif

@@ -1,4 +1,4 @@
-/* text.c - bytes that grow at their end. */
+/* text.c - a growable byte string. */
 
 #include <stdarg.h>
 #include <stdio.h>

@@ -28,31 +28,31 @@ struct export
     struct cli *cli;
     bool is_local;
     uint32_t tablets_count;
-    uint64_t with_leader; /* Bit n is set if tablet n is believed to have a leader. */
-    json_t *documents;    /* This has /v1/cluster of each responding member, by endpoint. */
+    uint64_t with_leader; /* bit n is set if tablet n is believed to have a leader */
+    json_t *documents;    /* the /v1/cluster of each responding member, by endpoint */
     struct output_file file;
-    bool is_denied; /* A node has refused the token, and the others would do the same. */
+    bool is_denied; /* true if a node has refused the token, as the others would */
     bool has_write_failed;
     uint64_t keys_count;
-    uint64_t leased_count; /* This many of the keys have a lease. */
-    uint64_t keys_total;   /* This is an estimate. */
-    json_t *missing;       /* This lists the tablets that could not be read to their end. */
+    uint64_t leased_count; /* the exported keys that have a lease */
+    uint64_t keys_total;   /* an estimate, for the progress bar */
+    json_t *missing;       /* the tablets that could not be read to their end */
     struct progress progress;
 };
 
 /* The position in the tablet that is being read. */
 struct cursor {
     uint32_t group;
-    struct cli_bytes after; /* Its data is NULL before the first page. */
+    struct cli_bytes after; /* the last key read; data is NULL before the first page */
 };
 
-/* A way to read a tablet. */
+/* A client and the settings with which a tablet is read. */
 struct source {
     struct trilith_client *client;
     const char *consistency;
     uint32_t retry_ms;
-    const char *name; /* Error messages begin with it. */
-    bool is_silent;   /* The last request got no response. */
+    const char *name; /* the prefix of error messages */
+    bool is_silent;   /* true if the last request got no response */
 };
 
 /* ---- the file ---- */
@@ -77,7 +77,8 @@ static void drop_default(json_t *item, const char *name, const char *value)
     if (strcmp(cli_json_text(item, name), value) == 0) (void)json_object_del(item, name);
 }
 
-/* Revisions, versions and leases are those of this cluster. A key of a lease keeps its `ttl`. */
+/* Writes a page's items to the file, without revisions, versions and leases, which are meaningless
+ * in another cluster. A key with a lease keeps its `ttl`. */
 static bool write_items(struct export *export, const json_t *items)
 {
     size_t i;
@@ -99,7 +100,8 @@ static bool write_items(struct export *export, const json_t *items)
     return true;
 }
 
-/* Returns NULL after it has reported the error; *out_code is then the exit code. */
+/* Fetches the next page of a tablet. Returns NULL after reporting an error; *out_code is then the
+ * exit code. */
 static json_t *get_page(struct export *export, struct source *source, const struct cursor *cursor,
                         int *out_code)
 {
@@ -139,9 +141,9 @@ static int export_rest(struct export *export, struct source *source, struct curs
     return TRILITH_OK;
 }
 
-/* ---- reading what is left of a cluster ---- */
+/* ---- reading from a cluster that has lost nodes ---- */
 
-/* Returns whether another replica would not help. */
+/* Returns whether the export has failed in a way that another replica cannot fix. */
 static bool must_end(const struct export *export)
 {
     return export->has_write_failed || export->is_denied;
@@ -149,7 +151,7 @@ static bool must_end(const struct export *export)
 
 static uint64_t find_tablets_with_leader(const json_t *cluster)
 {
-    /* The only member has all keys, and may refuse other than local reads with other_cluster. */
+    /* A sole member has all keys, and may refuse non-local reads with the error other_cluster. */
     if (json_array_size(json_object_get(cluster, "members")) == 1) return 0;
     uint64_t set = 0;
     size_t i;
@@ -162,8 +164,9 @@ static uint64_t find_tablets_with_leader(const json_t *cluster)
     return set;
 }
 
-/* This does not retry, because the replicas are an alternative. After a failure it asks again which
- * tablets have a leader, so that it does not wait for each tablet of a lost shard. */
+/* Tries once to read the tablet through its leader, and returns whether that succeeded. After a
+ * failure it refreshes the set of tablets with a leader, so that the export does not wait for each
+ * tablet of a lost shard. */
 static bool read_from_leader(struct export *export, struct cursor *cursor)
 {
     if ((export->with_leader >> cursor->group & 1) == 0) return false;
@@ -198,7 +201,8 @@ static const char *find_replica(json_t *documents, uint32_t group)
     return found;
 }
 
-/* A node that has not responded within the timeout is not asked for other tablets. */
+/* Reads the rest of the tablet from one replica, and returns whether that succeeded. A node that
+ * times out is not asked for other tablets. */
 static bool read_from_replica(struct export *export, const char *endpoint, struct cursor *cursor)
 {
     char name[CLI_ENDPOINT_BYTES + 32];
@@ -286,7 +290,8 @@ static void print_summary(const struct export *export)
     }
 }
 
-/* An existing file may be a complete export, so an incomplete one does not replace it. */
+/* Commits an export that lacks tablets, and reports them. An existing file is not replaced, because
+ * it may be a complete export. */
 static int finish_incomplete(struct export *export)
 {
     const char *name;

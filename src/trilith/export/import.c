@@ -3,7 +3,7 @@
  * The rows of one tablet are collected, and written by one transaction:
  *
  *   1. If none of the keys exists, it creates all of them. Otherwise it reads them.
- *   2. Rows that are equal to the present value, or whose key is to be kept (--if-absent), are
+ *   2. Rows that are equal to the current value, or whose key is to be kept (--if-absent), are
  *      done.
  *   3. The next transaction writes the others if their keys still have the revisions that were
  *      read. Otherwise it reads them again, and continues with 2.
@@ -31,9 +31,10 @@
 
 #include "trilith/wire/tablet.h"
 
-#define BATCH_ROWS_MAX 128u      /* the operations that a transaction may have */
-#define BATCH_BYTES_MAX 1000000u /* of its JSON, unless it is one row: the server takes 1 MiB */
-#define TRIES_MAX 100u           /* each failure is another client's write */
+#define BATCH_ROWS_MAX 128u /* the most operations that a transaction may have */
+/* The JSON size limit of a batch, unless it has only one row. The server accepts 1 MiB. */
+#define BATCH_BYTES_MAX 1000000u
+#define TRIES_MAX 100u /* the retry limit for conflicts with other clients' writes */
 
 /* Rows of one tablet that wait to be written. */
 struct batch {
@@ -45,17 +46,17 @@ struct batch {
 struct import {
     struct cli *cli;
     struct import_input input;
-    const char *name; /* of the file */
+    const char *name; /* the input's name, for messages */
     bool is_sharded;
-    uint64_t file_bytes; /* 0: not known */
+    uint64_t file_bytes; /* the input's size; 0 if unknown */
     uint64_t created_count;
     uint64_t replaced_count;
     uint64_t equal_count;
-    uint64_t kept_count; /* with another value */
+    uint64_t kept_count; /* keys that --if-absent left with a different value */
     uint64_t refused_count;
-    struct text body; /* This is the body of the present request. */
+    struct text body; /* the body of the current request */
     struct progress progress;
-    struct batch batches[TABLETS_COUNT]; /* the first one alone without shards */
+    struct batch batches[TABLETS_COUNT]; /* one per tablet; only the first without shards */
 };
 
 static uint64_t done_count(const struct import *import)
@@ -109,7 +110,8 @@ static void settle_written(struct import *import, struct import_row *row)
     row->is_settled = true;
 }
 
-/* The key exists with this value. The row is done, or will replace exactly this revision. */
+/* Handles a row whose key already exists with the given value. The row is either settled, or will
+ * replace exactly this revision. */
 static void settle_found(struct import *import, struct import_row *row, const uint8_t *value,
                          size_t value_bytes, const char *content_type, uint64_t revision)
 {
@@ -198,7 +200,7 @@ static int write_alone(struct import *import, struct import_row *row)
 
 /* ---- many rows ---- */
 
-/* A key that the transaction has read. */
+/* Updates a row with the result of the transaction's read of its key. */
 static void take_result(struct import *import, struct import_row *row, const json_t *result)
 {
     row->revision = 0;
@@ -212,8 +214,8 @@ static void take_result(struct import *import, struct import_row *row, const jso
     free(value.data);
 }
 
-/* The conditions did not hold, so the transaction has read the keys. A repeated one may return no
- * results; then it is sent again. */
+/* Updates the rows after the conditions failed, in which case the transaction has read the keys. A
+ * retried transaction may return no results; the caller then sends it again. */
 static void take_results(struct import *import, struct import_row *rows, size_t rows_count,
                          const struct trilith_response *response)
 {
@@ -234,7 +236,8 @@ static size_t count_open(const struct import_row *rows, size_t rows_count)
     return count;
 }
 
-/* One transaction. TRILITH_ERROR: it was refused, and *answer says why. */
+/* Sends one transaction for the unsettled rows. Returns TRILITH_ERROR if the server refused it;
+ * *response then says why. */
 static enum trilith_status write_once(struct import *import, struct import_row *rows,
                                       size_t rows_count, struct trilith_response *response)
 {
@@ -285,7 +288,7 @@ static int write_rows(struct import *import, struct import_row *rows, size_t row
 
 static int write_batch(struct import *import, struct batch *batch)
 {
-    bool is_large = batch->json_bytes > BATCH_BYTES_MAX; /* then it is one row */
+    bool is_large = batch->json_bytes > BATCH_BYTES_MAX; /* such a batch has only one row */
     int code = is_large ? write_alone(import, &batch->rows[0])
                         : write_rows(import, batch->rows, batch->rows_count);
     for (size_t i = 0; i < batch->rows_count; i++) import_row_clear(&batch->rows[i]);
@@ -303,7 +306,7 @@ static int write_all(struct import *import)
     return code;
 }
 
-/* A transaction can write a key only once. */
+/* Returns whether the batch contains the key. A transaction can write a key only once. */
 static bool has_key(const struct batch *batch, const struct cli_bytes *key)
 {
     for (size_t i = 0; i < batch->rows_count; i++) {
@@ -315,7 +318,8 @@ static bool has_key(const struct batch *batch, const struct cli_bytes *key)
     return false;
 }
 
-/* Takes the row. */
+/* Adds a row to its tablet's batch, which takes ownership. Writes the batch first if the row does
+ * not fit. Returns an exit code. */
 static int add_row(struct import *import, struct import_row *row)
 {
     struct bytes key = bytes_make(row->key.data, row->key.count);
@@ -331,7 +335,8 @@ static int add_row(struct import *import, struct import_row *row)
 
 /* ---- the file ---- */
 
-/* Returns the exit code of the requests. *out_is_complete says whether the input was intact. */
+/* Imports all rows, and returns the exit code of the requests. Sets *out_is_complete if the input
+ * was intact. */
 static int import_rows(struct import *import, bool *out_is_complete)
 {
     int code = TRILITH_OK;
@@ -433,6 +438,6 @@ int cli_import(struct cli *cli)
         code = run(&import, in);
     }
     json_decref(cluster);
-    if (!is_stdin) (void)fclose(in); /* It was only read. */
+    if (!is_stdin) (void)fclose(in); /* The file was only read. */
     return code;
 }

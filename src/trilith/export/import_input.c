@@ -47,7 +47,7 @@ static void begin_item(struct import_input *input)
     input->is_too_long = false;
 }
 
-/* Moves the next byte to the item. */
+/* Appends the next input byte to the current item, and advances. */
 static void keep(struct import_input *input)
 {
     if (input->item.count < IMPORT_ITEM_BYTES_MAX) {
@@ -178,7 +178,8 @@ static char *scope_of(const json_t *entry)
     return scope;
 }
 
-/* Equal keys of different namespaces would overwrite each other. */
+/* Returns whether a Consul entry has the first entry's namespace and partition. Equal keys of
+ * different namespaces would overwrite each other. */
 static bool is_in_first_scope(struct import_input *input, const json_t *entry)
 {
     if (input->scope == NULL) input->scope = scope_of(entry);
@@ -215,7 +216,8 @@ static enum import_step convert_entry(struct import_input *input, const json_t *
     return IMPORT_STEP_ROW;
 }
 
-/* Integers are parsed as reals, because Jansson's integers cannot hold all 64 bits of flags. */
+/* Reads the next entry of etcd's or Consul's array. Integers are parsed as reals, because Jansson's
+ * integers cannot hold all 64 bits of Consul's flags. */
 static enum import_step next_entry(struct import_input *input, struct import_row *out_row,
                                    char *reason)
 {
@@ -272,7 +274,7 @@ static enum import_step next_of_document(struct import_input *input, struct impo
 
 /* ---- the format ---- */
 
-/* Reads the head, and copies it without white space. */
+/* Reads the first bytes of the input, and copies them to `out_tokens` without white space. */
 static void read_head(struct import_input *input, char out_tokens[sizeof input->head + 1])
 {
     input->head_count = fread(input->head, 1, sizeof input->head, input->in);
@@ -283,7 +285,8 @@ static void read_head(struct import_input *input, char out_tokens[sizeof input->
     out_tokens[count] = '\0';
 }
 
-/* etcdctl writes the header first, but a tool such as jq may have removed or moved it. */
+/* Detects the format from the first tokens. etcdctl writes its header first, but a tool such as jq
+ * may have removed or moved it. */
 static enum import_format detect_format(const char *tokens)
 {
     static const char *const etcd[] = {"{\"header\":", "{\"kvs\":", "{\"count\":"};
@@ -301,7 +304,7 @@ void import_input_init(struct import_input *input, FILE *in)
     read_head(input, tokens);
     input->format = detect_format(tokens);
     advance(input);
-    if (input->format == IMPORT_CONSUL) (void)enter_array(input); /* The bracket is there. */
+    if (input->format == IMPORT_CONSUL) (void)enter_array(input); /* The bracket was detected. */
 }
 
 void import_input_deinit(struct import_input *input)

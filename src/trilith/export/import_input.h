@@ -19,24 +19,24 @@
 enum import_format { IMPORT_LINES, IMPORT_ETCD, IMPORT_CONSUL, IMPORT_UNKNOWN };
 
 struct import_input {
-    FILE *in; /* The caller owns it. */
+    FILE *in; /* borrowed */
     enum import_format format;
-    uint64_t position;      /* This is the number of the last line or entry, from 1. */
-    uint32_t missing_count; /* The export lacks this many tablets. */
-    uint64_t leases_count;  /* This many rows had a lease in etcd. */
-    uint64_t flags_count;   /* This many rows had flags in Consul. */
+    uint64_t position;      /* the number of the last line or entry read, from 1 */
+    uint32_t missing_count; /* the number of tablets that the export lacks */
+    uint64_t leases_count;  /* the rows that had a lease in etcd */
+    uint64_t flags_count;   /* the rows that had flags in Consul */
     /* The remaining fields are private. */
-    uint8_t head[256]; /* The detection has read these bytes. They are read again. */
+    uint8_t head[256]; /* the first bytes, read to detect the format and then replayed */
     size_t head_count;
     size_t head_at;
-    int next;          /* This is the next byte, or EOF. */
-    struct text item;  /* This is the present line or JSON value. */
-    bool is_too_long;  /* The item is longer than IMPORT_ITEM_BYTES_MAX, and was cut. */
-    bool is_in_object; /* The opening brace of etcd's object has been read. */
-    bool is_in_array;  /* The next token belongs to the array of entries. */
-    bool is_first;     /* No entry of that array has been read. */
-    bool has_more;     /* etcd has more keys than it returned. */
-    char *scope;       /* This has the partition and namespace of Consul's first entry. */
+    int next;          /* the next byte, or EOF */
+    struct text item;  /* the current line or JSON value */
+    bool is_too_long;  /* true if the item was cut at IMPORT_ITEM_BYTES_MAX */
+    bool is_in_object; /* true after the opening brace of etcd's object */
+    bool is_in_array;  /* true while inside the array of entries */
+    bool is_first;     /* true before the array's first entry */
+    bool has_more;     /* true if etcd has more keys than it returned */
+    char *scope;       /* owned; the partition and namespace of Consul's first entry */
 };
 
 enum import_step {

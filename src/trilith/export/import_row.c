@@ -24,7 +24,7 @@
 
 static const char *const names[] = {"key",      "key_encoding", "value",
                                     "encoding", "content_type", "ttl"};
-#define KEY_NAMES 2u /* the first ones are those of the key */
+#define KEY_NAMES 2u /* the number of leading `names` that describe the key */
 #define NAMES_COUNT (sizeof names / sizeof names[0])
 
 static enum import_kind damaged(char reason[IMPORT_REASON_BYTES], const char *text)
@@ -39,7 +39,7 @@ static bool is_encoding(const json_t *object, const char *name)
     return encoding == NULL || strcmp(encoding, "utf-8") == 0 || strcmp(encoding, "base64") == 0;
 }
 
-/* It may become a header of a request. */
+/* Returns whether the JSON value is absent or a content type that is safe in an HTTP header. */
 static bool is_content_type(const json_t *member)
 {
     const char *text = json_string_value(member);
@@ -51,7 +51,7 @@ static bool is_content_type(const json_t *member)
 }
 
 /* Returns whether all members are known, and are strings. The TTL is checked separately. */
-static bool has_right_members(const json_t *object)
+static bool has_valid_members(const json_t *object)
 {
     size_t known_count = 0;
     for (size_t i = 0; i < NAMES_COUNT; i++) {
@@ -65,7 +65,8 @@ static bool has_right_members(const json_t *object)
            is_content_type(json_object_get(object, "content_type"));
 }
 
-/* These members as JSON text without braces. */
+/* Returns the object's members names[first] to names[end - 1] as JSON text without braces. The
+ * caller frees the text. */
 static char *dump_members(const json_t *object, size_t first, size_t end)
 {
     json_t *part = json_object();
@@ -98,7 +99,7 @@ static enum import_kind parse_end(const json_t *object, struct import_end *out_e
 
 static enum import_kind parse_row(const json_t *object, struct import_row *row, char *reason)
 {
-    if (!has_right_members(object)) {
+    if (!has_valid_members(object)) {
         return damaged(reason,
                        "expected the strings key and value, and optionally key_encoding and "
                        "encoding (utf-8 or base64), a printable content_type and a ttl");

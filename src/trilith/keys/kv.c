@@ -1,4 +1,4 @@
-/* verbs.c - get, put, append, incr, touch, delete. */
+/* kv.c - the verbs get, put, append, incr, touch and delete. */
 
 #include <jansson.h>
 #include <stdio.h>
@@ -48,7 +48,7 @@ static json_t *base64_string(const uint8_t *data, size_t bytes)
     return string;
 }
 
-/* A JSON string of the bytes, or of their base64. */
+/* Returns a JSON string of the bytes if `is_plain` is set, and otherwise of their base64. */
 static json_t *text_or_base64(const uint8_t *data, size_t bytes, bool is_plain)
 {
     return is_plain ? json_stringn((const char *)data, bytes) : base64_string(data, bytes);
@@ -68,7 +68,8 @@ static int print_json(json_t *taken)
     return TRILITH_OK;
 }
 
-/* Returns the object, which may be NULL. */
+/* Adds the response's TTL and lease to the JSON object, and returns the object, which may be
+ * NULL. */
 static json_t *add_expiry(const struct trilith_response *response, json_t *object)
 {
     if (response->ttl_s != 0) cli_json_put(object, "ttl", json_integer(response->ttl_s));
@@ -118,7 +119,8 @@ int cli_get(struct cli *cli)
     return code;
 }
 
-/* The server's JSON as it is, its revision alone, or a sentence. */
+/* Prints the result of a write: the server's JSON, a table, or in raw format one number. That
+ * number is the field `number_name`, or the revision if `number_name` is NULL. */
 static int print_write(const struct cli *cli, const char *key,
                        const struct trilith_response *response, const char *number_name)
 {
@@ -168,7 +170,7 @@ static int finish_write(const struct cli *cli, enum trilith_status status,
     return code;
 }
 
-/* The value is the second argument, or standard input when it is "-" or missing. */
+/* Reads the value from the second argument, or from standard input if that is "-" or missing. */
 static bool read_value(const struct cli *cli, uint8_t **out_data, size_t *out_bytes)
 {
     if (cli->args_count < 2 || strcmp(cli->args[1], "-") == 0) {
@@ -245,7 +247,8 @@ static const char *check_range(const struct cli *cli, const struct trilith_range
     return has_bound || cli->is_all ? NULL : "this would delete all keys, which requires --all";
 }
 
-/* Asks only on a terminal. It reads single bytes, so that the next line remains for the shell. */
+/* Asks for confirmation of `delete --all`, but only on a terminal. Reads single bytes, so that the
+ * next input line remains for the shell. */
 static bool confirm_all(const struct cli *cli)
 {
     if (cli->is_confirmed || isatty(STDIN_FILENO) == 0 || isatty(STDERR_FILENO) == 0) return true;

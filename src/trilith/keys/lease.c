@@ -65,7 +65,8 @@ static bool is_stopped(const struct cli *cli)
     return cli->is_stopped != NULL && cli->is_stopped(NULL);
 }
 
-/* A signal ends the sleep, and the clock also runs while the machine is suspended. */
+/* Sleeps until `time_ms` of CLOCK_BOOTTIME, which also runs while the machine is suspended. Ctrl-C
+ * in the shell ends the sleep early. */
 static void sleep_until(const struct cli *cli, uint64_t time_ms)
 {
     const struct timespec time = {.tv_sec = (time_t)(time_ms / 1000),
@@ -74,7 +75,8 @@ static void sleep_until(const struct cli *cli, uint64_t time_ms)
     }
 }
 
-/* Time without a leader does not count for a lease, so an outage is no reason to give up. */
+/* Renews the lease until interrupted. Keeps retrying during an outage, because a lease does not age
+ * while the cluster has no leader. */
 static int keep(struct cli *cli, uint64_t lease)
 {
     uint32_t ttl_s = 0;
@@ -140,7 +142,7 @@ static void print_lease(const struct cli *cli, json_t *root)
     print_keys(cli, keys);
 }
 
-/* Collects the keys of all pages in the first one. */
+/* Prints a lease and its keys, after merging the keys of all pages into the first page. */
 static int show(struct cli *cli, uint64_t lease)
 {
     json_t *root = NULL;

@@ -1,7 +1,7 @@
 /* lock.c - the verb lock: takes a lock, and renews it while a command runs.
  *
- * This process only talks to the cluster. The guard (lock_guard.h) starts the command and ends it
- * in time, whatever happens here.
+ * This process only talks to the cluster. The guard (lock_guard.h) starts the command, and kills it
+ * before the lock expires, whatever happens to this process.
  */
 
 #include <errno.h>
@@ -20,14 +20,16 @@
 struct holder {
     struct cli *cli;
     struct trilith_lock lock;
-    uint64_t wait_until_ms; /* UINT64_MAX: there is no limit, or the lock is held */
+    /* When to stop waiting; UINT64_MAX if unlimited or once the lock is held. */
+    uint64_t wait_until_ms;
     bool is_lost;
 };
 
 /* ---- signals ---- */
 
-/* The last three are not forwarded. SIGCHLD only interrupts a request when the guard has ended. The
- * others would stop this process, and with it the renewals. */
+/* The signals whose actions `lock` changes. The last three are not forwarded to the command:
+ * SIGCHLD only interrupts a request when the guard has exited, and SIGTSTP and SIGTTOU would stop
+ * this process and its renewals. */
 static const int signals[] = {SIGHUP,  SIGINT,  SIGQUIT, SIGTERM, SIGUSR1,
                               SIGUSR2, SIGCHLD, SIGTSTP, SIGTTOU};
 static struct sigaction previous_actions[TL_COUNT_OF(signals)];
@@ -44,7 +46,8 @@ static void on_signal(int number)
     errno = saved_errno;
 }
 
-/* A signal that is ignored, as under nohup, remains ignored. */
+/* Installs the handler that forwards signals. A signal that is ignored, as under nohup, remains
+ * ignored. */
 static void catch_signals(void)
 {
     const struct sigaction action = {.sa_handler = on_signal, .sa_flags = SA_RESTART};
@@ -73,7 +76,8 @@ static bool is_stopped(void *context)
     return guard_has_ended(&guard) || trilith_lock_clock_ms() >= holder->wait_until_ms;
 }
 
-/* Returns the exit code, and has reported an error unless a signal has ended the wait. */
+/* Waits for the lock and returns an exit code. Reports any error, unless a signal ended the
+ * wait. */
 static int acquire(struct holder *holder)
 {
     bool is_waiting = false;
@@ -169,7 +173,7 @@ int cli_lock_key(struct cli *cli, const void *key, size_t key_bytes)
         .cli = cli,
         .lock = {.key = key, .key_bytes = key_bytes, .ttl_s = ttl_s},
         .wait_until_ms = cli->has_timeout ? trilith_lock_clock_ms() + cli->timeout_ms : UINT64_MAX};
-    /* The guard starts first, so that it is not forked while threads look up names. */
+    /* Start the guard first, so that it is not forked while resolver threads are running. */
     if (!guard_begin(&guard, cli->command, ttl_s)) {
         (void)fprintf(stderr, "trilith: lock: no process can be started: %s\n", strerror(errno));
         return TRILITH_ERROR;

@@ -3,8 +3,8 @@
  * The command never outlives its supervision:
  *
  * - If the holder dies, the guard reads the end of the socket, and kills the group.
- * - If the holder hangs or is stopped, the guard gets no new time, and kills the group when the old
- *   one is over.
+ * - If the holder hangs or is stopped, the guard receives no renewal, and kills the group before
+ *   the lock expires.
  * - If the guard dies, the kernel kills the command, and the holder kills the rest of its group.
  *
  * Both are subreapers, so they can wait for all processes of the group, and its id is not reused
@@ -30,7 +30,7 @@
 
 #include "trilith/client.h"
 
-#define CODE_NOT_EXECUTABLE 126 /* These three are as in sh(1). */
+#define CODE_NOT_EXECUTABLE 126 /* These three exit codes are those of sh(1). */
 #define CODE_NOT_FOUND 127
 #define CODE_SIGNAL 128
 
@@ -38,7 +38,7 @@
 struct order {
     uint64_t fence;
     uint64_t renewed_ms;
-    int64_t signal; /* 0: the other fields are set */
+    int64_t signal; /* the signal to forward, or 0 for a renewal, which sets the other fields */
 };
 
 /* The state of the guard's process. */
@@ -46,9 +46,9 @@ struct supervisor {
     int socket;
     int signals; /* a signalfd for SIGCHLD */
     int timer;
-    int terminal;         /* -1: there is none */
-    pid_t holder_group;   /* It gets the terminal back. */
-    sigset_t mask;        /* The command inherits this. */
+    int terminal;         /* the controlling terminal; -1 if there is none */
+    pid_t holder_group;   /* the process group that gets the terminal back at the end */
+    sigset_t mask;        /* the signal mask for the command */
     char *const *command; /* borrowed */
     uint64_t ttl_ms;
     uint64_t renewed_ms;
@@ -56,7 +56,8 @@ struct supervisor {
     struct guard_report *report;
 };
 
-/* The timeout of poll() would not count the time in which the machine is suspended. */
+/* Arms the timerfd for an absolute time. A poll() timeout would not count the time in which the
+ * machine is suspended. */
 static void set_timer(int timer, uint64_t time_ms)
 {
     const struct itimerspec time = {.it_value = {.tv_sec = (time_t)(time_ms / 1000),
@@ -69,7 +70,7 @@ static int end_group(pid_t group)
 {
     int leader_status = SIGKILL;
     (void)kill(-group, SIGKILL);
-    (void)kill(group, SIGKILL); /* It may have moved to another group. */
+    (void)kill(group, SIGKILL); /* The leader may have moved to another group. */
     while (waitpid(group, &leader_status, 0) < 0 && errno == EINTR) {
     }
     while (waitpid(-group, NULL, 0) > 0 || errno == EINTR) {
@@ -96,7 +97,7 @@ static _Noreturn void run_command(const struct supervisor *supervisor, pid_t gua
     (void)setpgid(0, 0);
     supervisor->report->group = getpid();
     if (prctl(PR_SET_PDEATHSIG, SIGKILL) != 0 || getppid() != guard) _exit(TRILITH_ERROR);
-    /* The holder may have been stopped since it has taken the lock. */
+    /* The holder may have been stopped for a long time since it acquired the lock. */
     if (trilith_lock_clock_ms() >= term_ms_of(supervisor)) {
         supervisor->report->is_overdue = true;
         _exit(CODE_SIGNAL + SIGTERM);
@@ -110,7 +111,7 @@ static _Noreturn void run_command(const struct supervisor *supervisor, pid_t gua
 
 /* ---- the guard's process ---- */
 
-/* Waits for the first order, and returns the pid of the command. */
+/* Waits for the holder's first message, then starts the command and returns its pid. */
 static pid_t start_command(struct supervisor *supervisor)
 {
     struct order order;
@@ -124,12 +125,14 @@ static pid_t start_command(struct supervisor *supervisor)
         supervisor->report->exec_errno = errno;
         _exit(CODE_NOT_EXECUTABLE);
     }
-    (void)setpgid(pid, pid); /* Both do this, so the group exists before either continues. */
+    /* The child does this too, so the group exists before either continues. */
+    (void)setpgid(pid, pid);
     supervisor->report->group = pid;
     return pid;
 }
 
-/* Returns false if the holder has ended, or has ordered SIGKILL. */
+/* Processes the holder's pending messages. Returns false if the holder has exited or has requested
+ * SIGKILL. */
 static bool take_orders(struct supervisor *supervisor, pid_t group)
 {
     struct order order;
@@ -146,7 +149,8 @@ static bool take_orders(struct supervisor *supervisor, pid_t group)
     return count < 0 && (errno == EAGAIN || errno == EINTR);
 }
 
-/* Returns false if the command has to be killed. */
+/* Sends SIGTERM if the renewal is overdue, and arms the timer for the next deadline. Returns false
+ * if the command must be killed. */
 static bool check_time(struct supervisor *supervisor, pid_t group)
 {
     uint64_t now_ms = trilith_lock_clock_ms();
@@ -159,8 +163,9 @@ static bool check_time(struct supervisor *supervisor, pid_t group)
     return true;
 }
 
-/* The command gets the terminal only when it tries to use it, because the holder may be a part of a
- * pipeline that needs it. Ctrl-Z is undone: the shell would not get the terminal back. */
+/* Resumes the command after a terminal stop signal. The command gets the terminal only when it
+ * tries to use it, because the holder may be part of a pipeline that needs it. Ctrl-Z is undone,
+ * because the user's shell would not get the terminal back. */
 static void continue_command(const struct supervisor *supervisor, pid_t group, int stop_signal)
 {
     bool wants_terminal = stop_signal == SIGTTIN || stop_signal == SIGTTOU;
@@ -196,7 +201,7 @@ static _Noreturn void run_guard(struct supervisor *supervisor)
     (void)sigemptyset(&child);
     (void)sigaddset(&child, SIGCHLD);
     (void)setpgid(0, 0);
-    (void)prctl(PR_SET_NAME, "lock-guard"); /* It survives `killall trilith`. */
+    (void)prctl(PR_SET_NAME, "lock-guard"); /* Another name survives `killall trilith`. */
     (void)prctl(PR_SET_CHILD_SUBREAPER, 1);
     supervisor->signals = signalfd(-1, &child, SFD_CLOEXEC | SFD_NONBLOCK);
     supervisor->terminal = open("/dev/tty", O_RDWR | O_CLOEXEC | O_NONBLOCK);
@@ -221,7 +226,7 @@ static _Noreturn void run_guard(struct supervisor *supervisor)
 
 /* ---- the holder's process ---- */
 
-/* The guard is born with all signals blocked, and never unblocks them. */
+/* Forks the guard process, which starts with all signals blocked and never unblocks them. */
 static pid_t fork_guard(struct supervisor *supervisor, const struct guard *guard)
 {
     sigset_t all;
@@ -264,7 +269,7 @@ bool guard_begin(struct guard *out_guard, char *const *command, uint32_t ttl_s)
                                     .command = command,
                                     .ttl_ms = (uint64_t)ttl_s * 1000u,
                                     .report = out_guard->report};
-    (void)signal(SIGCHLD, SIG_DFL); /* If it were ignored, waitpid() would get no status. */
+    (void)signal(SIGCHLD, SIG_DFL); /* If SIGCHLD were ignored, waitpid() would get no status. */
     (void)prctl(PR_SET_CHILD_SUBREAPER, 1);
     if (has_sockets && out_guard->timer >= 0 && supervisor.timer >= 0 &&
         out_guard->report != MAP_FAILED) {
@@ -279,7 +284,7 @@ bool guard_begin(struct guard *out_guard, char *const *command, uint32_t ttl_s)
     return false;
 }
 
-/* If the guard has ended, nobody needs the order. */
+/* Sends a message to the guard. Errors are ignored: a guard that has exited needs no message. */
 static void send_order(const struct guard *guard, struct order order)
 {
     (void)send(guard->socket, &order, sizeof order, MSG_NOSIGNAL | MSG_DONTWAIT);
@@ -318,7 +323,7 @@ int guard_end(struct guard *guard, struct guard_report *out_report)
     *out_report = *guard->report;
     out_report->has_died = !WIFEXITED(status);
     siginfo_t child;
-    /* The group has children here unless the guard had already ended it. */
+    /* This process inherits the group's processes, unless the guard had already killed them. */
     if (out_report->has_died && out_report->group != 0 &&
         waitid(P_PGID, (id_t)out_report->group, &child, WEXITED | WNOHANG | WNOWAIT) == 0) {
         (void)end_group(out_report->group);

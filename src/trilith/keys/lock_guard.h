@@ -15,25 +15,25 @@
 #include <stdint.h>
 #include <sys/types.h>
 
-/* What the guard and the command leave for the holder, in shared memory. */
+/* The results that the guard and the command pass to the holder, in shared memory. */
 struct guard_report {
-    pid_t group;     /* of the command; 0: it has not been started */
+    pid_t group;     /* the command's process group; 0 until the command has started */
     int exec_errno;  /* why the command could not be started, or 0 */
-    bool is_overdue; /* a renewal was too late, so the command got a signal or was not started */
-    bool has_died;   /* the guard itself was killed */
+    bool is_overdue; /* true if a late renewal got the command signaled, or prevented its start */
+    bool has_died;   /* true if the guard itself was killed */
 };
 
 struct guard {
     pid_t pid;
-    int socket; /* It becomes readable when the guard has ended. */
+    int socket; /* the connection to the guard; readable once the guard has exited */
     int timer;
     struct guard_report *report;
 };
 
 /* Starts the guard, but not yet the command. Returns false and sets errno if that fails. */
 bool guard_begin(struct guard *out_guard, char *const *command, uint32_t ttl_s);
-/* Says that the lock is held, with the fields of struct trilith_lock. The first call starts the
- * command. */
+/* Tells the guard that the lock was acquired or renewed. The arguments are the fields of struct
+ * trilith_lock. The first call starts the command. */
 void guard_extend(const struct guard *guard, uint64_t fence, uint64_t renewed_ms);
 /* Sends a signal to the command's process group. Before the command has started, it ends the guard
  * as if the signal had ended the command. */
@@ -43,7 +43,7 @@ void guard_signal(const struct guard *guard, int number);
 void guard_wait(const struct guard *guard, uint64_t until_ms);
 bool guard_has_ended(const struct guard *guard);
 /* Kills what is left of the command's process group, and waits until it is gone. Returns the
- * command's exit code, or 128 and the number of its signal. */
+ * command's exit code, or 128 plus the number of the signal that killed it. */
 int guard_end(struct guard *guard, struct guard_report *out_report);
 
 #endif

@@ -21,14 +21,14 @@ static void set_cell(struct cli_table *table, uint32_t row, uint32_t column,
     }
 }
 
-/* Prints the rows since the last call. Those that follow have columns at least as wide. */
+/* Prints the rows added since the last call. Later rows get columns that are at least as wide. */
 static void print_rows(struct cli_table *table)
 {
     cli_table_print(table);
     table->rows_count = 0;
 }
 
-/* A page may be short, so the rows of several ones are printed at once. */
+/* Adds a page's items to the table. Pages may be short, so several are printed together. */
 static void add_rows(struct cli_table *table, const json_t *items, bool keys_only)
 {
     size_t i;
@@ -70,7 +70,7 @@ static void print_raw(const json_t *items)
     }
 }
 
-/* A line an item. */
+/* Prints each item as one line of JSON. */
 static void print_json(const json_t *items)
 {
     size_t i;
@@ -93,7 +93,7 @@ void cli_key_literal(const json_t *item, struct text *out)
     free(key.data);
 }
 
-/* A line a key. */
+/* Prints each key as a Python literal on its own line. */
 static void print_literals(const json_t *items)
 {
     size_t i;

@@ -49,7 +49,8 @@ static void print_table(const json_t *root)
         char *key = json_dumps(json_object_get(result, "key"), JSON_ENCODE_ANY);
         if (key != NULL) cli_table_set_bytes(&table, row, 3, key, strlen(key));
         free(key);
-        const json_t *value = json_object_get(result, "value"); /* of a get: the beginning of it */
+        /* The value that a get has read. The table cell shows only its beginning. */
+        const json_t *value = json_object_get(result, "value");
         cli_table_set_bytes(&table, row, 4, json_string_value(value), json_string_length(value));
     }
     cli_table_print(&table);
@@ -77,7 +78,8 @@ static int print_response(const struct cli *cli, const struct trilith_response *
     return TRILITH_OK;
 }
 
-/* The argument is the transaction itself when it begins like one, else the name of its file. */
+/* Reads the transaction. The argument is the JSON itself if it begins with "{", and otherwise the
+ * name of a file. */
 static bool read_txn(const struct cli *cli, uint8_t **out_data, size_t *out_bytes)
 {
     const char *argument = cli->args_count > 0 ? cli->args[0] : "-";

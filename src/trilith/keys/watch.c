@@ -7,10 +7,11 @@
 #include "../common/cli.h"
 
 struct watcher {
-    uint64_t lines_left;                   /* with events */
-    char position[TRILITH_POSITION_BYTES]; /* of the last line; "": there was none */
-    bool is_waiting;                       /* an outage has been reported */
-    int write_errno;                       /* 0: standard output has not failed */
+    uint64_t lines_left; /* the lines with events that --limit still allows */
+    /* The position of the last line; empty before the first. */
+    char position[TRILITH_POSITION_BYTES];
+    bool is_waiting; /* true if the current outage has been reported */
+    int write_errno; /* the error of standard output, or 0 */
 };
 
 static bool on_line(void *context, const struct trilith_watch_line *line)
@@ -26,7 +27,8 @@ static bool on_line(void *context, const struct trilith_watch_line *line)
     return !line->has_events || --watcher->lines_left > 0;
 }
 
-/* A watch that was open outlasts an outage of any length, unless the user has set a timeout. */
+/* Returns whether to reconnect. A watch that was once open waits through an outage of any length,
+ * unless the user has set a timeout. */
 static bool must_wait(const struct cli *cli, const struct watcher *watcher,
                       enum trilith_status status, const struct trilith_response *response)
 {

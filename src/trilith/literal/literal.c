@@ -1,9 +1,8 @@
-/* literal.c - the reader of literals: names, brackets, and what is equal in a dictionary or set.
+/* literal.c - parses literals: names, brackets, and duplicate keys in dictionaries and sets.
  *
- * The recursion is bounded by LITERAL_DEPTH_MAX. A key is read twice, once in the form in which
- * equal ones have the same bytes; since no key holds a dictionary or a set, that costs twice the
- * time at most, however deep the literal is.
- */
+ * The recursion is bounded by LITERAL_DEPTH_MAX. A key is parsed twice, once into a canonical form
+ * in which equal keys have the same bytes. No key contains a dictionary or a set, so this at most
+ * doubles the time, however deeply the literal is nested. */
 
 #include <stdlib.h>
 
@@ -57,11 +56,11 @@ static bool write_bool(struct literal_reader *reader, bool value)
     return write_name(reader, value ? "True" : "False", value ? "true" : "false");
 }
 
-/* The only literal without characters of its own: {} is a dictionary. */
+/* Parses set(), the only way to write an empty set, because {} is a dictionary. */
 static bool read_empty_set(struct literal_reader *reader, size_t at)
 {
     if (reader->form == LITERAL_EQUAL || reader->form == LITERAL_JSON) {
-        return literal_fail(reader, at, "a set cannot stand here");
+        return literal_fail(reader, at, "a set is not allowed here");
     }
     reader->at += 2;
     return write_name(reader, "set()", NULL);
@@ -86,7 +85,7 @@ static bool read_name(struct literal_reader *reader)
         literal_peek(reader, 1) == ')') {
         return read_empty_set(reader, at);
     }
-    return literal_fail(reader, at, "this is no literal; a string needs quotes");
+    return literal_fail(reader, at, "this is not a literal; a string needs quotes");
 }
 
 /* ---- dictionaries and sets ---- */
@@ -97,7 +96,7 @@ static struct literal_element *add_element(struct literal_reader *reader)
         size_t capacity = TL_MAX(reader->elements_capacity * 2, (size_t)16);
         struct literal_element *elements =
             realloc(reader->elements, capacity * sizeof reader->elements[0]);
-        TL_ASSERT(elements != NULL); /* as for buf.h */
+        TL_ASSERT(elements != NULL); /* running out of memory is fatal */
         reader->elements = elements;
         reader->elements_capacity = capacity;
     }
@@ -125,7 +124,7 @@ static int compare_equal(const void *a, const void *b, void *equal)
     return order != 0 ? order : compare_order(a, b);
 }
 
-/* The shorter text first: that is the order of whole numbers, too. */
+/* Orders keys by length and then by bytes, which sorts non-negative integers numerically. */
 static int compare_text(const void *a, const void *b, void *out)
 {
     const struct literal_element *left = a;
@@ -137,7 +136,8 @@ static int compare_text(const void *a, const void *b, void *out)
                          slice(out, right->key_at, right->key_end));
 }
 
-/* Of equal ones the first key is kept, with the last value. Returns how many are left. */
+/* Removes duplicate keys, keeping the first key with the last value, as Python does. Returns the
+ * number of elements left. */
 static size_t drop_equal(struct literal_reader *reader, struct literal_element *elements,
                          size_t count)
 {
@@ -157,7 +157,8 @@ static size_t drop_equal(struct literal_reader *reader, struct literal_element *
     return kept;
 }
 
-/* Writes the elements, which stand one after the other from `at` on, again as they are to be. */
+/* Replaces the output from `at` on with the finished dictionary or set: without duplicates, and
+ * sorted if it is a set. */
 static void write_elements(struct literal_reader *reader, size_t at, size_t first, bool is_set)
 {
     struct literal_element *elements = &reader->elements[first];
@@ -182,7 +183,7 @@ static void write_elements(struct literal_reader *reader, size_t at, size_t firs
     text_clear(&text);
 }
 
-/* Reads a key as what it is equal to, and then once more as what it is. */
+/* Parses a key twice: into the canonical form for comparisons, and then into the output form. */
 static bool read_key(struct literal_reader *reader, struct literal_element *element)
 {
     size_t at = reader->at;
@@ -226,13 +227,13 @@ static bool read_element(struct literal_reader *reader, size_t first, bool *is_s
         if (!read_value(reader)) return false;
         element.value_end = reader->out->count;
     }
-    *add_element(reader) = element; /* now: reading the value may have moved the array */
+    *add_element(reader) = element; /* only now: parsing the value may have moved the array */
     return true;
 }
 
 /* ---- brackets ---- */
 
-/* After an element: a comma, or the bracket that closes. */
+/* Consumes the comma after an element, or checks that the closing bracket follows. */
 static bool read_separator(struct literal_reader *reader, size_t open_at, uint8_t close,
                            bool *out_is_comma)
 {
@@ -300,7 +301,7 @@ static bool read_list(struct literal_reader *reader)
     return true;
 }
 
-/* Puts the bracket before a first element that turned out to belong to a tuple. */
+/* Inserts "(" before a first element that turned out to belong to a tuple. */
 static void open_tuple(struct text *out, size_t at)
 {
     text_add_byte(out, ' ');
@@ -308,7 +309,7 @@ static void open_tuple(struct text *out, size_t at)
     out->data[at] = '(';
 }
 
-/* A tuple, or a value in brackets: a comma makes the difference. */
+/* Parses a tuple or a parenthesized value. Only a comma distinguishes the two. */
 static bool read_parentheses(struct literal_reader *reader)
 {
     size_t open_at = reader->at++;
@@ -367,7 +368,7 @@ static bool read_inner(struct literal_reader *reader)
     if (literal_is_word(c)) return read_name(reader);
     return literal_fail(reader, reader->at,
                         reader->at == reader->source.count ? "a value is missing"
-                                                           : "no literal begins like this");
+                                                           : "a literal cannot begin like this");
 }
 
 static bool read_value(struct literal_reader *reader)
@@ -391,7 +392,7 @@ bool literal_translate(struct bytes source, enum literal_dialect dialect, enum l
     if (dialect == LITERAL_OF_JSON) literal_skip_space(&reader);
     bool is_ok = form != LITERAL_CHARS || literal_is_string(&reader)
                      ? read_value(&reader)
-                     : literal_fail(&reader, 0, "a string is wanted here");
+                     : literal_fail(&reader, 0, "a string is expected here");
     if (is_ok && out_end == NULL) {
         literal_skip_space(&reader);
         if (reader.at < source.count) {

@@ -11,43 +11,43 @@
 
 #include "../common/text.h"
 
-#define LITERAL_DEPTH_MAX 100u          /* of brackets within brackets */
-#define LITERAL_RADIX_DIGITS_MAX 65536u /* of 0x, 0o and 0b: they are converted in quadratic time */
+#define LITERAL_DEPTH_MAX 100u /* the maximum nesting of brackets */
+/* The maximum digits of a 0x, 0o or 0b number, whose conversion takes quadratic time. */
+#define LITERAL_RADIX_DIGITS_MAX 65536u
 
 enum literal_form {
-    LITERAL_REPR,   /* what repr() of Python 3.11 prints */
-    LITERAL_STORED, /* as repr(), but independent of the version of Unicode: only control
-                     * characters and lone surrogates are escaped. Sets are in order. */
-    LITERAL_JSON,   /* only what json.loads() gives back as it was */
-    LITERAL_CHARS,  /* only a string: its UTF-8 bytes, without quotes */
-    LITERAL_EQUAL,  /* only what is hashable: the same bytes for all that == calls equal */
+    LITERAL_REPR, /* what repr() of Python 3.11 prints */
+    /* Like repr(), but independent of the Unicode version: only control characters and lone
+     * surrogates are escaped. Sets are sorted. */
+    LITERAL_STORED,
+    LITERAL_JSON,  /* JSON; only values that survive a round trip through json.loads() */
+    LITERAL_CHARS, /* a string's UTF-8 bytes, without quotes; only for strings */
+    LITERAL_EQUAL, /* a canonical form in which == means equal bytes; only for hashable values */
 };
 
 enum literal_dialect {
     LITERAL_PYTHON,
     LITERAL_OF_JSON,
-    LITERAL_TYPED, /* Python's, and also true, false and null */
+    LITERAL_TYPED, /* Python's syntax, plus true, false and null */
 };
 
 struct literal_error {
-    size_t at; /* in the source */
+    size_t at; /* the error's offset in the source */
     const char *message;
 };
 
-/* Reads the literal that `source` begins with and adds it to `out`.
- *
- * out_end  where it ends; NULL: only white space may follow it
- *
- * false: *out_error says why, and `out` is as it was. */
+/* Parses the literal at the start of `source`, and appends it to `out` in the given form. Sets
+ * *out_end to the offset after the literal. If out_end is NULL, only white space may follow the
+ * literal. Returns false after an error, which *out_error describes; `out` is then unchanged. */
 bool literal_translate(struct bytes source, enum literal_dialect dialect, enum literal_form form,
                        struct text *out, size_t *out_end, struct literal_error *out_error);
 
-/* Reads the argument of the shell that `source` begins with, and adds it to `out` as
- * LITERAL_STORED. It is a literal of LITERAL_TYPED if white space or the end follows that literal.
+/* Parses the shell argument at the start of `source`, and appends it to `out` as LITERAL_STORED.
+ * The argument is a literal of LITERAL_TYPED if white space or the end follows that literal.
  * Otherwise it is the string of the characters up to the next white space, unless they contain a
  * quote or begin with a bracket, which shows that a literal was meant.
  *
- * false: *out_error says why, and `out` is as it was. */
+ * Returns false after an error, which *out_error describes; `out` is then unchanged. */
 bool literal_read_argument(struct bytes source, struct text *out, size_t *out_end,
                            struct literal_error *out_error);
 
@@ -57,18 +57,19 @@ struct bytes literal_first_word(struct bytes text);
 
 /* ---- keys and values (docs/older-apis.md, "Python literals") ---- */
 
-/* The key of the store that a literal names. `literal` is valid. */
+/* Converts a valid literal into the key under which the database stores it. */
 void literal_to_key(struct bytes literal, struct text *out_key);
-/* Adds the literal of a key. What this program cannot have made is shown as bytes. */
+/* Appends the literal of a stored key to `out`. A key that literal_to_key() cannot have produced is
+ * shown as a bytes literal. */
 void literal_of_key(struct bytes key, struct text *out);
 
-/* Adds the value to `out_value` and returns its content type. `literal` is valid. */
+/* Converts a valid literal into a stored value, and returns the value's content type. */
 const char *literal_to_value(struct bytes literal, struct text *out_value);
-/* As literal_to_value(), of what is to be appended to a value of `present_type`. NULL: it does not
- * go there. */
+/* Converts a valid literal into the bytes to append to a value of `present_type`, and returns their
+ * content type. Returns NULL if the literal cannot be appended to such a value. */
 const char *literal_to_appended(struct bytes literal, const char *present_type,
                                 struct text *out_value);
-/* Adds the literal of a value of any content type. */
+/* Appends the literal of a stored value of any content type to `out`. */
 void literal_of_value(struct bytes value, const char *content_type, struct text *out);
 
 #endif

@@ -9,7 +9,7 @@
 #include "literal_internal.h"
 
 #define FLOAT_DIGITS_MAX 17            /* enough for any double */
-#define DOUBLE_INTEGER_DIGITS_MAX 309u /* no whole number with more is a double */
+#define DOUBLE_INTEGER_DIGITS_MAX 309u /* no integer with more digits fits into a double */
 #define LIMB 1000000000u               /* nine decimal digits */
 
 /* ---- whole numbers ---- */
@@ -22,7 +22,8 @@ static int digit_of(uint8_t c)
     return 16;
 }
 
-/* The value of a whole number when it is that of a double. The digits have no leading zeros. */
+/* Returns whether a double can represent the integer exactly, and sets *out_value to that double.
+ * The digits have no leading zeros. */
 static bool integer_is_double(const char *digits, double *out_value)
 {
     if (strlen(digits) > DOUBLE_INTEGER_DIGITS_MAX) return false;
@@ -33,7 +34,8 @@ static bool integer_is_double(const char *digits, double *out_value)
     return strcmp(text, digits) == 0;
 }
 
-/* What == compares: a float and a whole number of one value are equal. */
+/* Appends a number in the form LITERAL_EQUAL, in which a float and an integer of the same value
+ * have the same bytes. */
 static void write_equal_double(double value, struct text *out)
 {
     text_add_format(out, "%a", value == 0 ? 0.0 : value); /* -0.0 == 0.0 */
@@ -59,7 +61,7 @@ static void make_decimal(struct text *digits, uint32_t bits)
 {
     size_t limbs_count = 1;
     uint32_t *limbs = calloc(digits->count * bits / 29 + 2, sizeof *limbs); /* 2^29 < LIMB */
-    TL_ASSERT(limbs != NULL);                                               /* as for buf.h */
+    TL_ASSERT(limbs != NULL); /* running out of memory is fatal */
     for (size_t i = 0; i < digits->count;) {
         uint64_t carry = 0;
         uint32_t shift = 0;
@@ -80,14 +82,14 @@ static void make_decimal(struct text *digits, uint32_t bits)
 
 /* ---- floats ---- */
 
-/* Writes `value` with so many digits, the nearest number that has them or else the next one above:
- * below a power of two the doubles are closer, so that the nearest one can be another double's
- * while the one above is not. false: both are. */
+/* Formats `value` with `count` significant digits, and returns whether the text parses back to
+ * `value`. Tries rounding to nearest, then rounding up: doubles are denser below a power of two, so
+ * the nearest decimal may parse to a different double while the next higher one is exact. */
 static bool format_digits(double value, int count, char *out_text, size_t text_bytes)
 {
     (void)snprintf(out_text, text_bytes, "%.*e", count - 1, value);
     if (strtod(out_text, NULL) == value) return true;
-    (void)fesetround(FE_UPWARD); /* has an effect on printf */
+    (void)fesetround(FE_UPWARD); /* printf() obeys the rounding mode */
     (void)snprintf(out_text, text_bytes, "%.*e", count - 1, value);
     (void)fesetround(FE_TONEAREST);
     return strtod(out_text, NULL) == value;
@@ -113,7 +115,8 @@ static size_t shortest_digits(double value, char out_digits[FLOAT_DIGITS_MAX + 1
     return digits_count;
 }
 
-/* Python's layout: an exponent below 1e-4 and from 1e16 on; otherwise always a point. */
+/* Appends a float as Python prints it: with an exponent below 1e-4 and from 1e16 on, and otherwise
+ * with a decimal point. */
 static void write_float(double value, struct text *out)
 {
     char digits[FLOAT_DIGITS_MAX + 1];
@@ -134,7 +137,7 @@ static void write_float(double value, struct text *out)
 
 /* ---- reading ---- */
 
-/* Adds digits to reader->chars. A single underscore may stand between two. */
+/* Appends a run of digits to reader->chars. A single underscore is allowed between two digits. */
 static bool read_digits(struct literal_reader *reader, int base)
 {
     for (bool is_first = true;; is_first = false) {
@@ -166,7 +169,7 @@ static bool read_based(struct literal_reader *reader, uint32_t bits, bool is_neg
     return true;
 }
 
-/* What follows the digits before the point; at least a point or an exponent is there. */
+/* Parses the fraction and the exponent of a float. At least one of them is present. */
 static bool read_fraction(struct literal_reader *reader)
 {
     if (literal_peek(reader, 0) == '.') {
@@ -196,7 +199,7 @@ static bool read_decimal(struct literal_reader *reader, bool is_negative)
         struct bytes digits = text_bytes(&reader->chars);
         if (digits.count > 1 && digits.data[0] == '0' &&
             strspn((const char *)digits.data, "0") < digits.count) {
-            return literal_fail(reader, at, "a whole number does not begin with 0");
+            return literal_fail(reader, at, "a whole number must not begin with 0");
         }
         literal_write_integer(reader->form, digits, is_negative, reader->out);
         return true;
@@ -222,7 +225,8 @@ bool literal_read_number(struct literal_reader *reader, bool is_negative)
         bits > 0 ? read_based(reader, bits, is_negative) : read_decimal(reader, is_negative);
     if (!is_ok) return false;
     uint8_t c = literal_peek(reader, 0);
-    if ((c | 0x20) == 'j') return literal_fail(reader, reader->at, "complex numbers are not taken");
+    if ((c | 0x20) == 'j')
+        return literal_fail(reader, reader->at, "complex numbers are not supported");
     return (!literal_is_word(c) && c != '.') ||
            literal_fail(reader, reader->at, "this does not belong to the number");
 }

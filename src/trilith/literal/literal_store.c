@@ -15,7 +15,7 @@
 #define TYPE_JSON "application/json"
 #define TYPE_LITERAL "text/x-python-literal"
 
-/* false: the literal has no such form. */
+/* Converts a literal to the given form. Returns false if that form cannot represent it. */
 static bool convert(struct bytes literal, enum literal_form form, struct text *out)
 {
     struct literal_error error;
@@ -25,14 +25,15 @@ static bool convert(struct bytes literal, enum literal_form form, struct text *o
 void literal_to_key(struct bytes literal, struct text *out_key)
 {
     size_t count = out_key->count;
-    /* No key is empty: '' is kept as a literal, and so are strings with lone surrogates. */
+    /* Keys cannot be empty, so '' is stored as a marked literal, like strings with lone
+     * surrogates. */
     if (convert(literal, LITERAL_CHARS, out_key) && out_key->count > count) return;
     text_add_byte(out_key, KEY_MARK);
     bool is_ok = convert(literal, LITERAL_STORED, out_key);
     TL_ASSERT(is_ok);
 }
 
-/* Text when it is UTF-8, otherwise bytes. */
+/* Appends the bytes as a string literal if they are UTF-8, and otherwise as a bytes literal. */
 static void write_plain(struct bytes bytes, struct text *out)
 {
     bool is_text = true;
@@ -46,7 +47,7 @@ static void write_plain(struct bytes bytes, struct text *out)
     TL_ASSERT(is_ok);
 }
 
-/* Whether `literal` is that of `key`. */
+/* Returns whether `literal` converts to exactly this key. */
 static bool names_key(struct bytes literal, struct bytes key)
 {
     struct text other = {.count = 0};
@@ -79,8 +80,9 @@ const char *literal_to_value(struct bytes literal, struct text *out_value)
 static bool is_type(const char *content_type, const char *type)
 {
     size_t count = strlen(type);
+    /* strchr() also matches the terminating NUL. */
     return strncasecmp(content_type, type, count) == 0 &&
-           strchr("; \t", content_type[count]) != NULL; /* or the end */
+           strchr("; \t", content_type[count]) != NULL;
 }
 
 const char *literal_to_appended(struct bytes literal, const char *present_type,

@@ -20,7 +20,7 @@ static bool is_surrogate(uint32_t code)
     return code >= SURROGATE_FIRST && code <= SURROGATE_LAST;
 }
 
-/* As literal_decode(), with surrogates. */
+/* Decodes one character like literal_decode(), but also accepts surrogates. */
 static size_t decode_any(struct bytes text, uint32_t *out_code)
 {
     static const uint32_t least[] = {0, 0, 0x80, 0x800, 0x10000};
@@ -75,11 +75,13 @@ static bool is_quote_mark(uint8_t c)
     return c == '\'' || c == '"';
 }
 
-/* false: no string begins here. */
+/* Parses the prefix of a string literal, such as r or b. Returns false if no string begins at the
+ * current position. */
 static bool find_prefix(const struct literal_reader *reader, struct prefix *out_prefix)
 {
     struct prefix prefix = {.count = 0};
-    if ((literal_peek(reader, 0) | 0x20) == 'u') prefix.count = 1; /* the only one that is alone */
+    /* U combines with no other prefix. */
+    if ((literal_peek(reader, 0) | 0x20) == 'u') prefix.count = 1;
     for (; prefix.count < 2 && !is_quote_mark(literal_peek(reader, prefix.count)); prefix.count++) {
         int c = literal_peek(reader, prefix.count) | 0x20;
         if (c == 'r' && !prefix.is_raw) {
@@ -109,7 +111,7 @@ static int hex_digit(uint8_t c)
     return c >= 'a' && c <= 'f' ? c - 'a' + 10 : -1;
 }
 
-/* Adds the character of an escape; in bytes it is one byte. */
+/* Appends the character that an escape denotes; in a bytes literal, a single byte. */
 static bool add_escaped(struct literal_reader *reader, size_t at, uint32_t code, bool is_bytes)
 {
     if (is_bytes) {
@@ -123,14 +125,14 @@ static bool add_escaped(struct literal_reader *reader, size_t at, uint32_t code,
         code <= SURROGATE_LAST && chars->count >= 3 &&
         decode_any(bytes_make(chars->data + chars->count - 3, 3), &high) == 3 &&
         high >= SURROGATE_FIRST && high < SURROGATE_LOW_FIRST) {
-        text_cut(chars, chars->count - 3); /* JSON has no other way beyond 0xffff */
+        text_cut(chars, chars->count - 3); /* combine JSON's surrogate pair into one character */
         code = 0x10000 + ((high - SURROGATE_FIRST) << 10 | (code - SURROGATE_LOW_FIRST));
     }
     add_code(chars, code);
     return true;
 }
 
-/* `count` hexadecimal digits after the backslash and a letter. */
+/* Parses an escape that consists of a backslash, a letter and `count` hexadecimal digits. */
 static bool read_hex(struct literal_reader *reader, size_t count, bool is_bytes)
 {
     size_t at = reader->at;
@@ -154,7 +156,8 @@ static bool read_octal(struct literal_reader *reader, bool is_bytes)
     return add_escaped(reader, at, code, is_bytes);
 }
 
-/* At a backslash. One that begins no escape is a character as any other. */
+/* Parses the escape at the current backslash. A backslash that begins no valid escape is an
+ * ordinary character. */
 static bool read_escape(struct literal_reader *reader, bool is_bytes)
 {
     static const char letters[] = "\\'\"abfnrtv";
@@ -175,7 +178,8 @@ static bool read_escape(struct literal_reader *reader, bool is_bytes)
     if (c == 'u' && !is_bytes) return read_hex(reader, 4, is_bytes);
     if (c == 'U' && !is_bytes) return read_hex(reader, 8, is_bytes);
     if (c == 'N' && !is_bytes) {
-        return literal_fail(reader, reader->at, "characters have no names here: use \\u or \\U");
+        return literal_fail(reader, reader->at,
+                            "character names are not supported: use \\u or \\U");
     }
     text_add_byte(&reader->chars, '\\');
     reader->at++;
@@ -192,9 +196,10 @@ static bool read_character(struct literal_reader *reader, const struct prefix *p
     size_t count = literal_decode(rest, &code);
     if (count == 0) return literal_fail(reader, reader->at, "this is not UTF-8");
     if (prefix->is_bytes && c >= 0x80) {
-        return literal_fail(reader, reader->at, "bytes have only ASCII characters: use \\x");
+        return literal_fail(reader, reader->at, "bytes may contain only ASCII characters: use \\x");
     }
-    if (c == '\\' && rest.count > 1 && rest.data[1] < 0x80) count = 2; /* raw: a quote stays, too */
+    /* In a raw string, a backslash and the next character, even a quote, are both kept. */
+    if (c == '\\' && rest.count > 1 && rest.data[1] < 0x80) count = 2;
     text_add(&reader->chars, bytes_make(rest.data, count));
     reader->at += count;
     return true;
@@ -212,7 +217,7 @@ static bool is_quote(const struct literal_reader *reader, uint8_t quote, size_t 
 static bool read_quoted(struct literal_reader *reader, const struct prefix *prefix)
 {
     size_t at = reader->at;
-    if (prefix->is_format) return literal_fail(reader, at, "an f-string is no literal");
+    if (prefix->is_format) return literal_fail(reader, at, "an f-string is not a literal");
     reader->at += prefix->count;
     uint8_t quote = literal_peek(reader, 0);
     size_t quotes_count = is_quote(reader, quote, 3) ? 3 : 1;
@@ -234,20 +239,20 @@ bool literal_read_string(struct literal_reader *reader)
     struct prefix next;
     size_t at = reader->at;
     text_cut(&reader->chars, 0);
-    (void)find_prefix(reader, &prefix); /* the caller has seen one */
+    (void)find_prefix(reader, &prefix); /* the caller has checked that a string begins */
     if (!read_quoted(reader, &prefix)) return false;
-    /* Within brackets strings that follow each other are one. */
+    /* Within brackets, adjacent strings are concatenated. */
     while (reader->depth > 1) {
         literal_skip_space(reader);
         if (!find_prefix(reader, &next)) break;
         if (next.is_bytes != prefix.is_bytes) {
-            return literal_fail(reader, reader->at, "a string and bytes do not join");
+            return literal_fail(reader, reader->at, "a string and bytes cannot be concatenated");
         }
         if (!read_quoted(reader, &next)) return false;
     }
     return literal_write_string(text_bytes(&reader->chars), prefix.is_bytes, reader->form,
                                 reader->out) ||
-           literal_fail(reader, at, "this string has no such form");
+           literal_fail(reader, at, "this kind of string is not allowed here");
 }
 
 /* ---- writing ---- */
@@ -280,7 +285,7 @@ static void write_escape(uint32_t code, enum literal_form form, struct text *out
     }
 }
 
-/* Python's choice: double quotes only where they save escapes. */
+/* Chooses the quote as Python does: double quotes only where they avoid escapes. */
 static uint8_t choose_quote(struct bytes chars, enum literal_form form)
 {
     if (form == LITERAL_JSON) return '"';
@@ -290,7 +295,7 @@ static uint8_t choose_quote(struct bytes chars, enum literal_form form)
 
 static bool has_surrogate(struct bytes chars)
 {
-    /* The first byte of all of them; other characters with it have a second one below 0xa0. */
+    /* In UTF-8, a surrogate is 0xed followed by a byte of at least 0xa0. */
     for (size_t i = 0; i + 1 < chars.count; i++) {
         if (chars.data[i] == 0xed && chars.data[i + 1] >= 0xa0) return true;
     }

@@ -1,4 +1,4 @@
-/* demo.c - demo: nodes on this machine, and a shell; both end together. */
+/* demo.c - the verb demo: runs a temporary local cluster and a shell for it. */
 
 #include <errno.h>
 #include <stdio.h>
@@ -19,10 +19,11 @@ static void print_open_commands(const struct local_cluster *cluster)
                   cluster->endpoints);
 }
 
-/* The commands name files, because other users of the machine can see arguments. */
+/* Prints example commands for a secured cluster. They refer to files instead of containing the
+ * token, because other users of the machine can see arguments. */
 static void print_secure_commands(const struct local_cluster *cluster)
 {
-    struct text directory = {.count = 0}; /* for single quotes in sh(1) */
+    struct text directory = {.count = 0}; /* the path, escaped for single quotes in sh(1) */
     for (const char *at = cluster->directory; *at != '\0'; at++) {
         text_add(&directory, *at == '\'' ? bytes_of("'\\''") : bytes_make(at, 1));
     }
@@ -42,7 +43,8 @@ static void print_secure_commands(const struct local_cluster *cluster)
     text_clear(&directory);
 }
 
-/* On standard error, as all messages of the shell: its output has the answers alone. */
+/* Prints the demo's URLs and hints on standard error, because standard output carries only
+ * results. */
 static void greet(const struct local_cluster *cluster)
 {
     const char *scheme = cluster->is_secure ? "https" : "http";
@@ -56,15 +58,15 @@ static void greet(const struct local_cluster *cluster)
     } else {
         print_open_commands(cluster);
     }
-    (void)fprintf(
-        stderr,
-        "\nFor this one: get 'stone', status, %sfailProcess (a node that has ended starts "
-        "again after %u to %u s).\n",
-        cluster->is_secure ? "token add shop --write shop/, " : "", LOCAL_CLUSTER_PAUSE_S,
-        2 * LOCAL_CLUSTER_PAUSE_S);
+    (void)fprintf(stderr,
+                  "\nIn this shell, try: get 'stone', status, %sfailProcess (a node that exits is "
+                  "restarted after %u to %u s).\n",
+                  cluster->is_secure ? "token add shop --write shop/, " : "", LOCAL_CLUSTER_PAUSE_S,
+                  2 * LOCAL_CLUSTER_PAUSE_S);
 }
 
-/* The user's own credentials belong to another cluster, so the demo does not load them. */
+/* Loads the demo cluster's credentials. The user's own belong to another cluster, and are
+ * ignored. */
 static bool load_credentials(struct cli *cli, const struct local_cluster *cluster)
 {
     static const char name[] = "/" LOCAL_CLUSTER_KEYS "/" KEY_FILE_SECRET;

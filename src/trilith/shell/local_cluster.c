@@ -21,12 +21,12 @@
 #include "trilith/base/assert.h"
 
 #define PORT_FIRST 8081u
-#define PORT_LAST 22000u /* a peer port is higher than the port by the next number */
+#define PORT_LAST 22000u /* low enough that peer ports stay below the ephemeral range */
 #define PEER_PORT_OFFSET 10000u
 #define PORTS_STEP 100u
 #define START_MS_MAX 60000u
-#define LOOK_MS 20u
-#define LOG_BYTES_MAX 16384u /* the beginning of a log, which has the node's start */
+#define POLL_MS 20u
+#define LOG_BYTES_MAX 16384u /* the part of a node's log that is searched for the ready event */
 
 static const int signals[] = {SIGINT, SIGTERM, SIGHUP};
 
@@ -34,13 +34,14 @@ static const int signals[] = {SIGINT, SIGTERM, SIGHUP};
 
 struct keeper {
     struct local_cluster cluster;
-    int user; /* the socket to the process that wants the cluster */
+    int user; /* the socket to the parent process */
     char program[PATH_MAX];
-    pid_t pids[CLI_NODES_MAX]; /* 0: it does not run */
+    pid_t pids[CLI_NODES_MAX]; /* 0 for a node that is not running */
     char log[LOG_BYTES_MAX + 1];
 };
 
-/* Waits for so long. false: the user has ended. */
+/* Waits up to `ms` milliseconds. Returns false if the parent process has exited or wants the
+ * cluster stopped. */
 static bool is_wanted(const struct keeper *keeper, uint32_t ms)
 {
     struct pollfd user = {.fd = keeper->user, .events = POLLIN};
@@ -60,7 +61,8 @@ static bool is_free(uint32_t port)
     return is_free;
 }
 
-/* Successive ports, the same ones whenever they are free. */
+/* Chooses consecutive free ports for the nodes, preferably from PORT_FIRST on. Returns false after
+ * printing an error. */
 static bool choose_ports(struct local_cluster *cluster)
 {
     for (uint32_t port = PORT_FIRST; port < PORT_LAST; port += PORTS_STEP) {
@@ -83,7 +85,7 @@ static bool choose_ports(struct local_cluster *cluster)
     return false;
 }
 
-/* The trilithd beside this program, or else the one in PATH. */
+/* Finds trilithd in this program's directory, or else leaves the search to PATH. */
 static void find_program(char *out_path)
 {
     ssize_t count = readlink("/proc/self/exe", out_path, PATH_MAX - sizeof "d");
@@ -91,7 +93,7 @@ static void find_program(char *out_path)
     if (count <= 0 || access(out_path, X_OK) != 0) memcpy(out_path, "trilithd", sizeof "trilithd");
 }
 
-/* In the child. The keeper's other descriptors are closed by exec. */
+/* Executes node `i` in a child of the keeper. exec closes the keeper's other descriptors. */
 _Noreturn static void run_node(const struct keeper *keeper, uint32_t i, pid_t keeper_pid)
 {
     const struct local_cluster *cluster = &keeper->cluster;
@@ -102,7 +104,7 @@ _Noreturn static void run_node(const struct keeper *keeper, uint32_t i, pid_t ke
     (void)snprintf(shards, sizeof shards, "--shards=%u", cluster->shards_count);
     int rc = prctl(PR_SET_PDEATHSIG, SIGKILL);
     TL_ASSERT(rc == 0);
-    if (getppid() != keeper_pid) _exit(1); /* it was killed before */
+    if (getppid() != keeper_pid) _exit(1); /* the keeper died before prctl() */
     for (size_t k = 0; k < TL_COUNT_OF(signals); k++) (void)signal(signals[k], SIG_DFL);
     int fd = open(log, O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC, 0600);
     if (fd >= 0) (void)dup2(fd, STDERR_FILENO);
@@ -127,7 +129,7 @@ static void start_node(struct keeper *keeper, uint32_t i)
     keeper->pids[i] = TL_MAX(pid, 0);
 }
 
-/* Whether the node has ended, or was never started. */
+/* Returns whether the node has exited, or was never started. */
 static bool has_ended(struct keeper *keeper, uint32_t i)
 {
     pid_t pid = keeper->pids[i];
@@ -135,7 +137,8 @@ static bool has_ended(struct keeper *keeper, uint32_t i)
     return keeper->pids[i] == 0;
 }
 
-/* By its own log: what answers at its port may be another program. */
+/* Returns whether the node has logged that it is ready. Probing its port would not do, because
+ * another program may be listening there. */
 static bool is_ready(struct keeper *keeper, uint32_t i)
 {
     char name[32];
@@ -160,17 +163,18 @@ static bool start_nodes(struct keeper *keeper)
             (void)fprintf(stderr, "trilith: 127.0.0.1:%u did not become ready; its log:\n%s",
                           cluster->port + i, keeper->log);
             return false;
-        } else if (!is_wanted(keeper, LOOK_MS)) {
+        } else if (!is_wanted(keeper, POLL_MS)) {
             return false;
         }
-        waited_ms += LOOK_MS;
+        waited_ms += POLL_MS;
     }
     return true;
 }
 
 static void keep_nodes(struct keeper *keeper)
 {
-    bool was_over[CLI_NODES_MAX] = {false}; /* a pause ago */
+    /* True if the node was already down at the last check. */
+    bool was_over[CLI_NODES_MAX] = {false};
     while (is_wanted(keeper, LOCAL_CLUSTER_PAUSE_S * 1000)) {
         for (uint32_t i = 0; i < keeper->cluster.nodes_count; i++) {
             bool is_over = has_ended(keeper, i);
@@ -188,7 +192,8 @@ static int remove_entry(const char *path, const struct stat *status, int type, s
     return remove(path);
 }
 
-/* Nothing of the nodes is to be kept, so that they need not stop in order. */
+/* Kills the nodes and removes their directory. Their data is discarded, so they need no clean
+ * shutdown. */
 static void end_nodes(struct keeper *keeper)
 {
     for (uint32_t i = 0; i < keeper->cluster.nodes_count; i++) {
@@ -206,7 +211,7 @@ static void end_nodes(struct keeper *keeper)
 static bool make_directory(char *out_path)
 {
     const char *parent = getenv("TMPDIR");
-    /* mkdtemp's mark, in pieces: in one it would pass for an unfinished one (tidy.sh). */
+    /* The template is split so that tests/lint/tidy.sh does not take it for a to-do marker. */
     (void)snprintf(out_path, PATH_MAX, "%s/trilith-demo.%s",
                    parent != NULL && parent[0] != '\0' ? parent : "/tmp",
                    "XX"
@@ -235,7 +240,8 @@ static bool make_keys(void)
     return is_open && output_file_commit(&file);
 }
 
-/* In a session of its own: keys on the terminal are for the user's process alone. */
+/* Runs the keeper process. It has its own session, so that Ctrl-C and other terminal signals reach
+ * only the parent. */
 _Noreturn static void run_keeper(struct keeper *keeper)
 {
     struct local_cluster *cluster = &keeper->cluster;
@@ -253,7 +259,7 @@ _Noreturn static void run_keeper(struct keeper *keeper)
     _exit(0);
 }
 
-/* ---- its user ---- */
+/* ---- the parent process ---- */
 
 static struct {
     pid_t keeper;
@@ -267,8 +273,8 @@ void local_cluster_stop(void)
     }
 }
 
-/* Calls nothing that a signal handler may not call. The signal is raised again when this returns,
- * and ends the process. */
+/* Stops the cluster with async-signal-safe calls only. The raised signal is delivered when the
+ * handler returns, and ends the process. */
 static void on_signal(int number)
 {
     local_cluster_stop();

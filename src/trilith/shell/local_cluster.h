@@ -1,8 +1,8 @@
 /* local_cluster.h - a cluster of new nodes on loopback that ends with this process.
  *
  * Role:       A child process, the keeper, starts the nodes in a new temporary directory, and
- *             starts a node again that has ended. Its socket to this process tells it when this
- *             process ends, in whatever way: then it kills the nodes and removes the directory.
+ *             restarts any node that exits. When this process ends for any reason, the keeper's
+ *             socket closes, and the keeper kills the nodes and removes the directory.
  * Thread:     one; at most one cluster at a time.
  * Blocking:   local_cluster_start(), until all nodes are ready.
  */
@@ -16,7 +16,7 @@
 
 #include "../common/cli.h"
 
-/* A node that ends starts again after this time, and at most twice as much. */
+/* A node that exits is restarted after one to two times this delay. */
 #define LOCAL_CLUSTER_PAUSE_S 5u
 
 /* A secured cluster has the files of `trilith init` in this subdirectory, and a file with the
@@ -25,19 +25,20 @@
 #define LOCAL_CLUSTER_HEADER "root.header"
 
 struct local_cluster {
-    char directory[PATH_MAX]; /* has PORT/ and PORT.log of each node */
+    char directory[PATH_MAX]; /* contains PORT/ and PORT.log for each node */
     uint32_t nodes_count;
-    uint32_t shards_count; /* 0: a cluster without shards */
+    uint32_t shards_count; /* 0 for a cluster without shards */
     bool is_secure;
-    uint16_t port;                      /* of the first node; the others have the next ones */
-    char endpoints[CLI_NODES_MAX * 16]; /* of all nodes, with commas */
+    uint16_t port;                      /* the first node's port; the others follow consecutively */
+    char endpoints[CLI_NODES_MAX * 16]; /* the addresses of all nodes, separated by commas */
 };
 
-/* nodes_count: 1 ... CLI_NODES_MAX. false: the reason was printed, and nothing is left. */
+/* Starts a cluster of 1 to CLI_NODES_MAX nodes. Returns false after printing the reason and
+ * cleaning up. */
 bool local_cluster_start(uint32_t nodes_count, uint32_t shards_count, bool is_secure,
                          struct local_cluster *out_cluster);
-/* Returns when nothing is left of the cluster. SIGINT, SIGTERM and SIGHUP have the same effect
- * before they end the process. */
+/* Stops the nodes, and returns when their directory is removed. SIGINT, SIGTERM and SIGHUP have the
+ * same effect before they end the process. */
 void local_cluster_stop(void);
 
 #endif

@@ -1,5 +1,5 @@
-/* shell.c - the shell verb: reads lines, runs their verbs, and changes to another
- * node when the present one does not answer.
+/* shell.c - the shell verb: reads lines, runs their verbs, and fails over to another node when
+ * the current one does not respond.
  *
  * Each write is one request of libtrilith, which repeats it with the same Idempotency-Key until its
  * outcome is known or its time is over. So it is executed only once, even if nodes fail meanwhile.
@@ -12,13 +12,13 @@
 #include "shell.h"
 #include "../cluster/cluster.h"
 
-#define TIMEOUT_MS 30000u /* elections, and a node that comes back */
-#define SILENCE_S 6u      /* a node that works has answered after its --request-timeout, 5 s */
-#define MEMBERS_TIMEOUT_MS 2000u /* a request without them is possible */
+#define TIMEOUT_MS 30000u        /* long enough for elections and for a node to restart */
+#define IDLE_TIMEOUT_S 6u        /* a working node responds within its --request-timeout of 5 s */
+#define MEMBERS_TIMEOUT_MS 2000u /* short, because requests also work without the member list */
 
 /* ---- nodes ---- */
 
-/* `list` begins and ends with a comma. */
+/* Appends an endpoint to `list` unless it is already there. `list` begins and ends with a comma. */
 static void add_endpoint(struct text *list, const char *endpoint, size_t count)
 {
     struct text item = {.count = 0};
@@ -74,19 +74,20 @@ static void use_members(struct shell *shell, const char *endpoint, const json_t 
     shell->nodes = (struct text){.count = 0};
     list_nodes(shell, endpoint, members);
     struct trilith_client *client = shell_connect(shell, shell->session.timeout_ms);
-    if (client == NULL) { /* A client cannot have so many endpoints. */
+    if (client == NULL) { /* There are too many endpoints for one client. */
         text_clear(&shell->nodes);
         shell->nodes = previous;
         return;
     }
     text_clear(&previous);
-    trilith_client_set_idle_timeout(client, SILENCE_S);
+    trilith_client_set_idle_timeout(client, IDLE_TIMEOUT_S);
     trilith_client_destroy(shell->session.client);
     shell->session.client = client;
     shell->knows_members = true;
 }
 
-/* So that one endpoint is enough to begin with. Without an answer the present ones are kept. */
+/* Fetches the member list, so that one endpoint is enough to start with. If no node responds, the
+ * current endpoints are kept. */
 static void find_members(struct shell *shell, const char *endpoints)
 {
     struct trilith_client *asked = cli_connect(&shell->session, endpoints, MEMBERS_TIMEOUT_MS);
@@ -106,7 +107,7 @@ static void find_members(struct shell *shell, const char *endpoints)
     trilith_client_destroy(asked);
 }
 
-/* After a request: says which node serves when it is another one than before. */
+/* Tells the user if the last request failed over to another node, and refreshes the member list. */
 static void follow(struct shell *shell)
 {
     const char *endpoint = trilith_client_endpoint(shell->session.client);
@@ -121,7 +122,8 @@ static void follow(struct shell *shell)
 
 /* ---- lines ---- */
 
-/* Reads a line of any length and keeps no more of it than shows that it is too long. */
+/* Reads a line from standard input. An overlong line is cut after SHELL_LINE_BYTES_MAX + 1 bytes,
+ * so that the caller can detect it. Returns false at the end of input. */
 static bool read_line(struct shell *shell)
 {
     text_cut(&shell->line, 0);
@@ -140,22 +142,22 @@ static int run_command(struct shell *shell, struct shell_line *line)
         shell_print_help(&line->command);
         return TRILITH_OK;
     }
-    /* A fault is for the present node. */
+    /* A fault applies to the current node. */
     if (line->command.verb->run == cli_fault) line->cli.endpoints = shell->endpoint;
     int code =
         line->own != NULL ? line->own->run(&line->cli) : shell_run_in_child(shell, &line->command);
-    (void)fflush(stdout); /* main reports what cannot be written */
+    (void)fflush(stdout); /* main() reports write errors */
     if (command_is_offline(&line->command) || code == TRILITH_UNAVAILABLE ||
         code == TRILITH_UNKNOWN) {
         return code;
     }
-    /* The child may have changed the members, or may have found that the present node is down. */
+    /* The child may have changed the members, or found that the current node is down. */
     if (line->own == NULL) find_members(shell, (const char *)shell->nodes.data);
     follow(shell);
     return code;
 }
 
-/* Carries out shell->line and returns its exit code. */
+/* Executes shell->line and returns its exit code. */
 static int run_line(struct shell *shell)
 {
     if (shell->line.count > SHELL_LINE_BYTES_MAX) {
@@ -206,7 +208,7 @@ static int run_session(struct shell *shell)
 
 int cli_shell(struct cli *cli)
 {
-    /* The answers of several lines have to be told apart, so a pipe gets what a terminal gets. */
+    /* A pipe gets tables too, because the raw results of several lines could not be told apart. */
     struct shell shell = {
         .session = {
             .endpoints = cli->endpoints,

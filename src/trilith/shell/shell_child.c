@@ -16,7 +16,8 @@
 
 #define CODE_SIGNAL 128 /* as in sh(1) */
 
-/* The handlers of the shell, which stop the nodes of a demo, are not for the child. */
+/* Resets the shell's signal handlers, which stop the nodes of a demo and must not run in the
+ * child. */
 static void remove_handlers(void)
 {
     static const int signals[] = {SIGHUP, SIGINT, SIGQUIT, SIGPIPE, SIGTERM};
@@ -25,12 +26,13 @@ static void remove_handlers(void)
     }
 }
 
-/* The connections of the shell's client cannot be shared, so the child has another client. */
+/* Runs the verb in the child, with a new client, because the shell's connections cannot be
+ * shared. */
 _Noreturn static void run_child(const struct shell *shell, struct command *command)
 {
     struct cli *cli = command->cli;
-    __fpurge(stdin); /* Otherwise exit() would move the shell back in a file of lines. */
-    closefrom(STDERR_FILENO + 1); /* The nodes of a demo run as long as its socket is open. */
+    __fpurge(stdin); /* Otherwise exit() would rewind the script that the shell is reading. */
+    closefrom(STDERR_FILENO + 1); /* A demo's nodes run while any copy of its socket is open. */
     cli->client = shell_connect(shell, cli->timeout_ms);
     if (cli->client == NULL) _exit(TRILITH_ERROR);
     trilith_client_set_routing(cli->client, !cli->is_unrouted);
@@ -52,8 +54,8 @@ int shell_run_in_child(const struct shell *shell, struct command *command)
     const struct sigaction ignore = {.sa_handler = SIG_IGN};
     struct sigaction previous;
     (void)sigaction(SIGINT, shell->is_interactive ? &ignore : NULL, &previous);
-    (void)signal(SIGCHLD, SIG_DFL); /* If it were ignored, waitpid() would get no status. */
-    (void)fflush(stdout);           /* main reports what cannot be written */
+    (void)signal(SIGCHLD, SIG_DFL); /* If SIGCHLD were ignored, waitpid() would get no status. */
+    (void)fflush(stdout);           /* main() reports write errors */
     pid_t parent = getpid();
     pid_t child = fork();
     if (child == 0) {

@@ -1,11 +1,11 @@
-/* shell_complete.c - what the last word of a line may become. */
+/* shell_complete.c - tab completion of verbs, options and keys. */
 
 #include <jansson.h>
 #include <stdio.h>
 
 #include "shell.h"
 
-#define TIMEOUT_MS 1000u /* the user waits with a finger on the key */
+#define TIMEOUT_MS 1000u /* short, because the user is waiting after pressing Tab */
 
 void shell_candidates_clear(struct shell_candidates *candidates)
 {
@@ -57,7 +57,7 @@ static const struct verb *find_words(struct bytes name, struct bytes word, bool 
     return first;
 }
 
-/* Where the literal that is being typed begins. */
+/* Returns the offset at which the literal that is being typed begins. */
 static size_t find_literal(struct bytes line, size_t at)
 {
     for (;;) {
@@ -78,13 +78,14 @@ static size_t find_literal(struct bytes line, size_t at)
     }
 }
 
-/* The first bytes of the keys whose literals begin with `word`, or with `is_bare` of the strings
- * that begin with it. false: there are none. */
+/* Computes the prefix of the stored keys whose literals begin with `word`, or, with `is_bare`, of
+ * the string keys that begin with it. Returns false if no key can match. */
 static bool find_prefix(struct bytes word, bool is_bare, struct text *out_prefix)
 {
     uint8_t quote = word.count > 0 ? word.data[0] : '\'';
     if (quote != '\'' && quote != '"') {
-        if (!is_bare) text_add_byte(out_prefix, 0xff); /* as literal_to_key() has it */
+        /* literal_to_key() puts this byte before a key that is not a string. */
+        if (!is_bare) text_add_byte(out_prefix, 0xff);
         text_add(out_prefix, word);
         return true;
     }

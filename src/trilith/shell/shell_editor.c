@@ -1,5 +1,5 @@
-/* shell_editor.c - lines from a terminal by libedit: history, completion, and Ctrl-C that gives up
- * a line instead of the shell. */
+/* shell_editor.c - reads lines from a terminal with libedit, which provides history and completion.
+ * Ctrl-C discards the current line instead of ending the shell. */
 
 #include <histedit.h>
 #include <langinfo.h>
@@ -11,14 +11,14 @@
 #include "shell.h"
 
 #define HISTORY_LINES_MAX 1000
-#define HISTORY_LINE_BYTES_MAX 4096 /* longer ones are not kept */
+#define HISTORY_LINE_BYTES_MAX 4096 /* longer lines are not saved */
 
 struct shell_editor {
     struct shell *shell;
     EditLine *edit;
     History *history;
-    struct text history_path; /* empty: nothing is kept */
-    bool is_aborted;          /* the present line, by Ctrl-C */
+    struct text history_path; /* empty if the history is not saved */
+    bool is_aborted;          /* true if Ctrl-C has discarded the current line */
 };
 
 static char *prompt(EditLine *edit)
@@ -35,7 +35,7 @@ static struct shell_editor *editor_of(EditLine *edit)
     return editor;
 }
 
-static unsigned char on_give_up(EditLine *edit, int key)
+static unsigned char on_abort(EditLine *edit, int key)
 {
     (void)key;
     editor_of(edit)->is_aborted = true;
@@ -56,7 +56,7 @@ static size_t common_count(const struct shell_candidates *candidates)
         }
         common = count;
     }
-    /* Neither half a character nor half an escape. */
+    /* Do not end in the middle of a UTF-8 character or of an escape sequence. */
     while (common > 0 && common < first->count && (first->data[common] & 0xc0) == 0x80) common--;
     while (common > 0 && first->data[common - 1] == '\\') common--;
     return common;
@@ -70,7 +70,7 @@ static void replace_word(EditLine *edit, struct bytes word, struct bytes text, b
     text_add(&inserted, text);
     if (is_whole) text_add_byte(&inserted, ' ');
     el_deletestr(edit, characters_count);
-    (void)el_insertstr(edit, (const char *)inserted.data); /* a full line stays as it is */
+    (void)el_insertstr(edit, (const char *)inserted.data); /* a failure leaves the line unchanged */
     text_clear(&inserted);
 }
 
@@ -104,7 +104,8 @@ static unsigned char on_complete(EditLine *edit, int key)
 
 /* ---- history ---- */
 
-/* TRILITH_SHELL_HISTORY names the file; empty: there is none. */
+/* Finds the history file: TRILITH_SHELL_HISTORY, or else ~/.trilith_history. An empty path means
+ * that no history is saved. */
 static void find_history(struct text *out_path)
 {
     const char *path = getenv("TRILITH_SHELL_HISTORY");
@@ -123,12 +124,13 @@ static void load_history(struct shell_editor *editor)
     (void)history(editor->history, &event, H_SETSIZE, HISTORY_LINES_MAX);
     (void)history(editor->history, &event, H_SETUNIQUE, 1);
     find_history(&editor->history_path);
-    if (editor->history_path.count > 0) { /* it need not exist */
+    if (editor->history_path.count > 0) { /* the file need not exist */
         (void)history(editor->history, &event, H_LOAD, (const char *)editor->history_path.data);
     }
 }
 
-/* At once: a shell may end with its terminal. */
+/* Adds a line to the history and saves the file at once, because the shell may be killed when its
+ * terminal closes. */
 static void keep_line(struct shell_editor *editor, const char *line, size_t count)
 {
     HistEvent event;
@@ -151,8 +153,8 @@ bool shell_editor_read(struct shell_editor *editor)
     text_cut(line, 0);
     text_add(line, bytes_of(""));
     editor->is_aborted = false;
-    /* Before the prompt: a key that is pressed as soon as it appears must not be taken by the
-     * kernel's own editing. */
+    /* Enter raw mode before the prompt appears, so that the kernel's line editing cannot consume a
+     * key that is pressed right away. */
     (void)el_set(editor->edit, EL_PREP_TERM, 1);
     const char *typed = el_gets(editor->edit, &count);
     if (editor->is_aborted) {
@@ -175,9 +177,9 @@ static void set_keys(EditLine *edit)
     (void)el_set(edit, EL_BIND, "^I", "trilith-complete", NULL);
     (void)el_set(edit, EL_BIND, "^R", "em-inc-search-prev", NULL);
     /* While a line is edited Ctrl-C is a key, not a signal. */
-    (void)el_set(edit, EL_ADDFN, "trilith-give-up", "give up the line", on_give_up);
+    (void)el_set(edit, EL_ADDFN, "trilith-abort", "discard the line", on_abort);
     (void)el_set(edit, EL_SETTY, "-d", "-isig", NULL);
-    (void)el_set(edit, EL_BIND, "^C", "trilith-give-up", NULL);
+    (void)el_set(edit, EL_BIND, "^C", "trilith-abort", NULL);
 }
 
 struct shell_editor *shell_editor_create(struct shell *shell)
@@ -186,7 +188,7 @@ struct shell_editor *shell_editor_create(struct shell *shell)
     (void)setlocale(LC_CTYPE, "");
     if (strcmp(nl_langinfo(CODESET), "UTF-8") != 0) (void)setlocale(LC_CTYPE, "C.UTF-8");
     struct shell_editor *editor = calloc(1, sizeof *editor);
-    TL_ASSERT(editor != NULL); /* as for buf.h */
+    TL_ASSERT(editor != NULL); /* running out of memory is fatal */
     editor->shell = shell;
     editor->history = history_init();
     editor->edit = el_init("trilith", stdin, stdout, stderr);

@@ -8,7 +8,7 @@
 
 #include "shell.h"
 
-#define EXCERPT_BYTES 60u /* of a line, on either side of a mistake */
+#define EXCERPT_BYTES 60u /* the bytes shown on either side of a syntax error */
 
 struct reader {
     const struct text *text;
@@ -16,7 +16,7 @@ struct reader {
     bool has_options; /* false after "--" */
     struct shell_line *line;
     struct command *command;
-    struct literal_error error; /* Without a message, the mistake is in command->error. */
+    struct literal_error error; /* a literal's error; without a message, see command->error */
 };
 
 static struct bytes rest_of(const struct reader *reader)
@@ -32,7 +32,7 @@ static void skip_space(struct reader *reader)
 /* ---- words ---- */
 
 enum word_kind {
-    WORD_PLAIN,   /* the characters up to white space, or those of a string */
+    WORD_PLAIN,   /* the characters up to white space, or the content of a quoted string */
     WORD_LITERAL, /* a literal or a bare word, as LITERAL_STORED */
     WORD_STRING,  /* the characters of a literal or a bare word, which must be a string */
     WORD_REST,    /* the rest of the line */
@@ -56,7 +56,7 @@ static bool read_literal(struct reader *reader, enum word_kind kind, struct text
     return is_ok;
 }
 
-/* Returns the next word, which belongs to the line, or NULL after a mistake. */
+/* Returns the next word, which the shell_line owns, or NULL after a syntax error. */
 static struct text *read_word(struct reader *reader, enum word_kind kind)
 {
     if (reader->line->words_count == SHELL_WORDS_MAX) {
@@ -75,7 +75,7 @@ static struct text *read_word(struct reader *reader, enum word_kind kind)
     return read_literal(reader, kind, word) ? word : NULL;
 }
 
-/* Returns the next word as a C string, or NULL after a mistake. */
+/* Returns the next word as a C string, or NULL after a syntax error. */
 static char *read_string(struct reader *reader, enum word_kind kind)
 {
     struct text *word = read_word(reader, kind);
@@ -94,7 +94,7 @@ static bool read_verb(struct reader *reader)
     struct command *command = reader->command;
     char *name = read_string(reader, WORD_PLAIN);
     if (name == NULL) return false;
-    /* The actions of fault are verbs of the shell. */
+    /* In the shell, the word "fault" may be omitted before its actions. */
     if (verb_find(fault, name) != NULL && !command_add_word(command, fault)) return false;
     if (!command_add_word(command, name)) return false;
     if (command->verb->run == cli_shell || command->verb->run == cli_demo) {
@@ -126,13 +126,13 @@ static bool read_argument(struct reader *reader)
     return command_add_word(reader->command, word);
 }
 
-/* The rest of the line is the command of lock. */
+/* Reads the rest of the line as the command that `lock` runs with /bin/sh. */
 static bool read_program(struct reader *reader)
 {
     static char name[] = "/bin/sh", option[] = "-c";
     char **program = reader->line->program;
     skip_space(reader);
-    if (rest_of(reader).count == 0) return true; /* command_check() reports it. */
+    if (rest_of(reader).count == 0) return true; /* command_check() reports the missing command. */
     program[0] = name;
     program[1] = option;
     program[2] = read_string(reader, WORD_REST);
@@ -142,7 +142,8 @@ static bool read_program(struct reader *reader)
 
 /* ---- options ---- */
 
-/* Among literals, a word with one dash is a negative number or a bare word. */
+/* Returns whether the word is an option. For verbs that take literals, a word with a single dash is
+ * a negative number or a bare word. */
 static bool is_option(const struct reader *reader, struct bytes word)
 {
     if (!reader->has_options || word.count < 2 || word.data[0] != '-') return false;
@@ -161,7 +162,8 @@ static const struct argp_option *find_option(struct bytes word)
     return NULL;
 }
 
-/* The connection belongs to the whole session, and literals have only one form of output. */
+/* Returns whether the option is allowed on a line of the shell. Connection options belong to the
+ * whole session, and verbs with literals have only one output format. */
 static bool is_for_line(const struct reader *reader, int key)
 {
     if (key == OPTION_OUTPUT) return !has_literals(reader);
@@ -228,7 +230,7 @@ static bool is_within_character(uint8_t c)
     return (c & 0xc0) == 0x80;
 }
 
-/* Shows the place in the line, and a mark below it. */
+/* Prints the error, an excerpt of the line, and a caret below the error's position. */
 static void report_literal(const struct text *text, const struct literal_error *error)
 {
     const uint8_t *line = text->data;

@@ -10,9 +10,9 @@
 
 #include "trilith/wire/row.h"
 
-#define LOOKS_MAX 100u /* at a key that others create and delete at the same time */
+#define ATTEMPTS_MAX 100u /* the retry limit if others keep creating and deleting the key */
 
-/* One request about the first argument. */
+/* A request for the key in the verb's first argument. */
 struct request {
     const struct cli *cli;
     const char *verb;
@@ -21,7 +21,7 @@ struct request {
     struct trilith_response response;
 };
 
-/* false: the key is too long, which has been reported. */
+/* Initializes the request with its key. Returns false after reporting that the key is too long. */
 static bool request_begin(struct request *request, struct cli *cli, const char *verb)
 {
     *request = (struct request){.cli = cli, .verb = verb};
@@ -33,7 +33,8 @@ static bool request_begin(struct request *request, struct cli *cli, const char *
     return false;
 }
 
-/* Prints `success`, what is missing or what went wrong, and returns the exit code. */
+/* Prints the text `success`, KEY_DOES_NOT_EXIST or the error, frees the request, and returns the
+ * exit code. */
 static int request_end(struct request *request, enum trilith_status status, const char *success)
 {
     int code = (int)status;
@@ -50,14 +51,15 @@ static int request_end(struct request *request, enum trilith_status status, cons
     return code;
 }
 
-static enum trilith_status look(struct request *request)
+static enum trilith_status fetch_value(struct request *request)
 {
     trilith_response_clear(&request->response);
     return trilith_get(request->cli->client, request->key.data, request->key.count,
                        request->cli->consistency, &request->response);
 }
 
-/* A node closes the connection of a larger request without an answer. */
+/* Returns whether the value is too large, and sets the error message if so. A node would close the
+ * connection without a response. */
 static bool is_too_large(struct request *request)
 {
     if (request->value.count <= VALUE_BYTES_MAX) return false;
@@ -82,7 +84,7 @@ static int shell_get(struct cli *cli)
 {
     struct request request;
     if (!request_begin(&request, cli, "get")) return TRILITH_USAGE;
-    enum trilith_status status = look(&request);
+    enum trilith_status status = fetch_value(&request);
     struct text literal = {.count = 0};
     if (status == TRILITH_OK) {
         literal_of_value(bytes_make(request.response.body, request.response.body_bytes),
@@ -122,20 +124,20 @@ static int shell_delete(struct cli *cli)
 
 /* ---- incr and append ----
  *
- * The server increments and appends atomically. But if the key is absent, its new value would have
- * no content type that shows a number or a list, so the shell creates the key. If another client is
- * faster, it reads the value again. Each answer shows whether the request was executed.
- * With --if-match the key must exist, so it is never created.
- */
+ * The server increments and appends atomically. But a key that it creates this way would have no
+ * content type that marks a number or a list, so the shell creates an absent key itself. If another
+ * client creates the key first, the shell tries again. Each response shows whether the request was
+ * executed. With --if-match the key must exist, so it is never created. */
 
-/* Stores `literal`. TRILITH_CONDITION_FAILED: the key exists by now. */
+/* Stores `literal` if the key is absent. Returns TRILITH_CONDITION_FAILED if the key exists by
+ * now. */
 static enum trilith_status create(struct request *request, struct bytes literal)
 {
     text_cut(&request->value, 0);
     return store(request, literal_to_value(literal, &request->value), true);
 }
 
-/* Adds to the number and writes the new one to `out`. */
+/* Increments the key's value, and appends the new value to `out`. */
 static enum trilith_status increment(struct request *request, long long by, struct text *out)
 {
     trilith_response_clear(&request->response);
@@ -163,13 +165,13 @@ static int shell_incr(struct cli *cli)
     errno = 0;
     long long by = strtoll(by_text, &end, 10);
     if (errno != 0 || *end != '\0') {
-        (void)fprintf(stderr, "trilith: incr: %.40s is no whole number of 64 bits\n", by_text);
+        (void)fprintf(stderr, "trilith: incr: %.40s is not a 64-bit integer\n", by_text);
         return TRILITH_USAGE;
     }
     struct request request;
     if (!request_begin(&request, cli, "incr")) return TRILITH_USAGE;
     struct text value = {.count = 0};
-    enum trilith_status status = cli->write.if_match != 0 ? TRILITH_OK : look(&request);
+    enum trilith_status status = cli->write.if_match != 0 ? TRILITH_OK : fetch_value(&request);
     if (status == TRILITH_NOT_FOUND) {
         status = create(&request, bytes_of(by_text));
         if (status == TRILITH_OK) text_add(&value, bytes_of(by_text));
@@ -182,7 +184,8 @@ static int shell_incr(struct cli *cli)
     return code;
 }
 
-/* A string, or a list with one element. */
+/* Creates the key for an append: a string is stored as it is, any other literal as a list of one
+ * element. */
 static enum trilith_status create_appended(struct request *request, struct bytes literal)
 {
     if (literal.data[0] == '\'' || literal.data[0] == '"') return create(request, literal);
@@ -195,7 +198,7 @@ static enum trilith_status create_appended(struct request *request, struct bytes
     return status;
 }
 
-/* Appends to the value that has been looked at. */
+/* Appends the literal to the key's value, whose content type is in request->response. */
 static enum trilith_status append(struct request *request, struct bytes literal)
 {
     text_cut(&request->value, 0);
@@ -219,9 +222,9 @@ static int shell_append(struct cli *cli)
     if (!request_begin(&request, cli, "append")) return TRILITH_USAGE;
     struct bytes literal = bytes_of(cli->args[1]);
     enum trilith_status status = TRILITH_CONDITION_FAILED;
-    uint32_t looks_max = cli->write.if_match != 0 || cli->write.if_absent ? 1 : LOOKS_MAX;
-    for (uint32_t i = 0; i < looks_max && status == TRILITH_CONDITION_FAILED; i++) {
-        status = look(&request);
+    uint32_t attempts_max = cli->write.if_match != 0 || cli->write.if_absent ? 1 : ATTEMPTS_MAX;
+    for (uint32_t i = 0; i < attempts_max && status == TRILITH_CONDITION_FAILED; i++) {
+        status = fetch_value(&request);
         if (status == TRILITH_OK) {
             status = append(&request, literal);
         } else if (status == TRILITH_NOT_FOUND && cli->write.if_match == 0) {
@@ -272,7 +275,8 @@ static bool is_stopped(void *context)
     return is_interrupted != 0;
 }
 
-/* The first Ctrl-C ends only the verb. A second one ends the shell, as it does during a request. */
+/* Installs a handler so that the first Ctrl-C ends only the verb. A second one ends the shell, as
+ * Ctrl-C does during an ordinary request. */
 static void interrupt_begin(struct cli *cli, struct sigaction *out_previous)
 {
     const struct sigaction action = {.sa_handler = on_interrupt,
@@ -329,8 +333,9 @@ static int shell_help(struct cli *cli)
     return help_run(cli, shell_print_help);
 }
 
-/* A literal determines its content type. incr and append may need several requests, which cannot
- * share an idempotency key. */
+/* The verbs that the shell implements itself. They lack --type, because a literal determines its
+ * content type. incr and append may need several requests, which cannot share an idempotency
+ * key. */
 static const struct shell_verb own_verbs[] = {
     {cli_get, shell_get, .has_literals = true},
     {cli_put, shell_put, true, "KEY VALUE", 2, 2, BIT(OPTION_TYPE)},
@@ -388,5 +393,5 @@ void shell_print_help(const struct command *topic)
     (void)puts(
         "\nKeys and values are bare words, which are strings, or literals of Python or JSON:\n"
         "foo, 'a string', 1, 2.5, true, [1, 2], {'a': null}.\n"
-        "A fault is for the present node, and the word fault may be left out.");
+        "A fault applies to the current node, and the word fault may be left out.");
 }
