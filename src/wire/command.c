@@ -6,15 +6,16 @@
 #include "trilith/wire/restore.h"
 #include "trilith/wire/txn.h"
 
-#define TYPE_AT 1u /* these are offsets in the payload */
+#define TYPE_AT 1u /* offset in the payload, like the other *_AT constants */
 #define FLAGS_AT 3u
 #define RECORDS_MAX_AT 16u
 #define BY_AT 32u
 #define COMMAND_FORMAT 1u
 #define HEAD_BYTES 56u
-#define TIMED_BYTES 32u /* after the head of a timed command; the caller's name follows */
+#define TIMED_BYTES 32u /* size of the timing fields, excluding the caller's name */
 #define HEAD_BYTES_MAX (HEAD_BYTES + TIMED_BYTES + LEASE_OWNER_BYTES_MAX + KEYED_BYTES)
-#define KEYED_BYTES (2u * HASH_BYTES) /* idempotency key and fingerprint, when there is a key */
+/* size of the optional idempotency key hash and fingerprint */
+#define KEYED_BYTES (2u * HASH_BYTES)
 #define FLAG_VALUE_IS_JSON 1u
 #define FLAG_KEYED 2u
 #define FLAG_TIMED 4u
@@ -26,7 +27,7 @@ _Static_assert(HEAD_BYTES_MAX + KEY_BYTES_MAX + CONTENT_TYPE_BYTES_MAX + VALUE_B
                    ENTRY_PAYLOAD_BYTES_MAX,
                "an entry holds any command");
 _Static_assert(HEAD_BYTES_MAX + SNAPSHOT_ITEM_BYTES_MAX <= ENTRY_PAYLOAD_BYTES_MAX,
-               "... and any load");
+               "an entry holds any load command");
 
 static bool is_for_group(const struct command *command)
 {
@@ -40,7 +41,7 @@ static bool is_for_key(const struct command *command)
            command->type == COMMAND_TOUCH;
 }
 
-static bool lengths_are_right(const struct command *command)
+static bool lengths_are_valid(const struct command *command)
 {
     if (command->type >= COMMAND_TOUCH) {
         bool is_range = command->type == COMMAND_DELETE_RANGE;
@@ -65,7 +66,7 @@ static bool lengths_are_right(const struct command *command)
            command->value.count <= VALUE_BYTES_MAX;
 }
 
-static bool enums_are_right(const struct command *command)
+static bool enums_are_valid(const struct command *command)
 {
     if (is_for_key(command)) return command->condition <= CONDITION_ABSENT;
     enum command_type last = command->is_extended ? COMMAND_COMPACT : COMMAND_DELETE_RANGE;
@@ -154,8 +155,8 @@ static void read_timing(struct reader *reader, struct command *command)
 
 struct buf *command_encode(const struct command *command)
 {
-    TL_ASSERT(lengths_are_right(command));
-    TL_ASSERT(enums_are_right(command));
+    TL_ASSERT(lengths_are_valid(command));
+    TL_ASSERT(enums_are_valid(command));
     TL_ASSERT(timing_is_valid(command));
 
     size_t head_bytes = HEAD_BYTES + (command->has_idempotency_key ? KEYED_BYTES : 0);
@@ -252,7 +253,7 @@ enum tl_err command_decode(struct bytes payload, struct command *out_command)
     command.key = read_bytes(&reader, key_bytes);
     command.content_type = read_bytes(&reader, content_type_bytes);
     command.value = read_bytes(&reader, value_bytes);
-    if (!reader_is_done(&reader) || !lengths_are_right(&command) || !enums_are_right(&command) ||
+    if (!reader_is_done(&reader) || !lengths_are_valid(&command) || !enums_are_valid(&command) ||
         !timing_is_valid(&command) || !body_is_valid(&command)) {
         return TL_ERR_INVALID;
     }
@@ -266,8 +267,9 @@ uint32_t command_required_formats(const struct command *command)
     return command->type == COMMAND_DELETE_RANGE || command->is_timed ? FORMATS_WATCH : 0;
 }
 
-/* The payload is not decoded, because the node calls this function for every entry that it stores,
- * and because the mark of a later version does not decode. */
+/* Reads the format version without decoding the payload, because the node calls this function for
+ * every entry that it stores, and because the COMMAND_MARK of a later version would fail to
+ * decode. */
 uint32_t command_formats(struct bytes payload)
 {
     if (payload.count < HEAD_BYTES) return 0;
@@ -292,7 +294,8 @@ struct hash128 command_fingerprint(const struct command *command)
     put_u64(head + 32, command->ttl_s);
     put_u64(head + 40, command->lease);
     const struct bytes parts[] = {
-        bytes_make(head, command->is_timed ? sizeof head : 32), /* as before FORMATS_WATCH */
+        /* ttl_s and lease count only if timed, so that older fingerprints stay valid */
+        bytes_make(head, command->is_timed ? sizeof head : 32),
         command->key,
         command->content_type,
         command->value,
@@ -338,7 +341,7 @@ enum tl_err kv_result_decode(struct reader *reader, struct kv_result *out_result
         return TL_ERR_INVALID;
     }
     size_t key_bytes_max = status == KV_DELETED ? KEY_BYTES_MAX : 0;
-    if (status == KV_TXN ? !txn_results_are_right(result.results) : results_bytes > key_bytes_max) {
+    if (status == KV_TXN ? !txn_results_are_valid(result.results) : results_bytes > key_bytes_max) {
         return TL_ERR_INVALID;
     }
     *out_result = result;

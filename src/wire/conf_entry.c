@@ -5,12 +5,12 @@
 #include "trilith/wire/genesis.h"
 
 #define CONF_FORMAT 1u
-#define CONF_KIND 1u /* a genesis payload has 0 here */
+#define CONF_KIND 1u /* value of byte 1, which is 0 in a genesis payload */
 #define CONF_HEAD_BYTES 16u
 #define CONF_AT_FORMATS 5u
 
-/* Adds the ids of a list to `seen`, unless they are there already. false: an id is 0 or is twice in
- * the list, or there are too many ids. */
+/* Adds the ids of a list to `seen`, unless they are there already. Returns false if an id is 0 or
+ * occurs twice in the list, or if there are too many ids. */
 static bool add_part(const raft_id *ids, uint32_t ids_count, raft_id seen[RAFT_MEMBERS_MAX],
                      uint32_t *seen_count)
 {

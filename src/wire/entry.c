@@ -13,7 +13,7 @@
 #define AT_INDEX 16u
 #define AT_TERM 24u
 #define AT_TIME 32u
-#define AT_HASH 40u /* the chain hash covers the header up to here */
+#define AT_HASH 40u /* offset of the chain hash, which covers the header bytes before it */
 #define AT_ZERO_56 56u
 
 _Static_assert(AT_ZERO_56 + 8 == ENTRY_HEADER_BYTES, "the layout fills the header");
@@ -24,7 +24,7 @@ static bool is_entry_type(uint8_t type)
     return type >= ENTRY_GENESIS && type <= ENTRY_CONF;
 }
 
-/* The chain hash of an entry that follows `previous_hash`. */
+/* Returns the chain hash of an entry that follows `previous_hash`. */
 static struct hash128 chain_hash(struct bytes entry, struct hash128 previous_hash)
 {
     uint8_t previous[HASH_BYTES];

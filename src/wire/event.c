@@ -5,7 +5,7 @@
 #define FLAG_PREVIOUS_DROPPED 1u
 #define FLAG_EXPIRED 2u
 
-#define ITEM_AT_CHECKSUM 8u /* it covers all that follows it */
+#define ITEM_AT_CHECKSUM 8u /* offset of the checksum, which covers all later bytes */
 #define ITEM_AT_LAST 16u
 #define ITEM_AT_PARTS_COUNT 24u
 
@@ -52,7 +52,7 @@ static bool row_is_valid(struct bytes row)
     return row.count == row_bytes(&header) || row.count == row_bytes(&header) - header.value_bytes;
 }
 
-bool events_are_right(struct bytes events, uint64_t after, uint64_t last)
+bool events_are_valid(struct bytes events, uint64_t after, uint64_t last)
 {
     struct reader reader = reader_make(events);
     for (struct event event; event_next(&reader, &event);) {

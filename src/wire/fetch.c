@@ -1,4 +1,4 @@
-/* fetch.c - reads for peers and their answers: src/wire/FORMAT.md 7. */
+/* fetch.c - reads for peers and their replies: src/wire/FORMAT.md 7. */
 
 #include "trilith/wire/fetch.h"
 
@@ -15,7 +15,7 @@
 _Static_assert(REPLY_HEAD_BYTES + FETCH_RESULT_BYTES_MAX <= FRAME_PAYLOAD_BYTES_MAX,
                "a frame holds any result");
 _Static_assert(EVENT_REVISION_BYTES_MAX + 1024u * 1024u <= FRAME_PAYLOAD_BYTES_MAX,
-               "and any events");
+               "a frame holds the events of any revision");
 
 /* ---- rows ---- */
 
@@ -132,7 +132,7 @@ static struct bytes read_key(struct reader *reader)
     return key;
 }
 
-/* Whether flags and rows_max are valid for the kind. */
+/* Returns whether flags and rows_max are valid for the kind. */
 static bool is_of_kind(const struct fetch *fetch, uint8_t flags)
 {
     switch (fetch->kind) {
@@ -231,10 +231,10 @@ struct buf *fetch_reply_encode(const struct fetch_reply *reply)
     return frame;
 }
 
-static bool rows_are_right(const struct fetch_result *result)
+static bool rows_are_valid(const struct fetch_result *result)
 {
     if (result->has_events) {
-        return result->rows_count == 0 && events_are_right(result->rows, 0, result->revision);
+        return result->rows_count == 0 && events_are_valid(result->rows, 0, result->revision);
     }
     struct reader reader = reader_make(result->rows);
     struct bytes key, content_type, value;
@@ -244,12 +244,13 @@ static bool rows_are_right(const struct fetch_result *result)
     return reader_is_done(&reader) && (rows_count == result->rows_count || rows_count == 0);
 }
 
-/* What an answer without rows may say. */
+/* Returns whether the result is empty, as required in a reply with an error. With has_position, it
+ * may contain the replica's index, revision and time. */
 static bool lacks_rows(const struct fetch_result *result, bool has_position)
 {
-    bool is_nowhere = result->applied == 0 && result->revision == 0 && result->time_us == 0;
+    bool is_position_zero = result->applied == 0 && result->revision == 0 && result->time_us == 0;
     return !result->is_last && !result->has_record && !result->has_events &&
-           result->rows_count == 0 && result->rows.count == 0 && (has_position || is_nowhere);
+           result->rows_count == 0 && result->rows.count == 0 && (has_position || is_position_zero);
 }
 
 enum tl_err fetch_reply_decode(struct bytes payload, struct fetch_reply *out_reply)
@@ -269,7 +270,7 @@ enum tl_err fetch_reply_decode(struct bytes payload, struct fetch_reply *out_rep
     if (result->has_record) read_record(&reader, &result->record);
     result->rows = read_bytes(&reader, reader_left(&reader));
     if (reader.failed || (flags > REPLY_FLAG_RECORD && !result->has_events)) return TL_ERR_INVALID;
-    bool is_valid = reply.err == TL_OK ? rows_are_right(result)
+    bool is_valid = reply.err == TL_OK ? rows_are_valid(result)
                                        : lacks_rows(result, fetch_has_result(reply.err));
     if (!is_valid) return TL_ERR_INVALID;
     *out_reply = reply;
@@ -304,7 +305,7 @@ bool fetch_is_served(const struct fetch *fetch, const struct fetch_result *resul
         return fetch->is_probe
                    ? !has_rows
                    : result->revision > fetch->position &&
-                         events_are_right(result->rows, fetch->position, result->revision);
+                         events_are_valid(result->rows, fetch->position, result->revision);
     }
     return false;
 }

@@ -1,4 +1,4 @@
-/* formats.c - finds the mark in an entry: src/wire/FORMAT.md 11. */
+/* formats.c - finds the format version that an entry requires: src/wire/FORMAT.md 11. */
 
 #include "trilith/wire/formats.h"
 

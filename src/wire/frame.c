@@ -17,8 +17,8 @@ _Static_assert(AT_CHECKSUM + 8 == FRAME_HEADER_BYTES, "the layout fills the head
 #define HELLO_FORMAT 2u
 #define HELLO_REQUIRED 0x1fu /* bits of `features` that every supported version sets */
 #define DISK_STATE_FORMAT_FIRST 1u
-#define DISK_STATE_FORMAT 2u          /* with records_max */
-#define DISK_STATE_FORMAT_REPLICAS 3u /* ... and the present and destroyed replicas */
+#define DISK_STATE_FORMAT 2u          /* the format that adds records_max */
+#define DISK_STATE_FORMAT_REPLICAS 3u /* the format that adds held and destroyed replicas */
 #define REPLICA_IS_HELD 1u
 #define REPLICA_WAS_DESTROYED 2u
 #define DISK_STATE_HEAD_BYTES 16u
@@ -28,7 +28,7 @@ _Static_assert(AT_CHECKSUM + 8 == FRAME_HEADER_BYTES, "the layout fills the head
 #define LEADER_TRANSFER_REPLY_BYTES 24u
 #define SNAPSHOT_ACK_BYTES 32u
 #define REPORT_HEAD_BYTES 24u
-#define REPORT_GROUP_BYTES 56u /* and 8 for each replica */
+#define REPORT_GROUP_BYTES 56u /* size of a tablet's entry, excluding 8 bytes for each replica */
 #define REPORT_RATES_BYTES (8u * TABLETS_COUNT)
 #define REPORT_FLAG_JOINT 1u
 #define REPORT_FLAG_REVISION 2u
@@ -38,7 +38,7 @@ _Static_assert(FORWARD_HEAD_BYTES + ENTRY_PAYLOAD_BYTES_MAX <= FRAME_PAYLOAD_BYT
 _Static_assert(RAFT_BATCH_HEAD_BYTES + RAFT_MESSAGE_ENCODED_BYTES_MAX <= FRAME_PAYLOAD_BYTES_MAX,
                "a frame holds any message");
 
-/* A new frame with room for its payload; the next write follows the header. */
+/* Returns a new frame with capacity for the payload, positioned after the header. */
 static struct buf *frame_begin(size_t payload_bytes)
 {
     struct buf *frame = buf_create(FRAME_HEADER_BYTES + payload_bytes);
@@ -235,7 +235,7 @@ enum tl_err forward_reply_decode(struct bytes payload, struct forward_reply *out
             return TL_ERR_INVALID;
         }
     } else {
-        (void)read_bytes(&reader, KV_RESULT_BYTES); /* says nothing */
+        (void)read_bytes(&reader, KV_RESULT_BYTES); /* the result is meaningless after an error */
     }
     if (!reader_is_done(&reader) || zero_12 != 0) {
         return TL_ERR_INVALID;
@@ -352,8 +352,8 @@ enum tl_err disk_state_decode(struct bytes payload, struct disk_state *out_disk_
     }
     if (format != DISK_STATE_FORMAT_FIRST) {
         disk_state.records_max = read_u32(&reader);
-        bool is_said = disk_state.records_max != 0 || format == DISK_STATE_FORMAT_REPLICAS;
-        if (read_u32(&reader) != 0 || !is_said) return TL_ERR_INVALID;
+        bool is_valid = disk_state.records_max != 0 || format == DISK_STATE_FORMAT_REPLICAS;
+        if (read_u32(&reader) != 0 || !is_valid) return TL_ERR_INVALID;
     }
     disk_state.is_refused = is_refused == 1;
     disk_state.has_replicas = format == DISK_STATE_FORMAT_REPLICAS;
@@ -370,7 +370,8 @@ enum tl_err disk_state_decode(struct bytes payload, struct disk_state *out_disk_
     return TL_OK;
 }
 
-/* All groups of a report have the length of the longest. */
+/* Returns the encoded size of each tablet's entry in the report. All entries are padded to the size
+ * of the longest. */
 static uint32_t report_group_bytes(const struct report *report)
 {
     uint32_t replicas_count = 0;
@@ -449,7 +450,7 @@ struct buf *report_encode(const struct report *report)
     return frame;
 }
 
-/* A later version may append fields to a group, which are skipped. */
+/* Decodes one tablet's entry of a report. Skips any fields that a later version has appended. */
 static bool report_group_decode(struct reader *reader, uint32_t group_bytes,
                                 struct report_group *out_group)
 {

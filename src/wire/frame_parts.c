@@ -25,7 +25,8 @@ static void check(const struct reassembly *reassembly)
     TL_ASSERT(reassembly->frame_bytes <= FRAME_HEADER_BYTES + FRAME_PAYLOAD_BYTES_MAX);
 }
 
-/* Begins a frame with its first part. Its type has to be one that is sent after the hello. */
+/* Starts the reassembly of a frame from its first part. Refuses hello and bootstrap frames, and
+ * nested parts. */
 static enum tl_err begin(struct reassembly *reassembly, struct bytes part)
 {
     struct frame_header header;

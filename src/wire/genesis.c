@@ -1,4 +1,4 @@
-/* genesis.c - identities, genesis and birth notes: src/wire/FORMAT.md 6. */
+/* genesis.c - identities, genesis and bootstrap messages: src/wire/FORMAT.md 6. */
 
 #include "trilith/wire/genesis.h"
 
@@ -81,8 +81,8 @@ bool address_read(struct reader *reader, char out_address[ADDRESS_BYTES_MAX])
     return true;
 }
 
-/* The additional conditions of a sharded cluster. */
-static bool shards_are_right(const struct genesis *genesis)
+/* Returns whether the genesis meets the additional conditions for a sharded cluster. */
+static bool shards_are_valid(const struct genesis *genesis)
 {
     uint32_t shards_count = genesis->shards_count;
     return (shards_count == 0 || genesis->replicas_count == 0) &&
@@ -118,7 +118,7 @@ bool genesis_is_valid(const struct genesis *genesis)
             }
         }
     }
-    return !genesis_is_sharded(genesis) || shards_are_right(genesis);
+    return !genesis_is_sharded(genesis) || shards_are_valid(genesis);
 }
 
 struct hash128 genesis_view_hash(const struct genesis *genesis)
@@ -129,7 +129,7 @@ struct hash128 genesis_view_hash(const struct genesis *genesis)
     struct bytes parts[RAFT_MEMBERS_MAX + 1];
     for (uint32_t i = 0; i < genesis->members_count; i++) {
         const char *address = genesis->members[i].address;
-        parts[i] = bytes_make(address, strlen(address) + 1); /* the NUL divides */
+        parts[i] = bytes_make(address, strlen(address) + 1); /* the NUL separates addresses */
     }
     parts[genesis->members_count] =
         bytes_make(numbers, genesis_is_sharded(genesis) ? sizeof numbers : 0);
@@ -217,54 +217,54 @@ const struct store_id bootstrap_spare_id = {.bytes = {0xff, 0xff, 0xff, 0xff, 0x
                                                       0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff,
                                                       0xff, 0xfd}};
 
-struct buf *bootstrap_message_encode(const struct bootstrap_message *note)
+struct buf *bootstrap_message_encode(const struct bootstrap_message *message)
 {
-    TL_ASSERT(note->placement.count <= ENTRY_PAYLOAD_BYTES_MAX);
-    size_t address_bytes = strlen(note->address);
-    size_t peer_address_bytes = strlen(note->peer_address);
+    TL_ASSERT(message->placement.count <= ENTRY_PAYLOAD_BYTES_MAX);
+    size_t address_bytes = strlen(message->address);
+    size_t peer_address_bytes = strlen(message->peer_address);
     struct buf *buf = buf_create(BOOTSTRAP_HEAD_BYTES + 4 + address_bytes + 4 + peer_address_bytes +
-                                 4 + note->placement.count);
+                                 4 + message->placement.count);
     uint8_t view_hash[HASH_BYTES];
-    hash_put(view_hash, note->view_hash);
+    hash_put(view_hash, message->view_hash);
     write_u8(buf, BOOTSTRAP_FORMAT);
-    write_u8(buf, (uint8_t)note->word);
-    write_u8(buf, note->formats);
+    write_u8(buf, (uint8_t)message->word);
+    write_u8(buf, message->formats);
     write_u8(buf, 0);
     write_u32(buf, 0);
-    store_id_write(buf, &note->store_id);
-    store_id_write(buf, &note->cluster_id);
+    store_id_write(buf, &message->store_id);
+    store_id_write(buf, &message->cluster_id);
     write_bytes(buf, bytes_make(view_hash, sizeof view_hash));
-    write_block(buf, bytes_make(note->address, address_bytes));
-    write_block(buf, bytes_make(note->peer_address, peer_address_bytes));
-    write_block(buf, note->placement);
+    write_block(buf, bytes_make(message->address, address_bytes));
+    write_block(buf, bytes_make(message->peer_address, peer_address_bytes));
+    write_block(buf, message->placement);
     TL_ASSERT(buf->count == buf->capacity);
     return buf;
 }
 
-enum tl_err bootstrap_message_decode(struct bytes source, struct bootstrap_message *out_note)
+enum tl_err bootstrap_message_decode(struct bytes source, struct bootstrap_message *out_message)
 {
     struct reader reader = reader_make(source);
-    struct bootstrap_message note = {.placement = bytes_make(NULL, 0)};
+    struct bootstrap_message message = {.placement = bytes_make(NULL, 0)};
     uint8_t format = read_u8(&reader);
-    note.word = (enum join_status)read_u8(&reader);
-    note.formats = read_u8(&reader);
+    message.word = (enum join_status)read_u8(&reader);
+    message.formats = read_u8(&reader);
     uint8_t zero_3 = read_u8(&reader);
     uint32_t zero_4 = read_u32(&reader);
-    store_id_read(&reader, &note.store_id);
-    store_id_read(&reader, &note.cluster_id);
+    store_id_read(&reader, &message.store_id);
+    store_id_read(&reader, &message.cluster_id);
     struct bytes view_hash = read_bytes(&reader, HASH_BYTES);
     if (reader.failed || format != BOOTSTRAP_FORMAT || zero_3 != 0 || zero_4 != 0 ||
-        note.word > JOIN_STATUS_LAST) {
+        message.word > JOIN_STATUS_LAST) {
         return TL_ERR_INVALID;
     }
-    note.view_hash = hash_get(view_hash.data);
-    if (!address_read(&reader, note.address) || !address_read(&reader, note.peer_address)) {
+    message.view_hash = hash_get(view_hash.data);
+    if (!address_read(&reader, message.address) || !address_read(&reader, message.peer_address)) {
         return TL_ERR_INVALID;
     }
-    note.placement = read_block(&reader);
-    if (!reader_is_done(&reader) || store_id_raft(&note.store_id) == RAFT_ID_NONE) {
+    message.placement = read_block(&reader);
+    if (!reader_is_done(&reader) || store_id_raft(&message.store_id) == RAFT_ID_NONE) {
         return TL_ERR_INVALID;
     }
-    *out_note = note;
+    *out_message = message;
     return TL_OK;
 }

@@ -1,4 +1,4 @@
-/* inquiry.c - inquiries and notices: src/wire/FORMAT.md 7. */
+/* inquiry.c - inquiries and cluster events: src/wire/FORMAT.md 7. */
 
 #include "trilith/wire/inquiry.h"
 
@@ -11,7 +11,7 @@ _Static_assert((CLUSTER_EVENT_HEAD_BYTES + CLUSTER_EVENT_KIND_BYTES_MAX +
                 CLUSTER_EVENT_TEXT_BYTES_MAX) *
                        CLUSTER_EVENTS_MAX <=
                    INQUIRY_REPLY_BYTES_MAX,
-               "a reply holds all notices");
+               "a reply holds all cluster events");
 
 struct buf *inquiry_encode(const struct inquiry *inquiry)
 {
@@ -72,7 +72,8 @@ static bool is_kind(struct bytes kind)
     return kind.count > 0 && kind.count <= CLUSTER_EVENT_KIND_BYTES_MAX;
 }
 
-/* The command line prints the text on a terminal, so it must have no control characters. */
+/* Returns whether the text of an event is valid. The command line prints the text on a terminal, so
+ * it must have no control characters. */
 static bool is_sentence(struct bytes text)
 {
     for (size_t i = 0; i < text.count; i++) {

@@ -4,9 +4,9 @@
 
 #define US_PER_S 1000000u
 #define DRIFT_SHARE 64u
-#define DEADLINE_AT_SUBJECT 9u /* in the env key: the env key of the row or the lease follows */
+#define DEADLINE_AT_SUBJECT 9u /* offset, in a deadline's key, of the key of the row or lease */
 
-#define AT_CHECKSUM 8u /* it covers all that follows it */
+#define AT_CHECKSUM 8u /* offset of the checksum, which covers all later bytes */
 #define AT_TTL 16u
 #define AT_DEADLINE 24u
 #define AT_FLAGS 32u

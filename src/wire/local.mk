@@ -31,7 +31,7 @@ tests_unit_test_wire_CPPFLAGS = $(AM_CPPFLAGS) $(CRITERION_CFLAGS) \
 tests_unit_test_wire_LDADD = libwire.a libbase.a $(CRITERION_LIBS)
 endif
 
-# On demand: make fuzz && ./fuzz_wire -max_total_time=60. Needs clang; built in one go, because
+# On demand: make fuzz && ./fuzz_wire -max_total_time=60. Needs clang; built with one command, because
 # everything that is fuzzed must be instrumented.
 FUZZ_CC = clang
 fuzz: fuzz_wire

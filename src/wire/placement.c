@@ -45,8 +45,8 @@ static bool is_removed(const struct placement *placement, raft_id id)
     return false;
 }
 
-/* Two members may have the same address if their peer addresses are equal, too, and at most one of
- * them is a voter. */
+/* Returns whether two members may be in one placement. They may have the same address if their peer
+ * addresses are equal too, and at most one of them is a voter. */
 static bool can_coexist(const struct genesis *genesis, const struct placement_member *a,
                         const struct placement_member *b)
 {
@@ -99,8 +99,9 @@ static bool tablet_is_valid(const struct placement *placement, const struct tabl
     return wanted_count > 0 && wanted_count <= TABLET_REPLICAS_MAX;
 }
 
-/* A sharded cluster has shards and tablets, any other has neither. */
-static bool shards_are_right(const struct placement *placement, uint32_t voters_count)
+/* Returns whether the shards and tablets are valid. A cluster that is not sharded must have no
+ * shards. */
+static bool shards_are_valid(const struct placement *placement, uint32_t voters_count)
 {
     if (!genesis_is_sharded(&placement->genesis)) return placement->shards == 0;
     if ((placement->shards & 1) != 0 || placement->shards >> (TABLETS_COUNT + 1) != 0 ||
@@ -135,7 +136,7 @@ bool placement_is_valid(const struct placement *placement)
         }
         voters_count += member->role == MEMBER_VOTER;
     }
-    return voters_count > 0 && shards_are_right(placement, voters_count);
+    return voters_count > 0 && shards_are_valid(placement, voters_count);
 }
 
 struct buf *placement_first_entry(const struct placement *placement, raft_group group)
@@ -148,7 +149,8 @@ struct buf *placement_first_entry(const struct placement *placement, raft_group 
     const struct tablet *tablet = &placement->tablets[group - 1];
     struct raft_conf conf = {.voters_count = tablet->replicas_count};
     for (uint32_t i = 0; i < tablet->replicas_count; i++) {
-        conf.voters[i] = tablet->replicas[i].store; /* joined is 0 */
+        /* with joined = 0, the replica id is the store id */
+        conf.voters[i] = tablet->replicas[i].store;
     }
     struct buf *entry = conf_entry_create_first(&conf, placement->genesis.formats);
     struct entry_header header = {

@@ -62,7 +62,8 @@ void raft_message_encode(const struct raft_message *message, struct buf *buf)
     }
 }
 
-/* Reads all fields before the entries. out_message->entries_count is the unchecked number of them.
+/* Reads all fields before the entries. out_message->entries_count is the unchecked number of
+ * entries.
  */
 static enum tl_err decode_head(struct reader *reader, struct raft_message *out_message,
                                uint32_t *out_entries_bytes)

@@ -1,8 +1,8 @@
 /* row.c - rows, idempotency records, group state: src/wire/FORMAT.md 4 and 5.
  *
- * All of them are stored, so each has a checksum. It is checked first, after the format and the
- * lengths that it needs. A reserved field that is not 0 although the checksum matches was written
- * by a newer version, and is not damage.
+ * All of them are stored, so each has a checksum. The checksum is verified first, after the format
+ * and the lengths that it needs. A reserved field that is not 0 although the checksum matches was
+ * written by a newer version, and is not damage.
  */
 
 #include "trilith/wire/row.h"
@@ -10,7 +10,7 @@
 #include "trilith/wire/formats.h"
 #include "trilith/wire/lease.h"
 
-#define AT_KEY_CHECKSUM 72u /* in rows and records */
+#define AT_KEY_CHECKSUM 72u /* offset in both rows and records */
 #define AT_ZERO_80 80u
 #define RECORD_KEY_BYTES (1u + HASH_BYTES)
 #define QUEUE_KEY_BYTES (1u + 8u)
@@ -66,9 +66,9 @@ _Static_assert(QUEUE_AT_CHECKSUM + 8 == QUEUE_ITEM_BYTES, "the layout fills the 
 #define STATE_AT_FORMATS 112u
 #define STATE_AT_ZERO_113 113u
 #define STATE_AT_CHECKSUM 120u
-/* The tail is the configuration. From FORMATS_WATCH on, the fields of the extension precede it. An
- * older version finds the length and the checksum of the tail correct, and so sees a newer
- * format. */
+/* The tail of a group state is its configuration. From FORMATS_WATCH on, the tail begins with the
+ * extension fields below. The tail's length and checksum are still correct for an older version,
+ * which therefore reports a newer format and not damage. */
 #define STATE_AT_TAIL 128u
 #define STATE_AT_LEASE_TIME 128u
 #define STATE_AT_DEADLINES_COUNT 136u
@@ -87,7 +87,7 @@ static bool is_zero(const uint8_t *at, size_t count)
     return any == 0;
 }
 
-/* The checksum of the concatenation of two ranges. */
+/* Returns the checksum of the concatenation of two ranges. */
 static uint64_t checksum_of(struct bytes first, struct bytes second)
 {
     const struct bytes parts[] = {first, second};
@@ -103,14 +103,14 @@ static enum tl_err format_check(uint8_t format, uint8_t newest)
 }
 
 struct bytes env_key_make(enum env_key_kind kind, struct bytes rest,
-                          uint8_t out_room[ENV_KEY_BYTES_MAX])
+                          uint8_t out_buffer[ENV_KEY_BYTES_MAX])
 {
     TL_ASSERT(rest.count <= KEY_BYTES_MAX);
-    out_room[0] = (uint8_t)kind;
+    out_buffer[0] = (uint8_t)kind;
     if (rest.count > 0) {
-        memcpy(out_room + 1, rest.data, rest.count);
+        memcpy(out_buffer + 1, rest.data, rest.count);
     }
-    return bytes_make(out_room, 1 + rest.count);
+    return bytes_make(out_buffer, 1 + rest.count);
 }
 
 uint64_t env_key_checksum(struct bytes env_key)

@@ -41,7 +41,7 @@ struct hash128 snapshot_id(raft_group group, uint32_t chunk_limit, const struct 
     return id_of(group, chunk_limit, bytes_make(bytes, count));
 }
 
-/* The checksum covers the header before it and the payload. */
+/* Returns a chunk's checksum, which covers the header up to the checksum field, and the payload. */
 static struct hash128 checksum_of(const uint8_t *header, struct bytes payload)
 {
     const struct bytes parts[] = {bytes_make(header, AT_CHECKSUM), payload};
@@ -112,8 +112,8 @@ struct buf *snapshot_info_encode(const struct snapshot_info *info, size_t head_b
     return buf;
 }
 
-/* Whether snapshot_cut() can have made these numbers. Each chunk but the last is full; the smallest
- * item consists of a head and a kind byte. */
+/* Returns whether snapshot_cut() could have produced these numbers. Each chunk but the last is
+ * full; the smallest item consists of a header and a kind byte. */
 static bool is_plausible(const struct snapshot_info *info)
 {
     uint64_t data_chunks = (uint64_t)info->chunks_count - 1;

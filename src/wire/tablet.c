@@ -2,7 +2,7 @@
 
 #include "trilith/wire/tablet.h"
 
-/* The part of a key that chooses its tablet: its tag, or the whole key. */
+/* Returns the part of a key that determines its tablet: its tag, or the whole key. */
 static struct bytes hashed_part(struct bytes key)
 {
     const uint8_t *open = key.count > 0 ? memchr(key.data, '{', key.count) : NULL;

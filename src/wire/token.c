@@ -47,7 +47,8 @@ struct buf *token_encode(const struct token *token)
     return value;
 }
 
-/* An unknown flag or right may be a restriction, so such a token is invalid as a whole. */
+/* Decodes a token. An unknown flag or right may be a restriction, so such a token is invalid as a
+ * whole. */
 enum tl_err token_decode(struct bytes value, struct token *out_token)
 {
     struct reader reader = reader_make(value);
@@ -104,11 +105,12 @@ bool token_allows_txn(const struct token *token, const struct txn *txn)
             if (!token_allows_key(token, right, op->key)) return false;
         }
     }
-    /* A transaction without keys still is a write of the log. */
+    /* A transaction without keys still appends a log entry, so it needs some grant. */
     return token->is_admin || token->grants_count > 0;
 }
 
-/* Returns whether no key below `end` lies above all keys with the prefix. */
+/* Returns whether the exclusive bound `end` is at most the end of the range of keys with the
+ * prefix. */
 static bool ends_within(struct bytes end, struct bytes prefix)
 {
     while (prefix.count > 0 && prefix.data[prefix.count - 1] == UINT8_MAX) prefix.count--;

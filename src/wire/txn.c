@@ -6,7 +6,7 @@
 #define CONDITION_HEAD_BYTES 16u
 #define OP_HEAD_BYTES 20u
 #define FLAG_VALUE_IS_JSON 1u
-#define FLAG_TTL 2u /* with this flag or the next one, the number follows the operation's head */
+#define FLAG_TTL 2u /* with FLAG_TTL or FLAG_LEASE, a u64 follows the operation's header */
 #define FLAG_LEASE 4u
 #define FLAG_KEEPS_VALUE 8u
 #define FLAG_KEEPS_EXPIRY 16u
@@ -90,14 +90,15 @@ static bool keeping_is_valid(const struct txn_op *op)
     return op->type == COMMAND_PUT || (!op->keeps_value && !op->keeps_expiry);
 }
 
-/* decode_branch() checks the value of a nested transaction. */
+/* Returns whether the operation is valid. The value of a nested transaction is checked by
+ * decode_branch(). */
 static bool op_is_valid(const struct txn_op *op)
 {
     if (op->type == COMMAND_DELETE_RANGE || op->type == COMMAND_TXN) {
-        bool has_right_bytes = op->type == COMMAND_TXN
-                                   ? op->key.count == 0
-                                   : key_is_valid(op->key) && op->value.count <= KEY_BYTES_MAX;
-        return has_right_bytes && flags_of(op) == 0 && op->content_type.count == 0 && op->by == 0;
+        bool has_valid_lengths = op->type == COMMAND_TXN
+                                     ? op->key.count == 0
+                                     : key_is_valid(op->key) && op->value.count <= KEY_BYTES_MAX;
+        return has_valid_lengths && flags_of(op) == 0 && op->content_type.count == 0 && op->by == 0;
     }
     if (!keeping_is_valid(op)) return false;
     bool has_value = op->type == COMMAND_PUT || op->type == COMMAND_APPEND;
@@ -353,7 +354,7 @@ enum tl_err txn_result_decode(struct reader *reader, struct txn_result *out_resu
     return TL_OK;
 }
 
-bool txn_results_are_right(struct bytes results)
+bool txn_results_are_valid(struct bytes results)
 {
     struct reader reader = reader_make(results);
     struct txn_result result;

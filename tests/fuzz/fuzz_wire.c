@@ -390,7 +390,7 @@ static void try_token(struct bytes source)
 
 static void try_events(struct bytes source)
 {
-    if (source.count == 0 || !events_are_right(source, 0, UINT64_MAX)) return;
+    if (source.count == 0 || !events_are_valid(source, 0, UINT64_MAX)) return;
     struct buf *events = buf_create(source.count);
     struct reader reader = reader_make(source);
     for (struct event event; event_next(&reader, &event);) event_write(events, &event);

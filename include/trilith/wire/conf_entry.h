@@ -12,10 +12,10 @@
 #include "trilith/base/codec.h"
 #include "trilith/wire/entry.h"
 
-/* A configuration. Joint while outgoing_count > 0 (thesis 4.3): votes, commitment, reads and
- * CheckQuorum then need a majority of both `voters` and `outgoing`. A voter that is being demoted
- * is in both `outgoing` and `learners`: it becomes a learner when the group leaves the joint
- * configuration. */
+/* A group's Raft configuration. It is joint while outgoing_count > 0 (Ongaro's thesis, 4.3): votes,
+ * commitment, reads and CheckQuorum then need a majority of both `voters` and `outgoing`. A voter
+ * that is being demoted is in both `outgoing` and `learners`, and becomes a learner when the group
+ * leaves the joint configuration. */
 struct raft_conf {
     uint32_t voters_count;
     uint32_t outgoing_count;
@@ -23,16 +23,17 @@ struct raft_conf {
     raft_id voters[RAFT_MEMBERS_MAX];
     raft_id outgoing[RAFT_MEMBERS_MAX];
     raft_id learners[RAFT_MEMBERS_MAX];
-    uint64_t epoch; /* epoch of the placement that it was derived from; genesis: 0 */
+    uint64_t epoch; /* epoch of the placement that defined this configuration; 0 for the genesis */
 };
 
 /* Returns whether the configuration is valid: it has a voter, no id 0, no id twice in one of its
  * lists, no learner that is also a voter, and at most RAFT_MEMBERS_MAX members in all. */
 bool raft_conf_is_valid(const struct raft_conf *conf);
 
-/* Returns a new ENTRY_CONF entry, not sealed. The configuration is valid. */
+/* Returns a new ENTRY_CONF entry, not sealed. The configuration must be valid. */
 struct buf *conf_entry_create(const struct raft_conf *conf);
-/* Like conf_entry_create(), for entry 1 of a tablet, which has the `formats` of the genesis. */
+/* Returns entry 1 of a tablet, not sealed: a configuration that also contains the format version of
+ * the genesis. */
 struct buf *conf_entry_create_first(const struct raft_conf *conf, uint8_t formats);
 
 /* Decodes the configuration in the payload of an ENTRY_CONF or an ENTRY_GENESIS. Returns TL_OK, or

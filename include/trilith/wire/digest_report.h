@@ -11,7 +11,8 @@
 #include "trilith/base/codec.h"
 #include "trilith/wire/entry.h"
 
-/* The digest of a replica's state at one of its applied indexes. */
+/* The maximum number of points in a report. A point is the digest of a replica's state at an
+ * applied index. */
 #define DIGEST_POINTS_MAX 64u
 struct digest_point {
     raft_index index;
@@ -23,7 +24,7 @@ struct digest_report {
     struct digest_point points[DIGEST_POINTS_MAX]; /* in ascending order of index */
 };
 size_t digest_report_bytes(uint32_t points_count);
-/* Appends the encoding to `frame`, which has that much spare capacity. */
+/* Appends the encoding to `frame`, which must have digest_report_bytes() of spare capacity. */
 void digest_report_encode(const struct digest_report *report, struct buf *frame);
 /* Decodes one report that starts at the reader. Returns TL_OK or TL_ERR_INVALID. */
 TL_MUST_CHECK enum tl_err digest_report_decode(struct reader *reader,

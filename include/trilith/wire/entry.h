@@ -1,7 +1,7 @@
 /* entry.h - a log entry as it is hashed, sent and stored: one encoding for all three.
  *
  * Role:       Layout, sealing and checking of entries (src/wire/FORMAT.md 1). The leader encodes an
- *             entry once; its bytes are the same in memory, on the wire and in the log env.
+ *             entry once; its bytes are the same in memory, on the wire and in the log store.
  * Thread:     pure.
  * Ownership:  an entry is a `struct buf`: ENTRY_HEADER_BYTES of header, then the payload. The
  *             proposer leaves space for the header, and the core fills it in (entry_seal).
@@ -15,15 +15,15 @@
 #include "trilith/base/hash.h"
 
 typedef uint64_t raft_index; /* 1-based; 0 is "before the first entry" */
-typedef uint64_t raft_term;  /* 0 only before genesis */
-typedef uint64_t raft_id;    /* a member of a group: first 8 bytes of its store id; never 0 */
+typedef uint64_t raft_term;  /* 0 only before the group's first entry */
+typedef uint64_t raft_id;    /* id of a group member: first 8 bytes of its store id; never 0 */
 typedef uint32_t raft_group; /* 0 is the cluster's metadata, 1 and up hold data */
 
 /* No correct peer sends a larger term or index; sums of smaller ones cannot overflow. */
 #define RAFT_NUMBER_MAX (UINT64_C(1) << 62)
 
 #define RAFT_ID_NONE ((raft_id)0)
-#define RAFT_MEMBERS_MAX 16u /* voters and learners of one group */
+#define RAFT_MEMBERS_MAX 16u /* limit of the voters plus learners of one group */
 
 #define ENTRY_FORMAT 1u
 #define ENTRY_HEADER_BYTES 64u
@@ -38,8 +38,8 @@ enum entry_type {
     ENTRY_CONF = 4,    /* payload: a configuration */
 };
 
-/* The latest time of an entry. The time of a genesis is at most half of it (genesis.h), so the
- * times of a log never reach this limit, whatever time the log begins with. */
+/* The maximum time of an entry. The time of a genesis is at most half of this limit (genesis.h), so
+ * the times in a log never reach it. */
 #define ENTRY_TIME_MAX_US (UINT64_MAX / 2)
 
 /* The decoded header. */
@@ -53,8 +53,8 @@ struct entry_header {
     uint32_t payload_bytes;
 };
 
-/* Returns a buf with count = ENTRY_HEADER_BYTES + payload_bytes. All fields of the header but the
- * type are zero; the caller fills the payload at buf->data + ENTRY_HEADER_BYTES. */
+/* Returns a buf with count = ENTRY_HEADER_BYTES + payload_bytes. All fields of the header except
+ * format and type are zero; the caller fills the payload at buf->data + ENTRY_HEADER_BYTES. */
 struct buf *entry_create(enum entry_type type, size_t payload_bytes);
 
 /* Completes the entry's header in place with group, index, term and time from *header, the
@@ -62,20 +62,20 @@ struct buf *entry_create(enum entry_type type, size_t payload_bytes);
  * payload_bytes. */
 void entry_seal(struct buf *entry, struct hash128 previous_hash, struct entry_header *header);
 
-/* Decodes and checks the header of an entry that came from disk or peer: format, known type,
- * payload_bytes == source.count - ENTRY_HEADER_BYTES, index and term > 0, a possible time. Does not
- * check the hash. TL_ERR_CORRUPT otherwise; *out_header is then untouched. */
+/* Decodes and checks the header of an entry from disk or from a peer: format, known type,
+ * payload_bytes == source.count - ENTRY_HEADER_BYTES, index and term > 0, time in range. Does not
+ * check the hash. Returns TL_ERR_CORRUPT, with *out_header unchanged, if a check fails. */
 TL_MUST_CHECK enum tl_err entry_decode(struct bytes source, struct entry_header *out_header);
 
-/* Returns the payload's length according to the header, unchecked: finds the end of an entry that
- * is followed by others. entry_decode() then checks the length. */
+/* Returns the unchecked payload length from the header, so that the caller can find the end of an
+ * entry in a sequence. entry_decode() then checks the length. */
 uint32_t entry_claimed_payload_bytes(const uint8_t header[ENTRY_HEADER_BYTES]);
 
 /* Returns whether the entry's chain hash is correct for an entry that follows `previous_hash`.
- * `source` has passed entry_decode(). */
+ * `source` must have passed entry_decode(). */
 bool entry_hash_is_valid(struct bytes source, struct hash128 previous_hash);
 
-/* These functions return fields of an entry that was sealed here or has passed entry_decode(). */
+/* These functions return fields of an entry that has passed entry_seal() or entry_decode(). */
 enum entry_type entry_type_of(const struct buf *entry);
 raft_index entry_index(const struct buf *entry);
 raft_term entry_term(const struct buf *entry);

@@ -17,31 +17,34 @@ enum fetch_kind {
     FETCH_ROW = 1,   /* the row of a key */
     FETCH_PAGE = 2,  /* rows of a range, in its order */
     FETCH_COUNT = 3, /* the number of rows in a range */
-    /* The idempotency record of a key. It is sent only to peers with HELLO_FEATURE_RECORD. */
+    /* The idempotency record of a key. This kind is sent only to peers with
+     * HELLO_FEATURE_RECORD. */
     FETCH_RECORD = 4,
-    /* The events in [start, end) after a position that is below the group's revision. It is sent
-     * only to peers with HELLO_FEATURE_WATCH, and is not linearizable. */
+    /* The events for the keys in [start, end) after the revision `position`, which is below the
+     * group's revision. This kind is sent only to peers with HELLO_FEATURE_WATCH, and is not
+     * linearizable. */
     FETCH_EVENTS = 5,
 };
 
-/* Keys of users, each of at most KEY_BYTES_MAX bytes; empty: no such bound (scan.h). */
+/* A read request for another node. The keys and bounds are user keys of at most KEY_BYTES_MAX
+ * bytes; an empty bound is not set (scan.h). */
 struct fetch {
     uint64_t request_id;
     raft_group group;
     uint32_t timeout_ms;
     enum fetch_kind kind;
-    struct bytes key;    /* FETCH_ROW: not empty; FETCH_RECORD: HASH_BYTES */
-    struct bytes prefix; /* FETCH_PAGE, FETCH_COUNT */
+    struct bytes key;    /* non-empty key (FETCH_ROW), or idempotency key hash (FETCH_RECORD) */
+    struct bytes prefix; /* first of the four bounds of FETCH_PAGE and FETCH_COUNT */
     struct bytes start;
     struct bytes end;
     struct bytes after;
     bool is_reverse;
-    bool has_no_values; /* FETCH_PAGE: rows come without their values */
-    uint32_t rows_max;  /* FETCH_PAGE: >= 1 */
-    /* FETCH_EVENTS has these fields, and start, end and has_no_values. */
+    bool has_no_values; /* true to omit the values of the rows (FETCH_PAGE) */
+    uint32_t rows_max;  /* row limit of FETCH_PAGE; at least 1 */
+    /* Arguments of FETCH_EVENTS, which also uses start, end and has_no_values. */
     uint64_t position;
     bool has_previous;
-    bool is_probe; /* only checks that the history has the next revision */
+    bool is_probe; /* true to check only that the history contains the next revision */
 };
 
 struct fetch fetch_of_events(raft_group group, const struct event_filter *filter,
@@ -58,7 +61,7 @@ struct fetch_record {
     bool exists;
     uint8_t status;    /* enum kv_status of the recorded write; 0 without a record */
     uint64_t revision; /* revision of the recorded write; 0 without a record */
-    /* The group has the records with these sequence numbers (struct group_state). */
+    /* The range of sequence numbers of the group's idempotency records (struct group_state). */
     uint64_t records_first;
     uint64_t records_next;
 };
@@ -68,36 +71,38 @@ struct fetch_record {
 #define FETCH_ROWS_MAX 1024u
 #define FETCH_PAGE_BYTES (512u * 1024u)
 
-/* Borrowed from the frame, or from the view that it was made from. */
+/* The result of a fetch. Its bytes are borrowed from the reply frame, or from the view that was
+ * read. */
 struct fetch_result {
     raft_index applied; /* the replica's applied index at the time of the read */
     uint64_t revision;  /* the group's revision at that index */
     uint64_t time_us;
     uint64_t rows_count; /* FETCH_COUNT: rows in the range; otherwise the number of `rows` */
-    bool is_last;        /* FETCH_PAGE: the range has no further rows */
+    bool is_last;        /* true if the range has no further rows (FETCH_PAGE) */
     struct bytes rows;   /* FETCH_ROW, FETCH_PAGE: rows for fetch_row_next() */
-    /* FETCH_EVENTS: `rows` has events, and `revision` is the last one that was looked at. */
+    /* True for FETCH_EVENTS: `rows` contains events, and `revision` is the last revision
+     * examined. */
     bool has_events;
-    bool has_record; /* FETCH_RECORD */
+    bool has_record; /* true for FETCH_RECORD: `record` is valid */
     struct fetch_record record;
 };
 /* Returns whether a fetch that ended with `err` has a result. For a row that does not exist, the
- * result has only the replica's position. */
+ * result contains only the replica's index, revision and time. */
 static inline bool fetch_has_result(enum tl_err err)
 {
     return err == TL_OK || err == TL_ERR_NOT_FOUND;
 }
 
-/* Reads the next row of `rows`; false at the end. In a page without values *out_value is empty, and
- * the header still has the value's length. */
+/* Reads the next row of `rows`. Returns false at the end. In a page without values *out_value is
+ * empty, and the header still has the value's length. */
 bool fetch_row_next(struct reader *rows, struct bytes *out_key, struct row_header *out_header,
                     struct bytes *out_content_type, struct bytes *out_value);
 
-/* Appends a row for fetch_row_next(). `row` is complete, or ends before its value. `rows` has
- * capacity for FETCH_ROW_HEAD_BYTES, the key and the row. */
+/* fetch_row_write() appends a row for fetch_row_next(). `row` is complete, or ends before its
+ * value. `rows` must have capacity for FETCH_ROW_HEAD_BYTES, the key and the row. */
 #define FETCH_ROW_HEAD_BYTES 16u
 void fetch_row_write(struct buf *rows, struct bytes key, struct bytes row);
-/* Follows fetch_row_write(). Appends header->ttl_s if the row expires. */
+/* Appends header->ttl_s if the row expires. Must be called after fetch_row_write(). */
 void fetch_row_write_ttl(struct buf *rows, const struct row_header *header);
 /* The largest size of `rows` in a result. */
 #define FETCH_RESULT_BYTES_MAX                            \
@@ -106,7 +111,7 @@ void fetch_row_write_ttl(struct buf *rows, const struct row_header *header);
 
 /* ---- frames ---- */
 
-/* Limit of the payload of a FRAME_FETCH. */
+/* The size of the fixed part of a FRAME_FETCH payload, and the limit of the whole payload. */
 #define FETCH_HEAD_BYTES 24u
 #define FETCH_BYTES_MAX (FETCH_HEAD_BYTES + 4u * (4u + KEY_BYTES_MAX))
 
@@ -119,8 +124,9 @@ struct fetch_reply {
     enum tl_err err;
     struct fetch_result result; /* if fetch_has_result(err), else zeros */
 };
-struct buf *fetch_reply_encode(const struct fetch_reply *reply); /* a sealed frame */
-/* Checks all rows but not their values, which the frame's checksum covers. */
+struct buf *fetch_reply_encode(const struct fetch_reply *reply); /* returns a sealed frame */
+/* Decodes a reply and checks its rows, except for their values, which the frame's checksum
+ * covers. */
 TL_MUST_CHECK enum tl_err fetch_reply_decode(struct bytes payload, struct fetch_reply *out_reply);
 /* Returns whether a result from a peer has the form that the fetch asks for. */
 bool fetch_is_served(const struct fetch *fetch, const struct fetch_result *result);

@@ -17,7 +17,7 @@
 
 /* These numbers are sent to peers, and must not change. */
 enum frame_type {
-    FRAME_HELLO = 1,     /* first on every connection, both ways */
+    FRAME_HELLO = 1,     /* the first frame in each direction of a connection */
     FRAME_BOOTSTRAP = 2, /* bootstrap_message and its reply; then the connection is closed */
     FRAME_RAFT = 3,      /* struct raft_batch_head, then raft messages */
     FRAME_FORWARD = 4,   /* a write for the leader */
@@ -25,17 +25,17 @@ enum frame_type {
     FRAME_SNAPSHOT_CHUNK = 6,   /* a chunk (snapshot_chunk.h) for a peer that needs a snapshot */
     FRAME_SNAPSHOT_ACK = 7,     /* snapshot_ack, the receiver's reply */
     FRAME_DIGESTS = 8,          /* a sequence of digest reports (digest_report.h) */
-    FRAME_DISK_STATE = 9,       /* struct position; also the reply that refuses the sender */
-    FRAME_LEADER_TRANSFER = 10, /* asks the leader to transfer leadership */
+    FRAME_DISK_STATE = 9,       /* struct disk_state; also the reply that refuses the sender */
+    FRAME_LEADER_TRANSFER = 10, /* a request that the leader transfer leadership */
     FRAME_LEADER_TRANSFER_REPLY = 11,
     FRAME_PART_FIRST = 12, /* the first bytes of a larger frame, its header included */
-    FRAME_PART_NEXT = 13,  /* the bytes after those of the part before */
+    FRAME_PART_NEXT = 13,  /* the continuation of the previous part */
     FRAME_REPORT = 14,     /* struct report */
     FRAME_FETCH = 15,      /* a read that the receiver executes (fetch.h) */
     FRAME_FETCH_REPLY = 16,
     FRAME_RELAY = 17,   /* like FRAME_FORWARD, but the receiver may forward it to the leader */
     FRAME_REPAIR = 18,  /* struct repair_request, and its confirmation */
-    FRAME_INQUIRY = 19, /* struct inquiry, the only frame that its connection sends */
+    FRAME_INQUIRY = 19, /* struct inquiry, sent on a connection of its own */
     FRAME_INQUIRY_REPLY = 20,
 };
 /* Limit of a part's payload. Larger frames are sent in parts, except in PEER_CLASS_BULK. */
@@ -51,20 +51,23 @@ struct frame_header {
 };
 void frame_header_encode(enum frame_type type, struct bytes payload,
                          uint8_t at[FRAME_HEADER_BYTES]);
-/* Fills the first FRAME_HEADER_BYTES of `frame` with the header. The payload already follows. */
+/* Fills the first FRAME_HEADER_BYTES of `frame` with the header. The payload must already be in
+ * place after them. */
 void frame_seal(struct buf *frame, enum frame_type type);
-/* Returns a sealed frame with a copy of `payload`: for rare frames, such as birth notes. */
+/* Returns a sealed frame with a copy of `payload`. Meant for infrequent frames, such as bootstrap
+ * messages. */
 struct buf *frame_create(enum frame_type type, struct bytes payload);
-/* Decodes a header. TL_ERR_INVALID: wrong magic, unknown type, or too long for its type. */
+/* Decodes a frame header. Returns TL_ERR_INVALID if the magic is wrong, the type is unknown, or the
+ * payload is too long for the type. */
 TL_MUST_CHECK enum tl_err frame_header_decode(const uint8_t at[FRAME_HEADER_BYTES],
                                               struct frame_header *out_header);
-/* Returns the error with this number in a reply. A newer node may send a number that this version
- * does not know: that becomes TL_ERR_UNKNOWN, the only error that promises nothing. */
+/* Converts the error number in a reply to an error code. An unknown number, from a newer node,
+ * becomes TL_ERR_UNKNOWN, the only error that implies nothing about the request's outcome. */
 enum tl_err frame_error(uint32_t number);
 bool frame_payload_is_valid(const struct frame_header *header, struct bytes payload);
 
 /* Optional features of the protocol, one bit each. A receiver ignores unknown bits. A connection
- * uses the features that both nodes have announced. The bits 0 to 4 are taken (FORMAT.md 7). */
+ * uses the features that both nodes have announced. Bits 0 to 4 are reserved (FORMAT.md 7). */
 enum hello_feature {
     /* The node accepts FRAME_RELAY, and its reports name the tablets whose leader it reaches. */
     HELLO_FEATURE_RELAY = 1 << 5,
@@ -72,7 +75,8 @@ enum hello_feature {
     HELLO_FEATURE_RECORD = 1 << 6,
     /* The node knows FORMATS_BACKUP, accepts FRAME_REPAIR, and reports the state of its tables. */
     HELLO_FEATURE_BACKUP = 1 << 7,
-    /* The node reports its revision of group 0, and accepts a successor of a connection. */
+    /* The node reports its revision of group 0, and accepts a connection that replaces a live
+     * one. */
     HELLO_FEATURE_SECURITY = 1 << 8,
     /* The node knows FORMATS_WATCH, and executes fetches of the kind FETCH_EVENTS. */
     HELLO_FEATURE_WATCH = 1 << 9,
@@ -92,25 +96,25 @@ enum hello_feature {
 
 struct hello {
     enum peer_class class;
-    bool is_refused;   /* set in a reply: the sender closes the connection */
-    bool is_successor; /* the connection takes over from one that is up, and no frame is lost */
+    bool is_refused;   /* true in a reply after which the sender closes the connection */
+    bool is_successor; /* true if this connection replaces a live one without losing frames */
     uint32_t features; /* the sender's enum hello_feature bits */
     struct store_id cluster_id;
     struct store_id from;
     struct store_id to;
 };
-struct buf *hello_encode(const struct hello *hello); /* a sealed frame */
+struct buf *hello_encode(const struct hello *hello); /* returns a sealed frame */
 TL_MUST_CHECK enum tl_err hello_decode(struct bytes payload, struct hello *out_hello);
 
 /* The beginning of a FRAME_RAFT; its messages follow. */
 #define RAFT_BATCH_HEAD_BYTES 40u
 struct raft_batch_head {
     uint64_t clock_us;          /* sender's wall clock */
-    uint64_t incarnation;       /* identifies the sending process, as in struct position */
-    uint32_t log_commit_age_ms; /* age of the sender's oldest unfinished log commit; 0: none */
+    uint64_t incarnation;       /* random id of the sending process, as in struct disk_state */
+    uint32_t log_commit_age_ms; /* age of the sender's oldest unfinished log commit; 0 if none */
     uint32_t messages_count;
     uint64_t free_bytes;     /* free space on the file system with the sender's data */
-    uint64_t map_free_bytes; /* until the sender's fullest table, or its log, reaches its limit */
+    uint64_t map_free_bytes; /* bytes left until the sender's log or fullest table is full */
 };
 void raft_batch_head_encode(const struct raft_batch_head *head, uint8_t *at);
 TL_MUST_CHECK enum tl_err raft_batch_head_decode(struct reader *reader,
@@ -118,133 +122,139 @@ TL_MUST_CHECK enum tl_err raft_batch_head_decode(struct reader *reader,
 
 /* A write that another node forwards to the leader, directly or through one relay. */
 struct forward {
-    bool is_relay;       /* the frame is a FRAME_RELAY; forward_decode() does not set this */
-    uint64_t request_id; /* chosen by the sender; the reply has the same */
+    bool is_relay;       /* true for a FRAME_RELAY; not set by forward_decode() */
+    uint64_t request_id; /* chosen by the sender, and echoed in the reply */
     raft_group group;
-    uint32_t timeout_ms;  /* until the client's deadline */
+    uint32_t timeout_ms;  /* time left until the client's deadline */
     struct bytes command; /* payload of the ENTRY_COMMAND */
 };
-struct buf *forward_encode(const struct forward *forward); /* a sealed frame */
-/* Checks the command with command_decode(), too, so that every entry of a log can be applied. */
+struct buf *forward_encode(const struct forward *forward); /* returns a sealed frame */
+/* Decodes a forwarded write. Also validates its command with command_decode(), so that every entry
+ * of a log can be applied. */
 TL_MUST_CHECK enum tl_err forward_decode(struct bytes payload, struct forward *out_forward);
 
 struct forward_reply {
     uint64_t request_id;
-    enum tl_err err; /* TL_OK: result is valid */
+    enum tl_err err; /* TL_OK if `result` is valid */
     struct kv_result result;
 };
-struct buf *forward_reply_encode(const struct forward_reply *reply); /* a sealed frame */
+struct buf *forward_reply_encode(const struct forward_reply *reply); /* returns a sealed frame */
 TL_MUST_CHECK enum tl_err forward_reply_decode(struct bytes payload,
                                                struct forward_reply *out_reply);
 
 /* Replies of a snapshot's receiver to the sender. These numbers are sent to peers. */
 enum snapshot_reply {
-    SNAPSHOT_REPLY_NEXT = 0,      /* send chunk `next` and the following ones; 0: from the start */
-    SNAPSHOT_REPLY_INSTALLED = 1, /* the snapshot is the group's table now */
-    SNAPSHOT_REPLY_STALE = 2,     /* not needed: the receiver has committed all that it covers */
-    SNAPSHOT_REPLY_BUSY = 3,      /* offer it again later */
-    SNAPSHOT_REPLY_BROKEN = 4,    /* it could not be stored, or failed the final check */
+    SNAPSHOT_REPLY_NEXT = 0,      /* send chunk `next` and the following chunks; 0 restarts */
+    SNAPSHOT_REPLY_INSTALLED = 1, /* the snapshot is now the receiver's table */
+    SNAPSHOT_REPLY_STALE = 2,     /* not needed: the receiver has committed the snapshot's index */
+    SNAPSHOT_REPLY_BUSY = 3,      /* the sender should offer the snapshot again later */
+    SNAPSHOT_REPLY_BROKEN = 4,    /* the snapshot could not be stored, or failed the final check */
 };
 struct snapshot_ack {
     raft_group group;
     enum snapshot_reply reply;
-    uint32_t next; /* SNAPSHOT_REPLY_NEXT; otherwise 0 */
+    uint32_t next; /* the next chunk to send for SNAPSHOT_REPLY_NEXT; otherwise 0 */
     struct hash128 id;
 };
-struct buf *snapshot_ack_encode(const struct snapshot_ack *ack); /* a sealed frame */
+struct buf *snapshot_ack_encode(const struct snapshot_ack *ack); /* returns a sealed frame */
 TL_MUST_CHECK enum tl_err snapshot_ack_decode(struct bytes payload, struct snapshot_ack *out_ack);
 
 /* The end of each log and the terms that a process found on its disk at start. Peers compare them
  * with what the store has acknowledged before, to detect a lost or restored disk. */
 struct disk_state {
-    bool is_refused;      /* in the reply: the store has acknowledged more than is on its disk */
-    uint64_t incarnation; /* a random number of the process with that disk */
-    uint32_t records_max; /* the process's --idempotency-records; 0: the default */
+    bool is_refused; /* true in a reply if the store has acknowledged more than is on its disk */
+    uint64_t incarnation; /* random id of the process that reported this state */
+    uint32_t records_max; /* the process's --idempotency-records; 0 for the default */
     uint32_t groups_count;
     raft_index last[GENESIS_GROUPS_MAX];
     raft_term term[GENESIS_GROUPS_MAX]; /* the term in each group's hard state */
-    /* Set by a member of a sharded cluster: the replicas that it has, and those it has
-     * destroyed. */
+    /* True if `replicas` is valid. A member of a sharded cluster reports which replicas it holds
+     * and which it has destroyed. */
     bool has_replicas;
     struct disk_state_replica {
         bool is_held;
         uint64_t joined;
         bool has_destroyed;
-        uint64_t destroyed; /* `joined` of the newest destroyed one */
+        uint64_t destroyed; /* `joined` of the most recently destroyed replica */
     } replicas[GENESIS_GROUPS_MAX];
 };
-struct buf *disk_state_encode(const struct disk_state *disk_state); /* a sealed frame */
+struct buf *disk_state_encode(const struct disk_state *disk_state); /* returns a sealed frame */
 TL_MUST_CHECK enum tl_err disk_state_decode(struct bytes payload,
                                             struct disk_state *out_disk_state);
 
-/* The state of a tablet, from its leader. */
+/* The state of a tablet, as reported by its leader. */
 struct report_group {
     raft_group group;
     raft_term term;
     uint64_t epoch;   /* epoch of the tablet's latest committed configuration */
-    bool is_joint;    /* that configuration is joint */
-    int32_t can_lose; /* how many of its voters may still fail; negative: how many are missing */
+    bool is_joint;    /* true if the latest committed configuration is joint */
+    int32_t can_lose; /* number of voters that may still fail; if negative, the number missing */
     uint64_t rows_count;
     uint64_t bytes;    /* size of the tablet's table */
     bool has_revision; /* false in the report of an older version */
-    uint64_t revision; /* that the leader has applied */
-    /* The members of that configuration; if it is joint, of its incoming half. Both counts are 0
-     * while the leader's newest configuration is not committed. */
+    uint64_t revision; /* the revision that the leader has applied */
+    /* The member counts of the latest committed configuration, or of its incoming half if it is
+     * joint. Both counts are 0 while the leader's newest configuration is not committed. */
     uint32_t voters_count;
     uint32_t learners_count;
     raft_id replicas[RAFT_MEMBERS_MAX]; /* the voters, then the learners */
 };
 
-/* The requests that clients send for the keys of a tablet. */
+/* The rates of client requests for the keys of a tablet. */
 struct request_rate {
     uint32_t reads_per_s;
     uint32_t writes_per_s;
 };
 
-/* Every member sends a report to all others several times a second. */
+/* The status that every member sends to all others several times a second. */
 struct report {
     uint64_t placement_epoch; /* epoch of the placement that the sender has applied */
-    uint64_t tentative_count; /* writes that it has still to send (outbox.h) */
+    uint64_t tentative_count; /* tentative writes that the sender has yet to send (outbox.h) */
     /* With HELLO_FEATURE_RELAY: bit n is set if the sender reaches a leader of tablet n that has a
      * quorum. The field is encoded only if it is not 0. */
     uint64_t reached;
-    /* With HELLO_FEATURE_BACKUP: sets of groups, which are encoded only if one is not empty. */
-    uint64_t damaged; /* the sender's table of the group is damaged */
-    uint64_t reusing; /* the sender's disk is nearly full, but the table has enough free pages */
+    /* With HELLO_FEATURE_BACKUP: sets of groups, which are encoded only if at least one of them is
+     * not empty. */
+    uint64_t damaged; /* the groups whose table is damaged on the sender */
+    /* the groups whose table has enough free pages although the sender's disk is nearly full */
+    uint64_t reusing;
     /* With HELLO_FEATURE_SECURITY: the revision of group 0 that the sender has applied. The field
      * is encoded only if it is not 0. */
     uint64_t group_0_revision;
-    /* With HELLO_FEATURE_TAIL: as in raft_batch_head, which not every pair of members exchanges. */
+    /* With HELLO_FEATURE_TAIL: the sender's free space. It repeats the fields of raft_batch_head,
+     * because not every pair of members exchanges Raft messages. */
     bool has_space;
     uint64_t free_bytes;
     uint64_t map_free_bytes;
-    /* With has_space: what the sender receives from clients, from tablet 1 on. The field
-     * is encoded only if a rate is not 0. */
+    /* With has_space: the rates of client requests at the sender; rates[0] is for tablet 1. The
+     * field is encoded only if a rate is not 0. */
     struct request_rate rates[TABLETS_COUNT];
-    /* In a sharded cluster, these are the tablets that the sender leads. */
+    /* The tablets that the sender leads; none in a cluster without shards. */
     uint32_t groups_count;
     struct report_group groups[TABLETS_COUNT];
 };
-struct buf *report_encode(const struct report *report); /* a sealed frame */
+struct buf *report_encode(const struct report *report); /* returns a sealed frame */
 TL_MUST_CHECK enum tl_err report_decode(struct bytes payload, struct report *out_report);
 
-/* Asks a replica for a snapshot that replaces the sender's damaged table. The sender repeats the
- * request until it is repaired, and the receiver confirms each one while it works on the snapshot.
+/* A request to a replica for a snapshot that replaces the sender's damaged table. The sender
+ * repeats the request until the table is repaired, and the receiver confirms each request while it
+ * prepares the snapshot.
  */
 struct repair_request {
     bool is_confirmation;
     raft_group group;
-    raft_id replica;      /* the damaged one */
-    raft_index index_min; /* its log continues from any snapshot at this index or above */
+    raft_id replica;      /* id of the damaged replica */
+    raft_index index_min; /* the lowest snapshot index from which the replica's log continues */
 };
-struct buf *repair_request_encode(const struct repair_request *request); /* a sealed frame */
+/* returns a sealed frame */
+struct buf *repair_request_encode(const struct repair_request *request);
 TL_MUST_CHECK enum tl_err repair_request_decode(struct bytes payload,
                                                 struct repair_request *out_request);
 
 /* Results of a leadership transfer. These numbers are sent to peers. */
 enum transfer_verdict {
     TRANSFER_NONE = 0,         /* in a reply with an error */
-    TRANSFER_DONE = 1,         /* the transfer has succeeded; dry run: it would be started */
+    TRANSFER_DONE = 1,         /* the transfer has succeeded, or a dry run would start it */
     TRANSFER_SAME = 2,         /* the target is the leader already */
     TRANSFER_NOT_VOTER = 3,    /* the target is not a voter, or is being removed */
     TRANSFER_SILENT = 4,       /* the leader receives no messages from the target */
@@ -256,26 +266,27 @@ enum transfer_verdict {
 };
 #define TRANSFER_VERDICTS_COUNT 9u
 
-/* A request to transfer leadership, for the leader. */
+/* A request that the leader transfer its leadership. */
 struct leader_transfer {
-    uint64_t request_id; /* chosen by the sender; the reply has the same */
+    uint64_t request_id; /* chosen by the sender, and echoed in the reply */
     raft_group group;
     uint32_t timeout_ms;
-    raft_id target; /* RAFT_ID_NONE: the leader chooses the best voter */
+    raft_id target; /* the new leader, or RAFT_ID_NONE to let the leader choose */
     bool is_dry_run;
 };
-struct buf *leader_transfer_encode(const struct leader_transfer *transfer); /* a sealed frame */
+/* returns a sealed frame */
+struct buf *leader_transfer_encode(const struct leader_transfer *transfer);
 TL_MUST_CHECK enum tl_err leader_transfer_decode(struct bytes payload,
                                                  struct leader_transfer *out_transfer);
 
 struct leader_transfer_reply {
     uint64_t request_id;
-    enum tl_err err; /* TL_OK: the verdict is valid */
+    enum tl_err err; /* TL_OK if `verdict` is valid */
     enum transfer_verdict verdict;
-    raft_id leader; /* after the transfer; dry run: the node that would become leader */
+    raft_id leader; /* the leader after the transfer, or the node that a dry run would choose */
 };
 struct buf *leader_transfer_reply_encode(
-    const struct leader_transfer_reply *reply); /* a sealed frame */
+    const struct leader_transfer_reply *reply); /* returns a sealed frame */
 TL_MUST_CHECK enum tl_err leader_transfer_reply_decode(struct bytes payload,
                                                        struct leader_transfer_reply *out_reply);
 

@@ -1,7 +1,7 @@
-/* inquiry.h - what a node asks another one for an operator, and the notices in a reply.
+/* inquiry.h - queries that a node sends to other members on behalf of an operator.
  *
- * Role:       Encodes and decodes FRAME_INQUIRY and notices; src/wire/FORMAT.md 7. A notice is an
- *             event of GET /v1/events. It has another name here because watches have events, too.
+ * Role:       Encodes and decodes FRAME_INQUIRY and cluster events; src/wire/FORMAT.md 7. Cluster
+ *             events are those of GET /v1/events, and are unrelated to the events of watches.
  * Ownership:  decoded bytes are borrowed from the input.
  * Thread:     pure.
  */
@@ -24,19 +24,19 @@ enum inquiry_kind {
 
 struct inquiry {
     enum inquiry_kind kind;
-    raft_group group; /* is 0 except for INQUIRY_HISTORY */
+    raft_group group; /* the group for INQUIRY_HISTORY; otherwise 0 */
     struct store_id cluster_id;
     struct store_id from;
     struct store_id to;
-    struct bytes body; /* is empty except for INQUIRY_FAULT */
+    struct bytes body; /* the arguments of INQUIRY_FAULT; otherwise empty */
 };
 struct buf *inquiry_encode(const struct inquiry *inquiry); /* returns a sealed frame */
 TL_MUST_CHECK enum tl_err inquiry_decode(struct bytes payload, struct inquiry *out_inquiry);
 
-#define CLUSTER_EVENTS_MAX 256u /* A node keeps this many notices, and a reply has no more. */
+#define CLUSTER_EVENTS_MAX 256u /* limit of the events kept by a node, and of those in a reply */
 #define CLUSTER_EVENT_KIND_BYTES_MAX 32u
 #define CLUSTER_EVENT_TEXT_BYTES_MAX 768u
-#define CLUSTER_EVENT_TIME_MS_MAX UINT64_C(253402300799999) /* The year 9999 ends at this time. */
+#define CLUSTER_EVENT_TIME_MS_MAX UINT64_C(253402300799999) /* the end of the year 9999 */
 #define CLUSTER_EVENT_NO_GROUP UINT32_MAX
 #define CLUSTER_EVENT_WINDOW_UNLIMITED UINT32_MAX
 
@@ -48,17 +48,17 @@ enum cluster_event_level {
 
 struct cluster_event {
     uint64_t time_ms;
-    /* Notices of different nodes describe the same occurrence if they have the same key, which is
-     * not 0, and follow the first of them within window_ms. */
+    /* Key for deduplication, or 0 for none. Events of different nodes describe the same occurrence
+     * if they have the same key and follow the first such event within window_ms. */
     uint64_t key;
     uint32_t window_ms;
     raft_group group;
     enum cluster_event_level level;
-    struct bytes kind; /* consists of lower-case letters and underscores */
-    struct bytes text; /* is UTF-8 without control characters */
+    struct bytes kind; /* lower-case letters and underscores */
+    struct bytes text; /* UTF-8 without control characters */
 };
 struct buf *cluster_event_encode(const struct cluster_event *event);
-/* Decodes the next notice of a sequence. */
+/* Decodes the next cluster event of a sequence. */
 TL_MUST_CHECK enum tl_err cluster_event_decode(struct reader *reader,
                                                struct cluster_event *out_event);
 

@@ -4,7 +4,7 @@
  *             group 0, PLACEMENT_KEY, and is written with a condition on the revision that was
  *             read. So it needs no state machine of its own, and snapshots, digests and flushes
  *             cover it like any row. placement_change.h derives changes and configurations from it;
- *             placement_plan.h plans that of a sharded cluster.
+ *             placement_plan.h plans the placement of a sharded cluster.
  * Thread:     pure.
  */
 
@@ -19,56 +19,57 @@
 /* The member's role in group 0. In a cluster without shards it has the same role in all groups.
  * These numbers are stored. */
 enum member_role {
-    MEMBER_LEARNER = 1, /* receives all entries, but does not count for a quorum */
+    MEMBER_LEARNER = 1, /* a member that receives all entries, but does not count for a quorum */
     MEMBER_VOTER = 2,
-    MEMBER_LEAVING = 3, /* is being removed, until no group's configuration contains it */
+    MEMBER_LEAVING = 3, /* a member being removed, listed until no configuration contains it */
 };
 
 struct placement_member {
     struct member member;
     enum member_role role;
-    uint32_t shard; /* 0: none; also in a cluster without shards */
+    uint32_t shard; /* the member's shard; 0 if none, or if the cluster has no shards */
 };
 
 /* Limit of the wanted replicas of a tablet, guests (placement_plan.h) included. */
 #define TABLET_REPLICAS_MAX 7u
 
-/* A replica of a tablet. In the consensus core it is raft_id_of_replica(store, joined). */
+/* A replica of a tablet. In the consensus core its id is raft_id_of_replica(store, joined). */
 struct tablet_replica {
     raft_id store;   /* the store of the member that holds the replica */
-    uint64_t joined; /* the epoch in which it was added */
-    uint64_t left;   /* the epoch in which it was taken away; 0: it is wanted */
+    uint64_t joined; /* the placement epoch in which the replica was added */
+    uint64_t left;   /* the placement epoch in which the replica was removed; 0 if still wanted */
 };
 
-/* A replica that was taken away stays in the list until no configuration of the tablet can contain
- * it. A store gets another one only after that, so it has at most one entry in the list. */
+/* The replicas of a tablet. A removed replica stays in the list until no configuration of the
+ * tablet can contain it. Its store gets a new replica only after that, so a store appears at most
+ * once in the list. */
 struct tablet {
     uint32_t shard;
     uint32_t replicas_count;
     struct tablet_replica replicas[RAFT_MEMBERS_MAX]; /* in the order of `store` */
 };
 
-/* Members are in the order in which their addresses were added. Several may have the same address:
- * the store that has been there, and its successor after the disk was emptied. At most one of them
- * is a voter. */
+/* The cluster's members and the location of each tablet. Members are in the order in which their
+ * addresses were added. Several may have the same address: the old store, and its replacement after
+ * the disk was wiped. At most one of them is a voter. */
 struct placement {
-    uint64_t epoch;         /* rises by one with every change; 0: derived from the genesis alone */
-    struct genesis genesis; /* new members make entry 1 of every group from it */
+    uint64_t epoch; /* version number, incremented by every change; 0 before the first change */
+    struct genesis genesis; /* the genesis, from which new members create entry 1 of every group */
     uint32_t members_count; /* 1 ... RAFT_MEMBERS_MAX */
     struct placement_member members[RAFT_MEMBERS_MAX];
     uint32_t removed_count;
-    raft_id removed[PLACEMENT_REMOVED_MAX]; /* stores that are refused; the oldest first */
+    raft_id removed[PLACEMENT_REMOVED_MAX]; /* removed stores, which may not rejoin; oldest first */
     /* These fields are zero unless the cluster is sharded (genesis_is_sharded). */
-    uint32_t shards;                      /* a set: bit n is shard n, 1 ... TABLETS_COUNT */
-    struct tablet tablets[TABLETS_COUNT]; /* that of group n is tablets[n - 1] */
+    uint32_t shards; /* bit set of the existing shards: bit n is shard n, 1 ... TABLETS_COUNT */
+    struct tablet tablets[TABLETS_COUNT]; /* tablets[n - 1] describes group n */
 };
 
-/* Limit of the encoding. It fits into a birth note, of which a node accepts 64 KiB from a node that
- * it does not know. */
+/* Size limit of an encoded placement. It must fit into a bootstrap message, which is limited to 64
+ * KiB from an unknown node. */
 #define PLACEMENT_BYTES_MAX (60u * 1024u)
 
-/* Makes the placement before the first change: the members of the genesis, all of them voters. For
- * a sharded cluster it is not complete: use placement_plan_first(). */
+/* Creates the initial placement: the members of the genesis, all of them voters. For a sharded
+ * cluster the result is incomplete: use placement_plan_first(). */
 void placement_from_genesis(struct placement *placement, const struct genesis *genesis);
 
 /* Returns whether the placement is valid: no store twice, no member that was removed, at least one
@@ -76,12 +77,12 @@ void placement_from_genesis(struct placement *placement, const struct genesis *g
  * replicas to members, and each tablet has a wanted replica. */
 bool placement_is_valid(const struct placement *placement);
 
-/* Returns the sealed entry 1 of a group, made from the placement before the first change:
+/* Returns the sealed entry 1 of a group, made from the initial placement. The entry is
  * byte-identical on every node. Entry 1 of a tablet is its configuration; that of any other group
  * is the genesis. */
 struct buf *placement_first_entry(const struct placement *placement, raft_group group);
 
-/* Returns a new buf with the encoding. The placement is valid. */
+/* Returns a new buf with the encoding. The placement must be valid. */
 struct buf *placement_encode(const struct placement *placement);
 /* Decodes a placement; returns TL_OK or TL_ERR_INVALID. *out_placement is too large for the
  * stack. */

@@ -9,13 +9,13 @@
 
 #include "trilith/wire/snapshot_chunk.h"
 
-/* The items of a load have at most this size together, unless there is only one item. The limit
- * keeps the turn that applies them short. */
+/* Limit of the total size of the items in a load command, unless there is only one item. The limit
+ * keeps the event loop turn that applies them short. */
 #define LOAD_BYTES_MAX (256u * 1024u)
 
 /* Checks the value of a load command: a sequence of at least one snapshot item, each of which is a
  * row or a lease with correct checksums. Returns NULL, or a static sentence that says what is
- * wrong. *out_is_timed: one of the items is a lease, or a row that expires. */
+ * wrong. Sets *out_is_timed if an item is a lease or a row that expires. */
 const char *load_check_items(struct bytes items, bool *out_is_timed);
 
 /* Every revision is below this limit, so that a JSON parser that uses doubles reads it exactly. */
@@ -29,17 +29,18 @@ struct seal {
     uint64_t revision; /* the highest revision of the backup; below SEAL_REVISION_LIMIT */
 };
 void seal_encode(const struct seal *seal, uint8_t out_bytes[SEAL_BYTES]);
-/* Returns TL_OK or TL_ERR_INVALID. */
+/* Decodes the value of a seal command. Returns TL_OK or TL_ERR_INVALID. */
 TL_MUST_CHECK enum tl_err seal_decode(struct bytes source, struct seal *out_seal);
 
-/* The row RESTORE_KEY of group 0 exists from the beginning of a restore on. */
+/* The key of group 0 that records the progress of a restore. The row is created when a restore
+ * begins. */
 #define RESTORE_KEY "restore"
 #define RESTORE_NAME_BYTES 64u /* hex digits of the hash that identifies the backup */
 #define RESTORE_BYTES (1u + RESTORE_NAME_BYTES)
 
 /* These numbers are stored, and must not change. */
 enum restore_stage {
-    RESTORE_NONE = 0, /* there is no row */
+    RESTORE_NONE = 0, /* no restore has begun, so the row does not exist */
     RESTORE_RUNNING = 1,
     RESTORE_DONE = 2,
 };
@@ -49,7 +50,7 @@ struct restore {
     uint8_t name[RESTORE_NAME_BYTES];
 };
 void restore_encode(const struct restore *restore, uint8_t out_bytes[RESTORE_BYTES]);
-/* Returns TL_OK or TL_ERR_INVALID. */
+/* Decodes the value of the row RESTORE_KEY. Returns TL_OK or TL_ERR_INVALID. */
 TL_MUST_CHECK enum tl_err restore_decode(struct bytes source, struct restore *out_restore);
 
 #endif

@@ -1,6 +1,7 @@
-/* row.h - a key's row and an idempotency record: encoding, checks, and the keys of the kv env.
+/* row.h - rows, idempotency records, group state and table keys: their encodings and checks.
  *
- * Role:       src/wire/FORMAT.md 4 and 5. The memtable and the kv env contain the same bytes.
+ * Role:       Implements src/wire/FORMAT.md 4 and 5. The memtable and the table contain the same
+ *             bytes. An "env key" is a key of the table's LMDB environment.
  * Thread:     pure.
  */
 
@@ -17,7 +18,8 @@
 #define ROW_FORMAT 1u
 #define ROW_HEADER_BYTES 96u
 
-/* When a row expires (lease.h). At most one field is not 0; none: the row is permanent. */
+/* The expiry of a row (lease.h). At most one field is not 0; if both are 0, the row is
+ * permanent. */
 struct expiry {
     uint64_t deadline_us;
     uint64_t lease;
@@ -32,18 +34,19 @@ static inline bool expiry_is_set(struct expiry expiry)
 struct row_header {
     uint8_t flags;    /* 0; reserved */
     uint64_t time_us; /* entry time of the last write */
-    uint64_t origin;  /* raft_id of the node that received the write; 0 unknown */
+    uint64_t origin;  /* raft_id of the node that received the write; 0 if unknown */
     uint64_t create_revision;
     uint64_t revision; /* revision of the last write */
-    uint64_t version;  /* 1 at creation, + 1 each write */
+    uint64_t version;  /* 1 at creation, incremented by each write */
     struct expiry expiry;
     uint32_t value_bytes;
     uint16_t content_type_bytes;
-    uint64_t key_checksum;    /* env_key_checksum(); 0 in a row from before FORMATS_BACKUP */
-    uint64_t value_checksum;  /* hash_checksum of the value */
-    uint64_t header_checksum; /* covers the fields above and the content type; set by encode */
-    /* The seconds until the row expires; 0: it does not. This field is not stored. It is set for
-     * the rows of scans and fetches. */
+    uint64_t key_checksum;   /* env_key_checksum(); 0 in a row from before FORMATS_BACKUP */
+    uint64_t value_checksum; /* hash_checksum of the value */
+    /* checksum of the fields above and the content type; set by row_encode_head() */
+    uint64_t header_checksum;
+    /* The seconds until the row expires, or 0 if it is permanent. This field is not stored. It is
+     * set for the rows of scans and fetches. */
     uint64_t ttl_s;
 };
 
@@ -53,13 +56,13 @@ static inline size_t row_bytes(const struct row_header *header)
     return ROW_HEADER_BYTES + header->content_type_bytes + header->value_bytes;
 }
 
-/* Writes ROW_HEADER_BYTES and the content type at `at`. The caller writes the value after them.
+/* Writes the row's header and the content type at `at`. The caller writes the value after them.
  * Sets header->header_checksum. */
 void row_encode_head(struct row_header *header, struct bytes content_type, uint8_t *at);
 
 /* Decodes the header of `row`, which contains at least header and content type, and checks its
- * format and checksum; with `is_whole` also that row.count is the length of the row. TL_ERR_CORRUPT
- * or TL_ERR_NEWER_FORMAT. */
+ * format and checksum; with `is_whole` also that row.count is the length of the row. Returns TL_OK,
+ * TL_ERR_CORRUPT or TL_ERR_NEWER_FORMAT. */
 TL_MUST_CHECK enum tl_err row_decode(struct bytes row, bool is_whole,
                                      struct row_header *out_header);
 
@@ -70,46 +73,48 @@ struct bytes row_value(struct bytes row, const struct row_header *header);
 /* Returns whether the value's bytes match header->value_checksum. */
 bool row_value_is_valid(struct bytes row, const struct row_header *header);
 
-/* Returns the row's element of the digest: XXH3-128(key, encoded header). `key` is the user's,
- * without the env key's kind byte. */
+/* Returns the row's contribution to the group's digest: XXH3-128(key, encoded header). `key` is the
+ * user's key, without the kind byte. */
 struct hash128 row_element(struct bytes key, struct bytes row);
 
-/* Keys of the kv env and of the memtable begin with a byte for their kind. The rest, and the value
- * of the key: */
-#define ENV_KEY_BYTES_MAX (10u + KEY_BYTES_MAX) /* that of a key's deadline */
+/* Keys of the table and of the memtable ("env keys") begin with a byte for their kind. The comment
+ * of each kind reads: rest of the key -> value. */
+#define ENV_KEY_BYTES_MAX (10u + KEY_BYTES_MAX) /* the longest key: the deadline item of a row */
 enum env_key_kind {
     ENV_KEY_META = 'm',   /* nothing -> struct group_state */
-    ENV_KEY_QUEUE = 'q',  /* u64 big-endian sequence -> key hash, time: eviction order of records */
+    ENV_KEY_QUEUE = 'q',  /* u64 big-endian sequence -> struct queue_item */
     ENV_KEY_ROW = 'r',    /* the user's key -> row */
-    ENV_KEY_RECORD = 's', /* 16 bytes key hash -> record */
+    ENV_KEY_RECORD = 's', /* 16-byte hash of an idempotency key -> struct record */
     /* The values of the following kinds begin with env_key_checksum(). */
-    ENV_KEY_DEADLINE = 't', /* time, and the env key of a row or lease (lease.h) */
-    ENV_KEY_LEASE = 'u',    /* id -> lease; id and a key: the key is attached to the lease */
+    ENV_KEY_DEADLINE = 't', /* time, and the key of a row or lease -> checksum only (lease.h) */
+    ENV_KEY_LEASE = 'u',    /* id -> lease; id and an attached user key -> checksum only */
     ENV_KEY_HISTORY = 'v',  /* revision and part -> events (event.h) */
 };
 
-/* Builds a key from kind and rest in `out_room`, and returns it. rest.count <= KEY_BYTES_MAX. */
+/* Builds an env key from the kind byte and `rest` in out_buffer, and returns it. `rest` has at most
+ * KEY_BYTES_MAX bytes. */
 struct bytes env_key_make(enum env_key_kind kind, struct bytes rest,
-                          uint8_t out_room[ENV_KEY_BYTES_MAX]);
+                          uint8_t out_buffer[ENV_KEY_BYTES_MAX]);
 
-/* Returns the checksum of an env key that its row or record contains. The result is never 0. */
+/* Returns the checksum of an env key, which is stored in the key's value. The result is never 0. */
 uint64_t env_key_checksum(struct bytes env_key);
 
 /* Returns whether `env_key` can be the key of `value`: its kind and length are possible, and it
- * matches the key checksum if the value has one. Is safe for any bytes. */
+ * matches the key checksum if the value has one. Accepts untrusted bytes. */
 bool env_key_is_valid(struct bytes env_key, struct bytes value);
 
 /* An idempotency record: the stored result of a request with an Idempotency-Key. */
 #define RECORD_FORMAT 1u
-#define RECORD_BYTES 96u /* without the results, which follow */
+#define RECORD_BYTES 96u /* encoded size, excluding the results of a transaction */
 #define RECORD_RESULTS_BYTES_MAX 1024u
 struct record {
-    struct hash128 fingerprint; /* the request's hash; another request with this key is refused */
-    uint64_t key_checksum;      /* as in a row */
-    uint64_t sequence;          /* its place in the queue */
-    uint64_t time_us;           /* entry time */
-    uint8_t status;             /* enum kv_status */
-    uint8_t result_flags;       /* struct kv_result.flags */
+    /* hash of the request; a different request with this idempotency key is refused */
+    struct hash128 fingerprint;
+    uint64_t key_checksum; /* env_key_checksum(); 0 in a record from before FORMATS_BACKUP */
+    uint64_t sequence;     /* the record's position in the eviction queue */
+    uint64_t time_us;      /* entry time */
+    uint8_t status;        /* enum kv_status */
+    uint8_t result_flags;  /* struct kv_result.flags */
     uint64_t revision;
     uint64_t version;
     int64_t number;
@@ -119,11 +124,11 @@ static inline size_t record_bytes(const struct record *record)
 {
     return RECORD_BYTES + record->results.count;
 }
-/* Writes record_bytes(record) bytes. */
+/* Encodes the record into out_bytes, which must have space for record_bytes(record). */
 void record_encode(const struct record *record, uint8_t *out_bytes);
 TL_MUST_CHECK enum tl_err record_decode(struct bytes source, struct record *out_record);
-/* Returns the record's element of the records' digest, or that of a lease. `env_key` is the whole
- * key, with the kind byte. */
+/* Returns the contribution of an idempotency record or a lease to the group's records_digest.
+ * `env_key` is the whole key, with the kind byte. */
 struct hash128 record_element(struct bytes env_key, struct bytes record);
 
 /* The value of an ENV_KEY_QUEUE key: the key and the time of a record, so that eviction can decide
@@ -136,25 +141,26 @@ struct queue_item {
 void queue_item_encode(const struct queue_item *item, uint8_t out_bytes[QUEUE_ITEM_BYTES]);
 TL_MUST_CHECK enum tl_err queue_item_decode(struct bytes source, struct queue_item *out_item);
 
-/* The group's state at an index: `final` of a memtable, or the value of ENV_KEY_META. */
+/* The group's state at an applied index. It is kept with a frozen memtable, and stored as the value
+ * of ENV_KEY_META. */
 #define GROUP_STATE_FORMAT 1u
 #define GROUP_STATE_CONF_BYTES_MAX 8192u
 #define GROUP_STATE_BYTES_MAX (256u + GROUP_STATE_CONF_BYTES_MAX)
 struct group_state {
-    raft_index index; /* last applied */
+    raft_index index; /* index of the last applied entry */
     raft_term term;
     uint64_t time_us;
     struct hash128 chain_hash;
-    uint64_t revision; /* before the first write 1, in a tablet 0 */
+    uint64_t revision; /* the group's revision; initially 1, or 0 in a tablet */
     uint64_t rows_count;
     struct hash128 rows_digest;
     struct hash128 records_digest;
-    uint64_t records_first; /* sequence of the oldest record */
-    uint64_t records_next;  /* sequence of the next record; equal to records_first: none exist */
-    uint64_t formats;       /* the newest formats that the group may use (formats.h) */
+    uint64_t records_first; /* sequence number of the oldest idempotency record */
+    uint64_t records_next;  /* next sequence number; equal to records_first if no records exist */
+    uint64_t formats;       /* the format version that the group may use (formats.h) */
     /* These fields are 0 before FORMATS_WATCH. */
     uint64_t lease_time_us;   /* the highest stamp of the lease clock */
-    uint64_t deadlines_count; /* of keys and leases */
+    uint64_t deadlines_count; /* number of deadlines of keys and leases */
     uint64_t leases_count;
     /* etcd's API refuses to read below this revision. It is 0 before FORMATS_ETCD. */
     uint64_t compacted_revision;

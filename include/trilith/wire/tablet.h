@@ -10,8 +10,8 @@
 
 #include "trilith/wire/entry.h"
 
-/* Groups 1 to 24: the number divides evenly by 2, 3, 4, 6, 8 and 12. It is also the largest number
- * of shards. */
+/* The number of tablets, which are groups 1 to 24. It divides evenly by 2, 3, 4, 6, 8 and 12, and
+ * is also the largest number of shards. */
 #define TABLETS_COUNT 24u
 
 /* Returns the tablet of the key. Keys with the same tag are in one tablet: the tag is the text

@@ -24,13 +24,13 @@ enum right { RIGHT_READ = 1, RIGHT_WRITE = 2 };
 
 struct grant {
     enum right right;
-    struct bytes prefix; /* at most KEY_BYTES_MAX bytes; empty: all keys */
+    struct bytes prefix; /* at most KEY_BYTES_MAX bytes; empty for all keys */
 };
 
 struct token {
-    bool is_admin;       /* the token has every right */
-    bool is_certificate; /* the token has no text, and belongs to a client certificate */
-    uint8_t digest[TOKEN_DIGEST_BYTES]; /* zeros if is_certificate */
+    bool is_admin;       /* true if the token has every right */
+    bool is_certificate; /* true if a client certificate, not a secret text, identifies the token */
+    uint8_t digest[TOKEN_DIGEST_BYTES]; /* SHA-256 of the token's text; zeros if is_certificate */
     uint32_t grants_count;
     struct grant grants[TOKEN_GRANTS_MAX];
 };
@@ -40,11 +40,11 @@ bool token_name_is_valid(struct bytes name);
 
 /* Returns the value of the token's row in a new buf. */
 struct buf *token_encode(const struct token *token);
-/* Decodes a value. Is safe for any bytes: returns TL_OK or TL_ERR_INVALID. */
+/* Decodes the value of a token's row from untrusted bytes. Returns TL_OK or TL_ERR_INVALID. */
 TL_MUST_CHECK enum tl_err token_decode(struct bytes value, struct token *out_token);
 
 bool token_allows_key(const struct token *token, enum right right, struct bytes key);
-/* Returns whether the token may write any key. */
+/* Returns whether the token may write at least one key. */
 bool token_may_write(const struct token *token);
 /* Returns whether the token may read the keys of all conditions, and execute both branches. */
 bool token_allows_txn(const struct token *token, const struct txn *txn);

@@ -141,7 +141,7 @@ static bool load_item(struct load *load, struct bytes env_key, struct bytes valu
     write_bytes(load->events, item.bytes);
     load->previous = item;
     if (item.part + 1 < item.parts_count) return true;
-    if (!events_are_right(buf_bytes(load->events), item.first - 1, item.last)) return false;
+    if (!events_are_valid(buf_bytes(load->events), item.first - 1, item.last)) return false;
     if (item.first != load->revision + 1) history_skip(load->history, item.first - 1);
     struct reader reader = reader_make(buf_bytes(load->events));
     for (struct event event; event_next(&reader, &event);) history_add(load->history, &event);

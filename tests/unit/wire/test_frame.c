@@ -518,7 +518,7 @@ static bool accepts_disk_state(struct bytes source)
 Test(disk_state, is_the_documented_one_and_read_back)
 {
     struct buf *frame = sample_disk_state();
-    assert_is_format_example("position", buf_bytes(frame));
+    assert_is_format_example("disk_state", buf_bytes(frame));
     struct disk_state disk_state;
     cr_assert_eq(disk_state_decode(payload_of(frame), &disk_state), TL_OK);
     cr_assert_not(disk_state.is_refused);

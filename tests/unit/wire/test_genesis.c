@@ -283,7 +283,7 @@ Test(replica_id, names_the_store_and_the_epoch_in_which_it_joined)
 Test(bootstrap_message, encoding_is_the_documented_one)
 {
     struct buf *buf = sample_bootstrap_message();
-    assert_is_format_example("birth_note", buf_bytes(buf));
+    assert_is_format_example("bootstrap_message", buf_bytes(buf));
     buf_release(buf);
 }
 

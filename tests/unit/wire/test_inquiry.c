@@ -52,7 +52,7 @@ Test(inquiry, an_event_is_safe_to_print)
 {
     struct buf *event = sample_cluster_event();
     struct bytes good = buf_bytes(event);
-    assert_is_format_example("notice", good);
+    assert_is_format_example("cluster_event", good);
     assert_refuses_prefixes(good, accepts_cluster_event);
     cr_assert_not(accepts_changed(good, 7, 1, accepts_cluster_event), "a time after the year 9999");
     cr_assert_not(accepts_changed(good, 24, CLUSTER_EVENT_ERROR + 1, accepts_cluster_event));

@@ -21,7 +21,7 @@ static bool accepts_result(struct bytes source)
 
 static bool accepts_results(struct bytes source)
 {
-    return txn_results_are_right(source);
+    return txn_results_are_valid(source);
 }
 
 Test(txn, encoding_is_the_documented_one)
