@@ -39,7 +39,7 @@
 #define DIRECTORY_MODE 0700
 #define FILE_MODE 0600
 #define IDENTITY_BYTES_MAX 512u
-#define STORE_ID_DRAWS_MAX 8u
+#define STORE_ID_TRIES_MAX 8u
 
 _Static_assert(ADDRESS_BYTES_MAX + 128u < IDENTITY_BYTES_MAX, "an identity fits");
 
@@ -55,9 +55,9 @@ struct data_dir {
 
 static void data_dir_check(const struct data_dir *dir)
 {
-    TL_ASSERT(dir->lock_fd >= 0);                             /* (1) */
-    TL_ASSERT(dir->address[0] != '\0');                       /* (2) */
-    TL_ASSERT(store_id_raft(&dir->store_id) != RAFT_ID_NONE); /* (2) */
+    TL_ASSERT(dir->lock_fd >= 0);                             /* invariant 1 */
+    TL_ASSERT(dir->address[0] != '\0');                       /* invariant 2 */
+    TL_ASSERT(store_id_raft(&dir->store_id) != RAFT_ID_NONE); /* invariant 2 */
 }
 
 static enum tl_err fail(const char *path, const char *call, int error, struct tl_fault *fault)
@@ -67,15 +67,15 @@ static enum tl_err fail(const char *path, const char *call, int error, struct tl
     return error == ENOTDIR ? TL_ERR_INVALID : lmdb_env_error(error);
 }
 
-/* Of a directory that cannot be reached or made: the operator's path leads nowhere, or to a file
- * system that is mounted for reading. */
+/* Reports a directory that cannot be reached or created. A path that does not exist, or is on a
+ * read-only file system, yields TL_ERR_DENIED. */
 static enum tl_err fail_path(const char *path, const char *call, int error, struct tl_fault *fault)
 {
     enum tl_err err = fail(path, call, error, fault);
     return error == ENOENT || error == EROFS ? TL_ERR_DENIED : err;
 }
 
-/* "base/name"; TL_ERR_DENIED when there is no room. */
+/* Writes "base/name" to out_path. Returns TL_ERR_DENIED if the result does not fit. */
 static enum tl_err join(const char *base, const char *name, char *out_path, size_t path_bytes,
                         struct tl_fault *fault)
 {
@@ -88,7 +88,7 @@ static enum tl_err join(const char *base, const char *name, char *out_path, size
     return TL_OK;
 }
 
-/* Closes the directory too. */
+/* Flushes the open directory `fd`, and closes it. */
 static enum tl_err flush_opened(const char *path, int fd, struct tl_fault *fault)
 {
     TL_ASSERT(fd >= 0);
@@ -121,9 +121,9 @@ static enum tl_err make_directory(const char *path, struct tl_fault *fault)
     return flush_parent(path, fault);
 }
 
-/* Flushes the name of an existing part of the path, which may be that of a process that was killed
- * before its flush. That process could open the parent, so a parent without permission to read
- * needs no flush. */
+/* Flushes the parent of an existing path component, which a process may have created and been
+ * killed before its flush. Such a process could open the parent, so a parent without read
+ * permission needs no flush. */
 static enum tl_err flush_name(const char *part, struct tl_fault *fault)
 {
     char parent[PATH_MAX];
@@ -138,9 +138,9 @@ static enum tl_err flush_name(const char *part, struct tl_fault *fault)
     return flush_opened(parent, fd, fault);
 }
 
-/* Like mkdir -p: creates and flushes the missing parts. When there is no identity yet, existing
- * parts are flushed, too. */
-static enum tl_err make_path(const char *path, bool is_unborn, struct tl_fault *fault)
+/* Creates and flushes the missing directories of the path, like mkdir -p. With is_new, which means
+ * that there is no identity yet, also flushes the existing directories. */
+static enum tl_err make_path(const char *path, bool is_new, struct tl_fault *fault)
 {
     char part[PATH_MAX];
     size_t length = strlen(path);
@@ -158,7 +158,7 @@ static enum tl_err make_path(const char *path, bool is_unborn, struct tl_fault *
         enum tl_err err = TL_OK;
         if (stat(part, &status) != 0) {
             err = make_directory(part, fault);
-        } else if (is_unborn) {
+        } else if (is_new) {
             err = flush_name(part, fault);
         }
         if (err != TL_OK) {
@@ -171,25 +171,25 @@ static enum tl_err make_path(const char *path, bool is_unborn, struct tl_fault *
 
 /* ---- file system ---- */
 
-/* File systems on this list are refused; unknown ones are only reported (data_dir_unknown_fs()), so
- * that a node starts on a local file system that is newer than the list. The magic numbers that
- * <linux/magic.h> lacks are from stat.c of GNU coreutils. The kernel's f_type is a signed word, the
- * numbers have 32 bits, and are compared as such. */
+/* A type of file system. Those in refused_fs are refused; unknown ones are only reported
+ * (data_dir_unknown_fs()), so that a node starts on a local file system that is newer than the
+ * lists. The magic numbers that <linux/magic.h> lacks are from stat.c of GNU coreutils. The
+ * kernel's f_type is a signed word, the numbers have 32 bits, and are compared as such. */
 struct fs_kind {
     uint32_t magic;
     const char *name;
 };
 
-/* Here a flush does not reach a device of this machine: it ends in memory, at another machine, in a
- * process whose flush is unknown, or in a layer that shows another file after a remount. virtiofs
- * has the number of FUSE. */
+/* File systems on which a flush does not reach a device of this machine: the data ends in memory,
+ * on another machine, in a user process with unknown guarantees, or in a layer that shows another
+ * file after a remount. virtiofs has the magic number of FUSE. */
 static const struct fs_kind refused_fs[] = {
     {TMPFS_MAGIC, "tmpfs"},
     {RAMFS_MAGIC, "ramfs"},
     {OVERLAYFS_SUPER_MAGIC, "overlay"},
     {0x61756673u, "aufs"},
     {FUSE_SUPER_MAGIC, "FUSE or virtiofs"},
-    {0x6a656a63u, "fakeowner"}, /* Docker Desktop, before a virtiofs or FUSE of the host */
+    {0x6a656a63u, "fakeowner"}, /* Docker Desktop's layer over the host's virtiofs or FUSE */
     {V9FS_MAGIC, "9p"},
     {HOSTFS_SUPER_MAGIC, "hostfs"},
     {0x786f4256u, "vboxsf"},
@@ -209,7 +209,7 @@ static const struct fs_kind refused_fs[] = {
     {0x47504653u, "GPFS"},
     {0xaad7aaeau, "PanFS"},
     {0x20030528u, "OrangeFS"},
-    {0x01161970u, "GFS2"}, /* other machines write to the same device; so too the next */
+    {0x01161970u, "GFS2"}, /* other machines write to the same device, as with OCFS2 */
     {OCFS2_SUPER_MAGIC, "OCFS2"},
 };
 
@@ -269,11 +269,11 @@ enum tl_err data_dir_check_path(const char *path, bool allow_any_fs, struct tl_f
 struct contents {
     bool has_identity;
     bool has_kv;
-    bool is_moving;                  /* a move into the folder set-aside was interrupted */
-    char foreign_name[NAME_MAX + 1]; /* an entry that a new data directory does not have; or "" */
+    bool is_moving;                  /* true if a move into the folder set-aside was interrupted */
+    char foreign_name[NAME_MAX + 1]; /* a file name unexpected in a new data directory, or "" */
 };
 
-static void note_name(struct contents *contents, const char *name)
+static void record_name(struct contents *contents, const char *name)
 {
     if (strcmp(name, NAME_ASIDE_PART) == 0) contents->is_moving = true;
     if (!data_dir_is_store_file(name) || strcmp(name, NAME_IDENTITY_TMP) == 0) return;
@@ -295,8 +295,8 @@ static enum tl_err read_contents(const char *path, struct contents *out_contents
     struct contents contents = {.has_identity = false};
     const struct dirent *entry;
     errno = 0;
-    while ((entry = readdir(stream)) != NULL) note_name(&contents, entry->d_name);
-    int error = errno; /* NULL is both the end and an error */
+    while ((entry = readdir(stream)) != NULL) record_name(&contents, entry->d_name);
+    int error = errno; /* readdir() returns NULL both at the end and on error */
     (void)closedir(stream);
     if (error != 0) {
         return fail(path, "readdir", error, fault);
@@ -321,7 +321,7 @@ static enum tl_err check_ours(const char *path, struct tl_fault *fault)
     return TL_OK;
 }
 
-/* Writes a short text at the start of a file: 0 or an errno. */
+/* Writes a short text at the start of a file. Returns 0 or an errno. */
 static int write_text(int fd, const char *text, size_t text_bytes)
 {
     TL_ASSERT(text_bytes > 0);
@@ -334,7 +334,8 @@ static int write_text(int fd, const char *text, size_t text_bytes)
 
 /* ---- lock ---- */
 
-/* Reads the process id in the lock file, which is used in this message only. */
+/* Reports that the directory is locked. The process id in the lock file is used only for this
+ * message. */
 static enum tl_err report_in_use(const char *path, int fd, struct tl_fault *fault)
 {
     char pid[16] = "";
@@ -345,12 +346,13 @@ static enum tl_err report_in_use(const char *path, int fd, struct tl_fault *faul
     return TL_ERR_IN_USE;
 }
 
-/* 0 or an errno. */
+/* Takes the exclusive lock on `fd` without waiting. Returns 0 or an errno. */
 static int lock_file(int fd)
 {
     struct stat status;
     if (flock(fd, LOCK_EX | LOCK_NB) != 0 || fstat(fd, &status) != 0) return errno;
-    /* Its last owner may have deleted it since it was opened here: data_dir_discard(). */
+    /* The previous owner may have deleted the lock file in data_dir_discard() since this process
+     * opened it. */
     return status.st_nlink > 0 ? 0 : EWOULDBLOCK;
 }
 
@@ -370,7 +372,7 @@ static enum tl_err lock(struct data_dir *dir, struct tl_fault *fault)
     if (error != 0) {
         err = error == EWOULDBLOCK ? report_in_use(dir->path, fd, fault)
                                    : fail(path, "flock", error, fault);
-        (void)close(fd); /* it was not written to */
+        (void)close(fd); /* nothing was written, so an error does not matter */
         return err;
     }
     dir->lock_fd = fd;
@@ -382,7 +384,7 @@ static enum tl_err lock(struct data_dir *dir, struct tl_fault *fault)
 
 /* ---- identity ---- */
 
-/* Formats the identity file, whose spelling is unique, and returns its length. */
+/* Writes the canonical text of the identity file, and returns its length. */
 static size_t identity_format(const struct store_id *store_id, const char *address,
                               uint32_t formats, char out_text[IDENTITY_BYTES_MAX])
 {
@@ -450,7 +452,7 @@ static enum tl_err identity_parse(const char *text, size_t text_bytes, struct da
 
 static enum tl_err identity_load(struct data_dir *dir, const char *path, struct tl_fault *fault)
 {
-    TL_ASSERT(dir->lock_fd >= 0); /* (1) */
+    TL_ASSERT(dir->lock_fd >= 0); /* invariant 1 */
     int fd = open(path, O_RDONLY | O_CLOEXEC);
     if (fd < 0) {
         return fail(path, "open", errno, fault);
@@ -458,7 +460,7 @@ static enum tl_err identity_load(struct data_dir *dir, const char *path, struct 
     char text[IDENTITY_BYTES_MAX];
     ssize_t count = read(fd, text, sizeof text - 1);
     int error = errno;
-    (void)close(fd); /* read only */
+    (void)close(fd); /* opened for reading: no write can be lost */
     if (count < 0) {
         return fail(path, "read", error, fault);
     }
@@ -487,10 +489,10 @@ static enum tl_err write_file(const char *path, const char *text, size_t text_by
     return error == 0 ? TL_OK : fail(path, "writing the identity", error, fault);
 }
 
-static enum tl_err draw_store_id(struct store_id *out_id, struct tl_fault *fault)
+static enum tl_err generate_store_id(struct store_id *out_id, struct tl_fault *fault)
 {
-    for (unsigned i = 0; i < STORE_ID_DRAWS_MAX; i++) {
-        /* Up to 256 bytes are returned as a whole once the pool is ready: getrandom(2). */
+    for (unsigned i = 0; i < STORE_ID_TRIES_MAX; i++) {
+        /* getrandom(2) never returns a short count for up to 256 bytes. */
         if (getrandom(out_id->bytes, sizeof out_id->bytes, 0) != (ssize_t)sizeof out_id->bytes) {
             return fail("/dev/urandom", "getrandom", errno, fault);
         }
@@ -502,11 +504,11 @@ static enum tl_err draw_store_id(struct store_id *out_id, struct tl_fault *fault
     return TL_ERR_IO;
 }
 
-/* Deletes the marks of an earlier store: they do not apply to a new one. Durable with the new
- * identity. */
+/* Deletes the marker files of an earlier store, which do not apply to a new store. The deletion
+ * becomes durable together with the new identity. */
 static enum tl_err remove_marks(const struct data_dir *dir, struct tl_fault *fault)
 {
-    TL_ASSERT(dir->lock_fd >= 0); /* (1) */
+    TL_ASSERT(dir->lock_fd >= 0); /* invariant 1 */
     static const char *const names[] = {"diverged", "refused", NAME_DAMAGED};
     enum tl_err err = TL_OK;
     for (size_t i = 0; i < TL_COUNT_OF(names) && err == TL_OK; i++) {
@@ -523,7 +525,7 @@ static enum tl_err remove_marks(const struct data_dir *dir, struct tl_fault *fau
 static enum tl_err identity_write(const struct data_dir *dir, const char *text, size_t text_bytes,
                                   struct tl_fault *fault)
 {
-    TL_ASSERT(dir->lock_fd >= 0); /* (1) */
+    TL_ASSERT(dir->lock_fd >= 0); /* invariant 1 */
     char path[PATH_MAX];
     char tmp_path[PATH_MAX];
     enum tl_err err = join(dir->path, NAME_IDENTITY, path, sizeof path, fault);
@@ -543,7 +545,7 @@ static enum tl_err identity_create(struct data_dir *dir, const char *address,
 {
     TL_ASSERT(strlen(address) < sizeof dir->address);
     struct store_id store_id;
-    enum tl_err err = draw_store_id(&store_id, fault);
+    enum tl_err err = generate_store_id(&store_id, fault);
     if (err == TL_OK) err = remove_marks(dir, fault);
     if (err != TL_OK) {
         return err;
@@ -561,7 +563,8 @@ static enum tl_err identity_create(struct data_dir *dir, const char *address,
     return TL_OK;
 }
 
-/* Whether this identity has a log. Without one it must not be used again: FORMAT.md 1. */
+/* Checks whether the directory contains a log. An identity without a log must not be reused
+ * (FORMAT.md 1). */
 static enum tl_err log_exists(const struct data_dir *dir, bool *out_exists, struct tl_fault *fault)
 {
     char path[PATH_MAX];
@@ -599,7 +602,8 @@ static enum tl_err identity_open(struct data_dir *dir, const char *address, stru
                      "the directory belongs to node %.60s, this is %.60s", dir->address, address);
         return TL_ERR_FOREIGN;
     }
-    /* The process that created it may have been killed before it flushed the name. */
+    /* The process that created the identity may have been killed before it flushed the
+     * directory. */
     err = flush_directory(dir->path, fault);
     if (err == TL_OK) err = flush_parent(dir->path, fault);
     if (err == TL_OK) err = log_exists(dir, &has_log, fault);
@@ -608,7 +612,7 @@ static enum tl_err identity_open(struct data_dir *dir, const char *address, stru
     }
     if (contents.has_kv) {
         tl_fault_set(fault, dir->path, UINT32_MAX, 0,
-                     "the log is gone but tables are there; empty the directory to let the node "
+                     "the log is missing but tables exist; empty the directory to let the node "
                      "join again as a new member");
         return TL_ERR_CORRUPT;
     }
@@ -649,7 +653,7 @@ static enum tl_err open_locked(struct data_dir *dir, const char *address, bool a
     return err;
 }
 
-/* Not open yet. NULL: the path is too long. */
+/* Allocates a data_dir that is not open yet. Returns NULL if the path is too long. */
 static struct data_dir *create(const char *path, struct tl_fault *fault)
 {
     struct data_dir *dir = calloc(1, sizeof *dir);
@@ -667,7 +671,8 @@ enum tl_err data_dir_open(const char *path, const char *address, bool allow_any_
 {
     TL_ASSERT(path != NULL);
     TL_ASSERT(address != NULL);
-    /* The option was checked when it was read; the format of the identity file needs this. */
+    /* The identity file needs a short address without white space, which the option parser has
+     * ensured. */
     TL_ASSERT(address[0] != '\0');
     TL_ASSERT(strlen(address) < ADDRESS_BYTES_MAX);
     TL_ASSERT(strcspn(address, " \t\r\n") == strlen(address));
@@ -683,12 +688,13 @@ enum tl_err data_dir_open(const char *path, const char *address, bool allow_any_
         return err;
     }
     data_dir_check(dir);
-    TL_ASSERT(strcmp(dir->address, address) == 0); /* (2) */
+    TL_ASSERT(strcmp(dir->address, address) == 0); /* invariant 2 */
     *out_dir = dir;
     return TL_OK;
 }
 
-/* A directory without an identity is foreign, and no lock file is created in it. */
+/* Locks the directory and loads its identity. A directory without an identity is foreign, and no
+ * lock file is created in it. */
 static enum tl_err inspect_locked(struct data_dir *dir, struct tl_fault *fault)
 {
     struct contents contents;
@@ -747,7 +753,8 @@ void data_dir_discard(struct data_dir *dir)
     char path[PATH_MAX];
     bool is_gone = join(dir->path, "log", path, sizeof path, NULL) == TL_OK &&
                    table_delete(path, NULL) == TL_OK;
-    /* The identity after the log, and the lock last: what is left is a directory to begin with. */
+    /* Delete the identity after the log, and the lock last, so that a node can start from whatever
+     * an interruption leaves. */
     for (size_t i = 0; is_gone && i < TL_COUNT_OF(names); i++) {
         is_gone = join(dir->path, names[i], path, sizeof path, NULL) == TL_OK && unlink(path) == 0;
     }
@@ -805,11 +812,11 @@ enum tl_err data_dir_sub(const struct data_dir *dir, const char *name, char *out
 
 uint64_t data_dir_free_bytes(const struct data_dir *dir)
 {
-    TL_ASSERT(dir->lock_fd >= 0); /* (1) */
+    TL_ASSERT(dir->lock_fd >= 0); /* invariant 1 */
     struct statvfs status;
-    /* By the descriptor, because the path of a deleted directory would look like a full disk. */
+    /* Use the descriptor: with the path, a deleted directory would look like a full disk. */
     if (fstatvfs(dir->lock_fd, &status) != 0) {
-        return 0; /* when it is unknown, no write may be accepted */
+        return 0; /* unknown free space counts as none, so that no write is accepted */
     }
     return (uint64_t)status.f_bavail * status.f_frsize;
 }

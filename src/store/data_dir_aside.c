@@ -16,7 +16,7 @@
 
 #include "env/lmdb_env.h"
 
-#define NAME_LOST_FOUND "lost+found" /* the root of a mounted file system has it */
+#define NAME_LOST_FOUND "lost+found" /* exists in the root of a mounted file system */
 #define DIRECTORY_MODE 0700
 
 bool data_dir_is_store_file(const char *name)
@@ -31,7 +31,8 @@ bool data_dir_is_store_file(const char *name)
     return true;
 }
 
-/* Returns 0 or an errno. */
+/* Moves the store's files from the directory `stream` into the directory part_fd. Returns 0 or an
+ * errno. */
 static int move_files(DIR *stream, int part_fd)
 {
     for (;;) {
@@ -43,7 +44,8 @@ static int move_files(DIR *stream, int part_fd)
     }
 }
 
-/* Returns 0 or an errno. */
+/* If set-aside.part exists, moves the store's files into it and renames it to set-aside. Returns 0
+ * or an errno. */
 static int finish(DIR *stream)
 {
     int fd = dirfd(stream);
@@ -51,7 +53,7 @@ static int finish(DIR *stream)
     if (part_fd < 0) return errno == ENOENT ? 0 : errno;
     int error = fsync(fd) == 0 ? move_files(stream, part_fd) : errno;
     if (error == 0 && (fsync(part_fd) != 0 || fsync(fd) != 0)) error = errno;
-    (void)close(part_fd); /* it was opened for reading */
+    (void)close(part_fd); /* opened for reading: no write can be lost */
     if (error != 0) return error;
     return renameat(fd, NAME_ASIDE_PART, fd, NAME_ASIDE) == 0 && fsync(fd) == 0 ? 0 : errno;
 }
@@ -63,7 +65,7 @@ static enum tl_err move(const struct data_dir *dir, bool is_new, struct tl_fault
     if (stream == NULL) return lmdb_env_fail(errno, "opendir", path, UINT32_MAX, out_fault);
     bool is_begun = !is_new || mkdirat(dirfd(stream), NAME_ASIDE_PART, DIRECTORY_MODE) == 0;
     int error = is_begun ? finish(stream) : errno;
-    (void)closedir(stream); /* it was opened for reading */
+    (void)closedir(stream); /* opened for reading: no write can be lost */
     if (error == 0) return TL_OK;
     return lmdb_env_fail(error, "moving the files into " NAME_ASIDE, path, UINT32_MAX, out_fault);
 }

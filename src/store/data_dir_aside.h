@@ -1,4 +1,4 @@
-/* data_dir_aside.h - declares what the files of the data directory share about a damaged store. */
+/* data_dir_aside.h - internal declarations for setting a damaged store aside. */
 
 #ifndef TL_DATA_DIR_ASIDE_H
 #define TL_DATA_DIR_ASIDE_H
@@ -9,7 +9,7 @@
 #define NAME_DAMAGED "damaged"
 #define NAME_ASIDE "set-aside"
 #define NAME_SECURED "secured"
-#define NAME_ASIDE_PART "set-aside.part" /* the folder has this name until the move is complete */
+#define NAME_ASIDE_PART "set-aside.part" /* name of the folder until the move is complete */
 
 /* Returns false for the entries of a data directory that stay when its store is set aside. */
 bool data_dir_is_store_file(const char *name);

@@ -28,7 +28,7 @@ static enum tl_err mark_path(const struct data_dir *dir, const char *name, char 
     return count > 0 && count < PATH_MAX ? TL_OK : TL_ERR_IO;
 }
 
-/* Flushes and closes: 0 or an errno. */
+/* Flushes and closes the descriptor. Returns 0 or an errno. */
 static int flush_and_close(int fd)
 {
     TL_ASSERT(fd >= 0);
@@ -43,7 +43,8 @@ static int flush_directory(const char *path)
     return fd < 0 ? errno : flush_and_close(fd);
 }
 
-/* An incomplete file after a crash is a valid mark, too, so no rename is needed. */
+/* Writes and flushes a marker file. Returns 0 or an errno. An incomplete file after a crash is a
+ * valid marker too, so no rename is needed. */
 static int write_file(const char *path, const char *text)
 {
     size_t count = strlen(text);
@@ -58,7 +59,7 @@ static int write_file(const char *path, const char *text)
     return error != 0 ? error : flush_error;
 }
 
-/* 0 or an errno. */
+/* Creates a marker file durably. Returns 0 or an errno. */
 static int add_mark(const struct data_dir *dir, const char *name, const char *text)
 {
     char path[PATH_MAX];
@@ -96,7 +97,8 @@ enum tl_err data_dir_mark_refused(const struct data_dir *dir, struct tl_fault *o
     return lmdb_env_error(error);
 }
 
-/* TL_ERR_NOT_FOUND: there is none. Any other error: it is unknown. */
+/* Returns TL_OK if the marker file exists, TL_ERR_NOT_FOUND if it does not, and another error if
+ * that cannot be determined. */
 static enum tl_err find_mark(const struct data_dir *dir, const char *name, char out_path[PATH_MAX],
                              struct tl_fault *out_fault)
 {
@@ -129,7 +131,7 @@ enum tl_err data_dir_diverged(const struct data_dir *dir, raft_group *out_group,
     FILE *file = fopen(path, "r");
     if (file != NULL) {
         if (fscanf(file, "group %" SCNu32 " index %" SCNu64, &group, &index) != 2) index = 0;
-        (void)fclose(file); /* it was only read */
+        (void)fclose(file); /* opened for reading: no write can be lost */
     }
     *out_group = group;
     *out_index = index;
@@ -154,7 +156,8 @@ enum tl_err data_dir_mark_damaged(const struct data_dir *dir,
     return lmdb_env_fail(error, "marking the directory", data_dir_path(dir), UINT32_MAX, out_fault);
 }
 
-/* A line without its end is left from a crash, and may have only a part of the port. */
+/* Parses one line of the marker file `damaged`. Refuses a line without a newline, which a crash may
+ * have cut off within the port. */
 static bool parse_member(const char *line, struct member *out_member)
 {
     _Static_assert(ADDRESS_BYTES_MAX == 280, "the widths below depend on it");
@@ -177,7 +180,7 @@ static bool read_members(const struct data_dir *dir, const char *name,
     for (uint32_t i = 0; i < RAFT_MEMBERS_MAX && fgets(line, sizeof line, file) != NULL; i++) {
         if (parse_member(line, &out_members->members[out_members->count])) out_members->count++;
     }
-    (void)fclose(file); /* it was only read */
+    (void)fclose(file); /* opened for reading: no write can be lost */
     return true;
 }
 
@@ -188,7 +191,7 @@ bool data_dir_damaged(const struct data_dir *dir, struct data_dir_members *out_m
 
 void data_dir_former_members(const struct data_dir *dir, struct data_dir_members *out_members)
 {
-    (void)read_members(dir, NAME_ASIDE "/" NAME_DAMAGED, out_members); /* the count is then 0 */
+    (void)read_members(dir, NAME_ASIDE "/" NAME_DAMAGED, out_members); /* count is 0 on failure */
 }
 
 bool data_dir_has_set_aside(const struct data_dir *dir)
@@ -203,7 +206,8 @@ bool data_dir_has_set_aside(const struct data_dir *dir)
 bool data_dir_is_secured(const char *path)
 {
     char mark[PATH_MAX];
-    (void)snprintf(mark, sizeof mark, "%s/" NAME_SECURED, path); /* a cut path cannot be opened */
+    /* a truncated path cannot be opened */
+    (void)snprintf(mark, sizeof mark, "%s/" NAME_SECURED, path);
     return access(mark, F_OK) == 0;
 }
 

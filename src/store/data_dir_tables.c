@@ -23,8 +23,8 @@ static void format_name(struct data_dir_table table, char out_name[NAME_BYTES_MA
     TL_ASSERT((size_t)count < NAME_BYTES_MAX);
 }
 
-/* Accepts only the spelling of format_name(), because a directory with a similar name is foreign
- * and must not be deleted. */
+/* Parses the name of a table's directory. Accepts only the spelling of format_name(), because a
+ * directory with a similar name is foreign and must not be deleted. */
 static bool parse_name(const char *name, struct data_dir_table *out_table)
 {
     char again[NAME_BYTES_MAX];
@@ -75,7 +75,7 @@ static enum tl_err list_tables(const char *path, struct data_dir_table *out_tabl
         }
         errno = 0;
     }
-    int error = errno; /* NULL is both the end and an error */
+    int error = errno; /* readdir() returns NULL both at the end and on error */
     (void)closedir(stream);
     if (error != 0) {
         return lmdb_env_fail(error, "readdir", path, UINT32_MAX, out_fault);

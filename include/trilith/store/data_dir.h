@@ -1,9 +1,9 @@
-/* data_dir.h - the data directory of a node: lock, format mark, identity.
+/* data_dir.h - the data directory of a node: lock, identity and marker files.
  *
- * Role:       DIR/lock (flock), DIR/identity (format, store id, address, checksum), DIR/log (log
- *             env), DIR/kv.<group>.<n> (tables), DIR/diverged, DIR/refused and DIR/damaged
- *             (marks), DIR/set-aside (a damaged store). src/store/FORMAT.md 1.
- * Thread:     the owner, before anything else runs.
+ * Role:       DIR/lock (flock), DIR/identity (format, store id, address, checksum), DIR/log (the
+ *             Raft log), DIR/kv.<group>.<n> (tables), DIR/diverged, DIR/refused and DIR/damaged
+ *             (marker files), DIR/set-aside (a damaged store). src/store/FORMAT.md 1.
+ * Thread:     the thread that opens the node, before other threads start.
  * Blocking:   creation waits for fsync of file and directory: an identity is durable before it is
  *             used.
  */
@@ -13,36 +13,37 @@
 
 #include "trilith/wire/genesis.h"
 
-/* The format in the identity file is this number plus the `formats` that the store may contain. */
+/* The format number in the identity file is this number plus the highest format version (formats.h)
+ * that the directory may contain. */
 #define DATA_DIR_FORMAT_FIRST 1u
-/* The file in which the server counts storage failures. It is no part of the store. */
+/* The file in which the server counts storage failures. The file is not part of the store. */
 #define DATA_DIR_FAILURES_NAME "storage-failures"
 
 struct data_dir;
 
 /* Creates (with parents) or opens the directory, locks it, and reads or creates the identity.
  *
- * address    of this node; a directory made under another address is refused.
+ * address    this node's address; a directory created under another address is refused.
  *
  * TL_ERR_IN_USE        another process holds the lock.
- * TL_ERR_FOREIGN       not empty and without our identity file, or of another address.
+ * TL_ERR_FOREIGN       not empty and without an identity file, or created for another address.
  * TL_ERR_NEWER_FORMAT  written by a newer version.
  * TL_ERR_CORRUPT       the identity fails its checksum.
- * TL_ERR_DENIED        no permission, or a path that is too long or leads nowhere.
+ * TL_ERR_DENIED        no permission, or a path that is too long or cannot be resolved.
  * TL_ERR_INVALID       a file in the place of a directory; or, unless `allow_any_fs`, a file system
  *                      where a flush does not make data durable on a device of this machine (in
- *                      memory, of other machines, overlay, FUSE).
+ *                      memory, network, overlay, FUSE).
  * TL_ERR_FULL          the process may not open more files.
  * TL_ERR_IO, TL_ERR_NO_SPACE  the directory cannot be created, read or flushed.
- * *out_fault carries the sentence for the user.
+ * *out_fault receives the message for the user.
  */
 TL_MUST_CHECK enum tl_err data_dir_open(const char *path, const char *address, bool allow_any_fs,
                                         struct data_dir **out_dir, struct tl_fault *out_fault);
-/* Returns false if there is no identity, so that data_dir_open() would create one. Returns true if
- * there is one, or if that is unknown. */
+/* Returns false if the directory has no identity file, so that data_dir_open() would create one.
+ * Returns true if the file exists, or if its existence cannot be checked. */
 bool data_dir_is_made(const char *path);
 /* Checks that the path is a directory, or can become one, on a file system that data_dir_open()
- * accepts. It changes nothing, and does not read the directory. */
+ * accepts. The check changes nothing, and does not read the directory. */
 TL_MUST_CHECK enum tl_err data_dir_check_path(const char *path, bool allow_any_fs,
                                               struct tl_fault *out_fault);
 /* Returns whether the directory contains a table that only a sharded cluster has. Takes no lock.
@@ -50,12 +51,12 @@ TL_MUST_CHECK enum tl_err data_dir_check_path(const char *path, bool allow_any_f
 bool data_dir_has_tablets(const char *path);
 void data_dir_close(struct data_dir *dir); /* releases the lock; accepts NULL */
 /* Deletes the directory's contents after a failed start, if data_dir_open() has just created the
- * store. Called before data_dir_close(), when no file in it is open any more. No other node may
- * have heard of the store. */
+ * store. Must be called before data_dir_close(), when no file in the directory is open. No other
+ * node may know of the store. */
 void data_dir_discard(struct data_dir *dir);
 
 /* Opens an existing directory of any address for inspection: takes the lock and reads the identity.
- * It writes only the process id into the lock file.
+ * Writes only the process id into the lock file.
  *
  * TL_ERR_NOT_FOUND     no such directory.
  * TL_ERR_FOREIGN       not a directory, or one without an identity file: foreign, or never used.
@@ -66,65 +67,71 @@ TL_MUST_CHECK enum tl_err data_dir_open_to_inspect(const char *path, struct data
 
 const struct store_id *data_dir_store_id(const struct data_dir *dir);
 /* Returns the number (statfs(2), f_type) of a file system on which a flush may not make data
- * durable; 0: a known file system, or not checked (`allow_any_fs`). */
+ * durable. Returns 0 if the file system is known, or was not checked (`allow_any_fs`). */
 uint32_t data_dir_unknown_fs(const struct data_dir *dir);
 const char *data_dir_path(const struct data_dir *dir);
 const char *data_dir_address(const struct data_dir *dir);
 
-/* Returns the newest formats that the directory may contain (formats.h). */
+/* Returns the highest format version that the directory may contain (formats.h). */
 uint32_t data_dir_formats(const struct data_dir *dir);
-/* Raises that number, which is at most FORMATS_NEWEST, so that older versions refuse the directory.
- * The change is durable on return. */
+/* Raises the directory's format version to `formats`, at most FORMATS_NEWEST, so that older
+ * versions refuse the directory. The change is durable on return. */
 TL_MUST_CHECK enum tl_err data_dir_raise_formats(struct data_dir *dir, uint32_t formats,
                                                  struct tl_fault *out_fault);
 
 /* Creates the subdirectory durably, if it is absent, and writes its path to out_path.
- * name: "log", "kv.<group>.<n>". */
+ * `name` is "log" or "kv.<group>.<n>". */
 TL_MUST_CHECK enum tl_err data_dir_sub(const struct data_dir *dir, const char *name, char *out_path,
                                        size_t path_bytes, struct tl_fault *out_fault);
 
-/* Marks the directory for as long as the identity exists: its state of a group differs from that of
- * most other replicas, so no node serves clients from it any more. Durable on return. */
+/* Creates the marker file `diverged`, which records that this replica's state differs from that of
+ * most other replicas. No node serves clients from the directory until it gets a new identity. The
+ * marker is durable on return. */
 TL_MUST_CHECK enum tl_err data_dir_mark_diverged(const struct data_dir *dir, raft_group group,
                                                  raft_index index, struct tl_fault *out_fault);
-/* Reads the diverged mark. Returns TL_ERR_NOT_FOUND if there is none. An unreadable mark counts,
- * with *out_index 0. After any other error it is unknown whether there is a mark. */
+/* Reads the marker file `diverged`. Returns TL_ERR_NOT_FOUND if it does not exist. An unreadable
+ * marker counts as present, with *out_index 0. After any other error it is unknown whether the
+ * marker exists. */
 TL_MUST_CHECK enum tl_err data_dir_diverged(const struct data_dir *dir, raft_group *out_group,
                                             raft_index *out_index, struct tl_fault *out_fault);
 
-/* Marks the directory for as long as the identity exists: the cluster has refused this store,
- * because the disk is an old copy of itself. Durable on return. */
+/* Creates the marker file `refused`, which records that the cluster has refused this store because
+ * the disk is an outdated copy. The marker is durable on return, and stays until the directory gets
+ * a new identity. */
 TL_MUST_CHECK enum tl_err data_dir_mark_refused(const struct data_dir *dir,
                                                 struct tl_fault *out_fault);
 /* Returns TL_OK if the directory is marked as refused, and TL_ERR_NOT_FOUND if it is not. After any
- * other error that is unknown. */
+ * other error the state is unknown. */
 TL_MUST_CHECK enum tl_err data_dir_refused(const struct data_dir *dir, struct tl_fault *out_fault);
 
-/* The mark `secured` says that the directory was used with a secret. The mark belongs to the
- * directory, so it stays when the store is set aside. The caller of data_dir_mark_secured() has the
- * directory open. Errors are those of data_dir_mark_diverged(). */
+/* These functions check and create the marker file `secured`, which records that the directory was
+ * used with a cluster secret. The marker stays when the store is set aside. The caller of
+ * data_dir_mark_secured() must have the directory open. Errors are those of
+ * data_dir_mark_diverged(). */
 bool data_dir_is_secured(const char *path);
 TL_MUST_CHECK enum tl_err data_dir_mark_secured(const char *path, struct tl_fault *out_fault);
 
-/* The mark of a damaged store lists the addresses of its cluster's members, without store ids. */
+/* The contents of the marker file `damaged`: the addresses of the cluster's members, without store
+ * ids. */
 struct data_dir_members {
     uint32_t count;
     struct member members[RAFT_MEMBERS_MAX];
 };
 
-/* Records that the log or the table of group 0 is damaged. The mark is durable on return. */
+/* Records that the log or the table of group 0 is damaged. The marker file is durable on return. */
 TL_MUST_CHECK enum tl_err data_dir_mark_damaged(const struct data_dir *dir,
                                                 const struct data_dir_members *members,
                                                 struct tl_fault *out_fault);
-/* Reads that mark, and skips its invalid lines. Returns false if it is absent or unreadable. */
+/* Reads the marker file `damaged`, and skips its invalid lines. Returns false if the file is absent
+ * or unreadable. */
 bool data_dir_damaged(const struct data_dir *dir, struct data_dir_members *out_members);
-/* Moves all files except the lock into DIR/set-aside, which does not exist yet. The caller then
+/* Moves all files except the lock into DIR/set-aside, which must not exist yet. The caller then
  * closes the directory. After a crash or an error, data_dir_open() finishes the move. */
 TL_MUST_CHECK enum tl_err data_dir_set_aside(const struct data_dir *dir,
                                              struct tl_fault *out_fault);
-/* Returns true if DIR/set-aside exists, is being filled, or if that is unknown. */
+/* Returns true if DIR/set-aside exists, is being filled, or cannot be checked. */
 bool data_dir_has_set_aside(const struct data_dir *dir);
-/* Reads the mark in DIR/set-aside. Without a mark there are no members. */
+/* Reads the members from DIR/set-aside/damaged. Yields no members if that file does not exist. */
 void data_dir_former_members(const struct data_dir *dir, struct data_dir_members *out_members);
 
 /* A table's directory, kv.<group>.<number>. log_group_info.table_number is the number in use. */
@@ -143,14 +150,14 @@ TL_MUST_CHECK enum tl_err data_dir_table_make(const struct data_dir *dir,
                                               struct data_dir_table table, char *out_path,
                                               size_t path_bytes, struct tl_fault *out_fault);
 
-/* Lists the existing tables, in no order: at most tables_max of them in out_tables, and their total
- * number in *out_count. */
+/* Lists the existing tables, in any order. Stores at most tables_max of them in out_tables, and
+ * their total number in *out_count. */
 TL_MUST_CHECK enum tl_err data_dir_tables(const struct data_dir *dir,
                                           struct data_dir_table *out_tables, uint32_t tables_max,
                                           uint32_t *out_count, struct tl_fault *out_fault);
 
-/* Deletes the directories of all tables except `tables`: a crash may have left one that was being
- * installed or had been replaced. At start, before a table is opened. */
+/* Deletes the directories of all tables except `tables`, because a crash may have left a table that
+ * was being installed or had been replaced. Called at startup, before a table is opened. */
 TL_MUST_CHECK enum tl_err data_dir_keep_tables(const struct data_dir *dir,
                                                const struct data_dir_table *tables,
                                                uint32_t tables_count, uint32_t *out_deleted_count,

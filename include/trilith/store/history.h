@@ -1,8 +1,8 @@
 /* history.h - the recent events of a replica, in memory.
  *
- * Role:       The log has requests, not their effects, so watches read the history instead. Events
- *             are appended to blocks. The histories of a node share one limit, at which the oldest
- *             block of all is dropped.
+ * Role:       The log contains requests, not their effects, so watches read the history instead.
+ *             Events are appended to blocks. The histories of a node share one memory limit, at
+ *             which the oldest block of any history is dropped.
  * Thread:     the loop thread.
  */
 
@@ -11,9 +11,9 @@
 
 #include "trilith/wire/event.h"
 
-#define HISTORY_BLOCK_BYTES (64u * 1024u) /* a larger event has a block of its own */
-/* history_read() ends after the revision with which it has selected this many bytes, or has looked
- * at this many events. */
+#define HISTORY_BLOCK_BYTES (64u * 1024u) /* size of a block; a larger event gets its own block */
+/* history_read() ends after the revision with which it has selected this many bytes, or has
+ * examined this many events. */
 #define HISTORY_READ_BYTES (64u * 1024u)
 #define HISTORY_READ_EVENTS 2048u
 #define HISTORY_READ_BYTES_MAX (HISTORY_READ_BYTES + EVENT_REVISION_BYTES_MAX)
@@ -22,7 +22,8 @@ struct history;
 struct history_block;
 struct table;
 
-/* The memory of all histories of a node. The owner sets the first two fields, and zeroes the rest.
+/* The memory of all histories of a node. The owner sets bytes_max and block_bytes, and zeroes the
+ * rest.
  */
 struct history_pool {
     size_t bytes_max;
@@ -32,61 +33,63 @@ struct history_pool {
     struct history_block *newest;
 };
 
-/* Creates an empty history of a group that has the given revision. The pool is borrowed. */
+/* Creates an empty history of a group that is at the given revision. The pool is borrowed. */
 struct history *history_create(struct history_pool *pool, uint64_t revision);
 void history_destroy(struct history *history); /* accepts NULL */
 
-/* Returns the lowest revision from which on no event is missing. */
+/* Returns the lowest revision from which the history is complete. */
 uint64_t history_first(const struct history *history);
 
-/* Appends a copy of the event, whose revision is not below that of the last one. */
+/* Appends a copy of the event, whose revision must not be below that of the last event. */
 void history_add(struct history *history, const struct event *event);
 /* Drops all events, because the group has reached `revision` without them. */
 void history_skip(struct history *history, uint64_t revision);
-/* Drops the events above `revision`, which the group is going to apply again. `revision` is not
- * below history_first(). */
+/* Drops the events above `revision`, which the group is going to apply again. `revision` must not
+ * be below history_first(). */
 void history_rewind(struct history *history, uint64_t revision);
 
-/* The events that a flush writes to the table. The flusher reads a tail while the history goes
- * on. */
+/* The events that a flush writes to the table. The flusher thread reads them while the loop thread
+ * appends to the history. */
 struct history_tail {
     uint64_t after; /* the revision of the table before the flush */
-    uint64_t first; /* the slices have all events from this revision on; above `last`: none */
+    uint64_t first; /* the slices are complete from this revision on; above `last` if empty */
     uint64_t last;  /* the revision of the table after the flush; above `after` */
-    size_t kept_bytes_max; /* the table keeps older events as long as it has no more than this */
+    size_t kept_bytes_max; /* size limit up to which the table keeps older events */
     uint32_t slices_count;
     struct history_slice {
-        struct buf *block; /* a reference */
+        struct buf *block; /* an owned reference to the block that contains `events` */
         struct bytes events;
     } slices[];
 };
 /* Returns the newest events of the revisions in (after, last]: about bytes_max of them, but always
- * a whole revision. The history has no event above `last`. The caller sets kept_bytes_max. */
+ * a whole revision. The history must have no event above `last`. The caller sets kept_bytes_max. */
 struct history_tail *history_tail_create(struct history *history, uint64_t after, uint64_t last,
                                          size_t bytes_max);
 void history_tail_destroy(struct history_tail *tail); /* accepts NULL */
 
-/* Replaces the history by the events in a table that no thread flushes. Returns false if they could
- * not be read. The history is then empty; a scrub finds the damage. */
+/* Replaces the history by the events in a table that no thread is flushing. Returns false if the
+ * events could not be read. The history is then empty; a scrub finds the damage. */
 bool history_load(struct history *history, struct table *table);
 
-/* A position between two events. It is valid until the history or any other of its pool changes. */
+/* A position between two events. It is valid until the history or any other history of its pool
+ * changes. */
 struct history_cursor {
     const struct history *history;
     uint32_t block;
-    struct reader rest; /* of that block */
+    struct reader rest; /* the unread part of the current block */
 };
-/* Returns the position before the first event above `after`, which is at least first - 1. */
+/* Returns the position before the first event above `after`, which must be at least history_first()
+ * - 1. */
 struct history_cursor history_seek(struct history *history, uint64_t after);
 /* Reads the next event; returns false at the end. */
 bool history_next(struct history_cursor *cursor, struct event *out_event);
 
-/* Appends the selected events of the revisions in (after, last] to `out_events`, which has space
- * for HISTORY_READ_BYTES_MAX. It may end early, but only between two revisions. *out_position is
- * the last revision that was looked at, and *out_visited_count the number of events.
+/* Appends the selected events of the revisions in (after, last] to `out_events`, which must have
+ * space for HISTORY_READ_BYTES_MAX. May stop early, but only between two revisions. *out_position
+ * is the last revision examined, and *out_visited_count the number of events examined.
  *
- * TL_ERR_COMPACTED: the history lacks revision after + 1, or a wanted part of it. A dropped
- * previous row and a row that fails its checksum are such parts. */
+ * Returns TL_ERR_COMPACTED if the history lacks revision after + 1 or a requested part of it, such
+ * as a dropped previous row or a row that fails its checksum. */
 TL_MUST_CHECK enum tl_err history_read(struct history *history, const struct event_filter *filter,
                                        uint64_t after, uint64_t last, struct buf *out_events,
                                        uint64_t *out_position, uint32_t *out_visited_count);

@@ -1,9 +1,9 @@
 /* kv_table.h - the newest rows of a group, for reads and writes of the state machine.
  *
- * Role:       The only access of src/kv to storage. Looks up an env key in the active memtable,
+ * Role:       The only interface of src/kv to storage. Looks up an env key in the active memtable,
  *             then in the frozen ones, then in the table; puts and deletes in the active one.
  * Thread:     the loop thread (apply).
- * Blocking:   a lookup may fault a page of the table in.
+ * Blocking:   a lookup may cause a page fault in the table.
  * Errors:     as in table.h; kv_table_fault() describes them.
  */
 
@@ -23,10 +23,10 @@ void kv_table_destroy(struct kv_table *table); /* accepts NULL */
 TL_MUST_CHECK enum tl_err kv_table_begin(struct kv_table *table);
 void kv_table_end(struct kv_table *table);
 
-/* Returns the newest value of env_key, including puts of the entry that is being applied. Borrowed
- * until kv_table_end(), even if the key is put or deleted before that. The header of a row is
- * checked; a caller that uses the value checks it with row_value_is_valid(). TL_ERR_NOT_FOUND:
- * absent. */
+/* Returns the newest value of env_key, including puts of the entry that is being applied. The value
+ * is borrowed until kv_table_end(), even if the key is put or deleted before that. The header of a
+ * row is checked; a caller that uses the value checks it with row_value_is_valid(). Returns
+ * TL_ERR_NOT_FOUND if the key is absent. */
 TL_MUST_CHECK enum tl_err kv_table_get(struct kv_table *table, struct bytes env_key,
                                        struct bytes *out_value);
 
@@ -36,7 +36,7 @@ TL_MUST_CHECK enum tl_err kv_table_walk(struct kv_table *table, struct bytes sta
                                         view_on_item on_item, void *context);
 
 /* Returns memory for the value that entry `index` gives env_key; the caller fills it before
- * kv_table_publish(). If an entry puts or deletes a key several times, the last one is in effect.
+ * kv_table_publish(). If an entry puts or deletes a key several times, the last write wins.
  *
  * replaced_bytes  length of the value that kv_table_get() returned, 0 if there was none; used to
  *                 estimate the cost of a flush. */

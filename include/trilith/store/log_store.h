@@ -2,10 +2,11 @@
  *
  * Role:       Stores entries, hard state and base per group, and returns them unchanged after any
  *             crash. Voting and commit rules are in raft.h. Layout: src/store/FORMAT.md 2.
- * Thread:     open, recover, close: the owner, before and after the others run. log_store_commit():
- *             one thread, the log writer. Readers: any thread, one at a time per reader.
- * Blocking:   log_store_commit() waits for the flush. Reads may fault pages in.
- * Ownership:  the caller owns what it passes in; entries read are new bufs, the caller's.
+ * Thread:     open, recover, close: the owning thread, while no other thread uses the store.
+ *             log_store_commit(): one thread, the log writer. Readers: any thread, one at a time
+ *             per reader.
+ * Blocking:   log_store_commit() waits for the flush. Reads may cause page faults.
+ * Ownership:  the caller owns what it passes in; entries read are new bufs owned by the caller.
  * Errors:     after TL_ERR_IO, TL_ERR_CORRUPT or TL_ERR_FULL from log_store_commit() the store is
  *             latched: the outcome of that commit is unknown until the next open, every later
  *             commit returns the same error, and the process must end (exit 4). It must not retry:
@@ -21,48 +22,54 @@
 #include "trilith/raft/raft.h"
 
 #define LOG_STORE_GROUPS_MAX 64u
-#define LOG_TAIL_ENTRY_BYTES_MAX 2000u /* a longer entry needs pages of its own anyway */
+/* size limit of an entry in the shared tail; a longer entry needs pages of its own anyway */
+#define LOG_TAIL_ENTRY_BYTES_MAX 2000u
 
 struct log_store;
 struct log_reader;
 
 struct log_store_options {
-    const char *dir;  /* an existing directory of its own; copied */
-    size_t map_bytes; /* limit of the data, observed by the writer; 64 GiB by default */
-    /* The map is larger by this, even if the data file is longer than map_bytes, so that entries
-     * that were accepted at the limit can still be written. */
+    const char *dir;  /* an existing directory used only for the log; copied */
+    size_t map_bytes; /* size limit of the data, enforced by the caller; 64 GiB by default */
+    /* Extra size of the memory map beyond map_bytes, or beyond the data file if that is longer, so
+     * that entries that were accepted at the limit can still be written. */
     size_t map_headroom_bytes;
-    size_t prefill_bytes;  /* a new data file is filled to this size: overwriting flushes faster */
-    uint64_t retain_bytes; /* keep at least this much of the log per node (--log-retain) */
-    /* The tail is drained at a random size between a half and one and a half times this. */
+    /* initial size of a new data file; overwrites flush faster than appends */
+    size_t prefill_bytes;
+    uint64_t retain_bytes; /* minimum size of the log that the node keeps (--log-retain) */
+    /* The mean size at which the shared tail is drained into the groups' databases. Each actual
+     * limit is random, between 0.5 and 1.5 times this size. */
     uint64_t tail_bytes;
-    uint64_t seed; /* of those sizes; it differs between nodes */
-    /* For inspection: the log is not created, not written, and has no lock file. Only while the
-     * data directory's lock is held; log_store_commit() is not called. */
+    uint64_t seed; /* random seed for the tail's limits; different on each node */
+    /* True for inspection: the log is not created or written, and no lock file is used. The caller
+     * must hold the data directory's lock, and must not call log_store_commit(). */
     bool is_read_only;
-    /* With is_read_only: damage in one group does not fail the open, and a group's records are
-     * checked only when they are read. So the data before the damage can be saved. */
+    /* True, together with is_read_only, to salvage the data before a damaged record: damage in one
+     * group does not fail the open, and a group's records are checked only when they are read. */
     bool is_salvaging;
 };
 
 /* The switch to an installed snapshot: the new base of the log, and the new table. */
 struct log_install {
-    struct raft_base base; /* above the group's base and stored commit index, which is set to it */
-    /* The log has the entry (base.index, base.term): the entries after it stay. Otherwise all
-     * entries are deleted, even those above base.index (thesis 5.1, hashicorp/raft#697). */
+    struct raft_base base; /* the new base and commit index; above the old base and commit index */
+    /* True if the log contains the entry (base.index, base.term), so that the entries after it
+     * stay. Otherwise all entries are deleted, even those above base.index (Ongaro's thesis, 5.1;
+     * hashicorp/raft#697). */
     bool keeps_suffix;
-    uint64_t table_number; /* from now on the group's table is kv.<group>.<table_number> */
+    uint64_t table_number; /* number of the group's new table, kv.<group>.<table_number> */
     struct bytes conf;     /* payload of the configuration in force at the base; borrowed */
 };
 
 /* How an op changes the replica as a whole. */
 enum log_replica_change {
     LOG_REPLICA_STAYS = 0,
-    /* Creates an empty replica: no entries, term 0. The group must have no replica here. */
+    /* Creation of an empty replica: no entries, term 0. The store must have no replica of the
+     * group. */
     LOG_REPLICA_CREATED = 1,
-    /* Deletes the replica's log, hard state and base. A record that it existed remains. */
+    /* Deletion of the replica's log, hard state and base. A record that the replica existed
+     * remains. */
     LOG_REPLICA_DESTROYED = 2,
-    /* Names another table, and changes nothing else. The table's index is between the log's base
+    /* A switch to another table, with no other change. The table's index is between the log's base
      * and its last entry. */
     LOG_REPLICA_NEW_TABLE = 3,
 };
@@ -70,32 +77,34 @@ enum log_replica_change {
 /* One group's part of a commit. */
 struct log_op {
     raft_group group;
-    raft_index truncate_from; /* delete entries >= this; 0: none */
+    raft_index truncate_from; /* first index to delete at the end of the log; 0 for none */
     struct buf *const *entries;
     uint32_t entries_count;
-    /* Short entries may go to the tail that all groups share, which makes a commit for many groups
-     * write fewer pages. No other function behaves differently, but from then on only versions
-     * with FORMATS_TAIL can open the store. */
+    /* True if short entries may go to the tail that all groups share, which makes a commit for many
+     * groups write fewer pages. No other function behaves differently, but from then on only
+     * versions with FORMATS_TAIL can open the store. */
     bool may_use_tail;
-    const struct raft_hard_state *hard_state; /* NULL: unchanged */
-    /* Entries <= this are covered by a durable table flush. They are deleted in pieces: see
-     * log_piece_bytes(). 0: none. */
+    const struct raft_hard_state *hard_state; /* the new hard state, or NULL if unchanged */
+    /* The highest index covered by a durable table flush, or 0. Entries up to it may be deleted,
+     * which happens in batches: see log_piece_bytes(). */
     raft_index deletable;
-    /* Entries >= this are needed by a running transfer of a snapshot. They stay although they are
-     * deletable, until LOG_RETAIN_TRANSFER_FACTOR times the retention is in use: then the transfer
-     * fails, which is better than a full disk. 0: none. */
+    /* The first index that a running snapshot transfer needs, or 0. Such entries are kept even if
+     * deletable, until the log reaches LOG_RETAIN_TRANSFER_FACTOR times the retention. Then the
+     * transfer fails, which is better than a full disk. */
     raft_index keep_from;
-    /* If this is not NULL, the op has nothing else except possibly a hard state. */
+    /* A snapshot to install, or NULL. An op with an install may have a hard state, but nothing
+     * else. */
     const struct log_install *install;
-    /* If this is not LOG_REPLICA_STAYS, the op does nothing else. */
+    /* A change of the whole replica. Unless it is LOG_REPLICA_STAYS, the op does nothing else. */
     enum log_replica_change replica;
-    /* The epoch in which that replica was added (genesis.h); 0 for a replica that is created by its
-     * first entries. */
+    /* The placement epoch in which the replica was added (genesis.h); 0 for a replica that is
+     * created by its first entries. */
     uint64_t joined;
-    uint64_t table_number; /* CREATED, NEW_TABLE: above that of any earlier table of the group */
-    /* If this is not NULL, the op changes only the outbox, and does not touch its group. */
+    uint64_t table_number; /* new table for CREATED and NEW_TABLE; above all earlier numbers */
+    /* A change of the outbox, or NULL. An op with such a change does not touch its group. */
     const struct outbox_op *outbox;
-    /* Out: set when the commit deleted entries, or installed. */
+    /* Output: true if the commit has deleted old entries or installed a snapshot, so that out_base
+     * is the new base. */
     bool out_has_base;
     struct raft_base out_base;
 };
@@ -106,8 +115,9 @@ struct log_op {
 #define LOG_DELETE_MAX 4096u
 #define LOG_PIECE_BYTES_MAX (256u * 1024u)
 
-/* Deleting writes pages at the old end of the log, which no commit writes otherwise. So old entries
- * stay until they exceed the retention by a piece, and then one commit deletes the piece. */
+/* Returns the size of a piece, the batch in which old entries are deleted. Deleting writes pages at
+ * the old end of the log, which no commit writes otherwise. So old entries stay until they exceed
+ * the retention by a piece, and then one commit deletes the piece. */
 static inline uint64_t log_piece_bytes(uint64_t retain_bytes)
 {
     return TL_MIN(retain_bytes / 16, LOG_PIECE_BYTES_MAX);
@@ -115,80 +125,86 @@ static inline uint64_t log_piece_bytes(uint64_t retain_bytes)
 
 #define LOG_RETAIN_TRANSFER_FACTOR 4u
 
-/* The stored state of a group, checked. */
+/* The stored state of a group, after it has been checked. */
 struct log_group_info {
-    bool exists;        /* a replica is here */
-    uint64_t joined;    /* the epoch in which that replica was added */
-    bool has_destroyed; /* an earlier one was destroyed */
+    bool exists;        /* true if the store has a replica of the group */
+    uint64_t joined;    /* the placement epoch in which the replica was added */
+    bool has_destroyed; /* true if an earlier replica was destroyed */
     uint64_t destroyed; /* `joined` of the newest destroyed replica */
     struct raft_hard_state hard_state;
     struct raft_base base;
     raft_index last_index; /* base.index when no entry is stored */
     struct buf *conf; /* payload of the newest ENTRY_GENESIS or ENTRY_CONF at or below last_index;
                        * NULL when there is none. The caller releases it. */
-    raft_index conf_index; /* index of conf's entry, or of the base installed with it; 0: none */
-    /* The table is kv.<group>.<table_number>; without a replica that of the last one, which may
-     * be deleted. */
+    /* index of the entry or installed base that `conf` came from; 0 if none */
+    raft_index conf_index;
+    /* The number in the table's name, kv.<group>.<table_number>. Without a replica, the number of
+     * the last table, which may already be deleted. */
     uint64_t table_number;
 };
 
 /* Opens or creates the store. Checks the meta pages, the format mark, and that every group's log is
  * contiguous at both ends.
  *
- * TL_ERR_IO, TL_ERR_CORRUPT, TL_ERR_NEWER_FORMAT: *out_fault says what (NULL allowed).
+ * TL_ERR_IO, TL_ERR_CORRUPT, TL_ERR_NEWER_FORMAT: details are in *out_fault, which may be NULL.
  * TL_ERR_NOT_FOUND: is_read_only, and there is no log.
  */
 TL_MUST_CHECK enum tl_err log_store_open(const struct log_store_options *options,
                                          struct log_store **out_store, struct tl_fault *out_fault);
-void log_store_close(struct log_store *store); /* accepts NULL; readers are destroyed before */
+void log_store_close(struct log_store *store); /* accepts NULL; readers must be destroyed first */
 
-/* Lists the groups that have a replica here, in no order; returns their number. Owner's thread. */
+/* Lists the groups that have a replica in this store, in any order, and returns their number.
+ * Called on the thread that opened the store. */
 uint32_t log_store_groups(const struct log_store *store,
                           raft_group out_groups[LOG_STORE_GROUPS_MAX]);
 
-/* Fills *out_info for a group; `exists` is false for one never written, or destroyed. */
+/* Fills *out_info for a group; `exists` is false if the group was never written or its replica was
+ * destroyed. */
 TL_MUST_CHECK enum tl_err log_store_recover(struct log_store *store, raft_group group,
                                             struct log_group_info *out_info,
                                             struct tl_fault *out_fault);
 
 /* Returns the payload of the configuration in force at the group's base, which is above 0. The
- * caller releases it. Errors as log_store_recover(). */
+ * caller releases it. Errors are those of log_store_recover(). */
 TL_MUST_CHECK enum tl_err log_store_base_conf(struct log_store *store, raft_group group,
                                               raft_index base, struct buf **out_conf,
                                               struct tl_fault *out_fault);
 
-/* Loads the stored outbox into an empty one, which is empty after TL_ERR_IO or TL_ERR_CORRUPT. */
+/* Loads the stored outbox into *out_outbox, which must be empty. After TL_ERR_IO or TL_ERR_CORRUPT
+ * *out_outbox is still empty. */
 TL_MUST_CHECK enum tl_err log_store_outbox(struct log_store *store, struct outbox *out_outbox,
                                            struct tl_fault *out_fault);
 
 /* Applies all ops, in the order given (a group may have several), as one transaction and returns
- * once it is flushed. All or nothing. The first op of a group creates it. Asserts that the entries
- * of an op continue the group's log (after its truncation), and that it truncates only entries
- * above the base and the stored commit index. An install replaces the group's log, base,
- * configuration and table number as a whole, or not at all if the process ends before.
+ * once it is flushed. The commit is atomic. The first op of a group creates the group. Asserts that
+ * the entries of an op continue the group's log (after its truncation), and that it truncates only
+ * entries above the base and the stored commit index. An install replaces the group's log, base,
+ * configuration and table number as a whole, or not at all if the process ends before the commit.
  *
  * TL_ERR_IO (also when the data file was deleted meanwhile: nothing in it would outlive the
- * process), TL_ERR_FULL (the map), TL_ERR_NO_SPACE, TL_ERR_CORRUPT: latched, outcome unknown.
+ * process), TL_ERR_FULL (the map), TL_ERR_NO_SPACE, TL_ERR_CORRUPT: the outcome is unknown, and all
+ * later commits fail.
  */
 TL_MUST_CHECK enum tl_err log_store_commit(struct log_store *store, struct log_op *ops,
                                            uint32_t ops_count, struct tl_fault *out_fault);
 
-/* Returns the bytes of the pages that hold entries of any group, at the last commit. Any thread. */
+/* Returns the bytes of the pages that hold entries of any group, at the last commit. May be called
+ * from any thread. */
 uint64_t log_store_used_bytes(const struct log_store *store);
 
-/* Like log_store_used_bytes(), for one group; 0 if it was never written. Called on the owner's
- * thread while no commit runs. */
+/* Returns the bytes that one group's entries use; 0 if the group was never written. Called on the
+ * thread that opened the store, while no commit runs. */
 uint64_t log_store_group_bytes(struct log_store *store, raft_group group);
 
-/* Returns the size of the data file, which never shrinks. Any thread. */
+/* Returns the size of the data file, which never shrinks. May be called from any thread. */
 uint64_t log_store_file_bytes(const struct log_store *store);
 
-/* Creates a reader, which is a pooled read transaction. Any thread. */
+/* Creates a reader, which is a pooled read transaction. May be called from any thread. */
 TL_MUST_CHECK enum tl_err log_reader_create(struct log_store *store,
                                             struct log_reader **out_reader);
 void log_reader_destroy(struct log_reader *reader); /* accepts NULL */
 
-/* Reads entries first, first + 1, ... <= last as of now into out_entries: at most `entries_max` and
+/* Reads entries first, first + 1, ... <= last into out_entries: at most `entries_max` and
  * `bytes_max` bytes, but at least one entry. Every record is decoded and its chain hash is checked
  * against its predecessor, which is read, too (or is the base).
  *
@@ -206,13 +222,13 @@ TL_MUST_CHECK enum tl_err log_reader_read(struct log_reader *reader, raft_group 
  * of the previous entry or of the base, as checked by that read. */
 struct hash128 log_reader_previous_hash(const struct log_reader *reader);
 
-/* Checks a group's whole log as of now, from the base to the end: indexes without a gap, every
- * record and its chain hash, terms and times that do not fall. on_progress (NULL allowed) is called
- * with the index reached about every LOG_VERIFY_STEP entries and at the end; false ends the check.
- * It is one transaction, so no log writer may run: LMDB could not reuse the pages that it frees.
+/* Checks a group's whole log, from the base to the end: indexes without a gap, every record and its
+ * chain hash, terms and times that do not decrease. on_progress (NULL allowed) is called with the
+ * index reached about every LOG_VERIFY_STEP entries and at the end; it returns false to cancel. The
+ * check is one transaction, so no log writer may run: LMDB could not reuse the pages that it frees.
  *
- * TL_ERR_CORRUPT   *out_fault names file, group and index of the first wrong one.
- * TL_ERR_CANCELED  by on_progress.
+ * TL_ERR_CORRUPT   *out_fault names file, group and index of the first invalid entry.
+ * TL_ERR_CANCELED  on_progress has returned false.
  */
 #define LOG_VERIFY_STEP 4096u
 TL_MUST_CHECK enum tl_err log_reader_verify(struct log_reader *reader, raft_group group,

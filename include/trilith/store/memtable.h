@@ -3,8 +3,8 @@
  * Role:       The unit of a flush. One writer (apply) inserts. Readers never wait, and see for each
  *             key the newest version at or below the index that they ask for.
  * Thread:     put, freeze: the loop thread. find, walk: any thread that holds a view pin (or is the
- *             flusher with a frozen one). The lists are single-writer: a node is published with one
- *             release store after it is complete, and never unlinked or changed.
+ *             flusher with a frozen memtable). The lists are single-writer: a node is published
+ *             with one release store after it is complete, and never unlinked or changed.
  * Ownership:  keys and values are copied into the memtable's arena, which is freed as a whole.
  * Limits:     MEMTABLE_ROWS_MAX distinct keys, MEMTABLE_BYTES_MAX of arena: checked by
  *             memtable_is_full(). A put beyond them still works, because an entry is never split.
@@ -21,10 +21,10 @@
 
 struct memtable;
 
-/* A version of a key. value.data == NULL: entry `index` has deleted the key. */
+/* A version of a key. value.data is NULL if entry `index` has deleted the key. */
 struct memtable_version {
     raft_index index;
-    struct bytes value; /* borrowed while the memtable lives */
+    struct bytes value; /* borrowed until the memtable is destroyed */
 };
 
 /* Returns an empty memtable for the entries after `first`. */
@@ -36,12 +36,12 @@ void memtable_destroy(struct memtable *memtable); /* accepts NULL */
  * NULL for a deletion, whose value_bytes is 0. A second put of the same key and index replaces the
  * first.
  *
- * replaced_bytes  length of the value that the version replaces; 0: none, or not known. */
+ * replaced_bytes  length of the value that the version replaces; 0 if none or unknown. */
 uint8_t *memtable_put(struct memtable *memtable, raft_index index, struct bytes env_key,
                       size_t value_bytes, size_t replaced_bytes, bool is_deletion);
 
-/* Publishes entry `index`, whose versions are complete, to readers at R >= index. Called for every
- * entry, even if it wrote nothing. The caller then publishes `applied` (views_publish). */
+/* Publishes entry `index`, whose versions are complete, to readers at `index` or above. Called for
+ * every entry, even if it wrote nothing. The caller then publishes `applied` (views_publish). */
 void memtable_publish(struct memtable *memtable, raft_index index);
 
 /* Returns the newest version of env_key, including the entry that is being applied; for the writer
@@ -49,7 +49,8 @@ void memtable_publish(struct memtable *memtable, raft_index index);
 bool memtable_find_tip(struct memtable *memtable, struct bytes env_key,
                        struct memtable_version *out_version);
 
-/* Returns the newest version of env_key with index <= at. false: this memtable has none. */
+/* Returns the newest version of env_key with index <= at. Returns false if this memtable has no
+ * such version. */
 bool memtable_find(const struct memtable *memtable, struct bytes env_key, raft_index at,
                    struct memtable_version *out_version);
 
@@ -61,23 +62,26 @@ void memtable_walk(const struct memtable *memtable, struct bytes start, raft_ind
                    void *context);
 
 /* Ends the writes to the memtable. `final` is the group's state at the last published index,
- * which table_flush() writes with the rows. conf: the group's configuration, encoded; copied. */
+ * which table_flush() writes with the rows. `conf` is the group's encoded configuration, and is
+ * copied. */
 void memtable_freeze(struct memtable *memtable, const struct group_state *final, struct bytes conf);
 
-/* Gives the memtable, before it is frozen, the events that its flush writes. Takes the tail. */
+/* Attaches the history events that the memtable's flush will write. Must be called before the
+ * memtable is frozen. Takes ownership of `tail`. */
 void memtable_set_history(struct memtable *memtable, struct history_tail *tail);
-const struct history_tail *memtable_history(const struct memtable *memtable); /* or NULL */
+const struct history_tail *memtable_history(const struct memtable *memtable); /* may return NULL */
 
-raft_index memtable_first(const struct memtable *memtable);                /* exclusive */
-raft_index memtable_last(const struct memtable *memtable);                 /* published */
-const struct group_state *memtable_final(const struct memtable *memtable); /* frozen only */
-struct bytes memtable_conf(const struct memtable *memtable);               /* frozen only */
+raft_index memtable_first(const struct memtable *memtable); /* index before its first entry */
+raft_index memtable_last(const struct memtable *memtable);  /* last published index */
+/* only after memtable_freeze() */
+const struct group_state *memtable_final(const struct memtable *memtable);
+struct bytes memtable_conf(const struct memtable *memtable); /* only after memtable_freeze() */
 uint32_t memtable_keys_count(const struct memtable *memtable);
 size_t memtable_bytes(const struct memtable *memtable);
 bool memtable_is_frozen(const struct memtable *memtable);
 
 /* Sets the number of leaf pages of the table, which bounds the pages that a flush can dirty. Before
- * the first call it is unknown, UINT64_MAX. */
+ * the first call the number is UINT64_MAX (unknown). */
 void memtable_set_leaf_pages(struct memtable *memtable, uint64_t leaf_pages);
 uint64_t memtable_leaf_pages(const struct memtable *memtable);
 

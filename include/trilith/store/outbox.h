@@ -1,7 +1,7 @@
 /* outbox.h - writes that a store has accepted without a quorum, until the cluster executes them.
  *
- * Role:       The entries in memory, in their order. log_store.h keeps them on the disk; the node
- *             accepts, reads and sends them (src/node/requests/tentative.c, src/node/outbox).
+ * Role:       Holds the entries in memory, in their order. log_store.h keeps them on the disk; the
+ *             node accepts, reads and sends them (src/node/requests/tentative.c, src/node/outbox).
  * Thread:     the loop thread. The log writer reads the entries of an outbox_op until that op is
  *             done; meanwhile entries are only added.
  * Ownership:  the outbox owns its entries.
@@ -19,11 +19,11 @@
  *     can have taken effect without the outbox knowing the result. Each group has at most one, so
  *     a group that has lost its quorum does not keep the entries of other groups waiting.
  *   - Records are numbered and are deleted in that order. The mark contains the group's next number
- *     before the entry was sent, so the entry's record cannot have a lower one. As long as no
+ *     before the entry was sent, so the entry's record cannot have a lower number. As long as no
  *     record from there on is deleted, a linearizable read shows the outcome: if the entry has no
  *     record, it has not taken effect, and is sent again. If the first request still arrives after
- *     that, the record of the second one prevents its execution, and vice versa.
- *   - If such records are deleted, a missing record shows nothing. Then the condition decides:
+ *     that, the record of the second request prevents its execution, and vice versa.
+ *   - If such records are deleted, a missing record proves nothing. Then the condition decides:
  *       a revision     The entry replaces or deletes one revision of its key. If it has taken
  *                      effect, the key never has this revision again, and the condition of a repeat
  *                      fails. So it is sent again.
@@ -43,33 +43,33 @@
 #define OUTBOX_BYTES_MAX (32u * 1024u * 1024u)
 
 struct outbox_entry {
-    uint64_t number; /* from 1; a store uses none twice */
+    uint64_t number; /* sequence number from 1; never reused by a store */
     raft_group group;
-    uint64_t previous;      /* the entry of the same key that it follows; 0: it follows a row */
-    uint64_t revision;      /* revision of that row; 0: there was none */
-    uint64_t time_us;       /* the time in the response to the client */
-    struct buf *buf;        /* command_encode() of a put or delete without condition and key */
-    struct command command; /* decoded; borrows from buf */
+    uint64_t previous; /* the preceding outbox entry of the same key; 0 if none */
+    uint64_t revision; /* without `previous`, the revision of the row it replaces; 0 if absent */
+    uint64_t time_us;  /* the time in the response to the client */
+    struct buf *buf; /* command_encode() of a put or delete, without condition or idempotency key */
+    struct command command; /* the decoded command; borrows from `buf` */
     struct outbox_entry *next;
 };
 
-/* A mark says that an entry may have been sent. */
+/* A durable record that an entry may have been sent. */
 struct outbox_mark {
     uint64_t number;       /* the entry's number */
-    uint64_t records_next; /* the group's next record number before the entry was sent */
+    uint64_t records_next; /* the group's next idempotency record number before the sending */
 };
 #define OUTBOX_MARKS_MAX GENESIS_GROUPS_MAX
 
-/* The state beside the entries. */
+/* The outbox's state other than its entries. */
 struct outbox_head {
-    uint64_t number; /* the last one in use */
+    uint64_t number; /* the highest entry number assigned so far */
     uint32_t marks_count;
-    struct outbox_mark marks[OUTBOX_MARKS_MAX]; /* each names an entry of the outbox */
+    struct outbox_mark marks[OUTBOX_MARKS_MAX]; /* the entries that may have been sent */
 };
 
 struct outbox {
     struct outbox_head head;
-    struct outbox_entry *first; /* by number */
+    struct outbox_entry *first; /* list of entries, ordered by number */
     struct outbox_entry *last;
     uint32_t count;
     size_t bytes;
@@ -80,27 +80,29 @@ struct outbox_op {
     struct outbox_head head;
     const struct outbox_entry *added; /* the first new entry */
     uint32_t added_count;
-    uint64_t removed; /* 0: none */
-    /* The entry that followed the removed one, and now follows the row it has written. 0: none. */
+    uint64_t removed; /* number of the entry to remove; 0 for none */
+    /* The number of the removed entry's successor, which now follows the row that the removed entry
+     * has written; 0 for none. */
     uint64_t moved;
-    uint64_t revision; /* revision of that row; 0: the row is deleted */
+    uint64_t revision; /* revision of the row that `moved` follows; 0 if it was deleted */
 };
 
 /* Returns whether the limits allow another entry with a buf of this size. */
 bool outbox_has_capacity(const struct outbox *outbox, size_t buf_bytes);
-/* Adds an entry with the next number. Takes `buf`, which outbox_has_capacity() has allowed. The
- * caller sets `previous` and `revision`. */
+/* Adds an entry with the next number. Takes ownership of `buf`, whose size must have passed
+ * outbox_has_capacity(). The caller sets `previous` and `revision`. */
 struct outbox_entry *outbox_add(struct outbox *outbox, raft_group group, struct buf *buf);
-/* Adds an entry from the disk at the end. Takes `buf`, also on failure. TL_ERR_CORRUPT: it is not a
- * valid entry, or its number is not above that of the last one. */
+/* Appends an entry that was loaded from the disk. Takes ownership of `buf`, also on failure.
+ * Returns TL_ERR_CORRUPT if the entry is invalid, or its number is not above that of the last
+ * entry. */
 TL_MUST_CHECK enum tl_err outbox_restore(struct outbox *outbox, const struct outbox_entry *fields,
                                          struct buf *buf);
 const struct outbox_entry *outbox_find(const struct outbox *outbox, uint64_t number);
 /* Returns whether an entry has this key. */
 bool outbox_holds(const struct outbox *outbox, struct bytes key);
-/* Returns the mark of an entry, or NULL. It is valid until the marks change. */
+/* Returns the mark of an entry, or NULL. The pointer is valid until the marks change. */
 const struct outbox_mark *outbox_find_mark(const struct outbox *outbox, uint64_t number);
-/* Adds a mark, or replaces that of the same entry. No other entry of its group is marked. */
+/* Adds a mark, or replaces that of the same entry. No other entry of its group may be marked. */
 void outbox_set_mark(struct outbox *outbox, struct outbox_mark mark);
 /* Removes the mark of an entry, if it has one. */
 void outbox_clear_mark(struct outbox *outbox, uint64_t number);
@@ -108,18 +110,18 @@ void outbox_clear_mark(struct outbox *outbox, uint64_t number);
 void outbox_remove(struct outbox *outbox, uint64_t number);
 void outbox_clear(struct outbox *outbox);
 
-/* Returns the entry that follows `number`; NULL: none does. */
+/* Returns the entry whose `previous` is `number`, or NULL. */
 struct outbox_entry *outbox_successor(const struct outbox *outbox, uint64_t number);
 
 /* Returns the newest entry of the key, with a number up to `number_max`, that follows the row of
- * this revision (0: there is no row) directly or through other entries. Returns NULL if the row is
- * the newest.
+ * this revision (0 if there is no row) directly or through other entries. Returns NULL if the row
+ * is the newest.
  *
- * made  an entry that was executed and has written this row; 0: none */
+ * made  an entry that was executed and has written this row; 0 if none */
 const struct outbox_entry *outbox_newest(const struct outbox *outbox, struct bytes key,
                                          uint64_t revision, uint64_t made, uint64_t number_max);
 
-/* Returns the Idempotency-Key of an entry. No key in a client's header can have the same bytes. */
+/* Returns the Idempotency-Key of an entry. No key from a client's header can be equal to it. */
 struct hash128 outbox_key(const struct store_id *store_id, uint64_t number);
 
 #endif

@@ -3,7 +3,7 @@
  * Role:       Implements prefix, start, end, after and reverse of GET /v1/kv, and the division into
  *             pages. Returns rows; the caller formats them.
  * Thread:     as view_walk().
- * Blocking:   a page may fault pages of the table in; is_time_up bounds how many.
+ * Blocking:   reading may cause page faults in the table; is_time_up bounds how many.
  * Ownership:  all ranges are borrowed; rows are borrowed until on_row returns.
  */
 
@@ -13,7 +13,8 @@
 #include "trilith/store/view.h"
 #include "trilith/wire/lease.h"
 
-/* Keys of users, each of at most KEY_BYTES_MAX bytes; empty: no such bound. */
+/* The range of a scan. The bounds are user keys of at most KEY_BYTES_MAX bytes; an empty bound is
+ * not set. */
 struct scan_range {
     struct bytes prefix;
     struct bytes start; /* inclusive */
@@ -26,19 +27,20 @@ struct scan_page {
     struct scan_range range;
     uint32_t rows_max;      /* >= 1 */
     size_t bytes_max;       /* limit of key and value bytes; the first row may exceed it */
-    bool has_no_values;     /* values are neither checked nor counted */
+    bool has_no_values;     /* true if values are neither checked nor counted */
     uint64_t lease_time_us; /* the lease clock, for the ttl_s of the rows */
-    /* NULL: rows are only counted. */
+    /* Callback for each row, or NULL to count the rows only. */
     void (*on_row)(void *context, struct bytes key, const struct row_header *header,
                    struct bytes value);
-    /* Called every few steps; true ends the page early. NULL: no limit. */
+    /* Callback every few steps, which returns true to end the page early; NULL for no time
+     * limit. */
     bool (*is_time_up)(void *context);
     void *context;
-    struct bytes row; /* while on_row runs: the whole row that it is called with */
-    /* Set by scan_run(). */
+    struct bytes row; /* the whole encoded row, valid while on_row runs */
+    /* Results, set by scan_run(). */
     uint64_t rows_count;
-    bool is_cut;  /* is_time_up() has ended it */
-    bool is_last; /* the range has no further rows; otherwise `after` of the next page is `next` */
+    bool is_cut;  /* true if is_time_up() has ended the page */
+    bool is_last; /* true if the range has no further rows; otherwise continue after `next` */
     uint8_t next[KEY_BYTES_MAX];
     size_t next_bytes;
 };
@@ -46,15 +48,15 @@ struct scan_page {
 /* Returns whether the range includes all keys, in either direction. */
 bool scan_range_is_all(const struct scan_range *range);
 
-/* Reads a lease, also one that has ended. Errors as view_get(). */
+/* Reads a lease, even if it has ended. Errors are those of view_get(). */
 TL_MUST_CHECK enum tl_err scan_get_lease(struct view_reader *reader, uint64_t id,
                                          struct lease *out_lease, struct tl_fault *out_fault);
 /* Sets header->ttl_s of a row that was read from the view. */
 TL_MUST_CHECK enum tl_err scan_find_ttl(struct view_reader *reader, uint64_t lease_time_us,
                                         struct row_header *header, struct tl_fault *out_fault);
 
-/* Reads a page, between view_begin() and view_end(). Errors as view_walk(); on_row may have been
- * called before. */
+/* Reads a page, between view_begin() and view_end(). Errors are those of view_walk(); on_row may
+ * have been called before an error. */
 TL_MUST_CHECK enum tl_err scan_run(struct view_reader *reader, struct scan_page *page,
                                    struct tl_fault *out_fault);
 

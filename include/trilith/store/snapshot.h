@@ -2,14 +2,15 @@
  *
  * Role:       The two ends of a transfer. A snapshot is a table as of one read transaction. Its
  *             chunks are read from that transaction, or from a copy in an unlinked file, the spool.
- *             The first costs less, but LMDB does not reuse the pages that are freed meanwhile. A
- *             stage writes chunks into a new table's directory; log_op.install then makes it the
- *             group's table. src/wire/FORMAT.md 10 has the chunks, src/store/FORMAT.md 4 the steps.
+ *             Reading from the transaction costs less, but LMDB does not reuse the pages that are
+ *             freed meanwhile. A stage writes chunks into a new table's directory; log_op.install
+ *             then makes it the group's table. src/wire/FORMAT.md 10 has the chunks,
+ *             src/store/FORMAT.md 4 the steps.
  * Thread:     one at a time per object; not the loop thread.
- * Blocking:   all of it waits for the disk.
- * Errors:     TL_ERR_CORRUPT, TL_ERR_NEWER_FORMAT of a sender: its table is damaged, and must
- *             be replaced. After any other error the node's own state is intact: the transfer
- *             ends, and is begun again later.
+ * Blocking:   all functions wait for the disk.
+ * Errors:     TL_ERR_CORRUPT, TL_ERR_NEWER_FORMAT on the sender: its table is damaged, and must be
+ *             replaced. After any other error the node's own state is intact: the transfer ends,
+ *             and is retried later.
  */
 
 #ifndef TL_SNAPSHOT_H
@@ -23,22 +24,23 @@
 struct snapshot;
 
 struct snapshot_cut_options {
-    const char *dir; /* for the file of the spool: the data directory */
+    const char *dir; /* directory for the spool file: the data directory */
     raft_group group;
-    uint32_t chunk_limit; /* 0: SNAPSHOT_CHUNK_LIMIT_DEFAULT */
-    bool is_spooled;      /* as with snapshot_spool() after the cut, but the table is read once */
-    bool omits_history;   /* for a backup, which must not contain deleted values */
-    /* Called before every chunk; true ends the cut with TL_ERR_CANCELED. The transaction of a cut
-     * must not become too old, because LMDB does not reuse pages freed meanwhile. NULL: never. */
+    uint32_t chunk_limit; /* payload limit of a chunk; 0 for SNAPSHOT_CHUNK_LIMIT_DEFAULT */
+    bool is_spooled;      /* true to spool while cutting, which reads the table only once */
+    bool omits_history;   /* true for a backup, which must not contain deleted values */
+    /* Callback before every chunk, or NULL. It returns true to end the cut with TL_ERR_CANCELED.
+     * The transaction of a cut must not become too old, because LMDB does not reuse pages freed
+     * meanwhile. */
     bool (*is_stopped)(void *context);
     void *context;
 };
 
-/* Cuts the table as of the begin of the reader's transaction. All items are checked as in
- * table_verify(), so that no damage is sent.
+/* Creates a snapshot of the table in a new read transaction, and divides it into chunks. All items
+ * are checked as in table_verify(), so that no damage is sent.
  *
- * reader  of the table, not begun; taken in every case. It keeps the table open until the snapshot
- *         is spooled or destroyed, even if the table is replaced.
+ * reader  a reader of the table, not begun; consumed even on failure. It keeps the table open until
+ *         the snapshot is spooled or destroyed, even if the table is replaced.
  *
  * TL_ERR_CANCELED, TL_ERR_IO, TL_ERR_NO_SPACE: there is no snapshot.
  */
@@ -68,14 +70,14 @@ TL_MUST_CHECK enum tl_err snapshot_read(struct snapshot *snapshot, uint32_t numb
 struct snapshot_stage;
 
 struct snapshot_stage_options {
-    const char *dir; /* from data_dir_table_make(), with a number above that in use; is emptied */
+    const char *dir; /* directory from data_dir_table_make() for the new table; will be emptied */
     raft_group group;
     size_t map_bytes;
 };
 
-/* Begins with chunk 0, as received from a peer.
+/* Starts to build a table from chunk 0 of a snapshot, as received from a peer.
  *
- * TL_ERR_INVALID, TL_ERR_NEWER_FORMAT  not a chunk 0. TL_ERR_FOREIGN: of another group.
+ * TL_ERR_INVALID, TL_ERR_NEWER_FORMAT  not a chunk 0. TL_ERR_FOREIGN: a chunk of another group.
  * TL_ERR_IO, TL_ERR_NO_SPACE, TL_ERR_FULL
  */
 TL_MUST_CHECK enum tl_err snapshot_stage_create(const struct snapshot_stage_options *options,
@@ -83,24 +85,24 @@ TL_MUST_CHECK enum tl_err snapshot_stage_create(const struct snapshot_stage_opti
                                                 struct snapshot_stage **out_stage,
                                                 struct tl_fault *out_fault);
 
-/* Returns the number of the next chunk; chunks_count when all are there. */
+/* Returns the number of the next chunk; chunks_count when all have been written. */
 uint32_t snapshot_stage_next(const struct snapshot_stage *stage);
 
 /* Writes the next chunk, as a whole or not at all. It is durable only after
  * snapshot_stage_finish().
  *
- * TL_ERR_INVALID       malformed, or damaged, or its items are.
+ * TL_ERR_INVALID       the chunk or one of its items is malformed or damaged.
  * TL_ERR_NEWER_FORMAT
- * TL_ERR_FOREIGN       of another snapshot or group.
- * TL_ERR_OUT_OF_ORDER  not the next one: a repeated or an early chunk.
- *                      After these four the stage is unchanged and can continue.
+ * TL_ERR_FOREIGN       a chunk of another snapshot or group.
+ * TL_ERR_OUT_OF_ORDER  not the next chunk: a repeated or an early chunk. After these four errors
+ *                      the stage is unchanged and can continue.
  * TL_ERR_IO, TL_ERR_NO_SPACE, TL_ERR_FULL (the map)  the stage is broken: abort it.
  */
 TL_MUST_CHECK enum tl_err snapshot_stage_write(struct snapshot_stage *stage, struct bytes chunk,
                                                struct tl_fault *out_fault);
 
 /* Checks that the items add up to the state's counts and digests, makes the table durable, and
- * frees the stage in every case. TL_OK: its directory holds a table for table_open(), at
+ * frees the stage in every case. After TL_OK its directory holds a table for table_open(), at
  * info.state.index. Otherwise the directory is deleted.
  *
  * TL_ERR_OUT_OF_ORDER  chunks are missing. TL_ERR_INVALID: the items do not add up.
@@ -109,8 +111,8 @@ TL_MUST_CHECK enum tl_err snapshot_stage_write(struct snapshot_stage *stage, str
 TL_MUST_CHECK enum tl_err snapshot_stage_finish(struct snapshot_stage *stage,
                                                 struct tl_fault *out_fault);
 
-/* Frees the stage and deletes its directory. After an error the next start deletes the rest.
- * Accepts NULL. */
+/* Frees the stage and deletes its directory. After an error the next startup deletes the remaining
+ * files. Accepts NULL. */
 void snapshot_stage_abort(struct snapshot_stage *stage);
 
 #endif

@@ -6,9 +6,10 @@
  *             one at a time per reader.
  * Blocking:   table_flush() waits for its fsync; reads may fault pages in.
  * Ownership:  values point into the map and are borrowed inside begin/end.
- * Errors:     TL_ERR_IO, TL_ERR_FULL, TL_ERR_NO_SPACE, TL_ERR_CORRUPT of a flush latch the table.
- *             A read returns no damaged data. After TL_ERR_CORRUPT or TL_ERR_NEWER_FORMAT of a read
- *             or a flush the table must be replaced; after the other errors the process must end.
+ * Errors:     TL_ERR_IO, TL_ERR_FULL, TL_ERR_NO_SPACE, TL_ERR_CORRUPT of a flush make all later
+ *             flushes fail. A read returns no damaged data. After TL_ERR_CORRUPT or
+ *             TL_ERR_NEWER_FORMAT of a read or a flush the table must be replaced; after the other
+ *             errors the process must end.
  */
 
 #ifndef TL_TABLE_H
@@ -23,27 +24,27 @@ struct table_reader;
 struct table_options {
     const char *dir; /* existing directory; copied */
     raft_group group;
-    size_t map_bytes; /* limit of the data, which the writer has to observe; 1 TiB by default */
-    /* The map is larger by this, even if the data file is longer than map_bytes: for writes that
-     * were accepted before the limit was reached, and for the pages that a flush replaces, even a
-     * flush of deletions. It costs address space only. */
+    size_t map_bytes; /* size limit of the data, enforced by the caller; 1 TiB by default */
+    /* Extra size of the memory map beyond map_bytes, or beyond the data file if that is longer. It
+     * is for writes that were accepted before the limit was reached, and for the pages that a flush
+     * replaces, even a flush of deletions. It costs address space only. */
     size_t map_headroom_bytes;
     uint32_t readers_max;
-    /* For inspection: the table is not created, not written, and has no lock file. Only while the
-     * data directory's lock is held; table_flush() is not called. */
+    /* True for inspection: the table is not created or written, and no lock file is used. The
+     * caller must hold the data directory's lock, and must not call table_flush(). */
     bool is_read_only;
 };
 
-/* Opens or creates the table. A new one has a group_state of all zeros; its file appears complete,
- * by a rename. The caller compares the state with the log's base to see whether the table may be
- * new or is too old.
+/* Opens or creates the table. A new table has a group_state of all zeros; its file appears
+ * complete, by a rename. The caller compares the state with the log's base to see whether the table
+ * may be new or is too old.
  *
- * TL_ERR_IO, TL_ERR_NO_SPACE, TL_ERR_CORRUPT, TL_ERR_NEWER_FORMAT: *out_fault says what.
+ * TL_ERR_IO, TL_ERR_NO_SPACE, TL_ERR_CORRUPT, TL_ERR_NEWER_FORMAT: details are in *out_fault.
  * TL_ERR_NOT_FOUND: is_read_only, and there is no table.
  */
 TL_MUST_CHECK enum tl_err table_open(const struct table_options *options, struct table **out_table,
                                      struct tl_fault *out_fault);
-void table_close(struct table *table); /* accepts NULL; readers are destroyed before */
+void table_close(struct table *table); /* accepts NULL; readers must be destroyed first */
 
 /* Returns a stand-in for a damaged table, without accessing its files. The stand-in has this
  * state and no data: table_reader_begin() returns TL_ERR_CORRUPT. It must not be flushed. */
@@ -54,29 +55,31 @@ struct table *table_open_stand_in(const struct table_options *options,
 TL_MUST_CHECK enum tl_err table_mark_damaged(const char *dir, struct tl_fault *out_fault);
 bool table_is_marked_damaged(const char *dir);
 
-/* For the handlers of SIGSEGV and SIGBUS; async-signal-safe. If the address is in the map of a
- * table, or this thread reads or flushes one, marks that table as damaged and returns true. */
+/* Marks a table as damaged and returns true if `address` is in its memory map, or if this thread is
+ * reading or flushing it. Meant for the handlers of SIGSEGV and SIGBUS; async-signal-safe. */
 bool table_note_crash(const void *address);
 
-const char *table_dir(const struct table *table); /* any thread */
+const char *table_dir(const struct table *table); /* may be called from any thread */
 
-/* Deletes the directory of a table, which is not open, and its files. After a crash in the middle
- * the same call deletes the rest. A missing directory is not an error. */
+/* Deletes the directory of a table, which must not be open, and its files. After a crash in the
+ * middle the same call deletes the rest. A missing directory is not an error. */
 TL_MUST_CHECK enum tl_err table_delete(const char *dir, struct tl_fault *out_fault);
 
-/* Returns the state of the last flush, or as found at open. Owner's thread, no flush running. */
+/* Returns the group state of the last flush, or that found at open. Called on the thread that
+ * opened the table, while no flush runs. */
 const struct group_state *table_state(const struct table *table);
 
 /* Returns the bytes of the pages that hold rows at the last flush, which is about the size of a
- * copy. Any thread. */
+ * copy. May be called from any thread. */
 uint64_t table_data_bytes(const struct table *table);
 
-/* Returns the size of the file at the last flush, which includes the free pages. Any thread. */
+/* Returns the size of the file at the last flush, which includes the free pages. May be called from
+ * any thread. */
 uint64_t table_file_bytes(const struct table *table);
 
 /* Writes a frozen memtable and its final state in one synced transaction, in key order.
- * memtable->first == the table's index. TL_OK: durable. Otherwise the outcome is unknown;
- * TL_ERR_IO also when the data file was deleted meanwhile. */
+ * memtable_first() must equal the table's index. After TL_OK the data is durable; after an error
+ * the outcome is unknown. Also returns TL_ERR_IO if the data file was deleted meanwhile. */
 TL_MUST_CHECK enum tl_err table_flush(struct table *table, const struct memtable *memtable,
                                       struct tl_fault *out_fault);
 
@@ -84,22 +87,23 @@ TL_MUST_CHECK enum tl_err table_reader_create(struct table *table,
                                               struct table_reader **out_reader);
 void table_reader_destroy(struct table_reader *reader); /* accepts NULL */
 
-/* Begins a read transaction; *out_index is the index of the state that it sees. It ends with
- * table_reader_end(), or with another begin. It lasts at most one turn of the loop. */
+/* Begins a read transaction; *out_index is the index of the state that it sees. The transaction
+ * ends with table_reader_end(), or with another begin, and may last at most one turn of the event
+ * loop. */
 TL_MUST_CHECK enum tl_err table_reader_begin(struct table_reader *reader, raft_index *out_index,
                                              struct tl_fault *out_fault);
 void table_reader_end(struct table_reader *reader);
 
 /* Looks up an env key (with its kind byte) inside begin/end. *out_value points into the map and is
  * borrowed until table_reader_end(). The key and a row's header are checked (TL_ERR_CORRUPT); the
- * caller checks records and queue items when it decodes them. TL_ERR_NOT_FOUND: the key is absent,
- * and lies between two neighbouring keys that are intact. */
+ * caller checks records and queue items when it decodes them. Returns TL_ERR_NOT_FOUND if the key
+ * is absent, and lies between two neighbouring keys that are intact. */
 TL_MUST_CHECK enum tl_err table_get(struct table_reader *reader, struct bytes env_key,
                                     struct bytes *out_value, struct tl_fault *out_fault);
 
 /* The result of table_verify(). */
 struct table_totals {
-    uint64_t items_count; /* of all kinds, without the state */
+    uint64_t items_count; /* number of items of all kinds, excluding the group state */
     uint64_t rows_count;
     uint64_t records_count;
     uint64_t queue_items_count;
@@ -108,11 +112,11 @@ struct table_totals {
 
 /* Checks all rows with their values, all records and queue items, that records and queue match,
  * that deadlines and leases match the rows,
- * that a lookup finds each item, and that counts and digests are those of the state row. Inside
- * begin/end. on_progress (NULL allowed) is called about every TABLE_VERIFY_STEP items and at the
- * end; false ends the check.
+ * that a lookup finds each item, and that counts and digests are those of the state row. Must be
+ * called inside a read transaction. on_progress (NULL allowed) is called about every
+ * TABLE_VERIFY_STEP items and at the end; it returns false to cancel.
  *
- * TL_ERR_CORRUPT, TL_ERR_NEWER_FORMAT: *out_fault says what. TL_ERR_CANCELED: by on_progress.
+ * TL_ERR_CORRUPT, TL_ERR_NEWER_FORMAT: see *out_fault. TL_ERR_CANCELED: on_progress returned false.
  */
 #define TABLE_VERIFY_STEP 4096u
 TL_MUST_CHECK enum tl_err table_verify(struct table_reader *reader,
@@ -122,8 +126,8 @@ TL_MUST_CHECK enum tl_err table_verify(struct table_reader *reader,
                                        struct tl_fault *out_fault);
 
 /* These functions make the checks of table_verify() in steps, which may run on different threads.
- * The reader is begun, and is borrowed until table_check_end(). A step ends after
- * TABLE_VERIFY_STEP items or bytes_max bytes. After an error the check can only be ended. */
+ * The reader's transaction must have begun, and is borrowed until table_check_end(). A step ends
+ * after TABLE_VERIFY_STEP items or bytes_max bytes. After an error the check can only be ended. */
 struct table_check;
 TL_MUST_CHECK enum tl_err table_check_begin(struct table_reader *reader,
                                             struct table_check **out_check,

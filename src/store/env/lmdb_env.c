@@ -6,7 +6,7 @@
  * record: page size u32 (in the free list's only), flags u16, depth u16, four counters u64, root
  * page number u64. A commit writes the meta whose number is the low bit of its transaction id, so
  * the two ids differ by one; both are 0 in a file without a commit. The last page number never
- * falls.
+ * decreases.
  */
 
 #include "lmdb_env.h"
@@ -27,11 +27,11 @@
 #define META_TREES_OFFSET 24u
 #define META_TREE_BYTES 48u
 #define ROOT_NONE UINT64_MAX
-#define TREE_FLAGS_MASK 0x7fu /* how keys compare, duplicates; higher ones are of the env */
+#define TREE_FLAGS_MASK 0x7fu /* flags for key order and duplicates; higher bits are env flags */
 #define PAGE_FLAG_META 0x08u
 #define PAGE_BYTES_MIN 512u
 #define PAGE_BYTES_MAX 65536u
-#define MAP_UNIT_BYTES 65536u /* whole pages of any machine */
+#define MAP_UNIT_BYTES 65536u /* a multiple of the page size of any machine */
 
 _Static_assert(sizeof(size_t) == 8, "the layout of LMDB's metas is that of a 64-bit machine");
 
@@ -49,7 +49,7 @@ enum tl_err lmdb_env_error(int rc)
         return TL_ERR_FULL;
     case MDB_CORRUPTED:
     case MDB_PAGE_NOTFOUND:
-    case MDB_CURSOR_FULL: /* these two are internal errors, which only wrong pages cause */
+    case MDB_CURSOR_FULL: /* this and MDB_PAGE_FULL occur only with damaged pages */
     case MDB_PAGE_FULL:
     case MDB_INVALID:
     case MDB_INCOMPATIBLE:
@@ -73,7 +73,8 @@ enum tl_err lmdb_env_error(int rc)
     }
 }
 
-/* Less than one write of LMDB may need, and more than the remaining blocks of a full file system.
+/* Free space below which a file system counts as full. It is less than one write of LMDB may need,
+ * and more than a full file system has left.
  */
 #define FREE_BYTES_NONE (1024u * 1024u)
 
@@ -118,7 +119,7 @@ struct meta {
     uint16_t flags[META_TREES_COUNT];
 };
 
-/* Native byte order, as LMDB writes it. */
+/* These functions read integers in native byte order, as LMDB writes them. */
 static uint16_t native_u16(const uint8_t *at)
 {
     uint16_t value;
@@ -173,7 +174,7 @@ static enum tl_err read_meta(int fd, off_t offset, struct meta *out_meta, const 
     return TL_OK;
 }
 
-/* The first fault of one meta; NULL: there is none. */
+/* Returns a description of the first defect of a meta page, or NULL if it is valid. */
 static const char *meta_reason(const struct meta *meta)
 {
     if (meta->last_page < 1 || meta->last_page > UINT64_MAX / PAGE_BYTES_MAX - 1) {
@@ -191,7 +192,8 @@ static const char *meta_reason(const struct meta *meta)
     return NULL;
 }
 
-/* The first fault of the two metas of a file of file_bytes; NULL: there is none. */
+/* Returns a description of the first defect of the two meta pages of a file of file_bytes, or NULL
+ * if they are valid. */
 static const char *metas_reason(const struct meta metas[2], uint64_t file_bytes)
 {
     for (unsigned i = 0; i < 2; i++) {
@@ -212,7 +214,7 @@ static const char *metas_reason(const struct meta metas[2], uint64_t file_bytes)
     if (meta->last_page < older->last_page) {
         return "the last page of the newer meta page is below that of the older";
     }
-    /* Only the pages of the newer one have to exist. */
+    /* Only the root pages of the newer meta page have to exist. */
     for (unsigned i = 0; i < META_TREES_COUNT; i++) {
         uint64_t root = meta->roots[i];
         if (root != ROOT_NONE && (root + 1) * meta->page_bytes > file_bytes) {
@@ -275,17 +277,18 @@ enum tl_err lmdb_env_check_file(const char *dir, uint32_t group, bool *out_exist
         TL_ASSERT(reason != NULL);
         tl_fault_set(out_fault, path, group, 0, "%s", reason);
     }
-    TL_ASSERT(err != TL_OK || *out_exists); /* a new log would replace one that is "absent" */
-    (void)close(fd);                        /* opened for reading: no write can be lost */
+    /* the caller would overwrite a file reported as absent */
+    TL_ASSERT(err != TL_OK || *out_exists);
+    (void)close(fd); /* opened for reading: no write can be lost */
     return err;
 }
 
-/* How many pages of number >= first are on the free list of the transaction's state. Its records:
- * transaction id -> count, page numbers. */
+/* Counts the pages with numbers >= first on the transaction's free list, whose records map a
+ * transaction id to a count and page numbers. Returns LMDB's code. */
 static int count_free_pages(MDB_txn *txn, uint64_t first, uint64_t *out_count)
 {
     MDB_cursor *cursor = NULL;
-    int rc = mdb_cursor_open(txn, 0, &cursor); /* 0: LMDB's handle of the free list */
+    int rc = mdb_cursor_open(txn, 0, &cursor); /* dbi 0 is LMDB's free list */
     if (rc != MDB_SUCCESS) {
         return rc;
     }
@@ -343,12 +346,12 @@ enum tl_err lmdb_env_check_tail(MDB_txn *txn, const char *dir, uint32_t group,
     return TL_OK;
 }
 
-/* 0 or an errno.
+/* Gets the number of hard links of a file. Returns 0 or an errno.
  *
- * Not fstat(): it asks for the times too, and a file whose times were asked for gets new ones at
- * its next write (multigrain timestamps, Linux 6.13), which the next flush then has to write as
- * well. But the filters of older container engines answer EPERM to every call that they do not
- * know, statx() among them. */
+ * statx() is preferred because fstat() asks for the times too, and a file whose times were asked
+ * for gets new ones at its next write (multigrain timestamps, Linux 6.13), which the next flush
+ * then has to write as well. But the seccomp filters of older container engines return EPERM for
+ * every call that they do not know, statx() among them. */
 static int count_links(int fd, uint64_t *out_count)
 {
     struct statx status;
@@ -371,18 +374,19 @@ enum tl_err lmdb_env_check_named(MDB_env *env, const char *path, uint32_t group,
     int rc = mdb_env_get_fd(env, &fd);
     if (rc == MDB_SUCCESS) rc = count_links(fd, &links_count);
     if (rc != MDB_SUCCESS) {
-        return lmdb_env_fail(rc, "looking at the data file", path, group, out_fault);
+        return lmdb_env_fail(rc, "checking the data file", path, group, out_fault);
     }
     if (links_count > 0) {
         return TL_OK;
     }
-    tl_fault_set(out_fault, path, group, 0,
-                 "the file was deleted while it was in use; started again, the node joins as a new "
-                 "member when its directory is empty");
+    tl_fault_set(
+        out_fault, path, group, 0,
+        "the file was deleted while it was in use; after a restart the node joins as a new "
+        "member if its directory is empty");
     return TL_ERR_IO;
 }
 
-/* Rewrites the used bytes of each meta page: header and meta. */
+/* Rewrites the used bytes of both meta pages, and flushes the file. Returns 0 or an errno. */
 static int rewrite_metas(int fd)
 {
     uint8_t page[META_OFFSET + META_BYTES];
@@ -402,11 +406,11 @@ static int rewrite_metas(int fd)
  * succeeded, on the descriptor that they were written through (mdb.c, mdb_txn_commit). So all pages
  * that a meta refers to are on the disk, and no meta refers to pages of a failed flush.
  *
- * They have to be written, not just flushed. After a failed flush the kernel marks the page clean,
- * and the next flush writes nothing and succeeds, although the disk does not have the page
- * ("fsyncgate"; Rebello et al., "Can Applications Recover from fsync Failures?", USENIX ATC '20). A
- * write makes the page dirty again. A torn write mixes equal bytes, or those of two transactions,
- * as in a commit; and they are within one sector.
+ * The meta pages have to be written, not just flushed. After a failed flush the kernel marks the
+ * page clean, and the next flush writes nothing and succeeds, although the disk does not have the
+ * page ("fsyncgate"; Rebello et al., "Can Applications Recover from fsync Failures?", USENIX ATC
+ * '20). A write makes the page dirty again. A torn write mixes equal bytes, or those of two
+ * transactions, as in a commit; and they are within one sector.
  *
  * A commit instead would write the other meta. After a power cut the file could then have metas
  * that are several transactions apart, which looks like damage (metas_reason()).
@@ -418,7 +422,7 @@ enum tl_err lmdb_env_settle(const char *dir, uint32_t group, struct tl_fault *ou
     char path[PATH_MAX];
     int length = snprintf(path, sizeof path, "%s/data.mdb", dir);
     TL_ASSERT(length > 0);
-    TL_ASSERT((size_t)length < sizeof path); /* lmdb_env_check_file() has opened it */
+    TL_ASSERT((size_t)length < sizeof path); /* lmdb_env_check_file() has opened the same path */
     int fd = open(path, O_RDWR | O_CLOEXEC);
     if (fd < 0) {
         return lmdb_env_fail(errno, "open", path, group, out_fault);
@@ -438,7 +442,7 @@ enum tl_err lmdb_env_sync_dir(const char *dir, uint32_t group, struct tl_fault *
         return lmdb_env_fail(errno, "open of the directory", dir, group, out_fault);
     }
     int rc = fsync(fd) == 0 ? 0 : errno;
-    (void)close(fd); /* of a directory only the result of fsync matters */
+    (void)close(fd); /* for a directory, only the result of fsync matters */
     return rc == 0 ? TL_OK : lmdb_env_fail(rc, "fsync of the directory", dir, group, out_fault);
 }
 

@@ -1,4 +1,4 @@
-/* lmdb_env.h - shared by the log env and the kv env: checks before opening, and errors.
+/* lmdb_env.h - file checks and error handling for the LMDB environments of log and tables.
  *
  * Role:       LMDB 0.9 trusts its data file: meta pages have no checksum, and a file that lost its
  *             tail kills the process with SIGBUS at the first read there. So the file is checked
@@ -15,61 +15,63 @@
 #include "trilith/base/buf.h"
 #include "trilith/base/error.h"
 
-/* No env in use has one of these: with them a commit may return before it is durable, or a stray
- * write may damage the file. */
+/* Flags that no LMDB environment in use may have: with them a commit may return before it is
+ * durable, or a stray write may damage the file. */
 #define LMDB_ENV_UNSAFE_FLAGS ((unsigned)(MDB_NOSYNC | MDB_NOMETASYNC | MDB_WRITEMAP))
 
-/* Translates the result of a failed LMDB call. rc != MDB_SUCCESS. */
+/* Translates the result of a failed LMDB call. rc must not be MDB_SUCCESS. */
 enum tl_err lmdb_env_error(int rc);
 
-/* lmdb_env_error(), and *fault names the call and the directory or file; NULL allowed. LMDB reports
- * a short write, which is the sign of a full file system, as EIO: that is TL_ERR_NO_SPACE when the
- * file system has no free block. */
+/* Returns lmdb_env_error(rc), and records the call and the path in *fault, which may be NULL. LMDB
+ * reports a short write, which is the sign of a full file system, as EIO. So EIO becomes
+ * TL_ERR_NO_SPACE if the file system has no free block. */
 enum tl_err lmdb_env_fail(int rc, const char *call, const char *path, uint32_t group,
                           struct tl_fault *fault);
 
-/* The size of the map for an env with a limit of `map_bytes`: `headroom_bytes` above that limit,
- * and above the end of a data file that is longer. */
+/* Returns the size of the map for an env with a limit of `map_bytes`: `headroom_bytes` above that
+ * limit, and above the end of a data file that is longer. */
 size_t lmdb_env_map_bytes(const char *dir, size_t map_bytes, size_t headroom_bytes);
 
 /* Checks the meta pages of dir/data.mdb: magic, version, page size, key order, consecutive
  * transaction ids, roots inside the allocated pages and inside the file.
  *
- * out_exists  false: there is no file. An empty one is damage: LMDB would create a new env in it,
- *             but the data files here appear complete, by a rename.
+ * out_exists  false if there is no file. An empty file is damage: LMDB would create a new env in
+ *             it, but the data files of the store are renamed into place when complete.
  *
- * TL_ERR_CORRUPT, TL_ERR_NEWER_FORMAT, TL_ERR_IO with *out_fault.
+ * Errors are TL_ERR_CORRUPT, TL_ERR_NEWER_FORMAT and TL_ERR_IO, with *out_fault.
  */
 TL_MUST_CHECK enum tl_err lmdb_env_check_file(const char *dir, uint32_t group, bool *out_exists,
                                               struct tl_fault *out_fault);
 
-/* Called before LMDB opens a file that lmdb_env_check_file() has found and that will be written to.
- * On return all that can be read in it is on the disk, under its name. An earlier process may have
- * left data in the page cache only, because it was killed before a flush had returned, or ended
- * after a failed one. The node must not act on that data before this call has succeeded. */
+/* Makes the readable contents and the name of an existing data file durable. Called after
+ * lmdb_env_check_file(), before LMDB opens the file for writing. An earlier process may have left
+ * data in the page cache only, because it was killed before a flush had returned, or ended after a
+ * failed flush. The node must not act on that data before this call has succeeded. */
 TL_MUST_CHECK enum tl_err lmdb_env_settle(const char *dir, uint32_t group,
                                           struct tl_fault *out_fault);
 
-/* Called after opening, in a transaction: pages after the end of the file must be on the free list.
- * (A commit does not write pages that it allocated and dropped again, so an intact file may be a
- * few pages shorter than its last page number; but no page in use may be missing.) */
+/* Checks that the data file is not truncated: pages after its end must be on the free list. Called
+ * in a transaction after opening. (A commit does not write pages that it allocated and dropped
+ * again, so an intact file may be a few pages shorter than its last page number; but no page in use
+ * may be missing.) */
 TL_MUST_CHECK enum tl_err lmdb_env_check_tail(MDB_txn *txn, const char *dir, uint32_t group,
                                               struct tl_fault *out_fault);
 
-/* Called after a commit: the data file must still have a name. LMDB continues to write a deleted
- * file and reports success, but its data is lost when the process ends. TL_ERR_IO: it was deleted.
+/* Checks after a commit that the data file has not been deleted, and returns TL_ERR_IO if it has.
+ * LMDB continues to write a deleted file and reports success, but its data is lost when the process
+ * ends.
  */
 TL_MUST_CHECK enum tl_err lmdb_env_check_named(MDB_env *env, const char *path, uint32_t group,
                                                struct tl_fault *out_fault);
 
-/* Limits the dirty pages of a file that grows quickly: every WRITEOUT_BYTES it starts write-back,
- * and waits for that of the portion before. This makes nothing durable. But an error that it
- * reports is not reported again by a later flush through the same descriptor (Linux,
+/* writeout_step() limits the dirty pages of a file that grows quickly: every WRITEOUT_BYTES it
+ * starts write-back, and waits for that of the previous portion. This makes nothing durable. But an
+ * error that it reports is not reported again by a later flush through the same descriptor (Linux,
  * file_fdatawait_range() advances the descriptor's position in the file's errors), so after an
- * error the file must not be used. 0 or an errno. */
+ * error the file must not be used. Returns 0 or an errno. */
 #define WRITEOUT_BYTES (8u * 1024u * 1024u)
 struct writeout {
-    uint64_t bytes; /* since the last step */
+    uint64_t bytes; /* bytes written since write-back was last started */
 };
 TL_MUST_CHECK int writeout_step(struct writeout *writeout, int fd, uint64_t bytes);
 

@@ -20,13 +20,13 @@
 
 static void check_state(const struct log_state *state)
 {
-    TL_ASSERT(state->base.index <= state->last_index);                     /* I1 */
-    TL_ASSERT(state->tail_count <= state->last_index - state->base.index); /* I8 */
+    TL_ASSERT(state->base.index <= state->last_index);                     /* invariant I1 */
+    TL_ASSERT(state->tail_count <= state->last_index - state->base.index); /* invariant I8 */
     TL_ASSERT(state->base.term <= state->last_term);
-    TL_ASSERT(state->hard_state.commit <= state->last_index);         /* I2 */
-    TL_ASSERT(state->hard_state.term >= state->last_term);            /* I2 */
-    TL_ASSERT(state->conf_index <= state->last_index);                /* I3 */
-    TL_ASSERT((state->confs_count == 0) == (state->conf_index == 0)); /* I3 */
+    TL_ASSERT(state->hard_state.commit <= state->last_index);         /* invariant I2 */
+    TL_ASSERT(state->hard_state.term >= state->last_term);            /* invariant I2 */
+    TL_ASSERT(state->conf_index <= state->last_index);                /* invariant I3 */
+    TL_ASSERT((state->confs_count == 0) == (state->conf_index == 0)); /* invariant I3 */
 }
 
 void log_store_check(const struct log_store *store)
@@ -44,8 +44,8 @@ void log_store_check(const struct log_store *store)
         pages_count += store->groups[i].durable.pages_count;
         tail_count += store->groups[i].durable.tail_count;
     }
-    TL_ASSERT(store->is_salvaging || tail_count == store->tail.records_count); /* I8 */
-    TL_ASSERT(store->pages_count == pages_count);                              /* I4 */
+    TL_ASSERT(store->is_salvaging || tail_count == store->tail.records_count); /* invariant I8 */
+    TL_ASSERT(store->pages_count == pages_count);                              /* invariant I4 */
 }
 
 struct log_group *log_store_find(struct log_store *store, raft_group group)
@@ -91,7 +91,8 @@ enum tl_err log_store_fail(const struct log_store *store, int rc, const char *ca
 enum tl_err log_store_publish(struct log_store *store, struct tl_fault *fault)
 {
     TL_ASSERT(store->pending_groups_count <= LOG_STORE_GROUPS_MAX);
-    TL_ASSERT(store->pending_groups_count >= atomic_load(&store->groups_count)); /* groups stay */
+    /* group slots are never removed */
+    TL_ASSERT(store->pending_groups_count >= atomic_load(&store->groups_count));
     MDB_envinfo info;
     int rc = mdb_env_info(store->env, &info);
     if (rc != MDB_SUCCESS) {
@@ -118,7 +119,8 @@ static enum tl_err load_fail(const struct log_access *load, int rc, const char *
     return log_store_fail(load->store, rc, call, load->group->group, index, load->fault);
 }
 
-/* Hard state and base. They exist, because they are written when the group is created. */
+/* Loads the group's hard state and base. Both must exist, because they are written when the group
+ * is created. */
 static enum tl_err load_records(const struct log_access *load, struct log_state *state)
 {
     raft_group group = load->group->group;
@@ -141,7 +143,8 @@ static enum tl_err load_records(const struct log_access *load, struct log_state 
     return TL_OK;
 }
 
-/* The group's record in a database that has one for some groups; no bytes: it has none. */
+/* Reads the group's optional record in the database `dbi`. *out_record is empty if the group has
+ * none. */
 static enum tl_err load_record(const struct log_access *load, MDB_dbi dbi, const char *what,
                                struct bytes *out_record)
 {
@@ -154,7 +157,8 @@ static enum tl_err load_record(const struct log_access *load, MDB_dbi dbi, const
     return TL_OK;
 }
 
-/* The number of the group's table. Without a record it is 0, that of the first table. */
+/* Loads the number of the group's table. Without a record the number is 0, that of the first
+ * table. */
 static enum tl_err load_active(const struct log_access *load, struct log_state *state)
 {
     TL_ASSERT(state->table_number == 0);
@@ -169,13 +173,14 @@ static enum tl_err load_active(const struct log_access *load, struct log_state *
     return TL_OK;
 }
 
-/* Without a record the group's replica is the first one. */
+/* Loads the record of the group's replica. Without a record, the replica is the one created at
+ * bootstrap. */
 static enum tl_err load_replica(const struct log_access *load, struct log_state *state)
 {
     if (!load->store->has_replica) return TL_OK;
     struct bytes record;
     enum tl_err err =
-        load_record(load, load->store->dbi_replica, "reading which replica it is", &record);
+        load_record(load, load->store->dbi_replica, "reading the record of the replica", &record);
     if (err != TL_OK || record.data == NULL) return err;
     if (log_replica_decode(load->group->group, record, &state->replica) != TL_OK) {
         return load_corrupt(load, 0, "the record of the replica fails its checksum");
@@ -414,7 +419,8 @@ static enum tl_err open_group(struct log_store *store, MDB_txn *txn, raft_group 
         .store = store, .txn = txn, .group = slot, .has_tail = store->tail.exists, .fault = fault};
     struct bytes conf;
     enum tl_err err = load_group(&load, &slot->durable, &conf);
-    /* In a salvage the state stays empty, and log_store_recover() finds the damage again. */
+    /* When salvaging, a damaged group keeps an empty state, and log_store_recover() reports the
+     * damage later. */
     if (err != TL_OK && !(err == TL_ERR_CORRUPT && store->is_salvaging)) {
         return err;
     }
@@ -529,7 +535,8 @@ static enum tl_err read_sizes(struct log_store *store, struct tl_fault *fault)
     int rc = mdb_env_stat(store->env, &stat);
     if (rc == MDB_SUCCESS) rc = mdb_env_get_fd(store->env, &fd);
     if (rc == MDB_SUCCESS && fstat(fd, &status) != 0) rc = errno;
-    /* LMDB sets close-on-exec on all its descriptors but this one (mdb.c, mdb_fopen). */
+    /* LMDB sets close-on-exec on all its descriptors except that of the data file (mdb.c,
+     * mdb_fopen). */
     if (rc == MDB_SUCCESS && fcntl(fd, F_SETFD, FD_CLOEXEC) != 0) rc = errno;
     if (rc != MDB_SUCCESS) {
         return log_store_fail(store, rc, "reading the sizes of the file", UINT32_MAX, 0, fault);
@@ -558,7 +565,7 @@ static enum tl_err load(struct log_store *store, const char *dir, struct tl_faul
         mdb_txn_abort(txn);
         return err;
     }
-    rc = mdb_txn_commit(txn); /* an abort would close the handles */
+    rc = mdb_txn_commit(txn); /* an abort would close the database handles */
     if (rc != MDB_SUCCESS) {
         return log_store_fail(store, rc, "mdb_txn_commit", UINT32_MAX, 0, fault);
     }
@@ -582,7 +589,7 @@ static enum tl_err open_env(struct log_store *store, const struct log_store_opti
     if (err != TL_OK) {
         return err;
     }
-    /* For reading only, the data directory's lock replaces LMDB's. */
+    /* In read-only mode, the data directory's lock replaces LMDB's lock file. */
     unsigned flags = LOG_STORE_ENV_FLAGS | (store->is_read_only ? MDB_RDONLY | MDB_NOLOCK : 0u);
     size_t map_bytes =
         lmdb_env_map_bytes(options->dir, options->map_bytes, options->map_headroom_bytes);
@@ -717,7 +724,7 @@ uint32_t log_store_groups(const struct log_store *store,
                           raft_group out_groups[LOG_STORE_GROUPS_MAX])
 {
     uint32_t groups_count = atomic_load_explicit(&store->groups_count, memory_order_acquire);
-    TL_ASSERT(groups_count <= LOG_STORE_GROUPS_MAX); /* the room in out_groups */
+    TL_ASSERT(groups_count <= LOG_STORE_GROUPS_MAX); /* the capacity of out_groups */
     uint32_t count = 0;
     for (uint32_t i = 0; i < groups_count; i++) {
         if (!store->groups[i].durable.replica.is_gone) out_groups[count++] = store->groups[i].group;

@@ -1,8 +1,9 @@
 /* log_store_commit.c - writes ops to the log env, all of them in one flushed transaction.
  *
  * Every step works on `pending` states; they become `durable` after mdb_txn_commit() has succeeded.
- * Any error latches the store: a failed commit may still be on disk (the new meta page can have
- * reached it), and LMDB itself would begin the next transaction as if it had succeeded.
+ * After any error the store is latched, which means that it refuses further commits: a failed
+ * commit may still be on disk (the new meta page can have reached it), and LMDB itself would begin
+ * the next transaction as if it had succeeded.
  *
  * Truncation deletes at the end of the log, retention at its front. Both delete the record that the
  * cursor finds there instead of a computed key, so that a hole is detected and not skipped.
@@ -17,7 +18,8 @@
 #include "trilith/base/codec.h"
 #include "trilith/base/crash_point.h"
 
-/* Deleting one record frees its overflow pages, and leaf and branch pages by merging. */
+/* Upper bound of the leaf and branch pages that the deletion of one record frees by merging, in
+ * addition to its overflow pages. */
 #define FREED_TREE_PAGES_MAX 4u
 
 enum tl_err log_commit_corrupt(const struct log_commit *commit, raft_index index,
@@ -42,11 +44,11 @@ enum tl_err log_commit_get(const struct log_commit *commit, raft_index index,
     return log_entry_get(&access, index, out_record, out_header);
 }
 
-/* Asserts that a transaction and a group's part of it are open. */
+/* Asserts that a transaction is open and that a group is selected. */
 static void log_commit_check(const struct log_commit *commit)
 {
     const struct log_store *store = commit->store;
-    TL_ASSERT(store->latched == TL_OK); /* I6 */
+    TL_ASSERT(store->latched == TL_OK); /* invariant I6 */
     TL_ASSERT(commit->txn != NULL);
     TL_ASSERT(commit->group >= store->groups);
     TL_ASSERT(commit->group < store->groups + store->pending_groups_count);
@@ -71,7 +73,7 @@ static void check_op(const struct log_state *state, const struct log_op *op)
         /* An install must not remove committed entries (etcd-io/etcd#15271). */
         TL_ASSERT(op->install->base.index > state->base.index);
         TL_ASSERT(op->install->base.index > state->hard_state.commit);
-        TL_ASSERT(op->install->table_number > state->table_number); /* I7 */
+        TL_ASSERT(op->install->table_number > state->table_number); /* invariant I7 */
         TL_ASSERT(op->install->conf.count > 0);
         return;
     }
@@ -97,7 +99,8 @@ enum tl_err log_commit_put_hard_state(const struct log_commit *commit,
                                       const struct raft_hard_state *hard_state)
 {
     log_commit_check(commit);
-    TL_ASSERT(hard_state->term >= commit->group->pending.hard_state.term); /* terms do not fall */
+    /* terms never decrease */
+    TL_ASSERT(hard_state->term >= commit->group->pending.hard_state.term);
     raft_group group = commit->group->group;
     uint8_t bytes[LOG_HARD_STATE_BYTES];
     log_hard_state_encode(group, hard_state, bytes);
@@ -114,7 +117,7 @@ enum tl_err log_commit_put_hard_state(const struct log_commit *commit,
 enum tl_err log_commit_put_base(const struct log_commit *commit, const struct raft_base *base)
 {
     log_commit_check(commit);
-    TL_ASSERT(base->index <= commit->group->pending.last_index); /* I1 */
+    TL_ASSERT(base->index <= commit->group->pending.last_index); /* invariant I1 */
     raft_group group = commit->group->group;
     uint8_t bytes[LOG_BASE_BYTES];
     log_base_encode(group, base, bytes);
@@ -159,7 +162,7 @@ enum tl_err log_commit_count_pages(const struct log_commit *commit)
 {
     log_commit_check(commit);
     struct log_state *state = &commit->group->pending;
-    TL_ASSERT(commit->store->pages_count >= state->pages_count); /* I4 */
+    TL_ASSERT(commit->store->pages_count >= state->pages_count); /* invariant I4 */
     MDB_stat stat;
     int rc = mdb_stat(commit->txn, commit->group->dbi, &stat);
     if (rc != MDB_SUCCESS) {
@@ -178,7 +181,7 @@ enum tl_err log_commit_put_conf(const struct log_commit *commit, raft_index inde
 {
     log_commit_check(commit);
     struct log_state *state = &commit->group->pending;
-    TL_ASSERT(index > state->conf_index); /* I3: it becomes the newest */
+    TL_ASSERT(index > state->conf_index); /* invariant I3: the new configuration is the newest */
     uint8_t key_bytes[LOG_CONF_KEY_BYTES];
     log_conf_key_encode(commit->group->group, index, key_bytes);
 
@@ -198,7 +201,8 @@ enum tl_err log_commit_put_conf(const struct log_commit *commit, raft_index inde
     return TL_OK;
 }
 
-/* Positions the cursor on the newest configuration <= `index` and sets its index; 0: none. */
+/* Positions the cursor on the newest configuration <= `index` and sets *out_index to its index, or
+ * to 0 if there is none. */
 static enum tl_err seek_conf(const struct log_commit *commit, MDB_cursor *cursor, raft_index index,
                              raft_index *out_index)
 {
@@ -214,7 +218,7 @@ static enum tl_err seek_conf(const struct log_commit *commit, MDB_cursor *cursor
     }
     raft_group group;
     bool is_key = log_conf_key_decode(log_val_bytes(&key), &group, out_index);
-    TL_ASSERT(is_key); /* log_conf_seek() has decoded it */
+    TL_ASSERT(is_key); /* log_conf_seek() has validated the key */
     return TL_OK;
 }
 
@@ -234,7 +238,8 @@ static enum tl_err delete_conf(const struct log_commit *commit, MDB_cursor *curs
     return TL_OK;
 }
 
-/* Truncation: the configuration before the truncated ones is in force again. */
+/* Deletes the configurations at or above truncate_from, so that the previous configuration is in
+ * force again. */
 static enum tl_err truncate_confs(const struct log_commit *commit, MDB_cursor *cursor,
                                   raft_index truncate_from)
 {
@@ -254,7 +259,8 @@ static enum tl_err truncate_confs(const struct log_commit *commit, MDB_cursor *c
     }
 }
 
-/* Retention: of the configurations at or below the base only the newest, in force there, is kept.
+/* Deletes the configurations at or below the base, except for the newest, which is in force at the
+ * base.
  */
 static enum tl_err delete_old_confs(const struct log_commit *commit, MDB_cursor *cursor,
                                     raft_index base_index)
@@ -297,7 +303,7 @@ enum tl_err log_commit_clear_confs(const struct log_commit *commit)
 static enum tl_err reload_last(const struct log_commit *commit)
 {
     struct log_state *state = &commit->group->pending;
-    TL_ASSERT(state->last_index >= state->base.index); /* I1 */
+    TL_ASSERT(state->last_index >= state->base.index); /* invariant I1 */
     if (state->last_index == state->base.index) {
         state->last_term = state->base.term;
         state->last_hash = state->base.hash;
@@ -317,7 +323,7 @@ static enum tl_err reload_last(const struct log_commit *commit)
 static enum tl_err truncate_log(const struct log_commit *commit, raft_index truncate_from)
 {
     struct log_state *state = &commit->group->pending;
-    TL_ASSERT(truncate_from > state->base.index); /* I1 */
+    TL_ASSERT(truncate_from > state->base.index); /* invariant I1 */
     if (truncate_from > state->last_index) {
         return TL_OK;
     }
@@ -349,9 +355,10 @@ static enum tl_err truncate_log(const struct log_commit *commit, raft_index trun
 static enum tl_err append_to_group(const struct log_commit *commit, raft_index index,
                                    struct bytes entry)
 {
-    TL_ASSERT(commit->group->pending.tail_count == 0); /* I8 */
+    TL_ASSERT(commit->group->pending.tail_count == 0); /* invariant I8 */
     MDB_val key = {.mv_size = sizeof index, .mv_data = &index};
-    MDB_val value = {.mv_size = entry.count, .mv_data = (void *)entry.data}; /* not written to */
+    /* LMDB does not modify the value */
+    MDB_val value = {.mv_size = entry.count, .mv_data = (void *)entry.data};
     int rc = mdb_cursor_put(commit->cursor, &key, &value, MDB_APPEND);
     return rc == MDB_SUCCESS ? TL_OK : log_commit_fail(commit, rc, "appending to the log", index);
 }
@@ -364,9 +371,9 @@ enum tl_err log_commit_append(const struct log_commit *commit, const struct buf 
     enum tl_err decoded = entry_decode(bytes, &header);
     TL_ASSERT(decoded == TL_OK);
     TL_ASSERT(header.group == commit->group->group);
-    TL_ASSERT(header.index == state->last_index + 1); /* I1 */
+    TL_ASSERT(header.index == state->last_index + 1); /* invariant I1 */
     TL_ASSERT(header.term >= state->last_term);
-    /* Reading checks the hash again. Here it takes 40 ns of the 4 us of an append, and finds bytes
+    /* Reads check the hash too. This check takes 40 ns of the 4 us of an append, and finds bytes
      * that were damaged in memory before the entry is acknowledged. */
     TL_ASSERT(entry_hash_is_valid(bytes, state->last_hash));
 
@@ -383,7 +390,8 @@ enum tl_err log_commit_append(const struct log_commit *commit, const struct buf 
 
 /* ---- retention ---- */
 
-/* Saturates, so that a retention of all entries remains one. */
+/* Returns the retention that applies to entry `index`, which is larger if a snapshot transfer needs
+ * the entry. The result saturates, so that an unlimited retention does not overflow. */
 static uint64_t retain_bytes_for(const struct log_store *store, const struct log_op *op,
                                  raft_index index)
 {
@@ -395,8 +403,8 @@ static uint64_t retain_bytes_for(const struct log_store *store, const struct log
     return retain_bytes;
 }
 
-static bool has_room_to_delete(const struct log_store *store, uint64_t retain_bytes,
-                               size_t record_bytes)
+static bool exceeds_retention(const struct log_store *store, uint64_t retain_bytes,
+                              size_t record_bytes)
 {
     uint64_t freed_bytes_max =
         (uint64_t)record_bytes + (uint64_t)FREED_TREE_PAGES_MAX * store->page_bytes;
@@ -424,7 +432,7 @@ static enum tl_err delete_first(const struct log_commit *commit, const struct lo
     }
     uint64_t retain_bytes = retain_bytes_for(commit->store, op, index);
     *out_bytes = 0;
-    if (!has_room_to_delete(commit->store, retain_bytes, value.mv_size)) {
+    if (!exceeds_retention(commit->store, retain_bytes, value.mv_size)) {
         return TL_OK;
     }
     *out_bytes = value.mv_size;
@@ -450,7 +458,7 @@ static enum tl_err delete_old(const struct log_commit *commit, struct log_op *op
     raft_index base_index_before = state->base.index;
     uint64_t retain_bytes = retain_bytes_for(commit->store, op, base_index_before + 1);
     uint64_t piece_bytes = log_piece_bytes(retain_bytes);
-    if (!has_room_to_delete(commit->store, retain_bytes + piece_bytes, 0)) {
+    if (!exceeds_retention(commit->store, retain_bytes + piece_bytes, 0)) {
         return TL_OK;
     }
     if (op->deletable > log_state_last_drained(state)) {
@@ -474,7 +482,7 @@ static enum tl_err delete_old(const struct log_commit *commit, struct log_op *op
         return TL_OK;
     }
     TL_ASSERT(state->base.index <= op->deletable); /* deleted entries are in the table */
-    op->out_base = state->base;                    /* out_has_base is set once it is durable */
+    op->out_base = state->base;                    /* out_has_base is set after the commit */
     enum tl_err err = log_commit_put_base(commit, &state->base);
     if (err == TL_OK && state->confs_count > 1) {
         err = with_conf_cursor(commit, state->base.index, delete_old_confs);
@@ -505,8 +513,9 @@ static bool fits_tail(const struct log_op *op)
     return op->may_use_tail;
 }
 
-/* Decides where the op's entries go. Every change of a log but an append to the tail needs all of
- * the group's entries in its own database. */
+/* Decides whether the op's entries go to the shared tail, and drains the tail if necessary. Every
+ * change of a log except an append to the tail needs all of the group's entries in its own
+ * database. */
 static enum tl_err prepare_tail(struct log_commit *commit, const struct log_op *op)
 {
     const struct log_state *state = &commit->group->pending;
@@ -551,13 +560,13 @@ static enum tl_err apply_op(struct log_commit *commit, struct log_op *op)
         err = log_commit_put_hard_state(commit, op->hard_state);
     if (err == TL_OK) {
         const struct log_state *state = &commit->group->pending;
-        TL_ASSERT(state->hard_state.term >= state->last_term);    /* I2 */
-        TL_ASSERT(state->hard_state.commit <= state->last_index); /* I2 */
+        TL_ASSERT(state->hard_state.term >= state->last_term);    /* invariant I2 */
+        TL_ASSERT(state->hard_state.commit <= state->last_index); /* invariant I2 */
     }
     return err;
 }
 
-/* Whether a configuration is among the entries of the op, which has just been applied. */
+/* Returns whether a configuration is among the entries of the op, which has just been applied. */
 static bool has_new_conf(const struct log_group *group, const struct log_op *op)
 {
     return op->entries_count > 0 && group->pending.conf_index >= entry_index(op->entries[0]);
@@ -575,7 +584,7 @@ static bool has_replica_op(const struct log_op *ops, uint32_t ops_count,
 static enum tl_err write_ops(struct log_store *store, struct log_op *ops, uint32_t ops_count,
                              struct tl_fault *fault)
 {
-    TL_ASSERT(store->latched == TL_OK); /* I6 */
+    TL_ASSERT(store->latched == TL_OK); /* invariant I6 */
     struct log_commit commit = {.store = store, .fault = fault};
     int rc = mdb_txn_begin(store->env, NULL, 0, &commit.txn);
     if (rc != MDB_SUCCESS) {
@@ -622,7 +631,7 @@ static enum tl_err latch(struct log_store *store, enum tl_err err, const struct 
                          struct tl_fault *out_fault)
 {
     TL_ASSERT(err != TL_OK);
-    TL_ASSERT(store->latched == TL_OK); /* I6 */
+    TL_ASSERT(store->latched == TL_OK); /* invariant I6 */
     store->latched = err;
     store->latched_fault = *fault;
     if (out_fault != NULL) *out_fault = *fault;
@@ -651,7 +660,7 @@ enum tl_err log_store_commit(struct log_store *store, struct log_op *ops, uint32
         return latch(store, err, &fault, out_fault);
     }
     for (uint32_t i = 0; i < store->pending_groups_count; i++) {
-        store->groups[i].durable = store->groups[i].pending; /* I5 */
+        store->groups[i].durable = store->groups[i].pending; /* invariant I5 */
     }
     err = log_store_publish(store, &fault);
     if (err != TL_OK) {

@@ -1,6 +1,6 @@
 /* log_store_file.c - creates the log env's data file, which is complete when it gets its name.
  *
- * LMDB takes an empty file for a new environment. For a log that would be unsafe: a node whose file
+ * LMDB treats an empty file as a new environment. For a log that would be unsafe: a node whose file
  * was lost or zeroed would vote again in terms in which it has voted. So data.mdb is never created
  * by LMDB, but by a rename (FORMAT.md 2, "The data file").
  */
@@ -17,12 +17,13 @@
 
 #define NEW_NAME "new.mdb"
 #define NEW_LOCK_NAME "new.mdb-lock" /* LMDB's suffix with MDB_NOSUBDIR */
-/* The page cache may keep the bytes of one write in one large folio (ext4 since Linux 6.16). Each
- * later write and flush of a page visits all blocks of its folio, so these writes are small. */
+/* The size of each write that prefills the file. The page cache may keep the bytes of one write in
+ * one large folio (ext4 since Linux 6.16). Each later write and flush of a page visits all blocks
+ * of its folio, so these writes are small. */
 #define FILL_BYTES (16u * 1024u)
 
-/* The paths of one creation. */
-struct bootstrap {
+/* The options and temporary paths for the creation of a data file. */
+struct creation {
     const struct log_store_options *options;
     char new_path[PATH_MAX];
     char new_lock_path[PATH_MAX];
@@ -59,7 +60,7 @@ int log_store_env_open(const char *path, unsigned flags, size_t map_bytes, MDB_e
     if (rc == MDB_SUCCESS) rc = mdb_env_set_mapsize(env, map_bytes);
     if (rc == MDB_SUCCESS) rc = mdb_env_open(env, path, flags, LOG_STORE_FILE_MODE);
     if (rc != MDB_SUCCESS) {
-        mdb_env_close(env); /* also after a failed open: mdb_env_open() */
+        mdb_env_close(env); /* required even after a failed mdb_env_open() */
         return rc;
     }
     *out_env = env;
@@ -81,7 +82,7 @@ static int put_format_mark(MDB_txn *txn)
     return mdb_put(txn, dbi, &key, &value, MDB_NOOVERWRITE);
 }
 
-/* Creates the databases of every log env, and the format mark, in one transaction. */
+/* Creates the databases that every log env has, and the format mark, in one transaction. */
 static int fill_env(MDB_env *env)
 {
     MDB_txn *txn = NULL;
@@ -103,7 +104,8 @@ static int fill_env(MDB_env *env)
     return mdb_txn_commit(txn);
 }
 
-/* Writes zeros from the end of the file up to `bytes`: 0 or an errno. */
+/* Writes zeros from the end of the file up to `bytes`, and flushes the file. Returns 0 or an
+ * errno. */
 static int fill_fd(int fd, size_t bytes)
 {
     static const uint8_t zeros[FILL_BYTES];
@@ -118,7 +120,7 @@ static int fill_fd(int fd, size_t bytes)
             continue;
         }
         if (count <= 0) {
-            return count < 0 ? errno : ENOSPC; /* a short write to a file means that it is full */
+            return count < 0 ? errno : ENOSPC; /* a short write means a full file system */
         }
         at += (size_t)count;
     }
@@ -126,15 +128,15 @@ static int fill_fd(int fd, size_t bytes)
     return fsync(fd) == 0 ? 0 : errno;
 }
 
-static enum tl_err fill_file(const struct bootstrap *bootstrap, struct tl_fault *fault)
+static enum tl_err fill_file(const struct creation *creation, struct tl_fault *fault)
 {
-    int fd = open(bootstrap->new_path, O_RDWR | O_CLOEXEC);
+    int fd = open(creation->new_path, O_RDWR | O_CLOEXEC);
     if (fd < 0) {
-        return fail(bootstrap->new_path, "open", errno, fault);
+        return fail(creation->new_path, "open", errno, fault);
     }
-    int rc = fill_fd(fd, bootstrap->options->prefill_bytes);
+    int rc = fill_fd(fd, creation->options->prefill_bytes);
     (void)close(fd); /* after fsync no write is left that could fail */
-    return rc == 0 ? TL_OK : fail(bootstrap->new_path, "filling the new log", rc, fault);
+    return rc == 0 ? TL_OK : fail(creation->new_path, "filling the new log", rc, fault);
 }
 
 /* Deletes a file that a crash during a creation has left. */
@@ -147,25 +149,25 @@ static enum tl_err remove_leftover(const char *path, struct tl_fault *fault)
     return TL_OK;
 }
 
-static enum tl_err build(const struct bootstrap *bootstrap, struct tl_fault *fault)
+static enum tl_err build(const struct creation *creation, struct tl_fault *fault)
 {
-    enum tl_err err = remove_leftover(bootstrap->new_path, fault);
-    if (err == TL_OK) err = remove_leftover(bootstrap->new_lock_path, fault);
+    enum tl_err err = remove_leftover(creation->new_path, fault);
+    if (err == TL_OK) err = remove_leftover(creation->new_lock_path, fault);
     if (err != TL_OK) {
         return err;
     }
     MDB_env *env = NULL;
-    int rc = log_store_env_open(bootstrap->new_path, LOG_STORE_ENV_FLAGS | MDB_NOSUBDIR,
-                                bootstrap->options->map_bytes, &env);
+    int rc = log_store_env_open(creation->new_path, LOG_STORE_ENV_FLAGS | MDB_NOSUBDIR,
+                                creation->options->map_bytes, &env);
     if (rc != MDB_SUCCESS) {
-        return fail(bootstrap->new_path, "mdb_env_open", rc, fault);
+        return fail(creation->new_path, "mdb_env_open", rc, fault);
     }
     rc = fill_env(env);
     mdb_env_close(env);
     if (rc != MDB_SUCCESS) {
-        return fail(bootstrap->new_path, "writing the new log", rc, fault);
+        return fail(creation->new_path, "writing the new log", rc, fault);
     }
-    return fill_file(bootstrap, fault);
+    return fill_file(creation, fault);
 }
 
 enum tl_err log_store_file_create(const struct log_store_options *options, const char *data_path,
@@ -173,19 +175,19 @@ enum tl_err log_store_file_create(const struct log_store_options *options, const
 {
     TL_ASSERT(!options->is_read_only);
     TL_ASSERT(options->prefill_bytes <= options->map_bytes);
-    struct bootstrap bootstrap = {.options = options};
-    enum tl_err err = log_store_file_path(options->dir, NEW_NAME, bootstrap.new_path, fault);
+    struct creation creation = {.options = options};
+    enum tl_err err = log_store_file_path(options->dir, NEW_NAME, creation.new_path, fault);
     if (err == TL_OK) {
-        err = log_store_file_path(options->dir, NEW_LOCK_NAME, bootstrap.new_lock_path, fault);
+        err = log_store_file_path(options->dir, NEW_LOCK_NAME, creation.new_lock_path, fault);
     }
-    if (err == TL_OK) err = build(&bootstrap, fault);
+    if (err == TL_OK) err = build(&creation, fault);
     if (err != TL_OK) {
         return err;
     }
-    if (rename(bootstrap.new_path, data_path) != 0) {
+    if (rename(creation.new_path, data_path) != 0) {
         return fail(data_path, "rename", errno, fault);
     }
-    err = remove_leftover(bootstrap.new_lock_path, fault);
+    err = remove_leftover(creation.new_lock_path, fault);
     if (err != TL_OK) {
         return err;
     }

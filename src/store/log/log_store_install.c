@@ -10,7 +10,7 @@
 
 #include <stdlib.h>
 
-/* The entries after the base, while the database is emptied. */
+/* Copies of the entries after the new base, kept while the log's database is emptied. */
 struct suffix {
     struct buf **entries;
     uint64_t entries_count;
@@ -22,10 +22,11 @@ static void suffix_clear(struct suffix *suffix)
     free(suffix->entries);
 }
 
-/* Checks that the record on disk is the entry that the core has found in its memory. */
+/* Checks that the stored entry at base->index has the term and hash of the snapshot's last
+ * entry. */
 static enum tl_err check_base_entry(const struct log_commit *commit, const struct raft_base *base)
 {
-    TL_ASSERT(base->index > commit->group->pending.base.index); /* so it has a record */
+    TL_ASSERT(base->index > commit->group->pending.base.index); /* so the entry is in the log */
     struct bytes record;
     struct entry_header header;
     enum tl_err err = log_commit_get(commit, base->index, &record, &header);
@@ -67,9 +68,9 @@ static enum tl_err suffix_load(const struct log_commit *commit, const struct raf
 
 enum tl_err log_commit_empty(const struct log_commit *commit, const struct raft_base *base)
 {
-    TL_ASSERT(commit->cursor == NULL); /* none may be open on a database that is dropped */
+    TL_ASSERT(commit->cursor == NULL); /* no cursor may be open on a dropped database */
     struct log_state *state = &commit->group->pending;
-    TL_ASSERT(state->tail_count == 0); /* I8 */
+    TL_ASSERT(state->tail_count == 0); /* invariant I8 */
     int rc = mdb_drop(commit->txn, commit->group->dbi, 0);
     if (rc != MDB_SUCCESS) {
         return log_commit_fail(commit, rc, "emptying the log", 0);
@@ -83,7 +84,8 @@ enum tl_err log_commit_empty(const struct log_commit *commit, const struct raft_
 
 static enum tl_err append_suffix(struct log_commit *commit, const struct suffix *suffix)
 {
-    TL_ASSERT(commit->group->pending.last_index == commit->group->pending.base.index); /* empty */
+    /* the log is empty */
+    TL_ASSERT(commit->group->pending.last_index == commit->group->pending.base.index);
     if (suffix->entries_count == 0) {
         return TL_OK;
     }
@@ -100,19 +102,19 @@ static enum tl_err append_suffix(struct log_commit *commit, const struct suffix 
     return err;
 }
 
-/* The database `active` is created by the first install of a node, or the first replica that it
- * creates after its birth. */
+/* The database `active` is created on first use: by the node's first snapshot install, or by the
+ * first replica that it creates after bootstrap. */
 enum tl_err log_commit_put_active(const struct log_commit *commit, uint64_t table_number)
 {
     struct log_store *store = commit->store;
-    TL_ASSERT(table_number > commit->group->pending.table_number); /* I7 */
+    TL_ASSERT(table_number > commit->group->pending.table_number); /* invariant I7 */
     if (!store->has_active) {
         int rc = mdb_dbi_open(commit->txn, LOG_STORE_NAME_ACTIVE, MDB_CREATE | MDB_INTEGERKEY,
                               &store->dbi_active);
         if (rc != MDB_SUCCESS) {
             return log_commit_fail(commit, rc, "creating a database", 0);
         }
-        store->has_active = true; /* a failed commit latches the store, so this may stay */
+        store->has_active = true; /* no undo needed: a failed commit disables the store */
     }
     raft_group group = commit->group->group;
     uint8_t bytes[LOG_ACTIVE_BYTES];
@@ -134,7 +136,7 @@ static enum tl_err switch_log(struct log_commit *commit, const struct log_instal
     enum tl_err err = log_commit_empty(commit, &install->base);
     if (err == TL_OK) err = log_commit_clear_confs(commit);
     if (err == TL_OK) err = log_commit_put_conf(commit, install->base.index, install->conf);
-    if (err == TL_OK) err = append_suffix(commit, suffix); /* and its configurations */
+    if (err == TL_OK) err = append_suffix(commit, suffix); /* also restores its configurations */
     if (err == TL_OK) err = log_commit_count_pages(commit);
     if (err == TL_OK) err = log_commit_put_active(commit, install->table_number);
     return err;
@@ -155,11 +157,12 @@ enum tl_err log_commit_install(struct log_commit *commit, struct log_op *op)
     struct raft_hard_state hard_state =
         op->hard_state != NULL ? *op->hard_state : state->hard_state;
     hard_state.commit = TL_MAX(hard_state.commit, install->base.index);
-    TL_ASSERT(state->conf_index >= install->base.index); /* the snapshot's or a newer one */
-    TL_ASSERT(state->base.index == install->base.index); /* I1 */
-    TL_ASSERT(state->last_index == state->base.index + suffix.entries_count); /* I1 */
-    TL_ASSERT(hard_state.term >= state->last_term);                           /* I2 */
-    TL_ASSERT(hard_state.commit <= state->last_index);                        /* I2 */
-    op->out_base = state->base; /* out_has_base is set once it is durable */
+    /* the snapshot's configuration or a newer one */
+    TL_ASSERT(state->conf_index >= install->base.index);
+    TL_ASSERT(state->base.index == install->base.index);                      /* invariant I1 */
+    TL_ASSERT(state->last_index == state->base.index + suffix.entries_count); /* invariant I1 */
+    TL_ASSERT(hard_state.term >= state->last_term);                           /* invariant I2 */
+    TL_ASSERT(hard_state.commit <= state->last_index);                        /* invariant I2 */
+    op->out_base = state->base; /* out_has_base is set after the commit */
     return log_commit_put_hard_state(commit, &hard_state);
 }

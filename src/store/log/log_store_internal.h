@@ -8,11 +8,11 @@
  * Invariants, for every group:
  *   I1  the log has exactly the indexes base.index + 1 ... last_index
  *   I2  hard_state.commit <= last_index and hard_state.term >= last_term
- *   I3  conf_index <= last_index; confs_count is 0 exactly if conf_index is
+ *   I3  conf_index <= last_index; confs_count is 0 if and only if conf_index is 0
  *   I4  the pages of all groups and of the tail add up to pages_count
  *   I5  `durable` changes only after a commit has succeeded
  *   I6  after a failed commit the store is never written again
- *   I7  table numbers rise
+ *   I7  table numbers increase
  *   I8  the last tail_count entries are in the tail, and the others in the group's database; the
  *       tail has no other records
  */
@@ -28,7 +28,7 @@
 #include "trilith/store/log_store.h"
 
 #define LOG_STORE_FORMAT_FIRST 1u
-#define LOG_STORE_FORMAT_TAIL 2u /* the database `tail` exists */
+#define LOG_STORE_FORMAT_TAIL 2u /* the format in which the database `tail` exists */
 #define LOG_STORE_NAME_HARD_STATE "hard_state"
 #define LOG_STORE_NAME_BASE "base"
 #define LOG_STORE_NAME_CONF "conf"
@@ -43,27 +43,28 @@
 #define LOG_STORE_ENV_FLAGS ((unsigned)MDB_NOTLS)
 #define LOG_STORE_FILE_MODE 0600
 
-/* Which replica of a group is here, and which was. */
+/* The current replica of a group in this store, and the last destroyed replica. */
 struct log_replica {
-    bool is_gone; /* none is: the rest of the group's state is zeros but for its table_number */
+    /* true if there is no replica; the group's state is then zero except table_number */
+    bool is_gone;
     uint64_t joined;
     bool has_destroyed;
-    uint64_t destroyed; /* `joined` of the newest destroyed one */
+    uint64_t destroyed; /* `joined` of the most recently destroyed replica */
 };
 
-/* A group as of the end of a transaction. */
+/* The state of a group's log at the end of a transaction. */
 struct log_state {
     struct raft_hard_state hard_state;
     struct raft_base base;
     raft_index last_index;
     raft_term last_term;
     struct hash128 last_hash;
-    raft_index conf_index; /* newest record of `conf`; 0: none */
+    raft_index conf_index; /* index of the group's newest configuration; 0 if none */
     uint32_t confs_count;
-    uint64_t pages_count;  /* of its log database */
-    uint64_t table_number; /* in `active`; 0: none */
+    uint64_t pages_count;  /* pages of the group's log database */
+    uint64_t table_number; /* the number stored in the database `active`; 0 if none */
     struct log_replica replica;
-    uint64_t tail_count; /* its entries in the tail */
+    uint64_t tail_count; /* number of the group's entries in the shared tail */
     uint64_t tail_bytes;
 };
 
@@ -72,8 +73,8 @@ static inline raft_index log_state_last_drained(const struct log_state *state)
     return state->last_index - state->tail_count;
 }
 
-/* The log writer thread owns the tail. Other threads read only `dbi`, after they have seen
- * has_tail. */
+/* The shared tail of the log (log_store_tail.c), owned by the log writer thread. Other threads read
+ * only `dbi`, after they have seen has_tail. */
 struct log_tail {
     bool exists;
     MDB_dbi dbi;
@@ -81,7 +82,7 @@ struct log_tail {
     uint64_t pages_count;
     uint64_t drains_count;
     uint64_t mean_bytes;
-    uint64_t limit_bytes; /* a commit that leaves the tail larger drains it */
+    uint64_t limit_bytes; /* size above which a commit drains the tail */
     struct prng prng;
 };
 
@@ -91,7 +92,7 @@ struct log_group {
     MDB_dbi dbi;
     /* Owned by the log writer thread. */
     struct log_state durable;
-    struct log_state pending; /* inside log_store_commit() */
+    struct log_state pending; /* working copy during log_store_commit() */
 };
 
 struct log_store {
@@ -105,25 +106,26 @@ struct log_store {
     uint64_t file_bytes_at_open;
     bool is_read_only;
     bool is_salvaging;
-    char path[PATH_MAX]; /* of the data file */
+    char path[PATH_MAX]; /* path of the data file */
 
     /* Owned by the log writer thread. */
     enum tl_err latched;
     struct tl_fault latched_fault;
-    uint64_t pages_count;          /* of all groups, pending ones inside a commit */
-    uint32_t pending_groups_count; /* groups_count and those created in the running commit */
-    bool has_active;               /* the database `active` exists: since the first install */
+    uint64_t pages_count; /* pages of all groups and the tail, including the running commit */
+    uint32_t pending_groups_count; /* groups_count plus the groups created by the running commit */
+    bool has_active; /* true if the database `active` exists; created by the first install */
     MDB_dbi dbi_active;
-    bool has_replica; /* so does `replica`: with the first one that is created or destroyed */
+    bool has_replica; /* true if the database `replica` exists; created on first use */
     MDB_dbi dbi_replica;
-    bool has_outbox; /* and `outbox`: with the first write that is taken without a quorum */
+    /* true if the database `outbox` exists; created by the first tentative write */
+    bool has_outbox;
     MDB_dbi dbi_outbox;
     struct log_tail tail;
     struct log_group groups[LOG_STORE_GROUPS_MAX];
 
     /* Shared. Written by the log writer thread. */
-    _Atomic uint32_t groups_count; /* released after the slot it publishes is filled */
-    _Atomic bool has_tail;         /* released after the commit that has created the tail */
+    _Atomic uint32_t groups_count; /* stored with release order after the new slot is filled */
+    _Atomic bool has_tail; /* stored with release order after the tail's creation is committed */
     _Atomic uint64_t used_bytes;
     _Atomic uint64_t file_bytes;
 };
@@ -133,7 +135,8 @@ struct log_access {
     const struct log_store *store;
     MDB_txn *txn;
     const struct log_group *group;
-    /* The tail is read, too. LMDB requires that it existed before the transaction began. */
+    /* True if the shared tail is read too. LMDB requires that the tail existed before the
+     * transaction began. */
     bool has_tail;
     struct tl_fault *fault;
 };
@@ -142,17 +145,19 @@ struct log_access {
 
 void log_store_check(const struct log_store *store);
 
-/* NULL: the group was never written. Any thread. */
+/* Returns the group, or NULL if it was never written. May be called from any thread. */
 struct log_group *log_store_find(struct log_store *store, raft_group group);
 
-/* Also finds a group that the running commit has created. Log writer thread. */
+/* Returns the group or NULL, including groups that the running commit has created. Log writer
+ * thread only. */
 struct log_group *log_store_find_pending(struct log_store *store, raft_group group);
 
 /* Sets *fault and returns TL_ERR_CORRUPT. */
 enum tl_err log_store_corrupt(const struct log_store *store, raft_group group, raft_index index,
                               const char *reason, struct tl_fault *fault);
 
-/* Translates a failed call. MDB_NOTFOUND is damage here: a required record is missing. */
+/* Sets *fault for a failed LMDB call, and returns the error. MDB_NOTFOUND counts as damage, because
+ * a required record is missing. */
 enum tl_err log_store_fail(const struct log_store *store, int rc, const char *call,
                            raft_group group, raft_index index, struct tl_fault *fault);
 
@@ -165,11 +170,11 @@ enum tl_err log_store_publish(struct log_store *store, struct tl_fault *fault);
 TL_MUST_CHECK enum tl_err log_store_file_create(const struct log_store_options *options,
                                                 const char *data_path, struct tl_fault *fault);
 
-/* "dir/name" into out_path; TL_ERR_IO when it is too long. */
+/* Writes "dir/name" to out_path. Returns TL_ERR_DENIED if the result is too long. */
 TL_MUST_CHECK enum tl_err log_store_file_path(const char *dir, const char *name,
                                               char out_path[PATH_MAX], struct tl_fault *fault);
 
-/* An env with our limits, opened on `path`. */
+/* Opens an LMDB environment at `path` with the limits of the log store. Returns LMDB's code. */
 TL_MUST_CHECK int log_store_env_open(const char *path, unsigned flags, size_t map_bytes,
                                      MDB_env **out_env);
 
@@ -207,10 +212,10 @@ TL_MUST_CHECK enum tl_err log_replica_decode(raft_group group, struct bytes sour
                                              struct log_replica *out_replica);
 
 void log_conf_key_encode(raft_group group, raft_index index, uint8_t out_key[LOG_CONF_KEY_BYTES]);
-/* false: not a key of that form. */
+/* Decodes a key of the database `conf`. Returns false if the key has the wrong length. */
 bool log_conf_key_decode(struct bytes key, raft_group *out_group, raft_index *out_index);
 uint64_t log_conf_checksum(const uint8_t key[LOG_CONF_KEY_BYTES], struct bytes payload);
-/* *out_payload borrows from value. */
+/* Checks a record of the database `conf`, and returns its payload, which borrows from `value`. */
 TL_MUST_CHECK enum tl_err log_conf_decode(struct bytes key, struct bytes value,
                                           struct bytes *out_payload);
 
@@ -219,15 +224,15 @@ static inline struct bytes log_val_bytes(const MDB_val *value)
     return bytes_make(value->mv_data, value->mv_size);
 }
 
-/* The index in a key of a log database; false: the key is no index. */
+/* Decodes the index in a key of a log database. Returns false if the key has the wrong length. */
 bool log_key_index(const MDB_val *key, raft_index *out_index);
 
-/* Positions on the newest configuration of a group at or below `index` (UINT64_MAX: on the newest).
- * MDB_NOTFOUND: there is none. */
+/* Positions the cursor on the newest configuration of a group at or below `index`, which may be
+ * UINT64_MAX. Returns MDB_NOTFOUND if there is none. */
 TL_MUST_CHECK int log_conf_seek(MDB_cursor *cursor, raft_group group, raft_index index,
                                 MDB_val *out_key, MDB_val *out_value);
 
-/* Whether a record from disk is the entry (group, index), and its chain hash follows from
+/* Checks that a record from disk is the entry (group, index), and that its chain hash follows from
  * previous_hash. */
 TL_MUST_CHECK enum tl_err log_entry_check_chain(const struct log_store *store, raft_group group,
                                                 raft_index index, struct bytes record,
@@ -240,7 +245,7 @@ TL_MUST_CHECK enum tl_err log_entry_check_chain(const struct log_store *store, r
 TL_MUST_CHECK enum tl_err log_entry_get(const struct log_access *access, raft_index index,
                                         struct bytes *out_record, struct entry_header *out_header);
 
-/* The chain hash before entry `index`: of the base or of the record before. */
+/* Gets the chain hash before entry `index`, from the base or from the previous record. */
 TL_MUST_CHECK enum tl_err log_entry_previous_hash(const struct log_access *access,
                                                   const struct raft_base *base, raft_index index,
                                                   struct hash128 *out_hash);
@@ -250,13 +255,14 @@ TL_MUST_CHECK enum tl_err log_entry_previous_hash(const struct log_access *acces
 struct log_commit {
     struct log_store *store;
     MDB_txn *txn;
-    struct log_group *group; /* of the present op */
-    MDB_cursor *cursor;      /* on its log database */
-    bool appends_to_tail;    /* in the present op */
+    struct log_group *group; /* the group of the current op */
+    MDB_cursor *cursor;      /* cursor on the group's log database */
+    bool appends_to_tail;    /* true if the current op appends to the shared tail */
     struct tl_fault *fault;
 };
 
-/* As log_entry_get(). The group has no entries in the tail. */
+/* Finds a record of the commit's group like log_entry_get(). The group must have no entries in the
+ * tail. */
 TL_MUST_CHECK enum tl_err log_commit_get(const struct log_commit *commit, raft_index index,
                                          struct bytes *out_record, struct entry_header *out_header);
 enum tl_err log_commit_fail(const struct log_commit *commit, int rc, const char *call,
@@ -271,17 +277,18 @@ TL_MUST_CHECK enum tl_err log_commit_put_conf(const struct log_commit *commit, r
                                               struct bytes payload);
 /* Deletes all configurations of the group. */
 TL_MUST_CHECK enum tl_err log_commit_clear_confs(const struct log_commit *commit);
-/* The cursor is open. */
+/* Appends the next entry of the commit's group. commit->cursor must be open. */
 TL_MUST_CHECK enum tl_err log_commit_append(const struct log_commit *commit,
                                             const struct buf *entry);
 TL_MUST_CHECK enum tl_err log_commit_count_pages(const struct log_commit *commit);
 
 /* ---- log_store_tail.c ---- */
 
-/* Reads a group's records in order. The caller sets `access` and `index`, and zeroes the rest. */
+/* An iterator over a group's log records. The caller sets `access` and `index`, and zeroes the
+ * rest. */
 struct log_walk {
     const struct log_access *access;
-    raft_index index; /* of the next record; above the base */
+    raft_index index; /* index of the next record; above the base */
     MDB_cursor *cursor;
     bool is_in_tail;
 };
@@ -301,7 +308,7 @@ TL_MUST_CHECK enum tl_err log_tail_drain(const struct log_commit *commit);
 
 /* ---- log_store_verify.c ---- */
 
-/* log_reader_verify() inside a transaction that sees this base. */
+/* Implements log_reader_verify() inside a transaction in which the log's base is `base`. */
 TL_MUST_CHECK enum tl_err log_verify_run(
     const struct log_access *access, const struct raft_base *base,
     bool (*on_progress)(void *context, raft_index index, raft_index last), void *context);
@@ -311,15 +318,15 @@ TL_MUST_CHECK enum tl_err log_verify_run(
 /* Empties the log, which then continues after `base`. */
 TL_MUST_CHECK enum tl_err log_commit_empty(const struct log_commit *commit,
                                            const struct raft_base *base);
-/* Says which table is in use. */
+/* Records the number of the table that the group uses. */
 TL_MUST_CHECK enum tl_err log_commit_put_active(const struct log_commit *commit,
                                                 uint64_t table_number);
-/* The op's install, in the commit's transaction. */
+/* Installs the snapshot of the op in the commit's transaction. */
 TL_MUST_CHECK enum tl_err log_commit_install(struct log_commit *commit, struct log_op *op);
 
 /* ---- log_store_replica.c ---- */
 
-/* The op's replica is created or destroyed, in the commit's transaction. */
+/* Creates or destroys the op's replica, or switches its table, in the commit's transaction. */
 TL_MUST_CHECK enum tl_err log_commit_replica(const struct log_commit *commit,
                                              const struct log_op *op);
 

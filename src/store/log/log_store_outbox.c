@@ -1,7 +1,7 @@
 /* log_store_outbox.c - the outbox (outbox.h) on the disk: a database of the log env.
  *
  * The head has one key, and each entry has up to two: one for the entry itself, and one for the
- * revision that it follows, written when the entry before it was executed. So a large entry is
+ * revision that it follows, written when the preceding entry was executed. So a large entry is
  * never written twice.
  */
 
@@ -10,9 +10,9 @@
 #include "trilith/base/codec.h"
 
 #define HEAD_KEY 0u
-#define HEAD_BYTES 16u /* and at least one mark */
+#define HEAD_BYTES 16u /* size of the head, excluding its marks (at least one) */
 #define MARK_BYTES 16u
-#define ENTRY_BYTES 40u /* and the command */
+#define ENTRY_BYTES 40u /* size of an entry, excluding its command */
 #define MOVE_BYTES 16u
 
 static uint64_t key_of_entry(uint64_t number)
@@ -25,7 +25,7 @@ static uint64_t key_of_move(uint64_t number)
     return 2 * number + 1;
 }
 
-/* Covers the key, the fields and the command. */
+/* Returns the checksum of an outbox record, which covers the key, the fields and the command. */
 static uint64_t checksum(uint64_t key, const uint8_t *fields, size_t fields_bytes,
                          struct bytes command)
 {
@@ -52,7 +52,7 @@ static bool is_intact(uint64_t key, struct bytes record, size_t head_bytes)
 static enum tl_err put(const struct log_commit *commit, uint64_t key, const uint8_t *head,
                        size_t head_bytes, struct bytes command)
 {
-    TL_ASSERT(commit->store->has_outbox); /* open_database() comes first */
+    TL_ASSERT(commit->store->has_outbox); /* open_database() has been called */
     MDB_val mdb_key = {.mv_size = sizeof key, .mv_data = &key};
     MDB_val value = {.mv_size = head_bytes + command.count};
     int rc = mdb_put(commit->txn, commit->store->dbi_outbox, &mdb_key, &value, MDB_RESERVE);
@@ -69,7 +69,8 @@ static enum tl_err put_head(const struct log_commit *commit, const struct outbox
     uint8_t bytes[HEAD_BYTES + OUTBOX_MARKS_MAX * MARK_BYTES] = {0};
     put_u64(bytes, head->number);
     for (uint32_t i = 0; i < head->marks_count; i++) {
-        TL_ASSERT(head->marks[i].number <= head->number); /* only an entry is sent */
+        /* a mark refers to an assigned entry number */
+        TL_ASSERT(head->marks[i].number <= head->number);
         put_u64(bytes + 8 + i * MARK_BYTES, head->marks[i].number);
         put_u64(bytes + 16 + i * MARK_BYTES, head->marks[i].records_next);
     }
@@ -80,7 +81,7 @@ static enum tl_err put_head(const struct log_commit *commit, const struct outbox
 
 static enum tl_err put_entry(const struct log_commit *commit, const struct outbox_entry *entry)
 {
-    TL_ASSERT(entry->number > 0); /* its key would be that of the head */
+    TL_ASSERT(entry->number > 0); /* number 0 would collide with HEAD_KEY */
     TL_ASSERT(entry->previous < entry->number);
     uint8_t bytes[ENTRY_BYTES];
     uint64_t key = key_of_entry(entry->number);
@@ -96,7 +97,7 @@ static enum tl_err put_entry(const struct log_commit *commit, const struct outbo
 
 static enum tl_err put_move(const struct log_commit *commit, const struct outbox_op *op)
 {
-    TL_ASSERT(op->moved > op->removed); /* it follows the entry that is removed */
+    TL_ASSERT(op->moved > op->removed); /* the moved entry follows the removed entry */
     uint8_t bytes[MOVE_BYTES];
     uint64_t key = key_of_move(op->moved);
     put_u64(bytes, op->revision);
@@ -112,7 +113,7 @@ static enum tl_err remove_entry(const struct log_commit *commit, uint64_t number
     if (rc != MDB_SUCCESS) return log_commit_fail(commit, rc, "deleting from the outbox", number);
     key = key_of_move(number);
     rc = mdb_del(commit->txn, commit->store->dbi_outbox, &mdb_key, NULL);
-    if (rc == MDB_SUCCESS || rc == MDB_NOTFOUND) return TL_OK; /* it may have none */
+    if (rc == MDB_SUCCESS || rc == MDB_NOTFOUND) return TL_OK; /* the move record is optional */
     return log_commit_fail(commit, rc, "deleting from the outbox", number);
 }
 
@@ -123,18 +124,19 @@ static enum tl_err open_database(const struct log_commit *commit)
     int rc = mdb_dbi_open(commit->txn, LOG_STORE_NAME_OUTBOX, MDB_CREATE | MDB_INTEGERKEY,
                           &store->dbi_outbox);
     if (rc != MDB_SUCCESS) return log_commit_fail(commit, rc, "creating a database", 0);
-    store->has_outbox = true; /* if the commit fails, the store is latched */
+    store->has_outbox = true; /* no undo needed: a failed commit disables the store */
     return TL_OK;
 }
 
 enum tl_err log_commit_outbox(const struct log_commit *commit, const struct outbox_op *op)
 {
-    TL_ASSERT(commit->group == NULL); /* faults name none */
+    TL_ASSERT(commit->group == NULL); /* so that errors are not attributed to a group */
     TL_ASSERT(op->removed <= op->head.number);
     enum tl_err err = open_database(commit);
     const struct outbox_entry *entry = op->added;
     for (uint32_t i = 0; i < op->added_count && err == TL_OK; i++) {
-        if (i > 0) entry = entry->next; /* the loop thread may write that of the last one */
+        /* never read the last entry's `next`, which the loop thread may write */
+        if (i > 0) entry = entry->next;
         err = put_entry(commit, entry);
     }
     if (err == TL_OK && op->removed != 0) err = remove_entry(commit, op->removed);
@@ -173,7 +175,8 @@ static enum tl_err load_entry(uint64_t key, struct bytes record, struct outbox *
     return outbox_restore(outbox, &fields, buf);
 }
 
-/* It follows its entry. */
+/* Loads a move record, which directly follows its entry and gives that entry a new row revision to
+ * follow. */
 static enum tl_err load_move(uint64_t key, struct bytes record, struct outbox *outbox)
 {
     bool is_valid = record.count == MOVE_BYTES && is_intact(key, record, MOVE_BYTES) &&
@@ -186,7 +189,7 @@ static enum tl_err load_move(uint64_t key, struct bytes record, struct outbox *o
 
 static enum tl_err load_record(const MDB_val *mdb_key, const MDB_val *value, struct outbox *outbox)
 {
-    raft_index key; /* of the same form */
+    raft_index key; /* outbox keys have the same encoding as log indexes */
     if (!log_key_index(mdb_key, &key)) return TL_ERR_CORRUPT;
     if (key == HEAD_KEY) return load_head(log_val_bytes(value), outbox);
     return key % 2 == 0 ? load_entry(key, log_val_bytes(value), outbox)

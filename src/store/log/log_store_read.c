@@ -1,4 +1,4 @@
-/* log_store_read.c - reads entries, and returns only those whose chain hash is right.
+/* log_store_read.c - reads entries, and returns only those whose chain hash is valid.
  *
  * A reader keeps one read transaction and renews it for each read, which needs no lock and no
  * allocation. It is reset before the call returns: while a transaction is open LMDB cannot reuse
@@ -6,7 +6,7 @@
  *
  * Invariants of a read:
  * (1) it returns only entries after the base, inside the range that was asked for
- * (2) at most entries_max of them, and more than bytes_max bytes only if the first one is that
+ * (2) at most entries_max of them, and more than bytes_max bytes only if the first entry is that
  * large
  */
 
@@ -48,7 +48,7 @@ void log_reader_destroy(struct log_reader *reader)
     free(reader);
 }
 
-/* One call of log_reader_read(). */
+/* The state of one call of log_reader_read(). */
 struct read {
     struct log_access access;
     struct raft_base base;
@@ -57,8 +57,8 @@ struct read {
     uint32_t entries_max;
     size_t bytes_max;
     struct buf **entries;         /* the caller's array */
-    uint32_t count;               /* filled so far */
-    struct hash128 previous_hash; /* of the entry before `first` */
+    uint32_t count;               /* number of entries read so far */
+    struct hash128 previous_hash; /* chain hash of the entry before `first` */
 };
 
 static enum tl_err fail(const struct read *read, int rc, const char *call, raft_index index)
@@ -83,8 +83,9 @@ static enum tl_err read_base(struct read *read)
     return TL_OK;
 }
 
-/* The first record does not match the one before it, of which only the hash was read. If that one
- * does not match its own predecessor, it is the damaged one, and the fault names it. */
+/* Finds the damaged record after the first record of a read has failed its chain hash. If the
+ * previous record, `index`, does not match its own predecessor either, the fault is changed to name
+ * that record. Always returns TL_ERR_CORRUPT. */
 static enum tl_err blame_previous(const struct read *read, raft_index index)
 {
     struct tl_fault fault;
@@ -108,7 +109,7 @@ static enum tl_err blame_previous(const struct read *read, raft_index index)
 static enum tl_err read_entries(struct read *read, struct log_walk *walk)
 {
     const struct log_access *access = &read->access;
-    TL_ASSERT(read->first > read->base.index); /* (1) */
+    TL_ASSERT(read->first > read->base.index); /* invariant 1 */
     struct hash128 hash;
     size_t bytes = 0;
     while (walk->index <= read->last && read->count < read->entries_max) {
@@ -150,7 +151,8 @@ static enum tl_err read_group(struct read *read)
     return err;
 }
 
-/* The reader's transaction has not begun yet. The group is NULL if it was never written. */
+/* Returns the log_access for a reader whose transaction has not begun yet. Its group is NULL if the
+ * group was never written. */
 static struct log_access make_access(const struct log_reader *reader, raft_group group,
                                      struct tl_fault *fault)
 {
@@ -196,8 +198,8 @@ enum tl_err log_reader_read(struct log_reader *reader, raft_group group, raft_in
         for (uint32_t i = 0; i < read.count; i++) buf_release(TL_TAKE(&out_entries[i]));
         return err;
     }
-    TL_ASSERT(read.count <= entries_max);                               /* (2) */
-    TL_ASSERT(read.count == 0 || entry_index(out_entries[0]) == first); /* (1) */
+    TL_ASSERT(read.count <= entries_max);                               /* invariant 2 */
+    TL_ASSERT(read.count == 0 || entry_index(out_entries[0]) == first); /* invariant 1 */
     reader->previous_hash = read.previous_hash;
     *out_count = read.count;
     return TL_OK;

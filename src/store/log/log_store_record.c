@@ -1,4 +1,4 @@
-/* log_store_record.c - the records of the log env (FORMAT.md 2): encoding, checks, look-ups. */
+/* log_store_record.c - the records of the log env (FORMAT.md 2): encoding, checks, lookups. */
 
 #include "log_store_internal.h"
 
@@ -6,7 +6,8 @@
 
 #define FORMAT_MAGIC 0x474c4c54u /* "TLLG" */
 
-/* Checksum of a record of a group. It covers the group, too, which is only in the key. */
+/* Returns the checksum of a group's record. The checksum also covers the group number, which is
+ * stored only in the key. */
 static uint64_t group_checksum(raft_group group, const uint8_t *fields, size_t fields_bytes)
 {
     uint8_t prefix[4];
@@ -122,7 +123,7 @@ enum tl_err log_active_decode(raft_group group, struct bytes source, uint64_t *o
 void log_replica_encode(raft_group group, const struct log_replica *replica,
                         uint8_t out_bytes[LOG_REPLICA_BYTES])
 {
-    TL_ASSERT(!replica->is_gone || replica->has_destroyed); /* nothing else removes a replica */
+    TL_ASSERT(!replica->is_gone || replica->has_destroyed); /* only destruction removes a replica */
     uint64_t flags = (replica->is_gone ? 0 : REPLICA_IS_HERE) |
                      (replica->has_destroyed ? REPLICA_WAS_DESTROYED : 0);
     put_u64(out_bytes, flags);
@@ -148,7 +149,7 @@ enum tl_err log_replica_decode(raft_group group, struct bytes source,
     return TL_OK;
 }
 
-/* Big-endian: memcmp order of keys is the order of (group, index). */
+/* Encodes the key in big-endian order, so that keys sort by (group, index). */
 void log_conf_key_encode(raft_group group, raft_index index, uint8_t out_key[LOG_CONF_KEY_BYTES])
 {
     for (unsigned i = 0; i < 4; i++) out_key[i] = (uint8_t)(group >> (24 - 8 * i));
@@ -228,7 +229,7 @@ int log_conf_seek(MDB_cursor *cursor, raft_group group, raft_index index, MDB_va
     return found_group == group ? MDB_SUCCESS : MDB_NOTFOUND;
 }
 
-/* Whether a record from disk is the entry (group, index). */
+/* Checks that a record from disk is the entry (group, index). */
 static enum tl_err log_entry_check(const struct log_store *store, raft_group group,
                                    raft_index index, struct bytes record,
                                    struct entry_header *out_header, struct tl_fault *fault)

@@ -16,7 +16,7 @@ static enum tl_err put_replica(const struct log_commit *commit)
         if (rc != MDB_SUCCESS) {
             return log_commit_fail(commit, rc, "creating a database", 0);
         }
-        store->has_replica = true; /* if the commit fails, the store is latched */
+        store->has_replica = true; /* no undo needed: a failed commit disables the store */
     }
     raft_group group = commit->group->group;
     uint8_t bytes[LOG_REPLICA_BYTES];
@@ -25,7 +25,7 @@ static enum tl_err put_replica(const struct log_commit *commit)
     MDB_val value = {.mv_size = sizeof bytes, .mv_data = bytes};
     int rc = mdb_put(commit->txn, store->dbi_replica, &key, &value, 0);
     return rc == MDB_SUCCESS ? TL_OK
-                             : log_commit_fail(commit, rc, "writing which replica it is", 0);
+                             : log_commit_fail(commit, rc, "writing the record of the replica", 0);
 }
 
 static enum tl_err create(const struct log_commit *commit, const struct log_op *op)
@@ -54,7 +54,7 @@ static enum tl_err destroy(const struct log_commit *commit, const struct log_op 
         .has_destroyed = true,
         .destroyed = op->joined,
     };
-    state->hard_state = hard_state; /* terms rise in one replica's life */
+    state->hard_state = hard_state; /* reset first: the term may decrease only at destruction */
     enum tl_err err = log_commit_empty(commit, &base);
     if (err == TL_OK) err = log_commit_clear_confs(commit);
     if (err == TL_OK) err = log_commit_count_pages(commit);

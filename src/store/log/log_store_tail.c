@@ -1,4 +1,4 @@
-/* log_store_tail.c - the shared tail of the log, and walks through a group's entries.
+/* log_store_tail.c - the shared tail of the log, and iteration over a group's entries.
  *
  * A commit writes a leaf and its branch pages in each database that it changes. So the short
  * entries of many groups are appended to one database, the tail, and are moved to the databases of
@@ -10,7 +10,7 @@
 
 #include "trilith/base/codec.h"
 
-#define KEY_BYTES 16u /* the record's position in the tail, its group and its index */
+#define KEY_BYTES 16u /* key size: position in the tail, group and index */
 #define KEY_AT_GROUP 4u
 #define KEY_AT_INDEX 8u
 
@@ -65,7 +65,8 @@ static enum tl_err next_of_group(struct log_walk *walk, struct bytes *out_record
     return TL_OK;
 }
 
-/* A record whose key names another group than its entry counts as damage of both groups. */
+/* Finds the group's next record in the tail. A record whose key names another group than its entry
+ * counts as damage of both groups. */
 static enum tl_err next_of_tail(struct log_walk *walk, struct bytes *out_record)
 {
     raft_group group = walk->access->group->group;
@@ -122,13 +123,15 @@ int log_tail_count(struct log_store *store, MDB_txn *txn)
     return MDB_SUCCESS;
 }
 
-/* With a fixed limit, the replicas of a shard would all drain in the same commit. */
+/* Chooses a random size for the next drain. With a fixed limit, the replicas of a shard would all
+ * drain in the same commit. */
 void log_tail_draw_limit(struct log_tail *tail)
 {
     tail->limit_bytes = tail->mean_bytes / 2 + prng_below(&tail->prng, tail->mean_bytes + 1);
 }
 
-/* The new format mark makes a missing tail detectable. */
+/* Creates the tail's database and raises the format mark, which makes a missing tail detectable.
+ * Returns LMDB's code. */
 static int create(struct log_store *store, MDB_txn *txn)
 {
     uint8_t mark[LOG_FORMAT_MARK_BYTES];
@@ -141,7 +144,7 @@ static int create(struct log_store *store, MDB_txn *txn)
     if (rc == MDB_SUCCESS) rc = mdb_put(txn, dbi_main, &key, &value, 0);
     if (rc == MDB_SUCCESS)
         rc = mdb_dbi_open(txn, LOG_STORE_NAME_TAIL, MDB_CREATE, &store->tail.dbi);
-    store->tail.exists = rc == MDB_SUCCESS; /* if the commit fails, the store is latched */
+    store->tail.exists = rc == MDB_SUCCESS; /* no undo needed: a failed commit disables the store */
     return rc;
 }
 
@@ -154,7 +157,8 @@ enum tl_err log_tail_append(const struct log_commit *commit, raft_index index, s
     put_u32_be(key_bytes + KEY_AT_GROUP, commit->group->group);
     put_u64_be(key_bytes + KEY_AT_INDEX, index);
     MDB_val key = {.mv_size = sizeof key_bytes, .mv_data = key_bytes};
-    MDB_val value = {.mv_size = entry.count, .mv_data = (void *)entry.data}; /* not written to */
+    /* LMDB does not modify the value */
+    MDB_val value = {.mv_size = entry.count, .mv_data = (void *)entry.data};
     int rc = store->tail.exists ? MDB_SUCCESS : create(store, commit->txn);
     if (rc == MDB_SUCCESS) rc = mdb_put(commit->txn, store->tail.dbi, &key, &value, MDB_APPEND);
     if (rc == MDB_SUCCESS) rc = log_tail_count(store, commit->txn);
@@ -164,7 +168,8 @@ enum tl_err log_tail_append(const struct log_commit *commit, raft_index index, s
     return TL_OK;
 }
 
-/* The entry is not checked here, because every read checks it. */
+/* Moves one record from the tail to its group's database. The entry is not checked, because every
+ * read checks it. */
 static enum tl_err move_record(struct log_commit *drain, const MDB_val *tail_key, MDB_val *value)
 {
     struct log_store *store = drain->store;

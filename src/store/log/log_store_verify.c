@@ -2,7 +2,7 @@
 
 #include "log_store_internal.h"
 
-/* One walk through a group's log. */
+/* The state of the check of one group's log. */
 struct verify {
     const struct log_access *access;
     struct entry_header previous;
@@ -34,7 +34,7 @@ static enum tl_err verify_record(struct verify *verify, raft_index index, struct
     return TL_OK;
 }
 
-static bool goes_on(const struct verify *verify, raft_index index)
+static bool should_continue(const struct verify *verify, raft_index index)
 {
     bool is_step = index % LOG_VERIFY_STEP == 0 || index == verify->last;
     return !is_step || verify->on_progress == NULL ||
@@ -56,7 +56,7 @@ static enum tl_err verify_records(struct verify *verify, struct log_walk *walk)
         if (record.data == NULL) return corrupt(verify, index, "a log record is missing");
         err = verify_record(verify, index, record);
         if (err != TL_OK) return err;
-        if (!goes_on(verify, index)) return TL_ERR_CANCELED;
+        if (!should_continue(verify, index)) return TL_ERR_CANCELED;
     }
 }
 

@@ -1,7 +1,7 @@
 /* outbox.c - the entries of an outbox in memory: see outbox.h.
  *
- * A linked list that is searched from the front: 16,384 entries are a few tens of microseconds, and
- * only requests of a node with entries pay for it.
+ * The entries form a linked list that is searched from the front. A search of 16,384 entries takes
+ * a few tens of microseconds, and the list is empty on most nodes.
  */
 
 #include "trilith/store/outbox.h"
@@ -56,7 +56,7 @@ struct outbox_entry *outbox_add(struct outbox *outbox, raft_group group, struct 
     TL_ASSERT(outbox_has_capacity(outbox, buf->count));
     const struct outbox_entry fields = {.number = ++outbox->head.number, .group = group};
     enum tl_err err = push(outbox, &fields, buf);
-    TL_ASSERT(err == TL_OK); /* the caller has looked at the command */
+    TL_ASSERT(err == TL_OK); /* the caller has validated the command */
     return outbox->last;
 }
 
@@ -159,12 +159,12 @@ const struct outbox_entry *outbox_newest(const struct outbox *outbox, struct byt
 
 struct hash128 outbox_key(const struct store_id *store_id, uint64_t number)
 {
-    TL_ASSERT(number > 0); /* a key that belongs to no entry would be shared */
+    TL_ASSERT(number > 0); /* entry numbers begin at 1 */
     static const char name[] = "outbox";
     uint8_t number_bytes[8];
     put_u64(number_bytes, number);
     const struct bytes parts[] = {
-        bytes_make(name, sizeof name), /* with its NUL, which no header has */
+        bytes_make(name, sizeof name), /* includes the NUL, which no client's key contains */
         bytes_make(store_id, sizeof *store_id),
         bytes_make(number_bytes, sizeof number_bytes),
     };

@@ -8,8 +8,8 @@
  *
  * Invariants:
  * (1) at ... end is the free part of one chunk, and begins at a multiple of 8
- * (2) an arena without chunks has given nothing out
- * (3) kept_bytes is the sum of the chunks that the thread keeps, at most kept_bytes_max
+ * (2) an arena without chunks has no allocations (3) kept_bytes is the sum of the chunks that the
+ * thread keeps, at most kept_bytes_max
  */
 
 #include "arena.h"
@@ -18,7 +18,8 @@
 
 #include "trilith/base/assert.h"
 
-/* Pieces above this get a chunk of their own, so that at most a quarter of a chunk is lost. */
+/* The largest allocation that is served from a shared chunk. A larger one gets a chunk of its own,
+ * so that at most a quarter of a chunk is wasted. */
 #define PIECE_BYTES_MAX (ARENA_CHUNK_BYTES / 4)
 
 /* A thread keeps the chunks of one full memtable for reuse. Sanitizer builds keep none, so that a
@@ -31,7 +32,7 @@ static const size_t kept_bytes_max = 32 * ARENA_CHUNK_BYTES;
 
 struct arena_chunk {
     struct arena_chunk *next;
-    size_t bytes; /* of the mapping */
+    size_t bytes; /* size of the mapping */
 };
 
 _Static_assert(sizeof(struct arena_chunk) % 8 == 0, "pieces are aligned to 8");
@@ -41,16 +42,16 @@ static _Thread_local size_t kept_bytes;
 
 static void arena_check(const struct arena *arena)
 {
-    TL_ASSERT(arena->at <= arena->end);                              /* (1) */
-    TL_ASSERT((size_t)(arena->end - arena->at) < ARENA_CHUNK_BYTES); /* (1) */
-    TL_ASSERT(((uintptr_t)arena->at & 7) == 0);                      /* (1) */
-    TL_ASSERT(arena->chunks != NULL || arena->bytes == 0);           /* (2) */
+    TL_ASSERT(arena->at <= arena->end);                              /* invariant 1 */
+    TL_ASSERT((size_t)(arena->end - arena->at) < ARENA_CHUNK_BYTES); /* invariant 1 */
+    TL_ASSERT(((uintptr_t)arena->at & 7) == 0);                      /* invariant 1 */
+    TL_ASSERT(arena->chunks != NULL || arena->bytes == 0);           /* invariant 2 */
 }
 
 static struct arena_chunk *unlink_kept(struct arena_chunk **link)
 {
     struct arena_chunk *chunk = *link;
-    TL_ASSERT(kept_bytes >= chunk->bytes); /* (3) */
+    TL_ASSERT(kept_bytes >= chunk->bytes); /* invariant 3 */
     *link = chunk->next;
     kept_bytes -= chunk->bytes;
     return chunk;
@@ -63,7 +64,8 @@ static void chunk_unmap(struct arena_chunk *chunk)
     TL_ASSERT(rc == 0);
 }
 
-/* A kept chunk of at least `bytes` that is at most a third larger, or NULL. */
+/* Removes and returns a cached chunk of at least `bytes` that is at most a third larger. Returns
+ * NULL if there is none. */
 static struct arena_chunk *take_kept(size_t bytes)
 {
     for (struct arena_chunk **link = &kept_chunks; *link != NULL; link = &(*link)->next) {
@@ -77,7 +79,7 @@ static struct arena_chunk *chunk_acquire(size_t bytes)
 {
     struct arena_chunk *chunk = take_kept(bytes);
     if (chunk != NULL) return chunk;
-    /* The kept chunks have other sizes than are needed now: one makes room for chunks that fit. */
+    /* No cached chunk has a suitable size, so unmap one to free cache space for chunks that do. */
     if (kept_chunks != NULL) chunk_unmap(unlink_kept(&kept_chunks));
     void *memory = mmap(NULL, bytes, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
     TL_ASSERT(memory != MAP_FAILED);
@@ -95,7 +97,7 @@ static void chunk_release(struct arena_chunk *chunk)
     chunk->next = kept_chunks;
     kept_chunks = chunk;
     kept_bytes += chunk->bytes;
-    TL_ASSERT(kept_bytes <= kept_bytes_max); /* (3) */
+    TL_ASSERT(kept_bytes <= kept_bytes_max); /* invariant 3 */
 }
 
 static struct arena_chunk *chunk_add(struct arena *arena, size_t bytes)
@@ -125,7 +127,7 @@ void *arena_alloc(struct arena *arena, size_t bytes)
     void *piece = arena->at;
     arena->at += bytes;
     arena->bytes += bytes;
-    TL_ASSERT(arena->at <= arena->end); /* (1) */
+    TL_ASSERT(arena->at <= arena->end); /* invariant 1 */
     return piece;
 }
 

@@ -18,15 +18,15 @@
 
 struct arena_chunk;
 
-/* All zeros is an empty arena. */
+/* A region allocator. A struct of all zeros is an empty arena. */
 struct arena {
     struct arena_chunk *chunks;
-    uint8_t *at; /* free part of the newest chunk of ARENA_CHUNK_BYTES */
+    uint8_t *at; /* start of the free part of the newest chunk of ARENA_CHUNK_BYTES */
     uint8_t *end;
-    size_t bytes; /* allocated, or lost at the ends of chunks */
+    size_t bytes; /* bytes allocated, plus those wasted at the ends of chunks */
 };
 
-/* `bytes` of memory aligned to 8; contents are arbitrary. */
+/* Returns `bytes` of uninitialized memory, aligned to 8. */
 void *arena_alloc(struct arena *arena, size_t bytes);
 
 /* Frees all pieces; the arena is empty again. */

@@ -10,7 +10,7 @@
 #include <stdlib.h>
 
 struct history_block {
-    struct history_block *older; /* in the pool */
+    struct history_block *older; /* the previous block in the pool's list */
     struct history_block *newer;
     struct history *history;
     uint64_t last; /* the revision of the last event */
@@ -22,7 +22,7 @@ struct history {
     uint64_t first;
     struct history_block **ring;
     uint32_t capacity; /* a power of two */
-    uint32_t oldest;   /* the place of block 0 in the ring */
+    uint32_t oldest;   /* position of the oldest block in `ring` */
     uint32_t count;
     /* Many watches read from the same position, so the result of the last search is kept. */
     bool has_hint;
@@ -55,7 +55,7 @@ static void free_block(struct history_block *block)
 static void drop_oldest(struct history *history)
 {
     struct history_block *block = block_at(history, 0);
-    history->first = TL_MAX(history->first, block->last + 1); /* (1) */
+    history->first = TL_MAX(history->first, block->last + 1); /* invariant 1 */
     history->oldest = (history->oldest + 1) & (history->capacity - 1);
     history->count--;
     free_block(block);
@@ -79,13 +79,14 @@ static void grow_ring(struct history *history)
     history->oldest = 0;
 }
 
-/* Old blocks are dropped first, so that the new block can reuse their memory. */
+/* Appends a block with space for event_bytes. Old blocks are dropped first, so that the new block
+ * can reuse their memory. */
 static struct history_block *add_block(struct history *history, size_t event_bytes)
 {
     struct history_pool *pool = history->pool;
     size_t bytes = TL_MAX(event_bytes, pool->block_bytes);
     while (pool->oldest != NULL && pool->bytes + bytes > pool->bytes_max) {
-        drop_oldest(pool->oldest->history); /* (2) */
+        drop_oldest(pool->oldest->history); /* invariant 2 */
     }
     struct history_block *block = malloc(sizeof *block);
     TL_ASSERT(block != NULL);
@@ -203,11 +204,12 @@ bool history_next(struct history_cursor *cursor, struct event *out_event)
         cursor->rest = reader_make(buf_bytes(block_at(history, cursor->block)->events));
     }
     bool is_event = event_next(&cursor->rest, out_event);
-    TL_ASSERT(is_event); /* (2) */
+    TL_ASSERT(is_event); /* invariant 2 */
     return true;
 }
 
-/* Returns the revision after which the newest blocks with bytes_max of events begin. */
+/* Returns the revision after which the newest blocks begin that together hold about bytes_max of
+ * events. The result is at least `after`. */
 static uint64_t find_tail(const struct history *history, uint64_t after, size_t bytes_max)
 {
     size_t bytes = 0;
@@ -247,8 +249,9 @@ void history_tail_destroy(struct history_tail *tail)
     free(tail);
 }
 
-/* Cuts the value off a row unless it is wanted. Returns false if the row is damaged, which a
- * previous row may be, because a write does not check the value that it replaces. */
+/* Strips the value from a row if the filter asks for no values. Returns false if the row is
+ * damaged, which a previous row may be, because a write does not check the value that it
+ * replaces. */
 static bool select_row(const struct event_filter *filter, struct bytes *row)
 {
     struct row_header header;
@@ -275,8 +278,8 @@ enum tl_err history_read(struct history *history, const struct event_filter *fil
     *out_visited_count = 0;
     if (after + 1 < history->first) return TL_ERR_COMPACTED;
     struct history_cursor cursor = history_seek(history, after);
-    uint64_t revision = after;                /* of the events that are being selected */
-    uint32_t whole_bytes = out_events->count; /* the end of the revisions before that one */
+    uint64_t revision = after;                /* revision of the events being selected */
+    uint32_t whole_bytes = out_events->count; /* output size before the current revision */
     for (struct event event; history_next(&cursor, &event) && event.revision <= last;) {
         if (event.revision > revision) {
             if (out_events->count >= HISTORY_READ_BYTES ||

@@ -5,17 +5,17 @@
  * its `newest`, when a version is added. Both are stored with release after their target is
  * complete, and loaded with acquire. Nodes are never unlinked; the memory is freed as a whole.
  *
- * An index of the keys leads to a node at once. A search in the list reads twenty nodes that are
- * not in the processor's cache, so only new keys and scans need one.
+ * A hash index finds the node of a key directly. A search in the list reads twenty nodes that are
+ * not in the processor's cache, so only new keys and scans need such a search.
  *
- * A reader at R skips versions above R. So a version may be linked before its value is filled in,
- * because its index is above every reader's R until the entry is published.
+ * A reader at log index R skips versions above R. So a version may be linked before its value is
+ * filled in, because its index is above every reader's R until the entry is published.
  *
  * Invariants:
  * (1) first <= published <= put_index; published equals put_index when the memtable is frozen and
  *     between two entries
- * (2) indexes fall along a chain of versions
- * (3) the finger is one place on all levels: on no level is a node between finger[level] and
+ * (2) indexes decrease along a chain of versions (3) the finger, the writer's position in the list,
+ * is consistent on all levels: on no level is a node between finger[level] and
  *     finger[0]. It is where the last search of the writer ended, or the node added there
  * (4) a node has between 1 and HEIGHT_MAX levels, at most as many as the list
  * (5) every node is in the index, unless the SLOTS_TRIED_MAX slots where it may be were all taken
@@ -31,10 +31,10 @@
 #include "trilith/base/hash.h"
 #include "trilith/base/prng.h"
 
-#define HEIGHT_MAX 12u /* a quarter of the nodes of one level reach the next: enough for 4^12 */
+#define HEIGHT_MAX 12u /* enough for 4^12 nodes, as a quarter of each level reach the next */
 
-/* LMDB 0.9 with pages of 4 KiB: a page holds at least two nodes, a larger one moves its value to
- * pages of its own (mdb.c, me_nodemax). A leaf that was split is half full. */
+/* Page layout of LMDB 0.9 with pages of 4 KiB. A page holds at least two nodes, and a larger node
+ * moves its value to overflow pages (mdb.c, me_nodemax). A leaf that was split is half full. */
 #define PAGE_HEADER_BYTES 16u
 #define PAGE_NODE_BYTES_MAX 2038u
 #define PAGE_NODE_HEADER_BYTES 8u
@@ -51,47 +51,49 @@ struct version {
 
 struct node {
     _Atomic(struct version *) newest;
-    uint32_t replaced_bytes; /* of the value below this memtable; 0: none */
+    /* size of the key's value in older memtables or the table; 0 if none */
+    uint32_t replaced_bytes;
     uint16_t key_bytes;
     uint8_t height;
-    _Atomic(struct node *) next[]; /* `height` of them, then the key */
+    _Atomic(struct node *) next[]; /* `height` links, followed by the key */
 };
 
-/* A hash table with linear probing. A slot is filled once, and never changed. */
-#define SLOTS_TRIED_MAX 16u /* so that keys chosen for their hashes cost no more than a search */
+/* The key index is a hash table with linear probing. A slot is filled once, and never changed. */
+/* probe limit, so that colliding keys cost no more than a list search */
+#define SLOTS_TRIED_MAX 16u
 #define SLOTS_FIRST 128u
 #define SLOTS_GROWTH 4u /* a smaller factor copies more often, a larger one takes more memory */
 #define SLOTS_MAX (2u * MEMTABLE_ROWS_MAX)
 struct slot {
-    _Atomic(struct node *) node; /* NULL: free; stored after the hash */
+    _Atomic(struct node *) node; /* NULL if the slot is free; stored after `hash` */
     uint64_t hash;
 };
 
 struct key_index {
-    struct key_index *older; /* which this one has replaced; readers may still use it */
+    struct key_index *older; /* the replaced smaller index, which readers may still use */
     uint32_t slots_count;    /* a power of two */
     struct slot slots[];
 };
 
 struct memtable {
-    uint32_t refs_count; /* views that contain it; owned by the loop thread */
+    uint32_t refs_count; /* number of views that contain the memtable; loop thread only */
     bool is_frozen;
-    struct arena nodes; /* apart from values: a search stays within a megabyte or two */
+    struct arena nodes; /* separate from the values, so that a search stays within 1 or 2 MiB */
     struct arena versions;
-    struct node *head; /* no key; before all others */
+    struct node *head; /* sentinel without a key, before all other nodes */
     atomic_uint height;
-    _Atomic(struct key_index *) index; /* NULL: no keys */
+    _Atomic(struct key_index *) index; /* NULL while there are no keys */
 
     /* Owned by the writer. */
     struct node *finger[HEIGHT_MAX];
-    struct prng prng; /* heights: the same puts make the same list */
+    struct prng prng; /* source of node heights; deterministic */
     raft_index first;
     raft_index put_index;
     raft_index published;
     uint32_t keys_count;
-    uint64_t leaf_bytes;     /* of newest versions in leaf pages, less the bytes they replace */
-    uint64_t overflow_pages; /* of newest versions that are too large for a leaf page */
-    uint64_t leaf_pages_max; /* of the table */
+    uint64_t leaf_bytes; /* leaf page bytes of the newest versions, less the bytes they replace */
+    uint64_t overflow_pages; /* pages for the newest versions that are too large for a leaf page */
+    uint64_t leaf_pages_max; /* number of leaf pages of the table */
 
     /* Constant once frozen. */
     struct group_state final;
@@ -101,18 +103,18 @@ struct memtable {
 
 static void memtable_check(const struct memtable *memtable)
 {
-    TL_ASSERT(memtable->first <= memtable->published);     /* (1) */
-    TL_ASSERT(memtable->published <= memtable->put_index); /* (1) */
+    TL_ASSERT(memtable->first <= memtable->published);     /* invariant 1 */
+    TL_ASSERT(memtable->published <= memtable->put_index); /* invariant 1 */
     if (memtable->is_frozen) {
-        TL_ASSERT(memtable->published == memtable->put_index);   /* (1) */
-        TL_ASSERT(memtable->published == memtable->final.index); /* (1) */
+        TL_ASSERT(memtable->published == memtable->put_index);   /* invariant 1 */
+        TL_ASSERT(memtable->published == memtable->final.index); /* invariant 1 */
     }
     uint32_t height = atomic_load_explicit(&memtable->height, memory_order_relaxed);
-    TL_ASSERT(height >= 1);          /* (4) */
-    TL_ASSERT(height <= HEIGHT_MAX); /* (4) */
+    TL_ASSERT(height >= 1);          /* invariant 4 */
+    TL_ASSERT(height <= HEIGHT_MAX); /* invariant 4 */
     TL_ASSERT((memtable->keys_count == 0) == (memtable->nodes.bytes == 0));
-    TL_ASSERT(memtable->leaf_bytes <= INT64_MAX);     /* (6) */
-    TL_ASSERT(memtable->overflow_pages <= INT64_MAX); /* (6) */
+    TL_ASSERT(memtable->leaf_bytes <= INT64_MAX);     /* invariant 6 */
+    TL_ASSERT(memtable->overflow_pages <= INT64_MAX); /* invariant 6 */
 }
 
 static struct bytes node_key(const struct node *node)
@@ -122,14 +124,14 @@ static struct bytes node_key(const struct node *node)
 
 static struct node *node_next(const struct node *node, uint32_t level)
 {
-    TL_ASSERT_SLOW(level < node->height); /* (4) */
+    TL_ASSERT_SLOW(level < node->height); /* invariant 4 */
     return atomic_load_explicit(&node->next[level], memory_order_acquire);
 }
 
 static size_t node_bytes(uint32_t height, size_t key_bytes)
 {
-    TL_ASSERT(height >= 1);          /* (4) */
-    TL_ASSERT(height <= HEIGHT_MAX); /* (4) */
+    TL_ASSERT(height >= 1);          /* invariant 4 */
+    TL_ASSERT(height <= HEIGHT_MAX); /* invariant 4 */
     return sizeof(struct node) + height * sizeof(_Atomic(struct node *)) + key_bytes;
 }
 
@@ -194,14 +196,14 @@ void memtable_release(struct memtable *memtable)
 
 /* ---- Searching ----------------------------------------------------------------------------- */
 
-/* The first node whose key is >= key, or NULL. If finger is not NULL, it receives the last node
- * before that one on every level in use. */
+/* Returns the first node whose key is >= key, or NULL. If `finger` is not NULL, it receives the
+ * last node before the result on every level in use. */
 static struct node *search(const struct memtable *memtable, struct bytes key, struct node **finger)
 {
     struct node *node = memtable->head;
-    struct node *not_before = NULL; /* compared already, one level up */
+    struct node *not_before = NULL; /* a node known to be >= key from the level above */
     uint32_t level = atomic_load_explicit(&memtable->height, memory_order_relaxed);
-    TL_ASSERT(level <= HEIGHT_MAX); /* (4) */
+    TL_ASSERT(level <= HEIGHT_MAX); /* invariant 4 */
     while (level > 0) {
         level--;
         struct node *next = node_next(node, level);
@@ -222,7 +224,7 @@ static bool key_is(const struct node *node, struct bytes key)
     return node != NULL && bytes_equal(node_key(node), key);
 }
 
-/* The node of the key, or NULL. */
+/* Returns the node of the key, or NULL. */
 static struct node *find(const struct memtable *memtable, struct bytes key)
 {
     const struct key_index *index = atomic_load_explicit(&memtable->index, memory_order_acquire);
@@ -231,15 +233,16 @@ static struct node *find(const struct memtable *memtable, struct bytes key)
     for (uint32_t i = 0; i < SLOTS_TRIED_MAX; i++) {
         const struct slot *slot = &index->slots[(hash + i) & (index->slots_count - 1)];
         struct node *node = atomic_load_explicit(&slot->node, memory_order_acquire);
-        if (node == NULL) return NULL; /* (5) */
+        if (node == NULL) return NULL; /* invariant 5 */
         if (slot->hash == hash && key_is(node, key)) return node;
     }
     struct node *node = search(memtable, key, NULL);
     return key_is(node, key) ? node : NULL;
 }
 
-/* Whether the place of `key` on `level` is right after the finger. By (3) level 0 answers for all
- * levels: a node after finger[level] is after finger[0], too, and so not before the next node. */
+/* Returns whether `key` belongs directly after the finger on `level`. By invariant 3, the result
+ * for level 0 holds for all levels: a node after finger[level] is after finger[0] too, and so not
+ * before the next node. */
 static bool finger_is_valid(const struct memtable *memtable, struct bytes key, uint32_t level)
 {
     const struct node *before = memtable->finger[level];
@@ -283,7 +286,7 @@ static bool has_overflow_pages(size_t key_bytes, size_t value_bytes)
     return PAGE_NODE_HEADER_BYTES + key_bytes + value_bytes > PAGE_NODE_BYTES_MAX;
 }
 
-/* The bytes that a row takes in its leaf page. */
+/* Returns the bytes that a row takes in its leaf page. */
 static uint64_t leaf_bytes_of(size_t key_bytes, size_t value_bytes)
 {
     size_t data_bytes = has_overflow_pages(key_bytes, value_bytes) ? sizeof(uint64_t) : value_bytes;
@@ -292,14 +295,14 @@ static uint64_t leaf_bytes_of(size_t key_bytes, size_t value_bytes)
     return node_bytes_in_page + PAGE_NODE_INDEX_BYTES;
 }
 
-/* Adds (sign 1) or subtracts (-1) the space that a newest version is expected to need in LMDB
- * beside the leaf that its key is on. A value that fits into the place of the old one splits no
- * leaf. */
+/* Adds (sign 1) or subtracts (-1) the space that a newest version is expected to need in LMDB in
+ * addition to the leaf that its key is on. A value that fits into the place of the old one splits
+ * no leaf. */
 static void count_pages(struct memtable *memtable, const struct node *node,
                         const struct version *version, int sign)
 {
     TL_ASSERT(sign == 1 || sign == -1);
-    uint64_t unit = sign > 0 ? 1 : UINT64_MAX; /* modulo 2^64: times -1 */
+    uint64_t unit = sign > 0 ? 1 : UINT64_MAX; /* UINT64_MAX is -1 modulo 2^64 */
     if (version->is_deletion) {
         return;
     }
@@ -326,12 +329,13 @@ static struct version *version_create(struct memtable *memtable, raft_index inde
     return version;
 }
 
-/* Adds the version at the front of the node's chain, or replaces one of the same entry: no reader
- * may see that one yet, and a reader that has reached it still finds the older ones. */
+/* Adds the version at the front of the node's chain, or replaces the version of the same entry. The
+ * replaced version is not published yet, and a reader that has reached it still finds the older
+ * versions. */
 static void add_version(struct memtable *memtable, struct node *node, struct version *version)
 {
     const struct version *newest = atomic_load_explicit(&node->newest, memory_order_relaxed);
-    TL_ASSERT(newest->index <= version->index); /* (2) */
+    TL_ASSERT(newest->index <= version->index); /* invariant 2 */
     version->older = newest->index == version->index ? newest->older : newest;
     count_pages(memtable, node, newest, -1);
     count_pages(memtable, node, version, 1);
@@ -361,8 +365,9 @@ static void index_add(struct key_index *index, struct node *node)
     }
 }
 
-/* Replaces the index by a larger one when it is half full. A reader that still uses the old one
- * misses only nodes that are added from now on, whose versions are above its R. */
+/* Replaces the index by a larger one when it is half full. A reader that still uses the old index
+ * misses only nodes that are added from now on, whose versions are above the log index at which it
+ * reads. */
 static void index_grow(struct memtable *memtable)
 {
     struct key_index *old = atomic_load_explicit(&memtable->index, memory_order_relaxed);
@@ -378,7 +383,7 @@ static void index_grow(struct memtable *memtable)
     atomic_store_explicit(&memtable->index, index, memory_order_release);
 }
 
-/* Adds the node at the finger, which is the place of the key. */
+/* Adds the node at the finger, which must be at the key's position. */
 static void add_node(struct memtable *memtable, struct bytes key, struct version *version,
                      size_t replaced_bytes)
 {
@@ -460,7 +465,7 @@ void memtable_freeze(struct memtable *memtable, const struct group_state *final,
 {
     TL_ASSERT(!memtable->is_frozen);
     TL_ASSERT(final->index == memtable->published);
-    TL_ASSERT(conf.count <= GROUP_STATE_CONF_BYTES_MAX); /* the state row has room for it */
+    TL_ASSERT(conf.count <= GROUP_STATE_CONF_BYTES_MAX); /* the limit of the state row */
     memtable->final = *final;
     memtable->conf = buf_copy(conf);
     memtable->is_frozen = true;
@@ -484,8 +489,8 @@ bool memtable_find(const struct memtable *memtable, struct bytes env_key, raft_i
     return node != NULL && version_at(node, at, out_version);
 }
 
-/* The last node before the key; NULL: there is none. It is searched for, because links point
- * forwards only. */
+/* Returns the last node before the key, or NULL. This takes a search, because links point forwards
+ * only. */
 static const struct node *search_before(const struct memtable *memtable, struct bytes key)
 {
     struct node *finger[HEIGHT_MAX];
@@ -499,7 +504,8 @@ static const struct node *cursor_step(const struct memtable_cursor *cursor, cons
                               : node_next(node, 0);
 }
 
-/* Sets the cursor to the first node from `node` on that has a version. */
+/* Sets the cursor to the first node from `node` on that has a visible version. Returns false if
+ * there is none. */
 static bool cursor_settle(struct memtable_cursor *cursor, const struct node *node)
 {
     while (node != NULL && !version_at(node, cursor->at, &cursor->version)) {
@@ -594,9 +600,9 @@ uint64_t memtable_leaf_pages(const struct memtable *memtable)
     return memtable->leaf_pages_max;
 }
 
-/* How many of L leaves k random rows are on: L (1 - exp(-k / L)), of which 2kL / (2L + k) is a
- * close upper bound (a Padé approximant) up to k = 2L. In a large table most rows are on different
- * leaves. */
+/* Estimates how many of L leaves hold k random rows. The expected number is L (1 - exp(-k / L)), of
+ * which 2kL / (2L + k) is a close upper bound (a Padé approximant) up to k = 2L. In a large table
+ * most rows are on different leaves. */
 static uint64_t touched_leaves(uint64_t rows_count, uint64_t leaves_count)
 {
     if (rows_count == 0 || leaves_count > UINT32_MAX) {

@@ -11,25 +11,26 @@
 /* Adds the reference of a view. A new memtable has none. */
 void memtable_acquire(struct memtable *memtable);
 
-/* Drops the reference of a view; the last one destroys the memtable. */
+/* Drops the reference of a view; dropping the last reference destroys the memtable. */
 void memtable_release(struct memtable *memtable);
 
-/* A place in the list: the keys that have a version at or below `at`. */
+/* An iterator over the keys of a memtable that have a version at or below `at`. */
 struct memtable_cursor {
     const struct memtable *memtable;
     const void *node;
     bool is_reverse;
     raft_index at;
-    struct bytes env_key; /* of the present place; borrowed while the memtable lives */
+    struct bytes env_key; /* the current key; borrowed until the memtable is destroyed */
     struct memtable_version version;
 };
 
-/* Sets *cursor to the first key >= start, in reverse to the last key < start. false: there is none.
+/* Sets *cursor to the first key >= start, or with is_reverse to the last key < start. Returns false
+ * if there is no such key.
  */
 bool memtable_cursor_seek(struct memtable_cursor *cursor, const struct memtable *memtable,
                           struct bytes start, bool is_reverse, raft_index at);
 
-/* Moves to the next key, in reverse to the one before. false: there is none. */
+/* Moves to the next key in the cursor's direction. Returns false if there is none. */
 bool memtable_cursor_next(struct memtable_cursor *cursor);
 
 #endif

@@ -14,7 +14,7 @@
 
 #include "table_internal.h"
 
-#define SEGMENT_BYTES (64u * 1024u) /* a segment ends after the revision that reaches this size */
+#define SEGMENT_BYTES (64u * 1024u) /* size at which a segment ends with the current revision */
 #define SEGMENT_BYTES_MAX (SEGMENT_BYTES + EVENT_REVISION_BYTES_MAX)
 
 /* ---- writing ---- */
@@ -26,7 +26,8 @@ struct place {
     struct reader rest;
 };
 
-/* Moves to the next slice if the present one has ended. Returns false at the end of the last. */
+/* Moves to the next slice if the present one has ended. Returns false at the end of the last
+ * slice. */
 static bool place_settle(struct place *place)
 {
     while (reader_left(&place->rest) == 0) {
@@ -119,8 +120,8 @@ bool history_trim_drops(const struct history_trim *trim, struct bytes env_key)
 
 struct load {
     struct history *history;
-    uint64_t revision;  /* the history has all events up to this one */
-    struct buf *events; /* the parts of the present segment so far */
+    uint64_t revision;  /* the last revision that has been loaded */
+    struct buf *events; /* the parts of the current segment read so far */
     struct history_item previous;
 };
 

@@ -15,15 +15,16 @@
 
 struct history_trim {
     size_t bytes_left;
-    uint64_t first; /* the segments before this revision are deleted */
+    uint64_t first; /* first revision to keep; earlier segments are deleted */
 };
 struct history_trim history_trim_begin(const struct history_tail *tail);
-/* Returns false if the item is not a part of the history, or if the table cannot keep it. */
+/* Counts a stored item against the table's size limit for events. Returns false if the item is not
+ * part of the history, or does not fit. */
 bool history_trim_add(struct history_trim *trim, struct bytes env_key, size_t value_bytes);
 bool history_trim_drops(const struct history_trim *trim, struct bytes env_key);
 
-/* Passes on the new items in the order of their keys, which are above all others of the table.
- * Returns false as soon as on_item does. */
+/* history_tail_write() calls on_item for the new items in the order of their keys, which are above
+ * all other keys of the table. Returns false as soon as on_item does. */
 typedef bool (*history_on_item)(void *context, struct bytes env_key, struct bytes value);
 bool history_tail_write(const struct history_tail *tail, history_on_item on_item, void *context);
 

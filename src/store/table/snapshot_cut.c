@@ -1,8 +1,8 @@
-/* snapshot_cut.c - from a table's transaction to chunks.
+/* snapshot_cut.c - divides the items of a table's read transaction into snapshot chunks.
  *
  * A cut checks every item and divides the items into chunks. With a spool it also writes the chunks
- * as they are sent, chunk 1 first. Without one it notes only the first key of each chunk, and a
- * read copies the items from the table. Such a snapshot gets its spool from a second cut of the
+ * as they are sent, chunk 1 first. Without a spool it records only the first key of each chunk, and
+ * a read copies the items from the table. Such a snapshot gets its spool from a second cut of the
  * same transaction.
  *
  * Chunk 0 is encoded on request. The id is computed from the state row, so it is known before the
@@ -22,19 +22,19 @@
 #include "table_internal.h"
 #include "trilith/store/table_sums.h"
 
-/* The place of a chunk in the table and in the spool. */
+/* The location of a chunk in the table and in the spool. */
 struct extent {
     struct bytes first_key; /* borrowed from the reader's transaction */
     uint64_t offset;
-    uint32_t bytes; /* with the header */
+    uint32_t bytes; /* size of the chunk, including its header */
     uint32_t items_count;
 };
 
 struct snapshot {
     struct snapshot_info info;
-    struct table_reader *reader; /* begun */
+    struct table_reader *reader; /* reader with an open transaction; NULL once spooled */
     struct spool *spool;
-    struct extent *extents; /* extents[i] is that of chunk i + 1; chunks_count - 1 of them */
+    struct extent *extents; /* chunks_count - 1 elements; extents[i] describes chunk i + 1 */
     uint32_t extents_capacity;
 };
 
@@ -45,9 +45,9 @@ static void snapshot_check(const struct snapshot *snapshot)
     uint32_t count = info->chunks_count - 1; /* without chunk 0 */
     TL_ASSERT(count <= snapshot->extents_capacity);
     const struct extent *last = count == 0 ? NULL : &snapshot->extents[count - 1];
-    TL_ASSERT(info->bytes == (last == NULL ? 0 : last->offset + last->bytes)); /* (1) */
-    TL_ASSERT(info->items_count >= count);                                     /* (2) */
-    TL_ASSERT((snapshot->reader == NULL) != (snapshot->spool == NULL));        /* (3) */
+    TL_ASSERT(info->bytes == (last == NULL ? 0 : last->offset + last->bytes)); /* invariant 1 */
+    TL_ASSERT(info->items_count >= count);                                     /* invariant 2 */
+    TL_ASSERT((snapshot->reader == NULL) != (snapshot->spool == NULL));        /* invariant 3 */
 }
 
 static enum tl_err fail(const struct snapshot *snapshot, enum tl_err err, const char *reason,
@@ -70,7 +70,7 @@ static const struct extent *extent_of(const struct snapshot *snapshot, uint32_t 
 static void seal(const struct snapshot *snapshot, uint32_t number, uint8_t *at)
 {
     const struct extent *extent = extent_of(snapshot, number);
-    TL_ASSERT(extent->bytes > SNAPSHOT_CHUNK_HEADER_BYTES); /* (2) */
+    TL_ASSERT(extent->bytes > SNAPSHOT_CHUNK_HEADER_BYTES); /* invariant 2 */
     const struct snapshot_chunk chunk = {
         .id = snapshot->info.id,
         .group = snapshot->info.group,
@@ -90,15 +90,15 @@ struct cut {
     const struct snapshot_cut_options *options;
     struct snapshot *snapshot;
     struct table_sums sums;
-    struct extent extent; /* of the chunk that is being filled */
-    struct buf *chunk;    /* room for its bytes; NULL without a spool */
+    struct extent extent; /* extent of the chunk that is being filled */
+    struct buf *chunk;    /* buffer for the chunk that is being filled; NULL without a spool */
     struct tl_fault *fault;
 };
 
 static void add_extent(struct snapshot *snapshot, const struct extent *extent)
 {
     uint32_t count = snapshot->info.chunks_count - 1;
-    TL_ASSERT(extent->offset == snapshot->info.bytes); /* (1) */
+    TL_ASSERT(extent->offset == snapshot->info.bytes); /* invariant 1 */
     if (count == snapshot->extents_capacity) {
         snapshot->extents_capacity = count == 0 ? 256 : 2 * count;
         snapshot->extents = realloc(snapshot->extents, snapshot->extents_capacity * sizeof *extent);
@@ -147,7 +147,7 @@ static enum tl_err add_item(struct cut *cut, struct bytes env_key, struct bytes 
             return err;
         }
     }
-    TL_ASSERT(item_bytes <= SNAPSHOT_CHUNK_BYTES_MAX - extent->bytes); /* (2) */
+    TL_ASSERT(item_bytes <= SNAPSHOT_CHUNK_BYTES_MAX - extent->bytes); /* invariant 2 */
     if (cut->chunk != NULL) snapshot_item_write(cut->chunk->data + extent->bytes, env_key, value);
     if (extent->items_count == 0) extent->first_key = env_key;
     extent->bytes += (uint32_t)item_bytes;
@@ -163,9 +163,10 @@ static enum tl_err add_items(struct cut *cut)
     if (err != TL_OK) {
         return err;
     }
-    cursor.is_unchecked = true; /* add_item() checks more */
+    cursor.is_unchecked = true; /* add_item() makes stricter checks */
     while (err == TL_OK && cursor.is_there) {
-        /* The history comes last. If this is a damaged key, the sums lack the items after it. */
+        /* History items come last. If this key is in fact damaged, the sums reveal the skipped
+         * items. */
         if (cursor.env_key.data[0] == ENV_KEY_HISTORY && cut->options->omits_history) break;
         if (cursor.env_key.data[0] != ENV_KEY_META) {
             err = add_item(cut, cursor.env_key, cursor.value);
@@ -226,7 +227,7 @@ static enum tl_err cut_steps(struct snapshot *snapshot, const struct snapshot_cu
     if (err != TL_OK) {
         return err;
     }
-    TL_ASSERT(info->state.index == index); /* both are of the same transaction */
+    TL_ASSERT(info->state.index == index); /* both were read in the same transaction */
     info->id = snapshot_id(info->group, info->chunk_limit, &info->state,
                            bytes_make(info->conf, info->conf_bytes));
     return options->is_spooled ? snapshot_spool(snapshot, options, fault)
@@ -280,19 +281,20 @@ bool snapshot_is_spooled(const struct snapshot *snapshot)
 
 /* ---- reading ---- */
 
-/* A page may have been read from the disk again since the cut, so lengths are not asserted. */
-static bool item_fits(const struct table_cursor *cursor, size_t room_bytes)
+/* Returns whether the item at the cursor fits into left_bytes. Lengths are checked and not
+ * asserted, because a damaged page may have been read from the disk since the cut. */
+static bool item_fits(const struct table_cursor *cursor, size_t left_bytes)
 {
     if (!cursor->is_there || cursor->env_key.count == 0) return false;
     size_t bytes = snapshot_item_bytes(cursor->env_key, cursor->value);
     return cursor->env_key.count <= ENV_KEY_BYTES_MAX &&
-           bytes <= TL_MIN(room_bytes, SNAPSHOT_ITEM_BYTES_MAX);
+           bytes <= TL_MIN(left_bytes, SNAPSHOT_ITEM_BYTES_MAX);
 }
 
 static enum tl_err read_table(const struct snapshot *snapshot, uint32_t number, uint8_t *at,
                               struct tl_fault *fault)
 {
-    TL_ASSERT(snapshot->reader != NULL); /* first_key is valid */
+    TL_ASSERT(snapshot->reader != NULL); /* first_key points into the reader's transaction */
     const struct extent *extent = extent_of(snapshot, number);
     struct table_cursor cursor;
     enum tl_err err = table_cursor_open(&cursor, snapshot->reader, extent->first_key, false, fault);

@@ -1,12 +1,12 @@
-/* snapshot_stage.c - builds a durable table from chunks, while the old one is in use.
+/* snapshot_stage.c - builds a durable table from chunks, while the old table is in use.
  *
  * A chunk is checked as a whole before any item of it is written, so a refused chunk changes
  * nothing. Each chunk is written as one batch. So a transfer resumes with chunk `next`.
  *
  * Invariants:
  * (1) `next` is between 1 and the number of chunks that chunk 0 has announced
- * (2) the chunks taken are within the bytes and items that chunk 0 has announced
- * (3) `sums` covers exactly the items taken
+ * (2) the chunks written are within the bytes and items that chunk 0 has announced (3) `sums`
+ * covers exactly the items written
  */
 
 #include "trilith/store/snapshot.h"
@@ -21,21 +21,21 @@ struct snapshot_stage {
     struct snapshot_info info;
     struct table_builder *builder;
     struct table_sums sums;
-    uint32_t next;        /* number of the chunk wanted */
-    uint64_t bytes;       /* of the chunks taken */
-    uint64_t items_count; /* taken */
+    uint32_t next;        /* number of the next expected chunk */
+    uint64_t bytes;       /* total size of the chunks written so far */
+    uint64_t items_count; /* number of items written so far */
     bool is_broken;
     char *dir;
 };
 
 static void stage_check(const struct snapshot_stage *stage)
 {
-    TL_ASSERT(stage->next >= 1);                              /* (1) */
-    TL_ASSERT(stage->next <= stage->info.chunks_count);       /* (1) */
-    TL_ASSERT(stage->items_count <= stage->info.items_count); /* (2) */
-    TL_ASSERT(stage->bytes <= stage->info.bytes);             /* (2) */
+    TL_ASSERT(stage->next >= 1);                              /* invariant 1 */
+    TL_ASSERT(stage->next <= stage->info.chunks_count);       /* invariant 1 */
+    TL_ASSERT(stage->items_count <= stage->info.items_count); /* invariant 2 */
+    TL_ASSERT(stage->bytes <= stage->info.bytes);             /* invariant 2 */
     TL_ASSERT((stage->next == 1) == (stage->items_count == 0));
-    TL_ASSERT(stage->items_count == stage->sums.items_count); /* (3) */
+    TL_ASSERT(stage->items_count == stage->sums.items_count); /* invariant 3 */
 }
 
 static enum tl_err refuse(const struct snapshot_stage *stage, enum tl_err err, const char *reason,
@@ -86,7 +86,7 @@ uint32_t snapshot_stage_next(const struct snapshot_stage *stage)
     return stage->next;
 }
 
-/* Whether this is the next chunk of the snapshot. */
+/* Checks that the chunk is the next chunk of the snapshot, and within the announced totals. */
 static enum tl_err check_chunk(const struct snapshot_stage *stage,
                                const struct snapshot_chunk *chunk, struct tl_fault *fault)
 {
@@ -135,14 +135,14 @@ static enum tl_err check_items(const struct snapshot_stage *stage,
 static enum tl_err put_items(struct snapshot_stage *stage, const struct snapshot_chunk *chunk,
                              struct tl_fault *fault)
 {
-    TL_ASSERT(chunk->items_count > 0); /* check_chunk() has refused an empty one */
+    TL_ASSERT(chunk->items_count > 0); /* check_chunk() refuses an empty chunk */
     enum tl_err err = table_builder_begin(stage->builder, fault);
     struct reader reader = reader_make(chunk->payload);
     for (uint32_t i = 0; i < chunk->items_count && err == TL_OK; i++) {
         struct bytes env_key;
         struct bytes value;
         bool is_item = snapshot_item_read(&reader, &env_key, &value);
-        TL_ASSERT(is_item); /* check_items() has read it */
+        TL_ASSERT(is_item); /* check_items() has validated the item */
         err = table_builder_put(stage->builder, env_key, value, fault);
     }
     return err == TL_OK ? table_builder_commit(stage->builder, fault) : err;
@@ -179,7 +179,8 @@ enum tl_err snapshot_stage_write(struct snapshot_stage *stage, struct bytes chun
     return TL_OK;
 }
 
-/* Whether all chunks, bytes and items that chunk 0 has announced are there. */
+/* Checks that all chunks, bytes and items that chunk 0 has announced were written, and that they
+ * match the state. */
 static enum tl_err check_whole(const struct snapshot_stage *stage, struct tl_fault *fault)
 {
     const struct snapshot_info *info = &stage->info;
@@ -220,6 +221,6 @@ void snapshot_stage_abort(struct snapshot_stage *stage)
     }
     table_builder_destroy(TL_TAKE(&stage->builder));
     enum tl_err err = table_delete(stage->dir, NULL);
-    (void)err; /* the next start deletes what is left */
+    (void)err; /* the next startup deletes any remaining files */
     stage_free(stage);
 }

@@ -18,7 +18,7 @@
 
 #include "../env/lmdb_env.h"
 
-#define SPOOL_NAME "spool.tmp" /* between open and unlink; a crash there leaves an empty file */
+#define SPOOL_NAME "spool.tmp" /* unlinked right after open; a crash may leave it empty */
 #define FILE_MODE 0600
 
 struct spool {
@@ -70,7 +70,7 @@ void spool_destroy(struct spool *spool)
     if (spool == NULL) {
         return;
     }
-    if (spool->fd >= 0) (void)close(spool->fd); /* its content is not needed any more */
+    if (spool->fd >= 0) (void)close(spool->fd); /* the content is discarded anyway */
     free(spool);
 }
 

@@ -1,11 +1,12 @@
-/* table.c - the kv env: src/store/FORMAT.md 3.
+/* table.c - a replica's table in LMDB: src/store/FORMAT.md 3.
  *
  * All keys are in LMDB's unnamed database; the row ENV_KEY_META has the index of their state. It is
  * written in every write transaction, so each read transaction sees exactly the state at that
  * index.
  *
  * After a failed fsync it is unknown which pages reached the disk, but LMDB would begin the next
- * transaction as if it had succeeded. So an error of a flush is latched.
+ * transaction as if it had succeeded. So after a failed flush all later flushes return the same
+ * error.
  *
  * Invariants:
  * (1) `state` is that of the last flush that has succeeded, and its index rises
@@ -32,20 +33,21 @@
 #define RESERVED_BYTES (128 * 1024)
 #define FILE_MODE 0600
 #define FILE_NEW_NAME "new.mdb"
-#define PREFETCH_BYTES 4096u /* the smallest page of a machine */
+#define PREFETCH_BYTES 4096u /* the smallest memory page size of any machine */
 
 struct table {
     /* Constant after open. */
     char *dir;
     raft_group group;
     bool is_read_only;
-    MDB_env *env; /* NULL in a stand-in */
+    MDB_env *env; /* NULL in the stand-in for a damaged table */
     MDB_dbi dbi;
     struct table_map map;
 
-    /* Owned by the flusher while it runs, otherwise by the owner. */
+    /* Owned by the flusher thread during a flush, and otherwise by the thread that opened the
+     * table. */
     struct group_state state;
-    mdb_filehandle_t fd; /* of the data file; the env owns it */
+    mdb_filehandle_t fd; /* descriptor of the data file; owned by the env */
     uint64_t leaf_pages;
     _Atomic uint64_t data_bytes;
     _Atomic uint64_t file_bytes;
@@ -57,10 +59,10 @@ struct table {
 
 struct table_reader {
     struct table *table;
-    MDB_txn *txn;       /* NULL for a stand-in */
-    MDB_cursor *cursor; /* for lookups */
+    MDB_txn *txn;       /* NULL if the table is a stand-in */
+    MDB_cursor *cursor; /* cursor for lookups */
     bool is_begun;
-    raft_index index; /* of the state that the transaction sees */
+    raft_index index; /* log index of the state that the transaction sees */
 };
 
 static const uint8_t meta_key[] = {ENV_KEY_META};
@@ -92,8 +94,9 @@ enum tl_err table_corrupt(const struct table *table, raft_index index, const cha
 
 /* ---- Checked lookups ----------------------------------------------------------------------- */
 
-/* Damaged flags of a node make LMDB follow a null pointer, so the address of that crash does not
- * identify the table. All reads of pages therefore use these two functions. */
+/* These two wrappers, which all page reads use, attribute a crash inside LMDB to the table. Damaged
+ * node flags make LMDB follow a null pointer, so the crash address alone does not identify the
+ * table. */
 static int cursor_get(const struct table *table, MDB_cursor *cursor, MDB_val *key, MDB_val *value,
                       MDB_cursor_op op)
 {
@@ -118,8 +121,8 @@ static enum tl_err check_key(const struct table *table, const MDB_val *key, cons
     return table_corrupt(table, 0, "a key fails its checksum, or is of no known kind", fault);
 }
 
-/* A damaged key length shifts the row, so that its key checksum may read as 0, which means "none".
- * The header checksum reveals that. */
+/* Checks an item next to an absent key. A damaged key length shifts the row, so that its key
+ * checksum may read as 0, which means "none". The header checksum reveals that. */
 static enum tl_err check_neighbour(const struct table *table, const MDB_val *key,
                                    const MDB_val *value, struct tl_fault *fault)
 {
@@ -174,7 +177,7 @@ static int env_open(const struct table_options *options, const char *path, unsig
     rc = mdb_env_set_mapsize(
         env, lmdb_env_map_bytes(options->dir, options->map_bytes, options->map_headroom_bytes));
     if (rc == MDB_SUCCESS) rc = mdb_env_set_maxreaders(env, options->readers_max);
-    /* NOTLS: a reader's slot belongs to its transaction, not to its thread. */
+    /* With MDB_NOTLS, a reader's slot belongs to its transaction, not to its thread. */
     if (rc == MDB_SUCCESS) rc = mdb_env_open(env, path, flags | MDB_NOTLS, FILE_MODE);
     if (rc != MDB_SUCCESS) {
         mdb_env_close(env);
@@ -195,7 +198,7 @@ static int put_state(MDB_txn *txn, MDB_dbi dbi, const struct group_state *state,
     return mdb_put(txn, dbi, &key, &value, 0);
 }
 
-/* Writes the state before the first entry into an empty env, synced. */
+/* Writes the initial all-zero group state into an empty env, and syncs it. */
 static int env_init(MDB_env *env)
 {
     MDB_txn *txn = NULL;
@@ -257,7 +260,7 @@ static enum tl_err table_create(struct table *table, const struct table_options 
     return lmdb_env_sync_dir(table->dir, table->group, out_fault);
 }
 
-/* *out_conf borrows from the transaction. */
+/* Reads and decodes the state row. *out_conf borrows from the transaction. */
 static enum tl_err read_state(const struct table *table, MDB_txn *txn,
                               struct group_state *out_state, struct bytes *out_conf,
                               struct tl_fault *out_fault)
@@ -284,7 +287,7 @@ static uint64_t bytes_of_pages(const MDB_stat *stat)
 }
 
 /* Records the sizes of the table after a commit, or at open. */
-static int note_sizes(struct table *table, const MDB_stat *stat)
+static int record_sizes(struct table *table, const MDB_stat *stat)
 {
     MDB_envinfo info;
     int rc = mdb_env_info(table->env, &info);
@@ -295,8 +298,8 @@ static int note_sizes(struct table *table, const MDB_stat *stat)
     return MDB_SUCCESS;
 }
 
-/* LMDB does not reveal the address of its map. But the first key is in the map, and each page
- * begins with its number. */
+/* Finds the address range of the table's memory map. LMDB does not reveal the address of its map.
+ * But the first key is in the map, and each page begins with its number. */
 static int find_map(struct table *table, MDB_txn *txn, size_t page_bytes)
 {
     MDB_envinfo info;
@@ -339,7 +342,7 @@ static enum tl_err table_load(struct table *table, struct tl_fault *out_fault)
     if (err == TL_OK) {
         rc = find_map(table, txn, stat.ms_psize);
         if (rc == MDB_SUCCESS) rc = mdb_env_get_fd(table->env, &table->fd);
-        if (rc == MDB_SUCCESS) rc = note_sizes(table, &stat);
+        if (rc == MDB_SUCCESS) rc = record_sizes(table, &stat);
         if (rc != MDB_SUCCESS) err = table_fail(table, rc, "measuring the table", out_fault);
     }
     mdb_txn_abort(txn); /* the unnamed database's handle stays valid */
@@ -364,7 +367,7 @@ static enum tl_err open_steps(struct table *table, const struct table_options *o
         return err;
     }
     TL_ASSERT(table->env == NULL);
-    /* For reading only, the data directory's lock replaces LMDB's. */
+    /* In read-only mode, the data directory's lock replaces LMDB's lock file. */
     unsigned flags = options->is_read_only ? MDB_RDONLY | MDB_NOLOCK : 0u;
     int rc = env_open(options, table->dir, flags, &table->env);
     if (rc != MDB_SUCCESS) {
@@ -402,9 +405,9 @@ struct table *table_open_stand_in(const struct table_options *options,
     return table;
 }
 
-/* Allocates blocks after the end of the file, whose size stays. A flush of a new placement or
- * configuration then succeeds on a full file system, so the members can still be changed. A failure
- * only means that there is no such reserve. */
+/* Allocates blocks after the end of the file, without changing its size. A flush of a new placement
+ * or configuration then succeeds on a full file system, so the members can still be changed. A
+ * failure only means that there is no such reserve. */
 static void reserve_blocks(const struct table *table)
 {
     if (table->is_read_only) return;
@@ -433,7 +436,7 @@ void table_close(struct table *table)
     if (table == NULL) {
         return;
     }
-    TL_ASSERT(atomic_load(&table->readers_count) == 0); /* (4) */
+    TL_ASSERT(atomic_load(&table->readers_count) == 0); /* invariant 4 */
     table_map_unwatch(&table->map);
     if (table->env != NULL) mdb_env_close(table->env);
     free(table->dir);
@@ -480,8 +483,9 @@ struct flush {
     struct tl_fault *fault;
 };
 
-/* Rows are written in key order, so that the cursor mostly stays on its leaf instead of descending
- * from the root. Deletions use a cursor of LMDB, which adjusts ours.
+/* Writes or deletes one key of the memtable; returns false after an error. Rows are written in key
+ * order, so that the cursor mostly stays on its leaf instead of descending from the root. Deletions
+ * use an internal cursor of LMDB, which adjusts flush->cursor.
  *
  * The place of each key is checked first. A key that was damaged after apply had read it would
  * otherwise make LMDB store a row in the wrong place, where its correct checksums would hide that.
@@ -489,7 +493,7 @@ struct flush {
 static bool flush_row(void *context, struct bytes env_key, const struct memtable_version *version)
 {
     struct flush *flush = context;
-    TL_ASSERT(env_key.data[0] != ENV_KEY_META); /* put_state() writes it */
+    TL_ASSERT(env_key.data[0] != ENV_KEY_META); /* only put_state() writes the state row */
     TL_ASSERT(flush->err == TL_OK);             /* the first error ends the walk */
     struct bytes old;
     enum tl_err err = seek(flush->table, flush->cursor, env_key, &old, flush->fault);
@@ -504,10 +508,11 @@ static bool flush_row(void *context, struct bytes env_key, const struct memtable
         rc = mdb_cursor_put(flush->cursor, &key, &value, 0);
     } else if (err == TL_OK) { /* otherwise the key was put and deleted in this memtable */
         rc = mdb_del(flush->txn, flush->table->dbi, &key, NULL);
-        if (rc == MDB_NOTFOUND) rc = MDB_CORRUPTED; /* a key of a branch page is wrong */
+        /* seek() found the key, so a branch page is damaged */
+        if (rc == MDB_NOTFOUND) rc = MDB_CORRUPTED;
     }
     if (rc != MDB_SUCCESS) {
-        flush->err = table_fail(flush->table, rc, "writing a generation", flush->fault);
+        flush->err = table_fail(flush->table, rc, "flushing a memtable", flush->fault);
     }
     return flush->err == TL_OK;
 }
@@ -524,7 +529,8 @@ static bool flush_history_item(void *context, struct bytes env_key, struct bytes
     return rc == MDB_SUCCESS;
 }
 
-/* Each key is checked before it is deleted, because it may be the damaged key of another item. */
+/* Deletes the history items that exceed the size limit. Each key is checked before it is deleted,
+ * because it may be the damaged key of another item. */
 static enum tl_err trim_history(const struct flush *flush, const struct history_tail *tail)
 {
     static const uint8_t kind = ENV_KEY_HISTORY;
@@ -572,7 +578,7 @@ static enum tl_err flush_rows(struct flush *flush, const struct memtable *memtab
         rc = put_state(flush->txn, table->dbi, final, memtable_conf(memtable));
     }
     if (rc == MDB_SUCCESS) rc = mdb_stat(flush->txn, table->dbi, out_stat);
-    return rc == MDB_SUCCESS ? TL_OK : table_fail(table, rc, "writing a generation", flush->fault);
+    return rc == MDB_SUCCESS ? TL_OK : table_fail(table, rc, "flushing a memtable", flush->fault);
 }
 
 static enum tl_err flush_steps(struct table *table, const struct memtable *memtable,
@@ -589,12 +595,12 @@ static enum tl_err flush_steps(struct table *table, const struct memtable *memta
         mdb_txn_abort(flush.txn);
         return err;
     }
-    /* The durability point. */
+    /* The flush is durable when this commit succeeds. */
     rc = mdb_txn_commit(flush.txn);
     if (rc != MDB_SUCCESS) {
         return table_fail(table, rc, "mdb_txn_commit", out_fault);
     }
-    rc = note_sizes(table, &stat);
+    rc = record_sizes(table, &stat);
     if (rc != MDB_SUCCESS) {
         return table_fail(table, rc, "measuring the table", out_fault);
     }
@@ -608,8 +614,8 @@ enum tl_err table_flush(struct table *table, const struct memtable *memtable,
     TL_ASSERT(!table->is_read_only);
     TL_ASSERT(memtable_is_frozen(memtable));
     TL_ASSERT(memtable_first(memtable) == table->state.index);
-    TL_ASSERT(memtable_final(memtable)->index > table->state.index); /* (1) */
-    if (table->latched != TL_OK) {                                   /* (2) */
+    TL_ASSERT(memtable_final(memtable)->index > table->state.index); /* invariant 1 */
+    if (table->latched != TL_OK) {                                   /* invariant 2 */
         tl_fault_set(out_fault, table->dir, table->group, 0, "an earlier flush failed");
         return table->latched;
     }
@@ -637,7 +643,7 @@ static int open_transaction(struct table_reader *reader)
         mdb_txn_abort(reader->txn);
         return rc;
     }
-    mdb_txn_reset(reader->txn); /* keeps the slot, holds no pages */
+    mdb_txn_reset(reader->txn); /* keeps the reader slot, but pins no pages */
     return MDB_SUCCESS;
 }
 
@@ -665,7 +671,7 @@ void table_reader_destroy(struct table_reader *reader)
         mdb_cursor_close(reader->cursor);
         mdb_txn_abort(reader->txn);
     }
-    TL_ASSERT(atomic_load(&reader->table->readers_count) > 0); /* (4) */
+    TL_ASSERT(atomic_load(&reader->table->readers_count) > 0); /* invariant 4 */
     /* This is the last access to the table: the owner may close it when the count is 0. */
     atomic_fetch_sub(&reader->table->readers_count, 1);
     free(reader);
@@ -717,13 +723,13 @@ enum tl_err table_reader_state(struct table_reader *reader, struct group_state *
                                uint8_t *out_conf, uint32_t *out_conf_bytes,
                                struct tl_fault *out_fault)
 {
-    TL_ASSERT(reader->is_begun); /* (3) */
+    TL_ASSERT(reader->is_begun); /* invariant 3 */
     struct bytes conf;
     enum tl_err err = read_state(reader->table, reader->txn, out_state, &conf, out_fault);
     if (err != TL_OK) {
         return err;
     }
-    TL_ASSERT(conf.count <= GROUP_STATE_CONF_BYTES_MAX); /* group_state_decode() has checked it */
+    TL_ASSERT(conf.count <= GROUP_STATE_CONF_BYTES_MAX); /* checked by group_state_decode() */
     if (conf.count > 0) memcpy(out_conf, conf.data, conf.count);
     *out_conf_bytes = (uint32_t)conf.count;
     return TL_OK;
@@ -732,13 +738,13 @@ enum tl_err table_reader_state(struct table_reader *reader, struct group_state *
 enum tl_err table_items_count(struct table_reader *reader, uint64_t *out_count,
                               struct tl_fault *out_fault)
 {
-    TL_ASSERT(reader->is_begun); /* (3) */
+    TL_ASSERT(reader->is_begun); /* invariant 3 */
     MDB_stat stat;
     int rc = mdb_stat(reader->txn, reader->table->dbi, &stat);
     if (rc != MDB_SUCCESS) {
         return table_fail(reader->table, rc, "mdb_stat", out_fault);
     }
-    *out_count = stat.ms_entries - 1; /* without the state row, which table_reader_begin() read */
+    *out_count = stat.ms_entries - 1; /* excluding the state row */
     return TL_OK;
 }
 
@@ -748,7 +754,8 @@ void table_reader_end(struct table_reader *reader)
     reader->is_begun = false;
 }
 
-/* Checks rows only: read_state() checks the meta row, and the callers decode the other items. */
+/* Checks a row's header, and with is_whole its value. Accepts other items unchecked: read_state()
+ * checks the state row, and the callers decode the rest. */
 static enum tl_err check_row(const struct table_reader *reader, struct bytes env_key,
                              struct bytes value, bool is_whole, struct tl_fault *out_fault)
 {
@@ -769,7 +776,7 @@ static enum tl_err check_row(const struct table_reader *reader, struct bytes env
 static enum tl_err get_checked(struct table_reader *reader, struct bytes env_key, bool is_whole,
                                struct bytes *out_value, struct tl_fault *out_fault)
 {
-    TL_ASSERT(reader->is_begun); /* (3) */
+    TL_ASSERT(reader->is_begun); /* invariant 3 */
     TL_ASSERT(env_key.count > 0);
     TL_ASSERT(env_key.count <= ENV_KEY_BYTES_MAX);
     struct bytes value;
@@ -793,8 +800,9 @@ enum tl_err table_get_whole(struct table_reader *reader, struct bytes env_key,
 
 /* ---- Walking ------------------------------------------------------------------------------- */
 
-/* Requests the whole page of a key from memory when the cursor enters it. LMDB stores the rows of a
- * page in any order, so the processor does not predict the next one, and would wait for each. */
+/* Prefetches the whole page of a key into the CPU cache when the cursor enters it. LMDB stores the
+ * rows of a page in any order, so the processor does not predict the next row, and would wait for
+ * each. */
 static void prefetch_page(const void *key, const void *key_before)
 {
     const uint8_t *page = (const uint8_t *)key - (uintptr_t)key % PREFETCH_BYTES;
@@ -806,7 +814,7 @@ static enum tl_err cursor_move(struct table_cursor *cursor, MDB_val key, MDB_cur
                                struct tl_fault *out_fault)
 {
     TL_ASSERT(cursor->cursor != NULL);
-    TL_ASSERT(cursor->reader->is_begun); /* (3) */
+    TL_ASSERT(cursor->reader->is_begun); /* invariant 3 */
     MDB_val value;
     int rc = cursor_get(cursor->reader->table, cursor->cursor, &key, &value, op);
     cursor->is_there = rc == MDB_SUCCESS;
@@ -825,7 +833,8 @@ static enum tl_err cursor_move(struct table_cursor *cursor, MDB_val key, MDB_cur
     return check_row(cursor->reader, cursor->env_key, cursor->value, false, out_fault);
 }
 
-/* The step from the place that SET_RANGE finds, a key >= start or the end, to the key before it. */
+/* Moves the cursor to the first key >= start, and returns the cursor operation that leads from
+ * there to the last key < start. */
 static MDB_cursor_op op_before(struct table_cursor *cursor, struct bytes start)
 {
     TL_ASSERT(start.count > 0); /* LMDB has no empty key */
@@ -880,7 +889,7 @@ enum tl_err table_cursor_check_lookup(const struct table_cursor *cursor, struct 
 
 void table_cursor_close(struct table_cursor *cursor)
 {
-    TL_ASSERT(cursor->cursor != NULL); /* closed once */
+    TL_ASSERT(cursor->cursor != NULL); /* the cursor must not be closed twice */
     mdb_cursor_close(cursor->cursor);
     cursor->cursor = NULL;
 }

@@ -1,13 +1,13 @@
-/* table_builder.c - a table from sorted items.
+/* table_builder.c - builds a table from sorted items.
  *
  * The env is opened with MDB_NOSYNC, unlike every env in use: no state depends on it before it is
  * complete, and after a crash it is deleted. A flush per batch would take most of the time. The
  * only flush is mdb_env_sync() at the end. It uses the descriptor of all writes, which reports each
- * write-back error once: there, or before in writeout_step().
+ * write-back error once, either in that sync or earlier in writeout_step().
  *
  * Invariants:
  * (1) a batch has a transaction and a cursor; between two batches there is neither
- * (2) the file has its name only after all of it is flushed
+ * (2) the file gets its final name only after all of it is flushed
  */
 
 #include "table_builder.h"
@@ -27,7 +27,7 @@ struct table_builder {
     raft_group group;
     MDB_env *env;
     MDB_dbi dbi;
-    MDB_txn *txn; /* between begin and commit */
+    MDB_txn *txn; /* the batch's transaction; NULL between batches */
     MDB_cursor *cursor;
     mdb_filehandle_t fd;
     uint64_t batch_bytes;
@@ -42,7 +42,7 @@ static enum tl_err fail(const struct table_builder *builder, int rc, const char 
     return lmdb_env_fail(rc, call, builder->dir, builder->group, fault);
 }
 
-/* 0 or an errno. */
+/* Writes the path of a file in the table's directory. Returns 0 or an errno. */
 static int file_path(const struct table_builder *builder, const char *name, char path[PATH_MAX])
 {
     int count = snprintf(path, PATH_MAX, "%s/%s", builder->dir, name);
@@ -121,7 +121,7 @@ enum tl_err table_builder_create(const char *dir, raft_group group, size_t map_b
 /* The cursor of a write transaction must be closed before the transaction ends. */
 static void close_cursor(struct table_builder *builder)
 {
-    TL_ASSERT(builder->cursor == NULL || builder->txn != NULL); /* (1) */
+    TL_ASSERT(builder->cursor == NULL || builder->txn != NULL); /* invariant 1 */
     if (builder->cursor != NULL) mdb_cursor_close(TL_TAKE(&builder->cursor));
 }
 
@@ -138,9 +138,9 @@ void table_builder_destroy(struct table_builder *builder)
 
 enum tl_err table_builder_begin(struct table_builder *builder, struct tl_fault *out_fault)
 {
-    TL_ASSERT(builder->env != NULL);    /* not finished */
-    TL_ASSERT(builder->txn == NULL);    /* (1) */
-    TL_ASSERT(builder->cursor == NULL); /* (1) */
+    TL_ASSERT(builder->env != NULL);    /* table_builder_finish() has not been called */
+    TL_ASSERT(builder->txn == NULL);    /* invariant 1 */
+    TL_ASSERT(builder->cursor == NULL); /* invariant 1 */
     builder->batch_bytes = 0;
     int rc = mdb_txn_begin(builder->env, NULL, 0, &builder->txn);
     if (rc == MDB_SUCCESS) rc = mdb_cursor_open(builder->txn, builder->dbi, &builder->cursor);
@@ -150,10 +150,10 @@ enum tl_err table_builder_begin(struct table_builder *builder, struct tl_fault *
 enum tl_err table_builder_put(struct table_builder *builder, struct bytes env_key,
                               struct bytes value, struct tl_fault *out_fault)
 {
-    TL_ASSERT(builder->cursor != NULL); /* (1) */
+    TL_ASSERT(builder->cursor != NULL); /* invariant 1 */
     TL_ASSERT(env_key.count > 0);
     TL_ASSERT(env_key.count <= ENV_KEY_BYTES_MAX);
-    TL_ASSERT(env_key.data[0] != ENV_KEY_META); /* put_state() writes it */
+    TL_ASSERT(env_key.data[0] != ENV_KEY_META); /* only put_state() writes the state row */
     MDB_val key = {.mv_size = env_key.count, .mv_data = (void *)(uintptr_t)env_key.data};
     MDB_val val = {.mv_size = value.count, .mv_data = (void *)(uintptr_t)value.data};
     /* MDB_APPEND fills pages completely, and does not descend from the root. */
@@ -164,8 +164,8 @@ enum tl_err table_builder_put(struct table_builder *builder, struct bytes env_ke
 
 enum tl_err table_builder_commit(struct table_builder *builder, struct tl_fault *out_fault)
 {
-    TL_ASSERT(builder->txn != NULL);    /* (1) */
-    TL_ASSERT(builder->cursor != NULL); /* (1) */
+    TL_ASSERT(builder->txn != NULL);    /* invariant 1 */
+    TL_ASSERT(builder->cursor != NULL); /* invariant 1 */
     close_cursor(builder);
     int rc = mdb_txn_commit(TL_TAKE(&builder->txn));
     if (rc != MDB_SUCCESS) {
@@ -196,9 +196,9 @@ static int put_state(struct table_builder *builder, const struct group_state *st
     return mdb_txn_commit(txn);
 }
 
-static int give_name(const struct table_builder *builder)
+static int rename_into_place(const struct table_builder *builder)
 {
-    TL_ASSERT(builder->env == NULL); /* (2): flushed and closed */
+    TL_ASSERT(builder->env == NULL); /* invariant 2: flushed and closed */
     char from[PATH_MAX];
     char to[PATH_MAX];
     int error = remove_file(builder, "stage.mdb-lock");
@@ -213,8 +213,8 @@ static int give_name(const struct table_builder *builder)
 enum tl_err table_builder_finish(struct table_builder *builder, const struct group_state *state,
                                  struct bytes conf, struct tl_fault *out_fault)
 {
-    TL_ASSERT(builder->env != NULL); /* not finished */
-    TL_ASSERT(builder->txn == NULL); /* (1) */
+    TL_ASSERT(builder->env != NULL); /* table_builder_finish() has not been called */
+    TL_ASSERT(builder->txn == NULL); /* invariant 1 */
     int rc = put_state(builder, state, conf);
     if (rc == MDB_SUCCESS) rc = mdb_env_sync(builder->env, 1);
     if (rc != MDB_SUCCESS) {
@@ -222,7 +222,7 @@ enum tl_err table_builder_finish(struct table_builder *builder, const struct gro
     }
     mdb_env_close(TL_TAKE(&builder->env));
     CRASH_POINT("stage-before-rename");
-    rc = give_name(builder);
+    rc = rename_into_place(builder);
     if (rc != 0) {
         return fail(builder, rc, "naming a table", out_fault);
     }

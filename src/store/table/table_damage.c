@@ -17,10 +17,11 @@
 
 #define MARK_NAME "/damaged"
 #define FILE_MODE 0600
-#define WATCHED_MAX 256u /* more than the tables that a node has open at the same time */
+#define WATCHED_MAX 256u /* more than the number of tables that a node has open at once */
 
 static _Atomic(const struct table_map *) watched[WATCHED_MAX];
-static _Thread_local const struct table_map *current; /* this thread is inside its LMDB env */
+/* the table that this thread is accessing, or NULL */
+static _Thread_local const struct table_map *current;
 
 static bool make_path(const char *dir, char out_path[PATH_MAX])
 {
@@ -31,7 +32,8 @@ static bool make_path(const char *dir, char out_path[PATH_MAX])
     return true;
 }
 
-/* Returns 0 or an errno. The file is empty, so it needs no free block. */
+/* Creates the marker file of a damaged table. Returns 0 or an errno. The file is empty, so it needs
+ * no free block. */
 static int create_mark(const char *dir)
 {
     char path[PATH_MAX];
@@ -81,7 +83,7 @@ void table_map_on_assertion(MDB_env *env, const char *message)
 {
     (void)message; /* LMDB prints the message, and aborts */
     const struct table_map *map = mdb_env_get_userctx(env);
-    (void)create_mark(map->dir); /* without the mark, the next process finds the damage again */
+    (void)create_mark(map->dir); /* after a failure, the next process finds the damage again */
 }
 
 bool table_note_crash(const void *address)

@@ -17,12 +17,14 @@ struct table_map {
     size_t bytes;
 };
 
-/* The map is borrowed between these two calls. */
+/* These functions register and unregister a map, so that a crash at one of its addresses is
+ * attributed to its table. The map is borrowed while it is registered. */
 void table_map_watch(const struct table_map *map);
 void table_map_unwatch(const struct table_map *map);
 
-/* Attributes any crash of this thread to the table; NULL ends that. Returns the previous value. A
- * write transaction, for example, works on copies of the pages, which are outside the map. */
+/* Attributes any crash of this thread to the table; NULL ends the attribution. Returns the previous
+ * value. The address alone is not enough: a write transaction, for example, works on copies of the
+ * pages, which are outside the map. */
 const struct table_map *table_map_set_current(const struct table_map *map);
 
 /* The callback for mdb_env_set_assert(). The user context of the env is its table_map. */

@@ -1,4 +1,4 @@
-/* table_delete.c - the end of a table's directory. */
+/* table_delete.c - deletes a table's directory. */
 
 #include "trilith/store/table.h"
 
@@ -12,8 +12,8 @@
 #include "../env/lmdb_env.h"
 #include "trilith/base/crash_point.h"
 
-/* The directory has only files of LMDB and of this program. A subdirectory is foreign, and unlink()
- * refuses it. */
+/* Deletes one file of a table's directory. Returns 0 or an errno. A subdirectory cannot belong to
+ * the table, and unlink() refuses it. */
 static int unlink_file(const char *dir, const char *name)
 {
     TL_ASSERT(strchr(name, '/') == NULL); /* the path stays inside `dir` */
@@ -52,7 +52,8 @@ enum tl_err table_delete(const char *dir, struct tl_fault *out_fault)
     int error = unlink_files(dir, stream);
     (void)closedir(stream);
     if (error == 0 && rmdir(dir) != 0 && errno != ENOENT) error = errno;
-    /* Not flushed: files that reappear after a power cut are deleted by the next start. */
+    /* The deletion is not flushed: files that reappear after a power cut are deleted by the next
+     * start. */
     return error == 0 ? TL_OK
                       : lmdb_env_fail(error, "deleting a table", dir, UINT32_MAX, out_fault);
 }

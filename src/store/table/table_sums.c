@@ -1,8 +1,8 @@
 /* table_sums.c - sums over a table's items.
  *
  * Invariants:
- * (1) `key` is that of the last item, so there is one exactly if an item was added
- * (2) the sequences of the queue items added begin at queue_first, and have no hole
+ * (1) `key` is the last item's key, so it is set if and only if an item was added (2) the sequences
+ * of the queue items added begin at queue_first, and have no hole
  */
 
 #include "trilith/store/table_sums.h"
@@ -15,12 +15,12 @@
 static void table_sums_check(const struct table_sums *sums)
 {
     TL_ASSERT(sums->key_bytes <= sizeof sums->key);
-    TL_ASSERT((sums->key_bytes == 0) == (sums->items_count == 0));    /* (1) */
-    TL_ASSERT((sums->key_bytes == 0) == (sums->bytes == 0));          /* (1) */
-    TL_ASSERT(sums->queue_items_count > 0 || sums->queue_first == 0); /* (2) */
+    TL_ASSERT((sums->key_bytes == 0) == (sums->items_count == 0));    /* invariant 1 */
+    TL_ASSERT((sums->key_bytes == 0) == (sums->bytes == 0));          /* invariant 1 */
+    TL_ASSERT(sums->queue_items_count > 0 || sums->queue_first == 0); /* invariant 2 */
 }
 
-/* The fields that a queue item and its record have in common. */
+/* Returns the hash of the fields that a queue item and its idempotency record have in common. */
 static struct hash128 pair_element(struct hash128 key, uint64_t sequence, uint64_t time_us)
 {
     uint8_t bytes[HASH_BYTES + 16];
@@ -87,7 +87,7 @@ static enum tl_err add_queue_item(struct table_sums *sums, struct bytes env_key,
     uint64_t sequence = get_u64_be(env_key.data + 1);
     if (sums->queue_items_count == 0) sums->queue_first = sequence;
     if (sequence != sums->queue_first + sums->queue_items_count) {
-        return fail(TL_ERR_CORRUPT, "the records' queue has a hole", out_reason);
+        return fail(TL_ERR_CORRUPT, "the records' queue has a gap", out_reason);
     }
     sums->queue_items_count++;
     digest_add(&sums->pairs_digest, pair_element(item.key, sequence, item.time_us));
@@ -120,7 +120,7 @@ static enum tl_err add_lease(struct table_sums *sums, struct bytes env_key, stru
     return TL_OK;
 }
 
-/* The history differs between replicas, so no digest covers it. */
+/* Checks a history item. The history differs between replicas, so no digest covers it. */
 static enum tl_err check_history_item(struct bytes env_key, struct bytes value,
                                       const char **out_reason)
 {
@@ -175,24 +175,26 @@ enum tl_err table_sums_add(struct table_sums *sums, struct bytes env_key, struct
 const char *table_sums_reason(const struct table_sums *sums, const struct group_state *state)
 {
     table_sums_check(sums);
-    TL_ASSERT(state->records_first <= state->records_next); /* group_state_decode() checks it */
+    TL_ASSERT(state->records_first <= state->records_next); /* checked by group_state_decode() */
     uint64_t records_count = state->records_next - state->records_first;
-    if (sums->rows_count != state->rows_count) return "the number of rows is not the state's";
+    if (sums->rows_count != state->rows_count)
+        return "the number of rows differs from the table's state";
     if (!hash_equal(sums->rows_digest, state->rows_digest)) return "the digest of the rows differs";
-    if (sums->records_count != records_count) return "the number of records is not the state's";
+    if (sums->records_count != records_count)
+        return "the number of records differs from the table's state";
     if (!hash_equal(sums->records_digest, state->records_digest)) {
         return "the digest of the records differs";
     }
     if (sums->queue_items_count != records_count ||
         (records_count > 0 && sums->queue_first != state->records_first)) {
-        return "the records' queue is not the state's";
+        return "the records' queue differs from the table's state";
     }
     if (!hash_equal(sums->pairs_digest, (struct hash128){0, 0})) {
-        return "the records and their queue do not belong together";
+        return "the records and their queue do not match";
     }
     if (sums->deadlines_count != state->deadlines_count ||
         sums->leases_count != state->leases_count) {
-        return "the number of deadlines or leases is not the state's";
+        return "the number of deadlines or leases differs from the table's state";
     }
     if (!hash_equal(sums->index_digest, (struct hash128){0, 0})) {
         return "the deadlines and the keys of leases do not match the rows";

@@ -14,7 +14,8 @@ struct table_check {
     uint64_t items_count;
 };
 
-/* Names the key by its checksum, because keys are private data and faults are logged. */
+/* Reports a damaged item. Names the key by its checksum, because keys are private data and faults
+ * are logged. */
 static enum tl_err fail_item(const struct table_check *check, enum tl_err err, const char *reason,
                              struct tl_fault *out_fault)
 {

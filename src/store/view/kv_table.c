@@ -1,4 +1,4 @@
-/* kv_table.c - rows at the tip, for apply.
+/* kv_table.c - reads and writes of the newest rows, for applying entries.
  *
  * No pin is needed: apply runs on the only thread that changes views, and views_flushed() asserts
  * that no batch is open. The transaction of a batch may be older or newer than the last flush that
@@ -52,13 +52,13 @@ void kv_table_destroy(struct kv_table *table)
 
 enum tl_err kv_table_begin(struct kv_table *table)
 {
-    TL_ASSERT(!table->is_begun); /* (1) */
+    TL_ASSERT(!table->is_begun); /* invariant 1 */
     raft_index index = 0;
     enum tl_err err = table_reader_begin(table->reader, &index, &table->fault);
     if (err != TL_OK) {
         return err;
     }
-    if (index < views_base(table->views) || index > views_applied(table->views)) { /* (2) */
+    if (index < views_base(table->views) || index > views_applied(table->views)) { /* invariant 2 */
         table_reader_end(table->reader);
         return table_corrupt(views_table(table->views), index,
                              "the table is not between the last flush and what was applied",
@@ -79,9 +79,9 @@ void kv_table_end(struct kv_table *table)
 
 enum tl_err kv_table_get(struct kv_table *table, struct bytes env_key, struct bytes *out_value)
 {
-    TL_ASSERT(table->is_begun); /* (1) */
+    TL_ASSERT(table->is_begun); /* invariant 1 */
     struct memtable_version version;
-    /* The active one is searched by its finger, because a put follows most lookups. */
+    /* Search the active memtable first, then the frozen memtables. */
     bool is_found = memtable_find_tip(views_active(table->views), env_key, &version) ||
                     view_find(views_current(table->views), 1, env_key, UINT64_MAX, &version);
     if (!is_found) {
@@ -97,7 +97,7 @@ enum tl_err kv_table_get(struct kv_table *table, struct bytes env_key, struct by
 enum tl_err kv_table_walk(struct kv_table *table, struct bytes start, view_on_item on_item,
                           void *context)
 {
-    TL_ASSERT(table->is_begun); /* (1) */
+    TL_ASSERT(table->is_begun); /* invariant 1 */
     return view_walk_at(views_current(table->views), table->reader, UINT64_MAX, start, false,
                         on_item, context, &table->fault);
 }
@@ -105,21 +105,22 @@ enum tl_err kv_table_walk(struct kv_table *table, struct bytes start, view_on_it
 uint8_t *kv_table_put(struct kv_table *table, raft_index index, struct bytes env_key,
                       size_t value_bytes, size_t replaced_bytes)
 {
-    TL_ASSERT(table->is_begun);                     /* (1) */
-    TL_ASSERT(index > views_applied(table->views)); /* no reader sees it before it is published */
+    TL_ASSERT(table->is_begun); /* invariant 1 */
+    /* readers must not see the put before it is published */
+    TL_ASSERT(index > views_applied(table->views));
     return memtable_put(views_active(table->views), index, env_key, value_bytes, replaced_bytes,
                         false);
 }
 
 void kv_table_delete(struct kv_table *table, raft_index index, struct bytes env_key)
 {
-    TL_ASSERT(table->is_begun); /* (1) */
+    TL_ASSERT(table->is_begun); /* invariant 1 */
     (void)memtable_put(views_active(table->views), index, env_key, 0, 0, true);
 }
 
 void kv_table_publish(struct kv_table *table, raft_index index)
 {
-    TL_ASSERT(table->is_begun); /* (1) */
+    TL_ASSERT(table->is_begun); /* invariant 1 */
     memtable_publish(views_active(table->views), index);
     views_publish(table->views, index);
 }

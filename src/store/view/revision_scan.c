@@ -8,8 +8,8 @@
 
 struct slice {
     struct revision_scan *scan;
-    struct bytes undone_key; /* the next key of the undo set; empty: none is left */
-    struct bytes undone_row; /* data is NULL if the key was absent */
+    struct bytes undone_key; /* the next key of the undo set; empty if none is left */
+    struct bytes undone_row; /* the row of undone_key; data is NULL if the key was absent */
     bool is_cut;
     bool is_damaged;
 };
@@ -26,7 +26,8 @@ static struct bytes rest_start(const struct revision_scan *scan)
 
 /* ---- the undo set ---- */
 
-/* A write does not check the value that it replaces, so a previous row may be damaged. */
+/* Returns whether the event's previous row is available and intact. A write does not check the
+ * value that it replaces, so a previous row may be damaged. */
 static bool has_previous(const struct event *event)
 {
     struct row_header header;
@@ -50,7 +51,8 @@ static enum tl_err undo_event(struct revision_scan *scan, const struct event *ev
     return TL_OK;
 }
 
-/* Reads the events up to `applied`. It stops only between two revisions when the time is up. */
+/* Adds the events up to `applied` to the undo set. If the time is up, stops early, but only between
+ * two revisions. */
 static enum tl_err undo_events(struct slice *slice, struct history *history, uint64_t applied)
 {
     struct revision_scan *scan = slice->scan;
@@ -96,7 +98,8 @@ static void find_undone(struct slice *slice)
 
 /* ---- rows ---- */
 
-/* Passes on the row unless the key is absent. Returns whether the slice goes on. */
+/* Calls on_row unless the key is absent, and advances the scan. Returns whether the slice
+ * continues. */
 static bool pass(struct slice *slice, struct bytes key, struct bytes row)
 {
     struct revision_scan *scan = slice->scan;
@@ -107,7 +110,8 @@ static bool pass(struct slice *slice, struct bytes key, struct bytes row)
     return !slice->is_damaged && !slice->is_cut;
 }
 
-/* Passes on the rows of the undo set up to and including `key`, or all of them if it is empty. */
+/* Calls on_row for the rows of the undo set up to and including `key`, or for all of them if `key`
+ * is empty. Returns whether the slice continues. */
 static bool pass_undone(struct slice *slice, struct bytes key)
 {
     while (slice->undone_key.count > 0 &&

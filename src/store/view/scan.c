@@ -6,18 +6,18 @@
 
 #include "trilith/store/scan.h"
 
-#define STEPS_PER_LOOK 16u /* between two calls of is_time_up() */
+#define STEPS_PER_CHECK 16u /* keys visited between two calls of is_time_up() */
 
 struct walk_state {
     struct view_reader *reader;
     struct scan_page *page;
-    struct bytes low;  /* env key; inclusive */
-    struct bytes high; /* env key; exclusive */
-    size_t bytes;      /* of the keys and values in the page */
+    struct bytes low;  /* inclusive lower bound, as an env key */
+    struct bytes high; /* exclusive upper bound, as an env key */
+    size_t bytes;      /* total size of the keys and values in the page */
     uint64_t steps_count;
     enum tl_err err;
-    uint8_t low_room[ENV_KEY_BYTES_MAX];
-    uint8_t high_room[ENV_KEY_BYTES_MAX];
+    uint8_t low_buffer[ENV_KEY_BYTES_MAX];
+    uint8_t high_buffer[ENV_KEY_BYTES_MAX];
 };
 
 bool scan_range_is_all(const struct scan_range *range)
@@ -31,15 +31,15 @@ static struct bytes larger(struct bytes a, struct bytes b)
     return bytes_compare(a, b) < 0 ? b : a;
 }
 
-/* The smallest env key above all those with this prefix. It exists, because the first byte, the
- * kind of key, is below 0xff. */
-static struct bytes prefix_end(struct bytes prefix, uint8_t room[ENV_KEY_BYTES_MAX])
+/* Returns the smallest env key above all those with this prefix. Such a key exists, because the
+ * first byte, the kind of key, is below 0xff. */
+static struct bytes prefix_end(struct bytes prefix, uint8_t buffer[ENV_KEY_BYTES_MAX])
 {
-    struct bytes end = env_key_make(ENV_KEY_ROW, prefix, room);
-    while (room[end.count - 1] == 0xff) end.count--;
+    struct bytes end = env_key_make(ENV_KEY_ROW, prefix, buffer);
+    while (buffer[end.count - 1] == 0xff) end.count--;
     TL_ASSERT(end.count >= 1);
-    room[end.count - 1]++;
-    TL_ASSERT(room[0] == ENV_KEY_ROW || end.count == 1);
+    buffer[end.count - 1]++;
+    TL_ASSERT(buffer[0] == ENV_KEY_ROW || end.count == 1);
     return end;
 }
 
@@ -48,19 +48,19 @@ static void set_bounds(struct walk_state *state)
     const struct scan_range *range = &state->page->range;
     struct bytes first = larger(range->prefix, range->start);
     if (!range->is_reverse) first = larger(first, range->after);
-    state->low = env_key_make(ENV_KEY_ROW, first, state->low_room);
+    state->low = env_key_make(ENV_KEY_ROW, first, state->low_buffer);
 
-    state->high = prefix_end(range->prefix, state->high_room);
+    state->high = prefix_end(range->prefix, state->high_buffer);
     struct bytes last = range->end;
     if (range->is_reverse && range->after.count > 0 &&
         (last.count == 0 || bytes_compare(range->after, last) < 0)) {
         last = range->after;
     }
     if (last.count == 0) return;
-    uint8_t room[ENV_KEY_BYTES_MAX];
-    struct bytes end = env_key_make(ENV_KEY_ROW, last, room);
+    uint8_t buffer[ENV_KEY_BYTES_MAX];
+    struct bytes end = env_key_make(ENV_KEY_ROW, last, buffer);
     if (bytes_compare(end, state->high) < 0) {
-        memcpy(state->high_room, room, end.count);
+        memcpy(state->high_buffer, buffer, end.count);
         state->high.count = end.count;
     }
 }
@@ -71,8 +71,8 @@ static bool is_inside(const struct walk_state *state, struct bytes env_key)
                                          : bytes_compare(env_key, state->high) < 0;
 }
 
-/* Whether this can be the env key of a row. The bounds admit no other, but the table's pages have
- * no checksum over their keys. */
+/* Returns whether env_key can be the key of a row. The bounds admit no other key, but a key in a
+ * damaged page may be anything. */
 static bool is_row_key(struct bytes env_key)
 {
     return env_key.count >= 2 && env_key.count <= 1 + KEY_BYTES_MAX &&
@@ -83,7 +83,7 @@ static bool is_time_up(const struct walk_state *state)
 {
     const struct scan_page *page = state->page;
     return page->is_time_up != NULL && state->steps_count > 0 &&
-           state->steps_count % STEPS_PER_LOOK == 0 && page->is_time_up(page->context);
+           state->steps_count % STEPS_PER_CHECK == 0 && page->is_time_up(page->context);
 }
 
 /* Remembers the last key seen, after which the next page begins. */
@@ -190,7 +190,8 @@ enum tl_err scan_run(struct view_reader *reader, struct scan_page *page, struct 
     enum tl_err err = view_walk(reader, start, page->range.is_reverse, on_item, &state, out_fault);
     if (err != TL_OK) return err;
     if (state.err != TL_OK) tl_fault_set(out_fault, "", UINT32_MAX, 0, "a row is damaged");
-    TL_ASSERT(page->is_last || page->next_bytes > 0); /* the next page can begin */
+    /* the next page needs a key to continue after */
+    TL_ASSERT(page->is_last || page->next_bytes > 0);
     TL_ASSERT(page->rows_count <= page->rows_max);
     return state.err;
 }

@@ -8,22 +8,22 @@
  *
  * The order of a read. Let the pinned view have base B, let R be the applied index that the reader
  * takes, and F the index of its table transaction.
- *   - Pin before R. With R first, entries R+1 ... F may be flushed and their memtable dropped
- *     before the pin; the table then shows them to a reader at R.
+ *   - The pin comes before R. With R first, entries R+1 ... F may be flushed and their memtable
+ *     dropped before the pin; the table then shows them to a reader at R.
  *   - The view is still current after R was taken. A freeze in between starts a memtable that the
  *     pinned view does not contain. If R is in it, all entries above the freeze would be missing.
  *     A freeze publishes its view before any later entry is published, so a reader that took such
  *     an R sees the new view pointer here.
- *   - The transaction after the pin. In the other order a flush in between drops a memtable that
- *     the transaction does not see yet: its rows are in neither. In this order F >= B, because the
- *     view was published after the flush up to B had committed.
+ *   - The transaction begins after the pin. In the other order a flush in between drops a memtable
+ *     that the transaction does not see yet: its rows are in neither. In this order F >= B, because
+ *     the view was published after the flush up to B had committed.
  *   - F <= R. Otherwise a flush that committed since R was taken shows entries above R, but only
  *     those whose keys have no version in the pinned memtables: parts of transactions.
  * With B <= F <= R every version in (F, R] is in a pinned memtable, and every one up to F is in
  * the table (those above B in both).
  *
- * The loop ends because a round is repeated only if the writer froze or flushed a whole memtable
- * between two neighbouring steps of it.
+ * The retry loop ends because a round is repeated only if the writer froze or flushed a whole
+ * memtable between two neighbouring steps of it.
  *
  * An install replaces the table and all memtables: it publishes the view first, then `applied`. A
  * reader between the two sees the new view with an R below its base. It reads at the base then,
@@ -35,8 +35,8 @@
  * exchanged the pointer for NULL owns the transaction.
  *
  * Invariants:
- * (1) base <= final indexes of the frozen memtables, which rise, <= applied
- * (2) the memtables of a view are adjacent: each begins where the next older one ended, the
+ * (1) base <= final indexes of the frozen memtables, which increase, <= applied (2) the memtables
+ * of a view are adjacent: each begins where the next older one ended, the
  *     oldest at base; only the newest is active
  * (3) a table is retired when no view refers to it; from then on no new reader of it is created
  * (4) the current view refers to the table in use
@@ -54,18 +54,20 @@
 
 #define VIEW_BEGIN_TRIES_MAX 1000u
 
-/* Each has a cache line of its own, so that readers on different cores do not contend for it. */
+/* The shared state of one reader. Each slot has a cache line of its own, so that readers on
+ * different cores do not contend for it. */
 struct slot {
     _Alignas(CACHE_LINE_BYTES) _Atomic(struct view *) pinned;
-    _Atomic(struct table_reader *) idle; /* between reads; NULL while in use, or after a reclaim */
+    /* the idle table reader; NULL while in use or after reclaim_readers() */
+    _Atomic(struct table_reader *) idle;
     atomic_bool is_taken;
 };
 
 /* A table, and how many views refer to it. */
 struct table_use {
-    struct table *table; /* the caller's; borrowed until views_take_retired() */
+    struct table *table; /* borrowed from the caller until views_take_retired() */
     uint32_t views_count;
-    struct table_use *next; /* in views.retired_tables */
+    struct table_use *next; /* link in views.retired_tables */
 };
 
 struct views {
@@ -75,9 +77,9 @@ struct views {
     struct slot slots[VIEW_READERS_MAX];
 
     /* Owned by the loop thread. */
-    struct table_use *use;            /* of the current view */
-    struct view *retired;             /* replaced, perhaps pinned */
-    struct table_use *retired_tables; /* no view refers to them, but readers may */
+    struct table_use *use;            /* the table of the current view */
+    struct view *retired;             /* list of replaced views, which may still be pinned */
+    struct table_use *retired_tables; /* list of tables that no view refers to, but readers may */
     uint32_t applies_count;
     uint32_t kv_tables_count;
 };
@@ -85,8 +87,8 @@ struct views {
 struct view_reader {
     struct views *views;
     struct slot *slot;
-    struct table_reader *table; /* owned inside begin/end, else NULL */
-    struct view *view;          /* pinned; NULL outside begin/end */
+    struct table_reader *table; /* owned during a read; otherwise NULL */
+    struct view *view;          /* the pinned view during a read; otherwise NULL */
     raft_index applied;
 };
 
@@ -99,12 +101,12 @@ static void at_step(int step)
 
 static void view_check(const struct view *view, raft_index applied)
 {
-    TL_ASSERT(view->memtables_count >= 1); /* (2) */
+    TL_ASSERT(view->memtables_count >= 1); /* invariant 2 */
     TL_ASSERT(view->memtables_count <= VIEW_MEMTABLES_MAX);
-    TL_ASSERT(view->use->views_count > 0);                   /* (3) */
-    TL_ASSERT(memtable_last(view->memtables[0]) <= applied); /* (1) */
+    TL_ASSERT(view->use->views_count > 0);                   /* invariant 3 */
+    TL_ASSERT(memtable_last(view->memtables[0]) <= applied); /* invariant 1 */
     raft_index from = view->base;
-    for (uint32_t i = view->memtables_count; i-- > 0;) { /* (2) */
+    for (uint32_t i = view->memtables_count; i-- > 0;) { /* invariant 2 */
         TL_ASSERT(memtable_first(view->memtables[i]) == from);
         TL_ASSERT(memtable_is_frozen(view->memtables[i]) == (i > 0));
         from = memtable_last(view->memtables[i]);
@@ -114,10 +116,10 @@ static void view_check(const struct view *view, raft_index applied)
 static void views_check(const struct views *views)
 {
     const struct view *view = views_current(views);
-    TL_ASSERT(view->use == views->use);                        /* (4) */
+    TL_ASSERT(view->use == views->use);                        /* invariant 4 */
     TL_ASSERT(view->retired_next == NULL);                     /* the current view is not retired */
-    TL_ASSERT(view->base <= views_applied(views));             /* (1) */
-    TL_ASSERT(views->applies_count <= views->kv_tables_count); /* (5) */
+    TL_ASSERT(view->base <= views_applied(views));             /* invariant 1 */
+    TL_ASSERT(views->applies_count <= views->kv_tables_count); /* invariant 5 */
 }
 
 /* ---- Views: the loop thread ---------------------------------------------------------------- */
@@ -127,7 +129,8 @@ const struct view *views_current(const struct views *views)
     return atomic_load_explicit(&views->current, memory_order_relaxed);
 }
 
-/* A view of these memtables over the table in use; acquires a reference of each. */
+/* Creates a view of the memtables over the table in use, and acquires a reference to each
+ * memtable. */
 static struct view *view_create(const struct views *views, raft_index base,
                                 struct memtable *const *memtables, uint32_t memtables_count)
 {
@@ -154,7 +157,7 @@ static void view_destroy(struct views *views, struct view *view)
     struct table_use *use = view->use;
     TL_ASSERT(use->views_count > 0);
     use->views_count--;
-    if (use->views_count == 0 && use != views->use) { /* (3) */
+    if (use->views_count == 0 && use != views->use) { /* invariant 3 */
         use->next = views->retired_tables;
         views->retired_tables = use;
     }
@@ -238,7 +241,7 @@ const struct memtable *views_oldest_frozen(const struct views *views)
         return NULL;
     }
     const struct memtable *oldest = view->memtables[view->memtables_count - 1];
-    TL_ASSERT(memtable_is_frozen(oldest)); /* (2) */
+    TL_ASSERT(memtable_is_frozen(oldest)); /* invariant 2 */
     return oldest;
 }
 
@@ -252,7 +255,7 @@ static void views_exchange(struct views *views, struct view *view)
 
 static void views_replace(struct views *views, struct view *view)
 {
-    TL_ASSERT(view->base >= views_base(views)); /* the index of the table does not fall */
+    TL_ASSERT(view->base >= views_base(views)); /* the table's index never decreases */
     view_check(view, views_applied(views));
     views_exchange(views, view);
     views_check(views);
@@ -280,7 +283,7 @@ void views_flushed(struct views *views)
 {
     const struct view *view = views_current(views);
     TL_ASSERT(view->memtables_count > 1);
-    TL_ASSERT(views->applies_count == 0); /* its transaction may be older than the flush */
+    TL_ASSERT(views->applies_count == 0); /* an open batch's transaction may predate the flush */
     uint32_t left_count = view->memtables_count - 1;
     raft_index base = memtable_final(view->memtables[left_count])->index;
     TL_ASSERT(table_state(views_table(views))->index == base);
@@ -302,7 +305,7 @@ void views_install(struct views *views, struct table *table)
     view_check(view, index);
     views_exchange(views, view);
     at_step(5);
-    atomic_store(&views->applied, index); /* after the view: see above */
+    atomic_store(&views->applied, index); /* must follow the new view; see the top of this file */
     views_check(views);
 }
 
@@ -331,7 +334,7 @@ struct table *views_take_retired(struct views *views)
     reclaim_readers(views);
     for (struct table_use **link = &views->retired_tables; *link != NULL; link = &(*link)->next) {
         struct table_use *use = *link;
-        TL_ASSERT(use->views_count == 0); /* (3) */
+        TL_ASSERT(use->views_count == 0); /* invariant 3 */
         if (table_readers_count(use->table) == 0) {
             struct table *table = use->table;
             *link = use->next;
@@ -374,14 +377,15 @@ void views_apply_end(struct views *views)
 void views_kv_table_opened(struct views *views)
 {
     views->kv_tables_count++;
-    TL_ASSERT(views->applies_count < views->kv_tables_count); /* (5): it has no batch yet */
+    /* invariant 5; the new kv_table has no batch yet */
+    TL_ASSERT(views->applies_count < views->kv_tables_count);
 }
 
 void views_kv_table_closed(struct views *views)
 {
     TL_ASSERT(views->kv_tables_count > 0);
     views->kv_tables_count--;
-    TL_ASSERT(views->applies_count <= views->kv_tables_count); /* (5) */
+    TL_ASSERT(views->applies_count <= views->kv_tables_count); /* invariant 5 */
 }
 
 static bool is_pinned(const struct views *views, const struct view *view)
@@ -399,7 +403,7 @@ void views_collect(struct views *views)
     struct view **link = &views->retired;
     while (*link != NULL) {
         struct view *view = *link;
-        TL_ASSERT(view != views_current(views)); /* a reader could still pin it */
+        TL_ASSERT(view != views_current(views)); /* a reader could still pin the current view */
         if (is_pinned(views, view)) {
             link = &view->retired_next;
         } else {
@@ -422,7 +426,8 @@ static struct slot *slot_take(struct views *views)
     return NULL;
 }
 
-/* Pins the current view: the slot refers to it before the view can be replaced. */
+/* Pins and returns the current view. Retries until the slot was set before the view was
+ * replaced. */
 static struct view *pin_current(struct views *views, struct slot *slot)
 {
     struct view *view;
@@ -476,11 +481,11 @@ void view_reader_destroy(struct view_reader *reader)
     free(reader);
 }
 
-/* Takes the transaction out of the slot, and creates another one when it is not of the pinned
- * view's table. */
+/* Takes the table reader out of the slot, or creates a new one if the slot has no reader of the
+ * pinned view's table. */
 static enum tl_err take_table_reader(struct view_reader *reader, struct tl_fault *out_fault)
 {
-    TL_ASSERT(reader->view != NULL); /* the pin keeps its table from being retired */
+    TL_ASSERT(reader->view != NULL); /* the pin keeps the table from being retired */
     struct table *table = reader->view->use->table;
     if (reader->table == NULL) reader->table = atomic_exchange(&reader->slot->idle, NULL);
     if (reader->table != NULL && table_reader_table(reader->table) != table) {
@@ -496,7 +501,7 @@ static enum tl_err take_table_reader(struct view_reader *reader, struct tl_fault
     return err;
 }
 
-/* One round of view_begin(); false: start over. */
+/* Makes one attempt of view_begin(). Returns false if the attempt must be repeated. */
 static bool try_begin(struct view_reader *reader, enum tl_err *out_err, raft_index *out_index,
                       struct tl_fault *out_fault)
 {
@@ -511,7 +516,8 @@ static bool try_begin(struct view_reader *reader, enum tl_err *out_err, raft_ind
     if (atomic_load(&views->current) != reader->view) {
         return false; /* the view may be freed already, and was not dereferenced */
     }
-    reader->applied = TL_MAX(reader->applied, reader->view->base); /* amid views_install() */
+    /* lower only during views_install() */
+    reader->applied = TL_MAX(reader->applied, reader->view->base);
     at_step(3);
     *out_err = take_table_reader(reader, out_fault);
     if (*out_err == TL_OK) *out_err = table_reader_begin(reader->table, out_index, out_fault);
@@ -522,19 +528,19 @@ static bool try_begin(struct view_reader *reader, enum tl_err *out_err, raft_ind
 enum tl_err view_begin(struct view_reader *reader, raft_index *out_applied,
                        struct tl_fault *out_fault)
 {
-    TL_ASSERT(reader->view == NULL); /* (6) */
+    TL_ASSERT(reader->view == NULL); /* invariant 6 */
     enum tl_err err = TL_OK;
     raft_index index = 0;
     bool is_done = false;
     for (uint32_t i = 0; i < VIEW_BEGIN_TRIES_MAX && !is_done; i++) {
         is_done = try_begin(reader, &err, &index, out_fault);
     }
-    /* This process causes neither: another one writes to the table. */
+    /* Both conditions arise only if another process writes to the table. */
     const char *reason = NULL;
     if (!is_done) {
-        reason = "the table is ahead of what was applied";
+        reason = "the table is ahead of the applied index";
     } else if (err == TL_OK && index < reader->view->base) {
-        reason = "the table went back";
+        reason = "the table's index has decreased";
     }
     if (reason != NULL) {
         const char *dir = reader->table == NULL ? "" : table_dir(table_reader_table(reader->table));
@@ -545,7 +551,7 @@ enum tl_err view_begin(struct view_reader *reader, raft_index *out_applied,
         view_end(reader);
         return err;
     }
-    TL_ASSERT(reader->table != NULL); /* (6) */
+    TL_ASSERT(reader->table != NULL); /* invariant 6 */
     TL_ASSERT(reader->applied >= reader->view->base);
     *out_applied = reader->applied;
     return TL_OK;
@@ -556,7 +562,8 @@ void view_end(struct view_reader *reader)
     TL_ASSERT(atomic_load(&reader->slot->is_taken)); /* the slot is this reader's alone */
     if (reader->table != NULL) {
         table_reader_end(reader->table);
-        /* The slot has another one if reclaim_readers() had taken ours during view_begin(). */
+        /* The slot may hold another table reader, which reclaim_readers() put back after
+         * view_begin() had found the slot empty. */
         table_reader_destroy(atomic_exchange(&reader->slot->idle, TL_TAKE(&reader->table)));
     }
     reader->view = NULL;
@@ -578,7 +585,7 @@ bool view_find(const struct view *view, uint32_t first, struct bytes env_key, ra
 enum tl_err view_get(struct view_reader *reader, struct bytes env_key, struct bytes *out_value,
                      struct tl_fault *out_fault)
 {
-    TL_ASSERT(reader->view != NULL); /* (6) */
+    TL_ASSERT(reader->view != NULL); /* invariant 6 */
     struct memtable_version version;
     if (view_find(reader->view, 0, env_key, reader->applied, &version)) {
         if (version.value.data == NULL) {
@@ -593,7 +600,7 @@ enum tl_err view_get(struct view_reader *reader, struct bytes env_key, struct by
 enum tl_err view_get_header(struct view_reader *reader, struct bytes env_key,
                             struct row_header *out_header, struct tl_fault *out_fault)
 {
-    TL_ASSERT(reader->view != NULL); /* (6) */
+    TL_ASSERT(reader->view != NULL); /* invariant 6 */
     TL_ASSERT(env_key.data[0] == ENV_KEY_ROW);
     struct memtable_version version;
     struct bytes row;
@@ -609,18 +616,18 @@ enum tl_err view_get_header(struct view_reader *reader, struct bytes env_key,
 
 const struct view *view_reader_view(const struct view_reader *reader)
 {
-    TL_ASSERT(reader->view != NULL); /* (6) */
+    TL_ASSERT(reader->view != NULL); /* invariant 6 */
     return reader->view;
 }
 
 raft_index view_reader_applied(const struct view_reader *reader)
 {
-    TL_ASSERT(reader->view != NULL); /* (6) */
+    TL_ASSERT(reader->view != NULL); /* invariant 6 */
     return reader->applied;
 }
 
 struct table_reader *view_reader_table(const struct view_reader *reader)
 {
-    TL_ASSERT(reader->table != NULL); /* (6) */
+    TL_ASSERT(reader->table != NULL); /* invariant 6 */
     return reader->table;
 }

@@ -1,4 +1,4 @@
-/* view_internal.h - views as kv_table and the walk see them.
+/* view_internal.h - the internals of views, for kv_table.c and view_walk.c.
  *
  * Thread:     views_*: the loop thread. A pinned view: the thread that pinned it.
  */
@@ -10,28 +10,30 @@
 
 #define VIEW_MEMTABLES_MAX (1u + VIEW_FROZEN_MAX)
 
-/* Constant once published, except that versions are added to the active memtable. */
+/* A set of memtables over a table. It is constant once published, except that versions are added to
+ * the active memtable. */
 struct view {
-    struct table_use *use; /* the table; lives as long as a view refers to it */
-    raft_index base;       /* of the last flushed memtable */
+    struct table_use *use; /* the table, which stays open while a view refers to it */
+    raft_index base;       /* last index of the last flushed memtable */
     uint32_t memtables_count;
-    struct memtable *memtables[VIEW_MEMTABLES_MAX]; /* newest first; [0] active */
+    struct memtable *memtables[VIEW_MEMTABLES_MAX]; /* newest first; [0] is the active memtable */
     struct view *retired_next;
 };
 
 const struct view *views_current(const struct views *views);
 struct table *views_table(const struct views *views);
 
-/* Between the two calls no memtable may be dropped from the view, because apply has an open
- * transaction that does not see a later flush. */
+/* These functions bracket a batch of apply. Between the two calls no memtable may be dropped from
+ * the view, because apply has an open transaction that does not see a later flush. */
 void views_apply_begin(struct views *views);
 void views_apply_end(struct views *views);
 
-/* A kv_table has a transaction of the table, so no install is possible until it is closed. */
+/* These functions count the open kv_tables. Each has a transaction of the table, so views_install()
+ * is not allowed until all are closed. */
 void views_kv_table_opened(struct views *views);
 void views_kv_table_closed(struct views *views);
 
-/* The state of a read, between view_begin() and view_end(). */
+/* These functions return the state of a read, between view_begin() and view_end(). */
 const struct view *view_reader_view(const struct view_reader *reader);
 raft_index view_reader_applied(const struct view_reader *reader);
 struct table_reader *view_reader_table(const struct view_reader *reader);
@@ -42,8 +44,8 @@ TL_MUST_CHECK enum tl_err view_walk_at(const struct view *view, struct table_rea
                                        view_on_item on_item, void *context,
                                        struct tl_fault *out_fault);
 
-/* The newest version <= at in the view's memtables from number `first` on. false: none of them
- * has the key. */
+/* Finds the newest version with index <= at in the view's memtables, starting with
+ * memtables[first]. Returns false if none of them has the key. */
 bool view_find(const struct view *view, uint32_t first, struct bytes env_key, raft_index at,
                struct memtable_version *out_version);
 

@@ -1,8 +1,8 @@
 /* view_walk.c - the keys of a view in order: memtables and table merged.
  *
- * There is a cursor in each of them. The next key is the smallest one at a cursor, or the largest
- * one when walking backwards. If several cursors are at it, the newest memtable's version counts,
- * and all of them advance.
+ * Each memtable and the table has a cursor. The next key is the smallest one at a cursor, or the
+ * largest one when walking backwards. If several cursors are at it, the newest memtable's version
+ * counts, and all of them advance.
  */
 
 #include "view_internal.h"
@@ -18,14 +18,14 @@ struct walk {
     struct table_cursor table;
 };
 
-/* Whether `key` comes before `other` on this walk. */
+/* Returns whether `key` comes before `other` on this walk. */
 static bool comes_before(const struct walk *walk, struct bytes key, struct bytes other)
 {
     int order = bytes_compare(key, other);
     return walk->is_reverse ? order > 0 : order < 0;
 }
 
-/* The next key at any cursor. false: all cursors are at their end. */
+/* Finds the next key among all cursors. Returns false if all cursors are at their end. */
 static bool next_key(const struct walk *walk, struct bytes *out_key)
 {
     bool is_any = walk->table.is_there;
@@ -40,9 +40,9 @@ static bool next_key(const struct walk *walk, struct bytes *out_key)
     return is_any;
 }
 
-/* Takes the value of `key`, which is at a cursor, and advances all cursors that are at it.
- * *out_value has no data when the key is deleted. It stays valid, because memtables and the map
- * do not move in memory. */
+/* Gets the value of `key`, which is at a cursor, and advances all cursors that are at it.
+ * *out_value has no data when the key is deleted. The value stays valid, because memtables and the
+ * map do not move in memory. */
 static enum tl_err take_key(struct walk *walk, struct bytes key, struct bytes *out_value,
                             struct tl_fault *out_fault)
 {
@@ -57,7 +57,7 @@ static enum tl_err take_key(struct walk *walk, struct bytes key, struct bytes *o
         walk->is_there[i] = memtable_cursor_next(cursor);
     }
     if (!walk->table.is_there || !bytes_equal(walk->table.env_key, key)) {
-        TL_ASSERT(is_taken); /* next_key() has found it at a cursor */
+        TL_ASSERT(is_taken); /* next_key() has found the key at some cursor */
         return TL_OK;
     }
     if (!is_taken) *out_value = walk->table.value;
