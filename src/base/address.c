@@ -1,12 +1,12 @@
-/* address.c - "host:port" texts. */
+/* address.c - parsing of "host:port" addresses. */
 
 #include "trilith/base/address.h"
 
 #include <arpa/inet.h>
 #include <stdio.h>
 
-/* Letters, digits and the punctuation of names and IPv6 literals with a zone. So an address needs
- * no escapes in a log line, a file name or a JSON text. */
+/* Returns whether the character is a letter, a digit, or punctuation of a host name or of an IPv6
+ * literal with a zone. So an address needs no escapes in a log line, a file name or a JSON text. */
 static bool is_host_character(char c, bool is_bracketed)
 {
     if ((c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || (c >= '0' && c <= '9')) {
@@ -77,12 +77,12 @@ bool address_is_wildcard(const struct address *address)
 }
 
 enum tl_err address_parse_node(struct bytes text, char *out_address, char *out_peer_address,
-                               size_t room)
+                               size_t buffer_bytes)
 {
     size_t slash = 0;
     while (slash < text.count && text.data[slash] != '/') slash++;
     struct address address;
-    if (slash >= room || address_parse(bytes_make(text.data, slash), &address) != TL_OK ||
+    if (slash >= buffer_bytes || address_parse(bytes_make(text.data, slash), &address) != TL_OK ||
         address_is_wildcard(&address)) {
         return TL_ERR_INVALID;
     }
@@ -100,7 +100,7 @@ enum tl_err address_parse_node(struct bytes text, char *out_address, char *out_p
     char peer_address[ADDRESS_HOST_BYTES_MAX + 16];
     int length = snprintf(peer_address, sizeof peer_address, "%.*s%u", (int)colon,
                           (const char *)text.data, (unsigned)peer_port);
-    if (length < 0 || (size_t)length >= TL_MIN(room, sizeof peer_address)) {
+    if (length < 0 || (size_t)length >= TL_MIN(buffer_bytes, sizeof peer_address)) {
         return TL_ERR_INVALID;
     }
     memcpy(out_address, text.data, slash);

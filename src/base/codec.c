@@ -50,7 +50,7 @@ struct bytes read_block(struct reader *reader)
     return read_bytes(reader, count);
 }
 
-static uint8_t *write_room(struct buf *buf, size_t count)
+static uint8_t *reserve_bytes(struct buf *buf, size_t count)
 {
     TL_ASSERT(count <= buf->capacity - buf->count);
     uint8_t *at = buf->data + buf->count;
@@ -60,27 +60,27 @@ static uint8_t *write_room(struct buf *buf, size_t count)
 
 void write_u8(struct buf *buf, uint8_t value)
 {
-    *write_room(buf, 1) = value;
+    *reserve_bytes(buf, 1) = value;
 }
 
 void write_u16(struct buf *buf, uint16_t value)
 {
-    put_u16(write_room(buf, 2), value);
+    put_u16(reserve_bytes(buf, 2), value);
 }
 
 void write_u32(struct buf *buf, uint32_t value)
 {
-    put_u32(write_room(buf, 4), value);
+    put_u32(reserve_bytes(buf, 4), value);
 }
 
 void write_u64(struct buf *buf, uint64_t value)
 {
-    put_u64(write_room(buf, 8), value);
+    put_u64(reserve_bytes(buf, 8), value);
 }
 
 void write_bytes(struct buf *buf, struct bytes source)
 {
-    uint8_t *at = write_room(buf, source.count);
+    uint8_t *at = reserve_bytes(buf, source.count);
     if (source.count > 0) {
         memcpy(at, source.data, source.count);
     }

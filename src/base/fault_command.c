@@ -8,7 +8,7 @@
 #include "trilith/base/duration.h"
 #include "trilith/base/log.h"
 
-#define WORD_BYTES_MAX 290u /* HOST:PORT */
+#define WORD_BYTES_MAX 290u /* enough for HOST:PORT, the longest argument */
 #define DIGITS "0123456789"
 #define LETTERS "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ"
 #define NAME_CHARACTERS DIGITS LETTERS "-_"
@@ -50,7 +50,8 @@ static size_t find(const char *word)
     return i;
 }
 
-/* Whether the word consists of these characters, which need no escapes in a path or in JSON. */
+/* Returns whether the word consists of these characters, which need no escapes in a path or in
+ * JSON. */
 static bool is_made_of(const char *word, const char *characters)
 {
     size_t count = strlen(word);

@@ -18,7 +18,7 @@
 
 #include "trilith/base/codec.h"
 
-/* Below this many bytes copying into one block is cheaper than a streaming state. */
+/* The size up to which copying the parts into one block is cheaper than a streaming hash state. */
 #define HASH_GATHER_BYTES_MAX 1024u
 
 struct hash128 hash_bytes(struct bytes source)
@@ -42,11 +42,11 @@ struct hash128 hash_parts(const struct bytes *parts, size_t parts_count)
         return hash_bytes(bytes_make(block, total));
     }
 
-    XXH3_state_t *state = XXH3_createState(); /* its size depends on the library's version */
+    XXH3_state_t *state = XXH3_createState(); /* allocated, as its size varies by library version */
     TL_ASSERT(state != NULL);
     (void)XXH3_128bits_reset(state); /* fails only on NULL */
     for (size_t i = 0; i < parts_count; i++) {
-        (void)XXH3_128bits_update(state, parts[i].data, parts[i].count); /* likewise */
+        (void)XXH3_128bits_update(state, parts[i].data, parts[i].count); /* fails only on NULL */
     }
     XXH128_hash_t hash = XXH3_128bits_digest(state);
     (void)XXH3_freeState(state); /* always succeeds */

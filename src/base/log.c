@@ -20,7 +20,7 @@ static struct {
     enum log_level level_min;
     const char *node;
     int fd;
-    void (*flush)(void); /* NULL: nothing waits */
+    void (*flush)(void); /* NULL if no lines are buffered */
 } settings = {.level_min = LOG_LEVEL_INFO, .fd = STDERR_FILENO};
 
 static atomic_ullong dropped_count;
@@ -69,8 +69,9 @@ struct line {
 
 static void line_add(struct line *line, const char *text, size_t count)
 {
-    size_t room = sizeof line->text - 2 - line->count; /* a newline and a NUL always fit */
-    count = count < room ? count : room;
+    /* reserve two bytes for a newline and a NUL */
+    size_t left_bytes = sizeof line->text - 2 - line->count;
+    count = count < left_bytes ? count : left_bytes;
     memcpy(line->text + line->count, text, count);
     line->count += count;
 }
@@ -80,8 +81,9 @@ static void line_add_text(struct line *line, const char *text)
     line_add(line, text, strlen(text));
 }
 
-/* What is no text, of a file's name say, becomes question marks: a line stays a line, and UTF-8. */
-static void replace_what_is_no_text(char *text)
+/* Replaces control characters and invalid UTF-8, for example in a file name, with question marks,
+ * so that the log line stays one line of UTF-8. */
+static void replace_unprintable(char *text)
 {
     size_t count = strlen(text);
     for (size_t i = 0; i < count;) {
@@ -92,7 +94,7 @@ static void replace_what_is_no_text(char *text)
     }
 }
 
-/* As the inside of a JSON string. */
+/* Appends the text, escaped as the contents of a JSON string. */
 static void line_add_escaped(struct line *line, const char *text, size_t count)
 {
     for (size_t i = 0; i < count; i++) {
@@ -147,7 +149,7 @@ void log_event_v(enum log_level level, const char *event, const char *format, va
     char pairs[LINE_BYTES_MAX] = "";
     if (format != NULL) {
         (void)vsnprintf(pairs, sizeof pairs, format, args);
-        replace_what_is_no_text(pairs);
+        replace_unprintable(pairs);
     }
     struct timespec now;
     (void)clock_gettime(CLOCK_REALTIME, &now); /* cannot fail with a valid clock and pointer */

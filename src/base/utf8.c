@@ -2,14 +2,14 @@
 
 #include "trilith/base/utf8.h"
 
-/* Unicode, table 3-7. */
-size_t utf8_sequence(const uint8_t *at, size_t room)
+/* The well-formed sequences are those of table 3-7 of the Unicode standard. */
+size_t utf8_sequence(const uint8_t *at, size_t left_bytes)
 {
     uint8_t lead = at[0];
     if (lead < 0x80) return 1;
     if (lead < 0xc2 || lead > 0xf4) return 0;
     size_t count = lead < 0xe0 ? 2 : lead < 0xf0 ? 3 : 4;
-    if (room < count) return 0;
+    if (left_bytes < count) return 0;
     uint8_t low = lead == 0xe0 ? 0xa0 : lead == 0xf0 ? 0x90 : 0x80;
     uint8_t high = lead == 0xed ? 0x9f : lead == 0xf4 ? 0x8f : 0xbf;
     if (at[1] < low || at[1] > high) return 0;
@@ -19,7 +19,8 @@ size_t utf8_sequence(const uint8_t *at, size_t room)
     return count;
 }
 
-/* Eight bytes at a time: values are mostly ASCII, and may be of megabytes. */
+/* Returns the length of the leading ASCII bytes, rounded down to a multiple of 8. Checks eight
+ * bytes at a time, because values are mostly ASCII and may be megabytes long. */
 static size_t ascii_run(const uint8_t *data, size_t count)
 {
     size_t at = 0;

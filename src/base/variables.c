@@ -15,8 +15,8 @@ static const char *const names[] = {
     /* The command line and scripts/lab use these. */
     "CA", "ENDPOINTS", "FENCE", "SHELL_HISTORY", "TOKEN_FILE", "BUILD", "LAB"};
 
-/* The tests use the first prefix. Kubernetes sets the others for a service with the name
- * trilith. */
+/* Prefixes of further known names. The tests use TEST_, and Kubernetes sets the others for a
+ * service with the name trilith. */
 static const char *const prefixes[] = {"TEST_", "PORT", "SERVICE_"};
 
 static bool is_known(struct bytes name)

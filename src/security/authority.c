@@ -17,7 +17,7 @@
 #include <string.h>
 
 #define CURVE "P-256"
-#define POINT_BYTES 65u /* an uncompressed point of the curve */
+#define POINT_BYTES 65u /* size of an uncompressed point of the curve */
 #define SERIAL_BITS 127
 /* Certificates do not expire, and do not depend on the clock of a client (RFC 5280 4.1.2.5). */
 #define VALID_FROM "19700101000000Z"
@@ -37,7 +37,8 @@ static EVP_PKEY *import_key(const BIGNUM *scalar, const uint8_t point[POINT_BYTE
     EVP_PKEY_CTX *context = EVP_PKEY_CTX_new_from_name(NULL, "EC", NULL);
     EVP_PKEY *key = NULL;
     if (params != NULL && context != NULL && EVP_PKEY_fromdata_init(context) == 1) {
-        (void)EVP_PKEY_fromdata(context, &key, EVP_PKEY_KEYPAIR, params); /* sets the key or not */
+        /* key stays NULL on failure */
+        (void)EVP_PKEY_fromdata(context, &key, EVP_PKEY_KEYPAIR, params);
     }
     EVP_PKEY_CTX_free(context);
     OSSL_PARAM_free(params);

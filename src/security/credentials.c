@@ -14,13 +14,14 @@
 
 enum file_kind { FILE_SECRET, FILE_CERTIFICATE, FILE_KEY, FILE_CLIENT_CA, FILES_COUNT };
 
-/* The files of a part are those from its first one to the first one of the next part. */
+/* The first file of each enum credentials_part. A part's files end before the first file of the
+ * next part. */
 static const enum file_kind first_files[CREDENTIALS_PARTS_COUNT + 1] = {
     FILE_SECRET, FILE_CERTIFICATE, FILE_CLIENT_CA, FILES_COUNT};
 
 struct file {
-    const char *path; /* NULL: the option is not set */
-    char *text;       /* owned; NULL: the file has never been usable */
+    const char *path; /* NULL if the option is not set */
+    char *text;       /* owned; NULL if the file has never been usable */
     size_t bytes;
 };
 
@@ -28,10 +29,10 @@ struct credentials {
     struct credentials_options options;
     struct credentials_status status;
     struct file files[FILES_COUNT];                  /* the content that is in use */
-    struct tl_fault faults[CREDENTIALS_PARTS_COUNT]; /* of the last reload; zeros: none */
-    SSL_CTX *peers;                                  /* the callbacks look up the present secrets */
-    SSL_CTX *clients;                                /* NULL: the node has no certificate */
-    struct validity validity;                        /* of the --tls-cert in use; zeros: none */
+    struct tl_fault faults[CREDENTIALS_PARTS_COUNT]; /* errors of the last reload; zeros if none */
+    SSL_CTX *peers;           /* context for peers, whose callbacks look up the current secrets */
+    SSL_CTX *clients;         /* context for clients; NULL if the node has no certificate */
+    struct validity validity; /* validity period of the --tls-cert in use; zeros if none */
 };
 
 /* ---- digests ---- */
@@ -43,7 +44,8 @@ static void fetch_sha256(void)
     sha256_method = EVP_MD_fetch(NULL, "SHA256", NULL);
 }
 
-/* The method is fetched once, because a look-up takes longer than the hash of a token. */
+/* OpenSSL's SHA-256 implementation is fetched only once, because the lookup takes longer than the
+ * hash of a token. */
 void sha256(const struct bytes *parts, size_t parts_count, uint8_t out_digest[SHA256_BYTES])
 {
     static CRYPTO_ONCE once = CRYPTO_ONCE_STATIC_INIT;
@@ -98,7 +100,8 @@ static const struct secret *find_secret(const struct credentials *credentials, s
     return NULL;
 }
 
-/* OpenSSL calls this function on the connecting side, also after a HelloRetryRequest. */
+/* Supplies the pre-shared key on the connecting side. OpenSSL calls this function again after a
+ * HelloRetryRequest. */
 static int use_peer_session(SSL *ssl, const EVP_MD *digest, const uint8_t **out_id,
                             size_t *out_id_bytes, SSL_SESSION **out_session)
 {
@@ -112,7 +115,8 @@ static int use_peer_session(SSL *ssl, const EVP_MD *digest, const uint8_t **out_
     return 1;
 }
 
-/* OpenSSL calls this function on the accepting side. An unknown id ends the handshake. */
+/* Looks up the pre-shared key for OpenSSL on the accepting side. An unknown id ends the
+ * handshake. */
 static int find_peer_session(SSL *ssl, const uint8_t *id, size_t id_bytes,
                              SSL_SESSION **out_session)
 {
@@ -211,7 +215,8 @@ static bool verify_client(const struct credentials *credentials, struct tls *tls
                                            SSL_get_peer_cert_chain(tls->ssl)) == 1 &&
                        X509_STORE_CTX_set_default(check, "ssl_client") == 1;
     if (is_verified) {
-        X509_VERIFY_PARAM_set_auth_level(X509_STORE_CTX_get0_param(check), 2); /* 112 bits */
+        /* 112-bit security */
+        X509_VERIFY_PARAM_set_auth_level(X509_STORE_CTX_get0_param(check), 2);
         X509_STORE_CTX_set_time(check, 0, now_s);
         is_verified = X509_verify_cert(check) == 1;
         tls->client_validity = validity_of(X509_STORE_CTX_get0_chain(check));
@@ -221,7 +226,8 @@ static bool verify_client(const struct credentials *credentials, struct tls *tls
     return is_verified;
 }
 
-/* Leaves out_name unchanged unless the certificate has exactly one common name without a NUL. */
+/* Copies the certificate's common name. Leaves out_name unchanged unless the certificate has
+ * exactly one common name without a NUL. */
 static void copy_common_name(const X509 *certificate, char out_name[CREDENTIALS_NAME_BYTES])
 {
     const X509_NAME *subject = X509_get_subject_name(certificate);
@@ -288,7 +294,7 @@ static int accept_any_chain(X509_STORE_CTX *check, void *context)
 {
     (void)check;
     (void)context;
-    return 1; /* see credentials_client_name() */
+    return 1; /* credentials_client_name() verifies the chain later */
 }
 
 static bool is_offered(struct bytes offered, const char *name)
@@ -301,7 +307,8 @@ static bool is_offered(struct bytes offered, const char *name)
     return false;
 }
 
-/* Prefers HTTP/2, because a client of gRPC may offer both protocols and can use only that one. */
+/* Selects the ALPN protocol. Prefers HTTP/2, because a gRPC client may offer both protocols but can
+ * use only HTTP/2. */
 static int choose_protocol(SSL *ssl, const uint8_t **out_name, uint8_t *out_name_bytes,
                            const uint8_t *offered, unsigned offered_bytes, void *context)
 {
@@ -362,9 +369,10 @@ static EVP_PKEY *parse_key(const char *pem)
     return key;
 }
 
-/* A chain that is not valid now never replaces a valid chain. It is used if there is no valid
- * chain, because this machine's clock may be wrong, and because an expired chain must not block
- * other changes, such as the removal of a stolen secret. */
+/* Installs the certificate chain and its key. A chain outside its validity period never replaces a
+ * valid chain. It is installed if there is no valid chain, because this machine's clock may be
+ * wrong, and because an expired chain must not block other changes, such as the removal of a stolen
+ * secret. */
 static enum tl_err use_certificate(SSL_CTX *context, const struct credentials *credentials,
                                    const struct file *files, struct validity *out_validity,
                                    struct tl_fault *out_fault)
@@ -454,8 +462,8 @@ static enum tl_err read_file(struct file *file, enum file_kind kind, struct tl_f
     return file->text != NULL ? TL_OK : refuse(file, message, out_fault);
 }
 
-/* Reads the files from `begin` to before `end`, and uses them with the present content of the
- * others. After an error nothing has changed. */
+/* Reads the files in [begin, end), and uses them with the current content of the others. After an
+ * error nothing has changed. */
 static enum tl_err load_files(struct credentials *credentials, enum file_kind begin,
                               enum file_kind end, struct tl_fault *out_fault)
 {
@@ -481,7 +489,8 @@ static enum tl_err load_files(struct credentials *credentials, enum file_kind be
     return err;
 }
 
-/* Each part is loaded by itself, so that a wrong file cannot keep a revoked secret or CA valid. */
+/* Each part is loaded by itself, so that an invalid file cannot keep a revoked secret or CA
+ * valid. */
 enum tl_err credentials_reload(struct credentials *credentials, struct tl_fault *out_fault)
 {
     enum tl_err first_err = TL_OK;

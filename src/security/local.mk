@@ -1,5 +1,5 @@
 noinst_LIBRARIES += libsecurity.a
-# libtrilith has these files, too.
+# These files are also part of libtrilith.
 secret_sources = src/security/authority.c src/security/authority.h src/security/secret.c \
     include/trilith/security/secret.h
 libsecurity_a_SOURCES = $(secret_sources) src/security/credentials.c src/security/tls.c \
@@ -18,7 +18,7 @@ tests_unit_test_security_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir) $(OPENSSL_CFL
 tests_unit_test_security_LDADD = libsecurity.a libbase.a $(OPENSSL_LIBS) $(XXHASH_LIBS) $(CRITERION_LIBS)
 endif
 
-# As fuzz_wire: make fuzz && ./fuzz_security -max_total_time=60.
+# Built on demand, like fuzz_wire: make fuzz && ./fuzz_security -max_total_time=60.
 fuzz: fuzz_security
 fuzz_security: $(libsecurity_a_SOURCES) $(libbase_a_SOURCES) $(key_files_sources) \
     tests/fuzz/fuzz_security.c tests/fuzz/fuzz_security.h

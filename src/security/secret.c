@@ -21,7 +21,7 @@ __attribute__((format(printf, 2, 3))) static bool refuse(char out_message[SECRET
 {
     va_list args;
     va_start(args, format);
-    (void)vsnprintf(out_message, SECRET_MESSAGE_BYTES, format, args); /* the text may be cut */
+    (void)vsnprintf(out_message, SECRET_MESSAGE_BYTES, format, args); /* truncation is acceptable */
     va_end(args);
     return false;
 }
@@ -51,7 +51,8 @@ static bool derive_key(const uint8_t secret[SECRET_KEY_BYTES], const char *label
                 out_key, NULL) != NULL;
 }
 
-/* Nodes of different versions derive the same keys, so the labels must not change. */
+/* Derives all keys of a secret. Nodes of different versions must derive the same keys, so the
+ * labels must not change. */
 static bool derive_keys(const uint8_t secret[SECRET_KEY_BYTES], struct secret *out_secret)
 {
     uint8_t id[SECRET_KEY_BYTES];
@@ -147,7 +148,8 @@ bool secrets_parse(const char *text, size_t text_bytes, struct secrets *out_secr
 
 /* ---- files ---- */
 
-/* `text` has space for bytes_max + 1 bytes. */
+/* Reads a regular file of at most bytes_max bytes into `text`, which has space for bytes_max + 1
+ * bytes. */
 static bool read_regular(int fd, char *text, size_t bytes_max, size_t *out_bytes,
                          char out_message[SECRET_MESSAGE_BYTES])
 {
@@ -175,7 +177,7 @@ char *secret_text_read(const char *path, size_t bytes_max, size_t *out_bytes,
     bool is_read = text != NULL
                        ? read_regular(fd, text, bytes_max, out_bytes, out_message)
                        : refuse(out_message, "the file cannot be read: %s", strerror(errno));
-    if (fd >= 0) (void)close(fd); /* nothing was written */
+    if (fd >= 0) (void)close(fd); /* opened for reading: no write can be lost */
     if (is_read) {
         text[*out_bytes] = '\0';
         return text;

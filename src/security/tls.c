@@ -15,7 +15,7 @@
 #define GROUPS "X25519:P-256"
 #define CIPHERS_1_2 "ECDHE+AESGCM:ECDHE+CHACHA20"
 #define CIPHERS_1_3 "TLS_AES_128_GCM_SHA256:TLS_AES_256_GCM_SHA384:TLS_CHACHA20_POLY1305_SHA256"
-#define CERTIFICATES_BYTES_MAX (32 * 1024) /* the chain that the other side may send */
+#define CERTIFICATES_BYTES_MAX (32 * 1024) /* size limit of the peer's certificate chain */
 #define RECORD_OVERHEAD_BYTES 32u
 #define HANDSHAKE_OUTPUT_BYTES 2048u
 /* A key update costs the receiver as much as kilobytes of data. A session may have this many
@@ -111,7 +111,8 @@ SSL_CTX *tls_context_create(int version_min)
                                            SSL_OP_NO_COMPRESSION | SSL_OP_CIPHER_SERVER_PREFERENCE);
     (void)SSL_CTX_set_session_cache_mode(context, SSL_SESS_CACHE_OFF);
     (void)SSL_CTX_set_max_cert_list(context, CERTIFICATES_BYTES_MAX);
-    (void)SSL_CTX_clear_mode(context, SSL_MODE_AUTO_RETRY); /* tls_read() counts control records */
+    /* so that tls_read() can count control records */
+    (void)SSL_CTX_clear_mode(context, SSL_MODE_AUTO_RETRY);
     return context;
 }
 
@@ -132,7 +133,7 @@ struct tls *tls_create(SSL_CTX *context, bool is_server)
     TL_ASSERT(rc == 1);
     if (is_server) {
         SSL_set_accept_state(tls->ssl);
-        tls->hellos_left = 2; /* the second one follows a HelloRetryRequest */
+        tls->hellos_left = 2; /* a second ClientHello follows a HelloRetryRequest */
     } else {
         SSL_set_connect_state(tls->ssl);
     }
@@ -159,7 +160,7 @@ const char *tls_failure(const struct tls *tls)
     return tls->failure;
 }
 
-/* With a NULL reason, OpenSSL's is used. */
+/* Puts the session into TLS_FAILED. If `reason` is NULL, OpenSSL's reason is used. */
 static void fail(struct tls *tls, const char *reason)
 {
     long verdict = SSL_get_verify_result(tls->ssl);
@@ -174,7 +175,7 @@ static void fail(struct tls *tls, const char *reason)
 
 /* ---- receiving ---- */
 
-/* Takes a byte of a header that ends with a length. Returns whether the header is complete. */
+/* Consumes one byte of a header that ends with a length. Returns whether the header is complete. */
 static bool take_header_byte(struct tls_framing *framing, uint8_t byte, uint32_t header_bytes,
                              uint32_t length_bytes)
 {
@@ -187,9 +188,10 @@ static bool take_header_byte(struct tls_framing *framing, uint8_t byte, uint32_t
     return true;
 }
 
-/* OpenSSL allocates and clears up to 128 KiB as soon as the header of a ClientHello announces that
- * length, and has no option for a lower limit. So a limit on the received bytes would not suffice.
- * Without resumption, the first two messages in handshake records are never encrypted. */
+/* Scans received bytes for a ClientHello that is too large. OpenSSL allocates and clears up to 128
+ * KiB as soon as the header of a ClientHello announces that length, and has no option for a lower
+ * limit. So a limit on the received bytes would not suffice. Without resumption, the first two
+ * messages in handshake records are never encrypted. */
 static void check_hellos(struct tls *tls, struct bytes received)
 {
     struct tls_framing *records = &tls->records;
@@ -341,7 +343,7 @@ bool tls_store_add(X509_STORE *store, const char *pem)
         is_added = X509_STORE_add_cert(store, sk_X509_value(certificates, i)) == 1;
     }
     sk_X509_pop_free(certificates, X509_free);
-    /* Every certificate of the text is trusted, also one that is not a root. */
+    /* Every certificate of the text is trusted, even if it is not a root. */
     return is_added && X509_STORE_set_flags(store, X509_V_FLAG_PARTIAL_CHAIN) == 1;
 }
 

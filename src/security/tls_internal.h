@@ -1,6 +1,6 @@
 /* tls_internal.h - the parts of a TLS session that credentials.c uses.
  *
- * Thread:     as tls.h.
+ * Thread:     as in tls.h.
  */
 
 #ifndef TL_SECURITY_TLS_INTERNAL_H
@@ -13,11 +13,11 @@
 #define TLS_RECORD_HEADER_BYTES 5u
 #define TLS_MESSAGE_HEADER_BYTES 4u
 
-/* A sequence of items that each have a header with their length: records or handshake messages. */
+/* The parser state for a sequence of length-prefixed items: TLS records or handshake messages. */
 struct tls_framing {
     uint8_t header[TLS_RECORD_HEADER_BYTES];
-    uint32_t header_bytes; /* that have arrived of the next header */
-    uint32_t left_bytes;   /* of the present item's body */
+    uint32_t header_bytes; /* bytes of the next header received so far */
+    uint32_t left_bytes;   /* remaining bytes of the current item's body */
 };
 
 /* The period in which all certificates of a chain are valid, in Unix time. */
@@ -29,28 +29,28 @@ struct validity {
 enum validity_phase { VALIDITY_NOT_BEGUN, VALIDITY_CURRENT, VALIDITY_EXPIRED };
 
 struct tls {
-    SSL *ssl; /* its application data is this struct */
+    SSL *ssl; /* OpenSSL's session, whose application data points to this struct */
     enum tls_state state;
     const char *failure;
     struct buf *input; /* bytes that OpenSSL has not read yet, from input_at on; may be NULL */
     size_t input_at;
-    struct buf *output;     /* may be NULL */
-    uint64_t read_bytes;    /* plaintext */
-    uint64_t control_count; /* records without plaintext after the handshake */
+    struct buf *output;     /* encrypted bytes to be sent, or NULL */
+    uint64_t read_bytes;    /* total plaintext bytes read */
+    uint64_t control_count; /* number of records without plaintext after the handshake */
 
-    /* These fields are used by the accepting side, to find the lengths of the hellos. */
+    /* State with which the accepting side finds the length of each ClientHello. */
     struct tls_framing records;
     struct tls_framing messages;
-    uint32_t hellos_left; /* the handshake messages that may still be a ClientHello */
+    uint32_t hellos_left; /* number of further handshake messages that may be a ClientHello */
     bool is_hello_too_large;
 
     /* These fields are used by sessions between peers. */
-    const struct credentials *credentials; /* outlives the session; NULL: not such a session */
+    const struct credentials *credentials; /* borrowed; NULL if the session is not between peers */
     char secret_id[SECRET_ID_BYTES];
 
     /* These fields are used by the server's side of a client's session. */
-    uint64_t verified_generation; /* the credentials that client_name was verified with; 0: none */
-    struct validity client_validity;    /* of the chain that was verified */
+    uint64_t verified_generation; /* credentials generation that verified client_name; 0 if none */
+    struct validity client_validity;    /* validity period of the client's chain */
     enum validity_phase verified_phase; /* the phase of client_validity at the verification */
     char client_name[CREDENTIALS_NAME_BYTES];
 };

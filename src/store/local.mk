@@ -84,7 +84,7 @@ tests_unit_test_store_durable_SOURCES = tests/lib/full_table.c tests/lib/log_ent
     tests/lib/tmpdir.h tests/unit/store/log_store_fixture.h
 tests_unit_test_store_durable_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/tests/lib $(LMDB_CFLAGS) \
     $(CRITERION_CFLAGS)
-# sync_trace.c defines functions of the C library: no prototype of it is in force for open().
+# sync_trace.c overrides functions of the C library, and defines open() without a prototype.
 tests_unit_test_store_durable_CFLAGS = $(AM_CFLAGS) -Wno-missing-prototypes -Wno-pedantic
 tests_unit_test_store_durable_LDADD = libstore.a libwire.a libbase.a $(LMDB_LIBS) $(XXHASH_LIBS) \
     $(CRITERION_LIBS) -ldl

@@ -111,7 +111,7 @@ static void on_invalid_access(int number, siginfo_t *info, void *context)
 {
     (void)context;
     bool is_fault = info->si_code > 0; /* otherwise kill(2) has sent the signal */
-    if (is_fault && table_note_crash(info->si_addr)) exit_with(&table_line);
+    if (is_fault && table_record_crash(info->si_addr)) exit_with(&table_line);
     if (number == SIGBUS) exit_with(&sigbus_line);
     /* A real fault recurs when the handler returns, and then reaches the original handler. */
     (void)sigaction(SIGSEGV, &usual_sigsegv, NULL);

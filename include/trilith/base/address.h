@@ -1,4 +1,4 @@
-/* address.h - "host:port" texts.
+/* address.h - parsing of "host:port" addresses.
  *
  * Role:       Parses the addresses that operators and peers write, HOST:PORT and [IPV6]:PORT, and
  *             the name of a node, HOST:PORT/PEERPORT. Does not resolve names.
@@ -14,8 +14,9 @@
 #define ADDRESS_HOST_BYTES_MAX 256u /* NUL included; a DNS name has at most 253 characters */
 
 struct address {
-    char host[ADDRESS_HOST_BYTES_MAX]; /* without the brackets of an IPv6 literal */
-    uint16_t port;                     /* 1 ... 65535 */
+    /* host name or IP address, without the brackets of an IPv6 literal */
+    char host[ADDRESS_HOST_BYTES_MAX];
+    uint16_t port; /* 1 ... 65535 */
 };
 
 /* Parses HOST:PORT or [IPV6]:PORT. Returns TL_ERR_INVALID for no port, port 0 or above 65535, an
@@ -23,8 +24,8 @@ struct address {
  * a literal can contain. */
 TL_MUST_CHECK enum tl_err address_parse(struct bytes text, struct address *out_address);
 
-/* Returns whether the host is 0.0.0.0 or "::". A node can listen there, but not be reached by
- * it. */
+/* Returns whether the host is 0.0.0.0 or "::". A node can listen on such an address, but cannot be
+ * reached at it. */
 bool address_is_wildcard(const struct address *address);
 
 /* A node listens for peers at its port plus this offset, unless its name has a PEERPORT. */
@@ -34,10 +35,11 @@ bool address_is_wildcard(const struct address *address);
  * latter is "" when the text has no PEERPORT and PORT + ADDRESS_PEER_PORT_OFFSET is above 65535:
  * such a text identifies a node, but does not say how to reach it.
  *
- * room  size of each output buffer; ADDRESS_HOST_BYTES_MAX + 10 are enough.
+ * Each output buffer has buffer_bytes bytes; ADDRESS_HOST_BYTES_MAX + 10 is enough.
  *
- * TL_ERR_INVALID: as address_parse(), a wildcard, an invalid peer port, or too small a buffer. */
+ * Returns TL_ERR_INVALID for the errors of address_parse(), a wildcard, an invalid peer port, or
+ * too small a buffer. */
 TL_MUST_CHECK enum tl_err address_parse_node(struct bytes text, char *out_address,
-                                             char *out_peer_address, size_t room);
+                                             char *out_peer_address, size_t buffer_bytes);
 
 #endif

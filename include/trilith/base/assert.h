@@ -1,4 +1,4 @@
-/* assert.h - assertions that stay on in every build, and the small macros of ownership.
+/* assert.h - assertions that stay on in every build, and small helper macros.
  *
  * Role:       TL_ASSERT stops the process in a state that only a bug of this program can cause.
  *             Bytes from a disk, peer, client, option or clock are never asserted: they cause an
@@ -23,8 +23,8 @@ _Noreturn void tl_assert_failed(const char *condition, const char *file, int lin
         }                                                               \
     } while (0)
 
-/* Checks too slow for production; compiled in by --enable-verify. The condition is always
- * compiled, so that it cannot rot. */
+/* This assertion is for checks that are too slow for production, and is enabled by --enable-verify.
+ * The condition is always compiled, so that it stays valid code. */
 #ifdef TL_VERIFY
 #define TL_ASSERT_SLOW(condition) TL_ASSERT(condition)
 #else
@@ -34,7 +34,7 @@ _Noreturn void tl_assert_failed(const char *condition, const char *file, int lin
     } while (0)
 #endif
 
-/* Returns the pointer at the address and sets it to NULL there: a transfer of ownership. */
+/* Returns *pointer_address and sets it to NULL, which transfers ownership to the caller. */
 #define TL_TAKE(pointer_address)                                    \
     __extension__({                                                 \
         __typeof__(*(pointer_address)) taken_ = *(pointer_address); \

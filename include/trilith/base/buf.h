@@ -5,8 +5,8 @@
  * Thread:     any, but one at a time: the reference count is not atomic. A thread that gets a buf
  *             for a job (log writer, flusher) borrows it until the job's completion has been
  *             received; only the owner's thread acquires and releases.
- * Errors:     allocation failure ends the process (TL_ASSERT): after start, being out of memory is
- *             a crash, and a crash is what recovery is tested for.
+ * Errors:     allocation failure ends the process (TL_ASSERT): running out of memory is treated as
+ *              a crash, for which recovery is tested.
  */
 
 #ifndef TL_BUF_H
@@ -68,7 +68,7 @@ static inline bool bytes_are_within(struct bytes bytes, struct bytes start, stru
     return bytes_compare(bytes, start) >= 0 && (end.count == 0 || bytes_compare(bytes, end) < 0);
 }
 
-/* One allocation: this header and `capacity` bytes of data. */
+/* A reference-counted buffer. This header and `capacity` bytes of data are one allocation. */
 struct buf {
     uint32_t refs_count;
     uint32_t count;    /* bytes in use */
@@ -92,7 +92,7 @@ static inline struct buf *buf_acquire(struct buf *buf)
     return buf;
 }
 
-/* Gives one reference back and frees the buffer with the last one. Accepts NULL. */
+/* Drops a reference, and frees the buffer if it was the last. Accepts NULL. */
 void buf_release(struct buf *buf);
 
 static inline struct bytes buf_bytes(const struct buf *buf)

@@ -1,8 +1,8 @@
 /* codec.h - little-endian integers and bounded cursors over bytes.
  *
  * Role:       All messages and records are encoded and decoded with these functions. A reader never
- *             runs past its end: it latches `failed` and returns zeros, so that a decoder checks
- *             for errors once, at the end.
+ *             runs past its end: it sets `failed`, which stays set, and returns zeros, so that a
+ *             decoder checks for errors once, at the end.
  * Thread:     pure.
  */
 
@@ -81,11 +81,11 @@ static inline uint64_t get_u64_be(const uint8_t *at)
     return be64toh(value);
 }
 
-/* Reads a borrowed range from front to back. */
+/* A cursor that reads a borrowed range from front to back. */
 struct reader {
     const uint8_t *at;
     const uint8_t *end;
-    bool failed; /* latched: a read went past the end */
+    bool failed; /* true once any read has gone past the end */
 };
 
 struct reader reader_make(struct bytes source);
@@ -111,7 +111,7 @@ static inline bool reader_is_done(const struct reader *reader)
     return !reader->failed && reader->at == reader->end;
 }
 
-/* These append to a buf. The caller has made its capacity large enough, which is asserted. */
+/* These functions append to a buf. The caller must ensure enough capacity, which is asserted. */
 void write_u8(struct buf *buf, uint8_t value);
 void write_u16(struct buf *buf, uint16_t value);
 void write_u32(struct buf *buf, uint32_t value);

@@ -15,7 +15,8 @@
 
 #include "trilith/base/assert.h"
 
-/* The hook is called with the name of each point, and need not return. It is NULL in production. */
+/* A hook that is called with the name of each crash point, and need not return; NULL in
+ * production. */
 extern void (*crash_point_hook)(const char *name);
 
 #define CRASH_POINT(name)                                                          \
@@ -25,9 +26,9 @@ extern void (*crash_point_hook)(const char *name);
 
 #define CRASH_POINT_NAME_BYTES_MAX 64u
 
-/* Arms the point that `text` names: SIGKILL ends the process when it is reached. "name", or
- * "name:n" for the n-th time (from 1). trilithd --enable-verify calls this with the environment
- * variable TL_CRASH_POINT. false: `text` does not have that form. */
+/* Arms a crash point, so that SIGKILL ends the process when the point is reached. `text` is "name",
+ * or "name:n" for the n-th time (from 1). trilithd built with --enable-verify calls this function
+ * with the environment variable TL_CRASH_POINT. Returns false if `text` is malformed. */
 TL_MUST_CHECK _Bool crash_point_arm(const char *text);
 
 #endif

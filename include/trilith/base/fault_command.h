@@ -18,11 +18,11 @@
 struct fault_command {
     const char *method;
     char path[FAULT_COMMAND_BYTES];
-    char body[FAULT_COMMAND_BYTES]; /* JSON; "": none */
-    bool ends_process;              /* on success the server dies and sends no response */
+    char body[FAULT_COMMAND_BYTES]; /* JSON request body; "" if none */
+    bool ends_process;              /* true if, on success, the server exits without a response */
 };
 
-/* One line for each command. */
+/* The help text, with one line for each command. */
 extern const char fault_command_usage[];
 
 /* Parses a command. Returns false if the words are not a command, or its arguments are wrong. */

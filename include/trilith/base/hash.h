@@ -30,10 +30,10 @@ static inline bool hash_equal(struct hash128 a, struct hash128 b)
     return a.low == b.low && a.high == b.high;
 }
 
-void hash_put(uint8_t *at, struct hash128 hash); /* HASH_BYTES bytes */
+void hash_put(uint8_t *at, struct hash128 hash); /* writes HASH_BYTES bytes */
 struct hash128 hash_get(const uint8_t *at);
 
-/* 32 lower-case hex digits (high first) and a NUL. */
+/* The buffer size for hash_format(): 32 lower-case hex digits (high half first) and a NUL. */
 #define HASH_TEXT_BYTES 33u
 void hash_format(struct hash128 hash, char out_text[HASH_TEXT_BYTES]);
 

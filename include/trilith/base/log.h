@@ -18,15 +18,15 @@
 
 enum log_level { LOG_LEVEL_DEBUG = 0, LOG_LEVEL_INFO = 1, LOG_LEVEL_WARN = 2, LOG_LEVEL_ERROR = 3 };
 
-/* Called before threads start. `node` (may be NULL) is printed in every line; borrowed until the
- * process ends. */
+/* Sets the log's format and minimum level. Must be called before threads start. `node`, which may
+ * be NULL, is printed in every line, and is borrowed until the process ends. */
 void log_configure(bool is_json, enum log_level level_min, const char *node);
 
 /* Writes lines to `fd` from now on. A line that `fd` does not accept (EAGAIN) is dropped and
- * counted. `flush` writes out the lines that the reader of `fd` still has to write, within a
- * bounded time. Called before threads start. */
+ * counted. `flush` must make the reader of `fd` write out its pending lines, within a bounded time.
+ * Must be called before threads start. */
 void log_redirect(int fd, void (*flush)(void));
-/* Called before the process ends. Later lines may be lost. */
+/* Writes out pending lines. Called before the process ends; later lines may be lost. */
 void log_flush(void);
 uint64_t log_dropped_count(void);
 
@@ -34,7 +34,7 @@ uint64_t log_dropped_count(void);
  *
  * event   one snake_case word
  * format  printf format of "key=value key2=\"two words\"" pairs. The caller puts a value with a
- *         space in double quotes; it must not contain a double quote. NULL: no pairs. */
+ *         space in double quotes; it must not contain a double quote. NULL means no pairs. */
 __attribute__((format(printf, 3, 4))) void log_event(enum log_level level, const char *event,
                                                      const char *format, ...);
 __attribute__((format(printf, 3, 0))) void log_event_v(enum log_level level, const char *event,
@@ -43,8 +43,8 @@ __attribute__((format(printf, 3, 0))) void log_event_v(enum log_level level, con
 /* Logs a storage fault as an event, with group and index if they are known. */
 void log_fault(const char *event, const struct tl_fault *fault);
 
-/* Works like snprintf(), for layers that see no stdio.h. Always NUL-terminated; returns the bytes
- * written. */
+/* Works like snprintf(), for layers that do not include stdio.h. Always NUL-terminates the text,
+ * and returns the number of bytes written. */
 __attribute__((format(printf, 3, 4))) size_t text_format(char *out_text, size_t text_bytes,
                                                          const char *format, ...);
 

@@ -1,7 +1,7 @@
-/* prng.h - a seeded pseudorandom generator (splitmix64 seeds xoshiro256**) in its owner's state.
+/* prng.h - a seeded pseudorandom generator (splitmix64 seeds xoshiro256**) without global state.
  *
- * Role:       Jitter, swarm options and simulator schedules. The same seed gives the same sequence
- *             on every machine. Store ids use the kernel's random numbers instead.
+ * Role:       Jitter, randomized test options and simulator schedules. The same seed gives the same
+ *             sequence on every machine. Store ids use the kernel's random numbers instead.
  * Thread:     pure.
  */
 

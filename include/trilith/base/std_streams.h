@@ -11,10 +11,10 @@
 
 #include "trilith/base/error.h"
 
-/* Opens the closed ones in a way that reads and writes still fail with EBADF, so that the program
- * notices the missing stream.
+/* Reopens each closed standard stream on /dev/null. Reads and writes still fail with EBADF, so that
+ * the program detects the missing stream.
  *
- * TL_ERR_IO  one is closed and cannot be opened (no /dev/null): the program must not continue. */
+ * TL_ERR_IO  a closed stream cannot be opened (no /dev/null): the program must not continue. */
 TL_MUST_CHECK enum tl_err std_streams_hold(void);
 
 #endif

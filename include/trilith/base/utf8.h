@@ -9,9 +9,9 @@
 
 #include "trilith/base/buf.h"
 
-/* Returns the length of the well-formed sequence at `at`, or 0 if there is none. `room` (> 0) is
- * the number of bytes that may be read. */
-size_t utf8_sequence(const uint8_t *at, size_t room);
+/* Returns the length of the well-formed sequence at `at`, or 0 if there is none. `left_bytes` (> 0)
+ * is the number of bytes that may be read. */
+size_t utf8_sequence(const uint8_t *at, size_t left_bytes);
 /* Returns whether the text is strict UTF-8: no surrogates, overlong forms or points above
  * U+10FFFF. */
 bool utf8_is_valid(struct bytes text);

@@ -15,40 +15,41 @@
 #include "trilith/security/secret.h"
 #include "trilith/security/tls.h"
 
-#define CREDENTIALS_NAME_BYTES 65u /* the common name of a client certificate, and a NUL */
+#define CREDENTIALS_NAME_BYTES 65u /* size of a client certificate's common name, with the NUL */
 #define CREDENTIALS_HOSTS_MAX 32u
 #define CREDENTIALS_PEM_BYTES_MAX (512u * 1024u)
 #define SHA256_BYTES 32u
 
 struct credentials;
 
-/* All texts are borrowed until credentials_close(). */
+/* The options of credentials_open(). All strings are borrowed until credentials_close(). */
 struct credentials_options {
     const char *secret_file;
-    const char *certificate_file; /* NULL: the node signs its own certificate */
+    const char *certificate_file; /* --tls-cert, or NULL if the node signs its own certificate */
     const char *key_file;         /* NULL unless there is a certificate_file */
-    const char *client_ca_file;   /* NULL: clients are not asked for certificates */
+    const char *client_ca_file;   /* the CAs of client certificates, or NULL to ask for none */
     /* The names and IP addresses in the node's own certificate, besides those of loopback. */
     const char *hosts[CREDENTIALS_HOSTS_MAX];
     uint32_t hosts_count;
 };
 
-/* Fails only if the secret file cannot be used; credentials_fault() reports the other files. Until
- * these are usable, the secret signs the node's certificate, and no client CA is trusted. */
+/* Loads the files. Fails only if the secret file cannot be used; credentials_fault() reports the
+ * other files. Until these are usable, the secret signs the node's certificate, and no client CA is
+ * trusted. */
 TL_MUST_CHECK enum tl_err credentials_open(const struct credentials_options *options,
                                            struct credentials **out_credentials,
                                            struct tl_fault *out_fault);
-/* Accepts NULL. All sessions between peers have been destroyed before. */
+/* Frees the credentials; accepts NULL. All sessions between peers must have been destroyed. */
 void credentials_close(struct credentials *credentials);
-/* Reads the files again. New sessions use the new content. A part that is wrong keeps its earlier
- * content, and does not hold back the others. A certificate in use that is not valid now is wrong,
- * too. The error is that of the first wrong part. */
+/* Reads the files again. New sessions use the new content. An invalid part (enum credentials_part)
+ * keeps its earlier content, and does not block the other parts. A certificate in use that has
+ * expired or is not valid yet is an error too. Returns the error of the first invalid part. */
 TL_MUST_CHECK enum tl_err credentials_reload(struct credentials *credentials,
                                              struct tl_fault *out_fault);
 
 enum credentials_part {
     CREDENTIALS_PART_SECRET,
-    CREDENTIALS_PART_CERTIFICATE, /* with its key */
+    CREDENTIALS_PART_CERTIFICATE, /* the certificate chain and its key */
     CREDENTIALS_PART_CLIENT_CA,
     CREDENTIALS_PARTS_COUNT
 };
@@ -59,40 +60,42 @@ const struct tl_fault *credentials_fault(const struct credentials *credentials,
 
 struct credentials_status {
     struct secrets secrets;
-    uint64_t generation;    /* rises with each change of the content in use; at least 1 */
-    bool is_reload_failing; /* the last credentials_reload() has failed for some part */
-    bool lacks_certificate; /* there is a --tls-cert, but no chain in use that is valid now */
-    int64_t expiry_s;       /* the Unix time at which the chain of --tls-cert expires; 0: none */
+    uint64_t generation;    /* counter of the changes of the content in use; at least 1 */
+    bool is_reload_failing; /* true if the last credentials_reload() failed for some part */
+    bool lacks_certificate; /* true if --tls-cert is set, but no currently valid chain is in use */
+    int64_t expiry_s;       /* Unix time at which the chain of --tls-cert expires; 0 if none */
 };
-/* The result is borrowed, and changes in credentials_reload(). */
+/* Returns the current status. The result is borrowed, and changes in credentials_reload(). */
 const struct credentials_status *credentials_status(const struct credentials *credentials);
 
 /* ---- peers ---- */
 
-/* Returns a session with the first secret, or NULL if the first line is `open`. */
+/* Returns a session with the first secret, or NULL if the first line is the word `open`. */
 struct tls *credentials_connect_peer(const struct credentials *credentials);
 /* Returns a session that accepts every secret. */
 struct tls *credentials_accept_peer(const struct credentials *credentials);
 
 enum credentials_line { CREDENTIALS_LINE_FIRST, CREDENTIALS_LINE_LATER, CREDENTIALS_LINE_NONE };
-/* Returns where the secret file now has the line on which a connection between peers depends. `tls`
- * is an established session, or NULL for a plain connection, which depends on the line `open`. */
+/* Returns whether the secret that a connection between peers uses is now the first line of the
+ * secret file, a later line, or absent. `tls` is an established session, or NULL for a plain
+ * connection, which needs the line `open`. */
 enum credentials_line credentials_line_of(const struct credentials *credentials,
                                           const struct tls *tls);
 
 /* ---- clients ---- */
 
-/* Returns a session, or NULL if the node has neither a secret nor a certificate. */
+/* Returns a server session for a client's connection, or NULL if the node has neither a secret nor
+ * a certificate. */
 struct tls *credentials_accept_client(const struct credentials *credentials);
 /* Returns the only common name of the client's certificate, if the certificate verifies against the
- * present client CAs and the present time; otherwise "", or NULL if the client has sent no
- * certificate. The text is borrowed from the session. */
+ * current client CAs at the current time, and "" if it does not. Returns NULL if the client has
+ * sent no certificate. The text is borrowed from the session. */
 const char *credentials_client_name(const struct credentials *credentials, struct tls *tls);
 /* Returns whether credentials_client_name() has found the client's chain expired. The connection
  * should then be closed, because only a handshake can present a new certificate. Accepts NULL. */
 bool credentials_has_client_expired(const struct tls *tls);
-/* Returns the trust of a client that accepts the node's present certificate, or NULL if the node
- * has none. */
+/* Returns a tls_trust with which a client accepts the node's current certificate, or NULL if the
+ * node has no certificate. */
 struct tls_trust *credentials_trust_self(const struct credentials *credentials);
 
 /* ---- tokens ---- */

@@ -35,16 +35,16 @@ struct secret {
     char root_token[TOKEN_TEXT_BYTES];
 };
 
-/* The lines of a secret file. A node uses the first line, and accepts all. */
+/* The lines of a secret file. A node uses the first line, and accepts peers that use any line. */
 struct secrets {
-    uint32_t count; /* the lines that are secrets; 0 only if has_open */
+    uint32_t count; /* number of lines that are secrets; 0 only if has_open */
     struct secret all[SECRET_LINES_MAX];
-    bool has_open;      /* a line is the word `open` */
-    bool is_open_first; /* the first line is the word `open` */
+    bool has_open;      /* true if a line is the word `open` */
+    bool is_open_first; /* true if the first line is the word `open` */
 };
 
 /* Parses the text of a secret file: one to SECRET_LINES_MAX different lines, each 64 hex digits or
- * the word `open`. Empty lines, and blanks at the ends of a line, are ignored. Is safe for any
+ * the word `open`. Empty lines, and blanks at the ends of a line, are ignored. Accepts untrusted
  * bytes. */
 bool secrets_parse(const char *text, size_t text_bytes, struct secrets *out_secrets,
                    char out_message[SECRET_MESSAGE_BYTES]);
@@ -59,7 +59,8 @@ char *secret_text_read(const char *path, size_t bytes_max, size_t *out_bytes,
 /* Overwrites and frees the text. Accepts NULL. */
 void secret_text_free(char *text, size_t bytes);
 
-/* These functions return false if the system has no random numbers. */
+/* These functions generate a random secret or access token. They return false if the system has no
+ * random numbers. */
 bool secret_generate(char out_text[SECRET_TEXT_BYTES]);
 bool secret_generate_token(char out_text[TOKEN_TEXT_BYTES]);
 

@@ -1,10 +1,11 @@
-/* tls.h - TLS sessions that turn bytes into bytes.
+/* tls.h - TLS sessions that work on memory buffers.
  *
  * Role:       A session does no I/O. Its owner feeds it the bytes from a socket, and sends the
  *             bytes that the session has produced. So TLS lies below every protocol, and works with
  *             any event loop. credentials.h creates the sessions of a node.
  * Thread:     any, but one thread for each session.
- * Errors:     a failure is final: tls_state() stays TLS_FAILED, and the output may have an alert.
+ * Errors:     a failure is final: tls_state() stays TLS_FAILED, and the output may contain an
+ *             alert.
  *
  *   socket --> tls_feed() --> tls_handshake(), then tls_read() --> plaintext
  *   socket <-- tls_take_output() <-- tls_handshake(), then tls_write() <-- plaintext
@@ -15,9 +16,9 @@
 
 #include "trilith/base/buf.h"
 
-#define TLS_FIRST_BYTE 0x16u              /* a handshake record begins with it (RFC 8446 5.1) */
-#define TLS_RECORD_BYTES (16u * 1024u)    /* the most plaintext in a record */
-#define TLS_HELLO_BYTES_MAX (16u * 1024u) /* a larger ClientHello fails the handshake */
+#define TLS_FIRST_BYTE 0x16u              /* first byte of a handshake record (RFC 8446 5.1) */
+#define TLS_RECORD_BYTES (16u * 1024u)    /* limit of the plaintext in one record */
+#define TLS_HELLO_BYTES_MAX (16u * 1024u) /* size limit of a ClientHello */
 
 struct tls;
 
@@ -39,11 +40,11 @@ void tls_feed(struct tls *tls, struct bytes received);
  * function once at the beginning. A step may take several hundred microseconds. */
 enum tls_state tls_handshake(struct tls *tls);
 
-/* Returns whether tls_read() may return more bytes. Such bytes wake no poll, so the owner reads
- * until this function returns false. */
+/* Returns whether tls_read() may return more bytes. Buffered bytes do not make the socket readable,
+ * so the owner reads until this function returns false. */
 bool tls_has_input(const struct tls *tls);
-/* Decrypts at most `capacity` bytes, which is not 0, and returns their number. The bytes that were
- * fed yield at most TLS_RECORD_BYTES more than their own number. */
+/* Decrypts at most `capacity` bytes, and returns their number. `capacity` must not be 0. The
+ * plaintext is at most TLS_RECORD_BYTES longer than the bytes that were fed. */
 size_t tls_read(struct tls *tls, uint8_t *out_bytes, size_t capacity);
 
 /* Encrypts all parts, after the handshake. Small parts share a record. Returns false if the session
@@ -59,10 +60,10 @@ struct buf *tls_take_output(struct tls *tls);
 /* The certificates that a client trusts. */
 struct tls_trust;
 
-/* `pem` has certificates of CAs, or the server's own certificate; NULL stands for the CAs of the
- * system. Returns NULL if the text has no certificate. */
+/* Creates a set of trusted certificates. `pem` contains certificates of CAs, or the server's own
+ * certificate; NULL selects the system's CAs. Returns NULL if the text contains no certificate. */
 struct tls_trust *tls_trust_create(const char *pem);
-void tls_trust_destroy(struct tls_trust *trust); /* accepts NULL; sessions may live longer */
+void tls_trust_destroy(struct tls_trust *trust); /* accepts NULL; sessions may outlive `trust` */
 /* Returns a session that verifies the server's certificate, and that the certificate is for `host`,
  * a name or an IP address. With a NULL host any name is accepted. */
 struct tls *tls_connect(struct tls_trust *trust, const char *host);

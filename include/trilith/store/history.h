@@ -78,8 +78,8 @@ struct history_cursor {
     uint32_t block;
     struct reader rest; /* the unread part of the current block */
 };
-/* Returns the position before the first event above `after`, which must be at least history_first()
- * - 1. */
+/* Returns the position before the first event above `after`, which must be at least
+ * history_first() - 1. */
 struct history_cursor history_seek(struct history *history, uint64_t after);
 /* Reads the next event; returns false at the end. */
 bool history_next(struct history_cursor *cursor, struct event *out_event);

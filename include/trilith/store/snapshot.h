@@ -94,8 +94,8 @@ uint32_t snapshot_stage_next(const struct snapshot_stage *stage);
  * TL_ERR_INVALID       the chunk or one of its items is malformed or damaged.
  * TL_ERR_NEWER_FORMAT
  * TL_ERR_FOREIGN       a chunk of another snapshot or group.
- * TL_ERR_OUT_OF_ORDER  not the next chunk: a repeated or an early chunk. After these four errors
- *                      the stage is unchanged and can continue.
+ * TL_ERR_OUT_OF_ORDER  not the next chunk: a repeated or an early chunk.
+ *                      After these four errors the stage is unchanged and can continue.
  * TL_ERR_IO, TL_ERR_NO_SPACE, TL_ERR_FULL (the map)  the stage is broken: abort it.
  */
 TL_MUST_CHECK enum tl_err snapshot_stage_write(struct snapshot_stage *stage, struct bytes chunk,

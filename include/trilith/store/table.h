@@ -57,7 +57,7 @@ bool table_is_marked_damaged(const char *dir);
 
 /* Marks a table as damaged and returns true if `address` is in its memory map, or if this thread is
  * reading or flushing it. Meant for the handlers of SIGSEGV and SIGBUS; async-signal-safe. */
-bool table_note_crash(const void *address);
+bool table_record_crash(const void *address);
 
 const char *table_dir(const struct table *table); /* may be called from any thread */
 

@@ -1,9 +1,15 @@
 /* log_store_internal.h - the state of a log store, shared by its files.
  *
- * log_store.c open, checks at open, recover · log_store_file.c creation of the data file ·
- * log_store_record.c the small records · log_store_commit.c · log_store_install.c ·
- * log_store_replica.c · log_store_outbox.c · log_store_tail.c ·
- * log_store_read.c · log_store_verify.c
+ *   log_store.c          opening, checks at open, recovery
+ *   log_store_file.c     creation of the data file
+ *   log_store_record.c   encoding and checks of records
+ *   log_store_commit.c   the write transaction
+ *   log_store_install.c  installation of a snapshot
+ *   log_store_replica.c  creation and destruction of replicas
+ *   log_store_outbox.c   the stored outbox
+ *   log_store_tail.c     the tail that all groups share
+ *   log_store_read.c     readers
+ *   log_store_verify.c   the check of a whole log
  *
  * Invariants, for every group:
  *   I1  the log has exactly the indexes base.index + 1 ... last_index

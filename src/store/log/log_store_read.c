@@ -7,7 +7,7 @@
  * Invariants of a read:
  * (1) it returns only entries after the base, inside the range that was asked for
  * (2) at most entries_max of them, and more than bytes_max bytes only if the first entry is that
- * large
+ *     large
  */
 
 #include "log_store_internal.h"

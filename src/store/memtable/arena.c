@@ -8,8 +8,8 @@
  *
  * Invariants:
  * (1) at ... end is the free part of one chunk, and begins at a multiple of 8
- * (2) an arena without chunks has no allocations (3) kept_bytes is the sum of the chunks that the
- * thread keeps, at most kept_bytes_max
+ * (2) an arena without chunks has no allocations
+ * (3) kept_bytes is the sum of the chunks that the thread keeps, at most kept_bytes_max
  */
 
 #include "arena.h"

@@ -14,9 +14,10 @@
  * Invariants:
  * (1) first <= published <= put_index; published equals put_index when the memtable is frozen and
  *     between two entries
- * (2) indexes decrease along a chain of versions (3) the finger, the writer's position in the list,
- * is consistent on all levels: on no level is a node between finger[level] and
- *     finger[0]. It is where the last search of the writer ended, or the node added there
+ * (2) indexes decrease along a chain of versions
+ * (3) the finger, the writer's position in the list, is consistent on all levels: on no level is a
+ *     node between finger[level] and finger[0]. It is where the last search of the writer ended, or
+ *     the node added there
  * (4) a node has between 1 and HEIGHT_MAX levels, at most as many as the list
  * (5) every node is in the index, unless the SLOTS_TRIED_MAX slots where it may be were all taken
  * (6) the estimates of pages are sums over newest versions, so they do not become negative

@@ -19,7 +19,7 @@
 
 /* ---- writing ---- */
 
-/* A position in the slices of a tail. */
+/* A read position in the events that a flush writes (struct history_tail). */
 struct place {
     const struct history_tail *tail;
     uint32_t slice;

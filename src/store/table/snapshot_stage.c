@@ -5,8 +5,8 @@
  *
  * Invariants:
  * (1) `next` is between 1 and the number of chunks that chunk 0 has announced
- * (2) the chunks written are within the bytes and items that chunk 0 has announced (3) `sums`
- * covers exactly the items written
+ * (2) the chunks written are within the bytes and items that chunk 0 has announced
+ * (3) `sums` covers exactly the items written
  */
 
 #include "trilith/store/snapshot.h"

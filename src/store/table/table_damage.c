@@ -86,7 +86,7 @@ void table_map_on_assertion(MDB_env *env, const char *message)
     (void)create_mark(map->dir); /* after a failure, the next process finds the damage again */
 }
 
-bool table_note_crash(const void *address)
+bool table_record_crash(const void *address)
 {
     const struct table_map *found = current;
     for (uint32_t i = 0; i < WATCHED_MAX; i++) {

@@ -1,4 +1,4 @@
-/* table_damage.h - attributes a crash inside LMDB to a table (table_note_crash()).
+/* table_damage.h - attributes a crash inside LMDB to a table (table_record_crash()).
  *
  * Thread:     any.
  */

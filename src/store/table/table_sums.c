@@ -1,8 +1,8 @@
 /* table_sums.c - sums over a table's items.
  *
  * Invariants:
- * (1) `key` is the last item's key, so it is set if and only if an item was added (2) the sequences
- * of the queue items added begin at queue_first, and have no hole
+ * (1) `key` is the last item's key, so it is set if and only if an item was added
+ * (2) the sequences of the queue items added begin at queue_first, and have no gap
  */
 
 #include "trilith/store/table_sums.h"

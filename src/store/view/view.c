@@ -35,9 +35,9 @@
  * exchanged the pointer for NULL owns the transaction.
  *
  * Invariants:
- * (1) base <= final indexes of the frozen memtables, which increase, <= applied (2) the memtables
- * of a view are adjacent: each begins where the next older one ended, the
- *     oldest at base; only the newest is active
+ * (1) base <= final indexes of the frozen memtables, which increase, <= applied
+ * (2) the memtables of a view are adjacent: each begins where the next older one ended, the oldest
+ *     at base; only the newest is active
  * (3) a table is retired when no view refers to it; from then on no new reader of it is created
  * (4) the current view refers to the table in use
  * (5) each open batch of apply belongs to a kv_table

@@ -291,7 +291,7 @@ Test(data_dir, tables_without_a_log_are_refused)
     (void)close_dir();
     cr_assert_eq(mkdir(in_dir("kv.1.1"), 0700), 0);
     cr_assert_eq(try_open(ADDRESS), TL_ERR_CORRUPT);
-    cr_assert_not_null(strstr(fault.reason, "log is gone"));
+    cr_assert_not_null(strstr(fault.reason, "log is missing"));
 }
 
 /* ---- refused ---- */

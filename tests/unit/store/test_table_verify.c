@@ -199,13 +199,13 @@ Test(table_verify, a_missing_record_is_found)
 Test(table_verify, a_hole_in_the_queue_is_found)
 {
     delete_nth(ENV_KEY_QUEUE, 10);
-    assert_corrupt("hole");
+    assert_corrupt("has a gap");
 }
 
 Test(table_verify, a_queue_without_its_begin_is_found)
 {
     delete_nth(ENV_KEY_QUEUE, 0);
-    assert_corrupt("queue is not the state's");
+    assert_corrupt("queue differs from the table's state");
 }
 
 /* Exchanges whole rows, records and items: only the sums over all of them detect it. */
@@ -238,7 +238,7 @@ Test(table_verify, a_record_in_the_place_of_another_is_found)
 Test(table_verify, a_queue_item_in_the_place_of_another_is_found)
 {
     copy_value(ENV_KEY_QUEUE, 5, 6);
-    assert_corrupt("do not belong together");
+    assert_corrupt("their queue do not match");
 }
 
 Test(table_verify, a_key_of_no_known_kind_is_found)
