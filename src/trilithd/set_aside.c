@@ -56,7 +56,7 @@ static bool receives_yes(struct dial *dial)
     struct bootstrap_message message;
     return frame_payload_is_valid(&header, payload) &&
            bootstrap_message_decode(payload, &message) == TL_OK &&
-           message.word == JOIN_STATUS_SPARE;
+           message.status == JOIN_STATUS_SPARE;
 }
 
 static bool ask_at(const struct addrinfo *place, const struct question *question)

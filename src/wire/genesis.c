@@ -227,7 +227,7 @@ struct buf *bootstrap_message_encode(const struct bootstrap_message *message)
     uint8_t view_hash[HASH_BYTES];
     hash_put(view_hash, message->view_hash);
     write_u8(buf, BOOTSTRAP_FORMAT);
-    write_u8(buf, (uint8_t)message->word);
+    write_u8(buf, (uint8_t)message->status);
     write_u8(buf, message->formats);
     write_u8(buf, 0);
     write_u32(buf, 0);
@@ -246,7 +246,7 @@ enum tl_err bootstrap_message_decode(struct bytes source, struct bootstrap_messa
     struct reader reader = reader_make(source);
     struct bootstrap_message message = {.placement = bytes_make(NULL, 0)};
     uint8_t format = read_u8(&reader);
-    message.word = (enum join_status)read_u8(&reader);
+    message.status = (enum join_status)read_u8(&reader);
     message.formats = read_u8(&reader);
     uint8_t zero_3 = read_u8(&reader);
     uint32_t zero_4 = read_u32(&reader);
@@ -254,7 +254,7 @@ enum tl_err bootstrap_message_decode(struct bytes source, struct bootstrap_messa
     store_id_read(&reader, &message.cluster_id);
     struct bytes view_hash = read_bytes(&reader, HASH_BYTES);
     if (reader.failed || format != BOOTSTRAP_FORMAT || zero_3 != 0 || zero_4 != 0 ||
-        message.word > JOIN_STATUS_LAST) {
+        message.status > JOIN_STATUS_LAST) {
         return TL_ERR_INVALID;
     }
     message.view_hash = hash_get(view_hash.data);

@@ -142,7 +142,7 @@ extern const struct store_id bootstrap_spare_id;
 /* The request of a node that is searching for its cluster, and the reply. The asking node either
  * has no cluster, or is a member that has lost contact with the others. */
 struct bootstrap_message {
-    enum join_status word; /* the outcome; set only in replies */
+    enum join_status status; /* the outcome; set only in replies */
     /* The newest format version that the sender supports. Older versions refuse a message in which
      * this field is not 0, so it is set only in the reply to a probe that asks for it. */
     uint8_t formats;

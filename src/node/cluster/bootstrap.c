@@ -448,8 +448,8 @@ static void record_reply(struct node *node, struct bootstrap_address *address,
         if (!take_placement(node, message)) address->reply = BOOTSTRAP_BAD_GENESIS;
     } else if (has_cluster) {
         address->reply =
-            message->word == JOIN_STATUS_NONE ? BOOTSTRAP_NOT_LISTED : BOOTSTRAP_HAS_STATUS;
-        address->status = message->word;
+            message->status == JOIN_STATUS_NONE ? BOOTSTRAP_NOT_LISTED : BOOTSTRAP_HAS_STATUS;
+        address->status = message->status;
     } else if (node->bootstrap.is_joining) {
         address->reply = BOOTSTRAP_NO_CLUSTER;
     } else if (!hash_equal(message->view_hash, node->bootstrap.view_hash)) {
@@ -468,8 +468,8 @@ static void on_member_reply(struct node *node, const struct bootstrap_message *m
     if (!is_of_this_cluster(node, message)) return;
     (void)node_member_learn_placement(
         node, message->placement); /* ignores an empty or outdated placement */
-    if (message->word == JOIN_STATUS_REMOVED || message->word == JOIN_STATUS_OTHER_ADDRESS) {
-        node_member_removed(node, node_join_status_text(message->word));
+    if (message->status == JOIN_STATUS_REMOVED || message->status == JOIN_STATUS_OTHER_ADDRESS) {
+        node_member_removed(node, node_join_status_text(message->status));
     }
 }
 

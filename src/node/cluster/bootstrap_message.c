@@ -35,7 +35,7 @@ static struct buf *make_message(const struct node *node, enum join_status status
     TL_ASSERT(status == JOIN_STATUS_NONE || node->groups_count > 0);
     struct bootstrap_message message;
     begin_message(node, &message);
-    message.word = status;
+    message.status = status;
     message.formats = formats;
     struct buf *placement = NULL;
     if (node->groups_count > 0) {

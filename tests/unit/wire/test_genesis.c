@@ -293,7 +293,7 @@ Test(bootstrap_message, all_fields_are_read_back)
     struct buf *placement = sample_placement();
     struct bootstrap_message note;
     cr_assert_eq(bootstrap_message_decode(buf_bytes(buf), &note), TL_OK);
-    cr_assert_eq(note.word, JOIN_STATUS_MEMBER);
+    cr_assert_eq(note.status, JOIN_STATUS_MEMBER);
     cr_assert_eq(note.store_id.bytes[15], 1);
     cr_assert(store_id_equal(&note.cluster_id, &sample_genesis_value.cluster_id));
     cr_assert(

@@ -316,7 +316,7 @@ struct buf *sample_bootstrap_message(void)
 {
     struct buf *placement = sample_placement();
     const struct bootstrap_message note = {
-        .word = JOIN_STATUS_MEMBER,
+        .status = JOIN_STATUS_MEMBER,
         .store_id = STORE_ID(1),
         .cluster_id = CLUSTER_ID,
         .view_hash = {0x5555555555555555u, 0x6666666666666666u},
