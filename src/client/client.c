@@ -23,7 +23,6 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
-#include <sys/random.h>
 #include <time.h>
 
 #include "client_internal.h"
@@ -329,7 +328,9 @@ static size_t on_header(char *data, size_t size, size_t count, void *context)
     } else if (!header_is(data, bytes, "Trilith-Node", response->node, sizeof response->node) &&
                !header_is(data, bytes, "Trilith-Leader", response->leader,
                           sizeof response->leader) &&
-               !header_is(data, bytes, "Trilith-Causal-Token", response->causal_token,
+               !header_is(data, bytes, CLIENT_CAUSAL_HEADER, response->causal_token,
+                          sizeof response->causal_token) &&
+               !header_is(data, bytes, CLIENT_OLD_CAUSAL_HEADER, response->causal_token,
                           sizeof response->causal_token)) {
         (void)header_is(data, bytes, "Content-Type", response->content_type,
                         sizeof response->content_type);
@@ -361,7 +362,7 @@ static void parse_error(struct trilith_response *response, char *out_outcome, si
     const char *outcome = NULL;
     if (root != NULL && json_unpack(root, "{s:{s:s, s?s, s?s}}", "error", "code", &code, "message",
                                     &message, "outcome", &outcome) == 0) {
-        (void)snprintf(response->code, sizeof response->code, "%s", code);
+        (void)snprintf(response->code, sizeof response->code, "%s", client_current_code(code));
         (void)snprintf(response->message, sizeof response->message, "%s",
                        message != NULL ? message : "");
         (void)snprintf(out_outcome, outcome_bytes, "%s", outcome != NULL ? outcome : "");
@@ -1046,63 +1047,6 @@ enum trilith_status client_follow(struct trilith_client *client, struct client_s
 
 /* ---- requests ---- */
 
-static bool has_header(const struct trilith_header *headers, const char *name)
-{
-    for (; headers != NULL && headers->name != NULL; headers++) {
-        if (curl_strequal(headers->name, name) != 0) {
-            return true;
-        }
-    }
-    return false;
-}
-
-static bool append_header(struct curl_slist **list, const char *name, const char *value)
-{
-    char line[1024];
-    int count = snprintf(line, sizeof line, "%s: %s", name, value);
-    if (count < 0 || (size_t)count >= sizeof line || strpbrk(line, "\r\n") != NULL) {
-        return false;
-    }
-    struct curl_slist *longer = curl_slist_append(*list, line);
-    if (longer == NULL) {
-        return false;
-    }
-    *list = longer;
-    return true;
-}
-
-/* Adds an Idempotency-Key of 128 random bits, so that no two requests of any clients have the same
- * key. */
-static bool append_idempotency_key(struct curl_slist **list)
-{
-    uint64_t words[2];
-    if (getrandom(words, sizeof words, 0) != (ssize_t)sizeof words) {
-        return false;
-    }
-    char text[33];
-    (void)snprintf(text, sizeof text, "%016llx%016llx", (unsigned long long)words[0],
-                   (unsigned long long)words[1]);
-    return append_header(list, "Idempotency-Key", text);
-}
-
-static bool make_headers(const struct trilith_header *headers, bool needs_key,
-                         struct curl_slist **out_list)
-{
-    /* Without this header curl waits for "100 Continue" before it sends a large body. */
-    bool is_ok = append_header(out_list, "Expect", "");
-    for (const struct trilith_header *h = headers; is_ok && h != NULL && h->name != NULL; h++) {
-        /* curl omits a header without a value, so an empty Idempotency-Key would not be sent. */
-        is_ok = h->value[0] != '\0' && append_header(out_list, h->name, h->value);
-    }
-    if (is_ok && !has_header(headers, "Content-Type")) {
-        is_ok = append_header(out_list, "Content-Type", "application/octet-stream");
-    }
-    if (is_ok && needs_key && !has_header(headers, "Idempotency-Key")) {
-        is_ok = append_idempotency_key(out_list);
-    }
-    return is_ok;
-}
-
 /* Sets the headers and the times of the request, and sends it. */
 static enum trilith_status submit(struct trilith_client *client, struct request *request,
                                   const struct trilith_header *headers,
@@ -1122,7 +1066,7 @@ static enum trilith_status submit(struct trilith_client *client, struct request 
     request->begin_ms = clock_ms();
     request->deadline_ms = request->begin_ms + client->timeout_ms;
     enum trilith_status status = TRILITH_USAGE;
-    if (make_headers(headers, request->is_write && !request->is_once, &request->headers)) {
+    if (client_make_headers(headers, request->is_write && !request->is_once, &request->headers)) {
         status = run(client, request, out_response);
     } else {
         (void)snprintf(out_response->message, sizeof out_response->message,

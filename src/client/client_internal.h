@@ -156,4 +156,16 @@ enum client_verdict client_classify(int http_status, const char *outcome);
  * twice. */
 bool client_is_over(uint64_t elapsed_ms, uint64_t timeout_ms, bool is_unknown);
 
+#define CLIENT_CAUSAL_HEADER "Trilith-Causal-Token"
+#define CLIENT_OLD_CAUSAL_HEADER "Trilith-Token" /* the only name that older nodes know */
+
+struct curl_slist;
+/* Appends the caller's headers and the default ones to *out_list, which the caller frees. Returns
+ * false if a header is invalid, or memory or random bytes are not available. */
+bool client_make_headers(const struct trilith_header *headers, bool needs_key,
+                         struct curl_slist **out_list);
+
+/* Returns the current name of an error code, which differs if an older node has sent the code. */
+const char *client_current_code(const char *code);
+
 #endif

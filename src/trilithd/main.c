@@ -400,7 +400,6 @@ static enum tl_err open_pump(struct program *program, struct tl_fault *out_fault
     pump_options.node.view_count = options->view_count;
     pump_options.node.join = options->has_join ? &options->join : NULL;
     pump_options.node.waits_to_be_added = options->waits_to_be_added;
-    pump_options.node.voters_max = options->replicas_count;
     pump_options.node.shards_count = (uint16_t)options->shards_count;
     pump_options.node.replicas_count = (uint16_t)options->replicas_count;
     if (options->bootstrap_refusal[0] != '\0') {

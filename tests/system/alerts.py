@@ -2,6 +2,7 @@
 """The alert rules of docs/alerts.yml and the PromQL of docs/operations/monitor.md, on the metrics of real nodes.
 
 - Every metric that they and the other pages name exists.
+- `promtool check metrics` accepts the metrics of nodes with and without shards.
 - A healthy cluster raises no alert; a cluster that has lost its majority raises the expected alerts.
 - Each alert is raised when the test changes the corresponding values in the metrics of the healthy cluster.
 - Each query of the page has a result, and its example of a configuration is valid.
@@ -128,8 +129,9 @@ def measure(directory):
         return scrape_at_rest(cluster), lost
 
 
-def run(promtool, *arguments):
-    done = subprocess.run([promtool, *arguments], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=300)
+def run(promtool, *arguments, text_in=None):
+    done = subprocess.run([promtool, *arguments], input=text_in, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
+                          text=True, timeout=300)
     if done.returncode != 0:
         sys.exit(f"promtool {' '.join(arguments)}:\n{done.stdout}")
 
@@ -228,6 +230,15 @@ def test_configuration(promtool, directory):
     run(promtool, "check", "config", path)
 
 
+def test_exposition(promtool):
+    for options in ([], ["--shards", "2"]):
+        with Cluster(4, ["--enable-fault-injection", *options]) as cluster:
+            for node in cluster.nodes:
+                response = node.request("GET", "/metrics")
+                assert response.status == 200, response
+                run(promtool, "check", "metrics", text_in=response.body.decode())
+
+
 def test_names(series):
     known = {s.split("{")[0] for s in series}
     known |= {re.sub("_bucket$", "", name) for name in known}         # the pages name histograms so
@@ -246,6 +257,7 @@ def main():
         healthy, lost = measure(directory)
         test_names(healthy)
         promtool, = need_programs("promtool")
+        test_exposition(promtool)
         test_configuration(promtool, directory)
         queries = test_queries(promtool, directory, healthy)
         queries += test_dashboard(promtool, directory, healthy)

@@ -210,6 +210,8 @@ def upgrade(old, rounds):
             node.program = versions["old"]
             node.start()
         c.wait_ready()
+        shown = expect(0, '"space"', c.nodes, "-o", "json", "status")
+        assert '"room"' not in shown, "the command line does not translate the fields of the old version"
         writers = [Writer(c.nodes, n, n >= 4) for n in range(6)]
         for writer in writers:
             writer.start()

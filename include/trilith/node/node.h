@@ -156,9 +156,6 @@ struct node_options {
     uint32_t view_count;       /* number of members in `view`; at least 1 */
     const struct member *join; /* a member of a running cluster to join through, or NULL */
     bool waits_to_be_added;    /* true if a node without a cluster neither forms nor seeks one */
-    /* The most addresses to which this node lets a cluster without shards grow, or 0 for no limit.
-     * Earlier versions formed such clusters with --replicas. */
-    uint32_t voters_max;
     /* The shards of a cluster that this node forms from its view; both 0 for no shards. */
     uint16_t shards_count;   /* --shards */
     uint16_t replicas_count; /* --replicas: members in each shard */

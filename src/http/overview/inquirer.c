@@ -15,6 +15,7 @@
 #include <stdlib.h>
 
 #include "../syntax/json_reader.h"
+#include "trilith/base/old_names.h"
 
 #define NS_PER_MS UINT64_C(1000000)
 /* Indexes in inquirer.rounds. The first two rounds hold reports and cluster events; each of the
@@ -180,6 +181,12 @@ static void passed_end(struct passed *passed, enum inquiry_end end, struct bytes
     if (reply.count > 0 && reply.count <= PASSED_REPLY_BYTES_MAX) passed->reply = buf_copy(reply);
 }
 
+/* Returns a copy of a member's reply. The report of an older node gets the current names. */
+static struct buf *copy_reply(const struct round *round, struct bytes reply)
+{
+    return round->kind == INQUIRY_REPORT ? old_names_translate(reply) : buf_copy(reply);
+}
+
 void inquirer_on_end(void *context, uint64_t id, enum inquiry_end end, struct bytes reply)
 {
     struct http_server *server = TL_CAST(http_server, context, HTTP_SERVER_MAGIC);
@@ -192,7 +199,8 @@ void inquirer_on_end(void *context, uint64_t id, enum inquiry_end end, struct by
         for (uint32_t k = 0; k < round->respondents_count; k++) {
             struct respondent *respondent = &round->respondents[k];
             if (respondent->inquiry_id != id) continue;
-            respondent_end(round, respondent, end, end == INQUIRY_REPLIED ? buf_copy(reply) : NULL);
+            respondent_end(round, respondent, end,
+                           end == INQUIRY_REPLIED ? copy_reply(round, reply) : NULL);
         }
     }
 }

@@ -113,6 +113,8 @@ struct failure {
       "Idempotency-Key must have 1 to 64 bytes, and be given only once")                           \
     X(REFUSAL_TOKEN, 400, "bad_request",                                                           \
       "Trilith-Causal-Token must be the number from an earlier response, and be given only once")  \
+    X(REFUSAL_OLD_TOKEN, 400, "bad_request",                                                       \
+      "the header Trilith-Token was renamed; send its value as Trilith-Causal-Token")              \
     X(REFUSAL_JSON, 400, "invalid_json",                                                           \
       "the Content-Type is application/json, but the body is not valid JSON")                      \
     X(REFUSAL_JSON_ELEMENT, 400, "invalid_json",                                                   \

@@ -425,11 +425,6 @@ static enum placement_verdict plan_members(struct node_change *change, struct pl
         return verdict;
     }
     refuse_by_plan(change, placement_plan_members(next, outlook));
-    if (change->kind != NODE_CHANGE_REMOVE &&
-        node_member_is_surplus(change->node, change->address)) {
-        refuse(change, "too_many_replicas",
-               "without shards the cluster has no more nodes than --replicas");
-    }
     return verdict;
 }
 

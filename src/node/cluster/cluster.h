@@ -65,8 +65,6 @@ const struct placement *node_member_newest(const struct node *node);
  * stored placement has changed meanwhile. Returns the errors of node_write(). */
 TL_MUST_CHECK enum tl_err node_member_write(struct node *node, struct node_write *write,
                                             const struct placement *placement);
-/* Returns whether adding the address would exceed options.voters_max. */
-bool node_member_is_surplus(const struct node *node, const char *address);
 /* The input for the functions of placement_plan.h, with the context of its callbacks. */
 struct member_outlook {
     struct plan_outlook plan;

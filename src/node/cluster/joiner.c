@@ -160,7 +160,6 @@ enum join_status node_joiner_admit(struct node *node, const struct member *membe
     TL_ASSERT(node->groups_count > 0);
     enum join_status status = check_replacement(node, member->address);
     if (status != JOIN_STATUS_NONE) return status;
-    if (node_member_is_surplus(node, member->address)) return JOIN_STATUS_FULL;
     if (node->groups[0]->leader.id == RAFT_ID_NONE || node->is_draining)
         return JOIN_STATUS_NO_LEADER;
     status = call_back(node, member);

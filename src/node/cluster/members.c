@@ -354,11 +354,3 @@ struct placement *node_placement_copy(const struct node *node)
     *copy = *node->placement;
     return copy;
 }
-
-bool node_member_is_surplus(const struct node *node, const char *address)
-{
-    uint32_t voters_max = node->options.voters_max;
-    if (node_is_sharded(node)) return false; /* a sharded cluster creates another shard instead */
-    if (voters_max == 0 || placement_holder(node->placement, address) != NULL) return false;
-    return placement_voters_count(node->placement) >= voters_max;
-}

@@ -33,7 +33,7 @@ static json_t *post(struct trilith_client *client, const char *path, const char 
     *out_status =
         trilith_request(client, "POST", path, body, strlen(body), headers, false, response);
     if (*out_status != TRILITH_OK) return NULL;
-    json_t *root = json_loadb((const char *)response->body, response->body_bytes, 0, NULL);
+    json_t *root = cli_parse_json(response);
     if (root == NULL) {
         *out_status = TRILITH_ERROR;
         (void)snprintf(response->message, sizeof response->message, "the response is not JSON");

@@ -84,7 +84,11 @@ static const char *find_defect(const struct check *check, const struct cli_membe
         return "its state differs from the leader's";
     /* A group that is already full must not prevent the restarts that give it more space. */
     bool accepts_data = id > 0 && !cli_is_out_of_space(group);
-    if (accepts_data && cli_is_out_of_space(json_object_get(member->status, "disk"))) {
+    const json_t *disk = json_object_get(member->status, "disk");
+    if (accepts_data && !json_is_string(json_object_get(disk, "space"))) {
+        return "it does not report its free space";
+    }
+    if (accepts_data && cli_is_out_of_space(disk)) {
         return "it has no free space for new data";
     }
     if (member == leader) return NULL;

@@ -59,7 +59,7 @@ static json_t *ask(struct cli *cli, long long group, const char *address, bool i
     *out_code = TRILITH_OK;
     if (status != TRILITH_OK) {
         *out_code = cli_report(&response, status, "leader");
-    } else if ((root = json_loads((const char *)response.body, 0, NULL)) == NULL) {
+    } else if ((root = cli_parse_json(&response)) == NULL) {
         (void)fprintf(stderr, "trilith: leader: the response is not JSON\n");
         *out_code = TRILITH_ERROR;
     }

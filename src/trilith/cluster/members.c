@@ -73,11 +73,12 @@ static int finish(const struct cli *cli, enum trilith_status status,
     json_t *root = NULL;
     if (status != TRILITH_OK) {
         code = cli_report(response, status, cli->args[1]);
-    } else if ((root = json_loads((const char *)response->body, 0, NULL)) == NULL) {
+    } else if ((root = cli_parse_json(response)) == NULL) {
         (void)fprintf(stderr, "trilith: %s: the response is not JSON\n", cli->args[1]);
         code = TRILITH_ERROR;
     } else if (cli->format == CLI_FORMAT_JSON) {
-        (void)printf("%s\n", (const char *)response->body);
+        (void)json_dumpf(root, stdout, JSON_COMPACT);
+        (void)putchar('\n');
     } else {
         print_change(cli, root, verb);
     }

@@ -286,6 +286,28 @@ Test(client, lost_answer_is_asked_for_again_under_the_same_key, .timeout = 600)
     trilith_client_destroy(client);
 }
 
+Test(client, an_older_node_gets_and_returns_the_causal_token, .timeout = 600)
+{
+    static struct server server = {
+        .responses = {"HTTP/1.1 400 Bad Request\r\nTrilith-Token: 9\r\nConnection: close\r\n\r\n"
+                      "{\"error\":{\"code\":\"token_ahead\"}}"},
+        .responses_count = 1};
+    static const struct trilith_header headers[] = {{"Trilith-Causal-Token", "55"}, {NULL, NULL}};
+    pthread_t thread;
+    server_start(&server, &thread);
+    struct trilith_client *client = trilith_client_create(server.endpoint, 30000);
+    struct trilith_response response;
+    cr_assert_neq(trilith_request(client, "GET", "/v1/kv/k", NULL, 0, headers, false, &response),
+                  TRILITH_OK);
+    server_stop(&server, thread);
+    cr_assert_not_null(strstr(server.requests[0], "\nTrilith-Causal-Token: 55\r"));
+    cr_assert_not_null(strstr(server.requests[0], "\nTrilith-Token: 55\r"));
+    cr_assert_str_eq(response.causal_token, "9");
+    cr_assert_str_eq(response.code, "causal_token_ahead");
+    trilith_response_clear(&response);
+    trilith_client_destroy(client);
+}
+
 Test(client, the_revision_survives_a_proxy_that_compresses, .timeout = 600)
 {
     static struct server server = {

@@ -371,7 +371,7 @@ Test(http_kvs, refused_view_update_gives_the_reason)
     expect_json("GET", "/kvs/view_update?ip_port=a:1&type=add", NULL, 405,
                 ERROR_OF("method not allowed"));
     expect_untouched();
-    fake.report = (struct node_change_report){.refusal_code = "too_many_replicas",
+    fake.report = (struct node_change_report){.refusal_code = "too_many_members",
                                               .refusal = "there are enough"};
     expect_json("PUT", "/kvs/view_update", "type=add&ip_port=a:1", 409,
                 ERROR_OF("there are enough"));

@@ -73,6 +73,13 @@ Test(http_overview, an_invalid_reply_is_not_embedded)
     cr_assert(shows("/v1/events", "\"unreachable\":[\"two.test:8082\",\"three.test:8083\"]"));
 }
 
+Test(http_overview, the_report_of_an_older_node_gets_the_current_names)
+{
+    fake.inquiry_reply =
+        bytes_of("{\"life\":\"7\",\"disk\":{\"room\":\"disk_full\"},\"samples\":[],\"raft\":[]}");
+    cr_assert(shows("/v1/overview", "{\"incarnation\":\"7\",\"disk\":{\"space\":\"disk_full\"},"));
+}
+
 Test(http_overview, an_old_member_is_named_as_such)
 {
     fake.inquiry_end = INQUIRY_OLD_VERSION;

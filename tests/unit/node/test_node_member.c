@@ -276,36 +276,6 @@ Test(node_member, a_node_that_waits_to_be_added_asks_no_other_and_forms_nothing)
     cluster_destroy(cluster);
 }
 
-Test(node_member, no_member_is_added_beyond_the_number_of_replicas)
-{
-    struct cluster *cluster = cluster_create(CLUSTER_NODES);
-    for (uint32_t i = 0; i < CLUSTER_NODES; i++) cluster->sites[i].options.voters_max = 3;
-    cluster_form(cluster);
-    struct site *joiner = &cluster->sites[3];
-    site_wait_to_be_added(joiner);
-    site_start(joiner);
-    struct node_change_report report = change(&cluster->sites[1], NODE_CHANGE_ADD, joiner, false);
-    cr_assert_not(report.is_changed);
-    cr_assert_str_eq(report.refusal_code, "too_many_replicas");
-    struct site *guest = &cluster->sites[4];
-    site_join(guest, &cluster->sites[0]);
-    site_start(guest);
-    cluster_pass(cluster, 5 * CLUSTER_S);
-    const struct wish three = {.cluster = cluster, .places = {0, 1, 2}, .count = 3};
-    cr_assert(comes_true(&three, CLUSTER_S));
-    site_kill(guest);
-    /* A store that replaces another one of its address does not add a replica. */
-    site_kill(&cluster->sites[2]);
-    site_empty_disk(&cluster->sites[2]);
-    site_start(&cluster->sites[2]);
-    cr_assert(comes_true(&three, 60 * CLUSTER_S));
-    cr_assert(change(&cluster->sites[0], NODE_CHANGE_REMOVE, &cluster->sites[2], false).is_changed);
-    cr_assert(change(&cluster->sites[1], NODE_CHANGE_ADD, joiner, false).is_changed);
-    const struct wish others = {.cluster = cluster, .places = {0, 1, 3}, .count = 3};
-    cr_assert(comes_true(&others, 30 * CLUSTER_S));
-    cluster_destroy(cluster);
-}
-
 Test(node_member, adding_a_node_that_does_not_answer_is_refused)
 {
     struct cluster *cluster = formed();
