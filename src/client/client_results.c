@@ -168,7 +168,7 @@ const char *client_current_code(const char *code)
 {
     static const char *const renames[][2] = {
         {"token_ahead", "causal_token_ahead"},
-        {"no_room", "too_many_idempotency_keys"},
+        {"no_room", "too_many_idempotency_keys"}, /* old name */
         {"no_answer", "node_unreachable"},
         {"not_heard", "target_unreachable"},
     };

@@ -1,9 +1,10 @@
 #!/bin/sh
 # tidy.sh - the rules of the code base that a machine can check. Run by `make check`.
 #
-# Checks: layering of includes, calls into higher folders, lines > 100 columns, functions >
-# 70 lines, files > 1,200 lines, banned calls, head comment and thread line of headers, unfinished
-# marks, skipped tests, commented-out assertions, crash points that are not counted or documented.
+# Checks: layering of includes, calls into higher folders, sizes of folders, files, functions and lines, banned
+# calls, nonstandard terms, head comment and thread line of headers, unfinished marks, skipped tests,
+# commented-out assertions, and crash points that are not counted or documented.
+# A line that translates a name of an older version may use a nonstandard term if it says "old name".
 set -eu
 cd "${srcdir:-.}"
 sources=$(find src include tests bench -name '*.[ch]' | sort)
@@ -106,6 +107,11 @@ errors=$(
             if (length(columns) > 100) report("line exceeds 100 columns")
         }
         /(FIXME|TODO|XXX)/ && !/XXXXXX"/ { report("unfinished mark") } # but not a template of mkstemp()
+        FILENAME ~ /^(src|include)/ && FILENAME !~ /old_names/ && !/old name/ {
+            if (tolower($0) ~ /(^|[^a-z])(birth|newcomers?|room|is_right|carry_out|given_up)([^a-z]|$)/)
+                report("nonstandard term; see \"Terms\" in docs/style.md")
+            if (/\/\* ([Oo]f|[Ll]ikewise|[Aa]s of)[^a-z]/) report("comment cannot be read alone")
+        }
         /[^a-z_](strcpy|strcat|sprintf|gets|atoi|alloca|strtok|rand)\(/ { report("banned function") }
         /^ *(\/\/|\/\*) *(cr_(assert|expect)|TL_ASSERT)/ { report("commented-out assertion") }
         /(\.disabled|cr_skip)/ { report("skipped test") }

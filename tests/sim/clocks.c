@@ -169,7 +169,7 @@ void clocks_disturb(struct sim *sim, struct command *command)
     if (prng_chance(&clocks->random, 500000)) {
         clocks_sleep(sim);
     } else {
-        /* Of no entry: some are refused, the others have to wait. */
+        /* No entry has this time, so the request is refused or has to wait. */
         uint64_t ahead_us = prng_chance(&clocks->random, 500000) ? 30000000 : 2000000;
         command->causal_token_us += prng_below(&clocks->random, ahead_us);
     }

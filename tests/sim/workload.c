@@ -17,7 +17,7 @@
 struct request {
     struct node_write write;
     struct node_read read;
-    struct node_fetch *fetch; /* of a read that any node may carry out; else NULL */
+    struct node_fetch *fetch; /* a read that any node may execute; otherwise NULL */
     uint8_t fetch_keys[2][16];
     struct sim *sim;
     uint32_t client;
@@ -30,9 +30,9 @@ struct request {
     bool is_causal;
     uint64_t seen_us;
     struct buf *entry;        /* until the node takes it */
-    uint64_t causal_token_us; /* of its command */
+    uint64_t causal_token_us; /* the command's causal token */
     struct judgement judgement;
-    struct request *next; /* of sim.requests */
+    struct request *next; /* next element of sim.requests */
 };
 
 /* What the client gets. */

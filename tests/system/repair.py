@@ -134,7 +134,7 @@ def await_equal(cluster):
                         for g in data_groups(node).values()) for node in cluster.nodes if node.running}
         return len(states) == 1 and all(s[0] == s[1] and s[-1] == "ok" for s in states.pop())
 
-    wait_for(are_equal, 30, "sound tables with equal digests")
+    wait_for(are_equal, 30, "healthy tables with equal digests")
 
 
 @contextlib.contextmanager
@@ -266,9 +266,9 @@ def flip_rows(args, chance):
             key, what = flip(node, 1, ("key", "value", "header")[number % 3], chance, keys)
             prober.probe_node(node, key)
             done = run_trilith(cluster.nodes, "-o", "json", "scrub")
-            unsound = [m for m in json.loads(done.stdout) if not m["ok"]]
-            assert done.returncode == len(unsound), (what, done)
-            assert all(m["address"] == node.address and m["error"] is None for m in unsound), (what, done)
+            damaged_members = [m for m in json.loads(done.stdout) if not m["ok"]]
+            assert done.returncode == len(damaged_members), (what, done)
+            assert all(m["address"] == node.address and m["error"] is None for m in damaged_members), (what, done)
             assert status_of(node)["tables_damaged"] == before["tables_damaged"] + 1, what
             await_repairs(cluster)
             assert status_of(node)["tables_repaired"] == before["tables_repaired"] + 1, what
@@ -276,18 +276,18 @@ def flip_rows(args, chance):
         print(f"repair: {args.flips} flips in rows, {leaders_count} of them on the leader, were found and repaired")
 
 
-def restart_until_sound(cluster, node, what):
-    """Scrubs until all tables are sound, and returns whether the node had to be restarted. One restart must suffice."""
+def restart_until_healthy(cluster, node, what):
+    """Scrubs until all tables are healthy, and returns whether the node had to be restarted. One restart must suffice."""
     restarts = []
 
-    def is_sound():
+    def is_healthy():
         if not node.running:
             assert not restarts, f"{what}: the node has ended again, with {node.process.returncode}"
             restarts.append(node.process.returncode)
             node.start()
         return run_trilith(cluster.nodes, "--timeout", "1", "scrub").returncode == 0
 
-    wait_for(is_sound, 30, f"sound tables after {what}")
+    wait_for(is_healthy, 30, f"healthy tables after {what}")
     cluster.wait_ready()
     return bool(restarts)
 
@@ -307,7 +307,7 @@ def flip_structure(args, chance):
             key, what = flip(node, 1, part, chance, sorted(rows)[40:-40], place)
             if place is None:                       # Otherwise the thread of the scrub is to cause the crash.
                 prober.probe_node(node, key)
-            restarts_count += restart_until_sound(cluster, node, what)
+            restarts_count += restart_until_healthy(cluster, node, what)
             repairs_count += table_dirs(node, 1) != before
             check_rows(node, rows)
             if part == "branch node header":
@@ -335,14 +335,14 @@ def two_flips(args, chance):
 
 def stalled_repair(args, chance):
     with filled_cluster(3, chance, 50, "--enable-fault-injection") as (cluster, rows):
-        damaged, sound = cluster.followers()
+        damaged, healthy = cluster.followers()
         trilith(0, [damaged], "fault", "fullDisk", "on")
         flip(damaged, 1, "key", chance, rows)
         scrub_node(damaged)
         text = run_trilith(cluster.nodes, "status", text=True).stdout
         assert f"The table of group 1 on {damaged.address} is damaged; it is being repaired" in text, text
         assert "Can lose" not in text, text
-        text = trilith(4, cluster.nodes, "members", "can-stop", sound.address)
+        text = trilith(4, cluster.nodes, "members", "can-stop", healthy.address)
         assert f"{damaged.address} does not count: its table is damaged" in text, text
         trilith(0, [damaged], "fault", "fullDisk", "off")
         await_equal(cluster)
@@ -359,7 +359,7 @@ def leader_killed(args, chance):
         leader.kill()
         flip(damaged, 1, "value", chance, rows)
         scrub_node(damaged)
-        wait_for(lambda: data_groups(damaged)[1]["table"] == "damaged", 10, "a replica without a sound peer")
+        wait_for(lambda: data_groups(damaged)[1]["table"] == "damaged", 10, "a replica without a healthy peer")
         behind.start()
         cluster.wait_ready([damaged, behind])
         for node in (damaged, behind):

@@ -62,7 +62,7 @@ def write_all(nodes):
     wait_for(lambda: sum(s["keys"] or 0 for s in shards(nodes[0])) == KEYS, 30, "the leaders to report all keys")
 
 
-def check_sound(nodes):
+def check_healthy(nodes):
     a = nodes[0]
     first, second = shards(a)
     assert json.loads(trilith(a, "-o", "json", "shards")) == [first, second]
@@ -191,7 +191,7 @@ def main():
     with Cluster(4, options=["--shards", "2"]) as cluster:
         wait_for(lambda: hears_all_leaders(cluster.nodes[0]), 30, "every tablet to have a leader")
         write_all(cluster.nodes)
-        first, second = repeated(check_sound, cluster.nodes)
+        first, second = repeated(check_healthy, cluster.nodes)
         repeated(check_groups, cluster.nodes, second)
         check_losses(cluster.nodes, first, second)
         check_reshard(cluster.nodes)

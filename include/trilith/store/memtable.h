@@ -45,7 +45,7 @@ uint8_t *memtable_put(struct memtable *memtable, raft_index index, struct bytes 
 void memtable_publish(struct memtable *memtable, raft_index index);
 
 /* Returns the newest version of env_key, including the entry that is being applied; for the writer
- * only. Stores the position, so that a following put of the same key needs no second search. */
+ * only. */
 bool memtable_find_tip(struct memtable *memtable, struct bytes env_key,
                        struct memtable_version *out_version);
 
