@@ -1,7 +1,7 @@
 /* old_names.c - translates the JSON of older nodes to the current names.
  *
- * The text is not parsed. Nodes write JSON without spaces, and a quotation mark within a string is
- * escaped, so the patterns below match only names of fields, and never the content of a string.
+ * The text is not parsed. A quotation mark within a string is escaped, so the patterns below match
+ * only at names of fields. Responses have one space after each colon, and reports have none.
  */
 
 #include "trilith/base/old_names.h"
@@ -18,8 +18,9 @@ static const struct rename {
     {"\"generation_keys\":", "\"memtable_keys\":"},
     {"\"generations_frozen\":", "\"memtables_frozen\":"},
     {"\"stage\":\"birth\"", "\"stage\":\"bootstrap\""},
-    {"\"refused\":\"no_answer\"", "\"refused\":\"node_unreachable\""},
-    {"\"refused\":\"not_heard\"", "\"refused\":\"target_unreachable\""},
+    {"\"stage\": \"birth\"", "\"stage\": \"bootstrap\""},
+    {"\"refused\": \"no_answer\"", "\"refused\": \"node_unreachable\""},
+    {"\"refused\": \"not_heard\"", "\"refused\": \"target_unreachable\""},
 };
 
 /* Returns the rename whose pattern the text begins with, or NULL. */

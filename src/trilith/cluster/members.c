@@ -77,8 +77,7 @@ static int finish(const struct cli *cli, enum trilith_status status,
         (void)fprintf(stderr, "trilith: %s: the response is not JSON\n", cli->args[1]);
         code = TRILITH_ERROR;
     } else if (cli->format == CLI_FORMAT_JSON) {
-        (void)json_dumpf(root, stdout, JSON_COMPACT);
-        (void)putchar('\n');
+        cli_print_json(root);
     } else {
         print_change(cli, root, verb);
     }

@@ -24,8 +24,9 @@ Test(old_names, fields_are_renamed_at_any_depth)
 Test(old_names, values_are_renamed_in_their_fields)
 {
     expect("{\"stage\":\"birth\"}", "{\"stage\":\"bootstrap\"}");
-    expect("{\"refused\":\"no_answer\"}", "{\"refused\":\"node_unreachable\"}");
-    expect("{\"refused\":\"not_heard\"}", "{\"refused\":\"target_unreachable\"}");
+    expect("{\"stage\": \"birth\"}", "{\"stage\": \"bootstrap\"}");
+    expect("{\"refused\": \"no_answer\"}", "{\"refused\": \"node_unreachable\"}");
+    expect("{\"refused\": \"not_heard\"}", "{\"refused\": \"target_unreachable\"}");
 }
 
 Test(old_names, strings_and_incomplete_texts_are_unchanged)
